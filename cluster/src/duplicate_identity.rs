@@ -12,12 +12,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use outpost_membership::wire::{self, DUPLICATE, Header, PROCESS};
 use quinn::crypto::rustls::HandshakeData;
 use quinn::{Connection, ConnectionError};
 use serde::Serialize;
 
 use crate::cluster::Context;
-use crate::frame::{self, DUPLICATE, Header, PROCESS};
 use crate::links::wall_ms;
 use crate::sink::{CLOSED_BY_NODE, CLOSED_SAME_NAME, LinkHandle, PeerInfo};
 use crate::stats::bump;
@@ -75,7 +75,7 @@ impl DuplicateIdentities {
 
     /// The first frame on each link.
     pub(crate) fn introduction(&self) -> Bytes {
-        frame::raw(PROCESS, &self.process.to_be_bytes()).expect("eight bytes fit into a frame")
+        wire::raw(PROCESS, &self.process.to_be_bytes()).expect("eight bytes fit into a frame")
     }
 
     pub(crate) fn may_link(&self) -> bool {
@@ -138,7 +138,7 @@ pub(crate) async fn admits(context: &Context, peer: &PeerInfo, connection: &Conn
         &format!("a live node named {name} is linked already, from {linked}; this is a second one"),
     );
     context.duplicates.note(name, Some(linked), Some(peer.addr));
-    if let Ok(news) = frame::raw(DUPLICATE, peer.addr.to_string().as_bytes()) {
+    if let Ok(news) = wire::raw(DUPLICATE, peer.addr.to_string().as_bytes()) {
         let _ = old.queue(outpost_membership::Lane::Control).push(news); // it is repeated with the next attempt
     }
     connection.close(CLOSED_SAME_NAME, b"another live node of this name is linked");

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use outpost_membership::wire;
 use outpost_security::identity::{self, Identity, IdentityKind};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{Connection, Endpoint};
@@ -32,7 +33,6 @@ use wincode::{SchemaRead, SchemaWrite};
 use crate::ca::{self, CA_FILE, Ca, CaError, Issued};
 use crate::cluster::{Context, transport};
 use crate::config::LinkLimits;
-use crate::frame;
 use crate::sink::{CLOSED_BY_NODE, CLOSED_SHUTDOWN};
 use crate::stats::bump;
 use crate::tls::{self, ALPN_JOIN, SERVER_NAME};
@@ -163,7 +163,7 @@ impl JoinServer {
 
     fn decide_one(&self, request: &[u8]) -> Result<(String, String), String> {
         let request: Request<'_> =
-            frame::read_plain(request).map_err(|_| "the request cannot be read".to_owned())?;
+            wire::read_plain(request).map_err(|_| "the request cannot be read".to_owned())?;
         if request.version != VERSION {
             return Err(format!("this node supports version {VERSION} of joining"));
         }
@@ -213,7 +213,7 @@ async fn exchange(context: &Context, join_server: &Arc<JoinServer>, connection: 
             Answer { version: VERSION, refused: why, cert_pem: "", ca_pem: "" }
         }
     };
-    if let Ok(bytes) = frame::write_plain(&answer)
+    if let Ok(bytes) = wire::write_plain(&answer)
         && to.write_all(&bytes).await.is_ok()
         && to.finish().is_ok()
     {
@@ -248,7 +248,7 @@ pub async fn join(
         csr_der: csr.der(),
     };
     let bytes =
-        frame::write_plain(&wish).map_err(|error| JoinError::BadAnswer(error.to_string()))?;
+        wire::write_plain(&wish).map_err(|error| JoinError::BadAnswer(error.to_string()))?;
     let (endpoint, connection) = connect(&request.at, Some(ca_der.clone())).await?;
     let answer = ask(&request.at, &connection, &bytes).await;
     connection.close(CLOSED_SHUTDOWN, b"thank you");
@@ -323,7 +323,7 @@ async fn ask(at: &str, connection: &Connection, request: &[u8]) -> Result<Vec<u8
 
 fn granted(answer: &[u8]) -> Result<(String, String), JoinError> {
     let answer: Answer<'_> =
-        frame::read_plain(answer).map_err(|error| JoinError::BadAnswer(error.to_string()))?;
+        wire::read_plain(answer).map_err(|error| JoinError::BadAnswer(error.to_string()))?;
     match answer.refused {
         "" => Ok((answer.cert_pem.to_owned(), answer.ca_pem.to_owned())),
         why => Err(JoinError::Refused(why.chars().filter(|c| !c.is_control()).take(500).collect())),

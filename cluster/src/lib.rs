@@ -7,7 +7,6 @@ pub mod config;
 mod credentials;
 mod dial;
 mod duplicate_identity;
-pub mod frame;
 pub mod join;
 mod link;
 mod links;

@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use outpost_membership::Lane;
+use outpost_membership::wire::{self, FrameError, HEADER_BYTES, Header};
 use quinn::{Connection, RecvStream, SendStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::cluster::Context;
 use crate::duplicate_identity;
-use crate::frame::{self, FrameError, HEADER_BYTES, Header};
 use crate::links::new_one_wins;
 use crate::membership::Gossip;
 use crate::sink::{
@@ -218,7 +218,7 @@ async fn read_lane(context: Arc<Context>, link: LinkHandle, mut stream: RecvStre
         if duplicate_identity::take_frame(&context, &link, header, &body) {
             continue;
         }
-        match frame::decode_body(header, &body) {
+        match wire::decode_body(header, &body) {
             Ok(Some(frame)) if frame.lane() == lane => {
                 context.sink.frame(link.peer().id, frame).await
             }
@@ -267,7 +267,7 @@ impl FrameReader {
         }
         let header: [u8; HEADER_BYTES] =
             self.buffer[..HEADER_BYTES].try_into().expect("just filled");
-        let header = frame::decode_header(header)?;
+        let header = wire::decode_header(header)?;
         if !self.fill(HEADER_BYTES + header.length).await {
             return Ok(None);
         }

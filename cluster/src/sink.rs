@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use outpost_membership::wire;
 use outpost_membership::{Lane, PeerFrame};
 use outpost_model::NodeId;
 
 use crate::config::LinkLimits;
-use crate::frame;
 use crate::queue::{LaneQueue, Refused};
 use crate::stats::{LANES, PeerCounters, lane_index, lane_name};
 
@@ -56,7 +56,7 @@ pub enum LinkFull {
     #[error("the link is down")]
     Closed,
     /// The frame exceeds the size limit.
-    #[error("the frame is larger than {} bytes", frame::BODY_BYTES_MAX)]
+    #[error("the frame is larger than {} bytes", wire::BODY_BYTES_MAX)]
     TooLarge,
 }
 
@@ -113,7 +113,7 @@ impl LinkHandle {
         reason = "a queue of values may stand here one day; clones are cheap"
     )]
     pub fn try_send(&self, frame: PeerFrame) -> Result<(), LinkFull> {
-        let bytes = frame::encode(&frame).map_err(|_| LinkFull::TooLarge)?;
+        let bytes = wire::encode(&frame).map_err(|_| LinkFull::TooLarge)?;
         let lane = frame.lane();
         self.queue(lane).push(bytes).map_err(|refused| match refused {
             Refused::Closed => LinkFull::Closed,

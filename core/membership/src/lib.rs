@@ -5,6 +5,7 @@ pub mod frame;
 pub mod interest;
 pub mod swim;
 pub mod takeover;
+pub mod wire;
 
 pub use frame::{
     EVENT_SHARES_MAX, EventTarget, Hello, Interest, Lane, PeerFrame, PreviousStore, RetainedEntry,

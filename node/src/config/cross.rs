@@ -144,7 +144,7 @@ impl Checks<'_> {
 
     /// A client's largest message must fit into a frame to a peer.
     fn frames(&mut self, config: &Config) {
-        let most = outpost_cluster::frame::BODY_BYTES_MAX - FRAME_HEADROOM_BYTES;
+        let most = outpost_membership::wire::BODY_BYTES_MAX - FRAME_HEADROOM_BYTES;
         if config.listen.mqtt.packet_max_bytes as usize > most {
             self.wrong(
                 "listen.mqtt.packet_max_bytes",

@@ -10,13 +10,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use outpost_membership::{
-    EVENT_SHARES_MAX, EventTarget, Hello, Interest, PeerFrame, PreviousStore, RetainedEntry,
-    StateEntry,
-};
 use outpost_model::{Hlc, Message, MessageId, MessageProperties, NodeId, QoS, TopicFilter, topic};
 use wincode::config::Configuration;
 use wincode::{SchemaRead, SchemaWrite};
+
+use crate::frame::{
+    EVENT_SHARES_MAX, EventTarget, Hello, Interest, PeerFrame, PreviousStore, RetainedEntry,
+    StateEntry,
+};
 
 /// First byte of each frame.
 pub const MAJOR: u8 = 1;
@@ -90,8 +91,8 @@ const BARRIER_PASSED: u8 = 14;
 /// Older nodes treat the store as a new one.
 const EARLIER: u8 = 15;
 /// These two are handled by the link; older nodes skip them.
-pub(crate) const PROCESS: u8 = 16;
-pub(crate) const DUPLICATE: u8 = 17;
+pub const PROCESS: u8 = 16;
+pub const DUPLICATE: u8 = 17;
 /// Older nodes skip it.
 const CLOCK: u8 = 18;
 
@@ -307,15 +308,19 @@ pub fn decode_body(header: Header, body: &Bytes) -> Result<Option<PeerFrame>, Fr
 }
 
 /// Encodes a value without a header, for protocols with their own.
-pub(crate) fn write_plain<T: SchemaWrite<WireConfig, Src = T>>(
-    value: &T,
-) -> Result<Vec<u8>, FrameError> {
+///
+/// # Errors
+/// The value exceeds the size limit.
+pub fn write_plain<T: SchemaWrite<WireConfig, Src = T>>(value: &T) -> Result<Vec<u8>, FrameError> {
     wincode::config::serialize(value, CONFIG)
         .map_err(|error| FrameError::Body { kind: 0, why: error.to_string() })
 }
 
 /// Decodes the output of [`write_plain`]; nothing may follow.
-pub(crate) fn read_plain<'a, T: SchemaRead<'a, WireConfig, Dst = T>>(
+///
+/// # Errors
+/// The bytes are malformed.
+pub fn read_plain<'a, T: SchemaRead<'a, WireConfig, Dst = T>>(
     bytes: &'a [u8],
 ) -> Result<T, FrameError> {
     read(0, bytes)
@@ -337,7 +342,11 @@ fn written_as<T: SchemaWrite<WireConfig, Src = T>>(
     Ok(bytes.into())
 }
 
-pub(crate) fn raw(kind: u8, body: &[u8]) -> Result<Bytes, FrameError> {
+/// Puts a header before a body.
+///
+/// # Errors
+/// The body exceeds [`BODY_BYTES_MAX`].
+pub fn raw(kind: u8, body: &[u8]) -> Result<Bytes, FrameError> {
     let mut bytes = header_bytes(kind, VERSION, body.len())?;
     bytes.extend_from_slice(body);
     Ok(bytes.into())
