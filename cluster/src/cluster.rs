@@ -366,7 +366,7 @@ async fn serve(context: Arc<Context>, connection: quinn::Connection) {
     let protocol = tls::protocol(&connection);
     let join_server = context.credentials.now().join_server.clone();
     match (protocol.as_deref(), &join_server) {
-        (Some(tls::ALPN_LINK), _) => {
+        (Some(tls::ALPN_LINK | tls::ALPN_LINK_LEGACY), _) => {
             let addr = connection.remote_address();
             let ran =
                 tokio::spawn(link::run(Arc::clone(&context), connection.clone(), false)).await;

@@ -56,6 +56,7 @@ pub(crate) async fn run(context: Arc<Context>, connection: Connection, dialled: 
         addr: connection.remote_address(),
         certificate_expires_s: identity.not_after_s,
         dialled,
+        legacy: tls::protocol(&connection).as_deref() != Some(tls::ALPN_LINK),
     };
     if peer.id == context.id {
         connection.close(CLOSED_SELF, b"that is me");

@@ -44,6 +44,8 @@ pub struct PeerInfo {
     pub certificate_expires_s: i64,
     /// Whether this node opened the connection.
     pub dialled: bool,
+    /// The peer has link protocol 1 only. It skips frames of protocol 2, so it must not be sent any.
+    pub legacy: bool,
 }
 
 /// A frame was not accepted by a link.

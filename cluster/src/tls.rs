@@ -28,7 +28,9 @@ use crate::ca::{self, CaError};
 use crate::config::ClusterConfig;
 
 /// ALPN for links between nodes.
-pub(crate) const ALPN_LINK: &[u8] = b"outpost/1";
+pub(crate) const ALPN_LINK: &[u8] = b"outpost/2";
+/// ALPN of link protocol 1, see [`crate::PeerInfo::legacy`].
+pub(crate) const ALPN_LINK_LEGACY: &[u8] = b"outpost/1";
 /// ALPN for a newcomer and the node that holds the CA.
 pub(crate) const ALPN_JOIN: &[u8] = b"outpost-join/1";
 /// Server name for dialling. Verification uses the SPIFFE name of the peer instead.
@@ -142,7 +144,7 @@ fn server_config(
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_client_cert_verifier(verifier)
         .with_single_cert(chain, key)?;
-    config.alpn_protocols = vec![ALPN_LINK.to_vec()];
+    config.alpn_protocols = vec![ALPN_LINK.to_vec(), ALPN_LINK_LEGACY.to_vec()];
     if of.ca_key.is_some() {
         config.alpn_protocols.push(ALPN_JOIN.to_vec());
     }
@@ -163,7 +165,7 @@ fn client_config(
         .dangerous()
         .with_custom_certificate_verifier(verifier)
         .with_client_auth_cert(chain, key)?;
-    config.alpn_protocols = vec![ALPN_LINK.to_vec()];
+    config.alpn_protocols = vec![ALPN_LINK.to_vec(), ALPN_LINK_LEGACY.to_vec()];
     config.resumption = Resumption::disabled();
     config.enable_early_data = false;
     Ok(Arc::new(QuicClientConfig::try_from(config).map_err(|e| TlsError::Mismatch(e.to_string()))?))
