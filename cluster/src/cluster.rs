@@ -6,7 +6,6 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use outpost_membership::MemberState;
 use outpost_model::NodeId;
 use outpost_security::identity;
 use quinn::congestion::BbrConfig;
@@ -25,7 +24,8 @@ use crate::link;
 use crate::links::Links;
 use crate::membership::{self, GOSSIP_QUEUE_MAX, Gossip, Members};
 use crate::sink::{CLOSED_NOT_A_NODE, CLOSED_SHUTDOWN, PeerSink};
-use crate::stats::{ClusterCounters, ClusterStatus, LANES, MemberStatus, PeerCounters, bump};
+use crate::stats::{ClusterCounters, ClusterStatus, LANES, bump};
+use crate::status::status;
 use crate::tls::{self, NodeTls, TlsError};
 
 /// Handshakes at once. Above this, clients must prove their address first; above twice this they are refused. Lower:
@@ -449,60 +449,4 @@ pub(crate) fn transport(limits: &LinkLimits, lossy: bool) -> TransportConfig {
         transport.congestion_controller_factory(Arc::new(BbrConfig::default()));
     }
     transport
-}
-
-fn status(context: &Context) -> ClusterStatus {
-    let mut members: Vec<MemberStatus> = Vec::new();
-    let gossip = context.members.all();
-    let peers = context.links.lock();
-    let ids: std::collections::BTreeSet<NodeId> =
-        gossip.keys().chain(peers.keys()).copied().collect();
-    for id in ids {
-        let (known, peer) = (gossip.get(&id), peers.get(&id));
-        let link = peer.and_then(|peer| peer.link.as_ref());
-        let mut lanes =
-            peer.map_or_else(|| PeerCounters::default().lanes(), |peer| peer.counters.lanes());
-        for (place, lane) in lanes.iter_mut().zip(LANES) {
-            place.queued_bytes = link.map_or(0, |link| link.queued_bytes(lane));
-        }
-        let since = [known.map(|k| k.since_wall_ms), peer.map(|p| p.since_wall_ms)];
-        members.push(MemberStatus {
-            name: known
-                .map(|k| k.member.name.clone())
-                .or_else(|| peer.map(|p| p.name.clone()))
-                .unwrap_or_default(),
-            id: id.to_string(),
-            address: known.map(|k| k.member.addr),
-            state: match known.map(|k| k.state) {
-                Some(MemberState::Alive) => "alive",
-                Some(MemberState::Suspect) => "suspect",
-                Some(MemberState::Down) => "down",
-                None if link.is_some() => "alive",
-                None => "down",
-            },
-            incarnation: known.map_or(0, |k| k.member.incarnation),
-            linked: link.is_some(),
-            rtt_ms: link.map(|link| link.shared().connection.rtt().as_secs_f64() * 1_000.0),
-            since_wall_ms: since.into_iter().flatten().max().unwrap_or(0),
-            lanes,
-            refused_full: peer
-                .map_or(0, |p| p.counters.refused_full.load(std::sync::atomic::Ordering::Relaxed)),
-        });
-    }
-    drop(peers);
-    let current = context.credentials.now();
-    members.sort_by(|a, b| a.name.cmp(&b.name));
-    ClusterStatus {
-        cluster: context.config.cluster.clone(),
-        name: context.config.name.clone(),
-        id: context.id.to_string(),
-        address: context.advertised,
-        incarnation: context.members.incarnation(),
-        certificate_expires_s: current.tls.identity.not_after_s,
-        ca_fingerprint: current.ca_fingerprint.clone(),
-        members,
-        duplicates: context.duplicates.status(),
-        refused_duplicates: context.duplicates.refused(),
-        counters: context.counters.status(),
-    }
 }

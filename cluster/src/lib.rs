@@ -15,6 +15,7 @@ mod membership;
 mod queue;
 mod sink;
 pub mod stats;
+mod status;
 mod tls;
 pub mod tokens;
 

@@ -105,6 +105,8 @@ pub struct ClusterStatus {
     pub ca_fingerprint: String,
     /// All other nodes seen since the start, by name.
     pub members: Vec<MemberStatus>,
+    /// The links of the cluster that occur in routes known here, by the names of their ends.
+    pub links: Vec<[String; 2]>,
     /// Names used by two live nodes.
     #[serde(rename = "twins")]
     pub duplicates: Vec<DuplicateIdentity>,
@@ -130,6 +132,14 @@ pub struct MemberStatus {
     pub incarnation: u64,
     /// Whether there is a link.
     pub linked: bool,
+    /// Whether messages reach it now, over a link or over relays.
+    pub reachable: bool,
+    /// The relays on the way to it, the nearest first.
+    pub via: Vec<String>,
+    /// It has link protocol 1: it neither relays nor is reached over relays.
+    pub legacy: bool,
+    /// Bytes of other nodes that wait here for the link to it.
+    pub relay_queued_bytes: usize,
     /// Round trip time of the link.
     pub rtt_ms: Option<f64>,
     /// Milliseconds since 1970 of the last change of `state` or `linked`.

@@ -97,6 +97,16 @@ pub enum Lane {
     Sync,
 }
 
+impl Lane {
+    /// All lanes, in the order of their numbers on the wire.
+    pub const ALL: [Self; 3] = [Self::Control, Self::Events, Self::Sync];
+
+    /// The position in [`Lane::ALL`].
+    pub fn index(self) -> usize {
+        self as usize
+    }
+}
+
 impl PeerFrame {
     /// Approximate size of the entry in a state or retained frame; 0 for other frames.
     pub fn cost_bytes(&self) -> usize {

@@ -1,0 +1,70 @@
+//! Collects the status of the cluster for operators.
+
+use outpost_membership::MemberState;
+use outpost_model::NodeId;
+
+use crate::cluster::Context;
+use crate::stats::{ClusterStatus, LANES, MemberStatus, PeerCounters};
+
+pub(crate) fn status(context: &Context) -> ClusterStatus {
+    let mut members: Vec<MemberStatus> = Vec::new();
+    let gossip = context.members.all();
+    let peers = context.links.lock();
+    let ids: std::collections::BTreeSet<NodeId> =
+        gossip.keys().chain(peers.keys()).copied().collect();
+    for id in ids {
+        let (known, peer) = (gossip.get(&id), peers.get(&id));
+        let link = peer.and_then(|peer| peer.link.as_ref());
+        let mut lanes =
+            peer.map_or_else(|| PeerCounters::default().lanes(), |peer| peer.counters.lanes());
+        for (place, lane) in lanes.iter_mut().zip(LANES) {
+            place.queued_bytes = link.map_or(0, |link| link.queued_bytes(lane));
+        }
+        let since = [known.map(|k| k.since_wall_ms), peer.map(|p| p.since_wall_ms)];
+        members.push(MemberStatus {
+            name: known
+                .map(|k| k.member.name.clone())
+                .or_else(|| peer.map(|p| p.name.clone()))
+                .unwrap_or_default(),
+            id: id.to_string(),
+            address: known.map(|k| k.member.addr),
+            state: match known.map(|k| k.state) {
+                Some(MemberState::Alive) => "alive",
+                Some(MemberState::Suspect) => "suspect",
+                Some(MemberState::Down) => "down",
+                None if link.is_some() => "alive",
+                None => "down",
+            },
+            incarnation: known.map_or(0, |k| k.member.incarnation),
+            linked: link.is_some(),
+            reachable: link.is_some(),
+            via: Vec::new(),
+            legacy: link.is_some_and(|link| link.peer().legacy),
+            relay_queued_bytes: 0,
+            rtt_ms: link.map(|link| link.shared().connection.rtt().as_secs_f64() * 1_000.0),
+            since_wall_ms: since.into_iter().flatten().max().unwrap_or(0),
+            lanes,
+            refused_full: peer
+                .map_or(0, |p| p.counters.refused_full.load(std::sync::atomic::Ordering::Relaxed)),
+        });
+    }
+    drop(peers);
+    let current = context.credentials.now();
+    members.sort_by(|a, b| a.name.cmp(&b.name));
+    let linked = members.iter().filter(|member| member.linked);
+    let links = linked.map(|member| [context.config.name.clone(), member.name.clone()]).collect();
+    ClusterStatus {
+        cluster: context.config.cluster.clone(),
+        name: context.config.name.clone(),
+        id: context.id.to_string(),
+        address: context.advertised,
+        incarnation: context.members.incarnation(),
+        certificate_expires_s: current.tls.identity.not_after_s,
+        ca_fingerprint: current.ca_fingerprint.clone(),
+        links,
+        members,
+        duplicates: context.duplicates.status(),
+        refused_duplicates: context.duplicates.refused(),
+        counters: context.counters.status(),
+    }
+}
