@@ -1,4 +1,4 @@
-//! A device: an MQTT client that speaks real bytes, keeps its session as the standard demands, and forgets nothing.
+//! A simulated MQTT client that sends real bytes and never loses its session state.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,38 +17,29 @@ use crate::roaming::Roaming;
 
 /// Largest packet a simulated client takes.
 const PACKET_BYTES_MAX: u32 = 1 << 20;
-/// Publishes a 3.1.1 client has under way.
+/// Publishes in flight.
 const WINDOW_311: usize = 100;
 
-/// Who a client is.
 #[derive(Debug, Clone)]
 pub struct Profile {
     /// Index and MQTT client id.
     pub index: usize,
     /// The node it connects to, or is connected to.
     pub node: usize,
-    /// 3.1.1 or 5.
     pub version: Version,
     /// Its session outlives its connections.
     pub durable: bool,
-    /// Seconds; 0 for none.
+    /// 0 for none.
     pub keep_alive_s: u16,
-    /// It leaves a will.
     pub has_will: bool,
     /// It subscribes as a member of this share group only.
     pub group: Option<&'static str>,
 }
 
-/// What a client wants to do next.
 #[derive(Debug, Clone)]
 pub enum Wish {
     /// Publish this number of the history; empty payload clears a retained message.
-    Publish {
-        /// Its number.
-        number: usize,
-        /// What to send.
-        payload: Bytes,
-    },
+    Publish { number: usize, payload: Bytes },
     /// Subscribe; the index in the history.
     Subscribe(usize),
     /// Unsubscribe; the index in the history.
@@ -79,25 +70,22 @@ struct Link {
     window: usize,
 }
 
-/// One client.
 #[derive(Debug)]
 pub struct Client {
-    /// Who it is.
     pub profile: Profile,
-    /// Names its connections; a byte of an older one is nobody's.
+    /// Numbers its connections; bytes of an older one are ignored.
     pub link_number: u64,
     /// Counts its sessions.
     pub session: u32,
     /// The next CONNECT asks for a new session.
     pub start_clean: bool,
-    /// The server said it has a session.
+    /// The server has confirmed the session.
     confirmed: bool,
     link: Option<Link>,
     wishes: VecDeque<Wish>,
     pub(crate) outgoing: VecDeque<Outgoing>,
-    /// Packet ids with QoS 2 that are half over, and the messages' numbers.
+    /// Incomplete QoS 2 packet ids, with their message numbers.
     pub(crate) received: BTreeMap<PacketId, Option<usize>>,
-    /// What it has lived through at several nodes.
     pub roaming: Roaming,
     next_id: u16,
     will: Option<usize>,
@@ -106,7 +94,6 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client that is not connected yet.
     pub fn new(profile: Profile) -> Self {
         Self {
             profile,
@@ -125,28 +112,24 @@ impl Client {
         }
     }
 
-    /// Whether it has a connection, as far as it knows.
+    /// From the client's point of view.
     pub fn is_connected(&self) -> bool {
         self.link.is_some()
     }
 
-    /// Whether it may publish now.
     pub fn is_welcomed(&self) -> bool {
         self.link.as_ref().is_some_and(|link| link.welcomed)
     }
 
-    /// Whether its last CONNECT was answered.
     pub fn has_answer(&self) -> bool {
         self.roaming.has_answer()
     }
 
-    /// Whether it has nothing under way.
     pub fn is_idle(&self) -> bool {
         let is_half_over = !self.received.is_empty() && self.roaming.blurs.is_empty();
         self.wishes.is_empty() && self.outgoing.is_empty() && !is_half_over
     }
 
-    /// What it waits for, for people.
     pub fn waits_for(&self) -> String {
         format!(
             "connected {}, welcomed {}, wishes {:?}, outgoing {:?}, received {:?}",
@@ -198,13 +181,12 @@ impl Client {
         self.encode(&Packet::Connect(Box::new(connect)))
     }
 
-    /// The connection is gone.
     pub fn disconnected(&mut self) {
         self.link = None;
         self.outgoing.iter_mut().for_each(|out| out.sent = false);
     }
 
-    /// Says good-bye: the bytes of DISCONNECT.
+    /// The bytes of DISCONNECT.
     pub fn goodbye(&mut self) -> Vec<u8> {
         let bytes = self.encode(&Packet::Disconnect(Box::default()));
         self.will = None;
@@ -212,28 +194,25 @@ impl Client {
         bytes
     }
 
-    /// The will it left on this connection, if it is still to be published when it breaks.
+    /// The will to be published if this connection breaks.
     pub fn will(&self) -> Option<usize> {
         self.will
     }
 
-    /// A ping.
     pub fn ping(&mut self) -> Vec<u8> {
         self.pings.0 += 1;
         self.encode(&Packet::Pingreq)
     }
 
-    /// Wants something.
     pub fn wish(&mut self, wish: Wish) {
         self.wishes.push_back(wish);
     }
 
-    /// Wants something before all else.
     pub(crate) fn wish_first(&mut self, wish: Wish) {
         self.wishes.push_front(wish);
     }
 
-    /// Bytes from the server. What the client answers.
+    /// Returns the client's answer.
     pub fn receive(&mut self, bytes: &[u8], at: Micros, history: &mut History) -> Vec<u8> {
         let mut out = Vec::new();
         let Some(link) = self.link.as_mut() else { return out };
@@ -257,7 +236,7 @@ impl Client {
         }
     }
 
-    /// Sends what it may: first what was under way, then new wishes as far as its window allows.
+    /// Resends packets in flight, then sends new wishes as far as the window allows.
     pub fn send(&mut self, at: Micros, history: &mut History) -> Vec<u8> {
         let mut out = Vec::new();
         let Some(window) = self.link.as_ref().filter(|link| link.welcomed).map(|link| link.window)
@@ -427,7 +406,7 @@ impl Client {
         }
     }
 
-    /// A clean start: what was under way is in doubt, what was subscribed is no more.
+    /// A clean start: publishes in flight become uncertain, subscriptions end.
     fn forget_session(&mut self, at: Micros, history: &mut History) {
         self.session += 1;
         self.confirmed = false;
@@ -496,7 +475,8 @@ impl Client {
                 .and_then(|id| self.received.get(&id))
                 .is_some_and(|before| *before != Some(number));
             if !self.roaming.blurs.is_empty() {
-                // To and fro between two sides, a packet id may mean two messages to it, and stay half over.
+                // For a client that alternates between partitions, a packet id may mean two
+                // messages and stay incomplete.
                 history.mistaken.extend(is_another.then_some((self.profile.index, number)));
             } else if !publish.dup || is_another {
                 let text =
@@ -576,7 +556,6 @@ impl Client {
         }
     }
 
-    /// The number of the message it has under way with this packet id.
     pub(crate) fn number_of(&self, id: PacketId) -> Option<usize> {
         self.outgoing.iter().find(|out| out.id == id).and_then(|out| match out.wish {
             Wish::Publish { number, .. } => Some(number),
@@ -589,12 +568,10 @@ impl Client {
     }
 }
 
-/// The payload that carries a message's number.
 pub fn payload_of(number: usize) -> Bytes {
     format!("m{number}").into_bytes().into()
 }
 
-/// The number in a payload.
 pub fn number_in(payload: &[u8]) -> Option<usize> {
     std::str::from_utf8(payload.strip_prefix(b"m")?).ok()?.parse().ok()
 }

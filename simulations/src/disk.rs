@@ -1,4 +1,4 @@
-//! A node's disk: the memory store, and a simulator that decides when it syncs and what a crash leaves of it.
+//! A node's disk: the memory store with simulated syncs and crashes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,7 +13,6 @@ use crate::Mutant;
 
 /// The backlog of a healthy disk, bytes.
 const BACKLOG_HEALTHY: usize = 1 << 20;
-/// The backlog of a disk that is often busy.
 const BACKLOG_TIGHT: usize = 600;
 
 /// A store as the cores see it; remembers the last number it gave out.
@@ -23,12 +22,10 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// An empty disk.
     pub fn new(store_id: u64) -> Arc<Self> {
         Self::of(MemoryStore::new(store_id))
     }
 
-    /// A disk put back from a backup.
     pub fn with_rows(store_id: u64, rows: &Rows) -> Arc<Self> {
         Self::of(MemoryStore::with_rows(store_id, rows.clone()))
     }
@@ -54,23 +51,22 @@ impl Disk {
         self.store.waiting()
     }
 
-    /// Makes batches up to `lsn` durable. What is durable now.
+    /// Returns the last durable batch.
     pub fn sync_to(&self, lsn: Lsn) -> Lsn {
         self.store.sync_to(lsn)
     }
 
-    /// A tight disk refuses as busy what a healthy one takes.
+    /// A tight disk often refuses batches as busy.
     pub fn be_tight(&self, tight: bool) {
         let backlog_bytes_max = if tight { BACKLOG_TIGHT } else { BACKLOG_HEALTHY };
         self.store.set_faults(FaultPlan { backlog_bytes_max, ..FaultPlan::default() });
     }
 
-    /// The durable rows.
     pub fn rows(&self) -> Rows {
         self.store.snapshot()
     }
 
-    /// What the next process finds after a power cut. With a seed some of what was not synced is there, too.
+    /// The disk after a power cut. With a seed, some unsynced writes survive.
     pub fn crash(&self, torn: Option<u64>, mutant: Option<Mutant>) -> Arc<Self> {
         let next = match torn {
             Some(seed) => self.store.crash_torn(seed),
@@ -90,7 +86,7 @@ impl Disk {
     }
 }
 
-/// What the disk of a planted bug does not keep.
+/// Rows that a planted bug loses.
 fn forgets(mutant: Mutant, space: Space, key: &Bytes) -> bool {
     match mutant {
         Mutant::DiskKeepsNothing => space != Space::Meta,

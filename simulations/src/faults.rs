@@ -1,4 +1,4 @@
-//! What goes wrong, and when. Each seed has its own choice of kinds of faults: bugs hide from a mixture of everything.
+//! Fault injection. Each seed draws a subset of the kinds, because a mixture of all hides bugs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,13 +10,12 @@ use crate::node::Node;
 use crate::random::Random;
 use crate::world::{Happening, NODES, Undo, World};
 
-/// The most a wall clock is wrong, milliseconds. Two nodes may then differ by less than the minute at which stamps of a
-/// peer are refused.
+/// Largest wall clock error. Two nodes then differ by less than the minute at which stamps are
+/// refused.
 const WALL_OFF_MS: u64 = 25_000;
-/// The least and the most that a clock is ahead at boot, milliseconds.
+/// Range by which a clock is ahead at boot.
 const AHEAD_MS: (u64, u64) = (3 * 60_000, 100 * 3_600_000);
 
-/// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Crash,
@@ -51,7 +50,6 @@ const KINDS: [(Kind, u64); 13] = [
     (Kind::ClockAhead, 2),
 ];
 
-/// The faults of a run.
 #[derive(Debug)]
 pub struct Faults {
     random: Random,
@@ -61,11 +59,9 @@ pub struct Faults {
     pub ends: Micros,
     /// Nodes that crash as soon as they acknowledge something.
     pub crash_at_ack: BTreeSet<usize>,
-    /// Nodes whose disk is slow.
     pub slow_disks: BTreeSet<usize>,
-    /// Nodes whose disk is tight.
     pub tight_disks: BTreeSet<usize>,
-    /// Nodes whose clock is far ahead, and what it is off by once it is set right.
+    /// By node, with the offset that remains after correction.
     pub clocks_ahead: BTreeMap<usize, i64>,
 }
 
@@ -95,7 +91,6 @@ impl Faults {
         }
     }
 
-    /// Draws how wrong the wall clocks are.
     pub fn draw_clocks(&mut self, nodes: &mut [Node]) {
         for node in nodes {
             node.wall_offset_ms = self.wall_offset();
@@ -155,8 +150,8 @@ impl World {
             }
             Kind::ClientStartsClean => {
                 self.history.fault(at, "clean start", || format!("client-{client}"));
-                // In 3.1.1 a clean session would also end with this connection.
-                // Apart, nobody at the other nodes can know of it.
+                // In 3.1.1 a clean session would also end with this connection. Partitioned nodes
+                // cannot detect the clean start.
                 self.clients[client].roaming.roams = false;
                 self.clients[client].start_clean =
                     self.clients[client].profile.version == Version::V5;
@@ -204,7 +199,7 @@ impl World {
         }
     }
 
-    /// A node boots with a clock that is hours ahead, and it is set right while it runs, or while it is down again.
+    /// The clock is hours ahead at boot, and is corrected while the node runs or is down again.
     fn boot_ahead(&mut self, node: usize, lasts: Micros) {
         let ahead_ms = self.faults.random.range(AHEAD_MS.0, AHEAD_MS.1);
         if !self.faults.clocks_ahead.is_empty() {
@@ -227,7 +222,7 @@ impl World {
         self.plan_turn(node);
     }
 
-    /// Everything that can be mended is mended. Wall clocks that are a little wrong stay so.
+    /// Ends all faults except small wall clock errors.
     pub(crate) fn heal(&mut self) {
         let at = self.clock.now();
         self.history.step(at, &[30], || "---- everything is healed".to_owned());
@@ -296,7 +291,7 @@ impl World {
         self.clock.after(delay, Happening::Start(node));
     }
 
-    /// A client's connection breaks; the node hears of it now, later, or never.
+    /// Breaks a client's connection; the node notices now, later, or never.
     pub(crate) fn cut_client(&mut self, client: usize) {
         if !self.clients[client].is_connected() {
             return;

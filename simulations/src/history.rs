@@ -1,4 +1,4 @@
-//! What happened in a run, as the checkers see it, and its hash: equal for equal seeds.
+//! The record of a run for the checkers, and its hash, which is equal for equal seeds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -12,25 +12,21 @@ use crate::world::NODES;
 /// A published message; its index in [`History::publishes`] is its number and stands in its payload.
 #[derive(Debug, Clone)]
 pub struct Published {
-    /// Who published it.
     pub client: usize,
-    /// Topic.
     pub topic: String,
     /// As published.
     pub qos: QoS,
-    /// With the retain flag.
     pub retain: bool,
     /// Sent for the first time.
     pub sent: Option<Micros>,
     /// PUBACK or PUBREC with success arrived.
     pub acked: Option<Micros>,
-    /// Refused with a reason, or given up with its session: nobody knows whether it was accepted.
+    /// Refused, or abandoned with its session: it may or may not have been accepted.
     pub uncertain: bool,
-    /// Each PUBLISH with it, the first and those again.
+    /// Each PUBLISH, retransmissions included.
     pub sendings: Vec<Sending>,
-    /// With QoS 2, and its publisher may have been at two nodes at once when it was under way: both may have taken it.
+    /// QoS 2, in flight while its publisher may have been at two nodes: both may have accepted it.
     pub is_doubled: bool,
-    /// A will: the server publishes it.
     pub is_will: bool,
     /// It clears a retained message.
     pub clears: bool,
@@ -38,25 +34,21 @@ pub struct Published {
     pub probe: bool,
 }
 
-/// A PUBLISH that a client sent.
 #[derive(Debug, Clone, Copy)]
 pub struct Sending {
     /// Its place among all of the run.
     pub place: u64,
-    /// When.
     pub at: Micros,
-    /// To which node.
     pub node: usize,
 }
 
 impl Published {
-    /// The node it was sent to, when it was one only.
     pub fn only_node(&self) -> Option<usize> {
         let first = self.sendings.first()?.node;
         self.sendings.iter().all(|sending| sending.node == first).then_some(first)
     }
 
-    /// Whether each node that may be the one that took it had heard of a subscription before.
+    /// Whether every node that may have accepted the message already had the subscription.
     pub fn is_after_news_of(&self, subscription: &Subscribed) -> bool {
         let acked = self.acked.unwrap_or(Micros::MAX);
         self.sendings.iter().filter(|sending| sending.at <= acked).all(|sending| {
@@ -72,26 +64,19 @@ pub struct Delivered {
     pub client: usize,
     /// Grows with each session the receiver had.
     pub session: u32,
-    /// Number of the message.
     pub number: usize,
     /// As delivered.
     pub qos: QoS,
-    /// Topic as delivered.
     pub topic: String,
     /// It came as a retained message for a new subscription.
     pub retain: bool,
-    /// May be a copy.
     pub dup: bool,
-    /// When.
     pub at: Micros,
 }
 
-/// A subscription of a client.
 #[derive(Debug, Clone)]
 pub struct Subscribed {
-    /// Who.
     pub client: usize,
-    /// Filter.
     pub filter: String,
     /// QoS asked for.
     pub qos: QoS,
@@ -107,14 +92,13 @@ pub struct Subscribed {
     pub end_confirmed: Option<Micros>,
     /// Nodes that granted it, and when.
     pub homes: BTreeMap<usize, Micros>,
-    /// Since when each node has durably known of it. It is not forgotten when the session moves.
+    /// Since when each node has stored it durably. Survives a move of the session.
     pub heard: BTreeMap<usize, Micros>,
 }
 
 /// An update of a shadow that was accepted.
 #[derive(Debug, Clone)]
 pub struct ShadowWrite {
-    /// The thing.
     pub thing: String,
     /// `desired` or `reported`.
     pub section: &'static str,
@@ -124,7 +108,6 @@ pub struct ShadowWrite {
     pub accepted: bool,
 }
 
-/// Everything a checker may look at.
 #[derive(Debug, Default)]
 pub struct History {
     /// By number.
@@ -137,15 +120,15 @@ pub struct History {
     pub subscriptions: Vec<Subscribed>,
     /// By message number of the request.
     pub shadow_writes: BTreeMap<usize, ShadowWrite>,
-    /// Since when a node durably knows that another wants a filter durably: (knower, wanter, filter).
+    /// Since when a node has stored a peer's durable interest: (node, peer, filter).
     pub interest: BTreeMap<(usize, usize, String), Micros>,
-    /// What disks do not remember.
+    /// Periods lost from disks.
     pub lost: Vec<Lost>,
     /// When last something was broken or slow.
     pub calm_since: Micros,
     /// Messages that clients took for copies of others: (client, number). See [`crate::roaming`].
     pub mistaken: BTreeSet<(usize, usize)>,
-    /// What went wrong while it ran.
+    /// Found during the run.
     pub violations: Vec<String>,
     /// Frames, bytes and faults so far.
     pub steps: u64,
@@ -161,17 +144,15 @@ struct Trace {
 }
 
 impl History {
-    /// A history that also prints each step.
     pub fn printing() -> Self {
         Self { trace: Some(Trace { print: true }), ..Self::default() }
     }
 
-    /// The hash of all steps so far.
     pub fn hash(&self) -> u64 {
         self.hash
     }
 
-    /// One step of the world. The text is only made when somebody reads it.
+    /// `text` is called only for a trace.
     pub fn step(&mut self, at: Micros, numbers: &[u64], text: impl FnOnce() -> String) {
         self.steps += 1;
         self.mix(at);
@@ -193,7 +174,7 @@ impl History {
         self.mix(bytes.len() as u64);
     }
 
-    /// Notes which nodes know of the subscriptions of sessions that are kept.
+    /// Records which nodes have the subscriptions of durable sessions.
     pub fn note_heard(&mut self) {
         let interest = &self.interest;
         for subscription in self.subscriptions.iter_mut().filter(|s| s.durable) {
@@ -217,7 +198,7 @@ impl History {
         }
     }
 
-    /// A client read that an update of a shadow was accepted: it is never taken back.
+    /// A client received `accepted`, so the update must never be lost.
     pub fn shadow_accepted(&mut self, json: &[u8]) {
         let Ok(json) = serde_json::from_slice::<serde_json::Value>(json) else { return };
         for section in ["desired", "reported"] {
@@ -230,13 +211,11 @@ impl History {
         }
     }
 
-    /// An invariant is broken.
     pub fn violation(&mut self, at: Micros, text: String) {
         self.step(at, &[u64::MAX], || format!("VIOLATION {text}"));
         self.violations.push(text);
     }
 
-    /// A fault strikes.
     pub fn fault(&mut self, at: Micros, name: &'static str, text: impl FnOnce() -> String) {
         *self.faults.entry(name).or_default() += 1;
         self.step(at, &[name.len() as u64], || format!("FAULT {name} {}", text()));

@@ -37,23 +37,20 @@ pub enum Mutant {
     ShadowBeforeSync,
     /// After a crash the disk is empty.
     DiskKeepsNothing,
-    /// After a crash it is forgotten which events of peers were seen: they are taken twice.
+    /// A crash loses the cursors of peers, so events are accepted twice.
     CursorsLost,
-    /// After a crash nothing is owed to peers.
     OutboxLost,
-    /// After a crash nobody is subscribed.
     SubscriptionsLost,
     /// After a crash the QoS 2 packet ids of clients are forgotten.
     ReceivedIdsLost,
-    /// A link that lives loses an event now and then.
+    /// A live link occasionally loses an event.
     EventsVanish,
-    /// A link that lives loses a shadow frame now and then.
+    /// A live link occasionally loses a shadow frame.
     ShadowFramesVanish,
-    /// Frames of one lane overtake each other.
     LanesReorder,
     /// A retained slot gets the receiver's wall clock as its stamp.
     RetainedByWallClock,
-    /// A link that lives loses a change of a retained message now and then.
+    /// A live link occasionally loses a retained change.
     RetainedVanishes,
     /// An event arrives without the names of the share groups it is for.
     ShareNamesLost,
@@ -81,29 +78,21 @@ impl Mutant {
     ];
 }
 
-/// How to run a seed.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Options {
-    /// Print each step.
     pub trace: bool,
-    /// Let clients come back at other nodes; without it a seed is the run that it was before they did.
+    /// Clients reconnect at other nodes. When off, this has no effect on a seed's run.
     pub roam: bool,
-    /// Put disks back from backups, and copy them; without it a seed is the run that it was before.
+    /// Disks are restored and copied. When off, this has no effect on a seed's run.
     pub restore: bool,
-    /// Plant a bug.
     pub mutant: Option<Mutant>,
 }
 
-/// How a run went.
 #[derive(Debug, Clone)]
 pub struct Outcome {
-    /// What was broken; empty when all is well.
     pub violations: Vec<String>,
-    /// The hash of all steps.
     pub hash: u64,
-    /// Steps taken.
     pub steps: u64,
-    /// How often each fault struck.
     pub faults: BTreeMap<&'static str, u64>,
     /// Messages published, and delivered.
     pub messages: (usize, usize),

@@ -1,4 +1,4 @@
-//! What happens on the ways: between nodes, and between a client and its node.
+//! Traffic between nodes, and between clients and nodes.
 
 use outpost_membership::{EventTarget, PeerFrame};
 use outpost_model::NodeId;
@@ -68,7 +68,7 @@ impl World {
         }
     }
 
-    /// A link breaks; each side notices when it does.
+    /// Each side notices after its own delay.
     pub(crate) fn break_link(&mut self, a: usize, b: usize) {
         let number = self.link(a, b);
         if number == 0 {
@@ -178,7 +178,7 @@ impl World {
         self.plan_turn(to);
     }
 
-    /// What a node hears of another's durable interest.
+    /// Records the durable interest that a node receives from a peer.
     fn note_interest(&mut self, knower: usize, wanter: usize, frame: &PeerFrame) {
         let key = |pattern: &str| (knower, wanter, pattern.to_owned());
         let (set, gone) = match frame {
@@ -208,7 +208,7 @@ impl World {
         }
     }
 
-    /// Everything a node was handed is on its disk now.
+    /// Marks the interest that a node has received as synced.
     pub(crate) fn promote_interest(&mut self, node: usize) {
         if self.interest_pending.is_empty() || self.nodes[node].disk.waiting() > 0 {
             return;
@@ -333,7 +333,6 @@ impl World {
         self.let_send(client);
     }
 
-    /// A client sends what it may.
     pub(crate) fn let_send(&mut self, client: usize) {
         let at = self.clock.now();
         let bytes = self.clients[client].send(at, &mut self.history);

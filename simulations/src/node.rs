@@ -33,20 +33,17 @@ const OUTBOX_MESSAGES_MAX: u64 = 80;
 /// Rounds of a turn; more means that shard and hub keep each other busy for ever.
 const ROUNDS_MAX: usize = 1_000;
 
-/// What a node wants done outside.
+/// An effect for the world to carry out.
 #[derive(Debug)]
 pub enum Wanted {
-    /// Bytes for a client.
     Bytes(Link, Vec<u8>),
     /// Close a client's connection, after the bytes.
     Close(Link),
-    /// A frame for a peer.
     Frame(NodeId, PeerFrame),
-    /// The link to a peer is to be closed: it broke the rules.
+    /// Close the link to a peer that broke the protocol.
     Accuse(NodeId, String),
-    /// The link to a peer is to begin anew; without a peer all links.
+    /// Reopen the link to a peer, or all links.
     Relink(Option<NodeId>),
-    /// For the trace.
     Log(String),
     /// Documents of a shadow were published here: topic, JSON.
     Documents(String, Vec<u8>),
@@ -65,7 +62,6 @@ struct Conn {
     ended: bool,
 }
 
-/// The running process of a node.
 struct Process {
     shard: Shard,
     shadows: ShadowDriver,
@@ -73,7 +69,6 @@ struct Process {
     by_link: BTreeMap<Link, ConnId>,
 }
 
-/// What the hub reads again.
 struct StoredRows(Arc<Disk>);
 
 impl ShadowRows for StoredRows {
@@ -83,21 +78,15 @@ impl ShadowRows for StoredRows {
     }
 }
 
-/// A node, running or not.
 pub struct Node {
-    /// Index in the world.
     pub index: usize,
-    /// Its id.
     pub id: NodeId,
-    /// Its disk.
     pub disk: Arc<Disk>,
     /// How wrong its wall clock is.
     pub wall_offset_ms: i64,
     /// Counts its starts.
     pub boot: u64,
-    /// The end of a turn is planned.
     pub turn_planned: bool,
-    /// A sync is under way.
     pub syncing: bool,
     mutant: Option<Mutant>,
     process: Option<Process>,
@@ -121,7 +110,6 @@ impl Node {
         }
     }
 
-    /// Whether its process runs.
     pub fn is_up(&self) -> bool {
         self.process.is_some()
     }
@@ -133,7 +121,7 @@ impl Node {
         config.life = random;
         config.out_bytes_max = OUT_BYTES_MAX;
         config.queue_messages_max = QUEUE_MESSAGES_MAX;
-        // Nothing accepted is given up, so that the checkers may miss nothing.
+        // No accepted message is dropped, so the checkers can demand all of them.
         config.queue_full = vec![(TopicFilter::new("#").expect("a filter"), QueueFull::Refuse)];
         config.outbox_messages_max = OUTBOX_MESSAGES_MAX;
         let store: Arc<dyn Store> = self.disk.clone();
@@ -172,12 +160,11 @@ impl Node {
         (self.turn_planned, self.syncing) = (false, false);
     }
 
-    /// The disk has these rows now. The node is not running.
+    /// Replaces the rows of a stopped node.
     pub fn put_back(&mut self, store_id: u64, rows: &outpost_store::memory::Rows) {
         self.disk = Disk::with_rows(store_id, rows);
     }
 
-    /// A client's connection arrives.
     pub fn accept(&mut self, link: Link, now: Now) {
         let Some(process) = self.process.as_mut() else { return };
         let origin = Origin {
@@ -194,7 +181,7 @@ impl Node {
         }
     }
 
-    /// Bytes of a client arrive. True when all of them were read, and do not wait until the node reads again.
+    /// Returns whether all bytes were read at once.
     pub fn receive(&mut self, link: Link, bytes: &[u8], now: Now) -> bool {
         let Some(process) = self.process.as_mut() else { return false };
         let Some(conn) = process.by_link.get(&link).copied() else { return false };
@@ -218,7 +205,6 @@ impl Node {
         process.forget_ended(conn, now);
     }
 
-    /// A client stops reading, or reads again.
     pub fn set_slow(&mut self, client: usize, is_slow: bool) {
         let Some(process) = self.process.as_mut() else { return };
         let conns: Vec<ConnId> =
@@ -231,7 +217,6 @@ impl Node {
         }
     }
 
-    /// The link to a peer is up or down.
     pub fn peer(&mut self, peer: NodeId, up: bool, now: Now) {
         let Some(process) = self.process.as_mut() else { return };
         if up {
@@ -245,7 +230,6 @@ impl Node {
         }
     }
 
-    /// A frame of a peer arrives.
     pub fn frame(&mut self, peer: NodeId, frame: PeerFrame, now: Now) {
         let Some(process) = self.process.as_mut() else { return };
         if let PeerFrame::Clock { ms, .. } = frame {
@@ -263,7 +247,6 @@ impl Node {
         }
     }
 
-    /// The wall clock was set.
     pub fn clock_set(&mut self, now: Now) {
         let Some(process) = self.process.as_mut() else { return };
         process.shard.handle_clock_set(now);
@@ -271,7 +254,6 @@ impl Node {
         self.wanted.push_back(Wanted::Relink(None));
     }
 
-    /// Time passes.
     pub fn tick(&mut self, now: Now) {
         let Some(process) = self.process.as_mut() else { return };
         if process.shard.next_tick_ms().is_some_and(|due| due <= now.mono_ms) {
@@ -282,7 +264,6 @@ impl Node {
         }
     }
 
-    /// The disk has synced everything up to `upto`.
     pub fn synced(&mut self, upto: Lsn, now: Now) {
         let synced = self.disk.sync_to(upto);
         let Some(process) = self.process.as_mut() else { return };
@@ -291,7 +272,6 @@ impl Node {
         process.carry_out_actions(now, &mut self.wanted);
     }
 
-    /// Ends the turn, and says what is wanted outside.
     pub fn end_turn(&mut self, now: Now) -> Vec<Wanted> {
         self.turn_planned = false;
         if let Some(process) = self.process.as_mut() {
@@ -300,17 +280,14 @@ impl Node {
         self.wanted.drain(..).collect()
     }
 
-    /// Figures of the shard.
     pub fn stats(&self) -> Option<ShardStats> {
         self.process.as_ref().map(|process| process.shard.stats())
     }
 
-    /// Whether it has something of a client's session.
     pub fn has_session(&self, client_id: &str) -> bool {
         self.process.as_ref().is_some_and(|process| process.shard.queue(client_id).is_some())
     }
 
-    /// The hub.
     pub fn hub(&self) -> Option<&Hub> {
         self.process.as_ref().map(|process| process.shadows.hub())
     }
@@ -326,7 +303,6 @@ impl Node {
     }
 }
 
-/// The name of a node.
 pub fn name_of(index: usize) -> String {
     format!("edge-{}", index + 1)
 }
@@ -430,7 +406,7 @@ impl Process {
         self.shard.connection_lost(conn, now);
     }
 
-    /// Carries out what the shadow service asks for. True when there was something.
+    /// Returns whether the shadow service had any.
     fn carry_out_actions(&mut self, now: Now, wanted: &mut VecDeque<Wanted>) -> bool {
         let mut has_acted = false;
         while let Some(action) = self.shadows.poll_action() {

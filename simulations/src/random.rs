@@ -1,26 +1,24 @@
-//! Chance, all of it from one seed. Each part of the simulator throws its own random, so that they do not disturb each other.
+//! Seeded randomness. Each part of the simulator has its own stream, so that parts do not disturb
+//! each other.
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-/// A stream of chance.
 #[derive(Debug)]
 pub struct Random(ChaCha8Rng);
 
 impl Random {
-    /// The random of one part: the same seed and part always throw the same.
     pub fn new(seed: u64, part: u64) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(part);
         Self(rng)
     }
 
-    /// 64 random bits.
     pub fn bits(&mut self) -> u64 {
         self.0.next_u64()
     }
 
-    /// A number from `low` up to, but not, `high`; `low` when there is none.
+    /// In `low..high`; `low` if that is empty.
     pub fn range(&mut self, low: u64, high: u64) -> u64 {
         if high <= low { low } else { low + self.bits() % (high - low) }
     }

@@ -1,7 +1,7 @@
-//! Disks that are put back from a backup, or copied from one node to another, while everybody else went on.
+//! Disks restored from a backup or copied between nodes while the cluster runs.
 //!
-//! What a node had acknowledged since the backup is gone with its disk, unless it had passed it on: nobody is blamed for that
-//! (a [`Lost`] span). What it acknowledges afterwards counts like everything else.
+//! Messages acknowledged since the backup and not forwarded may be lost (a [`Lost`] span). Later
+//! acknowledgements hold as usual.
 
 use outpost_store::memory::Rows;
 
@@ -10,15 +10,14 @@ use crate::history::{History, Published, Subscribed};
 use crate::random::Random;
 use crate::world::{Happening, NODES, Stage, World};
 
-/// A copy of a disk has met the other nodes after this time: it starts, links come up, sessions go where they belong.
+/// Time for a node with a copied disk to start, link and hand over sessions.
 const MEETING: Micros = 5 * SECOND;
 
-/// The time a node's disk does not remember.
+/// A period lost from a node's disk.
 #[derive(Debug, Clone, Copy)]
 pub struct Lost {
-    /// Which node.
     pub node: usize,
-    /// Whose disk it has now.
+    /// The node that the disk comes from.
     pub of: usize,
     /// When the backup was made; 0 when the disk is another node's.
     pub from: Micros,
@@ -29,13 +28,11 @@ pub struct Lost {
 }
 
 impl Lost {
-    /// Whether the disk is a copy of another node's.
     fn is_copy(&self) -> bool {
         self.node != self.of
     }
 }
 
-/// What a node's disk was, and when.
 #[derive(Debug)]
 struct Backup {
     node: usize,
@@ -50,13 +47,12 @@ struct Backup {
 pub struct Restores {
     random: Random,
     pause: Micros,
-    /// Of a thousand backups those that go to another node.
+    /// Permille of backups restored on another node.
     copied: u64,
     backup: Option<Backup>,
 }
 
 impl Restores {
-    /// Draws it.
     pub fn new(seed: u64) -> Self {
         let mut random = Random::new(seed, 6);
         let pause = random.range(200, 4_000) * MS;
@@ -103,7 +99,7 @@ impl History {
         })
     }
 
-    /// A disk forgets what it had learnt since the backup.
+    /// Discards the records of a disk since the backup.
     fn forget(&mut self, lost: Lost) {
         let Lost { node, from, .. } = lost;
         self.lost.push(lost);

@@ -1,8 +1,8 @@
-//! Clients that come back at other nodes: when they do, and what is promised to them then (decision 0011).
+//! Clients that reconnect at other nodes, and their guarantees (decision 0011).
 //!
-//! Always: nothing acknowledged is lost, and in the end one node has the session. What is not promised depends on what the
-//! client has lived through: while its session is on its way (a [`Span`] of `moves`) new messages may come before older
-//! ones; and when it was at two nodes at once (a span of `blurs`), one with QoS 2 may come twice.
+//! Nothing acknowledged is lost, and in the end one node has the session. While a session moves (a
+//! [`Span`] of `moves`), messages may be reordered. While a client is at two nodes (`blurs`), QoS 2
+//! may arrive twice.
 
 use outpost_actors::record::{MigrationRecord, StateRecord, decode};
 use outpost_store::{Space, Store as _};
@@ -14,46 +14,41 @@ use crate::network::End;
 use crate::random::Random;
 use crate::world::{Happening, NODES, Stage, World};
 
-/// When everything was linked and quick for so long, a session is there when its client is let in.
+/// After this long without faults, a session arrives before its client's CONNACK.
 const CALM: Micros = 3 * SECOND;
 
-/// From one moment to another, or until now.
+/// Inclusive; without `to`, until now.
 #[derive(Debug, Clone, Copy)]
 pub struct Span {
-    /// Its first moment.
     pub from: Micros,
-    /// Its last.
     pub to: Option<Micros>,
     /// The client moved on before it was over.
     pub went_on: bool,
 }
 
 impl Span {
-    /// Whether one of these moments is in it.
     pub fn touches(&self, from: Micros, to: Micros) -> bool {
         self.from <= to && self.to.is_none_or(|end| end >= from)
     }
 }
 
-/// What a client has lived through at several nodes.
+/// A client's history across nodes.
 #[derive(Debug, Default)]
 pub struct Roaming {
-    /// It comes back at other nodes.
     pub roams: bool,
     /// While more than one node had something of its session.
     pub moves: Vec<Span>,
     /// While it may have been at two nodes at once.
     pub blurs: Vec<Span>,
-    /// The disk of its node was put back from a backup: it may be told that its session is new.
+    /// Its node's disk was restored, so its session may be gone.
     pub(crate) is_lost: bool,
-    /// How often it was told that it has no session where it had one.
+    /// CONNACKs without a session although the client had one.
     pub anew: u64,
     /// Where its last CONNECT went, when, and whether that was answered.
     asked: Option<(usize, Micros, bool)>,
 }
 
 impl Roaming {
-    /// It sends CONNECT to a node.
     pub fn connecting(&mut self, node: usize, at: Micros) {
         if let Some((.., answered)) = self.asked.filter(|(before, ..)| *before != node) {
             if let Some(span) = self.moves.last_mut().filter(|span| span.to.is_none()) {
@@ -69,12 +64,11 @@ impl Roaming {
         self.asked = Some((node, at, false));
     }
 
-    /// Whether its last CONNECT was answered.
     pub fn has_answer(&self) -> bool {
         self.asked.is_none_or(|(.., answered)| answered)
     }
 
-    /// The disk of its node forgets what it did since then.
+    /// Its node's disk has lost everything since `from`.
     pub fn lose(&mut self, from: Micros) {
         self.blurs.push(Span { from, to: None, went_on: false });
         self.is_lost = true;
@@ -92,12 +86,12 @@ impl Roaming {
         }
     }
 
-    /// Whether it may be at two nodes at once, as far as they know.
+    /// Whether it may be at two nodes at once.
     pub fn is_blurred(&self) -> bool {
         is_open(&self.blurs)
     }
 
-    /// Whether nobody can be blamed that its session is not there: it is on its way, and something was broken or slow.
+    /// Whether the session may be missing because a fault delays its move.
     fn may_find_none(&self, history: &History) -> bool {
         let asked_at = self.asked.map_or(0, |(_, at, _)| at);
         self.is_lost || is_open(&self.moves) && asked_at < history.calm_since + CALM
@@ -115,7 +109,7 @@ fn close(spans: &mut [Span], at: Micros) {
 }
 
 impl Client {
-    /// The server has answered its CONNECT; whether there is a session, and whether the client has one.
+    /// Compares the CONNACK's session flag with the client's state.
     pub(crate) fn welcomed(
         &mut self,
         (is_there, is_expected): (bool, bool),
@@ -134,8 +128,8 @@ impl Client {
         }
     }
 
-    /// It has to begin anew (MQTT-3.2.2-5): what was under way is in doubt, what it wants it asks for again. What it had at
-    /// the other node joins later.
+    /// Starts a new session (MQTT-3.2.2-5): publishes in flight become uncertain, and the client
+    /// subscribes again. The old session is merged later.
     fn begin_anew(&mut self, at: Micros, history: &mut History) {
         self.roaming.blur(at);
         self.roaming.anew += 1;
@@ -158,19 +152,17 @@ impl Client {
     }
 }
 
-/// Who roams in a run, and how often.
 #[derive(Debug)]
 pub struct Roams {
     random: Random,
-    /// Of a thousand clients whose sessions are kept.
+    /// Permille of durable clients.
     roamers: u64,
     pause: Micros,
-    /// Of a thousand moves those that do not wait until the node before has answered.
+    /// Permille of moves that do not wait for the previous node's answer.
     impatient: u64,
 }
 
 impl Roams {
-    /// Draws it.
     pub fn new(seed: u64, roam: bool) -> Self {
         let mut random = Random::new(seed, 5);
         let roamers = if roam { random.range(200, 1_000) } else { 0 };
@@ -191,7 +183,6 @@ impl World {
         self.clock.after(self.roams.pause, Happening::Roam);
     }
 
-    /// Some client turns up elsewhere.
     pub(crate) fn roam(&mut self) {
         if self.stage > Stage::Break {
             return;
@@ -222,7 +213,7 @@ impl World {
             self.plan_connect(client, delay);
             self.cut_client(client);
         } else {
-            // The node is never told.
+            // The node never notices.
             let link = (client, self.clients[client].link_number);
             if let Some(wire) = self.wires.get_mut(&link) {
                 (wire.cut_to_node, wire.cut_to_client) = (true, true);
@@ -241,7 +232,7 @@ impl World {
         }
     }
 
-    /// Each client is at one node, and that has a disk that remembers.
+    /// Called when each client is at one node with an intact disk.
     pub(crate) fn close_blurs(&mut self) {
         let at = self.clock.now();
         for client in &mut self.clients {
@@ -252,7 +243,7 @@ impl World {
         }
     }
 
-    /// All is well: everybody who roams does so once more, while everybody publishes.
+    /// Without faults, every roaming client moves once more while all publish.
     pub(crate) fn roam_calmly(&mut self) {
         self.close_blurs();
         for client in 0..self.clients.len() {
@@ -265,12 +256,10 @@ impl World {
         }
     }
 
-    /// Whether somebody roams in this run.
     pub(crate) fn has_roamers(&self) -> bool {
         self.clients.iter().any(|client| client.roaming.roams)
     }
 
-    /// What is broken now, or slow.
     pub(crate) fn note_calm(&mut self) {
         let at = self.clock.now();
         let is_broken = !self.faults.slow_disks.is_empty()
@@ -284,8 +273,7 @@ impl World {
         }
     }
 
-    /// Notes clients that are let in by a node which cannot ask another that has their sessions, and sessions that have come
-    /// where their clients are: no other node has anything of them.
+    /// Records clients admitted by a node that cannot reach their session, and completed moves.
     pub(crate) fn note_moves(&mut self) {
         let at = self.clock.now();
         for client in 0..self.clients.len() {
@@ -295,7 +283,7 @@ impl World {
             }
         }
         if self.nodes.iter().any(|node| !node.is_up()) {
-            // What a session was given before it came is not remembered by a process that was killed.
+            // A killed process loses its record of deliveries made before the session arrived.
             for client in &mut self.clients {
                 if is_open(&client.roaming.moves) {
                     client.roaming.blur(at);
@@ -312,7 +300,7 @@ impl World {
         }
     }
 
-    /// A client that asks to be let in, or is, may be at both sides of a cut.
+    /// A connecting or connected client may be on both sides of a partition.
     pub(crate) fn note_sides(&mut self, client: usize) {
         let (at, home) = (self.clock.now(), self.clients[client].profile.node);
         let name = format!("client-{client}");
@@ -339,7 +327,7 @@ impl World {
         self.nodes.iter().all(|node| node.has_session(&name) == (node.index == home))
     }
 
-    /// Whether the node a client is at waits for nothing of its session.
+    /// Whether the whole session has reached the client's node.
     fn is_all(&self, client: usize) -> bool {
         let home = &self.nodes[self.clients[client].profile.node];
         let key = format!("state/arrival/{}/client-{client}", home.id.0);
@@ -367,7 +355,6 @@ impl World {
             .collect()
     }
 
-    /// Whether all sessions that are kept are where their clients are, and nowhere else.
     pub(crate) fn are_all_home(&self) -> bool {
         let clients = self.clients.iter().filter(|client| client.profile.durable);
         clients.into_iter().all(|client| self.is_home(client.profile.index))

@@ -1,4 +1,5 @@
-//! What devices and applications do: subscribe, publish numbered messages, set and clear retained ones, write shadows.
+//! The workload: clients subscribe, publish numbered messages, set and clear retained ones, and
+//! write shadows.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +14,8 @@ use crate::history::{Published, ShadowWrite, Subscribed};
 use crate::random::Random;
 use crate::world::{Happening, NODES, Stage, World};
 
-/// Topics of ordinary messages.
 const TOPICS: [&str; 6] =
     ["plant/1/temp", "plant/1/state", "plant/2/temp", "yard/gate", "yard/gate/log", "alarm"];
-/// Filters drawn from.
 const FILTERS: [&str; 9] = [
     "plant/1/temp",
     "plant/+/temp",
@@ -31,16 +30,12 @@ const FILTERS: [&str; 9] = [
 /// Filters of share groups. Within a group they have no topic in common, so a message is due once to each.
 pub const SHARED: [&str; 4] =
     ["$share/w/plant/#", "$share/w/alarm", "$share/v/plant/1/+", "$share/v/yard/gate"];
-/// The groups.
 const GROUPS: [&str; 2] = ["w", "v"];
-/// Topics of retained messages.
 const RETAINED: [&str; 4] = ["keep/a", "keep/b", "keep/c/d", "plant/1/config"];
-/// Things with a shadow.
 const THINGS: [&str; 3] = ["lamp", "pump", "door"];
 /// Writes to shadows in a run: each adds a key, and a shadow holds 8 KB.
 const SHADOW_WRITES_MAX: usize = 60;
 
-/// The workload of a run.
 #[derive(Debug)]
 pub struct Workload {
     random: Random,
@@ -48,12 +43,10 @@ pub struct Workload {
     pause: Micros,
     shadow_writes: usize,
     burst_max: u64,
-    /// What the members of each group ask for.
     share_qos: [QoS; GROUPS.len()],
 }
 
 impl Workload {
-    /// Draws how much there is to do.
     pub fn new(seed: u64) -> Self {
         let mut random = Random::new(seed, 4);
         let (actions, pause) = (random.range(20, 90), random.range(10, 400) * MS);
@@ -63,7 +56,6 @@ impl Workload {
         Self { random, actions, pause, shadow_writes: 0, burst_max, share_qos }
     }
 
-    /// Nothing more will be wanted.
     pub fn is_done(&self) -> bool {
         self.actions == 0
     }
@@ -151,7 +143,7 @@ impl World {
         self.clock.after(delay, Happening::Work);
     }
 
-    /// At the end everybody publishes everywhere, to see that everybody hears.
+    /// Every client publishes on every topic, to check that all subscribers receive.
     pub(crate) fn probe(&mut self) {
         for client in 0..self.clients.len() {
             for topic in TOPICS {
@@ -220,7 +212,7 @@ impl World {
         self.workload.shadow_writes += 1;
         let random = &mut self.workload.random;
         let thing = random.index(THINGS.len());
-        // A thing's device is one client; everybody else only wishes.
+        // One client is a thing's device; the others only write `desired`.
         let is_device = client % THINGS.len() == thing;
         let section = if is_device && random.permille(700) { "reported" } else { "desired" };
         let topic = format!("$aws/things/{}/shadow/update", THINGS[thing]);
@@ -277,17 +269,15 @@ impl World {
     }
 }
 
-/// One for each topic of a client: the order of different ones is nobody's promise.
+/// Fixed for a client and topic, because order across QoS levels is not guaranteed.
 fn qos_of(client: usize, topic: &str) -> QoS {
     QoS::from_bits(((client + topic.len()) % 3) as u8).unwrap_or_default()
 }
 
-/// Whether a shared filter is one of this group's.
 pub fn is_of_group(filter: &str, group: &str) -> bool {
     TopicFilter::new(filter).is_ok_and(|filter| filter.share_group() == Some(group))
 }
 
-/// The shared filters that match a topic.
 pub fn shared_filters_of(topic: &str) -> Vec<String> {
     let matches = |filter: &&str| pattern_matches(TopicFilter::pattern_of(filter), topic);
     SHARED.into_iter().filter(matches).map(str::to_owned).collect()

@@ -1,4 +1,4 @@
-//! The world: everything that can happen, and the loop that lets it happen.
+//! The simulated world: its events and its loop.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,18 +17,15 @@ use crate::roaming::Roams;
 use crate::workload::Workload;
 use crate::{Mutant, Options, checkers};
 
-/// How many nodes there are.
 pub const NODES: usize = 3;
-/// How often a node's timers are looked at.
 const TICK: Micros = 20 * MS;
 /// How long after the faults everything must be at rest.
 const REST_WITHIN: Micros = 120 * SECOND;
 /// Steps of one run; more means something runs away.
 const STEPS_MAX: u64 = 3_000_000;
-/// After so many syncs what a node read is on disk: one was under way, and the batch may have been refused as busy once.
+/// Syncs until input is on disk: one may be running, and the batch may be refused as busy once.
 const SYNCS_OF_A_DISCONNECT: u8 = 3;
 
-/// What can happen.
 #[derive(Debug)]
 pub enum Happening {
     /// A node's timers.
@@ -37,9 +34,7 @@ pub enum Happening {
     Turn(usize, u64),
     /// A sync ends.
     Synced(usize, u64, Lsn),
-    /// A crashed node starts.
     Start(usize),
-    /// The nodes try to open their link.
     Dial(usize, usize),
     /// The link's end comes up: node, peer, number of the link.
     EndUp(usize, usize, u64),
@@ -49,13 +44,11 @@ pub enum Happening {
     Frame(usize, usize, usize, u64),
     /// The link was silent for too long.
     Silent(usize, usize, u64),
-    /// A client connects.
     Connect(usize),
     /// Its connection reaches the node.
     Accept(Link),
-    /// Bytes reach the node; the will they call off.
+    /// Bytes reach the node, with the will that they cancel.
     ToNode(Link, Vec<u8>, Option<usize>),
-    /// Bytes reach the client.
     ToClient(Link, Vec<u8>),
     /// The node notices that the connection is gone, in order or not.
     LostAtNode(Link, bool),
@@ -63,26 +56,22 @@ pub enum Happening {
     LostAtClient(Link),
     /// The client's keep-alive timer.
     Ping(Link),
-    /// Somebody wants something.
+    /// The next step of the workload.
     Work,
-    /// A fault strikes.
     Fault,
-    /// A client turns up at another node.
     Roam,
     /// A backup is made, or put back.
     Restore,
-    /// A fault ends: a name for what to undo, and where.
+    /// A fault ends at this node or client.
     Undo(Undo, usize),
-    /// Look whether everything is at rest.
+    /// Check whether everything is at rest.
     Look,
 }
 
-/// What ends by itself.
+/// Faults that end by themselves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Undo {
-    /// A slow disk.
     SlowDisk,
-    /// A tight disk.
     TightDisk,
     /// A client that does not read.
     SlowClient,
@@ -90,22 +79,19 @@ pub enum Undo {
     ClockAhead,
 }
 
-/// The way between a client and its node.
+/// The connection between a client and its node.
 #[derive(Debug, Default)]
 pub struct Wire {
-    /// The node.
     pub node: usize,
     /// When the last bytes arrive at the node.
     pub to_node: Micros,
     /// When the last bytes arrive at the client.
     pub to_client: Micros,
-    /// Nothing more arrives at the node.
     pub cut_to_node: bool,
-    /// Nothing more arrives at the client.
     pub cut_to_client: bool,
 }
 
-/// A will that was called off, perhaps only in memory.
+/// A cancelled will, perhaps cancelled only in memory.
 #[derive(Debug)]
 pub(crate) struct UnsyncedWill {
     pub(crate) node: usize,
@@ -114,22 +100,19 @@ pub(crate) struct UnsyncedWill {
     pub(crate) syncs: u8,
 }
 
-/// What the run is doing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
     /// Work under faults.
     Break,
     /// Everything is healed, work comes to its end.
     Heal,
-    /// Clients that roam do so once more, with nothing in their way.
+    /// Roaming clients move once more, without faults.
     Roam,
-    /// Each client publishes once more, to see that everybody is heard.
+    /// Each client publishes once more, to check delivery.
     Probe,
-    /// Everything is checked.
     Done,
 }
 
-/// See the module.
 pub struct World {
     pub(crate) options: Options,
     pub(crate) clock: Clock<Happening>,
@@ -149,11 +132,11 @@ pub struct World {
     pub(crate) net_random: Random,
     pub(crate) disk_random: Random,
     pub(crate) stage: Stage,
-    /// Interest that arrived and is not yet durable: (knower, wanter, filter).
+    /// Interest received but not yet durable: (node, peer, filter).
     pub(crate) interest_pending: BTreeSet<(usize, usize, String)>,
-    /// Wills that were called off by a DISCONNECT the node read.
+    /// Wills cancelled by a DISCONNECT that the node read.
     pub(crate) wills_off: BTreeSet<usize>,
-    /// Those of them that a crash of their node may still bring back: nothing tells a client that its DISCONNECT is on disk.
+    /// Cancelled wills that a crash may bring back, since DISCONNECT is not acknowledged.
     pub(crate) wills_unsynced: Vec<UnsyncedWill>,
     /// The last version of a shadow's documents, by node and topic.
     pub(crate) versions: BTreeMap<(usize, String), u64>,
@@ -162,7 +145,6 @@ pub struct World {
 }
 
 impl World {
-    /// The world of a seed, nothing has happened yet.
     pub fn new(seed: u64, options: Options) -> Self {
         let history = if options.trace { History::printing() } else { History::default() };
         let mut world = Self {
@@ -210,7 +192,6 @@ impl World {
         self.clock.at(self.faults.ends, Happening::Look);
     }
 
-    /// Lets everything happen, until all is checked.
     pub fn run(&mut self) {
         while self.stage < Stage::Done {
             let Some(happening) = self.clock.next(Micros::MAX - 1) else { break };
@@ -251,7 +232,6 @@ impl World {
         }
     }
 
-    /// The present as a node sees it.
     pub(crate) fn now_at(&self, node: usize) -> Now {
         self.clock.seen_with(self.nodes[node].wall_offset_ms)
     }
@@ -277,7 +257,7 @@ impl World {
         }
     }
 
-    /// What was handed in is handled to the end a little later, as the thread would.
+    /// Schedules the end of the turn a little later, as in the real thread.
     pub(crate) fn plan_turn(&mut self, node: usize) {
         let this = &mut self.nodes[node];
         if this.is_up() && !this.turn_planned {
@@ -322,7 +302,7 @@ impl World {
                 self.history.violation(at, text);
             }
             Wanted::Relink(peer) => {
-                // What came on these links in this turn was not taken any more.
+                // This turn's frames on these links were discarded.
                 self.interest_pending.retain(|(knower, ..)| *knower != node);
                 let is_meant = |other: &usize| peer.is_none_or(|id| self.nodes[*other].id == id);
                 let others: Vec<usize> =

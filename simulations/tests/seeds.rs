@@ -1,21 +1,18 @@
-//! Seeds: old failures, a stretch of fresh ones, equal runs for equal seeds, and planted bugs that must be found.
+//! Seeds: regressions, a fresh range, determinism, and planted bugs that must be found.
 
 use std::fmt::Write;
 
 use outpost_simulations::{Mutant, Options, Outcome, run};
 
-/// Seeds run in each test; `cargo sim` runs as many as one likes.
+/// Seeds run in each test.
 const FRESH: u64 = 250;
-/// Of runs in which clients roam.
 const ROAMING: u64 = 100;
-/// Such runs that failed once.
+/// Regression seeds.
 const ROAMING_MENDED: [u64; 12] = [162, 289, 545, 732, 773, 916, 939, 1209, 1220, 1896, 2611, 3296];
-/// Of runs in which disks are put back from backups.
 const RESTORING: u64 = 150;
-/// Such runs that failed once.
+/// Regression seeds.
 const RESTORING_MENDED: [u64; 15] =
     [324, 350, 383, 476, 544, 594, 613, 656, 853, 946, 1025, 1461, 1625, 2456, 2805];
-/// Seeds run twice.
 const TWICE: u64 = 50;
 /// A planted bug must show within so many seeds.
 const MUTANT_SEEDS: u64 = 1_000;
@@ -75,7 +72,7 @@ fn find(mutant: Mutant) -> Option<(u64, String)> {
     let options = Options { mutant: Some(mutant), ..Options::default() };
     (0..MUTANT_SEEDS).find_map(|seed| {
         let first = run(seed, options).violations.into_iter().next()?;
-        // What fails without the bug proves nothing.
+        // A seed that fails without the bug proves nothing.
         run(seed, Options::default()).violations.is_empty().then_some((seed, first))
     })
 }

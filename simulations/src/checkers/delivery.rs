@@ -1,4 +1,5 @@
-//! Nothing acknowledged is lost: whoever was durably subscribed when a message was sent has it.
+//! No acknowledged message is lost: every client that was durably subscribed when it was sent
+//! receives it.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +9,7 @@ use outpost_model::topic::pattern_matches;
 use crate::history::{Published, Subscribed};
 use crate::world::World;
 
-/// D1, D8 and, by the probes at the end, that interest is known everywhere.
+/// D1, D8. The final probes also check that interest has reached every node.
 pub fn check(world: &World) -> Vec<String> {
     let history = &world.history;
     let got: BTreeSet<(usize, usize)> =
@@ -40,7 +41,6 @@ pub fn check(world: &World) -> Vec<String> {
     found
 }
 
-/// Whether this subscriber must have got this message.
 fn is_due(publish: &Published, subscription: &Subscribed) -> bool {
     let (Some(sent), Some(_), Some(granted)) = (publish.sent, publish.acked, subscription.granted)
     else {

@@ -1,4 +1,4 @@
-//! QoS 2 arrives at most once for each publish at each receiver; a will that was called off never does.
+//! QoS 2 arrives at most once for each publish and receiver; a cancelled will never arrives.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +34,8 @@ pub fn check(world: &World) -> Vec<String> {
     found
 }
 
-/// Whether its receiver or its publisher may have been at two nodes at once: two nodes may have taken it, or owed it.
+/// Whether the receiver or publisher may have been at two nodes at once, so that both accepted or
+/// owed the message.
 pub(super) fn is_blurred(world: &World, delivery: &Delivered) -> bool {
     let publish = &world.history.publishes[delivery.number];
     let sent = publish.sent.unwrap_or_default();

@@ -1,10 +1,10 @@
-//! At rest nothing is owed any more, in memory and on disk: what remains would remain for ever.
+//! At rest no delivery is owed, in memory or on disk: a leftover would stay for ever.
 
 use outpost_store::Space;
 
 use crate::world::World;
 
-/// C5, and that rows go when their last receiver is done.
+/// C5. Rows are deleted when their last receiver is done.
 pub fn check(world: &World) -> Vec<String> {
     let mut found = Vec::new();
     for node in &world.nodes {
@@ -33,8 +33,8 @@ pub fn check(world: &World) -> Vec<String> {
     found
 }
 
-/// The packet id of a QoS 2 publish that its client has given up: it was told that it has no session. It ends with the
-/// session.
+/// The packet id of a QoS 2 publish that its client abandoned after a CONNACK without a session. It
+/// ends with the session.
 fn is_given_up(world: &World, space: Space, key: &[u8]) -> bool {
     let is_received_id = space == Space::Queues && key.get(8) == Some(&1);
     is_received_id && world.clients.iter().any(|client| !client.roaming.blurs.is_empty())

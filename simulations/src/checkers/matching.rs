@@ -1,4 +1,4 @@
-//! Nobody gets what he did not ask for.
+//! Clients receive only messages that they subscribed to.
 
 use outpost_model::TopicFilter;
 use outpost_model::topic::pattern_matches;
@@ -29,7 +29,8 @@ pub fn check(world: &World) -> Vec<String> {
     found
 }
 
-/// Whether the receiver may have been at two nodes at once: what it ended at one may have gone on at the other.
+/// Whether the receiver may have been at two nodes at once, so that an ended subscription continued
+/// at one.
 fn is_split(world: &World, subscription: &Subscribed, delivery: &Delivered) -> bool {
     let mut blurs = world.clients[delivery.client].roaming.blurs.iter();
     blurs.any(|blur| blur.touches(subscription.asked, delivery.at))

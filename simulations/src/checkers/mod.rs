@@ -1,4 +1,4 @@
-//! What must hold once everything is healed and at rest. One file an invariant; each adds to the violations.
+//! Invariants of a healed cluster at rest, one a file.
 
 mod delivery;
 mod exactly_once;
@@ -16,7 +16,6 @@ use crate::world::World;
 /// Violations of one invariant that are told; the others are the same story.
 const TOLD_MAX: usize = 3;
 
-/// Checks everything.
 pub fn check(world: &mut World) {
     let checkers: [fn(&World) -> Vec<String>; 10] = [
         delivery::check,

@@ -1,4 +1,4 @@
-//! What one client publishes on one topic arrives in the order it was published, apart from copies.
+//! A client's messages on one topic arrive in order, apart from duplicates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,9 +12,8 @@ use crate::world::World;
 /// Receiver and its session, publisher and its node, topic, QoS as published.
 type Flow<'a> = (usize, u32, (usize, usize), &'a str, QoS);
 
-/// D4 (MQTT 5, §4.6), for QoS 1 and 2: first copies come in the order in which their publisher sent them. A message it sent
-/// more than once may be the one of any sending: the first was refused, or lost in a crash before it was acknowledged, and
-/// later ones came through.
+/// D4 (MQTT 5, §4.6), for QoS 1 and 2: first copies arrive in sending order. Any sending of a
+/// repeated message counts, as the first may have been refused or lost unacknowledged.
 pub fn check(world: &World) -> Vec<String> {
     let history = &world.history;
     let mut flows: BTreeMap<Flow<'_>, (BTreeSet<usize>, u64)> = BTreeMap::new();
@@ -24,15 +23,15 @@ pub fn check(world: &World) -> Vec<String> {
         if publish.is_will || publish.qos == QoS::AtMostOnce || !was_there(world, delivery) {
             continue;
         }
-        // A publisher that went on at another node has two ways to its receivers.
+        // A publisher that changed nodes has two paths to its receivers.
         let Some(node) = publish.only_node().filter(|_| !is_on_its_way(world, delivery)) else {
             continue;
         };
         let from = (publish.client, node);
         let flow = (delivery.client, delivery.session, from, &*publish.topic, publish.qos);
         let (seen, newest) = flows.entry(flow).or_default();
-        // A copy may come late. One with QoS 0 may be missing, but it was a first one all the same; it does not queue, so
-        // after a change of subscription it may pass what was granted with a higher QoS before.
+        // A duplicate may be late. A QoS 0 delivery may be missing, but counts as a first copy. It
+        // is not queued, so it may overtake messages of a replaced subscription with a higher QoS.
         let is_first = seen.insert(delivery.number);
         if !is_first || delivery.qos == QoS::AtMostOnce {
             continue;
@@ -49,8 +48,8 @@ pub fn check(world: &World) -> Vec<String> {
     found
 }
 
-/// Whether the receiver was subscribed before the message was sent, and not as a member of a share group: those only get
-/// some, and what another member leaves comes late.
+/// Whether the receiver subscribed before the message was sent, outside a share group. Members get
+/// only some messages, and those of a departed member late.
 fn was_there(world: &World, delivery: &Delivered) -> bool {
     let sent = world.history.publishes[delivery.number].sent.unwrap_or_default();
     world.history.subscriptions.iter().any(|subscription| {
@@ -61,12 +60,12 @@ fn was_there(world: &World, delivery: &Delivered) -> bool {
     })
 }
 
-/// From one node to another where nothing is broken, with room for slow disks.
+/// Between healthy nodes, with room for slow disks.
 const TRANSIT: Micros = SECOND;
 
-/// Whether it was published while its receiver's session was on its way, or was itself on its way to where that was: it may
-/// come before what was published earlier, or after what was published later. What was queued then may come in another order
-/// when the client went on before it had all.
+/// Whether the message was published or in transit while its receiver's session moved, which may
+/// reorder it. Queued messages may also be reordered if the client moved again before receiving
+/// all.
 fn is_on_its_way(world: &World, delivery: &Delivered) -> bool {
     let publish = &world.history.publishes[delivery.number];
     let sent = publish.sent.unwrap_or_default();

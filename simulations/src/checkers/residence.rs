@@ -1,4 +1,4 @@
-//! At rest each client is one client: one node has its session, and all nodes say so.
+//! At rest one node has each client's session, and all nodes agree which.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +7,12 @@ use outpost_store::Space;
 
 use crate::world::World;
 
-/// Before the keys of small state.
+/// Key prefix of cluster state.
 const STATE: &[u8] = b"state/";
 
 type Entries = BTreeMap<Vec<u8>, (u64, u64, Option<Vec<u8>>)>;
 
-/// That sessions are where their clients are is part of being at rest.
+/// The test for rest already checks that sessions are at their clients' nodes.
 pub fn check(world: &World) -> Vec<String> {
     let mut found = Vec::new();
     let all: Vec<Entries> =

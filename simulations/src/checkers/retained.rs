@@ -1,5 +1,5 @@
-//! Every node has the same retained messages, none that an acknowledged later write of the same node replaced, and no trace
-//! of those that were removed: all have heard of it.
+//! All nodes have the same retained messages, without tombstones or messages replaced by a later
+//! acknowledged write on the same node.
 
 use std::collections::BTreeMap;
 
@@ -69,7 +69,7 @@ fn replaced(world: &World, slots: &Slots) -> Vec<String> {
         if history.is_taken_back(publish) {
             continue;
         }
-        // Whoever cleared it afterwards, acknowledged or not.
+        // Any later removal, acknowledged or not.
         let is_removal = |other: &Published| {
             let before = is_of_one_node(other, publish) && other.acked.is_some_and(|at| at < sent);
             other.clears && other.topic == publish.topic && other.sent.is_some() && !before
@@ -99,7 +99,7 @@ fn replaced(world: &World, slots: &Slots) -> Vec<String> {
     found
 }
 
-/// Whether both were taken by the same node: those of different ones are ordered by clocks.
+/// Messages accepted by different nodes are ordered by clocks.
 fn is_of_one_node(one: &Published, other: &Published) -> bool {
     one.only_node().is_some_and(|node| other.only_node() == Some(node))
 }

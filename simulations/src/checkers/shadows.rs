@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::world::World;
 
-/// H1 and that nothing accepted is lost. H2 (versions) is watched while it runs.
+/// H1, and no accepted write is lost. H2 (versions) is checked during the run.
 pub fn check(world: &World) -> Vec<String> {
     let mut found = Vec::new();
     let prints: Vec<_> =

@@ -10,7 +10,8 @@ use crate::history::{Published, Subscribed};
 use crate::workload::{SHARED, is_of_group};
 use crate::world::World;
 
-/// Exactly once where nothing breaks; with QoS 2 never twice; and never not at all while somebody's session waits.
+/// Exactly once without faults, at most once with QoS 2, at least once while a member's session
+/// exists.
 pub fn check(world: &World) -> Vec<String> {
     SHARED.into_iter().flat_map(|filter| check_group(world, filter)).collect()
 }
@@ -63,13 +64,12 @@ fn check_group(world: &World, filter: &str) -> Vec<String> {
     found
 }
 
-/// How often it may come. A QoS 1 copy is allowed wherever something breaks.
+/// Most deliveries allowed. Any fault permits a QoS 1 duplicate.
 fn most(publish: &Published, members: &[&Subscribed]) -> u32 {
     let twice = publish.qos.min(members.first().map_or(QoS::AtMostOnce, |m| m.qos));
     if publish.probe || twice == QoS::ExactlyOnce { 1 } else { u32::MAX }
 }
 
-/// Whether a member must have got it.
 fn is_due(publish: &Published, members: &[&Subscribed]) -> bool {
     let (Some(sent), Some(_)) = (publish.sent, publish.acked) else { return false };
     let waits = |member: &&&Subscribed| {
@@ -79,8 +79,8 @@ fn is_due(publish: &Published, members: &[&Subscribed]) -> bool {
     if !members.iter().any(|member| waits(&member)) {
         return false;
     }
-    // A member that is not kept takes with it what it was given when its node crashes; and what one of QoS 2 may have
-    // received is nobody else's when its session ends (MQTT-4.8.2-5).
+    // A non-durable member loses its messages when its node crashes. A QoS 2 message that a member
+    // may have received is not reassigned when its session ends (MQTT-4.8.2-5).
     let kept = members.iter().all(|member| member.durable);
     let twice = publish.qos == QoS::ExactlyOnce && members[0].qos == QoS::ExactlyOnce;
     publish.probe || (kept && !(twice && members.iter().any(|member| member.ended.is_some())))
