@@ -69,14 +69,13 @@ use crate::{
     BACKLOG_BYTES_DEFAULT, Batch, Listener, Lsn, ReadError, Row, Space, Stall, Store, SubmitError,
 };
 
-/// Default of [`Options::reserve_bytes`].
 pub const RESERVE_BYTES_DEFAULT: u64 = 16 * 1024 * 1024;
 
 /// Longest wait for a poisoned engine at closing. A healthy engine is awaited without a limit, as its backlog is
 /// bounded.
 pub const CLOSE_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Settings of a [`DiskStore`]. The defaults suit a small edge node.
+/// The defaults suit a small edge node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Options {
     /// Bytes accepted but not synced before a submit returns busy, see [`BACKLOG_BYTES_DEFAULT`]. An empty backlog
@@ -133,7 +132,7 @@ impl Default for Options {
     }
 }
 
-/// A [`Store`] on disk. Dropping it syncs all submitted batches and releases the directory.
+/// Dropping the store syncs all submitted batches and releases the directory.
 pub struct DiskStore {
     engine: Arc<Slot>,
     writer: Arc<Writer>,
@@ -161,10 +160,8 @@ struct Engine {
 struct Spaces(Vec<Keyspace>);
 
 impl DiskStore {
-    /// Opens the store in a directory; creates a missing one and quarantines one beyond repair. Blocks.
-    ///
-    /// # Errors
-    /// [`OpenError`]; the rows in the directory are unchanged.
+    /// Creates a missing store and quarantines one beyond repair. Blocks. An error leaves the rows
+    /// unchanged.
     pub fn open(path: impl AsRef<Path>, options: Options) -> Result<Self, OpenError> {
         let path = path.as_ref().to_owned();
         let opened = open::open(&path, &options)?;
@@ -233,12 +230,10 @@ impl DiskStore {
         losses
     }
 
-    /// The findings at opening.
     pub fn report(&self) -> &OpenReport {
         &self.report
     }
 
-    /// The directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -250,9 +245,6 @@ impl DiskStore {
 
     /// Bytes on disk without quarantined files. The journal counts with its reserved 64 MiB, mostly a hole in the
     /// file.
-    ///
-    /// # Errors
-    /// [`ReadError`] when the engine fails.
     pub fn disk_bytes(&self) -> Result<u64, ReadError> {
         let fail = |cause: String| ReadError { space: "all", cause };
         let engine = self.engine.read();

@@ -98,12 +98,9 @@ impl Space {
     }
 }
 
-/// One change to one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Op {
-    /// Sets the value of a key.
     Put(Space, Bytes, Bytes),
-    /// Deletes a key, if it exists.
     Delete(Space, Bytes),
 }
 
@@ -128,7 +125,6 @@ pub enum StoreEvent {
     Failed(String),
 }
 
-/// The reason for a stall.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stall {
     /// For lack of space, not because of a failing disk.
@@ -137,26 +133,19 @@ pub struct Stall {
     pub cause: String,
 }
 
-/// Receives [`StoreEvent`]s.
 pub type Listener = Arc<dyn Fn(StoreEvent) + Send + Sync>;
 
-/// A batch was not accepted. Nothing of it will be written.
+/// Nothing of the batch will be written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SubmitError {
     /// The backlog is full: the disk is slower than the writers. Try again after the next `Synced`.
     #[error(
         "the store's backlog is full ({waiting_bytes} bytes wait for the disk); nothing was written"
     )]
-    Busy {
-        /// Bytes accepted and not yet synced.
-        waiting_bytes: usize,
-    },
+    Busy { waiting_bytes: usize },
     /// A key is empty or longer than [`KEY_BYTES_MAX`].
     #[error("a key of {bytes} bytes cannot be stored (1 to {KEY_BYTES_MAX}); nothing was written")]
-    Key {
-        /// Its length.
-        bytes: usize,
-    },
+    Key { bytes: usize },
     /// The store has stopped after an error.
     #[error(
         "the store stopped after an error: {0}; nothing is written any more until it is reopened"
@@ -164,25 +153,18 @@ pub enum SubmitError {
     Failed(String),
 }
 
-/// A failed read.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot read {space} from the store: {cause}")]
 pub struct ReadError {
-    /// The key space.
     pub space: &'static str,
-    /// The engine's error.
     pub cause: String,
 }
 
-/// A key and its value.
 pub type Row = (Bytes, Bytes);
 
 /// Keyed, ordered, durable storage with group commit.
 pub trait Store: Send + Sync + 'static {
     /// Accepts a batch without waiting. It is durable when [`Store::synced`] reaches the returned number.
-    ///
-    /// # Errors
-    /// [`SubmitError`]; nothing of the batch is written.
     fn submit(&self, batch: Batch) -> Result<Lsn, SubmitError>;
 
     /// Every batch up to this number is durable.
@@ -192,15 +174,9 @@ pub trait Store: Send + Sync + 'static {
     fn listen(&self, listener: Listener);
 
     /// The durable value of a key. Batches above [`Store::synced`] may or may not be visible.
-    ///
-    /// # Errors
-    /// [`ReadError`] when the engine fails.
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, ReadError>;
 
     /// Up to `limit` rows whose key begins with `prefix` and is not below `from`, in key order.
-    ///
-    /// # Errors
-    /// [`ReadError`] when the engine fails.
     fn scan(
         &self,
         space: Space,
@@ -230,9 +206,6 @@ pub trait Store: Send + Sync + 'static {
     }
 
     /// Like [`Store::scan`], but returns only the keys, without copying values.
-    ///
-    /// # Errors
-    /// [`ReadError`] when the engine fails.
     fn scan_keys(
         &self,
         space: Space,
@@ -242,7 +215,6 @@ pub trait Store: Send + Sync + 'static {
     ) -> Result<Vec<Bytes>, ReadError>;
 }
 
-/// The size of a batch in the backlog.
 fn batch_bytes(batch: &Batch) -> usize {
     let op = |op: &Op| match op {
         Op::Put(_, key, value) => OP_BYTES + key.len() + value.len(),

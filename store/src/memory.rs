@@ -18,7 +18,6 @@ use crate::{
     STORE_ID_KEY, Space, Store, StoreEvent, SubmitError, batch_bytes, check_keys,
 };
 
-/// Faults of a [`MemoryStore`] and their times.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FaultPlan {
     /// Bytes accepted but not synced before a submit is refused as busy. Lower: every second batch is refused;
@@ -43,7 +42,6 @@ impl Default for FaultPlan {
     }
 }
 
-/// All rows of a store, by space and key.
 pub type Rows = BTreeMap<(Space, Bytes), Bytes>;
 
 /// A [`Store`] whose syncs and crashes are triggered by the test.
@@ -66,12 +64,11 @@ struct State {
 }
 
 impl MemoryStore {
-    /// An empty store. After a lost disk a node needs a store with another id.
+    /// After a lost disk a node needs a store with another id.
     pub fn new(store_id: u64) -> Self {
         Self::with_faults(store_id, FaultPlan::default())
     }
 
-    /// An empty store with planned faults.
     pub fn with_faults(store_id: u64, faults: FaultPlan) -> Self {
         let first = |key: &'static [u8], value: u64| {
             ((Space::Meta, Bytes::from_static(key)), Bytes::copy_from_slice(&value.to_be_bytes()))
@@ -90,7 +87,7 @@ impl MemoryStore {
         self.store_id
     }
 
-    /// Replaces the planned faults. Counts of submits and syncs continue.
+    /// Counts of submits and syncs continue.
     pub fn set_faults(&self, faults: FaultPlan) {
         self.state.lock().faults = faults;
     }

@@ -11,7 +11,6 @@ use crate::{Batch, KEY_BYTES_MAX, Lsn, Op, Row, Space, Store, StoreEvent, Submit
 
 /// A store under test, with the operations that the trait does not have.
 pub trait Bed {
-    /// The open store.
     fn store(&self) -> Arc<dyn Store>;
 
     /// Waits until all submitted batches are durable.

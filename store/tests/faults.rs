@@ -44,8 +44,8 @@ const CALLS: [&str; 10] = [
 ];
 const ERRORS: [&str; 3] = ["EIO", "ENOSPC", "EINTR"];
 
-/// Time for the disk to recover before the child closes the store. With ten builds on the machine, six failed syncs
-/// took longer than five seconds.
+/// Time for the disk to recover before the child closes the store. On a loaded machine six failed
+/// syncs can take over five seconds.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 #[test]
@@ -121,12 +121,10 @@ fn judge(folder: &Path, text: &str, what: &str) -> Outcome {
     outcome
 }
 
-/// Positions tested per call.
 fn places() -> usize {
     std::env::var("OUTPOST_FAULTS").ok().and_then(|n| n.parse().ok()).unwrap_or(1)
 }
 
-/// The library that shortens calls.
 fn short_calls(folder: &Path) -> Option<PathBuf> {
     let library = folder.join("short_calls.so");
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/short_calls.c");

@@ -48,10 +48,8 @@ pub(crate) struct Sent {
     pub(crate) since_ms: u64,
 }
 
-/// The decision on the next message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SendDecision {
-    /// Send it.
     Send,
     /// Send it while no other is unanswered.
     Alone,
@@ -59,7 +57,6 @@ pub(crate) enum SendDecision {
     Last,
     /// Keep it until this time: later messages may prove that the broker accepts others.
     Wait(u64),
-    /// Drop it.
     GiveUp,
 }
 
@@ -84,7 +81,6 @@ pub struct CloseHistory {
     suspects: BTreeMap<ByteString, Suspect>,
     /// The broker has answered a message on this link.
     works: bool,
-    /// The last link ended because of a message and worked otherwise.
     is_learning: bool,
     up_ms: u64,
     /// Consecutive short links that ended without a suspect.
@@ -118,7 +114,7 @@ impl CloseHistory {
         self.is_learning
     }
 
-    /// Whether there are no suspects, so that [`Self::decision`] is not needed.
+    /// If so, [`Self::decision`] is not needed.
     pub(crate) fn has_no_suspects(&self) -> bool {
         self.suspects.is_empty()
     }

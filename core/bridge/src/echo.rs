@@ -14,7 +14,6 @@ pub const NOTES_MAX: usize = 16_384;
 /// equal message of another client may be dropped when the echo never came.
 pub const ECHO_MS_MAX: u64 = 10_000;
 
-/// Recently sent messages.
 #[derive(Debug, Clone, Default)]
 pub struct Echo {
     counts: HashMap<u64, u32>,
@@ -22,7 +21,6 @@ pub struct Echo {
 }
 
 impl Echo {
-    /// Records a sent message.
     pub fn sent(&mut self, topic: &str, payload: &[u8], now_ms: u64) {
         self.forget(now_ms);
         if self.order.len() >= NOTES_MAX {

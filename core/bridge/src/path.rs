@@ -21,12 +21,10 @@ pub const HOPS_MAX: usize = 16;
 /// Remembered events. Lower: a late copy passes as a new message; higher: some 50 bytes each.
 pub const EVENTS_MAX: usize = 16_384;
 
-/// The result of the check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PathCheck {
     /// No bridge has carried the message, or the property is not valid.
     NoPath,
-    /// The message has been here before.
     Loop,
     /// The message has passed more than [`HOPS_MAX`] brokers.
     TooManyHops,
@@ -34,7 +32,6 @@ pub enum PathCheck {
     New(ByteString),
 }
 
-/// Checks the path of a message at the broker `own`.
 pub fn check_path(properties: Option<&MessageProperties>, own: &str) -> PathCheck {
     let Some(value) = properties.and_then(find) else { return PathCheck::NoPath };
     let mut words = value.split(' ');
@@ -79,7 +76,6 @@ pub struct SeenEvents {
 }
 
 impl SeenEvents {
-    /// Whether an event was received before.
     pub fn contains(&self, event: &ByteString) -> bool {
         self.known.contains(event)
     }

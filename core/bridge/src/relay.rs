@@ -40,11 +40,8 @@ pub const PARKED_MAX: usize = 4_096;
 /// Capabilities of the foreign broker on this link.
 #[derive(Debug, Clone)]
 pub struct Remote {
-    /// The protocol spoken with it.
     pub version: Version,
-    /// The highest QoS the broker accepts.
     pub qos_max: QoS,
-    /// Retained messages may be sent.
     pub retain: bool,
     /// The broker never returns our messages: no-local (5), or it recognises a bridge (3.1.1).
     pub no_local: bool,
@@ -52,12 +49,9 @@ pub struct Remote {
     pub session_present: bool,
 }
 
-/// The next action for the driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Send to this node.
     ToLocal(Packet),
-    /// Send to the foreign broker.
     ToRemote(Packet),
     /// Close the link. Unacknowledged messages are sent again on the next.
     Broken(String),
@@ -80,9 +74,7 @@ pub enum Fault {
 /// Knowledge of the foreign broker that outlives a link.
 #[derive(Debug, Default)]
 pub struct BrokerKnowledge {
-    /// Requested and refused subscriptions.
     pub subscriptions: Subscriptions,
-    /// Topics that make the broker close the link.
     pub close_history: CloseHistory,
 }
 
@@ -115,9 +107,7 @@ pub struct Counts {
     pub acked: u64,
     /// Messages refused for good: not authorized, or an unwanted topic.
     pub refused: u64,
-    /// Messages too large for the broker.
     pub too_large: u64,
-    /// Messages received from the broker.
     pub received: u64,
     /// Received QoS 1 and 2 messages that are on disk here and acknowledged.
     pub taken: u64,
@@ -141,7 +131,6 @@ pub struct Relay<'a> {
     remote: Remote,
     window: SendWindow,
     knowledge: BrokerKnowledge,
-    /// Sent and not acknowledged.
     in_flight: BTreeMap<PacketId, InFlight>,
     /// Sent with QoS 0, and whether a ping has followed.
     loose: VecDeque<(Sent, bool)>,
@@ -209,14 +198,12 @@ impl<'a> Relay<'a> {
         relay
     }
 
-    /// Adds the state of retained messages on both sides.
     #[must_use]
     pub fn with_retained(mut self, retained: &'a mut RetainedSync) -> Self {
         self.retained = Some(retained);
         self
     }
 
-    /// Adds what earlier links have shown.
     #[must_use]
     pub fn with_knowledge(mut self, mut knowledge: BrokerKnowledge, now_ms: u64) -> Self {
         knowledge.close_history.handle_up(now_ms);
@@ -224,7 +211,6 @@ impl<'a> Relay<'a> {
         self
     }
 
-    /// Current knowledge of the broker.
     pub fn knowledge(&self) -> &BrokerKnowledge {
         &self.knowledge
     }
@@ -234,7 +220,6 @@ impl<'a> Relay<'a> {
         std::mem::take(&mut self.knowledge)
     }
 
-    /// The state given to [`Relay::with_retained`].
     pub fn retained(&mut self) -> Option<&mut RetainedSync> {
         self.retained.as_deref_mut()
     }
@@ -255,7 +240,6 @@ impl<'a> Relay<'a> {
         self.open.is_empty() && self.parked.is_empty()
     }
 
-    /// Handles a packet from this node.
     pub fn handle_local(&mut self, packet: Packet, now_ms: u64) {
         match packet {
             Packet::Publish(publish) => {
@@ -303,7 +287,6 @@ impl<'a> Relay<'a> {
         }
     }
 
-    /// Handles a packet from the foreign broker.
     pub fn handle_remote(&mut self, packet: Packet, now_ms: u64) {
         match packet {
             Packet::Publish(publish) => self.incoming(publish, now_ms),
@@ -343,7 +326,6 @@ impl<'a> Relay<'a> {
         self.loose.iter_mut().for_each(|(_, is_pinged)| *is_pinged = true);
     }
 
-    /// The broker answered a ping.
     pub fn handle_pong(&mut self, took_ms: u64, now_ms: u64) {
         if let Some(retained) = &mut self.retained {
             retained.handle_pong();
@@ -357,7 +339,6 @@ impl<'a> Relay<'a> {
         self.send_waiting(now_ms);
     }
 
-    /// Handles elapsed time.
     pub fn handle_timeout(&mut self, now_ms: u64) {
         let subscriptions = &mut self.knowledge.subscriptions;
         if subscriptions.poll_timeout().is_some_and(|due_ms| due_ms <= now_ms) {
@@ -367,13 +348,11 @@ impl<'a> Relay<'a> {
         self.send_waiting(now_ms);
     }
 
-    /// Deadline for [`Relay::handle_timeout`].
     pub fn poll_timeout(&self) -> Option<u64> {
         let again_ms = self.knowledge.subscriptions.poll_timeout();
         self.wait_until_ms.into_iter().chain(again_ms).min()
     }
 
-    /// The next step, if any.
     pub fn poll_step(&mut self) -> Option<Step> {
         self.steps.pop_front()
     }
@@ -383,17 +362,14 @@ impl<'a> Relay<'a> {
         self.waiting.len() < WAITING_MAX
     }
 
-    /// Returns and resets the counters.
     pub fn take_counts(&mut self) -> Counts {
         std::mem::take(&mut self.counts)
     }
 
-    /// Messages sent and not acknowledged.
     pub fn in_flight(&self) -> usize {
         self.in_flight.len()
     }
 
-    /// Window and rate.
     pub fn window(&self) -> &SendWindow {
         &self.window
     }

@@ -35,7 +35,6 @@ pub type Value = Option<u64>;
 /// The last common state of a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Agreed {
-    /// Digest of the payload.
     pub digest: u64,
     /// The foreign broker was seen to have it. A broker need not retain an accepted message, and a message it never
     /// had cannot have been cleared there.
@@ -44,7 +43,6 @@ pub struct Agreed {
     pub kept: bool,
 }
 
-/// A retained message on its way to the foreign broker.
 #[derive(Debug, Clone, Copy)]
 struct Sent {
     value: Value,
@@ -88,7 +86,6 @@ pub struct RetainedSync {
 }
 
 impl RetainedSync {
-    /// Restores the agreed state.
     pub fn new(
         rules: Arc<Rules>,
         local_wins: bool,
@@ -282,7 +279,6 @@ impl RetainedSync {
         true
     }
 
-    /// A ping was sent.
     pub fn handle_ping(&mut self) {
         self.sent.values_mut().for_each(|sent| sent.pinged = true);
     }
@@ -296,7 +292,6 @@ impl RetainedSync {
         }
     }
 
-    /// Whether sent messages have not been confirmed by a ping.
     pub fn wants_ping(&self) -> bool {
         !self.sent.is_empty()
     }
@@ -321,7 +316,6 @@ impl RetainedSync {
         std::iter::from_fn(|| self.owed.pop_first()).map(|(topic, _)| topic).take(limit).collect()
     }
 
-    /// Whether [`Self::take_owed`] has topics.
     pub fn is_owing(&self) -> bool {
         !self.owed.is_empty()
     }
@@ -331,7 +325,6 @@ impl RetainedSync {
         self.sent.len() + self.unsure.len() + self.asked.len()
     }
 
-    /// Whether [`Self::questions`] has topics.
     pub fn is_unsure(&self) -> bool {
         !self.unsure.is_empty()
     }
@@ -473,7 +466,6 @@ fn value(payload: &[u8]) -> Value {
     (!payload.is_empty()).then(|| digest(payload))
 }
 
-/// The digest by which payloads are compared.
 pub fn digest(payload: &[u8]) -> u64 {
     xxh3_64(payload)
 }

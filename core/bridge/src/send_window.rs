@@ -16,7 +16,6 @@ const PROMPT_MS: u64 = 50;
 /// Burst after a pause, as time at the full rate.
 const BURST_MS: u64 = 250;
 
-/// Window and rate of one link.
 #[derive(Debug, Clone)]
 pub struct SendWindow {
     window: usize,
@@ -53,7 +52,7 @@ impl SendWindow {
         self.smooth_ms
     }
 
-    /// Records the answer to a message or a ping.
+    /// For answers to messages and pings.
     pub fn handle_answer(&mut self, took_ms: u64, now_ms: u64) {
         self.smooth_ms =
             if self.fastest_ms == u64::MAX { took_ms } else { (self.smooth_ms * 7 + took_ms) / 8 };

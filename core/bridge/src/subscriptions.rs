@@ -17,7 +17,7 @@ const AGAIN_MS: (u64, u64) = (10_000, 600_000);
 /// Refused filters named in a report; the rest is counted.
 const NAMED_MAX: usize = 3;
 
-/// The subscriptions of a bridge. Survives the links.
+/// Survives the links.
 #[derive(Debug, Default)]
 pub struct Subscriptions {
     /// In the order of the last request.
@@ -28,7 +28,7 @@ pub struct Subscriptions {
 }
 
 impl Subscriptions {
-    /// The request for these filters; `None` without filters.
+    /// `None` without filters.
     pub fn ask(&mut self, filters: Vec<(ByteString, SubscribeOptions)>) -> Option<Subscribe> {
         self.again_ms = None;
         self.asked.clone_from(&filters);

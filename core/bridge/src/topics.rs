@@ -4,14 +4,12 @@ use bytestring::ByteString;
 use outpost_model::topic::{TopicError, check_name};
 use outpost_model::{QoS, TopicFilter};
 
-/// The direction of messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Direction {
     /// From this node to the foreign broker.
     Out,
     /// From the foreign broker to this node.
     In,
-    /// Both.
     Both,
 }
 
@@ -21,24 +19,19 @@ pub enum Direction {
 pub struct Rule {
     /// A topic filter without the prefixes. Empty: the prefixes themselves, one topic each.
     pub pattern: String,
-    /// The direction.
     pub direction: Direction,
     /// The highest QoS for messages that cross.
     pub qos: QoS,
-    /// Prefix of the topics on this node.
     pub local_prefix: String,
-    /// Prefix of the topics at the foreign broker.
     pub remote_prefix: String,
 }
 
-/// An unusable rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RuleError {
     /// Both the pattern and a prefix are empty.
     Empty,
     /// Prefix and pattern form no topic filter.
     Filter(String, TopicError),
-    /// A prefix contains a wildcard.
     Wildcard(String),
     /// A shared subscription; a bridge has a queue of its own.
     Shared,
@@ -55,7 +48,6 @@ impl std::fmt::Display for RuleError {
     }
 }
 
-/// One direction of a rule.
 #[derive(Debug, Clone)]
 struct Way {
     from: TopicFilter,
@@ -72,10 +64,7 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// Checks the configured rules.
-    ///
-    /// # Errors
-    /// The index of the invalid rule, from 0, and the error.
+    /// The error has the index of the invalid rule, from 0.
     pub fn new(rules: &[Rule]) -> Result<Self, (usize, RuleError)> {
         let mut all = Self::default();
         for (index, rule) in rules.iter().enumerate() {
@@ -92,12 +81,10 @@ impl Rules {
         Ok(all)
     }
 
-    /// Subscriptions on this node.
     pub fn local_filters(&self) -> Vec<(ByteString, QoS)> {
         filters(&self.outgoing)
     }
 
-    /// Subscriptions at the foreign broker.
     pub fn remote_filters(&self) -> Vec<(ByteString, QoS)> {
         filters(&self.incoming)
     }

@@ -25,7 +25,6 @@ pub struct AdmissionLimits {
     pub address: u64,
 }
 
-/// The buckets of one listener.
 #[derive(Debug, Clone, Default)]
 pub struct Admission {
     limits: AdmissionLimits,
@@ -50,12 +49,10 @@ impl Admission {
         self.all.take(rate, 1, now_ms).map_or_else(|fast| fast.wait_ms, |()| 0)
     }
 
-    /// Whether there is a limit per address.
     pub fn counts_addresses(&self) -> bool {
         self.limits.address > 0
     }
 
-    /// Whether a connection from this address may stay.
     pub fn admits(&mut self, address: IpAddr, now_ms: u64) -> bool {
         if self.limits.address == 0 {
             return true;

@@ -15,7 +15,6 @@ pub fn jittered_ms(delay_ms: u64, random: u32) -> u64 {
     half + ((u128::from(spread) * (u128::from(random) + 1)) >> 32) as u64
 }
 
-/// Back-off of one operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Backoff {
     ms_min: u64,

@@ -14,7 +14,6 @@
 /// needed.
 pub const HYSTERESIS_PERCENT: u64 = 10;
 
-/// A consumer of memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(usize)]
 pub enum Class {
@@ -24,11 +23,9 @@ pub enum Class {
     Queues,
     /// Bytes on their way to and from clients, and held publishes.
     Buffers,
-    /// Retained messages.
     Retained,
     /// Accepted changes that are not on disk yet.
     Store,
-    /// Device shadows.
     Shadows,
     /// Messages for other nodes, kept in memory.
     Peers,
@@ -63,7 +60,6 @@ impl Class {
 /// Memory pressure. Each level includes the measures of the levels before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Pressure {
-    /// No measures.
     #[default]
     Calm,
     /// Publishers are read more slowly as use grows.
@@ -77,7 +73,6 @@ pub enum Pressure {
 }
 
 impl Pressure {
-    /// All levels, from the lowest.
     pub const ALL: [Self; 5] = [Self::Calm, Self::Slow, Self::Refuse, Self::Shed, Self::Closed];
 
     /// The name in metrics and logs.
@@ -116,7 +111,7 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// An empty account. A limit of 0 means none: there is never pressure.
+    /// A limit of 0 means none: there is never pressure.
     pub fn new(limit_bytes: u64) -> Self {
         let slow_from = limit_bytes / 100 * Pressure::Slow.begins_percent();
         let used = [0; Class::ALL.len()];
@@ -130,7 +125,6 @@ impl Budget {
         self.set(class, used.saturating_sub(before).saturating_add(now));
     }
 
-    /// Sets the total of a class.
     pub fn set(&mut self, class: Class, bytes: u64) {
         let before = std::mem::replace(&mut self.used[class as usize], bytes);
         self.total = self.total - u128::from(before) + u128::from(bytes);
@@ -158,22 +152,20 @@ impl Budget {
         self.pressure
     }
 
-    /// The limit in bytes; 0 means none.
+    /// 0 means none.
     pub fn limit_bytes(&self) -> u64 {
         self.limit_bytes
     }
 
-    /// Bytes used by one class.
     pub fn used(&self, class: Class) -> u64 {
         self.used[class as usize]
     }
 
-    /// Bytes used by all classes.
     pub fn used_bytes(&self) -> u64 {
         u64::try_from(self.total).unwrap_or(u64::MAX)
     }
 
-    /// Use in percent of the limit; may exceed 100.
+    /// May exceed 100.
     pub fn used_percent(&self) -> u64 {
         if self.limit_bytes == 0 {
             return 0;

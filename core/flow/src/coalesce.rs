@@ -36,7 +36,6 @@ const HARM_PERCENT: u64 = 75;
 /// Time without pauses after that.
 const AFTER_HARM_MS: u64 = 2_000;
 
-/// Chooses the pause after each turn.
 #[derive(Debug, Clone)]
 pub struct Coalescer {
     rest_us_max: u64,
@@ -58,7 +57,7 @@ struct Resting {
 }
 
 impl Coalescer {
-    /// Pauses last at most `rest_us_max` microseconds; 0 disables them.
+    /// 0 disables pauses.
     pub fn new(rest_us_max: u64) -> Self {
         Self { rest_us_max, since_ms: None, clients: 0, resting: None, free_until_ms: 0 }
     }
@@ -107,7 +106,6 @@ impl Coalescer {
 mod tests {
     use super::*;
 
-    /// Duration of a turn in this model.
     const TURN_US: u64 = 20;
 
     /// Clients that send regardless of answers, one each `every_us`. Returns pauses and turns.

@@ -39,7 +39,6 @@ pub struct TurnShare {
 }
 
 impl TurnShare {
-    /// Adds what was read.
     #[must_use]
     pub fn with(self, packets: usize, bytes: usize) -> Self {
         Self {
@@ -57,9 +56,7 @@ impl TurnShare {
 /// The amount read from a connection at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Quantum {
-    /// Packets.
     pub packets: usize,
-    /// Bytes read.
     pub bytes: usize,
 }
 

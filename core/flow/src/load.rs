@@ -1,6 +1,5 @@
 //! Load averages: events a minute over the last 1, 5 and 15 minutes, as Unix and Mosquitto count.
 
-/// The windows, in seconds.
 pub const WINDOWS_S: [u32; 3] = [60, 300, 900];
 
 /// Exponential moving averages of one counter, in events a minute, one for each of [`WINDOWS_S`].

@@ -58,13 +58,11 @@ pub struct PaceLimits {
 }
 
 impl PaceLimits {
-    /// Whether there is no limit at all.
     pub fn is_none(&self) -> bool {
         *self == Self::default()
     }
 }
 
-/// Pacing state of one publisher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Pace {
     /// The messages read so far are paid for at this time, in nanoseconds.
@@ -112,7 +110,6 @@ impl Pace {
         ahead_ms.max(self.turn_ms.saturating_sub(now_ms)).min(WAIT_MS_MAX)
     }
 
-    /// Whether the publisher has low priority.
     pub fn is_low(&self) -> bool {
         self.low
     }
@@ -137,7 +134,6 @@ impl Pace {
         }
     }
 
-    /// Evaluates a window with this rate.
     fn judge(&mut self, rate: u64, agreed: u64, now_ms: u64) {
         let counts = if self.low { rate <= agreed } else { rate * 100 > agreed * AGREED_PERCENT };
         if !counts {

@@ -13,12 +13,10 @@ pub const MARKS: [u64; 2] = [70, 90];
 /// Below this percentage the report is withdrawn.
 const LOW_MARK: u64 = 60;
 
-/// The limits. Whichever is reached first applies.
+/// The limit reached first applies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QuotaLimits {
-    /// Messages.
     pub messages: u64,
-    /// Bytes.
     pub bytes: u64,
 }
 
@@ -31,7 +29,6 @@ impl QuotaLimits {
     }
 }
 
-/// How full a quota is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum Level {
     /// Below the watermarks.
@@ -43,7 +40,6 @@ pub enum Level {
     Full,
 }
 
-/// Use of a quota.
 #[derive(Debug, Clone, Default)]
 pub struct Quota {
     messages: u64,
@@ -52,27 +48,23 @@ pub struct Quota {
 }
 
 impl Quota {
-    /// Messages in use.
     pub fn messages(&self) -> u64 {
         self.messages
     }
 
-    /// Bytes in use.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// How full the quota is.
     pub fn level(&self) -> Level {
         self.level
     }
 
-    /// Whether nothing more is admitted.
     pub fn is_full(&self) -> bool {
         self.level == Level::Full
     }
 
-    /// Adds a message of `bytes` bytes. Returns the level if it has changed.
+    /// Returns the level if it has changed.
     pub fn add(&mut self, limits: &QuotaLimits, bytes: u64) -> Option<Level> {
         self.messages += 1;
         self.bytes = self.bytes.saturating_add(bytes);
@@ -90,7 +82,7 @@ impl Quota {
         })
     }
 
-    /// Removes `messages` messages of `bytes` bytes in total. Returns the level if it has changed.
+    /// `bytes` is their total. Returns the level if it has changed.
     pub fn take(&mut self, limits: &QuotaLimits, messages: u64, bytes: u64) -> Option<Level> {
         self.messages = self.messages.saturating_sub(messages);
         self.bytes = self.bytes.saturating_sub(bytes);

@@ -19,7 +19,6 @@ pub const CAUSE_BYTES_MAX: usize = 256;
 /// Highest effective `intensity`: each failure in the window costs eight bytes.
 pub const INTENSITY_MAX: u32 = 256;
 
-/// Tolerated failures and the waits after them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestartPolicy {
     /// Failures tolerated within `window_ms`; one more leads to quarantine. At most [`INTENSITY_MAX`]. Lower: a brief
@@ -47,10 +46,8 @@ impl Default for RestartPolicy {
     }
 }
 
-/// The reaction to a failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RestartDecision {
-    /// Restart at once.
     RestartNow,
     /// Wait this many milliseconds; [`RestartState::handle_timeout`] reports the restart.
     RestartAfter(u64),
@@ -58,30 +55,23 @@ pub enum RestartDecision {
     Quarantine {
         /// Time of release on the caller's clock.
         until_ms: u64,
-        /// The last failure.
         cause: Arc<str>,
     },
 }
 
-/// The state for operators and metrics.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Health {
-    /// Running.
     Running,
     /// Failed, waiting for a restart.
     Restarting {
-        /// Time of the restart.
         at_ms: u64,
-        /// Cause of the last failure.
         cause: Arc<str>,
         /// Failures in the current window.
         failures: u32,
     },
     /// Failed too often, kept stopped.
     Quarantined {
-        /// Time of release.
         until_ms: u64,
-        /// Cause of the last failure.
         cause: Arc<str>,
         /// Failures since it last ran well.
         failures: u32,
@@ -119,13 +109,10 @@ enum Phase {
 }
 
 impl RestartState {
-    /// A record without failures.
     pub fn new(policy: Arc<RestartPolicy>) -> Self {
         Self { policy, trouble: None }
     }
 
-    /// Records an error or panic at `now_ms`.
-    ///
     /// A late report, during a wait, only raises the count.
     pub fn handle_failure(&mut self, cause: &str, now_ms: u64) -> RestartDecision {
         let policy = &*self.policy;
@@ -187,7 +174,6 @@ impl RestartState {
         true
     }
 
-    /// The current state.
     pub fn health(&self) -> Health {
         let Some(trouble) = &self.trouble else { return Health::Running };
         let cause = || Arc::clone(&trouble.cause);
@@ -204,12 +190,10 @@ impl RestartState {
         }
     }
 
-    /// Restarts in total.
     pub fn restarts(&self) -> u64 {
         self.trouble.as_ref().map_or(0, |t| t.restarts)
     }
 
-    /// Cause of the last failure, if there was one.
     pub fn last_cause(&self) -> Option<&str> {
         self.trouble.as_ref().map(|t| &*t.cause)
     }

@@ -22,7 +22,6 @@ pub struct TimerWheel {
     resume: Option<u32>,
     /// No entry is stored under an earlier tick; `u64::MAX`: the wheel is empty.
     soonest_tick: u64,
-    /// First entry of each slot.
     heads: Vec<u32>,
     entries: Vec<Entry>,
     len: usize,
@@ -55,22 +54,19 @@ impl TimerWheel {
         }
     }
 
-    /// Allocates entries for keys below `keys`.
     pub fn reserve(&mut self, keys: usize) {
         self.entries.reserve_exact(keys.saturating_sub(self.entries.len()));
     }
 
-    /// Number of deadlines.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there is no deadline.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Sets or moves the deadline of `key`. A deadline in the past expires at the next tick.
+    /// A deadline in the past expires at the next tick.
     pub fn set(&mut self, key: u32, deadline_ms: u64) {
         let deadline_ms = deadline_ms.min(u64::MAX - 1); // `u64::MAX` marks absence
         if let Some(entry) = self.entries.get_mut(key as usize)
@@ -82,7 +78,7 @@ impl TimerWheel {
         self.set_filed(key, deadline_ms);
     }
 
-    /// Removes the deadline of `key`. `false` when there was none.
+    /// `false` when there was none.
     pub fn cancel(&mut self, key: u32) -> bool {
         if self.deadline_ms(key).is_none() {
             return false;
@@ -92,7 +88,6 @@ impl TimerWheel {
         true
     }
 
-    /// The deadline of `key`, if any.
     pub fn deadline_ms(&self, key: u32) -> Option<u64> {
         self.entries.get(key as usize).filter(|e| e.filed_ms != u64::MAX).map(|e| e.deadline_ms)
     }

@@ -7,7 +7,6 @@ use std::fmt;
 const NS_PER_MS: u64 = 1_000_000;
 const NS_PER_S: u64 = 1_000_000_000;
 
-/// Units per second, and the burst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rate {
     /// Units (messages, bytes, …) per second. With zero nothing passes after the first burst.
@@ -28,7 +27,7 @@ impl Rate {
     }
 }
 
-/// The bucket has too few tokens. Nothing was taken.
+/// Nothing was taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TooFast {
     /// Wait until the same request passes; `u64::MAX`: it never will.
@@ -51,10 +50,7 @@ pub struct TokenBucket {
 }
 
 impl TokenBucket {
-    /// Takes `units` tokens.
-    ///
-    /// # Errors
-    /// [`TooFast`] when the bucket has fewer; then none is taken. More than `rate.burst` at once never passes.
+    /// Takes all `units` or none. More than `rate.burst` at once never passes.
     pub fn take(&mut self, rate: Rate, units: u64, now_ms: u64) -> Result<(), TooFast> {
         let now_ns = now_ms.saturating_mul(NS_PER_MS);
         if units > rate.burst {
@@ -72,7 +68,6 @@ impl TokenBucket {
         Ok(())
     }
 
-    /// Whether the bucket is full.
     pub fn is_full(&self, now_ms: u64) -> bool {
         self.full_ns <= now_ms.saturating_mul(NS_PER_MS)
     }

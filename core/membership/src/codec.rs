@@ -11,7 +11,6 @@ use crate::swim::Member;
 /// Longest node name in a packet.
 pub(crate) const NAME_BYTES_MAX: usize = 63;
 
-/// Encodes and decodes [`Member`]s for foca.
 #[derive(Debug, Clone)]
 pub(crate) struct MemberCodec {
     /// A packet for an unknown member is decoded as one for this node.
@@ -20,18 +19,13 @@ pub(crate) struct MemberCodec {
 
 /// A malformed gossip packet, or a full one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "the fields say what they are")]
 pub enum CodecError {
-    /// Ends too early.
     #[error("the packet ends too early")]
     Short,
-    /// An unknown tag.
     #[error("the packet has the unknown {what} {tag}")]
     Tag { what: &'static str, tag: u8 },
-    /// Not a node's name.
     #[error("the packet names a node that cannot exist")]
     Name,
-    /// No room left to write.
     #[error("the packet is full")]
     Full,
 }

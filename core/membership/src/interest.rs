@@ -39,7 +39,7 @@ struct Flags {
 }
 
 impl LocalInterest {
-    /// Adds a subscriber. Returns the frame for peers, if anything changes for them.
+    /// Returns the frame for peers, if anything changes for them.
     pub fn add(&mut self, pattern: &str, durable: bool) -> Option<PeerFrame> {
         let before = self.flags(pattern);
         let count = self.wanted.entry(pattern.to_owned()).or_default();
@@ -67,12 +67,10 @@ impl LocalInterest {
         self.told(pattern, before)
     }
 
-    /// Number of different filters.
     pub fn len(&self) -> usize {
         self.wanted.len()
     }
 
-    /// Whether there are no filters.
     pub fn is_empty(&self) -> bool {
         self.wanted.is_empty()
     }
@@ -135,7 +133,6 @@ pub struct PeerInterest {
     unconfirmed: BTreeSet<Arc<str>>,
 }
 
-/// The interest behind a filter.
 #[derive(Debug, PartialEq, Eq)]
 enum Want {
     /// Ordinary subscribers; `true`: a durable one.
@@ -144,7 +141,6 @@ enum Want {
     Share(Arc<str>),
 }
 
-/// A share group at a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ShareInterest {
     /// A persistent member accepts QoS 1 or 2 while disconnected.
@@ -156,13 +152,8 @@ pub struct ShareInterest {
 /// A peer's interest frame was rejected. Changes made before the error stay.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InterestError {
-    /// More filters than allowed.
     #[error("the peer has interest in more than {limit} filters; the rest was ignored")]
-    TooMany {
-        /// The limit in force.
-        limit: usize,
-    },
-    /// Not a topic filter.
+    TooMany { limit: usize },
     #[error("the peer wants {0:?}, which is not a topic filter")]
     BadFilter(String),
 }
@@ -174,16 +165,12 @@ impl Default for PeerInterest {
 }
 
 impl PeerInterest {
-    /// No interest yet, and at most `filters_max` filters.
     pub fn new(filters_max: usize) -> Self {
         let (wanted, unconfirmed) = (BTreeMap::new(), BTreeSet::new());
         Self { wanted, table: TopicTable::default(), filters_max, unconfirmed }
     }
 
-    /// Applies one of the three interest frames; ignores others.
-    ///
-    /// # Errors
-    /// [`InterestError`] for a rejected filter. The two sides disagree then: close the link.
+    /// Ignores frames other than interest. After an error the two sides disagree: close the link.
     pub fn apply(&mut self, frame: &PeerFrame) -> Result<(), InterestError> {
         match frame {
             PeerFrame::InterestAll(all) => {
@@ -249,12 +236,10 @@ impl PeerInterest {
         self.wanted.get(pattern).is_some_and(|flags| flags.durable)
     }
 
-    /// Number of filters.
     pub fn len(&self) -> usize {
         self.wanted.len()
     }
 
-    /// Whether there are no filters.
     pub fn is_empty(&self) -> bool {
         self.wanted.is_empty()
     }

@@ -20,7 +20,6 @@ pub const TAKEOVER_SEEN_MAX: usize = 65_536;
 /// The claim on a client id. The node that wrote it is the owner.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct SessionClaim {
-    /// The authenticated user of the session, if any.
     pub user: Option<String>,
     /// The client discards earlier sessions (Clean Start).
     pub discards: bool,
@@ -73,7 +72,6 @@ pub fn expected_from(claim: &SessionClaim, migration: Option<&Migration>) -> BTr
     silent.chain(&migration.came_from).copied().collect()
 }
 
-/// The action of a node with a session, given the claim on its client id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TakeoverAction {
     /// Keep the session: this node is the owner.
@@ -114,7 +112,7 @@ pub struct SeenMessages {
 }
 
 impl SeenMessages {
-    /// Records a message. `false`: it was recorded before.
+    /// `false`: it was recorded before.
     pub fn insert(&mut self, session: u64, id: MessageId) -> bool {
         if !self.ids.insert((session, id)) {
             return false;

@@ -36,7 +36,6 @@ pub struct AgeCorrection {
 }
 
 impl AgeCorrection {
-    /// The corrected stamp.
     pub fn correct(&self, stamp_ms: u64) -> u64 {
         if stamp_ms >= self.before_ms {
             return stamp_ms;
@@ -73,10 +72,8 @@ impl SavedAges {
     }
 }
 
-/// A change of the wall clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ClockSet {
-    /// The change in milliseconds.
     pub by_ms: i64,
     /// Start of this process on the former wall clock.
     pub since_wall_ms: u64,
@@ -143,17 +140,15 @@ impl AgeClock {
         Now { wall_ms: self.from_wall(now.wall_ms), ..now }
     }
 
-    /// Converts a wall-clock time to this clock.
     pub fn from_wall(&self, wall_ms: u64) -> u64 {
         wall_ms.saturating_add_signed(self.shift_ms.saturating_neg())
     }
 
-    /// Converts a time of this clock to the wall clock.
     pub fn to_wall(&self, ms: u64) -> u64 {
         ms.saturating_add_signed(self.shift_ms)
     }
 
-    /// Checks the wall clock for a change. Call this first for each new `now`.
+    /// Call this first for each new `now`.
     pub fn observe(&mut self, now: Now) -> Option<ClockSet> {
         let passed_ms = now.mono_ms.saturating_sub(self.last.mono_ms);
         let expected_ms = self.last.wall_ms.saturating_add(passed_ms);
@@ -214,7 +209,6 @@ impl AgeClock {
             .correct(corrected)
     }
 
-    /// Whether stamps on disk may need correction.
     pub fn has_corrections(&self) -> bool {
         self.correction_ms != 0 || !self.earlier.is_empty()
     }
@@ -264,7 +258,6 @@ mod tests {
     const MINUTE_MS: u64 = 60_000;
     const HOUR_MS: u64 = 60 * MINUTE_MS;
     const DAY_MS: u64 = 24 * HOUR_MS;
-    /// In 2026.
     const START_MS: u64 = 1_790_000_000_000;
 
     fn at(mono_ms: u64, wall_ms: u64) -> Now {

@@ -138,7 +138,6 @@ mod tests {
     const SECOND_MS: u64 = 1_000;
     const DAY_MS: u64 = 24 * 3_600 * SECOND_MS;
     const YEAR_MS: u64 = 365 * DAY_MS;
-    /// In 2026.
     const START_MS: u64 = 1_790_000_000_000;
     const LIMIT_MS: u64 = 60 * SECOND_MS;
 

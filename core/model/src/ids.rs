@@ -13,7 +13,6 @@ use sha2::{Digest, Sha256};
 pub struct NodeId(pub u64);
 
 impl NodeId {
-    /// The id of a node name.
     pub fn from_name(name: &str) -> Self {
         let digest = Sha256::digest(name.as_bytes());
         let mut first = [0; 8];
@@ -55,7 +54,7 @@ impl MessageId {
         out
     }
 
-    /// Reads what [`MessageId::to_bytes`] wrote; `None` unless there are exactly 16 bytes.
+    /// `None` unless there are exactly 16 bytes.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (node, seq) = (bytes.get(..8)?, bytes.get(8..)?);
         Some(Self {

@@ -25,7 +25,6 @@ pub use peer::{LwwPeer, OwnWrites, was_removed};
 /// Time and author of a write. Greater is later; two writes of one node never share a stamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LwwStamp {
-    /// Hybrid time at the writing node.
     pub hlc: Hlc,
     /// The writing node; breaks ties.
     pub node: NodeId,
@@ -34,13 +33,11 @@ pub struct LwwStamp {
 /// The last write of one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LwwEntry<V> {
-    /// Time and author.
     pub stamp: LwwStamp,
     /// `None` for a removal.
     pub value: Option<V>,
 }
 
-/// A replicated last-writer-wins map, see the module.
 #[derive(Debug, Clone)]
 pub struct LwwMap<K, V> {
     slots: BTreeMap<K, Slot<V>>,
@@ -57,12 +54,10 @@ struct Slot<V> {
     seq: u64,
 }
 
-/// The result of an accepted write.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Joined<V> {
     /// Its sequence number in the feed.
     pub seq: u64,
-    /// The former value.
     pub replaced: Option<V>,
 }
 
@@ -76,7 +71,6 @@ impl<K, V> Default for LwwMap<K, V> {
 /// Tombstones dropped by [`LwwMap::collect_some`].
 #[derive(Debug, PartialEq, Eq)]
 pub struct Collected<K> {
-    /// Their keys.
     pub keys: Vec<K>,
     /// How many of them, at the end, a peer may still have needed.
     pub too_early: usize,
@@ -94,7 +88,6 @@ impl<K: Ord, V: PartialEq> PartialEq for LwwMap<K, V> {
 }
 
 impl<K: Ord + Clone, V: Ord + Clone> LwwMap<K, V> {
-    /// The value of a key, unless it was removed.
     pub fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
     where
         K: Borrow<Q>,
@@ -126,17 +119,14 @@ impl<K: Ord + Clone, V: Ord + Clone> LwwMap<K, V> {
         self.slots.len() - self.tombstones.len()
     }
 
-    /// Whether the map has no keys.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Number of tombstones.
     pub fn tombstones(&self) -> usize {
         self.tombstones.len()
     }
 
-    /// Sequence number of the last change.
     pub fn last_seq(&self) -> u64 {
         self.last_seq
     }
@@ -219,7 +209,6 @@ impl<K: Ord + Clone, V: Ord + Clone> LwwMap<K, V> {
     }
 }
 
-/// Ordering of two writes of one key.
 fn rank<V>(entry: &LwwEntry<V>) -> (LwwStamp, bool, Option<&V>) {
     (entry.stamp, entry.value.is_none(), entry.value.as_ref())
 }

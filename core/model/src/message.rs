@@ -9,12 +9,9 @@ use crate::ids::MessageId;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[repr(u8)]
 pub enum QoS {
-    /// Sent once, never acknowledged.
     #[default]
     AtMostOnce = 0,
-    /// Acknowledged; may arrive twice.
     AtLeastOnce = 1,
-    /// Acknowledged twice; arrives exactly once.
     ExactlyOnce = 2,
 }
 
@@ -35,11 +32,8 @@ impl QoS {
 pub struct MessageProperties {
     /// Payload format indicator: `Some(true)` for UTF-8 text.
     pub payload_is_utf8: Option<bool>,
-    /// Content type, for example a MIME type.
     pub content_type: Option<ByteString>,
-    /// Topic for a response.
     pub response_topic: Option<ByteString>,
-    /// Correlates a response with its request.
     pub correlation_data: Option<Bytes>,
     /// User properties, in the order sent.
     pub user: Vec<(ByteString, ByteString)>,
@@ -48,15 +42,12 @@ pub struct MessageProperties {
 /// A message accepted by a node. Immutable and shared by all its receivers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Message {
-    /// The accepting node and its sequence number.
     pub id: MessageId,
     /// A valid topic name, see [`crate::topic::check_name`].
     pub topic: ByteString,
-    /// The payload.
     pub payload: Bytes,
     /// QoS of the publisher; a receiver gets the lower of this and its subscription's.
     pub qos: QoS,
-    /// Retain flag of the publisher.
     pub retain: bool,
     /// Present only when the publisher set any; most do not.
     pub properties: Option<Box<MessageProperties>>,

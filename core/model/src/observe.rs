@@ -1,15 +1,10 @@
 //! Figures of a node's parts. A part names its figures once, and a [`Meter`] writes them for people and for monitoring.
 
-/// The value of a figure.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Figure {
-    /// A count, a size or a time.
     Count(u64),
-    /// A difference, which may be negative.
     Difference(i64),
-    /// A number with decimals.
     Decimal(f64),
-    /// A state that holds or does not.
     Flag(bool),
 }
 
@@ -18,16 +13,13 @@ pub enum Figure {
 /// The name has the subject before the dot: `mqtt.sessions` is the metric `outpost_mqtt_sessions`. Names that end in
 /// `_total` count since the start; all others are the state at this moment.
 pub trait Meter {
-    /// Records a figure.
     fn record(&mut self, name: &str, value: Figure);
 
     /// Records a figure that has a value for each value of a label. It appears without any value too.
     fn record_by(&mut self, name: &str, label: &str, values: &[(&str, Figure)]);
 }
 
-/// A part with figures.
 pub trait Observe {
-    /// Records all figures as they are now.
     fn observe(&self, meter: &mut dyn Meter);
 }
 

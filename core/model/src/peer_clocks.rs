@@ -56,7 +56,6 @@ pub struct SetBack {
 }
 
 impl SetBack {
-    /// The error of the clock in milliseconds.
     pub fn by_ms(&self) -> u64 {
         self.by_ms
     }
@@ -91,7 +90,6 @@ mod tests {
 
     const SECOND_MS: u64 = 1_000;
     const HOUR_MS: u64 = 3_600 * SECOND_MS;
-    /// In 2026.
     const START_MS: u64 = 1_790_000_000_000;
     const PEER: NodeId = NodeId(7);
 

@@ -38,7 +38,6 @@ impl Hlc {
         Self(wall_ms.min((1 << 48) - 1) << 16)
     }
 
-    /// The millisecond part.
     pub fn ms(self) -> u64 {
         self.0 >> 16
     }
@@ -56,9 +55,7 @@ impl fmt::Display for Hlc {
     "stamp is {ahead_ms} ms ahead of this node's clock, the limit is {limit_ms} ms; it was refused"
 )]
 pub struct TooFarAhead {
-    /// How far the stamp is ahead.
     pub ahead_ms: u64,
-    /// The permitted distance.
     pub limit_ms: u64,
 }
 
@@ -76,12 +73,10 @@ pub struct HlcClock {
 }
 
 impl HlcClock {
-    /// A clock whose stamps are all above `floor`.
     pub fn new(floor: Hlc) -> Self {
         Self { last: floor, before_leap: floor, ..Self::default() }
     }
 
-    /// A new stamp.
     pub fn tick(&mut self, now: Now) -> Hlc {
         let stamp = Hlc::from_ms(self.look(now).stamp_ms(now));
         self.last = stamp.max(Hlc(self.last.0.saturating_add(1)));

@@ -16,7 +16,6 @@ pub enum TopicError {
     /// Holds U+0000 (MQTT-4.7.3-2).
     #[error("contains a NUL character")]
     Nul,
-    /// More than [`TOPIC_LEVELS_MAX`] levels.
     #[error("has more than {TOPIC_LEVELS_MAX} levels")]
     TooDeep,
     /// `+` or `#` in a name (MQTT-3.3.2-2).
@@ -31,9 +30,6 @@ pub enum TopicError {
 }
 
 /// Checks the topic name of a PUBLISH.
-///
-/// # Errors
-/// [`TopicError`] names the violated rule.
 pub fn check_name(name: &str) -> Result<(), TopicError> {
     if check_common(name)? & WILD != 0 { Err(TopicError::WildcardInName) } else { Ok(()) }
 }
@@ -77,9 +73,6 @@ pub struct TopicFilter {
 
 impl TopicFilter {
     /// Checks a filter from a SUBSCRIBE, `$share/<group>/<filter>` included.
-    ///
-    /// # Errors
-    /// [`TopicError`] names the violated rule.
     pub fn new(text: impl Into<ByteString>) -> Result<Self, TopicError> {
         let whole = text.into();
         let kinds = check_common(&whole)?;
@@ -110,7 +103,6 @@ impl TopicFilter {
         &self.whole
     }
 
-    /// The complete text, sharing its bytes.
     pub fn as_byte_string(&self) -> &ByteString {
         &self.whole
     }
@@ -126,12 +118,10 @@ impl TopicFilter {
         shared.map_or(whole, |(_, pattern)| pattern)
     }
 
-    /// The share group of a shared subscription.
     pub fn share_group(&self) -> Option<&str> {
         (self.start > 0).then(|| &self.whole["$share/".len()..self.start - 1])
     }
 
-    /// Whether the filter has no wildcards.
     pub fn is_exact(&self) -> bool {
         !self.pattern().contains(['+', '#'])
     }
@@ -177,7 +167,6 @@ mod tests {
     use super::*;
     use crate::TopicTable;
 
-    /// The single matcher and the table must agree with the expectation.
     fn check(pattern: &str, topic: &str, expected: bool) {
         let filter = TopicFilter::new(pattern).expect("a valid filter");
         assert_eq!(filter.matches(topic), expected, "{pattern} against {topic}");

@@ -12,14 +12,11 @@ use std::sync::Arc;
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 
-/// Marks an absent node.
 const NONE: u32 = u32::MAX;
 
 /// Smaller tables are not shrunk: it is not worth the work.
 const SHRINK_FROM: usize = 64;
 
-/// Filters and their subscribers.
-///
 /// `K` identifies a subscriber. A key may have many filters, and a filter many keys.
 #[derive(Debug)]
 pub struct TopicTable<K> {
@@ -40,12 +37,11 @@ impl<K: PartialEq> TopicTable<K> {
         self.filters
     }
 
-    /// Whether there are no subscribers.
     pub fn is_empty(&self) -> bool {
         self.filters == 0
     }
 
-    /// Adds a pair. `false` when it was there already. The text is shared with the caller.
+    /// `false` when it was there already. The text is shared with the caller.
     pub fn insert(&mut self, pattern: &Arc<str>, key: K) -> bool {
         let is_new = if is_exact(pattern) {
             self.exact.insert(pattern, key)
@@ -56,7 +52,7 @@ impl<K: PartialEq> TopicTable<K> {
         is_new
     }
 
-    /// Removes a pair. `false` when it was not there.
+    /// `false` when it was not there.
     pub fn remove(&mut self, pattern: &str, key: &K) -> bool {
         let was_there = if is_exact(pattern) {
             self.exact.remove(pattern, key)
@@ -241,7 +237,6 @@ struct Tree<K> {
 #[derive(Debug)]
 struct Node<K> {
     parent: u32,
-    /// The child for `+`.
     plus: u32,
     /// Number of children in the hash table.
     named: u32,
@@ -405,7 +400,6 @@ impl<K: PartialEq> Tree<K> {
         }
     }
 
-    /// Compacts the nodes and frees the remaining memory.
     fn compact(&mut self) {
         let mut moved = vec![NONE; self.nodes.len()];
         let mut next = 0;

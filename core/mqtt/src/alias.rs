@@ -3,7 +3,6 @@
 //! The client sets the size of the table. A full table replaces a topic that was not used for a round (second
 //! chance), so that frequent topics stay and single messages pass through.
 
-/// The form of a topic name in a PUBLISH.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Alias {
     /// The name alone: no alias is free.
@@ -32,7 +31,6 @@ impl SentAliases {
         (max > 0).then_some(Self { max, hand: 0, topics: Vec::new() })
     }
 
-    /// The form to send for this topic.
     pub fn find(&mut self, topic: &str) -> Alias {
         if topic.len() < NAME_BYTES_MIN {
             return Alias::None;
@@ -51,7 +49,6 @@ impl SentAliases {
         if std::mem::take(used) { Alias::None } else { Alias::New(index + 1) }
     }
 
-    /// Records that `alias` was sent for `topic`.
     pub fn set(&mut self, alias: u16, topic: &str) {
         let index = usize::from(alias.saturating_sub(1));
         // Copied, so that the topic does not keep its packet in memory.

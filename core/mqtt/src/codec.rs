@@ -44,7 +44,6 @@ impl Decoder {
         Self { version: None, from_client: true, auth: false, packet_max }
     }
 
-    /// For a client that has sent a CONNECT of this version.
     pub fn for_client(version: Version, packet_max: u32) -> Self {
         Self { version: Some(version), from_client: false, auth: true, packet_max }
     }
@@ -59,11 +58,9 @@ impl Decoder {
         self.version
     }
 
-    /// Takes a packet from the front of `input`. `Ok(None)`: more bytes are needed, and `input` is unchanged.
-    ///
-    /// # Errors
-    /// [`DecodeError`]; `input` and the decoder are unchanged, and the connection must be closed. Errors in the first
-    /// bytes are reported before the rest has arrived.
+    /// Takes a packet from the front of `input`. `Ok(None)`: more bytes are needed. Without a
+    /// packet, `input` and the decoder are unchanged. Errors in the first bytes are reported before
+    /// the rest has arrived.
     pub fn decode(&mut self, input: &mut &[u8]) -> Result<Option<Packet>, DecodeError> {
         let Some(header) = self.header(input)? else { return Ok(None) };
         let end = header.fixed_len + header.body_len;
@@ -257,11 +254,8 @@ pub fn encode(packet: &Packet, version: Version, out: &mut Vec<u8>) {
         .expect("the caller keeps to what the wire can carry");
 }
 
-/// Encodes a packet for a receiver that accepts at most `packet_max` bytes. If the packet is larger, first its user
-/// properties and then its reason string are omitted, except those of a message.
-///
-/// # Errors
-/// `TooLarge` when that is not enough; nothing was written.
+/// For a packet above `packet_max` bytes, omits first its user properties and then its reason
+/// string, except those of a message.
 pub fn encode_within(
     packet: &Packet,
     version: Version,

@@ -7,7 +7,6 @@ use crate::packet::ReasonCode;
 /// The packet types, by their number in the fixed header (MQTT 5, §2.1.2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
-#[allow(missing_docs, reason = "the names are the standard's own")]
 pub enum PacketKind {
     Connect = 1,
     Connack = 2,
@@ -73,36 +72,20 @@ impl fmt::Display for PacketKind {
     }
 }
 
-/// A packet was rejected. The input is unchanged, and the connection must be closed: the start of the next packet is
+/// The input is unchanged, and the connection must be closed: the start of the next packet is
 /// unknown, or the peer violates the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "the fields say what they are")]
 pub enum DecodeError {
     /// Malformed Packet (MQTT 5, §1.2).
     #[error("malformed {packet}: {field} {problem}")]
-    Malformed {
-        packet: PacketKind,
-        field: &'static str,
-        /// The problem with the field.
-        problem: &'static str,
-    },
+    Malformed { packet: PacketKind, field: &'static str, problem: &'static str },
     /// Protocol Error (MQTT 5, §1.2): well-formed, but not allowed.
     #[error("protocol error in {packet}: {field} {problem}")]
-    Protocol {
-        packet: PacketKind,
-        field: &'static str,
-        /// The problem with the field.
-        problem: &'static str,
-    },
+    Protocol { packet: PacketKind, field: &'static str, problem: &'static str },
     /// An error that is not answered: in a DISCONNECT, whose sender leaves, or a PINGREQ or PINGRESP with a body,
     /// which no MQTT client sends.
     #[error("refused {packet}: {field} {problem}")]
-    Unanswered {
-        packet: PacketKind,
-        field: &'static str,
-        /// The problem with the field.
-        problem: &'static str,
-    },
+    Unanswered { packet: PacketKind, field: &'static str, problem: &'static str },
     /// This packet type is not allowed now, or from this side, or at all (MQTT 5, §2.1.2, §3.1).
     #[error("a packet of type {kind} {problem}")]
     Unexpected {
@@ -117,17 +100,11 @@ pub enum DecodeError {
         size: u32,
         limit: u32,
     },
-    /// A list exceeds a limit of this codec.
     #[error("{packet} contains more than {limit} {what}")]
     TooMany { packet: PacketKind, what: &'static str, limit: usize },
     /// A well-formed topic name that is not accepted (MQTT 5, §3.14.2.1, code 0x90).
     #[error("{packet}: {field} {problem}")]
-    TopicName {
-        packet: PacketKind,
-        field: &'static str,
-        /// The problem with the field.
-        problem: &'static str,
-    },
+    TopicName { packet: PacketKind, field: &'static str, problem: &'static str },
     /// An invalid topic alias (MQTT 5, §3.3.2.3.4).
     #[error("PUBLISH: topic alias 0 is not permitted (MQTT-3.3.2-8)")]
     TopicAliasZero,
@@ -154,12 +131,11 @@ impl DecodeError {
     }
 }
 
-/// A packet exceeds the limit of its receiver. Nothing was written.
+/// Nothing was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the packet has {size} bytes and its receiver accepts {limit}; nothing was written")]
 pub struct TooLarge {
     /// Size of the packet, fixed header included, without the fields that may be omitted.
     pub size: usize,
-    /// The receiver's limit.
     pub limit: u32,
 }

@@ -4,7 +4,6 @@
 use crate::codec::{Decoder, encode};
 use crate::packet::Version;
 
-/// One CONNECT per protocol version.
 const CONNECTS: [(Version, &[u8]); 3] = [
     (Version::V3, b"\x10\x0F\x00\x06MQIsdp\x03\x02\x00\x0A\x00\x01p"),
     (Version::V4, b"\x10\x0D\x00\x04MQTT\x04\x02\x00\x0A\x00\x01p"),

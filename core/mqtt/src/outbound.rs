@@ -20,8 +20,8 @@ impl Outbound {
         Self((!cold.is_empty()).then(|| Box::new(Queue::from_disk(cold))))
     }
 
-    /// Adds a delivery. `durable`: its row is written already, and the delivery may stay on disk only. `waits`: it is
-    /// not sent before [`Outbound::handle_synced`].
+    /// `durable`: its row is written already, and the delivery may stay on disk only. `waits`: it
+    /// is not sent before [`Outbound::handle_synced`].
     pub fn push(&mut self, delivery: Delivery, durable: bool, waits: bool) {
         self.0.get_or_insert_default().push(delivery, durable, waits);
     }
@@ -36,7 +36,6 @@ impl Outbound {
         self.0.as_ref().map_or(receive_max > 0, |queue| queue.takes_at_once(seq, receive_max))
     }
 
-    /// Whether all deliveries have been sent on this connection.
     pub fn has_sent_all(&self) -> bool {
         self.0.as_ref().is_none_or(|queue| queue.has_sent_all())
     }
@@ -135,7 +134,7 @@ impl Outbound {
         self.0.as_mut()?.handle_pubrec(id)
     }
 
-    /// Handles PUBCOMP. Returns the delivery and its outcome; `None` when it was not released.
+    /// `None` when the delivery was not released.
     pub fn handle_pubcomp(&mut self, id: PacketId) -> Option<(Delivery, End)> {
         self.0.as_mut()?.handle_pubcomp(id)
     }
@@ -145,7 +144,6 @@ impl Outbound {
         self.0.as_ref().map_or(0, |queue| queue.slots.len())
     }
 
-    /// Deliveries sent and not completed.
     pub fn in_flight(&self) -> usize {
         self.0.as_ref().map_or(0, |queue| queue.in_flight)
     }
@@ -193,7 +191,6 @@ impl Outbound {
         self.0.as_mut()?.give_up_unsent(may_go)
     }
 
-    /// Frees unused memory.
     pub fn free_unused(&mut self) {
         if self.is_empty() {
             self.0 = None;

@@ -16,7 +16,6 @@ const SHARES: u64 = 51;
 
 const IDS_EACH: u64 = IDS / SHARES;
 
-/// The packet ids of one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PacketIdRange(u64);
 

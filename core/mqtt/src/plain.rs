@@ -14,7 +14,6 @@ pub const FIRST_BYTE_ACKED: u8 = FIRST_BYTE | 0b10;
 pub const FIRST_BYTE_OF_ACK: u8 = (PacketKind::Puback as u8) << 4;
 /// First two bytes of a successful PUBACK without properties (MQTT 5, §3.4.2.1).
 const ACK_HEAD: [u8; 2] = [FIRST_BYTE_OF_ACK, 2];
-/// Its length.
 pub const PLAIN_ACK_BYTES: usize = 4;
 
 /// The packet id of a plain PUBACK at the front of `input`.
@@ -25,7 +24,6 @@ pub fn plain_ack(input: &[u8]) -> Option<PacketId> {
     ([first, len] == ACK_HEAD).then_some(id)
 }
 
-/// A plain PUBACK.
 pub fn plain_ack_of(id: PacketId) -> [u8; PLAIN_ACK_BYTES] {
     let ([first, len], [high, low]) = (ACK_HEAD, id.get().to_be_bytes());
     [first, len, high, low]
@@ -40,9 +38,7 @@ pub struct PlainAcked<'a> {
     pub topic: &'a [u8],
     /// The sender's packet id.
     pub id: PacketId,
-    /// The payload.
     pub payload: &'a [u8],
-    /// Offset of the packet id.
     id_at: usize,
 }
 
@@ -68,11 +64,9 @@ impl<'a> PlainAcked<'a> {
 /// Consecutive plain PUBLISH packets of one topic, borrowed from the input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PlainRun<'a> {
-    /// All packets.
     pub frames: &'a [u8],
     /// Their number, at least one.
     pub count: usize,
-    /// Total length of the payloads.
     pub payload_bytes: usize,
     /// The bytes of the topic, unchecked. They are a valid name if they equal one.
     pub topic: &'a [u8],
@@ -132,7 +126,6 @@ impl<'a> Frame<'a> {
 
 /// A complete PUBLISH, parsed up to its topic.
 struct Body<'a> {
-    /// Length of the packet.
     len: usize,
     topic: &'a [u8],
     rest: &'a [u8],

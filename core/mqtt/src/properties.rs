@@ -138,7 +138,7 @@ impl PropertySet {
         self.0 & (1 << property as u8) != 0
     }
 
-    /// Adds a property; `false` when it was there already.
+    /// `false` when it was there already.
     fn add(&mut self, property: Property) -> bool {
         let new = !self.has(property);
         self.0 |= 1 << property as u8;
@@ -156,7 +156,6 @@ pub struct PropertyReader<'a> {
 }
 
 impl<'a> PropertyReader<'a> {
-    /// Takes the property block from the front of `packet`.
     pub fn new(packet: &mut Reader<'a>, allowed: PropertySet) -> Result<Self, DecodeError> {
         let length = packet.varint("property length")?;
         let values = packet.part(length as usize, "property length")?;
@@ -308,7 +307,6 @@ impl<'a> PropertyReader<'a> {
         self.values.binary(p.name()).map(Some)
     }
 
-    /// Appends a user property to `user`.
     pub fn user(&mut self, user: &mut UserProperties) -> Result<(), DecodeError> {
         self.users += 1;
         if self.users > USER_PROPERTIES_MAX {

@@ -4,7 +4,6 @@ use outpost_model::QoS;
 
 use crate::window::{Delivery, HOT_MAX};
 
-/// How far a delivery has been sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SendProgress {
     /// Never sent: it may expire, and goes out without DUP.
@@ -43,7 +42,6 @@ impl SentMark {
         Self::new(0, HOT_MAX as u8, upto)
     }
 
-    /// The same mark with another upper bound.
     #[must_use]
     pub fn upto(self, upto: u64) -> Self {
         Self { unsure_below: upto, ..self }

@@ -31,8 +31,8 @@ pub struct SessionLimits {
     pub receive_max: u16,
     /// Unacknowledged deliveries to a client, even if it allows more.
     pub in_flight_max: u16,
-    /// Largest accepted packet in bytes. The client is told, or it would send a larger one again and again, each time
-    /// ending the connection with 0x95. 268,435,455 means no limit and is not sent.
+    /// Largest accepted packet. Announced in CONNACK, or the client would repeat a larger one, each
+    /// time ending the connection with 0x95. 268,435,455 means no limit and is not sent.
     pub packet_bytes_max: u32,
     /// Topic aliases a client may use. Each costs the length of its topic in memory.
     pub topic_alias_max: u16,
@@ -59,20 +59,17 @@ impl Default for SessionLimits {
     }
 }
 
-/// An action for the shard. Their order matters.
+/// Actions for the shard, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     /// Send at once.
     Send(Packet),
     /// Send once all earlier writes of this session are durable.
     SendDurable(Packet),
-    /// Send a message to the client.
     Deliver {
-        /// The delivery.
         delivery: Delivery,
         /// Present for QoS 1 and 2.
         id: Option<PacketId>,
-        /// It may have been sent before.
         dup: bool,
     },
     /// Route a message of the client. With a packet id, answer with [`Session::handle_accepted`]. The packet id of a
@@ -85,12 +82,7 @@ pub enum Effect {
     /// Record that the client owns this QoS 2 delivery.
     Released(Delivery),
     /// A delivery is complete; delete it from disk.
-    Done {
-        /// The delivery.
-        delivery: Delivery,
-        /// Its outcome.
-        end: End,
-    },
+    Done { delivery: Delivery, end: End },
     /// Record that this QoS 2 packet id of the client is free again.
     Forgotten(PacketId),
     /// Load deliveries from disk: from this sequence number, at most this many.
@@ -106,7 +98,6 @@ pub enum Effect {
     Fail(ReasonCode, &'static str),
 }
 
-/// The outcome of a delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
     /// The client acknowledged it.
@@ -164,7 +155,6 @@ impl Received {
         self.0.as_mut().is_some_and(|ids| ids.remove(&id).is_some())
     }
 
-    /// Frees unused memory.
     fn free_unused(&mut self) {
         self.0.take_if(|ids| ids.is_empty());
     }
@@ -175,7 +165,6 @@ impl Received {
 pub struct Session {
     link: Option<Link>,
     received: Received,
-    /// Deliveries to the client.
     pub outbound: Outbound,
 }
 
@@ -197,7 +186,6 @@ impl Session {
         std::mem::take(&mut self.received).ids().collect()
     }
 
-    /// Whether a client is connected.
     pub fn is_connected(&self) -> bool {
         self.link.is_some()
     }
@@ -293,7 +281,7 @@ impl Session {
         self.transmit(now, fx);
     }
 
-    /// Adds a delivery. `durable`: its row is written, and the delivery may stay on disk only. `waits`: it is not
+    /// `durable`: its row is written, and the delivery may stay on disk only. `waits`: it is not
     /// sent before [`Session::handle_rows_synced`].
     pub fn handle_delivery(
         &mut self,
@@ -355,7 +343,6 @@ impl Session {
         self.transmit(now, fx);
     }
 
-    /// The answer to SUBSCRIBE.
     pub fn handle_subscribed(
         &mut self,
         packet_id: PacketId,
@@ -366,7 +353,6 @@ impl Session {
         fx.push(Effect::SendDurable(Packet::Suback(suback)));
     }
 
-    /// The answer to UNSUBSCRIBE.
     pub fn handle_unsubscribed(
         &mut self,
         packet_id: PacketId,

@@ -34,13 +34,10 @@ pub(crate) const IDS: u64 = 65_535;
 pub struct Delivery {
     /// Sequence number within the session; 0 for QoS 0.
     pub seq: u64,
-    /// The message, shared by all receivers.
     pub message: Arc<Message>,
     /// QoS of the delivery: the lower of published and granted.
     pub qos: QoS,
-    /// Retain flag of the delivery.
     pub retain: bool,
-    /// Identifiers of the matching subscriptions.
     pub subscription_ids: Vec<u32>,
     /// The shared subscription behind it, as the client wrote it: if this session ends, another member gets the
     /// message.
@@ -87,16 +84,11 @@ pub(crate) struct Slot {
     state: State,
 }
 
-/// The next packet for the client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Transmit {
-    /// Send a message.
     Publish {
-        /// The delivery.
         delivery: Delivery,
-        /// Its packet id.
         id: PacketId,
-        /// It may have been sent before.
         dup: bool,
     },
     /// Send PUBREL, perhaps again.
@@ -111,7 +103,6 @@ pub(crate) struct Queue {
     pub(crate) slots: VecDeque<Slot>,
     /// Number of deliveries at the front that another node had sent: they are out of sequence.
     restored: usize,
-    /// Number of held `slots`.
     held: usize,
     /// Sequence numbers on disk only, all above those in `slots`.
     pub(crate) cold: Range<u64>,

@@ -65,17 +65,14 @@ impl<'a> Reader<'a> {
         self.rest.starts_with(bytes)
     }
 
-    /// A Malformed Packet.
     pub fn malformed(&self, field: &'static str, problem: &'static str) -> DecodeError {
         DecodeError::Malformed { packet: self.packet, field, problem }
     }
 
-    /// An error that is not answered.
     pub fn unanswered(&self, field: &'static str, problem: &'static str) -> DecodeError {
         DecodeError::Unanswered { packet: self.packet, field, problem }
     }
 
-    /// A Protocol Error.
     pub fn protocol(&self, field: &'static str, problem: &'static str) -> DecodeError {
         DecodeError::Protocol { packet: self.packet, field, problem }
     }
@@ -200,7 +197,6 @@ impl<'a> Reader<'a> {
             .ok_or_else(|| self.protocol("packet identifier", "is 0 (MQTT-2.2.1-3)"))
     }
 
-    /// A reason code out of `allowed`.
     pub fn reason(&mut self, allowed: &[ReasonCode]) -> Result<ReasonCode, DecodeError> {
         let code = ReasonCode::from_byte(self.u8("reason code")?)
             .ok_or_else(|| self.protocol("reason code", "is not defined by the standard"))?;

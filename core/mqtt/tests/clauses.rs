@@ -20,7 +20,6 @@ fn refused(decoder: &Decoder, bytes: &str, reason: ReasonCode) -> DecodeError {
     error
 }
 
-/// Rejected without an answer.
 fn unanswered(decoder: &Decoder, bytes: &str) {
     let error = decoder.clone().decode(&mut &hex(bytes)[..]).expect_err(bytes);
     assert_eq!(error.reason(), None, "{bytes}: {error}");

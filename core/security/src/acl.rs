@@ -24,29 +24,19 @@ use tree::Tree;
 /// to `#` visits all denying rules in one turn of a shard, and loading takes seconds.
 pub const RULES_MAX: usize = 100_000;
 
-/// An ACL was not compiled. The one in force stays.
+/// The ACL in force stays.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AclError {
-    /// More than [`RULES_MAX`].
     #[error("the ACL has {0} rules, the limit is {RULES_MAX}; it was not loaded")]
     TooMany(usize),
-    /// A rule has an invalid filter.
     #[error("ACL rule {rule}: the filter {filter:?} {source}; the ACL was not loaded")]
-    Filter {
-        /// Index of the rule, from 0.
-        rule: usize,
-        /// As written.
-        filter: String,
-        /// What is wrong with it.
-        source: TopicError,
-    },
+    Filter { rule: usize, filter: String, source: TopicError },
     /// A rule has a shared subscription as its filter; rules apply to the topics below it.
     #[error("ACL rule {rule}: write the filter without $share/<group>/; the ACL was not loaded")]
     Shared {
         /// Index of the rule, from 0.
         rule: usize,
     },
-    /// An empty user, client or role, which never matches.
     #[error("ACL rule {rule}: an empty name in `who` matches no client; the ACL was not loaded")]
     EmptyWho {
         /// Index of the rule, from 0.
@@ -65,7 +55,6 @@ pub struct Subject {
     pub roles: Vec<ByteString>,
 }
 
-/// The requested action.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     /// Subscribe to a filter, or receive a message.
@@ -74,10 +63,8 @@ pub enum Action {
     Write,
 }
 
-/// The decision, with the rule behind it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Decision {
-    /// Whether access is allowed.
     pub allow: bool,
     /// Index of the deciding rule; `None`: no rule matches, and access is denied.
     pub rule: Option<usize>,
@@ -98,9 +85,6 @@ pub struct Acl {
 
 impl Acl {
     /// Checks and compiles a configuration.
-    ///
-    /// # Errors
-    /// [`AclError`] names the first invalid rule.
     pub fn compile(config: &AclConfig) -> Result<Self, AclError> {
         if config.rules.len() > RULES_MAX {
             return Err(AclError::TooMany(config.rules.len()));
@@ -115,12 +99,10 @@ impl Acl {
         Ok(acl)
     }
 
-    /// Number of rules.
     pub fn len(&self) -> usize {
         self.rules.len()
     }
 
-    /// Whether there are no rules.
     pub fn is_empty(&self) -> bool {
         self.rules.is_empty()
     }

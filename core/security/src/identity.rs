@@ -15,7 +15,6 @@ pub const DEVICE_ID_MAX: usize = 128;
 /// Larger certificates are not parsed; those of a cluster have about 500 bytes.
 pub const CERTIFICATE_BYTES_MAX: usize = 16 * 1024;
 
-/// The kind of holder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum IdentityKind {
     /// `spiffe://<cluster>/node/<name>`.
@@ -33,25 +32,21 @@ impl IdentityKind {
     }
 }
 
-/// The identity in a certificate.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Identity {
     /// The trust domain, which is the cluster's name.
     pub cluster: String,
-    /// Node or device.
     pub kind: IdentityKind,
     /// Node name or device id.
     pub name: String,
-    /// Start of validity in seconds since 1970.
+    /// Since 1970.
     pub not_before_s: i64,
-    /// End of validity in seconds since 1970.
+    /// Since 1970.
     pub not_after_s: i64,
 }
 
-/// A certificate without a valid identity.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
-    /// Larger than [`CERTIFICATE_BYTES_MAX`].
     #[error("the certificate has {0} bytes, more than {CERTIFICATE_BYTES_MAX}")]
     TooLarge(usize),
     /// No DER-encoded X.509 certificate, or extra bytes follow.
@@ -76,9 +71,6 @@ pub enum IdentityError {
 
 impl Identity {
     /// Reads a leaf certificate.
-    ///
-    /// # Errors
-    /// [`IdentityError`] names the violated rule.
     pub fn from_der(der: &[u8]) -> Result<Self, IdentityError> {
         if der.len() > CERTIFICATE_BYTES_MAX {
             return Err(IdentityError::TooLarge(der.len()));
@@ -101,7 +93,6 @@ impl Identity {
         })
     }
 
-    /// The URI as in the certificate.
     pub fn uri(&self) -> String {
         uri(&self.cluster, self.kind, &self.name)
     }
@@ -112,20 +103,19 @@ pub fn uri(cluster: &str, kind: IdentityKind, name: &str) -> String {
     format!("spiffe://{cluster}/{}/{name}", kind.word())
 }
 
-/// Whether this is a valid node name: 1 to 63 of `a`–`z`, `0`–`9` and `-`.
+/// 1 to 63 of `a`–`z`, `0`–`9` and `-`.
 pub fn is_node_name(name: &str) -> bool {
     (1..=NODE_NAME_MAX).contains(&name.len())
         && name.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-'))
 }
 
-/// Whether this is a valid cluster name: 1 to 63 of `a`–`z`, `0`–`9`, `-` and `.` (SPIFFE-ID §2.1, without `_`).
+/// 1 to 63 of `a`–`z`, `0`–`9`, `-` and `.` (SPIFFE-ID §2.1, without `_`).
 pub fn is_cluster_name(name: &str) -> bool {
     (1..=CLUSTER_NAME_MAX).contains(&name.len())
         && name.bytes().all(|b| matches!(b, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.'))
 }
 
-/// Whether this is a valid device id: 1 to 128 letters, digits, `-`, `_` and `.`, but not `.` or `..` (SPIFFE-ID
-/// §2.2).
+/// 1 to 128 letters, digits, `-`, `_` and `.`, but not `.` or `..` (SPIFFE-ID §2.2).
 pub fn is_device_id(id: &str) -> bool {
     (1..=DEVICE_ID_MAX).contains(&id.len())
         && id.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'))
@@ -172,7 +162,6 @@ fn split_uri(uri: &str) -> Option<(&str, IdentityKind, &str)> {
         .then_some((cluster, kind, name))
 }
 
-/// Shortens a foreign text for an error message.
 fn shortened(text: &str) -> String {
     text.chars().take(200).collect()
 }

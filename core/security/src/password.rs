@@ -16,30 +16,22 @@ pub const MEMORY_KIB_MAX: u32 = 256 * 1_024;
 /// Highest number of passes of a stored hash. Higher: one login takes seconds.
 pub const PASSES_MAX: u32 = 32;
 
-/// A password was not checked. Treat this as a refusal.
+/// Treat this as a refusal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "the fields say what they are")]
 pub enum PasswordError {
-    /// Not an Argon2 string in PHC format.
     #[error("the stored password is not an Argon2 string ($argon2id$…): {0}; it is not accepted")]
     Stored(password_hash::Error),
-    /// The hash needs more memory or passes than allowed.
     #[error(
         "the stored password asks for {memory_kib} KiB and {passes} passes, above {MEMORY_KIB_MAX} KiB or {PASSES_MAX}; it is not accepted"
     )]
     TooCostly { memory_kib: u32, passes: u32 },
-    /// The given password is too long.
     #[error("the password is longer than {PASSWORD_BYTES_MAX} bytes; it was refused unseen")]
     TooLong,
-    /// The hash function failed, for example for lack of memory.
     #[error("the password could not be hashed: {0}; it was refused")]
     Hash(password_hash::Error),
 }
 
 /// Whether `password` matches the hash `stored`. `Ok(false)`: wrong password.
-///
-/// # Errors
-/// [`PasswordError`]; treat every one as a refusal.
 pub fn verify(stored: &str, password: &[u8]) -> Result<bool, PasswordError> {
     if password.len() > PASSWORD_BYTES_MAX {
         return Err(PasswordError::TooLong);
@@ -66,10 +58,8 @@ pub fn verify(stored: &str, password: &[u8]) -> Result<bool, PasswordError> {
     }
 }
 
-/// The Argon2id hash of `password` (19 MiB, 2 passes). `salt`: 16 random bytes, new for each password.
-///
-/// # Errors
-/// [`PasswordError`] when the password is too long or the salt has not 8 to 48 bytes.
+/// Argon2id, 19 MiB, 2 passes. `salt`: 16 random bytes (8 to 48 are accepted), new for each
+/// password.
 pub fn hash(password: &[u8], salt: &[u8]) -> Result<String, PasswordError> {
     if password.len() > PASSWORD_BYTES_MAX {
         return Err(PasswordError::TooLong);

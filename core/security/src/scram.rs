@@ -29,7 +29,6 @@ pub const MESSAGE_BYTES_MAX: usize = 4_096;
 
 const KEY_BYTES: usize = digest::SHA256_OUTPUT_LEN;
 
-/// A failed exchange or an unusable verifier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ScramError {
     /// No message of RFC 5802, or one out of order.
@@ -39,10 +38,8 @@ pub enum ScramError {
     /// extension.
     #[error("the client requires {0}, which is not supported; it was not authenticated")]
     NotOffered(&'static str),
-    /// The proof is wrong.
     #[error("the client's proof is wrong; it was not authenticated")]
     WrongProof,
-    /// The stored verifier is malformed.
     #[error("the stored verifier is not SCRAM-SHA-256$ITERATIONS:SALT$STORED_KEY:SERVER_KEY: {0}")]
     Stored(&'static str),
     /// A password that SASLprep (RFC 4013) does not permit.
@@ -61,9 +58,6 @@ pub struct Verifier {
 
 impl Verifier {
     /// Creates the verifier of a password. `salt`: 16 random bytes, new for each password.
-    ///
-    /// # Errors
-    /// [`ScramError::Password`].
     pub fn new(password: &str, salt: &[u8], iterations: u32) -> Result<Self, ScramError> {
         let password = stringprep::saslprep(password).map_err(|_| ScramError::Password)?;
         let iterations = iterations.max(ITERATIONS_MIN);
@@ -91,7 +85,6 @@ impl Verifier {
         }
     }
 
-    /// Iterations the client has to run.
     pub fn iterations(&self) -> u32 {
         self.iterations
     }
@@ -161,9 +154,6 @@ impl fmt::Debug for Exchange {
 impl Exchange {
     /// Handles the client's first message and returns the answer. `server_nonce` is printable, without commas, and
     /// new for each exchange. `find` returns the verifier of a name, or a [`Verifier::decoy`] for an unknown one.
-    ///
-    /// # Errors
-    /// [`ScramError::Message`] and [`ScramError::NotOffered`].
     pub fn begin(
         message: &[u8],
         server_nonce: &str,
@@ -203,9 +193,6 @@ impl Exchange {
 
     /// Checks the proof in the client's last message. Returns the server's signature, which proves to the client that
     /// the server has the verifier.
-    ///
-    /// # Errors
-    /// [`ScramError::Message`] and [`ScramError::WrongProof`].
     pub fn finish(&self, message: &[u8]) -> Result<Vec<u8>, ScramError> {
         let text = as_text(message)?;
         let (unproved, proof) =

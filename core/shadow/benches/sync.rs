@@ -19,7 +19,6 @@ use serde_json::{Value, json};
 
 /// Earlier writes to each shadow, besides its creation.
 const WRITES_BEFORE: usize = 10;
-/// Number of documents for automerge.
 const DOCUMENTS: usize = 1_000;
 
 #[allow(clippy::print_stdout, reason = "it is what a bench is for")]

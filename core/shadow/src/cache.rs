@@ -44,18 +44,12 @@ pub trait ShadowRows: Send {
     fn read(&self, key: &[u8]) -> Option<Vec<u8>>;
 }
 
-/// The indexed facts of a shadow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Facts {
-    /// See [`Shadow::seq`].
     pub seq: u64,
-    /// See [`Shadow::version`].
     pub version: u64,
-    /// See [`Shadow::home`].
     pub home: Option<Home>,
-    /// See [`Shadow::full_digest`].
     pub digest: [u8; 16],
-    /// See [`Shadow::exists`].
     pub exists: bool,
     /// Whether any leaf is a tombstone.
     pub tombstones: bool,
@@ -71,7 +65,6 @@ pub(crate) struct Loaded {
     pub marks: bool,
 }
 
-/// The index and the cache, see the module.
 #[derive(Default)]
 pub(crate) struct ShadowCache {
     index: BTreeMap<ShadowKey, Facts>,
@@ -90,7 +83,6 @@ pub(crate) struct ShadowCache {
     damaged: RefCell<BTreeSet<ShadowKey>>,
 }
 
-/// A cached shadow.
 struct Hot {
     shadow: Arc<Shadow>,
     /// Time of the last use.
@@ -128,7 +120,7 @@ impl Loaded {
         out.u64(self.latest.0);
     }
 
-    /// Decodes the facts of a row. `None`: the row has none.
+    /// `None`: the row has no facts.
     fn decode(row: &[u8]) -> Result<Option<Self>, WireError> {
         let Some((flags, mut from)) = split(row)? else { return Ok(None) };
         let (digest, latest) = (from.array()?, Hlc(from.u64()?));
@@ -154,7 +146,6 @@ impl ShadowCache {
         self.index.is_empty()
     }
 
-    /// Number of existing shadows.
     pub fn existing(&self) -> usize {
         self.existing
     }
@@ -169,7 +160,6 @@ impl ShadowCache {
         self.reads.get()
     }
 
-    /// Facts from the index.
     pub fn facts(&self, key: &ShadowKey) -> Option<&Facts> {
         self.index.get(key)
     }
@@ -179,7 +169,6 @@ impl ShadowCache {
         self.index.iter()
     }
 
-    /// Facts of a range of keys.
     pub fn range(
         &self,
         bounds: (Bound<&ShadowKey>, Bound<&ShadowKey>),
@@ -247,7 +236,6 @@ impl ShadowCache {
         row.0
     }
 
-    /// Removes a shadow.
     pub fn remove(&mut self, key: &ShadowKey) -> Option<Facts> {
         self.hot.remove(key);
         let facts = self.index.remove(key)?;
@@ -307,7 +295,6 @@ impl ShadowCache {
         self.trim_at = self.hot_max.max(self.hot.len() + self.hot_max / LET_GO);
     }
 
-    /// Approximate total memory use.
     pub fn memory_bytes(&self) -> usize {
         let hot: usize = self.hot.values().map(|hot| hot.shadow.memory_bytes()).sum();
         self.index.len() * ENTRY_BYTES + 2 * self.name_bytes + hot

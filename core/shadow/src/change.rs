@@ -136,9 +136,6 @@ impl WireChange {
     }
 
     /// Rebuilds the change. May panic inside automerge for a hostile change: call under `catch_unwind`.
-    ///
-    /// # Errors
-    /// [`NotBuilt`]: a preceding change is missing, or the hash differs.
     pub fn to_change(&self, known: &Known) -> Result<automerge::Change, NotBuilt> {
         let deps = self.deps.iter().map(|dep| known.find(dep)).collect::<Option<_>>();
         let deps = deps.ok_or(NotBuilt::Early)?;
@@ -328,7 +325,6 @@ impl Put {
     }
 }
 
-/// A change could not be rebuilt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NotBuilt {
     /// A preceding change is missing.

@@ -32,7 +32,6 @@ pub const DOCUMENT_BYTES_MAX: usize = 128 << 10;
 
 static GENESIS: LazyLock<Epoch> = LazyLock::new(|| build_base(0, &Leaves::default()).0);
 
-/// Context of a local write.
 #[derive(Debug, Clone, Copy)]
 pub struct WriteContext {
     pub stamp: Stamp,
@@ -52,7 +51,6 @@ pub struct Epoch {
     pub base: [u8; 32],
 }
 
-/// The `desired` section of one shadow.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Desired {
     epoch: Epoch,
@@ -84,7 +82,6 @@ pub struct Part {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Merged {
-    /// Nothing was new.
     Unchanged,
     /// The peer's changes were added.
     Taken,
@@ -94,7 +91,7 @@ pub enum Merged {
     Incomplete,
 }
 
-/// A part that no correct node sends. The caller discards the scratch copy.
+/// The caller discards the scratch copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the desired document of a peer is invalid: {0}")]
 pub struct Unsound(pub &'static str);
@@ -326,7 +323,7 @@ impl Desired {
         huge
     }
 
-    /// Loads the document; `None` when the stored bytes are damaged.
+    /// `None` when the stored bytes are damaged.
     fn load(&self) -> Option<Automerge> {
         if self.document.is_empty() {
             return Some(build_base(0, &Leaves::default()).1);

@@ -25,7 +25,6 @@ const ROW_FORMAT: u8 = 2;
 /// Format of older releases: without [`Home::sure`], when every home had the owner's numbers, and without marks.
 const ROW_FORMAT_FIRST: u8 = 1;
 
-/// A shadow as stored on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shadow {
     /// The requested state, written by any client.
@@ -86,7 +85,6 @@ impl Shadow {
         self.touched > self.deleted
     }
 
-    /// Digest and version of the visible state.
     pub fn known(&self) -> Known {
         Known { digest: self.digest, version: self.version }
     }
@@ -458,7 +456,6 @@ fn sections(desired: Option<Value>, reported: Option<Value>) -> Value {
     )
 }
 
-/// Adds the client token.
 pub fn with_token(mut body: Value, token: Option<&str>) -> Value {
     if let (Value::Object(fields), Some(token)) = (&mut body, token) {
         fields.insert("clientToken".to_owned(), token.into());

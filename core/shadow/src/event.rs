@@ -5,9 +5,7 @@ use outpost_model::NodeId;
 use crate::key::ShadowKey;
 use crate::stamp::Stamp;
 
-/// An event for operators.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the fields say what they are")]
 pub enum Event {
     /// A write was accepted here.
     Written {
@@ -22,7 +20,6 @@ pub enum Event {
     Merged {
         key: ShadowKey,
         version: u64,
-        /// The peer that sent it.
         from: NodeId,
         /// Both sides had changes the other lacked.
         conflict: bool,
@@ -50,11 +47,7 @@ pub enum Event {
     /// A quarantine is over: close the link to the peer, so that both start again.
     QuarantineOver { peer: NodeId },
     /// The clock was ahead and is right again: the stamps of writes made meanwhile were corrected.
-    SetBack {
-        /// The error of the clock in milliseconds.
-        by_ms: u64,
-        shadows: usize,
-    },
+    SetBack { by_ms: u64, shadows: usize },
     /// A peer has read more of this node's feed than the disk holds: the disk is an old copy. A new feed was started.
     FeedRestarted,
 }

@@ -28,7 +28,7 @@ pub const WANTED_GONE_MAX: usize = 1 << 16;
 type Scratch = (Shadow, Merged, bool);
 
 impl Hub {
-    /// A link to a peer is up. Its frames may follow.
+    /// Frames of the peer may follow.
     pub fn peer_up(&mut self, peer: NodeId, now: Now) {
         self.mono_ms = now.mono_ms;
         self.keep_time(now);
@@ -76,10 +76,6 @@ impl Hub {
         self.finish();
     }
 
-    /// Handles a frame of a peer.
-    ///
-    /// # Errors
-    /// [`PeerError`] for an invalid frame. Nothing of it was applied; quarantine the peer.
     pub fn handle_peer_frame(
         &mut self,
         peer: NodeId,

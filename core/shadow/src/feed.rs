@@ -16,18 +16,15 @@ use crate::sync::{FRAME_BYTES_AIM, Frame};
 /// Items created in one round of sending, so that two peers at the same position do not load a document twice.
 type Made = BTreeMap<(u64, ShadowKey), Item>;
 
-/// The contents of one feed frame.
 #[derive(Default)]
 struct Collected {
     items: Vec<(ShadowKey, Item)>,
-    /// The sequence number of each item.
     seqs: Vec<u64>,
     /// The frame covers the feed up to here.
     upto: u64,
 }
 
 impl Hub {
-    /// Updates the quality of the link to a peer, which sets the pace of its backlog.
     pub fn handle_link_quality(&mut self, peer: NodeId, quality: LinkQuality, now: Now) {
         self.mono_ms = now.mono_ms;
         if let Some(known) = self.peers.get_mut(&peer).filter(|known| known.up) {

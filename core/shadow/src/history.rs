@@ -23,7 +23,6 @@ pub const CHANGES_SHOWN_MAX: usize = 32;
 /// Entries deleted at once above the configured limit. Higher: larger commits; lower: they stay for longer.
 const TRIMMED_AT_ONCE: usize = 1_024;
 
-/// One event in the life of a shadow.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     thing: String,
@@ -32,7 +31,6 @@ pub struct Entry {
     pub at_ms: u64,
     /// The resulting version.
     pub version: u64,
-    /// The kind of event.
     pub what: What,
     /// The requesting client, if known.
     pub client: Option<String>,
@@ -44,7 +42,6 @@ pub struct Entry {
     pub left_out: usize,
 }
 
-/// The kind of a history entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum What {
@@ -52,15 +49,12 @@ pub enum What {
     Written,
     /// An update was accepted while the shadow's home was unreachable.
     WrittenApart,
-    /// The shadow was deleted.
     Deleted,
-    /// A change from a peer was merged.
     Merged,
     /// A concurrent change from a peer was older and had no effect.
     Kept,
 }
 
-/// A changed value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
     /// `desired` or `reported` and the keys below it.
@@ -92,7 +86,6 @@ pub struct Reason {
     pub history: Vec<Entry>,
 }
 
-/// The entries of all shadows.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     entries: BTreeMap<u64, Entry>,

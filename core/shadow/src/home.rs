@@ -35,19 +35,15 @@ pub const HOME_REST_MS: u64 = 10_000;
 pub struct Home {
     /// Hybrid time of the change.
     pub term: u64,
-    /// The node.
     pub node: NodeId,
     /// The former owner of the numbers handed them over. Otherwise this node took over without contact, and uses its
     /// own slot until the old home is reached.
     pub sure: bool,
 }
 
-/// This node and its slot of version numbers.
 #[derive(Debug, Clone, Copy)]
 pub struct NodeSlot {
-    /// The node.
     pub node: NodeId,
-    /// Its slot.
     pub slot: u8,
 }
 
@@ -62,7 +58,6 @@ impl NodeSlot {
         }
     }
 
-    /// The numbers of this node's slot.
     pub fn slot(self) -> Class {
         if is_active(Mutation::ApartUsesOwnersNumbers) {
             Class::Owner
@@ -79,7 +74,6 @@ impl NodeSlot {
     }
 }
 
-/// The state of the old home in a takeover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PreviousHome {
     /// It may return: use numbers of the own slot until then.

@@ -30,7 +30,6 @@ use crate::sync::PEERS_MAX;
 use crate::version::SLOTS;
 use crate::wire::{Reader, WireError, Writer};
 
-/// Limits of a hub.
 #[derive(Debug, Clone)]
 pub struct Limits {
     /// Size of `desired` and `reported` together, as compact JSON. AWS IoT: 8 KB. Higher: one shadow may occupy more
@@ -108,18 +107,13 @@ pub struct Rules {
     pub policies: Policies,
 }
 
-/// Configuration of a hub.
 #[derive(Debug, Clone)]
 pub struct HubConfig {
-    /// This node.
     pub node: NodeId,
-    /// Its name, for display.
     pub node_name: String,
-    /// Limits.
     pub limits: Limits,
     /// Largest accepted lead of a peer's stamps over this node's clock.
     pub hlc_ahead_ms_max: u64,
-    /// Settings that differ from AWS.
     pub rules: Rules,
 }
 
@@ -140,15 +134,19 @@ pub enum Effect {
     Now(Output),
 }
 
-/// An output of the hub.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the fields say what they are")]
 pub enum Output {
     /// Publish a message to this node's subscribers. Peers publish `delta` and `documents` themselves after merging;
     /// `accepted` and `rejected` are published only where the request was made.
-    Publish { topic: String, payload: Vec<u8> },
+    Publish {
+        topic: String,
+        payload: Vec<u8>,
+    },
     /// Send a frame to a peer; drop it without a link.
-    ToPeer { peer: NodeId, frame: Vec<u8> },
+    ToPeer {
+        peer: NodeId,
+        frame: Vec<u8>,
+    },
     /// The result of [`Hub::handle_request`].
     Reply {
         id: u64,
@@ -156,42 +154,34 @@ pub enum Output {
         /// The accepted or rejected document.
         body: Vec<u8>,
     },
-    /// An event for log and metrics.
     Event(Event),
 }
 
-/// A row was not loaded. The hub is unchanged.
+/// The hub is unchanged.
 #[derive(Debug, thiserror::Error)]
 #[error("row {key:?} of the shadow space cannot be read: {cause}; it was skipped")]
 pub struct LoadError {
     /// The readable part of the row's key.
     pub key: String,
-    /// The error.
     #[source]
     pub cause: WireError,
 }
 
-/// A peer's frame was rejected. The hub is unchanged; quarantine the peer.
+/// The hub is unchanged; quarantine the peer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "the fields say what they are")]
 pub enum PeerError {
-    /// Malformed bytes.
     #[error("a frame of peer {peer} cannot be read: {cause}; nothing of it was used")]
     Wire {
         peer: NodeId,
-        /// The error.
         #[source]
         cause: WireError,
     },
-    /// The peer's clock is too far ahead.
     #[error("peer {peer} sends stamps from the future: {cause}; nothing of the frame was used")]
     Clock {
         peer: NodeId,
-        /// How far.
         #[source]
         cause: outpost_model::time::TooFarAhead,
     },
-    /// A document that no correct node sends.
     #[error("peer {peer} sent an invalid shadow {key:?}: {what}; nothing of the frame was used")]
     Unsound { peer: NodeId, key: ShadowKey, what: &'static str },
     /// More nodes than slots of version numbers.
@@ -214,7 +204,6 @@ pub struct HubStats {
     pub bytes: usize,
     /// Accepted writes.
     pub accepted: u64,
-    /// Rejected requests.
     pub rejected: u64,
     /// Writes accepted without contact to their home node.
     pub apart: u64,
@@ -228,15 +217,10 @@ pub struct HubStats {
     pub forwards_timed_out: u64,
     /// New epochs of desired documents caused by local writes.
     pub epochs: u64,
-    /// Tombstones dropped.
     pub tombstones_collected: u64,
-    /// Frames created for peers.
     pub frames_sent: u64,
-    /// Bytes in them.
     pub bytes_sent: u64,
-    /// Frames received from peers.
     pub frames_received: u64,
-    /// Frames rejected.
     pub frames_refused: u64,
     /// Times a backlog waited for its pace.
     pub paced: u64,
@@ -244,7 +228,6 @@ pub struct HubStats {
     pub pace_bytes_s: u64,
 }
 
-/// All shadows of one node, see the module.
 #[derive(Debug)]
 pub struct Hub {
     pub(crate) config: HubConfig,
@@ -294,7 +277,7 @@ pub(crate) const ROW_HISTORY: u8 = b'h';
 const ROW_OWN: &[u8] = b"own";
 
 impl Hub {
-    /// An empty hub. `incarnation` is random for each start; `hlc_floor` is the highest saved stamp (loaded rows
+    /// `incarnation` is random for each start; `hlc_floor` is the highest saved stamp (loaded rows
     /// raise it).
     pub fn new(config: HubConfig, incarnation: u64, hlc_floor: Hlc) -> Self {
         let mut actor = [0; 16];
@@ -353,9 +336,6 @@ impl Hub {
     }
 
     /// Loads a row of the store, before any other use of the hub.
-    ///
-    /// # Errors
-    /// [`LoadError`]: the row is damaged and was skipped.
     pub fn load_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
         self.try_load(key, value)
             .map_err(|cause| LoadError { key: String::from_utf8_lossy(key).into_owned(), cause })
@@ -439,7 +419,6 @@ impl Hub {
         self.shadows.facts(key).map(|facts| (facts.version, facts.home.map(|home| home.node)))
     }
 
-    /// The home of a shadow, if it has one.
     pub fn home(&self, key: &ShadowKey) -> Option<Home> {
         self.shadows.facts(key)?.home
     }
@@ -464,7 +443,7 @@ impl Hub {
         hash.finalize().into()
     }
 
-    /// Counters and sizes. Visits the shadows in memory.
+    /// Visits the shadows in memory.
     pub fn stats(&self) -> HubStats {
         HubStats {
             shadows: self.shadows.existing(),

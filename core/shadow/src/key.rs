@@ -14,14 +14,10 @@ pub struct ShadowKey {
     pub name: Option<String>,
 }
 
-/// The kind of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RequestKind {
-    /// Returns the document.
     Get,
-    /// Changes parts of the document.
     Update,
-    /// Deletes the shadow.
     Delete,
 }
 
@@ -55,22 +51,18 @@ pub fn parse_topic(topic: &str) -> Option<(ShadowKey, RequestKind)> {
 }
 
 impl ShadowKey {
-    /// The thing's classic shadow.
     pub fn classic(thing: &str) -> Self {
         Self { thing: thing.to_owned(), name: None }
     }
 
-    /// One of the thing's named shadows.
     pub fn named(thing: &str, name: &str) -> Self {
         Self { thing: thing.to_owned(), name: Some(name.to_owned()) }
     }
 
-    /// Whether both names are valid.
     pub fn is_valid(&self) -> bool {
         self.wrong_name().is_none()
     }
 
-    /// The error for an invalid name.
     pub fn wrong_name(&self) -> Option<&'static str> {
         if !is_name(&self.thing, THING_BYTES_MAX, "") {
             Some("Invalid thing name: it has 1 to 128 of a-z A-Z 0-9 : _ -")

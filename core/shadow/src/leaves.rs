@@ -28,7 +28,6 @@ const LEAF_MEMORY: usize = size_of::<Leaf>() + 32;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leaf {
     pub path: Box<str>,
-    /// Time and author.
     pub stamp: Stamp,
     /// JSON text of a scalar or an array; `None`: a tombstone.
     pub value: Option<Box<str>>,
@@ -77,7 +76,7 @@ impl Leaves {
         self.find(path).is_ok_and(|at| self.all[at].stamp == stamp)
     }
 
-    /// Applies a write. `true` when it changed anything.
+    /// `true` when it changed anything.
     pub fn join(&mut self, path: &str, stamp: Stamp, value: Option<&str>, seq: u64) -> bool {
         if let Ok(at) = self.find(path) {
             let have = &mut self.all[at];

@@ -18,7 +18,6 @@ thread_local! {
     static MOST: Cell<isize> = const { Cell::new(0) };
 }
 
-/// Resets the meter of this thread.
 pub fn reset() {
     LARGEST.set(0);
     LIVE.set(0);

@@ -1,11 +1,8 @@
 //! Mutations: deliberate bugs that the random schedules must find. They exist only in this crate's tests.
 
-/// A bug, named after its effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mutation {
-    /// A node without contact uses the owner's version numbers.
     ApartUsesOwnersNumbers,
-    /// After a takeover a node uses the owner's numbers before they are handed over.
     TakeoverUsesOwnersNumbers,
     /// A merge takes the higher of two numbers in every case.
     MergeTakesHigherNumber,
@@ -51,13 +48,11 @@ thread_local! {
     static ACTIVE: std::cell::Cell<Option<Mutation>> = const { std::cell::Cell::new(None) };
 }
 
-/// Whether a mutation is active in this thread.
 #[cfg(test)]
 pub fn is_active(bug: Mutation) -> bool {
     ACTIVE.get() == Some(bug)
 }
 
-/// Activates a mutation in this thread, or none.
 #[cfg(test)]
 pub fn activate(bug: Option<Mutation>) {
     ACTIVE.set(bug);

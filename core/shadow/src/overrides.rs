@@ -32,7 +32,6 @@ struct Mark {
 }
 
 impl Marks {
-    /// Whether the leaf is left out of the delta.
     pub fn is_muted(&self, path: &str) -> bool {
         self.0.get(path).is_some_and(|mark| mark.muted)
     }
@@ -46,7 +45,7 @@ impl Marks {
         real.map(|(path, mark)| (&**path, mark.satisfied))
     }
 
-    /// Records a satisfied write. `true` when it is new.
+    /// `true` when it is new.
     pub fn satisfy(&mut self, path: &str, stamp: Stamp) -> bool {
         let muted = self.is_muted(path);
         let old = self.0.insert(path.into(), Mark { satisfied: stamp, muted });

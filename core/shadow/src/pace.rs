@@ -37,17 +37,13 @@ const PACKETS_MIN: u64 = 100;
 /// Quality of the link to a peer, as measured by its connection. Counters start with the link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LinkQuality {
-    /// Round trip.
     pub rtt_ms: u64,
-    /// Packets sent.
     pub sent: u64,
-    /// Packets lost.
     pub lost: u64,
     /// Congestion window in bytes.
     pub window_bytes: usize,
 }
 
-/// The pace towards one peer.
 #[derive(Debug, Clone, Default)]
 pub struct Pace {
     quality: Option<LinkQuality>,
@@ -59,7 +55,6 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// Updates the quality of the link.
     pub fn handle_link_quality(&mut self, quality: LinkQuality) {
         let sent = quality.sent.saturating_sub(self.counted.0);
         if sent >= PACKETS_MIN {
@@ -98,7 +93,6 @@ impl Pace {
         self.due_us.div_ceil(1_000)
     }
 
-    /// Records a sent frame of the backlog.
     pub fn note_sent(&mut self, bytes: usize, now_ms: u64) {
         let Some(rate) = self.bytes_s() else { return };
         let from = self.due_us.max((now_ms * 1_000).saturating_sub(BURST_US));
@@ -110,7 +104,6 @@ impl Pace {
 mod tests {
     use super::*;
 
-    /// The pace for a link with this round trip and loss.
     fn pace(rtt_ms: u64, loss_permille: u64) -> Pace {
         let mut pace = Pace::default();
         pace.handle_link_quality(LinkQuality {

@@ -56,14 +56,12 @@ pub struct Packer {
     thing: String,
 }
 
-/// Decodes the output of a [`Packer`].
 #[derive(Debug)]
 pub struct Unpacker<'a> {
     pub from: Reader<'a>,
     /// The input for hashes, see [`Packer`].
     hashes: Option<Reader<'a>>,
     latest_ms: u64,
-    /// Time of the previous home.
     home_ms: u64,
     nodes: Vec<u64>,
     actors: Vec<[u8; ACTOR_BYTES]>,

@@ -31,7 +31,6 @@ pub struct Peer {
     pub seen: u64,
     /// Time of its last frame in milliseconds since 1970; stored in its row.
     pub heard_ms: u64,
-    /// State of the sending direction.
     pub sending: Sending,
     pub pace: Pace,
     /// Requested shadows; [`Peer::read`] does not move before they arrive.
@@ -42,9 +41,7 @@ pub struct Peer {
     pub read_then: Option<u64>,
     /// New value of [`Peer::floor`] once nothing is missing.
     pub floor_then: Option<u64>,
-    /// This node's greeting on this link.
     pub own_greeting: Greeting,
-    /// The peer's greeting on this link.
     pub their_greeting: Option<Greeting>,
     /// The peer has answered this node's latest greeting. Earlier frames, from a previous link, are merged but move
     /// no position.
@@ -55,7 +52,6 @@ pub struct Peer {
     pub settling: bool,
 }
 
-/// The sending state towards a peer.
 #[derive(Debug, Clone, Default)]
 pub struct Sending {
     /// The feed was sent up to here on this link.
@@ -105,7 +101,6 @@ pub struct Greeting {
     pub feed: u64,
     /// Its last sequence number.
     pub head: u64,
-    /// Number of shadows at the sender.
     pub records: u64,
     /// Id of the receiver's feed, as last known to the sender; 0: unknown.
     pub your_feed: u64,
@@ -154,7 +149,6 @@ pub struct OutgoingSketch {
 #[derive(Debug, Clone)]
 pub struct IncomingSketch {
     pub salt: [u8; 16],
-    /// Number of members in the other set.
     pub members_there: u64,
     pub difference: Option<SketchDecoder>,
     /// Received symbols that were not compared yet.
@@ -190,7 +184,6 @@ impl Reading {
 }
 
 impl OutgoingSketch {
-    /// Starts a sketch.
     pub fn new(salt: [u8; 16], read: u64, members: Vec<u64>, asked: usize, since_ms: u64) -> Self {
         let sketcher = Some(SketchEncoder::new(members.into_iter()));
         Self { salt, read, sketcher, asked, since_ms, ..Self::default() }
@@ -212,7 +205,6 @@ impl IncomingSketch {
 }
 
 impl Peer {
-    /// Restores the saved state.
     pub fn kept(feed: u64, read: u64, floor: u64, heard_ms: u64) -> Self {
         Self { feed, read, floor, heard_ms, ..Self::default() }
     }
@@ -249,7 +241,6 @@ impl Peer {
         keys.into_iter().for_each(|key| _ = self.missing.remove(key));
     }
 
-    /// Forgets earlier requests.
     pub fn forget_missing(&mut self) {
         self.missing.clear();
         self.missing_more = false;

@@ -7,7 +7,6 @@ use crate::leaves::SEPARATOR;
 /// Rules of one node. Lower: a varied fleet cannot be described; higher: each write of `desired` takes longer.
 pub const POLICIES_MAX: usize = 256;
 
-/// The precedence for a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Policy {
     /// `desired` wins: every difference is in the delta, as in AWS.
@@ -23,7 +22,6 @@ pub enum Policy {
     },
 }
 
-/// One rule.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PolicyRule {
     things: String,
@@ -35,7 +33,7 @@ pub struct PolicyRule {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Policies(Vec<PolicyRule>);
 
-/// An invalid rule. Nothing was changed.
+/// Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PolicyError {
     /// The path is empty or has an empty key.
@@ -43,7 +41,6 @@ pub enum PolicyError {
         "{0:?} is no path: keys with a dot between them, * for one key, # as the last for all below"
     )]
     Path(String),
-    /// Too many rules.
     #[error("there are more than {POLICIES_MAX} rules")]
     TooMany,
 }
@@ -51,9 +48,6 @@ pub enum PolicyError {
 impl PolicyRule {
     /// `things` is the name of a thing, where `*` matches any text. `path` consists of keys separated by dots, where
     /// `*` matches one key and a final `#` everything below.
-    ///
-    /// # Errors
-    /// [`PolicyError::Path`].
     pub fn new(things: &str, path: &str, policy: Policy) -> Result<Self, PolicyError> {
         let keys: Vec<String> = path.split('.').map(str::to_owned).collect();
         let inner_hash = keys.iter().rev().skip(1).any(|key| key == "#");
@@ -81,8 +75,6 @@ impl PolicyRule {
 }
 
 impl Policies {
-    /// # Errors
-    /// [`PolicyError::TooMany`].
     pub fn new(rules: Vec<PolicyRule>) -> Result<Self, PolicyError> {
         if rules.len() > POLICIES_MAX { Err(PolicyError::TooMany) } else { Ok(Self(rules)) }
     }
@@ -92,7 +84,6 @@ impl Policies {
         self.0.is_empty()
     }
 
-    /// The policy for a leaf.
     pub fn of(&self, thing: &str, path: &str) -> Policy {
         let rule = self.0.iter().find(|rule| rule.matches(thing, path));
         rule.map_or(Policy::Controlled, |rule| rule.policy)

@@ -15,10 +15,8 @@ pub const QUARANTINE_MS: u64 = 60_000;
 /// Each further quarantine is twice as long, up to this. `outpost_shadows_peers_quarantined`
 pub const QUARANTINE_MS_MAX: u64 = 3_600_000;
 
-/// The quarantine of a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Quarantine {
-    /// The error message.
     pub reason: String,
     /// Its end in monotonic milliseconds; past ones are remembered.
     pub until_ms: u64,
@@ -44,7 +42,6 @@ impl Hub {
         self.peer_down(peer, now);
     }
 
-    /// Peers in quarantine now.
     pub fn quarantined(&self, now: Now) -> impl Iterator<Item = (NodeId, &Quarantine)> {
         let all = self.quarantines.iter().filter(move |(_, q)| q.until_ms > now.mono_ms);
         all.map(|(peer, quarantine)| (*peer, quarantine))

@@ -149,7 +149,7 @@ impl Hub {
 
     // ---- the reader's side ----
 
-    /// Handles symbols. Even invalid ones can only make this node request shadows.
+    /// Even invalid symbols can only make this node request shadows.
     pub(crate) fn handle_sketch(
         &mut self,
         peer: NodeId,

@@ -15,7 +15,6 @@ pub const ENVELOPE_BYTES: usize = 1024;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reject {
     pub code: u16,
-    /// The message for this code.
     pub message: String,
 }
 
@@ -41,10 +40,9 @@ impl Reject {
     }
 }
 
-/// A rejection, and the client token to return with it.
+/// A rejection, with the client token if it is readable.
 pub type Refused = (Reject, Option<String>);
 
-/// A valid update request.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Update {
     /// `desired` and `reported` as sent, nulls included; or null, which clears both.
@@ -60,10 +58,6 @@ pub struct Update {
     pub emptied: Vec<String>,
 }
 
-/// Parses an update request.
-///
-/// # Errors
-/// The rejection, with the client token if it is readable.
 pub fn parse_update(payload: &[u8], limits: &Limits) -> Result<Update, Refused> {
     check_length(payload, limits)?;
     let (fields, token) = parse_object(payload)?;
@@ -74,9 +68,6 @@ pub fn parse_update(payload: &[u8], limits: &Limits) -> Result<Update, Refused> 
 }
 
 /// Parses a get or delete request: empty, or an object with an optional client token (and version for delete).
-///
-/// # Errors
-/// The rejection, with the client token if it is readable.
 pub fn parse_bare(
     payload: &[u8],
     limits: &Limits,

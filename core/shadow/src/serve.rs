@@ -217,7 +217,7 @@ impl Hub {
         self.last.push(answer);
     }
 
-    /// Handles a peer's answer. Ignored when the request was completed otherwise.
+    /// Ignored when the request was completed otherwise.
     pub(crate) fn handle_answer(
         &mut self,
         from: NodeId,

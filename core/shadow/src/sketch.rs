@@ -35,7 +35,6 @@ struct Walk {
     index: u64,
 }
 
-/// Creates the symbols of a set in order.
 #[derive(Debug, Clone, Default)]
 pub struct SketchEncoder {
     walks: Vec<Walk>,
@@ -208,7 +207,6 @@ impl SketchDecoder {
     }
 }
 
-/// The second hash of a member.
 fn check_of(member: u64) -> u32 {
     (mixed(member ^ 0x9e37_79b9_7f4a_7c15) >> 32) as u32
 }

@@ -17,12 +17,10 @@ pub struct Stamp {
 }
 
 impl Stamp {
-    /// A stamp without a term.
     pub fn new(hlc: Hlc, node: NodeId) -> Self {
         Self { term: 0, hlc, node: node.0 }
     }
 
-    /// The same stamp with a home's term.
     pub fn with_term(self, term: u64) -> Self {
         Self { term, ..self }
     }

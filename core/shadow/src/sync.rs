@@ -52,7 +52,6 @@ pub enum ForwardedKind {
     SetHome(NodeId),
 }
 
-/// A frame from a hub to another.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Frame {
     /// First in each direction.
@@ -76,7 +75,6 @@ pub enum Frame {
     },
     /// Everything up to this frame was handled.
     Ack {
-        /// Number of the frame.
         number: u64,
         /// The sender has stored all changes of the receiver's feed up to here.
         floor: u64,
@@ -113,7 +111,6 @@ pub enum Frame {
     },
     /// The result of a forwarded request.
     Answer {
-        /// As in the request.
         id: u64,
         /// HTTP status; 0: the node is not responsible, ask again.
         status: u16,
@@ -138,7 +135,6 @@ pub struct SketchBegin {
     pub read: u64,
     /// Salt of the keyed hash.
     pub salt: [u8; 16],
-    /// Number of shadows.
     pub members: u64,
 }
 
@@ -209,10 +205,7 @@ impl Frame {
         out.0
     }
 
-    /// Decodes a frame.
-    ///
-    /// # Errors
-    /// [`WireError`] for anything that [`Frame::encode`] does not produce. Memory is limited, see [`Reader`].
+    /// Rejects anything that [`Frame::encode`] does not produce. Memory is limited, see [`Reader`].
     pub fn decode(bytes: &[u8]) -> Result<Self, WireError> {
         if bytes.len() > FRAME_BYTES_MAX {
             return Err(WireError::Range("frame length"));

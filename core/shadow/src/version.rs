@@ -18,7 +18,6 @@ pub const VERSION_MAX: u64 = i32::MAX as u64;
 /// same version number.
 pub type StateDigest = [u8; 8];
 
-/// A class of version numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Class {
     /// Numbers of the home node.
@@ -26,7 +25,6 @@ pub enum Class {
     Slot(u8),
 }
 
-/// Digest and version of a shadow's visible state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Known {
     pub digest: StateDigest,

@@ -11,27 +11,21 @@ use crate::stamp::Stamp;
 /// Memory available to a reader besides [`MEMORY_PER_BYTE`] for each byte of input. Lower: a valid shadow of many
 /// small leaves is rejected; higher: a hostile frame costs more.
 pub const MEMORY_BASE: usize = 4 << 20;
-/// Memory per byte of input, see [`MEMORY_BASE`].
 pub const MEMORY_PER_BYTE: usize = 4;
 
-/// Invalid bytes. Reading them has changed nothing.
+/// The failed read has changed nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
-    /// The bytes end before the value does.
     #[error("the value is truncated")]
     Short,
-    /// A value is out of range.
     #[error("a {0} is out of range")]
     Range(&'static str),
-    /// The value would need more memory than allowed for this input.
     #[error("the value would need too much memory")]
     Memory,
-    /// Extra bytes follow.
     #[error("extra bytes follow the value")]
     Trailing,
 }
 
-/// Appends values to a byte string.
 #[derive(Debug, Default)]
 pub struct Writer(pub Vec<u8>);
 
@@ -85,7 +79,6 @@ impl Writer {
     }
 }
 
-/// Reads values in order.
 #[derive(Debug)]
 pub struct Reader<'a> {
     rest: &'a [u8],
@@ -97,7 +90,6 @@ impl<'a> Reader<'a> {
         Self { rest: bytes, memory: MEMORY_BASE + bytes.len() * MEMORY_PER_BYTE }
     }
 
-    /// A reader with this memory budget.
     pub fn with_memory(bytes: &'a [u8], memory: usize) -> Self {
         Self { rest: bytes, memory }
     }
@@ -167,7 +159,6 @@ impl<'a> Reader<'a> {
         Err(WireError::Range("number"))
     }
 
-    /// A number of at most `max`.
     pub fn number(&mut self, max: u64, what: &'static str) -> Result<u64, WireError> {
         let value = self.varint()?;
         if value <= max { Ok(value) } else { Err(WireError::Range(what)) }

@@ -9,7 +9,6 @@ use serde_json::json;
 use support::hostile::{damaged, honest_frames, victim};
 use support::{Net, Rng};
 
-/// Number of damaged frames.
 const FRAMES: u64 = 100_000;
 
 #[test]
@@ -136,7 +135,6 @@ fn damaged_rows_are_left_out_and_do_not_panic() {
     }
 }
 
-/// A number in the encoding of frames.
 fn varint(mut value: u64, out: &mut Vec<u8>) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);

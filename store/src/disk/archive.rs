@@ -19,9 +19,6 @@ const CONTENTS_BYTES_MAX: u64 = 64 * 1024;
 pub(super) type Sections = Vec<(Vec<u8>, Range<u64>)>;
 
 /// The sections of a file; `None` for a damaged table of contents.
-///
-/// # Errors
-/// Errors from reading the file.
 pub(super) fn sections(path: &Path) -> io::Result<Option<Sections>> {
     let file = File::open(path)?;
     let Some(end) = file.metadata()?.len().checked_sub(TRAILER_BYTES) else { return Ok(None) };

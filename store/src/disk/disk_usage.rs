@@ -43,7 +43,6 @@ const MERGE_MARGIN_BYTES: u64 = 1024 * 1024;
 const MAKE_ROOM_PAUSE: Duration = Duration::from_secs(1);
 const MAKE_ROOM_PAUSE_MAX: Duration = Duration::from_mins(1);
 
-/// State of the journal and of attempts to free space.
 pub(super) struct DiskUsage {
     journal_bytes: u64,
     journal_bytes_max: u64,
@@ -75,7 +74,6 @@ impl DiskUsage {
         self.is_changed = true;
     }
 
-    /// Records the journal size of an opened engine.
     pub(super) fn opened(&mut self, journal_bytes: u64) {
         self.journal_bytes = journal_bytes;
         self.moving = None;
@@ -157,7 +155,6 @@ fn total_bytes(path: &Path) -> Option<u64> {
     Some(found.f_blocks.saturating_mul(found.f_frsize))
 }
 
-/// The effective reserve on this disk.
 pub(super) fn reserve_bytes(path: &Path, reserve_bytes: u64) -> u64 {
     let share = total_bytes(path).map_or(u64::MAX, |total| total / RESERVE_SHARE_MAX);
     reserve_bytes.min(share)

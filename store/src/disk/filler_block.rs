@@ -21,7 +21,6 @@ const PLACES_AT: usize = 6;
 /// Shortest run in LZ4.
 const RUN_BYTES: usize = 4;
 
-/// Length of the distance field of a run.
 const DISTANCE_BYTES: usize = 2;
 
 /// A block with this row and a total length of `size` bytes; `None` when the row does not fit.

@@ -26,7 +26,6 @@ use std::{
 
 use xxhash_rust::xxh3::Xxh3;
 
-/// The contents of a journal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Extent {
     /// Length of the prefix of sound batches.
@@ -53,9 +52,6 @@ const READ_BYTES: usize = 64 * 1024;
 const NUMBER_GAP_MAX: u64 = 1 << 20;
 
 /// Finds the longest sound prefix of a journal.
-///
-/// # Errors
-/// Errors from reading the file.
 pub fn examine(path: &Path) -> io::Result<Extent> {
     let mut input = Input::open(path)?;
     let mut extent = Extent { written: input.written, ..Extent::default() };
@@ -73,9 +69,6 @@ pub fn examine(path: &Path) -> io::Result<Extent> {
 }
 
 /// Whether a sound batch with a number below `end` follows the sound prefix.
-///
-/// # Errors
-/// Errors from reading the file.
 pub fn continues(path: &Path, extent: Extent, end: u64) -> io::Result<bool> {
     let mut input = Input::open(path)?;
     let mut at = extent.sound;
@@ -89,11 +82,8 @@ pub fn continues(path: &Path, extent: Extent, end: u64) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Rewrites a journal with its sound batches only, uncompressed. Returns the removed ranges. The old file stays until
-/// the new one is complete.
-///
-/// # Errors
-/// Errors from reading and writing; the journal is unchanged then.
+/// Rewrites a journal with its sound batches only, uncompressed. Returns the removed ranges. The
+/// old file stays until the new one is complete, also after an error.
 pub fn rewrite(path: &Path) -> io::Result<Vec<Range<u64>>> {
     let next = path.with_extension("next");
     let written = File::create(&next).and_then(|file| {
@@ -107,11 +97,8 @@ pub fn rewrite(path: &Path) -> io::Result<Vec<Range<u64>>> {
     Ok(gaps)
 }
 
-/// Like [`rewrite`], without space for another file: fills each gap with a batch that deletes a non-existent row.
-/// Compressed rows stay compressed.
-///
-/// # Errors
-/// Errors from reading and writing; the repair can be repeated.
+/// Like [`rewrite`], without space for another file: fills each gap with a batch that deletes a
+/// non-existent row. Compressed rows stay compressed. Repeatable after an error.
 pub fn fill_gaps(path: &Path) -> io::Result<Vec<Range<u64>>> {
     let file = File::options().write(true).open(path)?;
     let gaps = each_sound(&mut Input::open(path)?, |at, batch, plain| {
@@ -140,9 +127,6 @@ fn filler(length: usize, number: u64) -> io::Result<Vec<u8>> {
 
 /// Keeps only batches with these numbers: earlier ones are in tables, later ones were never synced. Earlier ones may
 /// stay when there is no room to rewrite the file.
-///
-/// # Errors
-/// Errors from reading and writing the files.
 pub fn keep(path: &Path, numbers: &Range<u64>) -> io::Result<()> {
     let mut input = Input::open(path)?;
     let (mut begin, mut end, mut last) = (0, 0, None);
@@ -182,17 +166,10 @@ pub fn keep(path: &Path, numbers: &Range<u64>) -> io::Result<()> {
 }
 
 /// End of the written part: after the last byte that is not zero.
-///
-/// # Errors
-/// Errors from reading the file.
 pub fn written(path: &Path) -> io::Result<u64> {
     written_end(&mut File::open(path)?)
 }
 
-/// Truncates a journal.
-///
-/// # Errors
-/// The system's error.
 pub fn cut(path: &Path, length: u64) -> io::Result<()> {
     let file = fs::OpenOptions::new().write(true).open(path)?;
     file.set_len(length).and_then(|()| file.sync_all())

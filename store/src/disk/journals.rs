@@ -19,9 +19,6 @@ const END: &str = "journal.end";
 /// Removes damaged parts from every journal, and keeps copies of those that may have been batches. When reopening,
 /// `numbers` are the batches to keep: earlier ones are in tables, later ones were never synced. Returns the size of
 /// the journals.
-///
-/// # Errors
-/// Errors from reading and writing the files.
 pub(super) fn repair(
     data: &Path,
     numbers: Option<&Range<u64>>,
@@ -165,10 +162,7 @@ fn sweep(data: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Records the end of the newest journal.
-///
-/// # Errors
-/// The system's error; nothing is recorded then.
+/// Records the end of the newest journal, or nothing after an error.
 pub(super) fn note_end(data: &Path) -> io::Result<()> {
     forget_end(data)?;
     let newest = journals(data)?.into_iter().max_by_key(|path| number(path));

@@ -28,7 +28,6 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::archive::{self, Cursor, Sections, u64_at};
 
-/// A key space with damaged files.
 pub(super) struct Damaged {
     pub(super) folder: PathBuf,
     pub(super) why: String,
@@ -36,7 +35,6 @@ pub(super) struct Damaged {
     pub(super) list: Option<List>,
 }
 
-/// A sound table list.
 pub(super) struct List {
     version: u64,
     bytes: Vec<u8>,
@@ -44,7 +42,6 @@ pub(super) struct List {
     pub(super) damaged: Vec<u64>,
 }
 
-/// A table in a list.
 #[derive(Clone, Copy)]
 struct Named {
     id: u64,
@@ -54,9 +51,6 @@ struct Named {
 }
 
 /// Finds damaged key spaces. With `whole`, every table is read completely.
-///
-/// # Errors
-/// Errors from reading the files.
 pub(super) fn examine(data: &Path, whole: bool) -> io::Result<Vec<Damaged>> {
     let entries = match fs::read_dir(data.join("keyspaces")) {
         Ok(entries) => entries,
@@ -215,10 +209,6 @@ fn lists_whole_tables(folder: &Path, version: u64, list: &[u8], tables: &Path) -
     named.is_some_and(|named| named.iter().all(is_whole))
 }
 
-/// The checksum of a whole file.
-///
-/// # Errors
-/// Errors from reading the file.
 pub(super) fn checksum(path: &Path) -> io::Result<u128> {
     let mut hash = xxhash_rust::xxh3::Xxh3::new();
     let mut file = File::open(path)?;
@@ -239,10 +229,8 @@ fn read_if_there(path: &Path) -> io::Result<Option<Vec<u8>>> {
     }
 }
 
-/// Rewrites the list with the new checksums of repaired tables, and without lost tables.
-///
-/// # Errors
-/// Errors from writing; the old list stays valid then.
+/// Rewrites the list with the new checksums of repaired tables, and without lost tables. After an
+/// error the old list stays valid.
 pub(super) fn replace(
     folder: &Path,
     list: &List,
@@ -268,7 +256,6 @@ pub(super) fn replace(
     fs::remove_file(folder.join(format!("v{}", list.version)))
 }
 
-/// The section of a list that names the tables.
 const TABLES: &[u8] = b"tables";
 
 /// Tables whose keys do not overlap.

@@ -21,18 +21,11 @@ use super::report::{OpenReport, Quarantine};
 use super::{Engine, Options, Spaces, bad_sectors, journals, repair};
 use crate::{FORMAT, FORMAT_KEY, STORE_ID_KEY, Space};
 
-/// The store was not opened.
 #[derive(Debug, thiserror::Error)]
-#[allow(missing_docs, reason = "the fields say what they are")]
 pub enum OpenError {
     /// Another process, or another part of this one, uses it.
     #[error("the store {path} is in use by {}; two writers would destroy it, so stop the other one first", holder(*.pid))]
-    Locked {
-        path: PathBuf,
-        /// The process that uses it, if known.
-        pid: Option<u32>,
-    },
-    /// Written by a newer version of this program.
+    Locked { path: PathBuf, pid: Option<u32> },
     #[error(
         "the store {path} has format {found}, this program knows up to {FORMAT}; nothing was changed: start the newer program"
     )]
@@ -45,7 +38,6 @@ pub enum OpenError {
         "the store {path} cannot be made: {cause}; earlier rows, if any, are in {path}/data.damaged-*"
     )]
     Engine { path: PathBuf, cause: String },
-    /// The writer thread could not be started.
     #[error("cannot start the writer of the store {path}")]
     Thread { path: PathBuf, source: io::Error },
 }
@@ -220,7 +212,6 @@ fn open_data(
     Ok((engine, store_id))
 }
 
-/// Records the end of the journal, if possible.
 pub(super) fn note_end(path: &Path) {
     if let Err(error) = journals::note_end(&path.join(DATA)) {
         tracing::debug!(%error, "cannot record the end of the journal; lost rows may go unnoticed");

@@ -20,7 +20,6 @@ pub(super) const KEYSPACES: &str = "keyspaces";
 /// Free bytes below which damaged blocks are not copied.
 const FREE_BYTES_MIN: u64 = 2 * RESERVE_BYTES_DEFAULT;
 
-/// Moves damaged files out of the store.
 pub(super) struct QuarantineFolder<'a> {
     path: &'a Path,
     /// Limit for stores and for pieces, the new one included.
@@ -108,18 +107,12 @@ fn has_rows(folder: &Path) -> bool {
 }
 
 /// Quarantined key spaces with rows, the oldest first.
-///
-/// # Errors
-/// Errors from reading the directory.
 pub fn pieces_with_rows(path: &Path) -> io::Result<Vec<PathBuf>> {
     let folders = numbered(path)?.into_iter().map(|(_, folder)| folder);
     Ok(folders.filter(|folder| !is_whole(folder) && has_rows(folder)).collect())
 }
 
 /// Quarantined whole stores, the oldest first.
-///
-/// # Errors
-/// Errors from reading the directory.
 pub fn whole_stores(path: &Path) -> io::Result<Vec<PathBuf>> {
     let folders = numbered(path)?.into_iter().map(|(_, folder)| folder);
     Ok(folders.filter(|folder| is_whole(folder)).collect())

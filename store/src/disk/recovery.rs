@@ -244,7 +244,6 @@ impl<'a> Recovery<'a> {
         free_bytes(&self.writer.path).is_some_and(|free| free < REOPEN_BYTES_MIN)
     }
 
-    /// Whether the engine has failed recently.
     fn fails_again(&mut self) -> bool {
         let last = self.failed.replace(Instant::now());
         last.is_some_and(|at| at.elapsed() < FAILURES_APART)

@@ -41,10 +41,8 @@ const CACHE_BYTES: u64 = 256 * 1024;
 
 type Rows = Box<dyn Iterator<Item = lsm_tree::Result<InternalValue>>>;
 
-/// Repairs everything the engine would fail on or delete. With `whole`, every table is read completely.
-///
-/// # Errors
-/// Errors from reading and writing. `InvalidData` is damage beyond repair.
+/// Repairs everything the engine would fail on or delete. With `whole`, every table is read
+/// completely. `InvalidData` is damage beyond repair.
 pub(super) fn repair_all(
     path: &Path,
     data: &Path,
@@ -108,10 +106,7 @@ fn finish(path: &Path, data: &Path) -> io::Result<()> {
     fs::remove_dir_all(&mending)
 }
 
-/// Repairs the damaged tables of a key space in place. Returns the number of lost tables and blocks.
-///
-/// # Errors
-/// Errors from reading and writing; the repair can be repeated.
+/// Repairs in place; repeatable after an error. Returns the number of lost tables and blocks.
 fn repair_tables(folder: &Path, list: &List, quarantine: &mut QuarantineFolder) -> io::Result<u64> {
     let (mut lost, mut repaired) = (0, BTreeMap::new());
     for id in &list.damaged {

@@ -23,12 +23,9 @@ pub struct OpenReport {
     pub quarantines_removed: Vec<PathBuf>,
 }
 
-/// A quarantined store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Quarantine {
-    /// Its new location.
     pub to: PathBuf,
-    /// The damage.
     pub why: String,
 }
 
@@ -37,7 +34,6 @@ pub struct Quarantine {
 pub struct Cut {
     /// The journal's file name.
     pub journal: String,
-    /// Total size.
     pub bytes: u64,
     /// It may have held a whole batch.
     pub was_batch: bool,
@@ -45,12 +41,10 @@ pub struct Cut {
     pub kept: Option<PathBuf>,
 }
 
-/// A repaired key space.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Repaired {
     /// Its name, or its number in the engine.
     pub space: String,
-    /// The damage.
     pub why: String,
     /// Lost tables and blocks; their rows are gone.
     pub lost: u64,

@@ -51,7 +51,6 @@ pub(super) struct Repaired {
     pub(super) is_empty: bool,
 }
 
-/// The contents at a position.
 enum Found {
     Sound(BlockType, Header),
     /// A damaged block of this length.
@@ -81,10 +80,7 @@ struct Rows {
     left_out: u64,
 }
 
-/// Repairs a table; `keep` gets the damaged parts before they are overwritten.
-///
-/// # Errors
-/// Errors from reading and writing; the repair can be repeated.
+/// `keep` gets the damaged parts before they are overwritten. Repeatable after an error.
 pub(super) fn repair(
     path: &Path,
     id: u64,

@@ -63,7 +63,6 @@ struct Backlog {
     failed: Option<String>,
 }
 
-/// The next step of the thread.
 enum Next {
     Group(Group),
     Look,
@@ -238,7 +237,6 @@ impl Writer {
         self.tell(&StoreEvent::Stalled(stall));
     }
 
-    /// Reports the end of a stall.
     pub(super) fn resume(&self) {
         tracing::warn!("the store writes again; nothing that was acknowledged is missing");
         self.backlog.lock().stalled = None;

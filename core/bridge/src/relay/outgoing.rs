@@ -11,7 +11,6 @@ use crate::close_history::{SendDecision, Sent};
 /// missing; higher: memory.
 const LOOSE_MAX: usize = 64;
 
-/// A message sent with QoS 1 or 2.
 #[derive(Debug)]
 pub(super) struct InFlight {
     pub(super) sent: Sent,
@@ -91,7 +90,6 @@ impl Relay<'_> {
         self.is_held && self.loose.iter().any(|(_, is_pinged)| !is_pinged)
     }
 
-    /// The broker has closed the link.
     pub fn handle_closed(&mut self, now_ms: u64) {
         let unanswered: Vec<Sent> = self.unanswered().cloned().collect();
         self.knowledge.close_history.handle_closed(&unanswered, now_ms);
@@ -230,7 +228,6 @@ impl Relay<'_> {
         self.counts.acked += u64::from(self.in_flight.remove(&id).is_some());
     }
 
-    /// A message of [`Step::ToRemote`] is too large for the broker.
     pub fn handle_too_large(&mut self, publish: &Publish) {
         self.counts.sent = self.counts.sent.saturating_sub(1);
         self.counts.too_large += 1;

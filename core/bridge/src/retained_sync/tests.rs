@@ -6,7 +6,6 @@ use outpost_mqtt::packet::Version;
 use super::*;
 use crate::topics::{Direction, Rule};
 
-/// The retained message of each topic.
 type Topics = BTreeMap<ByteString, &'static str>;
 
 /// A bridge between two tables. Topics begin with `far/` there and `near/` here.

@@ -8,8 +8,8 @@ use super::{LwwEntry, LwwMap};
 use crate::ids::NodeId;
 use crate::time::Hlc;
 
-/// Replication state towards one peer, see the module. Both `seen` fields survive a restart and are saved together
-/// with the entries they cover; the rest starts again with each link.
+/// Both `seen` fields are saved together with the entries they cover; the rest starts again with
+/// each link.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LwwPeer {
     /// The peer's changes up to this sequence number are here.
@@ -30,7 +30,6 @@ pub struct LwwPeer {
 }
 
 impl LwwPeer {
-    /// Restores the state saved before a restart.
     pub fn from_disk(seen: u64, seen_own: Hlc) -> Self {
         Self { seen, seen_own, ..Self::default() }
     }
@@ -113,7 +112,7 @@ impl LwwPeer {
         if self.forgotten > self.confirmed() { 0 } else { self.seen }
     }
 
-    /// Records a rejected change of the peer. `true` for the first on this link.
+    /// `true` for the first rejection on this link.
     pub fn record_rejected(&mut self) -> bool {
         !std::mem::replace(&mut self.gap, true)
     }
@@ -128,7 +127,7 @@ pub struct OwnWrites {
 }
 
 impl OwnWrites {
-    /// Records a write of this node. `true` for the first.
+    /// `true` for the first write.
     pub fn note(&mut self, stamp: Hlc) -> bool {
         let first = self.span.map(|(first, _)| first);
         self.span = Some((first.unwrap_or(stamp), stamp));

@@ -28,7 +28,6 @@ pub enum Version {
     V3 = 3,
     /// MQTT 3.1.1.
     V4 = 4,
-    /// MQTT 5.0.
     V5 = 5,
 }
 
@@ -38,34 +37,21 @@ pub type UserProperties = Vec<(ByteString, ByteString)>;
 /// A packet number between 1 and 65,535 (MQTT 5, §2.2.1).
 pub type PacketId = std::num::NonZeroU16;
 
-/// A packet of either direction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Packet {
-    /// Request for a connection.
     Connect(Box<Connect>),
-    /// Answer to CONNECT.
     Connack(Box<Connack>),
-    /// A message.
     Publish(Box<Publish>),
-    /// Acknowledgement for QoS 1.
     Puback(Ack),
-    /// First answer for QoS 2.
     Pubrec(Ack),
-    /// Release for QoS 2.
     Pubrel(Ack),
-    /// Completion for QoS 2.
     Pubcomp(Ack),
-    /// Request for subscriptions.
     Subscribe(Subscribe),
-    /// Answer to SUBSCRIBE.
     Suback(Suback),
-    /// End of subscriptions.
     Unsubscribe(Unsubscribe),
     /// Answer to UNSUBSCRIBE, without codes in 3.1.1.
     Unsuback(Suback),
-    /// Keep-alive request.
     Pingreq,
-    /// Keep-alive answer.
     Pingresp,
     /// End of the connection (3.1.1: from clients only).
     Disconnect(Box<Disconnect>),
@@ -74,7 +60,6 @@ pub enum Packet {
 }
 
 impl Packet {
-    /// The packet type.
     pub fn kind(&self) -> PacketKind {
         match self {
             Self::Connect(_) => PacketKind::Connect,
@@ -99,45 +84,36 @@ impl Packet {
 /// CONNECT (MQTT 5, §3.1).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Connect {
-    /// Protocol version.
     pub version: Version,
     /// The client is a bridge and marks itself as mosquitto does, by the highest bit of the protocol level (3.1 and
     /// 3.1.1). It does not get its own messages back, and retain flags are kept as published.
     pub bridge: bool,
-    /// Client id; empty: the server chooses one.
+    /// Empty: the server chooses one.
     pub client_id: ByteString,
     /// Clean start (5), clean session (3.1.1).
     pub clean_start: bool,
-    /// Keep alive in seconds; 0: no timeout.
+    /// 0: no timeout.
     pub keep_alive_s: u16,
-    /// Message to publish when the connection is lost.
     pub will: Option<Box<Will>>,
-    /// User name.
     pub username: Option<ByteString>,
-    /// Password.
     pub password: Option<Bytes>,
-    /// Session expiry interval in seconds; `None`: 0; `u32::MAX`: never.
+    /// `None`: 0; `u32::MAX`: never.
     pub session_expiry_s: Option<u32>,
-    /// Receive maximum of the client; absent = 65,535. Never 0.
+    /// Absent = 65,535. Never 0.
     pub receive_max: Option<u16>,
     /// Largest packet the client accepts. Never 0.
     pub packet_max: Option<u32>,
     /// Highest topic alias the client accepts.
     pub topic_alias_max: Option<u16>,
-    /// Client wants response information.
     pub request_response_info: Option<bool>,
     /// Client wants reason strings and user properties on failures; absent = true.
     pub request_problem_info: Option<bool>,
-    /// Name of the extended authentication method.
     pub auth_method: Option<ByteString>,
-    /// Initial authentication data.
     pub auth_data: Option<Bytes>,
-    /// User properties.
     pub user: UserProperties,
 }
 
 impl Connect {
-    /// A CONNECT with default settings.
     pub fn new(version: Version, client_id: &str) -> Self {
         Self { client_id: client_id.to_owned().into(), ..connect::empty(version) }
     }
@@ -148,24 +124,18 @@ impl Connect {
 pub struct Will {
     /// Topic name, checked.
     pub topic: ByteString,
-    /// Payload.
     pub payload: Bytes,
-    /// Quality of service.
     pub qos: QoS,
-    /// Whether it is to be retained.
     pub retain: bool,
     /// Seconds from the loss of the connection to the will; absent = 0.
     pub delay_s: Option<u32>,
-    /// Message expiry interval in seconds.
     pub expiry_s: Option<u32>,
-    /// Properties of the will message.
     pub properties: MessageProperties,
 }
 
 /// CONNACK (MQTT 5, §3.2). All options absent for 3.1.1.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Connack {
-    /// The server has an earlier session of the client.
     pub session_present: bool,
     /// 0 = accepted; the codec translates others to the six return codes of 3.1.1.
     pub reason: ReasonCode,
@@ -175,54 +145,42 @@ pub struct Connack {
     pub receive_max: Option<u16>,
     /// Highest QoS of the server; absent = 2.
     pub qos_max: Option<QoS>,
-    /// Whether retained messages are supported; absent = true.
+    /// Absent = true.
     pub retain_available: Option<bool>,
     /// Largest packet the server accepts.
     pub packet_max: Option<u32>,
-    /// The client id the server chose.
     pub assigned_client_id: Option<ByteString>,
     /// Highest topic alias the server accepts; absent = 0.
     pub topic_alias_max: Option<u16>,
-    /// Human-readable reason.
     pub reason_string: Option<ByteString>,
-    /// Whether wildcards are supported; absent = true.
+    /// Absent = true.
     pub wildcard_available: Option<bool>,
-    /// Whether subscription identifiers are supported; absent = true.
+    /// Absent = true.
     pub subscription_ids_available: Option<bool>,
-    /// Whether shared subscriptions are supported; absent = true.
+    /// Absent = true.
     pub shared_available: Option<bool>,
     /// The server's keep alive, which replaces the client's.
     pub server_keep_alive_s: Option<u16>,
-    /// Response information.
     pub response_info: Option<ByteString>,
-    /// Another server to use.
     pub server_reference: Option<ByteString>,
-    /// Extended authentication method.
     pub auth_method: Option<ByteString>,
-    /// Extended authentication data.
     pub auth_data: Option<Bytes>,
-    /// User properties.
     pub user: UserProperties,
 }
 
 /// PUBLISH (MQTT 5, §3.3).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Publish {
-    /// The message may have been sent before.
     pub dup: bool,
-    /// Quality of service.
     pub qos: QoS,
-    /// Retain flag.
     pub retain: bool,
     /// Topic name; empty only together with `topic_alias` (5).
     pub topic: ByteString,
     /// Present exactly when QoS > 0.
     pub packet_id: Option<PacketId>,
-    /// Payload.
     pub payload: Bytes,
     /// Replaces the topic (5). Never 0.
     pub topic_alias: Option<u16>,
-    /// Message expiry interval in seconds.
     pub expiry_s: Option<u32>,
     /// Identifiers of the matching subscriptions; only from servers. Never 0.
     pub subscription_ids: Vec<u32>,
@@ -251,18 +209,14 @@ impl Publish {
 /// PUBACK, PUBREC, PUBREL, PUBCOMP (MQTT 5, §3.4–3.7).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ack {
-    /// The packet id of the PUBLISH.
     pub packet_id: PacketId,
     /// The result; 3.1.1 has only success.
     pub reason: ReasonCode,
-    /// Human-readable reason.
     pub reason_string: Option<ByteString>,
-    /// User properties.
     pub user: UserProperties,
 }
 
 impl Ack {
-    /// An acknowledgement without properties.
     pub fn new(packet_id: PacketId, reason: ReasonCode) -> Self {
         Self { packet_id, reason, reason_string: None, user: Vec::new() }
     }
@@ -271,13 +225,11 @@ impl Ack {
 /// SUBSCRIBE (MQTT 5, §3.8).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subscribe {
-    /// Repeated in the answer.
     pub packet_id: PacketId,
     /// Sent along with matching messages, 1 to 268,435,455 (5).
     pub subscription_id: Option<u32>,
     /// At least one.
     pub filters: Vec<(ByteString, SubscribeOptions)>,
-    /// User properties.
     pub user: UserProperties,
 }
 
@@ -290,7 +242,6 @@ pub struct SubscribeOptions {
     pub no_local: bool,
     /// Keep the retain flag as published.
     pub retain_as_published: bool,
-    /// When to send retained messages.
     pub retain_handling: RetainHandling,
 }
 
@@ -301,33 +252,26 @@ pub enum RetainHandling {
     /// At each SUBSCRIBE.
     #[default]
     Send = 0,
-    /// Only when the subscription is new.
     SendIfNew = 1,
-    /// Never.
     Never = 2,
 }
 
 /// SUBACK and UNSUBACK (MQTT 5, §3.9, §3.11): one code for each filter, in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Suback {
-    /// The packet id of the request.
     pub packet_id: PacketId,
     /// Granted QoS 0–2 or an error per filter. For 3.1.1 the codec encodes every error as 0x80.
     pub reasons: Vec<ReasonCode>,
-    /// Human-readable reason.
     pub reason_string: Option<ByteString>,
-    /// User properties.
     pub user: UserProperties,
 }
 
 /// UNSUBSCRIBE (MQTT 5, §3.10).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unsubscribe {
-    /// Repeated in the answer.
     pub packet_id: PacketId,
     /// At least one.
     pub filters: Vec<ByteString>,
-    /// User properties.
     pub user: UserProperties,
 }
 
@@ -338,11 +282,8 @@ pub struct Disconnect {
     pub reason: ReasonCode,
     /// New session expiry, from the client only.
     pub session_expiry_s: Option<u32>,
-    /// Human-readable reason.
     pub reason_string: Option<ByteString>,
-    /// Another server to use.
     pub server_reference: Option<ByteString>,
-    /// User properties.
     pub user: UserProperties,
 }
 
@@ -351,12 +292,8 @@ pub struct Disconnect {
 pub struct Auth {
     /// 0x00, 0x18 or 0x19.
     pub reason: ReasonCode,
-    /// Method.
     pub method: Option<ByteString>,
-    /// Data.
     pub data: Option<Bytes>,
-    /// Human-readable reason.
     pub reason_string: Option<ByteString>,
-    /// User properties.
     pub user: UserProperties,
 }

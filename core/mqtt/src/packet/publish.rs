@@ -141,11 +141,8 @@ impl Publish {
 /// it separately and the shared payload is never copied.
 #[derive(Debug, Clone, Copy)]
 pub struct PublishHead<'a> {
-    /// The message may have been sent before.
     pub dup: bool,
-    /// Quality of service.
     pub qos: QoS,
-    /// Retain flag.
     pub retain: bool,
     /// Topic name; empty when the receiver knows `topic_alias` (5).
     pub topic: &'a str,
@@ -159,7 +156,6 @@ pub struct PublishHead<'a> {
     pub subscription_ids: &'a [u32],
     /// Properties of the message (5).
     pub properties: Option<&'a MessageProperties>,
-    /// Length of the payload that follows.
     pub payload_len: usize,
 }
 

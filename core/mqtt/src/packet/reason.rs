@@ -1,9 +1,8 @@
 //! Reason codes (MQTT 5, §2.4).
 
-/// A reason code. The codec checks which packet may carry which code.
+/// The codec checks which packet may carry which code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 #[repr(u8)]
-#[allow(missing_docs, reason = "the names are the standard's own")]
 pub enum ReasonCode {
     /// Also: normal disconnection, granted QoS 0.
     #[default]
@@ -100,12 +99,10 @@ impl ReasonCode {
         Self::WildcardSubscriptionsNotSupported,
     ];
 
-    /// The code of a byte; `None` for an undefined one.
     pub fn from_byte(byte: u8) -> Option<Self> {
         Self::ALL.binary_search_by_key(&byte, |code| *code as u8).ok().map(|place| Self::ALL[place])
     }
 
-    /// Whether it reports a failure.
     pub fn is_error(self) -> bool {
         self as u8 >= 0x80
     }

@@ -36,7 +36,6 @@ enum Fault {
     None,
     /// A resend lacks DUP [MQTT-3.3.1-1].
     ForgetsDup,
-    /// A first send has DUP.
     AlwaysDup,
     /// An answer with the id of the next message [MQTT-2.2.1-5].
     WrongId,
@@ -44,18 +43,15 @@ enum Fault {
     SwallowsPubcomp,
     /// A copy of a QoS 2 message is passed on again [MQTT-4.3.3-10].
     PassesCopiesOn,
-    /// PUBACK before the message is durable.
     AcknowledgesEarly,
     /// Two deliveries in the wrong order [MQTT-4.6.0-6].
     SwapsDeliveries,
     /// More deliveries than the client's receive maximum [MQTT-3.3.4-9].
     ExceedsReceiveMax,
     PubcompForPubrec,
-    /// An acknowledgement of the wrong QoS is tolerated.
     ForgivesWrongAcks,
     /// More publishes in flight than the CONNACK allowed are tolerated [MQTT-3.3.4-7].
     ForgivesFloods,
-    /// An acknowledged message is sent again on the next connection.
     ForgetsAcks,
     /// A ping is not answered [MQTT-3.12.4-1].
     IgnoresPings,

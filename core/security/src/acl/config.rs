@@ -17,39 +17,29 @@ pub struct AclConfig {
     pub rules: Vec<Rule>,
 }
 
-/// One rule.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Rule {
-    /// Allow or deny.
     pub effect: Effect,
-    /// The subjects.
     pub who: Who,
-    /// The actions.
     pub access: Access,
     /// The topics, as a filter. `%c` stands for the client id and `%u` for the user name of the subject.
     pub filter: String,
 }
 
-/// The effect of a rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Effect {
-    /// Permits.
     Allow,
-    /// Forbids.
     Deny,
 }
 
-/// The actions of a rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Access {
     /// Subscribing and receiving.
     Read,
-    /// Publishing.
     Write,
-    /// Both.
     ReadWrite,
 }
 
@@ -59,13 +49,11 @@ pub enum Access {
 pub enum Who {
     /// Every authenticated client; a denying rule includes anonymous ones.
     Everyone,
-    /// Anonymous clients.
     Anonymous,
     /// A pattern for the authenticated name.
     User(String),
     /// A pattern for the client id of an authenticated client; a denying rule includes anonymous ones.
     Client(String),
-    /// A role.
     Role(String),
 }
 

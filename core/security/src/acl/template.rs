@@ -2,7 +2,6 @@
 
 use super::Subject;
 
-/// A parsed level.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Template(Vec<Part>);
 
@@ -16,7 +15,6 @@ enum Part {
 /// A template with the ids of a subject filled in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Filled {
-    /// A plain level.
     Plain,
     /// The id is empty, contains `+`, `#` or `/`, or would begin a topic with `$`, and so would reach beyond one
     /// level. Such a level allows nothing and denies rather too much.

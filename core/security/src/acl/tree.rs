@@ -11,7 +11,7 @@ const ANY_LEVEL: u8 = 1;
 const PLAIN: u8 = 2;
 const END: u8 = 3;
 
-/// The tree. Node 0 is the root.
+/// Node 0 is the root.
 #[derive(Debug)]
 pub(super) struct Tree {
     nodes: Vec<Node>,

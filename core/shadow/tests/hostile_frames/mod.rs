@@ -17,7 +17,6 @@ use crate::meter;
 use crate::mutations::{self, Mutation};
 use crate::wire::{MEMORY_BASE, MEMORY_PER_BYTE};
 
-/// Default number of frames.
 const FRAMES: usize = 40_000;
 const WORKERS: usize = 2;
 

@@ -33,11 +33,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::mutations::{self, Mutation};
 use run::{Totals, run};
 
-/// Default number of schedules.
 const SCHEDULES: u64 = 20_000;
-/// A mutation must be found within this many schedules.
 const SCHEDULES_PER_BUG_MAX: u64 = 4_000;
-/// Mutations that must be found.
 const MUTATIONS: [Mutation; 18] = [
     Mutation::ApartUsesOwnersNumbers,
     Mutation::TakeoverUsesOwnersNumbers,
@@ -131,7 +128,6 @@ thread_local! {
     pub static QUIET: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Expected failures print nothing.
 pub fn quiet_panics() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {

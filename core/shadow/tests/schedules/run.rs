@@ -12,7 +12,6 @@ const TEN_YEARS_MS: i64 = 3_653 * 24 * 3_600_000;
 /// A node with stamps further ahead of the true time would be rejected by its peers.
 const AHEAD_MS: u64 = 60_000;
 
-/// Event counters.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Totals {
     pub accepted: u64,
@@ -50,7 +49,6 @@ impl Totals {
     }
 }
 
-/// A client's request.
 pub struct Asked {
     pub state: Option<Value>,
     pub expects: Option<(u64, Value)>,
@@ -83,7 +81,7 @@ pub struct Run {
     pub totals: Totals,
 }
 
-/// Runs the schedule of a seed. Panics when a check fails.
+/// Panics when a check fails.
 pub fn run(seed: u64) -> Totals {
     let mut rng = Rng::new(seed);
     let hot_shadows_max = rng.pick(3);
@@ -262,7 +260,6 @@ impl Run {
         self.net.ask(node, &key, RequestKind::Get, b"", None);
     }
 
-    /// Restores all links and waits.
     fn heal(&mut self) {
         for _ in 0..2 {
             self.net.connect_all();
@@ -300,7 +297,6 @@ impl Run {
         self.totals
     }
 
-    /// The accepted writes of a shadow, by stamp.
     fn written(&self, key: &ShadowKey) -> BTreeMap<Stamp, Option<Value>> {
         let mine = self.stamps.iter().filter(|((of, _), _)| of == key);
         mine.map(|(made, stamp)| {

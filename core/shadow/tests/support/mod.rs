@@ -35,7 +35,6 @@ impl outpost_shadow::ShadowRows for Disk {
     }
 }
 
-/// One node: a hub, its disk, and the batches waiting for the disk.
 pub struct Node {
     pub id: NodeId,
     pub hub: Hub,
@@ -83,7 +82,6 @@ impl Lie {
     }
 }
 
-/// Nodes, by index, and the links between them.
 pub struct Net {
     pub nodes: Vec<Node>,
     pub wire: BTreeMap<(usize, usize), VecDeque<Vec<u8>>>,
@@ -235,7 +233,6 @@ impl Net {
         self.drain(node);
     }
 
-    /// The device of a shadow is connected to this node.
     pub fn device_here(&mut self, node: usize, key: &ShadowKey) {
         let now = self.now(node);
         self.nodes[node].hub.device_here(key, now);
@@ -256,7 +253,6 @@ impl Net {
         self.drain(node);
     }
 
-    /// Collects the hub's outputs.
     pub fn drain(&mut self, node: usize) {
         while let Some(effect) = self.nodes[node].hub.poll_effect() {
             match effect {
