@@ -1,4 +1,4 @@
-//! One actor fails, and nobody but those who talk to it notices; people see which, how often and why.
+//! A failing actor affects only its own clients; operators see the actor, the count and the cause.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ impl Bomb {
     }
 }
 
-/// Two clients that talk to each other all the time, one of each version.
+/// Two clients, one of each version, that exchange messages continuously.
 struct Bystanders {
     ping: Client,
     pong: Client,
@@ -204,7 +204,7 @@ async fn a_supervisor_of_devices_that_ends_is_reported_and_started_again() {
     node.stop().await;
 }
 
-/// Connects as soon as the session is there again; until then the node says it is busy.
+/// Retries while the node answers "busy", until the session has restarted.
 async fn come_back(server: SocketAddr, id: &str) -> Client {
     let mut back = None;
     until("the session is back", async || {

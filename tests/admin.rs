@@ -1,4 +1,5 @@
-//! Clients, queues and retained messages in the hands of an administrator: the command against a node with real clients.
+//! Administration of clients, queues and retained messages: the command against a node with real
+//! clients.
 
 use serde_json::Value;
 
@@ -14,7 +15,7 @@ fn url(node: &TestNode) -> String {
     format!("http://{}", node.http())
 }
 
-/// Runs the command against a node; what it printed.
+/// Runs the command against a node and returns its output.
 async fn ask(node: &TestNode, args: &[&str]) -> String {
     let url = url(node);
     let done = outpost(&[args, &["--url", &url]].concat()).await;

@@ -16,7 +16,7 @@ use crate::support::port::free_port;
 use crate::support::stall::Stall;
 use crate::support::{http, until};
 
-/// As long as a loop needs to show: mosquitto alone makes thousands of copies in it.
+/// Long enough for mosquitto to make thousands of copies in a loop.
 const A_LOOP_SHOWS: Duration = Duration::from_secs(2);
 
 pub fn topic(pattern: &str, direction: BridgeDirection, qos: u16) -> BridgeTopic {
@@ -54,7 +54,7 @@ pub async fn watcher(at: SocketAddr, name: &str) -> Client {
     client
 }
 
-/// Everything that comes, `wanted` at least, until nothing has come for a while.
+/// Receives at least `wanted`, and continues until a pause.
 pub async fn all(client: &mut Client, wanted: &[&str]) -> Vec<String> {
     let mut got = Vec::new();
     while !wanted.iter().all(|text| got.iter().any(|one| one == text)) {
@@ -224,10 +224,10 @@ async fn five_thousand_while_the_other_is_down_are_five_thousand_after_a_kill_9_
     let node = process(data.path(), near, &config).await;
     let second = burst(node.mqtt, "two", "job", 2_500).await;
     assert_eq!(first.len() + second.len(), 5_000, "each has its PUBACK");
-    // What is shown is counted now and then.
+    // The figures are updated only periodically.
     until("all of them are queued", async || shown(node.http, "cloud").await["queued"] == 5_000)
         .await;
-    // It is there only now, and its subscriber before the bridge comes again.
+    // The broker starts only now; its subscriber connects before the bridge.
     let mosquitto = Mosquitto::start_at(far, OPEN).await;
     let mut device = Client::connect(mosquitto.addr, Options::v5("device")).await;
     device.subscribe("job", 1).await;
@@ -321,7 +321,7 @@ async fn a_wrong_password_does_not_flood() {
         ..bridge("cloud", mosquitto.addr, topic("#", BridgeDirection::Out, 1))
     };
     let node = node(vec![to]).await;
-    // What is left of the pause is shown: who looks late sees less of it, and more of the next.
+    // The remaining pause is shown, so a late poll sees less of it, or the next one.
     let mut one = serde_json::Value::Null;
     until("after some refusals there is more than a second to the next attempt", async || {
         one = shown(node.http(), "cloud").await;

@@ -70,7 +70,7 @@ async fn a_message_that_the_broker_closes_the_link_for_is_given_up_and_the_rest_
     far.stop().await;
 }
 
-/// Lets a client of 3.1.1 in, and closes the connection as soon as it publishes.
+/// Accepts a 3.1.1 client, and closes the connection at its first publish.
 async fn close_after_publish(stream: tokio::net::TcpStream) {
     let mut wire = Wire::over(stream);
     while let Some(packet) = wire.packet().await {
@@ -265,7 +265,7 @@ async fn bridges_that_throw_each_other_out_say_why() {
     far.stop().await;
 }
 
-/// A slow line in front of a server: 4 KB in 40 ms, and little that is on its way.
+/// 4 KB in 40 ms, with small buffers.
 fn slow_line(server: SocketAddr) -> SocketAddr {
     let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
     socket.set_recv_buffer_size(4_096).expect("a small one");

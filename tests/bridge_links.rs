@@ -1,4 +1,4 @@
-//! How the link of a bridge is made: over TLS, and by both sides at once.
+//! Links of bridges: over TLS, and from both sides at once.
 
 use outpost_node::Hooks;
 use outpost_node::config::{Bridge, BridgeDirection, BridgeProtocol, Config};
@@ -126,7 +126,7 @@ async fn a_link_is_up_when_it_is_subscribed_and_not_before() {
         stats["mqtt"]["subscriptions"] == 1
     })
     .await;
-    // What is published at the broker now may pass it by.
+    // The bridge may miss messages published at the broker now.
     assert_eq!(shown(node.http(), "cloud").await["state"], "connecting");
     broker.send(&[0x90, 4, subscribe[2], subscribe[3], 0, 1]).await;
     up(node.http(), "cloud").await;

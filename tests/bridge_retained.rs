@@ -17,7 +17,6 @@ use crate::support::port::free_port;
 use crate::support::stall::Stall;
 use crate::support::{DEADLINE, until};
 
-/// Both sides, and the cable between them.
 struct Pair {
     mosquitto: Mosquitto,
     cable: Stall,
@@ -60,7 +59,6 @@ impl Pair {
         .await;
     }
 
-    /// Until both sides have the same.
     async fn until_same(&self, wanted: &[(&str, &str)]) {
         until_retained(self.node.mqtt(), "near/", wanted).await;
         until_retained(self.mosquitto.addr, "far/", wanted).await;
@@ -75,12 +73,12 @@ fn both_ways() -> BridgeTopic {
     }
 }
 
-/// What is retained below a prefix, as a new client gets it.
+/// Retained messages below a prefix, as a new client receives them.
 async fn retained(at: SocketAddr, prefix: &str) -> BTreeMap<String, String> {
     let mut late = Client::connect(at, Options::v5("late")).await;
     late.subscribe(&format!("{prefix}#"), 0).await;
     let mut found = BTreeMap::new();
-    // Retained messages come within a moment; a test that looks too early looks again.
+    // Retained messages arrive promptly; the caller retries an early poll.
     while let Some(message) = late.next_soon().await {
         let name = message.topic.strip_prefix(prefix).expect("it was asked for").to_owned();
         found.insert(name, message.payload);
@@ -88,7 +86,7 @@ async fn retained(at: SocketAddr, prefix: &str) -> BTreeMap<String, String> {
     found
 }
 
-/// Until the bridge has seen at the broker what it sent there.
+/// Waits until the bridge has found its messages at the broker.
 async fn until_confirmed(http: SocketAddr) {
     until("it is confirmed", async || shown(http, "cloud").await["unconfirmed"] == 0).await;
 }
@@ -181,7 +179,7 @@ async fn what_was_cleared_stays_cleared_when_the_first_link_breaks_too() {
         until_retained(mosquitto.addr, "far/", &["lamp", "door", "gate"].map(|n| (n, "old"))).await;
         until_confirmed(node.http()).await;
 
-        // The bridge's second connection of a link asks what the broker has kept.
+        // The second connection of a link queries the broker's retained messages.
         cable.set_stalled(true);
         until("the dead link is noticed", async || {
             shown(node.http(), "cloud").await["state"] != "connected"
@@ -241,7 +239,7 @@ async fn where_both_sides_changed_a_setting_decides() {
         pair.until_same(&[("lamp", "old"), ("bell", "old")]).await;
         pair.cut().await;
         for qos in [0, 1] {
-            // What waits in a queue for the link must not come last.
+            // Messages queued for the link must not arrive last.
             let name = ["lamp", "bell"][usize::from(qos)];
             pair.near.retain(&format!("near/{name}"), "here", qos).await;
             pair.far.retain(&format!("far/{name}"), "there", qos).await;

@@ -1,4 +1,4 @@
-//! The clients everybody has: mosquitto_pub, mosquitto_sub and paho-mqtt, as they are installed.
+//! Common clients as installed: mosquitto_pub, mosquitto_sub and paho-mqtt.
 
 use std::net::SocketAddr;
 
@@ -141,7 +141,7 @@ async fn publish(server: SocketAddr, args: &[&str]) {
     assert_eq!((done.code, &*done.stderr), (Some(0), ""), "mosquitto_pub {args:?}");
 }
 
-/// Starts mosquitto_sub beside so many subscriptions of others, and waits until the node knows its own.
+/// Starts mosquitto_sub and waits until the node has its subscription besides `others`.
 async fn subscribe(node: &TestNode, others: u64, args: &[&str]) -> Running {
     let there_are = async |count| subscriptions(node.http()).await == count;
     until("earlier ones are gone", async || there_are(others).await).await;

@@ -1,4 +1,5 @@
-//! Several nodes with real certificates: each message where it is wanted, once; each node serves while others are gone.
+//! Nodes with real certificates: each message reaches its subscribers once, and each node serves
+//! while others are down.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -65,7 +66,7 @@ impl Site {
         folder
     }
 
-    /// What a program of one's own needs to speak to the nodes as a node of this name.
+    /// Configuration for a test's own cluster endpoint with this node name.
     pub fn stranger(&self, name: &str, seeds: &[&Member]) -> ClusterConfig {
         let folder = self.certificates(name);
         std::fs::write(folder.join("ca.pem"), self.ca.pem()).expect("written");
@@ -79,7 +80,7 @@ impl Site {
         start(self.config(name, seeds)).await
     }
 
-    /// A node as a process, on the data it left when it was one before.
+    /// Reuses the data of an earlier process of this name.
     pub async fn start_process(&self, name: &str, seeds: &[&Process]) -> Process {
         let mut config = self.config(name, &[]);
         let seeds = seeds.iter().map(|seed| seed.address.clone()).collect();
@@ -100,12 +101,11 @@ impl Site {
         Process { running, mqtt, http, address }
     }
 
-    /// A node others reach through a relay only.
+    /// Peers reach this node only through a relay.
     pub async fn start_behind_a_relay(&self, name: &str, seeds: &[&Member]) -> Member {
         self.start_behind_a_relay_with(name, seeds, |_| {}).await
     }
 
-    /// The same with something set.
     pub async fn start_behind_a_relay_with(
         &self,
         name: &str,
@@ -122,12 +122,11 @@ impl Site {
     }
 }
 
-/// A node of a cluster as a process.
 pub struct Process {
     pub running: Running,
     pub mqtt: SocketAddr,
     pub http: SocketAddr,
-    /// Where other nodes find it.
+    /// The cluster address.
     pub address: String,
 }
 
@@ -192,15 +191,15 @@ pub async fn linked(members: &[&Member]) {
     }
 }
 
-/// Publishes at one node until a subscriber at another gets it: then that node's interest is known. The payload it got: all
-/// others were published before.
+/// Publishes probes until the subscriber at another node gets one. Returns the payload of the last
+/// probe.
 pub async fn interest_is_known(publisher: &Client, subscriber: &mut Client, topic: &str) -> String {
     let mut probes = 0;
     loop {
         let text = format!("probe {probes}");
         publisher.publish(topic, &text, 1).await;
         if let Some(found) = subscriber.next_soon().await {
-            // Earlier probes were for nobody; this and later ones arrive.
+            // Earlier probes had no subscriber; this and later ones arrive.
             let mut got = found.payload;
             while got != text {
                 got = subscriber.next().await.payload;
@@ -261,7 +260,7 @@ async fn a_new_node_is_told_all_retained_messages_over_one_link() {
     let site = Site::new();
     let a = site.start("a", &[]).await;
     let sender = Client::connect(a.mqtt(), Options::v5("sender")).await;
-    // Twice what may wait in front of a link.
+    // Twice the capacity of a link's queue.
     let (count, large) = (400, "x".repeat(40_000));
     for number in 0..count - 1 {
         sender.retain(&format!("plant/{number}"), &large, 0).await;
@@ -293,7 +292,7 @@ async fn a_retained_message_is_on_every_node_and_the_newest_wins() {
     expect_retained(&b, "gone", "x").await;
     on_b.retain("gone", "", 1).await;
     until("a has forgotten it as well", async || a.figure("mqtt", "retained").await == 1).await;
-    // A node that comes later gets what was there before.
+    // A node that joins later gets the existing messages.
     let c = site.start("c", &[&b]).await;
     expect_retained(&c, "state", "second, from b").await;
     for member in [a, b, c] {
@@ -345,7 +344,8 @@ async fn a_node_that_stops_stops_nothing_on_the_others_and_comes_back_by_itself(
     let c = site.start("c", &[&a]).await;
     linked(&[&a, &b, &c]).await;
     let on_a = Client::connect(a.mqtt(), Options::v5("on-a")).await;
-    // A session that is kept is owed what comes while the link to its node is away, as when the machine pauses.
+    // A durable session also gets messages published while the link is down, as when the machine
+    // pauses.
     let mut on_b = Client::connect(b.mqtt(), Options::v5("on-b").kept(3600)).await;
     let kept = Client::connect(c.mqtt(), Options::v5("kept").kept(3600)).await;
     on_b.subscribe("x", 1).await;
@@ -482,7 +482,7 @@ async fn a_stranger_is_refused_with_one_clear_line() {
     assert!(node.running.terminate().await.success());
 }
 
-/// Waits until a new subscriber at this node is told so.
+/// Waits until a new subscriber at this node gets the payload.
 async fn expect_retained(member: &Member, topic: &str, payload: &str) {
     until(payload, async || {
         let mut client = Client::connect(member.mqtt(), Options::v5("asks")).await;

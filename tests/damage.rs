@@ -1,4 +1,4 @@
-//! Damage to the files of a node's store costs the piece that is damaged, and the node says what is gone.
+//! Damage to a store's files costs only the damaged piece, and the node reports the loss.
 
 use std::fs;
 use std::path::Path;
@@ -20,7 +20,7 @@ async fn owing(data: &Path) {
     assert!(dev.process.terminate().await.success());
 }
 
-/// What the client still gets.
+/// Counts the messages that the client still gets.
 async fn queued(dev: &Dev, expected: usize) -> usize {
     let mut device = Client::connect(dev.mqtt, Options::v5("device").kept(3600)).await;
     device.collect(expected).await.0.len()
@@ -57,7 +57,7 @@ async fn a_journal_that_is_gone_is_named() {
 async fn a_store_that_was_set_aside_gives_back_what_it_holds() {
     let data = tempfile::tempdir().expect("a folder");
     owing(data.path()).await;
-    // As earlier builds left a store with any damage.
+    // A store that is quarantined as a whole.
     let aside = data.path().join("data.damaged-1");
     fs::rename(data.path().join("data"), &aside).expect("a free name");
     fs::write(aside.join("keyspaces/5/current"), "").expect("writable");

@@ -1,4 +1,4 @@
-//! The first minutes: `outpost` alone, every line it prints, and what it says when it cannot start.
+//! The first minutes: `outpost` alone, every line it prints, and its start errors.
 
 use std::io::{Seek, SeekFrom, Write};
 use std::path::Path;
@@ -22,7 +22,7 @@ async fn every_line_it_prints_works_as_it_stands() {
         .filter_map(|line| line.strip_prefix("  ").map(str::to_owned))
         .collect();
     assert!(lines.len() >= 10, "{said:#?}");
-    // Those that print what comes run all the time; each of them must have said something in the end.
+    // Watching commands run throughout; each must have printed something by the end.
     let (watching, doing): (Vec<_>, Vec<_>) = lines.into_iter().partition(|line| {
         line.contains("sub") && !line.contains("publish") || line.contains("watch")
     });

@@ -1,4 +1,4 @@
-//! What is out of date is not delivered: messages, sessions.
+//! Expiry of messages and sessions.
 
 use std::time::{Duration, Instant};
 

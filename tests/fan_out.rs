@@ -1,4 +1,4 @@
-//! One message to many, written with one system call where the system lets us, and without where it does not or fails.
+//! Fan-out with one system call, and the fallback where that is unavailable or fails.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -12,7 +12,8 @@ use crate::support::wire::{Wire, framed};
 const SUBSCRIBERS: usize = 40;
 const MESSAGES: u32 = 200;
 
-/// A node whose calls of `io_uring` go as `strace` is told, which writes them down: what it serves MQTT and HTTP on.
+/// Starts a node under `strace`, which logs `io_uring` calls and injects faults. Returns the MQTT
+/// and HTTP addresses.
 async fn start(folder: &Path, inject: &[&str]) -> (Running, SocketAddr, SocketAddr) {
     // As a grandchild: the process that is started here is the node itself.
     let mut command = tool("strace");
@@ -41,7 +42,7 @@ fn message(number: u32) -> Vec<u8> {
     framed(0x30, &[b"\0\x01t", &number.to_be_bytes()[..]].concat())
 }
 
-/// Whether the system has given a node what it asked for to write to many at once; it has asked in any case.
+/// Whether the system granted the ring, which a node always requests.
 async fn is_granted(folder: &Path) -> bool {
     let mut answers = Vec::new();
     until("what the node asked for is written down", async || {
@@ -54,8 +55,8 @@ async fn is_granted(folder: &Path) -> bool {
     answers.iter().any(|answer| !answer.starts_with('-'))
 }
 
-/// Whether the node can write to many in one call, and to how many connections it did, after each of many has got each of
-/// many messages, in order.
+/// Delivers many messages to many clients in order. Returns whether batched writes are available,
+/// and how many connections they served.
 async fn written_together(inject: &[&str]) -> (bool, u64) {
     let folder = tempfile::tempdir().expect("a folder");
     let (node, mqtt, web) = start(folder.path(), inject).await;
@@ -97,7 +98,7 @@ async fn many_are_written_to_in_one_call_and_nothing_is_lost_where_that_fails() 
     }
     let (_, interrupted) = written_together(&["io_uring_enter:error=EINTR:when=2+2"]).await;
     assert!(interrupted >= all, "{interrupted} of {all}");
-    // From the fifth call on it fails for good: the ring is given up, what it did not send is sent by itself.
+    // Every call from the fifth fails: the ring is abandoned, and unsent bytes are written singly.
     let (_, given_up) = written_together(&["io_uring_enter:error=ENOMEM:when=5+"]).await;
     assert!((1..all).contains(&given_up), "{given_up} of {all}");
 }

@@ -9,7 +9,7 @@ use crate::support::client::{Client, Options, Properties};
 use crate::support::outpost::{Dev, Running, address, binary};
 use crate::support::{http, until, within};
 
-/// Of the file system the node keeps its data on. A quarter of it is the reserve.
+/// A quarter is the reserve.
 const DISK_MIB: u32 = 28;
 
 /// Times the disk is full; more with `OUTPOST_FULL_DISK_CYCLES`.
@@ -17,7 +17,7 @@ fn cycles() -> usize {
     std::env::var("OUTPOST_FULL_DISK_CYCLES").ok().and_then(|n| n.parse().ok()).unwrap_or(3)
 }
 
-/// A node in a mount namespace, with a tmpfs nobody else has. `None` where the system permits no namespaces.
+/// A node in a mount namespace with a private tmpfs. `None` where namespaces are not permitted.
 async fn start(folder: &Path) -> Option<(Running, PathBuf)> {
     let may = Command::new("unshare").args(["-rm", "true"]).output().await;
     if !may.is_ok_and(|output| output.status.success()) {
@@ -38,7 +38,6 @@ async fn start(folder: &Path) -> Option<(Running, PathBuf)> {
     Some((process, root.into()))
 }
 
-/// Takes all the room there is.
 fn fill(disk: &Path) {
     let mut file = std::fs::File::options()
         .create(true)
@@ -107,7 +106,8 @@ async fn a_full_disk_refuses_what_it_must_keep_and_recovers_by_itself() {
     assert!(process.terminate().await.success(), "it ends in order");
 }
 
-/// A process in a mount namespace with a small disk, which outlives the nodes on it, and the disk as it is seen from here.
+/// Holds a mount namespace with a small disk across node restarts. Returns the disk's path from
+/// outside.
 async fn hold_disk(folder: &Path) -> Option<(Running, PathBuf)> {
     let may = Command::new("unshare").args(["-rm", "true"]).output().await;
     if !may.is_ok_and(|output| output.status.success()) {
@@ -141,7 +141,7 @@ async fn a_node_starts_on_a_full_disk_and_its_consumers_get_what_they_are_owed()
     for n in 0..50 {
         sender.publish("job", &n.to_string().repeat(1_000), 1).await;
     }
-    // What a start frees for itself is taken as well before the next one.
+    // Space freed by a start is filled again before the next.
     for _ in 0..3 {
         dev.process.kill_9().await;
         fill(&disk);

@@ -27,9 +27,9 @@ fn sum(taken: &Taken) -> (usize, usize) {
     (taken.len(), taken.values().map(|count| count - 1).sum())
 }
 
-/// Waits until all of these are taken in.
+/// Waits until all of these are received.
 fn wait_for(taken: &Taken, wanted: &BTreeSet<String>) -> Vec<String> {
-    // A long queue takes its time; lost is what is missing when nothing comes any more.
+    // A long queue takes time; a message counts as lost only when deliveries have stopped.
     let (mut heard, mut before) = (Instant::now(), 0);
     loop {
         let (missing, now): (Vec<String>, usize) = {
@@ -117,7 +117,8 @@ fn random_kills_under_twenty_publishers_lose_nothing_and_double_no_qos_2() {
             );
             assert!(lost.is_empty(), "{who} QoS {qos} lost {lost:?}");
             copies_of_all.lock().expect("nobody panics")[qos - 1] += copies;
-            // What was under way at a kill may come twice with QoS 1, from each publisher and to each subscriber.
+            // QoS 1 messages in flight at a kill may come twice, from each publisher and to each
+            // subscriber.
             let most = if qos == 1 { kills * (10 * WINDOW + 64) } else { 0 };
             assert!(copies <= most, "{who} QoS {qos}: {copies} copies after {kills} kills");
         }
@@ -154,8 +155,8 @@ fn qos_2_is_exactly_once_through_a_kill_at_each_step() {
     }
 }
 
-/// Before a packet is read from a client; written to the journal but not synced; synced, and the answer not yet on its way:
-/// the node is killed at the entry of that call, one call later each time, so that it comes to each step of either side.
+/// The node is killed on entering a system call: before a read, before a sync, or before an answer.
+/// Each kill comes one call later, to reach every step of either side.
 #[test]
 fn qos_2_is_exactly_once_through_a_kill_at_each_call_to_disk_and_socket() {
     let messages = number("OUTPOST_QOS2_MESSAGES", 125);

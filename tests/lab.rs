@@ -1,4 +1,4 @@
-//! `outpost lab cut`: the command that shows people what a cut cable costs, as they run it.
+//! `outpost lab cut`, as a user runs it.
 
 use serde_json::Value;
 

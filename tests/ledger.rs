@@ -121,7 +121,7 @@ async fn under_a_load_of_everything_every_message_is_accounted_for() {
     }
     assert!(watch.await.expect("it does not panic") > 3);
 
-    // Everybody gets what is due.
+    // Each receiver gets its messages.
     let (jobs, _) = member.collect(40).await;
     assert_eq!(jobs.len(), 40);
     assert_eq!(late.collect(1).await.0.len(), 1);

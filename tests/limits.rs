@@ -8,8 +8,8 @@ use outpost_node::Hooks;
 use crate::support::http;
 use crate::support::node::TestNode;
 
-/// Keys of the configuration with no effect that can be counted: they shorten or lengthen what goes on for everybody and
-/// always, or say how much of what is past is remembered.
+/// Keys without a countable effect: they always apply to all clients, or set the length of a
+/// history.
 const UNSEEN: [&str; 6] = [
     "inflight_max",
     "keep_alive_s_max",
@@ -24,7 +24,7 @@ fn page(file: &str) -> String {
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
-/// Names of metrics in code spans; what follows the name, such as labels, is left out.
+/// Metric names in code spans, without labels.
 fn metrics(text: &str) -> BTreeSet<&str> {
     let code = text.split('`').skip(1).step_by(2);
     let code = code.filter(|code| code.starts_with("outpost_") && !code.contains("::"));

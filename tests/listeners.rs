@@ -1,5 +1,5 @@
-//! Every way in: TLS with and without client certificates, WebSocket, QUIC, the PROXY protocol; strangers at the door;
-//! certificates that change while clients are connected.
+//! Listeners: TLS with and without client certificates, WebSocket, QUIC, the PROXY protocol,
+//! unauthenticated connections, and certificate reloads.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -238,7 +238,7 @@ async fn a_client_over_quic_is_one_like_all_others() {
     assert_eq!(wire.packet().await.expect("DISCONNECT")[0], 0xe0);
     wire.closed().await;
     within("the end of the connection", connection.closed()).await;
-    // Another protocol, and nobody's certificate.
+    // Another protocol, and no client certificate.
     assert!(quic(server, &config, b"h3").await.is_err(), "only ALPN mqtt");
     let connection = quic(server, &pki.client(None), b"mqtt").await;
     if let Ok(connection) = connection {
@@ -297,7 +297,7 @@ async fn a_stranger_has_one_deadline_for_everything_and_so_many_bytes() {
     let took = began.elapsed();
     assert!(took >= Duration::from_millis(3_900), "not before its time: {took:?}");
 
-    // CONNECT of more bytes than a stranger may send.
+    // A CONNECT above the limit for unauthenticated clients.
     let mut greedy = Wire::open(node.mqtt()).await;
     greedy.send(&[&[0x10, 0xff, 0x7f, 0, 4][..], &[0; 4_000]].concat()).await;
     assert_eq!(greedy.packet().await, None);
@@ -376,7 +376,7 @@ async fn a_thousand_new_certificates_disconnect_nobody() {
     }
     assert!(handshakes >= 8, "new handshakes went on meanwhile: {handshakes}");
 
-    // A broken file: the old certificate stays, and that is said.
+    // A broken file is reported, and the old certificate stays.
     std::fs::write(pki.path("server.pem"), "no certificate").expect("written");
     let (status, answer) = http::post(node.http(), "/api/v1/reload", "").await;
     assert_eq!((status, &answer["listeners"][0]["reloaded"]), (200, &false.into()), "{answer}");
@@ -420,7 +420,7 @@ async fn with_no_file_descriptors_left_new_clients_are_sent_away_and_the_others_
     until("the others are sent away", async || refused().await >= 100).await;
     assert!(first.ping().await, "who is in is served");
     for (level, reason) in [(5, 0x97), (4, 0x03)] {
-        // Those that say nothing hold the places of those that are told why, for a second.
+        // Silent connections occupy the slots for refusals with a reason for a second.
         until("a client that says CONNECT hears why", async || {
             Wire::open(mqtt).await.enter(&connect(level, "late")).await == Some(reason)
         })
@@ -435,7 +435,7 @@ async fn with_no_file_descriptors_left_new_clients_are_sent_away_and_the_others_
     assert!(node.terminate().await.success());
 }
 
-/// Asks for a WebSocket as a page of this origin does; the status.
+/// The status of a WebSocket request from this origin.
 async fn ask_from(server: SocketAddr, origin: Option<&str>) -> u16 {
     let mut request = "ws://localhost/mqtt".into_client_request().expect("a URL");
     let headers = request.headers_mut();

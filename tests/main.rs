@@ -1,4 +1,4 @@
-//! End-to-end stories: nodes in this process and as processes, real sockets, clients other people wrote.
+//! End-to-end stories: nodes in this process and as processes, real sockets, third-party clients.
 
 mod support;
 

@@ -1,7 +1,8 @@
-//! Overload: the node sheds what it must in the documented order, and those who do no harm notice little.
+//! Overload: the node sheds load in the documented order, with little effect on well-behaved
+//! clients.
 //!
-//! The stories run small here. With `OUTPOST_LONG=1` the flood is the one of the guide: 5,000 idle clients, 100 publishers,
-//! 5 minutes (`OUTPOST_FLOOD_S` for another time), 128 MiB; `OUTPOST_BIN` names another binary than the debug build's.
+//! The stories run small. `OUTPOST_LONG=1` runs the guide's flood: 5,000 idle clients, 100
+//! publishers, 5 minutes (or `OUTPOST_FLOOD_S`), 128 MiB. `OUTPOST_BIN` replaces the debug binary.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,7 +18,6 @@ use crate::support::http;
 use crate::support::outpost::Dev;
 use crate::support::wire::{Wire, connect, framed};
 
-/// How large a story is.
 struct Size {
     idle: usize,
     flooders: usize,
@@ -25,7 +25,7 @@ struct Size {
     limit_bytes: u64,
 }
 
-/// Run by hand, where nothing else does: then times are looked at too.
+/// A manual run on an idle machine, which also checks times.
 fn is_long() -> bool {
     std::env::var_os("OUTPOST_LONG").is_some()
 }
@@ -125,14 +125,14 @@ async fn a_flood_to_one_that_reads_nothing_harms_nobody_else() {
     let (before, during) = (quantile(&calm, 990), quantile(&flooded, 990));
     let most = before * 2 + Duration::from_millis(50);
     assert!(!is_long() || during <= most, "p99 {before:?} became {during:?}");
-    // Everybody is still there.
+    // All clients are still connected.
     let (_, stats) = http::get(dev.http, "/api/v1/stats").await;
     assert!(stats["mqtt"]["connections"].as_u64() >= Some(size.idle as u64 + 3), "{stats}");
     drop((idle, stopped));
     assert!(dev.process.terminate().await.success());
 }
 
-/// To the message: what was read is accepted, refused or held back. One page, so it is one moment.
+/// Each publish read is accepted, refused or held back. One page gives one moment's figures.
 async fn every_publish_is_accounted_for(server: SocketAddr) {
     let (_, stats) = http::get(server, "/api/v1/stats").await;
     let number = |value: &serde_json::Value| value.as_u64().expect("a number");
@@ -153,7 +153,7 @@ async fn come_back(server: SocketAddr, number: usize) -> Wire {
     wire
 }
 
-/// All of them at once; how long it took until the last was in.
+/// Connects all at once; returns the time until the last CONNACK.
 async fn storm(server: SocketAddr, fleet: usize) -> (Vec<Wire>, Duration) {
     let began = Instant::now();
     let clients: Vec<_> =
@@ -183,7 +183,7 @@ async fn a_fleet_that_comes_back_at_once_is_taken_in_turn_and_nobody_fails() {
     }
     drop(first);
     let server = dev.mqtt;
-    // Threads of its own: the other flow is to wait for the node, not for ten thousand clients in one queue with it.
+    // Separate threads, so that the other flow does not queue behind ten thousand clients.
     let all = tokio::task::spawn_blocking(move || {
         tokio::runtime::Runtime::new().expect("threads").block_on(storm(server, fleet))
     });

@@ -130,7 +130,7 @@ async fn a_large_message_goes_through_whole() {
     node.stop().await;
 }
 
-/// What a broken or hostile client may send once it is connected, what it is told (MQTT 5), and the words in the log.
+/// Invalid packets after CONNECT, each with its MQTT 5 reason code and log text.
 fn broken() -> Vec<(&'static str, Vec<u8>, u8, &'static str)> {
     vec![
         ("a topic that is not UTF-8", framed(0x30, &[0, 3, b'a', 0xff, b'b', 0]), 0x81, "UTF-8"),
@@ -172,7 +172,7 @@ async fn broken_bytes_end_one_connection_with_its_code_and_one_line_in_the_log()
         if what == "a second CONNECT" {
             continue;
         }
-        // 3.1.1 knows no DISCONNECT from the server: it only closes (MQTT-4.8.0-1).
+        // 3.1.1 has no DISCONNECT from the server: it only closes (MQTT-4.8.0-1).
         let mut wire = Wire::connected_v4(dev.mqtt, "broken").await;
         wire.send(&bytes).await;
         wire.closed().await;
@@ -199,7 +199,7 @@ async fn bytes_that_are_no_connect_are_refused_before_anything_else() {
     let mut wire = Wire::open(dev.mqtt).await;
     wire.send(&connect(9, "from the future")).await;
     let connack = wire.packet().await.expect("CONNACK");
-    // In the words of 3.1.1, which every client understands: unacceptable protocol version.
+    // A 3.1.1 CONNACK, which every client parses: unacceptable protocol version.
     assert_eq!(connack, [0x20, 2, 0, 1]);
     wire.closed().await;
     assert!(dev.process.terminate().await.success());

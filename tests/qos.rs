@@ -1,4 +1,4 @@
-//! What each quality of service promises, with the connection breaking in the middle.
+//! The guarantees of each QoS across a broken connection.
 
 use outpost_node::Hooks;
 
@@ -156,7 +156,7 @@ async fn a_3_1_1_publisher_has_to_wait_for_a_full_queue_and_goes_on_when_there_i
     for number in 0..10 {
         publisher.publish("a", &number.to_string(), 1).await;
     }
-    // 3.1.1 has no word for "full": the eleventh is not acknowledged until it is on disk.
+    // 3.1.1 has no code for "full": the eleventh is not acknowledged until it is on disk.
     let mut eleventh = publisher.publish_with("a", "10", 1, false, Properties::default()).await;
     let other = Client::connect(node.mqtt(), Options::v4("other")).await;
     other.publish("b", "others go on", 1).await;

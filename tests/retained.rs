@@ -1,4 +1,4 @@
-//! The last word on a topic waits for who comes later, restarts included.
+//! Retained messages reach later subscribers, also after restarts.
 
 use rumqttc_v5::mqttbytes::QoS;
 use rumqttc_v5::mqttbytes::v5::{RetainForwardRule, SubscribeFilter};

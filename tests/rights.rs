@@ -1,4 +1,4 @@
-//! What clients may do: access rules that others take the place of, and topics that are nobody's.
+//! Access rules that are replaced, and reserved topics.
 
 use outpost_node::Hooks;
 use outpost_node::config::{Access, Acl, Config, Effect};
@@ -80,7 +80,7 @@ async fn nobody_reads_or_writes_below_control() {
     assert!(refused.contains("NotAuthorized"), "{refused}");
     let refused = admin.try_publish(topic, "a password", 2).await.expect_err("not authorized");
     assert!(refused.contains("NotAuthorized"), "{refused}");
-    // 3.1.1 has no word for a refused PUBLISH: what counts is that nothing is kept.
+    // 3.1.1 cannot refuse a PUBLISH, so check that nothing is stored.
     let old = Client::connect(node.mqtt(), Options::v4("old admin")).await;
     let _ = old.publish_with(topic, "a password", 1, true, Properties::default()).await.await;
     let will = Will { topic: topic.into(), payload: "a password".into(), retain: true, delay_s: 0 };

@@ -1,4 +1,4 @@
-//! Clients that come back at another node of a cluster: one client, one session, whatever node it is at.
+//! A client that reconnects at another node keeps its single session.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use crate::cluster::{Member, Site, linked};
 use crate::support::client::{BOTH, Client, Options};
 use crate::support::{http, until};
 
-/// Three nodes that know each other.
+/// Three linked nodes.
 async fn three(site: &Site) -> [Member; 3] {
     let a = site.start("a", &[]).await;
     let b = site.start("b", &[&a]).await;
@@ -27,7 +27,7 @@ async fn sessions(members: &[Member; 3], client: &str) -> usize {
     found
 }
 
-/// Whether a node knows of a receiver of this topic.
+/// Whether a node has a receiver for this topic.
 async fn wants(member: &Member, topic: &str) -> bool {
     let (_, why) = http::get(member.http(), &format!("/api/v1/why?name={topic}")).await;
     why["topic"]["receivers"].as_array().is_some_and(|receivers| !receivers.is_empty())
@@ -42,7 +42,7 @@ async fn a_client_finds_its_subscriptions_and_its_messages_at_another_node() {
         let options = || Options::new(version, name).kept(3600);
         let device = Client::connect(a.mqtt(), options()).await;
         device.subscribe(&format!("to/{name}"), 1).await;
-        // Its node keeps for it what the third one takes: that one has to know of the subscription first.
+        // The third node needs the subscription before its messages are queued for the client.
         let publisher = Client::connect(c.mqtt(), Options::v5("publisher")).await;
         until("the third node knows what it wants", async || wants(c, &format!("to/{name}")).await)
             .await;
@@ -58,7 +58,7 @@ async fn a_client_finds_its_subscriptions_and_its_messages_at_another_node() {
         publisher.publish(&format!("to/{name}"), "later", 1).await;
         assert_eq!(device.next().await.payload, "later");
         until("one node has it", async || sessions(&members, name).await == 1).await;
-        // The one at the new node is told to go when the client is back at the old one.
+        // The connection at the new node is closed when the client returns to the old one.
         let _back = Client::connect(a.mqtt(), options()).await;
         device.ended().await;
     }

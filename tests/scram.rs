@@ -7,7 +7,7 @@ use crate::support::node::TestNode;
 use crate::support::outpost::{Finished, finish, user};
 use crate::support::tools::tool;
 
-/// Arguments: port, user, password. Prints what the exchange came to.
+/// Arguments: port, user, password. Prints the outcome.
 const PROGRAM: &str = r#"
 import base64, hashlib, hmac, os, socket, struct, sys
 
@@ -123,7 +123,7 @@ async fn a_client_and_the_node_prove_to_each_other_that_they_know_the_password()
     let node = TestNode::start_with(with_users, Hooks::default()).await;
     let done = log_in(&node, "ann", "correct horse").await;
     assert_eq!((done.code, &*done.stdout), (Some(0), "in, and in again\n"), "{}", done.stderr);
-    // A wrong password, somebody nobody knows, and somebody without a verifier look the same.
+    // A wrong password, an unknown user and a user without a verifier look the same.
     for (name, password) in [("ann", "guess"), ("eve", "correct horse"), ("bob", "correct horse")] {
         let done = log_in(&node, name, password).await;
         assert_eq!((done.code, &*done.stderr), (Some(1), "refused 0x87\n"), "{name}");

@@ -1,4 +1,4 @@
-//! A node as a service: what it tells systemd, over the socket systemd gives it.
+//! A node's notifications to systemd.
 
 use std::process::Command as Process;
 
@@ -9,7 +9,7 @@ use crate::support::tools::tool;
 use crate::support::wire::Wire;
 use crate::support::within;
 
-/// The next thing it tells that has `words` in it.
+/// The next notification that contains `words`.
 async fn told(socket: &UnixDatagram, words: &str) -> String {
     let listen = async {
         let mut buffer = [0; 1_024];
@@ -36,7 +36,7 @@ async fn a_service_says_when_it_serves_reloads_lives_and_stops() {
     let mut node = Running::start(command);
     let ready = told(&socket, "READY=1").await;
     assert!(ready.contains("STATUS=serving clients"), "{ready}");
-    // What it printed before may arrive after.
+    // Earlier output may arrive after the notification.
     node.says("Ctrl-C stops it.").await;
     let mqtt = address(&node.out.with("MQTT 3.1.1 and 5")[0]);
     assert!(Wire::connected(mqtt, "first").await.ping().await, "it serves");

@@ -9,7 +9,7 @@ use crate::support::client::{BOTH, Client, Options};
 use crate::support::node::TestNode;
 use crate::support::{http, until};
 
-/// A client that asks for the shadow of one thing and hears all answers.
+/// A client subscribed to all answers for one thing's shadow.
 pub struct Device {
     client: Client,
     prefix: String,

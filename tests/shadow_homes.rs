@@ -1,5 +1,5 @@
-//! Shadows whose home cannot be reached: taken over and given back, refused where that is wished; and a node of the
-//! cluster that sends what no honest node sends.
+//! Shadows with an unreachable home: takeover, return and strict mode. Also a peer that sends
+//! invalid frames.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::support::{http, until};
 
 const LAMP: &str = "/things/lamp/shadow";
 
-/// Owners count below this, of each 1,024; nodes that are apart from the home above.
+/// Of each 1,024 versions, the home uses those below this, and partitioned nodes the rest.
 const OWNERS_BELOW: u64 = 960;
 
 async fn post(at: &Member, state: Value) -> (u16, Value) {
@@ -50,7 +50,7 @@ fn version(document: &Value) -> u64 {
     document["version"].as_u64().unwrap_or_else(|| panic!("no version in {document}"))
 }
 
-/// The versions a node's own subscribers are told, up to and with `last`, as they come.
+/// The versions that a node's subscribers receive, up to and including `last`.
 async fn told(watcher: &mut Client, last: u64) -> Vec<u64> {
     let mut versions = Vec::new();
     while versions.last() != Some(&last) {
@@ -84,7 +84,7 @@ async fn a_shadow_whose_home_is_out_of_reach_is_taken_over_and_the_old_home_give
     lost(&a, "b").await;
     drop(lamp);
     let mut lamp = Device::connect(b.mqtt(), Options::v5("lamp"), "lamp/shadow").await;
-    // A home that was heard a moment ago is not taken over; the device is served all the same.
+    // A recently reachable home is not taken over; the device is still served.
     let move_home = "/api/v1/shadows/home?thing=lamp";
     until("b is the home, as far as it knows", async || {
         lamp.ask("update", &json!({ "state": { "reported": { "at": "b", "was": newest } } })).await;
@@ -97,7 +97,7 @@ async fn a_shadow_whose_home_is_out_of_reach_is_taken_over_and_the_old_home_give
     })
     .await;
     assert!(newest % 1024 >= OWNERS_BELOW, "the owner's numbers are a's: {newest}");
-    // The old home knows of nothing and serves its own.
+    // The old home, unaware of the takeover, serves its own clients.
     let (status, accepted) = post(&a, json!({ "desired": { "on": true } })).await;
     assert_eq!((status, version(&accepted)), (200, 2));
     let (status, _) =
@@ -112,7 +112,7 @@ async fn a_shadow_whose_home_is_out_of_reach_is_taken_over_and_the_old_home_give
     assert_eq!(healed["state"]["reported"]["at"], "b", "what the device said at its home");
     assert!(version(&healed) > newest, "{healed} after {newest}");
     newest = version(&healed);
-    // Wherever it comes in, the new home decides, one by one and with the owner's numbers.
+    // The new home decides requests from any node, with consecutive owner's numbers.
     until("a has given the numbers away", async || {
         let (status, accepted) = post(&a, json!({ "desired": { "n": newest } })).await;
         assert_eq!(status, 200, "{accepted}");
@@ -135,8 +135,8 @@ async fn a_shadow_whose_home_is_out_of_reach_is_taken_over_and_the_old_home_give
     }
 }
 
-/// Another node takes over what the dead one was the home of; what that one had acknowledged and told nobody comes back with
-/// its disk.
+/// Another node takes over. Writes that the dead home acknowledged but never sent return with its
+/// disk.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_home_of_a_shadow_is_killed_and_its_device_goes_on_at_another_node() {
     let site = Site::new();
@@ -178,7 +178,7 @@ async fn the_home_of_a_shadow_is_killed_and_its_device_goes_on_at_another_node()
     let a = site.start_process("a", &[&b]).await;
     let (_, back) = http::get(a.http, LAMP).await;
     assert!(version(&back) >= before, "acknowledged means on disk: {back}");
-    // Its device speaks on while the two find each other.
+    // The device keeps reporting while the nodes reconnect.
     let mut both = (Value::Null, Value::Null);
     until("both nodes have one state and one version", async || {
         let next = report(&mut lamp, json!({ "at": "b", "n": n })).await;
@@ -196,7 +196,7 @@ async fn the_home_of_a_shadow_is_killed_and_its_device_goes_on_at_another_node()
     assert_eq!(both.0["state"]["desired"], json!({ "on": true }));
     assert!(version(&both.0) >= newest, "{} after {newest}", both.0);
     newest = version(&both.0);
-    // The old home forwards what comes in there.
+    // The old home forwards its requests.
     let (status, wished) = http::post(a.http, LAMP, r#"{"state":{"desired":{"on":false}}}"#).await;
     assert!(status == 200 && version(&wished) > newest, "{wished} after {newest}");
     for node in [a, b] {
@@ -255,7 +255,7 @@ async fn strict_nodes_refuse_wishes_apart_from_the_home_and_take_the_device_s_wo
     }
 }
 
-/// A node with a certificate of the cluster that says hello and then nonsense about shadows.
+/// A peer with a valid certificate that sends a hello and then invalid shadow frames.
 struct Hostile;
 
 impl PeerSink for Hostile {

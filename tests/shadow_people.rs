@@ -1,4 +1,5 @@
-//! Shadows for people: the verbs of `outpost shadow`, who wrote a value and what it replaced, where two nodes differ.
+//! The verbs of `outpost shadow`: authors of values, replaced values, and differences between
+//! nodes.
 
 use serde_json::{Value, json};
 
@@ -7,7 +8,7 @@ use crate::support::http;
 use crate::support::node::TestNode;
 use crate::support::outpost::outpost;
 
-/// Runs a verb at a node, to its end; what it printed.
+/// Runs a verb at a node and returns its output.
 async fn shadow(node: &TestNode, words: &[&str]) -> String {
     let url = format!("http://{}", node.http());
     let done = outpost(&[&["shadow"], words, &["--url", &url]].concat()).await;

@@ -1,4 +1,4 @@
-//! Whose word counts for a key: `[[shadows.policy]]` at a node that runs.
+//! `[[shadows.policy]]` on a running node.
 
 use outpost_node::Hooks;
 use outpost_node::config::{PolicyKind, ShadowPolicy};
@@ -28,7 +28,6 @@ async fn write(node: &TestNode, state: Value) {
     assert_eq!(status, 200, "{answer}");
 }
 
-/// What is still to do.
 async fn delta(node: &TestNode) -> Value {
     http::get(node.http(), RADIATOR).await.1["state"]["delta"].take()
 }

@@ -19,7 +19,7 @@ async fn a_group_on_two_nodes_gets_each_message_once_and_none_is_lost_with_a_mem
     let mut at_b = Client::connect(b.mqtt(), Options::v5("at-b").kept(3600)).await;
     at_a.subscribe(SHARED, 1).await;
     at_b.subscribe(SHARED, 1).await;
-    // Once b serves some of what a takes, a knows of b's member; what came until then is read and put aside.
+    // Probe until b's member gets a message from a, then discard the probes.
     let probe = Client::connect(a.mqtt(), Options::v5("probe")).await;
     let (mut probes, mut came) = (0, 0);
     until("b's member is known", async || {

@@ -1,4 +1,4 @@
-//! A node serves its devices whatever is wrong with the parts around them, names the cause, and takes a part up once it can.
+//! A node with failed parts serves its devices, names the cause, and starts each part once it can.
 
 use std::net::{SocketAddr, TcpListener};
 

@@ -1,4 +1,4 @@
-//! The `$SYS` tree as mosquitto_sub shows it, next to what `/metrics` says.
+//! The `$SYS` tree from mosquitto_sub, compared with `/metrics`.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::support::outpost::{Running, finish};
 use crate::support::tools::tool;
 use crate::support::{http, until};
 
-/// What mosquitto_sub prints for `$SYS/#` until so many lines have come.
+/// The first lines of mosquitto_sub for `$SYS/#`.
 async fn tree(node: &TestNode, lines: usize) -> BTreeMap<String, String> {
     let mut command = tool("mosquitto_sub");
     let port = node.mqtt().port().to_string();

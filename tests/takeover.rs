@@ -18,8 +18,7 @@ async fn the_newer_connection_wins_and_the_older_is_told() {
         let mut newer =
             Client::connect(node.mqtt(), Options::new(version, "device").kept(600)).await;
         assert!(newer.session_present);
-        // That it is told 0x8E is read from the bytes in `conformance/`: this client does not know a DISCONNECT without
-        // properties.
+        // `conformance/` checks for 0x8E; this client cannot parse a DISCONNECT without properties.
         older.ended().await;
         let publisher = Client::connect(node.mqtt(), Options::new(version, "publisher")).await;
         publisher.publish("a", "x", 1).await;
@@ -38,7 +37,7 @@ async fn nothing_is_lost_while_a_client_is_taken_over_again_and_again() {
     let mut device = Client::connect(node.mqtt(), Options::v4("device").kept(600)).await;
     device.subscribe("a", 1).await;
     device.disconnect().await;
-    // Reads and acknowledges by hand: what the node may forget is exactly what is counted here.
+    // Acknowledges by hand, so that exactly the counted messages are acknowledged.
     let mut connections = Vec::new();
     let mut acknowledged = BTreeSet::new();
     for round in 0..20 {

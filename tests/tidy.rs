@@ -12,7 +12,6 @@ mod walks;
 /// A longer file holds a second thing.
 const LINES_PER_FILE_MAX: usize = 600;
 
-/// Where our own sources are.
 const SOURCES: [&str; 11] = [
     "core",
     "store",
@@ -30,7 +29,7 @@ const SOURCES: [&str; 11] = [
 /// The one reason to put a test aside: it is the other half of a test that starts its own binary again.
 const CHILD_HALF: &str = "the tests here start it";
 
-/// What would let a decision in `core/` see more than its arguments.
+/// Sources of IO, time and randomness, forbidden in `core/`.
 const OUTSIDE: [&str; 15] = [
     "tokio::",
     "std::fs",
@@ -173,7 +172,7 @@ fn limit_name(line: &str) -> Option<&str> {
     (is_name && (name.ends_with("_MAX") || name.ends_with("_max"))).then_some(name)
 }
 
-/// What breaks a rule, told all at once.
+/// Violations of a rule, reported together.
 #[derive(Default)]
 struct Broken(Vec<String>);
 
@@ -214,7 +213,7 @@ fn collect(folder: &Path, found: &mut Vec<PathBuf>) {
     }
 }
 
-/// The folders at the top that git keeps something of.
+/// Top-level folders with files in git.
 fn tracked_folders() -> BTreeSet<String> {
     let output = Command::new("git").args(["ls-files", "-z"]).current_dir(root()).output();
     let output = output.expect("git lists the files");
@@ -245,7 +244,6 @@ fn shown(path: &Path) -> String {
     path.strip_prefix(root()).unwrap_or(path).display().to_string()
 }
 
-/// The folder of the workspace.
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ is in the workspace")
 }

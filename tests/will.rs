@@ -1,4 +1,4 @@
-//! A client's last words are said when it breaks off, and only then.
+//! A will is published when a connection breaks, and only then.
 
 use crate::support::client::{BOTH, Client, Options, Will};
 use crate::support::node::TestNode;
@@ -35,7 +35,7 @@ async fn a_good_bye_takes_it_back() {
         let device =
             Client::connect(node.mqtt(), Options::new(version, "device").will(will(0))).await;
         device.disconnect().await;
-        // Takes the same way as a will would have: the device is known to be gone once it can come back.
+        // Takes the path of a will; the reconnect proves that the node has handled the disconnect.
         let device = Client::connect(node.mqtt(), Options::new(version, "device")).await;
         watcher.expect_only(&device, "status", "back").await;
     }

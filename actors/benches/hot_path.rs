@@ -1,8 +1,9 @@
-//! What does a delivery cost inside the shard, without sockets? Expected: some 1,000 instructions a message from one
-//! client to one other, under 200 for each of a thousand receivers.
+//! Cost of a delivery inside the shard, without sockets. Expected: some 1,000 instructions a
+//! message between two clients, under 200 for each of a thousand receivers.
 //!
-//! `cargo bench -p outpost-actors --bench hot_path` prints nanoseconds of CPU; instructions, which a busy machine does not
-//! change, are counted by `valgrind --tool=callgrind --toggle-collect='*::measured' BENCH SCENARIO ROUNDS`.
+//! `cargo bench -p outpost-actors --bench hot_path` prints nanoseconds of CPU. Instructions, which
+//! do not depend on load, are counted by `valgrind --tool=callgrind --toggle-collect='*::measured'
+//! BENCH SCENARIO ROUNDS`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +46,7 @@ fn main() {
 struct Bench {
     shard: Shard,
     publishers: Vec<ConnId>,
-    /// What each of them sends in a turn.
+    /// Each publisher's bytes for one turn.
     bursts: Vec<Vec<u8>>,
     answers: Vec<(ConnId, Vec<u8>)>,
 }
@@ -88,7 +89,8 @@ impl Bench {
         bench
     }
 
-    /// Turns of the shard: each publisher sends its burst, everybody acknowledges. The number of deliveries.
+    /// In each round all publishers send their bursts and all receivers acknowledge. Returns the
+    /// deliveries.
     #[inline(never)]
     fn measured(&mut self, rounds: usize) -> u64 {
         let before = self.shard.stats().ledger.delivered;
@@ -121,7 +123,7 @@ impl Bench {
         assert_eq!(received.used, bytes.len(), "whole packets are taken whole");
     }
 
-    /// Ends a turn and plays the clients' part. `false` when nobody had anything to answer.
+    /// `false` when no client had a packet to answer.
     fn turn(&mut self) -> bool {
         self.shard.end_turn(NOW);
         while let Some(event) = self.shard.poll_event() {
@@ -144,7 +146,7 @@ impl Bench {
     }
 }
 
-/// What a client says to these whole packets, all shorter than 128 bytes.
+/// `bytes` holds whole packets, all shorter than 128 bytes.
 fn acknowledge(mut bytes: &[u8], answer: &mut Vec<u8>) {
     while let [first, len, rest @ ..] = bytes {
         let (body, next) = rest.split_at(usize::from(*len));

@@ -1,10 +1,10 @@
-//! What does a session cost that waits for its client, and how soon is it awake? A million, with a subscription each.
+//! Cost and wake-up time of a million disconnected sessions, with a subscription each.
 //!
-//! Expected: well under 1 KB of memory each, nothing read at start that routing has no use for, and a client that comes
-//! back has its message within a millisecond, apart from what the disk needs to sync.
+//! Expected: well under 1 KB of memory each, only routing data read at start, and a returning
+//! client's message within a millisecond plus the sync.
 //!
-//! `cargo bench -p outpost-actors --bench sessions [-- <count> [<folder>]]`; the folder decides which disk is used.
-//! Each part runs in a process of its own: memory given back by one would hide that of the next.
+//! `cargo bench -p outpost-actors --bench sessions [-- <count> [<folder>]]`; the folder selects the
+//! disk. Each part runs in its own process, as freed memory would hide the use of the next.
 
 use std::path::Path;
 use std::process::Command;
@@ -22,7 +22,6 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Clients that come in one turn.
 const CROWD: usize = 1_000;
 
-/// Sessions that are woken.
 const WOKEN: usize = 2_000;
 
 #[allow(clippy::print_stdout, reason = "it is what a bench is for")]
@@ -88,18 +87,17 @@ fn run(part: &str, count: usize, folder: &Path) {
 /// From CONNECT to the message.
 struct Wake {
     took: Duration,
-    /// Of it: ready to run, but others had the cores.
+    /// The part spent waiting for a core.
     no_core: Duration,
 }
 
-/// For how long this thread was ready and not run (`proc(5)`, schedstat); zero where that is not counted.
+/// From schedstat (`proc(5)`); zero where that is not counted.
 fn waited_for_core() -> Duration {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     let nanoseconds = text.split_whitespace().nth(1).and_then(|field| field.parse().ok());
     Duration::from_nanos(nanoseconds.unwrap_or_default())
 }
 
-/// Where the sessions are kept.
 enum Place {
     Memory(Arc<MemoryStore>),
     Disk(Arc<DiskStore>),
@@ -113,7 +111,7 @@ impl Place {
         }
     }
 
-    /// What is durable; memory is as soon as it is asked.
+    /// The memory store syncs on this call.
     fn synced(&self) -> Lsn {
         match self {
             Self::Memory(store) => store.sync_all(),
@@ -157,7 +155,7 @@ impl Bench {
         self.shard.shrink();
     }
 
-    /// A message comes while the client is away; how long until it has it, from its CONNECT on.
+    /// Queues a message for a disconnected client, and times its delivery after CONNECT.
     fn wake(&mut self, n: usize) -> Wake {
         let publisher = self.come(usize::MAX);
         self.settle();

@@ -1,7 +1,7 @@
-//! What do a million filters cost, one in ten with wildcards: memory, and time to find who wants a topic?
+//! Memory and match time of a million filters, one in ten with wildcards.
 //!
-//! Expected: a few hundred bytes a filter with its text, a match within 2 µs, at a million filters within three times of
-//! what it is at ten thousand, and all memory back when they are gone.
+//! Expected: a few hundred bytes a filter with its text, a match within 2 µs and within three times
+//! that at ten thousand filters, and all memory freed after removal.
 //!
 //! `cargo bench -p outpost-actors --bench topics`
 
@@ -96,7 +96,7 @@ fn come_and_go(mut table: TopicTable<u64>, count: usize) -> (i64, i64) {
     (full - empty, grown)
 }
 
-/// A million channels come, and go because others do.
+/// A million channels start, and newer ones evict them.
 #[allow(clippy::print_stdout, reason = "it is what a bench is for")]
 fn channels() {
     let mut config = ShardConfig::new(NodeId(1), 7);

@@ -1,7 +1,8 @@
-//! What do the two weights of actor cost? Expected: a cell a tenth of a ractor actor, in memory and in time.
+//! Cost of the two weights of actor. Expected: a cell takes a tenth of a ractor actor's memory and
+//! time.
 //!
-//! `cargo bench -p outpost-actors --bench weights` prints memory of an idle actor, time of a message, and the ratios.
-//! Memory is the growth of the process's resident set, time is the processor's, both in one run.
+//! `cargo bench -p outpost-actors --bench weights` prints resident memory per idle actor, CPU time
+//! per message, and the ratios, from one run.
 
 use std::time::Duration;
 
@@ -37,7 +38,7 @@ impl Actor for Counter {
 
 #[allow(clippy::print_stdout, reason = "it is what a bench is for")]
 fn main() {
-    // Each kind in a process of its own: memory given back by one would hide that of the next.
+    // One process each, as freed memory would hide the use of the next.
     if let Ok(kind) = std::env::var("OUTPOST_BENCH_KIND") {
         let (bytes, nanos) = match kind.as_str() {
             "cell" => cells(),

@@ -23,7 +23,6 @@ use crate::wire::Wire;
 #[error("the data thread does not take commands now; try again")]
 pub struct Unavailable;
 
-/// An answer of the broker.
 pub type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<T, Unavailable>> + Send + 'a>>;
 
 /// An MQTT connection through memory. The client sends CONNECT first, and the limits and access rules for devices apply.
@@ -31,23 +30,17 @@ pub type Attached = Wire<DuplexStream>;
 
 /// A node's shard. Clones of an implementation serve the same shard, and keep working after its restart.
 pub trait Broker: Send + Sync + 'static {
-    /// Publishes a message and waits until it is durable. The reason code says whether it was accepted.
+    /// Waits until the message is durable or refused.
     ///
     /// # Errors
-    /// [`Unavailable`] when the shard is down or ends before it answers. The message may have been published.
+    /// The shard is down or ended before its answer. The message may have been published.
     fn publish(&self, message: LocalPublish) -> Answer<'_, ReasonCode>;
 
-    /// Publishes a message without waiting and without a receipt.
-    ///
-    /// # Errors
-    /// [`Unavailable`]; the message was not published.
+    /// Publishes without waiting or a receipt. After an error the message was not published.
     fn try_publish(&self, message: LocalPublish) -> Result<(), Unavailable>;
 
     /// Subscribes at QoS 0. When `messages_max` messages wait in the channel, the newest is dropped and counted in
     /// `outpost_hardware_dropped_total`. The channel closes when the shard ends.
-    ///
-    /// # Errors
-    /// [`Unavailable`]; there is no subscription.
     fn subscribe(
         &self,
         filter: TopicFilter,
@@ -56,8 +49,5 @@ pub trait Broker: Send + Sync + 'static {
 
     /// Opens a connection for a client that speaks MQTT 5 packets. [`Origin::bridge`] is the origin of a bridge. The
     /// access rules see any other origin as they see a device's.
-    ///
-    /// # Errors
-    /// [`Unavailable`]; there is no connection.
     fn attach(&self, origin: Origin) -> Answer<'_, Attached>;
 }

@@ -36,15 +36,12 @@ impl CellId {
     }
 }
 
-/// The mailbox is full; the message was not taken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the mailbox holds {MAILBOX_MAX} messages; the message was not taken")]
 pub struct MailboxFull;
 
-/// Outcome of a turn.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Turn {
-    /// The message was handled.
     Done,
     /// The cell panicked. Its state is lost, and its effects are not carried out.
     Panicked(RestartDecision),
@@ -77,7 +74,6 @@ pub struct Cells<B, M, O> {
 }
 
 impl<B, M, O> Cells<B, M, O> {
-    /// An empty table.
     pub fn new(policy: RestartPolicy) -> Self {
         Self {
             slots: Vec::new(),
@@ -89,7 +85,6 @@ impl<B, M, O> Cells<B, M, O> {
         }
     }
 
-    /// Starts a cell.
     pub fn spawn(&mut self, owner: O, body: B) -> CellId {
         self.generation = self.generation.wrapping_add(1);
         let generation = self.generation;
@@ -102,22 +97,18 @@ impl<B, M, O> Cells<B, M, O> {
         CellId { index: self.slots.len() as u32 - 1, generation }
     }
 
-    /// Reserves memory for so many more cells.
     pub fn reserve(&mut self, more: usize) {
         self.slots.reserve_exact(more);
     }
 
-    /// The owner of a cell, to be changed.
     pub fn owner_mut(&mut self, id: CellId) -> Option<&mut O> {
         self.slot_mut(id)?.owner.as_mut()
     }
 
-    /// The owner of a cell.
     pub fn owner(&self, id: CellId) -> Option<&O> {
         self.slot(id)?.owner.as_ref()
     }
 
-    /// All cells that were not stopped.
     pub fn iter(&self) -> impl Iterator<Item = CellId> + '_ {
         let alive = |(index, slot): (usize, &Slot<B, O>)| {
             slot.owner
@@ -127,7 +118,7 @@ impl<B, M, O> Cells<B, M, O> {
         self.slots.iter().enumerate().filter_map(alive)
     }
 
-    /// Stops a cell. Messages to the cell are dropped from now on. Returns the state, unless a panic has destroyed it.
+    /// Later messages to the cell are dropped. Returns the state, unless a panic has destroyed it.
     pub fn stop(&mut self, id: CellId) -> Option<B> {
         let slot = self.slot_mut(id)?;
         slot.owner = None;
@@ -140,10 +131,7 @@ impl<B, M, O> Cells<B, M, O> {
         body
     }
 
-    /// Puts a message into a cell's mailbox.
-    ///
-    /// # Errors
-    /// [`MailboxFull`]; sending to a cell that is gone is not an error.
+    /// Sending to a stopped cell is no error.
     pub fn send(&mut self, to: CellId, message: M) -> Result<(), MailboxFull> {
         if let Some(slot) = self.slot_mut(to) {
             if slot.waiting >= MAILBOX_MAX {
@@ -155,12 +143,10 @@ impl<B, M, O> Cells<B, M, O> {
         Ok(())
     }
 
-    /// Whether all mailboxes are empty.
     pub fn is_idle(&self) -> bool {
         self.queue.is_empty()
     }
 
-    /// Whether a message to this cell would be taken.
     pub fn has_room(&self, to: CellId) -> bool {
         self.slot(to).is_none_or(|slot| slot.waiting < MAILBOX_MAX)
     }
@@ -174,7 +160,6 @@ impl<B, M, O> Cells<B, M, O> {
         Some((to, message))
     }
 
-    /// Runs one turn of a cell.
     pub fn turn(&mut self, id: CellId, now_ms: u64, handle: impl FnOnce(&mut B)) -> Turn {
         let policy = &self.policy;
         let slot = self.slots.get_mut(id.index as usize);
@@ -192,7 +177,6 @@ impl<B, M, O> Cells<B, M, O> {
         }
     }
 
-    /// Restarts a failed cell with this state.
     pub fn revive(&mut self, id: CellId, body: B) {
         if let Some(slot) = self.slot_mut(id) {
             slot.body = Some(body);
@@ -211,18 +195,17 @@ impl<B, M, O> Cells<B, M, O> {
         self.health_of(id)?.poll_timeout()
     }
 
-    /// The present cell at an index.
     pub fn at(&self, index: u32) -> Option<CellId> {
         let slot = self.slots.get(index as usize)?;
         Some(CellId { index, generation: slot.generation })
     }
 
-    /// The state of a cell; absent after a panic.
+    /// `None` after a panic.
     pub fn body(&self, id: CellId) -> Option<&B> {
         self.slot(id)?.body.as_ref()
     }
 
-    /// The state of a cell, to be changed between two turns.
+    /// For changes between two turns.
     pub fn body_mut(&mut self, id: CellId) -> Option<&mut B> {
         let slot =
             self.slots.get_mut(id.index as usize).filter(|s| s.generation == id.generation)?;
@@ -238,7 +221,6 @@ impl<B, M, O> Cells<B, M, O> {
         Some((health, restarts, slot.waiting))
     }
 
-    /// The cause of its last failure.
     pub fn last_cause(&self, id: CellId) -> Option<&str> {
         self.health_of(id)?.last_cause()
     }
@@ -248,7 +230,6 @@ impl<B, M, O> Cells<B, M, O> {
         self.slots.len() - self.free.len()
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -295,7 +276,6 @@ impl<B, M, O> Cells<B, M, O> {
     }
 }
 
-/// The message of a panic.
 pub fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(|s| (*s).to_owned());
     text.or_else(|| panic.downcast_ref::<String>().cloned())

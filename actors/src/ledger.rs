@@ -4,7 +4,6 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(usize)]
 pub enum DropReason {
-    /// The message has expired.
     Expired,
     /// The receiver refused it with a reason code.
     Refused,
@@ -38,9 +37,7 @@ pub enum DropReason {
     WillRefused,
     /// The access rules have changed and forbid the receiver the topic.
     Revoked,
-    /// The queue of its receiver was full.
     QueueFull,
-    /// The outbox of the peer was full.
     OutboxFull,
 }
 
@@ -120,15 +117,12 @@ pub struct Ledger {
     pub delivered: u64,
     /// Dropped deliveries, by [`DropReason`].
     pub dropped: [u64; DropReason::ALL.len()],
-    /// Packets that broke the protocol.
     pub protocol_errors: u64,
     /// Filters refused in SUBACK.
     pub refused_subscriptions: u64,
     /// Connections refused at CONNECT.
     pub refused_connects: u64,
-    /// Connections accepted.
     pub connections: u64,
-    /// Cells that panicked.
     pub panics: u64,
     /// How often a publisher was made to wait by its pace.
     pub paced: u64,
@@ -138,12 +132,10 @@ pub struct Ledger {
     pub blocked: u64,
     /// Publishers that were given low priority.
     pub demoted: u64,
-    /// How often the level of memory pressure changed.
     pub pressure_changes: u64,
 }
 
 impl Ledger {
-    /// Counts dropped deliveries.
     pub fn drop(&mut self, why: DropReason, count: u64) {
         self.dropped[why as usize] += count;
     }
@@ -181,7 +173,6 @@ impl Ledger {
         *what += 1;
     }
 
-    /// Counts so many accepted messages that have receivers.
     pub fn accept_wanted(&mut self, count: u64) {
         self.accepted += count;
         self.wanted += count;
@@ -194,7 +185,6 @@ impl Ledger {
         self.owed.wrapping_sub(found).cast_signed()
     }
 
-    /// All dropped deliveries.
     pub fn dropped_all(&self) -> u64 {
         self.dropped.iter().sum()
     }

@@ -34,7 +34,6 @@ pub struct OutBuffer {
 #[derive(Debug, Default)]
 struct Front {
     chunks: VecDeque<Bytes>,
-    /// Bytes in all chunks.
     bytes: usize,
 }
 
@@ -70,17 +69,14 @@ impl OutBuffer {
         self.front.as_ref().map_or(tail, |front| front.bytes + tail)
     }
 
-    /// Whether nothing waits.
     pub fn is_empty(&self) -> bool {
         self.tail.len() == self.written() && self.is_front_empty()
     }
 
-    /// Appends a copy.
     pub fn put(&mut self, bytes: &[u8]) {
         self.put_with(|tail| tail.extend_from_slice(bytes));
     }
 
-    /// Lets `write` append to the buffer.
     pub fn put_with<R>(&mut self, write: impl FnOnce(&mut Vec<u8>) -> R) -> R {
         write(&mut self.tail)
     }
@@ -99,7 +95,6 @@ impl OutBuffer {
         self.front.get_or_insert_default().push(payload.clone());
     }
 
-    /// Appends the head of a packet and its payload. A large payload is kept by reference.
     pub fn put_message(&mut self, head: &[u8], payload: &Bytes) {
         if payload.len() < BY_REFERENCE_BYTES {
             self.tail.reserve(head.len() + payload.len());

@@ -7,17 +7,14 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// The outages of one node.
 #[derive(Debug, Clone, Default)]
 pub struct Outages(Arc<Mutex<BTreeMap<Part, Outage>>>);
 
 /// Role and name.
 type Part = (&'static str, String);
 
-/// Outages of one part.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Outage {
-    /// The part is down now.
     pub is_down: bool,
     /// Times that the part has ended, or could not be started, since the node started.
     pub count: u64,
@@ -55,7 +52,6 @@ impl Outages {
             .collect()
     }
 
-    /// Whether a part of this role is down.
     pub fn is_down(&self, role: &str) -> bool {
         self.0.lock().iter().any(|((its_role, _), outage)| *its_role == role && outage.is_down)
     }

@@ -18,7 +18,6 @@ pub const BRIDGE_CLIENTS: &str = "$bridge/";
 pub struct Origin {
     /// Name of the listener, for metrics and rules.
     pub listener: Arc<str>,
-    /// The other end.
     pub remote: SocketAddr,
     /// Name from a verified client certificate.
     pub certificate: Option<Arc<str>>,
@@ -31,30 +30,23 @@ impl Origin {
     }
 }
 
-/// Identity of an admitted client.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// MQTT client id.
     pub client_id: ByteString,
     /// User name proved by password or certificate; absent for an anonymous client.
     pub user: Option<Arc<str>>,
 }
 
-/// An action on a topic, as access rules know it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     /// Publish to a topic name; wills too.
     Publish,
-    /// Subscribe to a topic filter.
     Subscribe,
 }
 
-/// User name and password of a CONNECT.
 #[derive(Clone)]
 pub struct Credentials {
-    /// User name.
     pub username: Option<ByteString>,
-    /// Password.
     pub password: Option<Bytes>,
 }
 
@@ -65,7 +57,6 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// An admitted client.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Admitted {
     /// The user name it proved; `None` for an anonymous client.
@@ -77,7 +68,6 @@ pub struct Admitted {
 }
 
 impl Admitted {
-    /// A user without roles and without an end.
     pub fn user(name: Option<Arc<str>>) -> Self {
         Self { user: name, ..Self::default() }
     }
@@ -86,9 +76,7 @@ impl Admitted {
 /// The answer to a CONNECT.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Admission {
-    /// The client may connect.
     Admit(Admitted),
-    /// The user name or the password is wrong.
     BadCredentials,
     /// The client is known, and may not connect.
     NotAuthorized,
@@ -97,13 +85,11 @@ pub enum Admission {
 }
 
 impl Admission {
-    /// Admits a user without roles and without an end.
     pub fn user(name: Option<Arc<str>>) -> Self {
         Self::Admit(Admitted::user(name))
     }
 }
 
-/// Outcome of one step of a [`Method`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     /// The client gets this challenge.
@@ -157,7 +143,6 @@ pub trait Gate: Send + Sync + fmt::Debug {
         false
     }
 
-    /// Explains the result of [`Gate::allows`].
     fn explain(&self, who: &Identity, action: Action, topic: &str) -> String {
         let yes = self.allows(who, action, topic);
         format!("{}: there are no access rules", if yes { "allowed" } else { "refused" })

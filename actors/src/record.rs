@@ -12,9 +12,7 @@ use outpost_mqtt::window::SendProgress;
 #[derive(Debug, thiserror::Error)]
 #[error("a {what} record cannot be read: {cause}; it is left out")]
 pub struct RecordError {
-    /// Which kind of record.
     pub what: &'static str,
-    /// Message of the decoder.
     pub cause: String,
 }
 
@@ -24,13 +22,11 @@ pub struct SessionRecord {
     /// Session number: the first eight bytes in the keys of the session's other rows.
     #[n(0)]
     pub number: u64,
-    /// Session expiry interval, seconds.
     #[n(1)]
     pub expiry_s: u32,
     /// When the client disconnected, milliseconds since 1970; absent while connected.
     #[n(2)]
     pub left_wall_ms: Option<u64>,
-    /// User name of the client, if any.
     #[n(3)]
     pub username: Option<String>,
     /// Node that the session migrates to.
@@ -56,7 +52,6 @@ pub struct SessionRecord {
 /// Entry of a client id in the directory; see [`outpost_membership::SessionClaim`].
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 pub struct SessionClaimRecord {
-    /// User name of the client, if any.
     #[n(0)]
     pub user: Option<String>,
     /// The client has discarded its session at other nodes.
@@ -96,10 +91,8 @@ pub struct MigrationRecord {
 /// An entry of the cluster state (`Space::Meta`, key: `state/` and the entry's own key).
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct StateRecord {
-    /// Stamp of the write.
     #[n(0)]
     pub stamp: u64,
-    /// Node of the write.
     #[n(1)]
     pub node: u64,
     /// Sequence number in this node's feed.
@@ -113,16 +106,13 @@ pub struct StateRecord {
 /// A part of a session that moves from one node to another.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct SessionPart {
-    /// Client id.
     #[n(0)]
     pub client_id: String,
-    /// User name of the client, if any.
     #[n(1)]
     pub user: Option<String>,
     /// Node that had the session. Other nodes may pass the part on.
     #[n(2)]
     pub node: u64,
-    /// Which part.
     #[n(3)]
     pub kind: PartKind,
     /// That node runs on a copy of another node's disk, and the client has not connected there since.
@@ -130,13 +120,11 @@ pub struct SessionPart {
     pub copied: Option<bool>,
 }
 
-/// See [`SessionPart`].
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum PartKind {
     /// Start of a session. Its deliveries follow.
     #[n(0)]
     Begin {
-        /// Session expiry interval, seconds.
         #[n(0)]
         expiry_s: u32,
         /// Sequence number of the next delivery. Packet ids follow from sequence numbers.
@@ -176,7 +164,6 @@ pub enum PartKind {
     /// To the earlier node: the client has unsubscribed.
     #[n(5)]
     Unsubscribed {
-        /// Filter.
         #[n(0)]
         filter: String,
     },
@@ -188,7 +175,6 @@ pub struct SubscriptionRecord {
     /// The options byte of MQTT 5, §3.8.3.1.
     #[n(0)]
     pub options: u8,
-    /// Subscription identifier.
     #[n(1)]
     pub id: Option<u32>,
 }
@@ -202,16 +188,13 @@ pub struct DeliveryRecord {
     /// Number of the message id.
     #[n(1)]
     pub seq: u64,
-    /// QoS to deliver with.
     #[n(2)]
     pub qos: u8,
-    /// Retain flag to show.
     #[n(3)]
     pub retain: bool,
     /// PUBREC came.
     #[n(4)]
     pub released: bool,
-    /// Subscription identifiers.
     #[n(5)]
     pub subscription_ids: Vec<u32>,
     /// The shared subscription it came through.
@@ -230,7 +213,6 @@ pub struct DeliveryRecord {
 }
 
 impl DeliveryRecord {
-    /// Progress recorded in this row.
     pub fn progress(&self) -> SendProgress {
         match self.sent {
             _ if self.released => SendProgress::Released,
@@ -240,7 +222,6 @@ impl DeliveryRecord {
         }
     }
 
-    /// The row with this progress.
     #[must_use]
     pub fn at(self, progress: SendProgress) -> Self {
         let sent = match progress {
@@ -344,10 +325,8 @@ pub struct LifeRecord {
 /// An earlier identity of this store, and the end of its use.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct EarlierRecord {
-    /// The node.
     #[n(0)]
     pub node: u64,
-    /// The store's id.
     #[n(1)]
     pub store_id: u64,
     /// The last message under both.
@@ -443,15 +422,10 @@ impl From<AgesRecord> for SavedAges {
     }
 }
 
-/// Encodes any record.
 pub fn encode<T: Encode<()>>(record: &T) -> Bytes {
     minicbor::to_vec(record).expect("writing to memory cannot fail").into()
 }
 
-/// Decodes any record.
-///
-/// # Errors
-/// [`RecordError`] when the bytes are not such a record.
 pub fn decode<'b, T: Decode<'b, ()>>(
     what: &'static str,
     bytes: &'b [u8],
@@ -483,10 +457,6 @@ pub fn encode_message(message: &Message) -> Bytes {
     })
 }
 
-/// Decodes a message body.
-///
-/// # Errors
-/// [`RecordError`] when the bytes are not a message.
 pub fn decode_message(bytes: &[u8]) -> Result<Message, RecordError> {
     let record: MessageRecord = decode("message", bytes)?;
     let properties = MessageProperties {
@@ -515,9 +485,6 @@ pub fn encode_retained(entry: &RetainedEntry, feed_seq: u64) -> Bytes {
 }
 
 /// Decodes a retained slot and its place in the feed.
-///
-/// # Errors
-/// [`RecordError`] when the bytes are not a retained slot.
 pub fn decode_retained(topic: &[u8], bytes: &[u8]) -> Result<(RetainedEntry, u64), RecordError> {
     let record: RetainedRecord = decode("retained", bytes)?;
     let topic = String::from_utf8(topic.to_vec())

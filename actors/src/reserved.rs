@@ -2,7 +2,6 @@
 
 use crate::ports::Action;
 
-/// Prefix of the `$SYS` tree.
 const SYS: &str = "$SYS/";
 
 /// The first level of the topics by which other brokers are administered (`mosquitto_ctrl`). Their requests carry passwords.

@@ -21,7 +21,6 @@ use crate::shard::LocalPublish;
 /// Name in a shadow's history for a client that came by HTTP.
 const HTTP_CLIENT: &str = "(http)";
 
-/// An effect of the hub outside of it.
 #[derive(Debug)]
 pub enum Action {
     /// Publish to the subscribers of this node.
@@ -30,7 +29,6 @@ pub enum Action {
     Complete {
         /// As given to [`ShadowDriver::request`].
         request_id: u64,
-        /// The reason of the acknowledgement.
         reason: ReasonCode,
     },
     /// Answer a request of [`ShadowDriver::http_request`].
@@ -46,7 +44,7 @@ pub enum Action {
     ToPeer(NodeId, Vec<u8>),
     /// Close the link to a peer that broke the protocol. The hub ignores the peer for a while.
     Refused(NodeId, PeerError),
-    /// Log an event. After [`Event::QuarantineOver`] and [`Event::SetBack`] links have to start anew.
+    /// After [`Event::QuarantineOver`] and [`Event::SetBack`] links must restart.
     Event(Event),
 }
 
@@ -59,9 +57,7 @@ pub enum Written {
     Busy,
 }
 
-/// The origin of a request.
 enum Requester {
-    /// An MQTT client.
     Client {
         /// 0 when no acknowledgement waits.
         request_id: u64,
@@ -71,7 +67,6 @@ enum Requester {
     Http,
 }
 
-/// Outputs that wait for the disk.
 struct Waiting {
     needs: Lsn,
     commit: u64,
@@ -118,7 +113,6 @@ impl ShadowDriver {
         }
     }
 
-    /// The hub, for questions.
     pub fn hub(&self) -> &Hub {
         &self.hub
     }
@@ -128,7 +122,6 @@ impl ShadowDriver {
         &mut self.hub
     }
 
-    /// Whether every commit is durable.
     pub fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.unwritten.is_none()
     }
@@ -176,7 +169,6 @@ impl ShadowDriver {
         id
     }
 
-    /// Takes a frame of a peer.
     pub fn peer_frame(&mut self, peer: NodeId, frame: &[u8], now: Now) {
         if let Err(error) = self.hub.handle_peer_frame(peer, frame, now) {
             self.hub.quarantine(peer, &error, now);
@@ -220,7 +212,7 @@ impl ShadowDriver {
         }
     }
 
-    /// Lets out everything that waited for batches up to `synced`.
+    /// Releases the outputs of batches up to `synced`.
     pub fn release(&mut self, synced: Lsn) {
         let mut durable = None;
         while let Some(waiting) = self.waiting.pop_front_if(|waiting| waiting.needs <= synced) {
@@ -243,7 +235,6 @@ impl ShadowDriver {
         }
     }
 
-    /// The next effect outside of the hub.
     pub fn poll_action(&mut self) -> Option<Action> {
         self.actions.pop_front()
     }

@@ -31,10 +31,9 @@ pub type StartChild = Arc<
         + Sync,
 >;
 
-/// A child to be supervised.
 #[derive(Clone)]
 pub struct ChildSpec {
-    /// What it is: `shard`, `shadows`, …
+    /// `shard`, `shadows`, …
     pub role: &'static str,
     /// Name among the children of this role.
     pub name: String,
@@ -42,7 +41,6 @@ pub struct ChildSpec {
     pub start: StartChild,
 }
 
-/// Messages to the supervisor.
 pub enum TreeMsg {
     /// From a start: the child runs, or could not be started.
     Started(usize, Result<ActorCell, String>),
@@ -64,7 +62,6 @@ struct Child {
     restarts: RestartState,
 }
 
-/// State of the supervisor.
 pub struct TreeState {
     children: Vec<Child>,
     by_actor: BTreeMap<u64, usize>,
@@ -78,9 +75,6 @@ pub struct TreeState {
 
 impl Tree {
     /// Starts the supervisor and its children. Their failures are written into `outages`.
-    ///
-    /// # Errors
-    /// When the supervisor itself cannot be spawned.
     pub async fn start(
         children: Vec<ChildSpec>,
         policy: RestartPolicy,
@@ -295,7 +289,7 @@ mod tests {
         }
     }
 
-    /// A child that can be told to panic, and how often it was started.
+    /// A child that panics on request, and its count of starts.
     fn fragile(
         name: &str,
         starts: &Arc<AtomicU32>,
@@ -346,7 +340,7 @@ mod tests {
         assert_eq!((children[1].restarts, good_starts.load(Ordering::SeqCst)), (0, 1));
     }
 
-    /// Ends without a failure, which is one all the same.
+    /// Ends without an error, which still counts as a failure.
     struct Quitter;
 
     impl Actor for Quitter {

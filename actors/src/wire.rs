@@ -16,28 +16,14 @@ const READ_BYTES: usize = 16 * 1024;
 /// lower: more turns.
 const READS_PER_TURN_MAX: usize = 8;
 
-/// The reason for the end of a stream.
 #[derive(Debug, thiserror::Error)]
 pub enum WireError {
-    /// The other side closed the connection without a reason.
     #[error("{0} closed the connection")]
     Closed(&'static str),
-    /// The connection broke.
     #[error("the connection to {who} broke: {source}")]
-    Broke {
-        /// The other side.
-        who: &'static str,
-        /// The system's error.
-        source: io::Error,
-    },
-    /// The received bytes are not valid MQTT.
+    Broke { who: &'static str, source: io::Error },
     #[error("{who} sent an invalid packet: {source}")]
-    Unreadable {
-        /// The other side.
-        who: &'static str,
-        /// The decoder's error.
-        source: DecodeError,
-    },
+    Unreadable { who: &'static str, source: DecodeError },
 }
 
 /// Measures the bytes that were written to the stream and have not arrived at the other end.
@@ -46,9 +32,7 @@ pub type Gauge = Box<dyn Fn() -> Option<u64> + Send + Sync>;
 /// The progress of a turn.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Moved {
-    /// Bytes were read.
     pub read: bool,
-    /// Bytes were written.
     pub wrote: bool,
     /// Bytes were written that had waited for the socket, so the other end reads.
     pub freed: bool,
@@ -60,11 +44,9 @@ pub struct Moved {
 pub struct Unreadable {
     /// The message without payload and properties.
     pub publish: Publish,
-    /// The decoder's error.
     pub why: DecodeError,
 }
 
-/// A stream of packets.
 pub struct Wire<S> {
     who: &'static str,
     stream: S,
@@ -109,7 +91,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         }
     }
 
-    /// Adds a gauge of the socket below the stream.
     #[must_use]
     pub fn with_gauge(mut self, gauge: Gauge) -> Self {
         self.gauge = Some(gauge);
@@ -127,10 +108,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         self.packet_max = packet_max.unwrap_or(u32::MAX);
     }
 
-    /// Queues a packet.
-    ///
-    /// # Errors
-    /// [`TooLarge`]; the packet was not queued.
+    /// Queues a packet, unless it is too large.
     pub fn put(&mut self, packet: &Packet) -> Result<(), TooLarge> {
         encode_within(packet, self.version, self.packet_max, &mut self.output)
     }
@@ -142,9 +120,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
 
     /// The next complete packet. An undecodable message is skipped, because it would come again on the next link.
     /// [`Self::take_unreadable`] returns it.
-    ///
-    /// # Errors
-    /// [`WireError::Unreadable`].
     pub fn take(&mut self) -> Result<Option<Packet>, WireError> {
         loop {
             let skipped = self.skip.min(self.input.len() - self.taken);
@@ -172,7 +147,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         }
     }
 
-    /// Takes the skipped messages.
     pub fn take_unreadable(&mut self) -> Vec<Unreadable> {
         std::mem::take(&mut self.unreadable)
     }
@@ -188,9 +162,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
     }
 
     /// Writes all waiting bytes, for handshakes.
-    ///
-    /// # Errors
-    /// [`WireError::Broke`].
     pub async fn flush(&mut self) -> Result<(), WireError> {
         while self.waiting() > 0 || self.unflushed {
             std::future::poll_fn(|cx| self.poll(cx, false)).await?;
@@ -199,9 +170,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
     }
 
     /// Waits for the next packet, for handshakes.
-    ///
-    /// # Errors
-    /// [`WireError`].
     pub async fn next(&mut self) -> Result<Packet, WireError> {
         loop {
             if let Some(packet) = self.take()? {
@@ -267,9 +235,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
     }
 
     /// Writes all waiting bytes and closes the stream.
-    ///
-    /// # Errors
-    /// [`WireError::Broke`].
     pub async fn close(mut self) -> Result<(), WireError> {
         let who = self.who;
         std::future::poll_fn(|cx| {

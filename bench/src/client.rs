@@ -12,17 +12,15 @@ use crate::{PATIENCE, websocket};
 /// Connections from one source address: a port range of the kernel holds some 28,000.
 const PER_ADDRESS: usize = 20_000;
 
-/// The socket's reading side is emptied through this; one for all connections.
+/// The read buffer, shared by all connections.
 pub type Scratch = Box<[u8; 256 * 1024]>;
 
-/// Where the server is, and how it is spoken to.
 #[derive(Debug, Clone, Copy)]
 pub struct Server {
     pub address: SocketAddr,
     pub websocket: bool,
 }
 
-/// A connected client.
 #[derive(Debug)]
 pub struct Client {
     pub stream: TcpStream,
@@ -75,10 +73,7 @@ impl Client {
         Ok(Self { stream: TcpStream::from_std(stream), out: Vec::new(), rest, web })
     }
 
-    /// Reads all that is there and shows each packet with the buffer for answers.
-    ///
-    /// # Errors
-    /// When the server is gone.
+    /// Passes each available packet to the callback, with the buffer for answers.
     pub fn read(
         &mut self,
         scratch: &mut Scratch,
@@ -119,10 +114,6 @@ impl Client {
         }
     }
 
-    /// Writes what waits, as far as it goes.
-    ///
-    /// # Errors
-    /// When the server is gone.
     pub fn write(&mut self) -> io::Result<()> {
         let mut out = &mut self.out;
         if let Some(web) = &mut self.web {

@@ -1,7 +1,6 @@
 //! Messages from publishers to subscribers: paced, or as fast as the answers come.
 //!
-//! A payload begins with its publisher, its number and the time it was sent, so each delivery tells what it is, how late
-//! it is, and whether one before it is missing.
+//! A payload begins with its publisher, number and sending time, which reveal latency and gaps.
 
 use std::collections::VecDeque;
 use std::io;
@@ -45,7 +44,6 @@ struct Subscriber {
     next: Vec<u32>,
 }
 
-/// What is counted.
 #[derive(Default)]
 struct Tally {
     /// Deliveries of each publisher's messages.
@@ -54,7 +52,7 @@ struct Tally {
     lost: u64,
     duplicates: u64,
     latencies_ns: Vec<u64>,
-    /// Publishers whose message has reached everybody.
+    /// Publishers whose message has reached all subscribers.
     ready: Vec<usize>,
 }
 
@@ -163,7 +161,6 @@ impl<'a> Load<'a> {
         })
     }
 
-    /// Messages sent so far.
     fn published(&self) -> u64 {
         self.publishers.iter().map(|p| u64::from(p.sent)).sum()
     }
@@ -195,7 +192,7 @@ impl<'a> Load<'a> {
         }
     }
 
-    /// The time has come for the message with this number. The publishers take turns.
+    /// The publishers take turns.
     fn make_due(&mut self, number: u64) {
         let number = (number % self.publishers.len() as u64) as usize;
         let due = &mut self.publishers[number].due;
@@ -215,7 +212,7 @@ impl<'a> Load<'a> {
         })
     }
 
-    /// Receives what is under way.
+    /// Receives the messages in flight.
     fn drain(&mut self, poll: &mut Poll) -> io::Result<()> {
         let mut events = Events::with_capacity(1_024);
         self.over = true;
@@ -282,7 +279,6 @@ impl<'a> Load<'a> {
         self.pump(number)
     }
 
-    /// Sends what this publisher may send.
     fn pump(&mut self, number: usize) -> io::Result<()> {
         let (flow, complete) = (self.flow, self.tally.credits[number] / self.fan);
         let publisher = &mut self.publishers[number];

@@ -1,4 +1,4 @@
-//! Many connections that do nothing: what one costs in memory, and what coming costs in CPU.
+//! Idle connections: memory for each, and CPU time to connect.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -10,17 +10,17 @@ use crate::server::{Reading, resident};
 /// The server's allocator and timers settle.
 const SETTLE: Duration = Duration::from_secs(2);
 
-/// A server that has just started still changes by itself: it is not measured before it has kept still for so long.
+/// A new server is measured only after its memory has been stable for this long.
 const FLAT: Duration = Duration::from_secs(1);
 
-/// Less than this is keeping still.
+/// A smaller change counts as stable.
 const FLAT_BYTES: f64 = 16_384.0;
 
 /// A server that never keeps still is measured after so many looks.
 const LOOKS_MAX: usize = 15;
 
 pub fn run(server: Server, pid: u32, connections: usize) -> io::Result<Figures> {
-    // The first client has the server load the code for all of them: it is no part of what one of many costs.
+    // The first client makes the server load shared code, so it is not counted.
     let first = Client::connect(server, connections, "first", true, Some(("first", 0)))?;
     let before = flat(pid);
     let (reading, started) = (Reading::new(pid), Instant::now());

@@ -1,6 +1,6 @@
-//! One pair with persistent sessions. After every so many deliveries the subscriber's or the publisher's connection is
-//! reset, the subscriber's before it has acknowledged. Each side then does what MQTT asks of it: connects again, sends
-//! again what is not acknowledged, and remembers the packet ids of QoS 2.
+//! One pair with persistent sessions. Every few deliveries one connection is reset, the
+//! subscriber's before it acknowledges. Each side then reconnects, resends unacknowledged packets,
+//! and keeps its QoS 2 packet ids.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

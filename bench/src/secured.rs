@@ -1,5 +1,4 @@
-//! Clients over TLS or QUIC that do nothing: what an idle session costs in memory, and what somebody costs who has shaken
-//! hands and says no more.
+//! Memory of idle clients over TLS or QUIC, with a session or silent after the handshake.
 
 use std::io;
 use std::net::SocketAddr;
@@ -19,10 +18,10 @@ use tokio_rustls::TlsConnector;
 use crate::server::{Reading, resident};
 use crate::{Figures, wire};
 
-/// The first load the code and the tables that all share.
+/// The first clients load shared code and tables.
 const FIRST: usize = 100;
 
-/// What they cost is looked at after this, before a server cuts strangers off.
+/// Wait before measuring; shorter than a server's CONNECT timeout.
 const SETTLE: Duration = Duration::from_millis(1_500);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -52,13 +51,12 @@ pub struct Secured {
 trait Stream: AsyncRead + AsyncWrite + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Unpin> Stream for T {}
 
-/// What keeps one connection open.
+/// Keeps one connection open.
 enum Client {
     Session { _stream: Box<dyn Stream> },
     Stranger { connection: quinn::Connection },
 }
 
-/// How clients come in.
 struct Way {
     server: SocketAddr,
     over: Over,
@@ -158,7 +156,6 @@ impl Way {
     }
 }
 
-/// Sends a packet and waits for the answer.
 async fn ask(stream: &mut Box<dyn Stream>, packet: &[u8], answer: u8) -> io::Result<()> {
     stream.write_all(packet).await?;
     stream.flush().await?;

@@ -1,11 +1,10 @@
-//! What /proc says of the server, of this process and of the machine.
+//! Figures from /proc for the server, this process and the machine.
 
 use std::fs;
 use std::time::{Duration, Instant};
 
 use crate::Figures;
 
-/// A reading of the clocks.
 #[derive(Debug, Clone, Copy)]
 pub struct Reading {
     at: Instant,
@@ -24,7 +23,7 @@ impl Reading {
         Self { at: Instant::now(), server, own, machine: machine_busy(), own_wait }
     }
 
-    /// What `messages` cost the server since then, and how disturbed the time was.
+    /// The server's cost for `messages` since this reading, and the load of other processes.
     pub fn since(&self, pid: u32, messages: u64) -> Figures {
         let now = Self::new(pid);
         let seconds = (now.at - self.at).as_secs_f64();
@@ -42,7 +41,6 @@ impl Reading {
         ]
     }
 
-    /// CPU time of the server since then.
     pub fn server_since(&self, pid: u32) -> Duration {
         process(&pid.to_string()).0.checked_sub(self.server).unwrap()
     }

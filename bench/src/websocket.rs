@@ -1,4 +1,5 @@
-//! The little of WebSocket (RFC 6455) that a load generator needs: opening, and binary messages of one frame each.
+//! The parts of WebSocket (RFC 6455) for a load generator: the handshake, and binary messages of
+//! one frame.
 
 use std::io::{self, Read, Write};
 
@@ -6,7 +7,7 @@ use std::io::{self, Read, Write};
 const BINARY: u8 = 0x82;
 const MASKED: u8 = 0x80;
 
-/// The opening handshake (§4.1). What came behind the answer.
+/// The opening handshake (§4.1). Returns the bytes behind the answer.
 pub fn open(stream: &mut (impl Read + Write)) -> io::Result<Vec<u8>> {
     stream.write_all(
         b"GET /mqtt HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
@@ -48,7 +49,7 @@ pub fn wrap(bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(bytes);
 }
 
-/// Moves what whole binary messages carry from `input` to `out`.
+/// Moves the payloads of complete binary messages from `input` to `out`.
 pub fn unwrap(input: &mut Vec<u8>, out: &mut Vec<u8>) {
     let mut at = 0;
     while let Some((header, len)) = head(&input[at..])
@@ -62,7 +63,7 @@ pub fn unwrap(input: &mut Vec<u8>, out: &mut Vec<u8>) {
     input.drain(..at);
 }
 
-/// Bytes of the header and of what follows it; servers do not mask.
+/// Lengths of header and payload; servers do not mask.
 fn head(input: &[u8]) -> Option<(usize, usize)> {
     let wide = |bytes: &[u8]| bytes.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte));
     match input.get(1)? & !MASKED {

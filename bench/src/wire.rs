@@ -1,4 +1,4 @@
-//! The little of MQTT 3.1.1 that a load generator writes and reads.
+//! The parts of MQTT 3.1.1 for a load generator.
 
 pub const CONNACK: u8 = 2;
 pub const PUBLISH: u8 = 3;
@@ -8,7 +8,6 @@ pub const PUBREL: u8 = 6;
 pub const PUBCOMP: u8 = 7;
 pub const SUBACK: u8 = 9;
 
-/// One packet.
 #[derive(Debug, Clone, Copy)]
 pub struct Frame<'a> {
     pub kind: u8,

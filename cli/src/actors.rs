@@ -57,10 +57,6 @@ struct Actor {
 }
 
 impl Actors {
-    /// Runs the subcommand.
-    ///
-    /// # Errors
-    /// [`Failure`] with the node's message.
     pub fn run(self) -> Result<(), Failure> {
         let filters = [("state", &self.state), ("role", &self.role)];
         let query = filters.iter().filter_map(|(key, value)| {

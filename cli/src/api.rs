@@ -31,7 +31,6 @@ pub struct Api {
     pub token_file: Option<PathBuf>,
 }
 
-/// A request's method.
 #[derive(Debug, Clone, Copy)]
 pub enum Method<'a> {
     Get,
@@ -39,14 +38,10 @@ pub enum Method<'a> {
     Post(&'a [u8]),
 }
 
-/// An answer: the status and the body as JSON.
 pub type Answer = (u16, Value);
 
 impl Api {
     /// Sends a request. Returns any JSON answer, whatever its status.
-    ///
-    /// # Errors
-    /// There is no answer, or the answer is not JSON.
     pub fn ask(&self, method: Method<'_>, path: &str) -> Result<Answer, Failure> {
         let url = format!("{}{path}", self.url.trim_end_matches('/'));
         if !url.starts_with("http://") {
@@ -83,9 +78,6 @@ impl Api {
     }
 
     /// Sends a GET request. A refusal is a failure.
-    ///
-    /// # Errors
-    /// There is no answer, or its status is not 200.
     pub fn get(&self, path: &str) -> Result<Value, Failure> {
         accepted(self.ask(Method::Get, path)?)
     }
@@ -107,9 +99,6 @@ impl Api {
 }
 
 /// The body of a 200, or a failure with the node's message.
-///
-/// # Errors
-/// The status is not 200.
 pub fn accepted((status, body): Answer) -> Result<Value, Failure> {
     if status == 200 {
         return Ok(body);

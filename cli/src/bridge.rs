@@ -49,10 +49,6 @@ struct Show {
 }
 
 impl Bridge {
-    /// Runs the subcommand.
-    ///
-    /// # Errors
-    /// [`Failure`] with the node's message.
     pub fn run(self) -> Result<(), Failure> {
         let text = match self.verb {
             Verb::Ls(ls) => {

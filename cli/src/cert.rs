@@ -74,10 +74,6 @@ struct To {
 }
 
 impl Cert {
-    /// Runs the subcommand.
-    ///
-    /// # Errors
-    /// [`Failure`] with the file that was not written.
     pub fn run(self) -> Result<(), Failure> {
         match self.verb {
             Verb::Authority(ca) => ca.run(),

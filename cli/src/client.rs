@@ -91,10 +91,6 @@ struct Kick {
 }
 
 impl Client {
-    /// Runs the subcommand.
-    ///
-    /// # Errors
-    /// [`Failure`] with the node's message.
     pub fn run(self) -> Result<(), Failure> {
         match self.verb {
             Verb::Ls(verb) => verb.run(),
@@ -146,7 +142,6 @@ impl Ls {
     }
 }
 
-/// A line for each client.
 fn table(clients: &[Value], paint: Paint) -> String {
     let mut rows = vec![
         ["CLIENT", "STATE", "MQTT", "ADDRESS", "SUBS", "QUEUED", "IN", "OUT", "DROPPED", "IDLE"]
@@ -191,7 +186,6 @@ impl Show {
     }
 }
 
-/// The description of one client.
 pub(super) fn shown(client: &Value, paint: Paint) -> String {
     use std::fmt::Write;
     let text = |value: &Value| value.as_str().unwrap_or("-").to_owned();

@@ -83,10 +83,7 @@ impl Reload {
 }
 
 impl ConfigVerb {
-    /// Runs the subcommand.
-    ///
-    /// # Errors
-    /// [`Failure`] with exit code 3 and every issue.
+    /// Fails with exit code 3 and every issue.
     pub fn run(self) -> Result<(), Failure> {
         match self.verb {
             Verb::Check(check) => {
@@ -106,15 +103,11 @@ impl ConfigVerb {
     }
 }
 
-/// Reads a configuration for `node` and `dev`.
-///
-/// # Errors
-/// [`Failure`] with exit code 3 and every issue.
+/// For `node` and `dev`. Fails with exit code 3 and every issue.
 pub(super) fn load(file: Option<PathBuf>, set: Vec<String>) -> Result<Config, Failure> {
     load_and_warn(file, set).map(|(config, _)| config)
 }
 
-/// Reads a configuration. Also returns the warnings.
 fn load_and_warn(file: Option<PathBuf>, set: Vec<String>) -> Result<(Config, Vec<Issue>), Failure> {
     let sources = Sources { file, ..Sources::default() }.with_env().with_set(set);
     Config::load_and_warn(&sources).map_err(|error| {

@@ -36,9 +36,6 @@ impl Default for Dev {
 
 impl Dev {
     /// Runs the node until a signal.
-    ///
-    /// # Errors
-    /// [`Failure`] when the node does not start.
     pub fn run(self) -> Result<(), Failure> {
         let mut set = vec![
             format!("listen.mqtt.bind=127.0.0.1:{}", self.mqtt_port),

@@ -35,10 +35,6 @@ pub struct Drain {
 }
 
 impl Drain {
-    /// Runs the subcommand.
-    ///
-    /// # Errors
-    /// [`Failure`] with the node's message.
     pub fn run(self) -> Result<(), Failure> {
         let state = match &self.to {
             None if self.stop => accepted(self.api.ask(Method::Delete, "/api/v1/redirect")?)?,

@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-/// A failure with its message and exit code.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
     code: u8,
@@ -10,27 +9,26 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// The command failed (exit code 1).
+    /// Exit code 1.
     pub fn new(message: impl Into<String>) -> Self {
         Self { code: 1, message: message.into() }
     }
 
-    /// The usage is wrong (exit code 2).
+    /// Exit code 2.
     pub fn usage(message: impl Into<String>) -> Self {
         Self { code: 2, message: message.into() }
     }
 
-    /// The configuration is not valid (exit code 3).
+    /// Exit code 3.
     pub fn config(message: impl Into<String>) -> Self {
         Self { code: 3, message: message.into() }
     }
 
-    /// The time is over (exit code 27, as in mosquitto_sub).
+    /// Exit code 27, as in mosquitto_sub.
     pub fn timeout() -> Self {
         Self { code: 27, message: String::new() }
     }
 
-    /// The exit code.
     pub fn code(&self) -> u8 {
         self.code
     }

@@ -23,10 +23,7 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// Runs the subcommand.
-    ///
-    /// # Errors
-    /// [`Failure`] with the node's message, or when the sums disagree.
+    /// Also fails when the sums disagree.
     pub fn run(self) -> Result<(), Failure> {
         let body = self.api.get("/api/v1/ledger")?;
         let page: LedgerPage = serde_json::from_value(body.clone())

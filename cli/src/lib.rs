@@ -89,7 +89,6 @@ enum Verb {
     Lab(lab::Lab),
 }
 
-/// Parses the command line, runs the subcommand and prints its failure.
 pub fn main() -> ExitCode {
     let cli = Cli::parse();
     let quiet = matches!(&cli.verb, Some(Verb::Publish(verb)) if verb.is_quiet())

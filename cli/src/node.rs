@@ -58,10 +58,6 @@ struct Join {
 }
 
 impl Node {
-    /// Runs the node until a signal, or another subcommand.
-    ///
-    /// # Errors
-    /// [`Failure`] when the node does not start, or joining fails.
     pub fn run(self) -> Result<(), Failure> {
         match self.verb {
             Some(Verb::Join(join)) => return join.run(),

@@ -13,26 +13,22 @@ pub struct Say {
 }
 
 impl Say {
-    /// With or without `--debug` and `--quiet`.
     pub fn new(debug: bool, quiet: bool) -> Self {
         Self { debug, quiet }
     }
 
-    /// Prints a message for `--debug`.
     pub fn debug(self, text: &str) {
         if self.debug && !self.quiet {
             eprintln!("{text}");
         }
     }
 
-    /// Prints a warning.
     pub fn warn(self, text: &str) {
         if !self.quiet {
             eprintln!("outpost: {text}");
         }
     }
 
-    /// Prints an event for `--debug`.
     pub fn event(self, event: &Event) {
         if self.debug {
             self.debug(&format!("{event:?}"));
@@ -51,23 +47,19 @@ impl Paint {
         Self(!refused && std::io::stdout().is_terminal())
     }
 
-    /// No colours.
     #[cfg(test)]
     pub fn off() -> Self {
         Self(false)
     }
 
-    /// A good state.
     pub fn good(self, text: &str) -> String {
         self.wrap(text, "32")
     }
 
-    /// A problem.
     pub fn bad(self, text: &str) -> String {
         self.wrap(text, "31")
     }
 
-    /// A state between good and bad.
     pub fn fair(self, text: &str) -> String {
         self.wrap(text, "33")
     }
@@ -124,9 +116,6 @@ pub fn columns<const N: usize>(rows: &[[String; N]], paint: Paint) -> String {
 }
 
 /// Asks a question on standard error. Without a terminal this is a usage error, and `flag` gives the answer in advance.
-///
-/// # Errors
-/// [`Failure`] when standard input is not a terminal.
 pub fn confirmed(question: &str, flag: &str) -> Result<bool, Failure> {
     use std::io::{BufRead, Write};
     if !std::io::stdin().is_terminal() {

@@ -24,10 +24,6 @@ pub struct Passwd {
 }
 
 impl Passwd {
-    /// Runs the subcommand.
-    ///
-    /// # Errors
-    /// [`Failure`] when the password cannot be read or hashed.
     pub fn run(self) -> Result<(), Failure> {
         if std::io::stdin().is_terminal() {
             eprintln!("Password (it is shown as you type; end with Enter and Ctrl-D):");

@@ -70,10 +70,6 @@ pub struct Publish {
 }
 
 impl Publish {
-    /// Runs the subcommand.
-    ///
-    /// # Errors
-    /// [`Failure`] when a message was not acknowledged.
     pub fn run(self) -> Result<(), Failure> {
         let target = self.connection.target("pub")?;
         let topic = self
@@ -123,7 +119,6 @@ impl Publish {
         })
     }
 
-    /// Whether standard error stays empty.
     pub fn is_quiet(&self) -> bool {
         self.connection.quiet
     }

@@ -72,10 +72,6 @@ struct Drain {
 }
 
 impl Queue {
-    /// Runs the subcommand.
-    ///
-    /// # Errors
-    /// [`Failure`] with the node's message.
     pub fn run(self) -> Result<(), Failure> {
         match self.verb {
             Verb::Show(verb) => verb.run(),

@@ -45,10 +45,6 @@ struct FoundNode {
 }
 
 impl Rename {
-    /// Runs the subcommand.
-    ///
-    /// # Errors
-    /// [`Failure`] with the file that was not changed.
     pub(super) fn run(self) -> Result<(), Failure> {
         if !is_node_name(&self.name) {
             let text = format!("{:?} cannot be the name of a node: a-z, 0-9 and - can", self.name);

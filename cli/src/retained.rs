@@ -57,10 +57,6 @@ struct Rm {
 }
 
 impl Retained {
-    /// Runs the subcommand.
-    ///
-    /// # Errors
-    /// [`Failure`] with the node's message.
     pub fn run(self) -> Result<(), Failure> {
         match self.verb {
             Verb::Ls(verb) => verb.run(),

@@ -15,9 +15,6 @@ const SERVING: &str = "serving clients";
 const WAITING: &str = "no listener is open yet, and clients are not served: see /healthz";
 
 /// Starts a node, calls `up`, and waits for Ctrl-C or SIGTERM.
-///
-/// # Errors
-/// [`Failure`] when the node does not start.
 pub(super) fn run(config: Config, up: impl FnOnce(&Node)) -> Result<(), Failure> {
     log::init(&config.log);
     descriptors::raise_limit();

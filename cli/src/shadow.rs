@@ -138,10 +138,6 @@ struct Watch {
 }
 
 impl Shadow {
-    /// Runs the subcommand.
-    ///
-    /// # Errors
-    /// [`Failure`] with the node's message.
     pub fn run(self) -> Result<(), Failure> {
         match self.verb {
             Verb::Get(get) => show(&get.api.get(&get.which.path())?),

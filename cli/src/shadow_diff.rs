@@ -35,10 +35,7 @@ pub struct Diff {
 type Key = (String, Option<String>);
 
 impl Diff {
-    /// Runs the subcommand.
-    ///
-    /// # Errors
-    /// [`Failure`] when a node does not answer, or shadows differ.
+    /// Also fails when shadows differ.
     pub fn run(self) -> Result<(), Failure> {
         let (one, other) = (self.api(&self.one), self.api(&self.other));
         let (here, there) = (versions(&one, &self.prefix)?, versions(&other, &self.prefix)?);

@@ -49,10 +49,6 @@ pub struct Why {
 }
 
 impl History {
-    /// Runs the subcommand.
-    ///
-    /// # Errors
-    /// [`Failure`] with the node's message.
     pub fn run(self) -> Result<(), Failure> {
         let path = format!("/api/v1/shadow/history?{}&limit={}", self.which.query(), self.limit);
         let body = self.api.get(&path)?;
@@ -70,10 +66,6 @@ impl History {
 }
 
 impl Why {
-    /// Runs the subcommand.
-    ///
-    /// # Errors
-    /// [`Failure`] with the node's message, or when there is no such value.
     pub fn run(self) -> Result<(), Failure> {
         let query = self.which.query();
         let body =
@@ -97,7 +89,6 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap_or("?")
 }
 
-/// A value as text.
 fn shown(value: &Value) -> &str {
     value.as_str().unwrap_or("nothing")
 }

@@ -51,10 +51,6 @@ struct Restored {
 }
 
 impl Store {
-    /// Runs the subcommand.
-    ///
-    /// # Errors
-    /// [`Failure`] when a node uses the directory, or it cannot be read.
     pub fn run(self) -> Result<(), Failure> {
         let (Verb::Salvage(Salvage { dir }) | Verb::Restored(Restored { dir })) = &self.verb;
         let (dir, owner) = (dir.clone(), fs::metadata(dir.join("data")).ok());

@@ -87,10 +87,6 @@ pub struct Subscribe {
 }
 
 impl Subscribe {
-    /// Runs the subcommand.
-    ///
-    /// # Errors
-    /// [`Failure`], also after a timeout.
     pub fn run(self) -> Result<(), Failure> {
         let target = self.connection.target("sub")?;
         let mut filters = self.topic.clone();
@@ -123,7 +119,6 @@ impl Subscribe {
         })
     }
 
-    /// Whether standard error stays empty.
     pub fn is_quiet(&self) -> bool {
         self.connection.quiet
     }

@@ -4,7 +4,6 @@ use clap::Parser;
 
 use super::*;
 
-/// Parses a command line.
 fn takes(line: &str) -> Result<Cli, clap::Error> {
     let words = shell_words(line);
     Cli::try_parse_from(words.iter().map(String::as_str))

@@ -110,10 +110,6 @@ fn seconds(text: &str) -> Result<u64, String> {
 }
 
 impl Trace {
-    /// Runs the subcommand.
-    ///
-    /// # Errors
-    /// [`Failure`] with the node's message.
     pub fn run(self) -> Result<(), Failure> {
         match self.verb {
             Verb::Start(Start::Client(args)) => args.run("client"),

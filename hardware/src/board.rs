@@ -25,21 +25,15 @@ pub struct Edge {
 
 /// A board whose lines can be opened. Each line has one user at a time.
 pub trait Board: Send + Sync {
-    /// Opens a line as an output with the level `initial`.
-    ///
-    /// # Errors
-    /// [`BoardError`]; the line is unchanged.
+    /// An error leaves the line unchanged.
     fn open_output(
         &self,
         line: &LineRequest,
         initial: bool,
     ) -> Result<Box<dyn OutputLine>, BoardError>;
 
-    /// Opens a line as an input. Edges arrive in `edges` until the line is dropped; those beyond its capacity are
-    /// dropped. Call this within a tokio runtime.
-    ///
-    /// # Errors
-    /// [`BoardError`]; the line is unchanged.
+    /// Edges arrive in `edges` until the line is dropped; those beyond its capacity are dropped.
+    /// Needs a tokio runtime. An error leaves the line unchanged.
     fn open_input(
         &self,
         line: &LineRequest,
@@ -49,23 +43,15 @@ pub trait Board: Send + Sync {
 
 /// An open output. Dropping it releases the line.
 pub trait OutputLine: Send {
-    /// Sets the level.
-    ///
-    /// # Errors
-    /// [`BoardError::Set`]; the level is unknown then.
+    /// After an error the level is unknown.
     fn set(&mut self, active: bool) -> Result<(), BoardError>;
 }
 
 /// An open input. Dropping it releases the line.
 pub trait InputLine: Send {
-    /// The current level.
-    ///
-    /// # Errors
-    /// [`BoardError::Read`].
     fn read(&self) -> Result<bool, BoardError>;
 }
 
-/// A line and its settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LineRequest {
     /// The chip's device file; a simulated board ignores it.
@@ -92,11 +78,8 @@ impl From<&DeviceConfig> for LineRequest {
     }
 }
 
-/// A failed operation on a line.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "the fields say what they are")]
 pub enum BoardError {
-    /// Opening failed.
     #[error("cannot open line {line} of {chip}: {cause}")]
     Open {
         chip: PathBuf,
@@ -104,10 +87,8 @@ pub enum BoardError {
         /// The system's error, with a hint for common cases.
         cause: String,
     },
-    /// Setting the level failed.
     #[error("cannot set line {line}: {cause}; its level is not known")]
     Set { line: u32, cause: String },
-    /// Reading failed.
     #[error("cannot read line {line}: {cause}")]
     Read { line: u32, cause: String },
 }
@@ -118,7 +99,6 @@ impl BoardError {
     }
 }
 
-/// The boards of a node.
 #[derive(Clone, Default)]
 pub struct Boards {
     simulated: SimulatedBoard,
@@ -135,7 +115,6 @@ impl Boards {
         }
     }
 
-    /// The simulated board, for its inputs and outputs.
     pub fn simulated(&self) -> &SimulatedBoard {
         &self.simulated
     }

@@ -15,7 +15,6 @@ pub const DEVICES_MAX: usize = 1_024;
 /// Longest debounce. Higher: a button seems dead.
 pub const DEBOUNCE_MS_MAX: u32 = 10_000;
 
-/// All hardware of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct HardwareConfig {
@@ -23,7 +22,6 @@ pub struct HardwareConfig {
     pub device: Vec<DeviceConfig>,
 }
 
-/// One device.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DeviceConfig {
@@ -31,7 +29,6 @@ pub struct DeviceConfig {
     pub name: String,
     /// The driver: `led`, `relay` or `button`.
     pub driver: String,
-    /// The board.
     #[serde(default)]
     pub board: BoardKind,
     /// The GPIO chip of a Linux board.
@@ -57,7 +54,6 @@ pub struct DeviceConfig {
     pub topic_prefix: String,
 }
 
-/// The board of a line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum BoardKind {
@@ -75,34 +71,24 @@ pub enum Bias {
     /// As set by the board or the boot loader.
     #[default]
     AsIs,
-    /// To the supply.
     PullUp,
-    /// To ground.
     PullDown,
-    /// None.
     Disabled,
 }
 
-/// An invalid hardware section. No device was started.
+/// No device was started.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "the fields say what they are")]
 pub enum ConfigError {
-    /// More than [`DEVICES_MAX`].
     #[error("{0} hardware devices are configured, the limit is {DEVICES_MAX}")]
     TooMany(usize),
-    /// The name is not one topic level.
     #[error("hardware device {0:?}: the name must be one topic level, not empty and without / + #")]
     Name(String),
-    /// The prefix forms no topic.
     #[error("hardware device {device}: the topic prefix {source}")]
     Prefix { device: String, source: TopicError },
-    /// Two devices with one name.
     #[error("hardware device {0}: the name is used twice")]
     Twice(String),
-    /// An unknown driver.
     #[error("hardware device {device}: there is no driver {driver:?}; there are: {known}")]
     Driver { device: String, driver: String, known: String },
-    /// Above [`DEBOUNCE_MS_MAX`].
     #[error(
         "hardware device {device}: debounce_ms is {debounce_ms}, the limit is {DEBOUNCE_MS_MAX}"
     )]
@@ -111,9 +97,6 @@ pub enum ConfigError {
 
 impl HardwareConfig {
     /// Checks everything that needs no access to a line.
-    ///
-    /// # Errors
-    /// The first [`ConfigError`].
     pub fn check(&self, drivers: &Drivers) -> Result<(), ConfigError> {
         if self.device.len() > DEVICES_MAX {
             return Err(ConfigError::TooMany(self.device.len()));
@@ -135,7 +118,6 @@ impl DeviceConfig {
         format!("{}/{}/state", self.topic_prefix, self.name)
     }
 
-    /// The topic of its commands.
     pub fn set_topic(&self) -> String {
         format!("{}/{}/set", self.topic_prefix, self.name)
     }

@@ -17,9 +17,6 @@ pub const COMMAND_BYTES_MAX: usize = 1_024;
 /// Calls should take microseconds. An error or a panic restarts the device by the node's restart policy.
 pub trait Driver: Send {
     /// The current state, as published.
-    ///
-    /// # Errors
-    /// [`DriverError::Board`] when the line cannot be read.
     fn state(&mut self) -> Result<Bytes, DriverError>;
 
     /// Handles a message on the device's `set` topic.
@@ -29,23 +26,15 @@ pub trait Driver: Send {
     fn handle_command(&mut self, command: &[u8], now_ms: u64) -> Result<(), DriverError>;
 
     /// Handles a change of the input's level. Returns a state to publish even if it is over by now.
-    ///
-    /// # Errors
-    /// [`DriverError::Board`].
     fn handle_edge(&mut self, edge: Edge) -> Result<Option<Bytes>, DriverError> {
         let _ = edge;
         Ok(None)
     }
 
-    /// Deadline for [`Driver::handle_timeout`].
     fn poll_timeout(&self) -> Option<u64> {
         None
     }
 
-    /// Handles the deadline.
-    ///
-    /// # Errors
-    /// [`DriverError::Board`].
     fn handle_timeout(&mut self, now_ms: u64) -> Result<(), DriverError> {
         let _ = now_ms;
         Ok(())
@@ -55,16 +44,10 @@ pub trait Driver: Send {
     fn stop(&mut self) {}
 }
 
-/// A failed call.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DriverError {
-    /// An invalid command; the device is unchanged.
     #[error("the command is not one of: {expected}; the device is unchanged")]
-    Command {
-        /// The valid commands.
-        expected: &'static str,
-    },
-    /// The line failed.
+    Command { expected: &'static str },
     #[error(transparent)]
     Board(#[from] BoardError),
     /// Any other error that needs a restart.
@@ -72,18 +55,14 @@ pub enum DriverError {
     Failed(String),
 }
 
-/// Arguments for opening a driver.
 pub struct OpenDevice<'a> {
-    /// The configuration of the device.
     pub config: &'a DeviceConfig,
-    /// Its board.
     pub board: &'a dyn Board,
     /// Receives the edges of an input.
     pub edges: mpsc::Sender<Edge>,
 }
 
 impl OpenDevice<'_> {
-    /// The configured line.
     pub fn line(&self) -> LineRequest {
         LineRequest::from(self.config)
     }
@@ -99,7 +78,6 @@ pub struct Drivers {
 }
 
 impl Drivers {
-    /// The drivers that come with the node.
     pub fn built_in() -> Self {
         let mut drivers = Self { by_name: BTreeMap::new() };
         drivers.register("button", drivers::button::open);
@@ -113,7 +91,6 @@ impl Drivers {
         self.by_name.insert(name, open);
     }
 
-    /// Whether a driver exists.
     pub fn contains(&self, name: &str) -> bool {
         self.by_name.contains_key(name)
     }

@@ -28,10 +28,7 @@ pub use supervisor::{DeviceStatus, Hardware, Probe, STOPPED};
 
 /// The broker as hardware sees it; the node implements it with a session.
 pub trait Bus: Send + Sync + 'static {
-    /// Publishes a message of a device. Never waits.
-    ///
-    /// # Errors
-    /// [`BusFull`] when the broker has no room; nothing was published, and the device tries again.
+    /// Never waits. After [`BusFull`] the device tries again.
     fn publish(&self, topic: &str, payload: Bytes, retain: bool) -> Result<(), BusFull>;
 
     /// Subscribes to `filter`. Dropping the receiver ends the subscription.
@@ -40,19 +37,14 @@ pub trait Bus: Send + Sync + 'static {
     fn subscribe(&self, filter: &str) -> mpsc::Receiver<BusMessage>;
 }
 
-/// A message a device receives.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BusMessage {
-    /// The topic.
     pub topic: String,
-    /// The payload.
     pub payload: Bytes,
 }
 
-/// The broker has no room for the message now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the bus has no room for the message now; it was not published")]
 pub struct BusFull;
 
-/// A shared [`Bus`].
 pub type SharedBus = Arc<dyn Bus>;

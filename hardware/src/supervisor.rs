@@ -28,18 +28,13 @@ const STOP_WAIT: Duration = Duration::from_secs(2);
 /// Exit reason of a supervisor stopped by [`Hardware::stop`]. Any other end is a failure.
 pub const STOPPED: &str = "stop";
 
-/// The status of one device.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeviceStatus {
-    /// Its name.
     pub name: String,
-    /// Its driver.
     pub driver: String,
     /// Running, waiting for a restart, or in quarantine; times in milliseconds since [`Hardware::start`].
     pub health: Health,
-    /// Number of restarts.
     pub restarts: u64,
-    /// Cause of the last failure, if any.
     pub last_cause: Option<String>,
 }
 
@@ -58,9 +53,6 @@ pub struct Hardware {
 
 impl Hardware {
     /// Checks the configuration; starts no device yet.
-    ///
-    /// # Errors
-    /// [`ConfigError`] for an invalid configuration.
     pub fn new(
         config: &HardwareConfig,
         drivers: &Drivers,
@@ -84,15 +76,12 @@ impl Hardware {
         Ok(Self { devices, policy, epoch, probe: None, supervisor })
     }
 
-    /// Sets a probe. For tests only, before the start.
+    /// For tests only, before the start.
     pub fn set_probe(&mut self, probe: Probe) {
         self.probe = Some(probe);
     }
 
     /// Starts the supervisor and all devices. A device whose line cannot be opened does not stop the others.
-    ///
-    /// # Errors
-    /// When the supervisor cannot be spawned, or `parent` is stopping.
     pub async fn start(&self, parent: Option<ActorCell>) -> Result<ActorCell, SpawnErr> {
         let devices = self.devices.iter().map(|args| {
             let restarts = RestartState::new(Arc::clone(&self.policy));

@@ -1,4 +1,4 @@
-//! 3.1: what a CONNECT must look like, and what becomes of sessions and wills.
+//! 3.1: CONNECT, sessions and wills.
 
 use super::packet::{
     CONNACK, Connect, DISCONNECT, PUBACK, PUBLISH, Properties, Publish, SUBACK, Will, disconnect,
@@ -521,7 +521,7 @@ fn both_3_1_4_6_after_a_refused_connect_nothing_counts() {
         let mut reader = Peer::new(version);
         reader.subscribe(&topic, 0);
         let mut peer = Peer::open(version);
-        // An authentication method nobody has; a 3.1.1 client without id that wants a session.
+        // An unknown authentication method; a 3.1.1 client without id that wants a session.
         let mut connect = Connect::new(version, "")
             .with(|properties| properties.bytes(prop::AUTH_METHOD, "NONE"));
         connect.clean = version == 5;
@@ -538,7 +538,7 @@ fn will(topic: &str, qos: u8, retain: bool) -> Will {
     Will { topic: topic.into(), payload: "gone".into(), qos, retain, properties: Properties::new() }
 }
 
-/// A CONNECT that is not one: MQTT 5 may say so, and the connection ends.
+/// An invalid CONNECT: MQTT 5 may send a reason, and the connection ends.
 fn refused(connect: &Connect) {
     refused_bytes(connect.version, &connect.encode());
 }
@@ -553,7 +553,7 @@ fn refused_bytes(version: u8, connect: &[u8]) {
     assert!(said.len() <= 1 && said.iter().all(fine), "{said:?} to {connect:x?}");
 }
 
-/// The helpers above say what the standard's pictures say.
+/// Checks the helpers against the standard's figure.
 #[test]
 fn the_builders_build_the_example_of_figure_3_6() {
     let connect = Connect {

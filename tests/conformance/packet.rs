@@ -85,7 +85,7 @@ impl Properties {
         this
     }
 
-    /// Their length and they themselves.
+    /// With the length prefix.
     fn encoded(&self) -> Vec<u8> {
         [varint(self.0.len()), self.0.clone()].concat()
     }
@@ -132,7 +132,7 @@ impl Connect {
         }
     }
 
-    /// Goes on with its session and leaves one behind for an hour.
+    /// Resumes its session, with an expiry of an hour.
     pub fn kept(version: u8, client_id: &str) -> Self {
         let mut this = Self::new(version, client_id);
         this.clean = false;
@@ -177,7 +177,6 @@ impl Connect {
     }
 }
 
-/// A PUBLISH to send.
 #[derive(Debug, Clone, Default)]
 pub struct Publish {
     pub topic: Vec<u8>,
@@ -258,7 +257,7 @@ pub fn ack(kind: u8, id: u16) -> Vec<u8> {
     framed(first, &id.to_be_bytes())
 }
 
-/// The same with a reason code, as MQTT 5 has it.
+/// With an MQTT 5 reason code.
 pub fn ack_with(kind: u8, id: u16, reason: u8) -> Vec<u8> {
     let first = if kind == PUBREL { PUBREL | 2 } else { kind };
     framed(first, &[&id.to_be_bytes()[..], &[reason, 0]].concat())
@@ -269,12 +268,10 @@ pub fn disconnect(reason: u8, properties: &Properties) -> Vec<u8> {
     framed(DISCONNECT, &[vec![reason], properties.encoded()].concat())
 }
 
-/// AUTH.
 pub fn auth(reason: u8, properties: &Properties) -> Vec<u8> {
     framed(AUTH, &[vec![reason], properties.encoded()].concat())
 }
 
-/// A packet of this first byte and this body.
 pub fn framed(first: u8, body: &[u8]) -> Vec<u8> {
     [vec![first], varint(body.len()), body.to_vec()].concat()
 }

@@ -1,4 +1,4 @@
-//! One connection to the node all clauses share, blocking, packet by packet.
+//! A blocking connection to the shared node, packet by packet.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -17,7 +17,6 @@ use super::packet::{
 use super::reader::Packet;
 use crate::support::node::config;
 
-/// Both versions the clauses are about.
 pub const BOTH: [u8; 2] = [4, 5];
 /// How long the server may take for anything.
 const DEADLINE: Duration = Duration::from_secs(20);
@@ -47,7 +46,7 @@ static NODE: LazyLock<Shared> = LazyLock::new(|| {
     told.recv().expect("the node starts")
 });
 
-/// Nobody stops it, so nobody removes its data: the next run does.
+/// The node is never stopped, so the next run removes its data.
 fn folder() -> PathBuf {
     let all = Path::new(env!("CARGO_TARGET_TMPDIR")).join("clauses");
     for old in std::fs::read_dir(&all).into_iter().flatten().flatten() {
@@ -61,24 +60,22 @@ fn folder() -> PathBuf {
     own
 }
 
-/// Where it listens.
 struct Shared {
     tcp: SocketAddr,
     web: SocketAddr,
 }
 
-/// Where it listens for WebSockets.
+/// The WebSocket address.
 pub fn web() -> SocketAddr {
     NODE.web
 }
 
-/// A word nobody else uses: for client ids and topics.
+/// For client ids and topics.
 pub fn unique(word: &str) -> String {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     format!("{word}{}", NEXT.fetch_add(1, Ordering::Relaxed))
 }
 
-/// A connection.
 pub struct Peer {
     stream: TcpStream,
     pub version: u8,
@@ -109,7 +106,7 @@ impl Peer {
         (peer, connack)
     }
 
-    /// Whatever the CONNACK says.
+    /// Returns the CONNACK, whatever its code.
     pub fn asked(connect: &Connect) -> (Self, Packet) {
         let mut peer = Self::open(connect.version);
         peer.send(&connect.encode());
@@ -117,7 +114,7 @@ impl Peer {
         (peer, connack)
     }
 
-    /// Sends; a server that has closed already is found out on reading.
+    /// A closed connection is detected by the next read.
     pub fn send(&mut self, bytes: &[u8]) {
         let _closed = self.stream.write_all(bytes);
     }
@@ -144,7 +141,6 @@ impl Peer {
         suback.reasons
     }
 
-    /// The next packet, which is of this type.
     pub fn expect(&mut self, kind: u8) -> Packet {
         let packet = self.next().unwrap_or_else(|| panic!("closed instead of a packet {kind:#x}"));
         assert_eq!(packet.kind, kind, "{packet:?}");
@@ -166,7 +162,7 @@ impl Peer {
         message
     }
 
-    /// All that comes before the answer to a ping: everything the server already had for this client.
+    /// Pings, and returns all packets before the answer: those that the server had queued.
     pub fn until_ping(&mut self) -> Vec<Packet> {
         self.send(&PINGREQ);
         let mut before = Vec::new();
@@ -178,12 +174,12 @@ impl Peer {
         }
     }
 
-    /// Everything up to the end of the connection, which the server makes.
+    /// All packets until the server closes the connection.
     pub fn until_closed(&mut self) -> Vec<Packet> {
         std::iter::from_fn(|| self.next()).collect()
     }
 
-    /// The server refuses what was sent: MQTT 5 says why in a DISCONNECT, 3.1.1 says nothing; both close.
+    /// Expects the close, in MQTT 5 after a DISCONNECT with this reason, in 3.1.1 without a packet.
     pub fn refused(&mut self, reason: u8) {
         let last = self.until_closed();
         if self.version == 5 {
@@ -194,7 +190,7 @@ impl Peer {
         }
     }
 
-    /// The server closes; DISCONNECT is allowed to come before, and nothing else.
+    /// Expects the close, after at most a DISCONNECT.
     pub fn closed(&mut self) {
         let last = self.until_closed();
         assert!(
@@ -214,7 +210,7 @@ impl Peer {
         assert_eq!(self.until_closed(), []);
     }
 
-    /// The next packet; nothing when the server has closed.
+    /// `None` when the server has closed.
     pub fn next(&mut self) -> Option<Packet> {
         let mut first = [0; 1];
         match self.stream.read(&mut first) {

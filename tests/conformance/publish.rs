@@ -1,4 +1,4 @@
-//! 3.3: what a PUBLISH carries, in both directions.
+//! 3.3: PUBLISH in both directions.
 
 use super::packet::{
     Connect, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, Properties, Publish, SUBACK, ack, framed,
@@ -262,7 +262,7 @@ fn mqtt5_3_3_2_5_expired_messages_are_not_delivered_and_the_rest_say_what_is_lef
     writer.expect(PUBACK);
     writer.publish(&expiring("long", 1_000));
     writer.expect(PUBACK);
-    // A will of a second's delay says that the second has passed on the server as well.
+    // A will delayed by a second proves that the server's second has passed.
     let mut clock = Peer::new(5);
     let tick = unique("tick");
     clock.subscribe(&tick, 0);

@@ -1,10 +1,9 @@
-//! Packets of the server, taken apart by the standard's tables and nothing else.
+//! Parses the server's packets by the standard's tables alone.
 
 use super::packet::{
     AUTH, CONNACK, DISCONNECT, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBACK, UNSUBACK,
 };
 
-/// A property's value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
     Number(u32),
@@ -28,7 +27,7 @@ pub struct Packet {
     pub topic: String,
     pub payload: Vec<u8>,
     pub properties: Vec<(u8, Value)>,
-    /// How long it was, header and all.
+    /// Including the header.
     pub length: usize,
 }
 
@@ -72,7 +71,7 @@ impl Packet {
         self.properties.iter().filter(|(id, _)| *id == property).map(|(_, value)| value).collect()
     }
 
-    /// Takes a packet apart; panics where the server sent what the standard does not have.
+    /// Panics when the packet violates the standard.
     pub fn read(first: u8, body: &[u8], length: usize, version: u8) -> Self {
         let mut rest = Rest(body);
         let mut packet = Self {
@@ -134,7 +133,6 @@ impl Packet {
     }
 }
 
-/// What is left of a body.
 struct Rest<'a>(&'a [u8]);
 
 impl Rest<'_> {

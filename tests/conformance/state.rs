@@ -36,7 +36,7 @@ fn both_4_3_3_10_between_pubrec_and_pubcomp_it_is_the_same_message() {
         assert_eq!(writer.expect(PUBREC).id, 9);
         writer.publish(&publish.clone().dup());
         assert_eq!(writer.expect(PUBREC).id, 9);
-        // Over a new connection as well, whatever DUP says.
+        // Over a new connection too, with or without DUP.
         writer.drop_connection();
         let (mut writer, _) = Peer::accepted(&Connect::kept(version, &id));
         writer.publish(&publish);
@@ -152,7 +152,7 @@ fn mqtt5_4_3_3_7_what_has_been_sent_does_not_expire() {
     writer.expect(PUBREC);
     let sent = reader.expect(PUBLISH);
     reader.drop_connection();
-    // A will with a delay of five seconds says that they are over.
+    // A will delayed by five seconds marks their end.
     let (mut clock, tick) = (Peer::new(5), unique("tick"));
     clock.subscribe(&tick, 0);
     let will = super::packet::Will {
@@ -255,7 +255,7 @@ fn both_4_7_3_3_a_topic_has_at_most_65535_bytes() {
     for version in BOTH {
         let topic = "x".repeat(65_535);
         let mut peer = Peer::new(version);
-        // Two bytes of length cannot say more; the greatest is a topic like any other, or refused as a whole.
+        // The longest topic that two length bytes allow: accepted, or refused as a whole.
         peer.publish(&Publish::new(&topic, "").qos(1, 1));
         let answer = peer.next();
         assert!(answer.is_none_or(|answer| answer.kind == PUBACK || answer.kind == 0xe0));

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// The standards: how tests name them, and where their statements stand.
+/// Each standard's name in tests, and its file of statements.
 const STANDARDS: [(&str, &str); 2] = [("MQTT 5", "mqtt_5.txt"), ("MQTT 3.1.1", "mqtt_3_1_1.txt")];
-/// Where tests that name statements are.
+/// Folders with tests that name statements.
 const TESTS: [&str; 3] = ["tests", "core/mqtt", "actors/tests"];
-/// Where the others are listed.
+/// Lists the statements without a test.
 const PAGE: &str = "docs/reference/mqtt_conformance.md";
 
 #[test]

@@ -252,7 +252,7 @@ fn mqtt5_3_4_2_2_reasons_in_words_only_where_they_fit() {
     peer.publish(&Publish::new(&topic, "").qos(1, 1));
     peer.publish(&Publish::new(&topic, "").qos(2, 2));
     peer.send(&ack(PUBREL, 2));
-    // An identifier nobody knows is where a PUBCOMP has most to say (0x92).
+    // An unknown identifier gives the longest PUBCOMP (0x92).
     peer.send(&ack(PUBREL, 999));
     peer.send(&subscribe(5, 3, &Properties::new(), &[("a", 0), ("b", 0)]));
     peer.send(&unsubscribe(5, 4, &["a", "nothing"]));

@@ -63,11 +63,10 @@ fn both_6_0_0_4_the_subprotocol_is_mqtt() {
     }
 }
 
-/// A WebSocket of a client.
 struct Socket(TcpStream);
 
 impl Socket {
-    /// The handshake; what the server answers.
+    /// Also returns the server's handshake response.
     fn open(subprotocols: Option<&str>) -> (Self, String) {
         let mut stream = TcpStream::connect(web()).expect("it listens");
         stream.set_read_timeout(Some(Duration::from_secs(20))).expect("a timeout");
@@ -101,7 +100,7 @@ impl Socket {
         self.0.write_all(&frame).expect("sent");
     }
 
-    /// The server's next frame; nothing when the connection is over.
+    /// `None` at the end of the connection.
     fn frame(&mut self) -> Option<(u8, Vec<u8>)> {
         let mut head = [0; 2];
         self.0.read_exact(&mut head).ok()?;
@@ -111,7 +110,7 @@ impl Socket {
         Some((head[0] & 0x0f, payload))
     }
 
-    /// What comes before the end, without the close frame.
+    /// All frames until the end, without the close frame.
     fn until_closed(&mut self) -> Vec<Vec<u8>> {
         let frames = std::iter::from_fn(|| self.frame());
         frames.filter(|(kind, _)| *kind != CLOSE).map(|(_, payload)| payload).collect()

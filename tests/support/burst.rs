@@ -8,7 +8,7 @@ use super::client::{Client, Options, Outcome, Properties};
 /// Publishes that wait for their acknowledgement at a time.
 const WINDOW: usize = 100;
 
-/// Publishes so many QoS 1 messages `ID-0`, `ID-1`, … as 3.1.1. Those acknowledged.
+/// Publishes QoS 1 messages `ID-0`, `ID-1`, … as 3.1.1. Returns the acknowledged ones.
 pub async fn burst(
     server: SocketAddr,
     id: &str,
@@ -18,7 +18,7 @@ pub async fn burst(
     burst_of(server, id.to_owned(), topic, count, 1).await
 }
 
-/// The same with another QoS. Goes as fast as the window allows, until all are acknowledged or the server is gone.
+/// Publishes as fast as the window allows, until all are acknowledged or the server is gone.
 pub async fn burst_of(
     server: SocketAddr,
     id: String,

@@ -1,4 +1,5 @@
-//! An MQTT client of either version, by rumqttc: connects once, tells how it ended, never reconnects by itself.
+//! An MQTT client of either version, by rumqttc. It reports the end of its connection and never
+//! reconnects.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -13,8 +14,8 @@ use tokio::task::JoinHandle;
 
 use super::{DEADLINE, within};
 
-/// Until the library gives up a CONNECT or a write. Its own five seconds are no promise of a node, and little on a machine
-/// that builds beside the stories; less than [`DEADLINE`], so that it is the library that says what it waited for.
+/// The library's timeout for CONNECT and writes; its default of five seconds is too short under
+/// load. Below [`DEADLINE`], so that the library's error is reported.
 const LIBRARY_WAITS: Duration = Duration::from_secs(25);
 
 /// Requests that may wait for the client's event loop.
@@ -25,17 +26,14 @@ const MESSAGES: usize = 65_536;
 /// How long to look for a message that may not come at all.
 const SOON: Duration = Duration::from_millis(100);
 
-/// The version of the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Version {
     V4,
     V5,
 }
 
-/// Both versions, for stories that hold for both.
 pub const BOTH: [Version; 2] = [Version::V4, Version::V5];
 
-/// A will.
 #[derive(Debug, Clone)]
 pub struct Will {
     pub topic: String,
@@ -44,7 +42,6 @@ pub struct Will {
     pub delay_s: u32,
 }
 
-/// How to connect.
 #[derive(Debug, Clone)]
 pub struct Options {
     version: Version,
@@ -67,7 +64,7 @@ impl Options {
         Self::new(Version::V5, id)
     }
 
-    /// The server keeps the session; 3.1.1 cannot say for how long.
+    /// A durable session; 3.1.1 ignores the expiry.
     pub fn kept(mut self, seconds: u32) -> Self {
         self.kept_s = Some(seconds);
         self
@@ -78,14 +75,12 @@ impl Options {
         self
     }
 
-    /// With a user name and a password.
     pub fn login(mut self, user: &str, password: &str) -> Self {
         self.login = Some((user.to_owned(), password.to_owned()));
         self
     }
 }
 
-/// A message as it came.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Message {
     pub topic: String,
@@ -100,7 +95,6 @@ pub struct Message {
     pub subscription_ids: Vec<usize>,
 }
 
-/// What a message is published with.
 #[derive(Debug, Clone, Default)]
 pub struct Properties {
     pub expiry_s: Option<u32>,
@@ -123,7 +117,6 @@ pub struct Client {
     messages: mpsc::Receiver<Message>,
     ended: watch::Receiver<Option<String>>,
     pump: JoinHandle<()>,
-    /// The server had kept a session.
     pub session_present: bool,
 }
 
@@ -134,7 +127,6 @@ impl Drop for Client {
 }
 
 impl Client {
-    /// Connects, or says why not.
     pub async fn try_connect(server: SocketAddr, options: Options) -> Result<Self, String> {
         let (to_messages, messages) = mpsc::channel(MESSAGES);
         let (to_ended, ended) = watch::channel(None);
@@ -170,7 +162,7 @@ impl Client {
         connected.unwrap_or_else(|why| panic!("{id} could not connect to {server}: {why}"))
     }
 
-    /// Subscribes and waits for SUBACK. The QoS granted, or why not.
+    /// Returns the QoS granted in SUBACK.
     pub async fn try_subscribe(&self, filter: &str, qos: u8) -> Result<u8, String> {
         match &self.commands {
             Commands::V4(client) => {
@@ -226,7 +218,7 @@ impl Client {
         done.unwrap_or_else(|why| panic!("unsubscribing from {filter:?}: {why}"));
     }
 
-    /// Hands a message to the client; the outcome is for later.
+    /// Does not wait for the outcome.
     pub async fn publish_with(
         &self,
         topic: &str,
@@ -256,7 +248,7 @@ impl Client {
                 let notice = client.publish_tracked(topic, payload, options).await;
                 Box::pin(async move {
                     match notice.map_err(text)?.wait_completion_async().await {
-                        // Nobody wanted it: accepted all the same (MQTT 5, §3.4.2.1).
+                        // Accepted without a subscriber (MQTT 5, §3.4.2.1).
                         Err(rumqttc_v5::PublishNoticeError::V5PubAck(
                             packets5::PubAckReason::NoMatchingSubscribers,
                         )) => Ok(()),
@@ -290,7 +282,6 @@ impl Client {
         done.unwrap_or_else(|why| panic!("retaining {payload:?} on {topic:?}: {why}"));
     }
 
-    /// The next message.
     pub async fn next(&mut self) -> Message {
         match within("a message", self.messages.recv()).await {
             Some(message) => message,
@@ -298,7 +289,7 @@ impl Client {
         }
     }
 
-    /// The next message if it comes soon; its absence says nothing.
+    /// `None` does not prove that no message will come.
     pub async fn next_soon(&mut self) -> Option<Message> {
         tokio::time::timeout(SOON, self.messages.recv()).await.ok().flatten()
     }
@@ -309,22 +300,22 @@ impl Client {
         (message.topic, message.payload)
     }
 
-    /// Asserts that nothing but `last` comes, which is published now on a topic this client is subscribed to: had
-    /// anything else been owed to it, it would have come before.
+    /// Publishes `last` on a subscribed topic and asserts that it comes next. Any queued message
+    /// would precede it.
     pub async fn expect_only(&mut self, publisher: &Client, topic: &str, last: &str) {
         publisher.publish(topic, last, 1).await;
         let next = self.next_text().await;
         assert_eq!(next, (topic.to_owned(), last.to_owned()), "something else came first");
     }
 
-    /// The same with a message of its own.
+    /// Like [`Self::expect_only`], with this client as publisher.
     pub async fn expect_only_own(&mut self, topic: &str) {
         self.publish(topic, "the last", 1).await;
         let next = self.next_text().await;
         assert_eq!(next, (topic.to_owned(), "the last".to_owned()), "something else came first");
     }
 
-    /// Payloads of messages until so many different ones have come, and how many came altogether.
+    /// Receives until there are `different` payloads. Also returns the total count.
     pub async fn collect(&mut self, different: usize) -> (BTreeSet<String>, usize) {
         let (mut found, mut count) = (BTreeSet::new(), 0);
         while found.len() < different {
@@ -340,12 +331,11 @@ impl Client {
         (found, count)
     }
 
-    /// Whether the connection stands.
     pub fn is_connected(&self) -> bool {
         self.ended.borrow().is_none()
     }
 
-    /// Waits for the end of the connection: the server's reason when it gave one, else what broke.
+    /// Waits for the end of the connection. Returns the server's reason, or the error.
     pub async fn ended(&self) -> String {
         let mut ended = self.ended.clone();
         let why = within("the end of a connection", ended.wait_for(Option::is_some)).await;
@@ -355,7 +345,7 @@ impl Client {
         )
     }
 
-    /// Says good-bye: no will.
+    /// Sends DISCONNECT, so no will follows.
     pub async fn disconnect(self) {
         let done = match &self.commands {
             Commands::V4(client) => client.disconnect().await.map_err(text),
@@ -366,7 +356,7 @@ impl Client {
     }
 }
 
-/// Where the event loop puts what it hears.
+/// The outputs of the event loop.
 struct Ends {
     messages: mpsc::Sender<Message>,
     ended: watch::Sender<Option<String>>,

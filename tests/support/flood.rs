@@ -1,5 +1,5 @@
-//! Clients for overload: many that do nothing, one that reads nothing, and those that send without end. Raw bytes, so that
-//! no library's own limits stand before the node's.
+//! Clients for overload: idle, not reading, or flooding. They send raw bytes, so that no library
+//! limit applies before the node's.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,14 +11,13 @@ use tokio::net::TcpStream;
 
 use super::wire::{Wire, connect, framed};
 
-/// What flooders saw.
 #[derive(Debug, Default)]
 pub struct Seen {
     /// Bytes the node took.
     pub bytes: AtomicU64,
-    /// PUBACKs that said success.
+    /// PUBACKs with success.
     pub taken: AtomicU64,
-    /// PUBACKs that said 0x97.
+    /// PUBACKs with 0x97.
     pub refused: AtomicU64,
     /// Writes that TCP held back for longer than [`HELD_BACK`].
     pub held_back: AtomicU64,
@@ -44,7 +43,7 @@ pub async fn silent(server: SocketAddr, id: &str) -> Wire {
     wire
 }
 
-/// Clients that connect and then say nothing.
+/// Clients that only connect.
 pub async fn idle(server: SocketAddr, count: usize) -> Vec<Wire> {
     let mut clients = Vec::with_capacity(count);
     for number in 0..count {
@@ -58,7 +57,7 @@ pub async fn idle(server: SocketAddr, count: usize) -> Vec<Wire> {
     clients
 }
 
-/// Sends QoS 0 (even numbers) or QoS 1 (odd) to a topic until told to stop.
+/// Sends QoS 0 (even numbers) or QoS 1 (odd) until stopped.
 pub async fn flooder(server: SocketAddr, number: usize, topic: String, seen: Arc<Seen>) {
     let result = match number % 2 {
         0 => flood_0(server, number, &topic, &seen).await,
@@ -92,11 +91,11 @@ fn publish(topic: &str, qos: u8, id: u16) -> Vec<u8> {
 
 async fn write(stream: &mut TcpStream, bytes: &[u8], seen: &Seen) -> std::io::Result<()> {
     let began = Instant::now();
-    // In pieces: to stop must not have to wait for a node that does not read.
+    // In pieces, so that a node that does not read cannot block the stop.
     for piece in bytes.chunks(4_096) {
         loop {
             match tokio::time::timeout(Duration::from_millis(500), stream.write(piece)).await {
-                // What is not whole breaks the framing; only the last write of all may be so.
+                // A partial write breaks the framing, so it must be the last.
                 Ok(written) => {
                     let written = written?;
                     stream_rest(stream, &piece[written..], seen).await?;

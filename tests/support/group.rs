@@ -3,10 +3,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Where groups are made (version 1; version 2 has no memory controller on every machine).
+/// Cgroup version 1; version 2 lacks the memory controller on some machines.
 const ROOT: &str = "/sys/fs/cgroup/memory";
 
-/// A group with a limit of memory. Goes when dropped.
+/// Removed on drop.
 pub struct MemoryGroup(PathBuf);
 
 impl MemoryGroup {
@@ -26,13 +26,13 @@ impl MemoryGroup {
         &self.0
     }
 
-    /// The most it used, page cache included.
+    /// Page cache included.
     pub fn peak_bytes(&self) -> u64 {
         let text = fs::read_to_string(self.0.join("memory.max_usage_in_bytes")).unwrap_or_default();
         text.trim().parse().unwrap_or_default()
     }
 
-    /// How often the kernel killed in it.
+    /// Out-of-memory kills.
     pub fn kills(&self) -> u64 {
         let text = fs::read_to_string(self.0.join("memory.oom_control")).unwrap_or_default();
         let line = text.lines().find_map(|line| line.strip_prefix("oom_kill "));

@@ -8,12 +8,10 @@ use tokio::net::TcpStream;
 
 use super::within;
 
-/// Status and body of `GET`.
 pub async fn get(server: SocketAddr, path: &str) -> (u16, Value) {
     ask(server, "GET", path, "").await
 }
 
-/// Status and body of `POST`.
 pub async fn post(server: SocketAddr, path: &str, body: &str) -> (u16, Value) {
     ask(server, "POST", path, body).await
 }

@@ -1,4 +1,4 @@
-//! What the stories share: nodes, clients, processes, and waiting for something to become true.
+//! Helpers of the stories: nodes, clients, processes, and waiting for conditions.
 
 pub mod burst;
 pub mod client;
@@ -19,12 +19,11 @@ pub mod wire;
 use std::future::Future;
 use std::time::{Duration, Instant};
 
-/// How long anything may take before a story fails. Generous: the slowest machine decides.
+/// Limit of every wait, sized for the slowest machine.
 pub const DEADLINE: Duration = Duration::from_secs(30);
-/// How often a condition is looked at.
+/// Polling interval.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// Waits until a condition holds.
 pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let began = Instant::now();
     while !condition().await {

@@ -9,7 +9,7 @@ use super::port::free_port;
 use super::tools::tool;
 use super::until;
 
-/// mosquitto on a port of its own, with what else its configuration says.
+/// mosquitto on its own port.
 pub struct Mosquitto {
     pub process: Running,
     pub addr: SocketAddr,
@@ -38,5 +38,4 @@ impl Mosquitto {
     }
 }
 
-/// Anybody may come in.
 pub const OPEN: &str = "allow_anonymous true";

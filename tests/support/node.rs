@@ -8,7 +8,7 @@ use outpost_node::listen::listeners::Listeners;
 use outpost_node::{Hooks, Node};
 use tempfile::TempDir;
 
-/// Queues take so many messages; then publishers are refused, and nothing is given up.
+/// Full queues refuse publishers; nothing is dropped.
 pub fn refusing_at(config: &mut Config, queue_max: usize) {
     config.limits.queue_messages_max = Some(queue_max);
     config.limits.queue_full =
@@ -43,7 +43,6 @@ impl TestNode {
         self.node.http_addr().expect("it is open")
     }
 
-    /// Where a `[[listener]]` is.
     pub fn listener(&self, name: &str) -> SocketAddr {
         self.listeners().named(name).expect("it is configured").address
     }
@@ -52,12 +51,11 @@ impl TestNode {
         self.node.listeners()
     }
 
-    /// Stops it and starts it again on the same data.
+    /// Keeps the data.
     pub async fn restart(self) -> Self {
         self.restart_with(|_| {}).await
     }
 
-    /// The same with another configuration.
     pub async fn restart_with(self, change: impl FnOnce(&mut Config)) -> Self {
         self.stop_to_restart().await.start_with(change).await
     }
@@ -73,7 +71,6 @@ impl TestNode {
     }
 }
 
-/// The data of a node that has stopped.
 pub struct Stopped(TempDir);
 
 impl Stopped {

@@ -1,4 +1,4 @@
-//! The command `outpost` as a process, run until it ends or is told to.
+//! The command `outpost` as a process.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use super::group::MemoryGroup;
 use super::{DEADLINE, until, within};
 
-/// Path of the command: `OUTPOST_BIN`, or what `cargo test` has built; where it was told to build less (`--test e2e`), the first call does.
+/// `OUTPOST_BIN`, or the binary from `cargo test`. With `--test e2e` the first call builds it.
 pub fn binary() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| {
@@ -32,7 +32,7 @@ pub fn binary() -> &'static Path {
     })
 }
 
-/// Whether it is there and newer than every source cargo says it is made of (`outpost.d` beside it).
+/// Whether the binary is newer than every source in `outpost.d`.
 fn is_fresh(binary: &Path) -> bool {
     let changed = |path: &Path| std::fs::metadata(path).and_then(|file| file.modified()).ok();
     let Some(built) = changed(binary) else { return false };
@@ -61,7 +61,7 @@ fn build(target: &Path) {
     assert!(output.status.success(), "the command cannot be built:\n{errors}");
 }
 
-/// The command, ready for arguments: no settings of the person who runs the tests.
+/// The command without the user's own settings.
 pub fn command() -> Command {
     with_defaults(Command::new(binary()))
 }
@@ -78,7 +78,6 @@ fn with_defaults(mut command: Command) -> Command {
     command
 }
 
-/// How a command ended.
 #[derive(Debug)]
 pub struct Finished {
     pub code: Option<i32>,
@@ -93,13 +92,12 @@ pub async fn outpost(args: &[&str]) -> Finished {
     finish(command).await
 }
 
-/// Runs a command to its end.
 pub async fn finish(command: Command) -> Finished {
     finish_in(DEADLINE, command).await
 }
 
-/// Runs a command that has limits of its own to its end: who kills it sooner does not learn why, and leaves behind what it
-/// has started.
+/// For a command with its own timeouts: killing it sooner would hide the cause and orphan its
+/// children.
 pub async fn finish_in(limit: Duration, mut command: Command) -> Finished {
     let what = format!("{:?}", command.as_std());
     let output = tokio::time::timeout(limit, command.output()).await;
@@ -113,7 +111,7 @@ pub async fn finish_in(limit: Duration, mut command: Command) -> Finished {
     }
 }
 
-/// A user as `outpost passwd` writes it down: with the hash of a password, and with its SCRAM verifier.
+/// A user from `outpost passwd`, with password hash and SCRAM verifier.
 pub async fn user(name: &str, password: &str) -> User {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("password");
@@ -129,12 +127,12 @@ pub async fn user(name: &str, password: &str) -> User {
     User { name: name.into(), password, scram, ..User::default() }
 }
 
-/// What a process has said so far on one of its outputs.
+/// The lines so far on one output of a process.
 #[derive(Debug, Clone, Default)]
 pub struct Lines(Arc<Mutex<Vec<String>>>);
 
 impl Lines {
-    /// Reads to the end, which is where the task ends.
+    /// The task ends with the stream.
     fn read(from: impl AsyncRead + Unpin + Send + 'static) -> (Self, JoinHandle<()>) {
         let lines = Self::default();
         let into = lines.clone();
@@ -194,18 +192,17 @@ impl Running {
         }
     }
 
-    /// Its process id.
     pub fn id(&self) -> u32 {
         self.child.id().expect("it runs")
     }
 
-    /// It has ended, and its outputs are read to theirs.
+    /// The process has ended, and its outputs are read.
     fn has_said_all(&mut self) -> bool {
         self.child.try_wait().expect("it is our child").is_some()
             && self.readers.iter().all(JoinHandle::is_finished)
     }
 
-    /// Its end, and that of its outputs.
+    /// Also waits for the end of the outputs.
     pub async fn wait(mut self) -> ExitStatus {
         let ended = within("the end of a process", self.child.wait()).await;
         for reader in &mut self.readers {
@@ -214,13 +211,12 @@ impl Running {
         ended.expect("it is our child")
     }
 
-    /// SIGKILL: nothing in the process hears of it.
     pub async fn kill_9(mut self) {
         self.child.start_kill().expect("it runs");
         within("the end of a process", self.child.wait()).await.expect("it is our child");
     }
 
-    /// SIGTERM, and its end.
+    /// Sends SIGTERM and waits.
     pub async fn terminate(mut self) -> ExitStatus {
         let id = self.child.id().expect("it runs").to_string();
         let sent = Command::new("kill").args(["-TERM", &id]).status().await.expect("kill is there");
@@ -237,7 +233,7 @@ pub struct Dev {
 }
 
 impl Dev {
-    /// Starts it on ports the system chooses and reads them from what it prints.
+    /// The system chooses the ports; they are read from the output.
     pub async fn start(data: &Path) -> Self {
         Self::start_with(data, &[]).await
     }
@@ -246,7 +242,6 @@ impl Dev {
         Self::start_in(None, data, more).await
     }
 
-    /// The same in a control group, when there is one.
     pub async fn start_in(group: Option<&MemoryGroup>, data: &Path, more: &[&str]) -> Self {
         let mut command = match group {
             None => command(),

@@ -1,9 +1,9 @@
-//! Ports that stay a node's own while it is away.
+//! Ports that stay free while their node is down.
 
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// A free port that the system gives to no program that leaves the choice to it: those ports begin at 32768.
+/// Below the ephemeral range, which begins at 32768.
 pub fn free_port() -> SocketAddr {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let ports = (0..20_000).map(|_| {

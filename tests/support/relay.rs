@@ -1,4 +1,4 @@
-//! A UDP relay in front of a node: what other nodes send goes through it, and nothing does while it is cut.
+//! A UDP relay in front of a node, which can be cut.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -33,7 +33,6 @@ impl Front {
     }
 }
 
-/// A relay at work.
 pub struct Relay {
     cut: Arc<AtomicBool>,
     _task: JoinSet<()>,
@@ -45,7 +44,7 @@ impl Relay {
     }
 }
 
-/// From the others to the node; each of them has a socket of its own, so that answers find their way.
+/// Towards the node, with a socket for each sender to route the answers.
 async fn forth(front: Arc<UdpSocket>, node: SocketAddr, cut: Arc<AtomicBool>) {
     let mut ways: HashMap<SocketAddr, Arc<UdpSocket>> = HashMap::new();
     let mut returning = JoinSet::new();

@@ -11,7 +11,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// A relay at work.
 pub struct Stall {
     addr: SocketAddr,
     stalled: Arc<watch::Sender<bool>>,
@@ -21,7 +20,6 @@ pub struct Stall {
 }
 
 impl Stall {
-    /// In front of a server.
     pub async fn in_front_of(server: SocketAddr) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let addr = listener.local_addr().expect("it is bound");
@@ -32,12 +30,11 @@ impl Stall {
         Self { addr, stalled: Arc::new(stalled), until_lost, _task: task }
     }
 
-    /// Where clients connect to.
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
 
-    /// Bytes wait, in both directions; what is connected stays so.
+    /// Holds bytes in both directions; connections stay open.
     pub fn set_stalled(&self, stalled: bool) {
         self.stalled.send_replace(stalled);
     }

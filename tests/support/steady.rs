@@ -1,5 +1,5 @@
-//! Clients that come back: 3.1.1 by hand, on threads, with the session state MQTT asks a client to keep over connections
-//! and over crashes of the node. What they were promised and what they got is counted.
+//! Reconnecting 3.1.1 clients on threads, with session state across node crashes. They count
+//! acknowledged and received messages.
 
 #![expect(
     clippy::disallowed_methods,
@@ -20,10 +20,10 @@ use super::outpost::{address, binary};
 use super::tools::program;
 use super::wire::{framed, kept_connect};
 
-/// No answer for so long: the connection is given up and made anew.
+/// Reconnect after this long without an answer.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// Set when this goes out of scope, by a panic too: threads that look at it end, and what went wrong is told.
+/// Sets the flag on drop, also in a panic, so that threads end and the failure is reported.
 pub struct AtEnd<'a>(pub &'a AtomicBool);
 
 impl Drop for AtEnd<'_> {
@@ -58,9 +58,9 @@ impl Drop for Process {
 pub struct Mortal {
     port: AtomicU16,
     pid: AtomicU32,
-    /// Nothing new is published, what is under way is brought to its end.
+    /// Publish nothing new, and complete the messages in flight.
     pub enough: AtomicBool,
-    /// The next start dies at this of its system calls, the `when`th in one thread: `strace` kills it there.
+    /// `strace` kills the next process at the nth such system call of a thread.
     pub dies_at: Mutex<Option<(&'static str, usize)>>,
     /// From the start of the process to its first CONNACK, the slowest.
     pub slowest_start: Mutex<Duration>,
@@ -105,12 +105,11 @@ impl Mortal {
         }
         let mut slowest = self.slowest_start.lock().expect("nobody panics with it");
         *slowest = slowest.max(began.elapsed());
-        // Somebody must read on, or the node could not write.
+        // Keep reading, or the node's writes would block.
         std::thread::spawn(move || lines.for_each(drop));
         child
     }
 
-    /// SIGKILL, now.
     pub fn kill_9(&self) {
         let pid = self.pid.swap(0, Ordering::SeqCst);
         if pid > 0 {
@@ -123,12 +122,12 @@ impl Mortal {
         SocketAddr::from(([127, 0, 0, 1], self.port.load(Ordering::SeqCst)))
     }
 
-    /// Until it answers.
+    /// Retries until the node answers.
     fn connect(&self, id: &str) -> (TcpStream, bool) {
         self.connect_until(id, &AtomicBool::new(false)).expect("nothing else ends it")
     }
 
-    /// Until it answers, or nobody is interested any more: then it may not be started again.
+    /// Retries until `done`, after which the node may stay down.
     fn connect_until(&self, id: &str, done: &AtomicBool) -> Option<(TcpStream, bool)> {
         let began = Instant::now();
         while !done.load(Ordering::SeqCst) {
@@ -185,7 +184,7 @@ fn publish(topic: &str, payload: &str, qos: u8, dup: bool, id: u16) -> Vec<u8> {
     framed(0x30 | qos << 1 | u8::from(dup) << 3, &body)
 }
 
-/// Where a client stands when the node is to die.
+/// A client's protocol step at the kill.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
     Sent,
@@ -202,7 +201,8 @@ pub struct Plan {
     pub delay: Duration,
 }
 
-/// Publishes numbered messages with a window, and comes back until all are settled. What was acknowledged.
+/// Publishes numbered messages with a window, reconnecting until all are settled. Returns the
+/// acknowledged ones.
 pub fn publisher(
     node: &Arc<Mortal>,
     id: &str,
@@ -275,7 +275,7 @@ pub fn publisher(
     acknowledged
 }
 
-/// How often each payload was taken in.
+/// Deliveries of each payload.
 pub type Taken = Arc<Mutex<BTreeMap<String, usize>>>;
 
 /// Subscribes, and leaves.
@@ -289,7 +289,7 @@ pub fn subscribe(node: &Mortal, id: &str, topic: &str, qos: u8) {
     assert_eq!(read(&mut stream).map(|(first, body)| (first, body[2])), Some((0x90, qos)));
 }
 
-/// Takes in what it subscribed to before, and comes back, until `done`.
+/// Receives on an existing subscription, reconnecting until `done`.
 pub fn subscriber(
     node: &Arc<Mortal>,
     id: &str,

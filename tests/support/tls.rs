@@ -45,7 +45,7 @@ impl Pki {
         self.folder.path().join(name)
     }
 
-    /// A new certificate of the server over the one that is there, whole at any moment.
+    /// Replaces the server's certificate atomically.
     pub fn issue_server(&self) {
         let mut params = named("server");
         params.subject_alt_names = vec![
@@ -84,12 +84,12 @@ impl Pki {
         }
     }
 
-    /// How a client connects: it trusts the CA and shows the certificate of `name`, if there is one.
+    /// Trusts the CA and presents the certificate of `name`, if any.
     pub fn client(&self, name: Option<&str>) -> Arc<ClientConfig> {
         self.client_with(name.map(|name| (self, name)))
     }
 
-    /// The same with a certificate of perhaps another CA.
+    /// The certificate may be from another CA.
     pub fn client_with(&self, of: Option<(&Self, &str)>) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add(certificate(&self.path("ca.pem"))).expect("a CA");
@@ -148,7 +148,6 @@ pub async fn web(stream: impl Stream + 'static) -> Wire {
     Wire::over(Frames::new(frames))
 }
 
-/// A QUIC connection.
 pub async fn quic(
     server: SocketAddr,
     config: &ClientConfig,

@@ -1,4 +1,4 @@
-//! Programs other people wrote, as commands. What this machine does not have is fetched once, into the target folder.
+//! Third-party programs. Missing ones are fetched once, into the target folder.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -29,7 +29,7 @@ pub fn program(name: &str) -> std::process::Command {
     command
 }
 
-/// Lets a command, and what it starts by name, find all of them.
+/// Puts these programs on a command's `PATH`.
 pub fn with_path(command: &mut Command, names: &[&str]) {
     for name in names {
         drop(program(name));
@@ -52,7 +52,7 @@ pub fn python_with_paho() -> Command {
     python
 }
 
-/// Where `tests/peers` has put what was missing.
+/// The folder of programs fetched by `tests/peers`.
 fn peers() -> &'static Path {
     static FETCHED: OnceLock<()> = OnceLock::new();
     FETCHED.get_or_init(|| {

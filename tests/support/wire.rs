@@ -1,4 +1,4 @@
-//! Raw bytes over TCP or another stream, for what a client library refuses to say.
+//! Raw bytes over a stream, for packets that a client library refuses to send.
 
 use std::net::SocketAddr;
 
@@ -7,7 +7,6 @@ use tokio::net::TcpStream;
 
 use super::within;
 
-/// A stream in both directions.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
@@ -20,7 +19,6 @@ impl Wire {
         Self::over(stream.expect("it listens"))
     }
 
-    /// Over a stream that is open.
     pub fn over(stream: impl Stream + 'static) -> Self {
         Self(Box::new(stream))
     }
@@ -45,7 +43,6 @@ impl Wire {
         wire
     }
 
-    /// The same in 3.1.1.
     pub async fn connected_v4(server: SocketAddr, id: &str) -> Self {
         let mut wire = Self::open(server).await;
         wire.send(&connect(4, id)).await;

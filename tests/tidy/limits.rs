@@ -67,7 +67,6 @@ const MORE: [(&str, &str, &str); 22] = [
     ("core/shadow", "forwards_max", "`outpost_shadows_rejected_total`"),
 ];
 
-/// A limit as the page shows it.
 struct Limit {
     name: String,
     value: String,

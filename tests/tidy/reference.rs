@@ -1,4 +1,5 @@
-//! The generated pages of `docs/reference` are equal to what the program says. `OUTPOST_BLESS=1 cargo tidy` writes them.
+//! The generated pages of `docs/reference` match the program. `OUTPOST_BLESS=1 cargo tidy` writes
+//! them.
 
 use clap::CommandFactory;
 use outpost_cli::Cli;
@@ -40,7 +41,7 @@ fn page_of(command: &mut clap::Command, path: &str, page: &mut String) {
     }
 }
 
-/// Compares a page, named from the root of the workspace, with what it should be.
+/// `page` is relative to the workspace root.
 pub(super) fn golden(page: &str, expected: &str) {
     let file = root().join(page);
     if std::env::var_os("OUTPOST_BLESS").is_some() {

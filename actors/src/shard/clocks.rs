@@ -1,7 +1,8 @@
 //! The clocks of a node. `peers/peer_clocks.rs` compares them with those of its peers.
 //!
-//! Messages, sessions and wills age by a clock that no setting moves, see [`outpost_model::age_clock`]. `Shard::now` and all
-//! stamps in queues have its time. Retained messages, and whatever people see, have the wall clock's time.
+//! Messages, sessions and wills age by [`outpost_model::age_clock`], which no setting moves.
+//! `Shard::now` and stamps in queues use it. Retained messages and displayed times use the wall
+//! clock.
 
 use std::sync::Arc;
 
@@ -16,14 +17,14 @@ use crate::shard::{LogLevel, Shard};
 /// Key of [`AgesRecord`] in `Space::Meta`.
 const AGES_KEY: &[u8] = b"ages";
 
-/// Clocks of two nodes that differ by no more than this count as equal. Less: most messages between nodes are written anew; more:
-/// what expires is wrong by as much.
+/// Clocks of two nodes within this count as equal. Lower: most messages between nodes are
+/// restamped; higher: expiry is wrong by as much.
 const EQUAL_MS: u64 = 2_000;
 
 /// Entries whose stamps are further in the future than this are refused, milliseconds.
 const CLOCK_AHEAD_MS_MAX: u64 = 60_000;
 
-/// The clocks of a node. The driver's own clocks come in as [`Now`].
+/// The driver's own clocks come in as [`Now`].
 pub(crate) struct Clocks {
     /// Stamps of retained messages and cluster state.
     stamps: HlcClock,
@@ -56,12 +57,11 @@ impl Clocks {
         &mut self.stamps
     }
 
-    /// The highest stamp given or seen.
     pub(crate) fn last_stamp(&self) -> Hlc {
         self.stamps.floor()
     }
 
-    /// Leaves out stamps that an earlier process may have given and not written down.
+    /// Skips stamps that an earlier process may have issued without storing them.
     pub(crate) fn skip_stamps(&mut self, count: u64) {
         self.stamps.raise_to(Hlc(self.stamps.floor().0 + count));
     }
@@ -71,12 +71,12 @@ impl Clocks {
         self.has_settled_ages = are_settled;
     }
 
-    /// Whether stamps on disk tell ages as they are, without a correction now or later.
+    /// Whether stamps on disk need no correction, now or later.
     pub(crate) fn are_ages_exact(&self) -> bool {
         self.has_settled_ages && !self.ages.has_corrections()
     }
 
-    /// A stamp from disk, with what is known by now about the time the node was down.
+    /// Corrects a stamp from disk by the node's downtime.
     pub(crate) fn correct_age(&self, stamp_ms: u64) -> u64 {
         self.ages.correct(stamp_ms)
     }
@@ -99,7 +99,7 @@ impl Clocks {
 }
 
 impl Shard {
-    /// The clocks at the beginning of whatever is done.
+    /// Called at the beginning of every operation.
     pub(crate) fn set_now(&mut self, now: Now) {
         let set = self.clocks.ages.observe(now);
         self.now = self.clocks.ages.time(now);
@@ -114,17 +114,14 @@ impl Shard {
         self.clocks.stamps.tick(now)
     }
 
-    /// A peer's stamp: new ones will be above it.
-    ///
-    /// # Errors
-    /// By how much the peer's clock is ahead, when that is too much; nothing has changed then.
+    /// Raises the clock above a peer's stamp. For one too far ahead, nothing changes and the error
+    /// gives the distance.
     pub(crate) fn observe_stamp(&mut self, stamp: Hlc) -> Result<(), String> {
         let now = self.wall_now();
         let observed = self.clocks.stamps.observe(stamp, now, CLOCK_AHEAD_MS_MAX);
         observed.map_err(|error| error.to_string())
     }
 
-    /// The time of the wall clock, with the monotonic time.
     pub(crate) fn wall_now(&self) -> Now {
         Now { wall_ms: self.clocks.ages.to_wall(self.now.wall_ms), ..self.now }
     }
@@ -155,7 +152,7 @@ impl Shard {
         Ok(())
     }
 
-    /// Writes the time down when it is due. Nothing is written for it alone.
+    /// Stores the time when due, only together with other rows.
     pub(crate) fn keep_ages(&mut self, is_due: bool) {
         if let Some(kept) = self.clocks.ages.save_due(is_due, self.wall_now()) {
             let row = record::encode(&AgesRecord::from(kept));
@@ -174,7 +171,7 @@ impl Shard {
         self.judge_ages(&set.correction);
     }
 
-    /// How old things from before the start are is more certain now: what waited for that is looked at again.
+    /// Rechecks expiry after the downtime became more certain.
     fn judge_ages(&mut self, correction: &AgeCorrection) {
         let (ages, now) = (self.clocks.ages.clone(), self.wall_now());
         let owed = self.sessions.iter().filter(|(_, slot)| slot.queued > 0);
@@ -213,7 +210,7 @@ impl Shard {
             && message.accepted_wall_ms > self.wall_now().wall_ms.saturating_add(EQUAL_MS)
     }
 
-    /// A message from a queue with the time that the wall clock showed.
+    /// Converts a queued message.
     pub(crate) fn in_wall_time(&self, message: &Arc<Message>) -> Arc<Message> {
         restamped(message, self.clocks.ages.to_wall(message.accepted_wall_ms))
     }
@@ -223,7 +220,7 @@ impl Shard {
         restamped(message, self.clocks.ages.from_wall(message.accepted_wall_ms))
     }
 
-    /// A message for a peer: released nodes know wall clocks only.
+    /// Released nodes support only wall-clock times.
     pub(crate) fn for_peer(&self, id: NodeId, message: Arc<Message>) -> Arc<Message> {
         let knows_ages = self.peers.get(id).is_some_and(|peer| peer.ages_ahead_ms().is_some());
         if knows_ages { message } else { self.in_wall_time(&message) }
@@ -237,7 +234,7 @@ impl Shard {
         }
     }
 
-    /// A message that a peer has accepted is as old here as it was there.
+    /// Preserves the age that the message had at the peer.
     pub(crate) fn take_age(&self, id: NodeId, message: &mut Arc<Message>) {
         let ahead_ms = self.peers.get(id).and_then(Peer::ages_ahead_ms);
         let accepted_ms = match ahead_ms {

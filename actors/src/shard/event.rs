@@ -22,25 +22,17 @@ pub enum Event {
     Resume(ConnId),
     /// Check credentials on another thread, then [`super::Shard::admitted`].
     Authenticate {
-        /// Connection of the client.
         conn: ConnId,
-        /// Its listener, address and certificate.
         origin: Origin,
-        /// Client id.
         client_id: ByteString,
-        /// User name and password.
         credentials: Credentials,
     },
     /// Run a step of an authentication method on another thread, then [`super::Shard::stepped`].
     Step {
-        /// Connection of the client.
         conn: ConnId,
-        /// State of the exchange.
         method: Box<dyn Method>,
-        /// Authentication data from the client.
         data: Option<Bytes>,
     },
-    /// Send a frame to a peer.
     Peer(NodeId, PeerFrame),
     /// The store has turned out to be an older copy of itself, and has this new id. Pass the id to the shadow hub, then close
     /// the links to all peers: new links begin with the new id.
@@ -49,9 +41,7 @@ pub enum Event {
     Service {
         /// The service that owns the topic.
         service: Service,
-        /// Topic of the request.
         topic: ByteString,
-        /// Payload of the request.
         payload: Bytes,
         /// Id of the client that published it; empty for the node itself.
         client: ByteString,
@@ -64,19 +54,15 @@ pub enum Event {
     Local(u32, Arc<Message>),
     /// A record for the trace of this number.
     Traced(u64, Box<TraceRecord>),
-    /// The trace of this number has ended.
     TraceEnded(u64),
     /// Stamps were corrected, as the clock had been ahead: close the links to all peers.
     ClockSetBack,
-    /// A line for the log.
     Log(LogLevel, String),
 }
 
-/// Severity of a line for the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogLevel {
-    /// Ordinary operation.
     Info,
-    /// Worth waking someone for.
+    /// Worth waking an operator for.
     Warn,
 }

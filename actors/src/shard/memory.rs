@@ -1,7 +1,7 @@
-//! The memory budget: what this shard charges to it, and what is given up when it is short.
+//! The memory budget: charges of this shard, and measures under pressure.
 //!
-//! Charges are rough on purpose: what a thing owns, not what the allocator keeps. A message that waits for several clients
-//! counts for each of them.
+//! Charges are rough: owned bytes, without the allocator's overhead. A message queued for several
+//! clients counts for each.
 
 use outpost_flow::{Class, Pressure};
 use outpost_mqtt::window::HOT_MAX;
@@ -12,30 +12,30 @@ use super::{ConnId, LogLevel, Shard};
 use crate::shard::routing::channel::Recipient;
 use crate::shard::session::slot::SessionSlot;
 
-/// What an idle connection costs, its part in the driver included.
+/// An idle connection, including the driver's part.
 const CONNECTION_BYTES: u64 = 2_048;
 
-/// What a cell costs, with what the shard keeps of its session, channel or subscription.
+/// A cell with the shard's entry for its session, channel or subscription.
 const CELL_BYTES: u64 = 512;
 
-/// What a retained message costs beyond itself.
+/// Overhead of a retained message.
 const RETAINED_BYTES: u64 = 256;
 
-/// What the count of who needs a message body costs, for each body on disk.
+/// The reference count of a message body on disk.
 const BODY_BYTES: u64 = 48;
 
-/// A client that is owed more deliveries than this is behind: what comes for it waits in memory.
+/// A client with more queued deliveries is behind: new ones wait in memory.
 pub(crate) const BEHIND_MESSAGES: u32 = 16;
 
-/// Most places made at once for connections that may come, and their sessions. Fewer: a greater fleet has the tables copied
-/// as it comes, and they then keep what their copies had, up to as much again; more: addresses that nobody uses.
+/// Most slots reserved at once for connections and sessions. Lower: growing tables are copied and
+/// may keep twice the memory; higher: unused address space.
 const PLACES_AT_ONCE: usize = 1 << 16;
 
 /// From [`Pressure::Shed`] on QoS 0 to a client is dropped when this part of its write buffer is full.
 pub(crate) const SHED_DIVISOR: usize = 16;
 
 impl SessionSlot {
-    /// What its deliveries occupy in memory: of a durable session the first ones only.
+    /// Memory of the deliveries; a durable session holds only the first ones.
     fn queue_bytes(&self) -> u64 {
         if !self.durable || self.queued <= HOT_MAX as u32 {
             return self.queued_bytes;
@@ -45,7 +45,7 @@ impl SessionSlot {
 }
 
 impl Shard {
-    /// Gives back memory that sessions and connections needed which are gone.
+    /// Frees the memory of ended sessions and connections.
     pub fn shrink(&mut self) {
         self.retire_unused_channels();
         self.connections.shrink();
@@ -55,8 +55,8 @@ impl Shard {
         self.events.shrink_to_fit();
     }
 
-    /// Makes places for as many connections as may come, with a session and a subscription each, when there are none left:
-    /// none of them is memory before it is used.
+    /// When no slot is free, reserves for all allowed connections, with a session and a
+    /// subscription each. Unused slots are not resident.
     pub(crate) fn make_places(&mut self) {
         let places = self.config.connections_max.min(PLACES_AT_ONCE);
         if !self.connections.reserve_when_full(places) {
@@ -66,7 +66,6 @@ impl Shard {
         self.scheduler.reserve(2 * places);
     }
 
-    /// What is given up to keep the memory budget.
     pub fn pressure(&self) -> Pressure {
         self.budget.pressure()
     }
@@ -76,7 +75,8 @@ impl Shard {
         self.budget.set(class, bytes);
     }
 
-    /// Adds up what sessions and retained messages occupy. Logs a new level, and lets held publishes try again when there is room.
+    /// Totals sessions and retained messages. Logs a new level, and retries held publishes when
+    /// there is room.
     pub(crate) fn weigh(&mut self) {
         let sessions = self.connections.len() as u64 * CONNECTION_BYTES
             + self.scheduler.len() as u64 * CELL_BYTES
@@ -100,7 +100,6 @@ impl Shard {
         self.log(loud, text);
     }
 
-    /// The queue of a session has changed.
     pub(crate) fn charge_queue(&mut self, session: u32) {
         let Some(slot) = self.sessions.get_mut(session) else { return };
         let now = slot.queue_bytes();
@@ -110,12 +109,10 @@ impl Shard {
         }
     }
 
-    /// A session goes, and its queue with it.
     pub(crate) fn discharge_queue(&mut self, slot: &SessionSlot) {
         self.budget.recharge(Class::Queues, slot.charged, 0);
     }
 
-    /// The buffers of a connection have changed.
     pub(crate) fn charge_buffers(&mut self, conn: ConnId) {
         let Some(connection) = self.connection(conn) else { return };
         let (session, waiting) = (connection.session(), connection.buffered_bytes());
@@ -141,14 +138,14 @@ impl Shard {
         }
     }
 
-    /// Of a durable session's queue only the beginning is in memory, whatever comes; the rest costs next to nothing.
+    /// Only the head of a durable queue is in memory; the rest costs almost nothing.
     pub(crate) fn is_behind(&self, session: u32) -> bool {
         let spared = |slot: &SessionSlot| slot.durable && self.budget.pressure() < Pressure::Closed;
         let slot = self.sessions.get(session);
         slot.is_some_and(|slot| slot.queued > BEHIND_MESSAGES && !spared(slot))
     }
 
-    /// What the budget has for queues and buffers is the sum of their charges.
+    /// The totals for queues and buffers equal the sum of their charges.
     #[cfg(debug_assertions)]
     pub(super) fn check_budget(&self) {
         if self.sessions.len() <= CHECKED_MAX {

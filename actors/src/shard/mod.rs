@@ -163,10 +163,8 @@ impl fmt::Debug for Shard {
 }
 
 impl Shard {
-    /// Opens a shard with the sessions, messages and peers in its store.
-    ///
-    /// # Errors
-    /// [`outpost_store::ReadError`] when the store cannot be read. Rows that cannot be decoded are left out and logged.
+    /// Restores sessions, messages and peers from the store. Undecodable rows are skipped and
+    /// logged.
     pub fn open(
         config: ShardConfig,
         gate: Arc<dyn Gate>,
@@ -203,7 +201,6 @@ impl Shard {
         Ok(shard)
     }
 
-    /// Installs a probe; see [`Probe`].
     pub fn set_probe(&mut self, probe: Probe) {
         self.scheduler.set_probe(probe);
     }
@@ -237,7 +234,7 @@ impl Shard {
         self.settle();
     }
 
-    /// The store has synced all batches up to `lsn`: what waited for them leaves.
+    /// Releases the outputs that waited for batches up to `lsn`.
     pub fn synced(&mut self, lsn: Lsn, now: Now) {
         self.set_now(now);
         let free = self.journal.handle_synced(lsn);
@@ -264,8 +261,8 @@ impl Shard {
         self.check();
     }
 
-    /// Asserts what holds between two turns; each part of the shard has a `check` of its own for that. None may look at
-    /// more than [`CHECKED_MAX`] entries of a table.
+    /// Asserts the invariants of each part between two turns, on at most [`CHECKED_MAX`] entries of
+    /// a table.
     #[cfg(debug_assertions)]
     fn check(&self) {
         assert!(self.is_settled(), "a turn has ended with work left");
@@ -287,7 +284,7 @@ impl Shard {
         self.message_ids.check();
     }
 
-    /// Each connection of a session is the one that the session has.
+    /// Connections and sessions refer to each other.
     #[cfg(debug_assertions)]
     fn check_links(&self) {
         for (session, slot) in self.sessions.iter().take(CHECKED_MAX) {
@@ -393,7 +390,6 @@ impl Shard {
         self.connections.poll_flushes(at_most, into);
     }
 
-    /// How many connections wait to be written to.
     pub fn flushes_waiting(&self) -> usize {
         self.connections.flushes_waiting()
     }
@@ -418,12 +414,10 @@ impl Shard {
         self.ledger.not_taken(why);
     }
 
-    /// How fast each listener may accept connections.
     pub fn admission(&self) -> AdmissionLimits {
         self.config.admission
     }
 
-    /// The counters.
     pub fn ledger(&self) -> &Ledger {
         &self.ledger
     }

@@ -384,7 +384,7 @@ fn after_a_failed_sync_nothing_is_acknowledged_and_qos_0_goes_on() {
     world.publish(sender, publish("t", "refused", 1, 2));
     let refused = Packet::Puback(Ack::new(id(2), ReasonCode::ImplementationSpecificError));
     assert_eq!(world.take(sender), [refused]);
-    // One that is not kept needs no disk, and has a PUBACK that never comes.
+    // A non-durable session needs no disk; its PUBACK never comes.
     world.subscribe(sender, "u", 0);
     world.publish(sender, publish("u", "heard", 0, 0));
     assert_eq!(world.peek(sender), ["heard"]);

@@ -10,7 +10,7 @@ use outpost_mqtt::packet::{Connect, Packet, ReasonCode};
 
 use crate::world::{World, fleeting, publish, v5, will};
 
-/// Nobody may do anything below the topics that are named.
+/// Denies everything below the named topics.
 #[derive(Debug, Default)]
 pub struct Rules {
     denied: Mutex<Vec<(&'static str, &'static str)>>,

@@ -73,7 +73,7 @@ fn answer(data: &'static str) -> Packet {
     auth(ReasonCode::ContinueAuthentication, data)
 }
 
-/// What the node asks: the data of its only packet, AUTH 0x18 with the method.
+/// The data of the node's only packet, AUTH 0x18 with the method.
 fn asked(world: &mut World, client: Client) -> String {
     match &world.take(client)[..] {
         [Packet::Auth(auth)] if auth.reason == ReasonCode::ContinueAuthentication => {
@@ -84,7 +84,7 @@ fn asked(world: &mut World, client: Client) -> String {
     }
 }
 
-/// The code of the CONNACK it gets, and that the connection is closed then.
+/// The CONNACK's code; asserts that the connection is closed.
 fn refusal(world: &mut World, client: Client) -> ReasonCode {
     world.sync();
     let packets = world.take(client);
@@ -223,10 +223,10 @@ fn failed_reauthentication_ends_the_connection_4_12_1_2() {
         // MQTT-4.12.1-1: the method of the CONNECT.
         (vec![foreign(ReasonCode::ReAuthenticate)], ReasonCode::ProtocolError),
         (vec![again(), answer("bob")], ReasonCode::NotAuthorized),
-        // Somebody else now: the session is not theirs.
+        // Another user does not own the session.
         (vec![auth(ReasonCode::ReAuthenticate, "bob"), answer("bob")], ReasonCode::NotAuthorized),
         (vec![again(), again()], ReasonCode::ProtocolError),
-        // Nobody asked.
+        // An answer without a challenge.
         (vec![answer("nna")], ReasonCode::ProtocolError),
     ];
     for (packets, reason) in cases {

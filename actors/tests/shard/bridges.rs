@@ -176,7 +176,7 @@ fn a_mosquitto_bridge_in_version_5_may_exceed_the_receive_maximum() {
     let state = will("$SYS/broker/connection/vm.edge/state", 0);
     let mosquitto = world.connect(Connect { will: Some(state), ..v5("vm.edge") });
     let device = world.connect(v5("device"));
-    // Each waits for the disk, and mosquitto sends as many as its own `max_inflight_messages` says.
+    // Each waits for the disk, and mosquitto sends up to its own `max_inflight_messages`.
     for client in [mosquitto, device] {
         (1..=100).for_each(|id| world.publish(client, publish("t", "x", 1, id)));
     }

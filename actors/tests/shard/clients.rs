@@ -209,7 +209,7 @@ fn fill(world: &mut World, from: crate::world::Client, count: u16) {
     world.sync();
 }
 
-/// Whether the shard says that job 7 is done.
+/// Whether job 7 is done.
 fn published(world: &mut World) -> bool {
     let now = world.now();
     world.shard_mut(0).end_turn(now);

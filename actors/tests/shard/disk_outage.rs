@@ -83,7 +83,6 @@ fn a_full_disk_admits_known_sessions_only() {
     assert!(world.is_open(again));
 }
 
-/// What SUBACK says.
 fn subscribe(world: &mut World, client: Client, filter: &str, qos: u8) -> ReasonCode {
     let qos = QoS::from_bits(qos).expect("0 to 2");
     let options = SubscribeOptions { qos, ..SubscribeOptions::default() };

@@ -65,7 +65,7 @@ fn some_publish(rng: &mut Rng, number: u32) -> Publish {
     publish
 }
 
-/// Answers to some of the messages that came: most of them yes, in order, of the right sort and for the first time.
+/// Answers some messages: mostly with success, in order, of the right type and once.
 fn some_answers(rng: &mut Rng, unanswered: &mut Vec<PacketId>) -> Vec<Packet> {
     let count = (rng.below(12) as usize).min(unanswered.len());
     let mut ids: Vec<PacketId> = unanswered.drain(..count).collect();
@@ -84,7 +84,7 @@ fn some_answers(rng: &mut Rng, unanswered: &mut Vec<PacketId>) -> Vec<Packet> {
     ids.into_iter().map(&mut answer).collect()
 }
 
-/// What each client got, and what was counted; with rules that change meanwhile or without any.
+/// Each client's packets and the counters, with changing rules or without any.
 fn played(seed: u64, fast: bool, has_rules: bool) -> (Vec<Vec<Packet>>, ShardStats) {
     let rules = has_rules.then(|| Arc::new(Rules::default()));
     let (mut world, mut rng) = (world(fast, rules.as_ref()), Rng(seed));

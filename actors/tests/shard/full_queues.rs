@@ -32,7 +32,7 @@ fn dropped(world: &World, node: usize, why: DropReason) -> u64 {
     world.shard(node).ledger().dropped[why as usize]
 }
 
-/// A client with a kept session on this topic that is away.
+/// A disconnected client with a durable subscription.
 fn away(world: &mut World, node: usize, name: &str, topic: &str) {
     let client = world.connect_to(node, v5(name));
     world.subscribe(client, topic, 1);
@@ -89,7 +89,7 @@ fn after_a_lower_limit_each_new_message_replaces_one() {
         assert!((least..=400).contains(&queued), "{queued} of limit {n}");
         let phone = world.connect(v5("phone"));
         assert_eq!(world.drain(phone), texts(1_405 - queued..1_405), "limit {n}");
-        // Once it is short the limit is what it says.
+        // Once the queue is short, the limit applies exactly.
         world.cut(phone);
         publish_all(&mut world, sender, "home/temp", 1_000..1_400);
         let queued = world.shard(0).client("phone", world.now()).expect("a session").info.queued;

@@ -13,7 +13,7 @@ fn small(bytes: u64) -> impl Fn(&mut ShardConfig) {
     move |config| config.memory_bytes_max = bytes
 }
 
-/// Publishes QoS 1 messages of a kilobyte until one is refused, and tells how many were not.
+/// Publishes QoS 1 messages of a kilobyte until one is refused. Returns the number accepted.
 fn fill(world: &mut World, publisher: Client, topic: &str) -> u64 {
     let payload = "x".repeat(1_024);
     for number in 1..2_000 {
@@ -49,7 +49,7 @@ fn a_flood_to_one_client_without_acknowledgements_is_rejected_and_others_are_ser
     assert!((120..240).contains(&taken), "{taken} KiB were taken of a budget of 256");
     assert_eq!(pressure(&world), Pressure::Refuse);
 
-    // Another flow goes on, and so does QoS 0 to whoever keeps up.
+    // Another flow continues, and so does QoS 0 to clients that keep up.
     let other = world.connect(v5("other"));
     for number in 1..=20 {
         world.publish(other, publish("other", &number.to_string(), 1, number));
@@ -60,7 +60,7 @@ fn a_flood_to_one_client_without_acknowledgements_is_rejected_and_others_are_ser
     let fine = |p: &Packet| matches!(p, Packet::Puback(ack) if ack.reason == ReasonCode::Success);
     assert!(acks.len() == 20 && acks.iter().all(fine), "{acks:?}");
 
-    // The receiver comes to its senses: everything accepted arrives, and the pressure ends.
+    // The receiver resumes: all accepted messages arrive, and the pressure ends.
     assert_eq!(world.drain(stuck).len() as u64, taken);
     assert_eq!(pressure(&world), Pressure::Calm);
     assert_eq!(world.shard(0).stats().memory[Class::Queues as usize], 0);

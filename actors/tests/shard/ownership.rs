@@ -7,7 +7,7 @@ use outpost_mqtt::packet::{Connect, ReasonCode};
 
 use crate::world::{World, publish, v4, v5};
 
-/// Client ids that begin with `meter-` belong to `meters`, and nobody with a name reads `secret`.
+/// Client ids that begin with `meter-` belong to `meters`, and no named user may read `secret`.
 #[derive(Debug)]
 struct Listed;
 

@@ -190,7 +190,7 @@ fn an_oversized_key_from_a_peer_does_not_stop_the_store() {
     assert_eq!(world.shard(0).stats().store_failed, None);
 }
 
-/// The first node owes the second what was published while the link was cut, and the receiver there.
+/// Publishes at the first node while the link is cut. Returns the receiver at the second.
 fn owing_over_a_cut(payloads: &[String]) -> (World, Client) {
     let mut world = World::with(2, |_| {});
     let receiver = world.connect_to(1, v5("r"));
@@ -268,7 +268,7 @@ fn frames_of_a_lost_link_do_not_overtake_lost_events_on_the_next() {
     };
     shard.peer_up(peer, now);
     shard.peer_frame(peer, PeerFrame::Hello(hello()), now).expect("a peer");
-    // The driver sends some of them, and hears that the link has been replaced.
+    // The driver sends some of them before the link is replaced.
     let first = take(shard, 5);
     assert_eq!(first.len(), 5);
     shard.peer_down(peer, now);
@@ -326,7 +326,7 @@ fn an_incomplete_list_of_interest_removes_nothing() {
     world.subscribe(receiver, "wanted", 1);
     world.cut(receiver);
     world.cut_link();
-    // The next link breaks when the first part of what node 2 wants has come.
+    // The next link breaks after the first part of node 2's interest.
     let mut all = LocalInterest::default();
     all.add("wanted", true);
     (0..300).for_each(|n| drop(all.add(&format!("{n:0>1000}"), true)));

@@ -113,8 +113,8 @@ fn a_client_with_its_own_queue_full_can_empty_the_queue() {
     for number in 1..=200 {
         world.publish(client, publish("t", &number.to_string(), 1, number));
     }
-    // Too many wait: its acknowledgements stay unread behind one more. It is not cut off for that, and misses answers to its
-    // own pings: it starts over by itself.
+    // Too many publishes wait, so the client's acknowledgements stay unread. The node keeps the
+    // connection; the client reconnects when its pings go unanswered.
     assert_eq!(world.drain(client), ["1", "2", "3", "4"]);
     world.pass(60 * 60_000);
     assert!(world.is_open(client));

@@ -5,7 +5,6 @@ use outpost_mqtt::packet::{Packet, ReasonCode};
 
 use crate::world::{Client, World, fleeting, publish, v4, v5};
 
-/// The reason of the one answer to a QoS 1 publish.
 fn answer(world: &mut World, sender: Client) -> ReasonCode {
     world.sync();
     match &world.take(sender)[..] {
@@ -14,7 +13,7 @@ fn answer(world: &mut World, sender: Client) -> ReasonCode {
     }
 }
 
-/// Publishes so many bytes at a time until that is refused. How many were taken.
+/// Publishes messages of this size until one is refused. Returns the number accepted.
 fn fill(world: &mut World, sender: Client, topic: &str, bytes: usize) -> u16 {
     for taken in 0..100 {
         world.publish(sender, publish(topic, &"x".repeat(bytes), 1, taken + 1));

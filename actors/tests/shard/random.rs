@@ -17,7 +17,7 @@ const STEPS: u32 = 250;
 const RECEIVERS: usize = 4;
 const SENDERS: [&str; 2] = ["a", "b"];
 
-/// A publisher that does what the standard asks: keeps what is not acknowledged and sends it again.
+/// A publisher that resends unacknowledged messages, as the standard demands.
 #[derive(Default)]
 struct Sender {
     client: Option<Client>,
@@ -25,7 +25,6 @@ struct Sender {
     unacked: BTreeMap<PacketId, (u8, String)>,
     released: BTreeSet<PacketId>,
     acked: BTreeSet<String>,
-    /// What was sent more than once.
     resent: BTreeSet<String>,
 }
 
@@ -84,7 +83,7 @@ impl Sender {
     }
 }
 
-/// Connects, also when the session's cell has to come to itself first.
+/// Connects, even if the session's cell must restart first.
 fn connect(world: &mut World, node: usize, with: &Connect) -> Client {
     for _ in 0..100 {
         let (client, connack) = world.attempt(node, with.clone());
@@ -206,7 +205,7 @@ impl Run {
         self.linked = up;
     }
 
-    /// Who was cut off notices.
+    /// Disconnected clients notice the loss.
     fn notice(&mut self) {
         let world = &self.world;
         let clients = self.senders.iter_mut().map(|s| &mut s.client).chain(&mut self.receivers);
@@ -227,7 +226,7 @@ impl Run {
         }
     }
 
-    /// All come back, and everything goes its way to the end.
+    /// All clients reconnect, and all deliveries complete.
     fn finish(&mut self) {
         if self.nodes > 1 && !self.linked {
             self.turn_link(true);
@@ -298,7 +297,7 @@ impl Run {
         }
     }
 
-    /// The messages a sender never had to send again come in the order it sent them, those of one QoS (MQTT 5, §4.6).
+    /// Messages of one QoS that were never resent arrive in order (MQTT 5, §4.6).
     fn check_order(&self, n: usize, got: &[String]) {
         let resent: BTreeSet<&String> = self.senders.iter().flat_map(|s| &s.resent).collect();
         for sender in SENDERS {

@@ -8,7 +8,7 @@ use crate::retained::retained;
 use crate::takeover::{has_session, numbers, rest};
 use crate::world::{World, fleeting, publish, v5};
 
-/// A node (0) that is a backup away from the one it was, and a durable subscriber at its peer (1).
+/// A node (0) with an outdated backup, and a durable subscriber at its peer (1).
 struct Story {
     world: World,
     backup: MemoryStore,

@@ -147,7 +147,8 @@ fn removals_that_a_peer_needs_are_forgotten_only_above_the_limit() {
 fn a_late_peer_does_not_bring_back_removed_messages() {
     let mut world = World::with(3, |_| {});
     let sender = world.connect_to(0, fleeting("s"));
-    // Node 2 has heard of it from node 1 and not of its removal; node 0 has never met it, so nothing waits for it there.
+    // Node 2 has the message from node 1, but not its removal. Node 0 has never met node 2, and
+    // keeps no tombstone for it.
     world.link(0, 1);
     world.link(1, 2);
     put(&mut world, sender, "t", "old");
@@ -164,7 +165,7 @@ fn a_late_peer_does_not_bring_back_removed_messages() {
     assert_eq!([0, 1, 2].map(|node| rows(&world, node)), [0, 0, 0]);
 }
 
-/// What node 0 and its peer wrote before they lost each other, and then apart.
+/// Node 0 and its peer write before and during a partition.
 fn written_apart(world: &mut World) {
     world.join();
     let (here, there) = (world.connect_to(0, fleeting("s")), world.connect_to(1, fleeting("s")));
@@ -237,7 +238,7 @@ fn a_removal_found_late_reaches_its_writer_also_after_a_crash() {
     world.shard_mut(0).forget_peer(NodeId(2), now);
     world.sync();
     world.heal();
-    // Node 0 dies when what it has found is on disk, and nobody has heard of it.
+    // Node 0 crashes after storing its finding and before sending it.
     for _ in 0..3 {
         let lsn = world.store(1).sync_all();
         world.shard_mut(1).synced(lsn, now);
@@ -334,7 +335,8 @@ fn a_new_peer_gets_all_retained_messages_in_steps() {
     assert!(again.is_err() && told(&mut world).is_empty(), "nothing is told twice on one link");
     hear(&mut world, PeerFrame::RetainedSeen { feed_seq: first[99] });
     assert_eq!(told(&mut world).len(), 100, "as many as have arrived");
-    // From here on it confirms nothing: it has no room for one of them, or does not know how.
+    // From here on the peer confirms nothing: it lacks room for one of them, or support for
+    // confirmations.
     assert_eq!(told(&mut world).len(), 0);
     let mut all = first.len() + 100;
     while all < count {

@@ -1,6 +1,5 @@
 //! Random numbers from a seed.
 
-/// Xorshift: enough chance for a test.
 pub struct Rng(pub u64);
 
 impl Rng {

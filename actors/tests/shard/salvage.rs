@@ -25,7 +25,7 @@ fn salvaged_messages_come_after_newer_ones() {
     world.subscribe(away, "job", 1);
     world.cut(away);
     let sender = world.connect(fleeting("sender"));
-    // Their ids are those of the first two before.
+    // They reuse the ids of the first two messages.
     for n in 1..=2 {
         world.publish(sender, publish("job", &format!("new {n}"), 1, n));
     }

@@ -60,7 +60,7 @@ fn messages_of_an_ended_member_go_to_others_once() {
         assert_eq!(seen, 10);
         world.cut(a);
         let got = sorted(world.drain(b));
-        // A QoS 2 message that may have been received is nobody else's (MQTT-4.8.2-5).
+        // A QoS 2 message that may have been received is not reassigned (MQTT-4.8.2-5).
         let expected = if qos == 1 { (1..=10).collect() } else { Vec::new() };
         assert_eq!(got, expected, "QoS {qos}");
     }

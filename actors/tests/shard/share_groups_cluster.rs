@@ -160,7 +160,7 @@ fn messages_of_an_ended_member_go_to_another_node() {
     }
 }
 
-/// A node syncs, what it may send then arrives, and nobody else syncs.
+/// Only this node syncs; the frames that this releases arrive.
 pub fn sync_one(world: &mut World, node: usize) {
     let lsn = world.store(node).sync_all();
     let now = world.now();
@@ -228,7 +228,8 @@ fn messages_move_once_to_a_member_without_a_durable_session() {
     world.crash(0);
     let kept = world.connect(v5("k"));
     got.extend(world.drain(kept));
-    // What the first member may have been sent is nobody else's (MQTT-4.8.2-5); which it was died with the process.
+    // Messages possibly sent to the first member are not reassigned (MQTT-4.8.2-5); the crash lost
+    // the exact set.
     assert_eq!(sorted(got), (129..=200).collect::<Vec<_>>());
 }
 

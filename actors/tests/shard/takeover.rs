@@ -11,14 +11,14 @@ use outpost_store::{FaultPlan, Space};
 
 use crate::world::{Client, World, fleeting, publish, v5, will};
 
-/// Nodes that all have a link to each other.
+/// A full mesh.
 pub fn cluster(nodes: usize) -> World {
     let mut world = World::with(nodes, |_| {});
     world.mesh();
     world
 }
 
-/// The same, and a client with a kept session at the first.
+/// The client has a durable session at the first node.
 pub fn cluster_with_client(nodes: usize, filter: &str, qos: u8) -> (World, Client) {
     let mut world = cluster(nodes);
     let client = world.connect_to(0, v5("c"));
@@ -26,7 +26,7 @@ pub fn cluster_with_client(nodes: usize, filter: &str, qos: u8) -> (World, Clien
     (world, client)
 }
 
-/// The same, when it is away; and one that publishes there.
+/// Also returns a publisher at the first node.
 pub fn cluster_with_client_away(nodes: usize, filter: &str, qos: u8) -> (World, Client) {
     let (mut world, client) = cluster_with_client(nodes, filter, qos);
     world.cut(client);
@@ -53,7 +53,7 @@ pub fn send(world: &mut World, client: Client, topic: &str, (from, to): (u16, u1
     world.drain(client);
 }
 
-/// Connects with what there may be of an earlier session; whether there was any.
+/// Connects without a clean start. Returns the session present flag.
 pub fn resume(world: &mut World, node: usize, name: &str) -> (Client, bool) {
     let (client, connack) = world.try_connect(node, v5(name));
     assert_eq!(connack.reason, ReasonCode::Success);
@@ -67,7 +67,7 @@ fn reason_of_end(world: &mut World, client: Client) -> Option<ReasonCode> {
     })
 }
 
-/// Everything that is under way comes to its end.
+/// Completes all work in progress.
 pub fn rest(world: &mut World) {
     for _ in 0..4 {
         world.sync();
@@ -248,7 +248,7 @@ fn messages_of_a_third_node_come_once_during_takeovers() {
     let mut got = Vec::new();
     for round in 0..12_u16 {
         let (from, to) = (round * 10 + 1, round * 10 + 10);
-        // Nobody waits for anything.
+        // Without waiting between the steps.
         for number in from..=to {
             world.publish(sender, publish("t", &number.to_string(), 2, number));
         }

@@ -7,7 +7,7 @@ use crate::takeover::{
 };
 use crate::world::{World, v5};
 
-/// Everything goes on as far as it goes without a clock.
+/// Runs until only timers are left.
 fn sync_all(world: &mut World) {
     (0..8).for_each(|_| world.sync());
 }

@@ -28,7 +28,7 @@ fn messages_during_a_migration_go_with_the_session() {
     world.sync();
     world.start_connect(1, v5("c"));
     sync_one(&mut world, 1);
-    // The old node has heard of it and writes that down; messages come before that is on its disk.
+    // The old node is storing the move; messages arrive before that is durable.
     let begun = Lsn(world.store(0).synced().0 + world.store(0).waiting() as u64);
     for number in 1..=4 {
         world.publish(sender, publish("t", &number.to_string(), 1, number));
@@ -131,7 +131,7 @@ fn messages_in_migration_are_dropped_after_a_clean_start() {
         let first = world.start_connect(1, v5("c"));
         sync_one(&mut world, 1);
         let anew = world.start_connect(1, again);
-        // The old node passes on all it has before it hears of that.
+        // The old node forwards everything before it receives that change.
         (0..4).for_each(|_| sync_one(&mut world, 0));
         rest(&mut world);
         assert!(!world.is_open(first) && world.is_open(anew));
@@ -153,7 +153,7 @@ fn share_group_messages_of_a_clean_started_client_go_to_another_member() {
     world.start_connect(1, v5("c"));
     sync_one(&mut world, 1);
     world.start_connect(1, Connect { clean_start: true, ..v5("c") });
-    // The old node passes on all it has before it hears of that.
+    // The old node forwards everything before it receives that change.
     (0..4).for_each(|_| sync_one(&mut world, 0));
     rest(&mut world);
     assert_eq!(world.drain(other), numbers(1, 3));
@@ -166,7 +166,7 @@ fn delivered_messages_do_not_come_again_at_the_new_node() {
     world.subscribe(other, "t", 2);
     let sender = world.connect_to(2, v5("s"));
     world.sync();
-    // What the third node has for the second waits until they have a link.
+    // The third node's messages for the second wait for a link.
     world.unlink(1, 2);
     send(&mut world, sender, "t", (1, 3), 2);
     assert_eq!(world.drain(client), numbers(1, 3));
@@ -215,7 +215,7 @@ fn a_client_of_two_separated_nodes_gets_each_qos_2_message_once() {
         if restarts {
             world.crash(0);
         }
-        // It is there again, and has not heard of the other.
+        // The first node is back, without the second one's changes.
         let (client, present) = resume(&mut world, 0, "c");
         assert!(present);
         got.extend(take_and_be_cut_off(&mut world, client));
@@ -226,7 +226,7 @@ fn a_client_of_two_separated_nodes_gets_each_qos_2_message_once() {
         got.extend(world.drain(client));
         got.sort();
         assert_eq!(got, numbers(1, 4));
-        // Nothing is left half over that a later message would be taken for.
+        // No incomplete packet id remains that could hide a later message.
         for begin in (0..1_600).step_by(200) {
             let sender = world.connect_to(1, fleeting("s"));
             send(&mut world, sender, "t", (begin + 1, begin + 200), 2);

@@ -57,7 +57,7 @@ impl Story {
         }
     }
 
-    /// A node takes some messages, and says so.
+    /// A node accepts and acknowledges some messages.
     fn publish(&mut self) {
         let node = self.rng.below(NODES as u64) as usize;
         let sender = self.world.connect_to(node, fleeting(&format!("s{node}")));
@@ -73,7 +73,7 @@ impl Story {
         self.world.disconnect(sender);
     }
 
-    /// The client turns up somewhere, in the middle of what is under way.
+    /// The client connects to any node, during work in progress.
     fn wander(&mut self) {
         let node = self.rng.below(NODES as u64) as usize;
         let client = self.world.start_connect(node, v5("c"));

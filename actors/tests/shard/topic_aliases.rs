@@ -29,7 +29,7 @@ fn a_client_with_topic_aliases_gets_each_topic_name_once_3_3_2_3_4() {
         [("plant/7/temp", Some(1)), ("", Some(1)), ("plant/8/temp", None), ("", Some(1))];
     assert_eq!(seen, expected);
     assert!(publishes(world.take(plain)).iter().all(|p| p.topic_alias.is_none()), "MQTT-3.1.2-27");
-    // MQTT-3.3.2-7: the next connection knows none of them.
+    // MQTT-3.3.2-7: aliases end with the connection.
     let again = world.connect(connect());
     world.subscribe(again, "#", 0);
     world.publish(publisher, publish("plant/7/temp", "x", 0, 0));

@@ -6,7 +6,7 @@ use outpost_mqtt::packet::Packet;
 
 use crate::world::{World, fleeting, publish, v5};
 
-/// What the traces wanted written down since this was asked last, and which of them ended. Replaces the world's pump.
+/// Trace records and ended traces since the last call. Replaces the world's pump.
 fn written(world: &mut World) -> (Vec<TraceRecord>, Vec<u64>) {
     let now = world.now();
     world.shard_mut(0).end_turn(now);

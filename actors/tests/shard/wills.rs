@@ -11,7 +11,7 @@ fn watcher(world: &mut World) {
     world.sync();
 }
 
-/// What the watcher got since it was last asked.
+/// The watcher's messages since the last call.
 fn said(world: &mut World) -> Vec<String> {
     let watcher = world.connect(v5("watcher"));
     let said = world.drain(watcher);

@@ -26,7 +26,6 @@ const ROUNDS_MAX: usize = 10_000;
 /// Added to the random number of a node with each start.
 const LIFE: u64 = 0x9E37_79B9_7F4A_7C15;
 
-/// A client of the world.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Client(usize);
 
@@ -48,11 +47,10 @@ struct Wire {
     packets: VecDeque<Packet>,
     unsent: Vec<u8>,
     open: bool,
-    /// It reads nothing: what is for it stays in its out buffer.
+    /// The client does not read its out buffer.
     deaf: bool,
 }
 
-/// Everything there is.
 pub struct World {
     nodes: Vec<Node>,
     wires: Vec<Wire>,
@@ -73,12 +71,10 @@ fn node_id(node: usize) -> NodeId {
 }
 
 impl World {
-    /// One node with default limits.
     pub fn new() -> Self {
         Self::with(1, |_| {})
     }
 
-    /// Some nodes with limits of their own.
     pub fn with(nodes: usize, limits: impl Fn(&mut ShardConfig)) -> Self {
         let now = Now { mono_ms: 1_000, wall_ms: 1_700_000_000_000 };
         let node = |n: usize| {
@@ -102,7 +98,7 @@ impl World {
         }
     }
 
-    /// The same, and publishers are refused when a receiver's queue is full: nothing is given up.
+    /// Publishers are refused when a receiver's queue is full; nothing is dropped.
     pub fn refusing(nodes: usize, limits: impl Fn(&mut ShardConfig)) -> Self {
         let all = TopicFilter::new("#").expect("a filter");
         Self::with(nodes, |config| {
@@ -111,25 +107,25 @@ impl World {
         })
     }
 
-    /// One node that asks this gate from now on; it has to be started again after the first.
+    /// One node, restarted with this gate.
     pub fn guarded(gate: Arc<dyn Gate>) -> Self {
         let mut world = Self::new();
         world.guard(gate);
         world
     }
 
-    /// The first node starts anew with this gate.
+    /// Restarts the first node with this gate.
     pub fn guard(&mut self, gate: Arc<dyn Gate>) {
         self.guard_node(0, gate);
     }
 
-    /// A node starts anew with this gate.
+    /// Restarts a node with this gate.
     pub fn guard_node(&mut self, node: usize, gate: Arc<dyn Gate>) {
         self.nodes[node].gate = gate;
         self.crash(node);
     }
 
-    /// A node starts anew with other limits.
+    /// Restarts a node with other limits.
     pub fn limit(&mut self, node: usize, limits: impl FnOnce(&mut ShardConfig)) {
         limits(&mut self.nodes[node].config);
         self.crash(node);
@@ -213,7 +209,7 @@ impl World {
         client
     }
 
-    /// Bytes of a packet to the node; what it does with them at once is done, nothing is synced.
+    /// The node handles the packet; nothing is synced.
     pub fn send(&mut self, client: Client, packet: Packet) {
         self.send_all(client, [packet]);
     }
@@ -276,7 +272,6 @@ impl World {
         self.send(client, Packet::Disconnect(Box::default()));
     }
 
-    /// The cable is pulled.
     pub fn cut(&mut self, client: Client) {
         let wire = &mut self.wires[client.0];
         if std::mem::replace(&mut wire.open, false) {
@@ -285,12 +280,10 @@ impl World {
         self.pump();
     }
 
-    /// The client reads nothing from now on.
     pub fn stop_reading(&mut self, client: Client) {
         self.wires[client.0].deaf = true;
     }
 
-    /// It reads what waits, and goes on reading.
     pub fn read_on(&mut self, client: Client) {
         let wire = &mut self.wires[client.0];
         wire.deaf = false;
@@ -312,12 +305,12 @@ impl World {
         self.wires[client.0].open
     }
 
-    /// What came for a client, unanswered.
+    /// Received packets, unanswered.
     pub fn take(&mut self, client: Client) -> Vec<Packet> {
         self.wires[client.0].packets.drain(..).collect()
     }
 
-    /// The payloads that came, nothing answered.
+    /// Received payloads, unanswered.
     pub fn peek(&mut self, client: Client) -> Vec<String> {
         let packets = self.take(client).into_iter();
         packets
@@ -325,7 +318,7 @@ impl World {
             .collect()
     }
 
-    /// Acknowledges everything as a good client does until nothing more comes. The payloads, QoS 2 copies left out.
+    /// Acknowledges messages until none comes. Returns the payloads, without QoS 2 duplicates.
     pub fn drain(&mut self, client: Client) -> Vec<String> {
         let mut got = Vec::new();
         for _ in 0..ROUNDS_MAX {
@@ -374,7 +367,7 @@ impl World {
         }
     }
 
-    /// Everything submitted becomes durable, and what follows from that too.
+    /// Syncs until no batch is left.
     pub fn sync(&mut self) {
         self.pump();
         for _ in 0..ROUNDS_MAX {
@@ -419,7 +412,6 @@ impl World {
         self.link(0, 1);
     }
 
-    /// All nodes have links to each other.
     pub fn mesh(&mut self) {
         for a in 0..self.nodes.len() {
             (0..a).for_each(|b| self.link(a, b));
@@ -427,7 +419,6 @@ impl World {
         self.sync();
     }
 
-    /// Two nodes have a link.
     pub fn link(&mut self, a: usize, b: usize) {
         self.link_up = true;
         self.links.up.insert((a.min(b), a.max(b)));
@@ -446,7 +437,7 @@ impl World {
         self.pump();
     }
 
-    /// The link breaks; what travels on it is lost.
+    /// Frames in transit are lost.
     pub fn cut_link(&mut self) {
         self.link_up = false;
         self.in_flight.clear();
@@ -478,7 +469,7 @@ impl World {
         self.crash(node);
     }
 
-    /// From now on clocks say 1970.
+    /// Sets the clocks to 1970.
     pub fn lose_clock(&mut self) {
         self.set_clock(0);
     }
@@ -487,7 +478,7 @@ impl World {
         self.now.wall_ms = wall_ms;
     }
 
-    /// Ends turns and carries out what the shards ask for, until nobody asks for anything.
+    /// Ends turns and handles events until there are none.
     pub fn pump(&mut self) {
         for _ in 0..ROUNDS_MAX {
             let mut quiet = true;

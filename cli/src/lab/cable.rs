@@ -34,9 +34,7 @@ pub struct Flow {
 /// Traffic in both directions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
 pub struct Tally {
-    /// From the edge to the cloud.
     pub edge_to_cloud: Flow,
-    /// From the cloud to the edge.
     pub cloud_to_edge: Flow,
 }
 
@@ -94,9 +92,6 @@ pub struct Doors {
 
 impl Doors {
     /// Binds both to ports that the system chooses.
-    ///
-    /// # Errors
-    /// [`Failure`] when no port is free.
     pub async fn open() -> Result<Self, Failure> {
         let door = || async {
             UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))

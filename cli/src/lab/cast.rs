@@ -23,7 +23,6 @@ pub struct Crowd {
     pub acknowledged: BTreeSet<u64>,
 }
 
-/// All devices.
 #[derive(Debug)]
 pub struct Cast {
     pub edge: Crowd,
@@ -33,10 +32,6 @@ pub struct Cast {
 }
 
 impl Cast {
-    /// Connects all devices.
-    ///
-    /// # Errors
-    /// [`Failure`] when a node refuses one.
     pub async fn connect(edge: &Site, cloud: &Site) -> Result<Self, Failure> {
         let topic = |kind: &str| format!("$aws/things/{}/shadow/update/{kind}", thing(1));
         let answers = [topic("accepted"), topic("rejected")];
@@ -49,9 +44,6 @@ impl Cast {
 
     /// Publishes message 0 on both sides. `Some` when it has arrived on both: each node then has the other's
     /// subscriptions.
-    ///
-    /// # Errors
-    /// [`Failure`] when a message is not acknowledged.
     pub async fn hear_each_other(&self) -> Result<Option<()>, Failure> {
         let mut all = true;
         for (from, to) in [(&self.edge, &self.cloud), (&self.cloud, &self.edge)] {
@@ -64,9 +56,6 @@ impl Cast {
     }
 
     /// Publishes on both sides at the same time, and waits for all acknowledgements.
-    ///
-    /// # Errors
-    /// [`Failure`] when an acknowledgement is missing.
     pub async fn publish(&mut self, first: u64, count: u64) -> Result<(), Failure> {
         let (edge, cloud) = tokio::join!(
             Box::pin(self.edge.publish(first, count)),

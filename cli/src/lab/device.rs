@@ -21,9 +21,7 @@ use crate::failure::Failure;
 const COMMANDS_MAX: usize = 64;
 /// Unacknowledged messages at a time.
 const IN_FLIGHT_MAX: u16 = 32;
-/// Session expiry, seconds.
 const SESSION_S: u32 = 3_600;
-/// Pause before connecting again.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(150);
 /// Time for one acknowledgement.
 const ACKNOWLEDGED_MAX: Duration = Duration::from_secs(20);
@@ -50,9 +48,6 @@ pub struct Device {
 
 impl Device {
     /// Connects, and subscribes to the filters with QoS 1.
-    ///
-    /// # Errors
-    /// [`Failure`] when the node refuses the device.
     pub async fn connect(name: &str, site: &Site, filters: &[&str]) -> Result<Self, Failure> {
         let options = options(name, site.ports.mqtt);
         let (client, events) = AsyncClient::builder(options).capacity(COMMANDS_MAX).build();
@@ -71,9 +66,6 @@ impl Device {
     }
 
     /// Publishes numbered telemetry with QoS 1. Returns the acknowledged numbers.
-    ///
-    /// # Errors
-    /// [`Failure`] when an acknowledgement is missing or has an error.
     pub async fn telemetry(&self, topic: &str, numbers: Vec<u64>) -> Result<Vec<u64>, Failure> {
         let acknowledged = async {
             let mut waiting = Vec::new();
@@ -92,9 +84,6 @@ impl Device {
     }
 
     /// Sends a shadow update as a device does. Returns the document on `update/accepted`.
-    ///
-    /// # Errors
-    /// [`Failure`] when the update is rejected or not answered.
     pub async fn report(&self, thing: &str, state: &Value) -> Result<Value, Failure> {
         let topic = format!("$aws/things/{thing}/shadow/update");
         let token = self.asked.fetch_add(1, Ordering::Relaxed).to_string();
@@ -114,7 +103,6 @@ impl Device {
         self.in_time(&topic, answered).await
     }
 
-    /// The received numbers.
     pub fn numbers(&self) -> BTreeSet<u64> {
         self.heard.lock().numbers.clone()
     }

@@ -64,10 +64,7 @@ struct Cut {
 }
 
 impl Lab {
-    /// Runs the subcommand.
-    ///
-    /// # Errors
-    /// [`Failure`] when a node fails, or acknowledged data is missing.
+    /// Also fails when acknowledged data is missing.
     pub fn run(self) -> Result<(), Failure> {
         let Verb::Cut(cut) = self.verb;
         cut.run()

@@ -11,7 +11,6 @@ const FRAMES: [char; 10] = ['⠋', '⠙', '⠹', '⠸', '⠼', '⠴', '⠦', '�
 /// Interval of the moving sign and of checking conditions.
 const BEAT: Duration = Duration::from_millis(40);
 
-/// Prints the progress.
 #[derive(Debug)]
 pub struct Progress {
     paint: Paint,
@@ -34,13 +33,11 @@ impl Progress {
         }
     }
 
-    /// Begins a chapter.
     pub fn chapter(&self, title: &str, text: &str) {
         let title = if self.to_stderr { title.to_owned() } else { self.paint.strong(title) };
         self.line(&format!("\n{title}  {text}"));
     }
 
-    /// Reports a finished step.
     pub fn done(&self, text: &str) {
         let (mark, at) = ("✓", format!("{:>6.1} s", self.began.elapsed().as_secs_f64()));
         if self.to_stderr {
@@ -64,10 +61,7 @@ impl Progress {
         }
     }
 
-    /// Repeats a question until there is an answer.
-    ///
-    /// # Errors
-    /// The answer did not come in time; `what` names it.
+    /// Polls until there is an answer; `what` names it in the timeout error.
     pub async fn until<T>(
         &self,
         what: &str,

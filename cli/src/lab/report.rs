@@ -14,7 +14,6 @@ use crate::output::Paint;
 /// Problems in the last line. The report has all of them.
 const PROBLEMS_SHOWN: usize = 3;
 
-/// The whole result.
 #[derive(Debug, Serialize)]
 pub struct Report {
     /// No acknowledged data is missing, and both sides are equal.
@@ -23,9 +22,7 @@ pub struct Report {
     pub problems: Vec<String>,
     /// Messages published on each side while the link was cut.
     pub messages: u64,
-    /// Number of shadows.
     pub things: usize,
-    /// Durations.
     pub seconds: Seconds,
     /// The edge's restart, with `--kill`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -44,10 +41,8 @@ pub struct Report {
     pub again: [u64; 2],
 }
 
-/// Durations in seconds.
 #[derive(Debug, Serialize)]
 pub struct Seconds {
-    /// Duration of the cut.
     pub cut: f64,
     /// From the cut until both nodes noticed it.
     pub cut_noticed: f64,
@@ -126,10 +121,6 @@ impl Sub for Lanes {
 }
 
 impl Report {
-    /// The result as an exit code.
-    ///
-    /// # Errors
-    /// A promise was broken.
     pub fn verdict(&self) -> Result<(), Failure> {
         if self.ok {
             return Ok(());
@@ -138,7 +129,6 @@ impl Report {
         Err(Failure::new(format!("{} not as promised: {}", self.problems.len(), shown.join("; "))))
     }
 
-    /// Tables for people.
     pub fn text(&self, paint: Paint) -> String {
         let mut out = String::new();
         self.held(&mut out, paint);

@@ -9,7 +9,6 @@ use super::site::Site;
 use crate::api::accepted;
 use crate::failure::Failure;
 
-/// The side of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Side {
@@ -20,9 +19,7 @@ pub enum Side {
 /// One leaf of one accepted write.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Edit {
-    /// The side.
     pub side: Side,
-    /// The thing.
     pub thing: String,
     /// The leaf, for example `desired.mode`.
     pub path: String,
@@ -43,10 +40,6 @@ pub struct Document {
 }
 
 impl Document {
-    /// Reads the shadow from a node.
-    ///
-    /// # Errors
-    /// The node has no such shadow.
     pub async fn of(thing: &str, site: &Site) -> Result<Self, Failure> {
         let mut body = site.get(&format!("/things/{thing}/shadow")).await?;
         let mut part = |name| body.get_mut(name).map(Value::take).unwrap_or_default();
@@ -72,7 +65,7 @@ impl Document {
 /// Shadows by thing.
 pub type Documents = BTreeMap<String, Document>;
 
-/// The name of a thing. Names sort like their numbers.
+/// Names sort like their numbers.
 pub fn thing(number: usize) -> String {
     format!("pump-{number:03}")
 }
@@ -86,9 +79,6 @@ pub fn first_state(number: usize) -> Value {
 }
 
 /// Writes by HTTP, as an operator does.
-///
-/// # Errors
-/// The node refuses the update.
 pub async fn write(site: &Site, thing: &str, state: &Value) -> Result<Value, Failure> {
     let body = json!({ "state": state }).to_string();
     accepted(site.ask(&format!("/things/{thing}/shadow"), Some(body)).await?)

@@ -19,10 +19,8 @@ use crate::failure::Failure;
 const START_MAX: Duration = Duration::from_secs(20);
 /// Lines of a node's log in a failure.
 const LOG_LINES_SHOWN: usize = 8;
-/// The cluster's name.
 pub const CLUSTER: &str = "lab";
 
-/// A node's ports.
 #[derive(Debug, Clone, Copy)]
 pub struct Ports {
     pub mqtt: SocketAddr,
@@ -32,9 +30,6 @@ pub struct Ports {
 
 impl Ports {
     /// Free ports for two nodes. All are bound at the same time, so that they differ.
-    ///
-    /// # Errors
-    /// [`Failure`] when no port is free.
     pub fn choose() -> Result<[Self; 2], Failure> {
         let failed = |why: std::io::Error| Failure::new(format!("no free port on loopback: {why}"));
         let mut held = Vec::new();
@@ -98,9 +93,6 @@ pub struct Site {
 
 impl Site {
     /// Writes certificate and configuration below `lab`, and starts the process.
-    ///
-    /// # Errors
-    /// [`Failure`] when a file cannot be written or the process does not start.
     pub fn start(lab: &Path, ca: &Ca, plan: &Plan) -> Result<Self, Failure> {
         let folder = lab.join(plan.name);
         let written = |file: &str, text: &str| {
@@ -119,9 +111,6 @@ impl Site {
     }
 
     /// Waits until the node serves.
-    ///
-    /// # Errors
-    /// [`Failure`] when the node ends or takes too long.
     pub async fn up(&mut self, progress: &Progress) -> Result<(), Failure> {
         let what = format!("waiting for {} to serve", self.name);
         progress
@@ -139,9 +128,6 @@ impl Site {
     }
 
     /// `kill -9`.
-    ///
-    /// # Errors
-    /// [`Failure`] when it cannot be killed.
     pub fn kill(&mut self) -> Result<(), Failure> {
         self.child.kill()?;
         self.child.wait()?;
@@ -149,15 +135,11 @@ impl Site {
     }
 
     /// Starts the node again with the same files.
-    ///
-    /// # Errors
-    /// [`Failure`] when the process cannot be started.
     pub fn again(&mut self) -> Result<(), Failure> {
         self.child = spawn(&self.folder)?;
         Ok(())
     }
 
-    /// Its process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
@@ -177,10 +159,6 @@ impl Site {
         Failure::new(format!("{why}\nthe log of {} ends with\n{}", self.name, last.join("\n")))
     }
 
-    /// Sends a request to the HTTP API.
-    ///
-    /// # Errors
-    /// There is no answer.
     pub async fn ask(&self, path: &str, body: Option<String>) -> Result<Answer, Failure> {
         let api = Api { url: format!("http://{}", self.ports.http), token_file: None };
         let path = path.to_owned();
@@ -192,34 +170,21 @@ impl Site {
     }
 
     /// Sends a request and expects a 200.
-    ///
-    /// # Errors
-    /// The node's message when the status is another.
     pub async fn get(&self, path: &str) -> Result<Value, Failure> {
         crate::api::accepted(self.ask(path, None).await?)
     }
 
     /// The other node's entry in the cluster's status. `null` before the first contact.
-    ///
-    /// # Errors
-    /// The node does not answer.
     pub async fn peer(&self) -> Result<Value, Failure> {
         let status = self.get("/api/v1/cluster").await?;
         Ok(status.pointer("/members/0").cloned().unwrap_or_default())
     }
 
-    /// Whether the node has a link to the other.
-    ///
-    /// # Errors
-    /// The node does not answer.
     pub async fn is_linked(&self) -> Result<bool, Failure> {
         Ok(self.peer().await?["linked"] == true)
     }
 
     /// Messages on disk for the other node.
-    ///
-    /// # Errors
-    /// The node does not answer.
     pub async fn outbox(&self) -> Result<u64, Failure> {
         Ok(self.get("/api/v1/stats").await?["peers"]["outbox"].as_u64().unwrap_or_default())
     }

@@ -26,7 +26,6 @@ const CONVERGE_MAX: Duration = Duration::from_secs(30);
 /// Pause between two writes to one key. Both nodes read one clock, so the order is certain.
 const APART: Duration = Duration::from_millis(20);
 
-/// The options of the story.
 #[derive(Debug)]
 pub struct Story {
     pub folder: PathBuf,
@@ -36,7 +35,6 @@ pub struct Story {
     pub kill: bool,
 }
 
-/// The nodes, the link and the devices.
 struct Stage<'a> {
     story: &'a Story,
     progress: &'a Progress,
@@ -46,10 +44,7 @@ struct Stage<'a> {
 }
 
 impl Story {
-    /// Runs the story.
-    ///
-    /// # Errors
-    /// [`Failure`] when it cannot be completed. Missing data is in the report.
+    /// Runs the story. Missing data is no error; it is in the report.
     pub async fn tell(&self, progress: &Progress) -> Result<Report, Failure> {
         let mut stage = self.set(progress).await?;
         let told = stage.tell().await;

@@ -5,7 +5,6 @@ use serde_json::Value;
 use super::report::Kill;
 use super::shadow::{Document, Documents, Edit, differences, expected};
 
-/// The data for the check.
 #[derive(Debug)]
 pub struct Evidence<'a> {
     /// Acknowledged messages that the other side's subscriber lacks: from the edge's devices, from the cloud's.
@@ -20,12 +19,10 @@ pub struct Evidence<'a> {
     pub edits: &'a [Edit],
     /// The shadow that both sides wrote, as each had it during the cut.
     pub apart: [&'a Document; 2],
-    /// The edge's restart.
     pub kill: Option<&'a Kill>,
 }
 
 impl Evidence<'_> {
-    /// All broken promises in words.
     pub fn problems(&self) -> Vec<String> {
         let mut found = Vec::new();
         for (count, [from, to]) in

@@ -68,7 +68,6 @@ pub struct Layers {
 }
 
 impl Layers {
-    /// The layers of a URL's scheme.
     pub fn of_scheme(scheme: &str) -> Option<Self> {
         match scheme {
             "mqtt" => Some(Self { tls: false, ws: false }),
@@ -207,7 +206,6 @@ fn wrong(flag: &str, path: &Path, why: impl std::fmt::Display) -> Failure {
     Failure::usage(format!("{flag} {}: {why}", path.display()))
 }
 
-/// Opens connections.
 #[derive(Debug, Clone)]
 pub struct Dialer {
     host: String,
@@ -217,18 +215,13 @@ pub struct Dialer {
     ws: Option<String>,
 }
 
-/// An open connection.
 pub type Stream = Box<dyn Both>;
 
-/// A stream in both directions.
 pub trait Both: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Both for T {}
 
 impl Dialer {
     /// Connects up to MQTT's CONNECT.
-    ///
-    /// # Errors
-    /// The failed step in words.
     pub async fn dial(self) -> io::Result<Stream> {
         let stream = TcpStream::connect((self.host.as_str(), self.port)).await?;
         stream.set_nodelay(true)?;

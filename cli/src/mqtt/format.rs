@@ -37,7 +37,6 @@ pub struct Arrived {
 }
 
 impl Arrived {
-    /// The current time.
     pub fn now() -> Self {
         let since =
             std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
@@ -79,10 +78,6 @@ fn civil(days: u64) -> (u64, u64, u64) {
 }
 
 impl Format {
-    /// Parses a format.
-    ///
-    /// # Errors
-    /// The mistake in words.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut pieces = Vec::new();
         let mut plain = Vec::new();
@@ -117,10 +112,7 @@ impl Format {
         Ok(Self(pieces))
     }
 
-    /// Formats a message. `pretty` applies to `%j` and `%J`.
-    ///
-    /// # Errors
-    /// The payload is not JSON, with `%J`.
+    /// `pretty` applies to `%j` and `%J`. `%J` fails for a payload that is not JSON.
     pub fn render(
         &self,
         message: &Received,

@@ -13,7 +13,6 @@ type StoreFuture<'a, T> =
 /// Format version of rumqttc 0.34's records. Other versions are refused.
 const FORMAT_VERSION: u16 = 1;
 
-/// The empty record.
 #[derive(Debug)]
 pub(super) struct Kept {
     /// Unacknowledged QoS 1 and 2 messages from the server. Lower: each round trip on a slow link causes a pause;

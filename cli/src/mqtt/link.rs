@@ -14,24 +14,18 @@ use super::{link_v5, link_v311};
 pub const EVENTS_MAX: usize = 256;
 /// Commands that wait for the connection. Lower: publishing pauses more often; higher: more memory for unsent messages.
 pub const COMMANDS_MAX: usize = 64;
-/// Pause before connecting again.
 pub const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
 /// Largest received packet. This is the protocol's limit, so that every packet of the server fits.
 pub const PACKET_BYTES_MAX: u32 = 268_435_455;
 
-/// An event of the connection.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event {
-    /// CONNACK accepted the connection.
     Connected {
-        /// The server has kept the session.
         session_present: bool,
     },
     /// SUBACK, with the granted QoS or the error for each filter.
     Subscribed(Vec<Result<u8, String>>),
-    /// UNSUBACK.
     Unsubscribed,
-    /// PUBLISH.
     Message(Box<Received>),
     /// The connection was lost. The link connects again.
     Lost(Broken),
@@ -39,7 +33,6 @@ pub enum Event {
     Note(String),
 }
 
-/// A received message.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Received {
     pub topic: String,
@@ -52,7 +45,6 @@ pub struct Received {
     pub properties: PublishProperties,
 }
 
-/// A message to send.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Outgoing {
     pub topic: String,
@@ -62,7 +54,6 @@ pub struct Outgoing {
     pub properties: PublishProperties,
 }
 
-/// A filter to subscribe to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Subscription {
     pub filter: String,
@@ -102,7 +93,7 @@ enum Client {
 }
 
 impl Link {
-    /// Starts to connect. Needs a tokio runtime.
+    /// Needs a tokio runtime.
     pub fn open(target: &Target) -> Self {
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         let (client, pump) = match target.version {
@@ -118,15 +109,12 @@ impl Link {
         Self { client, pump, events }
     }
 
-    /// The next event. `None` after the end of the link.
+    /// `None` after the end of the link.
     pub async fn next(&mut self) -> Option<Event> {
         self.events.recv().await
     }
 
     /// Publishes a message. The result comes with the acknowledgement, at QoS 0 when the message is sent.
-    ///
-    /// # Errors
-    /// The client library refuses the message.
     pub async fn publish(&self, message: Outgoing) -> Result<Outcome, String> {
         match &self.client {
             Client::V311(client) => client.publish(message).await,
@@ -135,9 +123,6 @@ impl Link {
     }
 
     /// Subscribes. [`Event::Subscribed`] follows.
-    ///
-    /// # Errors
-    /// The client library refuses the request.
     pub async fn subscribe(&self, subscriptions: &[Subscription]) -> Result<(), String> {
         match &self.client {
             Client::V311(client) => client.subscribe(subscriptions).await,
@@ -146,9 +131,6 @@ impl Link {
     }
 
     /// Unsubscribes. [`Event::Unsubscribed`] follows.
-    ///
-    /// # Errors
-    /// The client library refuses the request.
     pub async fn unsubscribe(&self, filters: &[String]) -> Result<(), String> {
         match &self.client {
             Client::V311(client) => client.unsubscribe(filters).await,

@@ -14,7 +14,6 @@ use super::link::{
 };
 use super::options::Target;
 
-/// Sends commands.
 #[derive(Debug)]
 pub(super) struct Client {
     client: AsyncClient,

@@ -16,7 +16,6 @@ use super::link::{
 use super::options::Target;
 use super::properties::{Properties, PublishProperties};
 
-/// Sends commands.
 #[derive(Debug)]
 pub(super) struct Client {
     client: AsyncClient,

@@ -130,12 +130,9 @@ impl Absent {
     }
 }
 
-/// The protocol's version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Version {
-    /// MQTT 3.1.1.
     V311,
-    /// MQTT 5.
     V5,
 }
 
@@ -150,7 +147,6 @@ impl Version {
     }
 }
 
-/// The last will.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Will {
     pub topic: String,
@@ -184,9 +180,6 @@ pub struct Target {
 
 impl Connection {
     /// Combines URL and flags and checks them. `verb` becomes part of a generated client id.
-    ///
-    /// # Errors
-    /// A usage error.
     pub fn target(&self, verb: &str) -> Result<Target, Failure> {
         if let Some(flag) = self.absent.first() {
             return Err(Failure::usage(format!("{flag}: not supported; nothing was sent")));

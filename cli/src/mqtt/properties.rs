@@ -4,7 +4,6 @@ use bytes::Bytes;
 
 use crate::failure::Failure;
 
-/// Properties of CONNECT.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ConnectProperties {
     pub session_expiry_interval: Option<u32>,
@@ -32,7 +31,6 @@ pub struct PublishProperties {
     pub subscription_identifiers: Vec<usize>,
 }
 
-/// All given properties.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Properties {
     pub connect: ConnectProperties,
@@ -49,9 +47,6 @@ const KNOWN: &str = "connect: session-expiry-interval receive-maximum maximum-pa
 
 impl Properties {
     /// Parses the words of all `-D` flags in order.
-    ///
-    /// # Errors
-    /// A usage error with the wrong word.
     pub fn parse(words: &[String]) -> Result<Self, Failure> {
         let mut properties = Self::default();
         let mut rest = words.iter().map(String::as_str);

@@ -16,7 +16,6 @@ use tracing::debug;
 use super::{Board, BoardError, Edge, InputLine, LineRequest, OutputLine, hint};
 use crate::config::Bias;
 
-/// The GPIO chips of this machine.
 pub struct LinuxBoard;
 
 impl Board for LinuxBoard {

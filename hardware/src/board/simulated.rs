@@ -36,7 +36,6 @@ impl SimulatedBoard {
         }
     }
 
-    /// The level of a line.
     pub fn is_active(&self, line: u32) -> bool {
         self.lines.lock().get(&line).is_some_and(|l| l.active)
     }

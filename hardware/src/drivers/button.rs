@@ -10,9 +10,6 @@ struct Button {
 }
 
 /// Opens the line as an input with both edges.
-///
-/// # Errors
-/// [`DriverError::Board`] when the line cannot be opened.
 pub fn open(device: &OpenDevice<'_>) -> Result<Box<dyn Driver>, DriverError> {
     let line = device.board.open_input(&device.line(), device.edges.clone())?;
     Ok(Box::new(Button { line }))

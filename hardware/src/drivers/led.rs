@@ -24,10 +24,6 @@ struct Blink {
     next_ms: u64,
 }
 
-/// Opens the line as an output.
-///
-/// # Errors
-/// [`DriverError::Board`] when the line cannot be opened.
 pub fn open(device: &OpenDevice<'_>) -> Result<Box<dyn Driver>, DriverError> {
     let initial = device.config.initial;
     let line = device.board.open_output(&device.line(), initial)?;

@@ -27,10 +27,6 @@ struct Relay {
     pulse_end_ms: Option<u64>,
 }
 
-/// Opens the line as an output.
-///
-/// # Errors
-/// [`DriverError::Board`] when the line cannot be opened.
 pub fn open(device: &OpenDevice<'_>) -> Result<Box<dyn Driver>, DriverError> {
     let initial = device.config.initial;
     let line = device.board.open_output(&device.line(), initial)?;

@@ -14,7 +14,6 @@ use crate::auth::scram::{Scram, ScramUsers};
 use crate::config::{Config, Listener, User};
 use crate::system::random;
 
-/// The gate of a node.
 #[derive(Debug)]
 pub struct ConfigGate {
     /// Listeners that admit clients without a user name.
@@ -39,11 +38,8 @@ struct UserEntry {
 }
 
 impl ConfigGate {
-    /// The gate of a checked configuration.
-    ///
-    /// # Errors
-    /// A rule that cannot be compiled. A user with an unreadable password file cannot log in until the file is
-    /// readable.
+    /// Fails for an invalid rule. A user with an unreadable password file cannot log in until the
+    /// file is readable.
     pub fn new(config: &Config) -> Result<Self, String> {
         let (mut users, mut verifiers) = (BTreeMap::new(), BTreeMap::new());
         for user in &config.security.user {

@@ -9,7 +9,6 @@ const SHOWN_BYTES_MAX: usize = 128;
 /// Origins of pages that may connect.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origins {
-    /// Every origin.
     Any,
     /// Origins on this machine's loopback addresses, with any port.
     Loopback,
@@ -17,7 +16,6 @@ pub enum Origins {
     Listed(Vec<String>),
 }
 
-/// A refused origin.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refused(String);
 
@@ -37,9 +35,6 @@ impl Origins {
     }
 
     /// Checks the `Origin` headers of a request. Requests without the header do not come from browsers.
-    ///
-    /// # Errors
-    /// [`Refused`] with the origin.
     pub fn check<'a>(&self, headers: impl IntoIterator<Item = &'a [u8]>) -> Result<(), Refused> {
         headers.into_iter().try_for_each(|header| {
             let text = String::from_utf8_lossy(header);

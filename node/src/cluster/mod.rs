@@ -67,7 +67,6 @@ impl ClusterPart {
         self.running.lock().as_ref().map(|cluster| cluster.local_addr())
     }
 
-    /// The running cluster.
     pub fn running(&self) -> Option<Arc<Cluster>> {
         self.running.lock().clone()
     }
@@ -114,7 +113,6 @@ impl ClusterPart {
         }
     }
 
-    /// The validity of this node's certificate.
     pub fn validity(&self) -> Option<Validity> {
         let (from_s, until_s) = self.running.lock().as_ref()?.validity_s();
         Some(Validity { part: PART.to_owned(), from_s, until_s })

@@ -431,17 +431,11 @@ pub(super) fn who(text: &str) -> Option<Who> {
 }
 
 /// The first line of a small file with a secret, without the line end.
-///
-/// # Errors
-/// The file system's error.
 pub fn first_line(file: &Path) -> std::io::Result<String> {
     line(file, 0)
 }
 
 /// A line of a small file, counted from 0. Empty when the file is shorter.
-///
-/// # Errors
-/// The file system's error.
 pub fn line(file: &Path, number: usize) -> std::io::Result<String> {
     use std::io::Read;
     let mut text = String::new();

@@ -10,16 +10,12 @@ pub enum Origin {
     File {
         /// The file as it was named.
         path: PathBuf,
-        /// Line.
         line: usize,
-        /// Column.
         column: usize,
     },
-    /// An environment variable.
     Env(String),
     /// The text after `--set`.
     Set(String),
-    /// The default.
     Default,
 }
 
@@ -54,13 +50,10 @@ impl fmt::Display for Origin {
 /// A mistake or a warning.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Issue {
-    /// Its place.
     pub origin: Origin,
     /// The key with its sections, `listen.mqtt.bind`. Empty when the text itself cannot be parsed.
     pub key: String,
-    /// The mistake.
     pub message: String,
-    /// The remedy.
     pub help: Option<String>,
 }
 
@@ -78,7 +71,7 @@ impl fmt::Display for Issue {
     }
 }
 
-/// A refused configuration. A running node keeps its own.
+/// A running node keeps its own.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the configuration was not taken: {}", lines(.0))]
 pub struct ConfigError(pub Vec<Issue>);

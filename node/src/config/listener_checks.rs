@@ -68,7 +68,6 @@ impl Transport {
 }
 
 impl Listener {
-    /// The address.
     pub fn address(&self) -> SocketAddr {
         let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
         self.bind.unwrap_or(SocketAddr::new(loopback, self.transport.port()))
@@ -88,7 +87,6 @@ impl Listener {
         }
     }
 
-    /// The use of client certificates.
     pub fn certificates(&self) -> ClientCertificate {
         let by_ca = match self.client_ca {
             Some(_) => ClientCertificate::Required,

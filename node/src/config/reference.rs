@@ -18,7 +18,6 @@ key, lists are replaced, and `[[lists.of.tables]]` grow. Unknown keys are errors
 This page is written from the declarations in `node/src/config/keys.rs`; a test keeps the two equal.
 ";
 
-/// The page.
 pub fn reference() -> String {
     let mut page = HEAD.to_owned();
     let defaults = Value::try_from(one_of_each()).expect("the default is plain TOML");

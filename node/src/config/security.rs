@@ -51,9 +51,6 @@ fn unusable(what: &str) -> std::io::Error {
 
 impl User {
     /// The user's Argon2 hash, from the configuration or the password file.
-    ///
-    /// # Errors
-    /// `password_file` cannot be read.
     pub fn password_hash(&self) -> std::io::Result<String> {
         match (&self.password, &self.password_file) {
             (Some(hash), _) => Ok(hash.clone()),
@@ -71,9 +68,6 @@ impl User {
     }
 
     /// The user's SCRAM verifier, from the configuration or the password file. Empty when there is none.
-    ///
-    /// # Errors
-    /// `password_file` cannot be read.
     pub fn scram_verifier(&self) -> std::io::Result<String> {
         match (&self.scram, &self.password_file) {
             (Some(text), _) => Ok(text.clone()),

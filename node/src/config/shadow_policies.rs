@@ -5,10 +5,6 @@ use outpost_shadow::{Policies, Policy, PolicyError, PolicyRule, Rules};
 use super::keys::{PolicyKind, ShadowPolicy, Shadows};
 
 impl ShadowPolicy {
-    /// The rule of this entry.
-    ///
-    /// # Errors
-    /// [`PolicyError`] when its path is not valid.
     pub fn rule(&self) -> Result<PolicyRule, PolicyError> {
         let expiry_ms = (self.expiry_s > 0).then_some(self.expiry_s as u64 * 1_000);
         let policy = match self.policy {

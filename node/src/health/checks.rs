@@ -29,7 +29,6 @@ const ENDS_SOON_S: i64 = 30 * 24 * 3_600;
 /// Interval of that warning.
 const WARN_EVERY_S: i64 = 24 * 3_600;
 
-/// The validity of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Validity {
     /// The part that uses the certificate: `listener tls`, `cluster`, `bridge cloud`.
@@ -66,7 +65,6 @@ impl Certificates {
     }
 }
 
-/// The checked parts.
 pub struct Checks {
     pub(crate) listeners: Listeners,
     pub(crate) cluster: ClusterPart,
@@ -92,7 +90,6 @@ pub(crate) async fn known_ms(data_thread: &DataThreadHandle, shadows: &ShadowHan
 }
 
 impl Checks {
-    /// Checks all parts at intervals.
     pub async fn run(mut self) {
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
@@ -100,7 +97,6 @@ impl Checks {
         }
     }
 
-    /// Checks all parts once.
     pub async fn run_once(&mut self) {
         self.clock.know(known_ms(&self.data_thread, &self.shadows).await);
         if let Some(hardware) = &self.hardware {

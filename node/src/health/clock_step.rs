@@ -15,7 +15,7 @@ use crate::system::clock::now;
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// The wall clock was set when it has moved by more than this against the monotonic clock.
 const STEP_MS: u64 = 500;
-/// From this step on links start anew, because times sent on them are wrong.
+/// A step of this size restarts the links, because times sent on them are wrong.
 const RELINK_MS: u64 = 20_000;
 
 /// Compares the clocks at intervals. Only nodes of a cluster need it.

@@ -22,7 +22,6 @@ pub const PROBLEMS_MAX: usize = 64;
 pub struct Problem {
     /// The part: `cluster`, `listener tls`, `bridge cloud`.
     pub part: String,
-    /// The reason, for people.
     pub cause: String,
     /// Start of the problem, milliseconds since 1970.
     pub since_wall_ms: u64,

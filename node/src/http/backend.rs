@@ -82,16 +82,13 @@ pub trait Backend: Send + Sync + 'static {
     /// Loads changed certificates of the listeners. Returns the result for each.
     fn reload(&self) -> BoxFuture<'_, serde_json::Value>;
 
-    /// The health of the node. Must not wait.
+    /// Must not wait.
     fn health(&self) -> Health;
 }
 
-/// A request of an administrator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum AdminRequest {
-    /// List clients.
     Clients(ClientFilter),
-    /// Show one client.
     Client(String),
     /// Disconnect a client. With `true` end its session too.
     Kick(String, bool),
@@ -119,25 +116,20 @@ pub enum AdminRequest {
     Why(String, Option<String>),
     /// List running and finished traces.
     Traces,
-    /// Start a trace.
     TraceStart {
-        /// The client or topic to trace.
         target: TraceTarget,
         /// Longest duration, seconds.
         for_s: u64,
         /// Record payloads too.
         payload: bool,
     },
-    /// End a trace.
     TraceStop(u64),
     /// Read lines of a trace from this byte on.
     TraceRead(u64, u64),
 }
 
-/// The reason for refusing an administrator's request.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AdminError {
-    /// The subject does not exist.
     #[error("{0}")]
     NotFound(String),
     /// The request cannot be carried out.
@@ -153,12 +145,9 @@ pub enum AdminError {
 #[error("the shadow service is restarting; try again")]
 pub struct ShadowsDown;
 
-/// A request about one shadow.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShadowRequest {
-    /// The shadow.
     pub key: ShadowKey,
-    /// The operation.
     pub kind: RequestKind,
     /// The document of an update.
     pub payload: Bytes,
@@ -173,24 +162,21 @@ pub struct ShadowReply {
     pub body: Bytes,
 }
 
-/// A message to publish.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PublishRequest {
     /// A valid topic name.
     pub topic: String,
-    /// The payload.
     pub payload: Bytes,
     /// The highest quality of service for receivers.
     pub qos: QoS,
-    /// Retain the message.
     pub retain: bool,
-    /// Message expiry in seconds. `None`: no expiry.
+    /// `None`: no expiry.
     pub expiry_s: Option<u32>,
     /// Valid MQTT 5 properties.
     pub properties: Option<Box<MessageProperties>>,
 }
 
-/// The reason for not publishing a message. Nothing was sent or stored.
+/// Nothing was sent or stored.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PublishError {
     /// A queue or the disk is full. The client may try again.
@@ -204,20 +190,16 @@ pub enum PublishError {
     Failed(String),
 }
 
-/// The health of a node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Health {
     /// `ok`, or the most serious problem: `degraded` (devices are served, see [`Health::problems`]), `data_lost`
     /// (devices are served, see [`Health::store`]), `part_down` (the data thread or the shadow service restarts),
     /// `disk_full`, `store_stalled`, `store_failed`, `starting`, `stopping`.
     pub status: String,
-    /// The node's name.
     pub node: String,
-    /// Version of the program.
     pub version: String,
     /// Digest of the configuration in force.
     pub config_sha256: String,
-    /// Seconds since the start.
     pub uptime_s: u64,
     /// `ok`, the store's error, or the data lost since the start.
     pub store: String,

@@ -85,7 +85,6 @@ pub(crate) async fn within<T>(work: impl Future<Output = T>) -> Result<T, ApiErr
     })
 }
 
-/// The error for an invalid query.
 #[allow(clippy::needless_pass_by_value)] // the signature is given by actix-web
 pub(super) fn query(
     error: actix_web::error::QueryPayloadError,
@@ -94,7 +93,6 @@ pub(super) fn query(
     ApiError::bad_request(error.to_string()).into()
 }
 
-/// The error for an unknown path.
 pub(super) async fn not_found(request: HttpRequest) -> HttpResponse {
     let message =
         format!("there is no {} {}; see docs/reference/http.md", request.method(), request.path());

@@ -19,7 +19,6 @@ use super::backend::Health;
 /// the scraper.
 pub const LABEL_VALUES_MAX: usize = 64;
 
-/// The page for the scraper.
 pub fn render(health: &Health, stats: &Value) -> String {
     let mut samples: BTreeMap<String, Vec<(String, String)>> = BTreeMap::new();
     collect("outpost", "", stats, &mut samples);

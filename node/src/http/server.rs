@@ -34,26 +34,14 @@ const SHUTDOWN_S: u64 = 3;
 pub enum HttpError {
     /// The port is in use, or the address does not belong to this machine.
     #[error("cannot listen for HTTP on {bind}: {source}")]
-    Bind {
-        /// The configured address.
-        bind: SocketAddr,
-        /// The system's error.
-        source: std::io::Error,
-    },
+    Bind { bind: SocketAddr, source: std::io::Error },
     /// Without a token the API would be open to other machines.
     #[error(
         "HTTP on {0} can be reached from other machines and has no listen.http.token_file; it was not started"
     )]
     Open(SocketAddr),
-    /// The token cannot be used.
     #[error("cannot use the token in {file}: {why}; the HTTP API was not started")]
-    Token {
-        /// The token's file.
-        file: String,
-        /// The mistake.
-        why: String,
-    },
-    /// The thread or its runtime did not start.
+    Token { file: String, why: String },
     #[error("cannot start the HTTP thread: {0}")]
     Thread(std::io::Error),
 }
@@ -67,10 +55,6 @@ pub struct HttpServer {
 }
 
 impl HttpServer {
-    /// Starts the server.
-    ///
-    /// # Errors
-    /// [`HttpError`]; nothing listens then.
     pub fn start(config: &ListenHttp, backend: Arc<dyn Backend>) -> Result<Self, HttpError> {
         let guard = guard_for(config)?;
         let bind = config.bind;

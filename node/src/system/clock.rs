@@ -20,7 +20,6 @@ thread_local! {
     static WALL: Cell<(u64, u64)> = const { Cell::new((u64::MAX, 0)) };
 }
 
-/// The time of both clocks.
 pub fn now() -> Now {
     now_and_us().0
 }

@@ -30,7 +30,6 @@ pub fn available_bytes() -> Option<u64> {
 /// Resident memory, bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Resident {
-    /// Current value.
     pub bytes: u64,
     /// Largest value since the process started.
     pub peak_bytes: u64,

@@ -21,7 +21,6 @@ pub fn reloading() {
     }
 }
 
-/// Reports that the node is stopping.
 pub fn stopping() {
     tell(&[NotifyState::Stopping]);
 }

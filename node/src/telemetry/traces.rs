@@ -37,9 +37,6 @@ enum Line {
 
 impl Traces {
     /// Starts the writer. It ends with the last clone of this value.
-    ///
-    /// # Errors
-    /// The system's error when it cannot start a thread.
     pub fn start(data_dir: &Path) -> io::Result<Self> {
         let folder: Arc<Path> = data_dir.join("traces").into();
         let (writer, lines) = sync_channel(LINES_WAITING_MAX);
@@ -52,9 +49,6 @@ impl Traces {
 
     /// Creates the file of a new trace. Its number is `id` or the next free one. The oldest files above the limit are
     /// deleted.
-    ///
-    /// # Errors
-    /// The error of the file system.
     pub fn create(&self, id: u64) -> io::Result<u64> {
         fs::create_dir_all(&self.folder)?;
         let all = self.list()?;
@@ -66,10 +60,6 @@ impl Traces {
         Ok(id)
     }
 
-    /// Deletes the file of a trace.
-    ///
-    /// # Errors
-    /// The error of the file system.
     pub fn remove(&self, id: u64) -> io::Result<()> {
         fs::remove_file(self.path(id))
     }
@@ -91,9 +81,6 @@ impl Traces {
     }
 
     /// All traces on disk with their length in bytes, the oldest first.
-    ///
-    /// # Errors
-    /// The error of the file system.
     pub fn list(&self) -> io::Result<Vec<(u64, u64)>> {
         let entries = match fs::read_dir(&self.folder) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -113,9 +100,6 @@ impl Traces {
     }
 
     /// Complete lines of a trace from a byte on, and the position of the next ones. `None` when there is no such trace.
-    ///
-    /// # Errors
-    /// The error of the file system.
     pub fn read(&self, id: u64, offset: u64) -> io::Result<Option<(String, u64)>> {
         let mut file = match File::open(self.path(id)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -130,7 +114,6 @@ impl Traces {
         Ok(Some((text, offset + whole as u64)))
     }
 
-    /// The path of a trace's file.
     pub fn path(&self, id: u64) -> PathBuf {
         self.folder.join(format!("{id}.jsonl"))
     }

@@ -21,7 +21,6 @@ use crate::shard::{LogLevel, Shard};
 /// detected; more: each pair of links to one broker may take two megabytes.
 pub const TWIN_LINKS_MAX: usize = 64;
 
-/// Links of bridges that are checked for loops.
 #[derive(Debug, Default)]
 pub(crate) struct LoopDetection {
     /// By session.
@@ -32,9 +31,7 @@ pub(crate) struct LoopDetection {
 struct Link {
     ip: IpAddr,
     is_own: bool,
-    /// Messages sent over the link.
     sent: Echo,
-    /// Messages received over the link.
     came: Echo,
 }
 
@@ -60,7 +57,6 @@ impl Link {
 }
 
 impl Shard {
-    /// Begins to check the link of a bridge.
     pub(crate) fn watch_bridge(&mut self, session: u32) {
         let Some(slot) = self.sessions.get(session) else { return };
         let Some(connection) = slot.conn.and_then(|conn| self.connection(conn)) else { return };
@@ -85,7 +81,6 @@ impl Shard {
         }
     }
 
-    /// The link of a bridge is down.
     pub(crate) fn unwatch_bridge(&mut self, session: u32) {
         self.bridges.loops.links.remove(&session);
     }

@@ -23,7 +23,6 @@ use crate::shard::{ConnId, Shard};
 /// bridges take more memory.
 pub const BRIDGE_STATES_MAX: usize = 256;
 
-/// Kind of a session's client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Kind {
     /// A device, a program.
@@ -35,7 +34,6 @@ pub(crate) enum Kind {
     Own,
 }
 
-/// State of all bridges.
 #[derive(Debug, Default)]
 pub(crate) struct Bridges {
     seen: SeenEvents,
@@ -69,17 +67,12 @@ pub(crate) enum Taken {
 /// Summary of a session, for operators and this node's bridges.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SessionView {
-    /// Client id.
     pub client_id: ByteString,
-    /// A client is connected.
     pub connected: bool,
-    /// Topic filters of the subscriptions.
     pub filters: Vec<ByteString>,
     /// QoS 1 and 2 deliveries in the queue.
     pub queued: u32,
-    /// Bytes of these deliveries.
     pub queued_bytes: u64,
-    /// The queue is full.
     pub full: bool,
     /// When the oldest delivery in memory was accepted, milliseconds since 1970.
     pub oldest_wall_ms: Option<u64>,
@@ -116,7 +109,6 @@ impl Shard {
             .collect()
     }
 
-    /// The kind of a client that connects.
     pub(crate) fn kind_of(&self, conn: ConnId, connect: &Connect) -> Kind {
         let own = self.is_own(conn);
         // Bridges of mosquitto that use MQTT 5 are recognized by their wills only.
@@ -137,7 +129,6 @@ impl Shard {
         self.settle();
     }
 
-    /// The states of bridges, for the `$SYS` tree.
     pub(crate) fn bridge_states(&self) -> impl Iterator<Item = (String, String)> + '_ {
         let states = self.bridges.states.iter();
         states.map(|(name, is_up)| (format!("{STATES}{name}{STATE}"), u8::from(*is_up).to_string()))
@@ -173,7 +164,6 @@ impl Shard {
         true
     }
 
-    /// The connection of a bridge is gone.
     pub(crate) fn bridge_left(&mut self, session: u32) {
         self.unwatch_bridge(session);
         let Some(slot) = self.sessions.get(session) else { return };

@@ -27,29 +27,23 @@ pub const SUBSCRIPTIONS_SHOWN_MAX: usize = 1_000;
 /// Recent refusals shown of one client or topic.
 pub const REFUSALS_SHOWN_MAX: usize = 50;
 
-/// A filter for lists of clients.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClientFilter {
     /// Beginning of the client id.
     pub prefix: String,
     /// Only connected clients, or only clients that are away.
     pub connected: Option<bool>,
-    /// Only clients of this user.
     pub user: Option<String>,
-    /// Only clients on this listener.
     pub listener: Option<String>,
-    /// Only clients with queued messages.
     pub queued: bool,
     /// `next` of the previous page; 0 for the first page.
     pub after: usize,
-    /// Clients in the page.
     pub limit: usize,
 }
 
 /// A page of clients, in no particular order.
 #[derive(Debug, Clone, Serialize)]
 pub struct ClientPage {
-    /// The clients.
     pub clients: Vec<ClientInfo>,
     /// The `after` of the next page, which may be empty.
     pub next: Option<usize>,
@@ -58,15 +52,12 @@ pub struct ClientPage {
 /// The connection of a client, with counters since its start.
 #[derive(Debug, Clone, Serialize)]
 pub struct LinkInfo {
-    /// Remote address.
     pub address: String,
-    /// Name of the listener.
     pub listener: String,
     /// MQTT version: `3.1`, `3.1.1` or `5`.
     pub version: &'static str,
-    /// Keep alive, seconds; 0 is none.
+    /// 0 is none.
     pub keep_alive_s: u64,
-    /// Seconds since the start of the connection.
     pub connected_s: u64,
     /// Seconds since the last packet from the client.
     pub idle_s: u64,
@@ -74,9 +65,7 @@ pub struct LinkInfo {
     pub unwritten_bytes: usize,
     /// Held publishes: a recipient's queue is full.
     pub held_back: usize,
-    /// Bytes from the client.
     pub bytes_received: u64,
-    /// Bytes to the client.
     pub bytes_sent: u64,
     /// PUBLISH packets from the client, by QoS.
     pub publishes_received: [u64; 3],
@@ -84,28 +73,21 @@ pub struct LinkInfo {
     pub publishes_sent: [u64; 3],
 }
 
-/// One client.
 #[derive(Debug, Clone, Serialize)]
 pub struct ClientInfo {
-    /// Client id.
     pub client_id: String,
     /// Authenticated user name.
     pub user: Option<String>,
     /// Present while the client is connected.
     pub connection: Option<LinkInfo>,
-    /// Session expiry interval, seconds.
     pub session_expiry_s: u32,
     /// Seconds until the session ends, while the client is away.
     pub session_ends_in_s: Option<u64>,
-    /// Whether a will is set.
     pub will: bool,
-    /// Subscriptions.
     pub subscriptions: usize,
     /// Queued QoS 1 and 2 deliveries.
     pub queued: u32,
-    /// Bytes of these deliveries.
     pub queued_bytes: u64,
-    /// Deliveries sent and not acknowledged.
     pub in_flight: usize,
     /// Whether the queue is full; `limits.queue_full` sets the consequence.
     pub full: bool,
@@ -113,52 +95,38 @@ pub struct ClientInfo {
     pub dropped: BTreeMap<&'static str, u64>,
 }
 
-/// One subscription.
 #[derive(Debug, Clone, Serialize)]
 pub struct SubscriptionInfo {
     /// Topic filter as the client wrote it.
     pub filter: String,
     /// Granted QoS.
     pub qos: u8,
-    /// No Local option.
     pub no_local: bool,
-    /// Retain As Published option.
     pub retain_as_published: bool,
-    /// Subscription identifier.
     pub id: Option<u32>,
 }
 
-/// A client in detail.
 #[derive(Debug, Clone, Serialize)]
 pub struct ClientDetail {
-    /// The client's entry in lists.
     #[serde(flatten)]
     pub info: ClientInfo,
     /// The first [`SUBSCRIPTIONS_SHOWN_MAX`] subscriptions.
     pub filters: Vec<SubscriptionInfo>,
-    /// Topic of the will.
     pub will_topic: Option<String>,
-    /// Capacity of the queue, messages.
     pub queue_messages_limit: u32,
-    /// Capacity of the queue, bytes.
     pub queue_bytes_limit: u64,
-    /// Highest number of subscriptions.
     pub subscriptions_limit: usize,
     /// Recent refusals, the newest first.
     pub recent: Vec<Refusal>,
 }
 
-/// Effects of [`Shard::kick`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Kicked {
-    /// Whether a connection was closed.
     pub disconnected: bool,
-    /// Whether the session has ended.
     pub session_ended: bool,
 }
 
 impl Shard {
-    /// One page of clients.
     pub fn clients(&self, filter: &ClientFilter, now: Now) -> ClientPage {
         let limit = filter.limit.min(CLIENTS_PAGE_MAX);
         let mut page = ClientPage { clients: Vec::new(), next: None };
@@ -194,7 +162,6 @@ impl Shard {
             && (!filter.queued || slot.queued > 0)
     }
 
-    /// A client in detail, if there is a session.
     pub fn client(&self, client_id: &str, now: Now) -> Option<ClientDetail> {
         let slot = self.sessions.get(self.session_of(client_id)?)?;
         let filters = slot.subscriptions.iter().take(SUBSCRIPTIONS_SHOWN_MAX);

@@ -20,7 +20,6 @@ use crate::shard::diagnostics::trace::Traces;
 #[cfg(debug_assertions)]
 use crate::shard::session::Sessions;
 
-/// Figures, refusals and traces for operators.
 pub(crate) struct Diagnostics {
     sys: Sys,
     refusals: Refusals,
@@ -28,7 +27,6 @@ pub(crate) struct Diagnostics {
 }
 
 impl Diagnostics {
-    /// With `$SYS` topics published at this interval.
     pub(crate) fn new(now_ms: u64, sys_interval_ms: u64) -> Self {
         Self {
             sys: Sys::new(now_ms, sys_interval_ms),

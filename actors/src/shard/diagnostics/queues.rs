@@ -22,20 +22,15 @@ pub const QUEUE_PAGE_BYTES_MAX: usize = 1024 * 1024;
 /// Deliveries dropped by one request. Lower: a long queue takes more requests; higher: one turn of the shard takes longer.
 pub const DRAIN_AT_ONCE_MAX: usize = 512;
 
-/// A queue in figures.
 #[derive(Debug, Clone, Serialize)]
 pub struct QueueInfo {
     /// Queued QoS 1 and 2 deliveries.
     pub queued: u32,
-    /// Bytes of these deliveries.
     pub queued_bytes: u64,
-    /// Capacity, messages.
     pub messages_limit: u32,
-    /// Capacity, bytes.
     pub bytes_limit: u64,
     /// Whether the queue is full; `limits.queue_full` sets the consequence.
     pub full: bool,
-    /// Deliveries sent and not acknowledged.
     pub in_flight: usize,
     /// Deliveries in memory, in flight or waiting. Others are on disk only.
     pub in_memory: usize,
@@ -44,7 +39,6 @@ pub struct QueueInfo {
     pub next_seq: u64,
 }
 
-/// One delivery.
 #[derive(Debug, Clone, Serialize)]
 pub struct QueuedMessage {
     /// Sequence number in the session.
@@ -52,15 +46,11 @@ pub struct QueuedMessage {
     pub seq: u64,
     /// `waiting`, `in_flight` or `on_disk`.
     pub state: &'static str,
-    /// Topic.
     pub topic: String,
-    /// QoS of the delivery.
     pub qos: u8,
-    /// Retain flag of the delivery.
     pub retain: bool,
     /// Time of acceptance by this node, milliseconds since 1970.
     pub accepted_wall_ms: u64,
-    /// Seconds until the message expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_in_s: Option<u32>,
     /// A UTF-8 payload.
@@ -74,23 +64,19 @@ pub struct QueuedMessage {
 /// A page of a queue, in order.
 #[derive(Debug, Clone, Serialize)]
 pub struct QueuePage {
-    /// The deliveries.
     pub messages: Vec<QueuedMessage>,
     /// The `after` of the next page.
     pub next: Option<u64>,
 }
 
-/// Result of [`Shard::queue_drain`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct Drained {
-    /// Deliveries dropped by this request.
     pub drained: usize,
     /// The `upto` of the next request; absent when no delivery below it can be dropped.
     pub again_upto: Option<u64>,
 }
 
 impl Shard {
-    /// Figures of a client's queue, if there is a session.
     pub fn queue(&self, client_id: &str) -> Option<QueueInfo> {
         let slot = self.sessions.get(self.session_of(client_id)?)?;
         let outbound = self.scheduler.session(slot.cell).map(|session| &session.outbound);
@@ -190,8 +176,8 @@ impl Shard {
         Some(Drained { drained, again_upto: again.then_some(upto) })
     }
 
-    /// Loads deliveries that an earlier process may have sent, as rows do not say which were. `false` when the disk cannot be read
-    /// now.
+    /// Loads deliveries that an earlier process may have sent, which rows do not record. `false`
+    /// when the disk cannot be read now.
     pub(crate) fn knows_what_was_sent(&mut self, session: u32) -> bool {
         let slot = &self.sessions[session];
         let (number, upto) = (slot.number, slot.next_seq);
@@ -211,7 +197,7 @@ impl Shard {
         body.is_none_or(|body| !slot.sent().concerns(body.outbound.cold().start))
     }
 
-    /// An [`Event::Published`] with this job number tells when everything done so far is durable.
+    /// An [`Event::Published`] with this job number follows when all earlier work is durable.
     pub fn when_durable(&mut self, job: u64) {
         if self.journal.failed().is_some() {
             self.events.push_back(Event::Published(job, ReasonCode::ServerUnavailable));

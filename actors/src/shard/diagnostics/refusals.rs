@@ -26,21 +26,15 @@ const REFUSAL_SILENCE_MS: u64 = 10_000;
 /// Bytes kept of a client id or topic, as unknown clients choose both.
 const TEXT_BYTES_MAX: usize = 256;
 
-/// The sort of a refusal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RefusalKind {
-    /// A CONNECT was refused.
     ConnectRefused,
-    /// A connection ended.
     Disconnected,
-    /// A client's PUBLISH was not accepted.
     PublishRefused,
-    /// A subscription was not granted.
     SubscribeRefused,
     /// New access rules ended a subscription.
     SubscriptionRevoked,
-    /// A delivery was dropped.
     Dropped,
 }
 
@@ -58,12 +52,10 @@ impl RefusalKind {
     }
 }
 
-/// A rejected packet, dropped delivery or closed connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Refusal {
     /// Time, milliseconds since 1970.
     pub wall_ms: u64,
-    /// The sort.
     pub kind: RefusalKind,
     /// Client id; empty before a CONNECT.
     #[serde(serialize_with = "as_text")]
@@ -73,7 +65,6 @@ pub struct Refusal {
     pub topic: ByteString,
     /// Name of a reason code or of a [`DropReason`].
     pub reason: Cow<'static, str>,
-    /// Details in words.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub detail: Cow<'static, str>,
     /// Number of equal refusals within the second.
@@ -84,7 +75,6 @@ fn as_text<S: serde::Serializer>(text: &ByteString, to: S) -> Result<S::Ok, S::E
     to.serialize_str(text)
 }
 
-/// The recent refusals of a shard.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
     /// Refused connects, closed connections, and all others: no sort replaces another.
@@ -160,7 +150,6 @@ pub(crate) struct SessionDrops {
 }
 
 impl SessionDrops {
-    /// Deliveries dropped for this reason.
     pub(super) fn count_of(&self, why: DropReason) -> u64 {
         self.counts[why as usize]
     }
@@ -236,7 +225,6 @@ impl Shard {
         self.note(RefusalKind::ConnectRefused, (client_id, ""), name(reason), detail, 1);
     }
 
-    /// Notes a refused CONNECT with a text of its own.
     pub(crate) fn note_connect_refused_for(
         &mut self,
         client_id: ByteString,

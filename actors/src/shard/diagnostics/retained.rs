@@ -17,15 +17,12 @@ pub const RETAINED_SCANNED_MAX: usize = 20_000;
 /// One retained message, without its payload.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct RetainedInfo {
-    /// Topic.
     pub topic: String,
     /// QoS as published.
     pub qos: u8,
-    /// Length of the payload.
     pub payload_bytes: usize,
     /// Time of acceptance, milliseconds since 1970 by the accepting node.
     pub accepted_wall_ms: u64,
-    /// Seconds until the message expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_in_s: Option<u32>,
     /// The accepting node.
@@ -35,7 +32,6 @@ pub struct RetainedInfo {
 /// A page of retained messages, in the order of topics.
 #[derive(Debug, Clone, Serialize)]
 pub struct RetainedPage {
-    /// Retained messages.
     pub retained: Vec<RetainedInfo>,
     /// The `after` of the next page, which may be empty.
     pub next: Option<String>,
@@ -52,7 +48,6 @@ impl Shard {
         self.retained.matching(filter, after, limit)
     }
 
-    /// The message retained on a topic.
     pub fn retained_info(&self, topic: &str, now: Now) -> Option<RetainedInfo> {
         self.retained.get(topic).map(|message| info(message, now))
     }
@@ -63,7 +58,6 @@ impl Shard {
         (message.expiry_left_s(now.wall_ms) != Some(0)).then(|| message.clone())
     }
 
-    /// At most `limit` retained messages whose topic matches and comes after `after`.
     pub fn retained_page(
         &self,
         filter: &TopicFilter,

@@ -24,36 +24,26 @@ pub struct ActorInfo {
     pub name: String,
     /// `running`, `hibernated`, `restarting` or `quarantined`.
     pub state: &'static str,
-    /// Messages waiting.
     pub mailbox: usize,
-    /// Capacity of the mailbox.
     pub mailbox_max: usize,
-    /// Number of restarts.
     pub restarts: u64,
     /// Cause of the last failure.
     pub cause: Option<String>,
-    /// Details in words.
     pub detail: String,
 }
 
-/// Current figures of a shard.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ShardStats {
     /// Counters since the start.
     pub ledger: Ledger,
     /// Traffic of all connections.
     pub totals: Totals,
-    /// Traffic by listener.
     pub listeners: Vec<ListenerStats>,
-    /// Open connections.
     pub connections: usize,
     /// Sessions, connected or away.
     pub sessions: usize,
-    /// Connected sessions.
     pub sessions_connected: usize,
-    /// Subscriptions.
     pub subscriptions: usize,
-    /// Channels.
     pub channels: usize,
     /// Topics with a retained message.
     pub retained: usize,
@@ -79,13 +69,11 @@ pub struct ShardStats {
     pub queued: u64,
     /// Held publishes of 3.1.1 clients.
     pub held_back: usize,
-    /// Sessions whose queue is full.
     pub queues_full: u32,
     /// Used bytes of the memory budget, in the order of [`Class::ALL`].
     pub memory: [u64; Class::ALL.len()],
     /// Memory budget, bytes; 0 is none.
     pub memory_limit: u64,
-    /// Level of memory pressure.
     pub pressure: Pressure,
     /// Sessions with a queue above a watermark.
     pub queues_high: u32,
@@ -101,9 +89,7 @@ pub struct ShardStats {
     pub bodies: usize,
     /// Messages in the outboxes of peers.
     pub outbox: usize,
-    /// Bytes in the outboxes of peers.
     pub outbox_bytes: u64,
-    /// Peers with a full outbox.
     pub outboxes_full: u32,
     /// Peers with an outbox above a watermark.
     pub outboxes_high: usize,
@@ -113,7 +99,6 @@ pub struct ShardStats {
     pub peer_events_in: u64,
     /// Duplicate events from peers.
     pub peer_duplicates_in: u64,
-    /// Events sent to peers.
     pub peer_events_out: u64,
     /// Cause why the store accepts no rows now.
     pub store_stalled: Option<String>,
@@ -198,7 +183,6 @@ impl Shard {
         }
     }
 
-    /// Current figures.
     pub fn stats(&self) -> ShardStats {
         let peers = self.peers.iter().map(|(_, peer)| peer);
         ShardStats {

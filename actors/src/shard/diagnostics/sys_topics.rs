@@ -39,10 +39,8 @@ const LOADS: [&str; 9] = [
     "connections",
 ];
 
-/// Names of the windows of a load average.
 const WINDOWS: [&str; 3] = ["1min", "5min", "15min"];
 
-/// Whether a topic name or filter begins with `$SYS/`.
 pub(crate) fn is_sys(topic: &str) -> bool {
     topic.starts_with(PREFIX)
 }
@@ -55,7 +53,6 @@ struct Value {
     published: Bytes,
 }
 
-/// State of the `$SYS` topics.
 #[derive(Debug, Default)]
 pub(super) struct Sys {
     started_ms: u64,
@@ -81,7 +78,6 @@ impl Sys {
         self.due_ms
     }
 
-    /// See [`super::Diagnostics::sys_messages`].
     pub(super) fn matching(
         &self,
         filter: &TopicFilter,
@@ -315,7 +311,6 @@ impl Shard {
     }
 }
 
-/// Sums over all sessions.
 #[derive(Debug, Default)]
 struct SessionSums {
     queued: u64,

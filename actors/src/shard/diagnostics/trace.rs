@@ -31,7 +31,6 @@ pub const TRACE_PAYLOAD_BYTES_MAX: usize = 1024;
 /// Approximate bytes of a record without its texts.
 const RECORD_BYTES: u64 = 200;
 
-/// The subject of a trace.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TraceTarget {
     /// All packets and refusals of a client id.
@@ -40,18 +39,13 @@ pub enum TraceTarget {
     Topic(TopicFilter),
 }
 
-/// A running trace.
 #[derive(Debug, Clone, Serialize)]
 pub struct TraceInfo {
-    /// Number of the trace.
     pub id: u64,
     /// The client id or topic filter, with `client` or `topic` before it.
     pub target: String,
-    /// Seconds left.
     pub left_s: u64,
-    /// Records so far.
     pub records: u64,
-    /// Whether records have payloads.
     pub payload: bool,
 }
 
@@ -65,28 +59,22 @@ pub struct TraceRecord {
     /// Client id; for `accepted` that of the publisher, if a client published.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub client_id: String,
-    /// Packet type.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub packet: &'static str,
     /// Topic, or filters.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub topic: String,
-    /// Quality of service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub qos: Option<u8>,
-    /// Retain flag.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub retain: bool,
-    /// DUP flag.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dup: bool,
-    /// Packet id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub packet_id: Option<u16>,
     /// Name of a reason code or of a drop reason.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub reason: String,
-    /// Length of the payload.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub payload_bytes: Option<usize>,
     /// First bytes of a UTF-8 payload, in traces with payloads.
@@ -107,14 +95,12 @@ struct Trace {
     bytes: u64,
 }
 
-/// The running traces.
 #[derive(Debug, Default)]
 pub(super) struct Traces {
     all: Vec<Trace>,
 }
 
 impl Traces {
-    /// Whether a trace runs.
     pub(super) fn is_on(&self) -> bool {
         !self.all.is_empty()
     }
@@ -149,7 +135,7 @@ struct Fact<'a> {
 }
 
 impl Shard {
-    /// Starts trace number `id` for `for_ms` milliseconds. `false` when [`TRACES_MAX`] run already.
+    /// `false` when [`TRACES_MAX`] run already.
     pub fn trace_start(
         &mut self,
         id: u64,
@@ -173,12 +159,11 @@ impl Shard {
         true
     }
 
-    /// Ends a trace. `false` when no trace of this number runs.
+    /// `false` when no trace of this number runs.
     pub fn trace_stop(&mut self, id: u64) -> bool {
         self.end_traces(|trace| trace.id == id)
     }
 
-    /// The running traces.
     pub fn trace_list(&self, now: Now) -> Vec<TraceInfo> {
         let info = |trace: &Trace| TraceInfo {
             id: trace.id,
@@ -226,7 +211,6 @@ impl Shard {
         self.trace(&fact);
     }
 
-    /// Records a PUBLISH to a client.
     #[cold]
     pub(crate) fn trace_delivery(
         &mut self,
@@ -267,7 +251,6 @@ impl Shard {
         });
     }
 
-    /// Records a refusal.
     #[cold]
     pub(super) fn trace_refusal(&mut self, refusal: &Refusal) {
         self.trace(&Fact {

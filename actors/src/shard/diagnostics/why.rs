@@ -30,16 +30,13 @@ pub struct Receiver {
 pub struct TopicWhy {
     /// The first `RECEIVERS_SHOWN_MAX` recipients.
     pub receivers: Vec<Receiver>,
-    /// Number of recipients.
     pub receivers_count: usize,
-    /// The retained message.
     pub retained: Option<RetainedInfo>,
     /// Recent refusals on the topic, the newest first.
     pub recent: Vec<Refusal>,
 }
 
 impl Shard {
-    /// Recipients, retained message and refusals of a topic name.
     pub fn why_topic(&self, topic: &str, now: Now) -> TopicWhy {
         let found = self.find_recipients(topic);
         let shown = found.iter().take(RECEIVERS_SHOWN_MAX);

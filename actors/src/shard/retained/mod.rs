@@ -42,7 +42,6 @@ pub(crate) struct Retained {
     written: Vec<MessageId>,
     /// Peers whose changes came in this turn.
     unconfirmed: BTreeSet<NodeId>,
-    /// Removals that were forgotten although a peer had not confirmed them.
     forgotten: u64,
     /// Topics of messages that this node retained with an expiry interval, by the time they expire.
     expiring: BTreeSet<(u64, Arc<str>)>,
@@ -112,12 +111,10 @@ impl Retained {
         self.map.range::<str, _>(topics).map(move |(topic, entry)| (topic, message(entry)))
     }
 
-    /// The message on a topic.
     pub(crate) fn get(&self, topic: &str) -> Option<&Message> {
         self.map.get(topic).map(|kept| &*kept.0)
     }
 
-    /// How many topics have a retained message.
     pub(crate) fn len(&self) -> usize {
         self.map.len()
     }
@@ -132,7 +129,6 @@ impl Retained {
         self.forgotten
     }
 
-    /// Sequence number of the last change.
     pub(crate) fn last_seq(&self) -> u64 {
         self.map.last_seq()
     }
@@ -142,7 +138,6 @@ impl Retained {
         self.map.raise_seq(seq);
     }
 
-    /// Memory that the messages use, bytes.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -231,13 +226,11 @@ fn cost(kept: Option<&Kept>) -> u64 {
     kept.map_or(0, |kept| kept.0.cost_bytes() as u64)
 }
 
-/// Converts an entry from its form on the wire and on disk.
 pub(crate) fn from_wire(entry: RetainedEntry) -> (Arc<str>, LwwEntry<Kept>) {
     let stamp = LwwStamp { hlc: entry.stamp, node: entry.node };
     (entry.topic.into(), LwwEntry { stamp, value: entry.message.map(Kept) })
 }
 
-/// Converts an entry to its form on the wire and on disk.
 pub(crate) fn to_wire(topic: &str, entry: &LwwEntry<Kept>) -> RetainedEntry {
     RetainedEntry {
         topic: topic.to_owned(),

@@ -27,7 +27,6 @@ pub(crate) struct Replay {
 }
 
 impl Replay {
-    /// A replay of all messages that match.
     pub(crate) fn new(
         filter: TopicFilter,
         qos: QoS,
@@ -55,7 +54,6 @@ impl Replays {
         self.ready.insert(session);
     }
 
-    /// Ends the replay of a subscription.
     fn forget(&mut self, session: u32, filter: &str) {
         if let Some(dues) = self.of_session.get_mut(&session) {
             dues.retain(|due| due.filter.as_str() != filter);
@@ -65,7 +63,6 @@ impl Replays {
         }
     }
 
-    /// Ends all replays of a session.
     fn forget_all(&mut self, session: u32) {
         self.of_session.remove(&session);
         self.ready.remove(&session);
@@ -105,7 +102,6 @@ impl Replays {
         self.of_session.entry(session).or_default().push_front(due);
     }
 
-    /// See [`Retained::check`].
     #[cfg(debug_assertions)]
     pub(super) fn check(&self) {
         let mut ready = self.ready.iter().take(16);
@@ -119,32 +115,26 @@ impl Replays {
 }
 
 impl Retained {
-    /// Whether a subscription is still to get retained messages.
     pub(crate) fn has_replays(&self) -> bool {
         !self.replays.of_session.is_empty()
     }
 
-    /// Whether a session with replays may have room for more.
     pub(crate) fn is_replay_ready(&self) -> bool {
         !self.replays.ready.is_empty()
     }
 
-    /// Queues the retained messages that match a new subscription.
     pub(crate) fn queue_replay(&mut self, session: u32, replay: Replay) {
         self.replays.push(session, replay);
     }
 
-    /// A subscription is gone, and with it its replay.
     pub(crate) fn cancel_replay(&mut self, session: u32, filter: &str) {
         self.replays.forget(session, filter);
     }
 
-    /// A session is gone, and with it its replays.
     pub(crate) fn cancel_replays(&mut self, session: u32) {
         self.replays.forget_all(session);
     }
 
-    /// A session may have room now. True when it has replays and was not ready before.
     pub(crate) fn wake_replays(&mut self, session: u32) -> bool {
         self.replays.wake(session)
     }

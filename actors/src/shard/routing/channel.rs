@@ -52,7 +52,6 @@ pub(crate) struct Channel {
 }
 
 impl Channel {
-    /// Messages published on the topic since the cell started.
     pub(crate) fn published(&self) -> u64 {
         self.published
     }
@@ -65,7 +64,6 @@ pub(crate) struct Subscriber {
 }
 
 impl Subscriber {
-    /// Messages forwarded to the session since the cell started.
     pub(crate) fn forwarded(&self) -> u64 {
         self.forwarded
     }

@@ -7,7 +7,8 @@ use crate::shard::scheduler::Scheduler;
 use crate::shard::session::Sessions;
 
 impl Router {
-    /// Each subscription, share group and filter of the node has one route. What channels remember is live.
+    /// Each subscription, share group and filter of the node has one route. Cached recipients of
+    /// channels are live.
     pub(crate) fn check(&self, sessions: &Sessions, scheduler: &Scheduler) {
         if sessions.len().max(self.channels.len()).max(self.groups.len()) > CHECKED_MAX {
             return;

@@ -34,7 +34,6 @@ pub(crate) struct Outgoing<'a> {
 }
 
 impl<'a> Outgoing<'a> {
-    /// The entry for a session's queue.
     pub(crate) fn to_delivery(self, seq: u64, share: Option<Arc<str>>) -> Delivery {
         Delivery {
             seq,
@@ -63,7 +62,7 @@ pub(super) struct LastFrame {
 type FrameKey = (Version, bool, Option<u32>);
 
 impl LastFrame {
-    /// The QoS 0 head of a message, encoded anew unless the last call was for the same one. `None`: too large for any packet.
+    /// The QoS 0 head, cached from the last call if possible. `None`: too large for any packet.
     fn get(&mut self, message: &Arc<Message>, key: FrameKey) -> Option<&[u8]> {
         let is_last =
             |(last, its): &(Arc<Message>, FrameKey)| Arc::ptr_eq(last, message) && *its == key;

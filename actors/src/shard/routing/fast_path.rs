@@ -29,7 +29,6 @@ pub(super) const RUN_BYTES_MAX: usize = 2 * 1024;
 /// Successive plain messages of one client on one topic.
 #[derive(Clone, Copy)]
 struct Incoming<'a> {
-    /// The publishing session.
     from: u32,
     version: Version,
     run: PlainRun<'a>,
@@ -158,7 +157,6 @@ impl Shard {
         Some((entry.cell, Arc::clone(&entry.recipients)))
     }
 
-    /// Whether a recipient takes all messages of a run.
     fn takes_run(&self, recipient: &Recipient, incoming: &Incoming<'_>) -> bool {
         let Recipient::Session { subscriber, session, no_local, ids, .. } = recipient else {
             return false;

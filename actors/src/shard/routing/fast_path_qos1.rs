@@ -27,10 +27,8 @@ use crate::shard::routing::fast_path::RUN_BYTES_MAX;
 use crate::shard::scheduler::CellMsg;
 use crate::shard::{ConnId, Shard};
 
-/// A plain QoS 1 message of a client.
 #[derive(Clone, Copy)]
 struct Incoming<'a> {
-    /// The publishing session.
     from: u32,
     version: Version,
     plain: PlainAcked<'a>,

@@ -15,7 +15,7 @@ use crate::shard::routing::deliver::Outgoing;
 #[derive(Debug, Default)]
 pub(super) struct LocalGroups {
     all: BTreeMap<u32, Group>,
-    /// The same by share name and topic filter.
+    /// By share name and topic filter.
     ids: HashMap<(String, String), u32>,
     last_id: u32,
 }
@@ -29,7 +29,6 @@ struct Group {
     next: usize,
 }
 
-/// The subscription of one session.
 #[derive(Debug, Clone)]
 pub(super) struct Member {
     session: u32,
@@ -46,7 +45,7 @@ impl Member {
 }
 
 impl LocalGroups {
-    /// Adds a member. `Some`: the group is new and has this id.
+    /// `Some`: the group is new and has this id.
     pub(super) fn join(&mut self, share: &str, pattern: &str, member: Member) -> Option<u32> {
         if let Some(id) = self.id(share, pattern) {
             self.all.entry(id).and_modify(|group| group.members.push(member));
@@ -66,7 +65,7 @@ impl LocalGroups {
         members.filter(|m| m.session == member.session).for_each(|m| m.clone_from(member));
     }
 
-    /// Removes a member. `Some`: the group had this id and is gone with its last member.
+    /// `Some`: the group had this id and is gone with its last member.
     pub(super) fn leave(&mut self, share: &str, pattern: &str, session: u32) -> Option<u32> {
         let id = self.id(share, pattern)?;
         let group = self.all.get_mut(&id)?;
@@ -91,7 +90,6 @@ impl LocalGroups {
         self.all.get(&id).map(Group::filter).unwrap_or_default()
     }
 
-    /// Number of groups.
     #[cfg(debug_assertions)]
     pub(super) fn len(&self) -> usize {
         self.all.len()
@@ -127,12 +125,10 @@ impl Shard {
         self.router.groups.id(filter.share_group()?, filter.pattern())
     }
 
-    /// A group's filter as its members write it.
     pub(crate) fn group_name(&self, id: u32) -> String {
         self.router.groups.name(id)
     }
 
-    /// Number of shared subscriptions.
     pub(crate) fn shared_subscriptions(&self) -> u64 {
         self.router.groups.members() as u64
     }

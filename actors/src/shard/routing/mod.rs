@@ -54,22 +54,18 @@ impl Router {
         self.epoch += 1;
     }
 
-    /// Topic filters the node itself subscribes to.
     pub(crate) fn node_filters(&self) -> &[Arc<str>] {
         &self.node_filters
     }
 
-    /// Number of channels.
     pub(crate) fn channel_count(&self) -> usize {
         self.channels.len()
     }
 
-    /// Releases the last message of the turn.
     pub(crate) fn end_turn(&mut self) {
         self.last_frame.forget();
     }
 
-    /// Gives back memory of channels that are gone.
     pub(crate) fn shrink(&mut self) {
         self.channels.shrink_to_fit();
     }

@@ -35,17 +35,13 @@ pub(crate) enum Audience {
 pub struct LocalPublish {
     /// Topic name; must be valid.
     pub topic: ByteString,
-    /// Payload.
     pub payload: Bytes,
-    /// Quality of service.
     pub qos: QoS,
-    /// Retain flag.
     pub retain: bool,
     /// Send to subscribers of this node only, as every other node publishes the message to its own.
     pub here_only: bool,
-    /// Message expiry interval, seconds. `None`: never.
+    /// `None`: never.
     pub expiry_s: Option<u32>,
-    /// Properties.
     pub properties: Option<Box<MessageProperties>>,
 }
 
@@ -122,7 +118,6 @@ impl Shard {
         }
     }
 
-    /// Whether a client may publish on a topic.
     pub(crate) fn may_publish(&self, who: &Identity, topic: &str) -> bool {
         refusal(Action::Publish, topic).is_none() && self.gate.allows(who, Action::Publish, topic)
     }
@@ -174,7 +169,6 @@ impl Shard {
         self.route_within(publish, from, ack_to, Audience::All)
     }
 
-    /// Like [`Shard::route`], for a given audience.
     pub(crate) fn route_within(
         &mut self,
         publish: Publish,

@@ -9,7 +9,6 @@
 /// Unanswered requests to one service. More are rejected with 0x97.
 pub(crate) const SERVICE_REQUESTS_MAX: usize = 10_000;
 
-/// A service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Service {
     /// Shadows, in the topics of AWS IoT.
@@ -43,7 +42,6 @@ const TOPICS: [Topics; 1] = [
     },
 ];
 
-/// The service that answers requests on this topic.
 pub(crate) fn service_of(topic: &str) -> Option<Service> {
     if !topic.starts_with('$') {
         return None;

@@ -80,7 +80,6 @@ impl Shard {
         ClusterGroup { here: self.group_of(&name), name, away }
     }
 
-    /// The recipients on this node.
     pub(crate) fn here(all: &Arc<[Recipient]>) -> Arc<[Recipient]> {
         let is_away =
             |r: &Recipient| matches!(r, Recipient::Peer { .. } | Recipient::ClusterGroup(_));

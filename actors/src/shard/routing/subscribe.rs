@@ -217,7 +217,6 @@ impl Shard {
         true
     }
 
-    /// Options and identifier of a subscription.
     pub(crate) fn subscription_of(&self, cell: CellId) -> Option<(SubscribeOptions, Option<u32>)> {
         match self.scheduler.owner(cell)? {
             Owner::Subscriber { options, id, .. } => Some((*options, id.map(NonZeroU32::get))),
@@ -305,7 +304,6 @@ fn granted(qos: QoS) -> ReasonCode {
     }
 }
 
-/// Key of a subscription's row.
 fn subscription_key(number: u64, filter: &str) -> Vec<u8> {
     [&number.to_be_bytes()[..], filter.as_bytes()].concat()
 }
@@ -316,7 +314,6 @@ pub(crate) fn options_byte(options: SubscribeOptions) -> u8 {
     options.qos as u8 | flags | (options.retain_handling as u8) << 4
 }
 
-/// Reads [`options_byte`] back.
 pub(crate) fn options_of(byte: u8) -> SubscribeOptions {
     SubscribeOptions {
         qos: QoS::from_bits(byte & 3).unwrap_or(QoS::AtLeastOnce),

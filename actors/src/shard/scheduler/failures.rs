@@ -1,4 +1,4 @@
-//! Cells that fail: their clients are cut off, and they start again as the restart policy says.
+//! Failed cells: their clients are disconnected, and the cells restart by the policy.
 
 use outpost_flow::RestartDecision;
 use outpost_mqtt::packet::ReasonCode;
@@ -9,8 +9,8 @@ use crate::shard::scheduler::Cell;
 use crate::shard::{LogLevel, Shard};
 
 impl Shard {
-    /// A message did not get through a session's cell. Its client is cut off and asks again; QoS 1 and 2 deliveries are
-    /// accounted for by the session's slot.
+    /// A session's cell lost a message. Its client is disconnected and retries; the session's slot
+    /// accounts for QoS 1 and 2 deliveries.
     pub(crate) fn lost(&mut self, id: CellId, is_from_client: bool) {
         let Some(Owner::Session(session)) = self.scheduler.cells.owner(id) else { return };
         let conn = self.sessions.get(*session).and_then(|s| s.conn);
@@ -20,7 +20,7 @@ impl Shard {
         }
     }
 
-    /// A cell panicked: it starts again at once, later, or after quarantine, as its policy says.
+    /// Restarts a panicked cell at once, later, or after quarantine.
     pub(crate) fn cell_failed(&mut self, id: CellId, verdict: &RestartDecision) {
         self.ledger.panics += 1;
         let (role, name) = self.name_of(id);
@@ -71,7 +71,7 @@ impl Shard {
         }
     }
 
-    /// Role and name of a cell, for people.
+    /// Role and name.
     pub(crate) fn name_of(&self, id: CellId) -> (&'static str, String) {
         let client = |session: u32| self.sessions.get(session).map_or("?", |s| &*s.client_id);
         match self.scheduler.cells.owner(id) {

@@ -1,5 +1,5 @@
-//! The cells of a shard: which there are, whom each belongs to, and when a failed one starts again. Their turns:
-//! [`turns`]; their failures: [`failures`].
+//! The cells of a shard, their owners and their restart timers. See also [`turns`] and
+//! [`failures`].
 
 mod failures;
 mod turns;
@@ -17,30 +17,42 @@ use crate::shard::routing::channel::{Channel, Owner, Subscriber};
 /// Resolution of the restarts of failed cells. Coarser: a cell is down for longer; finer: more turns.
 const RESTART_TICK_MS: u64 = 50;
 
-/// A message from one cell, or the shard, to a cell.
+/// A message from a cell or the shard to a session's cell.
 #[derive(Debug)]
 pub(crate) enum CellMsg {
-    /// To a session: its client connected.
     Connect(Box<Connect>, Box<Connack>),
-    /// To a session: its client is gone.
     LinkLost,
-    /// To a session: from its client.
+    /// From the client.
     Packet(Packet),
-    /// To a session: a message for its client; `durable` when its row is written, `waits` for [`CellMsg::RowsSynced`].
-    Deliver { delivery: Delivery, durable: bool, waits: bool },
-    /// To a session: what it published is settled.
-    Accepted { id: PacketId, qos: QoS, reason: ReasonCode, same_link: bool },
-    /// To a session: this delivery could not be written; it ends so.
+    /// `durable`: its row is written; `waits`: held until [`CellMsg::RowsSynced`].
+    Deliver {
+        delivery: Delivery,
+        durable: bool,
+        waits: bool,
+    },
+    /// A publish of the client is settled.
+    Accepted {
+        id: PacketId,
+        qos: QoS,
+        reason: ReasonCode,
+        same_link: bool,
+    },
+    /// Ends a delivery that could not be written.
     Skip(PacketId, QoS, End),
-    /// To a session: answer to SUBSCRIBE or (`true`) UNSUBSCRIBE.
+    /// Answer to SUBSCRIBE or (`true`) UNSUBSCRIBE.
     Subscribed(PacketId, Vec<ReasonCode>, bool),
-    /// To a session: deliveries from disk.
-    Loaded { from: u64, rows: Vec<(Delivery, SendProgress)>, next: u64, open: Vec<u64> },
-    /// To a session: a delivery that another node has begun to send.
+    /// Deliveries from disk.
+    Loaded {
+        from: u64,
+        rows: Vec<(Delivery, SendProgress)>,
+        next: u64,
+        open: Vec<u64>,
+    },
+    /// A delivery that another node has begun to send.
     Restored(Delivery, SendProgress),
-    /// To a session: what its deliveries below this place waited for is durable.
+    /// The rows for deliveries below this sequence number are durable.
     RowsSynced(u64),
-    /// To a session: send what there is room for.
+    /// Send as much as the window allows.
     Transmit,
 }
 
@@ -53,7 +65,6 @@ enum Cell {
 }
 
 impl Cell {
-    /// A new cell for this owner.
     fn new(owner: &Owner) -> Self {
         match owner {
             Owner::Session(_) => Self::Session(Box::default()),
@@ -63,7 +74,6 @@ impl Cell {
     }
 }
 
-/// The cells of a shard and their mailboxes.
 pub(crate) struct Scheduler {
     cells: Cells<Cell, CellMsg, Owner>,
     /// Restarts of failed cells.
@@ -90,33 +100,29 @@ impl Scheduler {
         self.probe = Some(probe);
     }
 
-    /// Whether a probe is to see each turn: no way round the cells may be taken then.
+    /// A probe must see each turn, so no path may bypass the cells.
     pub(crate) fn is_probed(&self) -> bool {
         self.probe.is_some()
     }
 
-    /// Whether all mailboxes are empty.
     pub(crate) fn is_idle(&self) -> bool {
         self.cells.is_idle()
     }
 
-    /// Whether a message to this cell would be taken.
     pub(crate) fn has_room(&self, cell: CellId) -> bool {
         self.cells.has_room(cell)
     }
 
-    /// Starts a cell.
     pub(crate) fn spawn(&mut self, owner: Owner) -> CellId {
         let body = Cell::new(&owner);
         self.cells.spawn(owner, body)
     }
 
-    /// Stops a cell; messages to it are dropped from now on.
     pub(crate) fn stop(&mut self, cell: CellId) {
         self.cells.stop(cell);
     }
 
-    /// Stops the cell of a session. The session's state, unless its cell is down.
+    /// Returns the session's state, unless its cell is down.
     pub(crate) fn stop_session(&mut self, cell: CellId) -> Option<Box<Session>> {
         match self.cells.stop(cell)? {
             Cell::Session(session) => Some(session),
@@ -124,7 +130,6 @@ impl Scheduler {
         }
     }
 
-    /// Gives a session's cell this state.
     pub(crate) fn revive_session(&mut self, cell: CellId, session: Session) {
         self.cells.revive(cell, Cell::Session(Box::new(session)));
     }
@@ -205,7 +210,6 @@ impl Scheduler {
         })
     }
 
-    /// Cells alive.
     pub(crate) fn len(&self) -> usize {
         self.cells.len()
     }
@@ -219,7 +223,6 @@ impl Scheduler {
         self.cells.inspect(cell).unwrap_or((Health::Running, 0, 0))
     }
 
-    /// The cause of a cell's last failure.
     pub(crate) fn last_cause(&self, cell: CellId) -> Option<&str> {
         self.cells.last_cause(cell)
     }
@@ -229,12 +232,10 @@ impl Scheduler {
         self.cells.reserve(cells.saturating_sub(self.cells.len()));
     }
 
-    /// Gives back the memory of stopped cells.
     pub(crate) fn shrink(&mut self) {
         self.cells.shrink();
     }
 
-    /// When [`Scheduler::poll_restarts`] has something to do.
     pub(crate) fn poll_timeout(&self) -> Option<u64> {
         self.wheel.poll_timeout()
     }

@@ -40,7 +40,6 @@ impl Shard {
         }
     }
 
-    /// Whether [`Shard::settle`] has nothing to do.
     pub(crate) fn is_settled(&self) -> bool {
         let is_idle = self.scheduler.cells.is_idle()
             && !self.connections.has_cut_off()
@@ -55,7 +54,6 @@ impl Shard {
         }
     }
 
-    /// Puts a message into a cell's mailbox.
     pub(crate) fn send(&mut self, to: CellId, message: CellMsg) {
         let is_from_client = message.is_from_client();
         if self.scheduler.cells.send(to, message).is_err() {
@@ -107,7 +105,6 @@ impl Shard {
         self.scheduler.probe.as_ref().map(|probe| (Arc::clone(probe), self.name_of(id)))
     }
 
-    /// A turn of a session.
     fn run_turn(&mut self, id: CellId, message: CellMsg) {
         self.scheduler.in_turn = true;
         let is_from_client = message.is_from_client();
@@ -191,7 +188,6 @@ impl Shard {
         }
     }
 
-    /// A packet for a session's client.
     pub(crate) fn send_to_client(&mut self, session: u32, packet: &Packet) {
         if let Some(conn) = self.sessions.get(session).and_then(|s| s.conn) {
             self.send_packet(conn, packet);
@@ -199,7 +195,6 @@ impl Shard {
     }
 }
 
-/// A turn of a session.
 fn handle_message(
     session: &mut Session,
     message: CellMsg,

@@ -76,7 +76,6 @@ impl Shard {
         Some(Migration { came_from: nodes(came_from), known_by: nodes(known_by), gone, seq_below })
     }
 
-    /// Writes the progress of a migration to this node.
     pub(crate) fn write_migration(&mut self, client_id: &str, migration: &Migration) {
         let Migration { came_from, known_by, gone, seq_below } = migration;
         let next_seq = self.session_of(client_id).map(|s| self.sessions[s].next_seq);
@@ -87,7 +86,6 @@ impl Shard {
         self.write_state(&migration_key(self.config.node, client_id), Some(row));
     }
 
-    /// Removes the entry about a migration to this node.
     pub(crate) fn remove_arrival(&mut self, client_id: &str) {
         let key = migration_key(self.config.node, client_id);
         if self.cluster_state.get(&key).is_some() {
@@ -199,8 +197,8 @@ impl Shard {
         }
     }
 
-    /// Checks the progress of a migration to another node. If the owner expects parts from this node and there are none, this
-    /// node says so.
+    /// Checks a migration to another node, and answers an owner that expects parts which this node
+    /// lacks.
     fn check_arrival(&mut self, key: &str) {
         let Some((owner, client_id)) = key.split_once('/') else { return };
         let Ok(owner) = owner.parse().map(NodeId) else { return };

@@ -449,7 +449,6 @@ impl Shard {
         }
     }
 
-    /// Notes that more parts may come for a session.
     pub(crate) fn expect_more(&mut self, session: u32) {
         let stay = self.takeover.migrations.next_step();
         let arrived = Arrived { stay, ..Arrived::default() };
@@ -553,7 +552,7 @@ impl Shard {
         }
     }
 
-    /// Tells nodes that still forward messages to an arrived session that the client has unsubscribed.
+    /// Sends an unsubscription to nodes that still forward messages to an arrived session.
     pub(crate) fn send_unsubscribed(&mut self, session: u32, filter: &str) {
         if self.takeover.migrations.arrived_mut(session).is_none() {
             return;

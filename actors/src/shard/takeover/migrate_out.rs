@@ -94,7 +94,7 @@ impl Shard {
     pub(crate) fn recover_leaving(&mut self, session: u32, to: NodeId, all_sent: bool) {
         self.sessions[session].expires_ms = Deadline::NEVER;
         self.sessions.cancel_wake(session);
-        // The owner knows nothing of this node's new name.
+        // The owner does not have this node's new name.
         self.begin_leaving(session, to, all_sent && !self.has_new_name());
     }
 

@@ -37,7 +37,6 @@ pub(super) enum MigrationState {
     Arrived(Arrived),
 }
 
-/// A session that goes to another node.
 #[derive(Debug)]
 pub(super) struct Leaving {
     pub(super) to: NodeId,
@@ -58,7 +57,7 @@ pub(super) struct Leaving {
 /// A session whose deliveries are coming in. Its client may not connect yet.
 #[derive(Debug)]
 pub(super) struct Arriving {
-    /// The session's last node. The session is complete when this node says so; others may have parts of it too.
+    /// The session's last node, whose final part completes it. Other nodes may have parts too.
     pub(super) from: NodeId,
     /// Sequence numbers in use so far.
     pub(super) taken: BTreeSet<u64>,
@@ -102,7 +101,6 @@ impl Migrations {
         }
     }
 
-    /// Deliveries of a session at its earlier node.
     pub(super) fn given(&self, session: u32) -> Given {
         match self.all.get(&session) {
             Some(

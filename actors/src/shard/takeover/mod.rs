@@ -44,7 +44,6 @@ impl Takeover {
         !self.migrations.all.is_empty()
     }
 
-    /// Sessions that migrate now.
     pub(crate) fn migrating(&self) -> usize {
         self.migrations.all.len()
     }
@@ -64,12 +63,10 @@ impl Takeover {
         self.migrations.recheck();
     }
 
-    /// A session has ended, and with it its migration.
     pub(crate) fn forget(&mut self, session: u32) {
         self.migrations.remove(session);
     }
 
-    /// Whether a message of this turn was sent on to another node, under another id.
     pub(crate) fn was_forwarded(&self, id: MessageId) -> bool {
         self.migrations.forwarded.contains(&id)
     }
@@ -235,7 +232,6 @@ impl Shard {
         *asked.entry(node).or_insert_with(|| self.send_barrier(node))
     }
 
-    /// Sends a part of a session to its new owner.
     pub(crate) fn send_part(
         &mut self,
         to: NodeId,

@@ -23,7 +23,6 @@ pub const TAKEOVER_WAIT_MS_MAX: u64 = 4_000;
 /// under load older messages may come after newer ones; more: memory for each.
 pub const TAKEOVER_ANSWERS_MAX: usize = 4_096;
 
-/// CONNECTs and answers that wait.
 #[derive(Debug, Default)]
 pub(super) struct PendingConnects {
     /// CONNECTs that wait for a session, by client id.
@@ -138,7 +137,6 @@ impl Shard {
         self.complete_connect(&client_id);
     }
 
-    /// Forgets the CONNECT of a closed connection.
     pub(crate) fn forget_pending_connect(&mut self, conn: ConnId) {
         self.takeover.pending.waiting.retain(|_, waiting| waiting.conn != conn);
     }

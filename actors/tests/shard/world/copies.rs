@@ -7,7 +7,7 @@ use outpost_store::MemoryStore;
 
 use super::World;
 
-/// Which nodes are linked, and who has asked for its links to begin anew.
+/// Linked nodes, and those that requested new links.
 #[derive(Debug, Default)]
 pub(super) struct Links {
     pub(super) up: BTreeSet<(usize, usize)>,
@@ -15,13 +15,13 @@ pub(super) struct Links {
 }
 
 impl World {
-    /// What is durable at a node now.
+    /// A copy of the durable rows.
     pub fn back_up(&self, node: usize) -> MemoryStore {
         let store = self.store(node);
         MemoryStore::with_rows(store.store_id(), store.snapshot())
     }
 
-    /// A node starts again from a backup. What came later is gone from its disk.
+    /// Restarts a node from a backup.
     pub fn restore(&mut self, node: usize, backup: MemoryStore) {
         self.nodes[node].store = Arc::new(backup);
         self.crash(node);
@@ -33,7 +33,7 @@ impl World {
         self.restore(node, backup);
     }
 
-    /// Closes the links of nodes that have asked for it, and opens them again. False: nobody has.
+    /// Reopens the links of nodes that requested it. `false`: there were none.
     pub(super) fn begin_links_anew(&mut self) -> bool {
         let ends = std::mem::take(&mut self.links.ends);
         let ended: Vec<(usize, usize)> = self

@@ -5,14 +5,14 @@ use outpost_mqtt::packet::{Connack, Packet, PacketId};
 use super::{Client, World};
 
 impl World {
-    /// What a node has submitted becomes durable there, and what follows from that is done.
+    /// Syncs one node and handles the resulting events.
     pub fn sync_one(&mut self, node: usize) {
         let lsn = self.nodes[node].store.sync_all();
         self.nodes[node].shard.synced(lsn, self.now);
         self.pump();
     }
 
-    /// A client has taken a QoS 2 message, whatever became of the answer.
+    /// Records a received QoS 2 message, even if its answer is lost.
     pub fn note_taken(&mut self, name: &str, id: PacketId) {
         self.taken.entry(name.to_owned()).or_default().insert(id);
     }
@@ -28,12 +28,11 @@ impl World {
         self.take(client).into_iter().filter_map(ack).collect()
     }
 
-    /// Its session is another one: what it knew of the former is no more.
+    /// Clears a client's QoS 2 packet ids for a new session.
     pub fn forget_taken(&mut self, name: &str) {
         self.taken.remove(name);
     }
 
-    /// The answer to a CONNECT, if it has come.
     pub fn connack(&mut self, client: Client) -> Option<Connack> {
         match self.wires[client.0].packets.pop_front()? {
             Packet::Connack(connack) => Some(*connack),

@@ -33,7 +33,6 @@ pub(crate) struct AdminAccess {
 type Answer = Result<Value, AdminError>;
 
 impl NodeBackend {
-    /// Answers one request.
     pub(crate) async fn administer(&self, request: AdminRequest) -> Answer {
         let data_thread = &self.data_thread;
         match request {
@@ -100,7 +99,7 @@ impl NodeBackend {
         }
     }
 
-    /// Refused while the peer has a link here, because it would get everything anew at once.
+    /// Refused while the peer has a link here, because it would get everything again at once.
     async fn forget_peer(&self, name: &str) -> Answer {
         let peer = NodeId::from_name(name);
         let forget = move |shard: &mut Shard, now| shard.forget_peer(peer, now);

@@ -43,7 +43,6 @@ use crate::system::clock::CertificateClock;
 /// request blocks the data thread for longer.
 pub const ACTORS_MAX: usize = 10_000;
 
-/// The node behind its HTTP API.
 pub struct NodeBackend {
     pub(crate) features: Features,
     pub(crate) name: String,

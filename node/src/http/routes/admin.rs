@@ -14,7 +14,6 @@ use crate::http::backend::{AdminError, AdminRequest};
 use crate::http::error::{ApiError, within};
 use crate::http::server::Shared;
 
-/// Default size of a page.
 pub(super) const PAGE_DEFAULT: usize = 100;
 
 #[derive(Debug, Default, Deserialize)]
@@ -294,7 +293,6 @@ fn checked_filter(filter: &str) -> Result<TopicFilter, ApiError> {
         .map_err(|why| ApiError::bad_request(format!("the filter {filter:?} {why}")))
 }
 
-/// Asks the node and formats the answer.
 pub(super) async fn answer(
     backend: &Shared,
     request: AdminRequest,
@@ -302,7 +300,6 @@ pub(super) async fn answer(
     Ok(HttpResponse::Ok().json(ask(backend, request).await?))
 }
 
-/// Asks the node.
 pub(super) async fn ask(backend: &Shared, request: AdminRequest) -> Result<Value, ApiError> {
     within(backend.admin(request)).await?.map_err(|error| {
         let code = match error {

@@ -14,7 +14,6 @@ use crate::http::server::Shared;
 /// The ledger of messages since the data thread started. It is read between two turns, so both sums agree at any load.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct LedgerPage {
-    /// Messages of publishers.
     pub messages: Messages,
     /// Deliveries: one for each message and receiver.
     pub deliveries: Deliveries,
@@ -52,7 +51,6 @@ pub struct Deliveries {
     pub queued: u64,
     /// Waiting for a peer or its acknowledgement.
     pub outbox: u64,
-    /// Expired before delivery.
     pub expired: u64,
     /// Dropped, by reason.
     pub dropped: BTreeMap<String, u64>,
@@ -61,7 +59,6 @@ pub struct Deliveries {
 }
 
 impl LedgerPage {
-    /// The page with the shard's figures.
     pub fn new(stats: &ShardStats) -> Self {
         let ledger = &stats.ledger;
         let messages = Messages {

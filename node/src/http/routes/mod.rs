@@ -12,7 +12,6 @@ use actix_web::web;
 use super::error;
 pub use ledger::LedgerPage;
 
-/// Adds all paths to the server.
 pub(super) fn all(app: &mut web::ServiceConfig) {
     let only_get = || error::method_not_allowed("GET");
     admin_routes(app);
@@ -101,7 +100,6 @@ fn admin_routes(app: &mut web::ServiceConfig) {
         );
 }
 
-/// Paths of the AWS IoT data plane.
 fn aws_iot_routes(app: &mut web::ServiceConfig) {
     let only_get = || error::method_not_allowed("GET");
     app.service(

@@ -12,7 +12,6 @@ use crate::http::backend::{PublishError, PublishRequest};
 use crate::http::error::{self, ApiError, Body, BodyMax, within};
 use crate::http::server::Shared;
 
-/// The message's properties in the query.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PublishQuery {

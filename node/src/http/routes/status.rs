@@ -20,7 +20,6 @@ pub(super) async fn healthz(backend: Data<Shared>) -> HttpResponse {
     }
 }
 
-/// Filters for the list of actors.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct ActorQuery {

@@ -18,7 +18,7 @@ use crate::http::{
     ShadowRequest, ShadowsDown,
 };
 
-/// Shadows are kept as their last document; publishes are written down.
+/// Stores each shadow's last document, and records publishes.
 #[derive(Default)]
 struct SmallNode {
     shadows: Mutex<BTreeMap<ShadowKey, Bytes>>,
@@ -165,7 +165,7 @@ impl Backend for SmallNode {
     }
 }
 
-/// A listener on a free port, and what it asks.
+/// A listener on a free port, with its backend.
 struct Api {
     server: HttpServer,
     node: Arc<SmallNode>,
