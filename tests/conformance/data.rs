@@ -127,7 +127,7 @@ fn both_2_1_3_1_reserved_flags_that_are_set_close() {
     }
 }
 
-/// A type the server never gets, and 0, which nobody may send.
+/// A type that only servers send, and the forbidden type 0.
 ///
 /// MQTT 5: 4.13.1-1
 /// MQTT 3.1.1: 4.8.0-1

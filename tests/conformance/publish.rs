@@ -394,7 +394,7 @@ fn mqtt5_3_3_4_3_subscription_identifiers_come_with_the_message() {
     assert_eq!(ids, [1, 200, 268_435_455].map(Value::Number));
 }
 
-/// What a client sends against the rule means nothing: it is not passed on. Mosquitto does the same, and clients that
+/// A value sent against the rule is ignored and not forwarded. Mosquitto does the same, and clients that
 /// send a message back as it came rely on it.
 ///
 /// MQTT 5: 3.3.4-6
@@ -409,7 +409,7 @@ fn mqtt5_3_3_4_6_subscription_identifiers_of_a_client_go_nowhere() {
     assert!(!reader.message().has(prop::SUBSCRIPTION_ID));
 }
 
-/// The CONNACK says how large; 0x95 is what the server says about more.
+/// The CONNACK announces the limit; a larger packet gets 0x95.
 ///
 /// MQTT 5: 3.2.2-15
 #[test]
@@ -421,7 +421,7 @@ fn mqtt5_3_2_2_15_a_packet_larger_than_the_server_takes_ends_the_connection() {
     assert!(said.iter().all(|packet| (packet.kind, packet.reason) == (0xe0, 0x95)), "{said:?}");
 }
 
-/// What the server says about too many is 0x93 (4.9).
+/// Too many publishes get 0x93 (4.9).
 ///
 /// MQTT 5: 3.3.4-7
 #[test]
@@ -467,7 +467,7 @@ fn mqtt5_3_3_4_9_no_more_in_flight_than_the_client_takes() {
     assert_eq!(reader.expect(PUBLISH).text(), "4");
 }
 
-/// A 3.1.1 server that lets nobody publish there says yes and forgets, or closes; this one answers and has a rule.
+/// A 3.1.1 server acknowledges and drops a forbidden publish, or closes; this one acknowledges.
 ///
 /// MQTT 3.1.1: 3.3.5-2
 #[test]

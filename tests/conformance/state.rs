@@ -53,7 +53,7 @@ fn both_4_3_3_10_between_pubrec_and_pubcomp_it_is_the_same_message() {
     }
 }
 
-/// The refusal comes from a topic nobody may publish to.
+/// The refusal comes from a reserved topic.
 ///
 /// MQTT 5: 4.3.3-9
 #[test]

@@ -265,7 +265,7 @@ fn mqtt5_3_4_2_2_reasons_in_words_only_where_they_fit() {
     }
 }
 
-/// An identifier nobody knows is 0x92, or 0x00 where it may be left from before.
+/// An unknown identifier gets 0x92, or 0x00 where it may be left from an earlier exchange.
 ///
 /// MQTT 5: 3.6.2-1, 3.6.2-2, 3.6.2-3, 3.7.2-1
 #[test]
