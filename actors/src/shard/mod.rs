@@ -58,6 +58,7 @@ pub use diagnostics::trace::{TRACE_MS_MAX, TRACES_MAX, TraceInfo, TraceRecord, T
 pub use diagnostics::why::{Receiver, TopicWhy};
 pub use durability::salvage::{SalvageError, Salvaged, salvage, salvage_spaces};
 pub use event::{Event, LogLevel};
+pub use peers::backlog::PeerBacklog;
 pub use peers::barriers::PEER_BARRIERS_MAX;
 pub use peers::cluster_state::STATE_BYTES_MAX;
 pub use peers::identity::{EARLIER_IDS_MAX, LIVES_MAX, RESTORED_KEY};

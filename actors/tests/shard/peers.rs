@@ -206,6 +206,22 @@ fn owing_over_a_cut(payloads: &[String]) -> (World, Client) {
 }
 
 #[test]
+fn a_backlog_has_the_time_of_its_oldest_message_also_after_a_restart() {
+    let (mut world, _) = owing_over_a_cut(&numbers(1, 3));
+    let accepted = Some(world.now().wall_ms);
+    let shown = |world: &World| {
+        let backlog = world.shard(0).stats().backlogs[0];
+        (backlog.messages, backlog.oldest_wall_ms)
+    };
+    world.pass(5_000);
+    assert_eq!(shown(&world), (3, accepted));
+    world.crash(0);
+    assert_eq!(shown(&world), (3, accepted));
+    world.join();
+    assert_eq!(shown(&world), (0, None));
+}
+
+#[test]
 fn an_event_without_its_body_on_disk_is_counted_and_skipped() {
     let (mut world, receiver) = owing_over_a_cut(&numbers(1, 3));
     world.crash(0); // now they are on disk only

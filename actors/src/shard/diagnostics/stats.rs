@@ -7,6 +7,7 @@ use crate::cell::{CellId, MAILBOX_MAX};
 use crate::ledger::Ledger;
 use crate::shard::Shard;
 use crate::shard::connection::traffic::{ListenerStats, Totals};
+use crate::shard::peers::backlog::PeerBacklog;
 use crate::shard::routing::channel::Owner;
 
 /// An actor as `outpost actors` shows it.
@@ -95,6 +96,8 @@ pub struct ShardStats {
     pub outboxes_high: usize,
     /// Watermarks of outboxes crossed upwards since the start.
     pub outbox_marks: u64,
+    /// The outbox of each peer, linked or not.
+    pub backlogs: Vec<PeerBacklog>,
     /// Events from peers, duplicates included.
     pub peer_events_in: u64,
     /// Duplicate events from peers.
@@ -221,6 +224,7 @@ impl Shard {
             outboxes_full: self.peers.full_outboxes(),
             outboxes_high: peers.clone().filter(|p| p.quota().level() != Level::Low).count(),
             outbox_marks: self.sessions.watermarks().outbox_marks,
+            backlogs: self.backlogs(),
             peer_events_in: peers.clone().map(|p| p.traffic().events_in).sum(),
             peer_duplicates_in: peers.clone().map(|p| p.traffic().duplicates_in).sum(),
             peer_events_out: peers.map(|p| p.traffic().events_out).sum(),

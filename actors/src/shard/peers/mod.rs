@@ -1,6 +1,7 @@
 //! Peers: the other nodes of the cluster, as subscribers. Messages for their persistent sessions wait on disk while a peer is
 //! away.
 
+pub(crate) mod backlog;
 pub(crate) mod barriers;
 pub(crate) mod cluster_state;
 pub(crate) mod feed;

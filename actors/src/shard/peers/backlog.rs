@@ -1,0 +1,42 @@
+//! Size and age of each peer's outbox, for operators.
+
+use outpost_model::NodeId;
+use outpost_store::Space;
+
+use crate::record;
+use crate::shard::Shard;
+use crate::shard::peers::outbox::Owed;
+use crate::shard::peers::peer::Peer;
+
+/// The messages that a peer has not acknowledged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PeerBacklog {
+    pub peer: NodeId,
+    pub messages: u64,
+    pub bytes: u64,
+    /// When the oldest message was accepted, milliseconds since 1970. `None`: there is none, or it cannot be read.
+    pub oldest_wall_ms: Option<u64>,
+}
+
+impl Shard {
+    /// The outbox of each peer, linked or not. Reads at most one row for each.
+    pub fn backlogs(&self) -> Vec<PeerBacklog> {
+        let backlog = |(id, peer): (NodeId, &Peer)| PeerBacklog {
+            peer: id,
+            messages: peer.quota.messages(),
+            bytes: peer.quota.bytes(),
+            oldest_wall_ms: peer.outbox.front().and_then(|owed| self.accepted_wall_ms(owed)),
+        };
+        self.peers.iter().map(backlog).collect()
+    }
+
+    fn accepted_wall_ms(&self, owed: &Owed) -> Option<u64> {
+        if let Some(message) = &owed.message {
+            return Some(self.clocks.to_wall(message.accepted_wall_ms));
+        }
+        let key = self.own_message(owed.seq).to_bytes();
+        let body = self.journal.store().get(Space::Messages, &key).ok()??;
+        let stamp_ms = record::decode_message(&body).ok()?.accepted_wall_ms;
+        Some(self.clocks.to_wall(self.clocks.correct_age(stamp_ms)))
+    }
+}
