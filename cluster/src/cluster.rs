@@ -441,8 +441,8 @@ pub(crate) fn transport(limits: &LinkLimits, lossy: bool) -> TransportConfig {
         .max_concurrent_uni_streams(VarInt::from_u32(LANES.len() as u32))
         .max_concurrent_bidi_streams(VarInt::from_u32(1))
         .stream_receive_window(VarInt::from_u32(2 << 20))
-        .receive_window(VarInt::from_u32(6 << 20))
-        .send_window(6 << 20)
+        .receive_window(VarInt::from_u32(8 << 20))
+        .send_window(8 << 20)
         .datagram_receive_buffer_size(Some(64 << 10))
         .datagram_send_buffer_size(64 << 10);
     if lossy {

@@ -60,7 +60,7 @@ pub struct LinkLimits {
     pub stand_back: Duration,
     /// Bytes queued on the control lane. A full queue means that the peer has not read for long.
     pub control_queue_bytes_max: usize,
-    /// Bytes queued on the events lane. Lower: bursts are refused sooner; higher: more memory per peer.
+    /// Bytes queued on the events lane, and on the express lane. Lower: bursts are refused sooner; higher: more memory per peer.
     pub events_queue_bytes_max: usize,
     /// Bytes queued on the sync lane.
     pub sync_queue_bytes_max: usize,

@@ -28,7 +28,7 @@ use crate::sink::{
 use crate::stats::{LANES, bump, lane_index, lane_name};
 use crate::tls;
 
-/// Time for a peer to open its three streams. Higher: a stuck peer stays as a half-open link.
+/// Time for a peer to open its streams. Higher: a stuck peer stays as a half-open link.
 const WELCOME_MAX: Duration = Duration::from_secs(3);
 /// Time a new connection waits for the one it replaces to end.
 const LINK_LOCK_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -98,7 +98,9 @@ pub(crate) async fn run(context: Arc<Context>, connection: Connection, dialled: 
         return Ended::Refused;
     };
     let link = LinkHandle::new(peer, connection.clone(), counters, &context.config.limits);
-    let Ok(streams) = open_streams(&connection).await else { return Ended::Refused };
+    let Ok(streams) = open_streams(&connection, link.peer().legacy).await else {
+        return Ended::Refused;
+    };
     let _ = link.queue(Lane::Control).push(context.duplicates.introduction()); // an empty queue takes it
     let _up = Up::begin(&context, &link);
     drop(under_way);
@@ -144,24 +146,27 @@ impl Drop for Up {
     }
 }
 
-/// Opens the three streams; the first byte of each names its lane.
-async fn open_streams(connection: &Connection) -> Result<[SendStream; 3], quinn::ConnectionError> {
-    let mut streams = Vec::with_capacity(3);
-    for lane in LANES {
+/// Opens the streams; the first byte of each names its lane.
+async fn open_streams(
+    connection: &Connection,
+    legacy: bool,
+) -> Result<Vec<SendStream>, quinn::ConnectionError> {
+    let mut streams = Vec::new();
+    for &lane in Lane::of_link(legacy) {
         let mut stream = connection.open_uni().await?;
-        let _ = stream.set_priority(2 - lane_index(lane) as i32);
+        let _ = stream.set_priority(lane.priority());
         // An error here concerns the connection; the writer will see it again.
         let _ = stream.write_all(&[lane_index(lane) as u8]).await;
         streams.push(stream);
     }
-    Ok(streams.try_into().unwrap_or_else(|_| unreachable!("one stream per lane")))
+    Ok(streams)
 }
 
 /// Carries frames until the connection ends; the first task that ends stops the others.
 async fn carry(
     context: &Arc<Context>,
     link: &LinkHandle,
-    outgoing: [SendStream; 3],
+    outgoing: Vec<SendStream>,
     incoming: Vec<RecvStream>,
 ) {
     let mut tasks = JoinSet::new();
@@ -220,7 +225,7 @@ async fn read_lane(context: Arc<Context>, link: LinkHandle, mut stream: RecvStre
             continue;
         }
         match wire::decode_body(header, &body) {
-            Ok(Some(frame)) if frame.lane() == lane => {
+            Ok(Some(frame)) if frame.lane().on_link(link.peer().legacy) == lane => {
                 context.sink.frame(link.peer().id, frame).await
             }
             Ok(None) => {

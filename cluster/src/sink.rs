@@ -85,7 +85,7 @@ pub(crate) struct LinkShared {
     pub(crate) counters: Arc<PeerCounters>,
     /// Random number of the peer's process; 0 when unknown.
     pub(crate) process: AtomicU64,
-    queues: [LaneQueue; 3],
+    queues: [LaneQueue; LANES.len()],
 }
 
 impl LinkHandle {
@@ -98,7 +98,7 @@ impl LinkHandle {
         let queues = LANES.map(|lane| {
             LaneQueue::new(match lane {
                 Lane::Control => limits.control_queue_bytes_max,
-                Lane::Events => limits.events_queue_bytes_max,
+                Lane::Events | Lane::Express => limits.events_queue_bytes_max,
                 Lane::Sync => limits.sync_queue_bytes_max,
             })
         });
@@ -116,7 +116,7 @@ impl LinkHandle {
     )]
     pub fn try_send(&self, frame: PeerFrame) -> Result<(), LinkFull> {
         let bytes = wire::encode(&frame).map_err(|_| LinkFull::TooLarge)?;
-        let lane = frame.lane();
+        let lane = frame.lane().on_link(self.peer().legacy);
         self.queue(lane).push(bytes).map_err(|refused| match refused {
             Refused::Closed => LinkFull::Closed,
             Refused::Full => {

@@ -25,8 +25,8 @@ impl Flow {
 /// Traffic of one peer since the start.
 #[derive(Debug, Default)]
 pub(crate) struct PeerCounters {
-    sent: [Flow; 3],
-    received: [Flow; 3],
+    sent: [Flow; LANES.len()],
+    received: [Flow; LANES.len()],
     pub(crate) refused_full: AtomicU64,
 }
 
@@ -39,7 +39,7 @@ impl PeerCounters {
         &self.received[lane_index(lane)]
     }
 
-    pub(crate) fn lanes(&self) -> [LaneStatus; 3] {
+    pub(crate) fn lanes(&self) -> [LaneStatus; LANES.len()] {
         LANES.map(|lane| {
             let (sent, received) = (self.sent(lane), self.received(lane));
             LaneStatus {
@@ -54,15 +54,10 @@ impl PeerCounters {
     }
 }
 
-/// The lanes by priority.
-pub(crate) const LANES: [Lane; 3] = [Lane::Control, Lane::Events, Lane::Sync];
+pub(crate) const LANES: [Lane; Lane::ALL.len()] = Lane::ALL;
 
 pub(crate) fn lane_index(lane: Lane) -> usize {
-    match lane {
-        Lane::Control => 0,
-        Lane::Events => 1,
-        Lane::Sync => 2,
-    }
+    lane.index()
 }
 
 pub(crate) fn lane_name(lane: Lane) -> &'static str {
@@ -70,6 +65,7 @@ pub(crate) fn lane_name(lane: Lane) -> &'static str {
         Lane::Control => "control",
         Lane::Events => "events",
         Lane::Sync => "sync",
+        Lane::Express => "express",
     }
 }
 
@@ -145,7 +141,7 @@ pub struct MemberStatus {
     /// Milliseconds since 1970 of the last change of `state` or `linked`.
     pub since_wall_ms: u64,
     /// Traffic of its links since the start.
-    pub lanes: [LaneStatus; 3],
+    pub lanes: [LaneStatus; LANES.len()],
     /// Frames refused because a queue was full.
     pub refused_full: u64,
 }
@@ -153,7 +149,7 @@ pub struct MemberStatus {
 /// One lane of one peer.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct LaneStatus {
-    /// `control`, `events` or `sync`.
+    /// `control`, `events`, `sync` or `express`.
     pub lane: &'static str,
     /// Bytes sent.
     pub bytes_out: u64,

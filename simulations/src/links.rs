@@ -1,6 +1,6 @@
 //! Traffic between nodes, and between clients and nodes.
 
-use outpost_membership::{EventTarget, PeerFrame};
+use outpost_membership::{EventTarget, Lane, PeerFrame};
 use outpost_model::NodeId;
 
 use crate::Mutant;
@@ -61,7 +61,7 @@ impl World {
         let (id, now) = (self.nodes[peer].id, self.now_at(node));
         self.nodes[node].peer(id, true, now);
         self.plan_turn(node);
-        for lane in 0..3 {
+        for lane in 0..Lane::ALL.len() {
             for _ in 0..self.network.direction(peer, node).lanes[lane].frames.len() {
                 self.clock.after(1, Happening::Frame(peer, node, lane, number));
             }

@@ -31,7 +31,7 @@ pub enum End {
 #[derive(Debug, Default)]
 pub struct Direction {
     pub sender: End,
-    pub lanes: [LaneQueue; 3],
+    pub lanes: [LaneQueue; Lane::ALL.len()],
     /// Nothing passes until then.
     pub blocked_until: Micros,
 }
@@ -60,11 +60,7 @@ impl Network {
     }
 
     pub fn lane_of(frame: &PeerFrame) -> usize {
-        match frame.lane() {
-            Lane::Control => 0,
-            Lane::Events => 1,
-            Lane::Sync => 2,
-        }
+        frame.lane().index()
     }
 
     /// Drops the frames in transit.

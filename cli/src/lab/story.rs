@@ -351,6 +351,10 @@ impl Stage<'_> {
             let read = |key: &str| found.and_then(|it| it[key].as_u64()).unwrap_or_default();
             read("bytes_out") + read("bytes_in")
         };
-        Ok(Lanes { control: count("control"), events: count("events"), sync: count("sync") })
+        Ok(Lanes {
+            control: count("control"),
+            events: count("events") + count("express"),
+            sync: count("sync"),
+        })
     }
 }

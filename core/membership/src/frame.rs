@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use outpost_model::{Hlc, Message, NodeId};
+use outpost_model::{Hlc, Message, NodeId, QoS};
 
 /// A frame from a node to a peer. The link keeps the order of frames within one [`Lane`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -91,15 +91,33 @@ pub enum PeerFrame {
 pub enum Lane {
     /// Hello, interest, acknowledgements: small and urgent.
     Control,
-    /// Messages.
+    /// Messages of QoS 1 and 2, in the order of the outbox.
     Events,
     /// Shadow sync, retained messages and cluster state.
     Sync,
+    /// Messages that do not wait for a backlog.
+    Express,
 }
 
 impl Lane {
     /// All lanes, in the order of their numbers on the wire.
-    pub const ALL: [Self; 3] = [Self::Control, Self::Events, Self::Sync];
+    pub const ALL: [Self; 4] = [Self::Control, Self::Events, Self::Sync, Self::Express];
+
+    /// The lanes of a link. A `legacy` peer accepts three streams only.
+    pub fn of_link(legacy: bool) -> &'static [Self] {
+        if legacy { &Self::ALL[..3] } else { &Self::ALL }
+    }
+
+    /// The lane that carries this lane's frames on a link.
+    #[must_use]
+    pub fn on_link(self, legacy: bool) -> Self {
+        if legacy && self == Self::Express { Self::Events } else { self }
+    }
+
+    /// Priority of the lane's stream. Equal streams take turns by packet, so no lane of data starves another.
+    pub fn priority(self) -> i32 {
+        i32::from(self == Self::Control)
+    }
 
     /// The position in [`Lane::ALL`].
     pub fn index(self) -> usize {
@@ -139,6 +157,7 @@ impl PeerFrame {
             | Self::Barrier { .. }
             | Self::BarrierPassed { .. }
             | Self::EventAck { .. } => Lane::Control,
+            Self::Event { seq: 0, message, .. } if message.qos == QoS::AtMostOnce => Lane::Express,
             Self::Event { .. } => Lane::Events,
             // A confirmation stays behind the changes sent before it (`outpost_model::lww`).
             Self::Retained { .. }
