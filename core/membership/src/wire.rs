@@ -238,6 +238,19 @@ pub fn encode(frame: &PeerFrame) -> Result<Bytes, FrameError> {
     }
 }
 
+/// Whether an encoded frame is an event with the number 0, which its origin does not keep.
+pub fn is_transient(frame: &[u8]) -> bool {
+    frame.get(1) == Some(&EVENT) && frame.get(HEADER_BYTES) == Some(&0)
+}
+
+/// Splits an encoded frame into header and body.
+pub fn split(frame: &Bytes) -> Result<(Header, Bytes), FrameError> {
+    let invalid = FrameError::Invalid { kind: 0, field: "length" };
+    let header = decode_header(*frame.first_chunk().ok_or(invalid.clone())?)?;
+    let body = frame.slice(HEADER_BYTES..);
+    if body.len() == header.length { Ok((header, body)) } else { Err(invalid) }
+}
+
 /// Decodes a header.
 ///
 /// # Errors
