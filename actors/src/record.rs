@@ -303,6 +303,11 @@ pub struct PeerRecord {
     /// First message number of the start of this node in which the peer was linked last.
     #[n(7)]
     pub contact: Option<u64>,
+    /// The peer's retained messages after this number came over circuits, with gaps.
+    #[n(10)]
+    pub retained_gaps_after: Option<u64>,
+    #[n(11)]
+    pub state_gaps_after: Option<u64>,
 }
 
 /// Numbers that this node has used between one start and the next: the first and the last of each.

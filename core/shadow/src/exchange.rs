@@ -13,8 +13,8 @@ use crate::event::Event;
 use crate::hub::{Hub, Output, PeerError};
 use crate::key::ShadowKey;
 use crate::mutations::{Mutation, is_active};
-use crate::peer::{FeedRange, Greeting};
-use crate::sync::{Frame, Hello, PEERS_MAX};
+use crate::peer::{FeedRange, Greeting, Peer};
+use crate::sync::{Frame, HELLO_SLOTS_MAX, Hello, PEERS_MAX};
 use crate::version::SLOTS;
 
 /// Keys in one request for shadows.
@@ -30,6 +30,12 @@ type Scratch = (Shadow, Merged, bool);
 impl Hub {
     /// Frames of the peer may follow.
     pub fn peer_up(&mut self, peer: NodeId, now: Now) {
+        self.peer_reached(peer, false, now);
+    }
+
+    /// A link or a circuit is up. A circuit carries only requests to a home and their answers, because feeds pass every link
+    /// anyway.
+    pub fn peer_reached(&mut self, peer: NodeId, relayed: bool, now: Now) {
         self.mono_ms = now.mono_ms;
         self.keep_time(now);
         if peer == self.config.node
@@ -45,6 +51,7 @@ impl Hub {
         let (feed, head, records) = (self.feed.id, self.feed.head, self.shadows.len() as u64);
         let known = self.peers.entry(peer).or_default();
         known.reset(true);
+        known.relayed = relayed;
         let (your_feed, read, floor) = (known.feed, known.read, known.floor);
         known.own_greeting =
             Greeting { link: self.links, feed, head, records, your_feed, read, floor };
@@ -136,8 +143,12 @@ impl Hub {
 
     fn send_hello(&mut self, peer: NodeId) {
         let greeting = self.peer_mut(peer).own_greeting;
+        // Over a circuit the own slot is enough: the peer has the others from its neighbours.
+        let others = if self.peer_mut(peer).relayed { 0 } else { HELLO_SLOTS_MAX - 1 };
+        let me = self.config.node;
         let slots =
-            self.slots.iter().map(|(node, slot)| (*node, *slot)).take(PEERS_MAX + 1).collect();
+            self.slots.iter().map(|(node, slot)| (*node, *slot)).filter(|(node, _)| *node != me);
+        let slots = slots.take(others).chain([(me, self.slot())]).collect();
         let hello = Hello { greeting, slots }.reading_apart(self.config.node);
         let hello = self.frame_to(peer, &Frame::Hello(hello));
         self.then.push(hello);
@@ -165,7 +176,9 @@ impl Hub {
         (known.greeted, known.their_greeting) = (true, Some(greeting));
         known.reads_apart = hello.reads_apart(peer);
         known.restart_sending();
-        self.begin_reading(peer, now);
+        if !known.relayed {
+            self.begin_reading(peer, now);
+        }
         self.save_peer(peer);
         let begin = Frame::Begin { link: greeting.link, feed: self.feed.id };
         let begin = self.frame_to(peer, &begin);
@@ -309,8 +322,9 @@ impl Hub {
                 continue;
             }
             let seq_before = previous.as_ref().map_or(0, |p| p.seq);
-            let sending = &mut self.peer_mut(peer).sending;
-            let is_theirs = outcome == Merged::Taken
+            let Peer { sending, relayed, .. } = self.peer_mut(peer);
+            let is_theirs = !*relayed
+                && outcome == Merged::Taken
                 && (seq_before <= sending.sent
                     || is_all && sending.only.as_mut().is_some_and(|o| o.keys.remove(&key)));
             if is_theirs {

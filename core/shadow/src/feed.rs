@@ -36,7 +36,10 @@ impl Hub {
     /// Peers with a backlog, for which the link quality matters.
     pub fn behind(&self) -> impl Iterator<Item = NodeId> {
         let behind = |known: &Peer| {
-            known.up && known.greeted && !(known.sending.at_head && known.sending.wanted.is_empty())
+            known.up
+                && known.greeted
+                && !known.relayed
+                && !(known.sending.at_head && known.sending.wanted.is_empty())
         };
         self.peers.iter().filter(move |(_, known)| behind(known)).map(|(node, _)| *node)
     }
@@ -69,6 +72,10 @@ impl Hub {
 
     fn next_frame(&mut self, peer: NodeId, made: &mut Made) -> Option<Output> {
         let known = self.peer_mut(peer);
+        if known.relayed {
+            let is_due = !known.sending.wanted.is_empty() && known.has_room();
+            return is_due.then(|| self.next_wanted(peer));
+        }
         if known.sending.sketch.is_some() {
             known.sending.held = false;
             return if known.has_room() { self.next_symbols(peer) } else { None };

@@ -226,7 +226,9 @@ impl Hub {
         if self.config.limits.history_max == 0 {
             return;
         }
-        let seen = self.peers.get(&from).map_or(0, |peer| peer.seen);
+        // A relayed peer sends only the results of requests, which are no conflicts.
+        let seen =
+            self.peers.get(&from).map_or(0, |peer| if peer.relayed { u64::MAX } else { peer.seen });
         let changes = changes(self.shadows.get(key).as_deref(), shadow, |old| old.seq > seen);
         let at = Hlc::from_ms(self.time_ms(now));
         self.remember(key, shadow.version, What::Merged, at, None, Some(from), changes);

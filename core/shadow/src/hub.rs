@@ -184,7 +184,6 @@ pub enum PeerError {
     },
     #[error("peer {peer} sent an invalid shadow {key:?}: {what}; nothing of the frame was used")]
     Unsound { peer: NodeId, key: ShadowKey, what: &'static str },
-    /// More nodes than slots of version numbers.
     #[error("there are {PEERS_MAX} peers already; peer {peer} was refused")]
     TooMany { peer: NodeId },
 }

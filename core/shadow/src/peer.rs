@@ -16,6 +16,8 @@ pub const MISSING_MAX: usize = 1 << 16;
 #[derive(Debug, Clone, Default)]
 pub struct Peer {
     pub up: bool,
+    /// Reached over a circuit, which carries no feed. [`Peer::seen`] stands still, so tombstones last their grace period.
+    pub relayed: bool,
     /// Whether its hello has arrived on this link.
     pub greeted: bool,
     /// Whether it supports separate hashes in items.

@@ -213,6 +213,10 @@ impl Hub {
         } else {
             Frame::Answer { id, status: 0, body: Vec::new() }
         };
+        if self.peer_mut(from).relayed && self.shadows.facts(key).is_some() {
+            // The feed waits for the disk of each relay, and would arrive after the answer.
+            self.peer_mut(from).sending.wanted.insert(key.clone());
+        }
         let answer = self.frame_to(from, &answer);
         self.last.push(answer);
     }

@@ -35,8 +35,11 @@ const _: () =
 pub const FRAME_BYTES_MAX: usize = 1 << 20;
 /// Target size of a frame; only a single large shadow exceeds it.
 pub const FRAME_BYTES_AIM: usize = 48 << 10;
-/// Nodes with a slot and a position in the feed; the number of slots.
-pub const PEERS_MAX: usize = 64;
+/// Slots of version numbers that one hello lists; part of the wire format.
+pub const HELLO_SLOTS_MAX: usize = 65;
+/// Nodes that exchange shadows. Beyond 64 some share a slot. Two of these that write one shadow without its home may then
+/// give different states one version number, until they merge.
+pub const PEERS_MAX: usize = 1024;
 /// Longest forwarded request: the largest state of AWS software with its envelope.
 pub const REQUEST_BYTES_MAX: usize = 64 << 10;
 /// Longest answer: a state with its metadata.
@@ -282,7 +285,7 @@ impl Hello {
         let (records, read) = (from.varint()?, from.varint()?);
         let floor = read - from.number(read, "floor")?;
         let records = records.min(u64::from(u32::MAX));
-        let count = from.count(PEERS_MAX + 1, 16)?;
+        let count = from.count(HELLO_SLOTS_MAX, 16)?;
         let mut slots = Vec::with_capacity(count);
         for _ in 0..count {
             slots.push((from.node()?, from.byte()?));

@@ -35,6 +35,10 @@ pub const STALLED_BYTES_MAX: usize = 2 * PEER_WINDOW_BYTES;
 /// memory.
 pub const PEER_EARLY_MAX: usize = 4 * SEND_WINDOW_MAX;
 
+/// Time after the end of a circuit in which QoS 1 and 2 are kept even for subscribers without a kept session. Shorter: they
+/// miss messages while another path is found; longer: more messages wait for a node that is away.
+pub const REROUTE_MS_MAX: u64 = 10_000;
+
 /// Result of [`Shard::forget_peer`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Forgotten {
@@ -86,6 +90,11 @@ pub(super) fn interest_key(peer: NodeId, pattern: &str) -> Vec<u8> {
 impl Shard {
     /// The link to a peer is up.
     pub fn peer_up(&mut self, id: NodeId, now: Now) {
+        self.peer_reached(id, false, now);
+    }
+
+    /// A link to a peer is up, or a circuit over relays.
+    pub fn peer_reached(&mut self, id: NodeId, relayed: bool, now: Now) {
         self.set_now(now);
         self.drop_unsent_frames(id);
         self.peers.links += 1;
@@ -95,8 +104,10 @@ impl Shard {
         (peer.up, peer.greeted, peer.said_hello) = (true, false, false);
         (peer.told_interest, peer.is_apart, peer.ages_ahead_ms) = (false, false, None);
         peer.link = link;
-        peer.retained.begin_link();
-        peer.state.begin_link();
+        peer.relayed_until_ms = if relayed { u64::MAX } else { 0 };
+        self.peers.reached.insert(id);
+        peer.retained.begin_link(relayed, self.retained.last_seq());
+        peer.state.begin_link(relayed, self.cluster_state.last_seq());
         peer.knows_state = false;
         peer.barriers.begin();
         (peer.sent, peer.sent_bytes) = (0, 0);
@@ -158,6 +169,8 @@ impl Shard {
         self.drop_unsent_frames(id);
         if let Some(peer) = self.peers.all.get_mut(&id) {
             (peer.up, peer.greeted) = (false, false);
+            peer.relayed_until_ms = peer.relayed_until_ms.min(self.now.mono_ms + REROUTE_MS_MAX);
+            self.peers.reached.remove(&id);
             peer.stalled.clear();
             self.router.receivers_changed();
         }
@@ -436,6 +449,8 @@ impl Shard {
                 let own = |own: Option<u64>| Hlc(own.unwrap_or(0));
                 let PeerRecord { retained_seen, retained_own, state_seen, state_own, .. } =
                     peer.record;
+                peer.retained.gaps_after = peer.record.retained_gaps_after;
+                peer.state.gaps_after = peer.record.state_gaps_after;
                 if !lacks_rows {
                     peer.retained.progress = LwwPeer::from_disk(retained_seen, own(retained_own));
                 }

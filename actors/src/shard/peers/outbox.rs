@@ -51,8 +51,9 @@ impl Shard {
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
         // A message that need not be kept may not overtake one that is.
         let behind_kept = peer.up && !peer.outbox.is_empty();
+        let relayed = self.now.mono_ms < peer.relayed_until_ms && !peer.quota.is_full();
         // A peer without members of the share group passes the message on, so it must not get lost on the way.
-        let kept = durable || behind_kept || target.is_some();
+        let kept = durable || behind_kept || relayed || target.is_some();
         if message.qos == QoS::AtMostOnce || !kept {
             if waits && peer.up {
                 self.journal.hold(AfterSync::Transient { peer: id, message });

@@ -34,6 +34,8 @@ const CHECKED: usize = 16;
 pub(crate) struct Peer {
     /// The link is up.
     pub(super) up: bool,
+    /// Until then QoS 1 and 2 are kept for all its subscribers, so that a change of the path loses none.
+    pub(super) relayed_until_ms: u64,
     /// Its hello came on this link.
     pub(super) greeted: bool,
     /// The clocks of the two nodes differ too much, or did when this link began. Nothing ordered by stamps is exchanged.
@@ -91,6 +93,8 @@ impl Peer {
             retained_own: Some(retained.seen_own.0),
             state_seen: Some(state.seen_safely()),
             state_own: Some(state.seen_own.0),
+            retained_gaps_after: self.retained.gaps_after,
+            state_gaps_after: self.state.gaps_after,
             ..self.record
         }
     }
