@@ -120,6 +120,16 @@ impl Site {
         member.relay = Some(front.relay_to(member.node.cluster_addr().expect("it has one")));
         member
     }
+
+    /// A node behind a relay that is cut from the start. The node can dial out.
+    pub async fn start_unreachable(&self, name: &str, seeds: &[&Member]) -> Member {
+        let (front, mut config) = (Front::bind().await, self.config(name, seeds));
+        let cluster = config.cluster.as_mut().expect("just set");
+        cluster.advertise = Some(front.addr());
+        let relay = front.relay_to(cluster.bind);
+        relay.set_cut(true);
+        Member { relay: Some(relay), ..start(config).await }
+    }
 }
 
 pub struct Process {
@@ -130,7 +140,7 @@ pub struct Process {
     pub address: String,
 }
 
-async fn start(config: Config) -> Member {
+pub async fn start(config: Config) -> Member {
     let node = Node::start(config.clone()).await.unwrap_or_else(|why| panic!("{why}"));
     Member { node, config, relay: None }
 }
@@ -174,7 +184,7 @@ impl Member {
         names.iter().all(|name| sees.contains(&((*name).to_owned(), "alive".to_owned(), true)))
     }
 
-    async fn figure(&self, group: &str, name: &str) -> u64 {
+    pub async fn figure(&self, group: &str, name: &str) -> u64 {
         let (_, stats) = http::get(self.http(), "/api/v1/stats").await;
         stats[group][name].as_u64().unwrap_or_else(|| panic!("no {group}.{name} in {stats}"))
     }

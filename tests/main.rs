@@ -25,6 +25,7 @@ mod listeners;
 mod overload;
 mod publish;
 mod qos;
+mod relaying;
 mod retained;
 mod rights;
 mod roaming;

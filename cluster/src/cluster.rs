@@ -6,6 +6,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use outpost_membership::Member;
 use outpost_model::NodeId;
 use outpost_security::identity;
 use quinn::congestion::BbrConfig;
@@ -23,8 +24,10 @@ use crate::join;
 use crate::link;
 use crate::links::Links;
 use crate::membership::{self, GOSSIP_QUEUE_MAX, Gossip, Members};
+use crate::mesh::{self, MeshDriver};
+use crate::peer_up::PeerLocks;
 use crate::sink::{CLOSED_NOT_A_NODE, CLOSED_SHUTDOWN, PeerSink};
-use crate::stats::{ClusterCounters, ClusterStatus, LANES, bump};
+use crate::stats::{ClusterCounters, ClusterStatus, LANES, RelayStatus, bump};
 use crate::status::status;
 use crate::tls::{self, NodeTls, TlsError};
 
@@ -87,6 +90,8 @@ pub(crate) struct Context {
     pub(crate) links: Links,
     pub(crate) duplicates: DuplicateIdentities,
     pub(crate) members: Members,
+    pub(crate) mesh: MeshDriver,
+    pub(crate) peer_locks: PeerLocks,
     pub(crate) counters: ClusterCounters,
     failing_seeds: Mutex<BTreeMap<String, SeedFailure>>,
     gossip: mpsc::Sender<Gossip>,
@@ -127,6 +132,11 @@ impl Cluster {
             links: Links::new(config.limits.links_max),
             duplicates: DuplicateIdentities::new(),
             members: Members::default(),
+            mesh: MeshDriver::new(
+                Member::new(&config.name, advertised, incarnation),
+                config.limits.relay_queue_bytes_max > 0,
+            ),
+            peer_locks: PeerLocks::default(),
             counters: ClusterCounters::default(),
             failing_seeds: Mutex::default(),
             gossip,
@@ -147,6 +157,10 @@ impl Cluster {
     /// The current state of the cluster as seen from this node.
     pub fn status(&self) -> ClusterStatus {
         status(&self.context)
+    }
+
+    pub fn relay_status(&self) -> RelayStatus {
+        self.context.mesh.status()
     }
 
     /// Loads changed certificate files, for new links. `None`: nothing has changed.
@@ -319,6 +333,8 @@ fn spawn_tasks(
     let for_accept = Arc::clone(context);
     let accept = keep_running("accept", move || accept(Arc::clone(&for_accept)));
     let mut tasks = vec![tokio::spawn(membership), tokio::spawn(accept)];
+    let for_mesh = Arc::clone(context);
+    tasks.push(tokio::spawn(keep_running("mesh", move || mesh::run(Arc::clone(&for_mesh)))));
     for seed in &context.config.seeds {
         let (context, seed) = (Arc::clone(context), seed.clone());
         tasks.push(tokio::spawn(keep_running("seed", move || {

@@ -64,7 +64,9 @@ pub struct LinkLimits {
     pub events_queue_bytes_max: usize,
     /// Bytes queued on the sync lane.
     pub sync_queue_bytes_max: usize,
-    /// Links at once. In a larger cluster not all nodes reach each other.
+    /// Bytes of other nodes queued on a lane of a link; set by `cluster.relay_queue_bytes_max`. 0: this node does not relay.
+    pub relay_queue_bytes_max: usize,
+    /// Links at once. Further nodes are reached over relays.
     pub links_max: usize,
 }
 
@@ -102,6 +104,7 @@ impl Default for LinkLimits {
             control_queue_bytes_max: 8 << 20,
             events_queue_bytes_max: 16 << 20,
             sync_queue_bytes_max: 8 << 20,
+            relay_queue_bytes_max: 32 << 20,
             links_max: 256,
         }
     }

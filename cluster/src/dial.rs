@@ -34,6 +34,7 @@ pub(crate) async fn member(context: Arc<Context>, id: NodeId) {
         } else if !context.links.is_linked(id) {
             match attempt(&context, known.member.addr).await {
                 Attempt::Ran(_, Ended::WasUp) => pause.reset(),
+                _ if context.mesh.is_relayed(id) => sleep(LOOK_AGAIN).await,
                 _ => pause.wait().await,
             }
         }

@@ -2,6 +2,7 @@
 //! handles the frames, see [`PeerSink`].
 
 pub mod ca;
+mod circuit;
 mod cluster;
 pub mod config;
 mod credentials;
@@ -12,6 +13,8 @@ mod link;
 mod links;
 pub mod listener_ca;
 mod membership;
+mod mesh;
+mod peer_up;
 mod queue;
 mod sink;
 pub mod stats;
@@ -23,7 +26,7 @@ pub use cluster::{Cluster, HANDSHAKES_MAX, StartError};
 pub use config::{ClusterConfig, DEFAULT_PORT, LinkLimits};
 pub use duplicate_identity::{DUPLICATES_MAX, DuplicateIdentity};
 pub use sink::{BoxFuture, LinkFull, LinkHandle, LinkQuality, PeerInfo, PeerSink};
-pub use stats::{ClusterStatus, CounterStatus, LaneStatus, MemberStatus};
+pub use stats::{ClusterStatus, CounterStatus, LaneStatus, MemberStatus, RelayStatus};
 pub use tls::{TlsError, validity_s};
 
 /// Eight random bytes from the operating system's generator.

@@ -6,13 +6,13 @@
 //! ```
 //! The dialled side admits first and opens its streams; for the dialler this is the welcome.
 
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use outpost_membership::Lane;
 use outpost_membership::wire::{self, FrameError, HEADER_BYTES, Header};
+use outpost_mesh::{BUNDLE, DIRECT, Hop, MeshError, Packer, SIGNAL, Signal, Unpacker};
 use quinn::{Connection, RecvStream, SendStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -21,6 +21,8 @@ use crate::cluster::Context;
 use crate::duplicate_identity;
 use crate::links::new_one_wins;
 use crate::membership::Gossip;
+use crate::mesh;
+use crate::peer_up::{self, PeerUp};
 use crate::sink::{
     CLOSED_BAD_FRAME, CLOSED_BY_NODE, CLOSED_DUPLICATE, CLOSED_NOT_A_NODE, CLOSED_SELF, LinkHandle,
     PeerInfo,
@@ -57,6 +59,7 @@ pub(crate) async fn run(context: Arc<Context>, connection: Connection, dialled: 
         certificate_expires_s: identity.not_after_s,
         dialled,
         legacy: tls::protocol(&connection).as_deref() != Some(tls::ALPN_LINK),
+        relay: None,
     };
     if peer.id == context.id {
         connection.close(CLOSED_SELF, b"that is me");
@@ -104,11 +107,13 @@ pub(crate) async fn run(context: Arc<Context>, connection: Connection, dialled: 
     let _ = link.queue(Lane::Control).push(context.duplicates.introduction()); // an empty queue takes it
     let _up = Up::begin(&context, &link);
     drop(under_way);
+    let _in_mesh = mesh::add_link(&context, &link);
+    let _peer_up = PeerUp::begin(&context, &link).await;
     carry(&context, &link, streams, incoming).await;
     Ended::WasUp
 }
 
-/// While this exists, the link is in the table and reported to the node; `drop` also runs after a panic.
+/// While this exists, the link is in the table; `drop` also runs after a panic.
 struct Up {
     context: Arc<Context>,
     link: LinkHandle,
@@ -120,10 +125,8 @@ impl Up {
         tracing::info!(peer = %peer.name, addr = %peer.addr, dialled = peer.dialled, "link is up");
         bump(&context.counters.links_opened);
         context.links.set(peer.id, Some(link.clone()));
-        let up = Self { context: Arc::clone(context), link: link.clone() };
-        context.sink.peer_up(peer.clone(), link.clone());
         context.gossip(Gossip::LinkUp(peer.id));
-        up
+        Self { context: Arc::clone(context), link: link.clone() }
     }
 }
 
@@ -135,14 +138,10 @@ impl Drop for Up {
             .close_reason()
             .map_or_else(|| "its task ended".to_owned(), |reason| reason.to_string());
         connection.close(CLOSED_BY_NODE, b"the link's task ended");
-        self.link.close_queues();
+        self.link.close_flow(DIRECT);
         self.context.links.set(peer.id, None);
         bump(&self.context.counters.links_lost);
         tracing::info!(peer = %peer.name, %why, "link is down");
-        let sink = &self.context.sink;
-        if std::panic::catch_unwind(AssertUnwindSafe(|| sink.peer_down(peer.id))).is_err() {
-            tracing::error!(peer = %peer.name, "the node panicked while handling the end of a link");
-        }
     }
 }
 
@@ -201,50 +200,76 @@ async fn carry(
 }
 
 async fn write_lane(link: LinkHandle, lane: Lane, mut stream: SendStream) {
-    while let Some((bytes, frames)) = link.queue(lane).next().await {
+    let (queue, mut packer, began) = (link.queue(lane), Packer::default(), Instant::now());
+    loop {
+        let frames = queue.next().await;
+        let has_circuits = queue.lock().has_circuits();
+        let bytes = packer.pack(&frames, has_circuits, began.elapsed().as_millis() as u64);
         let length = bytes.len();
         if stream.write_chunk(bytes).await.is_err() {
             return;
         }
-        link.shared().counters.sent(lane).count(length, frames);
-        link.queue(lane).written(length);
+        link.counters().sent(lane).count(length, frames.len() as u64);
     }
 }
 
 async fn read_lane(context: Arc<Context>, link: LinkHandle, mut stream: RecvStream) {
     let Some(lane) = lane_of(&mut stream).await else { return };
-    let mut stream = FrameReader { stream, buffer: BytesMut::new() };
-    loop {
-        let (header, body) = match stream.next().await {
-            Ok(Some(next)) => next,
-            Ok(None) => return,
-            Err(error) => return bad_frame(&context, &link, lane, &error),
-        };
-        link.shared().counters.received(lane).count(HEADER_BYTES + body.len(), 1);
-        if duplicate_identity::take_frame(&context, &link, header, &body) {
-            continue;
-        }
-        match wire::decode_body(header, &body) {
-            Ok(Some(frame)) if frame.lane().on_link(link.peer().legacy) == lane => {
-                context.sink.frame(link.peer().id, frame).await
-            }
-            Ok(None) => {
-                tracing::debug!(peer = %link.peer().name, kind = header.kind, "skipped a frame newer than this node")
-            }
-            Ok(Some(_)) => {
-                return bad_frame(
-                    &context,
-                    &link,
-                    lane,
-                    &FrameError::Invalid { kind: header.kind, field: "lane" },
-                );
-            }
-            Err(error) => return bad_frame(&context, &link, lane, &error),
-        }
+    let stream = FrameReader { stream, buffer: BytesMut::new() };
+    if let Err(error) = read_frames(&context, &link, lane, stream).await {
+        bad_frame(&context, &link, lane, &error);
     }
 }
 
-fn bad_frame(context: &Context, link: &LinkHandle, lane: Lane, error: &FrameError) {
+async fn read_frames(
+    context: &Arc<Context>,
+    link: &LinkHandle,
+    lane: Lane,
+    mut stream: FrameReader,
+) -> Result<(), MeshError> {
+    let (received, mut unpacker) = (link.counters().received(lane), Unpacker::default());
+    while let Some((header, body)) = stream.next().await? {
+        received.count(HEADER_BYTES + body.len(), u64::from(header.kind != BUNDLE));
+        if header.kind != BUNDLE {
+            take_frame(context, link, lane, header, &body).await?;
+            continue;
+        }
+        for item in unpacker.unpack(&body)? {
+            let (label, frame) = item?;
+            received.count(0, 1);
+            if label != DIRECT {
+                mesh::switch(context, Hop { link: link.peer().id, label }, lane, frame).await;
+            } else if !frame.is_empty() {
+                let (header, body) = wire::split(&frame)?;
+                take_frame(context, link, lane, header, &body).await?;
+            }
+            tokio::task::consume_budget().await;
+        }
+    }
+    Ok(())
+}
+
+/// Handles a frame of the neighbour itself.
+async fn take_frame(
+    context: &Arc<Context>,
+    link: &LinkHandle,
+    lane: Lane,
+    header: Header,
+    body: &Bytes,
+) -> Result<(), MeshError> {
+    if header.kind == SIGNAL {
+        let signal = Signal::decode(body)?;
+        return mesh::update(context, |mesh, now_ms| {
+            mesh.handle_signal(link.peer().id, signal, now_ms)
+        });
+    }
+    if duplicate_identity::take_frame(context, link, header, body) {
+        return Ok(());
+    }
+    Ok(peer_up::deliver(context, link, lane, header, body).await?)
+}
+
+fn bad_frame(context: &Context, link: &LinkHandle, lane: Lane, error: &MeshError) {
     bump(&context.counters.bad_frames);
     tracing::warn!(peer = %link.peer().name, lane = lane_name(lane), %error, "closed the link because of an invalid frame");
     link.shared().connection.close(CLOSED_BAD_FRAME, error.to_string().as_bytes());

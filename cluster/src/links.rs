@@ -24,6 +24,18 @@ pub(crate) struct Peer {
     pub(crate) name: String,
 }
 
+impl Peer {
+    fn new(name: &str) -> Self {
+        Self {
+            counters: Arc::default(),
+            link_lock: Arc::default(),
+            link: None,
+            since_wall_ms: wall_ms(),
+            name: name.to_owned(),
+        }
+    }
+}
+
 pub(crate) struct Links {
     peers: Mutex<BTreeMap<NodeId, Peer>>,
     /// Changes with each link that comes or goes.
@@ -108,14 +120,17 @@ impl Links {
         if (linked >= self.max && !is_linked) || (is_new && peers.len() >= PEERS_MAX) {
             return None;
         }
-        let peer = peers.entry(id).or_insert_with(|| Peer {
-            counters: Arc::default(),
-            link_lock: Arc::default(),
-            link: None,
-            since_wall_ms: wall_ms(),
-            name: name.to_owned(),
-        });
+        let peer = peers.entry(id).or_insert_with(|| Peer::new(name));
         Some((Arc::clone(&peer.counters), Arc::clone(&peer.link_lock)))
+    }
+
+    /// The counters of a relayed peer. Such peers leave half of the table to links.
+    pub(crate) fn counters(&self, id: NodeId, name: &str) -> Arc<PeerCounters> {
+        let mut peers = self.lock();
+        if peers.len() < PEERS_MAX / 2 {
+            peers.entry(id).or_insert_with(|| Peer::new(name));
+        }
+        peers.get(&id).map(|peer| Arc::clone(&peer.counters)).unwrap_or_default()
     }
 
     pub(crate) fn set(&self, id: NodeId, link: Option<LinkHandle>) {

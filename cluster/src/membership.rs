@@ -1,4 +1,6 @@
-//! Drives [`Swim`] with the clock and the datagrams of links, and starts a dial task for each new node.
+//! The members of the cluster. A node is alive while there is a route to it, and each new node gets a dial task.
+//!
+//! Legacy nodes have no routes. A passive [`Swim`] answers their probes, and exchanges names and addresses with them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -6,11 +8,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use outpost_membership::{Member, MemberState, Output, Swim, SwimConfig};
+use outpost_mesh::Route;
 use outpost_model::NodeId;
 use tokio::sync::mpsc;
 
 use crate::cluster::Context;
-use crate::links::wall_ms;
+use crate::links::{PEERS_MAX, wall_ms};
+use crate::mesh;
 use crate::stats::bump;
 
 /// Queued packets and events. When the queue is full, gossip is dropped, which it tolerates.
@@ -39,6 +43,9 @@ pub(crate) struct Known {
     pub(crate) member: Member,
     pub(crate) state: MemberState,
     pub(crate) since_wall_ms: u64,
+    /// The node has had a route, so routes decide its state.
+    pub(crate) routed: bool,
+    pub(crate) legacy: bool,
 }
 
 impl Members {
@@ -58,9 +65,44 @@ impl Members {
         *self.incarnation.lock().unwrap_or_else(PoisonError::into_inner) = incarnation;
     }
 
-    /// Records a member. `true` when it is new.
-    fn note(&self, member: Member, state: MemberState) -> bool {
-        self.lock().insert(member.id, Known { member, state, since_wall_ms: wall_ms() }).is_none()
+    /// Records a change of the route to a node. `true` when the node is new.
+    pub(crate) fn note_route(&self, id: NodeId, route: Option<&Route>) -> bool {
+        self.note(id, |former| {
+            let Some(Route { node, legacy, .. }) = route.cloned() else {
+                return Some(Known { state: MemberState::Down, ..former?.clone() });
+            };
+            Some(Known {
+                member: node,
+                state: MemberState::Alive,
+                since_wall_ms: 0,
+                routed: true,
+                legacy,
+            })
+        })
+    }
+
+    /// Records gossip about a node. `true` when the node is new.
+    fn note_gossip(&self, member: Member, state: MemberState) -> bool {
+        self.note(member.id, |former| match former.filter(|former| former.routed) {
+            Some(former) => (member.incarnation > former.member.incarnation)
+                .then_some(Known { member, ..*former }),
+            None => Some(Known { member, state, since_wall_ms: 0, routed: false, legacy: false }),
+        })
+    }
+
+    fn note(&self, id: NodeId, change: impl FnOnce(Option<&Known>) -> Option<Known>) -> bool {
+        let mut members = self.lock();
+        let former = members.get(&id);
+        let has_room = former.is_some() || members.len() < PEERS_MAX;
+        let Some(mut known) = change(former).filter(|_| has_room) else { return false };
+        if let Some(former) = former.filter(|former| former.state == known.state) {
+            known.since_wall_ms = former.since_wall_ms;
+        } else {
+            known.since_wall_ms = wall_ms();
+            let Known { member, state, .. } = &known;
+            tracing::info!(node = %member.name, addr = %member.addr, ?state, incarnation = member.incarnation, "membership");
+        }
+        members.insert(id, known).is_none()
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<NodeId, Known>> {
@@ -79,7 +121,8 @@ pub(crate) async fn run(
     let now_ms = || began.elapsed().as_millis() as u64;
     let incarnation = incarnation.max(context.members.incarnation().saturating_add(1));
     let me = Member::new(&context.config.name, context.advertised, incarnation);
-    let mut swim = Swim::new(me, SwimConfig::default(), crate::random_u64());
+    let mut swim =
+        Swim::new(me, SwimConfig { passive: true, ..SwimConfig::default() }, crate::random_u64());
     context.links.lock().keys().for_each(|peer| swim.announce_to(*peer, now_ms()));
     carry_out(&context, &mut swim);
     loop {
@@ -114,11 +157,10 @@ fn carry_out(context: &Arc<Context>, swim: &mut Swim) {
                 }
             }
             Output::Change { member, state } => {
-                tracing::info!(node = %member.name, addr = %member.addr, ?state, incarnation = member.incarnation, "membership");
-                let id = member.id;
-                if context.members.note(member, state) {
-                    context.dial_member(id);
+                if context.members.note_gossip(member.clone(), state) {
+                    context.dial_member(member.id);
                 }
+                mesh::update(context, |mesh, _| mesh.describe_legacy(member));
             }
         }
     }

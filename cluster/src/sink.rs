@@ -10,10 +10,12 @@ use std::time::Duration;
 
 use outpost_membership::wire;
 use outpost_membership::{Lane, PeerFrame};
+use outpost_mesh::{BUNDLED_FRAME_BYTES_MAX, DIRECT, Label, Refused, SendQueue};
 use outpost_model::NodeId;
 
+use crate::circuit::CircuitEnd;
 use crate::config::LinkLimits;
-use crate::queue::{LaneQueue, Refused};
+use crate::queue::LaneQueue;
 use crate::stats::{LANES, PeerCounters, lane_index, lane_name};
 
 /// The future returned by [`PeerSink::frame`].
@@ -46,6 +48,8 @@ pub struct PeerInfo {
     pub dialled: bool,
     /// The peer has link protocol 1 only. It skips frames of protocol 2, so it must not be sent any.
     pub legacy: bool,
+    /// The first relay, when the peer is reached over a circuit. Address and certificate are the relay's then.
+    pub relay: Option<String>,
 }
 
 /// A frame was not accepted by a link.
@@ -58,7 +62,7 @@ pub enum LinkFull {
     #[error("the link is down")]
     Closed,
     /// The frame exceeds the size limit.
-    #[error("the frame is larger than {} bytes", wire::BODY_BYTES_MAX)]
+    #[error("the frame is larger than {} bytes", BUNDLED_FRAME_BYTES_MAX)]
     TooLarge,
 }
 
@@ -75,9 +79,9 @@ pub struct LinkQuality {
     pub window_bytes: u64,
 }
 
-/// The sending side of a link. Clones share the link.
+/// The sending side of a link, or of a circuit that begins with this link. Clones share it.
 #[derive(Clone)]
-pub struct LinkHandle(Arc<LinkShared>);
+pub struct LinkHandle(Arc<LinkShared>, Option<Arc<CircuitEnd>>);
 
 pub(crate) struct LinkShared {
     pub(crate) peer: PeerInfo,
@@ -96,14 +100,15 @@ impl LinkHandle {
         limits: &LinkLimits,
     ) -> Self {
         let queues = LANES.map(|lane| {
-            LaneQueue::new(match lane {
+            let bytes_max = match lane {
                 Lane::Control => limits.control_queue_bytes_max,
                 Lane::Events | Lane::Express => limits.events_queue_bytes_max,
                 Lane::Sync => limits.sync_queue_bytes_max,
-            })
+            };
+            LaneQueue::new(SendQueue::new(bytes_max, limits.relay_queue_bytes_max))
         });
         let process = AtomicU64::new(0);
-        Self(Arc::new(LinkShared { peer, connection, counters, process, queues }))
+        Self(Arc::new(LinkShared { peer, connection, counters, process, queues }), None)
     }
 
     /// Queues a frame in its lane. Never waits.
@@ -117,21 +122,29 @@ impl LinkHandle {
     pub fn try_send(&self, frame: PeerFrame) -> Result<(), LinkFull> {
         let bytes = wire::encode(&frame).map_err(|_| LinkFull::TooLarge)?;
         let lane = frame.lane().on_link(self.peer().legacy);
-        self.queue(lane).push(bytes).map_err(|refused| match refused {
+        let length = bytes.len();
+        if length > BUNDLED_FRAME_BYTES_MAX {
+            return Err(LinkFull::TooLarge);
+        }
+        self.queue(lane).push_to(self.label(), bytes).map_err(|refused| match refused {
             Refused::Closed => LinkFull::Closed,
             Refused::Full => {
-                self.0.counters.refused_full.fetch_add(1, Ordering::Relaxed);
+                self.counters().refused_full.fetch_add(1, Ordering::Relaxed);
                 LinkFull::Full(lane)
             }
-        })
+        })?;
+        if let Some(circuit) = &self.1 {
+            circuit.counters.sent(lane).count(length, 1);
+        }
+        Ok(())
     }
 
     /// Bytes of a lane that are not written yet.
     pub fn queued_bytes(&self, lane: Lane) -> usize {
-        self.queue(lane).bytes()
+        self.queue(lane).lock().bytes(self.label())
     }
 
-    /// Current measurements.
+    /// Current measurements; for a circuit those of its first link.
     pub fn quality(&self) -> LinkQuality {
         let path = self.0.connection.stats().path;
         LinkQuality {
@@ -144,13 +157,18 @@ impl LinkHandle {
 
     /// Closes the link. It is reopened after the usual pause.
     pub fn close(&self, why: &str) {
+        if let Some(circuit) = &self.1 {
+            tracing::info!(peer = %circuit.peer.name, %why, "closing the circuit");
+            self.close_flow(circuit.label);
+            return circuit.closed.notify_one();
+        }
         let why = why.as_bytes();
         self.0.connection.close(CLOSED_BY_NODE, &why[..why.len().min(200)]);
     }
 
     /// The peer.
     pub fn peer(&self) -> &PeerInfo {
-        &self.0.peer
+        self.1.as_ref().map_or(&self.0.peer, |circuit| &circuit.peer)
     }
 
     pub(crate) fn queue(&self, lane: Lane) -> &LaneQueue {
@@ -161,14 +179,39 @@ impl LinkHandle {
         &self.0
     }
 
-    pub(crate) fn close_queues(&self) {
-        self.0.queues.iter().for_each(LaneQueue::close);
+    pub(crate) fn with_circuit(&self, end: Arc<CircuitEnd>) -> Self {
+        Self(Arc::clone(&self.0), Some(end))
+    }
+
+    pub(crate) fn circuit(&self) -> Option<&Arc<CircuitEnd>> {
+        self.1.as_ref()
+    }
+
+    pub(crate) fn counters(&self) -> &PeerCounters {
+        self.1.as_ref().map_or(&self.0.counters, |circuit| &circuit.counters)
+    }
+
+    pub(crate) fn open_flow(&self, label: Label, forwarded: bool) {
+        self.0.queues.iter().for_each(|queue| queue.lock().open(label, forwarded));
+    }
+
+    /// See [`SendQueue::close`].
+    pub(crate) fn close_flow(&self, label: Label) -> usize {
+        self.0.queues.iter().map(|queue| queue.lock().close(label)).sum()
+    }
+
+    pub(crate) fn forwarded_bytes(&self) -> usize {
+        self.0.queues.iter().map(|queue| queue.lock().forwarded_bytes()).sum()
+    }
+
+    fn label(&self) -> Label {
+        self.1.as_ref().map_or(DIRECT, |circuit| circuit.label)
     }
 }
 
 impl fmt::Debug for LinkHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("LinkHandle").field(&self.0.peer).finish()
+        f.debug_tuple("LinkHandle").field(self.peer()).finish()
     }
 }
 

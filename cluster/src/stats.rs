@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use outpost_membership::Lane;
+use outpost_model::{Meter, Observe};
 use serde::Serialize;
 
 use crate::duplicate_identity::DuplicateIdentity;
@@ -111,6 +112,34 @@ pub struct ClusterStatus {
     pub refused_duplicates: u64,
     /// Counters since the start.
     pub counters: CounterStatus,
+}
+
+/// Figures of circuits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct RelayStatus {
+    /// Peers that this node reaches over relays.
+    pub circuits: usize,
+    pub circuits_refused_total: u64,
+    /// Circuits of other nodes that pass this one.
+    pub relay_circuits: usize,
+    pub relay_bytes_total: u64,
+    pub relay_queued_bytes: usize,
+    /// QoS 0 events dropped because a queue was full or their circuit closed.
+    pub relay_dropped_total: u64,
+    /// Circuits closed because a queue was full.
+    pub relay_overflows_total: u64,
+}
+
+impl Observe for RelayStatus {
+    fn observe(&self, meter: &mut dyn Meter) {
+        meter.record("cluster.circuits", self.circuits.into());
+        meter.record("cluster.circuits_refused_total", self.circuits_refused_total.into());
+        meter.record("cluster.relay_circuits", self.relay_circuits.into());
+        meter.record("cluster.relay_bytes_total", self.relay_bytes_total.into());
+        meter.record("cluster.relay_queued_bytes", self.relay_queued_bytes.into());
+        meter.record("cluster.relay_dropped_total", self.relay_dropped_total.into());
+        meter.record("cluster.relay_overflows_total", self.relay_overflows_total.into());
+    }
 }
 
 /// One other node.

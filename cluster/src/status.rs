@@ -1,15 +1,24 @@
 //! Collects the status of the cluster for operators.
 
+use std::collections::BTreeMap;
+
 use outpost_membership::MemberState;
 use outpost_model::NodeId;
 
 use crate::cluster::Context;
+use crate::membership::Known;
+use crate::sink::LinkHandle;
 use crate::stats::{ClusterStatus, LANES, MemberStatus, PeerCounters};
 
 pub(crate) fn status(context: &Context) -> ClusterStatus {
     let mut members: Vec<MemberStatus> = Vec::new();
     let gossip = context.members.all();
+    // Read before the table of links is locked, because the mesh locks that table too.
+    let (mut relays, links) = paths(context, &gossip);
     let peers = context.links.lock();
+    // Only legacy nodes keep gossip current.
+    let has_gossip =
+        peers.values().filter_map(|peer| peer.link.as_ref()).any(|link| link.peer().legacy);
     let ids: std::collections::BTreeSet<NodeId> =
         gossip.keys().chain(peers.keys()).copied().collect();
     for id in ids {
@@ -28,19 +37,18 @@ pub(crate) fn status(context: &Context) -> ClusterStatus {
                 .unwrap_or_default(),
             id: id.to_string(),
             address: known.map(|k| k.member.addr),
-            state: match known.map(|k| k.state) {
+            state: match known.filter(|k| k.routed || has_gossip).map(|k| k.state) {
+                _ if link.is_some() => "alive",
                 Some(MemberState::Alive) => "alive",
                 Some(MemberState::Suspect) => "suspect",
-                Some(MemberState::Down) => "down",
-                None if link.is_some() => "alive",
-                None => "down",
+                Some(MemberState::Down) | None => "down",
             },
             incarnation: known.map_or(0, |k| k.member.incarnation),
             linked: link.is_some(),
-            reachable: link.is_some(),
-            via: Vec::new(),
-            legacy: link.is_some_and(|link| link.peer().legacy),
-            relay_queued_bytes: 0,
+            reachable: link.is_some() || relays.contains_key(&id),
+            via: relays.remove(&id).unwrap_or_default(),
+            legacy: link.map_or(known.is_some_and(|k| k.legacy), |link| link.peer().legacy),
+            relay_queued_bytes: link.map_or(0, LinkHandle::forwarded_bytes),
             rtt_ms: link.map(|link| link.shared().connection.rtt().as_secs_f64() * 1_000.0),
             since_wall_ms: since.into_iter().flatten().max().unwrap_or(0),
             lanes,
@@ -51,8 +59,6 @@ pub(crate) fn status(context: &Context) -> ClusterStatus {
     drop(peers);
     let current = context.credentials.now();
     members.sort_by(|a, b| a.name.cmp(&b.name));
-    let linked = members.iter().filter(|member| member.linked);
-    let links = linked.map(|member| [context.config.name.clone(), member.name.clone()]).collect();
     ClusterStatus {
         cluster: context.config.cluster.clone(),
         name: context.config.name.clone(),
@@ -67,4 +73,23 @@ pub(crate) fn status(context: &Context) -> ClusterStatus {
         refused_duplicates: context.duplicates.refused(),
         counters: context.counters.status(),
     }
+}
+
+/// The relays of each open circuit, and the known links, by name.
+fn paths(
+    context: &Context,
+    members: &BTreeMap<NodeId, Known>,
+) -> (BTreeMap<NodeId, Vec<String>>, Vec<[String; 2]>) {
+    let name = |id: &NodeId| match members.get(id) {
+        Some(known) => known.member.name.clone(),
+        None if *id == context.id => context.config.name.clone(),
+        None => {
+            context.links.get(*id).map_or_else(|| id.to_string(), |link| link.peer().name.clone())
+        }
+    };
+    context.mesh.read(|mesh| {
+        let relays = |id: &NodeId| Some((*id, mesh.circuit_to(*id)?.1.iter().map(name).collect()));
+        let links = mesh.links().iter().map(|(a, b)| [name(a), name(b)]).collect();
+        (members.keys().filter_map(relays).collect(), links)
+    })
 }

@@ -57,6 +57,8 @@ pub enum MemberState {
 /// Timing of the protocol.
 #[derive(Debug, Clone)]
 pub struct SwimConfig {
+    /// Never probes or announces by the clock, so an idle cluster is silent. Probes of other nodes are answered.
+    pub passive: bool,
     /// One node is probed each period. Lower: failures are noticed sooner, with more packets.
     pub probe_period_ms: u64,
     /// Wait for an answer before other nodes probe too. Must be below the period. Too low: slow links look like
@@ -75,6 +77,7 @@ pub struct SwimConfig {
 impl Default for SwimConfig {
     fn default() -> Self {
         Self {
+            passive: false,
             probe_period_ms: 1_000,
             probe_rtt_ms: 500,
             suspect_ms: 3_000,
@@ -360,6 +363,11 @@ impl Swim {
 
     fn collect_timers(&mut self) {
         while let Some((after, timer)) = self.runtime.to_schedule() {
+            if self.config.passive
+                && matches!(timer, Timer::ProbeRandomMember(_) | Timer::PeriodicAnnounce(_))
+            {
+                continue;
+            }
             self.timer_count += 1;
             self.timers.insert((self.now_ms + after.as_millis() as u64, self.timer_count), timer);
         }

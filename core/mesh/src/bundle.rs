@@ -26,8 +26,6 @@ pub const RECENT_BYTES_MAX: usize = 4 << 20;
 const RECENT_MS: u64 = 30_000;
 /// Memory of a remembered frame besides its bytes.
 const RECENT_OVERHEAD: usize = 128;
-/// A repeated frame may differ in its header and first number: each node numbers retained messages in its own feed.
-const HEAD_BYTES: usize = HEADER_BYTES + 9;
 
 #[derive(SchemaWrite, SchemaRead)]
 struct Body<'a> {
@@ -37,11 +35,12 @@ struct Body<'a> {
 }
 
 #[derive(SchemaWrite, SchemaRead)]
-struct Item<'a> {
-    label: u64,
-    /// 0: `bytes` is a new frame. Otherwise the frame is this far back, and `bytes` replaces its beginning.
-    back: u64,
-    bytes: &'a [u8],
+enum Item<'a> {
+    New(Label, &'a [u8]),
+    /// The frame that is this far back among the new ones.
+    Repeat(Label, u64),
+    /// Likewise, with other bytes before its [`key`].
+    Renumbered(Label, u64, &'a [u8]),
 }
 
 /// The sending end of a lane.
@@ -49,7 +48,7 @@ struct Item<'a> {
 pub struct Packer {
     recent: Recent,
     /// The number of each recent frame and the time of its last use, by [`key`].
-    index: HashMap<(usize, Bytes), (u64, u64)>,
+    index: HashMap<Bytes, (u64, u64)>,
     /// New frames so far.
     count: u64,
 }
@@ -88,14 +87,15 @@ impl Packer {
         if let Some((number, used_ms)) = self.index.get_mut(&key) {
             *used_ms = now_ms;
             let back = self.count - *number;
-            let head = &frame[..key.0];
-            let is_equal = self.recent.back(back).is_some_and(|old| old.starts_with(head));
-            return Item { label, back, bytes: if is_equal { &[] } else { head } };
+            if self.recent.back(back) == Some(frame) {
+                return Item::Repeat(label, back);
+            }
+            return Item::Renumbered(label, back, &frame[..frame.len() - key.len()]);
         }
         self.index.insert(key, (self.count, now_ms));
         self.count += 1;
         self.recent.push(frame.clone(), |old| _ = self.index.remove(&self::key(old)));
-        Item { label, back: 0, bytes: frame }
+        Item::New(label, frame)
     }
 
     fn expire(&mut self, now_ms: u64) -> u64 {
@@ -111,10 +111,18 @@ impl Packer {
     }
 }
 
-/// The length of the beginning that may differ, and the rest of the frame.
-fn key(frame: &Bytes) -> (usize, Bytes) {
-    let head = if frame.len() > 2 * HEAD_BYTES { HEAD_BYTES } else { 0 };
-    (head, frame.slice(head..))
+/// The part of a frame that must repeat. Header and first number may differ, because a message has different numbers for
+/// different peers. Short frames repeat as a whole.
+fn key(frame: &Bytes) -> Bytes {
+    let number = match frame.get(HEADER_BYTES) {
+        _ if frame.len() < 32 => return frame.clone(),
+        // Marks of variable-length integers.
+        Some(251) => 3,
+        Some(252) => 5,
+        Some(253) => 9,
+        _ => 1,
+    };
+    frame.slice(HEADER_BYTES + number..)
 }
 
 impl Unpacker {
@@ -130,23 +138,27 @@ impl Unpacker {
             while item.is_none() && forget > 0 && self.recent.pop().is_some() {
                 forget -= 1;
             }
-            item.map(|item| Ok((item.label, self.frame(&item)?)))
+            item.map(|item| self.frame(&item))
         }))
     }
 
-    fn frame(&mut self, item: &Item<'_>) -> Result<Bytes, MeshError> {
-        if item.bytes.len() > BUNDLED_FRAME_BYTES_MAX {
+    fn frame(&mut self, item: &Item<'_>) -> Result<(Label, Bytes), MeshError> {
+        let old = |back| self.recent.back(back).ok_or(MeshError::Invalid("reference"));
+        let (label, frame) = match *item {
+            // A copy, so that a waiting frame does not keep its whole bundle in memory.
+            Item::New(label, bytes) => (label, Bytes::copy_from_slice(bytes)),
+            Item::Repeat(label, back) => (label, old(back)?.clone()),
+            Item::Renumbered(label, back, head) => {
+                (label, [head, &key(old(back)?)].concat().into())
+            }
+        };
+        if frame.len() > BUNDLED_FRAME_BYTES_MAX {
             return Err(MeshError::Invalid("length"));
         }
-        if item.back == 0 {
-            // A copy, so that a waiting frame does not keep its whole bundle in memory.
-            let frame = Bytes::copy_from_slice(item.bytes);
+        if let Item::New(..) = item {
             self.recent.push(frame.clone(), |_| {});
-            return Ok(frame);
         }
-        let old = self.recent.back(item.back).ok_or(MeshError::Invalid("reference"))?;
-        let rest = old.get(item.bytes.len()..).ok_or(MeshError::Invalid("reference"))?;
-        Ok(if item.bytes.is_empty() { old.clone() } else { [item.bytes, rest].concat().into() })
+        Ok((label, frame))
     }
 }
 
@@ -197,7 +209,7 @@ mod tests {
 
     fn frame(head: u8, fill: u8, length: usize) -> Bytes {
         let mut frame = vec![fill; length];
-        frame.iter_mut().take(HEAD_BYTES).for_each(|byte| *byte = head);
+        frame.iter_mut().take(HEADER_BYTES + 1).for_each(|byte| *byte = head);
         frame.into()
     }
 
@@ -214,7 +226,7 @@ mod tests {
     fn a_frame_with_another_number_is_a_reference_until_it_is_forgotten() {
         let mut lane = Lane::default();
         lane.send(&[(1, frame(1, 2, 1_000))], 0);
-        assert_eq!(lane.send(&[(2, frame(9, 2, 1_000))], 0), 30);
+        assert_eq!(lane.send(&[(2, frame(9, 2, 1_000))], 0), 23);
         lane.send(&[(1, Bytes::new())], RECENT_MS + 1);
         assert!(lane.send(&[(3, frame(1, 2, 1_000))], RECENT_MS + 1) > 1_000);
     }
@@ -235,7 +247,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn frames_arrive_as_sent(bundles in vec((0..20_000u64, vec((0..4u64, 0..2u8, 0..2u8, 0..70usize), 0..20)), 0..20)) {
+        fn frames_arrive_as_sent(bundles in vec((0..20_000u64, vec((0..4u64, 250..=254u8, 250..252u8, 0..70usize), 0..20)), 0..20)) {
             let (mut lane, mut now_ms) = (Lane::default(), 0);
             for (pause_ms, items) in bundles {
                 now_ms += pause_ms;

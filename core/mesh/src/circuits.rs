@@ -74,8 +74,8 @@ impl Circuits {
         self.links.get_mut(&hop.link)?.next.remove(&hop.label)
     }
 
-    pub(crate) fn remove_link(&mut self, link: NodeId) -> Vec<Next> {
-        self.links.remove(&link).unwrap_or_default().next.into_values().collect()
+    pub(crate) fn remove_link(&mut self, link: NodeId) -> BTreeMap<Label, Next> {
+        self.links.remove(&link).unwrap_or_default().next
     }
 
     pub(crate) fn hops(&self) -> usize {

@@ -101,7 +101,8 @@ impl Mesh {
     pub fn handle_link_down(&mut self, node: NodeId, now_ms: u64) {
         self.routes.link_down(node);
         self.routes_changed = true;
-        for next in self.circuits.remove_link(node) {
+        for (label, next) in self.circuits.remove_link(node) {
+            self.outputs.push_back(Output::HopClosed(Hop { link: node, label }));
             self.close_onward(next, now_ms);
         }
         self.want(node, now_ms);

@@ -38,6 +38,14 @@ pub enum LinkUser {
     Hub,
 }
 
+/// A link or circuit that has come up.
+#[derive(Debug, Clone, Copy)]
+pub struct NewLink {
+    /// For [`Links::attach`].
+    pub number: u64,
+    pub relayed: bool,
+}
+
 /// The open links, by peer.
 ///
 /// A sender that still means an old link must not send on the next one. Frames were lost with the old link, and the
@@ -144,7 +152,7 @@ impl Links {
 }
 
 enum Change {
-    Up(NodeId, u64, watch::Sender<bool>),
+    Up(NodeId, NewLink, watch::Sender<bool>),
     Down(NodeId),
 }
 
@@ -187,10 +195,15 @@ impl NodeSink {
 
 impl PeerSink for NodeSink {
     fn peer_up(&self, peer: PeerInfo, link: LinkHandle) {
-        info!("link to {} ({}) is up", peer.name, peer.addr);
+        if let Some(relay) = &peer.relay {
+            info!("link to {} over {relay} is up", peer.name);
+        } else {
+            info!("link to {} ({}) is up", peer.name, peer.addr);
+        }
         let (sender, known) = watch::channel(false);
         let number = self.links.0.up.lock().begin(peer.id, link.clone(), known);
-        if self.changes.try_send(Change::Up(peer.id, number, sender)).is_err() {
+        let new = NewLink { number, relayed: peer.relay.is_some() };
+        if self.changes.try_send(Change::Up(peer.id, new, sender)).is_err() {
             link.close("too many links changed at once");
         }
     }

@@ -143,6 +143,9 @@ pub(crate) fn link_config(config: &Config, clock: &CertificateClock) -> Option<C
         ca_key: cluster.ca_key.clone(),
         lossy_links: cluster.lossy_links,
         clock: Arc::new(clock.clone()),
-        limits: outpost_cluster::LinkLimits::default(),
+        limits: outpost_cluster::LinkLimits {
+            relay_queue_bytes_max: if cluster.relay { cluster.relay_queue_bytes_max } else { 0 },
+            ..outpost_cluster::LinkLimits::default()
+        },
     })
 }

@@ -224,6 +224,13 @@ section! {
         /// follows the arrival of packets and not their loss (BBR instead of CUBIC). On a shared link such traffic
         /// takes more than its share.
         pub lossy_links: bool = false;
+        /// Forwards the traffic of nodes that have no link to each other. Turn it off at a site with a metered line and
+        /// several links; the site still uses other nodes as relays.
+        pub relay: bool = true;
+        /// Bytes of other nodes that wait in memory for one lane of one link. Beyond this the busiest origin has to send
+        /// again, and its QoS 0 is dropped. Metrics: `outpost_cluster_relay_queued_bytes`,
+        /// `outpost_cluster_relay_overflows_total`, `outpost_cluster_relay_dropped_total`.
+        pub relay_queue_bytes_max: usize = 32 << 20, if Range(16 << 20, 1 << 30);
     }
 }
 

@@ -20,6 +20,7 @@ use tokio::io::DuplexStream;
 use tokio::sync::{mpsc, oneshot};
 
 use super::fair_turns::TurnStats;
+use crate::cluster::links::NewLink;
 use crate::listen::Listening;
 use crate::listen::connection_limits::Permit;
 
@@ -45,7 +46,7 @@ pub enum Command {
     /// From a service: it has started anew. Earlier requests stay unanswered.
     ServiceStarted(Service, oneshot::Sender<()>),
     /// From a link: it is up. The number names the link.
-    PeerUp(NodeId, u64),
+    PeerUp(NodeId, NewLink),
     /// From a link: it is down.
     PeerDown(NodeId),
     /// From a link: a frame arrived.

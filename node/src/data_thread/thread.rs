@@ -499,8 +499,8 @@ impl DataThread {
                 let _ = done.send(());
             }
             Command::PeerUp(peer, link) => {
-                self.ports.peer_up(peer, link);
-                self.shard.borrow_mut().peer_up(peer, now);
+                self.ports.peer_up(peer, link.number);
+                self.shard.borrow_mut().peer_reached(peer, link.relayed, now);
             }
             Command::PeerDown(peer) => self.shard.borrow_mut().peer_down(peer, now),
             Command::PeerFrame(peer, frame) => {

@@ -9,6 +9,7 @@ use outpost_shadow::{Entry, Home, HubStats, Reason, RequestKind, ShadowKey};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::cluster::links::NewLink;
 use crate::data_thread::Request;
 
 /// The answer to an HTTP request: status and body.
@@ -53,7 +54,7 @@ pub enum ShadowCommand {
     /// From HTTP: the peers whose frames are ignored.
     Quarantined(oneshot::Sender<Vec<Unheard>>),
     /// From links: a link is up. The number names the link.
-    PeerUp(NodeId, u64),
+    PeerUp(NodeId, NewLink),
     /// From links: a peer's time, milliseconds since 1970.
     PeerClock(NodeId, u64),
     /// From the node itself: the wall clock was set.

@@ -206,9 +206,9 @@ impl HubThread {
                 let _ = reply.send(hub.quarantined(now).map(unheard).collect());
             }
             ShadowCommand::PeerUp(peer, link) => {
-                self.spec.links.attach(LinkUser::Hub, peer, link);
+                self.spec.links.attach(LinkUser::Hub, peer, link.number);
                 hub.set_store_id(self.spec.handle.store_id(), now);
-                hub.peer_up(peer, now);
+                hub.peer_reached(peer, link.relayed, now);
                 self.measure(peer);
             }
             ShadowCommand::PeerClock(peer, ms) => hub.peer_clock(peer, ms, now),

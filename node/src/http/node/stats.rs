@@ -17,6 +17,9 @@ impl NodeBackend {
         shard.observe(&mut tree);
         hub.observe(&mut tree);
         self.data_thread.observe(&mut tree);
+        if let Some(cluster) = self.cluster.running() {
+            cluster.relay_status().observe(&mut tree);
+        }
         for feature in &*self.features {
             feature.observe(&mut tree).await;
         }
