@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use outpost_simulations::{Mutant, Options, run};
 
-/// Runs three nodes under one virtual clock, with faults drawn from a seed, and checks what they promise.
+/// Runs a cluster under one virtual clock, with faults drawn from a seed, and checks what they promise.
 #[derive(Debug, Parser)]
 #[command(name = "cargo sim", version)]
 struct Arguments {
@@ -22,6 +22,12 @@ struct Arguments {
     /// Put disks back from backups, and copy them from node to node.
     #[arg(long)]
     restore: bool,
+    /// Let nodes relay. Seeds take turns: star, star with two centres, chain, ring, full mesh; 3 to 7 nodes.
+    #[arg(long)]
+    relay: bool,
+    /// Number of nodes.
+    #[arg(long, value_parser = clap::value_parser!(u8).range(3..=100))]
+    nodes: Option<u8>,
     /// Print everything that happens.
     #[arg(long)]
     trace: bool,
@@ -44,8 +50,8 @@ fn main() -> ExitCode {
         }
         return ExitCode::from(2);
     };
-    let Arguments { trace, roam, restore, .. } = arguments;
-    let options = Options { trace, roam, restore, mutant };
+    let Arguments { trace, roam, restore, relay, nodes, .. } = arguments;
+    let options = Options { trace, roam, restore, relay, nodes: nodes.map(usize::from), mutant };
     let (from, to) = match arguments.replay {
         Some(seed) => (seed, seed + 1),
         None => arguments.seeds,
@@ -125,7 +131,9 @@ fn command(seed: u64, arguments: &Arguments) -> String {
         arguments.mutant.as_ref().map_or_else(String::new, |name| format!(" --mutant {name}"));
     let roam = if arguments.roam { " --roam" } else { "" };
     let restore = if arguments.restore { " --restore" } else { "" };
-    format!("cargo sim --replay {seed} --trace{roam}{restore}{mutant}")
+    let relay = if arguments.relay { " --relay" } else { "" };
+    let nodes = arguments.nodes.map_or_else(String::new, |nodes| format!(" --nodes {nodes}"));
+    format!("cargo sim --replay {seed} --trace{roam}{restore}{relay}{nodes}{mutant}")
 }
 
 fn mutant_of(name: Option<&str>) -> Result<Option<Mutant>, ()> {

@@ -8,7 +8,7 @@ use crate::clock::{MS, Micros, SECOND};
 use crate::links::IDLE_TIMEOUT;
 use crate::node::Node;
 use crate::random::Random;
-use crate::world::{Happening, NODES, Undo, World};
+use crate::world::{Happening, Undo, World};
 
 /// Largest wall clock error. Two nodes then differ by less than the minute at which stamps are
 /// refused.
@@ -124,14 +124,20 @@ impl World {
 
     pub(crate) fn fault(&mut self) {
         let kind = self.faults.draw();
-        let node = self.faults.random.index(NODES);
-        let peer = (node + 1 + self.faults.random.index(NODES - 1)) % NODES;
+        let node = self.faults.random.index(self.topology.nodes);
+        let peer =
+            (node + 1 + self.faults.random.index(self.topology.nodes - 1)) % self.topology.nodes;
+        let peer = self.neighbour_or(node, peer);
         let client = self.faults.random.index(self.clients.len());
         let lasts = self.faults.random.range(50 * MS, 4 * SECOND);
         let at = self.clock.now();
         match kind {
             Kind::Crash => self.crash(node, "crash"),
             Kind::CrashAtAck => drop(self.faults.crash_at_ack.insert(node)),
+            Kind::BreakLink if !self.topology.has(node, peer) && self.link(node, peer) == 0 => {
+                self.history.fault(at, "extra link", || format!("{node} - {peer}"));
+                self.dial(node, peer);
+            }
             Kind::BreakLink => {
                 self.history.fault(at, "break link", || format!("{node} - {peer}"));
                 self.break_link(node, peer);
@@ -139,7 +145,7 @@ impl World {
             Kind::BlockOneWay => self.block(&[(node, peer)], lasts),
             Kind::Partition => {
                 let both = |a: usize, b: usize| [(a, b), (b, a)];
-                let others = (0..NODES).filter(|other| *other != node);
+                let others = (0..self.topology.nodes).filter(|other| *other != node);
                 let ways: Vec<_> = others.flat_map(|other| both(node, other)).collect();
                 self.block(&ways, lasts + SECOND);
             }
@@ -184,6 +190,15 @@ impl World {
         self.plan_fault();
     }
 
+    /// Most pairs of a large cluster have no link to break, so half of the faults go to the first link towards `peer`.
+    fn neighbour_or(&mut self, node: usize, peer: usize) -> usize {
+        if self.options.relay && self.faults.random.permille(500) {
+            self.path(node, peer)[1]
+        } else {
+            peer
+        }
+    }
+
     pub(crate) fn undo(&mut self, what: Undo, index: usize) {
         match what {
             Undo::SlowDisk => drop(self.faults.slow_disks.remove(&index)),
@@ -194,7 +209,7 @@ impl World {
             Undo::ClockAhead => self.set_clock_right(index),
             Undo::SlowClient => {
                 self.nodes.iter_mut().for_each(|node| node.set_slow(index, false));
-                (0..NODES).for_each(|node| self.plan_turn(node));
+                (0..self.topology.nodes).for_each(|node| self.plan_turn(node));
             }
         }
     }
@@ -229,10 +244,10 @@ impl World {
         self.faults.crash_at_ack.clear();
         self.faults.slow_disks.clear();
         self.faults.tight_disks.clear();
-        for node in 0..NODES {
+        for node in 0..self.topology.nodes {
             self.nodes[node].disk.be_tight(false);
             self.set_clock_right(node);
-            for other in 0..NODES {
+            for other in 0..self.topology.nodes {
                 self.network.direction(node, other).blocked_until = at;
             }
             self.start(node);
@@ -269,7 +284,7 @@ impl World {
         for lost in self.wills_unsynced.extract_if(.., |will| will.node == node) {
             self.wills_off.remove(&lost.will);
         }
-        for other in (0..NODES).filter(|other| *other != node) {
+        for other in (0..self.topology.nodes).filter(|other| *other != node) {
             self.break_link(node, other);
             self.network.direction(node, other).sender = crate::network::End::Down;
         }

@@ -7,7 +7,6 @@ use outpost_model::QoS;
 
 use crate::clock::Micros;
 use crate::restoring::Lost;
-use crate::world::NODES;
 
 /// A published message; its index in [`History::publishes`] is its number and stands in its payload.
 #[derive(Debug, Clone)]
@@ -110,6 +109,7 @@ pub struct ShadowWrite {
 
 #[derive(Debug, Default)]
 pub struct History {
+    pub nodes: usize,
     /// By number.
     pub publishes: Vec<Published>,
     /// Counts the PUBLISH packets clients sent.
@@ -181,7 +181,7 @@ impl History {
             if subscription.granted.is_none() || subscription.ended.is_some() {
                 continue;
             }
-            for knower in 0..NODES {
+            for knower in 0..self.nodes {
                 if subscription.heard.contains_key(&knower) {
                     continue;
                 }

@@ -1,4 +1,4 @@
-//! Many cores under one virtual clock: three nodes, their disks, links and devices in one thread, with every fault drawn
+//! Many cores under one virtual clock: nodes, their disks, links and devices in one thread, with every fault drawn
 //! from a seed. The same seed gives the same run, to the last byte.
 //!
 //! ```text
@@ -16,11 +16,13 @@ pub mod disk;
 pub mod faults;
 pub mod history;
 pub mod links;
+mod mesh;
 pub mod network;
 pub mod node;
 pub mod random;
 pub mod restoring;
 pub mod roaming;
+pub mod topology;
 pub mod workload;
 pub mod world;
 
@@ -56,11 +58,15 @@ pub enum Mutant {
     ShareNamesLost,
     /// Each node that gets an event serves all share groups with it.
     SharesEverywhere,
+    /// A relay occasionally loses an event.
+    RelayLoses,
+    /// A message crosses a link once for each node behind it.
+    RepeatsInFull,
 }
 
 impl Mutant {
     /// All of them, with the name the command line uses.
-    pub const ALL: [(&'static str, Self); 14] = [
+    pub const ALL: [(&'static str, Self); 16] = [
         ("acks-before-sync", Self::AcksBeforeSync),
         ("shadow-before-sync", Self::ShadowBeforeSync),
         ("disk-keeps-nothing", Self::DiskKeepsNothing),
@@ -75,6 +81,8 @@ impl Mutant {
         ("retained-vanishes", Self::RetainedVanishes),
         ("share-names-lost", Self::ShareNamesLost),
         ("shares-everywhere", Self::SharesEverywhere),
+        ("relay-loses", Self::RelayLoses),
+        ("repeats-in-full", Self::RepeatsInFull),
     ];
 }
 
@@ -85,6 +93,10 @@ pub struct Options {
     pub roam: bool,
     /// Disks are restored and copied. When off, this has no effect on a seed's run.
     pub restore: bool,
+    /// Nodes relay for each other, in the seed's [`topology::Topology`].
+    pub relay: bool,
+    /// Overrides the number of nodes.
+    pub nodes: Option<usize>,
     pub mutant: Option<Mutant>,
 }
 

@@ -6,8 +6,8 @@ use outpost_model::NodeId;
 use crate::Mutant;
 use crate::clock::{MS, Micros, SECOND};
 use crate::history::Sending;
-use crate::network::{End, Network};
-use crate::node::Link;
+use crate::network::{Carried, End};
+use crate::node::{Link, PeerState};
 use crate::workload::shared_filters_of;
 use crate::world::{Happening, Stage, UnsyncedWill, Wire, World};
 
@@ -19,11 +19,11 @@ fn pair(a: usize, b: usize) -> (usize, usize) {
 }
 
 impl World {
-    fn link(&self, a: usize, b: usize) -> u64 {
+    pub(crate) fn link(&self, a: usize, b: usize) -> u64 {
         self.pairs.get(&pair(a, b)).copied().unwrap_or(0)
     }
 
-    fn node_of(&self, id: NodeId) -> Option<usize> {
+    pub(crate) fn node_of(&self, id: NodeId) -> Option<usize> {
         self.nodes.iter().position(|node| node.id == id)
     }
 
@@ -46,7 +46,9 @@ impl World {
             }
         }
         let pause = self.net_random.range(100 * MS, 800 * MS);
-        self.clock.after(pause, Happening::Dial(a, b));
+        if self.topology.has(a, b) {
+            self.clock.after(pause, Happening::Dial(a, b));
+        }
     }
 
     pub(crate) fn end_up(&mut self, node: usize, peer: usize, number: u64) {
@@ -59,7 +61,8 @@ impl World {
         });
         self.network.direction(node, peer).sender = End::Up(number);
         let (id, now) = (self.nodes[peer].id, self.now_at(node));
-        self.nodes[node].peer(id, true, now);
+        self.mesh_link(node, id, true);
+        self.nodes[node].peer(id, PeerState::Linked, now);
         self.plan_turn(node);
         for lane in 0..Lane::ALL.len() {
             for _ in 0..self.network.direction(peer, node).lanes[lane].frames.len() {
@@ -92,7 +95,8 @@ impl World {
             format!("node {node} lost its link to {peer}")
         });
         let (id, now) = (self.nodes[peer].id, self.now_at(node));
-        self.nodes[node].peer(id, false, now);
+        self.nodes[node].peer(id, PeerState::Down, now);
+        self.mesh_link(node, id, false);
         self.plan_turn(node);
     }
 
@@ -107,13 +111,19 @@ impl World {
     }
 
     pub(crate) fn send_frame(&mut self, from: usize, peer: NodeId, frame: PeerFrame) {
+        match &mut self.nodes[from].mesh {
+            Some(mesh) => mesh.send(peer, &frame),
+            None => self.transmit(from, peer, frame.lane().index(), Carried::Frame(frame)),
+        }
+    }
+
+    pub(crate) fn transmit(&mut self, from: usize, peer: NodeId, lane: usize, frame: Carried) {
         let Some(to) = self.node_of(peer) else { return };
         let (at, number) = (self.clock.now(), self.link(from, to));
-        let lane = Network::lane_of(&frame);
         if number == 0 || self.network.direction(from, to).sender != End::Up(number) {
             return;
         }
-        if self.vanishes(&frame) {
+        if matches!(&frame, Carried::Frame(frame) if self.vanishes(frame)) {
             return;
         }
         let quick = self.net_random.permille(900);
@@ -153,7 +163,17 @@ impl World {
             let due = way.blocked_until;
             return self.clock.at(due, Happening::Frame(from, to, lane, number));
         }
-        let Some((_, mut frame)) = way.lanes[lane].frames.pop_front() else { return };
+        match way.lanes[lane].frames.pop_front() {
+            Some((_, Carried::Frame(frame))) => self.deliver(from, to, frame),
+            Some((_, Carried::Bytes(bytes))) => {
+                self.read_mesh(to, self.nodes[from].id, lane, bytes)
+            }
+            None => {}
+        }
+    }
+
+    pub(crate) fn deliver(&mut self, from: usize, to: usize, mut frame: PeerFrame) {
+        let (at, lane) = (self.clock.now(), frame.lane().index());
         self.history.step(at, &[12, from as u64, to as u64, lane as u64], || {
             format!("{from} -> {to} {frame:?}")
         });

@@ -6,15 +6,23 @@
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
 use outpost_membership::{Lane, PeerFrame};
 
 use crate::clock::Micros;
+
+#[derive(Debug)]
+pub enum Carried {
+    Frame(PeerFrame),
+    /// One write, in runs with relays.
+    Bytes(Bytes),
+}
 
 /// One lane in one direction.
 #[derive(Debug, Default)]
 pub struct LaneQueue {
     /// With their earliest arrival.
-    pub frames: VecDeque<(Micros, PeerFrame)>,
+    pub frames: VecDeque<(Micros, Carried)>,
     /// When the last one was to arrive: nothing overtakes it.
     pub last: Micros,
 }
@@ -57,10 +65,6 @@ impl Network {
     pub fn new_link(&mut self) -> u64 {
         self.links += 1;
         self.links
-    }
-
-    pub fn lane_of(frame: &PeerFrame) -> usize {
-        frame.lane().index()
     }
 
     /// Drops the frames in transit.

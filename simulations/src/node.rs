@@ -20,6 +20,7 @@ use outpost_store::{Lsn, Space, Store};
 
 use crate::Mutant;
 use crate::disk::Disk;
+use crate::mesh::MeshNode;
 
 /// A client's connection to a node, named by the client and its count of connections.
 pub type Link = (usize, u64);
@@ -47,6 +48,13 @@ pub enum Wanted {
     Log(String),
     /// Documents of a shadow were published here: topic, JSON.
     Documents(String, Vec<u8>),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PeerState {
+    Linked,
+    Relayed,
+    Down,
 }
 
 #[derive(Debug)]
@@ -88,6 +96,8 @@ pub struct Node {
     pub boot: u64,
     pub turn_planned: bool,
     pub syncing: bool,
+    /// In runs with relays, while the node is up.
+    pub(crate) mesh: Option<MeshNode>,
     mutant: Option<Mutant>,
     process: Option<Process>,
     wanted: VecDeque<Wanted>,
@@ -105,6 +115,7 @@ impl Node {
             turn_planned: false,
             syncing: false,
             mutant,
+            mesh: None,
             process: None,
             wanted: VecDeque::new(),
         }
@@ -154,7 +165,7 @@ impl Node {
 
     /// The power is cut.
     pub fn crash(&mut self, torn: Option<u64>) {
-        self.process = None;
+        (self.process, self.mesh) = (None, None);
         self.wanted.clear();
         self.disk = self.disk.crash(torn, self.mutant);
         (self.turn_planned, self.syncing) = (false, false);
@@ -217,13 +228,14 @@ impl Node {
         }
     }
 
-    pub fn peer(&mut self, peer: NodeId, up: bool, now: Now) {
+    pub fn peer(&mut self, peer: NodeId, state: PeerState, now: Now) {
         let Some(process) = self.process.as_mut() else { return };
-        if up {
-            process.shard.peer_up(peer, now);
+        let relayed = state == PeerState::Relayed;
+        if relayed || state == PeerState::Linked {
+            process.shard.peer_reached(peer, relayed, now);
             let hub = process.shadows.hub_mut();
             hub.set_store_id(process.shard.store_id(), now);
-            hub.peer_up(peer, now);
+            hub.peer_reached(peer, relayed, now);
         } else {
             process.shard.peer_down(peer, now);
             process.shadows.hub_mut().peer_down(peer, now);

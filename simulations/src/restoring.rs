@@ -8,7 +8,7 @@ use outpost_store::memory::Rows;
 use crate::clock::{MS, Micros, SECOND};
 use crate::history::{History, Published, Subscribed};
 use crate::random::Random;
-use crate::world::{Happening, NODES, Stage, World};
+use crate::world::{Happening, Stage, World};
 
 /// Time for a node with a copied disk to start, link and hand over sessions.
 const MEETING: Micros = 5 * SECOND;
@@ -132,7 +132,7 @@ impl World {
         let at = self.clock.now();
         match self.restores.backup.take() {
             None => {
-                let node = self.restores.random.index(NODES);
+                let node = self.restores.random.index(self.topology.nodes);
                 self.history.step(at, &[40, node as u64], || format!("node {node} is backed up"));
                 let disk = &self.nodes[node].disk;
                 let (store_id, rows) = (disk.store_id(), disk.rows());
@@ -142,7 +142,7 @@ impl World {
             Some(backup) => {
                 let is_copied = self.restores.random.permille(self.restores.copied);
                 let (node, from) = if is_copied {
-                    ((backup.node + 1) % NODES, 0)
+                    ((backup.node + 1) % self.topology.nodes, 0)
                 } else {
                     (backup.node, backup.at)
                 };

@@ -12,7 +12,7 @@ use crate::clock::{MS, Micros, SECOND};
 use crate::history::History;
 use crate::network::End;
 use crate::random::Random;
-use crate::world::{Happening, NODES, Stage, World};
+use crate::world::{Happening, Stage, World};
 
 /// After this long without faults, a session arrives before its client's CONNACK.
 const CALM: Micros = 3 * SECOND;
@@ -200,7 +200,8 @@ impl World {
     fn turn_up_elsewhere(&mut self, client: usize) {
         let (at, this) = (self.clock.now(), &mut self.clients[client]);
         let from = this.profile.node;
-        let to = (from + 1 + self.roams.random.index(NODES - 1)) % NODES;
+        let to =
+            (from + 1 + self.roams.random.index(self.topology.nodes - 1)) % self.topology.nodes;
         this.profile.node = to;
         self.history.fault(at, "roam", || format!("client-{client} from node {from} to {to}"));
         if !self.clients[client].is_connected() {
@@ -227,7 +228,7 @@ impl World {
     pub(crate) fn look_elsewhere(&mut self, client: usize) {
         let is_due = self.clients[client].roaming.roams && self.stage == Stage::Break;
         if is_due && self.clients[client].has_answer() && self.roams.random.permille(300) {
-            let node = self.roams.random.index(NODES);
+            let node = self.roams.random.index(self.topology.nodes);
             self.clients[client].profile.node = node;
         }
     }
@@ -264,8 +265,7 @@ impl World {
         let at = self.clock.now();
         let is_broken = !self.faults.slow_disks.is_empty()
             || self.network.is_blocked(at)
-            || self.pairs.len() < NODES * (NODES - 1) / 2
-            || self.pairs.values().any(|number| *number == 0)
+            || !self.is_connected()
             || !self.faults.tight_disks.is_empty()
             || self.nodes.iter().any(|node| !node.is_up());
         if is_broken {
@@ -304,7 +304,7 @@ impl World {
     pub(crate) fn note_sides(&mut self, client: usize) {
         let (at, home) = (self.clock.now(), self.clients[client].profile.node);
         let name = format!("client-{client}");
-        let is_apart = (0..NODES).filter(|node| *node != home).any(|other| {
+        let is_apart = (0..self.topology.nodes).filter(|node| *node != home).any(|other| {
             let node = &self.nodes[other];
             !node.is_up() || (node.has_session(&name) && !self.is_linked(home, other))
         });
@@ -315,10 +315,12 @@ impl World {
 
     fn is_linked(&mut self, a: usize, b: usize) -> bool {
         let at = self.clock.now();
-        [(a, b), (b, a)].into_iter().all(|(from, to)| {
-            let way = self.network.direction(from, to);
-            way.sender != End::Down && way.blocked_until <= at
-        })
+        self.path(a, b).windows(2).flat_map(|hop| [(hop[0], hop[1]), (hop[1], hop[0])]).all(
+            |(from, to)| {
+                let way = self.network.direction(from, to);
+                way.sender != End::Down && way.blocked_until <= at
+            },
+        )
     }
 
     /// Whether the node a client is at is the only one that has its session.

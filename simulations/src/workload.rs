@@ -12,7 +12,7 @@ use crate::client::{Client, Profile, Wish, payload_of};
 use crate::clock::{MS, Micros};
 use crate::history::{Published, ShadowWrite, Subscribed};
 use crate::random::Random;
-use crate::world::{Happening, NODES, Stage, World};
+use crate::world::{Happening, Stage, World};
 
 const TOPICS: [&str; 6] =
     ["plant/1/temp", "plant/1/state", "plant/2/temp", "yard/gate", "yard/gate/log", "alarm"];
@@ -68,7 +68,7 @@ impl World {
             let random = &mut self.workload.random;
             let profile = Profile {
                 index,
-                node: random.index(NODES),
+                node: random.index(self.topology.nodes),
                 version: if random.permille(500) { Version::V5 } else { Version::V4 },
                 durable: random.permille(750),
                 keep_alive_s: if random.permille(500) { 2 } else { 0 },
@@ -88,7 +88,7 @@ impl World {
             let random = &mut self.workload.random;
             let profile = Profile {
                 index: self.clients.len(),
-                node: random.index(NODES),
+                node: random.index(self.topology.nodes),
                 version: Version::V5,
                 durable: random.permille(750) || all_durable,
                 keep_alive_s: if random.permille(500) { 2 } else { 0 },

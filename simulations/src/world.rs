@@ -2,27 +2,30 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use outpost_mesh::Mesh;
 use outpost_model::Now;
 use outpost_store::Lsn;
 
+use crate::checkers::crossings::Crossings;
 use crate::client::Client;
 use crate::clock::{Clock, MS, Micros, SECOND};
 use crate::faults::Faults;
 use crate::history::History;
+use crate::mesh::MeshNode;
 use crate::network::Network;
 use crate::node::{Link, Node, Wanted};
 use crate::random::Random;
 use crate::restoring::Restores;
 use crate::roaming::Roams;
+use crate::topology::Topology;
 use crate::workload::Workload;
 use crate::{Mutant, Options, checkers};
 
-pub const NODES: usize = 3;
 const TICK: Micros = 20 * MS;
 /// How long after the faults everything must be at rest.
 const REST_WITHIN: Micros = 120 * SECOND;
-/// Steps of one run; more means something runs away.
-const STEPS_MAX: u64 = 3_000_000;
+/// Steps of one run for each node; more means something runs away.
+const STEPS_MAX: u64 = 1_000_000;
 /// Syncs until input is on disk: one may be running, and the batch may be refused as busy once.
 const SYNCS_OF_A_DISCONNECT: u8 = 3;
 
@@ -118,6 +121,8 @@ pub struct World {
     pub(crate) clock: Clock<Happening>,
     pub(crate) nodes: Vec<Node>,
     pub(crate) network: Network,
+    pub(crate) topology: Topology,
+    pub(crate) crossings: Crossings,
     /// The number of the link between two nodes, 0 for none.
     pub(crate) pairs: BTreeMap<(usize, usize), u64>,
     pub(crate) clients: Vec<Client>,
@@ -146,12 +151,16 @@ pub struct World {
 
 impl World {
     pub fn new(seed: u64, options: Options) -> Self {
-        let history = if options.trace { History::printing() } else { History::default() };
+        let mut history = if options.trace { History::printing() } else { History::default() };
+        let topology = Topology::new(seed, options);
+        history.nodes = topology.nodes;
         let mut world = Self {
             options,
             clock: Clock::default(),
-            nodes: (0..NODES).map(|index| Node::new(index, options.mutant)).collect(),
-            network: Network::new(NODES),
+            nodes: (0..topology.nodes).map(|index| Node::new(index, options.mutant)).collect(),
+            network: Network::new(topology.nodes),
+            topology,
+            crossings: Crossings::default(),
             pairs: BTreeMap::new(),
             clients: Vec::new(),
             wires: BTreeMap::new(),
@@ -180,10 +189,10 @@ impl World {
         self.prepare_clients();
         self.prepare_roaming();
         self.prepare_restores();
-        for node in 0..NODES {
+        for node in 0..self.topology.nodes {
             self.start(node);
             self.clock.after(TICK + node as u64, Happening::Tick(node));
-            for peer in node + 1..NODES {
+            for &(_, peer) in self.topology.links.range((node, 0)..(node + 1, 0)) {
                 self.clock.after(node as u64 * MS, Happening::Dial(node, peer));
             }
         }
@@ -196,10 +205,12 @@ impl World {
         while self.stage < Stage::Done {
             let Some(happening) = self.clock.next(Micros::MAX - 1) else { break };
             self.happen(happening);
-            if self.history.steps > STEPS_MAX {
+            if self.history.steps > STEPS_MAX * self.nodes.len() as u64 {
                 let now = self.clock.now();
-                self.history
-                    .violation(now, format!("more than {STEPS_MAX} steps: something runs away"));
+                self.history.violation(
+                    now,
+                    format!("more than {STEPS_MAX} steps a node: something runs away"),
+                );
                 break;
             }
         }
@@ -243,12 +254,15 @@ impl World {
         let (now, random) = (self.now_at(node), self.disk_random.bits());
         self.history.step(self.clock.now(), &[3, node as u64], || format!("node {node} starts"));
         self.nodes[node].start(random, now);
+        self.nodes[node].mesh =
+            self.options.relay.then(|| MeshNode::new(node, self.nodes[node].boot));
         self.plan_turn(node);
     }
 
     fn tick(&mut self, node: usize) {
         let now = self.now_at(node);
         self.nodes[node].tick(now);
+        self.update_mesh(node, Mesh::handle_timeout);
         self.plan_turn(node);
         self.clock.after(TICK, Happening::Tick(node));
         if node == 0 {
@@ -281,6 +295,7 @@ impl World {
             }
             self.carry_out(node, one);
         }
+        self.write_mesh(node);
         self.plan_sync(node);
         self.promote_interest(node);
         if acked && self.faults.crash_at_ack.remove(&node) {
@@ -305,9 +320,15 @@ impl World {
                 // This turn's frames on these links were discarded.
                 self.interest_pending.retain(|(knower, ..)| *knower != node);
                 let is_meant = |other: &usize| peer.is_none_or(|id| self.nodes[*other].id == id);
-                let others: Vec<usize> =
-                    (0..NODES).filter(|other| *other != node).filter(is_meant).collect();
-                others.into_iter().for_each(|other| self.break_link(node, other));
+                let others: Vec<usize> = (0..self.topology.nodes)
+                    .filter(|other| *other != node)
+                    .filter(is_meant)
+                    .collect();
+                for other in others {
+                    self.break_link(node, other);
+                    let peer = self.nodes[other].id;
+                    self.update_mesh(node, |mesh, now_ms| mesh.close_circuit_to(peer, now_ms));
+                }
             }
             Wanted::Log(text) => {
                 self.history.step(at, &[4], || format!("node {node} says: {text}"))
@@ -411,8 +432,7 @@ impl World {
         self.workload.is_done()
             && self.network.is_quiet()
             && self.nodes.iter().all(Node::is_quiet)
-            && self.pairs.len() == NODES * (NODES - 1) / 2
-            && self.pairs.values().all(|number| *number > 0)
+            && self.is_connected()
             && self.clients.iter().all(|client| client.is_welcomed() && client.is_idle())
             && self.nodes.iter().all(|node| {
                 node.stats().is_some_and(|stats| stats.outbox == 0 && stats.queued == 0)

@@ -21,10 +21,14 @@ fn failures(seeds: impl IntoIterator<Item = u64>, options: Options) -> String {
     let mut text = String::new();
     let roam = if options.roam { " --roam" } else { "" };
     let restore = if options.restore { " --restore" } else { "" };
+    let relay = if options.relay { " --relay" } else { "" };
     for seed in seeds {
         let Outcome { violations, .. } = run(seed, options);
         if let Some(first) = violations.first() {
-            let _ = writeln!(text, "cargo sim --replay {seed} --trace{roam}{restore}   # {first}");
+            let _ = writeln!(
+                text,
+                "cargo sim --replay {seed} --trace{roam}{restore}{relay}   # {first}"
+            );
         }
     }
     text
@@ -57,6 +61,14 @@ fn what_a_restored_or_copied_disk_acknowledges_arrives() {
 }
 
 #[test]
+fn stars_chains_and_rings_keep_the_promises_of_direct_links() {
+    let options = Options { relay: true, ..Options::default() };
+    assert_eq!(failures(0..50, options), "");
+    assert_eq!(failures(0..25, Options { roam: true, ..options }), "");
+    assert_eq!(failures(0..25, Options { restore: true, ..options }), "");
+}
+
+#[test]
 fn equal_seeds_give_equal_runs() {
     let mut hashes = std::collections::BTreeSet::new();
     for seed in 0..TWICE {
@@ -69,11 +81,13 @@ fn equal_seeds_give_equal_runs() {
 }
 
 fn find(mutant: Mutant) -> Option<(u64, String)> {
-    let options = Options { mutant: Some(mutant), ..Options::default() };
+    let relay = matches!(mutant, Mutant::RelayLoses | Mutant::RepeatsInFull);
+    let sound = Options { relay, ..Options::default() };
+    let options = Options { mutant: Some(mutant), ..sound };
     (0..MUTANT_SEEDS).find_map(|seed| {
         let first = run(seed, options).violations.into_iter().next()?;
         // A seed that fails without the bug proves nothing.
-        run(seed, Options::default()).violations.is_empty().then_some((seed, first))
+        run(seed, sound).violations.is_empty().then_some((seed, first))
     })
 }
 

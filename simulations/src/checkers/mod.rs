@@ -1,5 +1,6 @@
 //! Invariants of a healed cluster at rest, one a file.
 
+pub(crate) mod crossings;
 mod delivery;
 mod exactly_once;
 mod ledger;
@@ -13,11 +14,11 @@ mod shares;
 
 use crate::world::World;
 
-/// Violations of one invariant that are told; the others are the same story.
+/// Violations of one invariant that are reported; the rest is counted.
 const TOLD_MAX: usize = 3;
 
 pub fn check(world: &mut World) {
-    let checkers: [fn(&World) -> Vec<String>; 10] = [
+    let checkers: [fn(&World) -> Vec<String>; 11] = [
         delivery::check,
         exactly_once::check,
         order::check,
@@ -28,6 +29,7 @@ pub fn check(world: &mut World) {
         residence::check,
         leftovers::check,
         ledger::check,
+        crossings::check,
     ];
     let at = world.clock.now();
     for checker in checkers {
