@@ -57,6 +57,11 @@ impl Site {
         config
     }
 
+    /// A path in the site's folder, which has `ca` and a folder for each node.
+    pub fn path(&self, name: &str) -> String {
+        self.folder.path().join(name).display().to_string()
+    }
+
     fn certificates(&self, name: &str) -> PathBuf {
         let folder = self.folder.path().join(name);
         if !folder.exists() {

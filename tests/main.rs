@@ -14,6 +14,7 @@ mod conformance;
 mod damage;
 mod dev;
 mod durability;
+mod eviction;
 mod expiry;
 mod fan_out;
 mod full_disk;

@@ -1,5 +1,7 @@
 //! `outpost cluster`: the members of the cluster as one node sees them, and the removal of a member.
 
+mod evict;
+
 use std::fmt::Write;
 
 use clap::{Args, Subcommand};
@@ -21,6 +23,7 @@ pub struct Cluster {
 enum Verb {
     Status(Status),
     Forget(Forget),
+    Evict(evict::Evict),
 }
 
 /// Remove a node that is gone for good; messages for it are dropped
@@ -60,6 +63,7 @@ impl Cluster {
         let status = match self.verb {
             Verb::Status(status) => status,
             Verb::Forget(forget) => return forget.run(),
+            Verb::Evict(evict) => return evict.run(),
         };
         let body = status.api.get("/api/v1/cluster")?;
         let text =
@@ -77,8 +81,15 @@ impl Forget {
     }
 }
 
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or("–")
+}
+
+fn list(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}
+
 fn table(status: &Value, paint: Paint) -> String {
-    let text = |value: &Value| value.as_str().unwrap_or("–").to_owned();
     let (cluster, name) = (text(&status["cluster"]), text(&status["name"]));
     let mut out = match status["address"].as_str() {
         Some(address) => format!(
@@ -92,6 +103,11 @@ fn table(status: &Value, paint: Paint) -> String {
         let since = utc(problem["since_wall_ms"].as_u64().unwrap_or_default());
         let said = format!("{}: {}", text(&problem["part"]), text(&problem["cause"]));
         let _ = writeln!(out, "  {}", paint.bad(&format!("{said} (since {since})")));
+    }
+    for evicted in list(&status["evicted"]) {
+        let since = utc(evicted["since_wall_ms"].as_u64().unwrap_or_default());
+        let replaced = if evicted["replaced"] == true { ", replaced since" } else { "" };
+        let _ = writeln!(out, "evicted: {} at {since}{replaced}", text(&evicted["name"]));
     }
     let empty = Vec::new();
     let members = status["members"].as_array().unwrap_or(&empty);

@@ -3,6 +3,8 @@
 //! Keys are P-256 (FIPS 186-5), which every TLS stack supports. The CA can sign SPIFFE names only: its name
 //! constraints (RFC 5280, §4.2.1.10) exclude every DNS name, IP address and e-mail address.
 
+pub(crate) mod revocation;
+
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
@@ -10,7 +12,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use aws_lc_rs::digest;
-use outpost_security::identity::{self, IdentityKind};
+use outpost_security::eviction::EvictionError;
+use outpost_security::identity::{self, GENERATION_OID, IdentityKind};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, CidrSubnet,
     DistinguishedName, DnType, ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, Issuer, KeyPair,
@@ -61,6 +64,8 @@ pub enum CaError {
     /// Building or signing failed.
     #[error("the certificate could not be created: {0}")]
     Make(#[from] rcgen::Error),
+    #[error(transparent)]
+    List(#[from] EvictionError),
 }
 
 /// A CA with its private key in memory.
@@ -69,6 +74,8 @@ pub struct Ca {
     pem: String,
     der: CertificateDer<'static>,
     cluster: String,
+    /// The folder of the key.
+    folder: PathBuf,
 }
 
 /// A certificate and its private key, both PEM.
@@ -116,7 +123,8 @@ impl Ca {
             return Err(not(ca_key, "private key of this CA", "the public keys differ".to_owned()));
         }
         let issuer = Issuer::from_ca_cert_der(&der, key)?;
-        Ok(Self { issuer, pem, der, cluster })
+        let folder = ca_key.parent().unwrap_or(Path::new(".")).to_owned();
+        Ok(Self { issuer, pem, der, cluster, folder })
     }
 
     /// The cluster of this CA.
@@ -159,15 +167,27 @@ impl Ca {
         let mut request = CertificateSigningRequestParams::from_der(
             &CertificateSigningRequestDer::from(csr_der),
         )?;
-        request.params = leaf_params(&self.cluster, IdentityKind::Node, name)?;
+        request.params = self.params(IdentityKind::Node, name)?;
         Ok(request.signed_by(&self.issuer)?.pem())
     }
 
     fn issue(&self, kind: IdentityKind, name: &str) -> Result<Issued, CaError> {
-        let params = leaf_params(&self.cluster, kind, name)?;
+        let params = self.params(kind, name)?;
         let key = KeyPair::generate()?;
         let cert_pem = params.signed_by(&key, &self.issuer)?.pem();
         Ok(Issued { cert_pem, key_pem: key.serialize_pem() })
+    }
+
+    fn params(&self, kind: IdentityKind, name: &str) -> Result<CertificateParams, CaError> {
+        let mut params = leaf_params(&self.cluster, kind, name)?;
+        if kind == IdentityKind::Node
+            && let generation @ 1.. = self.generation(name)?
+        {
+            params
+                .distinguished_name
+                .push(DnType::from_oid(&GENERATION_OID), generation.to_string());
+        }
+        Ok(params)
     }
 }
 

@@ -20,6 +20,7 @@ use crate::config::{ClusterConfig, LinkLimits};
 use crate::credentials::CurrentCredentials;
 use crate::dial;
 use crate::duplicate_identity::DuplicateIdentities;
+use crate::eviction;
 use crate::join;
 use crate::link;
 use crate::links::Links;
@@ -71,7 +72,7 @@ pub enum StartError {
 
 /// A running cluster side. Dropping it ends its tasks; [`Cluster::shutdown`] also informs the peers.
 pub struct Cluster {
-    context: Arc<Context>,
+    pub(crate) context: Arc<Context>,
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -85,6 +86,7 @@ pub(crate) struct Context {
     pub(crate) bound: SocketAddr,
     pub(crate) advertised: SocketAddr,
     pub(crate) endpoint: Endpoint,
+    pub(crate) evictions: eviction::InForce,
     pub(crate) credentials: CurrentCredentials,
     pub(crate) sink: Arc<dyn PeerSink>,
     pub(crate) links: Links,
@@ -127,6 +129,7 @@ impl Cluster {
             bound,
             advertised,
             endpoint,
+            evictions: eviction::restore(&config.evictions, &credentials.now().tls.ca_der),
             credentials,
             sink,
             links: Links::new(config.limits.links_max),
@@ -168,6 +171,8 @@ impl Cluster {
         let context = &self.context;
         let reloaded = context.credentials.reload_changed(&context.config)?;
         Some(reloaded.map(|current| {
+            let ca_der = &current.tls.ca_der;
+            context.evictions.send_modify(|all| Arc::make_mut(all).retain_signed_by(ca_der));
             let server = server_config(&context.config, &current.tls);
             context.endpoint.set_server_config(Some(server));
         }))
@@ -249,6 +254,7 @@ impl Context {
     /// Checks whether a connection failed for lack of trust.
     pub(crate) fn note_failure(&self, addr: SocketAddr, error: &ConnectionError) {
         match error {
+            _ if eviction::is_cause(error) => self.refuse(addr, eviction::EVICTED_HERE),
             _ if !dial::is_refusal(error) => tracing::debug!(%addr, %error, "no connection"),
             ConnectionError::ConnectionClosed(close) => {
                 let why = reason(close);

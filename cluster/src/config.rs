@@ -30,6 +30,8 @@ pub struct ClusterConfig {
     pub cert_pem: PathBuf,
     /// This node's private key.
     pub key_pem: PathBuf,
+    /// The stored evictions, encoded; see [`crate::Cluster::evictions`].
+    pub evictions: Vec<bytes::Bytes>,
     /// The CA's private key, on the node that accepts new nodes. Its folder also holds the join tokens.
     pub ca_key: Option<PathBuf>,
     /// For links that lose packets without being full (radio, satellite): the sending rate follows recent deliveries,
@@ -84,6 +86,7 @@ impl ClusterConfig {
             ca_pem: folder.join(crate::ca::CA_FILE),
             cert_pem: folder.join(crate::ca::NODE_FILE),
             key_pem: folder.join(crate::ca::NODE_KEY_FILE),
+            evictions: Vec::new(),
             ca_key: ca_key.exists().then_some(ca_key),
             lossy_links: false,
             limits: LinkLimits::default(),

@@ -101,7 +101,7 @@ pub struct Joined {
 }
 
 pub(crate) struct JoinServer {
-    ca: Ca,
+    pub(crate) ca: Ca,
     tokens: Tokens,
     places: Semaphore,
     refused: Mutex<VecDeque<Instant>>,

@@ -19,6 +19,7 @@ use tokio::time::timeout;
 
 use crate::cluster::Context;
 use crate::duplicate_identity;
+use crate::eviction;
 use crate::links::new_one_wins;
 use crate::membership::Gossip;
 use crate::mesh;
@@ -52,6 +53,9 @@ pub(crate) async fn run(context: Arc<Context>, connection: Connection, dialled: 
         connection.close(CLOSED_NOT_A_NODE, b"a link needs a node's certificate");
         return Ended::Refused;
     };
+    if !eviction::admits(&context, &identity, &connection, dialled).await {
+        return Ended::Refused;
+    }
     let peer = PeerInfo {
         id: tls::node_id(&identity),
         name: identity.name,
@@ -105,11 +109,16 @@ pub(crate) async fn run(context: Arc<Context>, connection: Connection, dialled: 
         return Ended::Refused;
     };
     let _ = link.queue(Lane::Control).push(context.duplicates.introduction()); // an empty queue takes it
+    let Some(_guard) = eviction::guard(&context, &link, &connection) else { return Ended::Refused };
     let _up = Up::begin(&context, &link);
     drop(under_way);
     let _in_mesh = mesh::add_link(&context, &link);
     let _peer_up = PeerUp::begin(&context, &link).await;
     carry(&context, &link, streams, incoming).await;
+    // Dropping `Up` replaces the peer's reason.
+    if connection.close_reason().as_ref().is_some_and(eviction::is_cause) {
+        context.refuse(connection.remote_address(), eviction::EVICTED_HERE);
+    }
     Ended::WasUp
 }
 
@@ -263,7 +272,9 @@ async fn take_frame(
             mesh.handle_signal(link.peer().id, signal, now_ms)
         });
     }
-    if duplicate_identity::take_frame(context, link, header, body) {
+    if duplicate_identity::take_frame(context, link, header, body)
+        || eviction::take_frame(context, link, header, body)
+    {
         return Ok(());
     }
     Ok(peer_up::deliver(context, link, lane, header, body).await?)

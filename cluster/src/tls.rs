@@ -103,8 +103,13 @@ pub fn validity_s(config: &ClusterConfig) -> Result<(i64, i64), TlsError> {
 }
 
 pub(crate) fn peer_identity(connection: &quinn::Connection) -> Option<Identity> {
+    let identity = Identity::from_der(&peer_certificate(connection)?).ok();
+    identity.filter(|identity| identity.kind == IdentityKind::Node)
+}
+
+pub(crate) fn peer_certificate(connection: &quinn::Connection) -> Option<CertificateDer<'static>> {
     let chain = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
-    Identity::from_der(chain.first()?).ok().filter(|identity| identity.kind == IdentityKind::Node)
+    chain.into_iter().next()
 }
 
 pub(crate) fn protocol(connection: &quinn::Connection) -> Option<Vec<u8>> {

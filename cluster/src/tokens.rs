@@ -115,22 +115,36 @@ impl Tokens {
         if token.name.as_deref().is_some_and(|made_for| made_for != name) {
             return Err(TokenError::OtherName);
         }
-        let mut names = self.read_text(NAMES_FILE)?;
-        let given_before = names.lines().any(|line| line == name);
-        if given_before && token.name.is_none() {
+        if self.is_used(name)? && token.name.is_none() {
             return Err(TokenError::NameTaken(name.to_owned()));
         }
         self.write(&tokens)?;
-        if !given_before {
-            names.push_str(name);
-            names.push('\n');
-            ca::replace_file(&self.folder.join(NAMES_FILE), names.as_bytes(), 0o600)?;
+        Ok(self.record_name(name)?)
+    }
+
+    /// Deletes the open tokens for a name and records the name as used. Only a later token for that name admits it.
+    pub(crate) fn revoke(&self, name: &str) -> Result<(), CaError> {
+        let _lock = self.lock()?;
+        let mut tokens = self.read()?;
+        tokens.retain(|token| token.name.as_deref() != Some(name));
+        self.write(&tokens)?;
+        self.record_name(name)
+    }
+
+    fn is_used(&self, name: &str) -> Result<bool, CaError> {
+        Ok(self.read_text(NAMES_FILE)?.lines().any(|line| line == name))
+    }
+
+    fn record_name(&self, name: &str) -> Result<(), CaError> {
+        if self.is_used(name)? {
+            return Ok(());
         }
-        Ok(())
+        let names = format!("{}{name}\n", self.read_text(NAMES_FILE)?);
+        ca::replace_file(&self.folder.join(NAMES_FILE), names.as_bytes(), 0o600)
     }
 
     /// The tokens that have not expired. Unreadable lines are dropped, so they admit nobody.
-    fn read(&self) -> Result<Vec<Token>, TokenError> {
+    fn read(&self) -> Result<Vec<Token>, CaError> {
         let text = self.read_text(TOKENS_FILE)?;
         let one = |line: &str| {
             let mut words = line.split(' ');
@@ -146,15 +160,15 @@ impl Tokens {
         Ok(text.lines().filter_map(one).filter(|token| token.expires_s > now_s).collect())
     }
 
-    fn write(&self, tokens: &[Token]) -> Result<(), TokenError> {
+    fn write(&self, tokens: &[Token]) -> Result<(), CaError> {
         let line = |t: &Token| {
             format!("{} {} {}\n", t.hash, t.expires_s, t.name.as_deref().unwrap_or("*"))
         };
         let text: String = tokens.iter().map(line).collect();
-        Ok(ca::replace_file(&self.folder.join(TOKENS_FILE), text.as_bytes(), 0o600)?)
+        ca::replace_file(&self.folder.join(TOKENS_FILE), text.as_bytes(), 0o600)
     }
 
-    fn read_text(&self, file: &str) -> Result<String, TokenError> {
+    fn read_text(&self, file: &str) -> Result<String, CaError> {
         let path = self.folder.join(file);
         let mut text = String::new();
         let read = match File::open(&path) {
@@ -165,7 +179,7 @@ impl Tokens {
         Ok(text)
     }
 
-    fn lock(&self) -> Result<File, TokenError> {
+    fn lock(&self) -> Result<File, CaError> {
         let path = self.folder.join(LOCK_FILE);
         let locked = OpenOptions::new()
             .create(true)
@@ -177,7 +191,7 @@ impl Tokens {
                 file.lock()?;
                 Ok(file)
             });
-        locked.map_err(|cause| CaError::File { what: "lock", path, cause }.into())
+        locked.map_err(|cause| CaError::File { what: "lock", path, cause })
     }
 }
 

@@ -42,7 +42,7 @@ const CONFIGURED: [(&str, &str); 17] = [
 const SHOWN: [&str; 1] = ["mailbox_max"];
 
 /// Metrics and other facts for the page, by crate and limit.
-const MORE: [(&str, &str, &str); 22] = [
+const MORE: [(&str, &str, &str); 23] = [
     ("actors", "MAILBOX_MAX", "`outpost_messages_dropped_total`"),
     ("actors", "NAME_BYTES_MAX", "`outpost_mqtt_protocol_errors_total`"),
     ("actors", "SHARE_HOPS_MAX", "`outpost_messages_dropped_total`"),
@@ -57,6 +57,7 @@ const MORE: [(&str, &str, &str); 22] = [
     ("core/flow", "RING_MAX", "`outpost_messages_dropped_total`"),
     ("core/flow", "TURN_PACKETS_MAX", "`outpost_turns_waited_total`, `outpost_turns_total`"),
     ("core/flow", "WAIT_MS_MAX", "`outpost_pacing_waits_total`"),
+    ("core/security", "EVICTIONS_MAX", "`outpost_cluster_evicted`"),
     ("core/model", "TOPIC_LEVELS_MAX", "`outpost_mqtt_protocol_errors_total`"),
     ("core/mqtt", "FILTERS_MAX", "`outpost_mqtt_protocol_errors_total`"),
     ("core/mqtt", "PACKET_BYTES_MAX", "`outpost_mqtt_protocol_errors_total`"),

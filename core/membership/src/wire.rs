@@ -90,6 +90,8 @@ const BARRIER: u8 = 13;
 const BARRIER_PASSED: u8 = 14;
 /// Older nodes treat the store as a new one.
 const EARLIER: u8 = 15;
+/// A revocation list, handled by the link.
+pub const EVICTION: u8 = 30;
 /// These two are handled by the link; older nodes skip them.
 pub const PROCESS: u8 = 16;
 pub const DUPLICATE: u8 = 17;

@@ -14,6 +14,8 @@ pub const CLUSTER_NAME_MAX: usize = 63;
 pub const DEVICE_ID_MAX: usize = 128;
 /// Larger certificates are not parsed; those of a cluster have about 500 bytes.
 pub const CERTIFICATE_BYTES_MAX: usize = 16 * 1024;
+/// The subject's `generationQualifier` (RFC 5280, §4.1.2.4). A certificate without one has generation 0.
+pub const GENERATION_OID: [u64; 4] = [2, 5, 4, 44];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum IdentityKind {
@@ -43,6 +45,8 @@ pub struct Identity {
     pub not_before_s: i64,
     /// Since 1970.
     pub not_after_s: i64,
+    /// Evictions of this name before the certificate was issued, see [`GENERATION_OID`].
+    pub generation: u32,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -90,6 +94,7 @@ impl Identity {
             name: name.to_owned(),
             not_before_s: validity.not_before.timestamp(),
             not_after_s: validity.not_after.timestamp(),
+            generation: generation(&certificate).unwrap_or(0),
         })
     }
 
@@ -150,7 +155,14 @@ fn leaf_uri<'a>(certificate: &'a X509Certificate<'_>) -> Result<&'a str, Identit
     }
 }
 
-fn split_uri(uri: &str) -> Option<(&str, IdentityKind, &str)> {
+fn generation(certificate: &X509Certificate<'_>) -> Option<u32> {
+    let mut attributes = certificate.subject().iter_attributes();
+    let found =
+        attributes.find(|one| one.attr_type().iter().is_some_and(|oid| oid.eq(GENERATION_OID)));
+    found?.as_str().ok()?.parse().ok()
+}
+
+pub(crate) fn split_uri(uri: &str) -> Option<(&str, IdentityKind, &str)> {
     let mut parts = uri.strip_prefix("spiffe://")?.split('/');
     let (cluster, kind, name) = (parts.next()?, parts.next()?, parts.next()?);
     let (kind, name_is_good) = match kind {

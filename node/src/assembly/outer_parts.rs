@@ -16,6 +16,7 @@ use tracing::info;
 
 use super::hardware_bus::HardwareBus;
 use super::{HARDWARE, Hooks, Node, StartError, VITAL, all_running};
+use crate::cluster::eviction::Evictor;
 use crate::cluster::links::{Links, NodeSink};
 use crate::config::Config;
 use crate::data_thread::{Command, DataThreadHandle};
@@ -48,7 +49,8 @@ impl Node {
         let sink =
             || NodeSink::start(links.clone(), self.data_thread.clone(), self.shadows.clone());
         clock.know(known_ms(&self.data_thread, &self.shadows).await);
-        self.starting.push(self.cluster.start(config, sink, &clock, &self.problems).await);
+        let evictor = Evictor::new(&self.store, &self.data_thread, &self.shadows);
+        self.starting.push(self.cluster.start(config, sink, evictor, &clock, &self.problems).await);
         self.hardware =
             start_hardware(config, hooks, &self.data_thread, &self.tree, &self.problems).await;
         self.listeners.let_in();

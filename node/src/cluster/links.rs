@@ -152,7 +152,7 @@ impl Links {
 }
 
 enum Change {
-    Up(NodeId, NewLink, watch::Sender<bool>),
+    Up(NodeId, String, NewLink, watch::Sender<bool>),
     Down(NodeId),
 }
 
@@ -172,10 +172,10 @@ impl NodeSink {
         tokio::spawn(async move {
             while let Some(change) = waiting.recv().await {
                 let (command, shadow, known) = match change {
-                    Change::Up(peer, link, known) => (
+                    Change::Up(peer, name, link, known) => (
                         Command::PeerUp(peer, link),
                         ShadowCommand::PeerUp(peer, link),
-                        Some(known),
+                        Some((peer, name, known)),
                     ),
                     Change::Down(peer) => {
                         (Command::PeerDown(peer), ShadowCommand::PeerDown(peer), None)
@@ -184,7 +184,8 @@ impl NodeSink {
                 // A part that is down gets new links when it is back, because all links are closed then.
                 let _ = to_data_thread.send(command).await;
                 to_shadows.send(shadow).await;
-                if let Some(known) = known {
+                if let Some((peer, name, known)) = known {
+                    let _ = to_data_thread.with(move |shard, _| shard.name_peer(peer, &name)).await;
                     let _ = known.send(true);
                 }
             }
@@ -203,7 +204,7 @@ impl PeerSink for NodeSink {
         let (sender, known) = watch::channel(false);
         let number = self.links.0.up.lock().begin(peer.id, link.clone(), known);
         let new = NewLink { number, relayed: peer.relay.is_some() };
-        if self.changes.try_send(Change::Up(peer.id, new, sender)).is_err() {
+        if self.changes.try_send(Change::Up(peer.id, peer.name, new, sender)).is_err() {
             link.close("too many links changed at once");
         }
     }

@@ -1,16 +1,20 @@
 //! The node's membership in a cluster. Its start is tried again until it succeeds.
 
+pub mod eviction;
 pub mod links;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use outpost_cluster::{Cluster, ClusterConfig, DuplicateIdentity, StartError};
+use outpost_cluster::{Cluster, ClusterConfig, DuplicateIdentity};
 use outpost_model::NodeId;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
+use eviction::{Evictor, Progress};
 use links::NodeSink;
 
 use crate::config::Config;
@@ -26,6 +30,8 @@ const PART: &str = "cluster";
 #[derive(Clone, Default)]
 pub struct ClusterPart {
     running: Arc<Mutex<Option<Arc<Cluster>>>>,
+    evicting: Arc<Mutex<Option<JoinHandle<()>>>>,
+    progress: watch::Sender<Progress>,
     /// The status while the cluster part does not run. Absent without `[cluster]`.
     down: Option<Value>,
 }
@@ -38,7 +44,7 @@ impl ClusterPart {
         let down = config.cluster.as_ref().map(|cluster| {
             json!({ "cluster": cluster.name, "name": name, "id": id, "address": null, "members": [] })
         });
-        Self { running: Arc::default(), down }
+        Self { down, ..Self::default() }
     }
 
     /// Starts the part, and tries again while that fails. Devices are served meanwhile.
@@ -46,17 +52,21 @@ impl ClusterPart {
         &self,
         config: &Config,
         sink: impl FnOnce() -> Arc<NodeSink>,
+        evictor: Evictor,
         clock: &CertificateClock,
         problems: &Problems,
     ) -> Starting {
         let Some(config) = link_config(config, clock) else { return Starting::default() };
-        let (sink, running) = (sink(), Arc::clone(&self.running));
+        let (sink, part) = (sink(), self.clone());
         let attempt = move || {
-            let (config, sink, running) = (config.clone(), Arc::clone(&sink), Arc::clone(&running));
+            let (mut config, sink) = (config.clone(), Arc::clone(&sink));
+            let (part, evictor) = (part.clone(), evictor.clone());
             async move {
-                let cluster = Cluster::start(config, sink, clock::now().wall_ms).await?;
-                *running.lock() = Some(Arc::new(cluster));
-                Ok::<_, StartError>(())
+                config.evictions = evictor.load()?;
+                let cluster = Arc::new(Cluster::start(config, sink, clock::now().wall_ms).await?);
+                *part.evicting.lock() = Some(evictor.spawn(Arc::clone(&cluster), part.progress));
+                *part.running.lock() = Some(cluster);
+                Ok::<_, Box<dyn std::error::Error + Send + Sync>>(())
             }
         };
         Starting::begin(PART, problems, attempt).await
@@ -69,6 +79,10 @@ impl ClusterPart {
 
     pub fn running(&self) -> Option<Arc<Cluster>> {
         self.running.lock().clone()
+    }
+
+    pub fn eviction_progress(&self) -> watch::Receiver<Progress> {
+        self.progress.subscribe()
     }
 
     /// The cluster's status on this node. `None` without `[cluster]`.
@@ -120,6 +134,11 @@ impl ClusterPart {
 
     /// Announces the departure and closes all links.
     pub async fn stop(&self) {
+        let evicting = self.evicting.lock().take();
+        if let Some(task) = evicting {
+            task.abort();
+            let _ = task.await;
+        }
         let running = self.running.lock().take();
         if let Some(cluster) = running.and_then(Arc::into_inner) {
             cluster.shutdown().await;
@@ -140,6 +159,7 @@ pub(crate) fn link_config(config: &Config, clock: &CertificateClock) -> Option<C
         ca_pem: cluster.ca.clone().unwrap_or_default(),
         cert_pem: cluster.cert.clone().unwrap_or_default(),
         key_pem: cluster.key.clone().unwrap_or_default(),
+        evictions: Vec::new(),
         ca_key: cluster.ca_key.clone(),
         lossy_links: cluster.lossy_links,
         clock: Arc::new(clock.clone()),

@@ -112,6 +112,14 @@ pub enum AdminRequest {
     RetainedRemove(String),
     /// The node of this name is gone for good. Messages for it are dropped.
     ForgetPeer(String),
+    /// Revoke the certificates of a node.
+    Evict {
+        node: String,
+        /// The revocation list as PEM. `None`: this node signs one.
+        list: Option<String>,
+        /// Accept a name that is unknown here.
+        force: bool,
+    },
     /// Show decisions about a client id or a topic. For a client, the second text names a topic.
     Why(String, Option<String>),
     /// List running and finished traces.

@@ -211,9 +211,10 @@ impl Shard {
         }
         self.router.receivers_changed();
         self.forget_session_claims(id);
+        let name = self.forget_name(id);
         self.log(
             LogLevel::Warn,
-            format!("peer {id} is forgotten; {dropped} messages that it was owed are dropped"),
+            format!("peer {name} is forgotten; {dropped} messages that it was owed are dropped"),
         );
         self.settle();
         Forgotten::Gone { dropped }

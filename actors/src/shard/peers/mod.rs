@@ -8,6 +8,7 @@ pub(crate) mod feed;
 pub(crate) mod identity;
 pub(crate) mod interest;
 pub(crate) mod links;
+mod names;
 pub(crate) mod outbox;
 pub(crate) mod peer;
 pub(crate) mod peer_clocks;
@@ -31,6 +32,7 @@ pub(crate) struct Peers {
     reached: BTreeSet<NodeId>,
     /// Peers that an operator has removed.
     gone: BTreeMap<NodeId, PeerRecord>,
+    names: BTreeMap<NodeId, String>,
     /// This node's interest, which all peers are sent. Absent until there is a peer.
     interest: Option<LocalInterest>,
     /// Links so far; numbers the newest.
@@ -50,6 +52,11 @@ impl Peers {
 
     pub(crate) fn contains(&self, id: NodeId) -> bool {
         self.all.contains_key(&id)
+    }
+
+    /// The name of a peer, or else its id.
+    pub(crate) fn name(&self, id: NodeId) -> String {
+        self.names.get(&id).cloned().unwrap_or_else(|| id.to_string())
     }
 
     pub(crate) fn get(&self, id: NodeId) -> Option<&Peer> {

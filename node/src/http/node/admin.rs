@@ -82,6 +82,7 @@ impl NodeBackend {
             AdminRequest::RetainedMessage(topic) => self.retained_message(topic).await,
             AdminRequest::RetainedRemove(topic) => self.remove_retained(topic).await,
             AdminRequest::ForgetPeer(name) => self.forget_peer(&name).await,
+            AdminRequest::Evict { node, list, force } => self.evict(node, list, force).await,
             AdminRequest::Why(name, topic) => self.why(name, topic).await,
             AdminRequest::Traces => self.traces().await,
             AdminRequest::TraceStart { target, for_s, payload } => {

@@ -1,6 +1,7 @@
 //! The node behind its HTTP API, see [`crate::http::Backend`].
 
 pub(crate) mod admin;
+mod eviction;
 mod shadow_history;
 mod stats;
 
@@ -114,6 +115,9 @@ impl Backend for NodeBackend {
                     let Unheard { reason, left_s, .. } = unheard;
                     member["shadows_quarantined"] = json!({ "reason": reason, "left_s": left_s });
                 }
+            }
+            if let Some(cluster) = self.cluster.running() {
+                eviction::add_evictions(&mut status, &cluster.evictions().borrow());
             }
             Some(status)
         })

@@ -48,6 +48,7 @@ impl NodeBackend {
             },
             "peers": { "dropped_total": self.links.dropped() },
             "cluster": {
+                "evicted": self.cluster.eviction_progress().borrow().stored.all().count(),
                 "twins": cluster.as_ref().map_or(0, |cluster| cluster.duplicates.len()),
                 "twins_refused_total": cluster.map_or(0, |cluster| cluster.refused_duplicates),
             },

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::http::backend::{AdminError, AdminRequest};
-use crate::http::error::{ApiError, within};
+use crate::http::error::{self, ApiError, Body, BodyMax, within};
 use crate::http::server::Shared;
 
 pub(super) const PAGE_DEFAULT: usize = 100;
@@ -124,6 +124,27 @@ pub(super) async fn forget_peer(
     query: Query<NodeQuery>,
 ) -> Result<HttpResponse, ApiError> {
     answer(&backend, AdminRequest::ForgetPeer(query.into_inner().node)).await
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct EvictQuery {
+    node: String,
+    #[serde(default)]
+    force: bool,
+}
+
+/// `POST /api/v1/cluster/evict?node=&force=`.
+pub(super) async fn evict(
+    backend: Data<Shared>,
+    query: Query<EvictQuery>,
+    bytes_max: Data<BodyMax>,
+    body: Body,
+) -> Result<HttpResponse, ApiError> {
+    let body = error::body(body, **bytes_max)?;
+    let list = (!body.is_empty()).then(|| String::from_utf8_lossy(&body).into_owned());
+    let EvictQuery { node, force } = query.into_inner();
+    answer(&backend, AdminRequest::Evict { node, list, force }).await
 }
 
 /// `GET /api/v1/client/queue?id=`.

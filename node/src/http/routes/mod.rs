@@ -79,6 +79,9 @@ fn admin_routes(app: &mut web::ServiceConfig) {
                 .delete(admin::forget_peer)
                 .default_service(error::method_not_allowed("DELETE")),
         )
+        .service(
+            web::resource("/api/v1/cluster/evict").post(admin::evict).default_service(only_post()),
+        )
         .service(web::resource("/api/v1/why").get(admin::why).default_service(only_get()))
         .service(
             web::resource("/api/v1/traces")

@@ -1,0 +1,47 @@
+//! Names of peers, for people. They are stored, so that a peer that is away keeps its name over a restart.
+
+use outpost_model::NodeId;
+use outpost_store::{ReadError, Space};
+
+use crate::shard::Shard;
+
+/// Prefix of the peer's id in `Space::Meta`. Earlier releases warn of unknown rows in `Space::Peers`.
+const PREFIX: &[u8] = b"peer_name/";
+
+impl Shard {
+    /// Stores the name of a peer, after [`Shard::peer_up`].
+    pub fn name_peer(&mut self, id: NodeId, name: &str) {
+        if self.peers.contains(id) && self.peers.names.insert(id, name.to_owned()).is_none() {
+            self.journal.put(Space::Meta, key(id), name.to_owned().into());
+        }
+    }
+
+    /// The name of a peer, or else its id.
+    pub fn peer_name(&self, id: NodeId) -> String {
+        self.peers.name(id)
+    }
+
+    /// Whether a node is a peer, or was one until it was forgotten.
+    pub fn was_peer(&self, id: NodeId) -> bool {
+        self.peers.contains(id) || self.peers.gone.contains_key(&id)
+    }
+
+    /// Deletes the name of a peer and returns it.
+    pub(super) fn forget_name(&mut self, id: NodeId) -> String {
+        self.journal.delete(Space::Meta, key(id));
+        self.peers.names.remove(&id).unwrap_or_else(|| id.to_string())
+    }
+
+    pub(crate) fn recover_peer_names(&mut self) -> Result<(), ReadError> {
+        for id in self.peers.all.keys() {
+            if let Some(name) = self.journal.store().get(Space::Meta, &key(*id))? {
+                self.peers.names.insert(*id, String::from_utf8_lossy(&name).into_owned());
+            }
+        }
+        Ok(())
+    }
+}
+
+fn key(id: NodeId) -> Vec<u8> {
+    [PREFIX, &id.0.to_be_bytes()].concat()
+}
