@@ -24,6 +24,7 @@ mod ledger;
 mod limits;
 mod listeners;
 mod overload;
+mod paths;
 mod publish;
 mod qos;
 mod relaying;

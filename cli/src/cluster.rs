@@ -1,6 +1,8 @@
 //! `outpost cluster`: the members of the cluster as one node sees them, and the removal of a member.
 
 mod evict;
+mod graph;
+pub(crate) mod path;
 
 use std::fmt::Write;
 
@@ -22,6 +24,7 @@ pub struct Cluster {
 #[derive(Debug, Subcommand)]
 enum Verb {
     Status(Status),
+    Graph(graph::Graph),
     Forget(Forget),
     Evict(evict::Evict),
 }
@@ -41,7 +44,7 @@ struct Forget {
     api: Api,
 }
 
-/// Show the other nodes with their state, link and traffic
+/// Show the other nodes with their state, path, traffic and waiting messages
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  outpost cluster status\n  outpost cluster status --json | jq '.members[].state'"
@@ -62,6 +65,7 @@ impl Cluster {
     pub fn run(self) -> Result<(), Failure> {
         let status = match self.verb {
             Verb::Status(status) => status,
+            Verb::Graph(graph) => return graph.run(),
             Verb::Forget(forget) => return forget.run(),
             Verb::Evict(evict) => return evict.run(),
         };
@@ -127,8 +131,13 @@ fn table(status: &Value, paint: Paint) -> String {
             Some("suspect") => paint.fair(&state),
             _ => paint.bad(&state),
         };
-        let link =
-            if member["linked"] == true { paint.good("linked   ") } else { paint.bad("no link  ") };
+        let link = if member["linked"] == true {
+            paint.good("linked   ")
+        } else if member["reachable"] == true {
+            paint.good("relayed  ")
+        } else {
+            paint.bad("no link  ")
+        };
         let rtt = member["rtt_ms"].as_f64().map_or("–".into(), |rtt| format!("{rtt:.1}"));
         let sum = |key: &str| {
             member["lanes"]
@@ -142,6 +151,16 @@ fn table(status: &Value, paint: Paint) -> String {
             sum("bytes_out"),
             sum("bytes_in")
         );
+        for note in path::notes(member) {
+            let _ = writeln!(out, "  {note}");
+        }
+        if member["legacy"] == true {
+            let _ = writeln!(
+                out,
+                "  {}",
+                paint.fair("earlier release: it neither relays nor enforces evictions")
+            );
+        }
         if member["same_rules"] == false {
             let _ = writeln!(out, "  {}", paint.fair("its access rules differ from this node's"));
         }
@@ -191,6 +210,7 @@ CA SHA256:AA
 NODE                 ADDRESS                STATE    LINK        RTT ms      BYTES OUT       BYTES IN
 edge-2               127.0.0.1:17448        alive    linked         0.6             30              3
 edge-3               –                      down     no link          –              0              0
+  away
   its access rules differ from this node's
   its shadow frames are ignored for 59 s: a frame that is none
 ";

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::api::{Api, encoded};
 use super::client::{recent, shown};
+use super::cluster::path::{path, waiting};
 use super::failure::Failure;
 use super::output::{self, Paint};
 
@@ -119,7 +120,16 @@ fn receivers(topic: &Value) -> String {
     for receiver in topic["receivers"].as_array().into_iter().flatten() {
         let text = |key: &str| receiver[key].as_str().unwrap_or_default();
         let qos = receiver["qos"].as_u64().map(|qos| format!(" QoS {qos}")).unwrap_or_default();
-        let _ = writeln!(out, "  {} {}{qos}: {}", text("kind"), text("name"), text("fate"));
+        let node = &receiver["node"];
+        let name = node["name"].as_str().unwrap_or(text("name"));
+        let _ = writeln!(out, "  {} {name}{qos}: {}", text("kind"), text("fate"));
+        for note in node.is_object().then(|| path(node)).into_iter().chain(waiting(node)) {
+            let _ = writeln!(out, "    {note}");
+        }
+    }
+    for node in topic["unreachable"].as_array().into_iter().flatten() {
+        let _ =
+            writeln!(out, "  peer {} {}", node["name"].as_str().unwrap_or_default(), path(node));
     }
     if topic["retained"].is_object() {
         let retained = &topic["retained"];

@@ -143,7 +143,7 @@ impl Observe for RelayStatus {
 }
 
 /// One other node.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct MemberStatus {
     /// Its name.
     pub name: String,
@@ -176,7 +176,7 @@ pub struct MemberStatus {
 }
 
 /// One lane of one peer.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct LaneStatus {
     /// `control`, `events`, `sync` or `express`.
     pub lane: &'static str,
@@ -211,6 +211,14 @@ pub struct CounterStatus {
     pub joins_granted: u64,
     /// Refused requests to join.
     pub joins_refused: u64,
+}
+
+impl MemberStatus {
+    /// A node without any contact since this node started.
+    pub fn away(name: String, id: String, since_wall_ms: u64) -> Self {
+        let lanes = PeerCounters::default().lanes();
+        Self { name, id, state: "down", since_wall_ms, lanes, ..Self::default() }
+    }
 }
 
 impl ClusterCounters {

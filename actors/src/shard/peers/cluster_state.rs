@@ -227,7 +227,8 @@ impl Shard {
                 self.cluster_state.refused += 1;
                 if self.peers.all.get_mut(&id).is_some_and(|peer| peer.state.record_rejected()) {
                     let text = format!(
-                        "no room for what peer {id} tells of sessions; it is left out (limits.directory_max)"
+                        "no room for what peer {} tells of sessions; it is left out (limits.directory_max)",
+                        self.peers.name(id)
                     );
                     self.log(LogLevel::Warn, text);
                 }

@@ -386,7 +386,7 @@ impl Shard {
         self.restart_leaving(|_| true);
         let shown = by.map_or_else(
             || "it was put back from a backup".to_owned(),
-            |(id, _)| format!("peer {id} has seen more of it than it holds"),
+            |(id, _)| format!("peer {} has seen more of it than it holds", self.peers.name(id)),
         );
         self.log(
             LogLevel::Warn,

@@ -31,8 +31,9 @@ impl Shard {
         if is_apart {
             let own_s = self.clocks.stamps().announced_ms(self.wall_now()) / 1_000;
             let text = format!(
-                "the clock of peer {id} says {}, that of this node {own_s} (seconds since 1970): retained messages, sessions and \
+                "the clock of peer {} says {}, that of this node {own_s} (seconds since 1970): retained messages, sessions and \
                  shadows are not exchanged until one of them is set right",
+                self.peers.name(id),
                 ms / 1_000
             );
             self.log(LogLevel::Warn, text);

@@ -85,7 +85,10 @@ impl Shard {
     /// Refuses a change for lack of room. It does not count as seen, so the peer sends it again on the next link.
     fn reject_retained(&mut self, id: NodeId) {
         if self.peers.get_mut(id).is_some_and(|peer| peer.retained_mut().record_rejected()) {
-            let text = format!("no room for retained messages of peer {id}; they are left out");
+            let text = format!(
+                "no room for retained messages of peer {}; they are left out",
+                self.peers.name(id)
+            );
             self.log(LogLevel::Warn, text);
         }
     }

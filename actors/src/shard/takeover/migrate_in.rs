@@ -33,7 +33,10 @@ impl Shard {
     pub(crate) fn receive_part(&mut self, from: NodeId, bytes: &[u8], message: &Arc<Message>) {
         let part: SessionPart = match record::decode("session part", bytes) {
             Ok(part) => part,
-            Err(error) => return self.log(LogLevel::Warn, format!("from peer {from}: {error}")),
+            Err(error) => {
+                return self
+                    .log(LogLevel::Warn, format!("from peer {}: {error}", self.peers.name(from)));
+            }
         };
         let is_delivery = matches!(part.kind, PartKind::Delivery { .. });
         if is_delivery {
@@ -43,8 +46,10 @@ impl Shard {
             if is_delivery {
                 self.ledger.drop_unqueued(DropReason::Refused, 1);
             }
-            let text =
-                format!("peer {from} passes on a session no client can have; it is left out");
+            let text = format!(
+                "peer {} passes on a session no client can have; it is left out",
+                self.peers.name(from)
+            );
             return self.log(LogLevel::Warn, text);
         }
         match (self.session_of(&part.client_id), part.kind) {
@@ -59,7 +64,7 @@ impl Shard {
                 let user = self.sessions[session].user.as_deref();
                 if !may_take_over(part.user.as_deref(), user) {
                     self.reject_part(&kind, message);
-                    return self.log(LogLevel::Warn, format!("peer {from} passes on a session of client {client_id:?}, which is another user's here; it is left out"));
+                    return self.log(LogLevel::Warn, format!("peer {} passes on a session of client {client_id:?}, which is another user's here; it is left out", self.peers.name(from)));
                 }
                 if self.is_discarded(session) {
                     return self.reject_part(&kind, message);

@@ -63,7 +63,10 @@ impl Shard {
         }
         self.log(
             LogLevel::Info,
-            format!("client {client_id:?} is at node {to} now: its session follows"),
+            format!(
+                "client {client_id:?} is at node {} now: its session follows",
+                self.peers.name(to)
+            ),
         );
         self.close_session(session, "the client has connected to another node");
         let Some(session) = self.session_of(&client_id) else {

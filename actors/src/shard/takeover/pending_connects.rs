@@ -129,8 +129,9 @@ impl Shard {
         let Some(client_id) = waiting.map(|connect| connect.client_id.clone()) else { return };
         for node in self.nodes_waited_for(&client_id) {
             let text = format!(
-                "client {client_id:?} is let in without all that it had at node {node}, which has not passed it on in time; \
-                 it follows"
+                "client {client_id:?} is let in without all that it had at node {}, which has not passed it on in time; \
+                 it follows",
+                self.peers.name(node)
             );
             self.log(LogLevel::Warn, text);
         }

@@ -194,6 +194,7 @@ impl NodeBackend {
             let found = self.data_thread.with(move |shard, now| shard.why_topic(&of, now)).await;
             answer["topic"] = body(found)?;
             answer["topic"]["name"] = json!(asked);
+            self.add_paths(&mut answer["topic"]).await;
         }
         Ok(answer)
     }

@@ -2,6 +2,7 @@
 
 pub(crate) mod admin;
 mod eviction;
+mod paths;
 mod shadow_history;
 mod stats;
 
@@ -105,6 +106,7 @@ impl Backend for NodeBackend {
     fn cluster(&self) -> BoxFuture<'_, Option<serde_json::Value>> {
         Box::pin(async move {
             let mut status = self.cluster.status()?;
+            self.add_backlogs(&mut status).await;
             status["problems"] = json!(self.all_problems());
             let stats = self.data_thread.ask(Command::Stats).await.unwrap_or_default();
             tell_rules(&mut status, &stats.rules_epochs);

@@ -1,0 +1,174 @@
+//! `outpost cluster graph`: the paths from one node to all others, as a tree or for Graphviz.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write;
+
+use clap::Args;
+use serde_json::Value;
+
+use super::path::{notes, waiting};
+use super::{list, text};
+use crate::api::Api;
+use crate::failure::Failure;
+use crate::output;
+
+/// Draw the paths of messages from this node to all others
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  outpost cluster graph\n  outpost cluster graph --dot | dot -Tsvg > cluster.svg"
+)]
+pub(super) struct Graph {
+    /// Print the DOT language of Graphviz; links that this node's messages do not take are dashed
+    #[arg(long)]
+    dot: bool,
+    #[command(flatten)]
+    api: Api,
+}
+
+impl Graph {
+    pub(super) fn run(self) -> Result<(), Failure> {
+        let status = self.api.get("/api/v1/cluster")?;
+        output::print(&if self.dot { dot(&status) } else { tree(&status) })
+    }
+}
+
+/// Paths with a common beginning. A relay appears twice when its own messages take another path.
+#[derive(Default)]
+struct Branch<'a> {
+    notes: Vec<String>,
+    next: BTreeMap<&'a str, Self>,
+}
+
+impl Branch<'_> {
+    fn draw(&self, indent: &str, out: &mut String) {
+        for (index, (name, branch)) in self.next.iter().enumerate() {
+            let (fork, below) = if index + 1 == self.next.len() {
+                ("└─ ", "   ")
+            } else {
+                ("├─ ", "│  ")
+            };
+            let _ = writeln!(out, "{indent}{fork}{}", labelled(name, &branch.notes));
+            branch.draw(&format!("{indent}{below}"), out);
+        }
+    }
+}
+
+fn tree(status: &Value) -> String {
+    let (mut root, mut apart) = (Branch::default(), String::new());
+    for member in list(&status["members"]) {
+        if is_reachable(member) {
+            let end =
+                hops(member).fold(&mut root, |branch, hop| branch.next.entry(hop).or_default());
+            end.notes.extend(waiting(member));
+        } else {
+            let notes: Vec<String> = notes(member).collect();
+            let _ = writeln!(apart, "{}", labelled(text(&member["name"]), &notes));
+        }
+    }
+    let mut out = format!("{} (this node)\n", text(&status["name"]));
+    root.draw("", &mut out);
+    for [a, b] in other_links(status) {
+        let _ = writeln!(out, "other link: {a} – {b}");
+    }
+    out + &apart
+}
+
+fn dot(status: &Value) -> String {
+    let (cluster, name) = (text(&status["cluster"]), text(&status["name"]));
+    let mut out = format!("graph {cluster:?} {{\n  node [shape=box]\n  {name:?} [style=bold]\n");
+    for member in list(&status["members"]) {
+        let name = text(&member["name"]);
+        let label = notes(member).fold(name.to_owned(), |label, note| label + "\n" + &note);
+        let color = if is_reachable(member) { "" } else { ", color=red" };
+        let _ = writeln!(out, "  {name:?} [label={label:?}{color}]");
+    }
+    for (links, style) in [(used_links(status), ""), (other_links(status), " [style=dashed]")] {
+        for [a, b] in links {
+            let _ = writeln!(out, "  {a:?} -- {b:?}{style}");
+        }
+    }
+    out + "}\n"
+}
+
+fn labelled(name: &str, notes: &[String]) -> String {
+    if notes.is_empty() { name.to_owned() } else { format!("{name}: {}", notes.join("; ")) }
+}
+
+/// The status of an earlier release has `linked` only.
+fn is_reachable(member: &Value) -> bool {
+    member["reachable"] == true || member["linked"] == true
+}
+
+fn hops(member: &Value) -> impl Iterator<Item = &str> {
+    list(&member["via"]).chain([&member["name"]]).map(text)
+}
+
+fn used_links(status: &Value) -> BTreeSet<[&str; 2]> {
+    let pairs =
+        |member| std::iter::once(text(&status["name"])).chain(hops(member)).zip(hops(member));
+    list(&status["members"])
+        .filter(|member| is_reachable(member))
+        .flat_map(pairs)
+        .map(link)
+        .collect()
+}
+
+fn other_links(status: &Value) -> BTreeSet<[&str; 2]> {
+    let used = used_links(status);
+    let known = list(&status["links"]).map(|ends| link((text(&ends[0]), text(&ends[1]))));
+    known.filter(|link| !used.contains(link)).collect()
+}
+
+fn link<'a>((a, b): (&'a str, &'a str)) -> [&'a str; 2] {
+    [a.min(b), a.max(b)]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn the_tree_follows_the_relays_and_lists_the_rest_below() {
+        let expected = "\
+a (this node)
+├─ cloud: 9 B of other nodes waiting here
+│  └─ b
+└─ spare
+other link: b – spare
+c: away since 1970-01-01 00:00:00.000Z; 2 messages (80 B) waiting here since 1970-01-01 00:00:01.000Z
+old: GETS NO MESSAGES: a node of an earlier release needs a direct link
+";
+        assert_eq!(tree(&status()), expected);
+    }
+
+    #[test]
+    fn dot_has_each_link_once() {
+        let expected = r#", color=red]
+  "a" -- "cloud"
+  "a" -- "spare"
+  "b" -- "cloud"
+  "b" -- "spare" [style=dashed]
+}
+"#;
+        let drawn = dot(&status());
+        assert!(
+            drawn.ends_with(expected) && drawn.contains(r#"[label="b\nvia cloud"]"#),
+            "{drawn}"
+        );
+    }
+
+    fn status() -> Value {
+        json!({
+            "cluster": "plant", "name": "a",
+            "links": [["cloud", "a"], ["cloud", "b"], ["a", "spare"], ["spare", "b"]],
+            "members": [
+                { "name": "b", "reachable": true, "via": ["cloud"] },
+                { "name": "c", "since_wall_ms": 0, "owed": { "messages": 2, "bytes": 80, "oldest_wall_ms": 1000 } },
+                { "name": "cloud", "linked": true, "relay_queued_bytes": 9 },
+                { "name": "old", "state": "alive", "legacy": true },
+                { "name": "spare", "linked": true },
+            ],
+        })
+    }
+}
