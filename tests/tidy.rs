@@ -108,6 +108,23 @@ fn core_never_looks_outside() {
 }
 
 #[test]
+fn sockets_reach_the_shard_only_through_its_port() {
+    let mut broken = Broken::default();
+    for (path, text) in sources() {
+        let shown = shown(&path);
+        let is_io =
+            shown.starts_with("node/src/io_worker/") || shown.starts_with("node/src/listen/");
+        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        let mut names = code.split(|c: char| !c.is_alphanumeric() && c != '_');
+        let is_forbidden = |name| matches!(name, "Shard" | "data_thread");
+        if is_io && !shown.ends_with("tests.rs") && names.any(is_forbidden) {
+            broken.add(shown);
+        }
+    }
+    broken.finish("listeners and the I/O worker use `ShardPort`, never the shard or its thread");
+}
+
+#[test]
 fn the_map_and_the_folders_agree() {
     let map = read("ARCHITECTURE.md");
     let named: BTreeSet<&str> = map

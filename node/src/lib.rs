@@ -19,6 +19,7 @@ pub mod data_thread;
 pub mod feature;
 pub mod health;
 pub mod http;
+pub mod io_worker;
 pub mod listen;
 pub mod shadow;
 pub mod system;

@@ -9,6 +9,7 @@ mod bridges;
 mod cell_panics;
 mod clients;
 mod disk_outage;
+mod driver;
 mod expiry_and_dup;
 mod fast_path;
 mod full_queues;

@@ -12,11 +12,10 @@ use outpost_store::disk::DiskStore;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
 use tokio::sync::{mpsc, oneshot};
 
-use super::batch_writes::BatchWrites;
 use super::event_loop::EventLoop;
 use super::handle::{COMMANDS_MAX, Command, DataThreadHandle, DataThreadPorts};
-use super::reactor::{Reactor, ThreadWaker};
 use super::thread::DataThread;
+use crate::io_worker::reactor::{Reactor, ThreadWaker};
 use crate::listen::listeners::Listeners;
 use crate::system::clock::now;
 
@@ -134,14 +133,13 @@ fn run_thread(
     let _control = control.enter();
     let data_thread = DataThread::new(
         shard,
-        (reactor, Arc::clone(&thread_waker)),
         Coalescer::new(spec.gather_us),
-        BatchWrites::new(spec.sends_at_once_max),
         spec.handle.clone(),
         Arc::clone(&spec.ports),
         Arc::clone(&spec.gate),
     );
-    let event_loop = EventLoop::new(data_thread, commands, thread_waker);
+    let event_loop =
+        EventLoop::new(data_thread, commands, reactor, thread_waker, spec.sends_at_once_max);
     for listening in spec.listeners.all() {
         let failed = |why| format!("cannot serve listener {}: {why}", listening.limits.name);
         event_loop.listen(&listening).map_err(failed)?;

@@ -8,7 +8,6 @@
 use std::cell::RefCell;
 use std::io;
 use std::ops::ControlFlow;
-use std::panic::resume_unwind;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -20,11 +19,12 @@ use tokio::sync::mpsc;
 use tokio::task::LocalSet;
 
 use super::handle::Command;
-use super::reactor::{Call, ThreadWaker};
-use super::ready_list::Entry;
 use super::thread::DataThread;
 use super::timer::Timer;
+use crate::io_worker::IoWorker;
+use crate::io_worker::reactor::{Call, Reactor, ThreadWaker};
 use crate::listen::Listening;
+use crate::listen::handshake::Established;
 use crate::system::clock::now;
 
 /// Commands carried out in a row. Higher: connections wait longer while the store or peers are busy; lower: more turns.
@@ -37,6 +37,7 @@ const ROUNDS_MAX: usize = 8;
 /// The work of the thread between two waits.
 pub struct EventLoop {
     data_thread: Rc<DataThread>,
+    pub(super) worker: Rc<IoWorker<DataThread>>,
     /// Rare tasks: handshakes, acceptors, closing connections.
     tasks: LocalSet,
     for_tasks: Arc<Call>,
@@ -44,7 +45,6 @@ pub struct EventLoop {
     for_commands: Arc<Call>,
     thread_waker: Arc<ThreadWaker>,
     timer: Timer,
-    due: Vec<Arc<Entry>>,
     /// A listener that opens while this thread starts is reported twice.
     listeners: RefCell<Vec<Arc<Listening>>>,
 }
@@ -65,26 +65,31 @@ impl EventLoop {
     pub fn new(
         data_thread: Rc<DataThread>,
         commands: mpsc::Receiver<Command>,
+        reactor: Rc<Reactor>,
         thread_waker: Arc<ThreadWaker>,
+        sends_at_once_max: usize,
     ) -> Self {
+        let (shard, stats) = (Rc::clone(&data_thread), Arc::clone(data_thread.handle.turns()));
+        let worker =
+            IoWorker::new(shard, reactor, Arc::clone(&thread_waker), sends_at_once_max, stats);
         let tasks = LocalSet::new();
         let (for_tasks, for_commands) = (Call::new(&thread_waker), Call::new(&thread_waker));
         {
             let _tasks = tasks.enter();
-            data_thread.spawn(Rc::clone(&data_thread).tidies());
+            worker.spawn(Rc::clone(&data_thread).tidies());
         }
         data_thread.schedule_turn();
-        let (timer, due) = (Timer::new(data_thread.reactor()), Vec::new());
+        let timer = Timer::new(worker.reactor());
         let listeners = RefCell::default();
         Self {
             data_thread,
+            worker,
             tasks,
             for_tasks,
             commands,
             for_commands,
             thread_waker,
             timer,
-            due,
             listeners,
         }
     }
@@ -99,7 +104,7 @@ impl EventLoop {
         }
         self.listeners.borrow_mut().push(Arc::clone(listening));
         let _tasks = self.tasks.enter();
-        Arc::clone(listening).serve(&self.data_thread).map(drop)
+        Arc::clone(listening).serve(&self.worker).map(drop)
     }
 
     /// Serves until [`Command::Stop`].
@@ -107,7 +112,7 @@ impl EventLoop {
     /// # Errors
     /// The cause, when the system cannot report events any more.
     pub fn run(mut self) -> io::Result<()> {
-        let reactor = Rc::clone(self.data_thread.reactor());
+        let reactor = Rc::clone(self.worker.reactor());
         let _tasks = self.tasks.enter();
         loop {
             match self.turn() {
@@ -127,17 +132,14 @@ impl EventLoop {
                 // The result only says whether tasks are left.
                 let _ = Pin::new(&mut self.tasks).poll(&mut Context::from_waker(&waker));
             }
-            if let Some(panic) = self.data_thread.panic.take() {
-                resume_unwind(panic);
-            }
+            self.worker.propagate_panic();
             if self.for_commands.take() && self.carry_out_commands().is_break() {
                 return Next::Stop;
             }
-            let data_thread = &self.data_thread;
-            data_thread.ready.poll(&mut self.due, |place| data_thread.serve(place));
-            now_ms = data_thread.end_round().or(now_ms);
+            self.worker.serve_ready();
+            now_ms = self.data_thread.end_round(&self.worker).or(now_ms);
             // Before a client gets another share of a turn, the sockets are polled.
-            if data_thread.someone_waits() || !self.has_work() {
+            if self.worker.has_waiting() || !self.has_work() {
                 break;
             }
         }
@@ -154,8 +156,8 @@ impl EventLoop {
     }
 
     fn has_work(&self) -> bool {
-        self.data_thread.has_work()
-            || !self.data_thread.ready.is_empty()
+        self.data_thread.is_turn_due()
+            || self.worker.has_work()
             || self.for_tasks.is_made()
             || self.for_commands.is_made()
     }
@@ -170,7 +172,7 @@ impl EventLoop {
                 Poll::Pending => return ControlFlow::Continue(()),
                 Poll::Ready(None) => return ControlFlow::Break(()),
                 Poll::Ready(Some(Command::Stop(done))) => {
-                    data_thread.end_turn();
+                    data_thread.end_turn(&self.worker);
                     // The receiver is gone when the node is.
                     let _ = done.send(());
                     return ControlFlow::Break(());
@@ -181,18 +183,13 @@ impl EventLoop {
                     }
                 }
                 Poll::Ready(Some(Command::Attach(origin, stream, permit))) => {
-                    data_thread.accept(origin, Box::new(stream).into(), permit);
+                    let stream = Box::new(stream).into();
+                    self.worker.accept(Established { origin, stream, permit });
                 }
                 Poll::Ready(Some(command)) => data_thread.command(command),
             }
         }
         cx.waker().wake_by_ref();
         ControlFlow::Continue(())
-    }
-}
-
-impl Drop for EventLoop {
-    fn drop(&mut self) {
-        self.data_thread.ready.forget();
     }
 }

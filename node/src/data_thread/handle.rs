@@ -19,8 +19,8 @@ use parking_lot::Mutex;
 use tokio::io::DuplexStream;
 use tokio::sync::{mpsc, oneshot};
 
-use super::fair_turns::TurnStats;
 use crate::cluster::links::NewLink;
+use crate::io_worker::TurnStats;
 use crate::listen::Listening;
 use crate::listen::connection_limits::Permit;
 
@@ -136,7 +136,7 @@ struct Inner {
     /// next.
     jobs: AtomicU64,
     drops: Drops,
-    turns: TurnStats,
+    turns: Arc<TurnStats>,
 }
 
 /// Drops outside of the shard's ledger.
@@ -172,7 +172,7 @@ impl DataThreadHandle {
     }
 
     /// Durations of the data thread's turns.
-    pub fn turns(&self) -> &TurnStats {
+    pub fn turns(&self) -> &Arc<TurnStats> {
         &self.0.turns
     }
 

@@ -23,12 +23,13 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, LocalSet, spawn_local};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::batch_writes::BatchWrites;
 use super::event_loop::{EventLoop, Next};
-use super::reactor::{Reactor, ThreadWaker};
 use super::{Command, DataThread, DataThreadHandle, DataThreadPorts, Request};
-use crate::listen::connection::Stream;
+use crate::io_worker::IoWorker;
+use crate::io_worker::connection::Stream;
+use crate::io_worker::reactor::{Reactor, ThreadWaker};
 use crate::listen::connection_limits::{ConnectionLimits, PendingLimits, Refusal};
+use crate::listen::handshake::Established;
 use crate::listen::socket::Socket;
 use crate::system::clock::now;
 
@@ -46,7 +47,7 @@ const PATIENCE: Duration = Duration::from_mins(1);
 const BUDGET_BYTES: u64 = 1 << 30;
 
 pub(crate) struct Bench {
-    data_thread: Rc<DataThread>,
+    worker: Rc<IoWorker<DataThread>>,
     pub(crate) handle: DataThreadHandle,
     running: JoinHandle<()>,
     shadows: Arc<parking_lot::Mutex<Vec<u64>>>,
@@ -112,17 +113,15 @@ impl Bench {
         let reactor = Reactor::new().expect("the system has one");
         let timer = Arc::new(Timer::default());
         let thread_waker = ThreadWaker::new(Arc::clone(&timer).into());
-        let data_thread = DataThread::new(
-            shard,
-            (Rc::clone(&reactor), Arc::clone(&thread_waker)),
-            gather,
-            BatchWrites::new(64),
-            handle.clone(),
-            Arc::new(ports),
-            gate,
+        let data_thread = DataThread::new(shard, gather, handle.clone(), Arc::new(ports), gate);
+        let event_loop = EventLoop::new(
+            data_thread,
+            commands,
+            Rc::clone(&reactor),
+            Arc::clone(&thread_waker),
+            64,
         );
-        let event_loop =
-            EventLoop::new(Rc::clone(&data_thread), commands, Arc::clone(&thread_waker));
+        let worker = Rc::clone(&event_loop.worker);
         let running = spawn_local(serve(event_loop, reactor, thread_waker, timer));
         let limits = PendingLimits {
             pending_max: pending_connect_max,
@@ -130,7 +129,7 @@ impl Bench {
             time_max: PATIENCE,
         };
         let limits = ConnectionLimits::new("test", limits, usize::MAX, None);
-        Self { data_thread, handle, running, shadows, memory, limits }
+        Self { worker, handle, running, shadows, memory, limits }
     }
 
     fn connect(&self) -> DuplexStream {
@@ -143,7 +142,7 @@ impl Bench {
         let remote = ([127, 0, 0, 1], 1).into();
         let origin = Origin { listener: Arc::from("test"), remote, certificate: None };
         if let Ok(permit) = self.limits.admit() {
-            self.data_thread.accept(origin, Box::new(server).into(), permit);
+            self.worker.accept(Established { origin, stream: Box::new(server).into(), permit });
         } else {
             self.limits.refused(Refusal::Pending);
         }
@@ -159,8 +158,8 @@ impl Bench {
         let origin = Origin { listener: Arc::from("test"), remote, certificate: None };
         let permit = self.limits.admit().expect("room");
         let server = server.into_std().expect("a socket");
-        let stream = Socket::new(server, 8_192, self.data_thread.reactor());
-        self.data_thread.accept(origin, Stream::Tcp(stream), permit);
+        let stream = Socket::new(server, 8_192, self.worker.reactor());
+        self.worker.accept(Established { origin, stream: Stream::Tcp(stream), permit });
         client.expect("it listens")
     }
 
@@ -388,7 +387,7 @@ async fn connections_without_connect_are_limited_and_make_room_when_it_comes() {
 async fn a_panic_of_any_task_ends_the_thread() {
     let story = async {
         let bench = Bench::start(DataThreadHandle::default(), 8);
-        bench.data_thread.spawn(async { panic!("a defect in the shard") });
+        bench.worker.spawn(async { panic!("a defect in the shard") });
         let ended = timeout(PATIENCE, bench.running).await.expect("it ends");
         assert!(ended.expect_err("not in order").is_panic());
         let asked = bench.handle.ask(Command::Stats).await;

@@ -1,40 +1,29 @@
-//! The state of the data thread: the shard, its connections, and the turn that serves them.
+//! The state of the data thread: the shard, and the turn that carries out its events.
 
-use std::any::Any;
-use std::cell::{Cell, RefCell, RefMut};
-use std::collections::{BTreeMap, VecDeque};
-use std::future::poll_fn;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::DerefMut;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::Poll;
 use std::time::Duration;
 
 use hashbrown::HashMap;
 use outpost_actors::ledger::DropReason;
+use outpost_actors::out_buffer::OutBuffer;
 use outpost_actors::ports::{Gate, Origin};
 use outpost_actors::shard::{ConnId, Event, LogLevel, Received, Service, Shard};
-use outpost_flow::{Coalescer, Pressure, TurnShare};
+use outpost_flow::{AdmissionLimits, Coalescer, Pressure};
 use outpost_model::{Message, Now, TopicFilter};
 use outpost_mqtt::packet::ReasonCode;
 use outpost_store::Lsn;
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
-use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
-use super::batch_writes::BatchWrites;
 use super::handle::{Command, DataThreadHandle, DataThreadPorts, Request};
-use super::reactor::{Reactor, ThreadWaker};
-use super::ready_list::ReadyList;
-use crate::listen::connection::{Connection, Stream};
-use crate::listen::connection_limits::{Permit, Refusal};
-use crate::listen::handshake;
+use crate::io_worker::{IoWorker, Output, ShardPort};
 use crate::system::clock::{now, now_and_us, now_us};
-
-/// Size of the thread's only read buffer. Lower: more system calls under load; higher: less of the buffer stays in the
-/// CPU's cache.
-const READ_BUFFER_BYTES: usize = 64 * 1024;
 
 /// Subscriptions of the node itself (hardware, tests).
 const LOCAL_SUBSCRIPTIONS_MAX: usize = 4_096;
@@ -67,37 +56,24 @@ const GROWN_PAUSE: Duration = Duration::from_secs(1);
 
 /// The data thread's state. Only this thread uses it, and no borrow is held across an await.
 pub struct DataThread {
-    pub(super) shard: RefCell<Shard>,
-    /// By the index in the shard's connection id.
-    pub(super) connections: RefCell<Vec<Option<Rc<Connection>>>>,
-    pub(super) batch_writes: RefCell<Option<BatchWrites>>,
-    pub(super) ready: Arc<ReadyList>,
-    reactor: Rc<Reactor>,
-    thread_waker: Arc<ThreadWaker>,
+    shard: RefCell<Shard>,
     /// Connections lost since memory was last returned.
     lost: Cell<usize>,
     /// Connections accepted since memory was last returned.
     came: Cell<usize>,
     tidy: Notify,
-    buffer: RefCell<Box<[u8]>>,
     turn_due: Cell<bool>,
     /// Time of the first read in this turn.
     began_us: Cell<u64>,
     /// Time of the last read in this turn. `None` when the turn has another cause.
     read_at: Cell<Option<Now>>,
-    /// Reads in this turn.
+    /// Chunks of bytes that the shard has received in this turn.
     reads: Cell<usize>,
-    /// Packets and bytes read in this turn.
-    share: Cell<TurnShare>,
-    /// Connections that have used their share of a turn. Each is in the queue at most once.
-    pub(super) waiting: RefCell<VecDeque<ConnId>>,
     gather: RefCell<Coalescer>,
     /// Time of the shard's last tick.
     ticked_ms: Cell<u64>,
     /// The end of a turn is in progress. It carries out its own consequences.
-    pub(super) in_turn: Cell<bool>,
-    /// The panic of a task on this thread. The thread ends with it.
-    pub(super) panic: RefCell<Option<Box<dyn Any + Send>>>,
+    in_turn: Cell<bool>,
     pub(super) checks: Arc<Semaphore>,
     /// Time when the shard last read the memory use of other parts.
     charged_ms: Cell<u64>,
@@ -116,38 +92,26 @@ pub struct DataThread {
 }
 
 impl DataThread {
-    /// The state around a shard. `gather` pauses between turns, `batch_writes` joins many writes into one system call.
-    /// Slow checks run on the calling runtime.
+    /// `gather` pauses between turns. Slow checks run on the calling runtime.
     pub fn new(
         shard: Shard,
-        (reactor, thread_waker): (Rc<Reactor>, Arc<ThreadWaker>),
         gather: Coalescer,
-        batch_writes: Option<BatchWrites>,
         handle: DataThreadHandle,
         ports: Arc<dyn DataThreadPorts>,
         gate: Arc<dyn Gate>,
     ) -> Rc<Self> {
         Rc::new(Self {
             shard: RefCell::new(shard),
-            connections: RefCell::default(),
-            batch_writes: RefCell::new(batch_writes),
-            ready: ReadyList::new(Arc::clone(&thread_waker)),
-            reactor,
-            thread_waker,
             lost: Cell::new(0),
             came: Cell::new(0),
             tidy: Notify::new(),
-            buffer: RefCell::new(vec![0; READ_BUFFER_BYTES].into()),
             turn_due: Cell::new(false),
             began_us: Cell::new(0),
             read_at: Cell::new(None),
             reads: Cell::new(0),
-            share: Cell::default(),
-            waiting: RefCell::default(),
             gather: RefCell::new(gather),
             ticked_ms: Cell::new(0),
             in_turn: Cell::new(false),
-            panic: RefCell::default(),
             checks: Arc::new(Semaphore::new(PASSWORD_CHECKS_MAX)),
             charged_ms: Cell::new(0),
             synced: Cell::new(Lsn(0)),
@@ -163,136 +127,35 @@ impl DataThread {
         })
     }
 
-    /// Runs a task on this thread. A panic in the task ends the thread, because the shard may be inconsistent. The next
-    /// thread recovers all acknowledged state from disk.
-    pub fn spawn(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) -> JoinHandle<()> {
-        let data_thread = Rc::clone(self);
-        // Boxed: the async block would otherwise hold the handshake's state twice.
-        let mut task = Box::pin(task);
-        tokio::task::spawn_local(poll_fn(move |cx| {
-            data_thread.guarded(|| task.as_mut().poll(cx)).unwrap_or(Poll::Ready(()))
-        }))
-    }
-
-    /// Runs a step of a task. `None`: the step panicked, and the thread ends.
-    fn guarded<T>(&self, step: impl FnOnce() -> T) -> Option<T> {
-        match catch_unwind(AssertUnwindSafe(step)) {
-            Ok(done) => Some(done),
-            Err(panic) => {
-                self.panic.replace(Some(panic));
-                self.thread_waker.wake();
-                None
-            }
-        }
-    }
-
-    /// Accepts a connection and polls it once.
-    pub fn accept(self: &Rc<Self>, origin: Origin, stream: Stream, permit: Permit) {
-        let remote = origin.remote;
-        let accepted = self.shard.borrow_mut().accept_since(origin, permit.arrived_ms(), now());
-        let Some(id) = accepted else {
-            let text = "limits.connections_max are open";
-            return handshake::refuse(permit.limits(), Some(remote), Refusal::Connections, text);
-        };
-        let waker = self.ready.waker_for(id.index());
-        waker.wake(); // the client may have sent bytes already
-        self.keep(Rc::new(Connection::new(id, stream, permit, waker)));
-        self.came.set(self.came.get() + 1);
-        if self.came.get() == GROWN_FROM {
-            self.tidy.notify_one();
-        }
-    }
-
-    /// Polls the connection at this index.
-    pub(super) fn serve(self: &Rc<Self>, place: u32) {
-        let connection = self.connections.borrow().get(place as usize).cloned().flatten();
-        if let Some(connection) = connection {
-            Connection::serve(&connection, self);
-        }
-    }
-
-    /// The sockets of this thread.
-    pub fn reactor(&self) -> &Rc<Reactor> {
-        &self.reactor
-    }
-
-    /// The limit on the rate of new connections, for one listener.
-    pub fn admission(&self) -> outpost_flow::Admission {
-        outpost_flow::Admission::new(self.shard.borrow().admission())
-    }
-
-    /// Passes bytes to the shard, which reads at most `packets_max` packets.
-    pub fn receive(&self, id: ConnId, bytes: &[u8], packets_max: usize) -> Received {
-        let (now, us) = now_and_us();
-        if !self.turn_due.get() {
-            self.began_us.set(us);
-        }
-        let received = self.shard.borrow_mut().receive_some(id, bytes, packets_max, now);
-        self.share.set(self.share.get().with(received.packets, received.used));
-        self.reads.set(self.reads.get() + 1);
-        self.schedule_turn();
-        self.read_at.set(Some(now));
-        received
-    }
-
-    /// Removes a closed connection.
-    pub fn connection_lost(&self, id: ConnId) {
-        if let Some(place) = self.connections.borrow_mut().get_mut(id.index() as usize) {
-            place.take_if(|connection| connection.id() == id);
-        }
-        self.lost.set(self.lost.get() + 1);
-        if self.lost.get() == GIVE_BACK_FROM {
-            self.tidy.notify_one();
-        }
-        self.shard.borrow_mut().connection_lost(id, now());
-        self.schedule_turn();
-    }
-
-    /// The thread's only read buffer.
-    pub fn read_buffer(&self) -> RefMut<'_, Box<[u8]>> {
-        self.buffer.borrow_mut()
-    }
-
     /// Requests the end of the turn, after all connections that are ready now.
     pub(super) fn schedule_turn(&self) {
         self.read_at.set(None);
         self.turn_due.set(true);
     }
 
-    /// Whether this turn reads only from clients that send little.
-    pub fn is_turn_used_up(&self) -> bool {
-        self.share.get().is_used_up()
+    pub(super) fn is_turn_due(&self) -> bool {
+        self.turn_due.get()
     }
 
     /// Ends the turn after all ready connections were read from. Returns the time after the turn, or `None` when there
     /// was nothing to do.
-    pub(super) fn end_round(&self) -> Option<u64> {
-        if !self.has_work() {
+    pub(super) fn end_round(&self, worker: &IoWorker<Self>) -> Option<u64> {
+        if !self.is_turn_due() && !worker.has_waiting() {
             return None;
         }
-        self.serve_waiting();
-        self.end_turn();
-        Some(self.rest())
-    }
-
-    /// Whether there is work without a new event.
-    pub(super) fn has_work(&self) -> bool {
-        self.turn_due.get() || self.someone_waits()
-    }
-
-    /// Whether a client waits for its next share of a turn.
-    pub(super) fn someone_waits(&self) -> bool {
-        !self.waiting.borrow().is_empty()
+        worker.serve_waiting();
+        self.end_turn(worker);
+        Some(self.rest(worker.has_waiting()))
     }
 
     /// Pauses to gather more packets when that pays. Returns the time after the pause, milliseconds.
-    fn rest(&self) -> u64 {
+    fn rest(&self, has_waiting: bool) -> u64 {
         let (now_us, reads) = (now_us(), self.reads.take());
         if reads > 0 {
             self.handle.turns().count(now_us.saturating_sub(self.began_us.get()));
         }
         let rest_us = self.gather.borrow_mut().handle_turn(now_us / 1_000, reads);
-        let rest_us = if self.someone_waits() { 0 } else { rest_us };
+        let rest_us = if has_waiting { 0 } else { rest_us };
         if rest_us > 0 {
             // The pause is far shorter than a wait for sockets, and nothing else runs on this thread.
             #[allow(
@@ -304,9 +167,9 @@ impl DataThread {
         (now_us + rest_us) / 1_000
     }
 
-    pub(super) fn end_turn(&self) {
+    pub(super) fn end_turn(&self, worker: &IoWorker<Self>) {
         self.turn_due.set(false);
-        self.share.set(TurnShare::default());
+        worker.reset_shares();
         self.in_turn.set(true);
         let now = self.read_at.take().unwrap_or_else(now);
         let synced = self.handle.synced();
@@ -332,15 +195,10 @@ impl DataThread {
             shard.end_turn(now);
         }
         loop {
-            self.flush_in_batches();
-            let flush = self.shard.borrow_mut().poll_flush();
-            if let Some(id) = flush {
-                self.with_connection(id, |connection| connection.flush(self));
-                continue;
-            }
+            worker.flush_all();
             let event = self.shard.borrow_mut().poll_event();
             let Some(event) = event else { break };
-            self.carry_out(event);
+            self.carry_out(event, worker);
         }
         self.in_turn.set(false);
     }
@@ -382,21 +240,11 @@ impl DataThread {
         }
     }
 
-    /// Stores a connection at the index of its id.
-    fn keep(&self, connection: Rc<Connection>) {
-        let place = connection.id().index() as usize;
-        let mut connections = self.connections.borrow_mut();
-        if connections.len() <= place {
-            connections.resize(place + 1, None);
-        }
-        connections[place] = Some(connection);
-    }
-
-    fn carry_out(&self, event: Event) {
+    fn carry_out(&self, event: Event, worker: &IoWorker<Self>) {
         match event {
-            Event::Flush(id) => self.with_connection(id, |connection| connection.flush(self)),
-            Event::Close(id) => self.with_connection(id, Connection::close),
-            Event::Resume(id) => self.with_connection(id, Connection::resume),
+            Event::Flush(id) => worker.flush(id),
+            Event::Close(id) => worker.close(id),
+            Event::Resume(id) => worker.resume(id),
             Event::Authenticate { conn, origin, client_id, credentials } => {
                 self.authenticate(conn, origin, client_id, credentials);
             }
@@ -428,13 +276,6 @@ impl DataThread {
             Event::ClockSetBack => self.ports.clock_set_back(),
             Event::Log(LogLevel::Info, text) => info!("{text}"),
             Event::Log(LogLevel::Warn, text) => warn!("{text}"),
-        }
-    }
-
-    pub(super) fn with_connection(&self, id: ConnId, act: impl FnOnce(&Connection)) {
-        let connection = self.connections.borrow().get(id.index() as usize).cloned().flatten();
-        if let Some(connection) = connection.filter(|connection| connection.id() == id) {
-            act(&connection);
         }
     }
 
@@ -547,5 +388,90 @@ impl DataThread {
         let number = local.len() as u32;
         local.push(channel);
         self.shard.borrow_mut().subscribe_local(filter, number);
+    }
+}
+
+impl ShardPort for DataThread {
+    fn admission(&self) -> AdmissionLimits {
+        self.shard.borrow().admission()
+    }
+
+    fn accept(&self, origin: Origin, arrived_ms: u64) -> Option<ConnId> {
+        let id = self.shard.borrow_mut().accept_since(origin, arrived_ms, now())?;
+        self.came.set(self.came.get() + 1);
+        if self.came.get() == GROWN_FROM {
+            self.tidy.notify_one();
+        }
+        Some(id)
+    }
+
+    fn receive(&self, id: ConnId, bytes: &[u8], packets_max: usize) -> Received {
+        let (now, us) = now_and_us();
+        if !self.turn_due.get() {
+            self.began_us.set(us);
+        }
+        let received = self.shard.borrow_mut().receive_some(id, bytes, packets_max, now);
+        self.reads.set(self.reads.get() + 1);
+        self.schedule_turn();
+        self.read_at.set(Some(now));
+        received
+    }
+
+    fn connection_lost(&self, id: ConnId) {
+        self.lost.set(self.lost.get() + 1);
+        if self.lost.get() == GIVE_BACK_FROM {
+            self.tidy.notify_one();
+        }
+        self.shard.borrow_mut().connection_lost(id, now());
+        self.schedule_turn();
+    }
+
+    fn with_out_buffer(
+        &self,
+        id: ConnId,
+        write: impl FnOnce(&mut OutBuffer) -> io::Result<bool>,
+    ) -> io::Result<bool> {
+        let mut shard = self.shard.borrow_mut();
+        let Some(out) = shard.out_buffer(id) else { return Ok(true) };
+        let before = out.len();
+        let written = write(out)?;
+        let has_room = out.len() < before;
+        shard.written(id);
+        if has_room && !self.in_turn.get() {
+            // A turn resumes reading and sends retained messages now that there is room.
+            self.schedule_turn();
+        }
+        Ok(written)
+    }
+
+    fn output(&self) -> impl DerefMut<Target = impl Output> {
+        self.shard.borrow_mut()
+    }
+}
+
+impl Output for Shard {
+    fn flushes_waiting(&self) -> usize {
+        Shard::flushes_waiting(self)
+    }
+
+    fn poll_flush(&mut self) -> Option<ConnId> {
+        Shard::poll_flush(self)
+    }
+
+    fn poll_flushes(&mut self, count_max: usize, into: &mut Vec<ConnId>) {
+        Shard::poll_flushes(self, count_max, into);
+    }
+
+    fn unwritten(&self, id: ConnId) -> Option<&[u8]> {
+        self.out_bytes(id)
+    }
+
+    #[inline]
+    fn written(&mut self, id: ConnId, count: usize) -> bool {
+        let Some(out) = self.out_buffer(id) else { return true };
+        out.advance(count);
+        let is_all = out.is_empty();
+        Shard::written(self, id);
+        is_all
     }
 }

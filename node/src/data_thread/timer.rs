@@ -5,7 +5,7 @@ use std::os::fd::OwnedFd;
 use std::rc::Rc;
 use std::time::Duration;
 
-use super::reactor::{Reactor, Watch};
+use crate::io_worker::{Reactor, Watch};
 
 /// A one-shot timer on the monotonic clock.
 #[derive(Debug)]
@@ -93,7 +93,7 @@ mod tests {
     use std::time::Instant;
 
     use super::*;
-    use crate::data_thread::reactor::ThreadWaker;
+    use crate::io_worker::reactor::ThreadWaker;
 
     #[test]
     fn it_ends_each_wait_at_the_time_set_last_and_not_before() {

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use crate::data_thread::{Reactor, Watch};
+use crate::io_worker::{Reactor, Watch};
 
 /// A listening socket on the thread that serves it.
 #[derive(Debug)]
@@ -67,7 +67,7 @@ fn is_one_waiting(listener: &TcpListener) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::data_thread::reactor::tests::block_on;
+    use crate::io_worker::reactor::tests::block_on;
 
     #[test]
     fn all_who_come_together_and_all_who_come_later_are_taken() {

@@ -9,15 +9,16 @@ use std::{fmt, io};
 
 use outpost_actors::ports::Origin;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::error::Elapsed;
 use tokio::time::timeout_at;
 use tracing::info;
 
-use super::connection::{ByteStream, Stream};
 use super::connection_limits::{ConnectionLimits, Permit, Refusal};
 use super::socket::Socket;
 use super::{Listening, proxy, tls, websocket};
 use crate::config::Transport;
-use crate::data_thread::DataThread;
+use crate::io_worker::Reactor;
+use crate::io_worker::connection::{ByteStream, Stream};
 
 /// A failed handshake.
 #[derive(Debug)]
@@ -52,40 +53,62 @@ pub fn is_plain(listening: &Listening) -> bool {
     listening.config.transport == Transport::Tcp && !listening.config.proxy_protocol
 }
 
-/// Passes an accepted TCP connection to the shard.
-pub fn over_tcp(
-    stream: std::net::TcpStream,
-    remote: SocketAddr,
-    permit: Permit,
-    listening: &Arc<Listening>,
-    data_thread: &Rc<DataThread>,
-) {
-    let stream =
-        Socket::new(stream, permit.limits().before_connect.bytes_max, data_thread.reactor());
-    if is_plain(listening) {
-        return data_thread.accept(origin(listening, remote, None), Stream::Tcp(stream), permit);
-    }
-    let (listening, data_thread) = (Arc::clone(listening), Rc::clone(data_thread));
-    let (host, handle) = (Rc::clone(&data_thread), data_thread);
-    host.spawn(async move {
-        let greeted = timeout_at(permit.deadline(), handshakes(stream, remote, &listening)).await;
-        match greeted {
-            Ok(Ok((origin, stream))) => handle.accept(origin, stream, permit),
-            Ok(Err(refused)) => {
-                refuse(&listening.limits, Some(remote), refused.why, &refused.text);
-            }
-            Err(_) => refuse(&listening.limits, Some(remote), Refusal::Timeout, ""),
-        }
-    });
+/// A TCP connection before its first byte is read. It belongs to no reactor yet, so a worker on any thread can take it.
+#[derive(Debug)]
+pub struct Accepted {
+    pub stream: std::net::TcpStream,
+    pub remote: SocketAddr,
+    pub permit: Permit,
 }
 
-type Greeted = (Origin, Stream);
+/// A connection whose next bytes are MQTT. It stays on the thread of its handshake.
+pub struct Established {
+    pub origin: Origin,
+    pub stream: Stream,
+    pub permit: Permit,
+}
+
+impl Accepted {
+    /// For a listener that [`is_plain`].
+    pub fn without_handshake(self, listening: &Listening, reactor: &Rc<Reactor>) -> Established {
+        let Self { stream, remote, permit } = self;
+        let socket = Socket::new(stream, listening.limits.before_connect.bytes_max, reactor);
+        Established { origin: origin(listening, remote, None), stream: Stream::Tcp(socket), permit }
+    }
+
+    /// `None`: the connection was refused and counted.
+    pub async fn handshake(
+        self,
+        listening: &Listening,
+        reactor: &Rc<Reactor>,
+    ) -> Option<Established> {
+        let socket = Socket::new(self.stream, listening.limits.before_connect.bytes_max, reactor);
+        let outcome =
+            timeout_at(self.permit.deadline(), handshakes(socket, self.remote, listening)).await;
+        conclude(outcome, self.remote, self.permit)
+    }
+}
+
+/// The connection after a handshake. `None`: the handshake has failed, and the refusal is counted.
+pub fn conclude(
+    outcome: Result<Result<(Origin, Stream), Refused>, Elapsed>,
+    remote: SocketAddr,
+    permit: Permit,
+) -> Option<Established> {
+    let refused = match outcome {
+        Ok(Ok((origin, stream))) => return Some(Established { origin, stream, permit }),
+        Ok(Err(refused)) => refused,
+        Err(_) => Refused::new(Refusal::Timeout, ""),
+    };
+    refuse(permit.limits(), Some(remote), refused.why, &refused.text);
+    None
+}
 
 async fn handshakes(
     mut stream: Socket,
     mut remote: SocketAddr,
     listening: &Listening,
-) -> Result<Greeted, Refused> {
+) -> Result<(Origin, Stream), Refused> {
     if listening.config.proxy_protocol {
         remote = proxy::read(&mut stream).await?.unwrap_or(remote);
     }
@@ -202,6 +225,12 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
     use super::*;
+
+    #[test]
+    fn an_accepted_connection_and_its_listener_can_move_to_another_thread() {
+        fn is_send<T: Send>() {}
+        is_send::<(Accepted, Arc<Listening>)>();
+    }
 
     #[tokio::test]
     async fn a_stranger_is_read_up_to_its_limit_and_a_client_without() {

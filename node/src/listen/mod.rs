@@ -2,13 +2,12 @@
 //!
 //! ```text
 //!  accept ─▶ PROXY header ─▶ TLS ─▶ WebSocket ─┐
-//!  QUIC handshake ─▶ first stream ─────────────┴─▶ connection.rs ◀─▶ shard
+//!  QUIC handshake ─▶ first stream ─────────────┴─▶ I/O worker ◀─▶ shard
 //! ```
 //! A connection is pending from the first byte to CONNECT. [`connection_limits`] limits the number, the bytes and the
 //! time of pending connections.
 
 pub mod acceptor;
-pub mod connection;
 pub mod connection_limits;
 pub mod descriptors;
 pub mod handshake;
@@ -33,7 +32,7 @@ use tokio::sync::watch;
 
 use crate::auth::origins::Origins;
 use crate::config::{Listener, Transport};
-use crate::data_thread::DataThread;
+use crate::io_worker::{IoWorker, ShardPort};
 
 /// The role of listeners among actors.
 pub const ROLE: &str = "listener";
@@ -103,22 +102,22 @@ impl Listening {
         })
     }
 
-    /// Serves the listener on this data thread.
+    /// Serves the listener on this worker's thread.
     ///
     /// # Errors
     /// The cause, when the socket cannot be used on this thread.
     pub fn serve(
         self: Arc<Self>,
-        data_thread: &Rc<DataThread>,
+        worker: &Rc<IoWorker<impl ShardPort>>,
     ) -> io::Result<tokio::task::JoinHandle<()>> {
         Ok(match &self.socket {
             Socket::Tcp(socket) => {
-                let socket = acceptor::Acceptor::new(socket.try_clone()?, data_thread.reactor());
-                data_thread.spawn(tcp::serve(socket, Arc::clone(&self), Rc::clone(data_thread)))
+                let socket = acceptor::Acceptor::new(socket.try_clone()?, worker.reactor());
+                worker.spawn(tcp::serve(socket, Arc::clone(&self), Rc::clone(worker)))
             }
             Socket::Udp(socket) => {
                 let endpoint = quic::endpoint(socket.try_clone()?)?;
-                data_thread.spawn(quic::serve(endpoint, Arc::clone(&self), Rc::clone(data_thread)))
+                worker.spawn(quic::serve(endpoint, Arc::clone(&self), Rc::clone(worker)))
             }
         })
     }

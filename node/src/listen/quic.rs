@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use outpost_actors::outages::Outages;
+use outpost_actors::ports::Origin;
 use quinn::crypto::rustls::QuicServerConfig;
 use quinn::{
     AsyncTimer, AsyncUdpSocket, Connection, Endpoint, EndpointConfig, Incoming, RecvStream,
@@ -19,11 +20,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::timeout_at;
 use tracing::{info, warn};
 
-use super::connection::ByteStream;
 use super::connection_limits::{Permit, Refusal};
 use super::handshake::{self, PendingStream, Refused};
 use super::{Listening, ROLE};
-use crate::data_thread::DataThread;
+use crate::io_worker::connection::{ByteStream, Stream};
+use crate::io_worker::{IoWorker, ShardPort};
 use crate::system::clock;
 
 /// A connection without traffic for this time is closed. Shorter: a sleeping radio loses its connection; longer: dead
@@ -108,12 +109,16 @@ pub fn server_config(tls: rustls::ServerConfig) -> Arc<quinn::ServerConfig> {
 }
 
 /// Accepts connections, once the node admits clients.
-pub async fn serve(endpoint: Endpoint, listening: Arc<Listening>, data_thread: Rc<DataThread>) {
+pub async fn serve(
+    endpoint: Endpoint,
+    listening: Arc<Listening>,
+    worker: Rc<IoWorker<impl ShardPort>>,
+) {
     if !listening.opened().await {
         return;
     }
     let again = || listening.udp().and_then(self::endpoint);
-    let accept = async |endpoint| accept(endpoint, &listening, &data_thread).await;
+    let accept = async |endpoint| accept(endpoint, &listening, &worker).await;
     keep_open(&listening.limits.name, &listening.outages, endpoint, again, accept).await;
 }
 
@@ -143,12 +148,16 @@ async fn keep_open<E>(
 }
 
 /// Accepts connections until the endpoint ends.
-async fn accept(endpoint: Endpoint, listening: &Arc<Listening>, data_thread: &Rc<DataThread>) {
+async fn accept(
+    endpoint: Endpoint,
+    listening: &Arc<Listening>,
+    worker: &Rc<IoWorker<impl ShardPort>>,
+) {
     let tls = listening.tls.clone().expect("a checked QUIC listener has certificates");
     let now = tls.current().quic.expect("and they were loaded for QUIC");
     // Without a configuration an endpoint accepts nothing. Each connection gets the current one below.
     endpoint.set_server_config(Some((*now).clone()));
-    let mut admission = data_thread.admission();
+    let mut admission = worker.admission();
     while let Some(incoming) = endpoint.accept().await {
         let remote = incoming.remote_address();
         // Half of the pending connections may come from unverified addresses.
@@ -181,11 +190,10 @@ async fn accept(endpoint: Endpoint, listening: &Arc<Listening>, data_thread: &Rc
                 continue;
             }
         };
-        let (listening, handle) = (Arc::clone(listening), Rc::clone(data_thread));
+        let (listening, handle) = (Arc::clone(listening), Rc::clone(worker));
         // Boxed: the task would otherwise keep its full size while the client is silent.
         let incoming = Box::new(incoming);
-        data_thread
-            .spawn(async move { arrived(incoming, remote, permit, &listening, &handle).await });
+        worker.spawn(async move { arrived(incoming, remote, permit, &listening, &handle).await });
     }
 }
 
@@ -194,27 +202,18 @@ async fn arrived(
     remote: SocketAddr,
     permit: Permit,
     listening: &Listening,
-    data_thread: &Rc<DataThread>,
+    worker: &Rc<IoWorker<impl ShardPort>>,
 ) {
-    match timeout_at(permit.deadline(), handshake(incoming, listening)).await {
-        Ok(Ok((connection, stream, user))) => {
-            let bytes_max = listening.limits.before_connect.bytes_max;
-            // The client's address may have changed since the first packet.
-            let origin = handshake::origin(listening, connection.remote_address(), user);
-            let stream = Box::new(PendingStream::new(stream, bytes_max));
-            data_thread.accept(origin, stream.into(), permit);
-        }
-        Ok(Err(refused)) => {
-            handshake::refuse(&listening.limits, Some(remote), refused.why, &refused.text);
-        }
-        Err(_) => handshake::refuse(&listening.limits, Some(remote), Refusal::Timeout, ""),
+    let outcome = timeout_at(permit.deadline(), handshake(incoming, listening)).await;
+    if let Some(established) = handshake::conclude(outcome, remote, permit) {
+        worker.accept(established);
     }
 }
 
 async fn handshake(
     incoming: Box<Incoming>,
     listening: &Listening,
-) -> Result<(Connection, QuicStream, Option<Arc<str>>), Refused> {
+) -> Result<(Origin, Stream), Refused> {
     let tls = listening.tls.as_ref().expect("a checked QUIC listener has certificates");
     let config = tls.current().quic.expect("and they were loaded for QUIC");
     let failed = |why| Refused::new(Refusal::Tls, why);
@@ -224,8 +223,11 @@ async fn handshake(
         .and_then(|chain| chain.downcast::<Vec<CertificateDer<'static>>>().ok());
     let user = tls.user(chain.as_ref().map(|chain| chain.as_slice()))?;
     let (send, receive) = connection.accept_bi().await.map_err(failed)?;
-    let stream = QuicStream { send, receive, connection: connection.clone() };
-    Ok((connection, stream, user))
+    // The client's address may have changed since the first packet.
+    let origin = handshake::origin(listening, connection.remote_address(), user);
+    let stream = QuicStream { send, receive, connection };
+    let stream = PendingStream::new(stream, listening.limits.before_connect.bytes_max);
+    Ok((origin, Box::new(stream).into()))
 }
 
 /// The only stream of a connection.

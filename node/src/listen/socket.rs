@@ -10,9 +10,9 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::connection::ByteStream;
 use super::handshake;
-use crate::data_thread::{Reactor, Watch};
+use crate::io_worker::connection::ByteStream;
+use crate::io_worker::{Reactor, Watch};
 
 /// The value of `left` after the first packet.
 const NO_LIMIT: u32 = u32::MAX;
@@ -155,7 +155,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
-    use crate::data_thread::reactor::tests::block_on;
+    use crate::io_worker::reactor::tests::block_on;
 
     const BYTES_MAX: usize = 8;
 

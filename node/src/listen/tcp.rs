@@ -12,9 +12,10 @@ use tracing::warn;
 use super::acceptor::Acceptor;
 use super::connection_limits::Refusal;
 use super::descriptors::{self, Reserve};
+use super::handshake::Accepted;
 use super::reject::Rejections;
 use super::{Listening, handshake};
-use crate::data_thread::DataThread;
+use crate::io_worker::{IoWorker, ShardPort};
 use crate::system::clock::now;
 
 /// Connections that the kernel queues. Lower: the kernel refuses clients of a fleet that reconnects.
@@ -39,13 +40,17 @@ pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 }
 
 /// Accepts connections, once the node admits clients.
-pub async fn serve(mut socket: Acceptor, listening: Arc<Listening>, data_thread: Rc<DataThread>) {
+pub async fn serve(
+    mut socket: Acceptor,
+    listening: Arc<Listening>,
+    worker: Rc<IoWorker<impl ShardPort>>,
+) {
     if !listening.opened().await {
         return;
     }
     let mut reserve = Reserve::take();
     let rejections = Rejections::default();
-    let mut admission = data_thread.admission();
+    let mut admission = worker.admission();
     loop {
         let wait_ms = admission.wait_ms(now().mono_ms);
         if wait_ms > 0 {
@@ -58,7 +63,7 @@ pub async fn serve(mut socket: Acceptor, listening: Arc<Listening>, data_thread:
                 handshake::refuse(&listening.limits, Some(remote), Refusal::Address, "");
             }
             Ok((stream, remote)) => {
-                if let Err(error) = arrived(stream, remote, &listening, &data_thread, &rejections) {
+                if let Err(error) = arrived(stream, remote, &listening, &worker, &rejections) {
                     warn!("cannot serve {remote}: {error}");
                 }
             }
@@ -93,7 +98,7 @@ fn arrived(
     stream: TcpStream,
     remote: SocketAddr,
     listening: &Arc<Listening>,
-    data_thread: &Rc<DataThread>,
+    worker: &Rc<IoWorker<impl ShardPort>>,
     rejections: &Rejections,
 ) -> io::Result<()> {
     let permit = match listening.limits.admit() {
@@ -104,10 +109,10 @@ fn arrived(
             let is_plain = handshake::is_plain(listening);
             if is_full
                 && is_plain
-                && let Some(telling) =
+                && let Some(rejection) =
                     rejections.reject(stream.try_into()?, listening.limits.before_connect.bytes_max)
             {
-                data_thread.spawn(telling);
+                worker.spawn(rejection);
             }
             return Ok(());
         }
@@ -116,8 +121,24 @@ fn arrived(
     if let Err(error) = stream.set_nodelay(true) {
         warn!("cannot set TCP_NODELAY for {remote}: {error}");
     }
-    handshake::over_tcp(stream, remote, permit, listening, data_thread);
+    establish(Accepted { stream, remote, permit }, listening, worker);
     Ok(())
+}
+
+fn establish(
+    accepted: Accepted,
+    listening: &Arc<Listening>,
+    worker: &Rc<IoWorker<impl ShardPort>>,
+) {
+    if handshake::is_plain(listening) {
+        return worker.accept(accepted.without_handshake(listening, worker.reactor()));
+    }
+    let (listening, host) = (Arc::clone(listening), Rc::clone(worker));
+    worker.spawn(async move {
+        if let Some(established) = accepted.handshake(&listening, host.reactor()).await {
+            host.accept(established);
+        }
+    });
 }
 
 /// The client has disconnected already.

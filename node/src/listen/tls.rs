@@ -19,10 +19,10 @@ use rustls::{RootCertStore, ServerConfig};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::connection::ByteStream;
 use super::connection_limits::Refusal;
 use super::handshake::Refused;
 use crate::config::{ClientCertificate, Listener, Transport, UserFrom};
+use crate::io_worker::connection::ByteStream;
 use crate::system::clock::CertificateClock;
 
 /// Encrypted bytes of a connection that wait for a full socket. Other bytes wait in the out buffer, where they are

@@ -13,10 +13,10 @@ use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
-use super::connection::ByteStream;
 use super::connection_limits::Refusal;
 use super::handshake::Refused;
 use crate::auth::origins::{self, Origins};
+use crate::io_worker::connection::ByteStream;
 
 /// Read buffer of each connection. Lower: more system calls for large messages; higher: more memory for idle
 /// connections.

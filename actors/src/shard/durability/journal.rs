@@ -284,3 +284,28 @@ impl<H> Journal<H> {
         self.busy = false;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use outpost_store::MemoryStore;
+
+    use super::*;
+
+    #[test]
+    fn two_journals_on_one_store_each_wait_for_their_own_batch() {
+        let store = Arc::new(MemoryStore::new(7));
+        let submit = |name: &'static str| {
+            let mut journal = Journal::new(store.clone(), false);
+            journal.put(Space::Meta, name, Bytes::new());
+            journal.hold(name);
+            assert!(journal.commit().is_empty());
+            journal
+        };
+        let mut first = submit("first");
+        let synced = store.sync_all();
+        let mut second = submit("second");
+        assert_eq!(first.handle_synced(synced), ["first"]);
+        assert!(second.handle_synced(synced).is_empty());
+        assert_eq!(second.handle_synced(store.sync_all()), ["second"]);
+    }
+}

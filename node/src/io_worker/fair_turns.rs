@@ -2,10 +2,11 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use outpost_actors::shard::ConnId;
+use outpost_actors::shard::{ConnId, Received};
+use outpost_flow::TurnShare;
 
-use super::DataThread;
-use crate::listen::connection::Connection;
+use super::connection::Connection;
+use super::{IoWorker, ShardPort};
 
 /// Upper bounds of the histogram's classes, microseconds. The last class has none.
 const CLASSES_US: [u64; 9] = [250, 500, 1_000, 2_000, 5_000, 10_000, 20_000, 50_000, 100_000];
@@ -25,7 +26,7 @@ pub struct TurnStats {
 
 impl TurnStats {
     /// Counts a turn. Only the data thread writes here, so load and store need not be atomic together.
-    pub(super) fn count(&self, took_us: u64) {
+    pub(crate) fn count(&self, took_us: u64) {
         let count = &self.counts[CLASSES_US.partition_point(|end_us| *end_us <= took_us)];
         count.store(count.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
         if took_us > self.longest_us.load(Ordering::Relaxed) {
@@ -62,16 +63,37 @@ impl TurnStats {
     }
 }
 
-impl DataThread {
+impl<P: ShardPort> IoWorker<P> {
+    /// Passes bytes to the shard. Only the packets and bytes that the shard takes count for the turn.
+    pub(super) fn receive(&self, id: ConnId, bytes: &[u8], packets_max: usize) -> Received {
+        let received = self.shard.receive(id, bytes, packets_max);
+        self.share.set(self.share.get().with(received.packets, received.used));
+        received
+    }
+
+    /// Whether this turn reads only from clients that send little.
+    pub(super) fn is_turn_used_up(&self) -> bool {
+        self.share.get().is_used_up()
+    }
+
+    /// Call this at the end of each turn.
+    pub fn reset_shares(&self) {
+        self.share.set(TurnShare::default());
+    }
+
+    /// Whether a client waits for its next share of a turn.
+    pub fn has_waiting(&self) -> bool {
+        !self.waiting.borrow().is_empty()
+    }
+
     /// Queues a connection that has used its share of this turn.
-    pub fn wait_for_turn(&self, id: ConnId) {
+    pub(super) fn wait_for_turn(&self, id: ConnId) {
         self.waiting.borrow_mut().push_back(id);
-        self.handle.turns().waited.fetch_add(1, Ordering::Relaxed);
-        self.schedule_turn();
+        self.stats.waited.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Reads from waiting connections: at least from one, then from more until the turn is used up.
-    pub(super) fn serve_waiting(&self) {
+    pub fn serve_waiting(&self) {
         let waiting = self.waiting.borrow().len();
         for served in 0..waiting {
             if served > 0 && self.is_turn_used_up() {

@@ -20,9 +20,10 @@ use outpost_actors::shard::{ConnId, Received};
 use outpost_flow::fair_share::{Quantum, is_heavy};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::connection_limits::{Permit, Refusal};
-use super::socket::Socket;
-use crate::data_thread::{ConnWaker, DataThread};
+use super::ready_list::ConnWaker;
+use super::{IoWorker, ShardPort};
+use crate::listen::connection_limits::{Permit, Refusal};
+use crate::listen::socket::Socket;
 
 /// Full read buffers taken from one connection in a row while few others are busy (see [`outpost_flow::fair_share`]).
 /// Higher: a burst of one client fills its receivers' buffers before they are written, and QoS 0 messages are dropped;
@@ -75,7 +76,6 @@ enum Life {
     Served,
 }
 
-/// One connection on its shard's thread.
 pub struct Connection {
     id: ConnId,
     stream: RefCell<Stream>,
@@ -122,24 +122,24 @@ impl Connection {
     }
 
     /// Reads until the stream is empty, the shard pauses the connection, or its share of the turn is used up.
-    pub fn serve(this: &Rc<Self>, data_thread: &Rc<DataThread>) {
+    pub fn serve(this: &Rc<Self>, worker: &Rc<IoWorker<impl ShardPort>>) {
         if this.life.get() == Life::Served {
             return;
         }
-        if this.poll(&mut Context::from_waker(&this.waker.as_waker()), data_thread).is_ready() {
+        if this.poll(&mut Context::from_waker(&this.waker.as_waker()), worker).is_ready() {
             this.life.set(Life::Served);
-            Self::leave(this, data_thread);
+            Self::leave(this, worker);
         }
     }
 
     /// Ends the connection after the last read and write.
-    fn leave(this: &Rc<Self>, data_thread: &Rc<DataThread>) {
+    fn leave(this: &Rc<Self>, worker: &Rc<IoWorker<impl ShardPort>>) {
         this.with_permit(Permit::left);
         if this.broken.get() || !this.closing.get() {
-            return data_thread.connection_lost(this.id);
+            return worker.connection_lost(this.id);
         }
-        let (this, host) = (Rc::clone(this), Rc::clone(data_thread));
-        data_thread.spawn(async move {
+        let (this, host) = (Rc::clone(this), Rc::clone(worker));
+        worker.spawn(async move {
             linger(&this.stream, LINGER_MAX).await;
             host.connection_lost(this.id);
         });
@@ -171,8 +171,8 @@ impl Connection {
     }
 
     /// Writes the out buffer as far as the stream takes it.
-    pub fn flush(&self, data_thread: &DataThread) {
-        if self.write(&mut Context::from_waker(&self.waker.as_waker()), data_thread).is_err() {
+    pub fn flush(&self, worker: &IoWorker<impl ShardPort>) {
+        if self.write(&mut Context::from_waker(&self.waker.as_waker()), worker).is_err() {
             self.broken.set(true);
             self.waker.wake();
         }
@@ -187,20 +187,20 @@ impl Connection {
     }
 
     /// Reads in a share of a turn that the connection has waited for.
-    pub fn take_turn(&self, data_thread: &DataThread) {
+    pub fn take_turn(&self, worker: &IoWorker<impl ShardPort>) {
         self.waits.set(false);
         let waker = self.waker.as_waker();
         let mut cx = Context::from_waker(&waker);
-        if !self.broken.get() && self.poll_read(&mut cx, data_thread, true).is_ready() {
+        if !self.broken.get() && self.poll_read(&mut cx, worker, true).is_ready() {
             self.life.set(Life::Ended);
             self.waker.wake();
         }
     }
 
-    fn poll(&self, cx: &mut Context<'_>, data_thread: &Rc<DataThread>) -> Poll<()> {
+    fn poll(&self, cx: &mut Context<'_>, worker: &Rc<IoWorker<impl ShardPort>>) -> Poll<()> {
         // Results of this poll are written at the end of the turn. This writes the rest of an earlier one.
         let must_write = self.unwritten.get() || self.closing.get();
-        let written = if must_write { self.write(cx, data_thread) } else { self.flush_stream(cx) };
+        let written = if must_write { self.write(cx, worker) } else { self.flush_stream(cx) };
         let Ok(written) = written else { return Poll::Ready(()) };
         if self.broken.get() || self.life.get() != Life::Open {
             return Poll::Ready(());
@@ -212,40 +212,45 @@ impl Connection {
         if self.waits.get() {
             return Poll::Pending;
         }
-        self.poll_read(cx, data_thread, false)
+        self.poll_read(cx, worker, false)
     }
 
     /// Whether other connections come first after this number of reads.
-    fn must_wait(&self, data_thread: &DataThread, reads: usize, is_its_turn: bool) -> bool {
+    fn must_wait(
+        &self,
+        worker: &IoWorker<impl ShardPort>,
+        reads: usize,
+        is_its_turn: bool,
+    ) -> bool {
         match reads {
-            0 => !is_its_turn && self.heavy.get() && data_thread.is_turn_used_up(),
+            0 => !is_its_turn && self.heavy.get() && worker.is_turn_used_up(),
             READS_PER_POLL_MAX => true,
-            _ => data_thread.is_turn_used_up(),
+            _ => worker.is_turn_used_up(),
         }
     }
 
     fn poll_read(
         &self,
         cx: &mut Context<'_>,
-        data_thread: &DataThread,
+        worker: &IoWorker<impl ShardPort>,
         is_its_turn: bool,
     ) -> Poll<()> {
         let mut reads = 0;
         while !self.paused.get() && !self.closing.get() {
-            if self.must_wait(data_thread, reads, is_its_turn) {
+            if self.must_wait(worker, reads, is_its_turn) {
                 self.waits.set(true);
-                data_thread.wait_for_turn(self.id);
+                worker.wait_for_turn(self.id);
                 return Poll::Pending;
             }
             reads += 1;
-            let quantum = Quantum::of(is_its_turn || !data_thread.is_turn_used_up());
+            let quantum = Quantum::of(is_its_turn || !worker.is_turn_used_up());
             if self.unread.take()
                 && let Some(rest) = self.rest.take()
             {
-                self.receive_rest(data_thread, rest, &[], quantum);
+                self.receive_rest(worker, rest, &[], quantum);
                 continue;
             }
-            let mut buffer = data_thread.read_buffer();
+            let mut buffer = worker.read_buffer.borrow_mut();
             let most = buffer.len().min(quantum.bytes);
             let mut read = ReadBuf::new(&mut buffer[..most]);
             let result = self.stream.borrow_mut().pin().poll_read(cx, &mut read);
@@ -261,10 +266,10 @@ impl Connection {
                 Poll::Ready(Ok(())) => {}
             }
             if let Some(rest) = self.rest.take() {
-                self.receive_rest(data_thread, rest, read.filled(), quantum);
+                self.receive_rest(worker, rest, read.filled(), quantum);
                 continue;
             }
-            let received = self.hand_in(data_thread, read.filled(), quantum);
+            let received = self.hand_in(worker, read.filled(), quantum);
             let rest = &read.filled()[received.used..];
             if !rest.is_empty() {
                 self.rest.set(Some(Box::new(rest.to_vec())));
@@ -281,21 +286,26 @@ impl Connection {
     #[allow(clippy::box_collection, reason = "it is kept boxed")]
     fn receive_rest(
         &self,
-        data_thread: &DataThread,
+        worker: &IoWorker<impl ShardPort>,
         mut rest: Box<Vec<u8>>,
         new: &[u8],
         quantum: Quantum,
     ) {
         rest.extend_from_slice(new);
-        let received = self.hand_in(data_thread, &rest, quantum);
+        let received = self.hand_in(worker, &rest, quantum);
         if received.used < rest.len() {
             rest.drain(..received.used);
             self.rest.set(Some(rest));
         }
     }
 
-    fn hand_in(&self, data_thread: &DataThread, bytes: &[u8], quantum: Quantum) -> Received {
-        let received = data_thread.receive(self.id, bytes, quantum.packets);
+    fn hand_in(
+        &self,
+        worker: &IoWorker<impl ShardPort>,
+        bytes: &[u8],
+        quantum: Quantum,
+    ) -> Received {
+        let received = worker.receive(self.id, bytes, quantum.packets);
         self.paused.set(received.paused);
         self.unread.set(received.paused || received.packets >= quantum.packets);
         self.heavy.set(is_heavy(received.packets, received.used));
@@ -306,8 +316,8 @@ impl Connection {
     }
 
     /// Writes as much as the stream takes. `true`: the out buffer is empty.
-    fn write(&self, cx: &mut Context<'_>, data_thread: &DataThread) -> io::Result<bool> {
-        data_thread.with_out_buffer(self.id, |out| {
+    fn write(&self, cx: &mut Context<'_>, worker: &IoWorker<impl ShardPort>) -> io::Result<bool> {
+        worker.shard.with_out_buffer(self.id, |out| {
             self.unwritten.set(true);
             while !out.is_empty() {
                 match self.poll_write(cx, out) {

@@ -1,16 +1,14 @@
 //! The writes at the end of a turn. Where the system has `io_uring`, one system call writes to many connections.
 
-use std::io;
 use std::os::fd::RawFd;
 use std::rc::Rc;
 
-use outpost_actors::out_buffer::OutBuffer;
-use outpost_actors::shard::{ConnId, Shard};
+use outpost_actors::shard::ConnId;
 use tracing::{debug, warn};
 
+use super::connection::Connection;
 use super::send_ring::SendRing;
-use super::thread::DataThread;
-use crate::listen::connection::Connection;
+use super::{IoWorker, Output, ShardPort};
 
 /// Below this number each connection is written to on its own: the ring costs about as much as it saves.
 const BATCH_FROM: usize = 4;
@@ -39,34 +37,12 @@ impl BatchWrites {
     }
 }
 
-impl DataThread {
-    /// Lets `write` take from a connection's out buffer.
-    ///
-    /// # Errors
-    /// The error of `write`.
-    pub fn with_out_buffer(
-        &self,
-        id: ConnId,
-        write: impl FnOnce(&mut OutBuffer) -> io::Result<bool>,
-    ) -> io::Result<bool> {
-        let mut shard = self.shard.borrow_mut();
-        let Some(out) = shard.out_buffer(id) else { return Ok(true) };
-        let before = out.len();
-        let written = write(out)?;
-        let has_room = out.len() < before;
-        shard.written(id);
-        if has_room && !self.in_turn.get() {
-            // A turn resumes reading and sends retained messages now that there is room.
-            self.schedule_turn();
-        }
-        Ok(written)
-    }
-
+impl<P: ShardPort> IoWorker<P> {
     /// Writes to waiting connections in batches, as long as there are enough of them.
     pub(super) fn flush_in_batches(&self) {
         let mut batch_writes = self.batch_writes.borrow_mut();
         while let Some(those) = batch_writes.as_mut()
-            && self.shard.borrow().flushes_waiting() >= BATCH_FROM
+            && self.shard.output().flushes_waiting() >= BATCH_FROM
         {
             self.flush_some(those);
             if those.ring.is_broken() {
@@ -77,26 +53,26 @@ impl DataThread {
     }
 
     fn flush_some(&self, BatchWrites { ring, asked, due, alone }: &mut BatchWrites) {
-        self.shard.borrow_mut().poll_flushes(ring.sends_max(), asked);
+        self.shard.output().poll_flushes(ring.sends_max(), asked);
         {
-            let (shard, connections) = (self.shard.borrow(), self.connections.borrow());
+            let (output, connections) = (self.shard.output(), self.connections.borrow());
             let sends = asked.drain(..).filter_map(|id| {
-                let send = send_of(id, &connections, &shard);
+                let send = send_of(id, &connections, &*output);
                 if send.is_some() { &mut *due } else { &mut *alone }.push(id);
                 send
             });
             ring.send(sends);
         }
-        self.handle.turns().count_sends(due.len());
-        let mut shard = self.shard.borrow_mut();
+        self.stats.count_sends(due.len());
+        let mut output = self.shard.output();
         for (id, sent) in due.drain(..).zip(ring.sent().chain(std::iter::repeat(None))) {
-            if !sent.is_some_and(|count| is_all_sent(&mut shard, id, count)) {
+            if !sent.is_some_and(|count| output.written(id, count)) {
                 alone.push(id);
             }
         }
-        drop(shard);
+        drop(output);
         for id in alone.drain(..) {
-            self.with_connection(id, |connection| connection.flush(self));
+            self.flush(id);
         }
     }
 }
@@ -105,21 +81,12 @@ impl DataThread {
 fn send_of<'a>(
     id: ConnId,
     connections: &[Option<Rc<Connection>>],
-    shard: &'a Shard,
+    output: &'a impl Output,
 ) -> Option<(RawFd, &'a [u8])> {
     let connection = connections.get(id.index() as usize)?.as_ref()?;
     let socket = connection.socket().filter(|_| connection.id() == id)?;
-    let bytes = shard.out_bytes(id)?;
+    let bytes = output.unwritten(id)?;
     (!bytes.is_empty()).then_some((socket, bytes))
-}
-
-/// Removes the sent bytes from the buffer. `false`: some are left.
-fn is_all_sent(shard: &mut Shard, id: ConnId, count: usize) -> bool {
-    let Some(out) = shard.out_buffer(id) else { return true };
-    out.advance(count);
-    let is_all = out.is_empty();
-    shard.written(id);
-    is_all
 }
 
 #[cfg(test)]

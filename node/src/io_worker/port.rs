@@ -1,0 +1,52 @@
+//! The shard as an I/O worker sees it. Only bytes and connection ids cross this border, never packets.
+
+use std::io;
+use std::ops::DerefMut;
+
+use outpost_actors::out_buffer::OutBuffer;
+use outpost_actors::ports::Origin;
+use outpost_actors::shard::{ConnId, Received};
+use outpost_flow::AdmissionLimits;
+
+/// Calls of a worker to the shard. The id of a closed connection is ignored, even when its index is in use again.
+pub trait ShardPort: 'static {
+    /// The limit on the rate of new connections, for each listener.
+    fn admission(&self) -> AdmissionLimits;
+
+    /// `None`: too many connections are open. The time to connect counts from `arrived_ms`.
+    fn accept(&self, origin: Origin, arrived_ms: u64) -> Option<ConnId>;
+
+    /// Passes bytes to the shard, which reads at most `packets_max` packets.
+    fn receive(&self, id: ConnId, bytes: &[u8], packets_max: usize) -> Received;
+
+    fn connection_lost(&self, id: ConnId);
+
+    /// Lets `write` take from a connection's out buffer. `true`: the buffer is empty.
+    ///
+    /// # Errors
+    /// The error of `write`.
+    fn with_out_buffer(
+        &self,
+        id: ConnId,
+        write: impl FnOnce(&mut OutBuffer) -> io::Result<bool>,
+    ) -> io::Result<bool>;
+
+    /// Drop the result before the next call to this port.
+    fn output(&self) -> impl DerefMut<Target = impl Output>;
+}
+
+/// The out buffers of all connections, at the end of a turn.
+pub trait Output {
+    /// Number of connections with bytes to write.
+    fn flushes_waiting(&self) -> usize;
+
+    fn poll_flush(&mut self) -> Option<ConnId>;
+
+    fn poll_flushes(&mut self, count_max: usize, into: &mut Vec<ConnId>);
+
+    /// The bytes to write, when they are in one piece. They count for the client's limits until [`Output::written`].
+    fn unwritten(&self, id: ConnId) -> Option<&[u8]>;
+
+    /// Removes the first `count` bytes. `false`: some are left.
+    fn written(&mut self, id: ConnId, count: usize) -> bool;
+}
