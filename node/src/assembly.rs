@@ -9,7 +9,7 @@ use outpost_actors::outages::Outages;
 use outpost_actors::shard::{ActorInfo, Probe, Service, TraceRecord};
 use outpost_actors::tree::{ChildSpec, Tree, TreeMsg};
 use outpost_flow::{Class, RestartPolicy};
-use outpost_hardware::{Boards, Hardware};
+use outpost_hardware::Boards;
 use outpost_membership::PeerFrame;
 use outpost_model::NodeId;
 use outpost_store::disk::{DiskStore, Options, whole_stores};
@@ -21,14 +21,13 @@ use tracing::{error, info, warn};
 use core_settings::{hub_config, shard_config};
 
 use crate::auth::gate::ConfigGate;
-use crate::bridge::Bridges;
 use crate::cluster::ClusterPart;
 use crate::cluster::links::{LinkUser, Links};
 use crate::config::Config;
 use crate::data_thread::{
     Command, DataThreadActor, DataThreadHandle, DataThreadPorts, DataThreadSpec, Request,
 };
-use crate::feature::{Context, Feature, Features};
+use crate::feature::{Context, Features};
 use crate::health::problems::Problems;
 use crate::health::retry::Starting;
 use crate::http::HttpServer;
@@ -39,7 +38,7 @@ use crate::system::clock::CertificateClock;
 use crate::telemetry::traces::Traces;
 
 mod core_settings;
-pub(crate) mod hardware_bus;
+pub(crate) mod features;
 mod outer_parts;
 mod quotas;
 
@@ -48,9 +47,6 @@ pub(crate) const SHARD: &str = "shard-0";
 
 /// Roles of actors without which devices are not served as promised.
 pub(crate) const VITAL: [&str; 2] = ["shard", "shadows"];
-
-/// Role and name of the supervisor of this machine's devices.
-pub(crate) const HARDWARE: &str = "hardware";
 
 /// Time for the parts of a stopped node to release the store. Shorter: a slow SD card stays open; longer: a part that
 /// hangs delays the end of the process.
@@ -91,7 +87,7 @@ pub struct Node {
     tree: ActorRef<TreeMsg>,
     outages: Outages,
     cluster: ClusterPart,
-    hardware: Option<Hardware>,
+    features: Features,
     http: Arc<Mutex<Option<HttpServer>>>,
     /// Parts whose start is tried again.
     starting: Vec<Starting>,
@@ -206,13 +202,15 @@ impl Node {
             links: links.clone(),
             handle: shadows.clone(),
         };
-        let features = features(&Context {
+        let features = features::build(&Context {
             config: &config,
             data_thread: &data_thread,
             store: &store,
             clock: &clock,
+            boards: &hooks.boards,
             probe: hooks.probe.as_ref(),
-        })?;
+        })
+        .map_err(StartError::Part)?;
         let mut parts = children(data_thread_spec, shadow_spec);
         parts.extend(features.iter().flat_map(|feature| feature.children()));
         let tree = Tree::start(parts, RestartPolicy::default(), outages.clone());
@@ -227,16 +225,14 @@ impl Node {
             tree,
             outages,
             cluster: ClusterPart::new(&config),
-            hardware: None,
+            features,
             http: Arc::default(),
             starting: Vec::new(),
             problems: Problems::default(),
             admin,
             store,
         };
-        if let Err(error) =
-            node.start_outer_parts(&config, &hooks, links, features, store_failed, clock).await
-        {
+        if let Err(error) = node.start_outer_parts(&config, links, store_failed, clock).await {
             node.shutdown().await;
             return Err(error);
         }
@@ -284,8 +280,9 @@ impl Node {
         if let Some(http) = http {
             http.stop().await;
         }
-        if let Some(hardware) = self.hardware.take() {
-            hardware.stop().await;
+        // Taken, because features hold the store open.
+        for feature in &*std::mem::take(&mut self.features) {
+            feature.stop().await;
         }
         self.cluster.stop().await;
         // A part that is down has no answer.
@@ -413,13 +410,4 @@ async fn all_running(
         }
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
-}
-
-/// The features of the node. A new one is one more line.
-fn features(node: &Context<'_>) -> Result<Features, StartError> {
-    Ok(Arc::from([add(Bridges::new(node))?]))
-}
-
-fn add<F: Feature>(made: Result<F, String>) -> Result<Arc<dyn Feature>, StartError> {
-    made.map(|feature| Arc::new(feature) as Arc<dyn Feature>).map_err(StartError::Part)
 }

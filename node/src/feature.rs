@@ -1,4 +1,4 @@
-//! Parts of a node that devices can do without. `assembly.rs` adds each with one line.
+//! Parts of a node that devices can do without. `assembly/features.rs` adds each with one line.
 //!
 //! ```text
 //!  Context (configuration, broker, store) ─▶ feature ─┬─ children ─▶ supervision tree
@@ -11,12 +11,13 @@ use std::future::ready;
 use std::sync::Arc;
 
 use actix_web::web::ServiceConfig;
-use outpost_actors::shard::Probe;
+use outpost_actors::shard::{ActorInfo, Probe};
 use outpost_actors::tree::ChildSpec;
+use outpost_hardware::Boards;
 use outpost_model::Meter;
 use outpost_store::disk::DiskStore;
 
-use crate::config::Config;
+use crate::config::{Checks, Config};
 use crate::data_thread::DataThreadHandle;
 use crate::health::checks::Validity;
 use crate::http::BoxFuture;
@@ -32,9 +33,30 @@ pub struct Context<'a> {
     pub store: &'a Arc<DiskStore>,
     /// The clock for certificates.
     pub clock: &'a CertificateClock,
+    pub boards: &'a Boards,
     /// Called at each turn of a feature's actor. It may panic. For tests only.
     pub probe: Option<&'a Probe>,
 }
+
+/// The configuration section of a feature, and the way from the section to the feature.
+pub trait Configured: Feature + Sized {
+    /// A struct declared with `section!`, or a `Vec` of one.
+    type Section;
+
+    /// The section with one entry in each list of tables. The reference takes its defaults from there.
+    fn example() -> Self::Section;
+
+    /// Reports the mistakes that the form of each single key does not show.
+    fn check(config: &Config, checks: &mut Checks<'_>);
+
+    /// Starts nothing yet.
+    ///
+    /// # Errors
+    /// The cause; the node does not start.
+    fn new(node: &Context<'_>) -> Result<Self, String>;
+}
+
+pub type Section<F> = <F as Configured>::Section;
 
 /// A part of the node with actors, routes and figures of its own.
 pub trait Feature: Send + Sync + 'static {
@@ -51,6 +73,21 @@ pub trait Feature: Send + Sync + 'static {
         Box::pin(ready(()))
     }
 
+    /// Actors that publish like devices. They start after all features are prepared, so that no bridge misses a message.
+    fn late_children(&self) -> Vec<ChildSpec> {
+        Vec::new()
+    }
+
+    /// Actors below its children, for the list of actors.
+    fn actors(&self) -> BoxFuture<'_, Vec<ActorInfo>> {
+        Box::pin(ready(Vec::new()))
+    }
+
+    /// Runs when the node stops, while shard and links still serve.
+    fn stop(&self) -> BoxFuture<'_, ()> {
+        Box::pin(ready(()))
+    }
+
     /// Adds its paths to the HTTP API.
     fn routes(&self, api: &mut ServiceConfig) {
         let _ = api;
@@ -63,8 +100,8 @@ pub trait Feature: Send + Sync + 'static {
     }
 
     /// Parts that do not work, each with the cause. Their names begin with [`Feature::name`] and a space.
-    fn failing(&self) -> Vec<(String, String)> {
-        Vec::new()
+    fn failing(&self) -> BoxFuture<'_, Vec<(String, String)>> {
+        Box::pin(ready(Vec::new()))
     }
 
     /// The validity of its certificates. It may read files.

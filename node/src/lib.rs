@@ -17,6 +17,7 @@ pub mod cluster;
 pub mod config;
 pub mod data_thread;
 pub mod feature;
+pub mod hardware;
 pub mod health;
 pub mod http;
 pub mod io_worker;

@@ -1,28 +1,21 @@
-//! The parts around the data thread and the shadow hub: bridges, links to peers, devices of this machine, listeners,
+//! The parts around the data thread and the shadow hub: features, links to peers, listeners,
 //! HTTP. Devices are served without any of them. A part that cannot start is tried again and listed among the
-//! [`Problems`].
+//! node's problems.
 
 use std::collections::BTreeMap;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Instant;
 
-use outpost_actors::tree::{ChildSpec, TreeMsg};
-use outpost_flow::RestartPolicy;
-use outpost_hardware::{Drivers, Hardware, SharedBus};
+use outpost_actors::tree::TreeMsg;
 use parking_lot::Mutex;
-use ractor::ActorRef;
 use tracing::info;
 
-use super::hardware_bus::HardwareBus;
-use super::{HARDWARE, Hooks, Node, StartError, VITAL, all_running};
+use super::{Node, StartError, VITAL, all_running};
 use crate::cluster::eviction::Evictor;
 use crate::cluster::links::{Links, NodeSink};
 use crate::config::Config;
-use crate::data_thread::{Command, DataThreadHandle};
-use crate::feature::Features;
+use crate::data_thread::Command;
 use crate::health::clock_step;
-use crate::health::problems::Problems;
 use crate::health::retry::Starting;
 use crate::http::node::NodeBackend;
 use crate::http::{Backend, HttpServer};
@@ -36,14 +29,12 @@ impl Node {
     pub(super) async fn start_outer_parts(
         &mut self,
         config: &Config,
-        hooks: &Hooks,
         links: Links,
-        features: Features,
         store_failed: Arc<Mutex<Option<String>>>,
         clock: CertificateClock,
     ) -> Result<(), StartError> {
         all_running(&self.tree, |child| VITAL.contains(&child.role)).await?;
-        for feature in &*features {
+        for feature in &*self.features {
             feature.prepare().await;
         }
         let sink =
@@ -51,16 +42,14 @@ impl Node {
         clock.know(known_ms(&self.data_thread, &self.shadows).await);
         let evictor = Evictor::new(&self.store, &self.data_thread, &self.shadows);
         self.starting.push(self.cluster.start(config, sink, evictor, &clock, &self.problems).await);
-        self.hardware =
-            start_hardware(config, hooks, &self.data_thread, &self.tree, &self.problems).await;
+        self.start_late_children().await;
         self.listeners.let_in();
         self.open_listeners().await;
         let certificates = Certificates::default();
         let mut checks = Checks {
             listeners: self.listeners.clone(),
             cluster: self.cluster.clone(),
-            features: Arc::clone(&features),
-            hardware: self.hardware.clone(),
+            features: Arc::clone(&self.features),
             users: config.security.user.clone(),
             shadows: self.shadows.clone(),
             data_thread: self.data_thread.clone(),
@@ -80,7 +69,7 @@ impl Node {
             )));
         }
         let backend = NodeBackend {
-            features,
+            features: Arc::clone(&self.features),
             name: config.node.name.clone(),
             config_sha256: config.sha256(),
             started: Instant::now(),
@@ -95,12 +84,23 @@ impl Node {
             problems: self.problems.clone(),
             certificates,
             clock,
-            hardware: self.hardware.clone(),
             listeners: self.listeners.clone(),
             admin: self.admin.clone(),
         };
         self.start_http(config, Arc::new(backend)).await;
         Ok(())
+    }
+
+    /// A child that does not start is listed among the problems and tried again.
+    async fn start_late_children(&self) {
+        for feature in &*self.features {
+            for child in feature.late_children() {
+                let role = child.role;
+                if self.tree.cast(TreeMsg::Add(child)).is_ok() {
+                    let _ = all_running(&self.tree, |child| child.role == role).await;
+                }
+            }
+        }
     }
 
     /// Opens the listeners whose port, address or certificate was missing, now or later.
@@ -130,37 +130,4 @@ impl Node {
         };
         self.starting.push(Starting::begin("http", &self.problems, attempt).await);
     }
-}
-
-/// Starts the devices of this machine.
-async fn start_hardware(
-    config: &Config,
-    hooks: &Hooks,
-    data_thread: &DataThreadHandle,
-    tree: &ActorRef<TreeMsg>,
-    problems: &Problems,
-) -> Option<Hardware> {
-    let hardware = config.hardware();
-    if hardware.device.is_empty() {
-        return None;
-    }
-    let bus: SharedBus = Arc::new(HardwareBus(Arc::new(data_thread.clone())));
-    let (drivers, policy) = (Drivers::built_in(), RestartPolicy::default());
-    let hardware = Hardware::new(&hardware, &drivers, &hooks.boards, &bus, policy);
-    let mut hardware = hardware.map_err(|why| problems.set(HARDWARE, why)).ok()?;
-    if let Some(probe) = hooks.probe.clone() {
-        hardware.set_probe(Arc::new(move || probe(HARDWARE, HARDWARE)));
-    }
-    let devices = hardware.clone();
-    let start = move |supervisor| {
-        let devices = devices.clone();
-        let start = async move { devices.start(Some(supervisor)).await.map_err(|e| e.to_string()) };
-        Box::pin(start) as Pin<Box<dyn Future<Output = _> + Send>>
-    };
-    let child = ChildSpec { role: HARDWARE, name: HARDWARE.to_owned(), start: Arc::new(start) };
-    // A device that does not start is listed among the problems and tried again.
-    if tree.cast(TreeMsg::Add(child)).is_ok() {
-        let _ = all_running(tree, |child| child.role == HARDWARE).await;
-    }
-    Some(hardware)
 }

@@ -9,6 +9,7 @@
 mod actor;
 mod agreed;
 mod catching_up;
+pub(crate) mod config;
 mod gauge;
 mod link;
 mod local;
@@ -34,9 +35,9 @@ use outpost_store::disk::DiskStore;
 use serde_json::json;
 use tracing::{info, warn};
 
-use crate::config;
+use crate::config::{Checks, Config};
 use crate::data_thread::{Command, DataThreadHandle};
-use crate::feature::{Context, Feature};
+use crate::feature::{Configured, Context, Feature};
 use crate::health::checks::Validity;
 use crate::http::BoxFuture;
 use crate::http::error::{ApiError, method_not_allowed, within};
@@ -75,31 +76,6 @@ pub struct Bridges {
 }
 
 impl Bridges {
-    /// The bridges of the configuration, not started.
-    ///
-    /// # Errors
-    /// The bridge that cannot work, with the causes.
-    pub fn new(node: &Context<'_>) -> Result<Self, String> {
-        let specs = node.config.bridge.iter().map(|bridge| {
-            let settings = settings(bridge, node).map_err(|wrong| {
-                let wrong: Vec<String> = wrong.iter().map(ToString::to_string).collect();
-                format!("cannot start bridge {:?}: {}", bridge.name, wrong.join("; "))
-            })?;
-            Ok(Spec {
-                status: Arc::new(Status::new(&settings)),
-                settings: Arc::new(settings),
-                data_thread: node.data_thread.clone(),
-                store: Arc::clone(node.store),
-                probe: node.probe.cloned(),
-            })
-        });
-        Ok(Self {
-            specs: specs.collect::<Result<_, String>>()?,
-            data_thread: node.data_thread.clone(),
-            store: Arc::clone(node.store),
-        })
-    }
-
     /// Waits until each bridge has its session on this node, so that its queue misses no message. A bridge without a
     /// session tries again later and delays no client.
     async fn prepared(&self) {
@@ -145,6 +121,39 @@ impl Bridges {
     }
 }
 
+impl Configured for Bridges {
+    type Section = Vec<config::Bridge>;
+
+    fn example() -> Self::Section {
+        vec![config::Bridge { topic: vec![config::BridgeTopic::default()], ..Default::default() }]
+    }
+
+    fn check(config: &Config, checks: &mut Checks<'_>) {
+        config::check(config, checks);
+    }
+
+    fn new(node: &Context<'_>) -> Result<Self, String> {
+        let specs = node.config.bridge.iter().map(|bridge| {
+            let settings = settings(bridge, node).map_err(|wrong| {
+                let wrong: Vec<String> = wrong.iter().map(ToString::to_string).collect();
+                format!("cannot start bridge {:?}: {}", bridge.name, wrong.join("; "))
+            })?;
+            Ok(Spec {
+                status: Arc::new(Status::new(&settings)),
+                settings: Arc::new(settings),
+                data_thread: node.data_thread.clone(),
+                store: Arc::clone(node.store),
+                probe: node.probe.cloned(),
+            })
+        });
+        Ok(Self {
+            specs: specs.collect::<Result<_, String>>()?,
+            data_thread: node.data_thread.clone(),
+            store: Arc::clone(node.store),
+        })
+    }
+}
+
 impl Feature for Bridges {
     fn name(&self) -> &'static str {
         ROLE
@@ -181,10 +190,10 @@ impl Feature for Bridges {
     }
 
     /// Bridges whose last attempt failed.
-    fn failing(&self) -> Vec<(String, String)> {
+    fn failing(&self) -> BoxFuture<'_, Vec<(String, String)>> {
         let why =
             |spec: &Spec| Some((format!("bridge {}", spec.settings.name), spec.status.failure()?));
-        self.specs.iter().filter_map(why).collect()
+        Box::pin(std::future::ready(self.specs.iter().filter_map(why).collect()))
     }
 
     /// The validity of their client certificates.

@@ -5,20 +5,18 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use outpost_actors::shard::Redirect;
-use outpost_hardware::config::DEVICES_MAX;
-use outpost_hardware::{Drivers, HardwareConfig};
 use outpost_model::topic::check_name;
 use outpost_security::acl::Who;
 use outpost_security::identity;
 use outpost_shadow::{POLICIES_MAX, PolicyError};
 
-use crate::bridge::{BRIDGES_MAX, Settings};
+use crate::assembly::features;
 use crate::cluster::link_config;
 use crate::health::checks::Validity;
 use crate::system::clock::{self, CertificateClock};
 
 use super::issue::Issue;
-use super::keys::{Board, Cluster, Config, Listener, User};
+use super::keys::{Cluster, Config, Listener, User};
 use super::listener_checks::MQTT_LISTENER;
 use super::security::is_hash;
 use super::source::Tree;
@@ -39,32 +37,32 @@ pub(super) fn check(config: &Config, tree: &mut Tree) {
     }
     checks.users(&config.security.user);
     checks.rules(config);
-    checks.hardware(config);
-    checks.bridges(config);
+    features::check(config, &mut checks);
     checks.log(&config.log.level);
 }
 
 /// Room in a frame to a peer beside the client's packet.
 const FRAME_HEADROOM_BYTES: usize = 64 << 10;
 
-pub(super) struct Checks<'a> {
+/// Collects the issues of a configuration, each at the place of its key.
+pub struct Checks<'a> {
     tree: &'a mut Tree,
 }
 
 impl Checks<'_> {
-    pub(super) fn wrong(&mut self, key: &str, message: impl Into<String>, help: impl Into<String>) {
+    pub fn wrong(&mut self, key: &str, message: impl Into<String>, help: impl Into<String>) {
         let origin = self.tree.origin(key);
         let help = help.into();
         self.tree.issue(origin, key, message.into(), (!help.is_empty()).then_some(help));
     }
 
     /// Warns of something that is missing on this machine now. The node starts without the part that needs it.
-    pub(super) fn absent(&mut self, key: &str, why: impl std::fmt::Display) {
+    pub fn absent(&mut self, key: &str, why: impl std::fmt::Display) {
         self.warn(key, format!("{why}; the node starts without this part"));
     }
 
     /// Warns of a setting that is valid but probably a mistake.
-    pub(super) fn warn(&mut self, key: &str, message: impl Into<String>) {
+    pub fn warn(&mut self, key: &str, message: impl Into<String>) {
         let origin = self.tree.origin(key);
         self.tree.warnings.push(Issue {
             origin,
@@ -75,7 +73,7 @@ impl Checks<'_> {
     }
 
     /// Whether a key below this one has an issue already.
-    pub(super) fn has_issue(&self, key: &str) -> bool {
+    pub fn has_issue(&self, key: &str) -> bool {
         self.tree.issues.iter().any(|issue| issue.key.starts_with(key))
     }
 
@@ -329,66 +327,6 @@ impl Checks<'_> {
                     help.unwrap_or_default(),
                 );
             }
-        }
-    }
-
-    /// The checks of `outpost_hardware`, device by device, so that each issue has its place.
-    fn hardware(&mut self, config: &Config) {
-        let drivers = Drivers::built_in();
-        let mut names = BTreeSet::new();
-        for (index, device) in config.hardware.device.iter().enumerate() {
-            let key = format!("hardware.device[{index}]");
-            let one = HardwareConfig { device: vec![super::hardware::in_its_words(device)] };
-            // A missing key has its own issue already.
-            let missing = self.tree.issues.iter().any(|issue| issue.key.starts_with(&key));
-            if let (false, Err(why)) = (missing, one.check(&drivers)) {
-                self.wrong(&key, why.to_string(), "");
-            }
-            if device.board == Board::Linux && !device.chip.exists() {
-                self.absent(
-                    &format!("{key}.chip"),
-                    format!("there is no {}", device.chip.display()),
-                );
-            }
-            if !names.insert(&device.name) && !missing {
-                self.wrong(&format!("{key}.name"), format!("{:?} is there twice", device.name), "");
-            }
-        }
-        let count = config.hardware.device.len();
-        if count > DEVICES_MAX {
-            self.wrong(
-                "hardware.device",
-                format!("there are {count} devices, the limit is {DEVICES_MAX}"),
-                "",
-            );
-        }
-    }
-
-    /// The checks of bridges, one by one, so that each issue has its place.
-    fn bridges(&mut self, config: &Config) {
-        let mut names = BTreeSet::new();
-        for (index, bridge) in config.bridge.iter().enumerate() {
-            let key = format!("bridge[{index}]");
-            // A missing key has its own issue already.
-            let missing = self.tree.issues.iter().any(|issue| issue.key.starts_with(&key));
-            let packet_max = config.listen.mqtt.packet_max_bytes;
-            match Settings::new(bridge, &config.node.name, packet_max) {
-                _ if missing => {}
-                Err(wrong) => wrong.into_iter().for_each(|one| {
-                    self.wrong(&format!("{key}.{}", one.key), one.why, one.help);
-                }),
-                Ok(settings) => settings.missing_files().into_iter().for_each(|one| {
-                    self.absent(&format!("{key}.{}", one.key), one.why);
-                }),
-            }
-            if !names.insert(&bridge.name) && !missing {
-                self.wrong(&format!("{key}.name"), format!("{:?} is there twice", bridge.name), "");
-            }
-        }
-        let count = config.bridge.len();
-        if count > BRIDGES_MAX {
-            let text = format!("there are {count} bridges, the limit is {BRIDGES_MAX}");
-            self.wrong("bridge", text, "");
         }
     }
 

@@ -3,36 +3,39 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-pub use super::bridge_keys::{Bridge, BridgeDirection, BridgeProtocol, BridgeSide, BridgeTopic};
 pub use super::limit_keys::{Limits, OverloadPolicy, OverloadRule, QueueFullPolicy, QueueFullRule};
 use super::schema::Rule::{Range, Required};
 use super::schema::{choice, section};
+use crate::assembly::features::with_features;
+use crate::feature::Section;
 
-section! {
-    /// A whole configuration. It is checked and applied as a whole, and identified by its SHA-256.
-    pub struct Config {
-        /// The node's identity and its data directory.
-        pub node: Node = Node::default();
-        /// The addresses of MQTT and HTTP.
-        pub listen: Listen = Listen::default();
-        /// Further listeners for devices: TLS, WebSocket, QUIC, more addresses.
-        pub listener: Vec<Listener> = Vec::new();
-        /// The node's peers. Leave the whole section out for a single node.
-        pub cluster: Option<Cluster> = None;
-        /// Limits. Every queue, table and buffer that a device can fill has one.
-        pub limits: Limits = Limits::default();
-        /// Device shadows: conflicts and offline changes.
-        pub shadows: Shadows = Shadows::default();
-        /// Users and access rules.
-        pub security: Security = Security::default();
-        /// Lamps, relays and buttons on this machine.
-        pub hardware: Hardware = Hardware::default();
-        /// Bridges to other MQTT brokers. The names are those of mosquitto, without `bridge_`.
-        pub bridge: Vec<Bridge> = Vec::new();
-        /// The node's log on standard error.
-        pub log: Log = Log::default();
-    }
+macro_rules! declare_config {
+    ($($(#[doc = $doc:literal])+ $key:ident: $feature:ty,)+) => {
+        section! {
+            /// A whole configuration. It is checked and applied as a whole, and identified by its SHA-256.
+            pub struct Config {
+                /// The node's identity and its data directory.
+                pub node: Node = Node::default();
+                /// The addresses of MQTT and HTTP.
+                pub listen: Listen = Listen::default();
+                /// Further listeners for devices: TLS, WebSocket, QUIC, more addresses.
+                pub listener: Vec<Listener> = Vec::new();
+                /// The node's peers. Leave the whole section out for a single node.
+                pub cluster: Option<Cluster> = None;
+                /// Limits. Every queue, table and buffer that a device can fill has one.
+                pub limits: Limits = Limits::default();
+                /// Device shadows: conflicts and offline changes.
+                pub shadows: Shadows = Shadows::default();
+                /// Users and access rules.
+                pub security: Security = Security::default();
+                $($(#[doc = $doc])+ pub $key: Section<$feature> = Default::default();)+
+                /// The node's log on standard error.
+                pub log: Log = Log::default();
+            }
+        }
+    };
 }
+with_features!(declare_config);
 
 section! {
     /// The node's identity and its data directory.
@@ -351,67 +354,6 @@ choice! {
         Allow = "allow",
         /// Denies access.
         Deny = "deny",
-    }
-}
-
-section! {
-    /// Lamps, relays and buttons on this machine.
-    pub struct Hardware {
-        /// A device. Like a device on the network, it publishes its state, retained, and accepts commands.
-        pub device: Vec<Device> = Vec::new();
-    }
-}
-
-section! {
-    /// One device on a GPIO line.
-    pub struct Device {
-        /// The device's name, one topic level, unique on the node.
-        pub name: String = String::new(), if Required;
-        /// The driver: `led`, `relay`, `button`.
-        pub driver: String = String::new(), if Required;
-        /// The owner of the line: a GPIO chip of this machine, or a simulation in memory.
-        pub board: Board = Board::Linux;
-        /// The GPIO chip of a Linux board.
-        pub chip: PathBuf = PathBuf::from("/dev/gpiochip0");
-        /// Offset of the line on the chip, as `gpioinfo` counts. A wrong one switches another device.
-        pub line: u32 = 0, if Required;
-        /// Treats a low voltage as "on".
-        pub active_low: bool = false;
-        /// The input's resistor. With none, inside or outside, the input reads noise.
-        pub bias: Bias = Bias::AsIs;
-        /// Milliseconds for which an input must be stable. Lower: each bounce of a contact is an event; higher: short
-        /// presses are missed.
-        pub debounce_ms: u32 = 10, if Range(0, 10_000);
-        /// State of an output when the node starts, and when it stops in order.
-        pub initial: bool = false;
-        /// Prefix of the topics `<topic_prefix>/<name>/state` and `…/set`.
-        pub topic_prefix: String = "hw".into();
-    }
-}
-
-choice! {
-    /// The owner of a line.
-    pub enum Board {
-        /// A GPIO chip of this machine.
-        #[default]
-        Linux = "linux",
-        /// A simulation in memory.
-        Simulated = "simulated",
-    }
-}
-
-choice! {
-    /// The resistor of an input.
-    pub enum Bias {
-        /// Unchanged from the board or the boot loader.
-        #[default]
-        AsIs = "as_is",
-        /// Pull-up, to the supply.
-        PullUp = "pull_up",
-        /// Pull-down, to ground.
-        PullDown = "pull_down",
-        /// None.
-        Disabled = "disabled",
     }
 }
 

@@ -3,18 +3,16 @@
 //! ```text
 //! default  <  file  <  conf.d/*.toml beside it  <  OUTPOST_LISTEN__MQTT__BIND=…  <  --set listen.mqtt.bind=…
 //! ```
-//! `keys.rs` declares every key once. The struct, the check with line and column, and `docs/reference/config.md` come
-//! from that declaration.
+//! Each key is declared once, in `keys.rs` or by its feature. The struct, the check with line and column, and
+//! `docs/reference/config.md` come from that declaration.
 
-mod bridge_keys;
 mod cross;
-mod hardware;
 mod issue;
 mod keys;
 mod limit_keys;
 mod listener_checks;
 mod reference;
-mod schema;
+pub(crate) mod schema;
 mod security;
 mod shadow_policies;
 mod source;
@@ -24,11 +22,12 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
-pub use cross::{TOKEN_CHARS_MIN, first_line, line};
+pub use crate::bridge::config::{Bridge, BridgeDirection, BridgeProtocol, BridgeSide, BridgeTopic};
+pub use crate::hardware::config::{Bias, Board, Device, Hardware};
+pub use cross::{Checks, TOKEN_CHARS_MIN, first_line, line};
 pub use issue::{ConfigError, Issue, Origin, closest};
 pub use keys::{
-    Access, Acl, Bias, Board, Bridge, BridgeDirection, BridgeProtocol, BridgeSide, BridgeTopic,
-    ClientCertificate, Cluster, Config, Device, Durability, Effect, Hardware, Limits, Listen,
+    Access, Acl, ClientCertificate, Cluster, Config, Durability, Effect, Limits, Listen,
     ListenHttp, ListenMqtt, Listener, Log, LogFormat, Node, OverloadPolicy, OverloadRule,
     PolicyKind, QueueFullPolicy, QueueFullRule, Security, ShadowPolicy, Shadows, Transport, User,
     UserFrom,

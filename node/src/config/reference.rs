@@ -4,8 +4,9 @@ use std::fmt::Write;
 
 use toml::Value;
 
-use super::keys::{Acl, Bridge, BridgeTopic, Config, Device, Listener, User};
+use super::keys::{Acl, Config, Listener, User};
 use super::schema::{Field, Kind};
+use crate::assembly::features;
 
 const HEAD: &str = "# Configuration
 
@@ -29,8 +30,7 @@ pub fn reference() -> String {
 fn one_of_each() -> Config {
     let mut config = Config::default();
     config.listener.push(Listener::default());
-    config.bridge.push(Bridge { topic: vec![BridgeTopic::default()], ..Bridge::default() });
-    config.hardware.device.push(Device::default());
+    features::set_examples(&mut config);
     config.security.user.push(User::default());
     config.security.acl.push(Acl::default());
     config

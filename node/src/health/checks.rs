@@ -5,8 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use outpost_flow::Health;
-use outpost_hardware::Hardware;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
 use tracing::warn;
@@ -69,7 +67,6 @@ pub struct Checks {
     pub(crate) listeners: Listeners,
     pub(crate) cluster: ClusterPart,
     pub(crate) features: Features,
-    pub(crate) hardware: Option<Hardware>,
     pub(crate) users: Vec<User>,
     pub(crate) shadows: ShadowHandle,
     pub(crate) data_thread: DataThreadHandle,
@@ -99,18 +96,8 @@ impl Checks {
 
     pub async fn run_once(&mut self) {
         self.clock.know(known_ms(&self.data_thread, &self.shadows).await);
-        if let Some(hardware) = &self.hardware {
-            let failing = hardware
-                .status()
-                .await
-                .into_iter()
-                .filter(|device| !matches!(device.health, Health::Running));
-            let cause = |cause: Option<String>| cause.unwrap_or_else(|| "it does not run".into());
-            let failing = failing.map(|d| (format!("device {}", d.name), cause(d.last_cause)));
-            self.problems.replace("device ", failing);
-        }
         for feature in &*self.features {
-            self.problems.replace(&format!("{} ", feature.name()), feature.failing());
+            self.problems.replace(&format!("{} ", feature.name()), feature.failing().await);
         }
         self.problems.replace("seed ", self.cluster.failing_seeds());
         self.problems.replace("name ", self.cluster.twins());

@@ -15,8 +15,6 @@ use outpost_actors::broker::Broker;
 use outpost_actors::outages::Outages;
 use outpost_actors::shard::{ActorInfo, LocalPublish};
 use outpost_actors::tree::TreeMsg;
-use outpost_flow::Health as ActorHealth;
-use outpost_hardware::{DeviceStatus, Hardware};
 use outpost_model::NodeId;
 use outpost_mqtt::packet::ReasonCode;
 use outpost_shadow::{Entry, Reason, ShadowKey};
@@ -25,7 +23,7 @@ use parking_lot::Mutex;
 use ractor::{ActorRef, ActorStatus};
 use serde_json::json;
 
-use crate::assembly::{HARDWARE, SHARD, VITAL};
+use crate::assembly::{SHARD, VITAL};
 use crate::cluster::ClusterPart;
 use crate::cluster::links::Links;
 use crate::data_thread::{Command, DataThreadHandle};
@@ -58,7 +56,6 @@ pub struct NodeBackend {
     pub(crate) tree: ActorRef<TreeMsg>,
     pub(crate) outages: Outages,
     pub(crate) cluster: ClusterPart,
-    pub(crate) hardware: Option<Hardware>,
     pub(crate) listeners: Listeners,
     pub(crate) admin: AdminAccess,
     pub(crate) problems: Problems,
@@ -88,13 +85,12 @@ impl Backend for NodeBackend {
                 .ask(|reply| Command::Actors(ACTORS_MAX, reply))
                 .await
                 .unwrap_or_default();
-            let devices = match &self.hardware {
-                Some(hardware) => hardware.status().await,
-                None => Vec::new(),
-            };
-            let devices = devices.into_iter().map(device_info);
+            let mut of_features = Vec::new();
+            for feature in &*self.features {
+                of_features.extend(feature.actors().await);
+            }
             let listeners = self.listeners.actors(SHARD);
-            let heavy = std::iter::once(root).chain(heavy).chain(listeners).chain(devices);
+            let heavy = std::iter::once(root).chain(heavy).chain(listeners).chain(of_features);
             heavy.chain(cells).collect()
         })
     }
@@ -273,27 +269,6 @@ impl NodeBackend {
 
     async fn unheard(&self) -> Vec<Unheard> {
         self.shadows.ask(ShadowCommand::Quarantined).await.unwrap_or_default()
-    }
-}
-
-fn device_info(device: DeviceStatus) -> ActorInfo {
-    let state = match device.health {
-        ActorHealth::Running => "running",
-        ActorHealth::Restarting { .. } => "restarting",
-        ActorHealth::Quarantined { .. } => "quarantined",
-    };
-    ActorInfo {
-        id: format!("device/{}", device.name),
-        parent: Some(HARDWARE.to_owned()),
-        weight: "ractor",
-        role: "device",
-        name: device.name,
-        state,
-        mailbox: 0,
-        mailbox_max: crate::assembly::hardware_bus::DEVICE_MESSAGES_MAX,
-        restarts: device.restarts,
-        cause: device.last_cause,
-        detail: format!("driver {}", device.driver),
     }
 }
 

@@ -1,9 +1,12 @@
-//! The keys of `[[bridge]]`. [`super::keys`] declares the others.
+//! The keys of `[[bridge]]` and their checks.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use super::schema::Rule::{Range, Required};
-use super::schema::{choice, section};
+use super::{BRIDGES_MAX, Settings};
+use crate::config::schema::Rule::{Range, Required};
+use crate::config::schema::{choice, section};
+use crate::config::{Checks, Config};
 
 section! {
     /// A bridge to another MQTT broker.
@@ -117,5 +120,33 @@ choice! {
         Mqttv50 = "mqttv50",
         /// MQTT 3.1.1.
         Mqttv311 = "mqttv311",
+    }
+}
+
+/// Checks each entry on its own, so that each issue has its place.
+pub(super) fn check(config: &Config, checks: &mut Checks<'_>) {
+    let mut names = BTreeSet::new();
+    for (index, bridge) in config.bridge.iter().enumerate() {
+        let key = format!("bridge[{index}]");
+        // A missing key has its own issue already.
+        let missing = checks.has_issue(&key);
+        let packet_max = config.listen.mqtt.packet_max_bytes;
+        match Settings::new(bridge, &config.node.name, packet_max) {
+            _ if missing => {}
+            Err(wrong) => wrong.into_iter().for_each(|one| {
+                checks.wrong(&format!("{key}.{}", one.key), one.why, one.help);
+            }),
+            Ok(settings) => settings.missing_files().into_iter().for_each(|one| {
+                checks.absent(&format!("{key}.{}", one.key), one.why);
+            }),
+        }
+        if !names.insert(&bridge.name) && !missing {
+            checks.wrong(&format!("{key}.name"), format!("{:?} is there twice", bridge.name), "");
+        }
+    }
+    let count = config.bridge.len();
+    if count > BRIDGES_MAX {
+        let text = format!("there are {count} bridges, the limit is {BRIDGES_MAX}");
+        checks.wrong("bridge", text, "");
     }
 }

@@ -1,0 +1,37 @@
+//! The list of the node's features.
+
+use std::sync::Arc;
+
+use crate::config::{Checks, Config};
+use crate::feature::{Configured, Context, Feature, Features};
+
+/// Passes the list to another macro. A line names a feature's configuration section and its type, and the comment goes
+/// into the reference. The order is part of the configuration's digest.
+macro_rules! with_features {
+    ($declare:ident) => {
+        $declare! {
+            /// Lamps, relays and buttons on this machine.
+            hardware: crate::hardware::Devices,
+            /// Bridges to other MQTT brokers. The names are those of mosquitto, without `bridge_`.
+            bridge: crate::bridge::Bridges,
+        }
+    };
+}
+pub(crate) use with_features;
+
+macro_rules! declare_functions {
+    ($($(#[doc = $doc:literal])+ $key:ident: $feature:ty,)+) => {
+        pub(super) fn build(node: &Context<'_>) -> Result<Features, String> {
+            Ok(Arc::from([$(Arc::new(<$feature>::new(node)?) as Arc<dyn Feature>),+]))
+        }
+
+        pub(crate) fn check(config: &Config, checks: &mut Checks<'_>) {
+            $(<$feature>::check(config, checks);)+
+        }
+
+        pub(crate) fn set_examples(config: &mut Config) {
+            $(config.$key = <$feature>::example();)+
+        }
+    };
+}
+with_features!(declare_functions);
