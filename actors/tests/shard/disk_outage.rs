@@ -3,9 +3,27 @@
 use std::num::NonZeroU16;
 
 use outpost_model::QoS;
-use outpost_mqtt::packet::{Packet, ReasonCode, Subscribe, SubscribeOptions};
+use outpost_mqtt::packet::{Connect, Packet, ReasonCode, Subscribe, SubscribeOptions};
+use outpost_store::FaultPlan;
 
 use crate::world::{Client, World, fleeting, publish, v4, v5};
+
+#[test]
+fn a_client_whose_connack_waits_for_a_store_that_fails_is_disconnected() {
+    for keep_alive_s in [0, 3_600] {
+        let mut world = World::with(1, |config| config.connect_timeout_ms = 5_000);
+        let client = world.start_connect(0, Connect { keep_alive_s, ..v5("waits") });
+        world.store(0).set_faults(FaultPlan { backlog_bytes_max: 1, ..FaultPlan::default() });
+        world.start_connect(0, v5("finds the backlog full"));
+        world.pass(20_000);
+        assert!(world.is_open(client), "a busy store is waited for");
+        let now = world.now();
+        world.shard_mut(0).store_failed("the disk is gone".to_owned(), now);
+        world.pass(6_000);
+        assert!(!world.is_open(client), "keep alive {keep_alive_s}");
+        assert_eq!(world.take(client), []);
+    }
+}
 
 #[test]
 fn requests_that_need_the_disk_are_rejected_and_others_work() {

@@ -31,6 +31,11 @@ impl Shard {
                 self.log_closing(conn, session, format_args!("{text}"));
                 self.close(conn, ReasonCode::MaximumConnectTime, text);
             }
+            // The CONNACK waits for a disk that is behind and may still fail. The keep alive has not begun.
+            Phase::Open(_) if self.journal.is_busy() && !connection.welcomed => {
+                let due_ms = self.now.mono_ms + self.config.connect_timeout_ms;
+                self.connections.deadlines.set(index, due_ms);
+            }
             // The disk is behind, so that its packets are not read.
             Phase::Open(_) if self.journal.is_busy() => self.touch(conn),
             // Its publishes are held back, so that its packets are not read.
