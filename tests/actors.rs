@@ -162,14 +162,7 @@ async fn a_supervisor_of_devices_that_ends_is_reported_and_started_again() {
     let bomb = Arc::new(Bomb::default());
     let hooks = bomb.hooks("hardware", "hardware");
     let board = hooks.boards.simulated().clone();
-    let lamp = Device {
-        name: "lamp".to_owned(),
-        driver: "led".to_owned(),
-        board: Board::Simulated,
-        line: 3,
-        ..Device::default()
-    };
-    let node = TestNode::start_with(|config| config.hardware.device.push(lamp), hooks).await;
+    let node = TestNode::start_with(|config| config.hardware.device.push(lamp()), hooks).await;
     let people = Client::connect(node.mqtt(), Options::v5("people")).await;
 
     bomb.armed.store(true, Ordering::SeqCst);
@@ -202,6 +195,40 @@ async fn a_supervisor_of_devices_that_ends_is_reported_and_started_again() {
     let ended = &stats["actors"]["ended_total"]["by_role"]["hardware"];
     assert!(ended.as_u64() > Some(0), "{stats}");
     node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lamp_stays_on_and_takes_commands_after_a_restart_of_the_data_thread() {
+    let hooks = Hooks::default();
+    let board = hooks.boards.simulated().clone();
+    let node = TestNode::start_with(|config| config.hardware.device.push(lamp()), hooks).await;
+    let switch = async |client: &Client, command: &str| {
+        until("the lamp obeys", async || {
+            client.publish("hw/lamp/set", command, 1).await;
+            board.is_active(3) == (command == "on")
+        })
+        .await;
+    };
+    let people = Client::connect(node.mqtt(), Options::v5("people")).await;
+    switch(&people, "on").await;
+
+    node.crash_data_thread().await;
+    people.ended().await;
+    let people = come_back(node.mqtt(), "people").await;
+    assert!(board.is_active(3), "the lamp is still on");
+    switch(&people, "off").await;
+    assert_eq!(actor(node.http(), "device", "lamp").await["restarts"], 0);
+    node.stop().await;
+}
+
+fn lamp() -> Device {
+    Device {
+        name: "lamp".to_owned(),
+        driver: "led".to_owned(),
+        board: Board::Simulated,
+        line: 3,
+        ..Device::default()
+    }
 }
 
 /// Retries while the node answers "busy", until the session has restarted.

@@ -26,6 +26,10 @@ use crate::{BusMessage, SharedBus};
 /// Retry delay for a state that the bus had no room for.
 const PUBLISH_RETRY_MS: u64 = 100;
 
+/// Pause before an ended subscription is renewed. Shorter: more attempts while the broker is down; longer: commands are
+/// missed after its restart.
+const RESUBSCRIBE_PAUSE: Duration = Duration::from_millis(20);
+
 /// Everything a device needs to start and restart.
 #[derive(Clone)]
 pub(crate) struct DeviceArgs {
@@ -44,8 +48,10 @@ pub(crate) enum DeviceMsg {
     Command(BusMessage, OwnedSemaphorePermit),
     /// From the pump.
     Edge(Edge, OwnedSemaphorePermit),
-    /// From the pump: the board or the bus is gone.
-    InputsEnded(&'static str),
+    /// From the pump: the board is gone.
+    EdgesEnded,
+    /// From the pump: the broker has restarted, and may have lost the last state.
+    Resubscribed(OwnedSemaphorePermit),
     /// From its own timer.
     Timeout,
 }
@@ -93,7 +99,10 @@ impl Actor for DeviceActor {
             DeviceMsg::Open => state.open(&myself)?,
             DeviceMsg::Command(command, _place) => state.command(&command)?,
             DeviceMsg::Edge(edge, _place) => state.edge(edge)?,
-            DeviceMsg::InputsEnded(which) => return Err(which.into()),
+            DeviceMsg::EdgesEnded => {
+                return Err("the board no longer reports edges of the line".into());
+            }
+            DeviceMsg::Resubscribed(_place) => state.published = None,
             DeviceMsg::Timeout => state.timeout()?,
         }
         state.publish_state()?;
@@ -122,7 +131,8 @@ impl DeviceState {
         let watches = device.edges.strong_count() > 1;
         drop(device);
         let commands = self.args.bus.subscribe(&self.args.config.set_topic());
-        self.pump = Some(tokio::spawn(pump(myself.clone(), commands, watches.then_some(arriving))));
+        let pump = pump(myself.clone(), self.args.clone(), commands, watches.then_some(arriving));
+        self.pump = Some(tokio::spawn(pump));
         Ok(())
     }
 
@@ -219,9 +229,10 @@ impl Drop for DeviceState {
     }
 }
 
-/// Passes inputs to the actor, one at a time; ends with the actor or with an input.
+/// Passes inputs to the actor, one at a time; ends with the actor or with the edges.
 async fn pump(
     actor: ActorRef<DeviceMsg>,
+    args: DeviceArgs,
     mut commands: mpsc::Receiver<BusMessage>,
     mut edges: Option<mpsc::Receiver<Edge>>,
 ) {
@@ -232,14 +243,18 @@ async fn pump(
             biased;
             edge = next_edge(&mut edges) => match edge {
                 Some(edge) => DeviceMsg::Edge(edge, place),
-                None => DeviceMsg::InputsEnded("the board no longer reports edges of the line"),
+                None => DeviceMsg::EdgesEnded,
             },
             command = commands.recv() => match command {
                 Some(command) => DeviceMsg::Command(command, place),
-                None => DeviceMsg::InputsEnded("the bus ended the subscription"),
+                None => {
+                    tokio::time::sleep(RESUBSCRIBE_PAUSE).await;
+                    commands = args.bus.subscribe(&args.config.set_topic());
+                    DeviceMsg::Resubscribed(place)
+                }
             },
         };
-        let last = matches!(message, DeviceMsg::InputsEnded(_));
+        let last = matches!(message, DeviceMsg::EdgesEnded);
         if actor.cast(message).is_err() || last {
             return;
         }

@@ -31,7 +31,7 @@ pub trait Bus: Send + Sync + 'static {
     /// Never waits. After [`BusFull`] the device tries again.
     fn publish(&self, topic: &str, payload: Bytes, retain: bool) -> Result<(), BusFull>;
 
-    /// Subscribes to `filter`. Dropping the receiver ends the subscription.
+    /// Subscribes to `filter`. Dropping the receiver ends the subscription. The channel closes when the broker is down.
     ///
     /// The channel is bounded; messages beyond its capacity are dropped and counted by the broker.
     fn subscribe(&self, filter: &str) -> mpsc::Receiver<BusMessage>;

@@ -31,6 +31,19 @@ async fn a_lamp_does_what_it_is_told_and_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_device_subscribes_and_publishes_its_state_again_after_a_restart_of_the_broker() {
+    let mut site =
+        Site::start("[[device]]\nname='porch'\ndriver='led'\nboard='simulated'\nline=17").await;
+    site.expect("hw/porch/state", "off").await;
+    site.command("hw/porch/set", "on");
+    site.expect("hw/porch/state", "on").await;
+    site.bus.subscribers.lock().clear();
+    site.expect("hw/porch/state", "on").await;
+    site.command("hw/porch/set", "off");
+    site.expect("hw/porch/state", "off").await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_blinking_lamp_keeps_the_beat_for_a_minute() {
     let mut site =
         Site::start("[[device]]\nname='porch'\ndriver='led'\nboard='simulated'\nline=17").await;

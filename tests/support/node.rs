@@ -47,6 +47,11 @@ impl TestNode {
         self.listeners().named(name).expect("it is configured").address
     }
 
+    pub async fn crash_data_thread(&self) {
+        let crashed = self.node.data_thread().with::<()>(|_, _| panic!("a defect in the shard"));
+        crashed.await.expect_err("the thread ends");
+    }
+
     pub fn listeners(&self) -> &Listeners {
         self.node.listeners()
     }

@@ -67,10 +67,39 @@ mod tests {
     use tokio::task::LocalSet;
 
     use super::*;
+    use crate::data_thread::local_subscriptions::LOCAL_SUBSCRIPTIONS_MAX;
     use crate::data_thread::tests::Bench;
 
     fn message(payload: &'static str) -> LocalPublish {
         LocalPublish::new("plant/temp", payload)
+    }
+
+    #[tokio::test]
+    async fn a_subscription_ends_with_its_receiver() {
+        let story = async {
+            let bench = Bench::start(DataThreadHandle::default(), 8);
+            let filter = TopicFilter::new("plant/#").expect("valid");
+            let subscribe =
+                async || bench.handle.subscribe(filter.clone(), 8).await.expect("it runs");
+            let publish = async || bench.handle.publish(message("20")).await.expect("it runs");
+            let drops = || bench.handle.drops().local.load(std::sync::atomic::Ordering::Relaxed);
+            for _ in 0..=LOCAL_SUBSCRIPTIONS_MAX {
+                drop(subscribe().await);
+            }
+            let mut messages = subscribe().await;
+            publish().await;
+            assert!(
+                messages.recv().await.is_some(),
+                "ended subscriptions do not count for the limit"
+            );
+            assert_eq!(drops(), 0);
+            drop(messages);
+            publish().await;
+            publish().await;
+            assert_eq!(drops(), 1, "the message that found the receiver gone");
+            bench.stop().await;
+        };
+        LocalSet::new().run_until(story).await;
     }
 
     #[tokio::test]

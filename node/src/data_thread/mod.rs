@@ -10,6 +10,7 @@ mod broker;
 mod credential_checks;
 mod event_loop;
 mod handle;
+mod local_subscriptions;
 #[cfg(test)]
 pub(crate) mod tests;
 mod thread;

@@ -15,18 +15,16 @@ use outpost_actors::out_buffer::OutBuffer;
 use outpost_actors::ports::{Gate, Origin};
 use outpost_actors::shard::{ConnId, Event, LogLevel, Received, Service, Shard};
 use outpost_flow::{AdmissionLimits, Coalescer, Pressure};
-use outpost_model::{Message, Now, TopicFilter};
+use outpost_model::Now;
 use outpost_mqtt::packet::ReasonCode;
 use outpost_store::Lsn;
-use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
+use tokio::sync::{Notify, Semaphore, oneshot};
 use tracing::{info, warn};
 
 use super::handle::{Command, DataThreadHandle, DataThreadPorts, Request};
+use super::local_subscriptions::LocalSubscriptions;
 use crate::io_worker::{IoWorker, Output, ShardPort};
 use crate::system::clock::{now, now_and_us, now_us};
-
-/// Subscriptions of the node itself (hardware, tests).
-const LOCAL_SUBSCRIPTIONS_MAX: usize = 4_096;
 
 /// Passwords checked at once. Lower: a fleet that reconnects waits longer for its CONNACKs; higher: more memory and
 /// CPU, which each check uses by design and any client can ask for.
@@ -83,7 +81,7 @@ pub struct DataThread {
     next_job: Cell<u64>,
     /// The shard's job numbers of requests at services, by the number that the service uses. The shard limits them.
     requests: RefCell<BTreeMap<u64, (Service, u64)>>,
-    local: RefCell<Vec<mpsc::Sender<Arc<Message>>>>,
+    local: RefCell<LocalSubscriptions>,
     pub(super) handle: DataThreadHandle,
     ports: Arc<dyn DataThreadPorts>,
     pub(super) gate: Arc<dyn Gate>,
@@ -264,9 +262,7 @@ impl DataThread {
                 }
             }
             Event::Local(number, message) => {
-                let local = self.local.borrow();
-                // The subscriber chose the size of its channel. Messages above it are dropped.
-                if local.get(number as usize).is_some_and(|to| to.try_send(message).is_err()) {
+                if !self.local.borrow_mut().deliver(number, message, &mut self.shard.borrow_mut()) {
                     self.handle.drops().local.fetch_add(1, Ordering::Relaxed);
                     self.shard.borrow_mut().not_taken(DropReason::SlowDevice);
                 }
@@ -350,7 +346,9 @@ impl DataThread {
                     self.ports.peer_failed(peer, &why);
                 }
             }
-            Command::Subscribe(filter, channel) => self.subscribe(&filter, channel),
+            Command::Subscribe(filter, channel) => {
+                self.local.borrow_mut().add(filter, channel, &mut self.shard.borrow_mut());
+            }
             Command::Actors(limit, reply) => {
                 let _ = reply.send(self.shard.borrow().actors("shard-0", limit));
             }
@@ -376,18 +374,6 @@ impl DataThread {
         self.next_job.set(job + 1);
         self.jobs.borrow_mut().insert(job, waiting);
         job
-    }
-
-    fn subscribe(&self, filter: &TopicFilter, channel: mpsc::Sender<Arc<Message>>) {
-        let mut local = self.local.borrow_mut();
-        if local.len() >= LOCAL_SUBSCRIPTIONS_MAX {
-            return warn!(
-                "refused the node's own subscription to {filter}: the limit is {LOCAL_SUBSCRIPTIONS_MAX}"
-            );
-        }
-        let number = local.len() as u32;
-        local.push(channel);
-        self.shard.borrow_mut().subscribe_local(filter, number);
     }
 }
 

@@ -38,7 +38,12 @@ impl Bus for HardwareBus {
             let Ok(mut messages) = broker.subscribe(filter, DEVICE_MESSAGES_MAX).await else {
                 return;
             };
-            while let Some(message) = messages.recv().await {
+            loop {
+                let message = tokio::select! {
+                    message = messages.recv() => message,
+                    () = to_device.closed() => None,
+                };
+                let Some(message) = message else { return };
                 let (topic, payload) = (message.topic.to_string(), message.payload.clone());
                 if to_device.send(BusMessage { topic, payload }).await.is_err() {
                     return;

@@ -42,7 +42,7 @@ pub(crate) struct Router {
     epoch: u64,
     channels: HashMap<ByteString, ChannelEntry>,
     groups: LocalGroups,
-    /// Subscriptions of the node itself; permanent.
+    /// Subscriptions of the node itself.
     node_filters: Vec<Arc<str>>,
     acl_cache: AclCache,
     last_frame: LastFrame,

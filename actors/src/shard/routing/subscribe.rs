@@ -286,6 +286,18 @@ impl Shard {
         self.tell_interest(&pattern, QoS::AtMostOnce, false, true);
         self.router.node_filters.push(pattern);
     }
+
+    /// Ends a subscription of [`Shard::subscribe_local`]. Events that are queued already still come.
+    pub fn unsubscribe_local(&mut self, filter: &TopicFilter, number: u32) {
+        let filters = &mut self.router.node_filters;
+        let Some(index) = filters.iter().position(|known| **known == *filter.pattern()) else {
+            return;
+        };
+        let pattern = filters.remove(index);
+        self.router.table.remove(&pattern, &Route::Local(number));
+        self.router.receivers_changed();
+        self.tell_interest(&pattern, QoS::AtMostOnce, false, false);
+    }
 }
 
 fn wants_retained(handling: RetainHandling, is_new: bool) -> bool {

@@ -1,0 +1,60 @@
+//! Subscriptions of clients in this process. A subscription ends when its channel is found closed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use outpost_actors::shard::Shard;
+use outpost_model::{Message, TopicFilter};
+use tokio::sync::mpsc;
+use tracing::warn;
+
+/// Subscriptions of the node itself (hardware, tests).
+pub(super) const LOCAL_SUBSCRIPTIONS_MAX: usize = 4_096;
+
+type Channel = mpsc::Sender<Arc<Message>>;
+
+#[derive(Default)]
+pub(super) struct LocalSubscriptions {
+    by_number: BTreeMap<u32, (TopicFilter, Channel)>,
+    /// A free number is not taken again, because events for its subscription may still be queued.
+    next_number: u32,
+}
+
+impl LocalSubscriptions {
+    pub(super) fn add(&mut self, filter: TopicFilter, channel: Channel, shard: &mut Shard) {
+        self.remove_closed(shard);
+        if self.by_number.len() >= LOCAL_SUBSCRIPTIONS_MAX {
+            return warn!(
+                "refused the node's own subscription to {filter}: the limit is {LOCAL_SUBSCRIPTIONS_MAX}"
+            );
+        }
+        shard.subscribe_local(&filter, self.next_number);
+        self.by_number.insert(self.next_number, (filter, channel));
+        self.next_number = self.next_number.wrapping_add(1);
+    }
+
+    /// `false`: the message was dropped, because the channel is full or closed.
+    pub(super) fn deliver(
+        &mut self,
+        number: u32,
+        message: Arc<Message>,
+        shard: &mut Shard,
+    ) -> bool {
+        let Some((_, channel)) = self.by_number.get(&number) else { return false };
+        let is_taken = channel.try_send(message).is_ok();
+        if !is_taken && channel.is_closed() {
+            self.remove_closed(shard);
+        }
+        is_taken
+    }
+
+    fn remove_closed(&mut self, shard: &mut Shard) {
+        self.by_number.retain(|number, (filter, channel)| {
+            let is_closed = channel.is_closed();
+            if is_closed {
+                shard.unsubscribe_local(filter, *number);
+            }
+            !is_closed
+        });
+    }
+}
