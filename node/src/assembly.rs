@@ -56,15 +56,8 @@ const CLOSE_PATIENCE: Duration = Duration::from_secs(5);
 /// thread and the shadow hub prevent a start. Every other part is tried again later, see [`Problems`].
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The store cannot be opened.
     #[error("cannot open the store in {path}: {source}", path = path.display())]
-    Store {
-        /// The data directory.
-        path: PathBuf,
-        /// The store's error.
-        source: outpost_store::disk::OpenError,
-    },
-    /// A part could not be started.
+    Store { path: PathBuf, source: outpost_store::disk::OpenError },
     #[error("{0}")]
     Part(String),
 }
@@ -78,7 +71,6 @@ pub struct Hooks {
     pub boards: Boards,
 }
 
-/// A running node.
 pub struct Node {
     listeners: Listeners,
     watching: Vec<tokio::task::JoinHandle<()>>,
@@ -247,12 +239,10 @@ impl Node {
         self.listeners.all().first().map(|listening| listening.address)
     }
 
-    /// The listeners for clients.
     pub fn listeners(&self) -> &Listeners {
         &self.listeners
     }
 
-    /// The address of the HTTP API, while it runs.
     pub fn http_addr(&self) -> Option<SocketAddr> {
         self.http.lock().as_ref().map(HttpServer::address)
     }

@@ -29,9 +29,7 @@ pub struct Context<'a> {
     pub config: &'a Config,
     /// The shard, also as an [`outpost_actors::broker::Broker`].
     pub data_thread: &'a DataThreadHandle,
-    /// The store.
     pub store: &'a Arc<DiskStore>,
-    /// The clock for certificates.
     pub clock: &'a CertificateClock,
     pub boards: &'a Boards,
     /// Called at each turn of a feature's actor. It may panic. For tests only.
@@ -88,12 +86,10 @@ pub trait Feature: Send + Sync + 'static {
         Box::pin(ready(()))
     }
 
-    /// Adds its paths to the HTTP API.
     fn routes(&self, api: &mut ServiceConfig) {
         let _ = api;
     }
 
-    /// Records its figures.
     fn observe<'a>(&'a self, meter: &'a mut (dyn Meter + Send)) -> BoxFuture<'a, ()> {
         let _ = meter;
         Box::pin(ready(()))
@@ -110,5 +106,4 @@ pub trait Feature: Send + Sync + 'static {
     }
 }
 
-/// The features of a node.
 pub type Features = Arc<[Arc<dyn Feature>]>;

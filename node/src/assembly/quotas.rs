@@ -21,17 +21,11 @@ const RELEASED: Quotas = Quotas {
 /// Limits for waiting messages.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Quotas {
-    /// Messages for one session.
     pub queue_messages: u64,
-    /// Bytes for one session.
     pub queue_bytes: u64,
-    /// Messages for all sessions together.
     pub node_queue_messages: u64,
-    /// Bytes for all sessions together.
     pub node_queue_bytes: u64,
-    /// Messages for one peer.
     pub outbox_messages: u64,
-    /// Bytes for one peer.
     pub outbox_bytes: u64,
 }
 

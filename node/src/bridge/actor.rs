@@ -6,14 +6,12 @@ use tokio::task::AbortHandle;
 
 use super::{Spec, run};
 
-/// Messages to the actor.
 #[derive(Debug)]
 pub(super) enum BridgeMsg {
     /// From the task: it ended, with this cause.
     Ended(String),
 }
 
-/// The actor.
 pub(super) struct BridgeActor;
 
 /// Ends the task together with the actor.

@@ -106,7 +106,6 @@ impl Rows {
     }
 }
 
-/// Deletes the rows of a bridge.
 pub(super) fn forget(store: &DiskStore, name: &str) {
     let mut batch = Vec::new();
     let mut each =

@@ -80,7 +80,6 @@ pub(super) struct CatchingUp {
 }
 
 impl CatchingUp {
-    /// The state of a link that has just come up.
     pub(super) fn new(reads: Reads, now_ms: u64) -> Self {
         Self {
             reads,
@@ -96,7 +95,6 @@ impl CatchingUp {
         }
     }
 
-    /// Notes a message from the broker.
     pub(super) fn handle_message(&mut self) {
         self.came = true;
     }
@@ -222,7 +220,6 @@ impl Link<'_> {
         Ok(())
     }
 
-    /// The time of the next step.
     pub(super) fn catch_up_due_ms(&mut self) -> u64 {
         let state = &self.catching_up;
         if state.has_queue {

@@ -11,30 +11,16 @@ use super::remote::WHO;
 /// The reason for the end of a link. Unacknowledged messages are sent again on the next one.
 #[derive(Debug, thiserror::Error)]
 pub enum LinkError {
-    /// The address cannot be resolved or does not answer.
     #[error("cannot connect to {address}: {why}")]
-    Connect {
-        /// The broker's address.
-        address: String,
-        /// The system's error.
-        why: String,
-    },
-    /// The TLS handshake failed.
+    Connect { address: String, why: String },
     #[error("the TLS handshake with {address} failed: {source}")]
-    Tls {
-        /// The broker's address.
-        address: String,
-        /// The error of rustls.
-        source: io::Error,
-    },
+    Tls { address: String, source: io::Error },
     /// CONNACK refused the connection.
     #[error("{who} refused the connection: {reason:?}{text}")]
     Refused {
         /// The broker, or this node.
         who: String,
-        /// The reason code.
         reason: ReasonCode,
-        /// The reason string.
         text: String,
     },
     /// The stream to the broker or to this node ended.
@@ -45,13 +31,11 @@ pub enum LinkError {
     Silent {
         /// The broker, or this node.
         who: &'static str,
-        /// Milliseconds of silence.
         ms: u64,
     },
     /// The data thread is restarting.
     #[error("this node's data thread does not take connections now")]
     DataThread,
-    /// Another reason, in words.
     #[error("{0}")]
     Other(String),
 }

@@ -45,7 +45,6 @@ use actor::BridgeActor;
 pub use settings::{Settings, SettingsError};
 pub use status::{Shown, Status};
 
-/// The role of bridges in the supervision tree.
 pub(crate) const ROLE: &str = "bridge";
 
 /// Bridges of one node. The configuration refuses more. Lower: large sites need another node; higher: each bridge takes
@@ -67,7 +66,6 @@ pub(crate) struct Spec {
     pub(crate) probe: Option<Probe>,
 }
 
-/// The bridges of a node.
 #[derive(Clone)]
 pub struct Bridges {
     specs: Vec<Spec>,
@@ -89,7 +87,6 @@ impl Bridges {
         }
     }
 
-    /// The status of all bridges.
     async fn show(&self) -> Vec<Shown> {
         if self.specs.is_empty() {
             return Vec::new();

@@ -34,7 +34,6 @@ pub(super) enum Reads {
     /// Not known yet, after so many tests that the link interrupted. Each test has a client id of its own, because an
     /// interrupted one may leave a session at the broker.
     Untried(u32),
-    /// The broker accepts it.
     Yes,
     /// The broker refuses it, or takes it for the bridge itself.
     No,

@@ -29,17 +29,13 @@ const STEP_MAX: Duration = Duration::from_secs(10);
 /// The broker's name in the log.
 pub(super) const WHO: &str = "the broker";
 
-/// A stream to the other broker.
 pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
-/// The connection to the other broker.
 pub(super) type Far = Wire<Box<dyn Stream>>;
 
-/// Options of a connection.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Wish {
-    /// Start with a new session.
     pub(super) clean_start: bool,
     /// Mark the client as a bridge, as mosquitto does (3.1.1).
     pub(super) private: bool,

@@ -56,7 +56,6 @@ struct Memory {
     knowledge: BrokerKnowledge,
 }
 
-/// Runs the bridge for ever.
 pub(super) async fn run(spec: Spec) {
     // The data thread starts at the same time as this actor.
     while spec.data_thread.ask(|reply| Command::Sessions(String::new(), reply)).await.is_err() {
@@ -99,7 +98,6 @@ pub(super) async fn run(spec: Spec) {
     }
 }
 
-/// A type without values.
 enum Never {}
 
 async fn attempt(
@@ -228,7 +226,6 @@ fn put<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
     wire.put(packet).map_err(|why| LinkError::Other(why.to_string()))
 }
 
-/// An open link.
 pub(super) struct Link<'a> {
     pub(super) spec: &'a Spec,
     near: Attached,

@@ -17,15 +17,12 @@ use crate::health::checks::Validity;
 use crate::system::clock::CertificateClock;
 use crate::system::random;
 
-/// A mistake in a bridge's configuration.
 #[derive(Debug, thiserror::Error)]
 #[error("{key} {why}")]
 pub struct SettingsError {
     /// The key within the bridge's section.
     pub key: String,
-    /// The mistake.
     pub why: String,
-    /// The remedy.
     pub help: &'static str,
 }
 
@@ -33,7 +30,6 @@ pub struct SettingsError {
 /// messages; higher: each lost store leaves a queue there for longer.
 const OWN_SESSION_S: u32 = 30 * 24 * 3_600;
 
-/// The settings of one bridge.
 #[derive(Clone)]
 pub struct Settings {
     /// The name, for the actor, metrics and topics.
@@ -209,13 +205,11 @@ impl Settings {
         Some(Validity { part: format!("bridge {}", self.name), from_s, until_s })
     }
 
-    /// The broker's address.
     pub fn address(&self) -> String {
         format!("{}:{}", self.host, self.port)
     }
 }
 
-/// The topic with the state of the link.
 pub(crate) fn state_topic(of: &str) -> ByteString {
     format!("$SYS/broker/connection/{of}/state").into()
 }

@@ -49,7 +49,6 @@ struct Inner {
 /// A bridge in `outpost bridge` and `/api/v1/bridges`.
 #[derive(Debug, Clone, Serialize)]
 pub struct Shown {
-    /// Its name.
     pub name: String,
     /// The other broker.
     pub address: String,
@@ -71,7 +70,6 @@ pub struct Shown {
     pub links: u64,
     /// Messages that wait for the other broker.
     pub queued: u32,
-    /// Bytes of these messages.
     pub queued_bytes: u64,
     /// The queue is full, and publishers are held back.
     pub full: bool,
@@ -127,7 +125,6 @@ impl Inner {
 }
 
 impl Status {
-    /// The status of a bridge before its start.
     pub fn new(settings: &Settings) -> Self {
         Self {
             name: settings.name.clone(),

@@ -26,13 +26,11 @@ pub struct Files {
     insecure: bool,
 }
 
-/// Makes the TLS handshake on a connection.
 pub struct Connector {
     config: Arc<ClientConfig>,
 }
 
 impl Files {
-    /// The files of a checked bridge.
     pub(super) fn of(bridge: &config::Bridge) -> Self {
         let pair = bridge.certfile.clone().zip(bridge.keyfile.clone());
         Self { ca: bridge.cafile.clone(), pair, insecure: bridge.insecure }

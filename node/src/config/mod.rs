@@ -37,7 +37,6 @@ pub use reference::reference;
 pub use schema::{Field, Kind};
 pub use source::{ENV_PREFIX, FILE_BYTES_MAX};
 
-/// The sources of a configuration.
 #[derive(Debug, Clone, Default)]
 pub struct Sources {
     /// The file, with `conf.d/*.toml` beside it.
@@ -49,7 +48,6 @@ pub struct Sources {
 }
 
 impl Sources {
-    /// Reads from this file.
     pub fn file(path: impl AsRef<Path>) -> Self {
         Self { file: Some(path.as_ref().to_owned()), ..Self::default() }
     }
@@ -63,7 +61,6 @@ impl Sources {
         self
     }
 
-    /// Adds `key=value` texts.
     pub fn with_set(mut self, set: Vec<String>) -> Self {
         self.set = set;
         self

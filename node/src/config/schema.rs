@@ -4,27 +4,18 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// The form of a value.
 #[derive(Debug, Clone, Copy)]
 pub enum Kind {
-    /// `true` or `false`.
     Bool,
     /// A whole number within both limits.
     Integer {
-        /// Smallest allowed.
         min: i64,
-        /// Largest allowed.
         max: i64,
     },
-    /// Any text.
     Text,
-    /// One of these words.
     Choice(&'static [&'static str]),
-    /// An IP address and a port.
     Address,
-    /// A path of a file or directory.
     Path,
-    /// A list of texts.
     Texts,
     /// A table of further keys.
     Section(fn() -> Vec<Field>),
@@ -57,25 +48,20 @@ impl Kind {
 pub enum Rule {
     /// A narrower range than that of the type.
     Range(i64, i64),
-    /// The key must be given.
     Required,
 }
 
-/// One key.
 #[derive(Debug, Clone)]
 pub struct Field {
     /// Its name within the section.
     pub key: &'static str,
     /// Its documentation, one line each.
     pub doc: &'static [&'static str],
-    /// The form of its value.
     pub kind: Kind,
-    /// The key must be given.
     pub required: bool,
 }
 
 impl Field {
-    /// Applies the restrictions of the declaration.
     #[must_use]
     pub fn with(mut self, rules: &[Rule]) -> Self {
         for rule in rules {
@@ -90,7 +76,6 @@ impl Field {
 
 /// A type that can be the value of a key.
 pub trait Setting {
-    /// The form of the value.
     fn kind() -> Kind;
 }
 
@@ -131,7 +116,6 @@ macro_rules! section {
         }
 
         impl $name {
-            /// Its keys.
             pub fn fields() -> Vec<$crate::config::schema::Field> {
                 vec![$($crate::config::schema::Field {
                     key: stringify!($key),

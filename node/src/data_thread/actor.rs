@@ -22,17 +22,12 @@ use crate::system::clock::now;
 /// The parts of a data thread. A restart uses them again.
 #[derive(Clone)]
 pub struct DataThreadSpec {
-    /// Settings of the shard.
     pub shard: ShardConfig,
-    /// Store of the shard.
     pub store: Arc<DiskStore>,
-    /// Access control for clients.
     pub gate: Arc<dyn Gate>,
-    /// Connections to the rest of the node.
     pub ports: Arc<dyn DataThreadPorts>,
     /// Connected to each new thread.
     pub handle: DataThreadHandle,
-    /// Listeners to serve.
     pub listeners: Listeners,
     /// Longest pause between turns while clients send fast, microseconds.
     pub gather_us: u64,
@@ -42,14 +37,12 @@ pub struct DataThreadSpec {
     pub probe: Option<Probe>,
 }
 
-/// Messages to the actor.
 #[derive(Debug)]
 pub enum DataThreadMsg {
     /// From the thread: it ended, with this cause.
     Ended(String),
 }
 
-/// The actor.
 pub struct DataThreadActor;
 
 impl DataThreadActor {

@@ -49,19 +49,15 @@ pub struct EventLoop {
     listeners: RefCell<Vec<Arc<Listening>>>,
 }
 
-/// The next step after a round.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Next {
     /// Poll the sockets without waiting.
     Look,
-    /// Wait for an event, at most for this time.
     Wait(Option<Duration>),
-    /// End the thread.
     Stop,
 }
 
 impl EventLoop {
-    /// A loop for this data thread and its command queue.
     pub fn new(
         data_thread: Rc<DataThread>,
         commands: mpsc::Receiver<Command>,

@@ -28,7 +28,6 @@ use crate::listen::connection_limits::Permit;
 /// wait more often; higher: more memory while the thread is busy.
 pub const COMMANDS_MAX: usize = 1_024;
 
-/// Commands of other threads to the data thread.
 #[derive(Debug)]
 pub enum Command {
     /// From the store: something changed. See [`DataThreadHandle::store_event`].
@@ -81,12 +80,9 @@ impl std::fmt::Debug for ShardWork {
     }
 }
 
-/// A request of a client to a service.
 #[derive(Debug, Clone)]
 pub struct Request {
-    /// Its topic.
     pub topic: ByteString,
-    /// Its payload.
     pub payload: Bytes,
     /// The client's id. Empty: the node itself.
     pub client: ByteString,
@@ -104,7 +100,6 @@ pub trait DataThreadPorts: Send + Sync + 'static {
     fn request(&self, service: Service, request: Request) -> bool;
     /// Memory that other parts charge to the budget now.
     fn charges(&self) -> [(Class, u64); 2];
-    /// Memory is short, or no longer short.
     fn memory_is_short(&self, is: bool);
     /// The data thread serves, after a start or a restart, with a store of this id.
     fn started(&self, store_id: u64);
@@ -171,7 +166,6 @@ impl DataThreadHandle {
         &self.0.drops
     }
 
-    /// Durations of the data thread's turns.
     pub fn turns(&self) -> &Arc<TurnStats> {
         &self.0.turns
     }
@@ -185,7 +179,6 @@ impl DataThreadHandle {
         self.0.sender.lock().clone()
     }
 
-    /// A new number for a request to a service.
     pub(super) fn new_job(&self) -> u64 {
         self.0.jobs.fetch_add(1, Ordering::Relaxed) + 1
     }

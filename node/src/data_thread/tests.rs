@@ -43,7 +43,6 @@ pub(crate) const PINGRESP: &[u8] = b"\xd0\x00";
 /// Longer than any step here. Only a failing test waits for it.
 const PATIENCE: Duration = Duration::from_mins(1);
 
-/// Memory budget.
 const BUDGET_BYTES: u64 = 1 << 30;
 
 pub(crate) struct Bench {

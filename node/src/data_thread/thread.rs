@@ -68,7 +68,6 @@ pub struct DataThread {
     /// Chunks of bytes that the shard has received in this turn.
     reads: Cell<usize>,
     gather: RefCell<Coalescer>,
-    /// Time of the shard's last tick.
     ticked_ms: Cell<u64>,
     /// The end of a turn is in progress. It carries out its own consequences.
     in_turn: Cell<bool>,

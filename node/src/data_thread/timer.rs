@@ -16,7 +16,6 @@ pub struct Timer {
 }
 
 impl Timer {
-    /// A timer that ends waits of this reactor.
     pub fn new(reactor: &Rc<Reactor>) -> Self {
         let mut watch = Watch::new(reactor);
         let timer = timer().and_then(|timer| {

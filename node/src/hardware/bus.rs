@@ -15,7 +15,6 @@ use tracing::warn;
 /// old commands.
 pub const DEVICE_MESSAGES_MAX: usize = 64;
 
-/// Publishes and subscribes for devices.
 #[derive(Clone)]
 pub struct HardwareBus(pub Arc<dyn Broker>);
 

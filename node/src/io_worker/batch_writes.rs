@@ -13,7 +13,6 @@ use super::{IoWorker, Output, ShardPort};
 /// Below this number each connection is written to on its own: the ring costs about as much as it saves.
 const BATCH_FROM: usize = 4;
 
-/// Writes to many connections at once.
 pub struct BatchWrites {
     ring: SendRing,
     asked: Vec<ConnId>,

@@ -34,7 +34,6 @@ const READS_PER_POLL_MAX: usize = 8;
 /// not get the DISCONNECT with the reason; longer: dead clients keep their connections.
 const LINGER_MAX: Duration = Duration::from_secs(1);
 
-/// A stream of bytes in both directions.
 pub trait ByteStream: AsyncRead + AsyncWrite + Unpin {
     /// Called after the first packet: the limits for pending connections end.
     fn opened(&mut self) {}
@@ -45,9 +44,7 @@ impl ByteStream for tokio::io::DuplexStream {}
 
 /// A connection's stream. The most common kind needs no box, which saves 48 bytes a connection.
 pub enum Stream {
-    /// Plain TCP.
     Tcp(Socket),
-    /// Anything else.
     Other(Box<dyn ByteStream>),
 }
 
@@ -66,7 +63,6 @@ impl<S: ByteStream + 'static> From<Box<S>> for Stream {
     }
 }
 
-/// The stage of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Life {
     Open,
@@ -153,18 +149,15 @@ impl Connection {
         seen
     }
 
-    /// The connection's id in the shard.
     pub fn id(&self) -> ConnId {
         self.id
     }
 
-    /// Reads again, after the shard had paused the connection.
     pub fn resume(&self) {
         self.paused.set(false);
         self.waker.wake();
     }
 
-    /// Closes the connection when everything is written.
     pub fn close(&self) {
         self.closing.set(true);
         self.waker.wake();

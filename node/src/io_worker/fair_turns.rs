@@ -34,7 +34,6 @@ impl TurnStats {
         }
     }
 
-    /// The longest turn since the node started, microseconds.
     pub fn longest_us(&self) -> u64 {
         self.longest_us.load(Ordering::Relaxed)
     }

@@ -172,7 +172,6 @@ impl<P: ShardPort> IoWorker<P> {
         self.with_connection(id, Connection::resume);
     }
 
-    /// Stores a connection at the index of its id.
     fn keep(&self, connection: Rc<Connection>) {
         let index = connection.id().index() as usize;
         let mut connections = self.connections.borrow_mut();
@@ -182,7 +181,6 @@ impl<P: ShardPort> IoWorker<P> {
         connections[index] = Some(connection);
     }
 
-    /// Polls the connection at this index.
     fn serve(self: &Rc<Self>, index: u32) {
         let connection = self.connections.borrow().get(index as usize).cloned().flatten();
         if let Some(connection) = connection {

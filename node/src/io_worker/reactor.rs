@@ -137,7 +137,6 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Watches a socket of this reactor's thread.
     pub fn new(reactor: &Rc<Reactor>) -> Self {
         Self { reactor: Rc::clone(reactor), seat: NO_SEAT }
     }
@@ -146,13 +145,11 @@ impl Watch {
         self.reactor.seats.borrow_mut().get_mut(self.seat as usize).map(look)
     }
 
-    /// Waits until the socket is readable.
     pub fn poll_readable(&self, cx: &Context<'_>) -> Poll<()> {
         let look = |seat: &mut Seat| if seat.is_readable { Poll::Ready(()) } else { seat.wait(cx) };
         self.seat(look).unwrap_or(Poll::Ready(()))
     }
 
-    /// Waits until the socket is writable.
     pub fn poll_writable(&self, cx: &Context<'_>) -> Poll<()> {
         let look = |seat: &mut Seat| if seat.is_writable { Poll::Ready(()) } else { seat.wait(cx) };
         self.seat(look).unwrap_or(Poll::Ready(()))
@@ -217,7 +214,6 @@ pub struct ThreadWaker {
 }
 
 impl ThreadWaker {
-    /// Ends a wait through this waker.
     pub fn new(waker: Waker) -> Arc<Self> {
         Arc::new(Self { waker, is_waiting: AtomicBool::new(false) })
     }
@@ -227,7 +223,6 @@ impl ThreadWaker {
         self.is_waiting.store(true, Ordering::SeqCst);
     }
 
-    /// Marks the thread as working.
     fn works(&self) {
         self.is_waiting.store(false, Ordering::SeqCst);
     }
@@ -253,7 +248,6 @@ impl Call {
         Arc::new(Self { is_made: AtomicBool::new(true), thread_waker: Arc::clone(thread_waker) })
     }
 
-    /// Whether the flag is set.
     pub fn is_made(&self) -> bool {
         self.is_made.load(Ordering::SeqCst)
     }

@@ -23,10 +23,8 @@ pub struct ReadyList {
     thread_waker: Arc<ThreadWaker>,
 }
 
-/// The list entry of one connection.
 #[derive(Debug)]
 pub struct Entry {
-    /// Index of the connection.
     place: u32,
     is_waiting: AtomicBool,
     ready: Arc<ReadyList>,
@@ -51,12 +49,10 @@ impl ArcWake for Entry {
 pub struct ConnWaker(Arc<Entry>);
 
 impl ConnWaker {
-    /// Has the connection polled.
     pub fn wake(&self) {
         ArcWake::wake_by_ref(&self.0);
     }
 
-    /// This waker for interfaces of the standard library.
     pub fn as_waker(&self) -> WakerRef<'_> {
         waker_ref(&self.0)
     }
@@ -68,7 +64,6 @@ impl ReadyList {
         Arc::new(Self { waiting: Mutex::default(), thread_waker })
     }
 
-    /// A waker for the connection at this index.
     pub fn waker_for(self: &Arc<Self>, place: u32) -> ConnWaker {
         let is_waiting = AtomicBool::new(false);
         ConnWaker(Arc::new(Entry { place, is_waiting, ready: Arc::clone(self) }))
@@ -79,7 +74,6 @@ impl ReadyList {
         self.thread_waker.wake();
     }
 
-    /// Whether the list is empty.
     pub fn is_empty(&self) -> bool {
         self.waiting.lock().is_empty()
     }

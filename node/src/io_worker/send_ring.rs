@@ -40,7 +40,6 @@ impl SendRing {
         Ok(Self { ring, sends_max, sent: Vec::with_capacity(sends_max), is_broken: false })
     }
 
-    /// The limit of sends in one call.
     pub fn sends_max(&self) -> usize {
         self.sends_max
     }

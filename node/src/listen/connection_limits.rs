@@ -9,7 +9,6 @@ use tokio::time::Instant;
 
 use crate::system::clock::now;
 
-/// Limits of a pending connection.
 #[derive(Debug, Clone, Copy)]
 pub struct PendingLimits {
     /// Pending connections at a time.
@@ -20,7 +19,6 @@ pub struct PendingLimits {
     pub time_max: Duration,
 }
 
-/// The reason for refusing a pending connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Refusal {
     /// `limits.pending_connect_max`.
@@ -89,7 +87,6 @@ pub struct Sockets {
 }
 
 impl Sockets {
-    /// At most `max` sockets.
     pub fn new(max: usize) -> Arc<Self> {
         Arc::new(Self { open: AtomicUsize::new(0), max })
     }
@@ -98,9 +95,7 @@ impl Sockets {
 /// The limits and counts of one listener.
 #[derive(Debug)]
 pub struct ConnectionLimits {
-    /// Name of the listener.
     pub name: Arc<str>,
-    /// Limits of a pending connection.
     pub before_connect: PendingLimits,
     connections_max: usize,
     sockets: Option<Arc<Sockets>>,
@@ -186,7 +181,6 @@ impl ConnectionLimits {
         self.open.load(Ordering::Relaxed)
     }
 
-    /// Pending connections.
     pub fn pending(&self) -> usize {
         self.pending.load(Ordering::Relaxed)
     }
@@ -217,7 +211,6 @@ struct PendingConnection {
 }
 
 impl Permit {
-    /// The limits that the connection counts for.
     pub fn limits(&self) -> &Arc<ConnectionLimits> {
         &self.limits
     }

@@ -20,17 +20,14 @@ use crate::config::Transport;
 use crate::io_worker::Reactor;
 use crate::io_worker::connection::{ByteStream, Stream};
 
-/// A failed handshake.
 #[derive(Debug)]
 pub struct Refused {
-    /// The reason to count.
     pub why: Refusal,
     /// The reason in words, for the log.
     pub text: String,
 }
 
 impl Refused {
-    /// A refusal with its text.
     pub fn new(why: Refusal, text: impl fmt::Display) -> Self {
         Self { why, text: text.to_string() }
     }
@@ -141,7 +138,6 @@ pub fn too_many_bytes() -> io::Error {
     io::Error::new(io::ErrorKind::QuotaExceeded, text)
 }
 
-/// The origin of a connection, for the shard.
 pub fn origin(listening: &Listening, remote: SocketAddr, certificate: Option<Arc<str>>) -> Origin {
     Origin { listener: Arc::clone(&listening.limits.name), remote, certificate }
 }

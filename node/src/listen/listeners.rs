@@ -45,11 +45,9 @@ pub enum OpenError {
     /// The address cannot be bound.
     #[error("cannot listen on {address}: {source}; choose another address with {key}")]
     Address {
-        /// The address.
         address: std::net::SocketAddr,
         /// The key with the address.
         key: &'static str,
-        /// The system's error.
         source: std::io::Error,
     },
     /// The certificates cannot be used.
@@ -57,10 +55,8 @@ pub enum OpenError {
     Files(Box<FilesError>),
 }
 
-/// The result of loading a listener's certificates.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reloaded {
-    /// Name of the listener.
     pub listener: String,
     /// `Err`: the reason for refusing the new files. The old certificates stay in use.
     pub outcome: Result<(), String>,
@@ -107,7 +103,6 @@ impl Listeners {
         Ok(opened)
     }
 
-    /// Names of the listeners that are not open.
     pub fn closed(&self) -> Vec<String> {
         let names = self.0.configured.iter().map(|one| &one.name);
         names.filter(|name| self.named(name).is_none()).cloned().collect()
@@ -145,22 +140,18 @@ impl Listeners {
         self.all().iter().map(info).collect()
     }
 
-    /// The open listener with this name.
     pub fn named(&self, name: &str) -> Option<Arc<Listening>> {
         self.0.open.lock().iter().find(|listening| listening.config.name == name).cloned()
     }
 
-    /// Loads the certificates of all listeners again.
     pub fn reload(&self) -> Vec<Reloaded> {
         self.each_tls(|tls| Some(tls.reload()))
     }
 
-    /// Loads the certificates whose files have changed.
     pub fn reload_changed(&self) -> Vec<Reloaded> {
         self.each_tls(Tls::reload_if_changed)
     }
 
-    /// The validity of all certificates.
     pub fn validities(&self) -> Vec<Validity> {
         let validity = |listening: &Arc<Listening>| {
             let (part, loaded) =

@@ -34,17 +34,14 @@ use crate::auth::origins::Origins;
 use crate::config::{Listener, Transport};
 use crate::io_worker::{IoWorker, ShardPort};
 
-/// The role of listeners among actors.
 pub const ROLE: &str = "listener";
 
 /// A listener whose socket is open. It outlives the data threads that serve it.
 #[derive(Debug)]
 pub struct Listening {
-    /// As configured.
     pub config: Listener,
     /// The address, with the port that the system chose when the configured port is 0.
     pub address: SocketAddr,
-    /// Limits and counts of its connections.
     pub limits: Arc<ConnectionLimits>,
     /// Certificates, for transports with TLS.
     pub tls: Option<Arc<Tls>>,

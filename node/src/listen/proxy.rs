@@ -51,7 +51,6 @@ pub async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Result<Option<Socket
     source(family, &rest)
 }
 
-/// The client's address.
 fn source(family: u8, rest: &[u8]) -> Result<Option<SocketAddr>, Refused> {
     let short = || refused("its addresses are cut off");
     match family {

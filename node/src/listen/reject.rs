@@ -17,15 +17,12 @@ pub const REJECTIONS_MAX: usize = 16;
 /// Time for one rejection. Shorter: a distant client does not get the reason; longer: a silent client blocks a place.
 const TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Bytes read at once.
 const READ_BYTES: usize = 1_024;
 
-/// The rejections in progress.
 #[derive(Debug, Clone)]
 pub struct Rejections(Arc<Semaphore>);
 
 impl Default for Rejections {
-    /// None in progress.
     fn default() -> Self {
         Self(Arc::new(Semaphore::new(REJECTIONS_MAX)))
     }

@@ -36,7 +36,6 @@ const ALPN_WEB: [&[u8]; 1] = [b"http/1.1"];
 /// QUIC requires a name (RFC 9001, §8.1).
 const ALPN_QUIC: [&[u8]; 1] = [b"mqtt"];
 
-/// The files of a listener.
 #[derive(Debug, Clone)]
 pub struct Files {
     transport: Transport,
@@ -49,41 +48,27 @@ pub struct Files {
     clock: CertificateClock,
 }
 
-/// Reasons why the files of a listener cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum FilesError {
-    /// A file cannot be read.
     #[error("cannot read {}: {cause}", path.display())]
     Read {
         /// Its key in the configuration.
         key: &'static str,
-        /// The file.
         path: PathBuf,
-        /// The system's error.
         cause: io::Error,
     },
-    /// A file has the wrong content.
     #[error("{} holds no {what}: {why}", path.display())]
     Content {
         /// Its key in the configuration.
         key: &'static str,
-        /// The file.
         path: PathBuf,
         /// The expected content.
         what: &'static str,
-        /// The parser's error.
         why: String,
     },
     /// The certificate does not belong to the key.
     #[error("{} is not the certificate of {}: {why}", cert.display(), key.display())]
-    Pair {
-        /// The certificate's file.
-        cert: PathBuf,
-        /// The key's file.
-        key: PathBuf,
-        /// The library's error.
-        why: rustls::Error,
-    },
+    Pair { cert: PathBuf, key: PathBuf, why: rustls::Error },
 }
 
 impl FilesError {
@@ -96,12 +81,10 @@ impl FilesError {
     }
 }
 
-/// The result of loading the files.
 #[derive(Debug, Clone)]
 pub struct Loaded {
     /// For TLS over TCP.
     pub config: Arc<ServerConfig>,
-    /// For QUIC.
     pub quic: Option<Arc<quinn::ServerConfig>>,
     /// First second in which the node's certificate is valid, since 1970.
     pub begins_s: i64,

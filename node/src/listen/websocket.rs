@@ -99,7 +99,6 @@ impl Request {
     }
 }
 
-/// A refused request.
 #[derive(Debug, PartialEq, Eq)]
 struct NotServed {
     /// The status line of the answer.
@@ -186,7 +185,6 @@ pub struct Frames<S> {
 }
 
 impl<S> Frames<S> {
-    /// The stream after the handshake.
     pub fn new(socket: WebSocketStream<S>) -> Self {
         Self { socket, rest: Bytes::new(), packets: Packets::default() }
     }

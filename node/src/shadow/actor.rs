@@ -14,29 +14,23 @@ use super::thread;
 use crate::cluster::links::Links;
 use crate::data_thread::DataThreadHandle;
 
-/// The parts of a hub's thread.
 #[derive(Clone)]
 pub struct ShadowSpec {
-    /// Settings of the hub.
     pub hub: HubConfig,
-    /// Store of the shadows.
     pub store: Arc<DiskStore>,
     /// Publishes messages and acknowledges requests.
     pub data_thread: DataThreadHandle,
-    /// Links to peers.
     pub links: Links,
     /// Connected to each new thread.
     pub handle: ShadowHandle,
 }
 
-/// Messages to the actor.
 #[derive(Debug)]
 pub enum ShadowMsg {
     /// From the thread: it ended, with this cause.
     Ended(String),
 }
 
-/// The actor.
 pub struct ShadowActor;
 
 impl ShadowActor {

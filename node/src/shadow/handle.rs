@@ -18,7 +18,6 @@ pub type Reply = (u16, Vec<u8>);
 /// A peer whose shadow frames are ignored for a while.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unheard {
-    /// The peer.
     pub peer: NodeId,
     /// The protocol violation.
     pub reason: String,
@@ -26,9 +25,7 @@ pub struct Unheard {
     pub left_s: u64,
 }
 
-/// Commands to the hub.
 #[derive(Debug)]
-#[allow(missing_docs, reason = "the fields say what they are")]
 pub enum ShadowCommand {
     /// From the data thread: a device published a request.
     Request(Request),
@@ -78,7 +75,6 @@ pub enum ShadowCommand {
 pub struct ShadowHandle {
     /// The queue of the hub that runs now.
     commands: Arc<Mutex<Option<mpsc::Sender<ShadowCommand>>>>,
-    /// Bytes that the shadows occupy in memory, as last weighed.
     bytes: Arc<AtomicUsize>,
     memory_is_short: Arc<AtomicBool>,
     /// The id by which peers know this node's store.
@@ -86,7 +82,6 @@ pub struct ShadowHandle {
 }
 
 impl ShadowHandle {
-    /// Connects the handle to a hub that has started.
     pub(super) fn connect(&self, commands: mpsc::Sender<ShadowCommand>) {
         *self.commands.lock() = Some(commands);
     }

@@ -10,7 +10,6 @@ use tracing::warn;
 /// detected later.
 const READ_TRIES: usize = 3;
 
-/// The store of the rows.
 pub struct StoredRows(pub Arc<DiskStore>);
 
 impl ShadowRows for StoredRows {

@@ -14,7 +14,6 @@ use crate::shard::session::slot::SessionSlot;
 use crate::shard::{ConnId, Event, LogLevel, Shard};
 
 impl Shard {
-    /// The connection broke or was closed.
     pub fn connection_lost(&mut self, conn: ConnId, now: outpost_model::Now) {
         self.set_now(now);
         self.forget_connection(conn);

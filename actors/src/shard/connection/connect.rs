@@ -331,7 +331,6 @@ impl Shard {
         self.refuse(conn, reason);
     }
 
-    /// Sends a CONNACK with a refusal, and closes the connection.
     pub(crate) fn refuse(&mut self, conn: ConnId, reason: ReasonCode) {
         self.refuse_with(conn, Connack { reason, ..Connack::default() });
     }

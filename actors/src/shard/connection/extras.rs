@@ -74,7 +74,6 @@ impl Extras {
         self.0.get_or_insert_default().connect = Some(connect);
     }
 
-    /// The CONNECT, once its credentials are checked.
     pub(super) fn take_connect(&mut self) -> Option<Box<Connect>> {
         let connect = self.0.as_mut()?.connect.take();
         self.0.take_if(|parts| parts.is_empty());
@@ -98,7 +97,6 @@ impl Extras {
         self.held().map_or(0, HeldPublishes::len)
     }
 
-    /// Memory of the held publishes.
     pub(super) fn held_bytes(&self) -> usize {
         let bytes = |all: &HeldPublishes| all.payload_bytes() + all.len() * size_of::<Publish>();
         self.held().map_or(0, bytes)
@@ -124,7 +122,6 @@ impl Extras {
         self.0.get_or_insert_default().aliases = Some(Box::new(aliases));
     }
 
-    /// End of the client's admission on the monotonic clock, milliseconds.
     pub(super) fn admission_end_ms(&self) -> Option<u64> {
         self.0.as_ref()?.admission_end_ms
     }

@@ -46,14 +46,12 @@ impl HeldPublishes {
         self.0.as_ref().map_or(0, |waiting| waiting.payload_bytes)
     }
 
-    /// One more, behind the others.
     pub(super) fn push_back(&mut self, publish: Box<Publish>) {
         let waiting = self.0.get_or_insert_default();
         waiting.payload_bytes += publish.payload.len();
         waiting.publishes.push_back(publish);
     }
 
-    /// One that cannot go yet, before the others.
     pub(super) fn push_front(&mut self, publish: Box<Publish>) {
         let waiting = self.0.get_or_insert_default();
         waiting.payload_bytes += publish.payload.len();
@@ -86,17 +84,14 @@ impl Connections {
         self.retry_held = true;
     }
 
-    /// Whether any client has publishes that are held back.
     pub(crate) fn holds_publishes(&self) -> bool {
         !self.holding.is_empty()
     }
 
-    /// How many publishes are held back for all clients.
     pub(crate) fn all_held_publishes(&self) -> usize {
         self.slots.iter().map(|(_, connection)| connection.held_publishes()).sum()
     }
 
-    /// Whether held publishes are to be tried in this turn.
     pub(crate) fn has_retry(&self) -> bool {
         self.retry_held
     }

@@ -84,7 +84,6 @@ impl Shard {
         Some(ConnId { index, generation })
     }
 
-    /// Handles bytes from a connection.
     pub fn receive(&mut self, conn: ConnId, input: &[u8], now: outpost_model::Now) -> Received {
         self.receive_some(conn, input, usize::MAX, now)
     }
@@ -251,7 +250,6 @@ impl Shard {
         self.connections.get_mut(conn)
     }
 
-    /// Listener, address and certificate of a connection.
     pub(crate) fn origin(&self, conn: ConnId) -> Option<Origin> {
         let connection = self.connection(conn)?;
         Some(Origin {
@@ -287,7 +285,6 @@ impl Shard {
         }
     }
 
-    /// Whether to pause reading from a connection.
     fn must_pause(&mut self, conn: ConnId, next: &[u8]) -> bool {
         let (busy, limit) = (self.journal.is_busy(), self.config.out_bytes_max);
         let is_publish = next.first().is_some_and(|b| b >> 4 == PUBLISH_BITS);
@@ -347,7 +344,6 @@ impl Shard {
         }
     }
 
-    /// Writes a packet for a client.
     pub(crate) fn send_packet(&mut self, conn: ConnId, packet: &Packet) {
         let Some(connection) = self.connection_mut(conn) else { return };
         if connection.phase == Phase::Closing {
@@ -370,7 +366,6 @@ impl Shard {
         }
     }
 
-    /// How many bytes wait for a client.
     pub(crate) fn out_len(&self, conn: ConnId) -> usize {
         self.connection(conn).map_or(0, |c| c.out.len())
     }

@@ -112,18 +112,15 @@ impl Connections {
         true
     }
 
-    /// The next connection with bytes to write.
     pub(crate) fn poll_flush(&mut self) -> Option<ConnId> {
         self.flushes.pop_front()
     }
 
-    /// The next connections with bytes to write, `count_max` at most.
     pub(crate) fn poll_flushes(&mut self, count_max: usize, into: &mut Vec<ConnId>) {
         let count = count_max.min(self.flushes.len());
         into.extend(self.flushes.drain(..count));
     }
 
-    /// How many connections have bytes to write.
     pub(crate) fn flushes_waiting(&self) -> usize {
         self.flushes.len()
     }
@@ -156,7 +153,6 @@ impl Connections {
         true
     }
 
-    /// Gives back the memory of closed connections.
     pub(crate) fn shrink(&mut self) {
         self.slots.shrink_to_fit();
         self.flushes.shrink_to_fit();

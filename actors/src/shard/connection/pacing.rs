@@ -80,7 +80,6 @@ impl Shard {
         wait_ms
     }
 
-    /// The wait of a paced publisher is over.
     pub(crate) fn pace_timeout(&mut self, index: u32) {
         if let Some(connection) = self.connections.slots.get(index as usize) {
             let generation = connection.generation;

@@ -52,7 +52,6 @@ impl Redirect {
     }
 }
 
-/// A redirection of all clients.
 #[derive(Debug)]
 pub(crate) struct Redirecting {
     to: Redirect,
@@ -88,7 +87,6 @@ impl Shard {
         self.redirection()
     }
 
-    /// The redirection of all clients, and its progress.
     pub fn redirection(&self) -> RedirectInfo {
         let state = self.redirecting.as_ref();
         RedirectInfo {

@@ -26,7 +26,6 @@ pub(super) enum Phase {
     Closing,
 }
 
-/// One connection.
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub(super) generation: u32,
@@ -53,7 +52,6 @@ pub(crate) struct Connection {
     /// When `behind` changed last: the low half of the clock, which wraps after 50 days.
     pub(super) turned_ms: u32,
     pub(super) traffic: Traffic,
-    /// Index of its listener.
     pub(super) listener: u16,
     pub(super) out: OutBuffer,
     pub(super) flush_asked: bool,
@@ -93,7 +91,6 @@ impl Connection {
         silent_ms.into_iter().chain(self.extras.admission_end_ms()).min()
     }
 
-    /// Whether the admission of a connected client has ended.
     pub(super) fn is_admission_over(&self, now_ms: u64) -> bool {
         self.welcomed && self.extras.admission_end_ms().is_some_and(|end_ms| end_ms <= now_ms)
     }
@@ -104,7 +101,6 @@ impl Connection {
         if self.behind { since } else { -since }
     }
 
-    /// Address of the client.
     pub(crate) fn remote(&self) -> SocketAddr {
         self.remote.get()
     }
@@ -160,12 +156,10 @@ impl Connection {
         self.extras.pace().is_some()
     }
 
-    /// How many of its publishes are held back until a receiver has room.
     pub(crate) fn held_publishes(&self) -> usize {
         self.extras.held_len()
     }
 
-    /// Holds a publish back behind the earlier ones.
     pub(crate) fn hold_behind(&mut self, publish: Box<Publish>) {
         self.extras.held_mut().push_back(publish);
     }

@@ -67,7 +67,6 @@ impl Traffic {
         Self { opened: now, heard: now, ..Self::default() }
     }
 
-    /// Notes that a packet has arrived.
     pub(crate) fn heard(&mut self, now_ms: u64) {
         self.heard = tick_of(now_ms);
     }
@@ -93,36 +92,25 @@ pub struct Totals {
     pub packets_received: u64,
     /// Packets of all types to clients.
     pub packets_sent: u64,
-    /// Bytes from clients.
     pub bytes_received: u64,
-    /// Bytes to clients.
     pub bytes_sent: u64,
-    /// PUBLISH packets.
     pub messages: Messages,
-    /// CONNECT packets.
     pub connects: u64,
     /// Sessions that have a client now.
     pub connected: usize,
-    /// The most there were at once.
     pub connected_peak: usize,
     /// Sessions whose expiry interval passed without their client.
     pub sessions_expired: u64,
 }
 
-/// Connections and traffic of one listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListenerStats {
-    /// Name of the listener.
     pub name: Arc<str>,
-    /// Connections open.
     pub connections: usize,
     /// Connections accepted since the start.
     pub accepted: u64,
-    /// Bytes from its clients.
     pub bytes_received: u64,
-    /// Bytes to its clients.
     pub bytes_sent: u64,
-    /// PUBLISH packets over it.
     pub messages: Messages,
 }
 
@@ -161,23 +149,19 @@ impl Connections {
         }
     }
 
-    /// The listener that accepted a connection.
     pub(crate) fn listener_of(&self, connection: &Connection) -> Option<&ListenerStats> {
         self.listeners.get(usize::from(connection.listener))
     }
 
-    /// A session has got a client.
     pub(crate) fn count_connected(&mut self) {
         self.totals.connected += 1;
         self.totals.connected_peak = self.totals.connected_peak.max(self.totals.connected);
     }
 
-    /// A session has lost its client.
     pub(crate) fn count_disconnected(&mut self) {
         self.totals.connected -= 1;
     }
 
-    /// The expiry interval of a session has passed without its client.
     pub(crate) fn count_session_expired(&mut self) {
         self.totals.sessions_expired += 1;
     }

@@ -20,7 +20,6 @@ pub(crate) struct Acks {
     /// Requests that services work on, by number.
     requests: BTreeMap<u64, (Service, AckTo)>,
     last_request_id: u64,
-    /// Requests under way, by service.
     under_way: [usize; Service::ALL.len()],
 }
 
@@ -65,7 +64,6 @@ impl Acks {
         Some(ack_to)
     }
 
-    /// Requests to a service under way.
     pub(crate) fn requests(&self, service: Service) -> usize {
         self.under_way[service.index()]
     }
@@ -92,7 +90,6 @@ impl Shard {
         }
     }
 
-    /// Whether an acknowledgement must wait for the disk.
     pub(crate) fn must_wait(&self, ack_to: AckTo, id: MessageId, reason: ReasonCode) -> bool {
         if self.has_held(ack_to) {
             return true; // acknowledgements keep their order
@@ -139,7 +136,6 @@ impl Shard {
         }
     }
 
-    /// Acknowledges or refuses a message.
     pub(crate) fn settle_ack(&mut self, ack_to: AckTo, reason: ReasonCode) {
         match ack_to {
             AckTo::None => {}

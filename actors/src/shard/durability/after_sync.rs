@@ -86,7 +86,6 @@ pub(crate) enum AfterSync {
         count: usize,
         upto: u64,
     },
-    /// Shortens a queue that is too long.
     Shorten {
         session: u32,
         number: u64,

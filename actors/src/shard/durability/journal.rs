@@ -50,7 +50,6 @@ impl std::fmt::Debug for StoreRef {
 }
 
 impl<H> Journal<H> {
-    /// A journal on a store.
     pub fn new(store: Arc<dyn Store>, lazy: bool) -> Self {
         Self {
             store: StoreRef(store),
@@ -72,7 +71,6 @@ impl<H> Journal<H> {
         }
     }
 
-    /// The store, for reading.
     pub fn store(&self) -> &dyn Store {
         &*self.store.0
     }
@@ -107,12 +105,10 @@ impl<H> Journal<H> {
         self.busy
     }
 
-    /// Sets a row.
     pub fn put(&mut self, space: Space, key: impl Into<Bytes>, value: Bytes) {
         self.batch.push(Op::Put(space, key.into(), value));
     }
 
-    /// Deletes a row.
     pub fn delete(&mut self, space: Space, key: impl Into<Bytes>) {
         self.batch.push(Op::Delete(space, key.into()));
     }
@@ -199,7 +195,6 @@ impl<H> Journal<H> {
         self.batch.is_empty() && self.held.is_empty() && self.reads.is_empty()
     }
 
-    /// Panics when the journal contradicts itself between two turns.
     #[cfg(debug_assertions)]
     pub(crate) fn check(&self) {
         assert!(!self.busy || !self.batch.is_empty(), "the store has refused an empty batch");

@@ -20,7 +20,6 @@ pub(crate) struct MessageIds {
 }
 
 impl MessageIds {
-    /// Number of the newest message.
     pub(crate) fn last(&self) -> u64 {
         self.last
     }
@@ -36,7 +35,6 @@ impl MessageIds {
         (self.last, self.reserved) = (last, last);
     }
 
-    /// Panics when a number was used without a reservation.
     #[cfg(debug_assertions)]
     pub(crate) fn check(&self) {
         assert!(self.last <= self.reserved, "number {} of {}", self.last, self.reserved);

@@ -41,7 +41,6 @@ impl Shard {
         }
     }
 
-    /// The store writes again.
     pub fn store_resumed(&mut self, now: Now) {
         self.set_now(now);
         if !self.journal.resume() {
@@ -63,7 +62,6 @@ impl Shard {
         self.pump_all();
     }
 
-    /// Reads the rows of a session again after a pause.
     pub(crate) fn reread_later(&mut self, session: u32) {
         if self.sessions.get(session).is_some_and(|slot| slot.conn.is_some()) {
             self.sessions.wake_at(session, self.now.mono_ms + REREAD_MS);

@@ -17,7 +17,6 @@ use crate::shard::session::queue::{received_id, seq_of};
 use crate::shard::session::slot::Deadline;
 use crate::shard::{LogLevel, Shard};
 
-/// Sessions by their numbers.
 type Numbers = hashbrown::HashMap<u64, u32>;
 
 /// The queue of one session on disk.
@@ -252,7 +251,6 @@ impl Shard {
     }
 }
 
-/// The number of the session a row belongs to.
 pub(crate) fn number_of(key: &[u8]) -> Option<u64> {
     key.get(..8)?.try_into().ok().map(u64::from_be_bytes)
 }

@@ -44,10 +44,8 @@ pub struct Salvaged {
 /// Why not everything was copied. Rows written before stay, and another attempt may deliver messages twice.
 #[derive(Debug, thiserror::Error)]
 pub enum SalvageError {
-    /// One of the stores cannot be read.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// The store refuses a write.
     #[error("cannot write what was found: {0}")]
     Write(String),
 }

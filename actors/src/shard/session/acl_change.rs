@@ -55,7 +55,6 @@ impl Shard {
         sessions.flat_map(of).collect()
     }
 
-    /// Filters of a session that the rules forbid its client.
     pub(crate) fn denied_filters(&self, session: u32) -> Vec<String> {
         let slot = &self.sessions[session];
         let who = slot.identity();

@@ -81,7 +81,6 @@ enum Eviction {
     Nothing,
 }
 
-/// The larger limit of each kind.
 fn larger(limits: QuotaLimits, raised: Option<&QuotaLimits>) -> QuotaLimits {
     raised.map_or(limits, |raised| QuotaLimits {
         messages: limits.messages.max(raised.messages),
@@ -137,7 +136,6 @@ impl Shard {
         self.sessions.full_queues.raised = RaisedLimits { sessions, outboxes, all };
     }
 
-    /// Limits of a peer's outbox.
     pub(crate) fn outbox_room(&mut self, id: NodeId) -> QuotaLimits {
         let limits = self.outbox_limits();
         let outboxes = &mut self.sessions.full_queues.raised.outboxes;
@@ -150,7 +148,6 @@ impl Shard {
         larger(limits, outboxes.get(&id))
     }
 
-    /// Limits of the node's queue.
     fn node_queue_room(&mut self) -> QuotaLimits {
         let (limits, all) = (self.node_queue_limits(), &self.sessions.watermarks.all);
         if all.messages() <= limits.messages && all.bytes() <= limits.bytes {
@@ -159,7 +156,6 @@ impl Shard {
         larger(limits, self.sessions.full_queues.raised.all.as_ref())
     }
 
-    /// Marks a queue as full when it has reached its limit.
     pub(crate) fn mark_full(&mut self, session: u32) {
         let Some(slot) = self.sessions.get(session) else { return };
         if slot.full || !self.is_over_quota(slot, 1) {

@@ -44,7 +44,6 @@ impl SessionIndex {
 }
 
 impl Shard {
-    /// The session of a client.
     pub(crate) fn session_of(&self, client_id: &str) -> Option<u32> {
         self.sessions.index.find(&self.sessions.slots, client_id)
     }

@@ -37,7 +37,6 @@ impl Shard {
         }
     }
 
-    /// Writes the session's own row.
     pub(crate) fn write_session(&mut self, session: u32, left_wall_ms: Option<u64>) {
         let unsure = self.sent_mark(session).unsure();
         self.write_session_row(session, left_wall_ms, unsure);
@@ -104,7 +103,6 @@ impl Shard {
         }
     }
 
-    /// The client has sent DISCONNECT.
     pub(crate) fn handle_disconnect(
         &mut self,
         session: u32,

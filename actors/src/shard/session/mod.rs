@@ -38,7 +38,6 @@ pub(crate) struct Behind {
     pub(crate) windows: u64,
 }
 
-/// All sessions of a shard.
 pub(crate) struct Sessions {
     /// Slots by client id.
     index: SessionIndex,
@@ -98,12 +97,10 @@ impl Sessions {
         self.slots.is_empty()
     }
 
-    /// Reserves memory for so many more sessions.
     pub(crate) fn reserve(&mut self, additional: usize) {
         self.slots.reserve_exact(additional);
     }
 
-    /// Returns the memory of sessions that have ended.
     pub(crate) fn shrink_to_fit(&mut self) {
         self.slots.shrink_to_fit();
         self.index.shrink(&self.slots);
@@ -131,7 +128,6 @@ impl Sessions {
         self.last_number = self.last_number.max(number);
     }
 
-    /// Sessions whose queue is full.
     pub(crate) fn full_queues_count(&self) -> u32 {
         self.full
     }

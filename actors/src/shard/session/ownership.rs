@@ -53,7 +53,6 @@ impl Shard {
         self.refuse(conn, ReasonCode::NotAuthorized);
     }
 
-    /// Logs that a client replaces the session of another user.
     pub(crate) fn log_replaced_user(&mut self, existing: Option<u32>, who: &Identity) {
         let queued = existing.and_then(|session| self.sessions.get(session));
         let text = format!(

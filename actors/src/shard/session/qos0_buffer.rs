@@ -90,7 +90,6 @@ impl Shard {
         }
     }
 
-    /// Drops the buffer of a client that is gone.
     pub(crate) fn drop_qos0_buffer(&mut self, session: u32) {
         let ring = self.sessions.get_mut(session).and_then(|slot| slot.qos0_buffer.take());
         self.ledger.drop(DropReason::Offline, ring.map_or(0, |ring| ring.len() as u64));

@@ -17,7 +17,6 @@ use crate::shard::routing::deliver::Outgoing;
 use crate::shard::scheduler::CellMsg;
 use crate::shard::{LogLevel, Shard};
 
-/// Why a delivery could not be read.
 pub(crate) enum ReadFailure {
     /// The disk did not answer. The row may be there.
     Later,
@@ -25,23 +24,19 @@ pub(crate) enum ReadFailure {
     Damaged(MessageId, u64),
 }
 
-/// Key of a delivery's row.
 pub(crate) fn queue_key(number: u64, seq: u64) -> Vec<u8> {
     [&number.to_be_bytes()[..], &[0], &seq.to_be_bytes()].concat()
 }
 
-/// The sequence number in the key of a delivery's row.
 pub(crate) fn seq_of(key: &[u8]) -> Option<u64> {
     key.get(9..17)?.try_into().ok().map(u64::from_be_bytes)
 }
 
-/// The packet id in the key of a received QoS 2 id's row.
 pub(crate) fn received_id(key: &[u8]) -> Option<PacketId> {
     let bytes = key.get(9..11).filter(|_| key[8] == 1)?;
     PacketId::new(u16::from_be_bytes(bytes.try_into().ok()?))
 }
 
-/// Key of a received QoS 2 id's row.
 fn received_key(number: u64, id: PacketId) -> Vec<u8> {
     [&number.to_be_bytes()[..], &[1], &id.get().to_be_bytes()].concat()
 }

@@ -135,7 +135,6 @@ impl SessionSlot {
         self.will.as_ref().map_or(Deadline::NEVER, |will| will.due_ms)
     }
 
-    /// Deliveries that wait for the client, QoS 0 included.
     pub(crate) fn waiting(&self) -> u64 {
         u64::from(self.queued) + self.qos0_buffer.as_ref().map_or(0, |ring| ring.len() as u64)
     }
@@ -192,7 +191,6 @@ impl SessionSlot {
         self.queued > 0 && self.extras.as_ref().is_some_and(|extras| extras.had_qos2)
     }
 
-    /// Notes the QoS of a delivery that was queued.
     pub(crate) fn note_qos(&mut self, qos: QoS) {
         if qos == QoS::ExactlyOnce {
             self.extras.get_or_insert_default().had_qos2 = true;
@@ -204,7 +202,6 @@ impl SessionSlot {
         self.extras = None;
     }
 
-    /// Messages dropped for this session.
     pub(crate) fn drops(&self) -> Option<&SessionDrops> {
         self.extras.as_ref()?.drops.as_deref()
     }

@@ -30,12 +30,10 @@ impl Subscriptions {
         self.as_slice().iter()
     }
 
-    /// The cell of a filter's subscriber.
     pub(crate) fn get(&self, filter: &str) -> Option<CellId> {
         self.find(filter).ok().map(|place| self.as_slice()[place].1)
     }
 
-    /// The filter whose subscriber is this cell.
     pub(crate) fn filter_of(&self, cell: CellId) -> Option<&Arc<str>> {
         self.iter().find(|(_, of)| *of == cell).map(|(filter, _)| filter)
     }
@@ -58,7 +56,6 @@ impl Subscriptions {
         };
     }
 
-    /// Removes a filter and returns its cell.
     pub(crate) fn remove(&mut self, filter: &str) -> Option<Entry> {
         let place = self.find(filter).ok()?;
         match std::mem::take(self) {

@@ -26,7 +26,6 @@ pub(crate) struct Watermarks {
 }
 
 impl Shard {
-    /// Counts one more delivery in the node's queue.
     pub(crate) fn add_to_node_queue(&mut self, bytes: u64) {
         let changed = self.sessions.watermarks.all.add(&self.node_queue_limits(), bytes);
         self.log_node_queue(changed);

@@ -66,7 +66,6 @@ impl Shard {
         }
     }
 
-    /// Deletes the will of a session.
     pub(crate) fn forget_will(&mut self, session: u32) {
         if let Some(slot) = self.sessions.get_mut(session) {
             slot.will = None;
