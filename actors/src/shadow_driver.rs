@@ -26,13 +26,13 @@ pub enum Action {
     /// Publish to the subscribers of this node.
     Publish(LocalPublish),
     /// Acknowledge the request that a client published.
-    Complete {
+    AckRequest {
         /// As given to [`ShadowDriver::request`].
         request_id: u64,
         reason: ReasonCode,
     },
     /// Answer a request of [`ShadowDriver::http_request`].
-    Answer {
+    HttpResponse {
         /// As returned.
         id: u64,
         /// HTTP status.
@@ -137,7 +137,7 @@ impl ShadowDriver {
     ) {
         let Some((key, kind)) = parse_topic(topic) else {
             // An ordinary message on a topic that resembles a request.
-            return self.complete(request_id, ReasonCode::Success);
+            return self.ack_request(request_id, ReasonCode::Success);
         };
         if kind == RequestKind::Update && *client == *key.thing {
             self.hub.device_here(&key, now);
@@ -156,7 +156,7 @@ impl ShadowDriver {
         }
     }
 
-    /// Takes a request by HTTP. [`Action::Answer`] has the returned number.
+    /// Takes a request by HTTP. [`Action::HttpResponse`] has the returned number.
     pub fn http_request(
         &mut self,
         key: ShadowKey,
@@ -252,12 +252,16 @@ impl ShadowDriver {
             let Output::Reply { id, .. } = output else { continue };
             match self.settle(id) {
                 Some(Requester::Client { request_id, .. }) => {
-                    self.complete(request_id, ReasonCode::UnspecifiedError)
+                    self.ack_request(request_id, ReasonCode::UnspecifiedError)
                 }
                 Some(Requester::Http) => {
                     let body =
                         br#"{"code":503,"message":"the store has stopped; nothing was written"}"#;
-                    self.actions.push_back(Action::Answer { id, status: 503, body: body.to_vec() });
+                    self.actions.push_back(Action::HttpResponse {
+                        id,
+                        status: 503,
+                        body: body.to_vec(),
+                    });
                 }
                 None => {}
             }
@@ -275,9 +279,9 @@ impl ShadowDriver {
             Output::Reply { id, status, body } => match self.settle(id) {
                 // A rejected request is acknowledged too; the reason is on the `rejected` topic.
                 Some(Requester::Client { request_id, .. }) => {
-                    return self.complete(request_id, ReasonCode::Success);
+                    return self.ack_request(request_id, ReasonCode::Success);
                 }
-                Some(Requester::Http) => Action::Answer { id, status, body },
+                Some(Requester::Http) => Action::HttpResponse { id, status, body },
                 None => return,
             },
         };
@@ -292,9 +296,9 @@ impl ShadowDriver {
         Some(requester)
     }
 
-    fn complete(&mut self, request_id: u64, reason: ReasonCode) {
+    fn ack_request(&mut self, request_id: u64, reason: ReasonCode) {
         if request_id != 0 {
-            self.actions.push_back(Action::Complete { request_id, reason });
+            self.actions.push_back(Action::AckRequest { request_id, reason });
         }
     }
 }
@@ -342,8 +346,8 @@ mod tests {
             Action::Publish(publish) => {
                 Some(publish.topic.rsplit('/').next().unwrap_or_default().to_owned())
             }
-            Action::Complete { request_id, reason } => Some(format!("{request_id} {reason:?}")),
-            Action::Answer { status, .. } => Some(status.to_string()),
+            Action::AckRequest { request_id, reason } => Some(format!("{request_id} {reason:?}")),
+            Action::HttpResponse { status, .. } => Some(status.to_string()),
             Action::Event(_) => None,
             other => Some(format!("{other:?}")),
         };

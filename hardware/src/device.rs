@@ -97,12 +97,12 @@ impl Actor for DeviceActor {
     ) -> Result<(), ActorProcessingErr> {
         match message {
             DeviceMsg::Open => state.open(&myself)?,
-            DeviceMsg::Command(command, _place) => state.command(&command)?,
-            DeviceMsg::Edge(edge, _place) => state.edge(edge)?,
+            DeviceMsg::Command(command, _permit) => state.command(&command)?,
+            DeviceMsg::Edge(edge, _permit) => state.edge(edge)?,
             DeviceMsg::EdgesEnded => {
                 return Err("the board no longer reports edges of the line".into());
             }
-            DeviceMsg::Resubscribed(_place) => state.published = None,
+            DeviceMsg::Resubscribed(_permit) => state.published = None,
             DeviceMsg::Timeout => state.timeout()?,
         }
         state.publish_state()?;
@@ -238,20 +238,19 @@ async fn pump(
 ) {
     let turn = Arc::new(Semaphore::new(1));
     loop {
-        let Ok(place) = Arc::clone(&turn).acquire_owned().await else { return };
+        let Ok(permit) = Arc::clone(&turn).acquire_owned().await else { return };
         let message = tokio::select! {
             biased;
             edge = next_edge(&mut edges) => match edge {
-                Some(edge) => DeviceMsg::Edge(edge, place),
+                Some(edge) => DeviceMsg::Edge(edge, permit),
                 None => DeviceMsg::EdgesEnded,
             },
-            command = commands.recv() => match command {
-                Some(command) => DeviceMsg::Command(command, place),
-                None => {
-                    tokio::time::sleep(RESUBSCRIBE_PAUSE).await;
-                    commands = args.bus.subscribe(&args.config.set_topic());
-                    DeviceMsg::Resubscribed(place)
-                }
+            command = commands.recv() => if let Some(command) = command {
+                DeviceMsg::Command(command, permit)
+            } else {
+                tokio::time::sleep(RESUBSCRIBE_PAUSE).await;
+                commands = args.bus.subscribe(&args.config.set_topic());
+                DeviceMsg::Resubscribed(permit)
             },
         };
         let last = matches!(message, DeviceMsg::EdgesEnded);

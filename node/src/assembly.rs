@@ -50,7 +50,7 @@ pub(crate) const VITAL: [&str; 2] = ["shard", "shadows"];
 
 /// Time for the parts of a stopped node to release the store. Shorter: a slow SD card stays open; longer: a part that
 /// hangs delays the end of the process.
-const CLOSE_PATIENCE: Duration = Duration::from_secs(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Reasons why a node did not start. Nothing runs then, and the data on disk is untouched. Only the store, the data
 /// thread and the shadow hub prevent a start. Every other part is tried again later, see [`Problems`].
@@ -134,13 +134,13 @@ impl DataThreadPorts for Ports {
     }
 
     fn started(&self, store_id: u64) {
-        self.shadows.know_store(store_id);
+        self.shadows.set_store_id(store_id);
         // The new shard has no links. Each link starts anew and greets it.
         self.links.close_all("this node's data thread has restarted");
     }
 
     fn renewed(&self, store_id: u64) {
-        self.shadows.know_store(store_id);
+        self.shadows.set_store_id(store_id);
         self.links.close_all("this node's store has a new id");
     }
 }
@@ -295,7 +295,7 @@ impl Node {
 async fn close(store: Arc<DiskStore>) {
     let began = Instant::now();
     while Arc::strong_count(&store) > 1 {
-        if began.elapsed() > CLOSE_PATIENCE {
+        if began.elapsed() > CLOSE_TIMEOUT {
             return error!("a part of this node has not stopped and keeps the store open");
         }
         tokio::time::sleep(Duration::from_millis(2)).await;

@@ -383,7 +383,7 @@ impl Process {
             }
             Event::Peer(peer, frame) => wanted.push_back(Wanted::Frame(peer, frame)),
             Event::Renewed(_) | Event::ClockSetBack => wanted.push_back(Wanted::Relink(None)),
-            Event::Service { service: Service::Shadows, topic, payload, client, request_id } => {
+            Event::Request { service: Service::Shadows, topic, payload, client, request_id } => {
                 self.shadows.request(&topic, &payload, &client, request_id, now);
             }
             Event::Published(..) | Event::Local(..) | Event::Traced(..) | Event::TraceEnded(_) => {}
@@ -431,10 +431,10 @@ impl Process {
                     }
                     self.shard.publish(publish, 0, now);
                 }
-                Action::Complete { request_id, reason } => {
-                    self.shard.complete_request(request_id, reason, now)
+                Action::AckRequest { request_id, reason } => {
+                    self.shard.ack_request(request_id, reason, now)
                 }
-                Action::Answer { .. } => unreachable!("nothing is asked by HTTP here"),
+                Action::HttpResponse { .. } => unreachable!("nothing is asked by HTTP here"),
                 Action::ToPeer(peer, frame) => {
                     wanted.push_back(Wanted::Frame(peer, PeerFrame::Shadow(frame.into())));
                 }

@@ -73,7 +73,7 @@ pub const RESERVE_BYTES_DEFAULT: u64 = 16 * 1024 * 1024;
 
 /// Longest wait for a poisoned engine at closing. A healthy engine is awaited without a limit, as its backlog is
 /// bounded.
-pub const CLOSE_PATIENCE: Duration = Duration::from_secs(5);
+pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The defaults suit a small edge node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -197,7 +197,7 @@ impl DiskStore {
     /// # Errors
     /// [`SubmitError::Failed`] when the store stops before that.
     pub fn sync_all(&self) -> Result<Lsn, SubmitError> {
-        self.writer.wait_until_told(true)
+        self.writer.wait_until_notified(true)
     }
 
     /// Like [`DiskStore::sync_all`], but does not wait for a full or failing disk.
@@ -205,7 +205,7 @@ impl DiskStore {
     /// # Errors
     /// [`SubmitError::Failed`] when the store stalls or stops before that.
     pub fn sync_unless_stalled(&self) -> Result<Lsn, SubmitError> {
-        self.writer.wait_until_told(false)
+        self.writer.wait_until_notified(false)
     }
 
     /// The current stall, if any. Listeners get later changes.

@@ -37,8 +37,8 @@ pub enum Event {
     /// The store has turned out to be an older copy of itself, and has this new id. Pass the id to the shadow hub, then close
     /// the links to all peers: new links begin with the new id.
     Renewed(u64),
-    /// A client published a request to a service. Answer with [`super::Shard::complete_request`] unless `request_id` is 0.
-    Service {
+    /// A client published a request to a service. Answer with [`super::Shard::ack_request`] unless `request_id` is 0.
+    Request {
         /// The service that owns the topic.
         service: Service,
         topic: ByteString,

@@ -29,7 +29,7 @@ pub(crate) const BEHIND_MESSAGES: u32 = 16;
 
 /// Most slots reserved at once for connections and sessions. Lower: growing tables are copied and
 /// may keep twice the memory; higher: unused address space.
-const PLACES_AT_ONCE: usize = 1 << 16;
+const SLOTS_AT_ONCE: usize = 1 << 16;
 
 /// From [`Pressure::Shed`] on QoS 0 to a client is dropped when this part of its write buffer is full.
 pub(crate) const SHED_DIVISOR: usize = 16;
@@ -57,8 +57,8 @@ impl Shard {
 
     /// When no slot is free, reserves for all allowed connections, with a session and a
     /// subscription each. Unused slots are not resident.
-    pub(crate) fn make_places(&mut self) {
-        let places = self.config.connections_max.min(PLACES_AT_ONCE);
+    pub(crate) fn reserve_slots(&mut self) {
+        let places = self.config.connections_max.min(SLOTS_AT_ONCE);
         if !self.connections.reserve_when_full(places) {
             return;
         }
@@ -77,7 +77,7 @@ impl Shard {
 
     /// Totals sessions and retained messages. Logs a new level, and retries held publishes when
     /// there is room.
-    pub(crate) fn weigh(&mut self) {
+    pub(crate) fn update_memory_use(&mut self) {
         let sessions = self.connections.len() as u64 * CONNECTION_BYTES
             + self.scheduler.len() as u64 * CELL_BYTES
             + self.journal.bodies() as u64 * BODY_BYTES;

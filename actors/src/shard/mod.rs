@@ -38,7 +38,7 @@ mod scheduler;
 mod session;
 mod takeover;
 
-pub use bridge::loop_detection::TWIN_LINKS_MAX;
+pub use bridge::loop_detection::LOOP_CHECKED_LINKS_MAX;
 pub use bridge::{BRIDGE_STATES_MAX, SessionView};
 pub use config::ShardConfig;
 pub use connection::io::Received;
@@ -250,7 +250,7 @@ impl Shard {
         self.end_retained_turn();
         self.end_state_turn();
         self.end_acked_turn();
-        self.weigh();
+        self.update_memory_use();
         if !self.journal.is_idle() {
             self.keep_ages(false);
         }
@@ -395,8 +395,8 @@ impl Shard {
         self.connections.flushes_waiting()
     }
 
-    /// A service has settled a request that came as [`Event::Service`].
-    pub fn complete_request(&mut self, request_id: u64, reason: ReasonCode, now: Now) {
+    /// A service has settled a request that came as [`Event::Request`].
+    pub fn ack_request(&mut self, request_id: u64, reason: ReasonCode, now: Now) {
         self.set_now(now);
         if let Some(ack_to) = self.acks.end_request(request_id) {
             if reason.is_error() {

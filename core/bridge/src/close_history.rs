@@ -32,7 +32,7 @@ const OTHERS_MS: u64 = 500;
 
 /// Consecutive links closed without an unanswered message before a second client with the same client id is
 /// suspected. Lower: two restarts of the broker are mistaken for that.
-const THROWN_OUT: u32 = 3;
+const TAKEOVERS_SUSPECT: u32 = 3;
 
 /// Longest life of such a link: no client waits longer before it reconnects.
 const LIVED_MS: u64 = 120_000;
@@ -102,7 +102,7 @@ impl CloseHistory {
 
     /// The broker reports another client with the same id (MQTT 5, 0x8E).
     pub(crate) fn handle_taken_over(&mut self) {
-        self.thrown_out = THROWN_OUT;
+        self.thrown_out = TAKEOVERS_SUSPECT;
     }
 
     pub(crate) fn others_until_ms(&self) -> u64 {
@@ -186,7 +186,7 @@ impl CloseHistory {
 
     /// A second client with the same id, or a topic without proof, in words for the operator.
     pub fn problem(&self) -> Option<String> {
-        if self.thrown_out >= THROWN_OUT {
+        if self.thrown_out >= TAKEOVERS_SUSPECT {
             let text = "the broker keeps closing the link, as it does when another client has the same client id: give each \
                         bridge a remote_clientid of its own";
             return Some(text.to_owned());

@@ -49,7 +49,7 @@ impl std::fmt::Display for RuleError {
 }
 
 #[derive(Debug, Clone)]
-struct Way {
+struct Mapping {
     from: TopicFilter,
     from_prefix: String,
     to_prefix: String,
@@ -59,8 +59,8 @@ struct Way {
 /// All rules of a bridge. The first match decides; each message crosses once.
 #[derive(Debug, Clone, Default)]
 pub struct Rules {
-    outgoing: Vec<Way>,
-    incoming: Vec<Way>,
+    outgoing: Vec<Mapping>,
+    incoming: Vec<Mapping>,
 }
 
 impl Rules {
@@ -96,7 +96,7 @@ impl Rules {
 
     /// Source topic, at the foreign broker, of a topic on this node; `None`: it comes from elsewhere.
     pub fn origin(&self, topic: &str) -> Option<ByteString> {
-        let named = |way: &Way| {
+        let named = |way: &Mapping| {
             let rest = topic.strip_prefix(way.to_prefix.as_str())?;
             let from = ByteString::from(format!("{}{rest}", way.from_prefix));
             way.from.matches(&from).then_some(from)
@@ -109,7 +109,7 @@ impl Rules {
     /// Filters that match all local topics crossing in either direction.
     pub fn crossing(&self) -> Vec<TopicFilter> {
         let out = self.outgoing.iter().map(|way| way.from.clone());
-        let back = |way: &Way| {
+        let back = |way: &Mapping| {
             let pattern = way.from.pattern().strip_prefix(way.from_prefix.as_str())?;
             TopicFilter::new(format!("{}{pattern}", way.to_prefix)).ok()
         };
@@ -125,7 +125,7 @@ impl Rules {
     }
 }
 
-fn way(rule: &Rule, from: &str, to: &str) -> Result<Way, RuleError> {
+fn way(rule: &Rule, from: &str, to: &str) -> Result<Mapping, RuleError> {
     if rule.pattern.is_empty() && (from.is_empty() || to.is_empty()) {
         return Err(RuleError::Empty);
     }
@@ -139,11 +139,11 @@ fn way(rule: &Rule, from: &str, to: &str) -> Result<Way, RuleError> {
     if filter.share_group().is_some() {
         return Err(RuleError::Shared);
     }
-    Ok(Way { from: filter, from_prefix: from.into(), to_prefix: to.into(), qos: rule.qos })
+    Ok(Mapping { from: filter, from_prefix: from.into(), to_prefix: to.into(), qos: rule.qos })
 }
 
 /// One subscription per filter, with the highest QoS.
-fn filters(ways: &[Way]) -> Vec<(ByteString, QoS)> {
+fn filters(ways: &[Mapping]) -> Vec<(ByteString, QoS)> {
     let mut all: Vec<(ByteString, QoS)> = Vec::new();
     for way in ways {
         match all.iter_mut().find(|(filter, _)| filter == way.from.as_byte_string()) {
@@ -154,7 +154,7 @@ fn filters(ways: &[Way]) -> Vec<(ByteString, QoS)> {
     all
 }
 
-fn cross(ways: &[Way], topic: &str) -> Option<(ByteString, QoS)> {
+fn cross(ways: &[Mapping], topic: &str) -> Option<(ByteString, QoS)> {
     let way = ways.iter().find(|way| way.from.matches(topic))?;
     let rest = topic.strip_prefix(way.from_prefix.as_str())?;
     let to = format!("{}{rest}", way.to_prefix);

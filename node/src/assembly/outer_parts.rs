@@ -39,7 +39,7 @@ impl Node {
         }
         let sink =
             || NodeSink::start(links.clone(), self.data_thread.clone(), self.shadows.clone());
-        clock.know(known_ms(&self.data_thread, &self.shadows).await);
+        clock.set_floor(known_ms(&self.data_thread, &self.shadows).await);
         let evictor = Evictor::new(&self.store, &self.data_thread, &self.shadows);
         self.starting.push(self.cluster.start(config, sink, evictor, &clock, &self.problems).await);
         self.start_late_children().await;

@@ -22,7 +22,7 @@ const SEEN: u8 = 1;
 const NOT_KEPT: u8 = 2;
 
 /// The rows of one bridge and their content. Dropping this writes the remaining changes.
-pub(super) struct Book {
+pub(super) struct SyncRecords {
     pub(super) retained: RetainedSync,
     pub(super) rows: Rows,
 }
@@ -33,13 +33,13 @@ pub(super) struct Rows {
     name: String,
 }
 
-impl Drop for Book {
+impl Drop for SyncRecords {
     fn drop(&mut self) {
         self.rows.write(&mut self.retained);
     }
 }
 
-impl Book {
+impl SyncRecords {
     /// Reads the rows. They are valid only for the same topics and the same broker.
     pub(super) fn open(store: Arc<DiskStore>, settings: &Settings) -> Self {
         let rows = Rows { store, name: settings.name.clone() };

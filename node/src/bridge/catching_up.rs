@@ -60,7 +60,7 @@ const WRITE_MS: u64 = 1_000;
 
 /// The broker's retained messages, and the topics whose messages it could not show.
 type Answers = (Vec<Publish>, Vec<ByteString>);
-type Asking = Pin<Box<dyn Future<Output = Result<Answers, LinkError>> + Send>>;
+type PendingRead = Pin<Box<dyn Future<Output = Result<Answers, LinkError>> + Send>>;
 
 /// The progress of one link.
 pub(super) struct CatchingUp {
@@ -75,7 +75,7 @@ pub(super) struct CatchingUp {
     idle_ms: Option<u64>,
     ask_ms: Option<u64>,
     ask_wait_ms: u64,
-    asking: Option<Asking>,
+    asking: Option<PendingRead>,
     written_ms: u64,
 }
 

@@ -18,7 +18,7 @@ use super::link::LinkError;
 use super::settings::Settings;
 
 /// Time for the shard's answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 const WHO: &str = "this node";
 
@@ -146,6 +146,6 @@ async fn answer(local: &mut Attached, is_it: impl Fn(&Packet) -> bool) -> Result
 }
 
 async fn within<T>(future: impl Future<Output = Result<T, WireError>>) -> Result<T, LinkError> {
-    let silent = LinkError::Silent { who: WHO, ms: PATIENCE.as_millis() as u64 };
-    Ok(tokio::time::timeout(PATIENCE, future).await.map_err(|_| silent)??)
+    let silent = LinkError::Silent { who: WHO, ms: RESPONSE_TIMEOUT.as_millis() as u64 };
+    Ok(tokio::time::timeout(RESPONSE_TIMEOUT, future).await.map_err(|_| silent)??)
 }

@@ -43,7 +43,7 @@ use crate::http::BoxFuture;
 use crate::http::error::{ApiError, method_not_allowed, within};
 use actor::BridgeActor;
 pub use settings::{Settings, SettingsError};
-pub use status::{Shown, Status};
+pub use status::{BridgeInfo, Status};
 
 pub(crate) const ROLE: &str = "bridge";
 
@@ -87,7 +87,7 @@ impl Bridges {
         }
     }
 
-    async fn show(&self) -> Vec<Shown> {
+    async fn show(&self) -> Vec<BridgeInfo> {
         if self.specs.is_empty() {
             return Vec::new();
         }

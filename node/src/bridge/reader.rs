@@ -11,7 +11,7 @@ use outpost_mqtt::packet::{
 };
 
 use super::link::LinkError;
-use super::remote::{self, Far, leave};
+use super::remote::{self, RemoteWire, leave};
 use super::settings::Settings;
 
 /// Filters in one SUBSCRIBE. AWS IoT accepts no more.
@@ -112,7 +112,7 @@ pub(super) async fn remembers(settings: &Settings, reads: &mut Reads) -> Result<
 
 /// Connects. The first connection is a test with a kept session. A broker that ignores client ids would disconnect the
 /// bridge, and with a clean start drop its queue.
-async fn enter(settings: &Settings, reads: &mut Reads) -> Result<Far, LinkError> {
+async fn enter(settings: &Settings, reads: &mut Reads) -> Result<RemoteWire, LinkError> {
     let trials = if let Reads::Untried(trials) = reads {
         *trials += 1;
         *trials
@@ -151,7 +151,7 @@ async fn connect(
     settings: &Settings,
     id: String,
     kept_s: Option<u32>,
-) -> Result<(Far, bool), LinkError> {
+) -> Result<(RemoteWire, bool), LinkError> {
     let mut connect = Connect::new(settings.version, id.as_str());
     connect.clean_start = kept_s.is_none();
     connect.keep_alive_s = settings.keep_alive_s;
@@ -161,7 +161,7 @@ async fn connect(
     }
     let patience = Duration::from_millis(settings.link_timeout_ms);
     let silent = LinkError::Silent { who: remote::WHO, ms: settings.link_timeout_ms };
-    let greeting = tokio::time::timeout(patience, remote::greet(settings, connect)).await;
+    let greeting = tokio::time::timeout(patience, remote::mqtt_handshake(settings, connect)).await;
     let (far, _, connack) = greeting.unwrap_or(Err(silent))?;
     Ok((far, connack.session_present))
 }
@@ -201,7 +201,7 @@ fn show(packet: Packet, each: &mut impl FnMut(Box<Publish>)) {
     }
 }
 
-fn put(far: &mut Far, packet: &Packet) -> Result<(), LinkError> {
+fn put(far: &mut RemoteWire, packet: &Packet) -> Result<(), LinkError> {
     far.put(packet).map_err(|why| LinkError::Other(why.to_string()))
 }
 
@@ -209,7 +209,7 @@ fn put(far: &mut Far, packet: &Packet) -> Result<(), LinkError> {
 struct Silence(Duration);
 
 impl Silence {
-    async fn next(&self, far: &mut Far) -> Result<Packet, LinkError> {
+    async fn next(&self, far: &mut RemoteWire) -> Result<Packet, LinkError> {
         let silent = LinkError::Silent { who: remote::WHO, ms: self.0.as_millis() as u64 };
         Ok(tokio::time::timeout(self.0, far.next()).await.map_err(|_| silent)??)
     }

@@ -32,10 +32,10 @@ pub(super) const WHO: &str = "the broker";
 pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
-pub(super) type Far = Wire<Box<dyn Stream>>;
+pub(super) type RemoteWire = Wire<Box<dyn Stream>>;
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Wish {
+pub(super) struct ConnectOptions {
     pub(super) clean_start: bool,
     /// Mark the client as a bridge, as mosquitto does (3.1.1).
     pub(super) private: bool,
@@ -49,22 +49,23 @@ pub(super) struct Wish {
 /// [`LinkError`].
 pub(super) async fn connect(
     settings: &Settings,
-    wish: Wish,
-) -> Result<(Far, SocketAddr, Remote, Connack), LinkError> {
-    let kept = Wish { clean_start: false, ..wish };
-    let (mut far, mut peer, mut connack) = greet(settings, request(settings, kept)).await?;
-    if wish.clean_start && connack.session_present {
+    options: ConnectOptions,
+) -> Result<(RemoteWire, SocketAddr, Remote, Connack), LinkError> {
+    let kept = ConnectOptions { clean_start: false, ..options };
+    let (mut far, mut peer, mut connack) =
+        mqtt_handshake(settings, request(settings, kept)).await?;
+    if options.clean_start && connack.session_present {
         // A separate clean start ends the old session. The bridge's own connection must not start clean: in 3.1.1 the
         // session would end with the connection, and in 5 mosquitto 2.0.11 would not write it to disk.
         leave(far).await?;
-        leave(greet(settings, request(settings, wish)).await?.0).await?;
-        (far, peer, connack) = greet(settings, request(settings, kept)).await?;
+        leave(mqtt_handshake(settings, request(settings, options)).await?.0).await?;
+        (far, peer, connack) = mqtt_handshake(settings, request(settings, kept)).await?;
     }
     let remote = Remote {
         version: settings.version,
         qos_max: connack.qos_max.unwrap_or(QoS::ExactlyOnce),
         retain: settings.outgoing_retain && connack.retain_available.unwrap_or(true),
-        no_local: settings.version == Version::V5 || wish.private,
+        no_local: settings.version == Version::V5 || options.private,
         session_present: connack.session_present,
     };
     Ok((far, peer, remote, connack))
@@ -74,7 +75,7 @@ pub(super) async fn connect(
 ///
 /// # Errors
 /// [`LinkError`].
-pub(super) async fn leave(mut far: Far) -> Result<(), LinkError> {
+pub(super) async fn leave(mut far: RemoteWire) -> Result<(), LinkError> {
     let end = Disconnect { session_expiry_s: Some(0), ..Disconnect::default() };
     let end = far.put(&Packet::Disconnect(Box::new(end)));
     end.map_err(|why| LinkError::Other(why.to_string()))?;
@@ -85,10 +86,10 @@ pub(super) async fn leave(mut far: Far) -> Result<(), LinkError> {
 ///
 /// # Errors
 /// [`LinkError`].
-pub(super) async fn greet(
+pub(super) async fn mqtt_handshake(
     settings: &Settings,
     mut connect: Connect,
-) -> Result<(Far, SocketAddr, Connack), LinkError> {
+) -> Result<(RemoteWire, SocketAddr, Connack), LinkError> {
     connect.username.clone_from(&settings.username);
     if let Some(file) = &settings.password_file {
         // The file is read each time, so a new password needs no restart.
@@ -97,7 +98,7 @@ pub(super) async fn greet(
         connect.password = Some(Bytes::from(password));
     }
     let (stream, gauge, peer) = open(settings).await?;
-    let far: Far = Wire::new(WHO, stream, settings.version, settings.packet_max_bytes);
+    let far: RemoteWire = Wire::new(WHO, stream, settings.version, settings.packet_max_bytes);
     let mut far = far.with_gauge(Box::new(move || gauge.waiting()));
     far.put(&Packet::Connect(Box::new(connect)))
         .map_err(|why| LinkError::Other(why.to_string()))?;
@@ -151,15 +152,15 @@ async fn open(settings: &Settings) -> Result<(Box<dyn Stream>, Gauge, SocketAddr
     }
 }
 
-fn request(settings: &Settings, wish: Wish) -> Connect {
+fn request(settings: &Settings, options: ConnectOptions) -> Connect {
     let five = settings.version == Version::V5;
     let mut connect = Connect::new(settings.version, &settings.remote_client_id);
-    connect.bridge = wish.private;
-    connect.clean_start = wish.clean_start || settings.clean_session;
+    connect.bridge = options.private;
+    connect.clean_start = options.clean_start || settings.clean_session;
     connect.keep_alive_s = settings.keep_alive_s;
     if five {
         connect.session_expiry_s = (!settings.clean_session).then_some(settings.session_expiry_s);
-        connect.receive_max = Some(wish.receive_max.max(1));
+        connect.receive_max = Some(options.receive_max.max(1));
         connect.packet_max = Some(settings.packet_max_bytes);
         connect.user.push((ByteString::from_static(BRIDGE_PROPERTY), "1".into()));
     }

@@ -15,12 +15,12 @@ use outpost_mqtt::packet::{Packet, PacketId};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use super::agreed::{Book, Rows};
+use super::agreed::{Rows, SyncRecords};
 use super::catching_up::{CatchingUp, read_broker, read_node};
 use super::link::LinkError;
 use super::local;
 use super::reader::Reads;
-use super::remote::{self, Far, Wish};
+use super::remote::{self, ConnectOptions, RemoteWire};
 use super::{Spec, sessions};
 use crate::data_thread::Command;
 use crate::system::clock::now;
@@ -43,7 +43,7 @@ struct Memory {
     /// Unacknowledged messages that this node accepts from one client.
     receive_max: u16,
     /// The retained messages of both sides.
-    book: Book,
+    records: SyncRecords,
     /// Whether the broker shows its retained messages.
     reads: Reads,
     /// Links in a row on which the broker did not show whether it has kept its state.
@@ -113,8 +113,9 @@ async fn attempt(
     let private = settings.version != outpost_mqtt::packet::Version::V5
         && settings.try_private
         && !memory.no_private;
-    let wish = Wish { clean_start: memory.is_new, private, receive_max: memory.receive_max };
-    let connected = remote::connect(settings, wish).await;
+    let options =
+        ConnectOptions { clean_start: memory.is_new, private, receive_max: memory.receive_max };
+    let connected = remote::connect(settings, options).await;
     if let Err(why) = &connected
         && private
         && remote::refuses_bridges(why)
@@ -133,7 +134,7 @@ async fn attempt(
     }
     // A new session is subscribed first, so that it misses no message.
     far.flush().await?;
-    let Book { retained, rows } = &mut memory.book;
+    let SyncRecords { retained, rows } = &mut memory.records;
     let session_present = facts.session_present;
     let (reads, unanswered) = (&mut memory.reads, &mut memory.unanswered);
     let asked = read_broker(settings, reads, retained, session_present, unanswered).await?;
@@ -167,7 +168,7 @@ async fn attempt(
         subacks_due: Some(subacks_due),
         keep_alive_ms: u64::from(keep_alive_s) * 1_000,
         sent_ms: now_ms,
-        heard_ms: now_ms,
+        received_ms: now_ms,
         alive_ms: now_ms,
         looked: (now_ms, None),
         ping_ms: None,
@@ -189,12 +190,12 @@ async fn prepare(spec: &Spec) -> Result<Memory, LinkError> {
     spec.status.prepared();
     let prepared = prepared?;
     let (store, settings) = (Arc::clone(&spec.store), Arc::clone(&spec.settings));
-    let book = tokio::task::spawn_blocking(move || Book::open(store, &settings)).await;
-    let book = book.map_err(|why| LinkError::Other(why.to_string()))?;
+    let records = tokio::task::spawn_blocking(move || SyncRecords::open(store, &settings)).await;
+    let records = records.map_err(|why| LinkError::Other(why.to_string()))?;
     Ok(Memory {
         is_new: prepared.is_new,
         receive_max: prepared.receive_max,
-        book,
+        records,
         reads: Reads::Untried(0),
         unanswered: 0,
         no_private: false,
@@ -229,7 +230,7 @@ fn put<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
 pub(super) struct Link<'a> {
     pub(super) spec: &'a Spec,
     near: Attached,
-    pub(super) far: Far,
+    pub(super) far: RemoteWire,
     pub(super) relay: Relay<'a>,
     pub(super) rows: &'a Rows,
     pub(super) catching_up: CatchingUp,
@@ -241,7 +242,7 @@ pub(super) struct Link<'a> {
     /// Time of the last packet to the broker.
     sent_ms: u64,
     /// Time of the last packet from the broker.
-    heard_ms: u64,
+    received_ms: u64,
     /// Time of the broker's last sign of life: a packet, or progress of waiting bytes.
     alive_ms: u64,
     /// Time of the last measurement of the line, and the bytes that had arrived by then.
@@ -254,19 +255,19 @@ impl Link<'_> {
     async fn work(&mut self) -> Result<Never, LinkError> {
         loop {
             self.carry_out()?;
-            self.tell_when_up().await;
+            self.report_when_up().await;
             let (near, far) = self.turn().await?;
             let now_ms = now().mono_ms;
             if far.wrote {
                 self.sent_ms = now_ms;
             }
             if far.read {
-                (self.heard_ms, self.alive_ms, self.looked) = (now_ms, now_ms, (now_ms, None));
+                (self.received_ms, self.alive_ms, self.looked) = (now_ms, now_ms, (now_ms, None));
             } else if far.freed {
                 self.alive_ms = now_ms;
             }
             while let Some(packet) = self.far.take()? {
-                self.heard(packet, now_ms);
+                self.handle_remote_packet(packet, now_ms);
             }
             for Unreadable { publish, why } in self.far.take_unreadable() {
                 self.relay.handle_unreadable(&publish, why);
@@ -285,7 +286,7 @@ impl Link<'_> {
         }
     }
 
-    fn heard(&mut self, packet: Packet, now_ms: u64) {
+    fn handle_remote_packet(&mut self, packet: Packet, now_ms: u64) {
         let may_solve = matches!(packet, Packet::Pingresp | Packet::Suback(_));
         if matches!(packet, Packet::Pingresp)
             && let Some(sent_ms) = self.ping_ms.take()
@@ -310,7 +311,7 @@ impl Link<'_> {
         }
     }
 
-    async fn tell_when_up(&mut self) {
+    async fn report_when_up(&mut self) {
         if self.subacks_due != Some(0) {
             return;
         }
@@ -330,16 +331,16 @@ impl Link<'_> {
         }
         if !self.reads_far() {
             // Unread packets of the broker may be waiting.
-            (self.heard_ms, self.alive_ms) = (now_ms, now_ms);
+            (self.received_ms, self.alive_ms) = (now_ms, now_ms);
             return Ok(());
         }
         if now_ms >= self.looked.0 + timeout_ms / 3 {
             self.look_at_line(now_ms);
         }
         if now_ms >= self.alive_ms + timeout_ms {
-            return Err(LinkError::Silent { who: remote::WHO, ms: now_ms - self.heard_ms });
+            return Err(LinkError::Silent { who: remote::WHO, ms: now_ms - self.received_ms });
         }
-        let is_due = now_ms >= self.heard_ms + timeout_ms / 3 || self.relay.wants_ping();
+        let is_due = now_ms >= self.received_ms + timeout_ms / 3 || self.relay.wants_ping();
         if self.ping_ms.is_none() && is_due {
             self.ping(now_ms)?;
         }
@@ -381,7 +382,7 @@ impl Link<'_> {
     fn next_due_ms(&mut self) -> u64 {
         let timeout_ms = self.spec.settings.link_timeout_ms;
         let dead_ms = (self.alive_ms + timeout_ms).min(self.looked.0 + timeout_ms / 3);
-        let ping_ms = self.ping_ms.map_or(self.heard_ms + timeout_ms / 3, |_| dead_ms);
+        let ping_ms = self.ping_ms.map_or(self.received_ms + timeout_ms / 3, |_| dead_ms);
         let relay_ms = self.relay.poll_timeout().unwrap_or(u64::MAX);
         let catch_up_ms = self.catch_up_due_ms();
         dead_ms.min(ping_ms).min(relay_ms).min(catch_up_ms).min(self.keep_alive_due_ms())

@@ -48,7 +48,7 @@ struct Inner {
 
 /// A bridge in `outpost bridge` and `/api/v1/bridges`.
 #[derive(Debug, Clone, Serialize)]
-pub struct Shown {
+pub struct BridgeInfo {
     pub name: String,
     /// The other broker.
     pub address: String,
@@ -243,11 +243,11 @@ impl Status {
     }
 
     /// The status together with the figures of the node's session.
-    pub(super) fn show(&self, session: Option<&SessionView>) -> Shown {
+    pub(super) fn show(&self, session: Option<&SessionView>) -> BridgeInfo {
         let (inner, now) = (self.inner.lock(), now());
         let counts = &inner.counts;
         let oldest = session.filter(|s| s.queued > 0).and_then(|s| s.oldest_wall_ms);
-        Shown {
+        BridgeInfo {
             name: self.name.clone(),
             address: self.address.clone(),
             remote_clientid: self.remote_clientid.clone(),
@@ -286,8 +286,8 @@ impl Status {
 }
 
 /// Records the figures of the bridges. The bridge is a label.
-pub(super) fn observe(bridges: &[Shown], meter: &mut dyn Meter) {
-    let mut by_bridge = |name: &str, figure: fn(&Shown) -> u64| {
+pub(super) fn observe(bridges: &[BridgeInfo], meter: &mut dyn Meter) {
+    let mut by_bridge = |name: &str, figure: fn(&BridgeInfo) -> u64| {
         let values = bridges.iter().map(|one| (one.name.as_str(), figure(one)));
         meter.set_by(name, "bridge", values);
     };

@@ -50,7 +50,9 @@ impl Files {
             .with_safe_default_protocol_versions()
             .map_err(|why| ("address", why.to_string()))?;
         let builder = if self.insecure {
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(Anyone(provider)))
+            builder
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate(provider)))
         } else {
             let file = self.ca.as_deref().unwrap_or(Path::new(SYSTEM_CAS));
             builder.with_root_certificates(roots(file).map_err(|why| ("cafile", why))?)
@@ -112,9 +114,9 @@ fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
 
 /// Accepts any certificate, for `insecure = true`.
 #[derive(Debug)]
-struct Anyone(Arc<CryptoProvider>);
+struct AcceptAnyCertificate(Arc<CryptoProvider>);
 
-impl ServerCertVerifier for Anyone {
+impl ServerCertVerifier for AcceptAnyCertificate {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

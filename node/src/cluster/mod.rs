@@ -100,18 +100,22 @@ impl ClusterPart {
     }
 
     /// Node names that two live nodes use.
-    pub fn twins(&self) -> Vec<(String, String)> {
-        let twins = self.running().map(|cluster| cluster.status().duplicates).unwrap_or_default();
+    pub fn duplicates(&self) -> Vec<(String, String)> {
+        let duplicates =
+            self.running().map(|cluster| cluster.status().duplicates).unwrap_or_default();
         let place = |at: Option<SocketAddr>| {
             at.map_or("another one".into(), |at| format!("the one at {at}"))
         };
-        let cause = |twin: &DuplicateIdentity| {
-            let (linked, refused) = (place(twin.linked), place(twin.refused));
+        let cause = |duplicate: &DuplicateIdentity| {
+            let (linked, refused) = (place(duplicate.linked), place(duplicate.refused));
             format!(
                 "two live nodes have it: {linked} is linked, {refused} is not until it is renamed (outpost node rename)"
             )
         };
-        twins.iter().map(|twin| (format!("name {}", twin.name), cause(twin))).collect()
+        duplicates
+            .iter()
+            .map(|duplicate| (format!("name {}", duplicate.name), cause(duplicate)))
+            .collect()
     }
 
     /// Loads changed certificates, for new links.

@@ -119,7 +119,7 @@ fn run_thread(
     let store_id = shard.store_id();
     let reactor = Reactor::new().map_err(|error| error.to_string())?;
     let thread_waker = ThreadWaker::new(reactor.waker().map_err(|error| error.to_string())?);
-    keep_rests_short();
+    lower_timer_slack();
     let (sender, commands) = mpsc::channel::<Command>(COMMANDS_MAX);
     spec.handle.connect(sender);
     // Timers and other parts of the node's runtime wake this thread from here.
@@ -148,7 +148,7 @@ fn run_thread(
 }
 
 /// By default Linux prolongs a sleep of 50 µs to 100 µs, to save wake-ups. This thread sleeps for that reason itself.
-fn keep_rests_short() {
+fn lower_timer_slack() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::thread::set_current_timer_slack(std::num::NonZeroU64::new(1_000)) {
         tracing::debug!("pauses between turns are longer than configured: {error}");

@@ -22,7 +22,7 @@ use super::handle::Command;
 use super::thread::DataThread;
 use super::timer::Timer;
 use crate::io_worker::IoWorker;
-use crate::io_worker::reactor::{Call, Reactor, ThreadWaker};
+use crate::io_worker::reactor::{Reactor, ThreadWaker, WorkFlag};
 use crate::listen::Listening;
 use crate::listen::handshake::Established;
 use crate::system::clock::now;
@@ -40,9 +40,9 @@ pub struct EventLoop {
     pub(super) worker: Rc<IoWorker<DataThread>>,
     /// Rare tasks: handshakes, acceptors, closing connections.
     tasks: LocalSet,
-    for_tasks: Arc<Call>,
+    for_tasks: Arc<WorkFlag>,
     commands: mpsc::Receiver<Command>,
-    for_commands: Arc<Call>,
+    for_commands: Arc<WorkFlag>,
     thread_waker: Arc<ThreadWaker>,
     timer: Timer,
     /// A listener that opens while this thread starts is reported twice.
@@ -52,7 +52,7 @@ pub struct EventLoop {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Next {
     /// Poll the sockets without waiting.
-    Look,
+    Poll,
     Wait(Option<Duration>),
     Stop,
 }
@@ -69,10 +69,11 @@ impl EventLoop {
         let worker =
             IoWorker::new(shard, reactor, Arc::clone(&thread_waker), sends_at_once_max, stats);
         let tasks = LocalSet::new();
-        let (for_tasks, for_commands) = (Call::new(&thread_waker), Call::new(&thread_waker));
+        let (for_tasks, for_commands) =
+            (WorkFlag::new(&thread_waker), WorkFlag::new(&thread_waker));
         {
             let _tasks = tasks.enter();
-            worker.spawn(Rc::clone(&data_thread).tidies());
+            worker.spawn(Rc::clone(&data_thread).release_memory());
         }
         data_thread.schedule_turn();
         let timer = Timer::new(worker.reactor());
@@ -112,7 +113,7 @@ impl EventLoop {
         let _tasks = self.tasks.enter();
         loop {
             match self.turn() {
-                Next::Look => reactor.wait(Some(Duration::ZERO), &self.thread_waker)?,
+                Next::Poll => reactor.wait(Some(Duration::ZERO), &self.thread_waker)?,
                 Next::Wait(at_most) => reactor.wait(at_most, &self.thread_waker)?,
                 Next::Stop => return Ok(()),
             }
@@ -140,13 +141,13 @@ impl EventLoop {
             }
         }
         let now_ms = now_ms.unwrap_or_else(|| now().mono_ms);
-        let due_ms = self.data_thread.keep_time(now_ms);
+        let due_ms = self.data_thread.run_timers(now_ms);
         if self.has_work() {
-            return Next::Look;
+            return Next::Poll;
         }
         self.thread_waker.waits();
         if self.has_work() {
-            return Next::Look;
+            return Next::Poll;
         }
         Next::Wait(self.timer.set(now_ms, due_ms))
     }
@@ -154,8 +155,8 @@ impl EventLoop {
     fn has_work(&self) -> bool {
         self.data_thread.is_turn_due()
             || self.worker.has_work()
-            || self.for_tasks.is_made()
-            || self.for_commands.is_made()
+            || self.for_tasks.is_set()
+            || self.for_commands.is_set()
     }
 
     /// `Break`: the last command ended the thread.

@@ -41,7 +41,7 @@ pub enum Command {
     /// From an authentication method: the result of a step.
     Stepped(ConnId, Box<dyn Method>, Step),
     /// From a service: acknowledge the request with this number.
-    Complete(u64, ReasonCode),
+    AckRequest(u64, ReasonCode),
     /// From a service: it has started anew. Earlier requests stay unanswered.
     ServiceStarted(Service, oneshot::Sender<()>),
     /// From a link: it is up. The number names the link.
@@ -86,8 +86,8 @@ pub struct Request {
     pub payload: Bytes,
     /// The client's id. Empty: the node itself.
     pub client: ByteString,
-    /// Answer with [`Command::Complete`] and this number. 0: no acknowledgement is expected.
-    pub job: u64,
+    /// Answer with [`Command::AckRequest`] and this number. 0: no acknowledgement is expected.
+    pub request_id: u64,
 }
 
 /// Calls of the data thread to the rest of the node. They must not wait.
@@ -129,7 +129,7 @@ struct Inner {
     stall_changes: AtomicU64,
     /// Numbers of requests to services. A request left open by one data thread must not share its number with one of the
     /// next.
-    jobs: AtomicU64,
+    last_request_id: AtomicU64,
     drops: Drops,
     turns: Arc<TurnStats>,
 }
@@ -179,8 +179,8 @@ impl DataThreadHandle {
         self.0.sender.lock().clone()
     }
 
-    pub(super) fn new_job(&self) -> u64 {
-        self.0.jobs.fetch_add(1, Ordering::Relaxed) + 1
+    pub(super) fn new_request_id(&self) -> u64 {
+        self.0.last_request_id.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     pub(super) fn synced(&self) -> Lsn {

@@ -72,7 +72,7 @@ impl DataThreadPorts for Ports {
     fn peer_up(&self, _: NodeId, _: u64) {}
 
     fn request(&self, _: Service, request: Request) -> bool {
-        self.0.lock().push(request.job);
+        self.0.lock().push(request.request_id);
         true
     }
 
@@ -165,8 +165,8 @@ impl Bench {
     async fn first_request(&self) -> u64 {
         let asked = async {
             loop {
-                if let Some(job) = self.shadows.lock().first() {
-                    return *job;
+                if let Some(request_id) = self.shadows.lock().first() {
+                    return *request_id;
                 }
                 tokio::task::yield_now().await;
             }
@@ -209,7 +209,7 @@ async fn serve(
         match event_loop.turn() {
             Next::Stop => return Poll::Ready(()),
             // The clients run first, then the sockets are polled.
-            Next::Look => return pin!(tokio::task::yield_now()).poll(cx),
+            Next::Poll => return pin!(tokio::task::yield_now()).poll(cx),
             Next::Wait(None) => {}
             Next::Wait(Some(at_most)) => {
                 due.as_mut().reset(Instant::now() + at_most);
@@ -434,7 +434,7 @@ async fn requests_a_hub_left_open_are_refused_and_never_taken_for_others() {
         client.write_all(&request).await.expect("open");
         expect(&mut client, CONNACK).await;
         assert_ne!(second.first_request().await, old, "an answer to the old one must not fit");
-        let late = Command::Complete(old, outpost_mqtt::packet::ReasonCode::Success);
+        let late = Command::AckRequest(old, outpost_mqtt::packet::ReasonCode::Success);
         handle.try_send(late).expect("room");
         let (told, is_told) = oneshot::channel();
         handle.try_send(Command::ServiceStarted(Service::Shadows, told)).expect("room");

@@ -39,10 +39,10 @@ const TICK_EVERY_MS: u64 = 60_000;
 
 /// Lost connections after which memory goes back to the system. Lower: work with little gain; higher: the memory of
 /// disconnected clients stays with the process.
-const GIVE_BACK_FROM: usize = 256;
+const RELEASE_FROM: usize = 256;
 
 /// Delay before the memory is returned, as the clients may reconnect at once.
-const GIVE_BACK_PAUSE: Duration = Duration::from_secs(2);
+const RELEASE_PAUSE: Duration = Duration::from_secs(2);
 
 /// New connections after which outgrown tables are returned to the system. The allocator would keep them until it needs
 /// more memory. Lower: work with little gain; higher: a fleet that has connected takes a quarter more memory than it
@@ -58,8 +58,8 @@ pub struct DataThread {
     /// Connections lost since memory was last returned.
     lost: Cell<usize>,
     /// Connections accepted since memory was last returned.
-    came: Cell<usize>,
-    tidy: Notify,
+    accepted: Cell<usize>,
+    release_due: Notify,
     turn_due: Cell<bool>,
     /// Time of the first read in this turn.
     began_us: Cell<u64>,
@@ -78,7 +78,7 @@ pub struct DataThread {
     stall_changes: Cell<u64>,
     jobs: RefCell<HashMap<u64, oneshot::Sender<ReasonCode>>>,
     next_job: Cell<u64>,
-    /// The shard's job numbers of requests at services, by the number that the service uses. The shard limits them.
+    /// The shard's ids of requests at services, by the number that the service uses. The shard limits them.
     requests: RefCell<BTreeMap<u64, (Service, u64)>>,
     local: RefCell<LocalSubscriptions>,
     pub(super) handle: DataThreadHandle,
@@ -100,8 +100,8 @@ impl DataThread {
         Rc::new(Self {
             shard: RefCell::new(shard),
             lost: Cell::new(0),
-            came: Cell::new(0),
-            tidy: Notify::new(),
+            accepted: Cell::new(0),
+            release_due: Notify::new(),
             turn_due: Cell::new(false),
             began_us: Cell::new(0),
             read_at: Cell::new(None),
@@ -142,26 +142,26 @@ impl DataThread {
         }
         worker.serve_waiting();
         self.end_turn(worker);
-        Some(self.rest(worker.has_waiting()))
+        Some(self.pause(worker.has_waiting()))
     }
 
     /// Pauses to gather more packets when that pays. Returns the time after the pause, milliseconds.
-    fn rest(&self, has_waiting: bool) -> u64 {
+    fn pause(&self, has_waiting: bool) -> u64 {
         let (now_us, reads) = (now_us(), self.reads.take());
         if reads > 0 {
             self.handle.turns().count(now_us.saturating_sub(self.began_us.get()));
         }
-        let rest_us = self.gather.borrow_mut().handle_turn(now_us / 1_000, reads);
-        let rest_us = if has_waiting { 0 } else { rest_us };
-        if rest_us > 0 {
+        let pause_us = self.gather.borrow_mut().handle_turn(now_us / 1_000, reads);
+        let pause_us = if has_waiting { 0 } else { pause_us };
+        if pause_us > 0 {
             // The pause is far shorter than a wait for sockets, and nothing else runs on this thread.
             #[allow(
                 clippy::disallowed_methods,
                 reason = "at most 1 ms, and shorter than any timer there is"
             )]
-            std::thread::sleep(Duration::from_micros(rest_us));
+            std::thread::sleep(Duration::from_micros(pause_us));
         }
-        (now_us + rest_us) / 1_000
+        (now_us + pause_us) / 1_000
     }
 
     pub(super) fn end_turn(&self, worker: &IoWorker<Self>) {
@@ -201,7 +201,7 @@ impl DataThread {
     }
 
     /// Runs the shard's tick when it is due. Returns the time of the next one.
-    pub(super) fn keep_time(&self, now_ms: u64) -> u64 {
+    pub(super) fn run_timers(&self, now_ms: u64) -> u64 {
         let due_ms = self.shard.borrow().next_tick_ms().unwrap_or(u64::MAX);
         let due_ms = due_ms.min(self.ticked_ms.get() + TICK_EVERY_MS);
         // At most one tick each millisecond.
@@ -223,16 +223,16 @@ impl DataThread {
     }
 
     /// Returns memory to the system after many clients have disconnected or connected.
-    pub(super) async fn tidies(self: Rc<Self>) {
+    pub(super) async fn release_memory(self: Rc<Self>) {
         loop {
-            self.tidy.notified().await;
-            let have_left = || self.lost.get() >= GIVE_BACK_FROM;
-            tokio::time::sleep(if have_left() { GIVE_BACK_PAUSE } else { GROWN_PAUSE }).await;
+            self.release_due.notified().await;
+            let have_left = || self.lost.get() >= RELEASE_FROM;
+            tokio::time::sleep(if have_left() { RELEASE_PAUSE } else { GROWN_PAUSE }).await;
             if have_left() {
                 self.lost.set(0);
                 self.shard.borrow_mut().shrink();
             }
-            self.came.set(0);
+            self.accepted.set(0);
             crate::system::allocator::give_back();
         }
     }
@@ -252,8 +252,8 @@ impl DataThread {
                 }
             }
             Event::Renewed(store_id) => self.ports.renewed(store_id),
-            Event::Service { service, topic, payload, client, request_id } => {
-                self.request(service, Request { topic, payload, client, job: request_id });
+            Event::Request { service, topic, payload, client, request_id } => {
+                self.request(service, Request { topic, payload, client, request_id });
             }
             Event::Published(job, reason) => {
                 if let Some(waiting) = self.jobs.borrow_mut().remove(&job) {
@@ -275,9 +275,9 @@ impl DataThread {
     }
 
     fn request(&self, service: Service, mut request: Request) {
-        let request_id = request.job;
-        let number = if request_id == 0 { 0 } else { self.handle.new_job() };
-        request.job = number;
+        let request_id = request.request_id;
+        let number = if request_id == 0 { 0 } else { self.handle.new_request_id() };
+        request.request_id = number;
         let is_taken = self.ports.request(service, request);
         if request_id == 0 {
             let lost = u64::from(!is_taken);
@@ -287,7 +287,7 @@ impl DataThread {
         if is_taken {
             self.requests.borrow_mut().insert(number, (service, request_id));
         } else {
-            self.shard.borrow_mut().complete_request(request_id, ReasonCode::QuotaExceeded, now());
+            self.shard.borrow_mut().ack_request(request_id, ReasonCode::QuotaExceeded, now());
             self.schedule_turn();
         }
     }
@@ -296,7 +296,7 @@ impl DataThread {
     fn service_started(&self, service: Service) {
         self.requests.borrow_mut().retain(|_, (whose, request_id)| {
             if *whose == service {
-                self.shard.borrow_mut().complete_request(
+                self.shard.borrow_mut().ack_request(
                     *request_id,
                     ReasonCode::UnspecifiedError,
                     now(),
@@ -325,9 +325,9 @@ impl DataThread {
             Command::Stepped(conn, method, step) => {
                 self.shard.borrow_mut().stepped(conn, method, step, now)
             }
-            Command::Complete(number, reason) => {
+            Command::AckRequest(number, reason) => {
                 if let Some((_, request_id)) = self.requests.borrow_mut().remove(&number) {
-                    self.shard.borrow_mut().complete_request(request_id, reason, now);
+                    self.shard.borrow_mut().ack_request(request_id, reason, now);
                 }
             }
             Command::ServiceStarted(service, done) => {
@@ -383,9 +383,9 @@ impl ShardPort for DataThread {
 
     fn accept(&self, origin: Origin, arrived_ms: u64) -> Option<ConnId> {
         let id = self.shard.borrow_mut().accept_since(origin, arrived_ms, now())?;
-        self.came.set(self.came.get() + 1);
-        if self.came.get() == GROWN_FROM {
-            self.tidy.notify_one();
+        self.accepted.set(self.accepted.get() + 1);
+        if self.accepted.get() == GROWN_FROM {
+            self.release_due.notify_one();
         }
         Some(id)
     }
@@ -404,8 +404,8 @@ impl ShardPort for DataThread {
 
     fn connection_lost(&self, id: ConnId) {
         self.lost.set(self.lost.get() + 1);
-        if self.lost.get() == GIVE_BACK_FROM {
-            self.tidy.notify_one();
+        if self.lost.get() == RELEASE_FROM {
+            self.release_due.notify_one();
         }
         self.shard.borrow_mut().connection_lost(id, now());
         self.schedule_turn();

@@ -12,7 +12,7 @@ use crate::io_worker::{Reactor, Watch};
 pub struct Timer {
     timer: Option<(OwnedFd, Watch)>,
     /// The time for which the timer was last set.
-    rings_ms: u64,
+    armed_ms: u64,
 }
 
 impl Timer {
@@ -23,28 +23,28 @@ impl Timer {
             Ok((timer, watch))
         });
         let timer = timer.inspect_err(|error| tracing::debug!("no timer: {error}")).ok();
-        Self { timer, rings_ms: 0 }
+        Self { timer, armed_ms: 0 }
     }
 
     /// Sets the timer so that the next wait ends at `due_ms` or earlier. Returns a timeout for the wait where there is
     /// no timer descriptor.
     pub fn set(&mut self, now_ms: u64, due_ms: u64) -> Option<Duration> {
         let wait = Duration::from_millis(due_ms.saturating_sub(now_ms).max(1));
-        if self.rings_ms <= now_ms || due_ms < self.rings_ms {
-            let is_set = self.timer.as_ref().is_some_and(|(timer, _)| ring(timer, wait).is_ok());
+        if self.armed_ms <= now_ms || due_ms < self.armed_ms {
+            let is_set = self.timer.as_ref().is_some_and(|(timer, _)| arm(timer, wait).is_ok());
             if !is_set {
                 return Some(wait);
             }
-            self.rings_ms = due_ms;
+            self.armed_ms = due_ms;
         }
         None
     }
 }
 
 #[cfg(target_os = "linux")]
-use linux::{ring, timer};
+use linux::{arm, timer};
 #[cfg(not(target_os = "linux"))]
-use other::{ring, timer};
+use other::{arm, timer};
 
 #[cfg(target_os = "linux")]
 mod linux {
@@ -63,7 +63,7 @@ mod linux {
     }
 
     /// The system reports each expiry once, whether the descriptor is read or not.
-    pub fn ring(timer: &OwnedFd, after: Duration) -> io::Result<()> {
+    pub fn arm(timer: &OwnedFd, after: Duration) -> io::Result<()> {
         let it_value = Timespec::try_from(after).map_err(io::Error::other)?;
         let once = Itimerspec { it_interval: Timespec::default(), it_value };
         timerfd_settime(timer, TimerfdTimerFlags::empty(), &once)?;
@@ -81,7 +81,7 @@ mod other {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    pub fn ring(_: &OwnedFd, _: Duration) -> io::Result<()> {
+    pub fn arm(_: &OwnedFd, _: Duration) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 }

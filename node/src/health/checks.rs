@@ -95,12 +95,12 @@ impl Checks {
     }
 
     pub async fn run_once(&mut self) {
-        self.clock.know(known_ms(&self.data_thread, &self.shadows).await);
+        self.clock.set_floor(known_ms(&self.data_thread, &self.shadows).await);
         for feature in &*self.features {
             self.problems.replace(&format!("{} ", feature.name()), feature.failing().await);
         }
         self.problems.replace("seed ", self.cluster.failing_seeds());
-        self.problems.replace("name ", self.cluster.twins());
+        self.problems.replace("name ", self.cluster.duplicates());
         let (listeners, cluster) = (self.listeners.clone(), self.cluster.clone());
         let (features, users) = (Arc::clone(&self.features), self.users.clone());
         // Files may be on a slow disk. A panic ends this check only.

@@ -33,7 +33,7 @@ pub trait Backend: Send + Sync + 'static {
     }
 
     /// Handles a shadow request like one that came by MQTT.
-    fn shadow(&self, request: ShadowRequest) -> BoxFuture<'_, ShadowReply>;
+    fn shadow(&self, request: ShadowRequest) -> BoxFuture<'_, ShadowResponse>;
 
     /// Makes this node the home of a shadow. The old home has to agree, unless it is `gone` for good. Returns the
     /// present home (an agreement may still be on its way) and whether it is certain; `None` without a home.
@@ -163,7 +163,7 @@ pub struct ShadowRequest {
 
 /// The document that an MQTT client would get on the `accepted` or `rejected` topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ShadowReply {
+pub struct ShadowResponse {
     /// 200, or the `code` of the error.
     pub status: u16,
     /// JSON.

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 pub use backend::{
     AdminError, AdminRequest, Backend, BoxFuture, Health, PublishError, PublishRequest,
-    ShadowReply, ShadowRequest, ShadowsDown,
+    ShadowRequest, ShadowResponse, ShadowsDown,
 };
 pub use routes::LedgerPage;
 pub use server::{HttpError, HttpServer};

@@ -64,7 +64,7 @@ impl<S: ByteStream + 'static> From<Box<S>> for Stream {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Life {
+enum Stage {
     Open,
     /// The stream has no more bytes to read.
     Ended,
@@ -77,7 +77,7 @@ pub struct Connection {
     stream: RefCell<Stream>,
     /// Has the connection polled when the stream is readable or writable again.
     waker: ConnWaker,
-    life: Cell<Life>,
+    stage: Cell<Stage>,
     paused: Cell<bool>,
     closing: Cell<bool>,
     /// The stream did not take all bytes of the last write.
@@ -104,7 +104,7 @@ impl Connection {
             id,
             stream: RefCell::new(stream),
             waker,
-            life: Cell::new(Life::Open),
+            stage: Cell::new(Stage::Open),
             paused: Cell::new(false),
             closing: Cell::new(false),
             unwritten: Cell::new(false),
@@ -119,11 +119,11 @@ impl Connection {
 
     /// Reads until the stream is empty, the shard pauses the connection, or its share of the turn is used up.
     pub fn serve(this: &Rc<Self>, worker: &Rc<IoWorker<impl ShardPort>>) {
-        if this.life.get() == Life::Served {
+        if this.stage.get() == Stage::Served {
             return;
         }
         if this.poll(&mut Context::from_waker(&this.waker.as_waker()), worker).is_ready() {
-            this.life.set(Life::Served);
+            this.stage.set(Stage::Served);
             Self::leave(this, worker);
         }
     }
@@ -185,7 +185,7 @@ impl Connection {
         let waker = self.waker.as_waker();
         let mut cx = Context::from_waker(&waker);
         if !self.broken.get() && self.poll_read(&mut cx, worker, true).is_ready() {
-            self.life.set(Life::Ended);
+            self.stage.set(Stage::Ended);
             self.waker.wake();
         }
     }
@@ -195,7 +195,7 @@ impl Connection {
         let must_write = self.unwritten.get() || self.closing.get();
         let written = if must_write { self.write(cx, worker) } else { self.flush_stream(cx) };
         let Ok(written) = written else { return Poll::Ready(()) };
-        if self.broken.get() || self.life.get() != Life::Open {
+        if self.broken.get() || self.stage.get() != Stage::Open {
             return Poll::Ready(());
         }
         if self.closing.get() {
@@ -262,7 +262,7 @@ impl Connection {
                 self.receive_rest(worker, rest, read.filled(), quantum);
                 continue;
             }
-            let received = self.hand_in(worker, read.filled(), quantum);
+            let received = self.receive(worker, read.filled(), quantum);
             let rest = &read.filled()[received.used..];
             if !rest.is_empty() {
                 self.rest.set(Some(Box::new(rest.to_vec())));
@@ -285,14 +285,14 @@ impl Connection {
         quantum: Quantum,
     ) {
         rest.extend_from_slice(new);
-        let received = self.hand_in(worker, &rest, quantum);
+        let received = self.receive(worker, &rest, quantum);
         if received.used < rest.len() {
             rest.drain(..received.used);
             self.rest.set(Some(rest));
         }
     }
 
-    fn hand_in(
+    fn receive(
         &self,
         worker: &IoWorker<impl ShardPort>,
         bytes: &[u8],

@@ -1,7 +1,7 @@
 //! The sockets of the data thread: their readiness, and the end of a wait for them.
 //!
 //! ```text
-//!  system ──event──▶ seat ──waker──▶ the waiting task (a connection, an acceptor, a handshake)
+//!  system ──event──▶ registration ──waker──▶ the waiting task (a connection, an acceptor, a handshake)
 //!  other threads ──▶ ThreadWaker ──▶ the wait ends
 //! ```
 
@@ -32,12 +32,12 @@ const WOKEN: Token = Token(usize::MAX);
 pub struct Reactor {
     poll: RefCell<mio::Poll>,
     events: RefCell<Events>,
-    seats: RefCell<Slab<Seat>>,
+    registrations: RefCell<Slab<Registration>>,
 }
 
 /// The state of one socket. The system reports each change once.
 #[derive(Debug, Default)]
-struct Seat {
+struct Registration {
     is_readable: bool,
     is_writable: bool,
     /// The other side has closed. The socket stays readable, and no further event comes.
@@ -55,7 +55,7 @@ impl Reactor {
         Ok(Rc::new(Self {
             poll: RefCell::new(mio::Poll::new()?),
             events: RefCell::new(Events::with_capacity(EVENTS_MAX)),
-            seats: RefCell::default(),
+            registrations: RefCell::default(),
         }))
     }
 
@@ -64,8 +64,8 @@ impl Reactor {
     /// # Errors
     /// The system's error.
     pub fn waker(&self) -> io::Result<Waker> {
-        struct Rouses(mio::Waker);
-        impl Wake for Rouses {
+        struct PollWaker(mio::Waker);
+        impl Wake for PollWaker {
             fn wake(self: Arc<Self>) {
                 if let Err(error) = self.0.wake() {
                     tracing::error!("cannot wake the data thread: {error}");
@@ -73,7 +73,7 @@ impl Reactor {
             }
         }
         let waker = mio::Waker::new(self.poll.borrow().registry(), WOKEN)?;
-        Ok(Arc::new(Rouses(waker)).into())
+        Ok(Arc::new(PollWaker(waker)).into())
     }
 
     /// Waits for socket events, at most `at_most`, and wakes the tasks of these sockets. Their wakers need not wake
@@ -89,18 +89,18 @@ impl Reactor {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(()),
             polled => polled?,
         }
-        let mut seats = self.seats.borrow_mut();
+        let mut registrations = self.registrations.borrow_mut();
         for event in &*events {
-            // A wake-up by another thread has no seat.
-            if let Some(seat) = seats.get_mut(event.token().0) {
-                seat.note(event);
+            // A wake-up by another thread has no registration.
+            if let Some(registration) = registrations.get_mut(event.token().0) {
+                registration.note(event);
             }
         }
         Ok(())
     }
 }
 
-impl Seat {
+impl Registration {
     /// Wakers on this thread only add to the ready list, so no waker calls this reactor.
     fn note(&mut self, event: &Event) {
         self.has_end |= event.is_read_closed();
@@ -125,34 +125,38 @@ impl AsRawFd for Reactor {
     }
 }
 
-/// No seat yet: the socket was never read empty or written full.
-const NO_SEAT: u32 = u32::MAX;
+/// No registration yet: the socket was never read empty or written full.
+const UNREGISTERED: u32 = u32::MAX;
 
 /// The readiness of one socket. A socket counts as readable until it was read empty, and as writable until it was
 /// written full. Drop this together with the descriptor.
 #[derive(Debug)]
 pub struct Watch {
     reactor: Rc<Reactor>,
-    seat: u32,
+    registration: u32,
 }
 
 impl Watch {
     pub fn new(reactor: &Rc<Reactor>) -> Self {
-        Self { reactor: Rc::clone(reactor), seat: NO_SEAT }
+        Self { reactor: Rc::clone(reactor), registration: UNREGISTERED }
     }
 
-    fn seat<T>(&self, look: impl FnOnce(&mut Seat) -> T) -> Option<T> {
-        self.reactor.seats.borrow_mut().get_mut(self.seat as usize).map(look)
+    fn registration<T>(&self, look: impl FnOnce(&mut Registration) -> T) -> Option<T> {
+        self.reactor.registrations.borrow_mut().get_mut(self.registration as usize).map(look)
     }
 
     pub fn poll_readable(&self, cx: &Context<'_>) -> Poll<()> {
-        let look = |seat: &mut Seat| if seat.is_readable { Poll::Ready(()) } else { seat.wait(cx) };
-        self.seat(look).unwrap_or(Poll::Ready(()))
+        let look = |registration: &mut Registration| {
+            if registration.is_readable { Poll::Ready(()) } else { registration.wait(cx) }
+        };
+        self.registration(look).unwrap_or(Poll::Ready(()))
     }
 
     pub fn poll_writable(&self, cx: &Context<'_>) -> Poll<()> {
-        let look = |seat: &mut Seat| if seat.is_writable { Poll::Ready(()) } else { seat.wait(cx) };
-        self.seat(look).unwrap_or(Poll::Ready(()))
+        let look = |registration: &mut Registration| {
+            if registration.is_writable { Poll::Ready(()) } else { registration.wait(cx) }
+        };
+        self.registration(look).unwrap_or(Poll::Ready(()))
     }
 
     /// Notes that the socket was read empty.
@@ -160,22 +164,22 @@ impl Watch {
     /// # Errors
     /// The system's error when it cannot watch one more socket.
     pub fn drained(&mut self, socket: &impl AsRawFd) -> io::Result<()> {
-        if self.seat == NO_SEAT {
+        if self.registration == UNREGISTERED {
             return self.register(socket, Interest::READABLE);
         }
-        self.seat(|seat| seat.is_readable = seat.has_end);
+        self.registration(|registration| registration.is_readable = registration.has_end);
         Ok(())
     }
 
-    /// Notes that the socket was written full. `is_told`: the system reports room already.
+    /// Notes that the socket was written full. `has_write_interest`: the system reports room already.
     ///
     /// # Errors
     /// The system's error when it cannot watch one more socket.
-    pub fn filled(&mut self, socket: &impl AsRawFd, is_told: bool) -> io::Result<()> {
-        if !is_told {
+    pub fn filled(&mut self, socket: &impl AsRawFd, has_write_interest: bool) -> io::Result<()> {
+        if !has_write_interest {
             return self.register(socket, Interest::READABLE | Interest::WRITABLE);
         }
-        self.seat(|seat| seat.is_writable = false);
+        self.registration(|registration| registration.is_writable = false);
         Ok(())
     }
 
@@ -183,16 +187,16 @@ impl Watch {
     fn register(&mut self, socket: &impl AsRawFd, interest: Interest) -> io::Result<()> {
         let (poll, fd) = (self.reactor.poll.borrow(), socket.as_raw_fd());
         let (registry, mut source) = (poll.registry(), SourceFd(&fd));
-        if self.seat != NO_SEAT {
-            let token = Token(self.seat as usize);
+        if self.registration != UNREGISTERED {
+            let token = Token(self.registration as usize);
             return mio::event::Source::reregister(&mut source, registry, token, interest);
         }
-        let mut seats = self.reactor.seats.borrow_mut();
-        let seat = seats.vacant_entry();
-        mio::event::Source::register(&mut source, registry, Token(seat.key()), interest)?;
-        // Seats are no more than descriptors, so the number fits.
-        self.seat = u32::try_from(seat.key()).unwrap_or(NO_SEAT);
-        seat.insert(Seat::default());
+        let mut registrations = self.reactor.registrations.borrow_mut();
+        let registration = registrations.vacant_entry();
+        mio::event::Source::register(&mut source, registry, Token(registration.key()), interest)?;
+        // Registrations are no more than descriptors, so the number fits.
+        self.registration = u32::try_from(registration.key()).unwrap_or(UNREGISTERED);
+        registration.insert(Registration::default());
         Ok(())
     }
 }
@@ -200,8 +204,8 @@ impl Watch {
 impl Drop for Watch {
     /// The system forgets a descriptor that is closed.
     fn drop(&mut self) {
-        if self.seat != NO_SEAT {
-            self.reactor.seats.borrow_mut().try_remove(self.seat as usize);
+        if self.registration != UNREGISTERED {
+            self.reactor.registrations.borrow_mut().try_remove(self.registration as usize);
         }
     }
 }
@@ -237,30 +241,30 @@ impl ThreadWaker {
 
 /// A flag for one source of work, which wakes the data thread.
 #[derive(Debug)]
-pub struct Call {
-    is_made: AtomicBool,
+pub struct WorkFlag {
+    is_set: AtomicBool,
     thread_waker: Arc<ThreadWaker>,
 }
 
-impl Call {
+impl WorkFlag {
     /// The flag is set at first, for work that came earlier.
     pub fn new(thread_waker: &Arc<ThreadWaker>) -> Arc<Self> {
-        Arc::new(Self { is_made: AtomicBool::new(true), thread_waker: Arc::clone(thread_waker) })
+        Arc::new(Self { is_set: AtomicBool::new(true), thread_waker: Arc::clone(thread_waker) })
     }
 
-    pub fn is_made(&self) -> bool {
-        self.is_made.load(Ordering::SeqCst)
+    pub fn is_set(&self) -> bool {
+        self.is_set.load(Ordering::SeqCst)
     }
 
     /// Clears the flag. `true` when it was set.
     pub fn take(&self) -> bool {
-        self.is_made() && self.is_made.swap(false, Ordering::SeqCst)
+        self.is_set() && self.is_set.swap(false, Ordering::SeqCst)
     }
 }
 
-impl ArcWake for Call {
+impl ArcWake for WorkFlag {
     fn wake_by_ref(this: &Arc<Self>) {
-        if !this.is_made.swap(true, Ordering::SeqCst) {
+        if !this.is_set.swap(true, Ordering::SeqCst) {
             this.thread_waker.wake();
         }
     }
@@ -293,7 +297,7 @@ pub mod tests {
     fn who_has_something_wakes_the_thread_only_while_it_waits_and_once() {
         let reactor = Reactor::new().expect("the system has one");
         let thread_waker = thread_waker(&reactor);
-        let call = Call::new(&thread_waker);
+        let call = WorkFlag::new(&thread_waker);
         let has_rung = || {
             reactor.wait(Some(Duration::ZERO), &thread_waker).expect("it tells of sockets");
             !reactor.events.borrow().is_empty()
@@ -316,7 +320,7 @@ pub mod tests {
     fn what_a_wait_itself_finds_does_not_rouse_the_thread() {
         let reactor = Reactor::new().expect("the system has one");
         let thread_waker = thread_waker(&reactor);
-        let call = Call::new(&thread_waker);
+        let call = WorkFlag::new(&thread_waker);
         let (mut here, mut there) = UnixStream::pair().expect("two more descriptors");
         there.set_nonblocking(true).expect("a socket");
         let mut watch = Watch::new(&reactor);
@@ -328,7 +332,7 @@ pub mod tests {
             thread_waker.waits();
             here.write_all(b"word").expect("open");
             reactor.wait(None, &thread_waker).expect("it tells of sockets");
-            assert!(call.is_made() && watch.poll_readable(&cx).is_ready());
+            assert!(call.is_set() && watch.poll_readable(&cx).is_ready());
             assert_eq!(there.read(&mut [0; 8]).expect("it is there"), 4);
             watch.drained(&there).expect("it is watched");
             reactor.wait(Some(Duration::ZERO), &thread_waker).expect("it tells of sockets");

@@ -25,7 +25,7 @@ pub struct ReadyList {
 
 #[derive(Debug)]
 pub struct Entry {
-    place: u32,
+    index: u32,
     is_waiting: AtomicBool,
     ready: Arc<ReadyList>,
 }
@@ -64,9 +64,9 @@ impl ReadyList {
         Arc::new(Self { waiting: Mutex::default(), thread_waker })
     }
 
-    pub fn waker_for(self: &Arc<Self>, place: u32) -> ConnWaker {
+    pub fn waker_for(self: &Arc<Self>, index: u32) -> ConnWaker {
         let is_waiting = AtomicBool::new(false);
-        ConnWaker(Arc::new(Entry { place, is_waiting, ready: Arc::clone(self) }))
+        ConnWaker(Arc::new(Entry { index, is_waiting, ready: Arc::clone(self) }))
     }
 
     fn push(&self, entry: Arc<Entry>) {
@@ -91,7 +91,7 @@ impl ReadyList {
         for entry in due.drain(..) {
             // Before the poll: a wake-up during the poll must add the connection again.
             entry.is_waiting.store(false, Ordering::Release);
-            poll(entry.place);
+            poll(entry.index);
         }
         due.shrink_to(POLLED_AT_ONCE_MAX);
     }
@@ -115,19 +115,19 @@ mod tests {
     #[test]
     fn who_is_woken_is_polled_once_and_again_when_woken_meanwhile() {
         let (ready, mut polled) = (ready(), Vec::new());
-        let wakers: Vec<ConnWaker> = (0..3).map(|place| ready.waker_for(place)).collect();
+        let wakers: Vec<ConnWaker> = (0..3).map(|index| ready.waker_for(index)).collect();
         let mut round = || {
             polled.clear();
-            ready.poll(&mut Vec::new(), |place| {
-                polled.push(place);
-                if place == 2 {
+            ready.poll(&mut Vec::new(), |index| {
+                polled.push(index);
+                if index == 2 {
                     wakers[1].wake();
                 }
             });
             polled.clone()
         };
         assert!(round().is_empty(), "nobody was woken");
-        [1, 2, 1].into_iter().for_each(|place: usize| wakers[place].wake());
+        [1, 2, 1].into_iter().for_each(|index: usize| wakers[index].wake());
         let waker = wakers[2].as_waker().clone();
         waker.wake();
         assert_eq!(round(), [1, 2]);
@@ -139,11 +139,11 @@ mod tests {
     fn a_crowd_is_polled_in_parts() {
         let (ready, mut due) = (ready(), Vec::new());
         let crowd = POLLED_AT_ONCE_MAX + 1;
-        (0..crowd).for_each(|place| ready.waker_for(place as u32).wake());
-        let mut places = Vec::new();
-        ready.poll(&mut due, |place| places.push(place as usize));
-        assert_eq!(places.len(), POLLED_AT_ONCE_MAX);
-        ready.poll(&mut due, |place| places.push(place as usize));
-        assert!(places.into_iter().eq(0..crowd));
+        (0..crowd).for_each(|index| ready.waker_for(index as u32).wake());
+        let mut indices = Vec::new();
+        ready.poll(&mut due, |index| indices.push(index as usize));
+        assert_eq!(indices.len(), POLLED_AT_ONCE_MAX);
+        ready.poll(&mut due, |index| indices.push(index as usize));
+        assert!(indices.into_iter().eq(0..crowd));
     }
 }

@@ -105,7 +105,7 @@ pub struct ConnectionLimits {
     refused: [AtomicU64; Refusal::ALL.len()],
     /// Refusals since the last log line, and the time of that line in milliseconds of the monotonic clock.
     silent: AtomicU64,
-    told_ms: AtomicI64,
+    logged_ms: AtomicI64,
 }
 
 /// Interval between log lines about refused connections of one listener. Shorter: refused clients fill the log; longer:
@@ -131,7 +131,7 @@ impl ConnectionLimits {
             accepted: AtomicU64::new(0),
             refused: Default::default(),
             silent: AtomicU64::new(0),
-            told_ms: AtomicI64::new(NEVER),
+            logged_ms: AtomicI64::new(NEVER),
         })
     }
 
@@ -167,12 +167,12 @@ impl ConnectionLimits {
     pub fn refused(&self, why: Refusal) -> Option<u64> {
         self.refused[why as usize].fetch_add(1, Ordering::Relaxed);
         let now_ms = now().mono_ms as i64;
-        let told_ms = self.told_ms.load(Ordering::Relaxed);
-        if told_ms != NEVER && now_ms < told_ms + REFUSAL_SILENCE_MS {
+        let logged_ms = self.logged_ms.load(Ordering::Relaxed);
+        if logged_ms != NEVER && now_ms < logged_ms + REFUSAL_SILENCE_MS {
             self.silent.fetch_add(1, Ordering::Relaxed);
             return None;
         }
-        self.told_ms.store(now_ms, Ordering::Relaxed);
+        self.logged_ms.store(now_ms, Ordering::Relaxed);
         Some(self.silent.swap(0, Ordering::Relaxed))
     }
 

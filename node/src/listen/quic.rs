@@ -55,15 +55,15 @@ const DONE: VarInt = VarInt::from_u32(0);
 /// # Errors
 /// The system's error.
 pub fn endpoint(socket: UdpSocket) -> io::Result<Endpoint> {
-    Endpoint::new(EndpointConfig::default(), None, socket, Arc::new(Here))
+    Endpoint::new(EndpointConfig::default(), None, socket, Arc::new(LocalRuntime))
 }
 
 /// Tokio's timers and sockets, with tasks that end with this thread. A task that outlived the thread would take packets
 /// from the next one.
 #[derive(Debug)]
-struct Here;
+struct LocalRuntime;
 
-impl Runtime for Here {
+impl Runtime for LocalRuntime {
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
         TokioRuntime.new_timer(at)
     }

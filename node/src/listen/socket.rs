@@ -26,14 +26,14 @@ pub struct Socket {
     /// Bytes that may still be read.
     left: u32,
     /// The socket was full once, so the system reports room to write.
-    is_told_of_room: bool,
+    has_write_interest: bool,
 }
 
 impl Socket {
     /// Wraps an accepted, non-blocking connection.
     pub fn new(stream: TcpStream, bytes_max: usize, reactor: &Rc<Reactor>) -> Self {
         let left = u32::try_from(bytes_max).unwrap_or(NO_LIMIT);
-        Self { stream, watch: Watch::new(reactor), left, is_told_of_room: false }
+        Self { stream, watch: Watch::new(reactor), left, has_write_interest: false }
     }
 
     /// Lowers the number of bytes that may still be read.
@@ -62,13 +62,13 @@ impl Socket {
         length: usize,
     ) -> Poll<io::Result<usize>> {
         loop {
-            if self.is_told_of_room {
+            if self.has_write_interest {
                 ready!(self.watch.poll_writable(cx));
             }
             let result = put(&self.stream);
-            if is_blocked(&result) || (self.is_told_of_room && is_part(&result, length)) {
-                self.watch.filled(&self.stream, self.is_told_of_room)?;
-                self.is_told_of_room = true;
+            if is_blocked(&result) || (self.has_write_interest && is_part(&result, length)) {
+                self.watch.filled(&self.stream, self.has_write_interest)?;
+                self.has_write_interest = true;
             }
             if !is_blocked(&result) {
                 return Poll::Ready(result);

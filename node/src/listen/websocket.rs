@@ -207,13 +207,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Frames<S> {
                 Some(Ok(Message::Binary(bytes))) => self.rest = bytes,
                 // MQTT 5, §6.0.0-1: anything but binary ends the connection.
                 Some(Ok(Message::Text(_))) => {
-                    self.say_why(cx, CloseCode::Unsupported);
+                    self.send_close(cx, CloseCode::Unsupported);
                     return Poll::Ready(Err(invalid("a text frame, and MQTT is binary")));
                 }
                 Some(Ok(_)) => {}
                 Some(Err(error)) => {
                     if let Some(code) = code(&error) {
-                        self.say_why(cx, code);
+                        self.send_close(cx, code);
                     }
                     return Poll::Ready(Err(broken(error)));
                 }
@@ -345,7 +345,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Frames<S> {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Frames<S> {
     /// Sends a close frame with the broken rule (RFC 6455, §7.4.1).
-    fn say_why(&mut self, cx: &mut Context<'_>, code: CloseCode) {
+    fn send_close(&mut self, cx: &mut Context<'_>, code: CloseCode) {
         let why = CloseFrame { code, reason: "".into() };
         if Pin::new(&mut self.socket).start_send(Message::Close(Some(why))).is_ok() {
             let _ = Pin::new(&mut self.socket).poll_flush(cx);

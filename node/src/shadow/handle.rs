@@ -13,11 +13,11 @@ use crate::cluster::links::NewLink;
 use crate::data_thread::Request;
 
 /// The answer to an HTTP request: status and body.
-pub type Reply = (u16, Vec<u8>);
+pub type HttpResponse = (u16, Vec<u8>);
 
 /// A peer whose shadow frames are ignored for a while.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Unheard {
+pub struct QuarantinedPeer {
     pub peer: NodeId,
     /// The protocol violation.
     pub reason: String,
@@ -30,7 +30,12 @@ pub enum ShadowCommand {
     /// From the data thread: a device published a request.
     Request(Request),
     /// From HTTP: a request for a shadow.
-    Ask { key: ShadowKey, kind: RequestKind, payload: Bytes, reply: oneshot::Sender<Reply> },
+    HttpRequest {
+        key: ShadowKey,
+        kind: RequestKind,
+        payload: Bytes,
+        reply: oneshot::Sender<HttpResponse>,
+    },
     /// From HTTP: list shadows.
     List {
         prefix: String,
@@ -49,7 +54,7 @@ pub enum ShadowCommand {
     /// From the node itself: the hub's time, milliseconds since 1970.
     Time(oneshot::Sender<u64>),
     /// From HTTP: the peers whose frames are ignored.
-    Quarantined(oneshot::Sender<Vec<Unheard>>),
+    Quarantined(oneshot::Sender<Vec<QuarantinedPeer>>),
     /// From links: a link is up. The number names the link.
     PeerUp(NodeId, NewLink),
     /// From links: a peer's time, milliseconds since 1970.
@@ -98,7 +103,7 @@ impl ShadowHandle {
         self.store_id.load(Ordering::Relaxed)
     }
 
-    /// Bytes that the shadows occupy in memory, as last weighed.
+    /// Bytes that the shadows occupy in memory, as last measured.
     pub fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
     }
@@ -109,7 +114,7 @@ impl ShadowHandle {
     }
 
     /// Sets the id by which peers know this node's store, for the next links.
-    pub fn know_store(&self, store_id: u64) {
+    pub fn set_store_id(&self, store_id: u64) {
         self.store_id.store(store_id, Ordering::Relaxed);
     }
 

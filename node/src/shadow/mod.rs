@@ -6,5 +6,5 @@ mod rows;
 mod thread;
 
 pub use actor::{ShadowActor, ShadowMsg, ShadowSpec};
-pub use handle::{Reply, ShadowCommand, ShadowHandle, Unheard};
+pub use handle::{HttpResponse, QuarantinedPeer, ShadowCommand, ShadowHandle};
 pub use thread::REQUESTS_MAX;

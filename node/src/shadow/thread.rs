@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, info, warn};
 
 use super::actor::ShadowSpec;
-use super::handle::{Reply, ShadowCommand, Unheard};
+use super::handle::{HttpResponse, QuarantinedPeer, ShadowCommand};
 use super::rows::StoredRows;
 use crate::cluster::links::LinkUser;
 use crate::data_thread::{Command, Request};
@@ -30,21 +30,21 @@ use crate::system::random;
 pub const REQUESTS_MAX: usize = 1_024;
 
 /// Interval between measurements of a link that carries a backlog.
-const MEASURE_EVERY: Duration = Duration::from_millis(250);
+const MEASURE_LINKS_EVERY: Duration = Duration::from_millis(250);
 
 /// Interval between measurements of the shadows' memory, while there are requests. Shorter: each measurement visits every
 /// shadow; longer: the memory budget lags behind.
-const WEIGH_EVERY: Duration = Duration::from_secs(5);
+const MEASURE_MEMORY_EVERY: Duration = Duration::from_secs(5);
 
 /// Runs the hub until the node stops. Sends `ready` when requests are served.
 pub(super) fn run(spec: ShadowSpec, ready: oneshot::Sender<()>) -> Result<(), String> {
     spec.store.sync_all().map_err(|error| error.to_string())?;
     let mut hub = HubThread::load(spec)?;
-    let (told, is_told) = oneshot::channel();
+    let (done, is_done) = oneshot::channel();
     // Before requests arrive: this hub does not answer requests of an earlier one.
-    if hub.spec.data_thread.send_blocking(Command::ServiceStarted(Service::Shadows, told)).is_ok() {
+    if hub.spec.data_thread.send_blocking(Command::ServiceStarted(Service::Shadows, done)).is_ok() {
         // A data thread that ends now has no open requests when it is back.
-        let _ = is_told.blocking_recv();
+        let _ = is_done.blocking_recv();
     }
     let (sender, mut commands) = mpsc::channel(REQUESTS_MAX);
     hub.spec.handle.connect(sender);
@@ -52,7 +52,7 @@ pub(super) fn run(spec: ShadowSpec, ready: oneshot::Sender<()>) -> Result<(), St
     hub.spec.links.close_all("this node's shadow hub has restarted");
     let _ = ready.send(());
     hub.write();
-    hub.weigh();
+    hub.measure_memory();
     // The thread has a timer of its own: one of the node's runtime would wake two other threads for each tick.
     let waits = tokio::runtime::Builder::new_current_thread().enable_time().build();
     let waits = waits.map_err(|error| format!("cannot make the hub's timer: {error}"))?;
@@ -73,7 +73,7 @@ pub(super) fn run(spec: ShadowSpec, ready: oneshot::Sender<()>) -> Result<(), St
                 return Ok(());
             }
             Ok(Some(command)) => {
-                hub.is_weighed = false;
+                hub.is_memory_measured = false;
                 hub.command(command);
             }
             Err(_) => {} // a tick is due
@@ -86,11 +86,11 @@ struct HubThread {
     spec: ShadowSpec,
     driver: ShadowDriver,
     /// HTTP requests that wait for their answer.
-    replies: HashMap<u64, oneshot::Sender<Reply>>,
-    /// No command has come since the shadows were weighed.
-    is_weighed: bool,
-    weighed: Instant,
-    measured: Instant,
+    replies: HashMap<u64, oneshot::Sender<HttpResponse>>,
+    /// No command has come since the last measurement.
+    is_memory_measured: bool,
+    memory_measured: Instant,
+    links_measured: Instant,
 }
 
 impl HubThread {
@@ -108,9 +108,9 @@ impl HubThread {
             spec,
             driver,
             replies: HashMap::new(),
-            is_weighed: true,
-            weighed: Instant::now(),
-            measured: Instant::now(),
+            is_memory_measured: true,
+            memory_measured: Instant::now(),
+            links_measured: Instant::now(),
         })
     }
 
@@ -119,9 +119,10 @@ impl HubThread {
         let (at, now, hub) = (Instant::now(), now(), self.driver.hub());
         let due = hub.next_tick_ms(now);
         let due = due.map(|ms| at + Duration::from_millis(ms.saturating_sub(now.mono_ms)));
-        let weigh = (!self.is_weighed).then(|| self.weighed + WEIGH_EVERY);
-        let measure = hub.behind().next().map(|_| self.measured + MEASURE_EVERY);
-        [due, weigh, measure].into_iter().flatten().min()
+        let measure_memory =
+            (!self.is_memory_measured).then(|| self.memory_measured + MEASURE_MEMORY_EVERY);
+        let measure_link = hub.behind().next().map(|_| self.links_measured + MEASURE_LINKS_EVERY);
+        [due, measure_memory, measure_link].into_iter().flatten().min()
     }
 
     fn tick(&mut self) {
@@ -129,19 +130,19 @@ impl HubThread {
         if self.driver.hub().next_tick_ms(now).is_none_or(|due| due <= now.mono_ms) {
             self.driver.hub_mut().handle_tick(now);
         }
-        if !self.is_weighed && at >= self.weighed + WEIGH_EVERY {
-            self.weigh();
-            (self.is_weighed, self.weighed) = (true, at);
+        if !self.is_memory_measured && at >= self.memory_measured + MEASURE_MEMORY_EVERY {
+            self.measure_memory();
+            (self.is_memory_measured, self.memory_measured) = (true, at);
         }
-        if at >= self.measured + MEASURE_EVERY {
+        if at >= self.links_measured + MEASURE_LINKS_EVERY {
             let behind: Vec<NodeId> = self.driver.hub().behind().collect();
-            behind.into_iter().for_each(|peer| self.measure(peer));
-            self.measured = at;
+            behind.into_iter().for_each(|peer| self.measure_link(peer));
+            self.links_measured = at;
         }
     }
 
     /// Gives the hub the quality of the link to a peer.
-    fn measure(&mut self, peer: NodeId) {
+    fn measure_link(&mut self, peer: NodeId) {
         if let Some(quality) = self.spec.links.quality(peer) {
             let quality = LinkQuality {
                 rtt_ms: quality.rtt.as_millis() as u64,
@@ -154,7 +155,7 @@ impl HubThread {
     }
 
     /// Charges the shadows' memory to the budget. When memory is short, shadows leave it first.
-    fn weigh(&mut self) {
+    fn measure_memory(&mut self) {
         if self.spec.handle.is_memory_short() {
             self.driver.hub_mut().evict_idle();
         }
@@ -165,10 +166,10 @@ impl HubThread {
         let now = now();
         let hub = self.driver.hub_mut();
         match command {
-            ShadowCommand::Request(Request { topic, payload, client, job }) => {
-                self.driver.request(&topic, &payload, &client, job, now);
+            ShadowCommand::Request(Request { topic, payload, client, request_id }) => {
+                self.driver.request(&topic, &payload, &client, request_id, now);
             }
-            ShadowCommand::Ask { key, kind, payload, reply } => {
+            ShadowCommand::HttpRequest { key, kind, payload, reply } => {
                 let id = self.driver.http_request(key, kind, &payload, now);
                 self.replies.insert(id, reply);
             }
@@ -198,18 +199,18 @@ impl HubThread {
             }
             ShadowCommand::Time(reply) => drop(reply.send(hub.time_ms(now))),
             ShadowCommand::Quarantined(reply) => {
-                let unheard = |(peer, quarantine): (NodeId, &Quarantine)| Unheard {
+                let quarantined = |(peer, quarantine): (NodeId, &Quarantine)| QuarantinedPeer {
                     peer,
                     reason: quarantine.reason.clone(),
                     left_s: quarantine.until_ms.saturating_sub(now.mono_ms).div_ceil(1_000),
                 };
-                let _ = reply.send(hub.quarantined(now).map(unheard).collect());
+                let _ = reply.send(hub.quarantined(now).map(quarantined).collect());
             }
             ShadowCommand::PeerUp(peer, link) => {
                 self.spec.links.attach(LinkUser::Hub, peer, link.number);
                 hub.set_store_id(self.spec.handle.store_id(), now);
                 hub.peer_reached(peer, link.relayed, now);
-                self.measure(peer);
+                self.measure_link(peer);
             }
             ShadowCommand::PeerClock(peer, ms) => hub.peer_clock(peer, ms, now),
             ShadowCommand::ClockSet => hub.handle_clock_set(now),
@@ -242,17 +243,17 @@ impl HubThread {
                     warn!("lost a message of the shadow service: the data thread is restarting");
                 }
             }
-            Action::Complete { request_id, reason } => {
+            Action::AckRequest { request_id, reason } => {
                 if self
                     .spec
                     .data_thread
-                    .send_blocking(Command::Complete(request_id, reason))
+                    .send_blocking(Command::AckRequest(request_id, reason))
                     .is_err()
                 {
                     warn!("a shadow request stays unacknowledged: the data thread is restarting");
                 }
             }
-            Action::Answer { id, status, body } => {
+            Action::HttpResponse { id, status, body } => {
                 if let Some(reply) = self.replies.remove(&id) {
                     // The HTTP client may have disconnected.
                     let _ = reply.send((status, body));

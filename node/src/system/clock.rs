@@ -59,7 +59,7 @@ pub struct CertificateClock {
 
 impl CertificateClock {
     /// Sets the newest time in the store.
-    pub fn know(&self, known_ms: u64) {
+    pub fn set_floor(&self, known_ms: u64) {
         let less_mono_ms = known_ms.saturating_sub(now().mono_ms);
         self.known_less_mono_ms.store(less_mono_ms, Ordering::Relaxed);
     }
@@ -102,9 +102,9 @@ mod tests {
     fn certificates_are_judged_by_the_later_of_clock_and_store() {
         let (clock, wall_ms) = (CertificateClock::default(), now().wall_ms);
         assert!(clock.now_ms() >= wall_ms);
-        clock.know(1_000);
+        clock.set_floor(1_000);
         assert!((wall_ms..wall_ms + 60_000).contains(&clock.now_ms()), "the store is behind");
-        clock.know(wall_ms + 3_600_000);
+        clock.set_floor(wall_ms + 3_600_000);
         assert!(clock.now_ms() >= wall_ms + 3_600_000, "the system's clock is behind");
     }
 

@@ -9,43 +9,43 @@ use crate::data_thread::{Command, DataThreadHandle};
 
 /// Reports that clients are served.
 pub fn ready(status: &str) {
-    tell(&[NotifyState::Ready, NotifyState::Status(status)]);
+    notify(&[NotifyState::Ready, NotifyState::Status(status)]);
 }
 
 /// Reports that files are being loaded, until [`ready`].
 pub fn reloading() {
     // systemd matches the message to its request by the time.
     match NotifyState::monotonic_usec_now() {
-        Ok(now) => tell(&[NotifyState::Reloading, now]),
+        Ok(now) => notify(&[NotifyState::Reloading, now]),
         Err(error) => tracing::warn!("cannot report the reload to systemd: {error}"),
     }
 }
 
 pub fn stopping() {
-    tell(&[NotifyState::Stopping]);
+    notify(&[NotifyState::Stopping]);
 }
 
 /// Sends watchdog messages while the data thread answers, when systemd asks for them (`WatchdogSec=`). Never returns.
 pub async fn alive(data_thread: DataThreadHandle) {
     match sd_notify::watchdog_enabled() {
-        Some(within) => answer(&data_thread, within, || tell(&[NotifyState::Watchdog])).await,
+        Some(within) => answer(&data_thread, within, || notify(&[NotifyState::Watchdog])).await,
         None => std::future::pending().await,
     }
 }
 
 /// Sends three times as often as required, because an answer may be late.
-async fn answer(data_thread: &DataThreadHandle, within: Duration, mut say: impl FnMut()) {
+async fn answer(data_thread: &DataThreadHandle, within: Duration, mut ping: impl FnMut()) {
     let mut turns = interval((within / 3).max(Duration::from_millis(1)));
     turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         turns.tick().await;
         if let Ok(Ok(_)) = timeout(within, data_thread.ask(Command::Stats)).await {
-            say();
+            ping();
         }
     }
 }
 
-fn tell(states: &[NotifyState<'_>]) {
+fn notify(states: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(states) {
         tracing::warn!("cannot report the node's state to systemd: {error}");
     }

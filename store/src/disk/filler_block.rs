@@ -16,7 +16,7 @@ pub(super) const RESTART_INTERVAL: u8 = 16;
 const TRAILER_BYTES: usize = 31;
 
 /// Offset, within the trailer, of the position of the row index.
-const PLACES_AT: usize = 6;
+const ROW_INDEX_AT: usize = 6;
 
 /// Shortest run in LZ4.
 const RUN_BYTES: usize = 4;
@@ -52,13 +52,13 @@ pub(super) fn block_of(
 fn pad(plain: &[u8], zeros: usize) -> Vec<u8> {
     let at = places_at(plain);
     let mut padded = [&plain[..at], &vec![0; zeros], &plain[at..]].concat();
-    let field = padded.len() - TRAILER_BYTES + PLACES_AT;
+    let field = padded.len() - TRAILER_BYTES + ROW_INDEX_AT;
     padded[field..field + 4].copy_from_slice(&((at + zeros) as u32).to_le_bytes());
     padded
 }
 
 fn places_at(plain: &[u8]) -> usize {
-    let field = plain.len() - TRAILER_BYTES + PLACES_AT;
+    let field = plain.len() - TRAILER_BYTES + ROW_INDEX_AT;
     u32::from_le_bytes(plain[field..field + 4].try_into().expect("4 bytes are 4 bytes")) as usize
 }
 

@@ -77,7 +77,7 @@ pub(super) fn reopen(
     whole: bool,
 ) -> Result<(Engine, OpenReport), Problem> {
     let mut report = OpenReport::default();
-    let how = How { numbers: Some(numbers), whole };
+    let how = OpenContext { numbers: Some(numbers), whole };
     let opened = match open_data(path, options, &how, &mut report) {
         Err(problem) if whole && gives_up_unreadable(path, &problem) => {
             open_data(path, options, &how, &mut report)
@@ -88,7 +88,7 @@ pub(super) fn reopen(
 }
 
 /// Known facts before the data is opened.
-struct How<'a> {
+struct OpenContext<'a> {
     numbers: Option<&'a Range<u64>>,
     /// Read every table completely.
     whole: bool,
@@ -98,7 +98,7 @@ pub(super) fn open(path: &Path, options: &Options) -> Result<Opened, OpenError> 
     fs::create_dir_all(path).map_err(|source| io_error("make the directory", path, source))?;
     let lock = Lock::acquire(path)?;
     let mut report = OpenReport::default();
-    let mut how = How { numbers: None, whole: options.check_tables };
+    let mut how = OpenContext { numbers: None, whole: options.check_tables };
     let mut first = open_data(path, options, &how, &mut report);
     if let Err(problem) = &first
         && gives_up_unreadable(path, problem)
@@ -189,7 +189,7 @@ impl Lock {
 fn open_data(
     path: &Path,
     options: &Options,
-    how: &How,
+    how: &OpenContext,
     report: &mut OpenReport,
 ) -> Result<(Engine, u64), Problem> {
     let data = path.join(DATA);

@@ -34,7 +34,7 @@ use super::{Options, archive, journals, open, table_repair};
 use crate::Space;
 
 /// Folder beside `data/` for key spaces that are being rewritten.
-const MENDING: &str = "mending";
+const REPAIR_FOLDER: &str = "mending";
 
 /// Block cache while tables are read once.
 const CACHE_BYTES: u64 = 256 * 1024;
@@ -82,7 +82,7 @@ pub(super) fn repair_all(
         report.repaired.push(Repaired { space: space_name(&number), why: damaged.why, lost });
     }
     fill(path, data, options, report)?;
-    match fs::remove_dir_all(path.join(MENDING)) {
+    match fs::remove_dir_all(path.join(REPAIR_FOLDER)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
@@ -90,7 +90,7 @@ pub(super) fn repair_all(
 
 /// Completes the replacement of key spaces after a crash, and deletes unfinished ones.
 fn finish(path: &Path, data: &Path) -> io::Result<()> {
-    let mending = path.join(MENDING);
+    let mending = path.join(REPAIR_FOLDER);
     let entries = match fs::read_dir(&mending) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -146,7 +146,7 @@ fn repair_tables(folder: &Path, list: &List, quarantine: &mut QuarantineFolder) 
 /// # Errors
 /// Errors from reading and writing; the key space may be unchanged or in quarantine.
 fn write_anew(path: &Path, folder: &Path, quarantine: &mut QuarantineFolder) -> io::Result<u64> {
-    let mending = path.join(MENDING);
+    let mending = path.join(REPAIR_FOLDER);
     let new = mending.join(folder.file_name().unwrap_or_default());
     let part = new.with_extension("part");
     fs::create_dir_all(&part)?;
@@ -189,7 +189,7 @@ fn fill(path: &Path, data: &Path, options: &Options, report: &mut OpenReport) ->
         // The engine creates missing key spaces itself, but needs their names.
         return if lacks_names { Err(io::ErrorKind::InvalidData.into()) } else { Ok(()) };
     }
-    let template = path.join(MENDING).join("new.part");
+    let template = path.join(REPAIR_FOLDER).join("new.part");
     open::make_empty(&template, options).map_err(|error| match error {
         fjall::Error::Io(error) | fjall::Error::Storage(lsm_tree::Error::Io(error)) => error,
         other => io::Error::other(other.to_string()),

@@ -12,7 +12,7 @@ use fjall::{AbstractTree, PersistMode};
 use parking_lot::{Condvar, Mutex};
 
 use super::recovery::{Recovery, SPACE_POLL};
-use super::{CLOSE_PATIENCE, Engine, Options, Slot};
+use super::{CLOSE_TIMEOUT, Engine, Options, Slot};
 use crate::{Batch, Listener, Lsn, Op, Stall, StoreEvent, SubmitError, batch_bytes, check_keys};
 
 /// Memtables of one space awaiting a flush before the next commit waits. The engine blocks at four, ignoring its own
@@ -56,7 +56,7 @@ struct Backlog {
     /// The last number assigned.
     last: u64,
     /// The last number reported to the listeners.
-    told: u64,
+    notified: u64,
     closing: bool,
     done: bool,
     stalled: Option<Stall>,
@@ -149,10 +149,10 @@ impl Writer {
         self.losses.lock().clone()
     }
 
-    pub(super) fn wait_until_told(&self, through_stalls: bool) -> Result<Lsn, SubmitError> {
+    pub(super) fn wait_until_notified(&self, through_stalls: bool) -> Result<Lsn, SubmitError> {
         let mut backlog = self.backlog.lock();
         let last = backlog.last;
-        while backlog.told < last {
+        while backlog.notified < last {
             if let Some(why) = backlog.failed.as_ref().filter(|_| backlog.done) {
                 return Err(SubmitError::Failed(why.clone()));
             }
@@ -173,7 +173,7 @@ impl Writer {
     pub(super) fn wait_until_done(&self, slot: &Slot) -> bool {
         let mut backlog = self.backlog.lock();
         while !backlog.done {
-            let timeout = self.progress.wait_for(&mut backlog, CLOSE_PATIENCE).timed_out();
+            let timeout = self.progress.wait_for(&mut backlog, CLOSE_TIMEOUT).timed_out();
             if timeout && !backlog.done && has_failed(slot) {
                 return false;
             }
@@ -234,13 +234,13 @@ impl Writer {
         };
         self.stalls.fetch_add(u64::from(is_new), Ordering::Relaxed);
         self.progress.notify_all();
-        self.tell(&StoreEvent::Stalled(stall));
+        self.notify(&StoreEvent::Stalled(stall));
     }
 
     pub(super) fn resume(&self) {
         tracing::warn!("the store writes again; nothing that was acknowledged is missing");
         self.backlog.lock().stalled = None;
-        self.tell(&StoreEvent::Resumed);
+        self.notify(&StoreEvent::Resumed);
     }
 
     fn commit(&self, slot: &Slot, batches: &[Batch]) -> Result<(), fjall::Error> {
@@ -288,8 +288,8 @@ impl Writer {
         self.backlog.lock().bytes -= group.bytes;
         let synced = self.synced.fetch_add(group.batches.len() as u64, Ordering::AcqRel)
             + group.batches.len() as u64;
-        self.tell(&StoreEvent::Synced(Lsn(synced)));
-        self.backlog.lock().told = synced;
+        self.notify(&StoreEvent::Synced(Lsn(synced)));
+        self.backlog.lock().notified = synced;
         self.progress.notify_all();
     }
 
@@ -299,7 +299,7 @@ impl Writer {
             "the store stopped; nothing is acknowledged from it until it is reopened"
         );
         self.backlog.lock().failed = Some(why.into());
-        self.tell(&StoreEvent::Failed(why.into()));
+        self.notify(&StoreEvent::Failed(why.into()));
         self.leave(Some(why));
     }
 
@@ -311,7 +311,7 @@ impl Writer {
         self.progress.notify_all();
     }
 
-    fn tell(&self, event: &StoreEvent) {
+    fn notify(&self, event: &StoreEvent) {
         let listeners = self.listeners.lock().clone(); // a listener may add another
         for listener in listeners {
             if catch_unwind(AssertUnwindSafe(|| listener(event.clone()))).is_err() {

@@ -19,7 +19,7 @@ use crate::shard::{LogLevel, Shard};
 
 /// Links of bridges, of this node and of other brokers, that are checked for loops. Fewer: loops over further links are not
 /// detected; more: each pair of links to one broker may take two megabytes.
-pub const TWIN_LINKS_MAX: usize = 64;
+pub const LOOP_CHECKED_LINKS_MAX: usize = 64;
 
 #[derive(Debug, Default)]
 pub(crate) struct LoopDetection {
@@ -40,7 +40,7 @@ impl LoopDetection {
     fn has_second_link(&self, session: u32) -> bool {
         self.links
             .get(&session)
-            .is_some_and(|link| self.links.values().any(|other| link.is_twin(other)))
+            .is_some_and(|link| self.links.values().any(|other| link.is_reverse_of(other)))
     }
 
     /// Sessions of the bridges that are linked.
@@ -51,7 +51,7 @@ impl LoopDetection {
 }
 
 impl Link {
-    fn is_twin(&self, other: &Self) -> bool {
+    fn is_reverse_of(&self, other: &Self) -> bool {
         self.ip == other.ip && self.is_own != other.is_own
     }
 }
@@ -64,7 +64,7 @@ impl Shard {
         let is_own = slot.kind == Kind::Own;
         if slot.kind == Kind::Client
             || ip.is_unspecified()
-            || self.bridges.loops.links.len() >= TWIN_LINKS_MAX
+            || self.bridges.loops.links.len() >= LOOP_CHECKED_LINKS_MAX
         {
             return;
         }
@@ -108,9 +108,9 @@ impl Shard {
 
     /// Topic and payload of a message from a bridge, to remember once the message is accepted.
     pub(crate) fn note_of(&self, session: u32, publish: &Publish) -> Option<(ByteString, Bytes)> {
-        let has_twin =
+        let has_reverse_link =
             !self.bridges.loops.links.is_empty() && self.bridges.loops.has_second_link(session);
-        has_twin.then(|| (publish.topic.clone(), publish.payload.clone()))
+        has_reverse_link.then(|| (publish.topic.clone(), publish.payload.clone()))
     }
 
     /// Remembers a message from a bridge that was accepted.

@@ -113,9 +113,9 @@ impl Shard {
         let own = self.is_own(conn);
         // Bridges of mosquitto that use MQTT 5 are recognized by their wills only.
         let will = connect.will.as_ref().and_then(|will| bridge_of(&will.topic));
-        let says_so = connect.user.iter().any(|(key, _)| key == BRIDGE_PROPERTY)
+        let is_declared = connect.user.iter().any(|(key, _)| key == BRIDGE_PROPERTY)
             || will == Some(&*connect.client_id);
-        match (own, connect.bridge || says_so) {
+        match (own, connect.bridge || is_declared) {
             (true, _) => Kind::Own,
             (false, true) => Kind::Foreign,
             (false, false) => Kind::Client,

@@ -30,7 +30,7 @@ pub(crate) struct Authentication {
 #[derive(Debug)]
 enum Turn {
     /// No exchange is under way.
-    Nobody,
+    Idle,
     /// The node: a step runs on another thread.
     Ours,
     /// The client: it was sent an AUTH.
@@ -82,7 +82,7 @@ impl Shard {
                 }
                 self.events.push_back(Event::Step { conn, method, data: auth.data });
             }
-            (ReasonCode::ReAuthenticate, Turn::Nobody | Turn::Over(_), Phase::Open(session)) => {
+            (ReasonCode::ReAuthenticate, Turn::Idle | Turn::Over(_), Phase::Open(session)) => {
                 self.authenticate_again(conn, session, auth.data);
             }
             _ => self.fail_authentication(
@@ -94,7 +94,7 @@ impl Shard {
     }
 
     /// Handles another packet than the AUTH that is due: only DISCONNECT is allowed (MQTT-3.1.2-30).
-    pub(crate) fn unasked(&mut self, conn: ConnId, packet: &Packet) {
+    pub(crate) fn handle_unexpected(&mut self, conn: ConnId, packet: &Packet) {
         if matches!(packet, Packet::Disconnect(_)) {
             self.end(conn);
         } else {
@@ -125,7 +125,7 @@ impl Shard {
                         // The deadline may be later now, or gone.
                         self.connections.deadlines.cancel(conn.index);
                         self.touch(conn);
-                        self.turn(conn, Turn::Nobody);
+                        self.turn(conn, Turn::Idle);
                         self.send_auth(conn, ReasonCode::Success, data);
                     } else {
                         let text = "authenticated again as somebody else";
@@ -149,7 +149,7 @@ impl Shard {
         let Some(auth) = connection.extras.auth_mut() else { return };
         connection.decoder.set_packet_max(packet_max);
         connack.auth_method = Some(auth.method.clone());
-        if let Turn::Over(data) = std::mem::replace(&mut auth.turn, Turn::Nobody) {
+        if let Turn::Over(data) = std::mem::replace(&mut auth.turn, Turn::Idle) {
             connack.auth_data = data;
         }
     }

@@ -180,7 +180,7 @@ impl Shard {
             }
         }
         let stays = asks_s(&connect) > 0;
-        if is_new && self.has_no_place() {
+        if is_new && self.is_at_capacity() {
             // Before the session is taken from another node.
             return self.refuse_client(conn, who.client_id, ReasonCode::QuotaExceeded);
         }
@@ -226,7 +226,7 @@ impl Shard {
     }
 
     /// Whether there is no room for another session. Clients with a session may return, as they take messages away.
-    fn has_no_place(&self) -> bool {
+    fn is_at_capacity(&self) -> bool {
         self.budget.pressure() >= Pressure::Closed
             || self.sessions.len() >= self.config.sessions_max
     }
@@ -270,7 +270,7 @@ impl Shard {
             self.connections.retry_held_publishes();
         }
         self.watch_bridge(session);
-        self.tell_live(session, true);
+        self.announce_live(session, true);
         self.expect_after_connect(session);
         self.sessions.cancel_wake(session);
         self.set_expiry(session, expiry_s);

@@ -57,7 +57,7 @@ impl Shard {
         self.connections.generation = self.connections.generation.wrapping_add(1);
         let generation = self.connections.generation;
         let listener = self.connections.count_accepted(&origin.listener);
-        self.make_places();
+        self.reserve_slots();
         let index = self.connections.slots.insert(Connection {
             generation,
             remote: origin.remote.into(),
@@ -98,7 +98,7 @@ impl Shard {
         now: outpost_model::Now,
     ) -> Received {
         self.set_now(now);
-        self.weigh();
+        self.update_memory_use();
         let received = self.receive_packets(conn, input, packets_max);
         self.connections.totals.bytes_received += received.used as u64;
         let Some(connection) = self.connection_mut(conn) else { return received };
@@ -168,20 +168,20 @@ impl Shard {
     /// Counts a packet that is no PUBLISH, and pushes its client's deadline back.
     pub(crate) fn count_packet(&mut self, conn: ConnId) {
         self.connections.totals.packets_received += 1;
-        self.count_heard(conn);
+        self.note_activity(conn);
     }
 
     /// Counts PUBLISH packets with so many bytes of payload together, and pushes their client's deadline back.
     pub(crate) fn count_publish(&mut self, conn: ConnId, qos: QoS, count: u64, bytes: usize) {
         self.connections.totals.packets_received += count;
         self.connections.totals.messages.count_received(qos, count, bytes);
-        if let Some(connection) = self.count_heard(conn) {
+        if let Some(connection) = self.note_activity(conn) {
             connection.traffic.messages_mut().count_received(qos, count, bytes);
         }
     }
 
     /// Notes that a client has sent something, and pushes its deadline back.
-    fn count_heard(&mut self, conn: ConnId) -> Option<&mut Connection> {
+    fn note_activity(&mut self, conn: ConnId) -> Option<&mut Connection> {
         let now_ms = self.now.mono_ms;
         let connection = self.connections.slots.get_mut(conn.index as usize);
         let connection = connection.filter(|c| c.generation == conn.generation)?;
@@ -272,7 +272,7 @@ impl Shard {
             (Phase::Open(_) | Phase::Challenged, Packet::Auth(auth)) => {
                 self.handle_auth(conn, *auth);
             }
-            (Phase::Challenged, packet) => self.unasked(conn, &packet),
+            (Phase::Challenged, packet) => self.handle_unexpected(conn, &packet),
             (Phase::Open(session), packet) => {
                 if let Some(slot) = self.sessions.get(session) {
                     self.send_now(slot.cell, CellMsg::Packet(packet));

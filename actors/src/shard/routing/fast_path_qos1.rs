@@ -47,7 +47,7 @@ impl Shard {
         if is_ordinary || !takes_answer || connection.held_publishes() > 0 {
             return None;
         }
-        if !self.is_nobody_short() || !self.may_answer_at_once(from) {
+        if !self.has_room_everywhere() || !self.may_answer_at_once(from) {
             return None;
         }
         let (channel, recipients) = self.fast_path_channel(plain.topic)?;
@@ -108,7 +108,7 @@ impl Shard {
     }
 
     /// Whether disk, memory and queues have room, and no retained message waits to be sent.
-    fn is_nobody_short(&self) -> bool {
+    fn has_room_everywhere(&self) -> bool {
         let is_writing = self.journal.failed().is_none() && self.journal.stalled().is_none();
         let has_room =
             self.budget.pressure() < Pressure::Refuse && !self.sessions.is_node_queue_full();

@@ -128,8 +128,10 @@ impl Shard {
         properties: Option<&MessageProperties>,
         payload: &[u8],
     ) -> bool {
-        let says_text = || properties.is_some_and(|p| p.payload_is_utf8 == Some(true));
-        !self.config.payload_format_check || !says_text() || std::str::from_utf8(payload).is_ok()
+        let is_marked_utf8 = || properties.is_some_and(|p| p.payload_is_utf8 == Some(true));
+        !self.config.payload_format_check
+            || !is_marked_utf8()
+            || std::str::from_utf8(payload).is_ok()
     }
 
     /// Rejects a payload that is not UTF-8 as declared. QoS 0 has no acknowledgement, so the client gets a DISCONNECT.
@@ -206,9 +208,13 @@ impl Shard {
         if let Some(service) = service {
             self.request(service, &message, from, ack_to);
         } else {
-            let has_nobody = recipients.is_empty() && self.may_report_no_subscribers(ack_to);
-            let reason =
-                if has_nobody { ReasonCode::NoMatchingSubscribers } else { ReasonCode::Success };
+            let has_no_subscribers =
+                recipients.is_empty() && self.may_report_no_subscribers(ack_to);
+            let reason = if has_no_subscribers {
+                ReasonCode::NoMatchingSubscribers
+            } else {
+                ReasonCode::Success
+            };
             if ack_to != AckTo::None {
                 self.acks.push(ack_to, message.id, reason);
             }
@@ -248,7 +254,7 @@ impl Shard {
         let (topic, payload) = (message.topic.clone(), message.payload.clone());
         let from = from.and_then(|session| self.sessions.get(session));
         let client = from.map(SessionSlot::client_id).unwrap_or_default();
-        self.events.push_back(Event::Service { service, topic, payload, client, request_id });
+        self.events.push_back(Event::Request { service, topic, payload, client, request_id });
     }
 
     /// The reason why a message cannot be accepted now. QoS 0 is always accepted, and dropped by slow recipients.

@@ -1,8 +1,8 @@
 //! Services of the node that answer requests on topics of their own.
 //!
 //! ```text
-//!  PUBLISH $aws/things/…/update ──▶ shard ──Event::Service { id }──▶ service
-//!  PUBACK ◀── shard ◀──Shard::complete_request(id)── service
+//!  PUBLISH $aws/things/…/update ──▶ shard ──Event::Request { id }──▶ service
+//!  PUBACK ◀── shard ◀──Shard::ack_request(id)── service
 //! ```
 //! A service publishes its answers like any client. Subscribers receive requests too.
 

@@ -134,9 +134,9 @@ impl Shard {
         if self.sessions.has_full_queues() {
             self.connections.retry_held_publishes();
         } // a new member of a group may have room
-        self.tell_interest(&name, options.qos, durable, true);
+        self.announce_interest(&name, options.qos, durable, true);
         if self.sessions[session].conn.is_some() {
-            self.tell_live_filter(&name, true);
+            self.announce_live_filter(&name, true);
         }
     }
 
@@ -164,8 +164,8 @@ impl Shard {
             self.router.groups.change(share, filter.pattern(), &member);
         }
         self.router.receivers_changed();
-        self.tell_interest(name, options.qos, durable, true);
-        self.tell_interest(name, old_qos, durable, false);
+        self.announce_interest(name, options.qos, durable, true);
+        self.announce_interest(name, old_qos, durable, false);
     }
 
     pub(crate) fn unsubscribe(&mut self, session: u32, request: Unsubscribe) {
@@ -206,9 +206,9 @@ impl Shard {
         if self.sessions.has_full_queues() {
             self.connections.retry_held_publishes();
         } // publishers may have waited for this session's full queue
-        self.tell_interest(filter, qos, durable, false);
+        self.announce_interest(filter, qos, durable, false);
         if self.sessions[session].conn.is_some() {
-            self.tell_live_filter(filter, false);
+            self.announce_live_filter(filter, false);
         }
         if durable {
             let key = subscription_key(self.sessions[session].number, filter);
@@ -240,7 +240,7 @@ impl Shard {
     }
 
     /// Sends peers an added (`more`) or removed filter of this node.
-    pub(crate) fn tell_interest(
+    pub(crate) fn announce_interest(
         &mut self,
         filter: &str,
         qos: QoS,
@@ -249,28 +249,28 @@ impl Shard {
     ) {
         let durable = durable_session && qos > QoS::AtMostOnce;
         let change = self.peers.count_interest(filter, durable, more);
-        self.tell_peers(change);
+        self.announce(change);
     }
 
     /// Sends peers that a member of the session's share groups connected (`more`) or disconnected.
-    pub(crate) fn tell_live(&mut self, session: u32, more: bool) {
+    pub(crate) fn announce_live(&mut self, session: u32, more: bool) {
         if !self.peers.counts_interest() {
             return;
         }
         let filters = self.sessions[session].subscriptions.iter();
         let shared: Vec<_> =
             filters.filter(|(f, _)| f.starts_with("$share/")).map(|(f, _)| Arc::clone(f)).collect();
-        shared.iter().for_each(|filter| self.tell_live_filter(filter, more));
+        shared.iter().for_each(|filter| self.announce_live_filter(filter, more));
     }
 
-    fn tell_live_filter(&mut self, filter: &str, more: bool) {
+    fn announce_live_filter(&mut self, filter: &str, more: bool) {
         if filter.starts_with("$share/") {
             let change = self.peers.count_live(filter, more);
-            self.tell_peers(change);
+            self.announce(change);
         }
     }
 
-    fn tell_peers(&mut self, change: Option<PeerFrame>) {
+    fn announce(&mut self, change: Option<PeerFrame>) {
         let Some(frame) = change else { return };
         let peers: Vec<_> = self.peers.ids().collect();
         for peer in peers {
@@ -283,7 +283,7 @@ impl Shard {
         let pattern: Arc<str> = filter.pattern().into();
         self.router.table.insert(&pattern, Route::Local(number));
         self.router.receivers_changed();
-        self.tell_interest(&pattern, QoS::AtMostOnce, false, true);
+        self.announce_interest(&pattern, QoS::AtMostOnce, false, true);
         self.router.node_filters.push(pattern);
     }
 
@@ -296,7 +296,7 @@ impl Shard {
         let pattern = filters.remove(index);
         self.router.table.remove(&pattern, &Route::Local(number));
         self.router.receivers_changed();
-        self.tell_interest(&pattern, QoS::AtMostOnce, false, false);
+        self.announce_interest(&pattern, QoS::AtMostOnce, false, false);
     }
 }
 

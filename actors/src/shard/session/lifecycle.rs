@@ -75,8 +75,8 @@ impl Shard {
         let subscriptions: Vec<_> = self.sessions[session].subscriptions.iter().cloned().collect();
         for (filter, cell) in subscriptions {
             let Some((options, id)) = self.subscription_of(cell) else { continue };
-            self.tell_interest(&filter, options.qos, false, false);
-            self.tell_interest(&filter, options.qos, true, true);
+            self.announce_interest(&filter, options.qos, false, false);
+            self.announce_interest(&filter, options.qos, true, true);
             self.write_subscription(session, &filter, options, id);
         }
     }
@@ -137,7 +137,7 @@ impl Shard {
             return;
         }
         slot.conn = None;
-        self.tell_live(session, false);
+        self.announce_live(session, false);
         self.connections.count_disconnected();
         self.bridge_left(session);
         let slot = &mut self.sessions[session];

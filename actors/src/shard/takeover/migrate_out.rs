@@ -21,7 +21,7 @@ use crate::shard::{LogLevel, Shard};
 
 /// Sequence numbers left free for deliveries that a returning session got at other nodes. Each node uses a few of every 65,535
 /// numbers, so this is enough for about a million deliveries.
-const PLACES_ELSEWHERE: u64 = 1_000 * 65_535;
+const SEQS_RESERVED: u64 = 1_000 * 65_535;
 
 impl Shard {
     pub(crate) fn is_leaving(&self, session: u32) -> bool {
@@ -319,7 +319,7 @@ impl Shard {
         let slot = &mut self.sessions[session];
         let is_empty = comes_back && has_gone && slot.queued == 0;
         if is_empty {
-            slot.next_seq += PLACES_ELSEWHERE;
+            slot.next_seq += SEQS_RESERVED;
         }
         let back = is_empty.then(|| (slot.next_seq, BTreeSet::new()));
         slot.expires_ms = Deadline::at(self.now.mono_ms + u64::from(slot.expiry_s) * 1000);

@@ -115,8 +115,8 @@ impl Shard {
     /// Completes a CONNECT that waits for no node and not for the disk.
     pub(crate) fn admit_waiting(&mut self, client_id: &str) {
         let waiting = self.takeover.pending.waiting.get(client_id);
-        let is_all_told = waiting.is_some_and(|waiting| waiting.from.is_empty());
-        if is_all_told
+        let has_all_answers = waiting.is_some_and(|waiting| waiting.from.is_empty());
+        if has_all_answers
             && !self.session_of(client_id).is_some_and(|session| self.is_migrating(session))
         {
             self.complete_connect(client_id);

@@ -34,7 +34,7 @@ impl Relay<'_> {
             self.decline(&publish);
             (publish.qos, publish.packet_id, publish.dup) = (qos, None, false);
         }
-        if !self.parked.is_empty() || !self.has_place(&publish) {
+        if !self.parked.is_empty() || !self.has_room(&publish) {
             if self.parked.len() >= PARKED_MAX {
                 let why = format!("the broker sends more than {PARKED_MAX} messages at once");
                 return self.steps.push_back(Step::Broken(why));
@@ -44,7 +44,7 @@ impl Relay<'_> {
         self.take_in(publish);
     }
 
-    fn has_place(&self, publish: &Publish) -> bool {
+    fn has_room(&self, publish: &Publish) -> bool {
         let Some(id) = publish.packet_id else { return true };
         self.open.len() < self.open_max || self.open.contains_key(&id)
     }
@@ -61,7 +61,7 @@ impl Relay<'_> {
     pub(super) fn settled(&mut self, id: PacketId) {
         self.open.remove(&id);
         while let Some(publish) = self.parked.pop_front() {
-            if !self.has_place(&publish) {
+            if !self.has_room(&publish) {
                 return self.parked.push_front(publish);
             }
             self.take_in(publish);

@@ -33,10 +33,10 @@ use crate::health::problems::{Problem, Problems};
 use crate::http::node::admin::AdminAccess;
 use crate::http::{
     AdminError, AdminRequest, Backend, BoxFuture, Health, LedgerPage, PublishError, PublishRequest,
-    ShadowReply, ShadowRequest, ShadowsDown,
+    ShadowRequest, ShadowResponse, ShadowsDown,
 };
 use crate::listen::listeners::Listeners;
-use crate::shadow::{ShadowCommand, ShadowHandle, Unheard};
+use crate::shadow::{QuarantinedPeer, ShadowCommand, ShadowHandle};
 use crate::system::clock::CertificateClock;
 
 /// Cells in a list of actors, those with problems first. Lower: healthy cells are missing from the list; higher: one
@@ -105,12 +105,12 @@ impl Backend for NodeBackend {
             self.add_backlogs(&mut status).await;
             status["problems"] = json!(self.all_problems());
             let stats = self.data_thread.ask(Command::Stats).await.unwrap_or_default();
-            tell_rules(&mut status, &stats.rules_epochs);
-            for unheard in self.unheard().await {
-                let id = unheard.peer.to_string();
+            mark_same_rules(&mut status, &stats.rules_epochs);
+            for quarantined in self.quarantined().await {
+                let id = quarantined.peer.to_string();
                 let mut members = status["members"].as_array_mut()?.iter_mut();
                 if let Some(member) = members.find(|member| member["id"] == *id) {
-                    let Unheard { reason, left_s, .. } = unheard;
+                    let QuarantinedPeer { reason, left_s, .. } = quarantined;
                     member["shadows_quarantined"] = json!({ "reason": reason, "left_s": left_s });
                 }
             }
@@ -121,15 +121,17 @@ impl Backend for NodeBackend {
         })
     }
 
-    fn shadow(&self, request: ShadowRequest) -> BoxFuture<'_, ShadowReply> {
+    fn shadow(&self, request: ShadowRequest) -> BoxFuture<'_, ShadowResponse> {
         Box::pin(async move {
             let ShadowRequest { key, kind, payload } = request;
-            let answer =
-                self.shadows.ask(|reply| ShadowCommand::Ask { key, kind, payload, reply }).await;
+            let answer = self
+                .shadows
+                .ask(|reply| ShadowCommand::HttpRequest { key, kind, payload, reply })
+                .await;
             let (status, body) = answer.unwrap_or_else(|| {
                 (503, b"{\"code\":503,\"message\":\"the shadow service is restarting\"}".to_vec())
             });
-            ShadowReply { status, body: body.into() }
+            ShadowResponse { status, body: body.into() }
         })
     }
 
@@ -267,13 +269,13 @@ impl NodeBackend {
         self.problems.all()
     }
 
-    async fn unheard(&self) -> Vec<Unheard> {
+    async fn quarantined(&self) -> Vec<QuarantinedPeer> {
         self.shadows.ask(ShadowCommand::Quarantined).await.unwrap_or_default()
     }
 }
 
 /// Marks the peers with the same access rules as this node.
-fn tell_rules(status: &mut serde_json::Value, epochs: &[(NodeId, u64)]) {
+fn mark_same_rules(status: &mut serde_json::Value, epochs: &[(NodeId, u64)]) {
     let epochs: BTreeMap<String, u64> =
         epochs.iter().map(|(node, epoch)| (node.to_string(), *epoch)).collect();
     let of = |id: &serde_json::Value| epochs.get(id.as_str()?).copied();

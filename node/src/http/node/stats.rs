@@ -12,7 +12,7 @@ impl NodeBackend {
     pub(super) async fn figures(&self) -> Value {
         let shard = self.data_thread.ask(Command::Stats).await.unwrap_or_default();
         let hub = self.shadows.ask(ShadowCommand::Stats).await.unwrap_or_default();
-        let unheard = self.unheard().await.len();
+        let quarantined = self.quarantined().await.len();
         let mut tree = Tree(self.figures_of_parts());
         shard.observe(&mut tree);
         hub.observe(&mut tree);
@@ -23,7 +23,7 @@ impl NodeBackend {
         for feature in &*self.features {
             feature.observe(&mut tree).await;
         }
-        tree.record("shadows.peers_quarantined", unheard.into());
+        tree.record("shadows.peers_quarantined", quarantined.into());
         tree.0
     }
 

@@ -166,7 +166,7 @@ pub(super) async fn list(
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct PastQuery {
+pub(super) struct HistoryQuery {
     thing: String,
     name: Option<String>,
     /// For `why`: `desired` or `reported` and the keys below it, separated by dots.
@@ -182,7 +182,7 @@ fn past_page_default() -> usize {
 /// `GET /api/v1/shadow/history?thing=&name=&limit=`.
 pub(super) async fn history(
     backend: Data<Shared>,
-    query: Query<PastQuery>,
+    query: Query<HistoryQuery>,
 ) -> Result<HttpResponse, ApiError> {
     let (key, path, limit) = checked_past(query)?;
     if path.is_some() {
@@ -195,7 +195,7 @@ pub(super) async fn history(
 /// `GET /api/v1/shadow/why?thing=&name=&path=&limit=`.
 pub(super) async fn why(
     backend: Data<Shared>,
-    query: Query<PastQuery>,
+    query: Query<HistoryQuery>,
 ) -> Result<HttpResponse, ApiError> {
     let (key, path, limit) = checked_past(query)?;
     let path = path.unwrap_or_default();
@@ -206,8 +206,10 @@ pub(super) async fn why(
 }
 
 /// The shadow, the path and the page size of a query.
-fn checked_past(query: Query<PastQuery>) -> Result<(ShadowKey, Option<String>, usize), ApiError> {
-    let PastQuery { thing, name, path, limit } = query.into_inner();
+fn checked_past(
+    query: Query<HistoryQuery>,
+) -> Result<(ShadowKey, Option<String>, usize), ApiError> {
+    let HistoryQuery { thing, name, path, limit } = query.into_inner();
     if !(1..=HISTORY_PAGE_MAX).contains(&limit) {
         return Err(ApiError::bad_request(format!(
             "limit is 1 to {HISTORY_PAGE_MAX}, not {limit}"

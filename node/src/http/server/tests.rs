@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 use super::*;
 use crate::http::LedgerPage;
 use crate::http::{
-    AdminError, AdminRequest, BoxFuture, Health, PublishError, PublishRequest, ShadowReply,
-    ShadowRequest, ShadowsDown,
+    AdminError, AdminRequest, BoxFuture, Health, PublishError, PublishRequest, ShadowRequest,
+    ShadowResponse, ShadowsDown,
 };
 
 /// Stores each shadow's last document, and records publishes.
@@ -56,7 +56,7 @@ impl Backend for SmallNode {
         Box::pin(async { None })
     }
 
-    fn shadow(&self, request: ShadowRequest) -> BoxFuture<'_, ShadowReply> {
+    fn shadow(&self, request: ShadowRequest) -> BoxFuture<'_, ShadowResponse> {
         Box::pin(async move {
             let ShadowRequest { key, kind, payload } = request;
             let mut shadows = self.shadows.lock().expect("no test panics in here");
@@ -66,8 +66,8 @@ impl Backend for SmallNode {
                 RequestKind::Delete => shadows.remove(&key),
             };
             match found {
-                Some(body) => ShadowReply { status: 200, body },
-                None => ShadowReply {
+                Some(body) => ShadowResponse { status: 200, body },
+                None => ShadowResponse {
                     status: 404,
                     body: Bytes::from_static(b"{\"code\":404,\"message\":\"No shadow exists\"}"),
                 },
