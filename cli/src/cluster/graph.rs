@@ -145,6 +145,7 @@ old: GETS NO MESSAGES: a node of an earlier release needs a direct link
     #[test]
     fn dot_has_each_link_once() {
         let expected = r#", color=red]
+  "spare" [label="spare"]
   "a" -- "cloud"
   "a" -- "spare"
   "b" -- "cloud"
