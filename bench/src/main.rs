@@ -58,7 +58,6 @@ enum Mode {
     },
 }
 
-/// Who sends to whom.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Shape {
     /// Each publisher has its own subscriber.
@@ -96,7 +95,7 @@ struct Flow {
     /// Stop after so many deliveries, whatever the time.
     #[arg(long, default_value_t = u64::MAX)]
     count: u64,
-    /// Say "ready" when warm, and go on when a line comes: for whoever counts from then on.
+    /// Print "ready" when warm and wait for a line, so that a profiler can start then.
     #[arg(long)]
     mark: bool,
 }
