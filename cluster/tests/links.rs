@@ -244,3 +244,40 @@ async fn nodes_that_start_at_once_end_with_one_link_each() {
     until("no link is replaced any more", is_stable).await;
     println!("links opened per node (3 without a double dial): {opened:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stuck_site_costs_only_the_circuit_to_it() {
+    let plant = Plant::new("plant");
+    let mut config = plant.config("cloud", &[]);
+    config.limits.relay_queue_bytes_max = 1 << 20;
+    let (cloud, _) = start(config).await;
+    let (_unanswered, nowhere) = Relay::bind().await;
+    let site = |name| {
+        let mut config = plant.config(name, &[cloud.local_addr()]);
+        config.advertise = Some(nowhere);
+        start(config)
+    };
+    let ((_a, origin), (_b, stuck), (_c, healthy)) =
+        (site("origin").await, site("stuck").await, site("healthy").await);
+    stuck.stuck.store(true, Ordering::SeqCst);
+    until("circuits are open", || origin.linked("stuck") && origin.linked("healthy")).await;
+
+    let (flooded, mut seq) = (origin.link("stuck").expect("open"), 0);
+    until("the relay's queue is full", || {
+        seq += 1;
+        // Random bytes, which neither a reference nor compression shortens.
+        let mut payload = vec![0; 200_000];
+        aws_lc_rs::rand::fill(&mut payload).expect("random bytes");
+        let mut frame = event(seq, 0);
+        if let PeerFrame::Event { message, .. } = &mut frame {
+            Arc::make_mut(message).payload = payload.into();
+        }
+        flooded.try_send(frame) == Err(LinkFull::Closed)
+    })
+    .await;
+    assert_eq!(cloud.relay_status().relay_overflows_total, 1);
+    origin.link("healthy").expect("open").try_send(event(1, 10)).expect("room");
+    until("the other site is served", || healthy.frames_of("origin").contains(&event(1, 10))).await;
+    assert_eq!([origin.history("healthy"), origin.history("cloud")], [["up"], ["up"]]);
+    until("the circuit opens again", || origin.history("stuck") == ["up", "down", "up"]).await;
+}

@@ -64,7 +64,7 @@ fn what_a_restored_or_copied_disk_acknowledges_arrives() {
 fn stars_chains_and_rings_keep_the_promises_of_direct_links() {
     let options = Options { relay: true, ..Options::default() };
     assert_eq!(failures(0..50, options), "");
-    assert_eq!(failures(0..25, Options { roam: true, ..options }), "");
+    assert_eq!(failures((0..25).chain([122]), Options { roam: true, ..options }), "");
     assert_eq!(failures(0..25, Options { restore: true, ..options }), "");
 }
 

@@ -22,6 +22,7 @@ mod queues;
 mod quotas;
 mod random;
 mod redirect;
+mod relayed_peers;
 mod restored_store;
 mod retained;
 mod retained_peers;

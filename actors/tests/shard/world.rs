@@ -420,10 +420,14 @@ impl World {
     }
 
     pub fn link(&mut self, a: usize, b: usize) {
+        self.reach(a, b, false);
+    }
+
+    pub fn reach(&mut self, a: usize, b: usize, relayed: bool) {
         self.link_up = true;
         self.links.up.insert((a.min(b), a.max(b)));
         for (node, peer) in [(a, b), (b, a)] {
-            self.nodes[node].shard.peer_up(node_id(peer), self.now);
+            self.nodes[node].shard.peer_reached(node_id(peer), relayed, self.now);
         }
         self.pump();
     }

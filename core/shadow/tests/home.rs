@@ -266,3 +266,16 @@ fn a_peer_whose_frame_was_refused_is_not_listened_to_for_a_while() {
     net.assert_equal("heard again");
     assert_eq!(net.state(1, &lamp()).0["reported"]["on"], true);
 }
+
+#[test]
+fn a_cloud_node_passes_shadows_to_more_sites_than_there_are_slots() {
+    let mut net = Net::new(100, &Limits::default());
+    for site in 1..100 {
+        net.connect(0, site);
+        net.settle();
+    }
+    net.update(99, &lamp(), &json!({"state": {"reported": {"on": true}}}));
+    net.settle();
+    assert!((0..100).all(|node| net.document(node, &lamp()).is_some()));
+    net.assert_equal("a star of 100");
+}

@@ -319,10 +319,8 @@ impl Shard {
     pub(crate) fn pump_state(&mut self, id: NodeId) {
         let peer = self.peers.all.get_mut(&id);
         let Some(peer) = peer.filter(|peer| peer.shares_state() && !peer.is_apart) else { return };
-        let (ends, reached) = ((self.config.node, id), &self.peers.reached);
-        while let Some((feed_seq, key, entry)) =
-            peer.state.next(ends, reached, &self.cluster_state.map)
-        {
+        let ends = (self.config.node, id);
+        while let Some((feed_seq, key, entry)) = peer.state.next(ends, &self.cluster_state.map) {
             let (stamp, node, value) = (entry.stamp.hlc, entry.stamp.node, entry.value.clone());
             let entry = StateEntry { key: key.to_string(), stamp, node, value };
             let frame = PeerFrame::State { feed_seq, entry };

@@ -1,10 +1,9 @@
 //! Changes on their way between this node and one peer, of retained messages or of cluster state. Each side sends the changes of
 //! its own copy in order; the other side confirms the changes that are on its disk.
 //!
-//! Links pass on the changes of all nodes. A circuit carries only the sender's own writes, and removals that their writer may
-//! be unable to deliver. Otherwise each site would repeat each change to every other site.
-
-use std::collections::BTreeSet;
+//! Links pass on the changes of all nodes. A circuit carries only the sender's own values; otherwise each site would repeat each
+//! value to every other site. Removals go to all peers, because only a peer's confirmation shows that none of its older values
+//! is still on the way.
 
 use outpost_model::{Hlc, LwwEntry, LwwMap, LwwPeer, NodeId};
 
@@ -20,16 +19,15 @@ pub(crate) struct Feed {
     /// Own changes up to this sequence number are on disk and may be sent.
     durable_seq: u64,
     pub(super) window: SendWindow,
-    /// On a circuit: the last own change before it opened.
-    circuit_from: Option<u64>,
+    relayed: bool,
     /// The peer's changes after this one came over circuits, with gaps. The next link continues here.
     pub(super) gaps_after: Option<u64>,
 }
 
 impl Feed {
-    /// A link or a circuit to the peer begins. `last_seq`: the last own change.
-    pub(super) fn begin_link(&mut self, relayed: bool, last_seq: u64) {
-        self.circuit_from = relayed.then_some(last_seq);
+    /// A link or a circuit to the peer begins.
+    pub(super) fn begin_link(&mut self, relayed: bool) {
+        self.relayed = relayed;
         if let Some(whole) = self.gaps_after.take_if(|_| !relayed) {
             self.progress.seen = self.progress.seen.min(whole);
         }
@@ -39,7 +37,7 @@ impl Feed {
 
     /// The peer sent a change, which is in this node's copy now. True when later changes may be confirmed too.
     pub(crate) fn record_seen<V>(&mut self, peer: NodeId, seq: u64, entry: &LwwEntry<V>) -> bool {
-        if self.circuit_from.is_some() {
+        if self.relayed {
             self.gaps_after = Some(self.progress.seen.min(self.gaps_after.unwrap_or(u64::MAX)));
         }
         self.progress.record_seen(peer, seq, entry)
@@ -75,19 +73,14 @@ impl Feed {
     pub(crate) fn next<'a, K: Ord + Clone, V: Ord + Clone>(
         &mut self,
         (me, peer): (NodeId, NodeId),
-        reached: &BTreeSet<NodeId>,
         map: &'a LwwMap<K, V>,
     ) -> Option<(u64, &'a K, &'a LwwEntry<V>)> {
         if !self.window.has_room() {
             return None;
         }
-        let Some(from) = self.circuit_from else {
-            return self.progress.next(peer, map, self.durable_seq);
-        };
-        self.progress.next_where(peer, map, self.durable_seq, |seq, entry| {
-            let writer = entry.stamp.node;
-            writer == me || (entry.value.is_none() && (seq <= from || !reached.contains(&writer)))
-        })
+        let is_needed =
+            |entry: &LwwEntry<V>| !self.relayed || entry.stamp.node == me || entry.value.is_none();
+        self.progress.next_where(peer, map, self.durable_seq, is_needed)
     }
 
     /// A change was sent.

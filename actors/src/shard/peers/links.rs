@@ -105,9 +105,8 @@ impl Shard {
         (peer.told_interest, peer.is_apart, peer.ages_ahead_ms) = (false, false, None);
         peer.link = link;
         peer.relayed_until_ms = if relayed { u64::MAX } else { 0 };
-        self.peers.reached.insert(id);
-        peer.retained.begin_link(relayed, self.retained.last_seq());
-        peer.state.begin_link(relayed, self.cluster_state.last_seq());
+        peer.retained.begin_link(relayed);
+        peer.state.begin_link(relayed);
         peer.knows_state = false;
         peer.barriers.begin();
         (peer.sent, peer.sent_bytes) = (0, 0);
@@ -170,7 +169,6 @@ impl Shard {
         if let Some(peer) = self.peers.all.get_mut(&id) {
             (peer.up, peer.greeted) = (false, false);
             peer.relayed_until_ms = peer.relayed_until_ms.min(self.now.mono_ms + REROUTE_MS_MAX);
-            self.peers.reached.remove(&id);
             peer.stalled.clear();
             self.router.receivers_changed();
         }

@@ -14,13 +14,12 @@ pub(crate) mod peer;
 pub(crate) mod peer_clocks;
 pub(crate) mod send_window;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use outpost_membership::interest::LocalInterest;
 use outpost_model::{Hlc, NodeId};
 
 use crate::record::PeerRecord;
-use crate::shard::peers::feed::Feed;
 use crate::shard::peers::identity::Identity;
 use crate::shard::peers::peer::Peer;
 
@@ -28,8 +27,6 @@ use crate::shard::peers::peer::Peer;
 #[derive(Default)]
 pub(crate) struct Peers {
     all: BTreeMap<NodeId, Peer>,
-    /// Peers whose link or circuit is up.
-    reached: BTreeSet<NodeId>,
     /// Peers that an operator has removed.
     gone: BTreeMap<NodeId, PeerRecord>,
     names: BTreeMap<NodeId, String>,
@@ -65,12 +62,6 @@ impl Peers {
 
     pub(crate) fn get_mut(&mut self, id: NodeId) -> Option<&mut Peer> {
         self.all.get_mut(&id)
-    }
-
-    /// The feed of a peer that takes retained messages now, and all peers that are up.
-    pub(crate) fn retained_feed(&mut self, id: NodeId) -> Option<(&mut Feed, &BTreeSet<NodeId>)> {
-        let peer = self.all.get_mut(&id).filter(|peer| peer.takes_retained())?;
-        Some((&mut peer.retained, &self.reached))
     }
 
     /// All peers, in order of their ids.
@@ -113,7 +104,6 @@ impl Peers {
         assert_eq!(self.full as usize, full, "peers whose outbox is full");
         for (id, peer) in &self.all {
             peer.check(*id);
-            assert_eq!(peer.up, self.reached.contains(id), "peer {id} is up");
             assert!(!(peer.greeted && self.gone.contains_key(id)), "peer {id} is linked and gone");
         }
     }

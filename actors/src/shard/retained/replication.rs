@@ -148,9 +148,12 @@ impl Shard {
 
     /// Sends changes that the peer lacks, as far as they are durable and the window has room.
     pub(crate) fn pump_retained(&mut self, id: NodeId) {
-        let Some((feed, reached)) = self.peers.retained_feed(id) else { return };
+        let Some(peer) = self.peers.get_mut(id).filter(|peer| peer.takes_retained()) else {
+            return;
+        };
+        let feed = peer.retained_mut();
         let ends = (self.config.node, id);
-        while let Some((feed_seq, topic, entry)) = feed.next(ends, reached, &self.retained.map) {
+        while let Some((feed_seq, topic, entry)) = feed.next(ends, &self.retained.map) {
             let bytes = entry.value.as_ref().map_or(topic.len(), |kept| kept.0.cost_bytes());
             feed.sent(feed_seq, bytes, self.now.mono_ms);
             let entry = to_wire(topic, entry);

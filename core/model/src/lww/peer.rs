@@ -60,7 +60,7 @@ impl LwwPeer {
         map: &'a LwwMap<K, V>,
         upto: u64,
     ) -> Option<(u64, &'a K, &'a LwwEntry<V>)> {
-        self.next_where(peer, map, upto, |_, _| true)
+        self.next_where(peer, map, upto, |_| true)
     }
 
     /// Like [`LwwPeer::next`]; changes that fail the test count as sent.
@@ -69,7 +69,7 @@ impl LwwPeer {
         peer: NodeId,
         map: &'a LwwMap<K, V>,
         upto: u64,
-        is_needed: impl Fn(u64, &LwwEntry<V>) -> bool,
+        is_needed: impl Fn(&LwwEntry<V>) -> bool,
     ) -> Option<(u64, &'a K, &'a LwwEntry<V>)> {
         while let Some((seq, key, entry)) = map.next_change(self.sent) {
             if seq > upto {
@@ -78,7 +78,7 @@ impl LwwPeer {
             self.sent = seq;
             // A removal may be discovered by a node other than the writer, see `was_removed`.
             let may_lack = entry.stamp.node != peer || self.tells_own || entry.value.is_none();
-            if may_lack && is_needed(seq, entry) {
+            if may_lack && is_needed(entry) {
                 self.told = seq;
                 return Some((seq, key, entry));
             }
