@@ -119,6 +119,7 @@ impl Site {
     ) -> Member {
         let front = Front::bind().await;
         let mut config = self.config(name, seeds);
+        config.cluster.as_mut().expect("just set").keep_alive_s = Some(1); // stories wait for cuts of idle links
         change(&mut config);
         config.cluster.as_mut().expect("just set").advertise = Some(front.addr());
         let mut member = start(config).await;

@@ -119,7 +119,7 @@ pub(super) fn cluster_section(cluster: &str, name: &str, folder: &std::path::Pat
     let path = |file: &str| format!("{:?}", folder.join(file).display().to_string());
     format!(
         "# for the configuration of {name}:\n[node]\nname = {name:?}\n\n[cluster]\nname = {cluster:?}\nbind = \"0.0.0.0:17447\"\n\
-         # advertise = \"ADDRESS:17447\"  # address for other nodes\nseeds = []             # host:port of nodes to ask first\n\
+         # advertise = \"ADDRESS:17447\"  # only on nodes that others dial\nseeds = []             # host:port of nodes to ask first\n\
          ca = {}\ncert = {}\nkey = {}\n",
         path(CA_FILE),
         path(NODE_FILE),

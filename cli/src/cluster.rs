@@ -3,6 +3,7 @@
 mod evict;
 mod graph;
 pub(crate) mod path;
+mod usage;
 
 use std::fmt::Write;
 
@@ -170,7 +171,7 @@ fn table(status: &Value, paint: Paint) -> String {
             let _ = writeln!(out, "  {}", paint.bad(&said));
         }
     }
-    out
+    out + &usage::table(members)
 }
 
 #[cfg(test)]

@@ -55,6 +55,9 @@ struct Join {
     /// The CA's fingerprint, as printed by `outpost ca init`; left out: you are asked to confirm it
     #[arg(long, value_name = "SHA256:…")]
     fingerprint: Option<String>,
+    /// TCP port of that node, tried when UDP gets no answer; left out: 443
+    #[arg(long, value_name = "PORT")]
+    tls_port: Option<u16>,
 }
 
 impl Node {
@@ -79,6 +82,7 @@ impl Join {
     fn run(self) -> Result<(), Failure> {
         let request = JoinRequest {
             at: self.at.clone(),
+            tls_port: self.tls_port,
             token: self.token,
             name: self.name,
             folder: self.dir.clone(),

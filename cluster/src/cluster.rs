@@ -2,21 +2,23 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use outpost_flow::liveness::KEEP_ALIVE_MS_MAX;
 use outpost_membership::Member;
 use outpost_model::NodeId;
 use outpost_security::identity;
 use quinn::congestion::BbrConfig;
-use quinn::{ConnectionError, Endpoint, EndpointConfig, Incoming, TransportConfig, VarInt};
+use quinn::{ConnectionError, Endpoint, Incoming, MtuDiscoveryConfig, TransportConfig, VarInt};
+use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::ca;
-use crate::config::{ClusterConfig, LinkLimits};
+use crate::config::ClusterConfig;
 use crate::credentials::CurrentCredentials;
 use crate::dial;
 use crate::duplicate_identity::DuplicateIdentities;
@@ -28,9 +30,12 @@ use crate::membership::{self, GOSSIP_QUEUE_MAX, Gossip, Members};
 use crate::mesh::{self, MeshDriver};
 use crate::peer_up::PeerLocks;
 use crate::sink::{CLOSED_NOT_A_NODE, CLOSED_SHUTDOWN, PeerSink};
+use crate::stale_links;
 use crate::stats::{ClusterCounters, ClusterStatus, LANES, RelayStatus, bump};
 use crate::status::status;
 use crate::tls::{self, NodeTls, TlsError};
+use crate::tunnel::{self, Tunnels};
+use crate::udp::{self, UdpPort};
 
 /// Handshakes at once. Above this, clients must prove their address first; above twice this they are refused. Lower:
 /// many nodes that start together wait for each other; higher: a flood of first packets costs more memory.
@@ -44,6 +49,8 @@ const REASON_CHARS_MAX: usize = 300;
 const REFUSAL_SILENCE: Duration = Duration::from_mins(1);
 /// Time for the leave message before the links close.
 const GOODBYE: Duration = Duration::from_millis(50);
+/// Interval of searches for a larger packet size. Each costs some ten kilobytes on a path with a small MTU.
+const MTU_SEARCH_INTERVAL: Duration = Duration::from_hours(24);
 /// Pause before a task that panicked is started again.
 const RESTART_PAUSE: Duration = Duration::from_millis(200);
 
@@ -65,6 +72,9 @@ pub enum StartError {
         #[source]
         cause: std::io::Error,
     },
+    /// The TCP port could not be opened.
+    #[error("cannot listen at TCP {0} (cluster.tls_bind): {1}")]
+    BindTls(SocketAddr, #[source] std::io::Error),
     /// The CA could not be read; only on the node that accepts new ones.
     #[error(transparent)]
     Ca(#[from] ca::CaError),
@@ -74,6 +84,7 @@ pub enum StartError {
 pub struct Cluster {
     pub(crate) context: Arc<Context>,
     tasks: Vec<JoinHandle<()>>,
+    tls_addr: Option<SocketAddr>,
 }
 
 /// A seed's address, if its name was resolved, and the reason for the missing link.
@@ -83,6 +94,10 @@ pub(crate) type SeedFailure = (Option<SocketAddr>, String);
 pub(crate) struct Context {
     pub(crate) config: ClusterConfig,
     pub(crate) id: NodeId,
+    pub(crate) started: Instant,
+    pub(crate) udp: Arc<UdpPort>,
+    pub(crate) tunnels: Tunnels,
+    pub(crate) targets: dial::Targets,
     pub(crate) bound: SocketAddr,
     pub(crate) advertised: SocketAddr,
     pub(crate) endpoint: Endpoint,
@@ -119,13 +134,21 @@ impl Cluster {
             return Err(StartError::BadName(config.name, "node"));
         }
         let credentials = CurrentCredentials::load(&config)?;
-        let endpoint = open_endpoint(&config, &credentials.now().tls)?;
-        let bound =
-            endpoint.local_addr().map_err(|cause| StartError::Bind { addr: config.bind, cause })?;
-        let advertised = advertised(&config, bound).await;
+        let listener = listen_tcp(&config).await?;
+        let (current, failed) =
+            (credentials.now(), |cause| StartError::Bind { addr: config.bind, cause });
+        let server = server_config(&config, &current.tls);
+        let (endpoint, udp) =
+            udp::open(config.bind, server, current.tls.reset_key.clone()).map_err(failed)?;
+        let bound = endpoint.local_addr().map_err(failed)?;
+        let advertised = config.advertise.unwrap_or(bound);
         let (gossip, inbox) = mpsc::channel(GOSSIP_QUEUE_MAX);
         let context = Arc::new(Context {
             id: NodeId::from_name(&config.name),
+            started: Instant::now(),
+            udp,
+            tunnels: Tunnels::default(),
+            targets: dial::Targets::default(),
             bound,
             advertised,
             endpoint,
@@ -148,8 +171,15 @@ impl Cluster {
             config,
         });
         tracing::info!(node = %context.config.name, %bound, advertised = %context.advertised, "cluster port is open");
-        let tasks = spawn_tasks(&context, inbox, incarnation);
-        Ok(Self { context, tasks })
+        let tls_addr = listener.as_ref().and_then(|listener| listener.local_addr().ok());
+        let mut tasks = spawn_tasks(&context, inbox, incarnation);
+        tasks.extend(spawn_transport_tasks(&context, listener));
+        Ok(Self { context, tasks, tls_addr })
+    }
+
+    /// The local address of the TCP port, if one is configured.
+    pub fn tls_addr(&self) -> Option<SocketAddr> {
+        self.tls_addr
     }
 
     /// The local address of the port.
@@ -280,6 +310,7 @@ impl Context {
 
     fn stop(&self, tasks: &[JoinHandle<()>]) {
         self.endpoint.close(CLOSED_SHUTDOWN, b"the node stops");
+        self.tunnels.close_all();
         tasks.iter().for_each(JoinHandle::abort);
         self.dialling
             .lock()
@@ -290,7 +321,7 @@ impl Context {
 }
 
 /// The readable part of a TLS error: without the library's prefix when this side refused.
-fn reason(error: &impl std::fmt::Display) -> String {
+pub(crate) fn reason(error: &impl std::fmt::Display) -> String {
     // Part of it may be the peer's text.
     let error: String =
         error.to_string().chars().filter(|c| !c.is_control()).take(REASON_CHARS_MAX).collect();
@@ -350,6 +381,33 @@ fn spawn_tasks(
     tasks
 }
 
+fn spawn_transport_tasks(
+    context: &Arc<Context>,
+    listener: Option<TcpListener>,
+) -> Vec<JoinHandle<()>> {
+    let probes = supervise("probes", context, stale_links::check_on_probes);
+    let addresses = context.config.addresses_file.clone().map(|file| {
+        supervise("addresses", context, move |context| {
+            stale_links::announce_start(context, file.clone())
+        })
+    });
+    let tunnels = listener.map(Arc::new).map(|listener| {
+        supervise("tunnels", context, move |context| {
+            tunnel::listener::run(context, Arc::clone(&listener))
+        })
+    });
+    [Some(probes), addresses, tunnels].into_iter().flatten().collect()
+}
+
+fn supervise<T: Future<Output = ()> + Send + 'static>(
+    name: &'static str,
+    context: &Arc<Context>,
+    begin: impl Fn(Arc<Context>) -> T + Send + 'static,
+) -> JoinHandle<()> {
+    let context = Arc::clone(context);
+    tokio::spawn(keep_running(name, move || begin(Arc::clone(&context))))
+}
+
 async fn accept(context: Arc<Context>) {
     let places = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     while let Some(incoming) = context.endpoint.accept().await {
@@ -372,7 +430,7 @@ async fn accept(context: Arc<Context>) {
     }
 }
 
-async fn handshake(context: &Context, incoming: Incoming) -> Option<quinn::Connection> {
+pub(crate) async fn handshake(context: &Context, incoming: Incoming) -> Option<quinn::Connection> {
     let addr = incoming.remote_address();
     let connecting = incoming.accept().ok()?;
     match timeout(HANDSHAKE_TIME_MAX, connecting).await.ok()? {
@@ -384,7 +442,7 @@ async fn handshake(context: &Context, incoming: Incoming) -> Option<quinn::Conne
     }
 }
 
-async fn serve(context: Arc<Context>, connection: quinn::Connection) {
+pub(crate) async fn serve(context: Arc<Context>, connection: quinn::Connection) {
     let protocol = tls::protocol(&connection);
     let join_server = context.credentials.now().join_server.clone();
     match (protocol.as_deref(), &join_server) {
@@ -406,59 +464,27 @@ async fn serve(context: Arc<Context>, connection: quinn::Connection) {
     }
 }
 
-fn open_endpoint(config: &ClusterConfig, tls: &NodeTls) -> Result<Endpoint, StartError> {
-    let failed = |cause| StartError::Bind { addr: config.bind, cause };
-    let socket = std::net::UdpSocket::bind(config.bind).map_err(failed)?;
-    let server = server_config(config, tls);
-    let endpoint = EndpointConfig::new(Arc::new(tls.reset_key.clone()));
-    Endpoint::new(endpoint, Some(server), socket, Arc::new(quinn::TokioRuntime)).map_err(failed)
+async fn listen_tcp(config: &ClusterConfig) -> Result<Option<TcpListener>, StartError> {
+    let Some(addr) = config.tls_bind else { return Ok(None) };
+    TcpListener::bind(addr).await.map(Some).map_err(|cause| StartError::BindTls(addr, cause))
 }
 
-fn server_config(config: &ClusterConfig, tls: &NodeTls) -> quinn::ServerConfig {
+pub(crate) fn server_config(config: &ClusterConfig, tls: &NodeTls) -> quinn::ServerConfig {
     let mut server = quinn::ServerConfig::with_crypto(tls.server.clone());
-    server.transport_config(Arc::new(transport(&config.limits, config.lossy_links)));
+    server.transport_config(Arc::new(transport(config.lossy_links)));
     server.max_incoming(HANDSHAKES_MAX * 2);
     server
 }
 
-/// The configured address, else the local address of the port. If that is "all addresses", the address from which
-/// packets to the first seed would leave; nothing is sent to find out.
-async fn advertised(config: &ClusterConfig, bound: SocketAddr) -> SocketAddr {
-    if let Some(addr) = config.advertise {
-        return addr;
-    }
-    if !bound.ip().is_unspecified() {
-        return bound;
-    }
-    let mut towards: Vec<SocketAddr> = vec![ANYWHERE];
-    if let Some(seed) = config.seeds.first()
-        && let Ok(Ok(found)) = timeout(Duration::from_secs(2), tokio::net::lookup_host(seed)).await
-    {
-        towards.splice(0..0, found);
-    }
-    let local = |towards: &SocketAddr| {
-        let any: std::net::IpAddr = if towards.is_ipv4() {
-            Ipv4Addr::UNSPECIFIED.into()
-        } else {
-            Ipv6Addr::UNSPECIFIED.into()
-        };
-        let socket = std::net::UdpSocket::bind((any, 0)).ok()?;
-        socket.connect(towards).ok()?;
-        socket.local_addr().ok().filter(|addr| !addr.ip().is_unspecified())
-    };
-    let ip = towards.iter().find_map(local).map_or(Ipv4Addr::LOCALHOST.into(), |addr| addr.ip());
-    SocketAddr::new(ip, bound.port())
-}
-
-/// A documentation address (RFC 5737), used to find the default route.
-const ANYWHERE: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 9);
-
-pub(crate) fn transport(limits: &LinkLimits, lossy: bool) -> TransportConfig {
+pub(crate) fn transport(lossy: bool) -> TransportConfig {
     let mut transport = TransportConfig::default();
-    let idle_ms = u32::try_from(limits.idle_timeout.as_millis()).unwrap_or(u32::MAX);
+    let mut mtu_discovery = MtuDiscoveryConfig::default();
+    mtu_discovery.interval(MTU_SEARCH_INTERVAL);
+    // The keep-alive task ends dead links long before.
+    let idle_ms = 2 * KEEP_ALIVE_MS_MAX as u32;
     transport
         .max_idle_timeout(Some(VarInt::from_u32(idle_ms).into()))
-        .keep_alive_interval(Some(limits.keep_alive))
+        .mtu_discovery_config(Some(mtu_discovery))
         .initial_rtt(Duration::from_millis(100))
         .max_concurrent_uni_streams(VarInt::from_u32(LANES.len() as u32))
         .max_concurrent_bidi_streams(VarInt::from_u32(1))

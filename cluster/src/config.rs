@@ -9,6 +9,8 @@ use rustls::time_provider::{DefaultTimeProvider, TimeProvider};
 
 /// Default UDP port.
 pub const DEFAULT_PORT: u16 = 17447;
+/// Default TCP port of peers, for links over TLS.
+pub const DEFAULT_TLS_PORT: u16 = 443;
 
 /// Configuration for [`crate::Cluster::start`].
 #[derive(Debug, Clone)]
@@ -20,8 +22,16 @@ pub struct ClusterConfig {
     /// UDP address to listen at.
     pub bind: SocketAddr,
     /// Address for other nodes to dial, when it is not `bind`: behind NAT or a relay. The source address of packets
-    /// is never used for that. Default for `bind` 0.0.0.0: the local address towards the first seed.
+    /// is never used for that. Without it, a node bound to 0.0.0.0 is dialled only by nodes that have it as a seed.
     pub advertise: Option<SocketAddr>,
+    /// TCP address at which links over TLS are accepted.
+    pub tls_bind: Option<SocketAddr>,
+    /// TCP port of peers that do not answer over UDP; 0 for none. Default: [`DEFAULT_TLS_PORT`], except on loopback.
+    pub tls_port: Option<u16>,
+    /// Interval of pings on idle links. Default: the peer's setting.
+    pub keep_alive: Option<Duration>,
+    /// File for the addresses of linked peers, which are probed after a restart.
+    pub addresses_file: Option<PathBuf>,
     /// `host:port` of the first nodes to contact. Names are resolved again at each attempt.
     pub seeds: Vec<String>,
     /// The cluster's CA certificate.
@@ -46,16 +56,11 @@ pub struct ClusterConfig {
 /// Limits of one link. The defaults suit a LAN and a good WAN.
 #[derive(Debug, Clone)]
 pub struct LinkLimits {
-    /// A link without any packet for this long is down. Lower: a broken link is noticed sooner, an unstable one
-    /// flaps.
-    pub idle_timeout: Duration,
-    /// Longest pause between packets; keep it under a third of `idle_timeout`.
-    pub keep_alive: Duration,
     /// Longest connection attempt. Higher: slow links work; lower: a restored link is used sooner.
     pub dial_timeout: Duration,
     /// First pause between two attempts.
     pub redial_min: Duration,
-    /// Longest pause between attempts. Higher: fewer packets to nodes that are gone, later return of a restored link.
+    /// Longest pause between attempts of a node without any link. Higher: fewer packets, later return of a restored link.
     pub redial_max: Duration,
     /// Pause before a node whose name is in use by another live node tries again. Lower: more refused connections;
     /// higher: it connects later when the other node is gone.
@@ -82,6 +87,10 @@ impl ClusterConfig {
             name: name.to_owned(),
             bind: SocketAddr::from((Ipv4Addr::UNSPECIFIED, DEFAULT_PORT)),
             advertise: None,
+            tls_bind: None,
+            tls_port: None,
+            keep_alive: None,
+            addresses_file: None,
             seeds: Vec::new(),
             ca_pem: folder.join(crate::ca::CA_FILE),
             cert_pem: folder.join(crate::ca::NODE_FILE),
@@ -98,8 +107,6 @@ impl ClusterConfig {
 impl Default for LinkLimits {
     fn default() -> Self {
         Self {
-            idle_timeout: Duration::from_millis(2_400),
-            keep_alive: Duration::from_millis(600),
             dial_timeout: Duration::from_millis(1_500),
             redial_min: Duration::from_millis(100),
             redial_max: Duration::from_secs(1),

@@ -33,7 +33,7 @@ impl Credentials {
         let open = |key: &PathBuf| join::JoinServer::open(&config.ca_pem, key).map(Arc::new);
         let join_server = config.ca_key.as_ref().map(open).transpose()?;
         let mut client = quinn::ClientConfig::new(tls.client.clone());
-        client.transport_config(Arc::new(transport(&config.limits, config.lossy_links)));
+        client.transport_config(Arc::new(transport(config.lossy_links)));
         let ca_fingerprint = ca::fingerprint(&tls.ca_der);
         Ok(Self { tls, client, join_server, ca_fingerprint })
     }

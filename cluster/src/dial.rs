@@ -1,148 +1,50 @@
-//! Opens links and reopens them for ever: one task per seed and per known node.
+//! Opens links and reopens them for ever: one task per seed and per member, with one [`Redial`] for each transport.
 
-use std::net::SocketAddr;
+mod attempt;
+mod target;
+
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use outpost_flow::liveness::KEEP_ALIVE_MS;
+use outpost_flow::redial::{Demand, Pauses, Redial, Step};
 use outpost_model::NodeId;
 use quinn::ConnectionError;
-use tokio::time::{sleep, timeout};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+pub(crate) use target::Targets;
+use target::{Findings, Target};
 
 use crate::cluster::Context;
-use crate::link::{self, Ended};
-use crate::{duplicate_identity, tls};
+use crate::link::Ended;
+use crate::usage::Transport;
 
 /// The node with the higher id waits this long for the other to dial, so that both rarely do.
-const YIELD: Duration = Duration::from_millis(250);
+const YIELD_MS: u64 = 250;
+/// Pause after the end of a link, in which its replacement can take its place.
+const SETTLE: Duration = Duration::from_millis(50);
 /// Pause after a seed turned out to be this node; its name may point elsewhere later.
-const SELF_PAUSE: Duration = Duration::from_secs(30);
-/// Interval at which a task checks whether it is needed.
+const SELF_PAUSE: Duration = Duration::from_mins(10);
+/// Interval at which a task checks the address of its member.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
+/// Longest wait for the answer to a probe.
+const PROBE_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// Keeps a link to a known node, at the address from gossip.
+/// Keeps a link to a member, at its advertised address.
 pub(crate) async fn member(context: Arc<Context>, id: NodeId) {
-    let mut pause = Pause::new(&context);
-    loop {
-        until_unlinked(&context, id).await;
-        if context.id > id {
-            sleep(YIELD).await;
-        }
-        let Some(known) = context.members.get(id) else { return };
-        if known.member.addr.ip().is_unspecified() || known.member.addr == context.advertised {
-            // The node does not know its own address, or two nodes claim it; only the other side can dial.
-            sleep(LOOK_AGAIN).await;
-        } else if !context.links.is_linked(id) {
-            match attempt(&context, known.member.addr).await {
-                Attempt::Ran(_, Ended::WasUp) => pause.reset(),
-                _ if context.mesh.is_relayed(id) => sleep(LOOK_AGAIN).await,
-                _ => pause.wait().await,
-            }
-        }
-    }
+    let dialler = Dialler::new(context, Target::Member(id));
+    tokio::join!(dialler.keep_link(Transport::Udp), dialler.keep_link(Transport::Tls));
 }
 
-/// Dials a configured address until a node there is linked.
+/// Keeps a link to the node at a configured address.
 pub(crate) async fn seed(context: Arc<Context>, seed: String) {
-    let mut pause = Pause::new(&context);
-    let mut found: Option<NodeId> = None;
-    loop {
-        let addr = match resolve(&context, &seed).await {
-            Ok(addr) => addr,
-            Err(why) => {
-                context.note_seed(&seed, Some((None, why)));
-                pause.wait().await;
-                continue;
-            }
-        };
-        // A node that gossip knows at this address has its own task.
-        let known_there =
-            context.members.all().into_values().find(|known| known.member.addr == addr);
-        if known_there.is_some() || found.is_some_and(|id| context.links.is_linked(id)) {
-            context.note_seed(&seed, None);
-            sleep(LOOK_AGAIN).await;
-            continue;
-        }
-        if addr == context.advertised {
-            sleep(SELF_PAUSE).await;
-            continue;
-        }
-        let attempted = attempt(&context, addr).await;
-        let failure = match attempted {
-            Attempt::Failed => Some("no node of this cluster answers at"),
-            Attempt::Ran(id, Ended::Refused) if !context.links.is_linked(id) => {
-                Some("this node is refused at")
-            }
-            Attempt::Ran(..) => None,
-        };
-        context.note_seed(&seed, failure.map(|why| (Some(addr), format!("{why} {addr}"))));
-        match attempted {
-            Attempt::Ran(_, Ended::Myself) => sleep(SELF_PAUSE).await,
-            Attempt::Ran(id, Ended::WasUp) => {
-                found = Some(id);
-                pause.reset();
-            }
-            Attempt::Ran(id, Ended::Refused) => {
-                found = Some(id);
-                pause.wait().await;
-            }
-            Attempt::Failed => pause.wait().await,
-        }
-    }
-}
-
-async fn until_unlinked(context: &Context, id: NodeId) {
-    let mut changes = context.links.changes();
-    while context.links.is_linked(id) {
-        if changes.changed().await.is_err() {
-            return;
-        }
-    }
-}
-
-enum Attempt {
-    Failed,
-    Ran(NodeId, Ended),
-}
-
-async fn attempt(context: &Arc<Context>, addr: SocketAddr) -> Attempt {
-    context.duplicates.until_may_link().await;
-    let Some(_under_way) = context.links.dial(addr) else { return Attempt::Failed };
-    let (client, name) =
-        (context.credentials.now().client.clone(), context.duplicates.server_name());
-    let Ok(connecting) = context.endpoint.connect_with(client, addr, &name) else {
-        return Attempt::Failed;
-    };
-    let connection = match timeout(context.config.limits.dial_timeout, connecting).await {
-        Ok(Ok(connection)) => connection,
-        Ok(Err(error)) => {
-            context.note_failure(addr, &error);
-            return Attempt::Failed;
-        }
-        Err(_) => return Attempt::Failed,
-    };
-    let id = tls::peer_identity(&connection).map_or(NodeId(0), |identity| tls::node_id(&identity));
-    // In a separate task, so that a panic ends only this link.
-    let ran = tokio::spawn(link::run(Arc::clone(context), connection.clone(), true)).await;
-    if let Err(error) = &ran
-        && error.is_panic()
-    {
-        context.link_panicked();
-    }
-    if let Some(reason) = connection.close_reason() {
-        context.note_failure(addr, &reason);
-        duplicate_identity::note_end(context, &reason);
-    }
-    Attempt::Ran(id, ran.unwrap_or(Ended::Refused))
-}
-
-async fn resolve(context: &Context, seed: &str) -> Result<SocketAddr, String> {
-    let found = match timeout(Duration::from_secs(5), tokio::net::lookup_host(seed)).await {
-        Ok(Ok(found)) => found.collect::<Vec<_>>(),
-        Ok(Err(why)) => return Err(format!("the name cannot be resolved: {why}")),
-        Err(_) => return Err("the name cannot be resolved: no answer".to_owned()),
-    };
-    let same_family = found.iter().find(|addr| addr.is_ipv4() == context.bound.is_ipv4());
-    same_family.or(found.first()).copied().ok_or_else(|| "the name has no address".to_owned())
+    let dialler = Dialler::new(context, Target::Seed(seed));
+    tokio::join!(
+        dialler.keep_link(Transport::Udp),
+        dialler.keep_link(Transport::Tls),
+        dialler.keep_reporting()
+    );
 }
 
 /// Whether an error means that one side does not trust the other's certificate.
@@ -155,26 +57,133 @@ pub(crate) fn is_refusal(error: &ConnectionError) -> bool {
     }
 }
 
-/// Pause between attempts: doubles up to the limit, with a random part so that nodes do not stay in step.
-struct Pause {
-    next: Duration,
-    min: Duration,
-    max: Duration,
+struct Dialler {
+    context: Arc<Context>,
+    target: Target,
+    findings: watch::Sender<Findings>,
 }
 
-impl Pause {
-    fn new(context: &Context) -> Self {
-        let limits = &context.config.limits;
-        Self { next: limits.redial_min, min: limits.redial_min, max: limits.redial_max }
+impl Dialler {
+    fn new(context: Arc<Context>, target: Target) -> Self {
+        Self { context, target, findings: watch::Sender::default() }
     }
 
-    fn reset(&mut self) {
-        self.next = self.min;
+    async fn keep_link(&self, transport: Transport) {
+        while self.is_known() {
+            let changed = self.next_change(LOOK_AGAIN);
+            if self.needs(transport) {
+                self.redial(transport).await;
+            } else {
+                changed.await;
+            }
+            sleep(SETTLE).await;
+        }
     }
 
-    async fn wait(&mut self) {
-        let percent = 50 + (crate::random_u64() % 51) as u32;
-        sleep(self.next * percent / 100).await;
-        self.next = (self.next * 2).min(self.max);
+    /// Dials and probes until a link has come and gone, no link is needed, or a member has moved.
+    async fn redial(&self, transport: Transport) {
+        let (context, began) = (&self.context, Instant::now());
+        let now_ms = || began.elapsed().as_millis() as u64;
+        let (is_seed, addr) = (self.target.seed().is_some(), self.target.addr(context));
+        let mut schedule = Redial::new(self.pauses(transport), self.yield_ms());
+        let mut absence = None;
+        while self.needs(transport) && (is_seed || self.target.addr(context) == addr) {
+            let polled_ms = now_ms();
+            match schedule.poll(self.demand(), polled_ms) {
+                Step::Wait(ms) => self.next_change(Duration::from_millis(ms).min(LOOK_AGAIN)).await,
+                Step::Probe => {
+                    let patience = (began.elapsed() / 8)
+                        .min(PROBE_TIME_MAX)
+                        .max(context.config.limits.redial_max);
+                    schedule.handle_probe(self.probe(transport, patience).await, polled_ms);
+                }
+                Step::Dial => {
+                    if !self.prepare(transport).await {
+                        return;
+                    }
+                    match self.dial(transport, schedule.failures(), || drop(absence.take())).await {
+                        Ended::WasUp => return,
+                        Ended::Myself if is_seed => return sleep(SELF_PAUSE).await,
+                        Ended::Myself | Ended::Refused => {}
+                    }
+                    let is_counted = !is_seed && transport == Transport::Udp;
+                    absence = is_counted.then(|| context.targets.begin_absence());
+                    schedule.handle_failure(self.demand(), now_ms(), crate::random_u64() as u32);
+                }
+            }
+        }
+    }
+
+    /// Waits for all that a dial depends on. `false` when a link has come up meanwhile.
+    async fn prepare(&self, transport: Transport) -> bool {
+        self.context.duplicates.until_may_link().await;
+        self.target.resolve(&self.context, self.context.config.limits.redial_max).await;
+        self.needs(transport)
+    }
+
+    fn is_known(&self) -> bool {
+        !matches!(self.target, Target::Member(id) if self.context.members.get(id).is_none())
+    }
+
+    fn needs(&self, transport: Transport) -> bool {
+        self.target.needs(transport, &self.findings.borrow(), &self.context)
+    }
+
+    fn demand(&self) -> Demand {
+        let is_isolated = self.context.links.lock().values().all(|peer| peer.link.is_none());
+        let is_urgent = is_isolated || self.findings.borrow().is_legacy;
+        Demand { is_urgent, sharers: self.target.sharers(&self.context) }
+    }
+
+    fn pauses(&self, transport: Transport) -> Pauses {
+        let (config, ms) = (&self.context.config, |time: Duration| time.as_millis() as u64);
+        let keep_alive_ms = config.keep_alive.map_or(0, ms).max(KEEP_ALIVE_MS);
+        Pauses {
+            first_ms: ms(config.limits.redial_min),
+            urgent_ms: ms(config.limits.redial_max),
+            probe_ms: match transport {
+                Transport::Udp => keep_alive_ms * 3 / 2,
+                Transport::Tls => keep_alive_ms * 6,
+            },
+        }
+    }
+
+    fn yield_ms(&self) -> u64 {
+        let context = &self.context;
+        let is_higher = self.target.member(context).is_some_and(|id| context.id > id);
+        if is_higher && !context.advertised.ip().is_unspecified() { YIELD_MS } else { 0 }
+    }
+
+    /// Ends when links or findings have changed since this call, or after `limit`.
+    fn next_change(&self, limit: Duration) -> impl Future<Output = ()> {
+        let (mut links, mut findings) = (self.context.links.changes(), self.findings.subscribe());
+        async move {
+            tokio::select! {
+                _ = links.changed() => {}
+                _ = findings.changed() => {}
+                () = sleep(limit) => {}
+            }
+        }
+    }
+
+    /// Reports the failures of a seed as a problem, unless its node is a member, whose state the status shows.
+    async fn keep_reporting(&self) {
+        let (context, mut logged) = (&self.context, 0);
+        while let Some(seed) = self.target.seed() {
+            let changed = self.next_change(LOOK_AGAIN);
+            if let Some(addr) = self.target.addr(context) {
+                let findings = self.findings.borrow();
+                let is_found = findings.node.is_some_and(|id| context.links.is_linked(id))
+                    || self.target.member(context).is_some();
+                let why = findings.failures.values().cloned().collect::<Vec<_>>().join("; ");
+                if !is_found && findings.failures.len() > logged {
+                    logged = findings.failures.len();
+                    tracing::info!(%seed, "no link yet: {why}");
+                }
+                context
+                    .note_seed(seed, (!is_found && !why.is_empty()).then_some((Some(addr), why)));
+            }
+            changed.await;
+        }
     }
 }

@@ -20,6 +20,7 @@ use serde::Serialize;
 use crate::cluster::Context;
 use crate::links::wall_ms;
 use crate::sink::{CLOSED_BY_NODE, CLOSED_SAME_NAME, LinkHandle, PeerInfo};
+use crate::stale_links;
 use crate::stats::bump;
 use crate::tls::SERVER_NAME;
 
@@ -128,7 +129,13 @@ pub(crate) async fn admits(context: &Context, peer: &PeerInfo, connection: &Conn
     let Some(old) = context.links.get(peer.id) else { return true };
     let known = old.shared().process.load(Ordering::Relaxed);
     let is_same = process_of(connection).is_none_or(|process| process == known);
-    if peer.dialled || known == 0 || is_same || !answers(context, &old).await {
+    if peer.dialled || known == 0 || is_same {
+        // The peer may have lost the old link, which must not keep the next connection out.
+        stale_links::check(context, &old);
+        return true;
+    }
+    if !answers(context, &old).await {
+        old.close("the node has restarted");
         return true;
     }
     bump(&context.duplicates.refused);
@@ -151,8 +158,7 @@ async fn answers(context: &Context, link: &LinkHandle) -> bool {
     let (began, before) = (Instant::now(), came());
     let patience = (connection.rtt() * 3).clamp(PROBE, PROBE_MOST);
     while began.elapsed() < patience && connection.close_reason().is_none() {
-        let _ =
-            link.queue(outpost_membership::Lane::Control).push(context.duplicates.introduction());
+        stale_links::check(context, link);
         tokio::time::sleep(PROBE_AGAIN).await;
         if came() >= before + ANSWERS {
             return connection.close_reason().is_none();

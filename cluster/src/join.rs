@@ -32,11 +32,11 @@ use wincode::{SchemaRead, SchemaWrite};
 
 use crate::ca::{self, CA_FILE, Ca, CaError, Issued};
 use crate::cluster::{Context, transport};
-use crate::config::LinkLimits;
 use crate::sink::{CLOSED_BY_NODE, CLOSED_SHUTDOWN};
 use crate::stats::bump;
 use crate::tls::{self, ALPN_JOIN, SERVER_NAME};
 use crate::tokens::Tokens;
+use crate::tunnel::{self, Tunnel};
 
 /// Newcomers served at once; others are refused and may try again.
 pub const JOINS_MAX: usize = 8;
@@ -48,6 +48,8 @@ pub const REFUSED_MAX: usize = 10;
 /// See [`REFUSED_MAX`].
 pub const REFUSED_WINDOW: Duration = Duration::from_mins(1);
 const EXCHANGE_MAX: Duration = Duration::from_secs(10);
+/// Time for an answer over UDP, before TLS is tried.
+const UDP_WAIT: Duration = Duration::from_secs(3);
 
 /// Joining failed. No file was written, except for the last two.
 #[derive(Debug, thiserror::Error)]
@@ -81,6 +83,8 @@ pub enum JoinError {
 pub struct JoinRequest {
     /// `host:port` of the node that holds the CA.
     pub at: String,
+    /// Its TCP port, as in [`crate::ClusterConfig::tls_port`].
+    pub tls_port: Option<u16>,
     /// The token made there.
     pub token: String,
     /// The requested node name.
@@ -234,7 +238,7 @@ pub async fn join(
     if !identity::is_node_name(&request.name) {
         return Err(JoinError::BadName(request.name));
     }
-    let (ca_der, cluster) = look(&request.at).await?;
+    let (ca_der, cluster) = look(&request).await?;
     let ca_fingerprint = ca::fingerprint(&ca_der);
     if !confirm(&ca_fingerprint) {
         return Err(JoinError::NotConfirmed(ca_fingerprint));
@@ -249,7 +253,7 @@ pub async fn join(
     };
     let bytes =
         wire::write_plain(&wish).map_err(|error| JoinError::BadAnswer(error.to_string()))?;
-    let (endpoint, connection) = connect(&request.at, Some(ca_der.clone())).await?;
+    let (endpoint, connection, _tunnel) = connect(&request, Some(ca_der.clone())).await?;
     let answer = ask(&request.at, &connection, &bytes).await;
     connection.close(CLOSED_SHUTDOWN, b"thank you");
     let _ = timeout(Duration::from_secs(1), endpoint.wait_idle()).await;
@@ -261,10 +265,10 @@ pub async fn join(
     Ok(Joined { cluster, name: request.name, ca_fingerprint })
 }
 
-/// Fetches the CA of the node at `at`, and its cluster.
-async fn look(at: &str) -> Result<(CertificateDer<'static>, String), JoinError> {
-    let not = |why: &str| JoinError::NotANode { at: at.to_owned(), why: why.to_owned() };
-    let (endpoint, connection) = connect(at, None).await?;
+/// Fetches the CA of the node, and its cluster.
+async fn look(request: &JoinRequest) -> Result<(CertificateDer<'static>, String), JoinError> {
+    let not = |why: &str| JoinError::NotANode { at: request.at.clone(), why: why.to_owned() };
+    let (endpoint, connection, _tunnel) = connect(request, None).await?;
     let chain = connection
         .peer_identity()
         .and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
@@ -277,9 +281,10 @@ async fn look(at: &str) -> Result<(CertificateDer<'static>, String), JoinError> 
 }
 
 async fn connect(
-    at: &str,
+    request: &JoinRequest,
     ca: Option<CertificateDer<'static>>,
-) -> Result<(Endpoint, Connection), JoinError> {
+) -> Result<(Endpoint, Connection, Option<Tunnel>), JoinError> {
+    let at = request.at.as_str();
     let unreachable = |why: String| JoinError::Unreachable { at: at.to_owned(), why };
     let found = timeout(EXCHANGE_MAX, tokio::net::lookup_host(at))
         .await
@@ -294,18 +299,36 @@ async fn connect(
     let endpoint = Endpoint::client(any).map_err(|e| unreachable(e.to_string()))?;
     let tls = newcomer_tls(ca)
         .map_err(|e| JoinError::NotANode { at: at.to_owned(), why: e.to_string() })?;
+    if let Ok(answer) = timeout(UDP_WAIT, handshake(at, &endpoint, addr, tls.clone())).await {
+        return Ok((endpoint, answer?, None));
+    }
+    let silent = || unreachable("no answer".to_owned());
+    let addr = tunnel::fallback_addr(addr, request.tls_port).ok_or_else(silent)?;
+    let tunnel = Tunnel::connect(addr, Some(at), tls.clone()).await;
+    let tunnel =
+        tunnel.map_err(|e| unreachable(format!("no answer over UDP; TLS to {addr}: {e}")))?;
+    let answer = timeout(EXCHANGE_MAX, handshake(at, &tunnel.endpoint, addr, tls)).await;
+    Ok((tunnel.endpoint.clone(), answer.map_err(|_| silent())??, Some(tunnel)))
+}
+
+async fn handshake(
+    at: &str,
+    endpoint: &Endpoint,
+    addr: SocketAddr,
+    tls: rustls::ClientConfig,
+) -> Result<Connection, JoinError> {
+    let unreachable = |why: String| JoinError::Unreachable { at: at.to_owned(), why };
+    let tls = QuicClientConfig::try_from(tls).map_err(|e| unreachable(e.to_string()))?;
     let mut config = quinn::ClientConfig::new(Arc::new(tls));
-    config.transport_config(Arc::new(transport(&LinkLimits::default(), false)));
+    config.transport_config(Arc::new(transport(false)));
     let connecting =
         endpoint.connect_with(config, addr, SERVER_NAME).map_err(|e| unreachable(e.to_string()))?;
-    let connection = match timeout(EXCHANGE_MAX, connecting).await {
-        Err(_) => return Err(unreachable("no answer".to_owned())),
-        Ok(Err(error)) if crate::dial::is_refusal(&error) => {
-            return Err(JoinError::NotANode { at: at.to_owned(), why: error.to_string() });
+    match connecting.await {
+        Err(error) if crate::dial::is_refusal(&error) => {
+            Err(JoinError::NotANode { at: at.to_owned(), why: error.to_string() })
         }
-        Ok(connected) => connected.map_err(|e| unreachable(e.to_string()))?,
-    };
-    Ok((endpoint, connection))
+        connected => connected.map_err(|e| unreachable(e.to_string())),
+    }
 }
 
 async fn ask(at: &str, connection: &Connection, request: &[u8]) -> Result<Vec<u8>, JoinError> {
@@ -367,7 +390,7 @@ fn check_signed(
     )
 }
 
-fn newcomer_tls(ca: Option<CertificateDer<'static>>) -> Result<QuicClientConfig, Error> {
+fn newcomer_tls(ca: Option<CertificateDer<'static>>) -> Result<rustls::ClientConfig, Error> {
     let provider = tls::provider();
     let verifier = NewcomerVerifier { ca, algorithms: provider.signature_verification_algorithms };
     let mut config = rustls::ClientConfig::builder_with_provider(provider)
@@ -377,7 +400,7 @@ fn newcomer_tls(ca: Option<CertificateDer<'static>>) -> Result<QuicClientConfig,
         .with_no_client_auth();
     config.alpn_protocols = vec![ALPN_JOIN.to_vec()];
     config.resumption = Resumption::disabled();
-    QuicClientConfig::try_from(config).map_err(|error| Error::General(error.to_string()))
+    Ok(config)
 }
 
 /// Accepts any node that presents its CA, because a person checks the CA; on the second connection only that CA.

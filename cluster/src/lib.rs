@@ -10,6 +10,7 @@ mod dial;
 mod duplicate_identity;
 mod eviction;
 pub mod join;
+mod keep_alive;
 mod link;
 mod links;
 pub mod listener_ca;
@@ -18,10 +19,14 @@ mod mesh;
 mod peer_up;
 mod queue;
 mod sink;
+mod stale_links;
 pub mod stats;
 mod status;
 mod tls;
 pub mod tokens;
+mod tunnel;
+mod udp;
+mod usage;
 
 pub use cluster::{Cluster, HANDSHAKES_MAX, StartError};
 pub use config::{ClusterConfig, DEFAULT_PORT, LinkLimits};
@@ -30,6 +35,7 @@ pub use eviction::EvictError;
 pub use sink::{BoxFuture, LinkFull, LinkHandle, LinkQuality, PeerInfo, PeerSink};
 pub use stats::{ClusterStatus, CounterStatus, LaneStatus, MemberStatus, RelayStatus};
 pub use tls::{TlsError, validity_s};
+pub use usage::{DayUsage, Transport, Usage};
 
 /// Eight random bytes from the operating system's generator.
 pub(crate) fn random_u64() -> u64 {

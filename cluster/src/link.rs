@@ -183,6 +183,7 @@ async fn carry(
     }
     tasks.spawn(read_datagrams(Arc::clone(context), link.clone()));
     let connection = &link.shared().connection;
+    tasks.spawn(crate::keep_alive::run(Arc::clone(context), link.clone(), connection.clone()));
     let mut readers = incoming.len();
     for stream in incoming {
         tasks.spawn(read_lane(Arc::clone(context), link.clone(), stream));
@@ -331,6 +332,9 @@ impl FrameReader {
 
 async fn read_datagrams(context: Arc<Context>, link: LinkHandle) {
     while let Ok(packet) = link.shared().connection.read_datagram().await {
-        context.gossip(Gossip::Packet(link.peer().id, packet));
+        // An empty datagram is a ping, which QUIC has acknowledged.
+        if !packet.is_empty() {
+            context.gossip(Gossip::Packet(link.peer().id, packet));
+        }
     }
 }

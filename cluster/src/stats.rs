@@ -2,12 +2,14 @@
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 use outpost_membership::Lane;
 use outpost_model::{Meter, Observe};
 use serde::Serialize;
 
 use crate::duplicate_identity::DuplicateIdentity;
+use crate::usage::{Transport, Usage};
 
 /// Traffic of one lane in one direction.
 #[derive(Debug, Default)]
@@ -29,9 +31,14 @@ pub(crate) struct PeerCounters {
     sent: [Flow; LANES.len()],
     received: [Flow; LANES.len()],
     pub(crate) refused_full: AtomicU64,
+    pub(crate) usage: Mutex<Usage>,
 }
 
 impl PeerCounters {
+    pub(crate) fn usage(&self) -> Usage {
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     pub(crate) fn sent(&self, lane: Lane) -> &Flow {
         &self.sent[lane_index(lane)]
     }
@@ -76,6 +83,7 @@ pub(crate) struct ClusterCounters {
     pub(crate) refused_handshakes: AtomicU64,
     pub(crate) links_opened: AtomicU64,
     pub(crate) links_lost: AtomicU64,
+    pub(crate) links_timed_out: AtomicU64,
     pub(crate) link_panics: AtomicU64,
     pub(crate) bad_frames: AtomicU64,
     pub(crate) bad_gossip: AtomicU64,
@@ -173,6 +181,10 @@ pub struct MemberStatus {
     pub lanes: [LaneStatus; LANES.len()],
     /// Frames refused because a queue was full.
     pub refused_full: u64,
+    /// The carrier of the link.
+    pub transport: Option<Transport>,
+    /// Bytes of its links on the line.
+    pub wire: Usage,
 }
 
 /// One lane of one peer.
@@ -201,6 +213,8 @@ pub struct CounterStatus {
     pub links_opened: u64,
     /// Links that went down.
     pub links_lost: u64,
+    /// Links that this node closed because the peer did not answer.
+    pub links_timed_out: u64,
     /// Links whose task panicked; each was restarted.
     pub link_panics: u64,
     /// Malformed frames; each closed its link.
@@ -228,6 +242,7 @@ impl ClusterCounters {
             refused_handshakes: read(&self.refused_handshakes),
             links_opened: read(&self.links_opened),
             links_lost: read(&self.links_lost),
+            links_timed_out: read(&self.links_timed_out),
             link_panics: read(&self.link_panics),
             bad_frames: read(&self.bad_frames),
             bad_gossip: read(&self.bad_gossip),

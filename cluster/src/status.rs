@@ -52,6 +52,8 @@ pub(crate) fn status(context: &Context) -> ClusterStatus {
             rtt_ms: link.map(|link| link.shared().connection.rtt().as_secs_f64() * 1_000.0),
             since_wall_ms: since.into_iter().flatten().max().unwrap_or(0),
             lanes,
+            transport: link.map(|link| context.tunnels.transport(&link.shared().connection)),
+            wire: peer.map(|peer| peer.counters.usage()).unwrap_or_default(),
             refused_full: peer
                 .map_or(0, |p| p.counters.refused_full.load(std::sync::atomic::Ordering::Relaxed)),
         });

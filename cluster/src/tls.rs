@@ -9,7 +9,9 @@ use std::time::Duration;
 use ::aws_lc_rs::hmac;
 use outpost_model::NodeId;
 use outpost_security::identity::{Identity, IdentityKind};
-use quinn::crypto::rustls::{HandshakeData, QuicClientConfig, QuicServerConfig};
+use quinn::crypto::rustls::{
+    HandshakeData, NoInitialCipherSuite, QuicClientConfig, QuicServerConfig,
+};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::{
@@ -56,6 +58,9 @@ pub(crate) struct NodeTls {
     pub(crate) ca_der: CertificateDer<'static>,
     pub(crate) server: Arc<QuicServerConfig>,
     pub(crate) client: Arc<QuicClientConfig>,
+    /// The same settings, for tunnels.
+    pub(crate) tcp_server: rustls::ServerConfig,
+    pub(crate) tcp_client: rustls::ClientConfig,
     /// For stateless resets: after a restart, peers learn at once that their connections are gone.
     pub(crate) reset_key: hmac::Key,
 }
@@ -83,11 +88,17 @@ impl NodeTls {
             ))
         })?;
         let reset_key = reset_key(&key);
+        let tcp_server =
+            server_config(config, Arc::clone(&verifier), chain.clone(), key.clone_key())?;
+        let tcp_client = client_config(config, verifier, chain, key)?;
+        let mismatch = |error: NoInitialCipherSuite| TlsError::Mismatch(error.to_string());
         Ok(Self {
             identity,
             ca_der,
-            server: server_config(config, Arc::clone(&verifier), chain.clone(), key.clone_key())?,
-            client: client_config(config, verifier, chain, key)?,
+            server: Arc::new(tcp_server.clone().try_into().map_err(mismatch)?),
+            client: Arc::new(tcp_client.clone().try_into().map_err(mismatch)?),
+            tcp_server,
+            tcp_client,
             reset_key,
         })
     }
@@ -144,7 +155,7 @@ fn server_config(
     verifier: Arc<NodeVerifier>,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
-) -> Result<Arc<QuicServerConfig>, TlsError> {
+) -> Result<rustls::ServerConfig, TlsError> {
     let mut config = rustls::ServerConfig::builder_with_details(provider(), Arc::clone(&of.clock))
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_client_cert_verifier(verifier)
@@ -156,7 +167,7 @@ fn server_config(
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     config.max_early_data_size = 0;
-    Ok(Arc::new(QuicServerConfig::try_from(config).map_err(|e| TlsError::Mismatch(e.to_string()))?))
+    Ok(config)
 }
 
 fn client_config(
@@ -164,7 +175,7 @@ fn client_config(
     verifier: Arc<NodeVerifier>,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
-) -> Result<Arc<QuicClientConfig>, TlsError> {
+) -> Result<rustls::ClientConfig, TlsError> {
     let mut config = rustls::ClientConfig::builder_with_details(provider(), Arc::clone(&of.clock))
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()
@@ -173,7 +184,7 @@ fn client_config(
     config.alpn_protocols = vec![ALPN_LINK.to_vec(), ALPN_LINK_LEGACY.to_vec()];
     config.resumption = Resumption::disabled();
     config.enable_early_data = false;
-    Ok(Arc::new(QuicClientConfig::try_from(config).map_err(|e| TlsError::Mismatch(e.to_string()))?))
+    Ok(config)
 }
 
 /// Accepts leaf certificates of this CA for nodes of this cluster, on both sides.

@@ -97,6 +97,7 @@ async fn only_a_token_created_after_the_eviction_admits_the_name() {
     config.ca_key = Some(plant.ca_folder().join(CA_KEY_FILE));
     let (a, on_a) = start(config).await;
     let request = |name| JoinRequest {
+        tls_port: None,
         at: a.local_addr().to_string(),
         token: Tokens::in_folder(&plant.ca_folder()).create(name, Duration::from_hours(1)).unwrap(),
         name: "edge".to_owned(),

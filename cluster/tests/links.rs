@@ -84,8 +84,9 @@ async fn three_nodes_with_one_seed_are_all_linked_and_one_that_dies_comes_back()
         .enable_all()
         .build()
         .expect("a runtime");
-    let (c, on_c) =
-        doomed.spawn(start(plant.config("edge-c", &[a.local_addr()]))).await.expect("starts");
+    let mut config = plant.config("edge-c", &[a.local_addr()]);
+    config.keep_alive = Some(Duration::from_secs(1));
+    let (c, on_c) = doomed.spawn(start(config)).await.expect("starts");
     until("b and c know each other through a", || on_b.linked("edge-c") && on_c.linked("edge-b"))
         .await;
     until("a has both", || on_a.linked("edge-b") && on_a.linked("edge-c")).await;
@@ -116,6 +117,7 @@ async fn a_cut_is_noticed_and_a_healed_link_is_back_by_itself() {
     let ((front_a, at_a), (front_b, at_b)) = (Relay::bind().await, Relay::bind().await);
     let mut config = plant.config("edge-a", &[at_b]);
     config.advertise = Some(at_a);
+    config.keep_alive = Some(Duration::from_secs(1));
     let (a, on_a) = start(config).await;
     let mut config = plant.config("edge-b", &[at_a]);
     config.advertise = Some(at_b);

@@ -89,6 +89,7 @@ async fn a_device_certificate_makes_no_node() {
 
 fn request(at: &Cluster, token: &str, name: &str, plant: &Plant) -> JoinRequest {
     JoinRequest {
+        tls_port: None,
         at: at.local_addr().to_string(),
         token: token.to_owned(),
         name: name.to_owned(),
@@ -100,7 +101,20 @@ async fn first_node(plant: &Plant) -> (Cluster, Arc<Notes>) {
     let mut config = plant.config("edge-a", &[]);
     config.ca_pem = plant.ca_folder().join(ca::CA_FILE);
     config.ca_key = Some(plant.ca_folder().join(ca::CA_KEY_FILE));
+    config.tls_bind = Some(config.bind);
     start(config).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_newcomer_without_udp_joins_over_tls() {
+    let plant = Plant::new("plant");
+    let (a, _) = first_node(&plant).await;
+    let token = Tokens::in_folder(&plant.ca_folder()).create(None, Duration::from_mins(1));
+    let (_socket, silent) = support::Relay::bind().await;
+    let mut wish = request(&a, &token.expect("a token"), "edge-b", &plant);
+    (wish.at, wish.tls_port) = (silent.to_string(), a.tls_addr().map(|addr| addr.port()));
+    let joined = join::join(wish, |_| true).await.expect("joins");
+    assert_eq!(joined.ca_fingerprint, plant.ca.fingerprint());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -67,7 +67,7 @@ impl Plan {
         format!(
             "[node]\nname = \"{name}\"\ndata_dir = {data}\n\n[listen.mqtt]\nbind = \"{mqtt}\"\n\n[listen.http]\nbind = \
              \"{http}\"\n\n[cluster]\nname = \"{CLUSTER}\"\nbind = \"{cluster}\"\nadvertise = \"{advertise}\"  # the \
-             cable's end\nseeds = [\"{seed}\"]\nca = {ca}\ncert = {cert}\nkey = {key}\n",
+             cable's end\nseeds = [\"{seed}\"]\nkeep_alive_s = 1\nca = {ca}\ncert = {cert}\nkey = {key}\n",
             name = self.name,
             data = path("data"),
             mqtt = self.ports.mqtt,

@@ -5,6 +5,7 @@ pub mod links;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use outpost_cluster::{Cluster, ClusterConfig, DuplicateIdentity};
 use outpost_model::NodeId;
@@ -158,6 +159,10 @@ pub(crate) fn link_config(config: &Config, clock: &CertificateClock) -> Option<C
         name: config.node.name.clone(),
         bind: cluster.bind,
         advertise: cluster.advertise,
+        tls_bind: cluster.tls_bind,
+        tls_port: cluster.tls_port,
+        keep_alive: cluster.keep_alive_s.map(|seconds| Duration::from_secs(seconds.into())),
+        addresses_file: Some(config.node.data_dir.join("peer_addresses")),
         seeds: cluster.seeds.clone(),
         // All three are present in a checked configuration.
         ca_pem: cluster.ca.clone().unwrap_or_default(),

@@ -33,6 +33,7 @@ pub(super) fn check(config: &Config, tree: &mut Tree) {
     if let Some(cluster) = &config.cluster {
         checks.cluster(cluster);
         checks.cluster_certificate(config);
+        checks.cluster_reach(cluster);
         checks.frames(config);
     }
     checks.users(&config.security.user);
@@ -175,15 +176,25 @@ impl Checks<'_> {
         if let Some(file) = &cluster.ca_key {
             self.readable("cluster.ca_key", file);
         }
-        if cluster.bind.ip().is_unspecified() && cluster.advertise.is_none() {
-            self.wrong(
-                "cluster.bind",
-                format!("{} tells peers no address to dial", cluster.bind),
-                "set cluster.advertise",
-            );
-        }
         for seed in &cluster.seeds {
             self.host_port("cluster.seeds", seed);
+        }
+    }
+
+    /// Warns of addresses with which links probably do not come up.
+    fn cluster_reach(&mut self, cluster: &Cluster) {
+        let bind = cluster.bind;
+        let is_local = |seed: &&String| {
+            ["127.", "[::1]:", "localhost:"].iter().any(|start| seed.starts_with(start))
+        };
+        if bind.ip().is_loopback()
+            && let Some(seed) = cluster.seeds.iter().find(|seed| !is_local(seed))
+        {
+            let any = format!("0.0.0.0:{}", bind.port());
+            self.warn(
+                "cluster.bind",
+                format!("{bind} reaches only this machine; for {seed} set it to {any:?}"),
+            );
         }
     }
 

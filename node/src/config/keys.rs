@@ -209,9 +209,19 @@ section! {
         pub name: String = "outpost".into();
         /// UDP address and port for QUIC between nodes. On loopback only nodes of this machine can connect.
         pub bind: SocketAddr = SocketAddr::from((Ipv4Addr::LOCALHOST, 17447));
-        /// Address and port for peers when they differ from `bind`, for example with 0.0.0.0 or NAT. With a wrong
-        /// address peers learn of this node but cannot dial it.
+        /// Address and port at which other nodes dial this one, when they differ from `bind`. Leave it out at a site
+        /// behind NAT: a node bound to 0.0.0.0 is then dialled only by nodes that have it as a seed.
         pub advertise: Option<SocketAddr> = None;
+        /// TCP address and port for links over TLS, from sites whose UDP is blocked; usually "0.0.0.0:443". Left out:
+        /// no TCP port is opened.
+        pub tls_bind: Option<SocketAddr> = None;
+        /// TCP port that is tried when a node does not answer over UDP. Left out: 443, except for loopback addresses.
+        /// 0: UDP only.
+        pub tls_port: Option<u16> = None;
+        /// Seconds between pings on an idle link. Left out: the other node's setting, or 20; of two settings the
+        /// dialling node's applies. Lower: more bytes; higher: a NAT may drop the flow, and messages to the site then
+        /// wait for its next packet.
+        pub keep_alive_s: Option<u32> = None, if Range(1, 3_600);
         /// `host:port` of nodes to contact first. One reachable node is enough. Without seeds the node waits for others
         /// to connect.
         pub seeds: Vec<String> = Vec::new();

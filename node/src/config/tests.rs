@@ -275,6 +275,15 @@ fn a_cluster_needs_certificates_that_can_be_read() {
 }
 
 #[test]
+fn a_site_needs_no_advertise_but_a_port_beyond_loopback() {
+    let site =
+        "[cluster]\nseeds = [\"cloud:17447\"]\nca = \"/no/a\"\ncert = \"/no/b\"\nkey = \"/no/c\"\n";
+    let warns = |text: &str| warnings(text).iter().any(|line| line.contains("0.0.0.0:17447"));
+    assert!(warns(site));
+    assert!(!warns(&format!("{site}bind = \"0.0.0.0:17447\"\n")));
+}
+
+#[test]
 fn files_that_are_not_there_yet_are_warnings() {
     let found = warnings(
         "[cluster]\nbind = \"127.0.0.1:17447\"\nca = \"/nowhere/ca.pem\"\ncert = \"/nowhere/c.pem\"\nkey = \"/nowhere/k\"\n\

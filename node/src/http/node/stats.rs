@@ -18,6 +18,7 @@ impl NodeBackend {
         hub.observe(&mut tree);
         self.data_thread.observe(&mut tree);
         if let Some(cluster) = self.cluster.running() {
+            cluster.status().observe(&mut tree);
             cluster.relay_status().observe(&mut tree);
         }
         for feature in &*self.features {

@@ -1,0 +1,151 @@
+//! One probe or dial over one transport, and the link that follows.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quinn::{Connection, ConnectionError, Endpoint};
+use tokio::time::timeout;
+
+use super::Dialler;
+use crate::link::{self, Ended};
+use crate::tunnel::{self, TUNNEL_HANDSHAKE_TIME_MAX, Tunnel};
+use crate::usage::Transport;
+use crate::{cluster, duplicate_identity, tls};
+
+/// Probes use the address of a seed for this long. A look-up costs more bytes than a probe.
+const ADDRESS_AGE_MAX: Duration = Duration::from_mins(10);
+/// One dial in this many waits twice as long, for lines with a long round trip.
+const PATIENT_EVERY: u32 = 3;
+
+impl Dialler {
+    /// Whether the address answers within `patience`.
+    pub(super) async fn probe(&self, transport: Transport, patience: Duration) -> bool {
+        self.target.resolve(&self.context, ADDRESS_AGE_MAX).await;
+        let Some(addr) = self.addr(transport) else { return false };
+        match transport {
+            Transport::Udp => timeout(patience, self.context.udp.probe(addr)).await.is_ok(),
+            Transport::Tls => tunnel::connect_tcp(addr).await.is_ok(),
+        }
+    }
+
+    /// Dials, and returns when the attempt or its link has ended. `on_connect` runs between the two.
+    pub(super) async fn dial(
+        &self,
+        transport: Transport,
+        failures: u32,
+        on_connect: impl FnOnce(),
+    ) -> Ended {
+        let Some(addr) = self.addr(transport) else { return Ended::Refused };
+        let ended = match transport {
+            Transport::Udp => self.dial_udp(addr, failures, on_connect).await,
+            Transport::Tls => {
+                self.dial_tls(addr).await.map_err(|why| format!("TLS to {addr}: {why}"))
+            }
+        };
+        ended.unwrap_or_else(|why| {
+            tracing::debug!(%addr, "no link: {why}");
+            self.findings.send_modify(|findings| _ = findings.failures.insert(transport, why));
+            Ended::Refused
+        })
+    }
+
+    fn addr(&self, transport: Transport) -> Option<SocketAddr> {
+        let addr = self.target.addr(&self.context)?;
+        match transport {
+            Transport::Udp => Some(addr),
+            Transport::Tls if self.is_confined(addr) => None,
+            Transport::Tls => tunnel::fallback_addr(addr, self.context.config.tls_port),
+        }
+    }
+
+    /// Whether this node is bound to loopback and `addr` lies outside.
+    fn is_confined(&self, addr: SocketAddr) -> bool {
+        self.context.bound.ip().is_loopback() && !addr.ip().is_loopback()
+    }
+
+    async fn dial_udp(
+        &self,
+        addr: SocketAddr,
+        failures: u32,
+        on_connect: impl FnOnce(),
+    ) -> Result<Ended, String> {
+        let context = &self.context;
+        if addr == context.advertised {
+            return Ok(Ended::Myself);
+        }
+        let Some(_under_way) = context.links.dial(addr) else { return Ok(Ended::Refused) };
+        let factor = if failures % PATIENT_EVERY == PATIENT_EVERY - 1 { 2 } else { 1 };
+        let patience = context.config.limits.dial_timeout * factor;
+        let answer = self.handshake(&context.endpoint, addr, patience).await;
+        self.findings.send_modify(|findings| findings.is_udp_silent = answer.is_none());
+        match answer {
+            Some(Ok(connection)) => {
+                on_connect();
+                self.run_link(connection).await
+            }
+            None if self.is_confined(addr) => Err(format!(
+                "{addr} cannot be reached from loopback; set cluster.bind = \"0.0.0.0:{}\"",
+                context.bound.port()
+            )),
+            _ => Err(format!("no node of this cluster answers at {addr}")),
+        }
+    }
+
+    async fn dial_tls(&self, addr: SocketAddr) -> Result<Ended, String> {
+        let context = &self.context;
+        let config = context.credentials.now().tls.tcp_client.clone();
+        let connected = Tunnel::connect(addr, self.target.seed(), config).await;
+        let mut tunnel = connected.map_err(|error| cluster::reason(&error))?;
+        // UDP may have won meanwhile, or the TCP port belongs to another node at the same IP address.
+        if tunnel.peer.is_some_and(|peer| context.links.is_linked(peer)) {
+            return Ok(Ended::Refused);
+        }
+        let endpoint = tunnel.endpoint.clone();
+        let answer =
+            tunnel.while_open(self.handshake(&endpoint, addr, TUNNEL_HANDSHAKE_TIME_MAX)).await;
+        let answer = answer.ok_or("closed by the other node, whose log has the reason")?;
+        let connection = answer.ok_or("no answer")?.map_err(|error| cluster::reason(&error))?;
+        context.tunnels.carry(tunnel, &connection, self.run_link(connection.clone())).await
+    }
+
+    /// `None` without an answer.
+    async fn handshake(
+        &self,
+        endpoint: &Endpoint,
+        addr: SocketAddr,
+        patience: Duration,
+    ) -> Option<Result<Connection, ConnectionError>> {
+        let context = &self.context;
+        let (client, name) =
+            (context.credentials.now().client.clone(), context.duplicates.server_name());
+        let answer =
+            timeout(patience, endpoint.connect_with(client, addr, &name).ok()?).await.ok()?;
+        Some(answer.inspect_err(|error| context.note_failure(addr, error)))
+    }
+
+    async fn run_link(&self, connection: Connection) -> Result<Ended, String> {
+        let (context, addr) = (&self.context, connection.remote_address());
+        let node = tls::peer_identity(&connection).as_ref().map(tls::node_id);
+        self.findings.send_modify(|findings| {
+            findings.node = node;
+            findings.is_legacy = tls::protocol(&connection).as_deref() != Some(tls::ALPN_LINK);
+        });
+        // In a separate task, so that a panic ends only this link.
+        let ran = tokio::spawn(link::run(Arc::clone(context), connection.clone(), true)).await;
+        if ran.as_ref().is_err_and(tokio::task::JoinError::is_panic) {
+            context.link_panicked();
+        }
+        if let Some(reason) = connection.close_reason() {
+            context.note_failure(addr, &reason);
+            duplicate_identity::note_end(context, &reason);
+        }
+        match ran.unwrap_or(Ended::Refused) {
+            Ended::Refused => Err(format!("this node is refused at {addr}")),
+            ended => {
+                self.findings.send_modify(|findings| findings.failures.clear());
+                Ok(ended)
+            }
+        }
+    }
+}

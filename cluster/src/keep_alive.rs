@@ -1,0 +1,112 @@
+//! Drives [`Liveness`] with the counters of a link's connection, and records the link's bytes.
+//!
+//! A ping is an empty QUIC datagram. The ends exchange their keep-alive settings once, on a bidirectional stream.
+
+use std::pin::pin;
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use outpost_flow::liveness::{Action, Liveness, SAMPLE_MS, Sample};
+use quinn::{Connection, ConnectionStats, VarInt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::sleep;
+
+use crate::cluster::Context;
+use crate::links::wall_ms;
+use crate::sink::LinkHandle;
+use crate::stats::{LANES, PeerCounters, bump};
+
+const CLOSED_SILENT: VarInt = VarInt::from_u32(8);
+
+/// Runs until the peer stops answering, and then closes the connection.
+pub(crate) async fn run(context: Arc<Context>, link: LinkHandle, connection: Connection) {
+    let (peer, began) = (link.peer(), Instant::now());
+    let mut meter = UsageMeter {
+        connection: &connection,
+        counters: &link.shared().counters,
+        overhead_bytes: context.tunnels.transport(&connection).overhead_bytes(peer.addr),
+        recorded: [0; 2],
+    };
+    if peer.legacy {
+        // Protocol 1 sends its own pings, and its short idle time-out applies to both ends.
+        loop {
+            next_sample(&context).await;
+            meter.record();
+        }
+    }
+    let own_ms = context.config.keep_alive.map(|interval| interval.as_millis() as u64);
+    let mut liveness = Liveness::new(peer.dialled);
+    let (mut settings, mut has_settings) = (pin!(exchange_settings(&connection, own_ms)), false);
+    loop {
+        tokio::select! {
+            peer_ms = &mut settings, if !has_settings => {
+                liveness.negotiate(own_ms, peer_ms);
+                has_settings = true;
+            }
+            () = next_sample(&context) => {}
+        }
+        let sample = sample(&link, &meter.record());
+        match liveness.handle_sample(sample, began.elapsed().as_millis() as u64) {
+            Action::Wait => {}
+            Action::Ping => _ = connection.send_datagram(Bytes::new()),
+            Action::Close => break,
+        }
+    }
+    bump(&context.counters.links_timed_out);
+    tracing::info!(peer = %peer.name, "closing the link: the peer does not answer");
+    connection.close(CLOSED_SILENT, b"no answer");
+}
+
+/// All links sample at the same instants, so that an idle node wakes once for all of them.
+async fn next_sample(context: &Context) {
+    let uptime_ms = context.started.elapsed().as_millis() as u64;
+    sleep(Duration::from_millis(SAMPLE_MS - uptime_ms % SAMPLE_MS)).await;
+}
+
+/// Sends this node's setting and returns the peer's. On the wire, 0 stands for none.
+async fn exchange_settings(connection: &Connection, own_ms: Option<u64>) -> Option<u64> {
+    let (mut to, mut from) = match connection.side() {
+        quinn::Side::Client => connection.open_bi().await.ok()?,
+        quinn::Side::Server => connection.accept_bi().await.ok()?,
+    };
+    to.write_u64(own_ms.unwrap_or(0)).await.ok()?;
+    from.read_u64().await.ok().filter(|ms| *ms > 0)
+}
+
+fn sample(link: &LinkHandle, stats: &ConnectionStats) -> Sample {
+    // QUIC counts datagrams before it authenticates them, and frames afterwards.
+    let frames = &stats.frame_rx;
+    Sample {
+        received: frames.acks + frames.stream + frames.datagram + frames.ping,
+        traffic: frames.stream + stats.frame_tx.stream,
+        has_backlog: LANES.into_iter().any(|lane| link.queued_bytes(lane) > 0),
+        rtt_ms: stats.path.rtt.as_millis() as u64,
+    }
+}
+
+/// Adds the bytes of a connection to its peer's usage, for the last time when dropped.
+struct UsageMeter<'a> {
+    connection: &'a Connection,
+    counters: &'a PeerCounters,
+    overhead_bytes: u64,
+    recorded: [u64; 2],
+}
+
+impl UsageMeter<'_> {
+    fn record(&mut self) -> ConnectionStats {
+        let stats = self.connection.stats();
+        let now =
+            [stats.udp_tx, stats.udp_rx].map(|way| way.bytes + way.datagrams * self.overhead_bytes);
+        let before = std::mem::replace(&mut self.recorded, now);
+        let mut usage = self.counters.usage.lock().unwrap_or_else(PoisonError::into_inner);
+        usage.add(now[0] - before[0], now[1] - before[1], wall_ms());
+        stats
+    }
+}
+
+impl Drop for UsageMeter<'_> {
+    fn drop(&mut self) {
+        self.record();
+    }
+}

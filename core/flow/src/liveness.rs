@@ -1,0 +1,279 @@
+//! Failure detection for one link: pings are frequent around traffic and rare on an idle link.
+//!
+//! The driver passes the link's counters every [`SAMPLE_MS`]. Any packet of the peer counts as an answer, so a ping
+//! that waits behind a backlog does not end the link.
+
+/// Interval of samples, and of repeated pings.
+pub const SAMPLE_MS: u64 = 200;
+/// Silence that ends a link while an answer is due; more on lines with a long round trip. Lower: unstable lines flap;
+/// higher: a cut is noticed later.
+pub const SILENCE_MS_MAX: u64 = 2_400;
+/// Interval of pings on an idle link when neither end sets one. Many NATs drop a UDP flow after 30 s.
+pub const KEEP_ALIVE_MS: u64 = 20_000;
+/// Longest interval of pings that a peer can request. Higher: a dead idle link holds its memory longer.
+pub const KEEP_ALIVE_MS_MAX: u64 = 3_600_000;
+
+/// A link is idle once the peer has answered this long after the last traffic.
+const ACTIVE_MS: u64 = 2_000;
+/// Silence before a ping on an active link.
+const ACTIVE_PING_MS: u64 = 800;
+/// The acceptor pings this much later, so that normally only the dialler does.
+const ACCEPTOR_DELAY_MS: u64 = 400;
+/// Pings that must get lost before a link ends.
+const LAST_PINGS: u64 = 4;
+/// A longer gap between samples means that this process stood still.
+const STALL_MS: u64 = 1_000;
+
+/// The counters of a link. Only their changes matter.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Sample {
+    /// Grows with each authenticated packet of the peer.
+    pub received: u64,
+    /// Grows with data in either direction, but not with pings and acknowledgements.
+    pub traffic: u64,
+    /// Data waits to be sent.
+    pub has_backlog: bool,
+    pub rtt_ms: u64,
+}
+
+/// The driver's task after a sample.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Action {
+    Wait,
+    /// Send a packet that the peer must acknowledge.
+    Ping,
+    Close,
+}
+
+/// The failure detector at one end of a link.
+#[derive(Debug, Clone)]
+pub struct Liveness {
+    is_dialler: bool,
+    keep_alive_ms: u64,
+    last: Sample,
+    sampled_ms: u64,
+    received_ms: u64,
+    traffic_ms: u64,
+    /// Start of the silence that counts against the peer.
+    expecting_since_ms: Option<u64>,
+    first_ping_ms: Option<u64>,
+}
+
+impl Liveness {
+    /// A detector for a link that came up at time 0.
+    pub fn new(is_dialler: bool) -> Self {
+        Self {
+            is_dialler,
+            keep_alive_ms: KEEP_ALIVE_MS,
+            last: Sample::default(),
+            sampled_ms: 0,
+            received_ms: 0,
+            traffic_ms: 0,
+            expecting_since_ms: None,
+            first_ping_ms: None,
+        }
+    }
+
+    /// Applies the keep-alive settings of both ends. The dialler's has priority, as NAT and meter are on its side.
+    pub fn negotiate(&mut self, own_ms: Option<u64>, peer_ms: Option<u64>) {
+        let chosen = if self.is_dialler { own_ms.or(peer_ms) } else { peer_ms.or(own_ms) };
+        self.keep_alive_ms =
+            chosen.unwrap_or(KEEP_ALIVE_MS).clamp(ACTIVE_PING_MS, KEEP_ALIVE_MS_MAX);
+    }
+
+    pub fn handle_sample(&mut self, sample: Sample, now_ms: u64) -> Action {
+        self.record(sample, now_ms);
+        let is_active = self.received_ms <= self.traffic_ms + ACTIVE_MS;
+        let interval_ms = match (is_active, self.is_dialler) {
+            (true, true) => ACTIVE_PING_MS,
+            (true, false) => ACTIVE_PING_MS + ACCEPTOR_DELAY_MS,
+            (false, true) => self.keep_alive_ms,
+            (false, false) => self.keep_alive_ms + ACCEPTOR_DELAY_MS + sample.rtt_ms,
+        };
+        let is_ping_due = now_ms >= self.received_ms + interval_ms;
+        if !is_active && !is_ping_due {
+            return Action::Wait;
+        }
+        let since_ms = *self.expecting_since_ms.get_or_insert(now_ms);
+        let deadline_ms = since_ms + SILENCE_MS_MAX.max(ACTIVE_PING_MS + 3 * sample.rtt_ms);
+        if now_ms >= deadline_ms {
+            return Action::Close;
+        }
+        if is_ping_due { self.ping(now_ms, deadline_ms) } else { Action::Wait }
+    }
+
+    fn record(&mut self, sample: Sample, now_ms: u64) {
+        let has_received = sample.received != self.last.received;
+        if has_received {
+            self.received_ms = now_ms;
+        }
+        if has_received || now_ms > self.sampled_ms + STALL_MS {
+            (self.expecting_since_ms, self.first_ping_ms) = (None, None);
+        }
+        if sample.traffic != self.last.traffic || sample.has_backlog {
+            self.traffic_ms = now_ms;
+        }
+        (self.last, self.sampled_ms) = (sample, now_ms);
+    }
+
+    /// Repeats a ping only when its answer is overdue, or when time is left for few more.
+    fn ping(&mut self, now_ms: u64, deadline_ms: u64) -> Action {
+        let first_ms = *self.first_ping_ms.get_or_insert(now_ms);
+        let is_overdue = now_ms > first_ms + self.last.rtt_ms + SAMPLE_MS / 2;
+        let is_late = now_ms + self.last.rtt_ms + LAST_PINGS * SAMPLE_MS > deadline_ms;
+        if now_ms == first_ms || is_overdue || is_late { Action::Ping } else { Action::Wait }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use super::*;
+
+    const HOUR_MS: u64 = 3_600_000;
+
+    #[test]
+    fn an_idle_link_carries_one_ping_an_interval() {
+        for (settings, interval_ms) in [
+            ([None, None], KEEP_ALIVE_MS),
+            ([Some(300_000), None], 300_000),
+            ([None, Some(300_000)], 300_000),
+            ([Some(10_000), Some(300_000)], 10_000),
+        ] {
+            let mut pair = Pair::new(300);
+            pair.ends[0].negotiate(settings[0], settings[1]);
+            pair.ends[1].negotiate(settings[1], settings[0]);
+            pair.run(6_000, None);
+            pair.pings = 0;
+            pair.run(HOUR_MS, None);
+            let most = HOUR_MS / interval_ms;
+            assert!((most * 9 / 10..=most).contains(&pair.pings), "{settings:?}: {}", pair.pings);
+            assert_eq!(pair.closed_ms, [None, None]);
+        }
+    }
+
+    #[test]
+    fn both_ends_notice_a_cut_within_3_s_of_one_way_traffic() {
+        for traffic in [(0, 50), (1, 50), (0, 1_000), (1, 1_000), (0, 2_000), (1, 2_000)] {
+            for cut_ms in (30_000..32_000).step_by(50) {
+                let mut pair = Pair::new(300);
+                pair.run(cut_ms, Some(traffic));
+                assert_eq!(pair.closed_ms, [None, None]);
+                pair.loss_percent = 100;
+                pair.run(3_000, Some(traffic));
+                assert!(pair.closed_ms.iter().all(Option::is_some), "{traffic:?} at {cut_ms}");
+            }
+        }
+    }
+
+    #[test]
+    fn one_frame_ends_a_dead_idle_link_and_the_other_end_follows_at_its_keep_alive() {
+        for sender in [0, 1] {
+            let mut pair = Pair::new(100);
+            pair.run(10_000, None);
+            pair.loss_percent = 100;
+            pair.send(sender, Packet::Data);
+            pair.run(3_000, None);
+            assert!(pair.closed_ms[sender].is_some() && pair.closed_ms[1 - sender].is_none());
+            pair.run(KEEP_ALIVE_MS, None);
+            assert!(pair.closed_ms[1 - sender].is_some());
+        }
+    }
+
+    #[test]
+    fn slow_and_lossy_lines_do_not_flap() {
+        for rtt_ms in [300, 500, 2_500] {
+            for traffic in [None, Some((0, 50)), Some((1, 5_000))] {
+                let mut pair = Pair::new(rtt_ms);
+                pair.loss_percent = 3;
+                pair.run(4 * HOUR_MS, traffic);
+                assert_eq!(pair.closed_ms, [None, None], "{rtt_ms} ms, {traffic:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_stall_of_this_process_does_not_count_against_the_peer() {
+        let mut liveness = Liveness::new(true);
+        assert_eq!(liveness.handle_sample(Sample::default(), 200), Action::Wait);
+        assert_eq!(liveness.handle_sample(Sample::default(), 9_000), Action::Ping);
+    }
+
+    #[derive(Clone, Copy, PartialEq)]
+    enum Packet {
+        Data,
+        Ping,
+        Ack,
+    }
+
+    /// Dialler (0), acceptor (1) and the line between them.
+    struct Pair {
+        ends: [Liveness; 2],
+        samples: [Sample; 2],
+        closed_ms: [Option<u64>; 2],
+        line: VecDeque<(u64, usize, Packet)>,
+        loss_percent: u64,
+        random: u64,
+        pings: u64,
+        now_ms: u64,
+    }
+
+    impl Pair {
+        fn new(rtt_ms: u64) -> Self {
+            Self {
+                ends: [Liveness::new(true), Liveness::new(false)],
+                samples: [Sample { rtt_ms, ..Sample::default() }; 2],
+                closed_ms: [None; 2],
+                line: VecDeque::new(),
+                loss_percent: 0,
+                random: 1,
+                pings: 0,
+                now_ms: 0,
+            }
+        }
+
+        /// `traffic` is a sender and its interval.
+        fn run(&mut self, for_ms: u64, traffic: Option<(usize, u64)>) {
+            for _ in 0..for_ms / 50 {
+                self.now_ms += 50;
+                if let Some((from, _)) = traffic.filter(|(_, ms)| self.now_ms.is_multiple_of(*ms)) {
+                    self.send(from, Packet::Data);
+                }
+                self.deliver();
+                match self.now_ms % SAMPLE_MS {
+                    0 => self.sample(0),
+                    50 => self.sample(1),
+                    _ => {}
+                }
+            }
+        }
+
+        fn send(&mut self, from: usize, packet: Packet) {
+            self.samples[from].traffic += u64::from(packet == Packet::Data);
+            self.pings += u64::from(packet == Packet::Ping);
+            self.random = self.random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            if (self.random >> 33) % 100 >= self.loss_percent {
+                self.line.push_back((self.now_ms + self.samples[0].rtt_ms / 2, 1 - from, packet));
+            }
+        }
+
+        fn deliver(&mut self) {
+            while let Some((_, to, packet)) = self.line.pop_front_if(|next| next.0 <= self.now_ms) {
+                self.samples[to].received += 1;
+                self.samples[to].traffic += u64::from(packet == Packet::Data);
+                if packet != Packet::Ack {
+                    self.send(to, Packet::Ack);
+                }
+            }
+        }
+
+        fn sample(&mut self, end: usize) {
+            match self.ends[end].handle_sample(self.samples[end], self.now_ms) {
+                Action::Wait => {}
+                Action::Ping => self.send(end, Packet::Ping),
+                Action::Close => _ = self.closed_ms[end].get_or_insert(self.now_ms),
+            }
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! The schedule of attempts to reach one address.
+//!
+//! A failed dial costs kilobytes, and a probe some fifty bytes. A node without any link dials often. A linked node
+//! sends probes, and dials when one is answered.
+
+use crate::backoff::{exponential_ms, jittered_ms};
+
+/// Longest pause between dials of an address that answers no probe. Lower: more bytes for nodes that are gone; higher:
+/// a node that ignores probes is found later.
+pub const DIAL_PAUSE_MS_MAX: u64 = 6 * 3_600_000;
+/// Failed dials after answered probes that are tolerated; each further one doubles the pause between probes.
+const FALSE_ANSWERS: u32 = 2;
+/// The pause between probes is the length of the outage divided by this.
+const OUTAGE_DIVISOR: u64 = 8;
+
+/// The pauses of a [`Redial`].
+#[derive(Debug, Clone, Copy)]
+pub struct Pauses {
+    /// After the first failed dial.
+    pub first_ms: u64,
+    /// Between urgent dials, and between the first probes.
+    pub urgent_ms: u64,
+    /// Between probes in a long outage.
+    pub probe_ms: u64,
+}
+
+/// The circumstances of an attempt.
+#[derive(Debug, Clone, Copy)]
+pub struct Demand {
+    /// Time matters more than bytes.
+    pub is_urgent: bool,
+    /// Addresses that share one budget of bytes. Pauses grow by this factor.
+    pub sharers: u64,
+}
+
+/// The driver's next task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    Dial,
+    Probe,
+    /// Poll again after these milliseconds, or when the [`Demand`] changes.
+    Wait(u64),
+}
+
+/// The attempts of one outage.
+#[derive(Debug, Clone)]
+pub struct Redial {
+    pauses: Pauses,
+    since_ms: u64,
+    dialled_ms: u64,
+    probed_ms: u64,
+    failures: u32,
+    urgent_failures: u32,
+    is_answered: bool,
+    false_answers: u32,
+    random: u32,
+}
+
+impl Redial {
+    /// A schedule whose first dial is due at `start_ms`.
+    pub fn new(pauses: Pauses, start_ms: u64) -> Self {
+        Self {
+            pauses,
+            since_ms: start_ms,
+            dialled_ms: start_ms,
+            probed_ms: start_ms,
+            failures: 0,
+            urgent_failures: 0,
+            is_answered: false,
+            false_answers: 0,
+            random: 0,
+        }
+    }
+
+    pub fn poll(&self, demand: Demand, now_ms: u64) -> Step {
+        let sharers = demand.sharers.max(1);
+        let dial_ms = self.dialled_ms + self.dial_pause_ms(demand.is_urgent) * sharers;
+        let probe_ms = self.probed_ms + self.probe_pause_ms(sharers);
+        if self.is_answered || now_ms >= dial_ms {
+            Step::Dial
+        } else if now_ms >= probe_ms {
+            Step::Probe
+        } else {
+            Step::Wait(dial_ms.min(probe_ms) - now_ms)
+        }
+    }
+
+    /// Records a dial that gave no link. `random` is 32 random bits.
+    pub fn handle_failure(&mut self, demand: Demand, now_ms: u64, random: u32) {
+        self.failures = self.failures.saturating_add(1);
+        if demand.is_urgent {
+            // The fault may be this node's own line, so the outage of the address counts from now.
+            self.urgent_failures = self.urgent_failures.saturating_add(1);
+            self.since_ms = now_ms;
+        } else if self.is_answered {
+            self.false_answers += 1;
+        }
+        self.is_answered = false;
+        (self.dialled_ms, self.probed_ms, self.random) = (now_ms, now_ms, random);
+    }
+
+    /// Records the result of the probe that left at `sent_ms`.
+    pub fn handle_probe(&mut self, is_answered: bool, sent_ms: u64) {
+        (self.is_answered, self.probed_ms) = (is_answered, sent_ms);
+    }
+
+    /// Failed dials so far.
+    pub fn failures(&self) -> u32 {
+        self.failures
+    }
+
+    fn dial_pause_ms(&self, is_urgent: bool) -> u64 {
+        let Pauses { first_ms, urgent_ms, .. } = self.pauses;
+        let pause_ms = match self.failures {
+            0 => 0,
+            failures if is_urgent => exponential_ms(first_ms, urgent_ms, failures - 1),
+            failures => {
+                let doublings = (failures - self.urgent_failures).saturating_mul(3);
+                exponential_ms(first_ms, DIAL_PAUSE_MS_MAX, doublings)
+            }
+        };
+        jittered_ms(pause_ms, self.random)
+    }
+
+    fn probe_pause_ms(&self, sharers: u64) -> u64 {
+        let by_outage_ms = self.probed_ms.saturating_sub(self.since_ms) / OUTAGE_DIVISOR;
+        // The jitter spreads the probes of addresses that failed together.
+        let by_outage_ms = jittered_ms(by_outage_ms, self.random);
+        let pause_ms = by_outage_ms.min(self.pauses.probe_ms * sharers).max(self.pauses.urgent_ms);
+        let doublings = self.false_answers.saturating_sub(FALSE_ANSWERS);
+        exponential_ms(pause_ms, DIAL_PAUSE_MS_MAX * sharers, doublings)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PAUSES: Pauses = Pauses { first_ms: 100, urgent_ms: 1_000, probe_ms: 30_000 };
+    const LINKED: Demand = Demand { is_urgent: false, sharers: 1 };
+    const ISOLATED: Demand = Demand { is_urgent: true, sharers: 1 };
+    const DAY_MS: u64 = 86_400_000;
+
+    #[test]
+    fn absent_nodes_share_a_budget_even_when_probes_mislead() {
+        for (sharers, answers) in [(1, false), (1, true), (100, false), (100, true)] {
+            let (mut redial, demand) = (Redial::new(PAUSES, 0), Demand { sharers, ..LINKED });
+            run(&mut redial, demand, 0..DAY_MS, answers);
+            let (dials, probes) = run(&mut redial, demand, DAY_MS..31 * DAY_MS, answers);
+            let bytes_a_day = (dials * 8_000 + probes * 50) * sharers / 30;
+            assert!((1..250_000).contains(&bytes_a_day), "{sharers}, {answers}: {bytes_a_day}");
+        }
+    }
+
+    #[test]
+    fn a_node_that_returns_after_a_day_is_dialled_after_one_probe() {
+        let mut redial = Redial::new(PAUSES, 0);
+        run(&mut redial, LINKED, 0..DAY_MS, false);
+        assert_eq!(run(&mut redial, LINKED, DAY_MS..DAY_MS + 30_000, true), (1, 1));
+    }
+
+    #[test]
+    fn a_node_that_loses_its_last_link_dials_every_second() {
+        let mut redial = Redial::new(PAUSES, 0);
+        run(&mut redial, LINKED, 0..DAY_MS, false);
+        assert_eq!(run(&mut redial, ISOLATED, DAY_MS..DAY_MS + 60_000, false), (60, 0));
+    }
+
+    /// Dials and probes in a span of time in which all dials fail.
+    fn run(
+        redial: &mut Redial,
+        demand: Demand,
+        span: std::ops::Range<u64>,
+        answers: bool,
+    ) -> (u64, u64) {
+        let (mut now_ms, mut dials, mut probes) = (span.start, 0, 0);
+        while now_ms < span.end {
+            match redial.poll(demand, now_ms) {
+                Step::Dial => {
+                    dials += 1;
+                    redial.handle_failure(demand, now_ms, u32::MAX);
+                }
+                Step::Probe => {
+                    probes += 1;
+                    redial.handle_probe(answers, now_ms);
+                }
+                Step::Wait(ms) => now_ms += ms,
+            }
+        }
+        (dials, probes)
+    }
+}
