@@ -10,7 +10,6 @@ use outpost_flow::liveness::KEEP_ALIVE_MS_MAX;
 use outpost_membership::Member;
 use outpost_model::NodeId;
 use outpost_security::identity;
-use quinn::congestion::BbrConfig;
 use quinn::{ConnectionError, Endpoint, Incoming, MtuDiscoveryConfig, TransportConfig, VarInt};
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc};
@@ -493,8 +492,6 @@ pub(crate) fn transport(lossy: bool) -> TransportConfig {
         .send_window(8 << 20)
         .datagram_receive_buffer_size(Some(64 << 10))
         .datagram_send_buffer_size(64 << 10);
-    if lossy {
-        transport.congestion_controller_factory(Arc::new(BbrConfig::default()));
-    }
+    transport.congestion_controller_factory(crate::congestion::factory(lossy));
     transport
 }

@@ -4,7 +4,9 @@
 pub mod ca;
 mod circuit;
 mod cluster;
+mod compression;
 pub mod config;
+mod congestion;
 mod credentials;
 mod dial;
 mod duplicate_identity;

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use outpost_membership::Lane;
+use outpost_membership::deflate::{COMPRESSED, Inflater};
 use outpost_membership::wire::{self, FrameError, HEADER_BYTES, Header};
 use outpost_mesh::{BUNDLE, DIRECT, Hop, MeshError, Packer, SIGNAL, Signal, Unpacker};
 use quinn::{Connection, RecvStream, SendStream};
@@ -18,6 +19,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::cluster::Context;
+use crate::compression::Compressor;
 use crate::duplicate_identity;
 use crate::eviction;
 use crate::links::new_one_wins;
@@ -210,22 +212,24 @@ async fn carry(
 }
 
 async fn write_lane(link: LinkHandle, lane: Lane, mut stream: SendStream) {
+    let mut compressor = Compressor::default();
     let (queue, mut packer, began) = (link.queue(lane), Packer::default(), Instant::now());
     loop {
         let frames = queue.next().await;
         let has_circuits = queue.lock().has_circuits();
         let bytes = packer.pack(&frames, has_circuits, began.elapsed().as_millis() as u64);
         let length = bytes.len();
-        if stream.write_chunk(bytes).await.is_err() {
+        if stream.write_chunk(compressor.pack(&link, bytes)).await.is_err() {
             return;
         }
         link.counters().sent(lane).count(length, frames.len() as u64);
+        compressor.gather().await;
     }
 }
 
 async fn read_lane(context: Arc<Context>, link: LinkHandle, mut stream: RecvStream) {
     let Some(lane) = lane_of(&mut stream).await else { return };
-    let stream = FrameReader { stream, buffer: BytesMut::new() };
+    let stream = FrameReader { stream, buffer: BytesMut::new(), inflater: Inflater::default() };
     if let Err(error) = read_frames(&context, &link, lane, stream).await {
         bad_frame(&context, &link, lane, &error);
     }
@@ -297,6 +301,7 @@ async fn lane_of(stream: &mut RecvStream) -> Option<Lane> {
 struct FrameReader {
     stream: RecvStream,
     buffer: BytesMut,
+    inflater: Inflater,
 }
 
 /// Size of a read. Lower: more wake-ups; higher: more memory per lane.
@@ -305,6 +310,18 @@ const READ_BYTES_MAX: usize = 64 * 1024;
 impl FrameReader {
     /// The next frame; `None` at the end of the stream.
     async fn next(&mut self) -> Result<Option<(Header, Bytes)>, FrameError> {
+        loop {
+            if let Some(inflated) = self.inflater.next_frame()? {
+                return Ok(Some(inflated));
+            }
+            match self.read().await? {
+                Some((header, body)) if header.kind == COMPRESSED => self.inflater.unpack(&body)?,
+                plain => return Ok(plain),
+            }
+        }
+    }
+
+    async fn read(&mut self) -> Result<Option<(Header, Bytes)>, FrameError> {
         if !self.fill(HEADER_BYTES).await {
             return Ok(None);
         }

@@ -175,6 +175,8 @@ pub struct MemberStatus {
     pub relay_queued_bytes: usize,
     /// Round trip time of the link.
     pub rtt_ms: Option<f64>,
+    /// The link loses packets without being full, by measurement or by `lossy_links`.
+    pub lossy: bool,
     /// Milliseconds since 1970 of the last change of `state` or `linked`.
     pub since_wall_ms: u64,
     /// Traffic of its links since the start.

@@ -49,6 +49,7 @@ pub(crate) fn status(context: &Context) -> ClusterStatus {
             via: relays.remove(&id).unwrap_or_default(),
             legacy: link.map_or(known.is_some_and(|k| k.legacy), |link| link.peer().legacy),
             relay_queued_bytes: link.map_or(0, LinkHandle::forwarded_bytes),
+            lossy: link.is_some_and(|link| crate::congestion::is_lossy(&link.shared().connection)),
             rtt_ms: link.map(|link| link.shared().connection.rtt().as_secs_f64() * 1_000.0),
             since_wall_ms: since.into_iter().flatten().max().unwrap_or(0),
             lanes,

@@ -1,6 +1,7 @@
 //! Cluster membership, the interest of nodes in topics, session ownership, and the frames between nodes.
 
 mod codec;
+pub mod deflate;
 pub mod frame;
 pub mod interest;
 pub mod swim;

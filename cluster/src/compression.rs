@@ -1,0 +1,58 @@
+//! Compresses the writes of a lane while its link is slower than the compressor.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use outpost_membership::deflate::Deflater;
+
+use crate::sink::{LinkHandle, LinkQuality};
+
+/// A shorter round trip is that of a local network.
+const DISTANT_RTT: Duration = Duration::from_millis(5);
+/// A link that carries more bytes a second would wait for the compressor of a small machine.
+const FAST_BYTES_S: f64 = 4e6;
+/// Pause after a short compressed write. Frames gather meanwhile, and compress better together.
+const GATHER: Duration = Duration::from_millis(2);
+/// A write below this length is short.
+const SHORT_BYTES: usize = 16 * 1024;
+
+/// The compressor of one lane.
+#[derive(Debug, Default)]
+pub(crate) struct Compressor {
+    deflater: Deflater,
+    should_gather: bool,
+}
+
+impl Compressor {
+    /// The bytes to write for these whole frames.
+    pub(crate) fn pack(&mut self, link: &LinkHandle, frames: Bytes) -> Bytes {
+        let pays = !link.peer().legacy && Deflater::accepts(&frames) && is_slow(link.quality());
+        self.should_gather = pays && frames.len() < SHORT_BYTES;
+        if pays { self.deflater.pack(frames) } else { frames }
+    }
+
+    /// Waits after a write, if the next one gains by it.
+    pub(crate) async fn gather(&mut self) {
+        if std::mem::take(&mut self.should_gather) {
+            tokio::time::sleep(GATHER).await;
+        }
+    }
+}
+
+fn is_slow(LinkQuality { rtt, window_bytes, .. }: LinkQuality) -> bool {
+    rtt >= DISTANT_RTT && (window_bytes as f64) < FAST_BYTES_S * rtt.as_secs_f64()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_slow_distant_links_are_compressed() {
+        let slow = |ms, window_bytes| {
+            is_slow(LinkQuality { rtt: Duration::from_millis(ms), window_bytes, sent: 0, lost: 0 })
+        };
+        assert!(slow(300, 100_000) && slow(20, 12_000));
+        assert!(!slow(1, 2_400) && !slow(20, 1_000_000));
+    }
+}
