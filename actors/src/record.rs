@@ -154,6 +154,9 @@ pub enum PartKind {
         /// Nodes, the ids of their stores, and the last message of each that the session got at the earlier node.
         #[n(1)]
         given: Option<Vec<(u64, u64, u64)>>,
+        /// Nodes, topic ids and cursors of topics that were ahead of `given`.
+        #[n(2)]
+        ahead: Option<Vec<(u64, u64, u64)>>,
     },
     /// There is no such session.
     #[n(3)]
@@ -395,6 +398,9 @@ pub struct OutboxRecord {
     /// A part of a migrating session: a [`SessionPart`].
     #[n(3)]
     pub session: Option<ByteVec>,
+    /// The [`TopicId`](outpost_membership::TopicId). Absent in rows of earlier releases.
+    #[n(4)]
+    pub topic: Option<u64>,
 }
 
 /// The clock that messages are stamped with; see [`outpost_model::age_clock`].

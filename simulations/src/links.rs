@@ -142,7 +142,9 @@ impl World {
 
     fn vanishes(&mut self, frame: &PeerFrame) -> bool {
         let at_risk = match frame {
-            PeerFrame::Event { .. } => self.mutant(Mutant::EventsVanish),
+            PeerFrame::Event { .. } | PeerFrame::EventAhead { .. } => {
+                self.mutant(Mutant::EventsVanish)
+            }
             PeerFrame::Shadow(_) => self.mutant(Mutant::ShadowFramesVanish),
             PeerFrame::Retained { .. } => self.mutant(Mutant::RetainedVanishes),
             _ => false,
@@ -184,7 +186,9 @@ impl World {
         {
             entry.stamp = outpost_model::Hlc::from_ms(now.wall_ms);
         }
-        if let PeerFrame::Event { message, target, .. } = &mut frame {
+        if let PeerFrame::Event { message, target, .. }
+        | PeerFrame::EventAhead { message, target, .. } = &mut frame
+        {
             if self.mutant(Mutant::ShareNamesLost) {
                 *target = None;
             }

@@ -135,6 +135,10 @@ impl Node {
         // No accepted message is dropped, so the checkers can demand all of them.
         config.queue_full = vec![(TopicFilter::new("#").expect("a filter"), QueueFull::Refuse)];
         config.outbox_messages_max = OUTBOX_MESSAGES_MAX;
+        // Two starts in three have a window of a few events, so that topics overtake.
+        if let Some(bytes) = [1, 1_000].get((random % 3) as usize) {
+            (config.peer_window_bytes, config.backlog_after_ms) = (*bytes..=bytes + 500, 0);
+        }
         let store: Arc<dyn Store> = self.disk.clone();
         let shard = Shard::open(config, Arc::new(OpenGate), store, now)
             .expect("reads of a memory store do not fail");

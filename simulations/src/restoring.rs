@@ -81,8 +81,11 @@ impl History {
     /// Whether a message may have waited for a member of a share group on a copy of another node's disk, which is lost as well.
     pub fn is_copy_lost(&self, publish: &Published) -> bool {
         let sent = publish.sent.unwrap_or_default();
+        let acked = publish.acked.unwrap_or(sent); // the member is chosen as late as this
         let was_copy = |lost: &Lost| {
-            self.lost.iter().any(|copy| copy.is_copy() && copy.node == lost.node && copy.to <= sent)
+            self.lost
+                .iter()
+                .any(|copy| copy.is_copy() && copy.node == lost.node && copy.to <= acked)
         };
         self.lost.iter().any(|lost| sent <= lost.to && was_copy(lost))
     }

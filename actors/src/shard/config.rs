@@ -1,10 +1,13 @@
 //! Settings of a shard.
 
+use std::ops::RangeInclusive;
+
 use outpost_flow::{AdmissionLimits, Overload, PaceLimits, QueueFull, RestartPolicy};
 use outpost_model::{NodeId, TopicFilter};
 use outpost_mqtt::session::SessionLimits;
 
 use super::Redirect;
+use super::peers::transmit::{PEER_WINDOW_BYTES_MAX, PEER_WINDOW_BYTES_MIN};
 
 /// Each limit has a line in `docs/reference/limits.md`.
 #[derive(Debug, Clone)]
@@ -43,6 +46,10 @@ pub struct ShardConfig {
     /// Messages one peer may be owed while its link is down.
     pub outbox_messages_max: u64,
     pub outbox_bytes_max: u64,
+    /// Bounds of the window of unacknowledged events. Peers reject more than the defaults.
+    pub peer_window_bytes: RangeInclusive<usize>,
+    /// An outbox is a backlog, which topics may overtake, once its oldest message has waited this long.
+    pub backlog_after_ms: u64,
     /// Milliseconds between two updates of the `$SYS` tree; 0: there is none.
     pub sys_interval_ms: u64,
     /// 0 is no limit. See [`outpost_flow::budget`].
@@ -87,6 +94,8 @@ impl ShardConfig {
             channels_max: 65_536,
             outbox_messages_max: 1_000_000,
             outbox_bytes_max: 256 << 20,
+            peer_window_bytes: PEER_WINDOW_BYTES_MIN..=PEER_WINDOW_BYTES_MAX,
+            backlog_after_ms: 1_000,
             sys_interval_ms: 0,
             memory_bytes_max: 0,
             admission: AdmissionLimits::default(),

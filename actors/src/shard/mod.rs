@@ -251,6 +251,7 @@ impl Shard {
         self.end_state_turn();
         self.end_acked_turn();
         self.update_memory_use();
+        self.acknowledge_events();
         if !self.journal.is_idle() {
             self.keep_ages(false);
         }

@@ -5,6 +5,7 @@ mod acknowledgements;
 mod acl_change;
 mod admission;
 mod authentication;
+mod backlog;
 mod bridges;
 mod cell_panics;
 mod clients;

@@ -18,6 +18,7 @@ use outpost_store::{MemoryStore, Store};
 pub use crate::packets::{fleeting, id, publish, text, v4, v5, will};
 
 mod copies;
+mod held_lane;
 mod moves;
 
 /// Rounds after which something goes in a circle.
@@ -444,7 +445,7 @@ impl World {
     /// Frames in transit are lost.
     pub fn cut_link(&mut self) {
         self.link_up = false;
-        self.in_flight.clear();
+        self.lose_in_flight();
         self.unlink(0, 1);
     }
 
@@ -524,7 +525,7 @@ impl World {
                 }
             }
             Event::Peer(peer, frame) if self.link_up => {
-                self.in_flight.push_back((node, peer.0 as usize - 1, frame));
+                self.transmit(node, peer.0 as usize - 1, frame);
             }
             Event::Step { conn, mut method, data } => {
                 let step = method.step(data.as_deref());

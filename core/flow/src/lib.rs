@@ -2,6 +2,7 @@
 //!
 //! Pure decisions. Time (milliseconds of any monotonic clock) and random numbers are arguments.
 
+pub mod adaptive_window;
 pub mod admission;
 pub mod backoff;
 pub mod budget;
@@ -20,6 +21,7 @@ pub mod restart;
 pub mod timer_wheel;
 pub mod token_bucket;
 
+pub use adaptive_window::AdaptiveWindow;
 pub use admission::{Admission, AdmissionLimits};
 pub use backoff::Backoff;
 pub use budget::{Budget, Class, Pressure};

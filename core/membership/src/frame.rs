@@ -5,6 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use outpost_model::{Hlc, Message, NodeId, QoS};
 
+use crate::topic_cursors::TopicId;
+
 /// A frame from a node to a peer. The link keeps the order of frames within one [`Lane`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PeerFrame {
@@ -17,6 +19,13 @@ pub enum PeerFrame {
     },
     /// An earlier identity of the sender's store; sent before the hello.
     PreviousStore(PreviousStore),
+    /// The receiver's topics that the sender has stored beyond [`Hello::events_seen`]; sent before the hello, even if empty.
+    /// The sender accepts [`PeerFrame::EventAhead`] and an adaptive window. Older nodes skip it.
+    TopicCursors(Vec<(TopicId, u64)>),
+    /// A [`PeerFrame::Event`] that overtakes the backlog. Earlier events of its topic are acknowledged, or precede it on its lane.
+    EventAhead { seq: u64, message: Arc<Message>, target: Option<Arc<EventTarget>> },
+    /// The sender of this frame has stored the first `count` overtaking events of this link.
+    AheadAck { count: u64 },
     /// First frame in each direction.
     Hello(Hello),
     /// All filters the sender is interested in; replaces earlier ones.
@@ -141,7 +150,13 @@ impl PeerFrame {
 
     /// Whether the frame is valid only from a peer that knows the receiver's store.
     pub fn confirms(&self) -> bool {
-        matches!(self, Self::EventAck { .. } | Self::RetainedSeen { .. } | Self::StateSeen { .. })
+        matches!(
+            self,
+            Self::EventAck { .. }
+                | Self::AheadAck { .. }
+                | Self::RetainedSeen { .. }
+                | Self::StateSeen { .. }
+        )
     }
 
     /// The lane of this frame.
@@ -149,6 +164,8 @@ impl PeerFrame {
         match self {
             Self::PreviousStore(_)
             | Self::Clock { .. }
+            | Self::TopicCursors(_)
+            | Self::AheadAck { .. }
             | Self::Hello(_)
             | Self::InterestAll(_)
             | Self::InterestAdd(_)
@@ -158,6 +175,7 @@ impl PeerFrame {
             | Self::BarrierPassed { .. }
             | Self::EventAck { .. } => Lane::Control,
             Self::Event { seq: 0, message, .. } if message.qos == QoS::AtMostOnce => Lane::Express,
+            Self::EventAhead { .. } => Lane::Express,
             Self::Event { .. } => Lane::Events,
             // A confirmation stays behind the changes sent before it (`outpost_model::lww`).
             Self::Retained { .. }

@@ -4,8 +4,10 @@ mod codec;
 pub mod deflate;
 pub mod frame;
 pub mod interest;
+pub mod overtaking;
 pub mod swim;
 pub mod takeover;
+pub mod topic_cursors;
 pub mod wire;
 
 pub use frame::{
@@ -13,5 +15,7 @@ pub use frame::{
     StateEntry,
 };
 pub use interest::{InterestError, LocalInterest, PeerInterest, ShareInterest};
+pub use overtaking::Overtaking;
 pub use swim::{Member, MemberState, Output, Swim, SwimConfig, SwimError};
 pub use takeover::{Migration, SeenMessages, SessionClaim, TAKEOVER_SEEN_MAX, TakeoverAction};
+pub use topic_cursors::{TOPIC_CURSORS_MAX, TopicCursors, TopicId};

@@ -6,6 +6,8 @@
 //! A new field requires a new version of its type; both are read for one release. Another major number means that two
 //! nodes cannot communicate. Unknown types and versions are skipped and counted, so that a newer peer may send more.
 
+mod overtaking;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -97,6 +99,10 @@ pub const PROCESS: u8 = 16;
 pub const DUPLICATE: u8 = 17;
 /// Older nodes skip it.
 const CLOCK: u8 = 18;
+const TOPIC_CURSORS: u8 = 24;
+/// Has the versions and bodies of [`EVENT`].
+const EVENT_AHEAD: u8 = 25;
+const AHEAD_ACK: u8 = 26;
 
 #[derive(SchemaWrite, SchemaRead)]
 struct HelloBody {
@@ -208,15 +214,13 @@ pub fn encode(frame: &PeerFrame) -> Result<Bytes, FrameError> {
             written(INTEREST_REMOVE, &gone.iter().map(String::as_str).collect::<Vec<&str>>())
         }
         PeerFrame::Event { seq, message, target } => {
-            let event = EventBody { seq: *seq, message: message_body(message) };
-            let Some(target) = target else { return written(EVENT, &event) };
-            if let Some(session) = &target.session {
-                return written_as(EVENT, VERSION_SESSION, &SessionEventBody { event, session });
-            }
-            let groups = target.groups.iter().map(String::as_str).collect();
-            let body = SharedEventBody { event, groups, hops: target.hops };
-            written_as(EVENT, VERSION_SHARED, &body)
+            written_event(EVENT, *seq, message, target.as_deref())
         }
+        PeerFrame::EventAhead { seq, message, target } => {
+            written_event(EVENT_AHEAD, *seq, message, target.as_deref())
+        }
+        PeerFrame::AheadAck { count } => written(AHEAD_ACK, count),
+        PeerFrame::TopicCursors(cursors) => overtaking::written_cursors(cursors),
         PeerFrame::EventAck { seq } => written(EVENT_ACK, seq),
         PeerFrame::Retained { feed_seq, entry } => {
             let message = entry.message.as_deref().map(message_body);
@@ -276,6 +280,7 @@ pub fn decode_header(bytes: [u8; HEADER_BYTES]) -> Result<Header, FrameError> {
 pub fn decode_body(header: Header, body: &Bytes) -> Result<Option<PeerFrame>, FrameError> {
     let kind = header.kind;
     match (header.version, kind) {
+        (_, EVENT_AHEAD) => return overtaking::event(header, body),
         (VERSION_SHARED, _) => return shared_body(kind, body),
         (VERSION_SESSION, EVENT) => return session_event(kind, body).map(Some),
         _ => {}
@@ -310,6 +315,8 @@ pub fn decode_body(header: Header, body: &Bytes) -> Result<Option<PeerFrame>, Fr
             PeerFrame::Clock { ms, ages_ms }
         }
         EVENT_ACK => PeerFrame::EventAck { seq: read(kind, body)? },
+        AHEAD_ACK => PeerFrame::AheadAck { count: read(kind, body)? },
+        TOPIC_CURSORS => overtaking::cursors(body)?,
         RETAINED => retained(kind, body)?,
         RETAINED_SEEN => PeerFrame::RetainedSeen { feed_seq: read(kind, body)? },
         STATE_GREET => PeerFrame::StateGreet { feed_seq: read(kind, body)? },
@@ -376,6 +383,21 @@ fn header_bytes(kind: u8, version: u16, length: usize) -> Result<Vec<u8>, FrameE
     bytes.extend_from_slice(&version.to_le_bytes());
     bytes.extend_from_slice(&(length as u32).to_le_bytes());
     Ok(bytes)
+}
+
+fn written_event(
+    kind: u8,
+    seq: u64,
+    message: &Message,
+    target: Option<&EventTarget>,
+) -> Result<Bytes, FrameError> {
+    let event = EventBody { seq, message: message_body(message) };
+    let Some(target) = target else { return written(kind, &event) };
+    if let Some(session) = &target.session {
+        return written_as(kind, VERSION_SESSION, &SessionEventBody { event, session });
+    }
+    let groups = target.groups.iter().map(String::as_str).collect();
+    written_as(kind, VERSION_SHARED, &SharedEventBody { event, groups, hops: target.hops })
 }
 
 fn written_interest(kind: u8, all: &[Interest]) -> Result<Bytes, FrameError> {

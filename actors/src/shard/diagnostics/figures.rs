@@ -61,6 +61,8 @@ impl ShardStats {
         meter.set("peers.outbox_marks_total", self.outbox_marks);
         meter.set("peers.events_in_total", self.peer_events_in);
         meter.set("peers.events_out_total", self.peer_events_out);
+        meter.set("peers.events_ahead_total", self.peer_events_ahead);
+        meter.set("peers.topics_ahead", self.peer_topics_ahead);
         meter.set("peers.duplicates_in_total", self.peer_duplicates_in);
     }
 

@@ -103,6 +103,10 @@ pub struct ShardStats {
     /// Duplicate events from peers.
     pub peer_duplicates_in: u64,
     pub peer_events_out: u64,
+    /// Events sent ahead of a backlog.
+    pub peer_events_ahead: u64,
+    /// Topics that are ahead of a backlog now.
+    pub peer_topics_ahead: usize,
     /// Cause why the store accepts no rows now.
     pub store_stalled: Option<String>,
     /// Cause why the store has stopped.
@@ -227,6 +231,8 @@ impl Shard {
             backlogs: self.backlogs(),
             peer_events_in: peers.clone().map(|p| p.traffic().events_in).sum(),
             peer_duplicates_in: peers.clone().map(|p| p.traffic().duplicates_in).sum(),
+            peer_events_ahead: peers.clone().map(|p| p.traffic().ahead_out).sum(),
+            peer_topics_ahead: peers.clone().map(|p| p.overtaking().topics()).sum(),
             peer_events_out: peers.map(|p| p.traffic().events_out).sum(),
             store_stalled: self.journal.stalled().map(ToOwned::to_owned),
             store_failed: self.journal.failed().map(ToOwned::to_owned),

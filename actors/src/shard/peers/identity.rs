@@ -15,6 +15,7 @@ use outpost_store::{ReadError, Space};
 
 use crate::record::{self, EarlierRecord, IdentityRecord, LifeRecord, PeerRecord};
 use crate::shard::peers::Peers;
+use crate::shard::peers::peer::Peer;
 use crate::shard::{Event, LogLevel, Shard};
 
 /// Key of [`IdentityRecord`] in `Space::Meta`.
@@ -75,6 +76,14 @@ impl Identity {
 }
 
 impl Peers {
+    /// The peer whose cursors belong to an earlier id of this peer's store.
+    pub(super) fn predecessor(&self, peer: &Peer) -> Option<(&Peer, PreviousStore)> {
+        peer.earlier.iter().find_map(|earlier| {
+            let known = self.all.get(&earlier.node)?;
+            (known.record.store_id == earlier.store_id).then_some((known, *earlier))
+        })
+    }
+
     /// How often the store has become a new one. Sessions store the lowest byte, to notice a renewal.
     pub(crate) fn renewals(&self) -> u8 {
         self.identity.renewals as u8
@@ -259,6 +268,13 @@ impl Shard {
             || earlier.iter().any(|one| one.upto == seq)
     }
 
+    /// Whether this store has issued a peer's topic cursors. A cursor of a lost life would hide new events.
+    fn issued_topic_cursors(&self, id: NodeId) -> bool {
+        let cursors = self.peers.get(id).and_then(|peer| peer.reported_cursors.as_ref());
+        let mut cursors = cursors.into_iter().flatten();
+        cursors.all(|(_, seq)| self.issued_message(*seq) || self.is_cut_off(*seq))
+    }
+
     fn issued_retained(&self, seq: u64) -> bool {
         let last = self.retained.last_seq();
         self.issued_seq(seq, last, |life| life.retained)
@@ -297,7 +313,9 @@ impl Shard {
         let is_that = |one: &&EarlierRecord| one.store_id == your_store_id;
         let earlier = self.peers.identity.earlier.iter().rfind(is_that).cloned();
         let is_known = if your_store_id == self.peers.identity.store_id {
-            (gave_event || self.is_cut_off(events_seen)) && self.issued_retained(retained_seen)
+            (gave_event || self.is_cut_off(events_seen))
+                && self.issued_retained(retained_seen)
+                && self.issued_topic_cursors(id)
         } else {
             earlier.is_some() || !self.was_renewed_since(id, your_store_id)
         };
@@ -451,11 +469,7 @@ impl Shard {
         let Some(peer) = self.peers.all.get(&id) else { return PeerRecord::default() };
         let PeerRecord { acked, contact, .. } = peer.record;
         let nothing = PeerRecord { store_id, acked, contact, ..PeerRecord::default() };
-        let known = |earlier: &PreviousStore| {
-            let known = self.peers.all.get(&earlier.node)?;
-            (known.record.store_id == earlier.store_id).then_some((known, *earlier))
-        };
-        let Some((known, earlier)) = peer.earlier.iter().find_map(known) else { return nothing };
+        let Some((known, earlier)) = self.peers.predecessor(peer) else { return nothing };
         let own = |seen: Hlc| Some(seen.min(earlier.stamp).0).filter(|_| earlier.node == id);
         PeerRecord {
             events_seen: known.record.events_seen.min(earlier.events),

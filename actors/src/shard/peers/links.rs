@@ -1,9 +1,9 @@
 //! Links to peers: how a link begins and ends, and the frames that come over it.
 
-use outpost_flow::QueueFull;
+use outpost_flow::AdaptiveWindow;
 use outpost_membership::interest::LocalInterest;
-use outpost_membership::{EventTarget, Hello, Interest, Lane, PeerFrame};
-use outpost_model::{Hlc, LwwPeer, Message, NodeId, Now, QoS, TopicFilter, topic};
+use outpost_membership::{Hello, Interest, Lane, PeerFrame};
+use outpost_model::{Hlc, LwwPeer, NodeId, Now};
 use outpost_mqtt::packet_id_range::PacketIdRange;
 use outpost_store::Space;
 
@@ -11,12 +11,11 @@ use crate::ledger::DropReason;
 use crate::record::{self, PeerRecord};
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::peers::identity::EARLIER_IDS_MAX;
-use crate::shard::peers::peer::Arrived;
+use crate::shard::peers::inbox::{Arrived, Inbox};
 use crate::shard::peers::send_window::SEND_WINDOW_MAX;
 use crate::shard::{Event, LogLevel, Shard};
 
-/// Events sent to a peer and not yet acknowledged. Lower: a long round trip leaves the link idle; higher: more events are sent
-/// twice after a cut, and the peer must be able to hold as many.
+/// Unacknowledged events between this node and a peer of an earlier release, which closes the link above this number.
 pub(crate) const PEER_WINDOW: usize = 1_024;
 
 /// Bytes of these events.
@@ -26,8 +25,8 @@ pub(crate) const PEER_WINDOW_BYTES: usize = 2 * 1024 * 1024;
 /// back; more: rows on disk that are never used.
 pub const GONE_PEERS_MAX: usize = 1_024;
 
-/// Bytes of events of a peer that wait for room in a local queue, and one event more. A correct peer sends at most half of this
-/// unacknowledged. Fewer: large events break the link; more: a faulty peer takes more memory.
+/// Bytes of a peer's events that wait for room in a local queue, for each lane; twice this with an adaptive window. A correct
+/// peer sends at most half as much. Fewer: large events break the link; more: a faulty peer takes more memory.
 pub const STALLED_BYTES_MAX: usize = 2 * PEER_WINDOW_BYTES;
 
 /// Changes of a peer's cluster state and retained messages that wait for its hello, which takes another lane. Their bytes are
@@ -53,28 +52,6 @@ pub enum Forgotten {
     },
 }
 
-/// Checks that an event was accepted by the peer itself, and that a client could have published to its topic.
-fn check_event(
-    from: NodeId,
-    message: &Message,
-    target: Option<&EventTarget>,
-) -> Result<(), String> {
-    if message.id.node != from {
-        return Err(format!("an event of node {} that came from {from}", message.id.node));
-    }
-    topic::check_name(&message.topic).map_err(|error| format!("an event whose topic {error}"))?;
-    let wants = |group: &String| {
-        TopicFilter::new(group.as_str())
-            .is_ok_and(|f| f.share_group().is_some() && f.matches(&message.topic))
-    };
-    match target {
-        Some(target) if !target.groups.iter().all(wants) => {
-            Err("an event for a share group that does not want its topic".to_owned())
-        }
-        _ => Ok(()),
-    }
-}
-
 fn record_key(peer: NodeId) -> Vec<u8> {
     [&peer.0.to_be_bytes()[..], &[0]].concat()
 }
@@ -97,6 +74,7 @@ impl Shard {
     pub fn peer_reached(&mut self, id: NodeId, relayed: bool, now: Now) {
         self.set_now(now);
         self.drop_unsent_frames(id);
+        self.acknowledge_events(); // before the hello, so that no acknowledgement leaves on the new link
         self.peers.links += 1;
         let link = self.peers.links;
         let is_new = !self.peers.all.contains_key(&id);
@@ -109,10 +87,11 @@ impl Shard {
         peer.state.begin_link(relayed);
         peer.knows_state = false;
         peer.barriers.begin();
-        (peer.sent, peer.sent_bytes) = (0, 0);
+        (peer.sent, peer.window) = (0, AdaptiveWindow::default());
+        (peer.reported_cursors, peer.has_unkept_in_flight) = (None, false);
         peer.early.clear();
         peer.earlier.clear();
-        peer.stalled.clear();
+        peer.inbox = Inbox::default();
         let hello = Hello {
             store_id: self.peers.identity.store_id(),
             your_store_id: peer.record.store_id,
@@ -142,6 +121,8 @@ impl Shard {
             return;
         };
         peer.said_hello = true;
+        let cursors = peer.ahead.cursors().iter().collect();
+        self.send_to_peer(id, PeerFrame::TopicCursors(cursors));
         self.send_to_peer(id, self.clock_frame());
         self.earlier_frames(id).into_iter().for_each(|frame| self.send_to_peer(id, frame));
         self.send_to_peer(id, PeerFrame::Hello(hello));
@@ -166,10 +147,11 @@ impl Shard {
     pub fn peer_down(&mut self, id: NodeId, now: Now) {
         self.set_now(now);
         self.drop_unsent_frames(id);
+        self.acknowledge_events();
         if let Some(peer) = self.peers.all.get_mut(&id) {
             (peer.up, peer.greeted) = (false, false);
             peer.relayed_until_ms = peer.relayed_until_ms.min(self.now.mono_ms + REROUTE_MS_MAX);
-            peer.stalled.clear();
+            peer.inbox = Inbox::default();
             self.router.receivers_changed();
         }
         self.stop_waiting_for(id);
@@ -200,6 +182,7 @@ impl Shard {
         let wanted = peer.interest.all().into_iter().filter(|interest| interest.durable);
         let rows: Vec<Vec<u8>> = wanted.map(|i| interest_key(id, &i.pattern)).collect();
         let dropped = self.drop_outbox(id);
+        self.remove_topic_cursors(id, u64::MAX);
         for row in rows.into_iter().chain([record_key(id)]) {
             self.journal.delete(Space::Peers, row);
         }
@@ -240,7 +223,10 @@ impl Shard {
         let Some(peer) = self.peers.all.get_mut(&id).filter(|p| p.up) else { return Ok(()) };
         let is_greeting = matches!(
             frame,
-            PeerFrame::Hello(_) | PeerFrame::PreviousStore(_) | PeerFrame::Clock { .. }
+            PeerFrame::Hello(_)
+                | PeerFrame::PreviousStore(_)
+                | PeerFrame::Clock { .. }
+                | PeerFrame::TopicCursors(_)
         );
         if !peer.greeted && !is_greeting && frame.lane() == Lane::Control {
             return Err("a control frame before its hello".to_owned());
@@ -281,10 +267,19 @@ impl Shard {
             | PeerFrame::InterestRemove(_)) => {
                 self.peer_interest(id, &frame)?;
             }
-            PeerFrame::Event { seq, mut message, target } => {
-                check_event(id, &message, target.as_deref())?;
-                self.take_age(id, &mut message);
-                self.peer_event(id, Arrived { seq, message, target })?;
+            PeerFrame::TopicCursors(_) if peer.greeted => {
+                return Err("topic cursors after its hello".to_owned());
+            }
+            PeerFrame::TopicCursors(cursors) => peer.reported_cursors = Some(cursors),
+            PeerFrame::Event { seq, message, target } => {
+                self.peer_event(id, Arrived { seq, message, target, is_ahead: false })?;
+            }
+            PeerFrame::EventAhead { seq, message, target } => {
+                self.peer_event(id, Arrived { seq, message, target, is_ahead: true })?;
+            }
+            PeerFrame::AheadAck { count } => {
+                peer.overtaking.handle_ack(count);
+                self.pump(id);
             }
             PeerFrame::EventAck { seq } => self.event_acked(id, seq),
             PeerFrame::Retained { feed_seq, entry } => self.peer_retained(id, feed_seq, entry)?,
@@ -314,6 +309,7 @@ impl Shard {
             let record = gone
                 .filter(|gone| gone.store_id == hello.store_id)
                 .unwrap_or_else(|| self.record_of(id, hello.store_id));
+            self.inherit_topic_cursors(id, &record);
             let Some(peer) = self.peers.all.get_mut(&id) else { return };
             peer.record = record;
             peer.retained.progress =
@@ -321,113 +317,20 @@ impl Shard {
             peer.state.progress = LwwPeer::from_disk(0, Hlc(peer.record.state_own.unwrap_or(0)));
             self.write_peer(id);
         }
+        let knows_us = hello.your_store_id == self.peers.identity.store_id();
+        let Some(peer) = self.peers.all.get_mut(&id) else { return };
+        let cursors = peer.reported_cursors.as_deref().filter(|_| knows_us);
+        peer.overtaking.begin_link(cursors.unwrap_or_default());
+        // Sends events already, so the state of this link must be complete.
         if !self.check_history(id, hello) {
             return;
         }
-        let knows_us = hello.your_store_id == self.peers.identity.store_id();
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
         peer.knows_us = knows_us;
         peer.retained.progress.greet(knows_us.then_some(hello.retained_seen));
         self.pump(id);
         self.pump_retained(id);
         self.connections.retry_held_publishes(); // events that came before the hello
-    }
-
-    fn peer_event(&mut self, id: NodeId, event: Arrived) -> Result<(), String> {
-        let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
-        if event.seq == 0 {
-            peer.traffic.events_in += 1;
-            self.route_from_peer(id, &event.message, event.target.as_deref(), false);
-            return Ok(());
-        }
-        let newest = peer.stalled.back().map_or(peer.record.events_seen, |event| event.seq);
-        if peer.greeted && event.seq <= newest {
-            peer.traffic.duplicates_in += 1;
-            let seen = peer.record.events_seen;
-            self.journal.hold(AfterSync::Peer(id, PeerFrame::EventAck { seq: seen }));
-            return Ok(());
-        }
-        peer.traffic.events_in += 1;
-        // Only the hello names the store that the event's number belongs to.
-        if !peer.greeted || !peer.stalled.is_empty() || !self.has_room_for(&event) {
-            let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
-            if peer.stalled.len() >= PEER_WINDOW {
-                // A dropped event would be acknowledged with the next one.
-                return Err(format!("more than {PEER_WINDOW} events that are not acknowledged"));
-            }
-            let waiting: usize = peer.stalled.iter().map(|event| event.message.cost_bytes()).sum();
-            if waiting >= STALLED_BYTES_MAX {
-                return Err(format!("{waiting} bytes of events that are not acknowledged"));
-            }
-            peer.stalled.push_back(event);
-            return Ok(());
-        }
-        self.take_event(id, &event);
-        Ok(())
-    }
-
-    fn take_event(&mut self, id: NodeId, event: &Arrived) {
-        let seq = event.seq;
-        match event.target.as_deref().and_then(|target| target.session.as_deref()) {
-            Some(part) => self.receive_part(id, part, &event.message),
-            None => self.route_from_peer(id, &event.message, event.target.as_deref(), true),
-        }
-        if let Some(peer) = self.peers.all.get_mut(&id) {
-            peer.record.events_seen = seq;
-        }
-        // In the same batch as the message's own rows, so that a crash cannot separate them.
-        self.write_peer(id);
-        self.journal.hold(AfterSync::Peer(id, PeerFrame::EventAck { seq }));
-    }
-
-    /// Local queues have room again: takes events that waited for it.
-    pub(crate) fn retry_stalled_events(&mut self) {
-        let ids: Vec<NodeId> = self
-            .peers
-            .all
-            .iter()
-            .filter(|(_, p)| !p.stalled.is_empty())
-            .map(|(id, _)| *id)
-            .collect();
-        for id in ids {
-            while let Some(event) = self.peers.all.get(&id).and_then(|p| p.stalled.front().cloned())
-            {
-                let Some(peer) = self.peers.all.get_mut(&id).filter(|p| p.greeted) else { break };
-                if event.seq <= peer.record.events_seen {
-                    peer.stalled.pop_front();
-                    peer.traffic.duplicates_in += 1;
-                    // A copy of a disk sends the same events as the first node.
-                    let seen = peer.record.events_seen;
-                    self.journal.hold(AfterSync::Peer(id, PeerFrame::EventAck { seq: seen }));
-                    continue;
-                }
-                if !self.has_room_for(&event) {
-                    break;
-                }
-                if let Some(peer) = self.peers.all.get_mut(&id) {
-                    peer.stalled.pop_front();
-                }
-                self.take_event(id, &event);
-                self.settle();
-            }
-        }
-    }
-
-    fn has_room_for(&mut self, event: &Arrived) -> bool {
-        let message = &event.message;
-        if message.qos > QoS::AtMostOnce && self.journal.stalled().is_some() {
-            return false; // not acknowledged, so the peer keeps the message
-        }
-        let is_part = event.target.as_ref().is_some_and(|target| target.session.is_some());
-        if !self.has_full_receiver() || message.qos == QoS::AtMostOnce || is_part {
-            return true; // a session that arrives may exceed the limit: two full queues become one
-        }
-        if self.config.when_full(&message.topic) != QueueFull::Refuse {
-            return true;
-        }
-        let (_, recipients, away) = self.receivers_of_event(message, event.target.as_deref());
-        !recipients.iter().any(|r| self.is_full(r) && !self.may_pass_on(r))
-            && !away.iter().any(|share| self.is_passing_full(share, message))
     }
 
     pub(crate) fn write_peer(&mut self, id: NodeId) {
@@ -466,6 +369,7 @@ impl Shard {
                 let interest = Interest { pattern, durable: true, live: false };
                 peer.interest.apply(&PeerFrame::InterestAdd(vec![interest])).ok()?;
             }
+            3 => self.recover_topic_cursor(id, key, value)?,
             _ => return None,
         }
         Some(())

@@ -6,6 +6,7 @@ pub(crate) mod barriers;
 pub(crate) mod cluster_state;
 pub(crate) mod feed;
 pub(crate) mod identity;
+pub(crate) mod inbox;
 pub(crate) mod interest;
 pub(crate) mod links;
 mod names;
@@ -13,8 +14,10 @@ pub(crate) mod outbox;
 pub(crate) mod peer;
 pub(crate) mod peer_clocks;
 pub(crate) mod send_window;
+pub(crate) mod topics_ahead;
+pub(crate) mod transmit;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_membership::interest::LocalInterest;
 use outpost_model::{Hlc, NodeId};
@@ -38,6 +41,8 @@ pub(crate) struct Peers {
     feed_due_ms: Option<u64>,
     /// Peers whose outbox is full.
     full: u32,
+    /// Peers whose events of this turn are not acknowledged yet.
+    acks_due: BTreeSet<NodeId>,
     /// Identity of this node's store.
     identity: Identity,
 }

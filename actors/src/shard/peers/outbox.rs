@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use outpost_flow::{Class, Level, QueueFull, QuotaLimits};
-use outpost_membership::{EventTarget, PeerFrame};
+use outpost_membership::{EventTarget, PeerFrame, TopicId};
 use outpost_model::{Message, NodeId, QoS};
 use outpost_store::Space;
 
 use crate::ledger::DropReason;
 use crate::record::{self, OutboxRecord};
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::peers::links::{PEER_WINDOW, PEER_WINDOW_BYTES};
+use crate::shard::peers::peer::Peer;
 use crate::shard::session::watermarks::log_level;
 use crate::shard::{Event, LogLevel, Shard};
 
@@ -23,6 +23,11 @@ pub(crate) struct Owed {
     pub(crate) seq: u64,
     /// Bytes it uses of the outbox's quota.
     pub(crate) bytes: u32,
+    /// Bytes it uses of the window, once it is sent.
+    pub(crate) window_bytes: u32,
+    pub(crate) topic: TopicId,
+    /// Monotonic time from which it counts as backlog.
+    pub(crate) late_ms: u64,
     /// Absent when the message is on disk only.
     pub(crate) message: Option<Arc<Message>>,
     /// Share groups or session that the message is for. On disk as well.
@@ -34,7 +39,22 @@ pub(crate) struct Owed {
 }
 
 /// A message and its target, as read from disk.
-type OwedBody = (Arc<Message>, Option<Arc<EventTarget>>);
+pub(super) type OwedBody = (Arc<Message>, Option<Arc<EventTarget>>);
+
+impl Peer {
+    fn remove_owed(&mut self, index: usize, now_ms: u64) -> Option<Owed> {
+        let owed = self.outbox.remove(index)?;
+        self.overtaking.remove(owed.topic, owed.seq);
+        if index < self.sent {
+            self.sent -= 1;
+            self.window.handle_ack(owed.window_bytes as usize, now_ms);
+        }
+        if self.outbox.is_empty() {
+            self.outbox.shrink_to(OUTBOX_HOT_MAX);
+        }
+        Some(owed)
+    }
+}
 
 impl Shard {
     /// Queues or sends a message for a peer. `waits` is as in [`crate::shard::routing::deliver::Outgoing`]: the peer could not
@@ -80,16 +100,21 @@ impl Shard {
             bytes: message.cost_bytes() as u32,
             message: hot.then(|| Arc::clone(&message)),
             target: target.clone().filter(|_| hot),
+            window_bytes: 0,
+            topic: TopicId::of(&message.topic),
+            late_ms: self.now.mono_ms + self.config.backlog_after_ms,
             durable: false,
             is_part,
         };
+        peer.overtaking.insert(owed.topic, seq);
         peer.outbox.insert(place, owed);
         let changed = peer.quota.add(&limits, message.cost_bytes() as u64);
         self.peers.full += u32::from(changed == Some(Level::Full));
         self.log_outbox_level(id, changed);
         self.journal.put(Space::Outbox, outbox_key(id, seq), outbox_row(&message, target));
         self.journal.need_body(&message);
-        self.journal.hold(AfterSync::Outbox { peer: id, seq });
+        let send = AfterSync::Outbox { peer: id, seq };
+        if hot { self.journal.hold(send) } else { self.journal.hold_for_reading(send) }
     }
 
     /// Sends a message that need not be kept. Without a link it is dropped.
@@ -104,6 +129,7 @@ impl Shard {
             return self.ledger.drop_unqueued(DropReason::Offline, 1);
         };
         peer.traffic.events_out += 1;
+        peer.has_unkept_in_flight |= message.qos > QoS::AtMostOnce;
         (self.ledger.owed, self.ledger.delivered) =
             (self.ledger.owed + 1, self.ledger.delivered + 1);
         let message = self.for_peer(id, message);
@@ -141,58 +167,6 @@ impl Shard {
         self.log_outbox_level(id, changed);
     }
 
-    pub(crate) fn outbox_durable(&mut self, id: NodeId, seq: u64) {
-        if let Some(peer) = self.peers.all.get_mut(&id) {
-            if let Ok(index) = peer.outbox.binary_search_by_key(&seq, |owed| owed.seq) {
-                peer.outbox[index].durable = true;
-            }
-            self.pump(id);
-        }
-    }
-
-    /// Sends what the windows of all peers allow.
-    pub(crate) fn pump_all(&mut self) {
-        let all: Vec<NodeId> = self.peers.all.keys().copied().collect();
-        all.into_iter().for_each(|id| self.pump(id));
-    }
-
-    /// Sends what the window allows.
-    pub(crate) fn pump(&mut self, id: NodeId) {
-        while let Some(peer) = self.peers.all.get_mut(&id) {
-            let ready = peer.up
-                && peer.greeted
-                && peer.sent < PEER_WINDOW
-                && peer.sent_bytes < PEER_WINDOW_BYTES;
-            let Some(owed) = peer.outbox.get(peer.sent).filter(|owed| ready && owed.durable) else {
-                return;
-            };
-            let (seq, message) = (owed.seq, owed.message.clone());
-            let (message, target) = match message {
-                Some(message) => (message, owed.target.clone()),
-                None => match self.read_owed(id, seq) {
-                    Ok(Some(found)) => found,
-                    Ok(None) => {
-                        self.drop_owed(id, seq, DropReason::Damaged);
-                        continue;
-                    }
-                    // The message stays in the outbox and is read again with the next event or link.
-                    Err(error) => {
-                        return self.log(
-                            LogLevel::Warn,
-                            format!("events for peer {id} stay on disk: {error}"),
-                        );
-                    }
-                },
-            };
-            let Some(peer) = self.peers.all.get_mut(&id) else { return };
-            peer.sent += 1;
-            peer.sent_bytes += message.cost_bytes();
-            peer.traffic.events_out += 1;
-            let message = self.for_peer(id, message);
-            self.events.push_back(Event::Peer(id, PeerFrame::Event { seq, message, target }));
-        }
-    }
-
     /// Makes room for one more message in a peer's outbox by dropping the oldest messages not yet sent on this link, if the
     /// topic's policy allows. False when the new message is to be dropped.
     fn make_outbox_room(&mut self, id: NodeId, topic: &str) -> bool {
@@ -225,21 +199,23 @@ impl Shard {
     }
 
     /// Drops a message from an outbox: it cannot be read, or makes room for a newer one.
-    fn drop_owed(&mut self, id: NodeId, seq: u64, why: DropReason) {
+    pub(super) fn drop_owed(&mut self, id: NodeId, seq: u64, why: DropReason) {
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
-        if let Ok(index) = peer.outbox.binary_search_by_key(&seq, |owed| owed.seq) {
-            let owed = peer.outbox.remove(index);
-            let bytes = owed.as_ref().map_or(0, |owed| owed.bytes);
-            let cost = owed.and_then(|owed| owed.message).map_or(0, |m| m.cost_bytes());
-            self.budget.recharge(Class::Peers, cost as u64, 0);
-            self.release_outbox_quota(id, 1, bytes.into());
+        let Ok(index) = peer.outbox.binary_search_by_key(&seq, |owed| owed.seq) else { return };
+        let Some(owed) = peer.remove_owed(index, self.now.mono_ms) else { return };
+        if peer.overtaking.is_stored(owed.topic, seq) {
+            self.ledger.delivered += 1;
+        } else {
+            self.ledger.drop(why, 1);
         }
-        self.ledger.drop(why, 1);
+        let cost = owed.message.map_or(0, |message| message.cost_bytes());
+        self.budget.recharge(Class::Peers, cost as u64, 0);
+        self.release_outbox_quota(id, 1, owed.bytes.into());
         self.journal.delete(Space::Outbox, outbox_key(id, seq));
         self.journal.release_body(self.own_message(seq));
     }
 
-    fn read_owed(
+    pub(super) fn read_owed(
         &mut self,
         id: NodeId,
         seq: u64,
@@ -271,20 +247,15 @@ impl Shard {
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
         let (mut done, mut bytes) = (Vec::new(), 0);
         // A message that is not durable was never sent, so the peer cannot have acknowledged it.
-        while let Some(owed) = peer.outbox.pop_front_if(|owed| owed.seq <= seq && owed.durable) {
+        while peer.outbox.front().is_some_and(|owed| owed.seq <= seq && owed.durable) {
+            peer.has_unkept_in_flight &= peer.sent == 0;
+            let Some(owed) = peer.remove_owed(0, self.now.mono_ms) else { break };
             let cost = owed.message.as_ref().map_or(0, |m| m.cost_bytes());
             self.budget.recharge(Class::Peers, cost as u64, 0);
-            if peer.sent > 0 {
-                peer.sent -= 1;
-                // The bytes that were counted when the message was sent.
-                peer.sent_bytes = peer.sent_bytes.saturating_sub(owed.bytes as usize);
-            }
             bytes += u64::from(owed.bytes);
             done.push(owed.seq);
         }
-        if peer.sent == 0 {
-            peer.sent_bytes = 0;
-        }
+        peer.overtaking.handle_backlog_ack(seq);
         if let Some(last) = done.last() {
             peer.record.acked = peer.record.acked.max(Some(*last));
             self.peers.identity.acked.insert(id);
@@ -325,11 +296,22 @@ impl Shard {
         let seq = u64::from_be_bytes(key.get(8..16)?.try_into().ok()?);
         let record = record::decode::<OutboxRecord>("outbox", row).ok();
         let bytes = record.as_ref().and_then(|record| record.bytes).unwrap_or(0);
+        let topic = record.as_ref().and_then(|row| row.topic).map_or(TopicId::UNKNOWN, TopicId);
         let is_part = record.is_some_and(|record| record.session.is_some());
         let limits = self.outbox_limits();
         let peer = self.peers.all.entry(id).or_default();
-        let (message, target) = (None, None);
-        peer.outbox.push_back(Owed { seq, bytes, message, target, durable: true, is_part });
+        peer.overtaking.insert(topic, seq);
+        peer.outbox.push_back(Owed {
+            seq,
+            bytes,
+            window_bytes: 0,
+            topic,
+            late_ms: 0,
+            message: None,
+            target: None,
+            durable: true,
+            is_part,
+        });
         let changed = peer.quota.add(&limits, bytes.into());
         self.peers.full += u32::from(changed == Some(Level::Full));
         self.log_outbox_level(id, changed);
@@ -348,7 +330,8 @@ fn outbox_row(message: &Message, target: Option<Arc<EventTarget>>) -> bytes::Byt
         target.map_or_else(EventTarget::default, Arc::unwrap_or_clone);
     let session = session.map(|part| part.to_vec().into());
     let bytes = Some(message.cost_bytes() as u32);
-    record::encode(&OutboxRecord { groups, hops, bytes, session })
+    let topic = Some(TopicId::of(&message.topic).0);
+    record::encode(&OutboxRecord { groups, hops, bytes, session, topic })
 }
 
 /// Rows of earlier releases are the bare message id when there are no groups.

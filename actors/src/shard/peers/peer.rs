@@ -1,29 +1,19 @@
 //! State of one peer.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
-use outpost_flow::Quota;
+use outpost_flow::{AdaptiveWindow, Quota};
 use outpost_membership::interest::PeerInterest;
-use outpost_membership::{EventTarget, PeerFrame, PreviousStore};
-use outpost_model::Message;
+use outpost_membership::{Overtaking, PeerFrame, PreviousStore, TopicId};
 #[cfg(debug_assertions)]
 use outpost_model::NodeId;
 
 use crate::record::PeerRecord;
 use crate::shard::peers::barriers::Barriers;
 use crate::shard::peers::feed::Feed;
-#[cfg(debug_assertions)]
-use crate::shard::peers::links::PEER_WINDOW;
+use crate::shard::peers::inbox::Inbox;
 use crate::shard::peers::outbox::Owed;
-
-/// An event that came from a peer.
-#[derive(Debug, Clone)]
-pub(super) struct Arrived {
-    pub(super) seq: u64,
-    pub(super) message: Arc<Message>,
-    pub(super) target: Option<Arc<EventTarget>>,
-}
+use crate::shard::peers::topics_ahead::TopicsAhead;
 
 /// Entries of each queue that [`Peer::check`] looks at.
 #[cfg(debug_assertions)]
@@ -64,15 +54,22 @@ pub(crate) struct Peer {
     pub(super) outbox: VecDeque<Owed>,
     /// Messages at the front of `outbox` that were sent on this link.
     pub(super) sent: usize,
-    pub(super) sent_bytes: usize,
+    pub(super) window: AdaptiveWindow,
+    pub(super) overtaking: Overtaking,
+    /// The last link on which the limit of topic cursors was logged.
+    pub(super) cursors_full_link: u64,
+    /// The topic cursors that the peer sent on this link. `None`: an earlier release, with a fixed window and no overtaking.
+    pub(super) reported_cursors: Option<Vec<(TopicId, u64)>>,
+    /// A QoS 1 or 2 message that bypassed the outbox may be in flight, and must not be overtaken.
+    pub(super) has_unkept_in_flight: bool,
     /// Use of the outbox's quota.
     pub(super) quota: Quota,
     /// Ids that the peer's store had before, as the peer sent them on this link.
     pub(super) earlier: Vec<PreviousStore>,
     /// Frames that came before the hello, on another lane. Only the hello names the store that they are from.
     pub(super) early: Vec<PeerFrame>,
-    /// Events that wait for room in a local queue. At most `PEER_WINDOW`, as the peer sends no more unacknowledged.
-    pub(super) stalled: VecDeque<Arrived>,
+    pub(super) inbox: Inbox,
+    pub(super) ahead: TopicsAhead,
     pub(super) traffic: PeerTraffic,
 }
 
@@ -82,6 +79,8 @@ pub(crate) struct PeerTraffic {
     pub(crate) events_in: u64,
     pub(crate) events_out: u64,
     pub(crate) duplicates_in: u64,
+    /// Events sent ahead of a backlog.
+    pub(crate) ahead_out: u64,
 }
 
 impl Peer {
@@ -126,6 +125,15 @@ impl Peer {
         &mut self.retained
     }
 
+    /// Topics of the peer that are ahead of [`Peer::events_seen`].
+    pub(crate) fn ahead(&self) -> &TopicsAhead {
+        &self.ahead
+    }
+
+    pub(crate) fn overtaking(&self) -> &Overtaking {
+        &self.overtaking
+    }
+
     /// Messages in the outbox.
     pub(crate) fn owed(&self) -> usize {
         self.outbox.len()
@@ -168,7 +176,7 @@ impl Peer {
     /// See [`Peers::check`](crate::shard::peers::Peers::check).
     #[cfg(debug_assertions)]
     pub(super) fn check(&self, id: NodeId) {
-        let Self { outbox, sent, quota, stalled, .. } = self;
+        let Self { outbox, sent, quota, overtaking, .. } = self;
         assert!(*sent <= outbox.len(), "{sent} of {} events sent to peer {id}", outbox.len());
         assert_eq!(quota.messages(), outbox.len() as u64, "quota of the outbox of peer {id}");
         if outbox.len() <= CHECKED {
@@ -181,7 +189,9 @@ impl Peer {
         assert!(last.is_sorted_by(|a, b| a.seq > b.seq), "order of the outbox of peer {id}");
         let mut sent = outbox.iter().take((*sent).min(CHECKED));
         assert!(sent.all(|owed| owed.durable), "peer {id} was sent a message that can get lost");
-        assert!(stalled.len() <= PEER_WINDOW, "{} events of peer {id} wait", stalled.len());
+        assert_eq!(overtaking.queued(), outbox.len(), "topics of the outbox of peer {id}");
+        assert!(self.sent > 0 || self.window.in_flight() == 0, "window of peer {id}");
+        self.inbox.check(id);
         assert!(self.up || !self.greeted, "peer {id} has greeted without a link");
         assert!(self.early.is_empty() || !self.greeted, "frames of peer {id} wait for its hello");
     }

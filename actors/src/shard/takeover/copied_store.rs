@@ -27,7 +27,9 @@ impl Shard {
                 None
             }
             // The subscriptions of the session here count.
-            PartKind::End { given, .. } => Some(PartKind::End { subscriptions: Vec::new(), given }),
+            PartKind::End { given, ahead, .. } => {
+                Some(PartKind::End { subscriptions: Vec::new(), given, ahead })
+            }
             kind => Some(kind),
         }
     }

@@ -19,9 +19,8 @@ use crate::shard::routing::subscribe::options_of;
 use crate::shard::scheduler::CellMsg;
 use crate::shard::session::queue::queue_key;
 use crate::shard::session::slot::Deadline;
-use crate::shard::takeover::migrations::{
-    Arrived, Arriving, Asked, Given, Leaving, MigrationState,
-};
+use crate::shard::takeover::given::{Given, given_of};
+use crate::shard::takeover::migrations::{Arrived, Arriving, Asked, Leaving, MigrationState};
 use crate::shard::{LogLevel, NAME_BYTES_MAX, Shard};
 
 /// Highest sequence number accepted from a peer. No session has had so many deliveries, and this node's own numbers must fit
@@ -166,10 +165,8 @@ impl Shard {
                     self.append_delivery(session, &record, message);
                 }
             }
-            PartKind::End { subscriptions, given } => {
-                let given = given.unwrap_or_default().into_iter();
-                let given = given.map(|(node, store_id, upto)| (NodeId(node), (store_id, upto)));
-                self.arrive(session, (via, from), subscriptions, given.collect());
+            PartKind::End { subscriptions, given, ahead } => {
+                self.arrive(session, (via, from), subscriptions, given_of(given, ahead));
             }
             PartKind::Unsubscribed { filter } => {
                 if self.is_leaving(session) {

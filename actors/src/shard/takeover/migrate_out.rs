@@ -16,7 +16,8 @@ use crate::shard::routing::channel::Recipient;
 use crate::shard::session::queue::{ReadFailure, seq_of};
 use crate::shard::session::slot::Deadline;
 use crate::shard::takeover::MIGRATED_AT_ONCE;
-use crate::shard::takeover::migrations::{Arrived, Asked, Given, Leaving, MigrationState};
+use crate::shard::takeover::given::Given;
+use crate::shard::takeover::migrations::{Arrived, Asked, Leaving, MigrationState};
 use crate::shard::{LogLevel, Shard};
 
 /// Sequence numbers left free for deliveries that a returning session got at other nodes. Each node uses a few of every 65,535
@@ -221,8 +222,9 @@ impl Shard {
     fn send_subscriptions(&mut self, session: u32, to: NodeId) {
         let slot = &self.sessions[session];
         let (client_id, user, cell) = (slot.client_id(), slot.user.clone(), slot.cell);
-        let given = Some(self.given_to_send(session));
-        let end = PartKind::End { subscriptions: self.subscriptions_to_send(session), given };
+        let (given, ahead) = self.given_to_send(session);
+        let end =
+            PartKind::End { subscriptions: self.subscriptions_to_send(session), given, ahead };
         self.send_part(to, &client_id, user.as_deref(), end, None);
         if let Some(leaving) = self.takeover.migrations.leaving_mut(session) {
             leaving.all_sent = true;
@@ -242,17 +244,6 @@ impl Shard {
             Some((filter.to_string(), SubscriptionRecord { options, id }))
         };
         all.filter_map(one).collect()
-    }
-
-    /// For each node, the last message that was delivered to the session here. The new owner need not deliver these again.
-    fn given_to_send(&self, session: u32) -> Vec<(u64, u64, u64)> {
-        let before = self.takeover.migrations.given(session);
-        let peers = self.peers.iter().map(|(node, peer)| {
-            let (store_id, seen) = peer.events_seen();
-            let earlier = before.get(&node).filter(|(theirs, _)| *theirs == store_id);
-            (node.0, store_id, earlier.map_or(seen, |(_, upto)| seen.max(*upto)))
-        });
-        peers.collect()
     }
 
     pub(crate) fn continue_leaving(&mut self, session: u32, barriers: &mut Asked) {

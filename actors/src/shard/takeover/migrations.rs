@@ -6,6 +6,8 @@ use outpost_membership::SeenMessages;
 use outpost_model::{Hlc, MessageId, NodeId};
 use outpost_mqtt::packet_id_range::PacketIdRange;
 
+use crate::shard::takeover::given::Given;
+
 /// All sessions that migrate, by session.
 #[derive(Debug, Default)]
 pub(super) struct Migrations {
@@ -25,10 +27,6 @@ pub(super) struct Migrations {
 
 /// Barriers asked of each node.
 pub(super) type Asked = BTreeMap<NodeId, u64>;
-
-/// For each node: the id of its store, and the last of its messages that was delivered to a session at the session's earlier
-/// node. Those messages must not be delivered again when this node receives them too.
-pub(super) type Given = BTreeMap<NodeId, (u64, u64)>;
 
 #[derive(Debug)]
 pub(super) enum MigrationState {

@@ -5,6 +5,7 @@
 
 pub(crate) mod copied_store;
 pub(crate) mod directory;
+pub(crate) mod given;
 pub(crate) mod migrate_in;
 pub(crate) mod migrate_out;
 pub(crate) mod migrations;
@@ -139,7 +140,7 @@ impl Shard {
                 // Retained messages and messages for a share group may come more than once.
                 let once = outgoing.qos > QoS::AtMostOnce && !outgoing.retain && share.is_none();
                 if once
-                    && (self.was_given(session, source)
+                    && (self.was_given(session, outgoing.message)
                         || !self.takeover.migrations.seen.insert(stay, source))
                 {
                     return true;
@@ -186,19 +187,6 @@ impl Shard {
             }
         }
         all_sent
-    }
-
-    /// Whether a message was delivered to a session at its earlier node.
-    fn was_given(&self, session: u32, source: MessageId) -> bool {
-        let Some(MigrationState::Arrived(Arrived { given, .. })) =
-            self.takeover.migrations.all.get(&session)
-        else {
-            return false;
-        };
-        given.get(&source.node).is_some_and(|(store_id, upto)| {
-            let peer = self.peers.get(source.node);
-            source.seq <= *upto && peer.is_some_and(|peer| peer.events_seen().0 == *store_id)
-        })
     }
 
     /// Reserves the next sequence number of a session whose earlier deliveries are still coming in.

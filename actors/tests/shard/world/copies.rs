@@ -12,6 +12,7 @@ use super::World;
 pub(super) struct Links {
     pub(super) up: BTreeSet<(usize, usize)>,
     pub(super) ends: BTreeSet<usize>,
+    pub(super) held: Option<super::held_lane::HeldLane>,
 }
 
 impl World {

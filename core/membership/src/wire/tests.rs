@@ -59,6 +59,14 @@ fn every_frame() -> Vec<PeerFrame> {
         }),
         PeerFrame::InterestAll(interest.clone()),
         PeerFrame::InterestAll(Vec::new()),
+        PeerFrame::TopicCursors(vec![(crate::TopicId::of("a"), 1 << 40)]),
+        PeerFrame::EventAhead { seq: 5, message: Arc::new(message(b"21.5")), target: None },
+        PeerFrame::EventAhead {
+            seq: 5,
+            message: Arc::new(message(b"21.5")),
+            target: Some(Arc::new(target.clone())),
+        },
+        PeerFrame::AheadAck { count: 300 },
         PeerFrame::InterestAdd(interest.clone()),
         PeerFrame::InterestAdd(vec![interest[0].clone(), group]),
         PeerFrame::Event {

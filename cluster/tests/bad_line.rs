@@ -1,0 +1,75 @@
+//! A link over a line with delay and random loss.
+
+mod support;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use outpost_membership::{Lane, PeerFrame};
+use support::{Plant, Relay, start, until};
+use tokio::net::UdpSocket;
+
+const DELAY: Duration = Duration::from_millis(60);
+/// One packet in so many is lost on the way to the second node.
+const LOSS_PERIOD: usize = 16;
+
+#[tokio::test]
+async fn a_link_detects_random_loss_and_compresses_its_frames() {
+    let plant = Plant::new("plant");
+    let ((socket, line), (_silent, nowhere)) = (Relay::bind().await, Relay::bind().await);
+    let config = |name, seeds: &[SocketAddr]| {
+        let mut config = plant.config(name, seeds);
+        config.advertise = Some(nowhere);
+        config
+    };
+    let (cloud, on_cloud) = start(config("cloud", &[])).await;
+    let carried = Arc::new(AtomicUsize::new(0));
+    tokio::spawn(carry(Arc::new(socket), cloud.local_addr(), Arc::clone(&carried)));
+    let (site, on_site) = start(config("site", &[line])).await;
+    until("the site is linked", || on_site.linked("cloud")).await;
+    let link = on_site.link("cloud").expect("linked");
+    let arrived = || {
+        let frames = on_cloud.frames_of("site").into_iter();
+        frames.filter(|frame| frame.lane() == Lane::Sync).collect::<Vec<_>>()
+    };
+    let (mut sent, mut bytes) = (Vec::new(), 0);
+    while sent.len() < 2_000 || !site.status().members[0].lossy {
+        assert!(sent.len() < 200_000, "the loss is not detected");
+        for _ in 0..2_000 {
+            let text = format!("reading {} ", sent.len()).repeat(10);
+            bytes += text.len();
+            sent.push(PeerFrame::Shadow(text.into()));
+            link.try_send(sent[sent.len() - 1].clone()).expect("room");
+        }
+        until("all arrived", || arrived().len() == sent.len()).await;
+    }
+    assert!(arrived() == sent, "frames were changed");
+    assert!(carried.load(Ordering::Relaxed) < bytes / 3, "{carried:?} bytes for {bytes}");
+    assert!(!cloud.status().members[0].lossy, "the other direction loses nothing");
+}
+
+async fn carry(socket: Arc<UdpSocket>, cloud: SocketAddr, carried: Arc<AtomicUsize>) {
+    let (mut site, mut packets, mut buffer) = (cloud, 0, vec![0; 65_536]);
+    let (queue, mut waiting) = tokio::sync::mpsc::channel::<(_, Vec<u8>, SocketAddr)>(4_096);
+    let out = Arc::clone(&socket);
+    tokio::spawn(async move {
+        while let Some((due, packet, to)) = waiting.recv().await {
+            tokio::time::sleep_until(due).await;
+            let _ = out.send_to(&packet, to).await;
+        }
+    });
+    while let Ok((length, from)) = socket.recv_from(&mut buffer).await {
+        if from != cloud {
+            (site, packets) = (from, packets + 1);
+            carried.fetch_add(length, Ordering::Relaxed);
+            if packets % LOSS_PERIOD == 0 {
+                continue;
+            }
+        }
+        let to = if from == cloud { site } else { cloud };
+        let _ =
+            queue.send((tokio::time::Instant::now() + DELAY, buffer[..length].to_vec(), to)).await;
+    }
+}

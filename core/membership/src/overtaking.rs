@@ -1,0 +1,210 @@
+//! Chooses the events of an outbox that overtake its backlog: those of active topics, the shortest queue first.
+//!
+//! A topic overtakes with all its unacknowledged events, oldest first, so its order holds on either lane.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use crate::topic_cursors::{TOPIC_CURSORS_MAX, TopicCursors, TopicId};
+
+/// Waiting events of a topic that may begin to overtake. Fewer: a topic that was active during a short cut waits for the whole
+/// backlog; more: larger parts of the backlog share the express lane.
+pub const OVERTAKING_QUEUE_MAX: usize = 256;
+
+/// A topic with at most this many waiting events is fresh. Other topics leave it room in the window and among the cursors.
+const FRESH_EVENTS: usize = 4;
+
+/// The sender's state for one peer. See the module.
+#[derive(Debug, Default)]
+pub struct Overtaking {
+    /// All events of the outbox.
+    queued: BTreeSet<(TopicId, u64)>,
+    /// Topics that may overtake, with the number of their waiting events.
+    candidates: BTreeMap<TopicId, usize>,
+    ranking: BTreeSet<(usize, TopicId)>,
+    sent: TopicCursors,
+    stored: TopicCursors,
+    /// Topic, sequence number and bytes of unacknowledged events.
+    in_flight: VecDeque<(TopicId, u64, usize)>,
+    in_flight_bytes: usize,
+    /// Events acknowledged on this link.
+    acked: u64,
+}
+
+impl Overtaking {
+    /// An event enters the outbox.
+    pub fn insert(&mut self, topic: TopicId, seq: u64) {
+        self.queued.insert((topic, seq));
+    }
+
+    /// An event leaves the outbox.
+    pub fn remove(&mut self, topic: TopicId, seq: u64) {
+        self.queued.remove(&(topic, seq));
+    }
+
+    /// Starts a link from the peer's cursors.
+    pub fn begin_link(&mut self, cursors: &[(TopicId, u64)]) {
+        self.stored = TopicCursors::default();
+        cursors.iter().for_each(|(topic, seq)| self.stored.advance(*topic, *seq));
+        let before = std::mem::replace(&mut self.sent, self.stored.clone());
+        (self.in_flight, self.in_flight_bytes, self.acked) = (VecDeque::new(), 0, 0);
+        before.iter().chain(cursors.iter().copied()).for_each(|(topic, _)| self.nominate(topic));
+    }
+
+    /// Makes a topic a candidate, unless it has a backlog of its own.
+    pub fn nominate(&mut self, topic: TopicId) {
+        self.withdraw(topic);
+        let waiting = self.waiting(topic).take(OVERTAKING_QUEUE_MAX + 1).count();
+        if waiting == 0 || (waiting > OVERTAKING_QUEUE_MAX && self.sent.get(topic).is_none()) {
+            return;
+        }
+        self.candidates.insert(topic, waiting);
+        self.ranking.insert((waiting, topic));
+        if self.ranking.len() > TOPIC_CURSORS_MAX
+            && let Some(&(_, longest)) = self.ranking.last()
+        {
+            self.withdraw(longest);
+        }
+    }
+
+    /// Leaves a topic in the backlog until it is nominated again.
+    pub fn withdraw(&mut self, topic: TopicId) {
+        if let Some(waiting) = self.candidates.remove(&topic) {
+            self.ranking.remove(&(waiting, topic));
+        }
+    }
+
+    /// The next event to overtake. The backlog was sent up to `backlog_seq`, and has a window of `window_bytes`.
+    pub fn poll(&mut self, backlog_seq: u64, window_bytes: usize) -> Option<(TopicId, u64)> {
+        loop {
+            let &(waiting, topic) = self.ranking.first()?;
+            let (bytes, cursors) = match waiting {
+                ..=FRESH_EVENTS => (window_bytes / 2, TOPIC_CURSORS_MAX),
+                _ => (window_bytes / 8, TOPIC_CURSORS_MAX / 2),
+            };
+            if self.in_flight_bytes > bytes || self.waiting(TopicId::UNKNOWN).next().is_some() {
+                return None;
+            }
+            let has_cursor = self.sent.len() < cursors || self.sent.get(topic).is_some();
+            if has_cursor && self.waiting(topic).next_back() > Some(backlog_seq) {
+                return self.waiting(topic).next().map(|seq| (topic, seq));
+            }
+            self.withdraw(topic);
+        }
+    }
+
+    /// The event from [`Overtaking::poll`] was sent.
+    pub fn handle_sent(&mut self, topic: TopicId, seq: u64, bytes: usize) {
+        self.sent.advance(topic, seq);
+        self.in_flight.push_back((topic, seq, bytes));
+        self.in_flight_bytes += bytes;
+        self.nominate(topic);
+    }
+
+    /// The peer has stored the first `count` overtaking events of this link.
+    pub fn handle_ack(&mut self, count: u64) {
+        while let Some((topic, seq, bytes)) = self.in_flight.pop_front_if(|_| self.acked < count) {
+            self.acked += 1;
+            self.in_flight_bytes -= bytes;
+            self.stored.advance(topic, seq);
+        }
+    }
+
+    /// The peer has stored all events up to `seq`.
+    pub fn handle_backlog_ack(&mut self, seq: u64) {
+        while self.sent.pop_reached(seq).is_some() {}
+        while self.stored.pop_reached(seq).is_some() {}
+    }
+
+    /// Whether the peer has stored an event ahead of the backlog.
+    pub fn is_stored(&self, topic: TopicId, seq: u64) -> bool {
+        self.stored.covers(topic, seq)
+    }
+
+    /// Topics that are ahead of the backlog.
+    pub fn topics(&self) -> usize {
+        self.sent.len()
+    }
+
+    /// Events of the outbox.
+    pub fn queued(&self) -> usize {
+        self.queued.len()
+    }
+
+    fn waiting(&self, topic: TopicId) -> impl DoubleEndedIterator<Item = u64> {
+        let first = self.sent.get(topic).map_or(0, |seq| seq.saturating_add(1));
+        self.queued.range((topic, first)..=(topic, u64::MAX)).map(|(_, seq)| *seq)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ops::Range;
+
+    use super::*;
+
+    #[test]
+    fn the_shortest_queue_goes_first_and_a_backlog_stays() {
+        let mut outbox = Overtaking::default();
+        queue(&mut outbox, 1, 1..300);
+        queue(&mut outbox, 2, 300..303);
+        queue(&mut outbox, 3, 303..304);
+        assert_eq!(send(&mut outbox, usize::MAX), [303, 300, 301, 302]);
+    }
+
+    #[test]
+    fn a_topic_that_catches_up_leaves_room_for_a_fresh_one() {
+        let mut outbox = Overtaking::default();
+        queue(&mut outbox, 1, 1..100);
+        assert_eq!(send(&mut outbox, 8), [1, 2]);
+        queue(&mut outbox, 2, 100..101);
+        assert_eq!(send(&mut outbox, 8), [100]);
+        outbox.handle_ack(2);
+        assert!(outbox.is_stored(TopicId(1), 2) && !outbox.is_stored(TopicId(2), 100));
+        assert_eq!(send(&mut outbox, 8), [3]);
+    }
+
+    #[test]
+    fn a_link_resumes_at_the_cursors_of_the_peer_however_many_events_wait() {
+        let mut outbox = Overtaking::default();
+        queue(&mut outbox, 1, 1..1_000);
+        outbox.begin_link(&[(TopicId(1), 10)]);
+        assert_eq!(send(&mut outbox, usize::MAX), (11..1_000).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn nothing_overtakes_an_event_of_unknown_topic() {
+        let mut outbox = Overtaking::default();
+        outbox.insert(TopicId::UNKNOWN, 1);
+        queue(&mut outbox, 1, 2..3);
+        assert_eq!(outbox.poll(0, 8), None);
+        outbox.remove(TopicId::UNKNOWN, 1);
+        assert_eq!(send(&mut outbox, 8), [2]);
+    }
+
+    #[test]
+    fn cursors_have_a_limit_and_end_with_the_backlog() {
+        let mut outbox = Overtaking::default();
+        for seq in 1..10_000 {
+            queue(&mut outbox, seq, seq..seq + 1);
+            send(&mut outbox, usize::MAX);
+        }
+        assert_eq!(outbox.topics(), TOPIC_CURSORS_MAX);
+        outbox.handle_backlog_ack(10_000);
+        assert_eq!(outbox.topics(), 0);
+    }
+
+    fn queue(outbox: &mut Overtaking, topic: u64, seqs: Range<u64>) {
+        seqs.for_each(|seq| outbox.insert(TopicId(topic), seq));
+        outbox.nominate(TopicId(topic));
+    }
+
+    /// Sends events of one byte each.
+    fn send(outbox: &mut Overtaking, window_bytes: usize) -> Vec<u64> {
+        let mut sent = Vec::new();
+        while let Some((topic, seq)) = outbox.poll(0, window_bytes) {
+            outbox.handle_sent(topic, seq, 1);
+            sent.push(seq);
+        }
+        sent
+    }
+}
