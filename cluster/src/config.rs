@@ -44,8 +44,7 @@ pub struct ClusterConfig {
     pub evictions: Vec<bytes::Bytes>,
     /// The CA's private key, on the node that accepts new nodes. Its folder also holds the join tokens.
     pub ca_key: Option<PathBuf>,
-    /// For links that lose packets without being full (radio, satellite): the sending rate follows recent deliveries,
-    /// and a loss does not lower it (BBR instead of CUBIC). On a full link this takes more than a fair share.
+    /// Treats all links as lossy without measuring (BBR instead of CUBIC). On a full link this takes more than a fair share.
     pub lossy_links: bool,
     /// Time and size limits.
     pub limits: LinkLimits,

@@ -194,7 +194,7 @@ pub struct MemberStatus {
 pub struct LaneStatus {
     /// `control`, `events`, `sync` or `express`.
     pub lane: &'static str,
-    /// Bytes sent.
+    /// Bytes sent, before compression.
     pub bytes_out: u64,
     /// Frames sent.
     pub frames_out: u64,

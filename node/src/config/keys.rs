@@ -233,9 +233,8 @@ section! {
         pub key: Option<PathBuf> = None;
         /// Key of the CA (PEM), only on nodes that admit new nodes. Everybody who can read it can create nodes.
         pub ca_key: Option<PathBuf> = None;
-        /// Set this for links that lose packets without being full, as radio and satellite links do. The speed then
-        /// follows the arrival of packets and not their loss (BBR instead of CUBIC). On a shared link such traffic
-        /// takes more than its share.
+        /// Links detect moderate random loss by themselves. Set this for heavier loss: the speed then follows only the
+        /// arrival of packets (BBR instead of CUBIC). On a shared link such traffic takes more than its share.
         pub lossy_links: bool = false;
         /// Forwards the traffic of nodes that have no link to each other. Turn it off at a site with a metered line and
         /// several links; the site still uses other nodes as relays.
