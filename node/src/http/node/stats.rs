@@ -19,8 +19,12 @@ impl NodeBackend {
         self.data_thread.observe(&mut tree);
         if let Some(cluster) = self.cluster.running() {
             cluster.status().observe(&mut tree);
-            cluster.relay_status().observe(&mut tree);
         }
+        self.cluster
+            .running()
+            .map(|cluster| cluster.relay_status())
+            .unwrap_or_default()
+            .observe(&mut tree);
         for feature in &*self.features {
             feature.observe(&mut tree).await;
         }
