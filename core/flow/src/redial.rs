@@ -10,6 +10,8 @@ use crate::backoff::{exponential_ms, jittered_ms};
 pub const DIAL_PAUSE_MS_MAX: u64 = 6 * 3_600_000;
 /// Failed dials after answered probes that are tolerated; each further one doubles the pause between probes.
 const FALSE_ANSWERS: u32 = 2;
+/// The pause between dials that are not urgent doubles this often with each failure.
+const DIAL_DOUBLINGS: u32 = 5;
 /// The pause between probes is the length of the outage divided by this.
 const OUTAGE_DIVISOR: u64 = 8;
 
@@ -115,7 +117,7 @@ impl Redial {
             0 => 0,
             failures if is_urgent => exponential_ms(first_ms, urgent_ms, failures - 1),
             failures => {
-                let doublings = (failures - self.urgent_failures).saturating_mul(3);
+                let doublings = (failures - self.urgent_failures).saturating_mul(DIAL_DOUBLINGS);
                 exponential_ms(first_ms, DIAL_PAUSE_MS_MAX, doublings)
             }
         };
