@@ -125,13 +125,13 @@ pub trait Gate: Send + Sync + fmt::Debug {
     }
 
     /// Whether this client id is listed with this user, so that it replaces sessions of other users.
-    fn owns_client_id(&self, _who: &Identity) -> bool {
+    fn owns_client_id(&self, _identity: &Identity) -> bool {
         false
     }
 
     /// Whether a client may do this. Permission is remembered while the client is connected and the [`Gate::epoch`] is
     /// the same.
-    fn allows(&self, who: &Identity, action: Action, topic: &str) -> bool;
+    fn allows(&self, identity: &Identity, action: Action, topic: &str) -> bool;
 
     /// Version of the access rules. Permissions given under another version are checked again. 0: there are no rules.
     fn epoch(&self) -> u64 {
@@ -143,14 +143,14 @@ pub trait Gate: Send + Sync + fmt::Debug {
         false
     }
 
-    fn explain(&self, who: &Identity, action: Action, topic: &str) -> String {
-        let yes = self.allows(who, action, topic);
+    fn explain(&self, identity: &Identity, action: Action, topic: &str) -> String {
+        let yes = self.allows(identity, action, topic);
         format!("{}: there are no access rules", if yes { "allowed" } else { "refused" })
     }
 
     /// Descriptions of the rules about a client, at most `limit`.
-    fn rules_about(&self, who: &Identity, limit: usize) -> Vec<String> {
-        let _ = (who, limit);
+    fn rules_about(&self, identity: &Identity, limit: usize) -> Vec<String> {
+        let _ = (identity, limit);
         Vec::new()
     }
 }

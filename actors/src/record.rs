@@ -34,7 +34,7 @@ pub struct SessionRecord {
     pub leaves_to: Option<u64>,
     /// All parts were sent to that node.
     #[n(5)]
-    pub is_told: Option<bool>,
+    pub all_parts_sent: Option<bool>,
     /// Restores of the store from a backup that were known when the client connected last.
     #[n(6)]
     pub renewals: Option<u16>,
@@ -76,7 +76,7 @@ pub struct SessionClaimRecord {
 pub struct MigrationRecord {
     /// Nodes that have sent all their parts of the session.
     #[n(0)]
-    pub came_from: Vec<u64>,
+    pub received_from: Vec<u64>,
     /// Nodes that know the subscriptions of the session.
     #[n(1)]
     pub known_by: Vec<u64>,

@@ -20,10 +20,10 @@ const READS_PER_TURN_MAX: usize = 8;
 pub enum WireError {
     #[error("{0} closed the connection")]
     Closed(&'static str),
-    #[error("the connection to {who} broke: {source}")]
-    Broke { who: &'static str, source: io::Error },
-    #[error("{who} sent an invalid packet: {source}")]
-    Unreadable { who: &'static str, source: DecodeError },
+    #[error("the connection to {side} broke: {source}")]
+    Broke { side: &'static str, source: io::Error },
+    #[error("{side} sent an invalid packet: {source}")]
+    Unreadable { side: &'static str, source: DecodeError },
 }
 
 /// Measures the bytes that were written to the stream and have not arrived at the other end.
@@ -48,7 +48,7 @@ pub struct Unreadable {
 }
 
 pub struct Wire<S> {
-    who: &'static str,
+    side: &'static str,
     stream: S,
     decoder: Decoder,
     version: Version,
@@ -71,9 +71,9 @@ pub struct Wire<S> {
 impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
     /// The client's end of a stream. `packet_max` limits received packets. The limit for sent packets comes with
     /// CONNACK.
-    pub fn new(who: &'static str, stream: S, version: Version, packet_max: u32) -> Self {
+    pub fn new(side: &'static str, stream: S, version: Version, packet_max: u32) -> Self {
         Self {
-            who,
+            side,
             stream,
             decoder: Decoder::for_client(version, packet_max),
             version,
@@ -142,7 +142,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
                     self.unreadable.push(Unreadable { publish, why });
                 }
                 (Some(_), Some(Head::Begun)) => return Ok(None),
-                _ => return Err(WireError::Unreadable { who: self.who, source: why }),
+                _ => return Err(WireError::Unreadable { side: self.side, source: why }),
             }
         }
     }
@@ -154,7 +154,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
     /// Writes waiting bytes and, with `read`, reads, as far as the stream allows.
     pub fn poll(&mut self, cx: &mut Context<'_>, read: bool) -> Poll<Result<Moved, WireError>> {
         let mut moved = Moved::default();
-        self.write(cx, &mut moved).map_err(|source| WireError::Broke { who: self.who, source })?;
+        self.write(cx, &mut moved)
+            .map_err(|source| WireError::Broke { side: self.side, source })?;
         if read {
             self.read(cx, &mut moved)?;
         }
@@ -218,12 +219,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
             match Pin::new(&mut self.stream).poll_read(cx, &mut read) {
                 Poll::Pending => break,
                 Poll::Ready(Err(source)) => {
-                    return Err(WireError::Broke { who: self.who, source });
+                    return Err(WireError::Broke { side: self.side, source });
                 }
                 // The bytes before the end are decoded first.
                 Poll::Ready(Ok(())) if read.filled().is_empty() && moved.read => break,
                 Poll::Ready(Ok(())) if read.filled().is_empty() => {
-                    return Err(WireError::Closed(self.who));
+                    return Err(WireError::Closed(self.side));
                 }
                 Poll::Ready(Ok(())) => {
                     self.input.extend_from_slice(read.filled());
@@ -236,7 +237,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
 
     /// Writes all waiting bytes and closes the stream.
     pub async fn close(mut self) -> Result<(), WireError> {
-        let who = self.who;
+        let side = self.side;
         std::future::poll_fn(|cx| {
             let mut moved = Moved::default();
             self.write(cx, &mut moved)?;
@@ -247,7 +248,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
             Poll::Ready(Ok(()))
         })
         .await
-        .map_err(|source| WireError::Broke { who, source })
+        .map_err(|source| WireError::Broke { side, source })
     }
 }
 

@@ -36,10 +36,10 @@ pub struct Secured {
     over: Over,
     #[arg(long, default_value_t = 1_000)]
     connections: usize,
-    /// They shake hands and do not say CONNECT.
+    /// Clients complete the handshake but send no CONNECT.
     #[arg(long)]
     strangers: bool,
-    /// PEM files: who signed the server's certificate, and the clients' own.
+    /// PEM files: the CA of the server's certificate, and the clients' certificate and key.
     #[arg(long)]
     ca: PathBuf,
     #[arg(long)]

@@ -24,11 +24,8 @@ use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer};
 
 /// File name of the CA's certificate in a folder.
 pub const CA_FILE: &str = "ca.pem";
-/// File name of the CA's private key.
 pub const CA_KEY_FILE: &str = "ca.key";
-/// File name of a node's certificate.
 pub const NODE_FILE: &str = "node.pem";
-/// File name of a node's private key.
 pub const NODE_KEY_FILE: &str = "node.key";
 
 /// Validity of a CA. Lower: every node needs a new CA more often.
@@ -40,22 +37,18 @@ const BACKDATED: Duration = Duration::from_hours(24);
 
 /// A failed operation on certificates.
 #[derive(Debug, thiserror::Error)]
-#[allow(missing_docs, reason = "the fields say what they are")]
 pub enum CaError {
-    /// A file could not be read or written.
     #[error("cannot {what} {}: {cause}", path.display())]
     File {
         /// The operation: read, create, …
         what: &'static str,
         path: PathBuf,
-        /// The operating system's error.
         #[source]
         cause: io::Error,
     },
     /// A CA exists already and is kept.
     #[error("{} exists already; it was left as it is", .0.display())]
     Exists(PathBuf),
-    /// An invalid name.
     #[error("{0:?} cannot be the name of a {1}")]
     BadName(String, &'static str),
     /// The file has other contents than expected.
@@ -81,7 +74,6 @@ pub struct Ca {
 /// A certificate and its private key, both PEM.
 #[derive(Clone)]
 pub struct Issued {
-    /// The certificate.
     pub cert_pem: String,
     /// Its private key (PKCS #8).
     pub key_pem: String,
@@ -127,12 +119,10 @@ impl Ca {
         Ok(Self { issuer, pem, der, cluster, folder })
     }
 
-    /// The cluster of this CA.
     pub fn cluster(&self) -> &str {
         &self.cluster
     }
 
-    /// The certificate as PEM.
     pub fn pem(&self) -> &str {
         &self.pem
     }

@@ -47,7 +47,7 @@ const REFUSALS_REMEMBERED_MAX: usize = 64;
 const REASON_CHARS_MAX: usize = 300;
 const REFUSAL_SILENCE: Duration = Duration::from_mins(1);
 /// Time for the leave message before the links close.
-const GOODBYE: Duration = Duration::from_millis(50);
+const LEAVE_GRACE: Duration = Duration::from_millis(50);
 /// Interval of searches for a larger packet size. Each costs some ten kilobytes on a path with a small MTU.
 const MTU_SEARCH_INTERVAL: Duration = Duration::from_hours(24);
 /// Pause before a task that panicked is started again.
@@ -59,15 +59,12 @@ pub enum StartError {
     /// An invalid name in the configuration.
     #[error("{0:?} cannot be the name of a {1}")]
     BadName(String, &'static str),
-    /// The certificates.
     #[error(transparent)]
     Tls(#[from] TlsError),
     /// The UDP port could not be opened.
     #[error("cannot listen at UDP {addr}: {cause}")]
     Bind {
-        /// The address.
         addr: SocketAddr,
-        /// The operating system's error.
         #[source]
         cause: std::io::Error,
     },
@@ -228,7 +225,7 @@ impl Cluster {
     /// Informs the peers and closes all links and the port.
     pub async fn shutdown(self) {
         self.context.gossip(Gossip::Leave);
-        tokio::time::sleep(GOODBYE).await;
+        tokio::time::sleep(LEAVE_GRACE).await;
         self.context.stop(&self.tasks);
         let _ = timeout(Duration::from_secs(1), self.context.endpoint.wait_idle()).await;
     }
@@ -242,8 +239,8 @@ impl Drop for Cluster {
 
 impl Context {
     /// Passes an event to the membership task; drops it when the queue is full.
-    pub(crate) fn gossip(&self, news: Gossip) {
-        if self.gossip.try_send(news).is_err() {
+    pub(crate) fn gossip(&self, event: Gossip) {
+        if self.gossip.try_send(event).is_err() {
             bump(&self.counters.bad_gossip);
         }
     }
@@ -408,15 +405,15 @@ fn supervise<T: Future<Output = ()> + Send + 'static>(
 }
 
 async fn accept(context: Arc<Context>) {
-    let places = Arc::new(Semaphore::new(HANDSHAKES_MAX));
+    let permits = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     while let Some(incoming) = context.endpoint.accept().await {
-        match Arc::clone(&places).try_acquire_owned() {
-            Ok(place) => {
+        match Arc::clone(&permits).try_acquire_owned() {
+            Ok(permit) => {
                 let context = Arc::clone(&context);
                 tokio::spawn(async move {
-                    let shaken = handshake(&context, incoming).await;
-                    drop(place);
-                    if let Some(connection) = shaken {
+                    let established = handshake(&context, incoming).await;
+                    drop(permit);
+                    if let Some(connection) = established {
                         serve(context, connection).await;
                     }
                 });

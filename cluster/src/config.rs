@@ -36,9 +36,7 @@ pub struct ClusterConfig {
     pub seeds: Vec<String>,
     /// The cluster's CA certificate.
     pub ca_pem: PathBuf,
-    /// This node's certificate.
     pub cert_pem: PathBuf,
-    /// This node's private key.
     pub key_pem: PathBuf,
     /// The stored evictions, encoded; see [`crate::Cluster::evictions`].
     pub evictions: Vec<bytes::Bytes>,

@@ -92,10 +92,10 @@ impl Dialler {
             match schedule.poll(self.demand(), polled_ms) {
                 Step::Wait(ms) => self.next_change(Duration::from_millis(ms).min(LOOK_AGAIN)).await,
                 Step::Probe => {
-                    let patience = (began.elapsed() / 8)
+                    let probe_timeout = (began.elapsed() / 8)
                         .min(PROBE_TIME_MAX)
                         .max(context.config.limits.redial_max);
-                    schedule.handle_probe(self.probe(transport, patience).await, polled_ms);
+                    schedule.handle_probe(self.probe(transport, probe_timeout).await, polled_ms);
                 }
                 Step::Dial => {
                     if !self.prepare(transport).await {

@@ -39,7 +39,6 @@ const ANSWERS: u64 = 2;
 /// Two live nodes with one name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct DuplicateIdentity {
-    /// The name.
     pub name: String,
     /// Address of the linked node, if known.
     pub linked: Option<SocketAddr>,
@@ -145,8 +144,8 @@ pub(crate) async fn admits(context: &Context, peer: &PeerInfo, connection: &Conn
         &format!("a live node named {name} is linked already, from {linked}; this is a second one"),
     );
     context.duplicates.note(name, Some(linked), Some(peer.addr));
-    if let Ok(news) = wire::raw(DUPLICATE, peer.addr.to_string().as_bytes()) {
-        let _ = old.queue(outpost_membership::Lane::Control).push(news); // it is repeated with the next attempt
+    if let Ok(notice) = wire::raw(DUPLICATE, peer.addr.to_string().as_bytes()) {
+        let _ = old.queue(outpost_membership::Lane::Control).push(notice); // it is repeated with the next attempt
     }
     connection.close(CLOSED_SAME_NAME, b"another live node of this name is linked");
     false
@@ -154,13 +153,13 @@ pub(crate) async fn admits(context: &Context, peer: &PeerInfo, connection: &Conn
 
 async fn answers(context: &Context, link: &LinkHandle) -> bool {
     let connection = &link.shared().connection;
-    let came = || connection.stats().udp_rx.datagrams;
-    let (began, before) = (Instant::now(), came());
-    let patience = (connection.rtt() * 3).clamp(PROBE, PROBE_MOST);
-    while began.elapsed() < patience && connection.close_reason().is_none() {
+    let received = || connection.stats().udp_rx.datagrams;
+    let (began, before) = (Instant::now(), received());
+    let probe_timeout = (connection.rtt() * 3).clamp(PROBE, PROBE_MOST);
+    while began.elapsed() < probe_timeout && connection.close_reason().is_none() {
         stale_links::check(context, link);
         tokio::time::sleep(PROBE_AGAIN).await;
-        if came() >= before + ANSWERS {
+        if received() >= before + ANSWERS {
             return connection.close_reason().is_none();
         }
     }

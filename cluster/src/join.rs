@@ -53,12 +53,9 @@ const UDP_WAIT: Duration = Duration::from_secs(3);
 
 /// Joining failed. No file was written, except for the last two.
 #[derive(Debug, thiserror::Error)]
-#[allow(missing_docs, reason = "the fields say what they are")]
 pub enum JoinError {
-    /// The requested name is invalid.
     #[error("{0:?} cannot be the name of a node: a-z, 0-9 and - can")]
     BadName(String),
-    /// No answer.
     #[error("cannot reach {at}: {why}")]
     Unreachable { at: String, why: String },
     /// The peer is not a node that accepts new ones.
@@ -67,7 +64,6 @@ pub enum JoinError {
     /// The person rejected the CA. The token was not sent.
     #[error("the fingerprint {0} was not confirmed; the token was not sent")]
     NotConfirmed(String),
-    /// The node refused.
     #[error("the node refused: {0}")]
     Refused(String),
     /// The answer is not a certificate for this node.
@@ -78,7 +74,6 @@ pub enum JoinError {
     Ca(#[from] CaError),
 }
 
-/// A request to join.
 #[derive(Debug, Clone)]
 pub struct JoinRequest {
     /// `host:port` of the node that holds the CA.
@@ -93,12 +88,9 @@ pub struct JoinRequest {
     pub folder: PathBuf,
 }
 
-/// The result of joining.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Joined {
-    /// The cluster.
     pub cluster: String,
-    /// The node's name.
     pub name: String,
     /// The trusted CA.
     pub ca_fingerprint: String,
@@ -107,7 +99,7 @@ pub struct Joined {
 pub(crate) struct JoinServer {
     pub(crate) ca: Ca,
     tokens: Tokens,
-    places: Semaphore,
+    permits: Semaphore,
     refused: Mutex<VecDeque<Instant>>,
 }
 
@@ -136,7 +128,7 @@ impl JoinServer {
         Ok(Self {
             ca: Ca::load(ca_pem, ca_key)?,
             tokens: Tokens::in_folder(folder),
-            places: Semaphore::new(JOINS_MAX),
+            permits: Semaphore::new(JOINS_MAX),
             refused: Mutex::default(),
         })
     }
@@ -187,7 +179,7 @@ pub(crate) async fn serve(
     join_server: &Arc<JoinServer>,
     connection: Connection,
 ) {
-    let Ok(_place) = join_server.places.try_acquire() else {
+    let Ok(_permit) = join_server.permits.try_acquire() else {
         connection.close(CLOSED_BY_NODE, b"too many newcomers, try again");
         return;
     };
@@ -245,14 +237,14 @@ pub async fn join(
     }
     let key = KeyPair::generate().map_err(CaError::from)?;
     let csr = CertificateParams::default().serialize_request(&key).map_err(CaError::from)?;
-    let wish = Request {
+    let body = Request {
         version: VERSION,
         token: request.token.trim(),
         name: &request.name,
         csr_der: csr.der(),
     };
     let bytes =
-        wire::write_plain(&wish).map_err(|error| JoinError::BadAnswer(error.to_string()))?;
+        wire::write_plain(&body).map_err(|error| JoinError::BadAnswer(error.to_string()))?;
     let (endpoint, connection, _tunnel) = connect(&request, Some(ca_der.clone())).await?;
     let answer = ask(&request.at, &connection, &bytes).await;
     connection.close(CLOSED_SHUTDOWN, b"thank you");
@@ -297,7 +289,7 @@ async fn connect(
         (Ipv6Addr::UNSPECIFIED, 0).into()
     };
     let endpoint = Endpoint::client(any).map_err(|e| unreachable(e.to_string()))?;
-    let tls = newcomer_tls(ca)
+    let tls = join_client_tls(ca)
         .map_err(|e| JoinError::NotANode { at: at.to_owned(), why: e.to_string() })?;
     if let Ok(answer) = timeout(UDP_WAIT, handshake(at, &endpoint, addr, tls.clone())).await {
         return Ok((endpoint, answer?, None));
@@ -390,9 +382,9 @@ fn check_signed(
     )
 }
 
-fn newcomer_tls(ca: Option<CertificateDer<'static>>) -> Result<rustls::ClientConfig, Error> {
+fn join_client_tls(ca: Option<CertificateDer<'static>>) -> Result<rustls::ClientConfig, Error> {
     let provider = tls::provider();
-    let verifier = NewcomerVerifier { ca, algorithms: provider.signature_verification_algorithms };
+    let verifier = JoinVerifier { ca, algorithms: provider.signature_verification_algorithms };
     let mut config = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()
@@ -405,12 +397,12 @@ fn newcomer_tls(ca: Option<CertificateDer<'static>>) -> Result<rustls::ClientCon
 
 /// Accepts any node that presents its CA, because a person checks the CA; on the second connection only that CA.
 #[derive(Debug)]
-struct NewcomerVerifier {
+struct JoinVerifier {
     ca: Option<CertificateDer<'static>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl ServerCertVerifier for NewcomerVerifier {
+impl ServerCertVerifier for JoinVerifier {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,

@@ -103,7 +103,7 @@ pub(crate) async fn run(context: Arc<Context>, connection: Connection, dialled: 
     if let Some(old) = context.links.get(peer.id) {
         old.shared().connection.close(CLOSED_DUPLICATE, b"replaced by a newer connection");
     }
-    let Ok(_seat) = timeout(LINK_LOCK_WAIT_MAX, link_lock.lock_owned()).await else {
+    let Ok(_link_lock) = timeout(LINK_LOCK_WAIT_MAX, link_lock.lock_owned()).await else {
         return Ended::Refused;
     };
     let link = LinkHandle::new(peer, connection.clone(), counters, &context.config.limits);

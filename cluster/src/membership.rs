@@ -130,7 +130,7 @@ pub(crate) async fn run(
             swim.poll_timeout().map(|due| Duration::from_millis(due.saturating_sub(now_ms())));
         tokio::select! {
             biased;
-            news = inbox.recv() => match news {
+            event = inbox.recv() => match event {
                 Some(Gossip::Packet(from, packet)) => {
                     if let Err(error) = swim.handle_data(from, &packet, now_ms()) {
                         bump(&context.counters.bad_gossip);

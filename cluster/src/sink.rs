@@ -36,7 +36,6 @@ pub trait PeerSink: Send + Sync + 'static {
 /// The node at the other end of a link.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerInfo {
-    /// Its id.
     pub id: NodeId,
     /// Its name, from its certificate.
     pub name: String,
@@ -58,10 +57,8 @@ pub enum LinkFull {
     /// The queue of the lane is full; try again later.
     #[error("the {} queue towards the peer is full", lane_name(*.0))]
     Full(Lane),
-    /// The link is down.
     #[error("the link is down")]
     Closed,
-    /// The frame exceeds the size limit.
     #[error("the frame is larger than {} bytes", BUNDLED_FRAME_BYTES_MAX)]
     TooLarge,
 }
@@ -71,7 +68,6 @@ pub enum LinkFull {
 pub struct LinkQuality {
     /// Estimated round trip.
     pub rtt: Duration,
-    /// Packets sent.
     pub sent: u64,
     /// Packets counted as lost.
     pub lost: u64,
@@ -166,7 +162,6 @@ impl LinkHandle {
         self.0.connection.close(CLOSED_BY_NODE, &why[..why.len().min(200)]);
     }
 
-    /// The peer.
     pub fn peer(&self) -> &PeerInfo {
         self.1.as_ref().map_or(&self.0.peer, |circuit| &circuit.peer)
     }

@@ -94,15 +94,12 @@ pub(crate) struct ClusterCounters {
 /// The cluster as seen from this node.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct ClusterStatus {
-    /// Name of the cluster.
     pub cluster: String,
-    /// Name of this node.
     pub name: String,
     /// Its id, in hex.
     pub id: String,
     /// The advertised address.
     pub address: SocketAddr,
-    /// The current incarnation.
     pub incarnation: u64,
     /// End of its certificate's validity in seconds since 1970.
     pub certificate_expires_s: i64,
@@ -122,7 +119,6 @@ pub struct ClusterStatus {
     pub counters: CounterStatus,
 }
 
-/// Figures of circuits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RelayStatus {
     /// Peers that this node reaches over relays.
@@ -153,7 +149,6 @@ impl Observe for RelayStatus {
 /// One other node.
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
 pub struct MemberStatus {
-    /// Its name.
     pub name: String,
     /// Its id, in hex.
     pub id: String,
@@ -161,9 +156,7 @@ pub struct MemberStatus {
     pub address: Option<SocketAddr>,
     /// `alive`, `suspect` or `down`.
     pub state: &'static str,
-    /// Its incarnation.
     pub incarnation: u64,
-    /// Whether there is a link.
     pub linked: bool,
     /// Whether messages reach it now, over a link or over relays.
     pub reachable: bool,
@@ -196,11 +189,8 @@ pub struct LaneStatus {
     pub lane: &'static str,
     /// Bytes sent, before compression.
     pub bytes_out: u64,
-    /// Frames sent.
     pub frames_out: u64,
-    /// Bytes received.
     pub bytes_in: u64,
-    /// Frames received.
     pub frames_in: u64,
     /// Bytes waiting to be sent now.
     pub queued_bytes: usize,
@@ -211,7 +201,6 @@ pub struct LaneStatus {
 pub struct CounterStatus {
     /// Connections refused for a certificate of another cluster or an invalid one.
     pub refused_handshakes: u64,
-    /// Links that came up.
     pub links_opened: u64,
     /// Links that went down.
     pub links_lost: u64,
@@ -225,7 +214,6 @@ pub struct CounterStatus {
     pub bad_gossip: u64,
     /// Newcomers that got a certificate here.
     pub joins_granted: u64,
-    /// Refused requests to join.
     pub joins_refused: u64,
 }
 

@@ -26,8 +26,8 @@ pub(crate) fn status(context: &Context) -> ClusterStatus {
         let link = peer.and_then(|peer| peer.link.as_ref());
         let mut lanes =
             peer.map_or_else(|| PeerCounters::default().lanes(), |peer| peer.counters.lanes());
-        for (place, lane) in lanes.iter_mut().zip(LANES) {
-            place.queued_bytes = link.map_or(0, |link| link.queued_bytes(lane));
+        for (slot, lane) in lanes.iter_mut().zip(LANES) {
+            slot.queued_bytes = link.map_or(0, |link| link.queued_bytes(lane));
         }
         let since = [known.map(|k| k.since_wall_ms), peer.map(|p| p.since_wall_ms)];
         members.push(MemberStatus {

@@ -33,7 +33,6 @@ pub enum TokenError {
     /// Unknown, used or expired; the text does not distinguish these.
     #[error("the token is not valid")]
     Invalid,
-    /// The token is for another name.
     #[error("the token was made for another name")]
     OtherName,
     /// The name has a certificate already.
@@ -41,10 +40,8 @@ pub enum TokenError {
         "a node named {0:?} has joined before; make a token for this name to let it join again"
     )]
     NameTaken(String),
-    /// Too many open tokens.
     #[error("{TOKENS_MAX} tokens are open; use them or let them expire")]
     TooMany,
-    /// An invalid node name.
     #[error("{0:?} cannot be the name of a node: a-z, 0-9 and - can")]
     BadName(String),
     /// An error with the files.
@@ -65,7 +62,6 @@ struct Token {
 }
 
 impl Tokens {
-    /// The tokens in the folder of a CA.
     pub fn in_folder(folder: &Path) -> Self {
         Self { folder: folder.to_owned() }
     }

@@ -12,7 +12,7 @@ use outpost_mqtt::packet::{
 };
 
 use crate::clock::Micros;
-use crate::history::{Delivered, History, Sending};
+use crate::history::{Delivered, History, Transmission};
 use crate::roaming::Roaming;
 
 /// Largest packet a simulated client takes.
@@ -37,7 +37,7 @@ pub struct Profile {
 }
 
 #[derive(Debug, Clone)]
-pub enum Wish {
+pub enum Operation {
     /// Publish this number of the history; empty payload clears a retained message.
     Publish { number: usize, payload: Bytes },
     /// Subscribe; the index in the history.
@@ -57,7 +57,7 @@ pub(crate) enum Stage {
 #[derive(Debug, Clone)]
 pub(crate) struct Outgoing {
     id: PacketId,
-    pub(crate) wish: Wish,
+    pub(crate) operation: Operation,
     stage: Stage,
     sent: bool,
 }
@@ -82,7 +82,7 @@ pub struct Client {
     /// The server has confirmed the session.
     confirmed: bool,
     link: Option<Link>,
-    wishes: VecDeque<Wish>,
+    operations: VecDeque<Operation>,
     pub(crate) outgoing: VecDeque<Outgoing>,
     /// Incomplete QoS 2 packet ids, with their message numbers.
     pub(crate) received: BTreeMap<PacketId, Option<usize>>,
@@ -102,7 +102,7 @@ impl Client {
             start_clean: false,
             confirmed: false,
             link: None,
-            wishes: VecDeque::new(),
+            operations: VecDeque::new(),
             outgoing: VecDeque::new(),
             received: BTreeMap::new(),
             roaming: Roaming::default(),
@@ -126,8 +126,8 @@ impl Client {
     }
 
     pub fn is_idle(&self) -> bool {
-        let is_half_over = !self.received.is_empty() && self.roaming.blurs.is_empty();
-        self.wishes.is_empty() && self.outgoing.is_empty() && !is_half_over
+        let is_half_over = !self.received.is_empty() && self.roaming.ambiguous_spans.is_empty();
+        self.operations.is_empty() && self.outgoing.is_empty() && !is_half_over
     }
 
     pub fn waits_for(&self) -> String {
@@ -135,7 +135,7 @@ impl Client {
             "connected {}, welcomed {}, wishes {:?}, outgoing {:?}, received {:?}",
             self.is_connected(),
             self.is_welcomed(),
-            self.wishes.front(),
+            self.operations.front(),
             self.outgoing.front(),
             self.received
         )
@@ -187,7 +187,7 @@ impl Client {
     }
 
     /// The bytes of DISCONNECT.
-    pub fn goodbye(&mut self) -> Vec<u8> {
+    pub fn disconnect_bytes(&mut self) -> Vec<u8> {
         let bytes = self.encode(&Packet::Disconnect(Box::default()));
         self.will = None;
         self.disconnected();
@@ -204,12 +204,12 @@ impl Client {
         self.encode(&Packet::Pingreq)
     }
 
-    pub fn wish(&mut self, wish: Wish) {
-        self.wishes.push_back(wish);
+    pub fn enqueue(&mut self, operation: Operation) {
+        self.operations.push_back(operation);
     }
 
-    pub(crate) fn wish_first(&mut self, wish: Wish) {
-        self.wishes.push_front(wish);
+    pub(crate) fn enqueue_first(&mut self, operation: Operation) {
+        self.operations.push_front(operation);
     }
 
     /// Returns the client's answer.
@@ -251,15 +251,15 @@ impl Client {
             }
         }
         while self.outgoing.len() < window {
-            let Some(wish) = self.wishes.pop_front() else { break };
-            if let Wish::Publish { number, payload } = &wish
+            let Some(operation) = self.operations.pop_front() else { break };
+            if let Operation::Publish { number, payload } = &operation
                 && history.publishes[*number].qos == QoS::AtMostOnce
             {
                 out.extend(self.encode_publish(*number, payload, None, false, at, history));
                 continue;
             }
             let id = self.free_id();
-            let outgoing = Outgoing { id, wish, stage: Stage::Publish, sent: true };
+            let outgoing = Outgoing { id, operation, stage: Stage::Publish, sent: true };
             out.extend(self.encode_outgoing(&outgoing, false, at, history));
             self.outgoing.push_back(outgoing);
         }
@@ -293,14 +293,14 @@ impl Client {
         at: Micros,
         history: &mut History,
     ) -> Vec<u8> {
-        match (&out.wish, out.stage) {
+        match (&out.operation, out.stage) {
             (_, Stage::Release) => {
                 self.encode(&Packet::Pubrel(Ack::new(out.id, ReasonCode::Success)))
             }
-            (Wish::Publish { number, payload }, Stage::Publish) => {
+            (Operation::Publish { number, payload }, Stage::Publish) => {
                 self.encode_publish(*number, payload, Some(out.id), again, at, history)
             }
-            (Wish::Subscribe(index), Stage::Publish) => {
+            (Operation::Subscribe(index), Stage::Publish) => {
                 let subscription = &mut history.subscriptions[*index];
                 subscription.asked = subscription.asked.min(at);
                 let options =
@@ -312,7 +312,7 @@ impl Client {
                     user: Vec::new(),
                 }))
             }
-            (Wish::Unsubscribe(index), Stage::Publish) => {
+            (Operation::Unsubscribe(index), Stage::Publish) => {
                 history.subscriptions[*index].ended.get_or_insert(at);
                 self.encode(&Packet::Unsubscribe(Unsubscribe {
                     packet_id: out.id,
@@ -334,11 +334,11 @@ impl Client {
     ) -> Vec<u8> {
         let publish = &mut history.publishes[number];
         publish.sent.get_or_insert(at);
-        history.sendings += 1;
-        let sending = Sending { place: history.sendings, at, node: self.profile.node };
-        publish.sendings.push(sending);
+        history.transmissions += 1;
+        let transmission = Transmission { seq: history.transmissions, at, node: self.profile.node };
+        publish.transmissions.push(transmission);
         let is_twice = dup && publish.qos == QoS::ExactlyOnce;
-        publish.is_doubled |= is_twice && self.roaming.is_blurred();
+        publish.is_doubled |= is_twice && self.roaming.is_ambiguous();
         self.encode(&Packet::Publish(Box::new(Publish {
             dup,
             qos: publish.qos,
@@ -373,7 +373,7 @@ impl Client {
             }
             Packet::Suback(suback) | Packet::Unsuback(suback) => self.suback(&suback, at, history),
             Packet::Pingresp => self.pings.1 += 1,
-            Packet::Disconnect(disconnect) => self.told_to_go(&disconnect, at, history),
+            Packet::Disconnect(disconnect) => self.handle_disconnect(&disconnect, at, history),
             other => {
                 history.violation(at, format!("{} got {:?}", self.name(), other.kind()));
             }
@@ -412,16 +412,16 @@ impl Client {
         self.confirmed = false;
         self.received.clear();
         for outgoing in std::mem::take(&mut self.outgoing) {
-            match outgoing.wish {
-                Wish::Publish { number, .. } => {
+            match outgoing.operation {
+                Operation::Publish { number, .. } => {
                     if history.publishes[number].acked.is_none() {
                         history.publishes[number].uncertain = true;
                     }
                 }
-                Wish::Unsubscribe(index) => {
+                Operation::Unsubscribe(index) => {
                     history.subscriptions[index].ended.get_or_insert(at);
                 }
-                Wish::Subscribe(_) => {} // asked for again below
+                Operation::Subscribe(_) => {} // asked for again below
             }
         }
         let mut again = Vec::new();
@@ -436,9 +436,9 @@ impl Client {
             let mut next = history.subscriptions[index].clone();
             (next.asked, next.granted, next.ended, next.end_confirmed) =
                 (Micros::MAX, None, None, None);
-            (next.homes, next.heard) = Default::default();
+            (next.homes, next.stored_since) = Default::default();
             history.subscriptions.push(next);
-            self.wishes.push_front(Wish::Subscribe(history.subscriptions.len() - 1));
+            self.operations.push_front(Operation::Subscribe(history.subscriptions.len() - 1));
         }
     }
 
@@ -474,7 +474,7 @@ impl Client {
                 .packet_id
                 .and_then(|id| self.received.get(&id))
                 .is_some_and(|before| *before != Some(number));
-            if !self.roaming.blurs.is_empty() {
+            if !self.roaming.ambiguous_spans.is_empty() {
                 // For a client that alternates between partitions, a packet id may mean two
                 // messages and stay incomplete.
                 history.mistaken.extend(is_another.then_some((self.profile.index, number)));
@@ -525,15 +525,18 @@ impl Client {
     }
 
     fn suback(&mut self, suback: &Suback, at: Micros, history: &mut History) {
-        let wish =
-            self.outgoing.iter().find(|out| out.id == suback.packet_id).map(|out| out.wish.clone());
-        match wish {
-            Some(Wish::Subscribe(index)) => {
+        let operation = self
+            .outgoing
+            .iter()
+            .find(|out| out.id == suback.packet_id)
+            .map(|out| out.operation.clone());
+        match operation {
+            Some(Operation::Subscribe(index)) => {
                 history.subscriptions[index].granted.get_or_insert(at);
                 history.subscriptions[index].homes.entry(self.profile.node).or_insert(at);
-                history.note_heard();
+                history.record_propagation();
             }
-            Some(Wish::Unsubscribe(index)) => {
+            Some(Operation::Unsubscribe(index)) => {
                 history.subscriptions[index].end_confirmed.get_or_insert(at);
             }
             _ => {}
@@ -541,7 +544,7 @@ impl Client {
         self.forget_outgoing(suback.packet_id);
     }
 
-    fn told_to_go(&mut self, disconnect: &Disconnect, at: Micros, history: &mut History) {
+    fn handle_disconnect(&mut self, disconnect: &Disconnect, at: Micros, history: &mut History) {
         let expected = [ReasonCode::SessionTakenOver, ReasonCode::KeepAliveTimeout];
         let is_renewed =
             self.roaming.is_lost && disconnect.reason == ReasonCode::AdministrativeAction;
@@ -557,8 +560,8 @@ impl Client {
     }
 
     pub(crate) fn number_of(&self, id: PacketId) -> Option<usize> {
-        self.outgoing.iter().find(|out| out.id == id).and_then(|out| match out.wish {
-            Wish::Publish { number, .. } => Some(number),
+        self.outgoing.iter().find(|out| out.id == id).and_then(|out| match out.operation {
+            Operation::Publish { number, .. } => Some(number),
             _ => None,
         })
     }

@@ -332,7 +332,7 @@ impl World {
         let (at, link) = (self.clock.now(), (client, self.clients[client].link_number));
         self.history.fault(at, "client leaves", || format!("client-{client}"));
         let will = self.clients[client].will();
-        let bytes = self.clients[client].goodbye();
+        let bytes = self.clients[client].disconnect_bytes();
         self.send_to_node(link, bytes, will);
         let due = self.wires.get(&link).map_or(at, |wire| wire.to_node);
         self.clock.at(due, Happening::LostAtNode(link, true));

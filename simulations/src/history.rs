@@ -23,7 +23,7 @@ pub struct Published {
     /// Refused, or abandoned with its session: it may or may not have been accepted.
     pub uncertain: bool,
     /// Each PUBLISH, retransmissions included.
-    pub sendings: Vec<Sending>,
+    pub transmissions: Vec<Transmission>,
     /// QoS 2, in flight while its publisher may have been at two nodes: both may have accepted it.
     pub is_doubled: bool,
     pub is_will: bool,
@@ -34,25 +34,30 @@ pub struct Published {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub struct Sending {
+pub struct Transmission {
     /// Its place among all of the run.
-    pub place: u64,
+    pub seq: u64,
     pub at: Micros,
     pub node: usize,
 }
 
 impl Published {
     pub fn only_node(&self) -> Option<usize> {
-        let first = self.sendings.first()?.node;
-        self.sendings.iter().all(|sending| sending.node == first).then_some(first)
+        let first = self.transmissions.first()?.node;
+        self.transmissions.iter().all(|transmission| transmission.node == first).then_some(first)
     }
 
     /// Whether every node that may have accepted the message already had the subscription.
-    pub fn is_after_news_of(&self, subscription: &Subscribed) -> bool {
+    pub fn is_after_propagation_of(&self, subscription: &Subscribed) -> bool {
         let acked = self.acked.unwrap_or(Micros::MAX);
-        self.sendings.iter().filter(|sending| sending.at <= acked).all(|sending| {
-            subscription.heard.get(&sending.node).is_some_and(|since| *since < sending.at)
-        })
+        self.transmissions.iter().filter(|transmission| transmission.at <= acked).all(
+            |transmission| {
+                subscription
+                    .stored_since
+                    .get(&transmission.node)
+                    .is_some_and(|since| *since < transmission.at)
+            },
+        )
     }
 }
 
@@ -92,7 +97,7 @@ pub struct Subscribed {
     /// Nodes that granted it, and when.
     pub homes: BTreeMap<usize, Micros>,
     /// Since when each node has stored it durably. Survives a move of the session.
-    pub heard: BTreeMap<usize, Micros>,
+    pub stored_since: BTreeMap<usize, Micros>,
 }
 
 /// An update of a shadow that was accepted.
@@ -113,7 +118,7 @@ pub struct History {
     /// By number.
     pub publishes: Vec<Published>,
     /// Counts the PUBLISH packets clients sent.
-    pub sendings: u64,
+    pub transmissions: u64,
     /// In order of arrival.
     pub deliveries: Vec<Delivered>,
     /// In order of SUBSCRIBE.
@@ -125,7 +130,7 @@ pub struct History {
     /// Periods lost from disks.
     pub lost: Vec<Lost>,
     /// When last something was broken or slow.
-    pub calm_since: Micros,
+    pub stable_since: Micros,
     /// Messages that clients took for copies of others: (client, number). See [`crate::roaming`].
     pub mistaken: BTreeSet<(usize, usize)>,
     /// Found during the run.
@@ -175,24 +180,24 @@ impl History {
     }
 
     /// Records which nodes have the subscriptions of durable sessions.
-    pub fn note_heard(&mut self) {
+    pub fn record_propagation(&mut self) {
         let interest = &self.interest;
         for subscription in self.subscriptions.iter_mut().filter(|s| s.durable) {
             if subscription.granted.is_none() || subscription.ended.is_some() {
                 continue;
             }
-            for knower in 0..self.nodes {
-                if subscription.heard.contains_key(&knower) {
+            for receiver in 0..self.nodes {
+                if subscription.stored_since.contains_key(&receiver) {
                     continue;
                 }
                 let mut homes = subscription.homes.iter();
                 let since = homes.find_map(|(home, granted)| {
-                    let key = (knower, *home, subscription.filter.clone());
-                    let told = || interest.get(&key).map(|since| *since.max(granted));
-                    if *home == knower { Some(*granted) } else { told() }
+                    let key = (receiver, *home, subscription.filter.clone());
+                    let announced = || interest.get(&key).map(|since| *since.max(granted));
+                    if *home == receiver { Some(*granted) } else { announced() }
                 });
                 if let Some(since) = since {
-                    subscription.heard.insert(knower, since);
+                    subscription.stored_since.insert(receiver, since);
                 }
             }
         }

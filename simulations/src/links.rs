@@ -5,7 +5,7 @@ use outpost_model::NodeId;
 
 use crate::Mutant;
 use crate::clock::{MS, Micros, SECOND};
-use crate::history::Sending;
+use crate::history::Transmission;
 use crate::network::{Carried, End};
 use crate::node::{Link, PeerState};
 use crate::workload::shared_filters_of;
@@ -203,11 +203,11 @@ impl World {
     }
 
     /// Records the durable interest that a node receives from a peer.
-    fn note_interest(&mut self, knower: usize, wanter: usize, frame: &PeerFrame) {
-        let key = |pattern: &str| (knower, wanter, pattern.to_owned());
+    fn note_interest(&mut self, receiver: usize, origin: usize, frame: &PeerFrame) {
+        let key = |pattern: &str| (receiver, origin, pattern.to_owned());
         let (set, gone) = match frame {
             PeerFrame::InterestAll(all) => {
-                let mine = |key: &(usize, usize, String)| (key.0, key.1) == (knower, wanter);
+                let mine = |key: &(usize, usize, String)| (key.0, key.1) == (receiver, origin);
                 let still = |pattern: &str| all.iter().any(|i| i.durable && i.pattern == pattern);
                 self.history.interest.retain(|key, _| !mine(key) || still(&key.2));
                 self.interest_pending.retain(|key| !mine(key));
@@ -244,7 +244,7 @@ impl World {
             self.interest_pending.remove(&key);
             self.history.interest.insert(key, at);
         }
-        self.history.note_heard();
+        self.history.record_propagation();
     }
 
     // ---- clients -----------------------------------------------------------------------------------------------
@@ -268,8 +268,8 @@ impl World {
         let will = self.new_will(client);
         let at = self.clock.now();
         if let Some(will) = will {
-            let sending = Sending { place: 0, at, node };
-            self.history.publishes[will].sendings.push(sending);
+            let transmission = Transmission { seq: 0, at, node };
+            self.history.publishes[will].transmissions.push(transmission);
         }
         let bytes = self.clients[client].connect(will, at, &mut self.history);
         if self.clients[client].roaming.roams {

@@ -42,7 +42,7 @@ pub enum Wanted {
     Close(Link),
     Frame(NodeId, PeerFrame),
     /// Close the link to a peer that broke the protocol.
-    Accuse(NodeId, String),
+    CloseLink(NodeId, String),
     /// Reopen the link to a peer, or all links.
     Relink(Option<NodeId>),
     Log(String),
@@ -156,7 +156,7 @@ impl Node {
             if space == Space::Shadows
                 && let Err(error) = hub.load_row(&key, &value)
             {
-                self.wanted.push_back(Wanted::Accuse(self.id, error.to_string()));
+                self.wanted.push_back(Wanted::CloseLink(self.id, error.to_string()));
             }
         }
         self.process = Some(Process {
@@ -259,7 +259,7 @@ impl Node {
             frame => process.shard.peer_frame(peer, frame, now),
         };
         if let Err(why) = result {
-            self.wanted.push_back(Wanted::Accuse(peer, why));
+            self.wanted.push_back(Wanted::CloseLink(peer, why));
         }
     }
 
@@ -447,7 +447,7 @@ impl Process {
                     wanted.push_back(Wanted::Relink(Some(peer)));
                 }
                 Action::Refused(peer, error) => {
-                    wanted.push_back(Wanted::Accuse(peer, error.to_string()));
+                    wanted.push_back(Wanted::CloseLink(peer, error.to_string()));
                 }
                 Action::Event(HubEvent::Written { .. } | HubEvent::Merged { .. }) => {}
                 Action::Event(HubEvent::SetBack { .. }) => wanted.push_back(Wanted::Relink(None)),

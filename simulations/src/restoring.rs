@@ -66,9 +66,11 @@ impl History {
     pub fn is_taken_back(&self, publish: &Published) -> bool {
         let (sent, acked) =
             (publish.sent.unwrap_or_default(), publish.acked.unwrap_or(Micros::MAX));
-        let sendings = &publish.sendings;
+        let transmissions = &publish.transmissions;
         self.lost.iter().any(|lost| {
-            sendings.iter().any(|s| s.node == lost.node) && sent <= lost.to && acked >= lost.from
+            transmissions.iter().any(|s| s.node == lost.node)
+                && sent <= lost.to
+                && acked >= lost.from
         })
     }
 
@@ -93,7 +95,9 @@ impl History {
     /// Whether a message of QoS 2 may come twice because of disks that were put back or copied (decision 0014).
     pub fn may_come_again(&self, publish: &Published, at: Micros) -> bool {
         let sent = publish.sent.unwrap_or_default();
-        let is_of = |node: usize| publish.sendings.iter().any(|sending| sending.node == node);
+        let is_of = |node: usize| {
+            publish.transmissions.iter().any(|transmission| transmission.node == node)
+        };
         self.lost.iter().any(|lost| {
             let meets = lost.to..lost.to + MEETING;
             let may_be_unsent = (lost.is_copy() || lost.has_restarted) && sent <= lost.to;
@@ -106,15 +110,15 @@ impl History {
     fn forget(&mut self, lost: Lost) {
         let Lost { node, from, .. } = lost;
         self.lost.push(lost);
-        self.interest.retain(|(knower, ..), since| *knower != node || *since < from);
+        self.interest.retain(|(receiver, ..), since| *receiver != node || *since < from);
         for subscription in &mut self.subscriptions {
             let is_younger = subscription.granted.is_none_or(|granted| granted >= from);
             if subscription.homes.contains_key(&node) && is_younger {
                 subscription.granted = None;
                 subscription.homes.clear();
-                subscription.heard.clear();
-            } else if subscription.heard.get(&node).is_some_and(|since| *since >= from) {
-                subscription.heard.remove(&node);
+                subscription.stored_since.clear();
+            } else if subscription.stored_since.get(&node).is_some_and(|since| *since >= from) {
+                subscription.stored_since.remove(&node);
             }
         }
     }

@@ -1,13 +1,13 @@
 //! Clients that reconnect at other nodes, and their guarantees (decision 0011).
 //!
 //! Nothing acknowledged is lost, and in the end one node has the session. While a session moves (a
-//! [`Span`] of `moves`), messages may be reordered. While a client is at two nodes (`blurs`), QoS 2
+//! [`Span`] of `moves`), messages may be reordered. While a client is at two nodes (`ambiguous_spans`), QoS 2
 //! may arrive twice.
 
 use outpost_actors::record::{MigrationRecord, StateRecord, decode};
 use outpost_store::{Space, Store as _};
 
-use crate::client::{Client, Wish};
+use crate::client::{Client, Operation};
 use crate::clock::{MS, Micros, SECOND};
 use crate::history::History;
 use crate::network::End;
@@ -15,7 +15,7 @@ use crate::random::Random;
 use crate::world::{Happening, Stage, World};
 
 /// After this long without faults, a session arrives before its client's CONNACK.
-const CALM: Micros = 3 * SECOND;
+const STABLE_AFTER: Micros = 3 * SECOND;
 
 /// Inclusive; without `to`, until now.
 #[derive(Debug, Clone, Copy)]
@@ -23,7 +23,7 @@ pub struct Span {
     pub from: Micros,
     pub to: Option<Micros>,
     /// The client moved on before it was over.
-    pub went_on: bool,
+    pub moved_again: bool,
 }
 
 impl Span {
@@ -39,11 +39,11 @@ pub struct Roaming {
     /// While more than one node had something of its session.
     pub moves: Vec<Span>,
     /// While it may have been at two nodes at once.
-    pub blurs: Vec<Span>,
+    pub ambiguous_spans: Vec<Span>,
     /// Its node's disk was restored, so its session may be gone.
     pub(crate) is_lost: bool,
     /// CONNACKs without a session although the client had one.
-    pub anew: u64,
+    pub sessions_restarted: u64,
     /// Where its last CONNECT went, when, and whether that was answered.
     asked: Option<(usize, Micros, bool)>,
 }
@@ -52,13 +52,13 @@ impl Roaming {
     pub fn connecting(&mut self, node: usize, at: Micros) {
         if let Some((.., answered)) = self.asked.filter(|(before, ..)| *before != node) {
             if let Some(span) = self.moves.last_mut().filter(|span| span.to.is_none()) {
-                span.went_on = true;
-                self.blur(at); // what it had before it went on is not remembered where it is now
+                span.moved_again = true;
+                self.begin_ambiguous_span(at); // what it had before it went on is not remembered where it is now
             } else {
-                self.moves.push(Span { from: at, to: None, went_on: false });
+                self.moves.push(Span { from: at, to: None, moved_again: false });
             }
             if !answered {
-                self.blur(at);
+                self.begin_ambiguous_span(at);
             }
         }
         self.asked = Some((node, at, false));
@@ -70,7 +70,7 @@ impl Roaming {
 
     /// Its node's disk has lost everything since `from`.
     pub fn lose(&mut self, from: Micros) {
-        self.blurs.push(Span { from, to: None, went_on: false });
+        self.ambiguous_spans.push(Span { from, to: None, moved_again: false });
         self.is_lost = true;
     }
 
@@ -80,21 +80,21 @@ impl Roaming {
         }
     }
 
-    fn blur(&mut self, at: Micros) {
-        if !self.is_blurred() {
-            self.blurs.push(Span { from: at, to: None, went_on: false });
+    fn begin_ambiguous_span(&mut self, at: Micros) {
+        if !self.is_ambiguous() {
+            self.ambiguous_spans.push(Span { from: at, to: None, moved_again: false });
         }
     }
 
     /// Whether it may be at two nodes at once.
-    pub fn is_blurred(&self) -> bool {
-        is_open(&self.blurs)
+    pub fn is_ambiguous(&self) -> bool {
+        is_open(&self.ambiguous_spans)
     }
 
     /// Whether the session may be missing because a fault delays its move.
     fn may_find_none(&self, history: &History) -> bool {
         let asked_at = self.asked.map_or(0, |(_, at, _)| at);
-        self.is_lost || is_open(&self.moves) && asked_at < history.calm_since + CALM
+        self.is_lost || is_open(&self.moves) && asked_at < history.stable_since + STABLE_AFTER
     }
 }
 
@@ -121,7 +121,7 @@ impl Client {
             return;
         }
         if self.roaming.may_find_none(history) {
-            self.begin_anew(at, history);
+            self.restart_session(at, history);
         } else {
             let text = format!("client-{}: its session is lost", self.profile.index);
             history.violation(at, text);
@@ -130,23 +130,23 @@ impl Client {
 
     /// Starts a new session (MQTT-3.2.2-5): publishes in flight become uncertain, and the client
     /// subscribes again. The old session is merged later.
-    fn begin_anew(&mut self, at: Micros, history: &mut History) {
-        self.roaming.blur(at);
-        self.roaming.anew += 1;
+    fn restart_session(&mut self, at: Micros, history: &mut History) {
+        self.roaming.begin_ambiguous_span(at);
+        self.roaming.sessions_restarted += 1;
         self.received.clear();
         for outgoing in std::mem::take(&mut self.outgoing) {
-            match outgoing.wish {
-                Wish::Publish { number, .. } => {
+            match outgoing.operation {
+                Operation::Publish { number, .. } => {
                     let publish = &mut history.publishes[number];
                     publish.uncertain |= publish.acked.is_none();
                 }
-                Wish::Subscribe(_) | Wish::Unsubscribe(_) => {}
+                Operation::Subscribe(_) | Operation::Unsubscribe(_) => {}
             }
         }
         for (index, subscription) in history.subscriptions.iter_mut().enumerate() {
             let is_mine = subscription.client == self.profile.index && subscription.asked <= at;
             if is_mine && subscription.ended.is_none() {
-                self.wish_first(Wish::Subscribe(index));
+                self.enqueue_first(Operation::Subscribe(index));
             }
         }
     }
@@ -159,7 +159,7 @@ pub struct Roams {
     roamers: u64,
     pause: Micros,
     /// Permille of moves that do not wait for the previous node's answer.
-    impatient: u64,
+    early_move_permille: u64,
 }
 
 impl Roams {
@@ -167,8 +167,8 @@ impl Roams {
         let mut random = Random::new(seed, 5);
         let roamers = if roam { random.range(200, 1_000) } else { 0 };
         let pause = random.range(50, 2_000) * MS;
-        let impatient = if random.permille(300) { 300 } else { 0 };
-        Self { random, roamers, pause, impatient }
+        let early_move_permille = if random.permille(300) { 300 } else { 0 };
+        Self { random, roamers, pause, early_move_permille }
     }
 }
 
@@ -188,7 +188,7 @@ impl World {
             return;
         }
         let client = self.roams.random.index(self.clients.len());
-        let patient = !self.roams.random.permille(self.roams.impatient);
+        let patient = !self.roams.random.permille(self.roams.early_move_permille);
         let waits = patient && !self.clients[client].has_answer();
         if self.clients[client].roaming.roams && !waits {
             self.turn_up_elsewhere(client);
@@ -234,10 +234,10 @@ impl World {
     }
 
     /// Called when each client is at one node with an intact disk.
-    pub(crate) fn close_blurs(&mut self) {
+    pub(crate) fn close_ambiguous_spans(&mut self) {
         let at = self.clock.now();
         for client in &mut self.clients {
-            for span in &mut client.roaming.blurs {
+            for span in &mut client.roaming.ambiguous_spans {
                 span.to.get_or_insert(at);
             }
             client.roaming.is_lost = false;
@@ -245,10 +245,10 @@ impl World {
     }
 
     /// Without faults, every roaming client moves once more while all publish.
-    pub(crate) fn roam_calmly(&mut self) {
-        self.close_blurs();
+    pub(crate) fn roam_without_faults(&mut self) {
+        self.close_ambiguous_spans();
         for client in 0..self.clients.len() {
-            self.wish_calm_bursts(client);
+            self.enqueue_roaming_bursts(client);
         }
         for client in 0..self.clients.len() {
             if self.clients[client].roaming.roams {
@@ -261,7 +261,7 @@ impl World {
         self.clients.iter().any(|client| client.roaming.roams)
     }
 
-    pub(crate) fn note_calm(&mut self) {
+    pub(crate) fn record_stability(&mut self) {
         let at = self.clock.now();
         let is_broken = !self.faults.slow_disks.is_empty()
             || self.network.is_blocked(at)
@@ -269,7 +269,7 @@ impl World {
             || !self.faults.tight_disks.is_empty()
             || self.nodes.iter().any(|node| !node.is_up());
         if is_broken {
-            self.history.calm_since = at;
+            self.history.stable_since = at;
         }
     }
 
@@ -286,7 +286,7 @@ impl World {
             // A killed process loses its record of deliveries made before the session arrived.
             for client in &mut self.clients {
                 if is_open(&client.roaming.moves) {
-                    client.roaming.blur(at);
+                    client.roaming.begin_ambiguous_span(at);
                 }
             }
             return;
@@ -304,12 +304,12 @@ impl World {
     pub(crate) fn note_sides(&mut self, client: usize) {
         let (at, home) = (self.clock.now(), self.clients[client].profile.node);
         let name = format!("client-{client}");
-        let is_apart = (0..self.topology.nodes).filter(|node| *node != home).any(|other| {
+        let is_partitioned = (0..self.topology.nodes).filter(|node| *node != home).any(|other| {
             let node = &self.nodes[other];
             !node.is_up() || (node.has_session(&name) && !self.is_linked(home, other))
         });
-        if is_apart {
-            self.clients[client].roaming.blur(at);
+        if is_partitioned {
+            self.clients[client].roaming.begin_ambiguous_span(at);
         }
     }
 
@@ -338,7 +338,7 @@ impl World {
         let record = row.and_then(|row| decode::<StateRecord>("state", &row).ok());
         let value = record.and_then(|record| record.value);
         let migration = value.and_then(|row| decode::<MigrationRecord>("migration", &row).ok());
-        migration.is_none_or(|migration| migration.came_from.is_empty())
+        migration.is_none_or(|migration| migration.received_from.is_empty())
     }
 
     /// Sessions that are not where their clients are, or not there alone, or not all there.

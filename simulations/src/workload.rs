@@ -8,7 +8,7 @@ use outpost_model::topic::pattern_matches;
 use outpost_model::{QoS, TopicFilter};
 use outpost_mqtt::packet::Version;
 
-use crate::client::{Client, Profile, Wish, payload_of};
+use crate::client::{Client, Operation, Profile, payload_of};
 use crate::clock::{MS, Micros};
 use crate::history::{Published, ShadowWrite, Subscribed};
 use crate::random::Random;
@@ -103,7 +103,7 @@ impl World {
         let index = profile.index;
         self.clients.push(Client::new(profile));
         for _ in 0..self.workload.random.range(0, 4) {
-            self.wish_subscription(index);
+            self.enqueue_subscribe(index);
         }
         let delay = self.workload.random.range(0, 200 * MS);
         self.plan_connect(index, delay);
@@ -132,11 +132,11 @@ impl World {
         self.workload.actions -= 1;
         let client = self.workload.random.index(self.clients.len());
         match self.workload.random.range(0, 100) {
-            0..60 => self.wish_burst(client),
-            60..72 => self.wish_retained(client),
-            72..84 => self.wish_shadow(client),
-            84..94 => self.wish_subscription(client),
-            _ => self.wish_end_of_subscription(client),
+            0..60 => self.enqueue_burst(client),
+            60..72 => self.enqueue_retained(client),
+            72..84 => self.enqueue_shadow(client),
+            84..94 => self.enqueue_subscribe(client),
+            _ => self.enqueue_unsubscribe(client),
         }
         self.let_send(client);
         let delay = self.workload.random.range(MS, self.workload.pause * 2);
@@ -147,7 +147,7 @@ impl World {
     pub(crate) fn probe(&mut self) {
         for client in 0..self.clients.len() {
             for topic in TOPICS {
-                self.wish_publish(client, topic, QoS::AtLeastOnce);
+                self.enqueue_publish(client, topic, QoS::AtLeastOnce);
             }
             self.let_send(client);
         }
@@ -162,7 +162,7 @@ impl World {
             sent: None,
             acked: None,
             uncertain: false,
-            sendings: Vec::new(),
+            transmissions: Vec::new(),
             is_doubled: false,
             is_will: false,
             clears: false,
@@ -171,30 +171,30 @@ impl World {
         self.history.publishes.len() - 1
     }
 
-    fn wish_publish(&mut self, client: usize, topic: &str, qos: QoS) {
+    fn enqueue_publish(&mut self, client: usize, topic: &str, qos: QoS) {
         let number = self.new_message(client, topic, qos, false);
-        self.clients[client].wish(Wish::Publish { number, payload: payload_of(number) });
+        self.clients[client].enqueue(Operation::Publish { number, payload: payload_of(number) });
     }
 
-    fn wish_burst(&mut self, client: usize) {
+    fn enqueue_burst(&mut self, client: usize) {
         let random = &mut self.workload.random;
         let count = random.range(1, self.workload.burst_max + 1);
         let topic = TOPICS[random.index(TOPICS.len())];
         let qos = qos_of(client, topic);
         for _ in 0..count {
-            self.wish_publish(client, topic, qos);
+            self.enqueue_publish(client, topic, qos);
         }
     }
 
     /// While others roam.
-    pub(crate) fn wish_calm_bursts(&mut self, client: usize) {
+    pub(crate) fn enqueue_roaming_bursts(&mut self, client: usize) {
         for topic in TOPICS {
-            (0..3).for_each(|_| self.wish_publish(client, topic, qos_of(client, topic)));
+            (0..3).for_each(|_| self.enqueue_publish(client, topic, qos_of(client, topic)));
         }
         self.let_send(client);
     }
 
-    fn wish_retained(&mut self, client: usize) {
+    fn enqueue_retained(&mut self, client: usize) {
         let random = &mut self.workload.random;
         let topic = RETAINED[random.index(RETAINED.len())];
         let qos = QoS::from_bits(random.range(0, 3) as u8).unwrap_or_default();
@@ -202,10 +202,10 @@ impl World {
         let number = self.new_message(client, topic, qos, true);
         let payload = if clears { Bytes::new() } else { payload_of(number) };
         self.history.publishes[number].clears = clears;
-        self.clients[client].wish(Wish::Publish { number, payload });
+        self.clients[client].enqueue(Operation::Publish { number, payload });
     }
 
-    fn wish_shadow(&mut self, client: usize) {
+    fn enqueue_shadow(&mut self, client: usize) {
         if self.workload.shadow_writes >= SHADOW_WRITES_MAX {
             return;
         }
@@ -223,10 +223,11 @@ impl World {
         self.history
             .shadow_writes
             .insert(number, ShadowWrite { thing, section, key, accepted: false });
-        self.clients[client].wish(Wish::Publish { number, payload: payload.into_bytes().into() });
+        self.clients[client]
+            .enqueue(Operation::Publish { number, payload: payload.into_bytes().into() });
     }
 
-    fn wish_subscription(&mut self, client: usize) {
+    fn enqueue_subscribe(&mut self, client: usize) {
         let random = &mut self.workload.random;
         let group = self.clients[client].profile.group;
         let filter = if let Some(group) = group {
@@ -238,8 +239,8 @@ impl World {
             FILTERS[random.index(FILTERS.len())]
         };
         let drawn = QoS::from_bits(random.range(0, 3) as u8).unwrap_or_default();
-        let place = GROUPS.iter().position(|name| Some(*name) == group);
-        let qos = place.map_or(drawn, |place| self.workload.share_qos[place]);
+        let position = GROUPS.iter().position(|name| Some(*name) == group);
+        let qos = position.map_or(drawn, |position| self.workload.share_qos[position]);
         let is_there =
             |s: &Subscribed| s.client == client && s.ended.is_none() && s.filter == filter;
         if self.history.subscriptions.iter().any(is_there) {
@@ -255,17 +256,17 @@ impl World {
             ended: None,
             end_confirmed: None,
             homes: BTreeMap::new(),
-            heard: BTreeMap::new(),
+            stored_since: BTreeMap::new(),
         });
-        self.clients[client].wish(Wish::Subscribe(self.history.subscriptions.len() - 1));
+        self.clients[client].enqueue(Operation::Subscribe(self.history.subscriptions.len() - 1));
     }
 
-    fn wish_end_of_subscription(&mut self, client: usize) {
+    fn enqueue_unsubscribe(&mut self, client: usize) {
         let is_one =
             |s: &Subscribed| s.client == client && s.granted.is_some() && s.ended.is_none();
         let Some(index) = self.history.subscriptions.iter().position(is_one) else { return };
         self.history.subscriptions[index].ended = Some(self.clock.now());
-        self.clients[client].wish(Wish::Unsubscribe(index));
+        self.clients[client].enqueue(Operation::Unsubscribe(index));
     }
 }
 

@@ -266,7 +266,7 @@ impl World {
         self.plan_turn(node);
         self.clock.after(TICK, Happening::Tick(node));
         if node == 0 {
-            self.note_calm();
+            self.record_stability();
             self.note_moves();
         }
     }
@@ -312,17 +312,17 @@ impl World {
                 self.clock.at(due, Happening::LostAtClient(link));
             }
             Wanted::Frame(peer, frame) => self.send_frame(node, peer, frame),
-            Wanted::Accuse(peer, why) => {
+            Wanted::CloseLink(peer, why) => {
                 let text = format!("node {node} accuses {peer}: {why}");
                 self.history.violation(at, text);
             }
             Wanted::Relink(peer) => {
                 // This turn's frames on these links were discarded.
-                self.interest_pending.retain(|(knower, ..)| *knower != node);
-                let is_meant = |other: &usize| peer.is_none_or(|id| self.nodes[*other].id == id);
+                self.interest_pending.retain(|(receiver, ..)| *receiver != node);
+                let is_affected = |other: &usize| peer.is_none_or(|id| self.nodes[*other].id == id);
                 let others: Vec<usize> = (0..self.topology.nodes)
                     .filter(|other| *other != node)
-                    .filter(is_meant)
+                    .filter(is_affected)
                     .collect();
                 for other in others {
                     self.break_link(node, other);
@@ -397,7 +397,7 @@ impl World {
                 }
             }
             _ if now - self.stage_began > REST_WITHIN => {
-                let why = self.unrest();
+                let why = self.unsettled_reasons();
                 self.history.violation(
                     now,
                     format!("no rest {} s after healing: {why}", REST_WITHIN / SECOND),
@@ -411,10 +411,10 @@ impl World {
 
     fn next_stage(&mut self) {
         if self.stage == Stage::Heal && self.has_roamers() {
-            self.roam_calmly();
+            self.roam_without_faults();
             self.enter(Stage::Roam);
         } else if self.stage < Stage::Probe {
-            self.close_blurs();
+            self.close_ambiguous_spans();
             self.probe();
             self.enter(Stage::Probe);
         } else {
@@ -440,7 +440,7 @@ impl World {
             && self.are_all_home()
     }
 
-    fn unrest(&self) -> String {
+    fn unsettled_reasons(&self) -> String {
         let mut why = Vec::new();
         for client in &self.clients {
             if !client.is_welcomed() || !client.is_idle() {
@@ -486,8 +486,8 @@ fn packets(bytes: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
             return None;
         }
         let (kind, mut length, mut used) = (rest[0] >> 4, 0usize, 1);
-        for (place, byte) in rest[1..rest.len().min(5)].iter().enumerate() {
-            length |= usize::from(byte & 0x7f) << (7 * place);
+        for (position, byte) in rest[1..rest.len().min(5)].iter().enumerate() {
+            length |= usize::from(byte & 0x7f) << (7 * position);
             used += 1;
             if byte & 0x80 == 0 {
                 break;

@@ -175,7 +175,7 @@ impl Shard {
     fn judge_ages(&mut self, correction: &AgeCorrection) {
         let (ages, now) = (self.clocks.ages.clone(), self.wall_now());
         let owed = self.sessions.iter().filter(|(_, slot)| slot.queued > 0);
-        let owed: Vec<(u32, _)> = owed.map(|(place, slot)| (place, slot.cell)).collect();
+        let owed: Vec<(u32, _)> = owed.map(|(index, slot)| (index, slot.cell)).collect();
         for (session, cell) in owed {
             if let Some(body) = self.scheduler.session_mut(cell) {
                 body.outbound
@@ -222,8 +222,8 @@ impl Shard {
 
     /// Released nodes support only wall-clock times.
     pub(crate) fn for_peer(&self, id: NodeId, message: Arc<Message>) -> Arc<Message> {
-        let knows_ages = self.peers.get(id).is_some_and(|peer| peer.ages_ahead_ms().is_some());
-        if knows_ages { message } else { self.in_wall_time(&message) }
+        let has_age_offset = self.peers.get(id).is_some_and(|peer| peer.ages_ahead_ms().is_some());
+        if has_age_offset { message } else { self.in_wall_time(&message) }
     }
 
     /// The time by the clock that a peer's messages are stamped with.

@@ -58,12 +58,12 @@ impl Shard {
     /// When no slot is free, reserves for all allowed connections, with a session and a
     /// subscription each. Unused slots are not resident.
     pub(crate) fn reserve_slots(&mut self) {
-        let places = self.config.connections_max.min(SLOTS_AT_ONCE);
-        if !self.connections.reserve_when_full(places) {
+        let slots = self.config.connections_max.min(SLOTS_AT_ONCE);
+        if !self.connections.reserve_when_full(slots) {
             return;
         }
-        self.sessions.reserve(places.saturating_sub(self.sessions.len()));
-        self.scheduler.reserve(2 * places);
+        self.sessions.reserve(slots.saturating_sub(self.sessions.len()));
+        self.scheduler.reserve(2 * slots);
     }
 
     pub fn pressure(&self) -> Pressure {
@@ -96,8 +96,8 @@ impl Shard {
             self.budget.limit_bytes(),
             level.name()
         );
-        let loud = if level > Pressure::Slow { LogLevel::Warn } else { LogLevel::Info };
-        self.log(loud, text);
+        let log_level = if level > Pressure::Slow { LogLevel::Warn } else { LogLevel::Info };
+        self.log(log_level, text);
     }
 
     pub(crate) fn charge_queue(&mut self, session: u32) {

@@ -19,12 +19,12 @@ const ADDRESS_AGE_MAX: Duration = Duration::from_mins(10);
 const PATIENT_EVERY: u32 = 3;
 
 impl Dialler {
-    /// Whether the address answers within `patience`.
-    pub(super) async fn probe(&self, transport: Transport, patience: Duration) -> bool {
+    /// Whether the address answers within `time_limit`.
+    pub(super) async fn probe(&self, transport: Transport, time_limit: Duration) -> bool {
         self.target.resolve(&self.context, ADDRESS_AGE_MAX).await;
         let Some(addr) = self.addr(transport) else { return false };
         match transport {
-            Transport::Udp => timeout(patience, self.context.udp.probe(addr)).await.is_ok(),
+            Transport::Udp => timeout(time_limit, self.context.udp.probe(addr)).await.is_ok(),
             Transport::Tls => tunnel::connect_tcp(addr).await.is_ok(),
         }
     }
@@ -76,8 +76,8 @@ impl Dialler {
         }
         let Some(_under_way) = context.links.dial(addr) else { return Ok(Ended::Refused) };
         let factor = if failures % PATIENT_EVERY == PATIENT_EVERY - 1 { 2 } else { 1 };
-        let patience = context.config.limits.dial_timeout * factor;
-        let answer = self.handshake(&context.endpoint, addr, patience).await;
+        let time_limit = context.config.limits.dial_timeout * factor;
+        let answer = self.handshake(&context.endpoint, addr, time_limit).await;
         self.findings.send_modify(|findings| findings.is_udp_silent = answer.is_none());
         match answer {
             Some(Ok(connection)) => {
@@ -114,13 +114,13 @@ impl Dialler {
         &self,
         endpoint: &Endpoint,
         addr: SocketAddr,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Option<Result<Connection, ConnectionError>> {
         let context = &self.context;
         let (client, name) =
             (context.credentials.now().client.clone(), context.duplicates.server_name());
         let answer =
-            timeout(patience, endpoint.connect_with(client, addr, &name).ok()?).await.ok()?;
+            timeout(time_limit, endpoint.connect_with(client, addr, &name).ok()?).await.ok()?;
         Some(answer.inspect_err(|error| context.note_failure(addr, error)))
     }
 

@@ -72,7 +72,7 @@ struct Suspect {
     is_by_size: bool,
     again_ms: u64,
     /// Whether the topic was logged.
-    is_told: bool,
+    is_reported: bool,
 }
 
 /// Links closed by the foreign broker and the suspected topics. Survives the links.
@@ -135,7 +135,7 @@ impl CloseHistory {
     /// Whether a dropped topic has not been logged yet.
     pub(crate) fn is_first_drop(&mut self, topic: &str) -> bool {
         let suspect = self.suspects.get_mut(topic).filter(|suspect| suspect.is_proven);
-        suspect.is_some_and(|suspect| !std::mem::replace(&mut suspect.is_told, true))
+        suspect.is_some_and(|suspect| !std::mem::replace(&mut suspect.is_reported, true))
     }
 
     pub(crate) fn handle_taken(&mut self, sent: &Sent) {

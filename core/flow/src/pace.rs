@@ -18,7 +18,7 @@ pub const WAIT_MS_MAX: u64 = 100;
 pub const FLOOR_PERMILLE: u64 = 50;
 
 /// Messages a second of one publisher when memory gets short, unless a limit is configured.
-pub const PRESSED_RATE: u64 = 1_000;
+pub const RATE_UNDER_PRESSURE: u64 = 1_000;
 
 /// A publisher above this percentage of the agreed rate is too fast.
 pub const AGREED_PERCENT: u64 = 120;
@@ -81,7 +81,7 @@ impl Pace {
     pub fn charge(&mut self, limits: &PaceLimits, bytes: u64, backlog_permille: u64, now_ms: u64) {
         let messages = match (limits.messages, backlog_permille) {
             (0, 0) => 0,
-            (0, _) => PRESSED_RATE,
+            (0, _) => RATE_UNDER_PRESSURE,
             (rate, _) => rate,
         };
         let cost = |rate: u64, units: u64| match rate {
@@ -96,7 +96,7 @@ impl Pace {
 
     /// Charges a message that had no receiver with room.
     pub fn charge_undelivered(&mut self, now_ms: u64) {
-        self.owe(cost_ns(permits(PRESSED_RATE, 1_000), 1), now_ms);
+        self.owe(cost_ns(permits(RATE_UNDER_PRESSURE, 1_000), 1), now_ms);
     }
 
     /// Holds the publisher for the longest wait: a receiver has to catch up first.

@@ -41,10 +41,10 @@ impl Codec<Member> for MemberCodec {
         put_member(&header.src, &mut to)?;
         put(&mut to, &header.src_incarnation.to_be_bytes())?;
         put_member(&header.dst, &mut to)?;
-        let (tag, whom, number) = message_parts(&header.message);
+        let (tag, subject, number) = message_parts(&header.message);
         put(&mut to, &[tag])?;
-        if let Some(whom) = whom {
-            put_member(whom, &mut to)?;
+        if let Some(subject) = subject {
+            put_member(subject, &mut to)?;
         }
         if let Some(number) = number {
             put(&mut to, &[number])?;
@@ -105,14 +105,14 @@ fn message_parts(message: &Message<Member>) -> (u8, Option<&Member>, Option<u8>)
 }
 
 fn get_message(from: &mut impl Buf) -> Result<Message<Member>, CodecError> {
-    let whom = |from: &mut _| get_member(from)?.ok_or(CodecError::Name);
+    let subject = |from: &mut _| get_member(from)?.ok_or(CodecError::Name);
     Ok(match get_u8(from)? {
         0 => Message::Ping(get_u8(from)?),
         1 => Message::Ack(get_u8(from)?),
-        2 => Message::PingReq { target: whom(from)?, probe_number: get_u8(from)? },
-        3 => Message::IndirectPing { origin: whom(from)?, probe_number: get_u8(from)? },
-        4 => Message::IndirectAck { target: whom(from)?, probe_number: get_u8(from)? },
-        5 => Message::ForwardedAck { origin: whom(from)?, probe_number: get_u8(from)? },
+        2 => Message::PingReq { target: subject(from)?, probe_number: get_u8(from)? },
+        3 => Message::IndirectPing { origin: subject(from)?, probe_number: get_u8(from)? },
+        4 => Message::IndirectAck { target: subject(from)?, probe_number: get_u8(from)? },
+        5 => Message::ForwardedAck { origin: subject(from)?, probe_number: get_u8(from)? },
         6 => Message::Announce,
         7 => Message::Feed,
         8 => Message::Gossip,

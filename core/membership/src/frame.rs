@@ -63,7 +63,7 @@ pub enum PeerFrame {
     },
     /// Like [`PeerFrame::StateSeen`], directly after the hello of each link: the receiver may start sending its
     /// cluster state.
-    StateGreet {
+    StateHello {
         /// Sequence number in the receiver's feed of cluster state.
         feed_seq: u64,
     },
@@ -170,7 +170,7 @@ impl PeerFrame {
             | Self::InterestAll(_)
             | Self::InterestAdd(_)
             | Self::InterestRemove(_)
-            | Self::StateGreet { .. }
+            | Self::StateHello { .. }
             | Self::Barrier { .. }
             | Self::BarrierPassed { .. }
             | Self::EventAck { .. } => Lane::Control,

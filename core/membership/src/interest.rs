@@ -25,7 +25,7 @@ pub struct LocalInterest {
 
 #[derive(Debug, Default, Clone, Copy)]
 struct Count {
-    fleeting: u64,
+    transient: u64,
     durable: u64,
     /// Connected members, for a shared filter.
     live: u64,
@@ -43,20 +43,20 @@ impl LocalInterest {
     pub fn add(&mut self, pattern: &str, durable: bool) -> Option<PeerFrame> {
         let before = self.flags(pattern);
         let count = self.wanted.entry(pattern.to_owned()).or_default();
-        *(if durable { &mut count.durable } else { &mut count.fleeting }) += 1;
-        self.told(pattern, before)
+        *(if durable { &mut count.durable } else { &mut count.transient }) += 1;
+        self.announcement(pattern, before)
     }
 
     /// Removes a subscriber of this kind, if there is one.
     pub fn remove(&mut self, pattern: &str, durable: bool) -> Option<PeerFrame> {
         let before = self.flags(pattern);
         let count = self.wanted.get_mut(pattern)?;
-        let place = if durable { &mut count.durable } else { &mut count.fleeting };
-        *place = place.saturating_sub(1);
-        if count.durable + count.fleeting == 0 {
+        let counter = if durable { &mut count.durable } else { &mut count.transient };
+        *counter = counter.saturating_sub(1);
+        if count.durable + count.transient == 0 {
             self.wanted.remove(pattern);
         }
-        self.told(pattern, before)
+        self.announcement(pattern, before)
     }
 
     /// Counts a connection (`more`) or disconnection of a share group member; its subscription is counted separately.
@@ -64,7 +64,7 @@ impl LocalInterest {
         let before = self.flags(pattern);
         let count = self.wanted.get_mut(pattern)?;
         count.live = if more { count.live + 1 } else { count.live.saturating_sub(1) };
-        self.told(pattern, before)
+        self.announcement(pattern, before)
     }
 
     pub fn len(&self) -> usize {
@@ -109,7 +109,7 @@ impl LocalInterest {
         Some(Flags { durable: count.durable > 0, live: count.live > 0 })
     }
 
-    fn told(&self, pattern: &str, before: Option<Flags>) -> Option<PeerFrame> {
+    fn announcement(&self, pattern: &str, before: Option<Flags>) -> Option<PeerFrame> {
         match self.flags(pattern) {
             after if after == before => None,
             Some(Flags { durable, live }) => {
@@ -246,10 +246,10 @@ impl PeerInterest {
 
     /// Non-durable interest starts again; the rest stays until the list has ended.
     fn begin_list(&mut self) {
-        let (durable, fleeting): (Vec<_>, Vec<_>) =
+        let (durable, transient): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.wanted).into_iter().partition(|(_, flags)| flags.durable);
-        self.wanted = fleeting.iter().cloned().collect();
-        fleeting.iter().for_each(|(pattern, _)| self.forget(pattern));
+        self.wanted = transient.iter().cloned().collect();
+        transient.iter().for_each(|(pattern, _)| self.forget(pattern));
         self.unconfirmed = durable.iter().map(|(pattern, _)| Arc::clone(pattern)).collect();
         let away = |(pattern, flags): (Arc<str>, Flags)| (pattern, Flags { live: false, ..flags });
         self.wanted = durable.into_iter().map(away).collect();

@@ -90,7 +90,6 @@ impl Default for SwimConfig {
 
 /// An action or a notice for the driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[allow(missing_docs, reason = "the fields say what they are")]
 pub enum Output {
     /// Send a packet if there is a link; it may get lost.
     Send { to: NodeId, bytes: Bytes },
@@ -215,9 +214,9 @@ impl Swim {
     /// Announces this node over a new link.
     pub fn announce_to(&mut self, id: NodeId, now_ms: u64) {
         self.now_ms = self.now_ms.max(now_ms);
-        let whom =
+        let subject =
             self.known.get(&id).map_or_else(|| Member::unknown(id), |(member, _)| member.clone());
-        self.announce(whom);
+        self.announce(subject);
         self.settle();
     }
 
@@ -327,9 +326,9 @@ impl Swim {
         Ok(())
     }
 
-    fn announce(&mut self, whom: Member) {
+    fn announce(&mut self, subject: Member) {
         // Fails only when a packet cannot hold two members; `PACKET_BYTES_MAX` holds seven.
-        let _ = self.foca.announce(whom, &mut self.runtime);
+        let _ = self.foca.announce(subject, &mut self.runtime);
     }
 
     /// Announces to all nodes that are due, each with a pause that doubles up to the limit.

@@ -43,7 +43,7 @@ pub fn may_take_over(user: Option<&str>, to: Option<&str>) -> bool {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Migration {
     /// Nodes that have sent all of their part and still forward new messages.
-    pub came_from: BTreeSet<NodeId>,
+    pub received_from: BTreeSet<NodeId>,
     /// Nodes that have the interest of the moved session, the owner included.
     pub known_by: BTreeSet<NodeId>,
     /// Nodes without any part of the session.
@@ -69,7 +69,7 @@ pub fn sources(
 pub fn expected_from(claim: &SessionClaim, migration: Option<&Migration>) -> BTreeSet<NodeId> {
     let Some(migration) = migration else { return claim.from.clone() };
     let silent = claim.from.difference(&migration.gone);
-    silent.chain(&migration.came_from).copied().collect()
+    silent.chain(&migration.received_from).copied().collect()
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -182,9 +182,9 @@ mod tests {
         assert_eq!(sources(ME, (OTHER, &theirs), Some(&migration)), [OTHER].into());
         assert_eq!(expected_from(&theirs, Some(&migration)), [ME].into());
         // It had none and has received something since.
-        migration.came_from.insert(THIRD);
+        migration.received_from.insert(THIRD);
         assert_eq!(expected_from(&theirs, Some(&migration)), [ME, THIRD].into());
-        (migration.came_from, migration.gone) = ([].into(), [ME, THIRD].into());
+        (migration.received_from, migration.gone) = ([].into(), [ME, THIRD].into());
         assert!(expected_from(&theirs, Some(&migration)).is_empty());
     }
 

@@ -47,7 +47,6 @@ type WireConfig = Configuration<
 
 /// An invalid frame.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "the fields say what they are")]
 pub enum FrameError {
     /// An unknown major version.
     #[error("the frame has major version {0}, this node supports {MAJOR}")]
@@ -85,7 +84,7 @@ const SHADOW: u8 = 8;
 /// Older nodes skip it and report their progress with the next hello.
 const RETAINED_SEEN: u8 = 9;
 /// These five: nodes without them have no cluster state and get none.
-const STATE_GREET: u8 = 10;
+const STATE_HELLO: u8 = 10;
 const STATE: u8 = 11;
 const STATE_SEEN: u8 = 12;
 const BARRIER: u8 = 13;
@@ -231,7 +230,7 @@ pub fn encode(frame: &PeerFrame) -> Result<Bytes, FrameError> {
             )
         }
         PeerFrame::RetainedSeen { feed_seq } => written(RETAINED_SEEN, feed_seq),
-        PeerFrame::StateGreet { feed_seq } => written(STATE_GREET, feed_seq),
+        PeerFrame::StateHello { feed_seq } => written(STATE_HELLO, feed_seq),
         PeerFrame::State { feed_seq, entry } => {
             let StateEntry { key, stamp, node, value } = entry;
             let (feed_seq, stamp, node) = (*feed_seq, stamp.0, node.0);
@@ -319,7 +318,7 @@ pub fn decode_body(header: Header, body: &Bytes) -> Result<Option<PeerFrame>, Fr
         TOPIC_CURSORS => overtaking::cursors(body)?,
         RETAINED => retained(kind, body)?,
         RETAINED_SEEN => PeerFrame::RetainedSeen { feed_seq: read(kind, body)? },
-        STATE_GREET => PeerFrame::StateGreet { feed_seq: read(kind, body)? },
+        STATE_HELLO => PeerFrame::StateHello { feed_seq: read(kind, body)? },
         STATE => state(kind, body)?,
         STATE_SEEN => PeerFrame::StateSeen { feed_seq: read(kind, body)? },
         BARRIER => PeerFrame::Barrier { number: read(kind, body)? },

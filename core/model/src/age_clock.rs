@@ -60,7 +60,7 @@ pub struct SavedAges {
 impl SavedAges {
     /// A wall clock behind the last process's, but not behind what was known before that process, is right: the last
     /// process began with a clock that was ahead and was never corrected. Older stamps are then younger than assumed.
-    fn forgive_start(&mut self, by_wall_ms: u64) -> bool {
+    fn correct_start(&mut self, by_wall_ms: u64) -> bool {
         let Some((before_ms, began_ms)) = self.start.filter(|(before, _)| by_wall_ms >= *before)
         else {
             return false;
@@ -100,7 +100,7 @@ pub struct AgeClock {
     /// The clocks at the last look.
     last: Now,
     /// The wall clock is not behind the known time, so the downtime is known.
-    knows_downtime: bool,
+    is_downtime_known: bool,
     /// `shift_ms` when that was decided.
     right_shift_ms: i64,
     kept_ms: u64,
@@ -116,10 +116,11 @@ impl AgeClock {
         let (known_ms, shift_ms) = (kept.known_ms, kept.shift_ms);
         let by_wall_ms = now.wall_ms.saturating_add_signed(shift_ms.saturating_neg());
         let is_behind = by_wall_ms.saturating_add(BEHIND_MS_MAX) < known_ms;
-        let knows_downtime =
-            is_right(by_wall_ms, known_ms) || (is_behind && kept.forgive_start(by_wall_ms));
+        let is_downtime_known =
+            is_right(by_wall_ms, known_ms) || (is_behind && kept.correct_start(by_wall_ms));
         // Stamps made after the last saved time must not lie in the future.
-        let ms = if knows_downtime { by_wall_ms.max(known_ms) } else { known_ms + KEEP_EVERY_MS };
+        let ms =
+            if is_downtime_known { by_wall_ms.max(known_ms) } else { known_ms + KEEP_EVERY_MS };
         let own_shift_ms = now.wall_ms.cast_signed().saturating_sub_unsigned(ms);
         Self {
             shift_ms: own_shift_ms,
@@ -128,7 +129,7 @@ impl AgeClock {
             known_ms,
             began: Now { wall_ms: ms, ..now },
             last: now,
-            knows_downtime,
+            is_downtime_known,
             kept_ms: 0,
             correction_ms: 0,
             earlier: kept.corrections,
@@ -171,8 +172,8 @@ impl AgeClock {
         }
         let by_wall_ms = now.wall_ms.saturating_add_signed(self.kept_shift_ms.saturating_neg());
         let up_ms = now.mono_ms.saturating_sub(self.began.mono_ms);
-        self.knows_downtime = is_right(by_wall_ms, self.known_ms.saturating_add(up_ms));
-        if !self.knows_downtime {
+        self.is_downtime_known = is_right(by_wall_ms, self.known_ms.saturating_add(up_ms));
+        if !self.is_downtime_known {
             return 0;
         }
         self.right_shift_ms = self.shift_ms;
@@ -186,19 +187,19 @@ impl AgeClock {
 
     /// Whether the downtime is certain.
     pub fn is_settled(&self, now: Now) -> bool {
-        self.knows_downtime && now.mono_ms >= self.began.mono_ms.saturating_add(SETTLED_AFTER_MS)
+        self.is_downtime_known && now.mono_ms >= self.began.mono_ms.saturating_add(SETTLED_AFTER_MS)
     }
 
     /// Whether the wall clock is plausible: not behind the known time at the start, and not set far back since.
     pub fn is_wall_right(&self) -> bool {
         self.last.wall_ms >= PLAUSIBLE_MS
-            && self.knows_downtime
+            && self.is_downtime_known
             && self.shift_ms >= self.right_shift_ms.saturating_sub(BACK_MS_MAX)
     }
 
     /// Monotonic time at which the downtime will be certain; `None` while that depends on the wall clock.
     pub fn settled_at_ms(&self) -> Option<u64> {
-        self.knows_downtime.then(|| self.began.mono_ms.saturating_add(SETTLED_AFTER_MS))
+        self.is_downtime_known.then(|| self.began.mono_ms.saturating_add(SETTLED_AFTER_MS))
     }
 
     /// Applies all corrections to a stamp from disk.
@@ -218,7 +219,7 @@ impl AgeClock {
         let Some(left_s) = message.expiry_left_s(self.time(now).wall_ms) else { return false };
         message.accepted_wall_ms < self.began.wall_ms
             && !self.is_settled(now)
-            && (left_s == 0 || !self.knows_downtime)
+            && (left_s == 0 || !self.is_downtime_known)
     }
 
     /// The state to save, when the interval is over or `is_due` forces it.
@@ -236,7 +237,7 @@ impl AgeClock {
             });
         }
         corrections.drain(..corrections.len().saturating_sub(CORRECTIONS_MAX));
-        let shift_ms = if self.knows_downtime { self.shift_ms } else { self.kept_shift_ms };
+        let shift_ms = if self.is_downtime_known { self.shift_ms } else { self.kept_shift_ms };
         let start = (self.known_ms >= PLAUSIBLE_MS).then_some((self.known_ms, self.began.wall_ms));
         Some(SavedAges { known_ms, shift_ms, corrections, start })
     }

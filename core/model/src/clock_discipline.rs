@@ -5,7 +5,7 @@
 //! time continues from the last known time with the monotonic clock, and adopts the wall clock after that has been
 //! plausible for a while.
 
-use crate::peer_clocks::APART_MS;
+use crate::peer_clocks::SKEW_LIMIT_MS;
 use crate::time::Now;
 
 /// A larger jump of the wall clock into the future is rejected, also against the time known before a start. Lower: a
@@ -14,7 +14,7 @@ use crate::time::Now;
 pub const LEAP_MS_MAX: u64 = 5 * 365 * 24 * 3_600_000;
 /// Largest distance of stamps from the disciplined time. Lower: a small correction of the clock takes effect only
 /// after [`STEADY_MS`]; higher: peers, which reject stamps a minute ahead, reject this node's.
-const ASTRAY_MS: u64 = 20_000;
+const OFFSET_TOLERANCE_MS: u64 = 20_000;
 /// A wall clock further behind than this is wrong, and stamps continue with the disciplined time. A smaller distance
 /// is a correction: stamps wait until the wall clock has caught up with the last one.
 const BEHIND_MS: u64 = 30 * 24 * 3_600_000;
@@ -43,24 +43,24 @@ pub(crate) struct ClockDiscipline {
     distance_ms: i64,
     steady_from_ms: u64,
     /// Set while the wall clock has not been plausible since the start: stamps of peers are accepted up to this time.
-    told_upto_ms: Option<u64>,
+    accepted_upto_ms: Option<u64>,
 }
 
 impl ClockDiscipline {
     /// Starts from the wall clock if plausible, else from the time known before the start.
     pub fn begin(floor_ms: u64, now: Now) -> Self {
-        let knows = floor_ms >= PLAUSIBLE_MS;
+        let has_floor = floor_ms >= PLAUSIBLE_MS;
         // Stamps of peers may lie a minute ahead.
-        let last_ms = (floor_ms + ASTRAY_MS).saturating_sub(APART_MS);
-        let believed = is_believable(last_ms, floor_ms, now.wall_ms);
-        let last_ms = if knows { floor_ms } else { now.wall_ms.clamp(floor_ms, FAR_MS) };
-        let told_upto_ms = if knows { floor_ms + LEAP_MS_MAX } else { FAR_MS };
+        let last_ms = (floor_ms + OFFSET_TOLERANCE_MS).saturating_sub(SKEW_LIMIT_MS);
+        let trusted = is_credible(last_ms, floor_ms, now.wall_ms);
+        let last_ms = if has_floor { floor_ms } else { now.wall_ms.clamp(floor_ms, FAR_MS) };
+        let accepted_upto_ms = if has_floor { floor_ms + LEAP_MS_MAX } else { FAR_MS };
         Self {
-            known_ms: if believed { now.wall_ms } else { last_ms },
+            known_ms: if trusted { now.wall_ms } else { last_ms },
             at_ms: now.mono_ms,
             distance_ms: distance_ms(now),
             steady_from_ms: now.mono_ms,
-            told_upto_ms: (!believed).then_some(told_upto_ms),
+            accepted_upto_ms: (!trusted).then_some(accepted_upto_ms),
         }
     }
 
@@ -71,7 +71,7 @@ impl ClockDiscipline {
             at_ms: now.mono_ms,
             distance_ms: distance_ms(now),
             steady_from_ms: now.mono_ms,
-            told_upto_ms: None,
+            accepted_upto_ms: None,
         }
     }
 
@@ -82,14 +82,14 @@ impl ClockDiscipline {
 
     /// Whether the wall clock was ever adopted. Otherwise the time comes from the store or from peers.
     pub fn is_certain(&self) -> bool {
-        self.told_upto_ms.is_none()
+        self.accepted_upto_ms.is_none()
     }
 
     /// The time for a new stamp, before it is raised above the last one.
     pub fn stamp_ms(&self, now: Now) -> u64 {
         let ms = self.ms(now);
         let is_wrong = now.wall_ms.saturating_add(BEHIND_MS) < ms;
-        if is_wrong { ms } else { now.wall_ms.min(ms.saturating_add(ASTRAY_MS)) }
+        if is_wrong { ms } else { now.wall_ms.min(ms.saturating_add(OFFSET_TOLERANCE_MS)) }
     }
 
     /// Checks the wall clock. `last_ms` is the latest stamp given or seen.
@@ -98,8 +98,8 @@ impl ClockDiscipline {
         let moved_ms = distance_ms(now).abs_diff(self.distance_ms);
         if moved_ms > JITTER_MS + steady_ms / DRIFT_PARTS {
             (self.distance_ms, self.steady_from_ms) = (distance_ms(now), now.mono_ms);
-        } else if steady_ms >= STEADY_MS && is_believable(last_ms, self.ms(now), now.wall_ms) {
-            (self.known_ms, self.at_ms, self.told_upto_ms) = (now.wall_ms, now.mono_ms, None);
+        } else if steady_ms >= STEADY_MS && is_credible(last_ms, self.ms(now), now.wall_ms) {
+            (self.known_ms, self.at_ms, self.accepted_upto_ms) = (now.wall_ms, now.mono_ms, None);
         }
     }
 
@@ -108,22 +108,25 @@ impl ClockDiscipline {
     pub fn ahead_ms(&self, remote_ms: u64, now: Now, limit_ms: u64) -> u64 {
         let ms = self.ms(now);
         let wall_ms = if now.wall_ms <= ms + LEAP_MS_MAX { now.wall_ms } else { 0 };
-        let told_ms = self.told_upto_ms.map_or(0, |upto_ms| upto_ms.saturating_sub(limit_ms));
-        remote_ms.saturating_sub(ms.max(wall_ms).max(told_ms))
+        let accepted_ms =
+            self.accepted_upto_ms.map_or(0, |upto_ms| upto_ms.saturating_sub(limit_ms));
+        remote_ms.saturating_sub(ms.max(wall_ms).max(accepted_ms))
     }
 
     /// Takes over the time of an accepted peer stamp while the wall clock is wrong.
     pub fn observe_peer(&mut self, remote_ms: u64, now: Now) {
-        if self.told_upto_ms.is_some() && remote_ms > self.ms(now) {
+        if self.accepted_upto_ms.is_some() && remote_ms > self.ms(now) {
             (self.known_ms, self.at_ms) = (remote_ms, now.mono_ms);
         }
     }
 }
 
 /// Whether a time is not behind the latest stamp and not too far ahead.
-fn is_believable(last_ms: u64, known_ms: u64, wall_ms: u64) -> bool {
+fn is_credible(last_ms: u64, known_ms: u64, wall_ms: u64) -> bool {
     let upto_ms = if known_ms < PLAUSIBLE_MS { FAR_MS } else { known_ms + LEAP_MS_MAX };
-    wall_ms >= PLAUSIBLE_MS && wall_ms.saturating_add(ASTRAY_MS) >= last_ms && wall_ms <= upto_ms
+    wall_ms >= PLAUSIBLE_MS
+        && wall_ms.saturating_add(OFFSET_TOLERANCE_MS) >= last_ms
+        && wall_ms <= upto_ms
 }
 
 fn distance_ms(now: Now) -> i64 {
@@ -163,7 +166,7 @@ mod tests {
         let mut clock = HlcClock::default();
         clock.tick(at(0, START_MS));
         let (stamp, _) = run(&mut clock, at(0, START_MS + 10 * YEAR_MS), DAY_MS, 1);
-        assert!(stamp.ms() <= START_MS + DAY_MS + ASTRAY_MS, "{stamp}");
+        assert!(stamp.ms() <= START_MS + DAY_MS + OFFSET_TOLERANCE_MS, "{stamp}");
         let (stamp, now) = run(&mut clock, at(DAY_MS, START_MS + DAY_MS), DAY_MS, 1);
         assert_eq!(stamp.ms(), START_MS + 2 * DAY_MS, "right again");
         assert_eq!(clock.disciplined_ms(now), START_MS + 2 * DAY_MS);
@@ -184,7 +187,7 @@ mod tests {
             let mut clock = HlcClock::new(Hlc::from_ms(START_MS));
             let (stamp, now) = run(&mut clock, at(7, wall_ms), 600 * SECOND_MS, 1);
             assert!(stamp > Hlc::from_ms(START_MS), "never back: {stamp}");
-            assert!(stamp.ms() <= START_MS + 600 * SECOND_MS + ASTRAY_MS, "{stamp}");
+            assert!(stamp.ms() <= START_MS + 600 * SECOND_MS + OFFSET_TOLERANCE_MS, "{stamp}");
             // The node was off for a day and gets the time from its peers.
             let theirs = Hlc::from_ms(START_MS + DAY_MS);
             assert_eq!(clock.observe(theirs, now, LIMIT_MS), Ok(()));
@@ -201,7 +204,7 @@ mod tests {
     fn a_clock_that_goes_ten_times_too_fast_is_not_followed() {
         let mut clock = HlcClock::new(Hlc::from_ms(START_MS));
         let (stamp, now) = run(&mut clock, at(0, START_MS), DAY_MS, 10);
-        assert_eq!(stamp.ms(), START_MS + DAY_MS + ASTRAY_MS);
+        assert_eq!(stamp.ms(), START_MS + DAY_MS + OFFSET_TOLERANCE_MS);
         assert_eq!(clock.disciplined_ms(now), START_MS + DAY_MS);
     }
 

@@ -11,7 +11,7 @@ use crate::time::{Hlc, Now};
 
 /// Nodes whose clocks differ by more exchange nothing that is ordered by stamps. Lower: nodes without a time server
 /// stop too early; higher: a wrong clock decides which of two writes wins.
-pub const APART_MS: u64 = 60_000;
+pub const SKEW_LIMIT_MS: u64 = 60_000;
 
 /// Each peer's clock, as its distance to this node's monotonic clock.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -33,15 +33,15 @@ impl PeerClocks {
 
     /// Whether a peer's time is far from `own_ms`, or so far behind this node's last stamp that the peer would reject
     /// it. `false` when either side has no time (0).
-    pub fn is_apart(&self, peer: NodeId, own_ms: u64, last_ms: u64, now: Now) -> bool {
+    pub fn has_clock_skew(&self, peer: NodeId, own_ms: u64, last_ms: u64, now: Now) -> bool {
         let Some(distance) = self.0.get(&peer) else { return false };
         let peer_ms = distance.saturating_add_unsigned(now.mono_ms) as u64;
-        (own_ms > 0 && !is_near(*distance, own_ms, now)) || last_ms > peer_ms + APART_MS
+        (own_ms > 0 && !is_near(*distance, own_ms, now)) || last_ms > peer_ms + SKEW_LIMIT_MS
     }
 }
 
 fn is_near(distance_ms: i64, ms: u64, now: Now) -> bool {
-    distance_ms.saturating_add_unsigned(now.mono_ms).abs_diff(ms as i64) <= APART_MS
+    distance_ms.saturating_add_unsigned(now.mono_ms).abs_diff(ms as i64) <= SKEW_LIMIT_MS
 }
 
 /// A correction for stamps made while the clock was ahead.
@@ -163,15 +163,19 @@ mod tests {
     #[test]
     fn peers_are_apart_by_more_than_a_minute_and_never_without_a_time() {
         let (mut clocks, now) = (PeerClocks::default(), at(0, START_MS));
-        for (peer_ms, own_ms, apart) in [
-            (START_MS, START_MS + APART_MS, false),
-            (START_MS, START_MS + APART_MS + 1, true),
+        for (peer_ms, own_ms, is_skewed) in [
+            (START_MS, START_MS + SKEW_LIMIT_MS, false),
+            (START_MS, START_MS + SKEW_LIMIT_MS + 1, true),
             (START_MS + HOUR_MS, START_MS, true),
             (0, START_MS, false),
             (START_MS, 0, false),
         ] {
             clocks.record(PEER, peer_ms, now);
-            assert_eq!(clocks.is_apart(PEER, own_ms, 0, now), apart, "{peer_ms} {own_ms}");
+            assert_eq!(
+                clocks.has_clock_skew(PEER, own_ms, 0, now),
+                is_skewed,
+                "{peer_ms} {own_ms}"
+            );
         }
     }
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::clock_discipline::ClockDiscipline;
 use crate::ids::NodeId;
-use crate::peer_clocks::{APART_MS, PeerClocks, SetBack};
+use crate::peer_clocks::{PeerClocks, SKEW_LIMIT_MS, SetBack};
 
 /// A reading of both clocks. The driver of a core reads them once and passes them in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -112,8 +112,8 @@ impl HlcClock {
     }
 
     /// Whether the clocks of this node and a peer differ too much to order writes.
-    pub fn is_apart(&self, peer: NodeId, now: Now) -> bool {
-        self.peers.is_apart(peer, self.announced_ms(now), self.last.ms(), now)
+    pub fn has_clock_skew(&self, peer: NodeId, now: Now) -> bool {
+        self.peers.has_clock_skew(peer, self.announced_ms(now), self.last.ms(), now)
     }
 
     /// The time to send to peers, in milliseconds since 1970; 0 as long as the wall clock was never adopted.
@@ -131,11 +131,11 @@ impl HlcClock {
         }
         let disciplined_ms = self.disciplined_ms(now);
         self.discipline = Some(ClockDiscipline::confirmed(now));
-        if self.last.ms() <= now.wall_ms.saturating_add(APART_MS) {
+        if self.last.ms() <= now.wall_ms.saturating_add(SKEW_LIMIT_MS) {
             return None;
         }
         let by_ms = disciplined_ms.max(self.last.ms()) - now.wall_ms;
-        let above = Hlc::from_ms(now.wall_ms + APART_MS);
+        let above = Hlc::from_ms(now.wall_ms + SKEW_LIMIT_MS);
         let after = Some(self.before_leap).filter(|stamp| *stamp <= above).unwrap_or_default();
         self.last = after.max(Hlc::from_ms(now.wall_ms));
         Some(SetBack { above, by_ms, after })
@@ -167,7 +167,7 @@ impl HlcClock {
             self.discipline.get_or_insert_with(|| ClockDiscipline::begin(last_ms, now));
         let before_ms = discipline.ms(now);
         discipline.observe(last_ms, now);
-        if discipline.ms(now) > before_ms.saturating_add(APART_MS) {
+        if discipline.ms(now) > before_ms.saturating_add(SKEW_LIMIT_MS) {
             self.before_leap = self.last;
         }
         *discipline

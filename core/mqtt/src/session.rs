@@ -88,7 +88,7 @@ pub enum Effect {
     /// Load deliveries from disk: from this sequence number, at most this many.
     Load(u64, usize),
     /// The client disconnects.
-    Goodbye {
+    Disconnected {
         /// Publish the will.
         will: bool,
         /// The new session expiry, if the client changed it.
@@ -261,7 +261,7 @@ impl Session {
                 self.received.free_unused();
                 fx.push(Effect::Send(Packet::Pingresp));
             }
-            Packet::Disconnect(disconnect) => fx.push(Effect::Goodbye {
+            Packet::Disconnect(disconnect) => fx.push(Effect::Disconnected {
                 will: disconnect.reason != ReasonCode::Success,
                 session_expiry_s: disconnect.session_expiry_s,
             }),

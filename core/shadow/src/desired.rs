@@ -127,7 +127,7 @@ impl Desired {
         self.epoch.number == part.epoch.number && self.log.len() == part.changes.len()
     }
 
-    pub fn knows(&self, change: &WireChange) -> bool {
+    pub fn contains(&self, change: &WireChange) -> bool {
         self.log.iter().any(|logged| logged.check == change.check())
     }
 
@@ -237,7 +237,7 @@ impl Desired {
     /// The peer's epoch is over: its winning leaves are replayed here.
     fn merge_lower(&mut self, theirs: &Leaves, seq: u64) -> Result<Merged, Unsound> {
         let beating: Vec<Leaf> =
-            theirs.iter().filter(|leaf| self.beaten_by(leaf)).cloned().collect();
+            theirs.iter().filter(|leaf| self.is_superseded_by(leaf)).cloned().collect();
         if beating.is_empty() {
             return Ok(Merged::Unchanged);
         }
@@ -300,7 +300,7 @@ impl Desired {
         document.apply_changes(changes).map_err(|_| Unsound("a late write could not be replayed"))
     }
 
-    fn beaten_by(&self, leaf: &Leaf) -> bool {
+    fn is_superseded_by(&self, leaf: &Leaf) -> bool {
         self.leaves.would_change(&leaf.path, leaf.stamp, leaf.value.as_deref())
     }
 

@@ -14,7 +14,7 @@ pub enum Event {
         /// The stamp of the write, with the term of its `reported` leaves.
         stamp: Stamp,
         /// It was accepted without contact to its home node.
-        apart: bool,
+        partitioned: bool,
     },
     /// A merge changed the visible state.
     Merged {

@@ -109,7 +109,7 @@ impl Hub {
             Some(_) => {}
         }
         let frame = Frame::decode(frame).map_err(|cause| PeerError::Wire { peer, cause })?;
-        self.note_heard(peer, now);
+        self.record_contact(peer, now);
         match frame {
             Frame::Hello(hello) => self.handle_hello(peer, &hello, now),
             Frame::Items { number, range, settles, items } => {
@@ -149,7 +149,7 @@ impl Hub {
         let slots =
             self.slots.iter().map(|(node, slot)| (*node, *slot)).filter(|(node, _)| *node != me);
         let slots = slots.take(others).chain([(me, self.slot())]).collect();
-        let hello = Hello { greeting, slots }.reading_apart(self.config.node);
+        let hello = Hello { greeting, slots }.with_separate_hashes(self.config.node);
         let hello = self.frame_to(peer, &Frame::Hello(hello));
         self.then.push(hello);
     }
@@ -173,8 +173,8 @@ impl Hub {
         }
         let known = self.peer_mut(peer);
         known.set_feed(greeting.feed);
-        (known.greeted, known.their_greeting) = (true, Some(greeting));
-        known.reads_apart = hello.reads_apart(peer);
+        (known.hello_received, known.their_greeting) = (true, Some(greeting));
+        known.supports_separate_hashes = hello.supports_separate_hashes(peer);
         known.restart_sending();
         if !known.relayed {
             self.begin_reading(peer, now);
@@ -188,9 +188,9 @@ impl Hub {
     /// Two nodes never keep the same slot: when they meet, the one with the higher id takes a free one.
     fn take_slots(&mut self, peer: NodeId, hello: &Hello) {
         for (node, slot) in &hello.slots {
-            let is_news = *node == peer || !self.slots.contains_key(node);
+            let is_new = *node == peer || !self.slots.contains_key(node);
             if *node != self.config.node
-                && is_news
+                && is_new
                 && (self.slots.len() <= PEERS_MAX || self.slots.contains_key(node))
             {
                 self.slots.insert(*node, slot % SLOTS);
@@ -386,8 +386,8 @@ impl Hub {
         for (peer, number) in std::mem::take(&mut self.acks) {
             let known = self.peer_mut(peer);
             let (floor, sending) = (known.floor, &mut known.sending);
-            let is_untold = sending.sketch.is_none() && sending.told < sending.sent;
-            let range = is_untold.then(|| sending.next_range());
+            let is_unannounced = sending.sketch.is_none() && sending.announced < sending.sent;
+            let range = is_unannounced.then(|| sending.next_range());
             let frame = self.frame_to(peer, &Frame::Ack { number, floor, range });
             self.then.push(frame);
         }

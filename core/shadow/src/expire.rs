@@ -32,8 +32,8 @@ impl Hub {
     /// Monotonic time of the next [`Hub::handle_tick`]. Ask again after every call.
     pub fn next_tick_ms(&self, now: Now) -> Option<u64> {
         let sweep = self.sweep_at_ms.or((!self.shadows.is_empty()).then_some(0));
-        let goes_on = self.too_much_history() > 0 || self.restored_disk.is_searching;
-        let part = goes_on.then_some(0);
+        let continues = self.too_much_history() > 0 || self.restored_disk.is_searching;
+        let part = continues.then_some(0);
         let override_ends = (!self.overrides.is_empty())
             .then(|| now.mono_ms + self.overrides_due_ms.saturating_sub(self.time_ms(now)));
         [

@@ -37,7 +37,7 @@ impl Hub {
     pub fn behind(&self) -> impl Iterator<Item = NodeId> {
         let behind = |known: &Peer| {
             known.up
-                && known.greeted
+                && known.hello_received
                 && !known.relayed
                 && !(known.sending.at_head && known.sending.wanted.is_empty())
         };
@@ -60,8 +60,12 @@ impl Hub {
     pub(crate) fn send_pending(&mut self) {
         self.compare();
         let mut made = Made::new();
-        let ready: Vec<NodeId> =
-            self.peers.iter().filter(|(_, p)| p.up && p.greeted).map(|(node, _)| *node).collect();
+        let ready: Vec<NodeId> = self
+            .peers
+            .iter()
+            .filter(|(_, p)| p.up && p.hello_received)
+            .map(|(node, _)| *node)
+            .collect();
         for peer in ready {
             while let Some(frame) = self.next_frame(peer, &mut made) {
                 self.then.push(frame);
@@ -163,8 +167,8 @@ impl Hub {
         sending.live_last = true;
         sending.known_there.extend(gathered.seqs);
         sending.sent_whole(&gathered.items);
-        let (number, told) = (sending.next_number(), sending.told);
-        let range = Some(FeedRange { after: told, upto: told, to_head: false });
+        let (number, announced) = (sending.next_number(), sending.announced);
+        let range = Some(FeedRange { after: announced, upto: announced, to_head: false });
         if sending.known_there.len() > 2 * records {
             self.forget_passed(peer);
         }
@@ -244,8 +248,9 @@ impl Hub {
 
     /// Reports the position to peers from time to time, even if they know all recent changes.
     pub(crate) fn report_positions(&mut self) {
-        let behind =
-            |p: &Peer| p.up && p.greeted && p.sending.sketch.is_none() && p.seen < p.sending.sent;
+        let behind = |p: &Peer| {
+            p.up && p.hello_received && p.sending.sketch.is_none() && p.seen < p.sending.sent
+        };
         let behind: Vec<NodeId> =
             self.peers.iter().filter(|(_, p)| behind(p)).map(|(node, _)| *node).collect();
         for peer in behind {
@@ -269,8 +274,9 @@ impl Hub {
     }
 
     pub(crate) fn frame_to(&mut self, peer: NodeId, frame: &Frame) -> Output {
-        let apart = self.peers.get(&peer).is_some_and(|known| known.reads_apart);
-        let frame = frame.encode(apart);
+        let separate_hashes =
+            self.peers.get(&peer).is_some_and(|known| known.supports_separate_hashes);
+        let frame = frame.encode(separate_hashes);
         self.stats.frames_sent += 1;
         self.stats.bytes_sent += frame.len() as u64;
         Output::ToPeer { peer, frame }

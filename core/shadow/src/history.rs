@@ -198,12 +198,12 @@ impl Hub {
         key: &ShadowKey,
         shadow: &Shadow,
         from: Option<NodeId>,
-        apart: bool,
+        partitioned: bool,
     ) {
         if self.config.limits.history_max == 0 {
             return;
         }
-        let what = match (shadow.exists(), apart) {
+        let what = match (shadow.exists(), partitioned) {
             (false, _) => What::Deleted,
             (true, true) => What::WrittenApart,
             (true, false) => What::Written,
@@ -241,21 +241,22 @@ impl Hub {
         }
         let seen = self.peers.get(&from).map_or(0, |peer| peer.seen);
         let Some(shadow) = self.shadows.get(key) else { return };
-        let beaten = |leaves: &Leaves, path: &str, stamp: Stamp, value: Option<&str>| {
+        let superseded = |leaves: &Leaves, path: &str, stamp: Stamp, value: Option<&str>| {
             let mine = leaves.get(path)?;
-            let is_news = mine.seq > seen
+            let is_new = mine.seq > seen
                 && mine.stamp > stamp
                 && stamp.node != self.config.node.0
                 && mine.value.as_deref() != value;
-            is_news.then(|| Change { replaced: value.map(cut), ..change(mine, true) })
+            is_new.then(|| Change { replaced: value.map(cut), ..change(mine, true) })
         };
         let reported = item.reported.iter().filter_map(|leaf| {
-            beaten(&shadow.reported, &leaf.path, leaf.stamp, leaf.value.as_deref())
+            superseded(&shadow.reported, &leaf.path, leaf.stamp, leaf.value.as_deref())
         });
-        let changes = item.desired.changes.iter().filter(|change| !shadow.desired.knows(change));
+        let changes = item.desired.changes.iter().filter(|change| !shadow.desired.contains(change));
         let writes = changes.flat_map(WireChange::writes);
-        let desired = writes
-            .filter_map(|(path, stamp, value)| beaten(shadow.desired.leaves(), path, stamp, value));
+        let desired = writes.filter_map(|(path, stamp, value)| {
+            superseded(shadow.desired.leaves(), path, stamp, value)
+        });
         let (version, changes): (_, Vec<Change>) =
             (shadow.version, desired.chain(reported).collect());
         let at = Hlc::from_ms(self.time_ms(now));
@@ -334,11 +335,7 @@ impl Entry {
     }
 }
 
-fn changes(
-    before: Option<&Shadow>,
-    after: &Shadow,
-    is_news: impl Fn(&Leaf) -> bool,
-) -> Vec<Change> {
+fn changes(before: Option<&Shadow>, after: &Shadow, is_new: impl Fn(&Leaf) -> bool) -> Vec<Change> {
     let nothing = Leaves::default();
     let mut all = Vec::new();
     for (before, after) in [
@@ -348,7 +345,7 @@ fn changes(
         for leaf in after.iter() {
             let old = before.get(&leaf.path);
             if old.and_then(|old| old.value.as_deref()) != leaf.value.as_deref() {
-                let conflict = old.is_some_and(|old| old.stamp != leaf.stamp && is_news(old));
+                let conflict = old.is_some_and(|old| old.stamp != leaf.stamp && is_new(old));
                 let replaced = old.and_then(|old| old.value.as_deref()).map(cut);
                 all.push(Change { replaced, ..change(leaf, conflict) });
             }
@@ -359,7 +356,7 @@ fn changes(
             let by = after.above(&old.path)?;
             let replaced = old.value.as_deref().map(cut);
             let path = aws_name(&old.path);
-            Some(Change { path, value: None, replaced, ..change(by, is_news(old)) })
+            Some(Change { path, value: None, replaced, ..change(by, is_new(old)) })
         }));
     }
     all

@@ -59,7 +59,7 @@ impl NodeSlot {
     }
 
     pub fn slot(self) -> Class {
-        if is_active(Mutation::ApartUsesOwnersNumbers) {
+        if is_active(Mutation::PartitionedUsesOwnersNumbers) {
             Class::Owner
         } else {
             Class::Slot(self.slot)
@@ -90,10 +90,10 @@ impl Hub {
         if home.node == self.config.node || self.is_moving(key) {
             return;
         }
-        let heard_ms = self.peers.get(&home.node).map_or(0, |peer| peer.heard_ms);
+        let last_contact_ms = self.peers.get(&home.node).map_or(0, |peer| peer.last_contact_ms);
         let time_ms = self.time_ms(now);
         let rests = |since_ms: u64| time_ms.saturating_sub(since_ms) < HOME_REST_MS;
-        if !self.can_reach(home.node) && !rests(heard_ms) {
+        if !self.can_reach(home.node) && !rests(last_contact_ms) {
             self.take_over(key, PreviousHome::MayReturn, now);
         } else if self.can_reach(home.node) && !rests(Hlc(home.term).ms()) {
             self.set_home(key.clone(), self.config.node, now);
@@ -151,21 +151,25 @@ impl Hub {
 
     /// Whether there is a link to this node and its hello has arrived.
     pub(crate) fn can_reach(&self, node: NodeId) -> bool {
-        self.peers.get(&node).is_some_and(|peer| peer.greeted)
+        self.peers.get(&node).is_some_and(|peer| peer.hello_received)
     }
 
-    pub(crate) fn note_heard(&mut self, peer: NodeId, now: Now) {
+    pub(crate) fn record_contact(&mut self, peer: NodeId, now: Now) {
         let time_ms = self.time_ms(now);
         if let Some(known) = self.peers.get_mut(&peer) {
-            known.heard_ms = known.heard_ms.max(time_ms);
+            known.last_contact_ms = known.last_contact_ms.max(time_ms);
         }
     }
 
     /// Longest possible absence of the home, in seconds.
     fn absent_s(&self, shadow: &Shadow, now: Now) -> u64 {
-        let heard_ms =
-            shadow.home.and_then(|home| self.peers.get(&home.node)).map_or(0, |peer| peer.heard_ms);
-        self.time_ms(now).saturating_sub(heard_ms.max(shadow.touched.hlc.ms())).div_ceil(1000)
+        let last_contact_ms = shadow
+            .home
+            .and_then(|home| self.peers.get(&home.node))
+            .map_or(0, |peer| peer.last_contact_ms);
+        self.time_ms(now)
+            .saturating_sub(last_contact_ms.max(shadow.touched.hlc.ms()))
+            .div_ceil(1000)
     }
 
     /// Moves the version above all numbers assigned in that many seconds.

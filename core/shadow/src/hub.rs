@@ -205,7 +205,7 @@ pub struct HubStats {
     pub accepted: u64,
     pub rejected: u64,
     /// Writes accepted without contact to their home node.
-    pub apart: u64,
+    pub partitioned: u64,
     /// Merges that changed the visible state.
     pub merged: u64,
     /// Merges where both sides had changes the other lacked.
@@ -374,8 +374,8 @@ impl Hub {
                 let is_first = from.left() == 1;
                 let floor = if is_first { 0 } else { from.number(read, "floor")? };
                 self.slots.insert(node, from.byte()? % SLOTS);
-                let heard_ms = if is_first { 0 } else { from.varint()? };
-                self.peers.insert(node, Peer::kept(feed, read, floor, heard_ms));
+                let last_contact_ms = if is_first { 0 } else { from.varint()? };
+                self.peers.insert(node, Peer::kept(feed, read, floor, last_contact_ms));
             }
             Some((&ROW_HISTORY, seq)) => self.history.load(seq, value)?,
             _ => return Err(WireError::Range("row key")),
@@ -509,7 +509,7 @@ impl Hub {
         out.varint(peer.read);
         out.varint(peer.floor);
         out.byte(self.slots.get(&node).copied().unwrap_or(0));
-        out.varint(peer.heard_ms);
+        out.varint(peer.last_contact_ms);
         self.dirty.insert(peer_row_key(node), Some(out.0));
     }
 
@@ -539,7 +539,7 @@ impl Hub {
         if !self.dirty.is_empty() {
             std::mem::take(&mut self.moved_peers).into_iter().for_each(|peer| self.save_peer(peer));
         }
-        if is_active(Mutation::SaysBeforeSync) {
+        if is_active(Mutation::SendsBeforeSync) {
             self.effects.extend(std::mem::take(&mut self.then).into_iter().map(Effect::Now));
         }
         let rows = std::mem::take(&mut self.dirty).into_iter().collect();

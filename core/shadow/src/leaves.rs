@@ -324,12 +324,12 @@ fn tree<'a>(
     let mut any = false;
     for leaf in leaves {
         any = true;
-        let mut place = &mut root;
+        let mut parent = &mut root;
         for key in leaf.path.split(SEPARATOR).skip(1) {
-            let object = place.as_object_mut().expect("a live leaf never lies below another");
-            place = object.entry(key).or_insert_with(|| Value::Object(Map::new()));
+            let object = parent.as_object_mut().expect("a live leaf never lies below another");
+            parent = object.entry(key).or_insert_with(|| Value::Object(Map::new()));
         }
-        *place = content(leaf);
+        *parent = content(leaf);
     }
     any.then_some(root)
 }

@@ -46,9 +46,9 @@ unsafe impl GlobalAlloc for Metered {
         unsafe { MiMalloc.alloc(layout) }
     }
 
-    unsafe fn dealloc(&self, place: *mut u8, layout: Layout) {
+    unsafe fn dealloc(&self, ptr: *mut u8, layout: Layout) {
         note(layout.size(), -1);
         // SAFETY: see above.
-        unsafe { MiMalloc.dealloc(place, layout) }
+        unsafe { MiMalloc.dealloc(ptr, layout) }
     }
 }

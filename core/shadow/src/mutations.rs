@@ -2,7 +2,7 @@
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mutation {
-    ApartUsesOwnersNumbers,
+    PartitionedUsesOwnersNumbers,
     TakeoverUsesOwnersNumbers,
     /// A merge takes the higher of two numbers in every case.
     MergeTakesHigherNumber,
@@ -34,7 +34,7 @@ pub enum Mutation {
     /// A shadow leaves memory before its row is durable.
     ForgetsUnsynced,
     /// Answers and messages leave before their rows are durable.
-    SaysBeforeSync,
+    SendsBeforeSync,
 }
 
 #[cfg(not(test))]

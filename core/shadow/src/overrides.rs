@@ -81,13 +81,13 @@ impl Marks {
 impl Shadow {
     /// Merges a peer's marks for the writes in force here. `true` when any is new.
     pub fn join_marks(&mut self, theirs: &Marks) -> bool {
-        let mut news = false;
+        let mut changed = false;
         for (path, stamp) in theirs.satisfied() {
             if self.desired.leaves().shows(path, stamp) {
-                news |= self.marks.satisfy(path, stamp);
+                changed |= self.marks.satisfy(path, stamp);
             }
         }
-        news
+        changed
     }
 
     /// Marks writes satisfied by now, and determines the leaves of the delta. `true` when a write became satisfied.
@@ -95,7 +95,7 @@ impl Shadow {
         if policies.is_empty() {
             return false;
         }
-        let (mut news, mut marks) = (false, Marks::default());
+        let (mut changed, mut marks) = (false, Marks::default());
         for leaf in self.desired.leaves().live() {
             let policy = policies.of(thing, &leaf.path);
             if policy == Policy::Controlled {
@@ -116,14 +116,14 @@ impl Shadow {
                 }
             };
             let is_override = matches!(policy, Policy::LocalOverride { .. });
-            news |= is_override && is_shown && !was;
+            changed |= is_override && is_shown && !was;
             let satisfied = if is_override { satisfied } else { Stamp::default() };
             if muted || satisfied != Stamp::default() {
                 marks.0.insert(leaf.path.clone(), Mark { satisfied, muted });
             }
         }
         self.marks = marks;
-        news
+        changed
     }
 
     /// The first expiry of a manual change, in milliseconds since 1970.
@@ -151,7 +151,7 @@ impl Hub {
     /// must know.
     pub(crate) fn update_marks(&mut self, key: &ShadowKey, shadow: &mut Shadow, now: Now) -> bool {
         let policies = &self.config.rules.policies;
-        let news = shadow.update_marks(&key.thing, policies, self.disciplined(now));
+        let changed = shadow.update_marks(&key.thing, policies, self.disciplined(now));
         match shadow.override_ends_ms(&key.thing, policies) {
             Some(ends_ms) => {
                 self.overrides_due_ms = self.overrides_due_ms.min(ends_ms);
@@ -159,7 +159,7 @@ impl Hub {
             }
             None => self.overrides.remove(key),
         };
-        news
+        changed
     }
 
     /// Returns expired manual changes to the delta, and publishes it.

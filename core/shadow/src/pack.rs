@@ -70,10 +70,10 @@ pub struct Unpacker<'a> {
     thing: String,
 }
 
-/// Encodes items; `apart` separates the hashes, for a peer that supports it.
-pub fn pack_items(out: &mut Writer, items: &[(ShadowKey, Item)], apart: bool) {
+/// Encodes items; `separate_hashes` separates the hashes, for a peer that supports it.
+pub fn pack_items(out: &mut Writer, items: &[(ShadowKey, Item)], separate_hashes: bool) {
     let latest_ms = items.iter().map(|(_, item)| Hlc(item.latest()).ms()).max().unwrap_or(0);
-    let hashes = apart.then(Writer::default);
+    let hashes = separate_hashes.then(Writer::default);
     let mut packer = Packer { latest_ms, hashes, home_ms: latest_ms, ..Packer::default() };
     packer.out.varint(latest_ms);
     packer.out.varint(items.len() as u64);
@@ -96,9 +96,9 @@ pub fn pack_items(out: &mut Writer, items: &[(ShadowKey, Item)], apart: bool) {
 /// Decodes the output of [`pack_items`], to the end of the frame.
 pub fn unpack_items(
     from: &mut Reader<'_>,
-    apart: bool,
+    separate_hashes: bool,
 ) -> Result<Vec<(ShadowKey, Item)>, WireError> {
-    let hashes = if apart { Some(from.bytes(FRAME_BYTES_MAX)?) } else { None };
+    let hashes = if separate_hashes { Some(from.bytes(FRAME_BYTES_MAX)?) } else { None };
     let length = from.number(FRAME_BYTES_MAX as u64 + 1, "inflated length")? as usize;
     let rest = from.rest();
     let Some(length) = length.checked_sub(1) else {

@@ -19,9 +19,9 @@ pub struct Peer {
     /// Reached over a circuit, which carries no feed. [`Peer::seen`] stands still, so tombstones last their grace period.
     pub relayed: bool,
     /// Whether its hello has arrived on this link.
-    pub greeted: bool,
+    pub hello_received: bool,
     /// Whether it supports separate hashes in items.
-    pub reads_apart: bool,
+    pub supports_separate_hashes: bool,
     /// Id of its feed, as last known; 0: unknown.
     pub feed: u64,
     /// Position in its feed: this node has all shadows whose last change is up to here.
@@ -32,7 +32,7 @@ pub struct Peer {
     /// The peer has stored all changes of this node's feed up to here, as far as known.
     pub seen: u64,
     /// Time of its last frame in milliseconds since 1970; stored in its row.
-    pub heard_ms: u64,
+    pub last_contact_ms: u64,
     pub sending: Sending,
     pub pace: Pace,
     /// Requested shadows; [`Peer::read`] does not move before they arrive.
@@ -74,7 +74,7 @@ pub struct Sending {
     /// The backlog waits for its pace.
     pub held: bool,
     /// The position reported to the peer; lower than [`Sending::sent`] when everything in between came from the peer.
-    pub told: u64,
+    pub announced: u64,
     /// Sequence numbers of shadows that the peer has in exactly this state, as it sent them.
     pub known_there: BTreeSet<u64>,
     /// The outgoing sketch, when the peer's position in this node's feed is void.
@@ -155,7 +155,7 @@ pub struct IncomingSketch {
     pub difference: Option<SketchDecoder>,
     /// Received symbols that were not compared yet.
     pub waiting: Vec<Symbol>,
-    pub came: usize,
+    pub received: usize,
     pub asked: usize,
     /// Head of the own feed when the comparison began.
     pub head: u64,
@@ -196,7 +196,7 @@ impl IncomingSketch {
     /// A sketch whose first `asked` symbols arrive without a request.
     pub fn new(salt: [u8; 16], members_there: u64, asked: usize) -> Self {
         let (difference, waiting) = (None, Vec::new());
-        Self { salt, members_there, difference, waiting, came: 0, asked, head: 0 }
+        Self { salt, members_there, difference, waiting, received: 0, asked, head: 0 }
     }
 
     /// Starts the comparison with this node's current shadows.
@@ -207,14 +207,14 @@ impl IncomingSketch {
 }
 
 impl Peer {
-    pub fn kept(feed: u64, read: u64, floor: u64, heard_ms: u64) -> Self {
-        Self { feed, read, floor, heard_ms, ..Self::default() }
+    pub fn kept(feed: u64, read: u64, floor: u64, last_contact_ms: u64) -> Self {
+        Self { feed, read, floor, last_contact_ms, ..Self::default() }
     }
 
     /// A link came up or went down: frames under way are lost.
     pub fn reset(&mut self, up: bool) {
         self.up = up;
-        self.greeted = false;
+        self.hello_received = false;
         self.their_greeting = None;
         self.pace = Pace::default();
         self.begin_reading(false);
@@ -305,15 +305,15 @@ impl Sending {
 
     /// Sends the feed from its beginning.
     pub fn start_over(&mut self) {
-        (self.sent, self.told, self.floor, self.settles) = (0, 0, 0, false);
+        (self.sent, self.announced, self.floor, self.settles) = (0, 0, 0, false);
         (self.backlog, self.live, self.live_last, self.at_head) = (0, 0, false, false);
         (self.sketch, self.deferred_ms, self.only) = (None, None, None);
     }
 
     /// The next range to report to the peer, up to the position sent.
     pub fn next_range(&mut self) -> FeedRange {
-        let (after, upto) = (self.told, self.sent);
-        self.told = upto;
+        let (after, upto) = (self.announced, self.sent);
+        self.announced = upto;
         FeedRange { after, upto, to_head: self.floor == upto }
     }
 

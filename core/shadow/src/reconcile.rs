@@ -42,7 +42,7 @@ const DEFER_MS: u64 = 10_000;
 impl Peer {
     /// Deadline for the peer's sketch that serves both directions.
     fn sketch_awaited_until_ms(&self) -> Option<u64> {
-        let awaits = self.up && self.greeted && self.sketch.is_none();
+        let awaits = self.up && self.hello_received && self.sketch.is_none();
         self.sending.deferred_ms.filter(|_| awaits).map(|since| since + DEFER_MS)
     }
 
@@ -71,7 +71,7 @@ impl Hub {
             }
             Reading::Sketch => (head, Some(OutgoingSketch::default()), None),
         };
-        sending.told = sending.sent;
+        sending.announced = sending.sent;
         sending.floor = match theirs {
             Reading::From(seq) if seq < head => greeting.floor.min(seq),
             _ => sending.sent,
@@ -110,7 +110,7 @@ impl Hub {
         let members = self.members(&salt).map(|(member, _)| member).collect::<Vec<_>>();
         let since_ms = self.mono_ms;
         let sending = &mut self.peer_mut(peer).sending;
-        (sending.sent, sending.told, sending.floor) = (read, read, read);
+        (sending.sent, sending.announced, sending.floor) = (read, read, read);
         let begin = SketchBegin { feed, read, salt, members: members.len() as u64 };
         sending.sketch = Some(OutgoingSketch::new(salt, read, members, FIRST_SYMBOLS, since_ms));
         Some(begin)
@@ -167,10 +167,10 @@ impl Hub {
             known.sketch = Some(IncomingSketch::new(begin.salt, begin.members, FIRST_SYMBOLS));
         }
         if let Some(sketch) = &mut known.sketch
-            && sketch.came == first
+            && sketch.received == first
             && sketch.asked.saturating_sub(first) >= symbols.len()
         {
-            sketch.came += symbols.len();
+            sketch.received += symbols.len();
             sketch.waiting.extend_from_slice(symbols);
         }
         self.acknowledge(peer, number, begin.is_some()); // the comparison runs at the end of the call
@@ -206,7 +206,7 @@ impl Hub {
         let waiting = std::mem::take(&mut sketch.waiting);
         let Some(difference) = &mut sketch.difference else { return true };
         let added = difference.add(&waiting);
-        let (wanted, all) = (difference.wanted(), sketch.asked == sketch.came);
+        let (wanted, all) = (difference.wanted(), sketch.asked == sketch.received);
         match added {
             Ok(true) => self.settle_difference(peer),
             Ok(false) if !all => return false,
@@ -299,7 +299,8 @@ impl Hub {
     }
 
     fn sketches_queue(&self) -> bool {
-        let has_one = |known: &&Peer| known.up && known.greeted && known.sending.sketch.is_some();
+        let has_one =
+            |known: &&Peer| known.up && known.hello_received && known.sending.sketch.is_some();
         self.peers.values().filter(has_one).count() > 1
     }
 

@@ -55,7 +55,7 @@ enum Standing {
     /// The deciding node, for a client of this node.
     Decider(NodeId),
     /// A substitute for the unreachable deciding node.
-    Apart,
+    Partitioned,
 }
 
 type Outcome = Result<Value, (Reject, Option<String>)>;
@@ -165,7 +165,7 @@ impl Hub {
             return self.settle(&request, Standing::Decider(self.config.node), now);
         }
         if !self.can_reach(decider) || request.tries >= TRIES_MAX {
-            return self.settle(&request, Standing::Apart, now);
+            return self.settle(&request, Standing::Partitioned, now);
         }
         if self.pending.len() >= self.config.limits.forwards_max {
             let reject = Reject::new(429, "Too many requests wait for their home node");
@@ -268,7 +268,7 @@ impl Hub {
             let standing = if self.decider(&request.key) == self.config.node {
                 Standing::Decider(self.config.node)
             } else {
-                Standing::Apart
+                Standing::Partitioned
             };
             self.settle(&request, standing, now);
         }
@@ -312,7 +312,7 @@ impl Hub {
                     .map_err(|reject| (reject, token))
             }
             ForwardedKind::SetHome(node) => {
-                if matches!(standing, Standing::Apart) {
+                if matches!(standing, Standing::Partitioned) {
                     return Err((Reject::new(500, "The home node cannot be reached"), None));
                 }
                 self.hand_over(key, node, now).map_err(|reject| (reject, None))
@@ -386,7 +386,7 @@ impl Hub {
         self.collect_tombstones(&mut shadow, now);
         let stamp = Stamp::new(self.stamp(now), self.config.node);
         let class = match (standing, shadow.home) {
-            (Standing::Apart, _) => self.node_slot().slot(),
+            (Standing::Partitioned, _) => self.node_slot().slot(),
             (Standing::Decider(_), Some(_)) => self.node_slot().class(shadow.home),
             (Standing::Decider(client_node), None) => {
                 shadow.home = Some(Home { term: stamp.hlc.0, node: client_node, sure: true });
@@ -446,18 +446,19 @@ impl Hub {
     }
 
     fn written(&mut self, key: &ShadowKey, shadow: Shadow, stamp: Stamp, standing: Standing) {
-        let apart = matches!(standing, Standing::Apart);
+        let partitioned = matches!(standing, Standing::Partitioned);
         self.stats.accepted += 1;
         let epoch_before = self.shadows.get(key).map_or(0, |shadow| shadow.desired.epoch().number);
         self.stats.epochs += u64::from(shadow.desired.epoch().number > epoch_before);
-        self.stats.apart += u64::from(apart);
+        self.stats.partitioned += u64::from(partitioned);
         let from = match standing {
             Standing::Decider(node) => Some(node),
-            Standing::Apart => None,
+            Standing::Partitioned => None,
         };
-        self.remember_write(key, &shadow, from, apart);
+        self.remember_write(key, &shadow, from, partitioned);
         let stamp = stamp.with_term(shadow.term());
-        let event = Event::Written { key: key.clone(), version: shadow.version, stamp, apart };
+        let event =
+            Event::Written { key: key.clone(), version: shadow.version, stamp, partitioned };
         self.then.push(Output::Event(event));
         self.install(key.clone(), shadow);
     }

@@ -17,7 +17,7 @@ impl Hub {
     pub fn peer_clock(&mut self, peer: NodeId, ms: u64, now: Now) {
         self.clock.record_peer(peer, ms, now);
         self.handle_clock_set(now);
-        if self.clock.is_apart(peer, now) {
+        if self.clock.has_clock_skew(peer, now) {
             self.peer_down(peer, now);
         } else if self.quarantines.get(&peer).is_some_and(|quarantine| quarantine.is_for_clock) {
             self.quarantines.remove(&peer);
@@ -47,7 +47,7 @@ impl Hub {
         for id in peers {
             let peer = self.peer_mut(id);
             (peer.read, peer.floor) = (0, 0);
-            peer.heard_ms = peer.heard_ms.min(now.wall_ms);
+            peer.last_contact_ms = peer.last_contact_ms.min(now.wall_ms);
             self.save_peer(id);
         }
         self.save_own();

@@ -135,9 +135,9 @@ impl SketchDecoder {
 
     /// Total number of symbols that will most likely be enough.
     pub fn wanted(&self) -> usize {
-        let came = self.left.len();
+        let received = self.left.len();
         let guess = (self.estimate() + self.theirs.len() + self.ours.len()) as f64 * 1.4;
-        (guess as usize + 12).max(came + came / 8 + 4)
+        (guess as usize + 12).max(received + received / 8 + 4)
     }
 
     /// Estimates the unknown part of the difference from the variance of the counts. Symbol `i` contains a member

@@ -25,12 +25,14 @@ use crate::wire::{Reader, WireError, Writer};
 /// The first byte of a frame: increase it when the format changes.
 const FRAME_FORMAT: u8 = 2;
 /// The format with separate hashes, for peers whose hello supports it.
-const APART_FORMAT: u8 = 3;
-/// Flag in a hello, at the sender's own slot: it supports [`APART_FORMAT`]. Older releases ignore the upper bits of a
+const SEPARATE_HASHES_FORMAT: u8 = 3;
+/// Flag in a hello, at the sender's own slot: it supports [`SEPARATE_HASHES_FORMAT`]. Older releases ignore the upper bits of a
 /// slot.
-const READS_APART: u8 = 1 << 6;
-const _: () =
-    assert!(READS_APART.is_multiple_of(SLOTS), "who does not know it sees the slot alone");
+const SUPPORTS_SEPARATE_HASHES: u8 = 1 << 6;
+const _: () = assert!(
+    SUPPORTS_SEPARATE_HASHES.is_multiple_of(SLOTS),
+    "who does not know it sees the slot alone"
+);
 /// Longest frame. Lower: a large shadow cannot be sent; higher: a peer may occupy more memory.
 pub const FRAME_BYTES_MAX: usize = 1 << 20;
 /// Target size of a frame; only a single large shadow exceeds it.
@@ -142,11 +144,11 @@ pub struct SketchBegin {
 }
 
 impl Frame {
-    /// Encodes the frame; `apart` separates the hashes of items, for a peer that supports it.
-    pub fn encode(&self, apart: bool) -> Vec<u8> {
+    /// Encodes the frame; `separate_hashes` separates the hashes of items, for a peer that supports it.
+    pub fn encode(&self, separate_hashes: bool) -> Vec<u8> {
         let mut out = Writer::default();
-        let apart = apart && matches!(self, Self::Items { .. });
-        out.byte(if apart { APART_FORMAT } else { FRAME_FORMAT });
+        let separate_hashes = separate_hashes && matches!(self, Self::Items { .. });
+        out.byte(if separate_hashes { SEPARATE_HASHES_FORMAT } else { FRAME_FORMAT });
         match self {
             Self::Hello(hello) => hello.encode(&mut out),
             Self::Items { number, range, settles, items } => {
@@ -154,7 +156,7 @@ impl Frame {
                 out.varint(*number);
                 encode_range(&mut out, *range);
                 out.byte(u8::from(*settles));
-                pack_items(&mut out, items, apart);
+                pack_items(&mut out, items, separate_hashes);
             }
             Self::Ack { number, floor, range } => {
                 out.byte(2);
@@ -214,14 +216,14 @@ impl Frame {
             return Err(WireError::Range("frame length"));
         }
         let mut from = Reader::new(bytes);
-        let apart = match from.byte()? {
+        let separate_hashes = match from.byte()? {
             FRAME_FORMAT => false,
-            APART_FORMAT => true,
+            SEPARATE_HASHES_FORMAT => true,
             _ => return Err(WireError::Range("frame format")),
         };
         let frame = match from.byte()? {
-            1 => decode_items(&mut from, apart)?,
-            _ if apart => return Err(WireError::Range("frame format")),
+            1 => decode_items(&mut from, separate_hashes)?,
+            _ if separate_hashes => return Err(WireError::Range("frame format")),
             0 => Self::Hello(Hello::decode(&mut from)?),
             2 => Self::Ack {
                 number: from.varint()?,
@@ -255,15 +257,15 @@ impl Frame {
 
 impl Hello {
     /// Marks `node`, the sender, as supporting separate hashes.
-    pub fn reading_apart(mut self, node: NodeId) -> Self {
+    pub fn with_separate_hashes(mut self, node: NodeId) -> Self {
         let own = self.slots.iter_mut().find(|(of, _)| *of == node);
-        own.into_iter().for_each(|(_, slot)| *slot |= READS_APART);
+        own.into_iter().for_each(|(_, slot)| *slot |= SUPPORTS_SEPARATE_HASHES);
         self
     }
 
     /// Whether `node`, the sender, supports separate hashes.
-    pub fn reads_apart(&self, node: NodeId) -> bool {
-        self.slots.iter().any(|(of, slot)| *of == node && slot & READS_APART != 0)
+    pub fn supports_separate_hashes(&self, node: NodeId) -> bool {
+        self.slots.iter().any(|(of, slot)| *of == node && slot & SUPPORTS_SEPARATE_HASHES != 0)
     }
 
     fn encode(&self, out: &mut Writer) {
@@ -369,10 +371,10 @@ fn decode_range(from: &mut Reader<'_>) -> Result<Option<FeedRange>, WireError> {
     Ok(Some(FeedRange { after, upto, to_head }))
 }
 
-fn decode_items(from: &mut Reader<'_>, apart: bool) -> Result<Frame, WireError> {
+fn decode_items(from: &mut Reader<'_>, separate_hashes: bool) -> Result<Frame, WireError> {
     let number = from.varint()?;
     let (range, settles) = (decode_range(from)?, from.flag()?);
-    Ok(Frame::Items { number, range, settles, items: unpack_items(from, apart)? })
+    Ok(Frame::Items { number, range, settles, items: unpack_items(from, separate_hashes)? })
 }
 
 fn decode_forward(from: &mut Reader<'_>) -> Result<Frame, WireError> {

@@ -6,7 +6,7 @@ use outpost_actors::broker::Unavailable;
 use outpost_actors::wire::WireError;
 use outpost_mqtt::packet::ReasonCode;
 
-use super::remote::WHO;
+use super::remote::SIDE;
 
 /// The reason for the end of a link. Unacknowledged messages are sent again on the next one.
 #[derive(Debug, thiserror::Error)]
@@ -16,10 +16,10 @@ pub enum LinkError {
     #[error("the TLS handshake with {address} failed: {source}")]
     Tls { address: String, source: io::Error },
     /// CONNACK refused the connection.
-    #[error("{who} refused the connection: {reason:?}{text}")]
+    #[error("{side} refused the connection: {reason:?}{text}")]
     Refused {
         /// The broker, or this node.
-        who: String,
+        side: String,
         reason: ReasonCode,
         text: String,
     },
@@ -27,10 +27,10 @@ pub enum LinkError {
     #[error(transparent)]
     Wire(#[from] WireError),
     /// The other side did not answer in time.
-    #[error("no packet came from {who} for {ms} ms")]
+    #[error("no packet came from {side} for {ms} ms")]
     Silent {
         /// The broker, or this node.
-        who: &'static str,
+        side: &'static str,
         ms: u64,
     },
     /// The data thread is restarting.
@@ -51,8 +51,8 @@ impl LinkError {
     pub(super) fn is_closed_there(&self) -> bool {
         use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
         match self {
-            Self::Wire(WireError::Closed(WHO)) => true,
-            Self::Wire(WireError::Broke { who: WHO, source }) => matches!(
+            Self::Wire(WireError::Closed(SIDE)) => true,
+            Self::Wire(WireError::Broke { side: SIDE, source }) => matches!(
                 source.kind(),
                 BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof
             ),

@@ -20,7 +20,7 @@ use super::settings::Settings;
 /// Time for the shard's answer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-const WHO: &str = "this node";
+const SIDE: &str = "this node";
 
 /// The broker's address while there is no link.
 const NOWHERE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
@@ -97,8 +97,8 @@ pub(super) async fn attach(
         return Err(LinkError::Other("this node answered CONNECT with something else".into()));
     };
     if connack.reason.is_error() {
-        let (who, reason) = (WHO.to_owned(), connack.reason);
-        return Err(LinkError::Refused { who, reason, text: String::new() });
+        let (side, reason) = (SIDE.to_owned(), connack.reason);
+        return Err(LinkError::Refused { side, reason, text: String::new() });
     }
     local.set_packet_max(connack.packet_max);
     Ok((local, *connack))
@@ -146,6 +146,6 @@ async fn answer(local: &mut Attached, is_it: impl Fn(&Packet) -> bool) -> Result
 }
 
 async fn within<T>(future: impl Future<Output = Result<T, WireError>>) -> Result<T, LinkError> {
-    let silent = LinkError::Silent { who: WHO, ms: RESPONSE_TIMEOUT.as_millis() as u64 };
+    let silent = LinkError::Silent { side: SIDE, ms: RESPONSE_TIMEOUT.as_millis() as u64 };
     Ok(tokio::time::timeout(RESPONSE_TIMEOUT, future).await.map_err(|_| silent)??)
 }

@@ -160,7 +160,7 @@ async fn connect(
         connect.session_expiry_s = kept_s;
     }
     let patience = Duration::from_millis(settings.link_timeout_ms);
-    let silent = LinkError::Silent { who: remote::WHO, ms: settings.link_timeout_ms };
+    let silent = LinkError::Silent { side: remote::SIDE, ms: settings.link_timeout_ms };
     let greeting = tokio::time::timeout(patience, remote::mqtt_handshake(settings, connect)).await;
     let (far, _, connack) = greeting.unwrap_or(Err(silent))?;
     Ok((far, connack.session_present))
@@ -210,7 +210,7 @@ struct Silence(Duration);
 
 impl Silence {
     async fn next(&self, far: &mut RemoteWire) -> Result<Packet, LinkError> {
-        let silent = LinkError::Silent { who: remote::WHO, ms: self.0.as_millis() as u64 };
+        let silent = LinkError::Silent { side: remote::SIDE, ms: self.0.as_millis() as u64 };
         Ok(tokio::time::timeout(self.0, far.next()).await.map_err(|_| silent)??)
     }
 }

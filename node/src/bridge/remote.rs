@@ -27,7 +27,7 @@ use crate::config;
 const STEP_MAX: Duration = Duration::from_secs(10);
 
 /// The broker's name in the log.
-pub(super) const WHO: &str = "the broker";
+pub(super) const SIDE: &str = "the broker";
 
 pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
@@ -98,7 +98,7 @@ pub(super) async fn mqtt_handshake(
         connect.password = Some(Bytes::from(password));
     }
     let (stream, gauge, peer) = open(settings).await?;
-    let far: RemoteWire = Wire::new(WHO, stream, settings.version, settings.packet_max_bytes);
+    let far: RemoteWire = Wire::new(SIDE, stream, settings.version, settings.packet_max_bytes);
     let mut far = far.with_gauge(Box::new(move || gauge.waiting()));
     far.put(&Packet::Connect(Box::new(connect)))
         .map_err(|why| LinkError::Other(why.to_string()))?;
@@ -109,7 +109,7 @@ pub(super) async fn mqtt_handshake(
     if connack.reason.is_error() {
         let text = connack.reason_string.as_deref().map(|text| format!(": {text}"));
         return Err(LinkError::Refused {
-            who: format!("the broker at {}", settings.address()),
+            side: format!("the broker at {}", settings.address()),
             reason: connack.reason,
             text: text.unwrap_or_default(),
         });
@@ -224,13 +224,13 @@ pub(super) fn up(settings: &Settings) -> Option<Packet> {
 /// Whether a broker may have refused the connection because of the bridge mark.
 pub(super) fn refuses_bridges(error: &LinkError) -> bool {
     match error {
-        LinkError::Wire(WireError::Closed(WHO) | WireError::Broke { who: WHO, .. }) => true,
+        LinkError::Wire(WireError::Closed(SIDE) | WireError::Broke { side: SIDE, .. }) => true,
         LinkError::Refused { reason, .. } => *reason == ReasonCode::UnsupportedProtocolVersion,
         _ => false,
     }
 }
 
 async fn step<T>(future: impl Future<Output = Result<T, WireError>>) -> Result<T, LinkError> {
-    let silent = LinkError::Silent { who: WHO, ms: STEP_MAX.as_millis() as u64 };
+    let silent = LinkError::Silent { side: SIDE, ms: STEP_MAX.as_millis() as u64 };
     Ok(tokio::time::timeout(STEP_MAX, future).await.map_err(|_| silent)??)
 }

@@ -338,7 +338,7 @@ impl Link<'_> {
             self.look_at_line(now_ms);
         }
         if now_ms >= self.alive_ms + timeout_ms {
-            return Err(LinkError::Silent { who: remote::WHO, ms: now_ms - self.received_ms });
+            return Err(LinkError::Silent { side: remote::SIDE, ms: now_ms - self.received_ms });
         }
         let is_due = now_ms >= self.received_ms + timeout_ms / 3 || self.relay.wants_ping();
         if self.ping_ms.is_none() && is_due {

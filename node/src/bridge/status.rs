@@ -161,12 +161,12 @@ impl Status {
     /// Notes a failure and the milliseconds to the next attempt. `false`: the cause is the same as before.
     pub(super) fn waiting(&self, why: &str, wait_ms: u64) -> bool {
         let mut inner = self.inner.lock();
-        let is_news =
+        let is_new =
             inner.connected_ms.take().is_some() || inner.last_error.as_deref() != Some(why);
         inner.next_attempt_ms = Some(now().mono_ms + wait_ms);
         inner.last_error = Some(why.to_owned());
         inner.in_flight = 0;
-        is_news
+        is_new
     }
 
     /// Sets or clears the lasting problem. The log has each problem once.

@@ -231,7 +231,7 @@ section! {
         pub cert: Option<PathBuf> = None;
         /// Key of that certificate (PEM). Only the node's user should be able to read it.
         pub key: Option<PathBuf> = None;
-        /// Key of the CA (PEM), only on nodes that admit new nodes. Everybody who can read it can create nodes.
+        /// Key of the CA (PEM), only on nodes that admit new nodes. Read access to this key is enough to create nodes.
         pub ca_key: Option<PathBuf> = None;
         /// Links detect moderate random loss by themselves. Set this for heavier loss: the speed then follows only the
         /// arrival of packets (BBR instead of CUBIC). On a shared link such traffic takes more than its share.

@@ -61,10 +61,10 @@ pub fn check(world: &World) -> Vec<String> {
             ));
         }
         let subscriptions = world.history.subscriptions.iter();
-        let wanting = subscriptions
+        let matching = subscriptions
             .filter(|one| pattern_matches(TopicFilter::pattern_of(&one.filter), topic));
         let mut paths =
-            wanting.map(|one| world.path(index(id.node), world.clients[one.client].profile.node));
+            matching.map(|one| world.path(index(id.node), world.clients[one.client].profile.node));
         if !paths.any(|path| path.windows(2).any(|pair| pair == link)) {
             found.push(format!("UNWANTED message on {topic} crossed link {link:?}"));
         }

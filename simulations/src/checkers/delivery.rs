@@ -29,7 +29,7 @@ pub fn check(world: &World) -> Vec<String> {
                     publish.topic,
                     publish.qos as u8,
                     publish.client,
-                    publish.sendings.first().map_or(0, |sending| sending.node),
+                    publish.transmissions.first().map_or(0, |transmission| transmission.node),
                     publish.acked,
                     subscription.client,
                     world.clients[subscription.client].profile.node,
@@ -62,5 +62,5 @@ fn is_due(publish: &Published, subscription: &Subscribed) -> bool {
     if !subscription.durable || subscription.qos == QoS::AtMostOnce {
         return false;
     }
-    publish.is_after_news_of(subscription)
+    publish.is_after_propagation_of(subscription)
 }

@@ -17,7 +17,7 @@ pub fn check(world: &World) -> Vec<String> {
             let count =
                 counts.entry((delivery.client, delivery.session, delivery.number)).or_default();
             *count += 1;
-            if *count == 2 && !is_blurred(world, delivery) {
+            if *count == 2 && !is_ambiguous(world, delivery) {
                 found.push(format!(
                     "TWICE m{} with QoS 2 at client-{}",
                     delivery.number, delivery.client
@@ -36,12 +36,12 @@ pub fn check(world: &World) -> Vec<String> {
 
 /// Whether the receiver or publisher may have been at two nodes at once, so that both accepted or
 /// owed the message.
-pub(super) fn is_blurred(world: &World, delivery: &Delivered) -> bool {
+pub(super) fn is_ambiguous(world: &World, delivery: &Delivered) -> bool {
     let publish = &world.history.publishes[delivery.number];
     let sent = publish.sent.unwrap_or_default();
-    let mut blurs = world.clients[delivery.client].roaming.blurs.iter();
+    let mut ambiguous_spans = world.clients[delivery.client].roaming.ambiguous_spans.iter();
     publish.is_doubled
         || world.history.is_taken_back(publish)
         || world.history.may_come_again(publish, delivery.at)
-        || blurs.any(|blur| blur.touches(sent, delivery.at))
+        || ambiguous_spans.any(|span| span.touches(sent, delivery.at))
 }

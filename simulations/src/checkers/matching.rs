@@ -32,8 +32,8 @@ pub fn check(world: &World) -> Vec<String> {
 /// Whether the receiver may have been at two nodes at once, so that an ended subscription continued
 /// at one.
 fn is_split(world: &World, subscription: &Subscribed, delivery: &Delivered) -> bool {
-    let mut blurs = world.clients[delivery.client].roaming.blurs.iter();
-    blurs.any(|blur| blur.touches(subscription.asked, delivery.at))
+    let mut ambiguous_spans = world.clients[delivery.client].roaming.ambiguous_spans.iter();
+    ambiguous_spans.any(|span| span.touches(subscription.asked, delivery.at))
 }
 
 fn text(delivery: &Delivered, topic: &str) -> String {

@@ -15,7 +15,7 @@ mod shares;
 use crate::world::World;
 
 /// Violations of one invariant that are reported; the rest is counted.
-const TOLD_MAX: usize = 3;
+const REPORTED_MAX: usize = 3;
 
 pub fn check(world: &mut World) {
     let checkers: [fn(&World) -> Vec<String>; 11] = [
@@ -34,8 +34,8 @@ pub fn check(world: &mut World) {
     let at = world.clock.now();
     for checker in checkers {
         let found = checker(world);
-        let more = found.len().saturating_sub(TOLD_MAX);
-        for text in found.into_iter().take(TOLD_MAX) {
+        let more = found.len().saturating_sub(REPORTED_MAX);
+        for text in found.into_iter().take(REPORTED_MAX) {
             world.history.violation(at, text);
         }
         if more > 0 {

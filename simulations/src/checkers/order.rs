@@ -36,9 +36,10 @@ pub fn check(world: &World) -> Vec<String> {
         if !is_first || delivery.qos == QoS::AtMostOnce {
             continue;
         }
-        let sending = publish.sendings.iter().find(|s| s.place > *newest && s.at <= delivery.at);
-        match sending {
-            Some(sending) => *newest = sending.place,
+        let transmission =
+            publish.transmissions.iter().find(|s| s.seq > *newest && s.at <= delivery.at);
+        match transmission {
+            Some(transmission) => *newest = transmission.seq,
             None => found.push(format!(
                 "ORDER client-{} got m{} after a later one on {} (QoS {})",
                 delivery.client, delivery.number, publish.topic, publish.qos as u8
@@ -71,11 +72,11 @@ fn is_on_its_way(world: &World, delivery: &Delivered) -> bool {
     let sent = publish.sent.unwrap_or_default();
     // Its node took it somewhere in between.
     let taken = publish.acked.map_or(delivery.at, |acked| acked + TRANSIT);
-    if !world.history.lost.is_empty() && super::exactly_once::is_blurred(world, delivery) {
+    if !world.history.lost.is_empty() && super::exactly_once::is_ambiguous(world, delivery) {
         return true;
     }
     world.clients[delivery.client].roaming.moves.iter().any(|span| {
-        let until = if span.went_on { delivery.at } else { taken };
+        let until = if span.moved_again { delivery.at } else { taken };
         span.touches(sent, until)
     })
 }

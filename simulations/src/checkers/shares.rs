@@ -47,13 +47,15 @@ fn check_group(world: &World, filter: &str) -> Vec<String> {
             continue;
         }
         let deliveries = || history.deliveries.iter().filter(|delivery| delivery.number == number);
-        let is_blurred = publish.is_doubled
+        let is_ambiguous = publish.is_doubled
             || (count > 1 && deliveries().any(|d| history.may_come_again(publish, d.at)))
             || members.iter().any(|member| {
-                let mut blurs = world.clients[member.client].roaming.blurs.iter();
-                blurs.any(|blur| blur.touches(publish.sent.unwrap_or_default(), Micros::MAX))
+                let mut ambiguous_spans =
+                    world.clients[member.client].roaming.ambiguous_spans.iter();
+                ambiguous_spans
+                    .any(|span| span.touches(publish.sent.unwrap_or_default(), Micros::MAX))
             });
-        let most = if is_blurred { u32::MAX } else { most(publish, &members) };
+        let most = if is_ambiguous { u32::MAX } else { most(publish, &members) };
         let is_mistaken =
             members.iter().any(|member| history.mistaken.contains(&(member.client, number)));
         if count > most || (count == 0 && !is_mistaken && is_due(publish, &members)) {
@@ -75,7 +77,7 @@ fn most(publish: &Published, members: &[&Subscribed]) -> u32 {
 fn is_due(publish: &Published, members: &[&Subscribed]) -> bool {
     let (Some(sent), Some(_)) = (publish.sent, publish.acked) else { return false };
     let waits = |member: &&&Subscribed| {
-        let known = publish.probe || publish.is_after_news_of(member);
+        let known = publish.probe || publish.is_after_propagation_of(member);
         known && member.granted.is_some_and(|granted| granted < sent) && member.ended.is_none()
     };
     if !members.iter().any(|member| waits(&member)) {

@@ -32,7 +32,7 @@ struct Link {
     ip: IpAddr,
     is_own: bool,
     sent: Echo,
-    came: Echo,
+    received: Echo,
 }
 
 impl LoopDetection {
@@ -68,7 +68,7 @@ impl Shard {
         {
             return;
         }
-        let link = Link { ip, is_own, sent: Echo::default(), came: Echo::default() };
+        let link = Link { ip, is_own, sent: Echo::default(), received: Echo::default() };
         self.bridges.loops.links.insert(session, link);
         if self.bridges.loops.has_second_link(session) {
             let client_id = &self.sessions[session].client_id;
@@ -96,13 +96,13 @@ impl Shard {
     }
 
     /// Whether a message from a bridge came or left over the other link to the same broker before.
-    pub(crate) fn came_over_other_link(&mut self, session: u32, publish: &Publish) -> bool {
+    pub(crate) fn seen_on_other_link(&mut self, session: u32, publish: &Publish) -> bool {
         let Some(link) = self.bridges.loops.links.get(&session) else { return false };
         let (ip, is_own, now_ms) = (link.ip, link.is_own, self.now.mono_ms);
         let others = self.bridges.loops.links.values_mut();
         others.filter(|other| other.ip == ip && other.is_own != is_own).any(|other| {
             other.sent.take(&publish.topic, &publish.payload, now_ms)
-                || other.came.take(&publish.topic, &publish.payload, now_ms)
+                || other.received.take(&publish.topic, &publish.payload, now_ms)
         })
     }
 
@@ -116,7 +116,7 @@ impl Shard {
     /// Remembers a message from a bridge that was accepted.
     pub(crate) fn note_received(&mut self, session: u32, (topic, payload): &(ByteString, Bytes)) {
         if let Some(link) = self.bridges.loops.links.get_mut(&session) {
-            link.came.sent(topic, payload, self.now.mono_ms);
+            link.received.sent(topic, payload, self.now.mono_ms);
         }
     }
 }

@@ -235,7 +235,7 @@ impl Shard {
             }
             PathCheck::NoPath if kind == Kind::Client => Taken::Plain,
             PathCheck::NoPath
-                if !again && !publish.dup && self.came_over_other_link(session, publish) =>
+                if !again && !publish.dup && self.seen_on_other_link(session, publish) =>
             {
                 Taken::Not
             }

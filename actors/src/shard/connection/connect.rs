@@ -125,36 +125,36 @@ impl Shard {
         mut connect: Box<Connect>,
         user: Option<Arc<str>>,
     ) {
-        let who = Identity { client_id: connect.client_id.clone(), user };
+        let identity = Identity { client_id: connect.client_id.clone(), user };
         let is_own = self.is_own(conn);
         if let Some(connack) = self.refusal_elsewhere().filter(|_| !is_own) {
-            self.note_connect_refused(conn, who.client_id, connack.reason);
+            self.note_connect_refused(conn, identity.client_id, connack.reason);
             return self.refuse_with(conn, connack);
         }
         self.take_bridge_will(conn, &mut connect);
         if let Some(will) = &connect.will
-            && !self.may_publish(&who, &will.topic)
+            && !self.may_publish(&identity, &will.topic)
         {
-            return self.refuse_client(conn, who.client_id, ReasonCode::NotAuthorized);
+            return self.refuse_client(conn, identity.client_id, ReasonCode::NotAuthorized);
         }
         if let Some(will) = &connect.will
             && !self.fits_format(Some(&will.properties), &will.payload)
         {
-            return self.refuse_client(conn, who.client_id, ReasonCode::PayloadFormatInvalid);
+            return self.refuse_client(conn, identity.client_id, ReasonCode::PayloadFormatInvalid);
         }
-        let mut existing = self.session_of(&who.client_id);
+        let mut existing = self.session_of(&identity.client_id);
         let is_new = existing.is_none();
-        let session_access = self.session_access(&who, existing);
+        let session_access = self.session_access(&identity, existing);
         let clean = connect.clean_start || session_access == SessionAccess::Replace;
         if session_access == SessionAccess::Replace {
-            self.log_replaced_user(existing, &who);
+            self.log_replaced_user(existing, &identity);
         }
         if self.journal.failed().is_some() {
             // Refused before the present client loses its session, as nothing can be written any more.
             let slot = existing.and_then(|session| self.sessions.get(session));
             let is_kept = slot.is_some_and(|slot| slot.durable);
             if is_kept || asks_s(&connect) > 0 || connect.will.is_some() {
-                return self.refuse_client(conn, who.client_id, ReasonCode::ServerUnavailable);
+                return self.refuse_client(conn, identity.client_id, ReasonCode::ServerUnavailable);
             }
         }
         if self.journal.stalled().is_some() {
@@ -164,7 +164,7 @@ impl Shard {
             }
         }
         if session_access == SessionAccess::Refuse {
-            return self.refuse_takeover(conn, who);
+            return self.refuse_takeover(conn, identity);
         }
         if let Some(session) = existing {
             // Only now, as a refused CONNECT must not close the present connection.
@@ -176,22 +176,22 @@ impl Shard {
                     "another connection uses this client id",
                 );
                 self.settle();
-                existing = self.session_of(&who.client_id);
+                existing = self.session_of(&identity.client_id);
             }
         }
         let stays = asks_s(&connect) > 0;
         if is_new && self.is_at_capacity() {
             // Before the session is taken from another node.
-            return self.refuse_client(conn, who.client_id, ReasonCode::QuotaExceeded);
+            return self.refuse_client(conn, identity.client_id, ReasonCode::QuotaExceeded);
         }
         if !clean {
-            let elsewhere = self.claim(&who, false, stays);
+            let elsewhere = self.claim(&identity, false, stays);
             let moving = existing.filter(|session| self.is_migrating(*session));
             if let Some(session) = moving {
                 self.keep_session(session, !elsewhere.is_empty());
             }
             if !elsewhere.is_empty() || moving.is_some() {
-                return self.wait_for_session(conn, connect, who.user, elsewhere);
+                return self.wait_for_session(conn, connect, identity.user, elsewhere);
             }
         }
         let mut wait = false;
@@ -201,21 +201,21 @@ impl Shard {
             existing = None;
         }
         if clean {
-            self.claim(&who, true, stays);
+            self.claim(&identity, true, stays);
         }
         let session = match existing {
             Some(session) if self.is_session_down(session) => {
-                return self.refuse_client(conn, who.client_id, ReasonCode::ServerBusy);
+                return self.refuse_client(conn, identity.client_id, ReasonCode::ServerBusy);
             }
             Some(session) => {
-                self.assign_user(session, &who);
+                self.assign_user(session, &identity);
                 session
             }
             None => {
-                let session = self.new_session(&who);
+                let session = self.new_session(&identity);
                 // Another node may still come with deliveries that have packet ids of this one.
                 let seq_below =
-                    self.session_claim(&who.client_id).map_or(0, |(_, home)| home.seq_below);
+                    self.session_claim(&identity.client_id).map_or(0, |(_, home)| home.seq_below);
                 let slot = &mut self.sessions[session];
                 slot.next_seq = slot.next_seq.max(seq_below);
                 session
@@ -354,18 +354,20 @@ impl Shard {
     }
 
     /// Prefix for a client's response topics, if it may read there (MQTT 5, §3.2.2.3.15, §4.10.1).
-    fn response_information(&self, who: &Identity) -> Option<ByteString> {
+    fn response_information(&self, identity: &Identity) -> Option<ByteString> {
         let template = self.config.response_information.as_deref()?;
-        let user = who.user.as_deref();
-        let used = [("%c", Some(&*who.client_id)), ("%u", user)];
+        let user = identity.user.as_deref();
+        let used = [("%c", Some(&*identity.client_id)), ("%u", user)];
         let mut prefix = template.to_owned();
-        for (place, name) in used.into_iter().filter(|(place, _)| template.contains(place)) {
+        for (placeholder, name) in
+            used.into_iter().filter(|(placeholder, _)| template.contains(placeholder))
+        {
             // Such a name would be more than one level of the topic.
             let name =
                 name.filter(|name| !name.is_empty() && !name.contains(['+', '#', '/', '%', '$']))?;
-            prefix = prefix.replace(place, name);
+            prefix = prefix.replace(placeholder, name);
         }
-        let reads = self.gate.allows(who, Action::Subscribe, &format!("{prefix}/#"));
+        let reads = self.gate.allows(identity, Action::Subscribe, &format!("{prefix}/#"));
         reads.then(|| prefix.into())
     }
 

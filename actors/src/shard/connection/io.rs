@@ -185,7 +185,7 @@ impl Shard {
         let now_ms = self.now.mono_ms;
         let connection = self.connections.slots.get_mut(conn.index as usize);
         let connection = connection.filter(|c| c.generation == conn.generation)?;
-        connection.traffic.heard(now_ms);
+        connection.traffic.record_activity(now_ms);
         if let Some(deadline_ms) = connection.deadline_ms(now_ms) {
             self.connections.deadlines.set(conn.index, deadline_ms);
         }

@@ -123,32 +123,32 @@ impl Shard {
     pub(crate) fn redirect_timeout(&mut self) {
         let now_ms = self.now.mono_ms;
         let Some(state) = &self.redirecting else { return };
-        let Some((mut place, due_ms)) = state.next else { return };
+        let Some((mut cursor, due_ms)) = state.next else { return };
         if due_ms > now_ms {
             return;
         }
         let (to, mut moved) = (state.to.clone(), 0);
-        while moved < MOVED_AT_ONCE_MAX && place < self.connections.slots.capacity() {
-            let conn = self.client_at(place);
-            place += 1;
+        while moved < MOVED_AT_ONCE_MAX && cursor < self.connections.slots.capacity() {
+            let conn = self.client_at(cursor);
+            cursor += 1;
             if let Some(conn) = conn {
                 self.send_elsewhere(conn, &to);
                 moved += 1;
             }
         }
-        let is_over = place >= self.connections.slots.capacity();
+        let is_over = cursor >= self.connections.slots.capacity();
         if let Some(state) = &mut self.redirecting {
             state.moved += moved as u64;
-            state.next = (!is_over).then_some((place, now_ms + STEP_MS));
+            state.next = (!is_over).then_some((cursor, now_ms + STEP_MS));
         }
     }
 
     /// The connected client at this index. Bridges of this node are left out, as they belong here.
-    fn client_at(&self, place: usize) -> Option<ConnId> {
-        let connection = self.connections.slots.get(place)?;
+    fn client_at(&self, cursor: usize) -> Option<ConnId> {
+        let connection = self.connections.slots.get(cursor)?;
         let Phase::Open(session) = connection.phase else { return None };
         let slot = self.sessions.get(session)?;
-        let conn = ConnId { index: place as u32, generation: connection.generation };
+        let conn = ConnId { index: cursor as u32, generation: connection.generation };
         (slot.kind != Kind::Own).then_some(conn)
     }
 

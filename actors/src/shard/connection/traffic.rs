@@ -54,7 +54,7 @@ pub(crate) struct Traffic {
     /// When the connection was accepted, in ticks of the monotonic clock.
     opened: u32,
     /// When the last packet arrived.
-    heard: u32,
+    last_received: u32,
     pub(crate) bytes_received: u64,
     pub(crate) bytes_sent: u64,
     /// Allocated for the first message.
@@ -64,16 +64,16 @@ pub(crate) struct Traffic {
 impl Traffic {
     pub(crate) fn new(now_ms: u64) -> Self {
         let now = tick_of(now_ms);
-        Self { opened: now, heard: now, ..Self::default() }
+        Self { opened: now, last_received: now, ..Self::default() }
     }
 
-    pub(crate) fn heard(&mut self, now_ms: u64) {
-        self.heard = tick_of(now_ms);
+    pub(crate) fn record_activity(&mut self, now_ms: u64) {
+        self.last_received = tick_of(now_ms);
     }
 
     /// When the connection was accepted and when its last packet arrived, monotonic.
     pub(crate) fn moments_ms(&self) -> (u64, u64) {
-        (u64::from(self.opened) * TICK_MS, u64::from(self.heard) * TICK_MS)
+        (u64::from(self.opened) * TICK_MS, u64::from(self.last_received) * TICK_MS)
     }
 
     pub(crate) fn messages_mut(&mut self) -> &mut Messages {

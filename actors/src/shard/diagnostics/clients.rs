@@ -132,18 +132,18 @@ impl Shard {
         let mut page = ClientPage { clients: Vec::new(), next: None };
         let last = filter.after.saturating_add(CLIENTS_SCANNED_MAX);
         // By slot: a client that stays appears once, although others come and go between two pages.
-        let mut place = filter.after;
-        while place < self.sessions.end() as usize {
-            if page.clients.len() >= limit || place >= last {
-                page.next = Some(place);
+        let mut index = filter.after;
+        while index < self.sessions.end() as usize {
+            if page.clients.len() >= limit || index >= last {
+                page.next = Some(index);
                 return page;
             }
-            if let Some(slot) = self.sessions.get(place as u32)
+            if let Some(slot) = self.sessions.get(index as u32)
                 && self.fits(filter, slot)
             {
                 page.clients.push(self.client_info(slot, now));
             }
-            place += 1;
+            index += 1;
         }
         page
     }
@@ -228,7 +228,7 @@ impl Shard {
         let conn = slot.conn?;
         let connection = self.connection(conn)?;
         let messages = connection.traffic().messages();
-        let (opened_ms, heard_ms) = connection.traffic().moments_ms();
+        let (opened_ms, last_received_ms) = connection.traffic().moments_ms();
         let ago_s = |ms: u64| now.mono_ms.saturating_sub(ms) / 1000;
         Some(LinkInfo {
             address: connection.remote().to_string(),
@@ -240,7 +240,7 @@ impl Shard {
             },
             keep_alive_s: connection.keep_alive_s().into(),
             connected_s: ago_s(opened_ms),
-            idle_s: ago_s(heard_ms),
+            idle_s: ago_s(last_received_ms),
             unwritten_bytes: self.out_len(conn),
             held_back: connection.held_publishes(),
             bytes_received: connection.traffic().bytes_received,

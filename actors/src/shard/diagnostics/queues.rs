@@ -132,7 +132,7 @@ impl Shard {
         let slot = self.sessions.get(session)?;
         let (cell, number) = (slot.cell, slot.number);
         let upto = if upto == 0 { slot.next_seq } else { upto.min(slot.next_seq) };
-        if !self.knows_what_was_sent(session) {
+        if !self.load_possibly_sent(session) {
             return Some(Drained { drained: 0, again_upto: Some(upto) });
         }
         let body = self.scheduler.session_mut(cell)?;
@@ -178,7 +178,7 @@ impl Shard {
 
     /// Loads deliveries that an earlier process may have sent, which rows do not record. `false`
     /// when the disk cannot be read now.
-    pub(crate) fn knows_what_was_sent(&mut self, session: u32) -> bool {
+    pub(crate) fn load_possibly_sent(&mut self, session: u32) -> bool {
         let slot = &self.sessions[session];
         let (number, upto) = (slot.number, slot.next_seq);
         let Some(body) = self.scheduler.session(slot.cell) else { return true };

@@ -202,16 +202,16 @@ impl Shard {
         let Some(slot) = self.sessions.get_mut(session) else { return };
         let drops = slot.drops_mut();
         if let Some(count) = drops.count(why, count, wall_ms) {
-            let who = (slot.client_id(), topic);
-            self.note(RefusalKind::Dropped, who, why.name().into(), "".into(), count);
+            let subject = (slot.client_id(), topic);
+            self.note(RefusalKind::Dropped, subject, why.name().into(), "".into(), count);
         }
     }
 
     /// Notes the queue of an ended session.
     pub(crate) fn note_session_ended(&mut self, slot: &SessionSlot) {
         let (why, count) = (DropReason::SessionEnded.name().into(), u64::from(slot.queued));
-        let who = (slot.client_id(), "");
-        self.note(RefusalKind::Dropped, who, why, "what was queued for it".into(), count);
+        let subject = (slot.client_id(), "");
+        self.note(RefusalKind::Dropped, subject, why, "what was queued for it".into(), count);
     }
 
     pub(crate) fn note_connect_refused(
@@ -240,15 +240,15 @@ impl Shard {
         reason: Cow<'static, str>,
         detail: &'static str,
     ) {
-        let who = (self.client_id_of(session), "");
-        self.note(RefusalKind::Disconnected, who, reason, detail.into(), 1);
+        let subject = (self.client_id_of(session), "");
+        self.note(RefusalKind::Disconnected, subject, reason, detail.into(), 1);
     }
 
     pub(crate) fn note_publish_refused(&mut self, session: u32, topic: &str, reason: ReasonCode) {
-        let who = (self.client_id_of(session), topic);
+        let subject = (self.client_id_of(session), topic);
         let detail = why_refused(Action::Publish, topic, reason);
-        self.log_refused("a PUBLISH to", &who, reason, detail);
-        self.note(RefusalKind::PublishRefused, who, name(reason), detail.into(), 1);
+        self.log_refused("a PUBLISH to", &subject, reason, detail);
+        self.note(RefusalKind::PublishRefused, subject, name(reason), detail.into(), 1);
     }
 
     pub(crate) fn note_subscribe_refused(
@@ -258,10 +258,10 @@ impl Shard {
         reason: ReasonCode,
     ) {
         self.ledger.refused_subscriptions += 1;
-        let who = (self.client_id_of(session), filter);
+        let subject = (self.client_id_of(session), filter);
         let detail = why_refused(Action::Subscribe, TopicFilter::pattern_of(filter), reason);
-        self.log_refused("a subscription to", &who, reason, detail);
-        self.note(RefusalKind::SubscribeRefused, who, name(reason), detail.into(), 1);
+        self.log_refused("a subscription to", &subject, reason, detail);
+        self.note(RefusalKind::SubscribeRefused, subject, name(reason), detail.into(), 1);
     }
 
     /// Logs a refused packet: MQTT 3.1.1 has no reason codes, and QoS 0 has no answer.
@@ -282,9 +282,9 @@ impl Shard {
     }
 
     pub(crate) fn note_revoked(&mut self, session: u32, filter: &str) {
-        let who = (self.client_id_of(session), filter);
+        let subject = (self.client_id_of(session), filter);
         let (why, detail) = (name(ReasonCode::NotAuthorized), "the access rules have changed");
-        self.note(RefusalKind::SubscriptionRevoked, who, why, detail.into(), 1);
+        self.note(RefusalKind::SubscriptionRevoked, subject, why, detail.into(), 1);
     }
 }
 

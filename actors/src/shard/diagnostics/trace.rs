@@ -113,8 +113,8 @@ impl Traces {
     pub(super) fn check(&self) {
         assert!(self.all.len() <= TRACES_MAX, "{} traces", self.all.len());
         for trace in &self.all {
-            let goes_on = trace.records < TRACE_RECORDS_MAX && trace.bytes < TRACE_BYTES_MAX;
-            assert!(goes_on, "trace {} is longer than its limit", trace.id);
+            let continues = trace.records < TRACE_RECORDS_MAX && trace.bytes < TRACE_BYTES_MAX;
+            assert!(continues, "trace {} is longer than its limit", trace.id);
         }
     }
 }

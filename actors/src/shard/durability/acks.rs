@@ -145,11 +145,11 @@ impl Shard {
                     return;
                 };
                 let (cell, same_link) = (slot.cell, slot.conn == Some(conn));
-                let speaks_5 = self.connection(conn).is_some_and(|c| c.version() == Version::V5);
+                let is_v5 = self.connection(conn).is_some_and(|c| c.version() == Version::V5);
                 if reason.is_error() {
                     self.forget_received(ack_to);
                 }
-                let close = reason.is_error() && same_link && !speaks_5;
+                let close = reason.is_error() && same_link && !is_v5;
                 // The session needs the outcome in any case, as a refused QoS 2 packet id is free again.
                 let same_link = same_link && !close;
                 self.send_now(cell, CellMsg::Accepted { id, qos, reason, same_link });

@@ -188,7 +188,7 @@ impl Shard {
             }
             AfterSync::Peer(peer, frame) => self.send_to_peer(peer, frame),
             AfterSync::Outbox { peer, seq } => self.outbox_durable(peer, seq),
-            AfterSync::Transient { peer, message } => self.send_unkept(peer, message, None),
+            AfterSync::Transient { peer, message } => self.send_transient(peer, message, None),
             AfterSync::Retained { peer, feed_seq } => self.retained_durable(peer, feed_seq),
             AfterSync::State { peer, feed_seq } => self.state_durable(peer, feed_seq),
             AfterSync::Leave { session, step } => self.send_session(session, step),

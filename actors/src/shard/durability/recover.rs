@@ -128,11 +128,11 @@ impl Shard {
                 "a session record cannot be read; the session is left out".to_owned(),
             );
         };
-        let who = Identity {
+        let identity = Identity {
             client_id: client_id.into(),
             user: record.username.as_deref().map(Into::into),
         };
-        let session = self.new_session(&who);
+        let session = self.new_session(&identity);
         self.sessions.skip_to(record.number);
         // The expiry interval of a client that was connected begins with this start.
         let away_s = record.left_wall_ms.map_or(0, |left| {
@@ -153,7 +153,7 @@ impl Shard {
         });
         self.sessions.wake_at(session, self.now.mono_ms + left_s * 1000);
         if let Some(to) = record.leaves_to {
-            self.recover_leaving(session, NodeId(to), record.is_told == Some(true));
+            self.recover_leaving(session, NodeId(to), record.all_parts_sent == Some(true));
         }
     }
 

@@ -65,7 +65,6 @@ impl Shard {
         }
     }
 
-    /// A peer sends a barrier.
     pub(crate) fn peer_barrier(&mut self, id: NodeId, number: u64) {
         let upto = self.message_ids.last();
         if let Some(peer) = self.peers.all.get_mut(&id) {

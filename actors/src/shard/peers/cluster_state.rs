@@ -30,7 +30,6 @@ const FLOOR_KEY: &[u8] = b"state_floor";
 /// Prefix of the key for a node's access rules; the node id follows.
 const CONFIG: &str = "config/";
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterState {
     map: LwwMap<Arc<str>, Bytes>,
@@ -43,7 +42,6 @@ pub(crate) struct ClusterState {
 }
 
 impl ClusterState {
-    /// How many entries there are.
     pub(crate) fn len(&self) -> usize {
         self.map.len()
     }
@@ -200,7 +198,7 @@ impl Shard {
         feed_seq: u64,
         entry: StateEntry,
     ) -> Result<(), String> {
-        if self.is_apart(id) {
+        if self.has_clock_skew(id) {
             return Ok(());
         }
         let StateEntry { key, stamp, node, value } = entry;
@@ -248,14 +246,15 @@ impl Shard {
     }
 
     /// A peer takes part in the cluster state, and has this node's changes up to `feed_seq`.
-    pub(crate) fn greeted_state(&mut self, id: NodeId, feed_seq: u64) {
-        if self.peers.all.get(&id).is_some_and(|peer| peer.knows_us) && !self.issued_state(feed_seq)
+    pub(crate) fn peer_state_hello(&mut self, id: NodeId, feed_seq: u64) {
+        if self.peers.all.get(&id).is_some_and(|peer| peer.has_our_store_id)
+            && !self.issued_state(feed_seq)
         {
             return self.renew_store(Some((id, 0)));
         }
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
-        peer.knows_state = true;
-        peer.state.progress.greet(peer.knows_us.then_some(feed_seq));
+        peer.supports_state = true;
+        peer.state.progress.handle_hello(peer.has_our_store_id.then_some(feed_seq));
         self.pump_state(id);
         self.review_all();
         self.takeover.recheck();
@@ -318,7 +317,9 @@ impl Shard {
     /// Sends changes that the peer lacks, as far as they are durable and the window has room.
     pub(crate) fn pump_state(&mut self, id: NodeId) {
         let peer = self.peers.all.get_mut(&id);
-        let Some(peer) = peer.filter(|peer| peer.shares_state() && !peer.is_apart) else { return };
+        let Some(peer) = peer.filter(|peer| peer.shares_state() && !peer.has_clock_skew) else {
+            return;
+        };
         let ends = (self.config.node, id);
         while let Some((feed_seq, key, entry)) = peer.state.next(ends, &self.cluster_state.map) {
             let (stamp, node, value) = (entry.stamp.hlc, entry.stamp.node, entry.value.clone());
@@ -336,7 +337,7 @@ impl Shard {
         let epoch = self.gate.epoch();
         self.cluster_state.written_epoch = Some(epoch);
         let (key, value) = (format!("{CONFIG}{}", self.config.node.0), epoch.to_be_bytes());
-        if self.cluster_state.map.get(&*key).is_none_or(|told| told[..] != value) {
+        if self.cluster_state.map.get(&*key).is_none_or(|announced| announced[..] != value) {
             self.write_state(&key, Some(Bytes::copy_from_slice(&value)));
         }
     }

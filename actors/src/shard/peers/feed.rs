@@ -83,7 +83,6 @@ impl Feed {
         self.progress.next_where(peer, map, self.durable_seq, is_needed)
     }
 
-    /// A change was sent.
     pub(crate) fn sent(&mut self, seq: u64, bytes: usize, now_ms: u64) {
         self.window.push(seq, bytes, now_ms);
     }
@@ -98,8 +97,8 @@ impl Shard {
     /// Removals up to this sequence number are forgotten. Peers that have not confirmed them are asked for everything on their
     /// next link, also when this node restarts before that.
     pub(crate) fn note_forgotten(&mut self, seq: u64, feed: fn(&mut Peer) -> &mut Feed) {
-        let is_news = |peer: &mut Peer| feed(peer).progress.forget(seq);
-        let peers = self.peers.all.iter_mut().filter_map(|(id, peer)| is_news(peer).then_some(*id));
+        let is_new = |peer: &mut Peer| feed(peer).progress.forget(seq);
+        let peers = self.peers.all.iter_mut().filter_map(|(id, peer)| is_new(peer).then_some(*id));
         for id in peers.collect::<Vec<_>>() {
             self.write_peer(id);
         }

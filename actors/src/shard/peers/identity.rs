@@ -39,7 +39,6 @@ const UNUSED_BITS: u32 = 24;
 /// Bits that its first stamp does not use. The first stamp is up to 64 ms after the last one of the life before.
 const UNUSED_STAMP_BITS: u32 = 42;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct Identity {
     store_id: u64,
@@ -309,11 +308,11 @@ impl Shard {
     /// is renewed then, and the link begins anew.
     pub(crate) fn check_history(&mut self, id: NodeId, hello: &Hello) -> bool {
         let Hello { your_store_id, events_seen, retained_seen, .. } = *hello;
-        let gave_event = self.issued_event(id, events_seen);
+        let is_event_issued = self.issued_event(id, events_seen);
         let is_that = |one: &&EarlierRecord| one.store_id == your_store_id;
         let earlier = self.peers.identity.earlier.iter().rfind(is_that).cloned();
         let is_known = if your_store_id == self.peers.identity.store_id {
-            (gave_event || self.is_cut_off(events_seen))
+            (is_event_issued || self.is_cut_off(events_seen))
                 && self.issued_retained(retained_seen)
                 && self.issued_topic_cursors(id)
         } else {
@@ -333,7 +332,10 @@ impl Shard {
         } else if let Some(earlier) = earlier {
             let (common, _) = self.in_common(id, &earlier);
             let common = self.diverged_at(events_seen).unwrap_or(common);
-            self.event_acked(id, if gave_event { events_seen } else { events_seen.min(common) });
+            self.event_acked(
+                id,
+                if is_event_issued { events_seen } else { events_seen.min(common) },
+            );
         } else if let Some(common) = self.diverged_at(events_seen).or(self.seen_by_contact(id)) {
             self.event_acked(id, events_seen.min(common));
         }
@@ -443,19 +445,19 @@ impl Shard {
     }
 
     /// Whether a peer removed an entry by mistake: the peer does not know yet that this store was renewed, and the lost life
-    /// had later stamps. `there`: the entry here.
+    /// had later stamps. `stored`: the entry here.
     pub(crate) fn was_removed_by_mistake<V>(
         &self,
-        told: &LwwEntry<V>,
-        there: Option<&LwwEntry<V>>,
+        received: &LwwEntry<V>,
+        stored: Option<&LwwEntry<V>>,
     ) -> bool {
         let lives = &self.peers.identity.lives;
         let before = lives.len().checked_sub(2).map_or(0, |before| lives[before].stamp);
         self.peers.identity.is_renewed
-            && told.value.is_none()
-            && told.stamp.node == self.config.node
-            && told.stamp.hlc.0 > before
-            && there.is_some_and(|there| there.value.is_some() && there.stamp == told.stamp)
+            && received.value.is_none()
+            && received.stamp.node == self.config.node
+            && received.stamp.hlc.0 > before
+            && stored.is_some_and(|stored| stored.value.is_some() && stored.stamp == received.stamp)
     }
 
     /// The id of a message that was accepted here, with the name that this node had then.

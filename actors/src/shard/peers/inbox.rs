@@ -143,7 +143,9 @@ impl Shard {
     /// Routes an event, unless it is a duplicate. False when the event has to wait.
     fn try_event(&mut self, id: NodeId, event: &Arrived) -> bool {
         // Only the hello names the store that the event's number belongs to.
-        let Some(peer) = self.peers.get(id).filter(|peer| peer.greeted) else { return false };
+        let Some(peer) = self.peers.get(id).filter(|peer| peer.hello_received) else {
+            return false;
+        };
         let topic = &event.message.topic;
         let is_new = event.seq > peer.record.events_seen && !peer.ahead.covers(topic, event.seq);
         if is_new {

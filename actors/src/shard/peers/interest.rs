@@ -38,8 +38,8 @@ impl Peers {
 
 impl Shard {
     /// Whether every peer is linked and has sent all its interest.
-    pub(crate) fn knows_all_interest(&self) -> bool {
-        self.peers.all.values().all(|peer| peer.up && peer.greeted && peer.told_interest)
+    pub(crate) fn has_all_interest(&self) -> bool {
+        self.peers.all.values().all(|peer| peer.up && peer.hello_received && peer.interest_received)
     }
 
     /// Counts the subscriptions there are, with the first peer.
@@ -84,7 +84,7 @@ impl Shard {
         }
         let before: Vec<bool> = named.iter().map(|name| peer.interest.is_durable(name)).collect();
         peer.interest.apply(frame).map_err(|error| error.to_string())?;
-        peer.told_interest = (peer.told_interest || is_end) && !is_begin;
+        peer.interest_received = (peer.interest_received || is_end) && !is_begin;
         self.router.receivers_changed();
         if self.peers.full > 0 {
             self.connections.retry_held_publishes();

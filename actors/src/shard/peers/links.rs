@@ -43,9 +43,7 @@ pub const REROUTE_MS_MAX: u64 = 10_000;
 pub enum Forgotten {
     /// The link to the peer is up, so it was not forgotten.
     Linked,
-    /// There is no such peer.
     Unknown,
-    /// The peer is forgotten.
     Gone {
         /// Messages that waited for the peer.
         dropped: usize,
@@ -65,7 +63,6 @@ pub(super) fn interest_key(peer: NodeId, pattern: &str) -> Vec<u8> {
 }
 
 impl Shard {
-    /// The link to a peer is up.
     pub fn peer_up(&mut self, id: NodeId, now: Now) {
         self.peer_reached(id, false, now);
     }
@@ -79,16 +76,16 @@ impl Shard {
         let link = self.peers.links;
         let is_new = !self.peers.all.contains_key(&id);
         let peer = self.peers.all.entry(id).or_default();
-        (peer.up, peer.greeted, peer.said_hello) = (true, false, false);
-        (peer.told_interest, peer.is_apart, peer.ages_ahead_ms) = (false, false, None);
+        (peer.up, peer.hello_received, peer.hello_sent) = (true, false, false);
+        (peer.interest_received, peer.has_clock_skew, peer.ages_ahead_ms) = (false, false, None);
         peer.link = link;
         peer.relayed_until_ms = if relayed { u64::MAX } else { 0 };
         peer.retained.begin_link(relayed);
         peer.state.begin_link(relayed);
-        peer.knows_state = false;
+        peer.supports_state = false;
         peer.barriers.begin();
         (peer.sent, peer.window) = (0, AdaptiveWindow::default());
-        (peer.reported_cursors, peer.has_unkept_in_flight) = (None, false);
+        (peer.reported_cursors, peer.has_transient_in_flight) = (None, false);
         peer.early.clear();
         peer.earlier.clear();
         peer.inbox = Inbox::default();
@@ -120,13 +117,13 @@ impl Shard {
         let Some(peer) = self.peers.all.get_mut(&id).filter(|p| p.up && p.link == link) else {
             return;
         };
-        peer.said_hello = true;
+        peer.hello_sent = true;
         let cursors = peer.ahead.cursors().iter().collect();
         self.send_to_peer(id, PeerFrame::TopicCursors(cursors));
         self.send_to_peer(id, self.clock_frame());
         self.earlier_frames(id).into_iter().for_each(|frame| self.send_to_peer(id, frame));
         self.send_to_peer(id, PeerFrame::Hello(hello));
-        self.send_to_peer(id, PeerFrame::StateGreet { feed_seq: state_seen });
+        self.send_to_peer(id, PeerFrame::StateHello { feed_seq: state_seen });
         self.begin_counting_interest();
         for frame in
             self.peers.interest.iter().flat_map(LocalInterest::all_frames).collect::<Vec<_>>()
@@ -138,18 +135,17 @@ impl Shard {
 
     /// Sends a frame to a peer. Before this link's hello nothing is sent, because the hello brings the peer up to date.
     pub(crate) fn send_to_peer(&mut self, id: NodeId, frame: PeerFrame) {
-        if self.peers.all.get(&id).is_some_and(|p| p.up && p.said_hello) {
+        if self.peers.all.get(&id).is_some_and(|p| p.up && p.hello_sent) {
             self.events.push_back(Event::Peer(id, frame));
         }
     }
 
-    /// The link to a peer is down.
     pub fn peer_down(&mut self, id: NodeId, now: Now) {
         self.set_now(now);
         self.drop_unsent_frames(id);
         self.acknowledge_events();
         if let Some(peer) = self.peers.all.get_mut(&id) {
-            (peer.up, peer.greeted) = (false, false);
+            (peer.up, peer.hello_received) = (false, false);
             peer.relayed_until_ms = peer.relayed_until_ms.min(self.now.mono_ms + REROUTE_MS_MAX);
             peer.inbox = Inbox::default();
             self.router.receivers_changed();
@@ -161,14 +157,14 @@ impl Shard {
     /// Removes frames for a link that is gone. On the next link they would come before the hello, and the peer would take the
     /// events that were lost for seen.
     fn drop_unsent_frames(&mut self, id: NodeId) {
-        let mut fleeting = 0;
+        let mut transient = 0;
         self.events.retain(|event| {
             let Event::Peer(peer, frame) = event else { return true };
-            let is_unsaid = *peer == id;
-            fleeting += u32::from(is_unsaid && matches!(frame, PeerFrame::Event { seq: 0, .. }));
-            !is_unsaid
+            let is_unsent = *peer == id;
+            transient += u32::from(is_unsent && matches!(frame, PeerFrame::Event { seq: 0, .. }));
+            !is_unsent
         });
-        (0..fleeting).for_each(|_| self.ledger.not_taken(DropReason::Offline));
+        (0..transient).for_each(|_| self.ledger.not_taken(DropReason::Offline));
     }
 
     /// Forgets a node that is gone for good, and drops its outbox. Should the node come back, both sides send everything; the
@@ -221,17 +217,17 @@ impl Shard {
     pub fn peer_frame(&mut self, id: NodeId, frame: PeerFrame, now: Now) -> Result<(), String> {
         self.set_now(now);
         let Some(peer) = self.peers.all.get_mut(&id).filter(|p| p.up) else { return Ok(()) };
-        let is_greeting = matches!(
+        let is_handshake = matches!(
             frame,
             PeerFrame::Hello(_)
                 | PeerFrame::PreviousStore(_)
                 | PeerFrame::Clock { .. }
                 | PeerFrame::TopicCursors(_)
         );
-        if !peer.greeted && !is_greeting && frame.lane() == Lane::Control {
+        if !peer.hello_received && !is_handshake && frame.lane() == Lane::Control {
             return Err("a control frame before its hello".to_owned());
         }
-        if !peer.greeted && frame.lane() == Lane::Sync {
+        if !peer.hello_received && frame.lane() == Lane::Sync {
             let waiting: usize = peer.early.iter().map(PeerFrame::cost_bytes).sum();
             if peer.early.len() >= PEER_EARLY_MAX || waiting >= STALLED_BYTES_MAX {
                 let frames = peer.early.len();
@@ -254,7 +250,7 @@ impl Shard {
             }
             PeerFrame::PreviousStore(earlier) => peer.earlier.push(earlier),
             // A second hello would make this node send everything again.
-            PeerFrame::Hello(_) if peer.greeted => return Err("a second hello".to_owned()),
+            PeerFrame::Hello(_) if peer.hello_received => return Err("a second hello".to_owned()),
             PeerFrame::Hello(hello) => {
                 self.peer_hello(id, &hello);
                 let early = self.peers.all.get_mut(&id).map(|peer| std::mem::take(&mut peer.early));
@@ -267,7 +263,7 @@ impl Shard {
             | PeerFrame::InterestRemove(_)) => {
                 self.peer_interest(id, &frame)?;
             }
-            PeerFrame::TopicCursors(_) if peer.greeted => {
+            PeerFrame::TopicCursors(_) if peer.hello_received => {
                 return Err("topic cursors after its hello".to_owned());
             }
             PeerFrame::TopicCursors(cursors) => peer.reported_cursors = Some(cursors),
@@ -284,7 +280,7 @@ impl Shard {
             PeerFrame::EventAck { seq } => self.event_acked(id, seq),
             PeerFrame::Retained { feed_seq, entry } => self.peer_retained(id, feed_seq, entry)?,
             PeerFrame::RetainedSeen { feed_seq } => self.retained_confirmed(id, feed_seq),
-            PeerFrame::StateGreet { feed_seq } => self.greeted_state(id, feed_seq),
+            PeerFrame::StateHello { feed_seq } => self.peer_state_hello(id, feed_seq),
             PeerFrame::State { feed_seq, entry } => self.peer_state(id, feed_seq, entry)?,
             PeerFrame::StateSeen { feed_seq } => self.state_confirmed(id, feed_seq),
             PeerFrame::Barrier { number } => self.peer_barrier(id, number),
@@ -299,7 +295,7 @@ impl Shard {
 
     fn peer_hello(&mut self, id: NodeId, hello: &Hello) {
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
-        peer.greeted = true;
+        peer.hello_received = true;
         if peer.record.store_id != hello.store_id {
             // Another store, whose numbers start anew, unless it was forgotten here or is an older copy.
             let gone = self.peers.gone.remove(&id);
@@ -317,17 +313,17 @@ impl Shard {
             peer.state.progress = LwwPeer::from_disk(0, Hlc(peer.record.state_own.unwrap_or(0)));
             self.write_peer(id);
         }
-        let knows_us = hello.your_store_id == self.peers.identity.store_id();
+        let has_our_store_id = hello.your_store_id == self.peers.identity.store_id();
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
-        let cursors = peer.reported_cursors.as_deref().filter(|_| knows_us);
+        let cursors = peer.reported_cursors.as_deref().filter(|_| has_our_store_id);
         peer.overtaking.begin_link(cursors.unwrap_or_default());
         // Sends events already, so the state of this link must be complete.
         if !self.check_history(id, hello) {
             return;
         }
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
-        peer.knows_us = knows_us;
-        peer.retained.progress.greet(knows_us.then_some(hello.retained_seen));
+        peer.has_our_store_id = has_our_store_id;
+        peer.retained.progress.handle_hello(has_our_store_id.then_some(hello.retained_seen));
         self.pump(id);
         self.pump_retained(id);
         self.connections.retry_held_publishes(); // events that came before the hello

@@ -109,7 +109,10 @@ impl Peers {
         assert_eq!(self.full as usize, full, "peers whose outbox is full");
         for (id, peer) in &self.all {
             peer.check(*id);
-            assert!(!(peer.greeted && self.gone.contains_key(id)), "peer {id} is linked and gone");
+            assert!(
+                !(peer.hello_received && self.gone.contains_key(id)),
+                "peer {id} is linked and gone"
+            );
         }
     }
 }

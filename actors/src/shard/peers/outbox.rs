@@ -78,7 +78,7 @@ impl Shard {
             if waits && peer.up {
                 self.journal.hold(AfterSync::Transient { peer: id, message });
             } else {
-                self.send_unkept(id, message, target);
+                self.send_transient(id, message, target);
             }
             return;
         }
@@ -94,7 +94,7 @@ impl Shard {
             self.budget.recharge(Class::Peers, 0, message.cost_bytes() as u64);
         }
         // Two messages of one turn may come in another order than they were accepted.
-        let place = peer.outbox.partition_point(|owed| owed.seq < seq);
+        let index = peer.outbox.partition_point(|owed| owed.seq < seq);
         let owed = Owed {
             seq,
             bytes: message.cost_bytes() as u32,
@@ -107,7 +107,7 @@ impl Shard {
             is_part,
         };
         peer.overtaking.insert(owed.topic, seq);
-        peer.outbox.insert(place, owed);
+        peer.outbox.insert(index, owed);
         let changed = peer.quota.add(&limits, message.cost_bytes() as u64);
         self.peers.full += u32::from(changed == Some(Level::Full));
         self.log_outbox_level(id, changed);
@@ -118,7 +118,7 @@ impl Shard {
     }
 
     /// Sends a message that need not be kept. Without a link it is dropped.
-    pub(crate) fn send_unkept(
+    pub(crate) fn send_transient(
         &mut self,
         id: NodeId,
         message: Arc<Message>,
@@ -129,7 +129,7 @@ impl Shard {
             return self.ledger.drop_unqueued(DropReason::Offline, 1);
         };
         peer.traffic.events_out += 1;
-        peer.has_unkept_in_flight |= message.qos > QoS::AtMostOnce;
+        peer.has_transient_in_flight |= message.qos > QoS::AtMostOnce;
         (self.ledger.owed, self.ledger.delivered) =
             (self.ledger.owed + 1, self.ledger.delivered + 1);
         let message = self.for_peer(id, message);
@@ -248,7 +248,7 @@ impl Shard {
         let (mut done, mut bytes) = (Vec::new(), 0);
         // A message that is not durable was never sent, so the peer cannot have acknowledged it.
         while peer.outbox.front().is_some_and(|owed| owed.seq <= seq && owed.durable) {
-            peer.has_unkept_in_flight &= peer.sent == 0;
+            peer.has_transient_in_flight &= peer.sent == 0;
             let Some(owed) = peer.remove_owed(0, self.now.mono_ms) else { break };
             let cost = owed.message.as_ref().map_or(0, |m| m.cost_bytes());
             self.budget.recharge(Class::Peers, cost as u64, 0);

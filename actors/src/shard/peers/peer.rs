@@ -19,27 +19,25 @@ use crate::shard::peers::topics_ahead::TopicsAhead;
 #[cfg(debug_assertions)]
 const CHECKED: usize = 16;
 
-/// One peer.
 #[derive(Debug, Default)]
 pub(crate) struct Peer {
-    /// The link is up.
     pub(super) up: bool,
     /// Until then QoS 1 and 2 are kept for all its subscribers, so that a change of the path loses none.
     pub(super) relayed_until_ms: u64,
     /// Its hello came on this link.
-    pub(super) greeted: bool,
+    pub(super) hello_received: bool,
     /// The clocks of the two nodes differ too much, or did when this link began. Nothing ordered by stamps is exchanged.
-    pub(super) is_apart: bool,
+    pub(super) has_clock_skew: bool,
     /// How far the clock of the peer's messages is ahead of this node's. `None`: an earlier release, which stamps them with its
     /// wall clock.
     pub(super) ages_ahead_ms: Option<i64>,
     /// Number of the link. Frames held for an earlier link are not sent on this one.
     pub(super) link: u64,
     /// This node's hello was sent on this link.
-    pub(super) said_hello: bool,
+    pub(super) hello_sent: bool,
     pub(super) interest: PeerInterest,
     /// The peer has sent all its interest on this link.
-    pub(super) told_interest: bool,
+    pub(super) interest_received: bool,
     /// Cursors that are kept on disk. Those of retained messages and cluster state are in the feeds.
     pub(super) record: PeerRecord,
     /// Retained messages.
@@ -47,9 +45,9 @@ pub(crate) struct Peer {
     /// Cluster state.
     pub(super) state: Feed,
     /// The peer takes part in the cluster state. Peers of earlier releases never do.
-    pub(super) knows_state: bool,
+    pub(super) supports_state: bool,
     /// The peer's hello named this node's present store.
-    pub(super) knows_us: bool,
+    pub(super) has_our_store_id: bool,
     pub(super) barriers: Barriers,
     pub(super) outbox: VecDeque<Owed>,
     /// Messages at the front of `outbox` that were sent on this link.
@@ -61,7 +59,7 @@ pub(crate) struct Peer {
     /// The topic cursors that the peer sent on this link. `None`: an earlier release, with a fixed window and no overtaking.
     pub(super) reported_cursors: Option<Vec<(TopicId, u64)>>,
     /// A QoS 1 or 2 message that bypassed the outbox may be in flight, and must not be overtaken.
-    pub(super) has_unkept_in_flight: bool,
+    pub(super) has_transient_in_flight: bool,
     /// Use of the outbox's quota.
     pub(super) quota: Quota,
     /// Ids that the peer's store had before, as the peer sent them on this link.
@@ -98,19 +96,18 @@ impl Peer {
         }
     }
 
-    /// The link is up.
     pub(crate) fn is_up(&self) -> bool {
         self.up
     }
 
     /// The link is up, and retained messages may be sent over it.
     pub(crate) fn takes_retained(&self) -> bool {
-        self.up && self.greeted && !self.is_apart
+        self.up && self.hello_received && !self.has_clock_skew
     }
 
     /// The link is up, and the peer takes part in the cluster state.
     pub(crate) fn shares_state(&self) -> bool {
-        self.up && self.knows_state
+        self.up && self.supports_state
     }
 
     pub(crate) fn interest(&self) -> &PeerInterest {
@@ -192,7 +189,10 @@ impl Peer {
         assert_eq!(overtaking.queued(), outbox.len(), "topics of the outbox of peer {id}");
         assert!(self.sent > 0 || self.window.in_flight() == 0, "window of peer {id}");
         self.inbox.check(id);
-        assert!(self.up || !self.greeted, "peer {id} has greeted without a link");
-        assert!(self.early.is_empty() || !self.greeted, "frames of peer {id} wait for its hello");
+        assert!(self.up || !self.hello_received, "peer {id} has greeted without a link");
+        assert!(
+            self.early.is_empty() || !self.hello_received,
+            "frames of peer {id} wait for its hello"
+        );
     }
 }

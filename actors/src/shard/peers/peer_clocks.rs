@@ -24,11 +24,11 @@ impl Shard {
         let now = self.wall_now();
         self.clocks.stamps_mut().record_peer(id, ms, now);
         self.set_stamps_back();
-        let is_apart = self.clocks.stamps().is_apart(id, self.wall_now());
+        let has_clock_skew = self.clocks.stamps().has_clock_skew(id, self.wall_now());
         if let Some(peer) = self.peers.all.get_mut(&id) {
-            peer.is_apart |= is_apart;
+            peer.has_clock_skew |= has_clock_skew;
         }
-        if is_apart {
+        if has_clock_skew {
             let own_s = self.clocks.stamps().announced_ms(self.wall_now()) / 1_000;
             let text = format!(
                 "the clock of peer {} says {}, that of this node {own_s} (seconds since 1970): retained messages, sessions and \
@@ -41,8 +41,8 @@ impl Shard {
     }
 
     /// Whether the peer's clock is too far off to exchange anything that is ordered by stamps.
-    pub(crate) fn is_apart(&self, id: NodeId) -> bool {
-        self.peers.all.get(&id).is_some_and(|peer| peer.is_apart)
+    pub(crate) fn has_clock_skew(&self, id: NodeId) -> bool {
+        self.peers.all.get(&id).is_some_and(|peer| peer.has_clock_skew)
     }
 
     /// The wall clock may have been set.
@@ -89,7 +89,7 @@ impl Shard {
         for peer in self.peers.all.values_mut() {
             peer.retained.progress = LwwPeer::from_disk(0, seen_own(peer.retained.seen_own()));
             peer.state.progress = LwwPeer::from_disk(0, seen_own(peer.state.seen_own()));
-            peer.is_apart = true; // the rest of this link refers to the former stamps
+            peer.has_clock_skew = true; // the rest of this link refers to the former stamps
         }
         for id in self.peers.all.keys().copied().collect::<Vec<_>>() {
             self.write_peer(id);

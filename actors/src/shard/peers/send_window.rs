@@ -12,7 +12,7 @@ pub const SEND_WINDOW_BYTES_MAX: usize = 1024 * 1024;
 
 /// A peer that confirms nothing for this long is sent another window: it had no room for one of the changes and takes the ones it
 /// has room for, or it runs an earlier release. Shorter: a slow peer is sent more; longer: such a peer waits longer.
-const PATIENCE_MS: u64 = 1_000;
+const CONFIRM_TIMEOUT_MS: u64 = 1_000;
 
 /// Changes that were sent and not yet confirmed. See the module.
 #[derive(Debug, Default)]
@@ -45,7 +45,7 @@ impl SendWindow {
 
     /// When to stop waiting for confirmations. Only a full window waits.
     pub(super) fn due_ms(&self) -> Option<u64> {
-        (!self.has_room()).then_some(self.moved_ms + PATIENCE_MS)
+        (!self.has_room()).then_some(self.moved_ms + CONFIRM_TIMEOUT_MS)
     }
 
     /// Stops waiting for confirmations.

@@ -41,7 +41,7 @@ impl Peer {
     /// Index of the next event to overtake.
     fn next_ahead(&mut self, window_bytes: usize, now_ms: u64) -> Option<usize> {
         let is_backlog = self.outbox.front()?.late_ms <= now_ms;
-        if !is_backlog || self.reported_cursors.is_none() || self.has_unkept_in_flight {
+        if !is_backlog || self.reported_cursors.is_none() || self.has_transient_in_flight {
             return None;
         }
         loop {
@@ -131,7 +131,7 @@ impl Shard {
         choose: impl Fn(&mut Peer, usize) -> Option<usize>,
     ) -> Option<(usize, OwedBody)> {
         loop {
-            let peer = self.peers.get_mut(id).filter(|peer| peer.greeted)?;
+            let peer = self.peers.get_mut(id).filter(|peer| peer.hello_received)?;
             let size = peer.window.size(&self.config.peer_window_bytes, self.now.mono_ms);
             let index = choose(peer, size)?;
             let owed = &peer.outbox[index];

@@ -48,16 +48,16 @@ pub(super) struct Replays {
 impl Replays {
     /// Begins a replay; an earlier one for the same subscription is replaced.
     fn push(&mut self, session: u32, due: Replay) {
-        let dues = self.of_session.entry(session).or_default();
-        dues.retain(|other| other.filter != due.filter);
-        dues.push_back(due);
+        let replays = self.of_session.entry(session).or_default();
+        replays.retain(|other| other.filter != due.filter);
+        replays.push_back(due);
         self.ready.insert(session);
     }
 
     fn forget(&mut self, session: u32, filter: &str) {
-        if let Some(dues) = self.of_session.get_mut(&session) {
-            dues.retain(|due| due.filter.as_str() != filter);
-            if dues.is_empty() {
+        if let Some(replays) = self.of_session.get_mut(&session) {
+            replays.retain(|due| due.filter.as_str() != filter);
+            if replays.is_empty() {
                 self.forget_all(session);
             }
         }
@@ -75,8 +75,8 @@ impl Replays {
 
     /// The SUBACK of a SUBSCRIBE was sent. `None`: the connection is gone, and with it all its SUBACKs.
     fn answered(&mut self, session: u32, packet_id: Option<PacketId>) {
-        let Some(dues) = self.of_session.get_mut(&session) else { return };
-        for due in dues.iter_mut() {
+        let Some(replays) = self.of_session.get_mut(&session) else { return };
+        for due in replays.iter_mut() {
             if packet_id.is_none() || due.unanswered == packet_id {
                 due.unanswered = None;
             }
@@ -87,9 +87,10 @@ impl Replays {
     /// The next replay of the first session that `has_room`. Sessions without room wait for [`Replays::wake`].
     fn take(&mut self, has_room: impl Fn(u32) -> bool) -> Option<(u32, Replay)> {
         while let Some(session) = self.ready.first().copied() {
-            let dues = self.of_session.get_mut(&session).filter(|_| has_room(session));
+            let replays = self.of_session.get_mut(&session).filter(|_| has_room(session));
             let is_answered = |due: &Replay| due.unanswered.is_none();
-            let next = dues.and_then(|dues| dues.remove(dues.iter().position(is_answered)?));
+            let next =
+                replays.and_then(|replays| replays.remove(replays.iter().position(is_answered)?));
             match next {
                 Some(due) => return Some((session, due)),
                 None => self.ready.remove(&session),
@@ -151,9 +152,9 @@ impl Shard {
         if !self.retained.is_replay_ready() {
             return false;
         }
-        let mut dues = std::mem::take(&mut self.retained.replays);
-        let taken = dues.take(|session| self.has_retained_turn(session));
-        self.retained.replays = dues;
+        let mut replays = std::mem::take(&mut self.retained.replays);
+        let taken = replays.take(|session| self.has_retained_turn(session));
+        self.retained.replays = replays;
         let Some((session, mut due)) = taken else { return false };
         let (messages, last) = if is_sys(due.filter.pattern()) {
             self.diagnostics.sys_messages(&due.filter, &due.after, RETAINED_AT_ONCE)
@@ -199,45 +200,46 @@ mod tests {
 
     #[test]
     fn who_has_no_room_is_looked_at_again_when_something_has_changed() {
-        let mut dues = Replays::default();
-        (0..1_000).for_each(|session| dues.push(session, due("a")));
+        let mut replays = Replays::default();
+        (0..1_000).for_each(|session| replays.push(session, due("a")));
         let looked = std::cell::Cell::new(0);
         let no_room = |_| {
             looked.set(looked.get() + 1);
             false
         };
-        assert!(dues.take(no_room).is_none() && dues.take(no_room).is_none());
+        assert!(replays.take(no_room).is_none() && replays.take(no_room).is_none());
         assert_eq!(looked.get(), 1_000, "each of them once");
-        dues.wake(7);
-        dues.wake(5_000);
-        assert_eq!(dues.take(|_| true).map(|(session, _)| session), Some(7));
-        assert!(dues.take(|_| true).is_none());
+        replays.wake(7);
+        replays.wake(5_000);
+        assert_eq!(replays.take(|_| true).map(|(session, _)| session), Some(7));
+        assert!(replays.take(|_| true).is_none());
     }
 
     #[test]
     fn what_a_suback_has_not_announced_waits_for_it() {
         let packet_id = PacketId::new(7);
-        let mut dues = Replays::default();
-        dues.push(1, Replay { unanswered: packet_id, ..due("a") });
-        dues.push(1, due("b"));
-        let took = |dues: &mut Replays| dues.take(|_| true).map(|(_, due)| due.filter.to_string());
-        assert_eq!((took(&mut dues).as_deref(), took(&mut dues)), (Some("b"), None));
-        dues.answered(1, PacketId::new(8));
-        assert_eq!(took(&mut dues), None);
-        dues.answered(1, packet_id);
-        assert_eq!(took(&mut dues).as_deref(), Some("a"));
+        let mut replays = Replays::default();
+        replays.push(1, Replay { unanswered: packet_id, ..due("a") });
+        replays.push(1, due("b"));
+        let took =
+            |replays: &mut Replays| replays.take(|_| true).map(|(_, due)| due.filter.to_string());
+        assert_eq!((took(&mut replays).as_deref(), took(&mut replays)), (Some("b"), None));
+        replays.answered(1, PacketId::new(8));
+        assert_eq!(took(&mut replays), None);
+        replays.answered(1, packet_id);
+        assert_eq!(took(&mut replays).as_deref(), Some("a"));
     }
 
     #[test]
     fn a_subscription_is_owed_everything_once() {
-        let mut dues = Replays::default();
+        let mut replays = Replays::default();
         for filter in ["a", "b", "a"] {
-            dues.push(1, due(filter));
+            replays.push(1, due(filter));
         }
-        dues.forget(1, "b");
-        let (session, due) = dues.take(|_| true).expect("one is left");
+        replays.forget(1, "b");
+        let (session, due) = replays.take(|_| true).expect("one is left");
         assert_eq!((session, due.filter.as_str()), (1, "a"));
-        dues.forget(1, "a");
-        assert!(dues.of_session.is_empty() && dues.ready.is_empty());
+        replays.forget(1, "a");
+        assert!(replays.of_session.is_empty() && replays.ready.is_empty());
     }
 }

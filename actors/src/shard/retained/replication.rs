@@ -28,7 +28,7 @@ impl Shard {
         feed_seq: u64,
         entry: RetainedEntry,
     ) -> Result<(), String> {
-        if self.is_apart(id) {
+        if self.has_clock_skew(id) {
             return Ok(()); // the peer sends the change again on the next link
         }
         // The topic becomes a key of the store.

@@ -19,8 +19,8 @@ use crate::shard::Shard;
 use crate::shard::routing::Route;
 use crate::shard::routing::share_groups::ClusterGroup;
 
-/// Milliseconds without a message after which a channel is stopped when memory is given back. Lower: rare messages start their
-/// channel anew each time; higher: topics of devices that are gone cost memory.
+/// Idle milliseconds after which a channel is stopped when memory is reclaimed. Lower: each infrequent message restarts
+/// its channel; higher: unused topics cost memory.
 const CHANNEL_IDLE_MS_MAX: u64 = 10 * 60_000;
 
 /// A receiver of the messages on a topic.
@@ -186,9 +186,9 @@ impl Shard {
             return;
         };
         let id = id.map(NonZeroU32::get);
-        if let Some(place) = of_session.get(owner) {
+        if let Some(index) = of_session.get(owner) {
             let Recipient::Session { qos, no_local, retain_as_published, ids, .. } =
-                &mut found[*place]
+                &mut found[*index]
             else {
                 return;
             };

@@ -118,8 +118,9 @@ impl Shard {
         }
     }
 
-    pub(crate) fn may_publish(&self, who: &Identity, topic: &str) -> bool {
-        refusal(Action::Publish, topic).is_none() && self.gate.allows(who, Action::Publish, topic)
+    pub(crate) fn may_publish(&self, identity: &Identity, topic: &str) -> bool {
+        refusal(Action::Publish, topic).is_none()
+            && self.gate.allows(identity, Action::Publish, topic)
     }
 
     /// Whether a payload agrees with its payload format indicator (MQTT 5, §3.3.2.3.2), if the configuration asks for the check.
@@ -237,7 +238,7 @@ impl Shard {
     /// (MQTT 5, §3.4.2.1), so every peer's interest must be complete. A PUBREC may be repeated after the reason is forgotten, so
     /// only a PUBACK has this reason.
     fn may_report_no_subscribers(&self, ack_to: AckTo) -> bool {
-        matches!(ack_to, AckTo::Client { qos: QoS::AtLeastOnce, .. }) && self.knows_all_interest()
+        matches!(ack_to, AckTo::Client { qos: QoS::AtLeastOnce, .. }) && self.has_all_interest()
     }
 
     fn request(

@@ -164,7 +164,7 @@ impl Shard {
             Effect::Done { delivery, end } => self.delivery_done(session, &delivery, end),
             Effect::Forgotten(id) => self.write_received(session, id, false),
             Effect::Load(from, count) => self.want_load(session, from, count),
-            Effect::Goodbye { will, session_expiry_s } => {
+            Effect::Disconnected { will, session_expiry_s } => {
                 self.handle_disconnect(session, will, session_expiry_s)
             }
             Effect::Fail(reason, text) => {

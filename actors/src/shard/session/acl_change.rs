@@ -57,10 +57,10 @@ impl Shard {
 
     pub(crate) fn denied_filters(&self, session: u32) -> Vec<String> {
         let slot = &self.sessions[session];
-        let who = slot.identity();
+        let identity = slot.identity();
         let filters = slot.subscriptions.iter().map(|(filter, _)| &**filter);
-        let refused =
-            filters.filter(|filter| !self.gate.allows(&who, Action::Subscribe, pattern_of(filter)));
+        let refused = filters
+            .filter(|filter| !self.gate.allows(&identity, Action::Subscribe, pattern_of(filter)));
         refused.map(ToOwned::to_owned).collect()
     }
 
@@ -71,9 +71,9 @@ impl Shard {
         session: u32,
         (delivery, progress): (Delivery, SendProgress),
     ) -> Option<(Delivery, SendProgress)> {
-        let who = self.sessions.get(session)?.identity();
+        let identity = self.sessions.get(session)?.identity();
         if progress == SendProgress::Released
-            || self.gate.allows(&who, Action::Subscribe, &delivery.message.topic)
+            || self.gate.allows(&identity, Action::Subscribe, &delivery.message.topic)
         {
             return Some((delivery, progress));
         }

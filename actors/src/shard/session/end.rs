@@ -36,7 +36,7 @@ impl Shard {
             self.note_session_ended(&slot);
         }
         let body = self.scheduler.stop_session(slot.cell);
-        self.unname_session(&slot.client_id, session);
+        self.unindex_session(&slot.client_id, session);
         self.sessions.watermarks.high -= u32::from(slot.mark > 0);
         if slot.full {
             self.sessions.full -= 1;

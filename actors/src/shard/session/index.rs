@@ -54,7 +54,7 @@ impl Shard {
     }
 
     /// Removes a session from the index; its slot is empty.
-    pub(crate) fn unname_session(&mut self, client_id: &str, session: u32) {
+    pub(crate) fn unindex_session(&mut self, client_id: &str, session: u32) {
         self.sessions.index.remove(client_id, session);
     }
 }

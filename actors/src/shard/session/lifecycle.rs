@@ -14,13 +14,13 @@ use crate::shard::session::slot::{Deadline, SessionSlot};
 use crate::shard::{ConnId, Shard};
 
 impl Shard {
-    pub(crate) fn new_session(&mut self, who: &Identity) -> u32 {
+    pub(crate) fn new_session(&mut self, identity: &Identity) -> u32 {
         self.sessions.last_number += 1;
         let number = self.sessions.last_number;
         let entry = self.sessions.slots.vacant_entry();
         let session = entry.key() as u32;
         let cell = self.scheduler.spawn(Owner::Session(session));
-        let mut slot = SessionSlot::new(who, number, cell);
+        let mut slot = SessionSlot::new(identity, number, cell);
         slot.renewals = self.peers.renewals();
         entry.insert(slot);
         self.name_session(session);
@@ -52,7 +52,7 @@ impl Shard {
         if !slot.durable {
             return;
         }
-        let (leaves_to, is_told) = self.leaving_record(session);
+        let (leaves_to, all_parts_sent) = self.leaving_record(session);
         let sent = self.sent_mark(session);
         let record = SessionRecord {
             number: slot.number,
@@ -60,7 +60,7 @@ impl Shard {
             left_wall_ms,
             username: slot.user.as_ref().map(ToString::to_string),
             leaves_to,
-            is_told,
+            all_parts_sent,
             renewals: Some(slot.renewals.into()).filter(|renewals| *renewals > 0),
             sent_below: Some(sent.below),
             unsure: Some(unsure),

@@ -18,14 +18,18 @@ pub(crate) enum SessionAccess {
 }
 
 impl Shard {
-    pub(crate) fn session_access(&self, who: &Identity, existing: Option<u32>) -> SessionAccess {
+    pub(crate) fn session_access(
+        &self,
+        identity: &Identity,
+        existing: Option<u32>,
+    ) -> SessionAccess {
         let here = existing.and_then(|session| self.sessions.get(session));
         let here = here.map(|slot| slot.user.as_deref().map(ToOwned::to_owned));
-        let elsewhere = self.session_claim(&who.client_id).map(|(_, claim)| claim.user);
+        let elsewhere = self.session_claim(&identity.client_id).map(|(_, claim)| claim.user);
         let mut users = here.into_iter().chain(elsewhere);
-        if users.all(|user| may_take_over(user.as_deref(), who.user.as_deref())) {
+        if users.all(|user| may_take_over(user.as_deref(), identity.user.as_deref())) {
             SessionAccess::Resume
-        } else if self.gate.owns_client_id(who) {
+        } else if self.gate.owns_client_id(identity) {
             SessionAccess::Replace
         } else {
             SessionAccess::Refuse
@@ -33,11 +37,11 @@ impl Shard {
     }
 
     /// Refuses a client whose id belongs to the session of another user. The log says how to give the id away.
-    pub(crate) fn refuse_takeover(&mut self, conn: ConnId, who: Identity) {
+    pub(crate) fn refuse_takeover(&mut self, conn: ConnId, identity: Identity) {
         let remote = self.connection(conn).map(Connection::remote);
         let (id, remote) =
-            (&who.client_id, remote.map_or_else(String::new, |a| format!(" from {a}")));
-        let (name, way) = match who.user.as_deref() {
+            (&identity.client_id, remote.map_or_else(String::new, |a| format!(" from {a}")));
+        let (name, way) = match identity.user.as_deref() {
             Some(user) => (
                 format!("user {user:?}"),
                 format!("add it to client_ids of user {user:?} in [[security.user]], or "),
@@ -49,30 +53,30 @@ impl Shard {
             &**id
         );
         self.log(LogLevel::Warn, format!("client {id:?}, {name},{remote} is refused: {text}"));
-        self.note_connect_refused_for(who.client_id, ReasonCode::NotAuthorized, text);
+        self.note_connect_refused_for(identity.client_id, ReasonCode::NotAuthorized, text);
         self.refuse(conn, ReasonCode::NotAuthorized);
     }
 
-    pub(crate) fn log_replaced_user(&mut self, existing: Option<u32>, who: &Identity) {
+    pub(crate) fn log_replaced_user(&mut self, existing: Option<u32>, identity: &Identity) {
         let queued = existing.and_then(|session| self.sessions.get(session));
         let text = format!(
             "client {:?} is user {:?}'s (client_ids): the session of another user ends with {} queued messages",
-            who.client_id,
-            who.user.as_deref().unwrap_or_default(),
+            identity.client_id,
+            identity.user.as_deref().unwrap_or_default(),
             queued.map_or(0, |slot| slot.queued)
         );
         self.log(LogLevel::Warn, text);
     }
 
     /// Gives the session to this user. Subscriptions that the rules forbid the user are removed.
-    pub(crate) fn assign_user(&mut self, session: u32, who: &Identity) {
+    pub(crate) fn assign_user(&mut self, session: u32, identity: &Identity) {
         let slot = &mut self.sessions[session];
-        if slot.user == who.user {
+        if slot.user == identity.user {
             return;
         }
-        slot.user.clone_from(&who.user);
+        slot.user.clone_from(&identity.user);
         slot.expiry_kept = false; // the row on disk has no user yet
-        let text = format!("client {:?} has a login now: its session goes on", who.client_id);
+        let text = format!("client {:?} has a login now: its session goes on", identity.client_id);
         self.log(LogLevel::Info, text);
         for filter in self.denied_filters(session) {
             self.remove_subscription(session, &filter);

@@ -99,10 +99,10 @@ pub(crate) struct SessionSlot {
 
 impl SessionSlot {
     /// A session before its first connection.
-    pub(crate) fn new(who: &Identity, number: u64, cell: CellId) -> Self {
+    pub(crate) fn new(identity: &Identity, number: u64, cell: CellId) -> Self {
         Self {
-            client_id: (&*who.client_id).into(),
-            user: who.user.clone(),
+            client_id: (&*identity.client_id).into(),
+            user: identity.user.clone(),
             number,
             cell,
             conn: None,

@@ -31,7 +31,7 @@ impl Subscriptions {
     }
 
     pub(crate) fn get(&self, filter: &str) -> Option<CellId> {
-        self.find(filter).ok().map(|place| self.as_slice()[place].1)
+        self.find(filter).ok().map(|index| self.as_slice()[index].1)
     }
 
     pub(crate) fn filter_of(&self, cell: CellId) -> Option<&Arc<str>> {
@@ -40,29 +40,29 @@ impl Subscriptions {
 
     /// Adds a filter that is not there yet.
     pub(crate) fn insert(&mut self, filter: Arc<str>, cell: CellId) {
-        let place = self.find(&filter).unwrap_or_else(|place| place);
+        let index = self.find(&filter).unwrap_or_else(|index| index);
         let new = (filter, cell);
         *self = match std::mem::take(self) {
             Self::Many(None) => Self::One(new),
             Self::One(old) => {
                 let mut many = vec![old];
-                many.insert(place, new);
+                many.insert(index, new);
                 Self::Many(Some(Box::new(many)))
             }
             Self::Many(Some(mut many)) => {
-                many.insert(place, new);
+                many.insert(index, new);
                 Self::Many(Some(many))
             }
         };
     }
 
     pub(crate) fn remove(&mut self, filter: &str) -> Option<Entry> {
-        let place = self.find(filter).ok()?;
+        let index = self.find(filter).ok()?;
         match std::mem::take(self) {
             Self::One(old) => Some(old),
             Self::Many(None) => None,
             Self::Many(Some(mut many)) => {
-                let old = many.remove(place);
+                let old = many.remove(index);
                 if !many.is_empty() {
                     *self = Self::Many(Some(many));
                 }

@@ -78,8 +78,8 @@ impl Shard {
         let Some(slot) = self.sessions.get_mut(session) else { return };
         let Some(pending) = slot.will.take() else { return };
         let will = &pending.will;
-        let who = slot.identity();
-        if !self.may_publish(&who, &will.topic) {
+        let identity = slot.identity();
+        if !self.may_publish(&identity, &will.topic) {
             self.unwrite_will(session);
             return self.ledger.drop_unqueued(DropReason::Denied, 1);
         }
@@ -100,7 +100,7 @@ impl Shard {
         self.ledger.drop_unqueued(DropReason::WillRefused, 1);
         let text = format!(
             "the will of client {:?} was not taken: a receiver's queue is full",
-            who.client_id
+            identity.client_id
         );
         self.log(LogLevel::Warn, text);
     }

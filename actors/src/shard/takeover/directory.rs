@@ -71,18 +71,23 @@ impl Shard {
     pub(crate) fn migration(&self, owner: NodeId, client_id: &str) -> Option<Migration> {
         let row = self.cluster_state.get(&migration_key(owner, client_id))?;
         let record: MigrationRecord = record::decode("migration", row).ok()?;
-        let MigrationRecord { came_from, known_by, gone, seq_below } = record;
+        let MigrationRecord { received_from, known_by, gone, seq_below } = record;
         let (gone, seq_below) = (nodes(gone.unwrap_or_default()), seq_below.unwrap_or(0));
-        Some(Migration { came_from: nodes(came_from), known_by: nodes(known_by), gone, seq_below })
+        Some(Migration {
+            received_from: nodes(received_from),
+            known_by: nodes(known_by),
+            gone,
+            seq_below,
+        })
     }
 
     pub(crate) fn write_migration(&mut self, client_id: &str, migration: &Migration) {
-        let Migration { came_from, known_by, gone, seq_below } = migration;
+        let Migration { received_from, known_by, gone, seq_below } = migration;
         let next_seq = self.session_of(client_id).map(|s| self.sessions[s].next_seq);
         let seq_below = Some(next_seq.unwrap_or(0).max(*seq_below));
-        let (came_from, known_by) = (numbers(came_from), numbers(known_by));
+        let (received_from, known_by) = (numbers(received_from), numbers(known_by));
         let gone = Some(numbers(gone));
-        let row = record::encode(&MigrationRecord { came_from, known_by, gone, seq_below });
+        let row = record::encode(&MigrationRecord { received_from, known_by, gone, seq_below });
         self.write_state(&migration_key(self.config.node, client_id), Some(row));
     }
 
@@ -109,32 +114,37 @@ impl Shard {
 
     /// Claims the session of an authenticated client. Returns the linked nodes that may have parts of the session, for which
     /// the CONNECT waits.
-    pub(crate) fn claim(&mut self, who: &Identity, clean: bool, stays: bool) -> BTreeSet<NodeId> {
-        let (me, client_id) = (self.config.node, &who.client_id);
-        let nobody = BTreeSet::new();
+    pub(crate) fn claim(
+        &mut self,
+        identity: &Identity,
+        clean: bool,
+        stays: bool,
+    ) -> BTreeSet<NodeId> {
+        let (me, client_id) = (self.config.node, &identity.client_id);
+        let no_nodes = BTreeSet::new();
         if self.peers.is_empty() || client_id.starts_with(BRIDGE_CLIENTS) {
-            return nobody;
+            return no_nodes;
         }
         let before = self.session_claim(client_id);
         if clean && !self.cancel_connect(client_id).is_empty() && !stays {
             self.leave_directory(client_id);
-            return nobody;
+            return no_nodes;
         }
         let from = match &before {
             Some((owner, claim))
-                if *owner == me && !clean && claim.user.as_deref() == who.user.as_deref() =>
+                if *owner == me && !clean && claim.user.as_deref() == identity.user.as_deref() =>
             {
                 return self.nodes_waited_for(client_id);
             }
-            None if !stays => return nobody,
+            None if !stays => return no_nodes,
             Some((owner, claim)) if !clean => {
                 let migration = self.migration(*owner, client_id);
                 takeover::sources(me, (*owner, claim), migration.as_ref())
             }
             _ => BTreeSet::new(),
         };
-        let user = who.user.as_deref().map(ToOwned::to_owned);
-        let replaces = clean && self.gate.owns_client_id(who);
+        let user = identity.user.as_deref().map(ToOwned::to_owned);
+        let replaces = clean && self.gate.owns_client_id(identity);
         let seq_below = before.map_or(0, |(owner, claim)| {
             let migration = self.migration(owner, client_id);
             migration.map_or(0, |migration| migration.seq_below).max(claim.seq_below)
@@ -143,7 +153,7 @@ impl Shard {
         self.remove_arrival(client_id); // left over from an earlier stay if the disk was lost meanwhile
         self.takeover.recheck();
         if !self.write_session_claim(client_id, &claim) {
-            return nobody; // the directory is full: the client gets the session of this node
+            return no_nodes; // the directory is full: the client gets the session of this node
         }
         let from = claim.from.into_iter();
         from.filter(|node| self.peers.get(*node).is_some_and(Peer::shares_state)).collect()
@@ -203,7 +213,7 @@ impl Shard {
         let Some((owner, client_id)) = key.split_once('/') else { return };
         let Ok(owner) = owner.parse().map(NodeId) else { return };
         let migration = self.migration(owner, client_id).unwrap_or_default();
-        if owner == self.config.node || !migration.came_from.contains(&self.config.node) {
+        if owner == self.config.node || !migration.received_from.contains(&self.config.node) {
             return;
         }
         let session = self.session_of(client_id);

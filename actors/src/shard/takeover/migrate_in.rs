@@ -52,9 +52,9 @@ impl Shard {
             return self.log(LogLevel::Warn, text);
         }
         match (self.session_of(&part.client_id), part.kind) {
-            (_, PartKind::Absent) => self.nothing_comes(&part.client_id, from),
+            (_, PartKind::Absent) => self.handle_absent(&part.client_id, from),
             (_, PartKind::Gone) if from != NodeId(part.node) => {} // the owner asks that node itself
-            (_, PartKind::Gone) => self.nothing_comes(&part.client_id, from),
+            (_, PartKind::Gone) => self.handle_absent(&part.client_id, from),
             (None, kind) => {
                 self.receive_without_session(from, SessionPart { kind, ..part }, message)
             }
@@ -124,8 +124,9 @@ impl Shard {
     fn begin_arrival(&mut self, part: SessionPart) {
         let SessionPart { client_id, user, kind, node, .. } = part;
         let PartKind::Begin { expiry_s, next_seq, received } = kind else { return };
-        let who = Identity { client_id: client_id.into(), user: user.as_deref().map(Into::into) };
-        let session = self.new_session(&who);
+        let identity =
+            Identity { client_id: client_id.into(), user: user.as_deref().map(Into::into) };
+        let session = self.new_session(&identity);
         let stay = self.takeover.migrations.next_step();
         let arriving = Arriving { from: NodeId(node), taken: BTreeSet::new(), stay };
         self.takeover.migrations.all.insert(session, MigrationState::Arriving(arriving));
@@ -312,8 +313,8 @@ impl Shard {
             self.ledger.delivered += 1;
             return;
         };
-        let who = self.sessions[session].identity();
-        if !self.gate.allows(&who, Action::Subscribe, &message.topic) {
+        let identity = self.sessions[session].identity();
+        if !self.gate.allows(&identity, Action::Subscribe, &message.topic) {
             self.ledger.owed += 1; // this node has other access rules
             return self.drop_for(session, DropReason::Revoked, 1, &message.topic);
         }
@@ -351,7 +352,7 @@ impl Shard {
             let stay = was_arriving.unwrap_or_else(|| self.takeover.migrations.next_step());
             // Parts from other nodes were given other messages.
             let is_alone = was_arriving.is_some()
-                && migration.came_from.is_empty()
+                && migration.received_from.is_empty()
                 && migration.gone.is_empty();
             let given = if is_alone { given } else { Given::new() };
             let arrived = Arrived { stay, step, given, ..Arrived::default() };
@@ -360,7 +361,7 @@ impl Shard {
             arrived.given.clear();
         }
         if from != me {
-            migration.came_from.insert(from);
+            migration.received_from.insert(from);
         }
         if is_more {
             migration.known_by.clear();
@@ -467,26 +468,26 @@ impl Shard {
             return self.end_arrival(session, barriers);
         }
         let migration = self.migration(self.config.node, &client_id);
-        let Some(mut migration) = migration.filter(|migration| !migration.came_from.is_empty())
+        let Some(mut migration) = migration.filter(|migration| !migration.received_from.is_empty())
         else {
             return;
         };
         let Some(arrived) = self.takeover.migrations.arrived_mut(session) else { return };
         let mut asked = std::mem::take(&mut arrived.asked);
         let nodes = self.peers.ids().filter(|node| !migration.known_by.contains(node));
-        let mut news = false;
+        let mut changed = false;
         for node in nodes.collect::<Vec<NodeId>>() {
             let number =
                 *asked.entry(node).or_insert_with(|| self.send_barrier_once(node, barriers));
             if self.peers.get(node).is_some_and(|peer| peer.has_passed(number)) {
                 migration.known_by.insert(node);
-                news = true;
+                changed = true;
             }
         }
         if let Some(arrived) = self.takeover.migrations.arrived_mut(session) {
             arrived.asked = asked;
         }
-        if news {
+        if changed {
             self.write_migration(&client_id, &migration);
         }
     }
@@ -513,15 +514,15 @@ impl Shard {
     }
 
     /// A node has no part of a session, or none any more.
-    fn nothing_comes(&mut self, client_id: &str, node: NodeId) {
+    fn handle_absent(&mut self, client_id: &str, node: NodeId) {
         let Some((owner, claim)) = self.session_claim(client_id) else { return };
         if owner != self.config.node {
             return; // the new owner asks that node itself
         }
         let mut migration = self.migration(owner, client_id).unwrap_or_default();
-        let had_some = migration.came_from.remove(&node);
+        let had_some = migration.received_from.remove(&node);
         if (migration.gone.insert(node) && claim.from.contains(&node)) || had_some {
-            if migration.came_from.is_empty() {
+            if migration.received_from.is_empty() {
                 migration.known_by.clear();
             }
             self.write_migration(client_id, &migration);
@@ -550,7 +551,7 @@ impl Shard {
         let client_ids: Vec<_> =
             sessions.map(crate::shard::session::slot::SessionSlot::client_id).collect();
         for client_id in client_ids {
-            self.nothing_comes(&client_id, node);
+            self.handle_absent(&client_id, node);
         }
     }
 
@@ -562,7 +563,7 @@ impl Shard {
         let slot = &self.sessions[session];
         let (client_id, user) = (slot.client_id(), slot.user.clone());
         let migration = self.migration(self.config.node, &client_id);
-        for node in migration.into_iter().flat_map(|migration| migration.came_from) {
+        for node in migration.into_iter().flat_map(|migration| migration.received_from) {
             let kind = PartKind::Unsubscribed { filter: filter.to_owned() };
             self.send_part(node, &client_id, user.as_deref(), kind, None);
         }

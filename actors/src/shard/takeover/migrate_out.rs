@@ -103,12 +103,12 @@ impl Shard {
     }
 
     /// Restarts migrations whose new owners may have lost parts, because a store was restored here or there.
-    pub(crate) fn restart_leaving(&mut self, is_meant: impl Fn(NodeId) -> bool) {
+    pub(crate) fn restart_leaving(&mut self, is_affected: impl Fn(NodeId) -> bool) {
         let leaving = self.takeover.migrations.all.iter().filter_map(|(session, it)| match it {
             MigrationState::Leaving(leaving) => Some((*session, leaving.to)),
             _ => None,
         });
-        for (session, to) in leaving.filter(|(_, to)| is_meant(*to)).collect::<Vec<_>>() {
+        for (session, to) in leaving.filter(|(_, to)| is_affected(*to)).collect::<Vec<_>>() {
             self.begin_leaving(session, to, false);
         }
     }
@@ -256,7 +256,7 @@ impl Shard {
         };
         let to = leaving.to;
         let me = self.config.node;
-        let has_all = |migration: &Migration| migration.came_from.contains(&me);
+        let has_all = |migration: &Migration| migration.received_from.contains(&me);
         let Some(migration) = self.migration(to, &client_id).filter(has_all) else { return };
         let Some(leaving) = self.takeover.migrations.leaving_mut(session) else { return };
         let mut senders = std::mem::take(&mut leaving.senders);
@@ -302,13 +302,13 @@ impl Shard {
         }
     }
 
-    /// Ends the migration of a session, which stays here. Its deliveries are read from disk. `comes_back`: its deliveries at
+    /// Ends the migration of a session, which stays here. Its deliveries are read from disk. `is_returning`: its deliveries at
     /// other nodes come back as well.
-    pub(crate) fn keep_session(&mut self, session: u32, comes_back: bool) {
+    pub(crate) fn keep_session(&mut self, session: u32, is_returning: bool) {
         let has_gone =
             self.takeover.migrations.leaving_mut(session).is_some_and(|leaving| leaving.all_sent);
         let slot = &mut self.sessions[session];
-        let is_empty = comes_back && has_gone && slot.queued == 0;
+        let is_empty = is_returning && has_gone && slot.queued == 0;
         if is_empty {
             slot.next_seq += SEQS_RESERVED;
         }

@@ -89,7 +89,7 @@ fn every_frame() -> Vec<PeerFrame> {
                 ..EventTarget::default()
             })),
         },
-        PeerFrame::StateGreet { feed_seq: 9 },
+        PeerFrame::StateHello { feed_seq: 9 },
         PeerFrame::State { feed_seq: 10, entry: state.clone() },
         PeerFrame::State { feed_seq: 11, entry: StateEntry { value: None, ..state } },
         PeerFrame::StateSeen { feed_seq: 11 },

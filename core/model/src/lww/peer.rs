@@ -19,11 +19,11 @@ pub struct LwwPeer {
     /// A change of the peer was rejected: later ones do not count as seen on this link.
     gap: bool,
     /// The peer has none of this copy: its own writes are sent back to it.
-    tells_own: bool,
+    echoes_own: bool,
     /// Changes up to this sequence number were considered for sending.
     sent: u64,
     /// Sequence number of the last change sent.
-    told: u64,
+    sent_seq: u64,
     confirmed: u64,
     /// Tombstones up to this sequence number were dropped.
     forgotten: u64,
@@ -39,18 +39,18 @@ impl LwwPeer {
         *self = Self::default();
     }
 
-    /// Starts a new link. Nothing is sent before [`LwwPeer::greet`].
+    /// Starts a new link. Nothing is sent before [`LwwPeer::handle_hello`].
     pub fn begin(&mut self) {
         self.seen = self.seen_safely();
-        (self.gap, self.forgotten, self.sent, self.told) = (false, 0, 0, 0);
+        (self.gap, self.forgotten, self.sent, self.sent_seq) = (false, 0, 0, 0);
     }
 
     /// The peer reports how far it has seen this copy; `None` when it does not know it. A peer that has seen nothing
     /// also gets its own writes back.
-    pub fn greet(&mut self, seen: Option<u64>) {
+    pub fn handle_hello(&mut self, seen: Option<u64>) {
         let seen = seen.unwrap_or(0);
-        self.tells_own = seen == 0;
-        (self.sent, self.told, self.confirmed) = (seen, seen, seen);
+        self.echoes_own = seen == 0;
+        (self.sent, self.sent_seq, self.confirmed) = (seen, seen, seen);
     }
 
     /// The next change to send to the peer, up to sequence number `upto`.
@@ -77,9 +77,9 @@ impl LwwPeer {
             }
             self.sent = seq;
             // A removal may be discovered by a node other than the writer, see `was_removed`.
-            let may_lack = entry.stamp.node != peer || self.tells_own || entry.value.is_none();
+            let may_lack = entry.stamp.node != peer || self.echoes_own || entry.value.is_none();
             if may_lack && is_needed(entry) {
-                self.told = seq;
+                self.sent_seq = seq;
                 return Some((seq, key, entry));
             }
         }
@@ -93,7 +93,7 @@ impl LwwPeer {
 
     /// The peer has every change of this copy up to this sequence number: sent and confirmed, or written by the peer.
     pub fn confirmed(&self) -> u64 {
-        if self.confirmed >= self.told { self.sent.max(self.confirmed) } else { self.confirmed }
+        if self.confirmed >= self.sent_seq { self.sent.max(self.confirmed) } else { self.confirmed }
     }
 
     /// Records an applied (or outdated) change of the peer. `true` when it counts as seen.

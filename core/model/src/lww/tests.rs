@@ -203,7 +203,7 @@ impl Cluster {
                     reader.begin();
                     let seen = reader.seen;
                     let link = self.nodes[a].links.get_mut(&b).expect("all know all");
-                    link.greet(Some(seen));
+                    link.handle_hello(Some(seen));
                     self.pump(a);
                     self.collect(a);
                 }

@@ -36,7 +36,7 @@ use run::{Totals, run};
 const SCHEDULES: u64 = 20_000;
 const SCHEDULES_PER_BUG_MAX: u64 = 4_000;
 const MUTATIONS: [Mutation; 18] = [
-    Mutation::ApartUsesOwnersNumbers,
+    Mutation::PartitionedUsesOwnersNumbers,
     Mutation::TakeoverUsesOwnersNumbers,
     Mutation::MergeTakesHigherNumber,
     Mutation::LateWritesLost,
@@ -49,7 +49,7 @@ const MUTATIONS: [Mutation; 18] = [
     Mutation::MergeIsSilent,
     Mutation::AcceptedTwice,
     Mutation::MergedDeltaLeftOut,
-    Mutation::SaysBeforeSync,
+    Mutation::SendsBeforeSync,
     Mutation::AgesFollowWallClock,
     Mutation::StampsFollowWallClock,
     Mutation::FloorLost,

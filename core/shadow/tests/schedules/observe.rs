@@ -29,13 +29,13 @@ impl Run {
 
     fn observe_event(&mut self, node: usize, event: Event) {
         match event {
-            Event::Written { key, version, stamp, apart } => {
+            Event::Written { key, version, stamp, partitioned } => {
                 let before = self.stamps.insert((key.clone(), version), stamp);
                 assert!(before.is_none(), "one version for two writes");
                 let token = self.made.get(&(key, version));
                 let state = token.and_then(|token| self.asked[*token].state.as_ref());
                 let intends = state.is_some_and(|s| s.is_null() || s.get("desired").is_some());
-                assert!(!(self.strict && apart && intends), "a strict node decided apart");
+                assert!(!(self.strict && partitioned && intends), "a strict node decided apart");
             }
             Event::Merged { key, version, .. } => assert!(
                 self.shown.contains(&(node, key, version)),

@@ -15,7 +15,7 @@ const AHEAD_MS: u64 = 60_000;
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Totals {
     pub accepted: u64,
-    pub apart: u64,
+    pub partitioned: u64,
     pub refused: u64,
     pub conflicts: u64,
     pub forwarded: u64,
@@ -33,7 +33,7 @@ impl Totals {
     pub fn plus(self, o: Self) -> Self {
         Self {
             accepted: self.accepted + o.accepted,
-            apart: self.apart + o.apart,
+            partitioned: self.partitioned + o.partitioned,
             refused: self.refused + o.refused,
             conflicts: self.conflicts + o.conflicts,
             forwarded: self.forwarded + o.forwarded,
@@ -312,7 +312,7 @@ impl Run {
         for node in &self.net.nodes {
             let stats = node.hub.stats();
             totals.accepted += stats.accepted;
-            totals.apart += stats.apart;
+            totals.partitioned += stats.partitioned;
             totals.refused += stats.rejected;
             totals.conflicts += stats.conflicts;
             totals.forwarded += stats.forwarded;
