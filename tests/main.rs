@@ -28,6 +28,7 @@ mod paths;
 mod publish;
 mod qos;
 mod relaying;
+mod rename;
 mod retained;
 mod rights;
 mod roaming;

@@ -110,6 +110,13 @@ fn certify(name: &str, ca: &Path, cluster: &Cluster) -> Result<(), Failure> {
         Failure::new(text)
     })?;
     let ca = Ca::load(&ca.join(CA_FILE), &ca.join(CA_KEY_FILE)).map_err(failed)?;
+    let trusted = cluster.ca.clone().unwrap_or_default();
+    if !ca.matches(&trusted).map_err(failed)? {
+        let trusted = trusted.display();
+        return Err(Failure::new(format!(
+            "--ca is another CA than cluster.ca ({trusted}); nothing was changed"
+        )));
+    }
     ca.issue_node(name).map_err(failed)?.write_as_node(folder).map_err(failed)
 }
 

@@ -132,6 +132,14 @@ impl Ca {
         fingerprint(&self.der)
     }
 
+    /// Whether a file holds the certificate of this CA.
+    ///
+    /// # Errors
+    /// [`CaError`] when the file is missing or invalid.
+    pub fn matches(&self, ca_pem: &Path) -> Result<bool, CaError> {
+        Ok(read_certificate(ca_pem)? == self.der)
+    }
+
     /// Creates a key and a certificate for a node.
     ///
     /// # Errors

@@ -1,0 +1,29 @@
+//! `outpost node rename`, and the two nodes of one name that need it.
+
+use std::fs;
+
+use crate::cluster::Site;
+use crate::support::outpost::{Finished, command, finish};
+
+/// Renames the node of `edge.toml`, with `folder` as the working directory.
+async fn rename(site: &Site, ca: &str, folder: &str) -> Finished {
+    let mut rename = command();
+    rename.args(["node", "rename", "edge-7", "-c", &site.path("edge.toml"), "--ca", ca]);
+    rename.current_dir(folder);
+    finish(rename).await
+}
+
+fn files(site: &Site) -> [String; 3] {
+    ["edge.toml", "edge/node.pem", "edge/node.key"]
+        .map(|file| fs::read_to_string(site.path(file)).expect("readable"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_ca_changes_no_file() {
+    let (site, foreign) = (Site::new(), Site::new());
+    fs::write(site.path("edge.toml"), site.config("edge", &[]).to_toml()).expect("written");
+    let before = files(&site);
+    let done = rename(&site, &foreign.path("ca"), &site.path("")).await;
+    assert!(done.code == Some(1) && done.stderr.contains("another CA"), "{done:?}");
+    assert_eq!(files(&site), before);
+}
