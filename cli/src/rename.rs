@@ -109,6 +109,13 @@ fn certify(name: &str, ca: &Path, cluster: &Cluster) -> Result<(), Failure> {
         let text = format!("cluster.cert and cluster.key are not {NODE_FILE} and {NODE_KEY_FILE} in one folder: run it without --ca, and outpost ca issue {name}");
         Failure::new(text)
     })?;
+    let cert = folder.join(NODE_FILE);
+    if cert.is_relative() && !cert.exists() {
+        return Err(Failure::new(format!(
+            "cluster.cert ({}) is relative and not found from here; run this command in the node's working directory",
+            cert.display()
+        )));
+    }
     let ca = Ca::load(&ca.join(CA_FILE), &ca.join(CA_KEY_FILE)).map_err(failed)?;
     let trusted = cluster.ca.clone().unwrap_or_default();
     if !ca.matches(&trusted).map_err(failed)? {
