@@ -187,13 +187,16 @@ impl Checks<'_> {
         let is_local = |seed: &&String| {
             ["127.", "[::1]:", "localhost:"].iter().any(|start| seed.starts_with(start))
         };
+        let seed = cluster.seeds.iter().find(|seed| !is_local(seed)).cloned();
+        let advertised = cluster.advertise.filter(|addr| !addr.ip().is_loopback());
         if bind.ip().is_loopback()
-            && let Some(seed) = cluster.seeds.iter().find(|seed| !is_local(seed))
+            && let Some(remote) =
+                seed.or(advertised.map(|addr| format!("cluster.advertise {addr}")))
         {
             let any = format!("0.0.0.0:{}", bind.port());
             self.warn(
                 "cluster.bind",
-                format!("{bind} reaches only this machine; for {seed} set it to {any:?}"),
+                format!("{bind} reaches only this machine; for {remote} set it to {any:?}"),
             );
         }
     }

@@ -283,6 +283,19 @@ fn a_site_needs_no_advertise_but_a_port_beyond_loopback() {
     assert!(!warns(&format!("{site}bind = \"0.0.0.0:17447\"\n")));
 }
 
+fn cluster_warns(keys: &str, of: &str) -> bool {
+    let text = format!("[cluster]\nca = '/no/a'\ncert = '/no/b'\nkey = '/no/c'\n{keys}\n");
+    warnings(&text).iter().any(|line| line.contains(of))
+}
+
+#[test]
+fn an_advertised_address_needs_a_port_beyond_loopback() {
+    let warns = |keys| cluster_warns(keys, "cluster.bind");
+    assert!(warns("advertise = '192.0.2.1:17447'"));
+    assert!(!warns("advertise = '192.0.2.1:17447'\nbind = '0.0.0.0:17447'"));
+    assert!(!warns("advertise = '127.0.0.1:17448'"));
+}
+
 #[test]
 fn files_that_are_not_there_yet_are_warnings() {
     let found = warnings(
