@@ -199,6 +199,12 @@ impl Checks<'_> {
                 format!("{bind} reaches only this machine; for {remote} set it to {any:?}"),
             );
         }
+        if cluster.advertise.is_some() && !cluster.relay {
+            self.warn(
+                "cluster.relay",
+                "is false: sites that link only to this node cannot reach each other",
+            );
+        }
     }
 
     /// Checks the files of the cluster, once all of them are present.

@@ -297,6 +297,14 @@ fn an_advertised_address_needs_a_port_beyond_loopback() {
 }
 
 #[test]
+fn an_advertised_node_that_does_not_relay_gets_a_warning() {
+    let warns = |keys| cluster_warns(keys, "cluster.relay");
+    assert!(warns("advertise = '192.0.2.1:17447'\nrelay = false"));
+    assert!(!warns("advertise = '192.0.2.1:17447'"));
+    assert!(!warns("relay = false"));
+}
+
+#[test]
 fn files_that_are_not_there_yet_are_warnings() {
     let found = warnings(
         "[cluster]\nbind = \"127.0.0.1:17447\"\nca = \"/nowhere/ca.pem\"\ncert = \"/nowhere/c.pem\"\nkey = \"/nowhere/k\"\n\
