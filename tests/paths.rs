@@ -64,6 +64,31 @@ async fn a_site_evicts_another_behind_the_relay_and_reaches_its_replacement() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forgotten_node_is_not_listed_until_it_returns() {
+    let site = Site::new();
+    let [cloud, a, b] = star(&site).await;
+    let b = b.stop().await;
+    let only_cloud = "a (this node)\n└─ cloud\n";
+    for member in [&cloud, &a] {
+        let url = format!("http://{}", member.http());
+        let forget = ["cluster", "forget", "b", "--url", &url];
+        until("b is forgotten", async || outpost(&forget).await.code == Some(0)).await;
+        assert_eq!(member.sees().await.len(), 1);
+    }
+    let a = start(a.stop().await).await;
+    until("a is linked", async || a.sees().await.iter().any(|member| member.2)).await;
+    let done = evict(a.http(), &["other", "--force", "--ca", &site.path("ca")]).await;
+    assert!(done.stdout.ends_with("the list is sent to: cloud\n"), "{done:?}");
+    assert_eq!(shown(&a, &["cluster", "graph"]).await, only_cloud);
+
+    let b = start(b).await;
+    until("b is back", async || status(a.http()).await["members"][0]["via"][0] == "cloud").await;
+    for member in [cloud, a, b] {
+        member.stop().await;
+    }
+}
+
 /// The nodes `cloud`, `a` and `b`. A kept session at `b` subscribes to `valve`.
 async fn star(site: &Site) -> [Member; 3] {
     let cloud = site.start("cloud", &[]).await;

@@ -2,7 +2,7 @@
 //!
 //! Legacy nodes have no routes. A passive [`Swim`] answers their probes, and exchanges names and addresses with them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use outpost_mesh::Route;
 use outpost_model::NodeId;
 use tokio::sync::mpsc;
 
-use crate::cluster::Context;
+use crate::cluster::{Cluster, Context};
 use crate::links::{PEERS_MAX, wall_ms};
 use crate::mesh;
 use crate::stats::bump;
@@ -34,7 +34,9 @@ pub(crate) enum Gossip {
 /// The latest membership, for status queries.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
-    members: Mutex<BTreeMap<NodeId, Known>>,
+    known: Mutex<BTreeMap<NodeId, Known>>,
+    /// Nodes that are neither listed nor dialled. Gossip about them goes on, so only a link or circuit ends this.
+    forgotten: Mutex<BTreeSet<NodeId>>,
     incarnation: Mutex<u64>,
 }
 
@@ -48,7 +50,31 @@ pub(crate) struct Known {
     pub(crate) legacy: bool,
 }
 
+impl Cluster {
+    /// Stops listing and dialling a node until it has a link or circuit again. Seeds are still dialled.
+    pub fn forget(&self, id: NodeId) {
+        let Context { members, links, mesh, .. } = &*self.context;
+        members.forgotten().insert(id);
+        // Checked afterwards, because the node may return at any moment.
+        if links.is_linked(id) || mesh.is_relayed(id) {
+            members.note_return(id);
+        }
+    }
+}
+
 impl Members {
+    pub(crate) fn is_forgotten(&self, id: NodeId) -> bool {
+        self.forgotten().contains(&id)
+    }
+
+    pub(crate) fn note_return(&self, id: NodeId) {
+        self.forgotten().remove(&id);
+    }
+
+    fn forgotten(&self) -> std::sync::MutexGuard<'_, BTreeSet<NodeId>> {
+        self.forgotten.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     pub(crate) fn get(&self, id: NodeId) -> Option<Known> {
         self.lock().get(&id).cloned()
     }
@@ -106,7 +132,7 @@ impl Members {
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<NodeId, Known>> {
-        self.members.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -29,6 +29,7 @@ impl PeerUp {
     pub(crate) async fn begin(context: &Arc<Context>, handle: &LinkHandle) -> Self {
         let lock = context.peer_locks.of(handle.peer().id).lock_owned().await;
         let up = Self { context: Arc::clone(context), handle: handle.clone(), _lock: lock };
+        context.members.note_return(handle.peer().id);
         context.sink.peer_up(handle.peer().clone(), handle.clone());
         up
     }

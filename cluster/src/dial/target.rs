@@ -55,6 +55,7 @@ impl Target {
     pub(super) fn addr(&self, context: &Context) -> Option<SocketAddr> {
         match self {
             Self::Seed(seed) => context.targets.seeds().get(seed).map(|(addr, _)| *addr),
+            Self::Member(id) if context.members.is_forgotten(*id) => None,
             Self::Member(id) => {
                 let addr = context.members.get(*id)?.member.addr;
                 let is_seed = context.targets.seeds().values().any(|(seed, _)| *seed == addr);

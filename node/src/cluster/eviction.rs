@@ -69,14 +69,21 @@ impl Evictor {
         progress: watch::Sender<Progress>,
     ) -> JoinHandle<()> {
         tokio::spawn(async move {
+            self.restore_forgotten(&cluster).await;
             let mut changes = cluster.evictions();
             loop {
                 let evictions = Arc::clone(&changes.borrow_and_update());
                 let done = self.store(&cluster, &evictions, &progress).await
-                    && matches!(self.forget_all(&changes, &progress).await, Ok(true));
+                    && matches!(self.forget_all(&cluster, &changes, &progress).await, Ok(true));
                 let _ = timeout(if done { RECHECK } else { RETRY }, changes.changed()).await;
             }
         })
+    }
+
+    /// Passes on the peers that were forgotten before this start, which other nodes still name in gossip.
+    async fn restore_forgotten(&self, cluster: &Cluster) {
+        let forgotten = self.data_thread.with(|shard, _| shard.forgotten_peers()).await;
+        forgotten.into_iter().flatten().for_each(|peer| cluster.forget(peer));
     }
 
     /// Returns whether the evictions are durable. The store reports its own failures.
@@ -105,6 +112,7 @@ impl Evictor {
     /// Returns whether all evicted peers are forgotten.
     async fn forget_all(
         &self,
+        cluster: &Cluster,
         in_force: &watch::Receiver<Arc<Evictions>>,
         progress: &watch::Sender<Progress>,
     ) -> Result<bool, Unavailable> {
@@ -114,7 +122,7 @@ impl Evictor {
             if !in_force.borrow().excludes(eviction.name()) {
                 continue;
             }
-            match self.forget(NodeId::from_name(eviction.name())).await? {
+            match self.forget(cluster, NodeId::from_name(eviction.name())).await? {
                 Some(dropped) => progress.send_modify(|progress| {
                     let key = (eviction.name().to_owned(), eviction.generation());
                     *progress.dropped.entry(key).or_default() += dropped;
@@ -126,14 +134,15 @@ impl Evictor {
     }
 
     /// Returns the number of dropped messages, or `None` while the peer is up.
-    async fn forget(&self, peer: NodeId) -> Result<Option<usize>, Unavailable> {
+    async fn forget(&self, cluster: &Cluster, peer: NodeId) -> Result<Option<usize>, Unavailable> {
         let forget = move |shard: &mut Shard, now| shard.forget_peer(peer, now);
         let dropped = match self.data_thread.with(forget).await? {
             Forgotten::Linked => return Ok(None),
             Forgotten::Unknown => 0,
             Forgotten::Gone { dropped } => dropped,
         };
-        // The next check repeats both steps, so neither has to be durable.
+        // The next check repeats all steps, so none has to be durable.
+        cluster.forget(peer);
         self.shadows.send(ShadowCommand::ForgetPeer(peer)).await;
         Ok(Some(dropped))
     }

@@ -26,6 +26,11 @@ impl Shard {
         self.peers.contains(id) || self.peers.gone.contains_key(&id)
     }
 
+    /// The forgotten peers that have not returned.
+    pub fn forgotten_peers(&self) -> Vec<NodeId> {
+        self.peers.gone.keys().copied().filter(|id| !self.peers.contains(*id)).collect()
+    }
+
     /// Deletes the name of a peer and returns it.
     pub(super) fn forget_name(&mut self, id: NodeId) -> String {
         self.journal.delete(Space::Meta, key(id));

@@ -113,10 +113,17 @@ impl NodeBackend {
             let text = "the shadow service is restarting and still waits for this node; try again";
             return Err(AdminError::Unavailable(text.to_owned()));
         }
-        match forgotten {
-            Forgotten::Gone { dropped } => Ok(json!({ "dropped": dropped })),
-            _ => Err(AdminError::NotFound(format!("no node {name:?} is known here"))),
+        let cluster = self.cluster.running();
+        let members = cluster.as_ref().map(|cluster| cluster.status().members).unwrap_or_default();
+        let dropped = match forgotten {
+            Forgotten::Gone { dropped } => dropped,
+            _ if members.iter().any(|member| member.name == name) => 0,
+            _ => return Err(AdminError::NotFound(format!("no node {name:?} is known here"))),
+        };
+        if let Some(cluster) = cluster {
+            cluster.forget(peer);
         }
+        Ok(json!({ "dropped": dropped }))
     }
 
     /// The fields are those of AWS IoT's `GetRetainedMessage`.
