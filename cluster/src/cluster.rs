@@ -279,23 +279,12 @@ impl Context {
 
     /// Checks whether a connection failed for lack of trust.
     pub(crate) fn note_failure(&self, addr: SocketAddr, error: &ConnectionError) {
-        match error {
-            _ if eviction::is_cause(error) => self.refuse(addr, eviction::EVICTED_HERE),
-            _ if !dial::is_refusal(error) => tracing::debug!(%addr, %error, "no connection"),
-            ConnectionError::ConnectionClosed(close) => {
-                let why = reason(close);
-                self.refuse(
-                    addr,
-                    &format!("the other side does not accept this node's certificate: {why}"),
-                );
-            }
-            _ => {
-                let why = reason(error);
-                self.refuse(
-                    addr,
-                    &format!("the certificate of the other side is not accepted: {why}"),
-                );
-            }
+        if eviction::is_cause(error) {
+            self.refuse(addr, eviction::EVICTED_HERE);
+        } else if dial::is_refusal(error) {
+            self.refuse(addr, &refusal(error));
+        } else {
+            tracing::debug!(%addr, %error, "no connection");
         }
     }
 
@@ -313,6 +302,16 @@ impl Context {
             .unwrap_or_else(PoisonError::into_inner)
             .values()
             .for_each(JoinHandle::abort);
+    }
+}
+
+/// Describes a refused certificate from this node's point of view.
+pub(crate) fn refusal(error: &ConnectionError) -> String {
+    if let ConnectionError::ConnectionClosed(close) = error {
+        let why = reason(close).replace(tls::OWN_CA, "the other side's CA");
+        format!("the other side does not accept this node's certificate: {why}")
+    } else {
+        format!("the certificate of the other side is not accepted: {}", reason(error))
     }
 }
 

@@ -37,6 +37,8 @@ pub(crate) const ALPN_LINK_LEGACY: &[u8] = b"outpost/1";
 pub(crate) const ALPN_JOIN: &[u8] = b"outpost-join/1";
 /// Server name for dialling. Verification uses the SPIFFE name of the peer instead.
 pub(crate) const SERVER_NAME: &str = "node.outpost";
+/// The verifier's CA in the text of a refusal, which the refused peer receives too.
+pub(crate) const OWN_CA: &str = "this cluster's CA";
 
 /// The TLS files of this node are unusable.
 #[derive(Debug, thiserror::Error)]
@@ -241,7 +243,7 @@ impl NodeVerifier {
         match error {
             Error::InvalidCertificate(
                 CertificateError::UnknownIssuer | CertificateError::BadSignature,
-            ) => refused(format!("it is not signed by this cluster's CA, {}", self.ca_fingerprint)),
+            ) => refused(format!("it is not signed by {OWN_CA}, {}", self.ca_fingerprint)),
             other => other,
         }
     }

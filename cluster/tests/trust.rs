@@ -52,6 +52,12 @@ async fn a_node_of_another_ca_is_refused_with_one_clear_line_and_counted() {
     assert!(!on_a.linked("edge-b") && !on_stranger.linked("edge-a"));
     assert_eq!(on_a.history("edge-b").len() + on_stranger.history("edge-a").len(), 0);
 
+    let own = format!("not signed by this cluster's CA, {}", other.ca.fingerprint());
+    let is_shown = || stranger.failing_seeds().values().any(|why| why.contains(&own));
+    until("the seed's problem is the refusal", is_shown).await;
+    let foreign = format!("not signed by the other side's CA, {}", other.ca.fingerprint());
+    until("the seed logs whose CA it is", || !log.with(&foreign).is_empty()).await;
+
     // The reverse: the stranger accepts the CA but presents a certificate of its own.
     let mut config = other.config("edge-c", &[a.local_addr()]);
     config.ca_pem = other.root.path().join("edge-c").join("mixed.pem");

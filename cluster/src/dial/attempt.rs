@@ -84,6 +84,7 @@ impl Dialler {
                 on_connect();
                 self.run_link(connection).await
             }
+            Some(Err(error)) if super::is_refusal(&error) => Err(cluster::refusal(&error)),
             None if self.is_confined(addr) => Err(format!(
                 "{addr} cannot be reached from loopback; set cluster.bind = \"0.0.0.0:{}\"",
                 context.bound.port()
