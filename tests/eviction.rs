@@ -25,6 +25,8 @@ async fn a_stolen_node_stays_out_after_a_crash_and_serves_its_own_devices() {
     let mut edge = site.start_process("edge", &[&cloud]).await;
     cloud.running.logs("node edge is evicted").await;
     edge.running.logs("this node is evicted").await;
+    let problems = status(edge.http).await["problems"].to_string();
+    assert!(problems.contains("this node is evicted"), "{problems}");
     let status = status(cloud.http).await;
     assert_eq!((&status["members"], &status["counters"]["links_opened"]), (&json!([]), &json!(0)));
     let mut device = Client::connect(edge.mqtt, Options::v5("device")).await;

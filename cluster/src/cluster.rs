@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -98,6 +99,8 @@ pub(crate) struct Context {
     pub(crate) advertised: SocketAddr,
     pub(crate) endpoint: Endpoint,
     pub(crate) evictions: eviction::InForce,
+    /// A peer has refused this node as evicted, and none has accepted it since.
+    pub(crate) is_evicted: AtomicBool,
     pub(crate) credentials: CurrentCredentials,
     pub(crate) sink: Arc<dyn PeerSink>,
     pub(crate) links: Links,
@@ -149,6 +152,7 @@ impl Cluster {
             advertised,
             endpoint,
             evictions: eviction::restore(&config.evictions, &credentials.now().tls.ca_der),
+            is_evicted: AtomicBool::new(false),
             credentials,
             sink,
             links: Links::new(config.limits.links_max),
@@ -280,7 +284,7 @@ impl Context {
     /// Checks whether a connection failed for lack of trust.
     pub(crate) fn note_failure(&self, addr: SocketAddr, error: &ConnectionError) {
         if eviction::is_cause(error) {
-            self.refuse(addr, eviction::EVICTED_HERE);
+            eviction::note_own(self, addr);
         } else if dial::is_refusal(error) {
             self.refuse(addr, &refusal(error));
         } else {

@@ -4,8 +4,10 @@ mod attempt;
 mod target;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use outpost_flow::backoff::exponential_ms;
 use outpost_flow::liveness::KEEP_ALIVE_MS;
 use outpost_flow::redial::{Demand, Pauses, Redial, Step};
 use outpost_model::NodeId;
@@ -26,6 +28,8 @@ const YIELD_MS: u64 = 250;
 const SETTLE: Duration = Duration::from_millis(50);
 /// Pause after a seed turned out to be this node; its name may point elsewhere later.
 const SELF_PAUSE: Duration = Duration::from_mins(10);
+/// First and longest pause of an evicted node between dials. A new certificate takes effect after the pause.
+const EVICTED_PAUSES_MS: (u64, u64) = (1_000, 60_000);
 /// Interval at which a task checks the address of its member.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
 /// Longest wait for the answer to a probe.
@@ -116,6 +120,13 @@ impl Dialler {
 
     /// Waits for all that a dial depends on. `false` when a link has come up meanwhile.
     async fn prepare(&self, transport: Transport) -> bool {
+        let doublings = self.findings.borrow().evicted_closes.checked_sub(1);
+        if let Some(doublings) =
+            doublings.filter(|_| self.context.is_evicted.load(Ordering::Relaxed))
+        {
+            let (first_ms, longest_ms) = EVICTED_PAUSES_MS;
+            sleep(Duration::from_millis(exponential_ms(first_ms, longest_ms, doublings))).await;
+        }
         self.context.duplicates.until_may_link().await;
         self.target.resolve(&self.context, self.context.config.limits.redial_max).await;
         self.needs(transport)

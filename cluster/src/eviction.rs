@@ -3,7 +3,9 @@
 //! A link begins with all evictions and afterwards carries changes only. The node stores them, see
 //! [`Cluster::evictions`].
 
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,9 +28,9 @@ const CLOSED_EVICTED: VarInt = VarInt::from_u32(7);
 /// Pause before an address with an evicted node is dialled again. Its replacement may get that address.
 const REDIAL_PAUSE: Duration = Duration::from_secs(5);
 
-/// The evicted node's log line.
-pub(crate) const EVICTED_HERE: &str = "this node is evicted from the cluster; it serves its own devices and needs a new \
-                                       certificate to link again (outpost ca issue)";
+/// The evicted node's log line and problem.
+const EVICTED_HERE: &str = "this node is evicted from the cluster; it serves its own devices and needs a new \
+                            certificate to link again (outpost ca issue)";
 
 /// The evictions in force. Links share one snapshot.
 pub(crate) type InForce = watch::Sender<Arc<Evictions>>;
@@ -56,6 +58,11 @@ impl Cluster {
     /// The evictions in force. Store each for [`crate::ClusterConfig::evictions`].
     pub fn evictions(&self) -> watch::Receiver<Arc<Evictions>> {
         self.context.evictions.subscribe()
+    }
+
+    /// The problem to report while peers refuse this node as evicted.
+    pub fn own_eviction(&self) -> Option<&'static str> {
+        self.context.is_evicted.load(Ordering::Relaxed).then_some(EVICTED_HERE)
     }
 
     /// Evicts a node with a list signed elsewhere, or else with this node's CA key. May block on files.
@@ -143,6 +150,9 @@ pub(crate) fn guard(
         close(&connection);
         return None;
     }
+    if !link.peer().legacy {
+        context.is_evicted.store(false, Ordering::Relaxed);
+    }
     send(&link, sent.all());
     let mut task = JoinSet::new();
     task.spawn(async move {
@@ -189,6 +199,12 @@ pub(crate) fn take_frame(
 /// Whether the peer closed a connection because this node is evicted.
 pub(crate) fn is_cause(error: &ConnectionError) -> bool {
     matches!(error, ConnectionError::ApplicationClosed(close) if close.error_code == CLOSED_EVICTED)
+}
+
+/// Records that the peer at `addr` has refused this node as evicted.
+pub(crate) fn note_own(context: &Context, addr: SocketAddr) {
+    context.is_evicted.store(true, Ordering::Relaxed);
+    context.refuse(addr, EVICTED_HERE);
 }
 
 fn merge(context: &Context, eviction: &Eviction) -> Result<(), EvictionError> {

@@ -119,7 +119,7 @@ pub(crate) async fn run(context: Arc<Context>, connection: Connection, dialled: 
     carry(&context, &link, streams, incoming).await;
     // Dropping `Up` replaces the peer's reason.
     if connection.close_reason().as_ref().is_some_and(eviction::is_cause) {
-        context.refuse(connection.remote_address(), eviction::EVICTED_HERE);
+        eviction::note_own(&context, connection.remote_address());
     }
     Ended::WasUp
 }

@@ -2,7 +2,7 @@
 
 mod support;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use outpost_cluster::ca::{CA_KEY_FILE, Ca};
 use outpost_cluster::join::{JoinError, JoinRequest, join};
@@ -114,6 +114,23 @@ async fn only_a_token_created_after_the_eviction_admits_the_name() {
     until("the replacement is linked", || on_a.linked("edge")).await;
     let replayed = a.evictions().borrow().get("edge").unwrap().to_pem();
     assert!(matches!(a.evict("edge", Some(&replayed)), Err(EvictError::Outdated)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_evicted_node_backs_off_and_links_with_a_new_certificate() {
+    let plant = Plant::new("plant");
+    let (a, on_a) = start(plant.config("a", &[])).await;
+    let config = plant.config("edge", &[a.local_addr()]);
+    a.evict("edge", Some(&evict(&plant.ca, "edge"))).unwrap();
+    let began = Instant::now();
+    let (edge, _) = start(config).await;
+    until("three refusals", || edge.status().counters.refused_handshakes >= 3).await;
+    assert!(began.elapsed() >= Duration::from_secs(3), "{:?}", began.elapsed());
+    assert!(edge.own_eviction().is_some());
+
+    plant.ca.issue_node("edge").unwrap().write_as_node(&plant.root.path().join("edge")).unwrap();
+    edge.reload_changed().unwrap().unwrap();
+    until("the problem is gone", || on_a.linked("edge") && edge.own_eviction().is_none()).await;
 }
 
 fn evict(ca: &Ca, name: &str) -> String {

@@ -11,7 +11,7 @@ use super::Dialler;
 use crate::link::{self, Ended};
 use crate::tunnel::{self, TUNNEL_HANDSHAKE_TIME_MAX, Tunnel};
 use crate::usage::Transport;
-use crate::{cluster, duplicate_identity, tls};
+use crate::{cluster, duplicate_identity, eviction, tls};
 
 /// Probes use the address of a seed for this long. A look-up costs more bytes than a probe.
 const ADDRESS_AGE_MAX: Duration = Duration::from_mins(10);
@@ -141,6 +141,11 @@ impl Dialler {
             context.note_failure(addr, &reason);
             duplicate_identity::note_end(context, &reason);
         }
+        let is_evicted = connection.close_reason().as_ref().is_some_and(eviction::is_cause);
+        self.findings.send_modify(|findings| {
+            findings.evicted_closes =
+                if is_evicted { findings.evicted_closes.saturating_add(1) } else { 0 };
+        });
         match ran.unwrap_or(Ended::Refused) {
             Ended::Refused => Err(format!("this node is refused at {addr}")),
             ended => {

@@ -37,6 +37,8 @@ pub(super) struct Findings {
     /// That node has link protocol 1, and answers no probes.
     pub(super) is_legacy: bool,
     pub(super) is_udp_silent: bool,
+    /// Successive connections that the target closed because this node is evicted.
+    pub(super) evicted_closes: u32,
     pub(super) failures: BTreeMap<Transport, String>,
 }
 

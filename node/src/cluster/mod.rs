@@ -100,6 +100,11 @@ impl ClusterPart {
         failing.into_iter().map(|(seed, why)| (format!("seed {seed}"), why)).collect()
     }
 
+    /// The eviction of this node, as a problem.
+    pub fn own_eviction(&self) -> Option<(String, String)> {
+        Some(("eviction".to_owned(), self.running()?.own_eviction()?.to_owned()))
+    }
+
     /// Node names that two live nodes use.
     pub fn duplicates(&self) -> Vec<(String, String)> {
         let duplicates =
