@@ -2,8 +2,10 @@
 
 use std::fs;
 
-use crate::cluster::Site;
+use crate::cluster::{Site, linked, start};
+use crate::eviction::status;
 use crate::support::outpost::{Finished, command, finish};
+use crate::support::until;
 
 /// Renames the node of `edge.toml`, with `folder` as the working directory.
 async fn rename(site: &Site, ca: &str, folder: &str) -> Finished {
@@ -41,4 +43,22 @@ async fn relative_paths_need_the_working_directory_of_the_node() {
 
     assert_eq!(rename(&site, &ca, &site.path("")).await.code, Some(0));
     assert!(files(&site).iter().zip(&before).all(|(new, old)| new != old));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_of_two_nodes_with_one_name_shows_which_one_it_is() {
+    let site = Site::new();
+    let cloud = site.start("cloud", &[]).await;
+    let first = site.start("edge", &[&cloud]).await;
+    linked(&[&cloud, &first]).await;
+    let mut config = site.config("edge", &[&cloud]);
+    config.node.data_dir = site.path("copy").into();
+    let second = start(config).await;
+    for (member, text) in [(&first, "this node is linked"), (&second, "this node is not until")] {
+        until(text, async || status(member.http()).await["problems"].to_string().contains(text))
+            .await;
+    }
+    for member in [cloud, first, second] {
+        member.stop().await;
+    }
 }

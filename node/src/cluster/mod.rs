@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use outpost_cluster::{Cluster, ClusterConfig, DuplicateIdentity};
+use outpost_cluster::{Cluster, ClusterConfig, ClusterStatus, DuplicateIdentity};
 use outpost_model::NodeId;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -107,10 +107,12 @@ impl ClusterPart {
 
     /// Node names that two live nodes use.
     pub fn duplicates(&self) -> Vec<(String, String)> {
-        let duplicates =
-            self.running().map(|cluster| cluster.status().duplicates).unwrap_or_default();
-        let place = |at: Option<SocketAddr>| {
-            at.map_or("another one".into(), |at| format!("the one at {at}"))
+        let Some(cluster) = self.running() else { return Vec::new() };
+        let ClusterStatus { duplicates, address, .. } = cluster.status();
+        let place = |at: Option<SocketAddr>| match at {
+            Some(at) if at == address => "this node".to_owned(),
+            Some(at) => format!("the one at {at}"),
+            None => "another one".to_owned(),
         };
         let cause = |duplicate: &DuplicateIdentity| {
             let (linked, refused) = (place(duplicate.linked), place(duplicate.refused));
