@@ -275,6 +275,17 @@ impl PeerSink for Hostile {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_log_names_a_quarantined_peer() {
+    let site = Site::new();
+    let mut a = site.start_process("a", &[]).await;
+    let mut stranger = site.stranger("stranger", &[]);
+    stranger.seeds.push(a.address.clone());
+    let _hostile = Cluster::start(stranger, Arc::new(Hostile), 1).await.expect("it starts");
+    let line = a.running.logs("ignoring shadow frames").await;
+    assert_eq!(line.matches("peer stranger").count(), 2, "{line}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_hostile_peer_is_not_listened_to_and_people_see_why() {
     let site = Site::new();
     let a = site.start("a", &[]).await;

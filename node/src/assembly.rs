@@ -116,7 +116,7 @@ impl DataThreadPorts for Ports {
     }
 
     fn peer_failed(&self, peer: NodeId, why: &str) {
-        warn!("closing the link to peer {peer}: {why}");
+        warn!("closing the link to peer {}: {why}", self.links.name(peer));
         self.links.close(peer, why);
     }
 

@@ -128,6 +128,12 @@ impl Links {
         is_fleeting
     }
 
+    /// The name of a linked peer, or else its id.
+    pub fn name(&self, peer: NodeId) -> String {
+        let table = self.0.up.lock();
+        table.up.get(&peer).map_or_else(|| peer.to_string(), |up| up.link.peer().name.clone())
+    }
+
     /// Closes the link to a peer.
     pub fn close(&self, peer: NodeId, why: &str) {
         if let Some(up) = self.0.up.lock().up.get(&peer) {
@@ -210,14 +216,12 @@ impl PeerSink for NodeSink {
     }
 
     fn peer_down(&self, peer: NodeId) {
-        let name = self.links.0.up.lock().up.remove(&peer).map(|up| up.link.peer().name.clone());
-        info!(
-            "link to {} is down; messages for it wait on disk",
-            name.unwrap_or_else(|| peer.to_string())
-        );
+        let name = self.links.name(peer);
+        self.links.0.up.lock().up.remove(&peer);
+        info!("link to {name} is down; messages for it wait on disk");
         if self.changes.try_send(Change::Down(peer)).is_err() {
             warn!(
-                "the shard was not notified of the lost link to {peer}: {CHANGES_MAX} changes wait"
+                "the shard was not notified of the lost link to {name}: {CHANGES_MAX} changes wait"
             );
         }
     }

@@ -271,7 +271,8 @@ impl HubThread {
     fn event(&self, event: &Event) {
         match event {
             Event::QuarantineOver { peer } => {
-                info!("accepting shadow frames from peer {peer} again; its link starts anew");
+                let name = self.spec.links.name(*peer);
+                info!("accepting shadow frames from peer {name} again; its link starts anew");
                 self.spec.links.close(*peer, "the quarantine is over");
             }
             Event::SetBack { by_ms, shadows } => {
@@ -282,7 +283,9 @@ impl HubThread {
                 self.spec.links.close_all("this node's clock was set right");
             }
             Event::Quarantined { peer, reason, ms } => {
-                warn!("ignoring shadow frames from peer {peer} for {} s: {reason}", ms / 1_000);
+                let name = self.spec.links.name(*peer);
+                let reason = reason.replace(&peer.to_string(), &name);
+                warn!("ignoring shadow frames from peer {name} for {} s: {reason}", ms / 1_000);
             }
             Event::Written { .. } | Event::Merged { .. } => debug!("shadow: {event:?}"),
             event => info!("shadow: {event:?}"),
