@@ -14,9 +14,9 @@ use outpost_node::http::LedgerPage;
 use crate::support::client::{Client, Options};
 use crate::support::flood::{Seen, flooder, idle, silent};
 use crate::support::group::MemoryGroup;
-use crate::support::http;
 use crate::support::outpost::Dev;
 use crate::support::wire::{Wire, connect, framed};
+use crate::support::{http, until};
 
 struct Size {
     idle: usize,
@@ -86,6 +86,10 @@ async fn a_flood_to_one_that_reads_nothing_harms_nobody_else() {
         .map(|n| tokio::spawn(flooder(dev.mqtt, n, format!("flood/{n}"), Arc::clone(&seen))))
         .collect();
     let flooded = latencies(&publisher, &mut receiver, size.lasts).await;
+    until("the queue is full", async || {
+        ledger(dev.http).await.deliveries.dropped["queue_full"] > 0
+    })
+    .await;
     let (_, stats) = http::get(dev.http, "/api/v1/stats").await;
     seen.stop.store(true, Ordering::Relaxed);
     for flooder in flooders {
