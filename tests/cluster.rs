@@ -249,7 +249,14 @@ async fn messages_reach_exactly_the_nodes_that_want_them_once() {
     }
     for number in 0..200 {
         assert_eq!(at_a.next().await.payload, number.to_string());
-        assert_eq!(at_b.next().await.payload, number.to_string(), "once and in order");
+    }
+    // Between nodes each QoS has its own order (MQTT 5, §4.6), so that QoS 0 never waits for a backlog.
+    let mut next_of_qos = [1, 0];
+    for _ in 0..200 {
+        let message = at_b.next().await;
+        let next = &mut next_of_qos[usize::from(message.qos)];
+        assert_eq!(message.payload, next.to_string(), "once and in order");
+        *next += 2;
     }
     at_b.expect_only(&publisher, "line/3/temp", "nothing twice").await;
     assert_eq!(
