@@ -13,14 +13,23 @@ pub const OVERTAKING_QUEUE_MAX: usize = 256;
 /// A topic with at most this many waiting events is fresh. Other topics leave it room in the window and among the cursors.
 const FRESH_EVENTS: usize = 4;
 
+/// The order of candidates, each with the number of its waiting events.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    Fresh(usize),
+    /// It has a cursor. Otherwise a busy topic would starve after a cut, as its queue outgrows the others.
+    Ahead(usize),
+    Behind(usize),
+}
+
 /// The sender's state for one peer. See the module.
 #[derive(Debug, Default)]
 pub struct Overtaking {
     /// All events of the outbox.
     queued: BTreeSet<(TopicId, u64)>,
-    /// Topics that may overtake, with the number of their waiting events.
-    candidates: BTreeMap<TopicId, usize>,
-    ranking: BTreeSet<(usize, TopicId)>,
+    /// Topics that may overtake.
+    candidates: BTreeMap<TopicId, Rank>,
+    ranking: BTreeSet<(Rank, TopicId)>,
     sent: TopicCursors,
     stored: TopicCursors,
     /// Topic, sequence number and bytes of unacknowledged events.
@@ -54,11 +63,15 @@ impl Overtaking {
     pub fn nominate(&mut self, topic: TopicId) {
         self.withdraw(topic);
         let waiting = self.waiting(topic).take(OVERTAKING_QUEUE_MAX + 1).count();
-        if waiting == 0 || (waiting > OVERTAKING_QUEUE_MAX && self.sent.get(topic).is_none()) {
-            return;
-        }
-        self.candidates.insert(topic, waiting);
-        self.ranking.insert((waiting, topic));
+        let rank = match waiting {
+            0 => return,
+            1..=FRESH_EVENTS => Rank::Fresh(waiting),
+            _ if self.sent.get(topic).is_some() => Rank::Ahead(waiting),
+            _ if waiting <= OVERTAKING_QUEUE_MAX => Rank::Behind(waiting),
+            _ => return,
+        };
+        self.candidates.insert(topic, rank);
+        self.ranking.insert((rank, topic));
         if self.ranking.len() > TOPIC_CURSORS_MAX
             && let Some(&(_, longest)) = self.ranking.last()
         {
@@ -68,17 +81,17 @@ impl Overtaking {
 
     /// Leaves a topic in the backlog until it is nominated again.
     pub fn withdraw(&mut self, topic: TopicId) {
-        if let Some(waiting) = self.candidates.remove(&topic) {
-            self.ranking.remove(&(waiting, topic));
+        if let Some(rank) = self.candidates.remove(&topic) {
+            self.ranking.remove(&(rank, topic));
         }
     }
 
     /// The next event to overtake. The backlog was sent up to `backlog_seq`, and has a window of `window_bytes`.
     pub fn poll(&mut self, backlog_seq: u64, window_bytes: usize) -> Option<(TopicId, u64)> {
         loop {
-            let &(waiting, topic) = self.ranking.first()?;
-            let (bytes, cursors) = match waiting {
-                ..=FRESH_EVENTS => (window_bytes / 2, TOPIC_CURSORS_MAX),
+            let &(rank, topic) = self.ranking.first()?;
+            let (bytes, cursors) = match rank {
+                Rank::Fresh(_) => (window_bytes / 2, TOPIC_CURSORS_MAX),
                 _ => (window_bytes / 8, TOPIC_CURSORS_MAX / 2),
             };
             if self.in_flight_bytes > bytes || self.waiting(TopicId::UNKNOWN).next().is_some() {
@@ -168,7 +181,8 @@ mod tests {
         let mut outbox = Overtaking::default();
         queue(&mut outbox, 1, 1..1_000);
         outbox.begin_link(&[(TopicId(1), 10)]);
-        assert_eq!(send(&mut outbox, usize::MAX), (11..1_000).collect::<Vec<_>>());
+        queue(&mut outbox, 2, 1_000..1_010); // shorter, but not ahead yet
+        assert_eq!(send(&mut outbox, usize::MAX), (11..1_010).collect::<Vec<_>>());
     }
 
     #[test]
