@@ -14,6 +14,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use fjall::config::PinningPolicy;
 use fjall::{CompressionType, Database, Keyspace, KeyspaceCreateOptions, LsmError, PersistMode};
 
 use super::quarantine::{KEYSPACES, QuarantineFolder};
@@ -271,7 +272,13 @@ fn open_engine(
         .open()?;
     let was_there: Vec<Space> =
         Space::ALL.into_iter().filter(|space| database.keyspace_exists(space.name())).collect();
-    let make = || KeyspaceCreateOptions::default().max_memtable_size(options.memtable_bytes);
+    // The filter of a large table exceeds the cache. Unless pinned, it is read anew for each row.
+    let make = || {
+        KeyspaceCreateOptions::default()
+            .max_memtable_size(options.memtable_bytes)
+            .filter_block_pinning_policy(PinningPolicy::all(true))
+            .index_block_pinning_policy(PinningPolicy::all(true))
+    };
     let spaces = Space::ALL.into_iter().map(|space| database.keyspace(space.name(), make));
     let spaces = spaces.collect::<fjall::Result<Vec<Keyspace>>>()?;
     Ok((Engine { database, spaces: Spaces(spaces), journal_bytes: 0 }, was_there))

@@ -32,6 +32,8 @@ pub(crate) struct Owed {
     pub(crate) message: Option<Arc<Message>>,
     /// Share groups or session that the message is for. On disk as well.
     pub(crate) target: Option<Arc<EventTarget>>,
+    /// Without a target the row need not be read.
+    pub(crate) has_target: bool,
     /// The row is synced, so the message may be sent.
     pub(crate) durable: bool,
     /// Part of a session that migrates to the peer. Never dropped.
@@ -103,6 +105,7 @@ impl Shard {
             window_bytes: 0,
             topic: TopicId::of(&message.topic),
             late_ms: self.now.mono_ms + self.config.backlog_after_ms,
+            has_target: target.is_some(),
             durable: false,
             is_part,
         };
@@ -219,10 +222,12 @@ impl Shard {
         &mut self,
         id: NodeId,
         seq: u64,
+        has_target: bool,
     ) -> Result<Option<OwedBody>, outpost_store::ReadError> {
-        let row = self.journal.store().get(Space::Outbox, &outbox_key(id, seq))?;
+        let store = self.journal.store();
+        let row = if has_target { store.get(Space::Outbox, &outbox_key(id, seq))? } else { None };
         let key = self.own_message(seq).to_bytes();
-        let body = self.journal.store().get(Space::Messages, &key)?;
+        let body = store.get(Space::Messages, &key)?;
         let message = body.ok_or_else(|| "it is not there".to_owned());
         Ok(
             match message.and_then(|body| record::decode_message(&body).map_err(|e| e.to_string()))
@@ -297,6 +302,7 @@ impl Shard {
         let record = record::decode::<OutboxRecord>("outbox", row).ok();
         let bytes = record.as_ref().and_then(|record| record.bytes).unwrap_or(0);
         let topic = record.as_ref().and_then(|row| row.topic).map_or(TopicId::UNKNOWN, TopicId);
+        let has_groups = record.as_ref().is_some_and(|record| !record.groups.is_empty());
         let is_part = record.is_some_and(|record| record.session.is_some());
         let limits = self.outbox_limits();
         let peer = self.peers.all.entry(id).or_default();
@@ -309,6 +315,7 @@ impl Shard {
             late_ms: 0,
             message: None,
             target: None,
+            has_target: is_part || has_groups,
             durable: true,
             is_part,
         });

@@ -135,10 +135,10 @@ impl Shard {
             let size = peer.window.size(&self.config.peer_window_bytes, self.now.mono_ms);
             let index = choose(peer, size)?;
             let owed = &peer.outbox[index];
-            let seq = owed.seq;
+            let (seq, has_target) = (owed.seq, owed.has_target);
             let body = match owed.message.clone() {
                 Some(message) => Ok(Some((message, owed.target.clone()))),
-                None => self.read_owed(id, seq),
+                None => self.read_owed(id, seq, has_target),
             };
             match body {
                 Ok(Some((message, target))) => {
