@@ -270,7 +270,7 @@ impl DiskStore {
         }
         let engine = self.engine.read();
         let engine = engine.as_ref().ok_or_else(|| closed(space))?;
-        // Uses a snapshot: a plain range may see half of a batch.
+        // A snapshot hides later batches. It may still see the beginning of one; see `last_changes`.
         let end = end.map_or(Bound::Unbounded, Bound::Excluded);
         let bounds = (Bound::Included(start), end);
         let mut range = engine.database.snapshot().range(engine.space(space), bounds).take(limit);

@@ -49,6 +49,29 @@ fn a_list_of_tables_the_engine_did_not_take_is_forgotten() {
 }
 
 #[test]
+fn a_reader_during_flushes_sees_rows_in_order_and_with_their_bodies() {
+    let folder = TempDir::new().expect("a temporary directory");
+    let store = DiskStore::open(folder.path(), Options::default()).expect("a fresh directory");
+    let other = store.engine.read().as_ref().expect("open").space(Space::Retained).clone();
+    other.insert("a", "b").expect("written");
+    other.rotate_memtable_and_wait().expect("flushed");
+    let key = |n: u32| Bytes::copy_from_slice(&n.to_be_bytes());
+    let rows = |n| [Space::Queues, Space::Messages].map(|space| Op::Put(space, key(n), key(n)));
+    for first in (0..50_000).step_by(5_000) {
+        let lsn = store.submit((first..first + 5_000).flat_map(rows).collect()).expect("taken");
+        while store.synced() < lsn {
+            // Installs a new list of tables, as the end of a flush does.
+            other.major_compact().expect("compacted");
+            let seen = store.scan_keys(Space::Queues, &[], &key(first), 5_000).expect("readable");
+            if let Some(last) = seen.last() {
+                assert_eq!(*last, key(first + seen.len() as u32 - 1), "rows were skipped");
+                assert!(store.get(Space::Messages, last).expect("readable").is_some());
+            }
+        }
+    }
+}
+
+#[test]
 fn the_id_stays_and_is_told() {
     let folder = TempDir::new().expect("a temporary directory");
     let first = DiskStore::open(folder.path(), Options::default()).expect("a fresh directory");

@@ -332,13 +332,8 @@ fn has_failed(slot: &Slot) -> bool {
 fn commit(engine: &Engine, batches: &[Batch]) -> fjall::Result<()> {
     wait_for_flushes(engine)?;
     let mut batch = engine.database.batch().durability(Some(PersistMode::SyncData));
-    // All rows of an engine batch have one sequence number, so a key may occur only once: the last change wins.
-    let mut seen = HashSet::new();
-    for op in batches.iter().rev().flat_map(|batch| batch.iter().rev()) {
+    for op in last_changes(batches) {
         let (Op::Put(space, key, _) | Op::Delete(space, key)) = op;
-        if !seen.insert((*space, key.as_ref())) {
-            continue;
-        }
         match op {
             Op::Put(_, _, value) => {
                 batch.insert(engine.space(*space), key.as_ref(), value.as_ref());
@@ -347,6 +342,21 @@ fn commit(engine: &Engine, batches: &[Batch]) -> fjall::Result<()> {
         }
     }
     batch.commit()
+}
+
+/// The last change of each key, since all rows of an engine batch have one sequence number.
+///
+/// A flush that ends meanwhile exposes the applied part of a batch, even to snapshots. So message bodies come first, and other
+/// rows keep their order: the reader of a queue finds neither a gap nor a row without its body.
+fn last_changes(batches: &[Batch]) -> impl Iterator<Item = &Op> {
+    let mut seen = HashSet::new();
+    let newest_first = batches.iter().flatten().rev();
+    let (bodies, rows): (Vec<_>, Vec<_>) = newest_first
+        .filter(|&(Op::Put(space, key, _) | Op::Delete(space, key))| {
+            seen.insert((*space, &key[..]))
+        })
+        .partition(|op| matches!(op, Op::Put(crate::Space::Messages, ..)));
+    bodies.into_iter().chain(rows.into_iter().rev())
 }
 
 /// Waits while the flushes or compactions of a healthy engine are behind.
