@@ -149,9 +149,10 @@ impl Shard {
     fn log_outbox_level(&mut self, id: NodeId, changed: Option<Level>) {
         let (Some(level), Some(peer)) = (changed, self.peers.all.get(&id)) else { return };
         let text = format!(
-            "{} messages, {} bytes wait for peer {id} (limits.outbox_messages_max, outbox_bytes_max)",
+            "{} messages, {} bytes wait for peer {} (limits.outbox_messages_max, outbox_bytes_max)",
             peer.quota.messages(),
-            peer.quota.bytes()
+            peer.quota.bytes(),
+            self.peer_name(id)
         );
         let crossed = log_level(level, "outbox", &text, |level, text| self.log(level, text));
         self.sessions.count_outbox_marks(crossed);
@@ -240,7 +241,10 @@ impl Shard {
                 Err(error) => {
                     self.log(
                         LogLevel::Warn,
-                        format!("message {seq} for peer {id} cannot be read: {error}"),
+                        format!(
+                            "message {seq} for peer {} cannot be read: {error}",
+                            self.peer_name(id)
+                        ),
                     );
                     None
                 }

@@ -117,8 +117,10 @@ impl Shard {
         self.events.push_back(Event::Peer(id, PeerFrame::EventAhead { seq, message, target }));
         if peer.overtaking.topics() >= TOPIC_CURSORS_MAX && peer.cursors_full_link != peer.link {
             peer.cursors_full_link = peer.link;
-            let text =
-                format!("further topics wait behind the backlog for peer {id} (TOPIC_CURSORS_MAX)");
+            let text = format!(
+                "further topics wait behind the backlog for peer {} (TOPIC_CURSORS_MAX)",
+                self.peer_name(id)
+            );
             self.log(LogLevel::Warn, text);
         }
         Some(())
@@ -147,7 +149,10 @@ impl Shard {
                 Ok(None) => self.drop_owed(id, seq, DropReason::Damaged),
                 // The message stays in the outbox and is read again with the next event or link.
                 Err(error) => {
-                    self.log(LogLevel::Warn, format!("events for peer {id} stay on disk: {error}"));
+                    self.log(
+                        LogLevel::Warn,
+                        format!("events for peer {} stay on disk: {error}", self.peer_name(id)),
+                    );
                     return None;
                 }
             }
