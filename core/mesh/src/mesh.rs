@@ -1,7 +1,10 @@
 //! Opens and closes circuits as links and routes change.
 //!
-//! The node with the lower id sends [`Signal::Open`] along its route. The destination answers with an empty frame on the
+//! A node sends [`Signal::Open`] along its route. The destination answers with an empty frame on the
 //! circuit. Every relay has its labels by then, so no frame on another lane can overtake the opening.
+//!
+//! The node with the lower id goes first. The other one opens the circuit a little later, because an idle node may not have
+//! noticed that its relay is dead.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -15,6 +18,8 @@ use crate::{DIRECT, Hop, MeshError, Next, Route, Signal};
 
 /// Least time between two selections of routes, so that many changes travel in one signal.
 const SELECT_EVERY_MS: u64 = 50;
+/// Head start of the node with the lower id.
+const YIELD_MS: u64 = 500;
 /// First pause before a closed circuit is opened again on the same route.
 const REOPEN_MS: u64 = 100;
 /// Longest pause before a circuit that keeps closing is opened again. Lower: more traffic to a node that refuses it; higher:
@@ -66,8 +71,7 @@ struct End {
     hop: Hop,
     via: Vec<NodeId>,
     is_up: bool,
-    /// The attempt that opened it; `None` at the destination.
-    attempt: Option<Attempt>,
+    attempt: Attempt,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -152,7 +156,7 @@ impl Mesh {
         Some(next)
     }
 
-    /// Closes a circuit in both directions. Its origin opens another one.
+    /// Closes a circuit in both directions. Its ends open another one.
     pub fn close(&mut self, hop: Hop, now_ms: u64) {
         if let Some(next) = self.remove_hop(hop) {
             self.send_close(hop);
@@ -229,9 +233,12 @@ impl Mesh {
     }
 
     fn want(&mut self, peer: NodeId, now_ms: u64) {
-        if self.me() < peer {
-            self.wanted.insert(peer, Attempt { due_ms: now_ms, pause_ms: 0 });
-        }
+        self.wanted.insert(peer, self.attempt(peer, 0, now_ms));
+    }
+
+    fn attempt(&self, peer: NodeId, pause_ms: u64, now_ms: u64) -> Attempt {
+        let yield_ms = if self.me() < peer { 0 } else { YIELD_MS };
+        Attempt { due_ms: now_ms + pause_ms + yield_ms, pause_ms }
     }
 
     /// Opens a circuit if the peer needs one. A working circuit gives way only to a shorter one.
@@ -251,14 +258,15 @@ impl Mesh {
         let (origin, path) = (self.routes.me().clone(), [&[self.me()], &via[..], &[peer]].concat());
         self.outputs
             .push_back(Output::Signal(first, Signal::Open { label: hop.label, origin, path }));
-        self.ends.insert(peer, End { peer: node, hop, via, is_up: false, attempt: Some(attempt) });
+        self.ends.insert(peer, End { peer: node, hop, via, is_up: false, attempt });
     }
 
     fn retry(&mut self, peer: NodeId, last: Attempt, now_ms: u64) {
         let has_lasted = now_ms > last.due_ms + last.pause_ms.max(1_000);
         let pause_ms =
             if has_lasted { 0 } else { 2 * last.pause_ms }.clamp(REOPEN_MS, REOPEN_MS_MAX);
-        self.wanted.entry(peer).or_insert(Attempt { due_ms: now_ms + pause_ms, pause_ms });
+        let attempt = self.attempt(peer, pause_ms, now_ms);
+        self.wanted.entry(peer).or_insert(attempt);
     }
 
     fn handle_open(
@@ -270,7 +278,7 @@ impl Mesh {
     ) -> Result<(), MeshError> {
         let me = self.me();
         let before = path.windows(2).position(|pair| pair == [from.link, me]);
-        let is_valid = path.len() > 2 && path[0] == origin.id && path.first() < path.last();
+        let is_valid = path.len() > 2 && path[0] == origin.id;
         let before = before.filter(|_| is_valid).ok_or(MeshError::Invalid("path"))?;
         if !self.circuits.claim(me, from) {
             return Err(MeshError::Invalid("label"));
@@ -307,15 +315,19 @@ impl Mesh {
         }
         self.add_hop(hop, Next::Deliver(peer.id));
         self.outputs.extend([Output::Probe(hop), Output::PeerUp { peer: peer.clone(), hop }]);
-        self.ends.insert(peer.id, End { peer, hop, via, is_up: true, attempt: None });
+        let pause_ms = self.wanted.remove(&peer.id).map_or(0, |own| own.pause_ms);
+        let attempt = Attempt { due_ms: now_ms, pause_ms };
+        self.ends.insert(peer.id, End { peer, hop, via, is_up: true, attempt });
     }
 
-    /// A link to this node, or a circuit to another process of its name. Two live nodes of one name must not take turns.
+    /// A link to this node, an opening with priority, or a circuit to another process of its name. Two live nodes of one name
+    /// must not take turns.
     fn rival_of(&self, peer: &Member) -> Option<Hop> {
         if self.routes.is_neighbour(peer.id) {
             return Some(Hop { link: peer.id, label: DIRECT });
         }
-        self.ends.get(&peer.id).filter(|end| end.peer != *peer).map(|end| end.hop)
+        let stays = |end: &&End| if end.is_up { end.peer != *peer } else { self.me() < peer.id };
+        self.ends.get(&peer.id).filter(stays).map(|end| end.hop)
     }
 
     /// Counts a refusal when there is no room.
@@ -350,9 +362,7 @@ impl Mesh {
             Next::Deliver(peer) => {
                 let Some(end) = self.ends.remove(&peer) else { return };
                 self.outputs.extend(end.is_up.then_some(Output::PeerDown(peer)));
-                if let Some(attempt) = end.attempt {
-                    self.retry(peer, attempt, now_ms);
-                }
+                self.retry(peer, end.attempt, now_ms);
             }
         }
     }

@@ -32,6 +32,22 @@ fn a_death_in_a_full_mesh_costs_a_few_signals_a_link() {
 }
 
 #[test]
+fn the_second_relay_takes_over_when_only_one_end_notices_the_death_of_the_first() {
+    for (busy, idle) in [(0, 1), (1, 0)] {
+        let mut network = Network::new(4, &[(0, 2), (1, 2)]);
+        network.settle();
+        (0..2).for_each(|site| network.toggle(site, 3));
+        network.settle();
+        network.dead = Some(2);
+        network.toggle(busy, 2);
+        network.settle();
+        for (node, peer) in [(busy, idle), (idle, busy)] {
+            assert_eq!(network.nodes[node].circuit_to(id(peer)).expect("a circuit").1, [id(3)]);
+        }
+    }
+}
+
+#[test]
 fn a_node_that_does_not_relay_still_uses_relays() {
     let mut network = Network::new(4, &[]);
     network.nodes[1] = Mesh::new(member(1), false);
@@ -91,6 +107,8 @@ struct Network {
     links: BTreeSet<(usize, usize)>,
     in_flight: Vec<(usize, usize, Sent)>,
     up: BTreeSet<(usize, NodeId)>,
+    /// A node that neither sends nor receives, while its links seem up.
+    dead: Option<usize>,
     now_ms: u64,
     signals: usize,
 }
@@ -136,7 +154,10 @@ impl Network {
 
     fn send(&mut self, from: usize, to: NodeId, sent: Sent) {
         assert!(self.links.contains(&(from, self.index[&to])), "sent without a link");
-        self.in_flight.push((from, self.index[&to], sent));
+        let to = self.index[&to];
+        if self.dead.is_none_or(|dead| dead != from && dead != to) {
+            self.in_flight.push((from, to, sent));
+        }
     }
 
     fn drain(&mut self, node: usize) {
