@@ -1,6 +1,6 @@
 //! The links to other nodes. The shard and the shadow hub send frames through them.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -25,6 +25,8 @@ pub struct Links(Arc<Inner>);
 #[derive(Default)]
 struct Inner {
     up: Mutex<Table<LinkHandle>>,
+    /// The peers of the last [`CHANGES_MAX`] links that ended. Shard and hub may still log about them.
+    ended: Mutex<VecDeque<(NodeId, String)>>,
     /// QoS 0 events that no link took.
     dropped: AtomicU64,
 }
@@ -128,10 +130,24 @@ impl Links {
         is_fleeting
     }
 
-    /// The name of a linked peer, or else its id.
+    /// The name of a peer that is linked or was so recently, or else its id.
     pub fn name(&self, peer: NodeId) -> String {
-        let table = self.0.up.lock();
-        table.up.get(&peer).map_or_else(|| peer.to_string(), |up| up.link.peer().name.clone())
+        if let Some(up) = self.0.up.lock().up.get(&peer) {
+            return up.link.peer().name.clone();
+        }
+        let ended = self.0.ended.lock();
+        ended
+            .iter()
+            .find(|(id, _)| *id == peer)
+            .map_or_else(|| peer.to_string(), |(_, name)| name.clone())
+    }
+
+    fn end(&self, peer: NodeId, name: String) {
+        let mut ended = self.0.ended.lock();
+        ended.push_front((peer, name));
+        ended.truncate(CHANGES_MAX);
+        drop(ended);
+        self.0.up.lock().up.remove(&peer);
     }
 
     /// Closes the link to a peer.
@@ -217,7 +233,7 @@ impl PeerSink for NodeSink {
 
     fn peer_down(&self, peer: NodeId) {
         let name = self.links.name(peer);
-        self.links.0.up.lock().up.remove(&peer);
+        self.links.end(peer, name.clone());
         info!("link to {name} is down; messages for it wait on disk");
         if self.changes.try_send(Change::Down(peer)).is_err() {
             warn!(
