@@ -6,5 +6,6 @@ pub mod identity;
 pub mod password;
 pub mod scram;
 pub mod subject;
+pub mod text;
 
 pub use acl::{Acl, AclConfig, Action, Decision, Subject};
