@@ -16,6 +16,7 @@ pub mod bridge;
 pub mod cluster;
 pub mod config;
 pub mod data_thread;
+pub mod docs;
 pub mod feature;
 pub mod hardware;
 pub mod health;
