@@ -31,17 +31,13 @@ async fn another_ca_changes_no_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn relative_paths_need_the_working_directory_of_the_node() {
+async fn relative_paths_start_at_the_folder_of_the_configuration() {
     let site = Site::new();
     let config = site.config("edge", &[]).to_toml().replace(&site.path("edge/"), "edge/");
     fs::write(site.path("edge.toml"), config).expect("written");
     let (before, ca) = (files(&site), site.path("ca"));
-    let done = rename(&site, &ca, &ca).await;
-    assert!(done.code == Some(1) && done.stderr.contains("working directory"), "{done:?}");
+    assert_eq!(rename(&site, &ca, &ca).await.code, Some(0));
     assert!(fs::metadata(site.path("ca/edge")).is_err());
-    assert_eq!(files(&site), before);
-
-    assert_eq!(rename(&site, &ca, &site.path("")).await.code, Some(0));
     assert!(files(&site).iter().zip(&before).all(|(new, old)| new != old));
 }
 

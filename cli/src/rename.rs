@@ -110,11 +110,9 @@ fn certify(name: &str, ca: &Path, cluster: &Cluster) -> Result<(), Failure> {
         Failure::new(text)
     })?;
     let cert = folder.join(NODE_FILE);
-    if cert.is_relative() && !cert.exists() {
-        return Err(Failure::new(format!(
-            "cluster.cert ({}) is relative and not found from here; run this command in the node's working directory",
-            cert.display()
-        )));
+    if !cert.exists() {
+        let text = format!("cluster.cert ({}) does not exist; nothing was changed", cert.display());
+        return Err(Failure::new(text));
     }
     let ca = Ca::load(&ca.join(CA_FILE), &ca.join(CA_KEY_FILE)).map_err(failed)?;
     let trusted = cluster.ca.clone().unwrap_or_default();

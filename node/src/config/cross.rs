@@ -209,7 +209,8 @@ impl Checks<'_> {
 
     /// Checks the files of the cluster, once all of them are present.
     fn cluster_certificate(&mut self, config: &Config) {
-        let warned = self.tree.warnings.iter().any(|warning| warning.key.starts_with("cluster."));
+        let mut missing = self.tree.warnings.iter().filter(|one| one.message.starts_with("cannot"));
+        let warned = missing.any(|warning| warning.key.starts_with("cluster."));
         let links = link_config(config, &CertificateClock::default());
         let Some(links) = links.filter(|_| !warned && !self.has_issue("cluster")) else { return };
         match outpost_cluster::validity_s(&links) {

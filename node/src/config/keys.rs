@@ -45,7 +45,8 @@ section! {
         /// change here alone the certificate does not match.
         pub name: String = "outpost".into();
         /// Directory of the store. On a memory file system a reboot loses acknowledged messages. On a slow SD card
-        /// every acknowledgement waits for the card.
+        /// every acknowledgement waits for the card. Like every relative path in a file, it starts at the folder of the
+        /// configuration.
         pub data_dir: PathBuf = PathBuf::from("outpost-data");
         /// Seconds between updates of the `$SYS` topics; 0 turns them off. Lower: subscribers get values that have
         /// hardly changed; higher: dashboards lag behind.

@@ -11,11 +11,13 @@ mod issue;
 mod keys;
 mod limit_keys;
 mod listener_checks;
+mod paths;
 mod reference;
 pub(crate) mod schema;
 mod security;
 mod shadow_policies;
 mod source;
+mod unchecked;
 
 use std::path::{Path, PathBuf};
 
@@ -33,6 +35,7 @@ pub use keys::{
     UserFrom,
 };
 pub use listener_checks::{LISTENERS_MAX, MQTT_LISTENER};
+pub use paths::has_store;
 pub use reference::reference;
 pub use schema::{Field, Kind};
 pub use source::{ENV_PREFIX, FILE_BYTES_MAX};
@@ -97,6 +100,9 @@ impl Config {
         }
         tree.read_env(sources.env.iter().cloned(), &fields);
         sources.set.iter().for_each(|assignment| tree.read_set(assignment, &fields));
+        if let Some(file) = &sources.file {
+            paths::resolve(file, &mut tree);
+        }
         let config = match Self::deserialize(toml::Value::Table(tree.values.clone())) {
             Ok(config) => {
                 cross::check(&config, &mut tree);
