@@ -160,7 +160,7 @@ impl Member {
         self.node.http_addr().expect("it is open")
     }
 
-    fn address(&self) -> SocketAddr {
+    pub fn address(&self) -> SocketAddr {
         let cluster = self.config.cluster.as_ref().expect("a member");
         cluster.advertise.unwrap_or(cluster.bind)
     }

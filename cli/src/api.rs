@@ -7,6 +7,7 @@ use clap::Args;
 use outpost_node::config::first_line;
 use serde_json::Value;
 
+use super::endpoint::Endpoint;
 use super::failure::Failure;
 
 /// Longer than the node's own time limit, so that its error message arrives.
@@ -15,17 +16,14 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 const ANSWER_BYTES_MAX: u64 = 256 << 20;
 
 /// The node to ask
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 pub struct Api {
-    /// The node's HTTP address
-    #[arg(
-        long,
-        value_name = "URL",
-        default_value = "http://127.0.0.1:18080",
-        env = "OUTPOST_URL",
-        hide_env_values = true
-    )]
-    pub url: String,
+    /// The node's HTTP address; left out: that of the configuration, else 127.0.0.1:18080
+    #[arg(long, value_name = "URL", env = "OUTPOST_URL", hide_env_values = true)]
+    pub url: Option<String>,
+    /// The configuration of a node on this machine; left out: ./outpost.toml, else /etc/outpost/outpost.toml
+    #[arg(short = 'c', long, value_name = "FILE", env = "OUTPOST_CONFIG", hide_env_values = true)]
+    pub config: Option<PathBuf>,
     /// File with the node's token, if the node requires one
     #[arg(long, value_name = "FILE", env = "OUTPOST_TOKEN_FILE", hide_env_values = true)]
     pub token_file: Option<PathBuf>,
@@ -43,7 +41,18 @@ pub type Answer = (u16, Value);
 impl Api {
     /// Sends a request. Returns any JSON answer, whatever its status.
     pub fn ask(&self, method: Method<'_>, path: &str) -> Result<Answer, Failure> {
-        let url = format!("{}{path}", self.url.trim_end_matches('/'));
+        self.endpoint()?.ask(method, path)
+    }
+
+    /// Sends a GET request. A refusal is a failure.
+    pub fn get(&self, path: &str) -> Result<Value, Failure> {
+        accepted(self.ask(Method::Get, path)?)
+    }
+}
+
+impl Endpoint {
+    fn ask(&self, method: Method<'_>, path: &str) -> Result<Answer, Failure> {
+        let url = format!("{}{path}", self.url);
         if !url.starts_with("http://") {
             return Err(Failure::usage(format!("--url {}: it must begin with http://", self.url)));
         }
@@ -77,11 +86,6 @@ impl Api {
         })
     }
 
-    /// Sends a GET request. A refusal is a failure.
-    pub fn get(&self, path: &str) -> Result<Value, Failure> {
-        accepted(self.ask(Method::Get, path)?)
-    }
-
     fn token(&self) -> Result<Option<String>, Failure> {
         let Some(file) = &self.token_file else { return Ok(None) };
         let token = first_line(file);
@@ -91,10 +95,7 @@ impl Api {
     }
 
     fn no_answer(&self, why: &ureq::Error) -> Failure {
-        Failure::new(format!(
-            "no answer from {}: {why}; does a node run there? `outpost dev` starts one, --url names another",
-            self.url
-        ))
+        Failure::new(format!("no answer from {}: {why}; {}", self.url, self.advice))
     }
 }
 

@@ -11,6 +11,8 @@ use super::failure::Failure;
 use super::output;
 
 /// Create certificates for MQTT listeners: a CA, servers, devices
+///
+/// Links between nodes have another CA, see `outpost ca`.
 #[derive(Debug, Args)]
 pub struct Cert {
     #[command(subcommand)]
@@ -102,6 +104,7 @@ impl Authority {
 
 impl Server {
     fn run(self) -> Result<(), Failure> {
+        super::ca::refuse_for_hosts(&self.to.dir)?;
         let ca = ListenerCa::load(&self.to.dir).map_err(failed)?;
         let issued = ca.issue_server(&self.hosts, self.to.valid()).map_err(failed)?;
         let out = self.to.out();

@@ -108,7 +108,10 @@ pub(super) fn load(file: Option<PathBuf>, set: Vec<String>) -> Result<Config, Fa
     load_and_warn(file, set).map(|(config, _)| config)
 }
 
-fn load_and_warn(file: Option<PathBuf>, set: Vec<String>) -> Result<(Config, Vec<Issue>), Failure> {
+pub(super) fn load_and_warn(
+    file: Option<PathBuf>,
+    set: Vec<String>,
+) -> Result<(Config, Vec<Issue>), Failure> {
     let sources = Sources { file, ..Sources::default() }.with_env().with_set(set);
     Config::load_and_warn(&sources).map_err(|error| {
         let issues = &error.0;

@@ -5,12 +5,13 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use outpost_cluster::join::{JoinRequest, join};
+use outpost_cluster::join::{JoinError, JoinRequest, join};
+use outpost_node::config::has_store;
 
-use super::ca::cluster_section;
+use super::ca::{NODE_FILES, Reach, check_destination, cluster_section};
 use super::failure::Failure;
 use super::rename::Rename;
-use super::{config, output, run};
+use super::{config, local, output, run, service_user};
 
 /// Run a node from a configuration, or join a cluster
 #[derive(Debug, Args)]
@@ -22,7 +23,7 @@ pub struct Node {
     #[command(subcommand)]
     verb: Option<Verb>,
     /// The configuration; left out: the defaults
-    #[arg(short = 'c', long, value_name = "FILE")]
+    #[arg(short = 'c', long, value_name = "FILE", env = "OUTPOST_CONFIG", hide_env_values = true)]
     config: Option<PathBuf>,
     /// Set a configuration key; takes precedence over all other sources
     #[arg(long, value_name = "KEY=VALUE")]
@@ -58,6 +59,8 @@ struct Join {
     /// TCP port of that node, tried when UDP gets no answer; left out: 443
     #[arg(long, value_name = "PORT")]
     tls_port: Option<u16>,
+    #[command(flatten)]
+    reach: Reach,
 }
 
 impl Node {
@@ -67,24 +70,35 @@ impl Node {
             Some(Verb::Rename(rename)) => return rename.run(),
             None => {}
         }
-        let config = config::load(self.config, self.set)?;
+        let unread = local::find(None).filter(|_| self.config.is_none());
+        let (config, warnings) = config::load_and_warn(self.config, self.set)?;
+        let data = std::path::absolute(&config.node.data_dir)?;
+        let is_new = !has_store(&data);
         run::run(config, |node| {
             let shown = |address: Option<SocketAddr>| {
                 address.map_or_else(|| "none".to_owned(), |address| address.to_string())
             };
             let (mqtt, http) = (shown(node.mqtt_addr()), shown(node.http_addr()));
-            tracing::info!(%mqtt, %http, "the node is up");
+            warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+            if let Some(file) = unread {
+                tracing::warn!("running with the defaults; `-c {}` uses that file", file.display());
+            }
+            if is_new {
+                tracing::warn!("{} had no store; starting empty (node.data_dir)", data.display());
+            }
+            tracing::info!(%mqtt, %http, data = %data.display(), "the node is up");
         })
     }
 }
 
 impl Join {
-    fn run(self) -> Result<(), Failure> {
+    fn run(mut self) -> Result<(), Failure> {
+        check_destination(&self.dir, None)?;
         let request = JoinRequest {
             at: self.at.clone(),
             tls_port: self.tls_port,
-            token: self.token,
-            name: self.name,
+            token: self.token.clone(),
+            name: self.name.clone(),
             folder: self.dir.clone(),
         };
         let confirm = |found: &str| match &self.fingerprint {
@@ -95,14 +109,34 @@ impl Join {
             .map_err(|why| Failure::new(format!("cannot create {}: {why}", self.dir.display())))?;
         let joined = output::runtime()?
             .block_on(join(request, confirm))
-            .map_err(|why| Failure::new(why.to_string()))?;
+            .map_err(|why| Failure::new(self.explained(&why)))?;
+        service_user::give_if_system(&self.dir, &NODE_FILES)?;
         // Standard output has only the configuration, so that `> outpost.toml` creates a valid file.
         eprintln!(
             "joined cluster {} as {}; CA {}\n",
             joined.cluster, joined.name, joined.ca_fingerprint
         );
-        let section = cluster_section(&joined.cluster, &joined.name, &self.dir);
-        output::print(&section.replace("seeds = []  ", &format!("seeds = [{:?}]", self.at)))
+        self.reach.seed.insert(0, self.at);
+        output::print(&cluster_section(&joined.cluster, &joined.name, &self.dir, &self.reach)?)
+    }
+
+    /// The error with its remedy.
+    fn explained(&self, error: &JoinError) -> String {
+        match (error, &self.fingerprint) {
+            (JoinError::Unreachable { .. }, _) => format!(
+                "{error}; use HOST:PORT of `cluster.bind` there, by default UDP 17447, and open that port in the firewall"
+            ),
+            // TLS alert 120: the node does not offer the protocol for joining.
+            (JoinError::NotANode { at, why }, _) if why.contains("error 120") => format!(
+                "{at} admits no new nodes; set `cluster.ca_key` there, or create the certificate with `outpost ca issue`"
+            ),
+            (JoinError::NotConfirmed(found), Some(expected)) => format!(
+                "{} has another CA than --fingerprint names; the token was not sent\n  expected {expected}\n  found    {found}\n\
+                 Check the address, and copy the fingerprint from the output of `outpost ca token`.",
+                self.at
+            ),
+            _ => error.to_string(),
+        }
     }
 }
 

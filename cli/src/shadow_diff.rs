@@ -62,7 +62,7 @@ impl Diff {
     fn api(&self, address: &str) -> Api {
         let url =
             if address.contains("://") { address.to_owned() } else { format!("http://{address}") };
-        Api { url, token_file: self.token_file.clone() }
+        Api { url: Some(url), token_file: self.token_file.clone(), ..Api::default() }
     }
 }
 

@@ -109,8 +109,8 @@ impl Ca {
         let der = CertificateDer::from_pem_slice(pem.as_bytes())
             .map_err(|e| not(ca_pem, "certificate", e.to_string()))?
             .into_owned();
-        let cluster = cluster_of(&der)
-            .ok_or_else(|| not(ca_pem, "cluster CA", "it names no cluster".to_owned()))?;
+        let why = "it names no cluster; `outpost ca init` creates the CA for nodes, `outpost cert ca` that for listeners";
+        let cluster = cluster_of(&der).ok_or_else(|| not(ca_pem, "cluster CA", why.to_owned()))?;
         if public_key_of(&der).as_deref() != Some(key.der_bytes()) {
             return Err(not(ca_key, "private key of this CA", "the public keys differ".to_owned()));
         }
@@ -206,6 +206,11 @@ pub fn fingerprint(der: &[u8]) -> String {
     let digest = digest::digest(&digest::SHA256, der);
     let pairs: Vec<String> = digest.as_ref().iter().map(|byte| format!("{byte:02X}")).collect();
     format!("SHA256:{}", pairs.join(":"))
+}
+
+/// Whether a file holds a certificate that is no CA of a cluster.
+pub fn is_for_listeners(ca_pem: &Path) -> bool {
+    read_certificate(ca_pem).is_ok_and(|der| cluster_of(&der).is_none())
 }
 
 pub(crate) fn read_certificate(path: &Path) -> Result<CertificateDer<'static>, CaError> {

@@ -22,9 +22,9 @@ pub const TOKEN_VALID_MAX: Duration = Duration::from_hours(24 * 7);
 /// Larger files are not read: they are not ours.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-const TOKENS_FILE: &str = "join-tokens";
+pub const TOKENS_FILE: &str = "join-tokens";
 const NAMES_FILE: &str = "names-issued";
-const LOCK_FILE: &str = "join-lock";
+pub const LOCK_FILE: &str = "join-lock";
 const TOKEN_PREFIX: &str = "opj-";
 
 /// A rejected token. The newcomer gets this text.

@@ -92,6 +92,13 @@ pub async fn outpost(args: &[&str]) -> Finished {
     finish(command).await
 }
 
+/// Runs `outpost` in a working folder. Arguments are separated by spaces.
+pub async fn outpost_in(folder: &Path, args: &str) -> Finished {
+    let mut command = command();
+    command.args(args.split(' ')).current_dir(folder);
+    finish(command).await
+}
+
 pub async fn finish(command: Command) -> Finished {
     finish_in(DEADLINE, command).await
 }

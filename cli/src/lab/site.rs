@@ -160,7 +160,7 @@ impl Site {
     }
 
     pub async fn ask(&self, path: &str, body: Option<String>) -> Result<Answer, Failure> {
-        let api = Api { url: format!("http://{}", self.ports.http), token_file: None };
+        let api = Api { url: Some(format!("http://{}", self.ports.http)), ..Api::default() };
         let path = path.to_owned();
         let asked = tokio::task::spawn_blocking(move || {
             let method = body.as_ref().map_or(Method::Get, |body| Method::Post(body.as_bytes()));
