@@ -20,6 +20,7 @@ use tracing::{error, info, warn};
 
 use core_settings::{hub_config, shard_config};
 
+use crate::auth::devices::Devices;
 use crate::auth::gate::ConfigGate;
 use crate::cluster::ClusterPart;
 use crate::cluster::links::{LinkUser, Links};
@@ -33,6 +34,7 @@ use crate::health::retry::Starting;
 use crate::http::HttpServer;
 use crate::http::node::admin::AdminAccess;
 use crate::listen::listeners::Listeners;
+use crate::registry::Registry;
 use crate::shadow::{ShadowActor, ShadowCommand, ShadowHandle, ShadowSpec};
 use crate::system::clock::CertificateClock;
 use crate::telemetry::traces::Traces;
@@ -85,6 +87,8 @@ pub struct Node {
     starting: Vec<Starting>,
     problems: Problems,
     admin: AdminAccess,
+    registry: Registry,
+    devices: Devices,
     store: Arc<DiskStore>,
 }
 
@@ -162,6 +166,7 @@ impl Node {
         let (clock, outages) = (CertificateClock::default(), Outages::default());
         let listeners = Listeners::open(&config, &clock, &outages);
         let store = open_store(&config).await?;
+        let (registry, devices) = open_registry(&config, &store).await?;
         let gate = Arc::new(ConfigGate::new(&config).map_err(StartError::Part)?);
         let traces = Traces::start(&config.node.data_dir)
             .map_err(|error| StartError::Part(format!("cannot start the traces: {error}")))?;
@@ -198,6 +203,7 @@ impl Node {
             config: &config,
             data_thread: &data_thread,
             store: &store,
+            registry: &registry,
             clock: &clock,
             boards: &hooks.boards,
             probe: hooks.probe.as_ref(),
@@ -222,6 +228,8 @@ impl Node {
             starting: Vec::new(),
             problems: Problems::default(),
             admin,
+            registry,
+            devices,
             store,
         };
         if let Err(error) = node.start_outer_parts(&config, links, store_failed, clock).await {
@@ -328,6 +336,21 @@ async fn open_store(config: &Config) -> Result<Arc<DiskStore>, StartError> {
         );
     }
     Ok(Arc::new(store))
+}
+
+async fn open_registry(
+    config: &Config,
+    store: &Arc<DiskStore>,
+) -> Result<(Registry, Devices), StartError> {
+    let (store, file) = (Arc::clone(store), config.security.devices_file.clone());
+    let opened = tokio::task::spawn_blocking(move || {
+        let registry = Registry::open(&store).map_err(|error| error.to_string())?;
+        let devices = Devices::new(&registry);
+        devices.set_file(file.as_deref());
+        Ok((registry, devices))
+    });
+    let opened = opened.await.unwrap_or_else(|error| Err(error.to_string()));
+    opened.map_err(|why| StartError::Part(format!("cannot load the registry: {why}")))
 }
 
 /// Passes the store's events on to the shard and the hub.

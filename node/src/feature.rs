@@ -21,6 +21,7 @@ use crate::config::{Checks, Config};
 use crate::data_thread::DataThreadHandle;
 use crate::health::checks::Validity;
 use crate::http::BoxFuture;
+use crate::registry::Registry;
 use crate::system::clock::CertificateClock;
 
 /// The node as a new feature finds it. Nothing runs yet.
@@ -30,6 +31,7 @@ pub struct Context<'a> {
     /// The shard, also as an [`outpost_actors::broker::Broker`].
     pub data_thread: &'a DataThreadHandle,
     pub store: &'a Arc<DiskStore>,
+    pub registry: &'a Registry,
     pub clock: &'a CertificateClock,
     pub boards: &'a Boards,
     /// Called at each turn of a feature's actor. It may panic. For tests only.

@@ -23,6 +23,7 @@ pub mod health;
 pub mod http;
 pub mod io_worker;
 pub mod listen;
+pub mod registry;
 pub mod shadow;
 pub mod system;
 pub mod telemetry;

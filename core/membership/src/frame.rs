@@ -93,6 +93,8 @@ pub enum PeerFrame {
     },
     /// A frame of the shadow hub, in the hub's own format.
     Shadow(Bytes),
+    /// A frame of the registry, in the registry's own format.
+    Registry(Bytes),
 }
 
 /// The stream of a link on which a frame travels. Lanes do not wait for one another.
@@ -102,7 +104,7 @@ pub enum Lane {
     Control,
     /// Messages of QoS 1 and 2, in the order of the outbox.
     Events,
-    /// Shadow sync, retained messages and cluster state.
+    /// Shadow sync, retained messages, cluster state and the registry.
     Sync,
     /// Messages that do not wait for a backlog.
     Express,
@@ -182,6 +184,7 @@ impl PeerFrame {
             | Self::RetainedSeen { .. }
             | Self::State { .. }
             | Self::StateSeen { .. }
+            | Self::Registry(_)
             | Self::Shadow(_) => Lane::Sync,
         }
     }

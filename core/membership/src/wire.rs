@@ -102,6 +102,7 @@ const TOPIC_CURSORS: u8 = 24;
 /// Has the versions and bodies of [`EVENT`].
 const EVENT_AHEAD: u8 = 25;
 const AHEAD_ACK: u8 = 26;
+const REGISTRY: u8 = 40;
 
 #[derive(SchemaWrite, SchemaRead)]
 struct HelloBody {
@@ -240,6 +241,7 @@ pub fn encode(frame: &PeerFrame) -> Result<Bytes, FrameError> {
         PeerFrame::Barrier { number } => written(BARRIER, number),
         PeerFrame::BarrierPassed { number } => written(BARRIER_PASSED, number),
         PeerFrame::Shadow(bytes) => raw(SHADOW, bytes),
+        PeerFrame::Registry(bytes) => raw(REGISTRY, bytes),
     }
 }
 
@@ -324,6 +326,7 @@ pub fn decode_body(header: Header, body: &Bytes) -> Result<Option<PeerFrame>, Fr
         BARRIER => PeerFrame::Barrier { number: read(kind, body)? },
         BARRIER_PASSED => PeerFrame::BarrierPassed { number: read(kind, body)? },
         SHADOW => PeerFrame::Shadow(body.clone()),
+        REGISTRY => PeerFrame::Registry(body.clone()),
         _ => return Ok(None),
     }))
 }

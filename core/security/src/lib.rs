@@ -1,6 +1,7 @@
 //! Node and device identity, passwords and access control.
 
 pub mod acl;
+pub mod devices;
 pub mod eviction;
 pub mod identity;
 pub mod password;

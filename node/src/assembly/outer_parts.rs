@@ -37,12 +37,19 @@ impl Node {
         for feature in &*self.features {
             feature.prepare().await;
         }
-        let sink =
-            || NodeSink::start(links.clone(), self.data_thread.clone(), self.shadows.clone());
+        let sink = || {
+            NodeSink::start(
+                links.clone(),
+                self.data_thread.clone(),
+                self.shadows.clone(),
+                self.registry.clone(),
+            )
+        };
         clock.set_floor(known_ms(&self.data_thread, &self.shadows).await);
         let evictor = Evictor::new(&self.store, &self.data_thread, &self.shadows);
         self.starting.push(self.cluster.start(config, sink, evictor, &clock, &self.problems).await);
         self.start_late_children().await;
+        self.watching.push(tokio::spawn(self.devices.clone().follow_file(self.problems.clone())));
         self.listeners.let_in();
         self.open_listeners().await;
         let certificates = Certificates::default();

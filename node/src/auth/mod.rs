@@ -1,5 +1,6 @@
 //! Access control for clients and for web pages.
 
+pub mod devices;
 pub mod gate;
 pub mod origins;
 mod scram;

@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, watch};
 use tracing::{info, warn};
 
 use crate::data_thread::{Command, DataThreadHandle};
+use crate::registry::Registry;
 use crate::shadow::{ShadowCommand, ShadowHandle};
 
 /// Changes of links that wait for the shard and the hub. When the queue is full, the newest link is closed and dialled
@@ -183,12 +184,18 @@ pub struct NodeSink {
     links: Links,
     data_thread: DataThreadHandle,
     shadows: ShadowHandle,
+    registry: Registry,
     changes: mpsc::Sender<Change>,
 }
 
 impl NodeSink {
     /// A sink, and the task that passes changes on in order.
-    pub fn start(links: Links, data_thread: DataThreadHandle, shadows: ShadowHandle) -> Arc<Self> {
+    pub fn start(
+        links: Links,
+        data_thread: DataThreadHandle,
+        shadows: ShadowHandle,
+        registry: Registry,
+    ) -> Arc<Self> {
         let (changes, mut waiting) = mpsc::channel(CHANGES_MAX);
         let (to_data_thread, to_shadows) = (data_thread.clone(), shadows.clone());
         tokio::spawn(async move {
@@ -212,7 +219,7 @@ impl NodeSink {
                 }
             }
         });
-        Arc::new(Self { links, data_thread, shadows, changes })
+        Arc::new(Self { links, data_thread, shadows, registry, changes })
     }
 }
 
@@ -225,6 +232,7 @@ impl PeerSink for NodeSink {
         }
         let (sender, known) = watch::channel(false);
         let number = self.links.0.up.lock().begin(peer.id, link.clone(), known);
+        self.registry.peer_up(&link);
         let new = NewLink { number, relayed: peer.relay.is_some() };
         if self.changes.try_send(Change::Up(peer.id, peer.name, new, sender)).is_err() {
             link.close("too many links changed at once");
@@ -234,6 +242,7 @@ impl PeerSink for NodeSink {
     fn peer_down(&self, peer: NodeId) {
         let name = self.links.name(peer);
         self.links.end(peer, name.clone());
+        self.registry.peer_down(peer);
         info!("link to {name} is down; messages for it wait on disk");
         if self.changes.try_send(Change::Down(peer)).is_err() {
             warn!(
@@ -258,6 +267,7 @@ impl PeerSink for NodeSink {
                 PeerFrame::Shadow(bytes) => {
                     self.shadows.send(ShadowCommand::PeerFrame(peer, bytes)).await
                 }
+                PeerFrame::Registry(bytes) => self.registry.peer_frame(peer, bytes),
                 frame => self.data_thread.send(Command::PeerFrame(peer, frame)).await.is_ok(),
             };
             if !delivered {

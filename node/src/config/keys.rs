@@ -293,6 +293,9 @@ section! {
     pub struct Security {
         /// Users and devices with a name and a password.
         pub user: Vec<User> = Vec::new();
+        /// File of devices with keys, one a line, as `outpost device add` writes it. The node reads it again within a
+        /// second of a change. Its lines win over stored devices. Left out: all devices are in the store.
+        pub devices_file: Option<PathBuf> = None;
         /// Access rules. Of the matching rules the one with the most specific filter applies, and deny goes before
         /// allow. Without a match access is refused. Without any rule a node on loopback allows everything, and other
         /// addresses are refused.

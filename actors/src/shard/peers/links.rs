@@ -285,8 +285,8 @@ impl Shard {
             PeerFrame::StateSeen { feed_seq } => self.state_confirmed(id, feed_seq),
             PeerFrame::Barrier { number } => self.peer_barrier(id, number),
             PeerFrame::BarrierPassed { number } => self.barrier_passed(id, number),
-            PeerFrame::Shadow(_) => {
-                return Err("a shadow frame is the hub's, not the shard's".to_owned());
+            PeerFrame::Shadow(_) | PeerFrame::Registry(_) => {
+                return Err("the frame is not for the shard".to_owned());
             }
         }
         self.settle();

@@ -1,0 +1,15 @@
+//! A map that all nodes replicate, for credentials and settings.
+//!
+//! A [`Table`] holds the winning [`Row`] of each key, and keeps tombstones for good. [`Peers`] decides which [`Frame`]s
+//! bring the table of each linked peer up to date. No state outlives a link, so a restored or copied store needs no
+//! detection.
+
+mod frame;
+mod peers;
+mod row;
+mod table;
+
+pub use frame::{Frame, FrameError};
+pub use peers::{Peers, WINDOW_FRAMES_MAX};
+pub use row::{KEY_BYTES_MAX, Row, RowError, VALUE_BYTES_MAX, WriteKind};
+pub use table::Table;

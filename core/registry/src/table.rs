@@ -1,0 +1,158 @@
+//! The rows of one node in key order, with a digest for each bucket of keys.
+
+use std::borrow::Borrow;
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::row::Row;
+
+/// Part of the protocol. One differing row costs the transfer of its bucket.
+pub(crate) const BUCKETS: usize = 4_096;
+
+pub struct Table {
+    live: BTreeSet<ByKey>,
+    /// Apart from the live rows, so that scans do not pass them.
+    tombstones: BTreeSet<ByKey>,
+    /// For each bucket, the XOR of the digests of its rows.
+    digests: Vec<u64>,
+    bytes: usize,
+}
+
+/// A place in [`Table::rows_after`]. The default is the start.
+#[derive(Default)]
+pub(crate) struct Cursor {
+    is_live: bool,
+    key: Vec<u8>,
+}
+
+impl Table {
+    /// A table of rows with distinct keys. Sorted rows take linear time.
+    pub fn new(mut rows: Vec<Row>) -> Self {
+        let mut digests = vec![0; BUCKETS];
+        rows.iter().for_each(|row| digests[bucket(row)] ^= row.digest());
+        let bytes = rows.iter().map(Row::bytes).sum();
+        let tombstones = rows.extract_if(.., |row| row.value().is_none()).map(ByKey).collect();
+        Self { live: rows.into_iter().map(ByKey).collect(), tombstones, digests, bytes }
+    }
+
+    pub fn get(&self, key: &str) -> Option<&[u8]> {
+        self.live.get(key.as_bytes())?.0.value()
+    }
+
+    /// The live row or the tombstone of a key.
+    pub fn row(&self, key: &str) -> Option<&Row> {
+        let key = key.as_bytes();
+        self.live.get(key).or_else(|| self.tombstones.get(key)).map(|found| &found.0)
+    }
+
+    /// Keys with this prefix that are greater than `after`, with their values.
+    pub fn scan<'a>(
+        &'a self,
+        prefix: &'a str,
+        after: Option<&str>,
+    ) -> impl Iterator<Item = (&'a str, &'a [u8])> + use<'a> {
+        let start = match after {
+            Some(after) if after >= prefix => Bound::Excluded(after.as_bytes()),
+            _ => Bound::Included(prefix.as_bytes()),
+        };
+        rows_from(&self.live, start)
+            .filter_map(|row| Some((row.key(), row.value()?)))
+            .take_while(move |(key, _)| key.starts_with(prefix))
+    }
+
+    /// Whether [`Table::merge`] would take this row.
+    pub fn is_new(&self, row: &Row) -> bool {
+        self.row(row.key()).is_none_or(|present| row.wins_over(present))
+    }
+
+    pub fn merge(&mut self, row: Row) {
+        if !self.is_new(&row) {
+            return;
+        }
+        let (key, digest) = (row.key_bytes(), &mut self.digests[bucket(&row)]);
+        if let Some(ByKey(old)) = self.live.take(key).or_else(|| self.tombstones.take(key)) {
+            *digest ^= old.digest();
+            self.bytes -= old.bytes();
+        }
+        *digest ^= row.digest();
+        self.bytes += row.bytes();
+        let set = if row.value().is_some() { &mut self.live } else { &mut self.tombstones };
+        set.insert(ByKey(row));
+    }
+
+    pub fn live_rows(&self) -> usize {
+        self.live.len()
+    }
+
+    pub fn tombstones(&self) -> usize {
+        self.tombstones.len()
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn digest(&self) -> u64 {
+        self.digests.iter().fold(0, |all, digest| all ^ digest)
+    }
+
+    pub(crate) fn digests(&self) -> &[u64] {
+        &self.digests
+    }
+
+    /// All rows behind a cursor. Tombstones come first, because removals are the most urgent rows.
+    pub(crate) fn rows_after(&self, cursor: &Cursor) -> impl Iterator<Item = &Row> + use<'_> {
+        let after = Bound::Excluded(&cursor.key[..]);
+        let tombstones = (!cursor.is_live).then(|| rows_from(&self.tombstones, after));
+        let live = rows_from(&self.live, if cursor.is_live { after } else { Bound::Unbounded });
+        tombstones.into_iter().flatten().chain(live)
+    }
+}
+
+impl Cursor {
+    pub(crate) fn at(row: &Row) -> Self {
+        Self { is_live: row.value().is_some(), key: row.key_bytes().to_vec() }
+    }
+}
+
+pub(crate) fn bucket(row: &Row) -> usize {
+    (xxh3_64(row.key_bytes()) % BUCKETS as u64) as usize
+}
+
+fn rows_from<'a>(
+    set: &'a BTreeSet<ByKey>,
+    start: Bound<&[u8]>,
+) -> impl Iterator<Item = &'a Row> + use<'a> {
+    set.range::<[u8], _>((start, Bound::Unbounded)).map(|found| &found.0)
+}
+
+struct ByKey(Row);
+
+impl Borrow<[u8]> for ByKey {
+    fn borrow(&self) -> &[u8] {
+        self.0.key_bytes()
+    }
+}
+
+impl Ord for ByKey {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.0.key_bytes().cmp(other.0.key_bytes())
+    }
+}
+
+impl PartialOrd for ByKey {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for ByKey {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for ByKey {}

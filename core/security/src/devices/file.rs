@@ -1,0 +1,168 @@
+//! The checked content of a device file: names and records in two buffers, and an index sorted by name.
+
+use std::ops::Range;
+
+use super::{Attributes, DeviceError, KeyHash, KeyId, check_name, from_hex};
+
+/// Largest device file, about 2.9 million devices. Lower: a large fleet is refused; higher: a wrong path can fill the
+/// memory.
+pub const DEVICE_FILE_BYTES_MAX: usize = 256 << 20;
+
+/// A file with [`BEGIN`] and without [`END`] is cut off, even at the end of a line.
+pub(super) const BEGIN: &str = "#begin";
+pub(super) const END: &str = "#end";
+pub(super) const REVOKED: &str = "#revoked:";
+
+/// Why a text is no device file. Lines count from 1.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum FileError {
+    #[error(
+        "line 1: the file is empty; a file without devices needs a comment line, such as `# none`"
+    )]
+    Empty,
+    #[error("the file has more than {DEVICE_FILE_BYTES_MAX} bytes (DEVICE_FILE_BYTES_MAX)")]
+    TooLarge,
+    #[error(
+        "line {0}: the line has no line break and may be half-written; add one if it is complete"
+    )]
+    Unterminated(usize),
+    #[error(
+        "line {0}: the file ends without `{END}` and may be half-written; add that line if it is complete"
+    )]
+    NoEnd(usize),
+    #[error("line {0}: `{REVOKED}` must be followed by 32 hexadecimal digits")]
+    Revocation(usize),
+    #[error("line {0}: {1}")]
+    Field(usize, DeviceError),
+    #[error("line {line}: device {name:?} stands in line {first} already; remove one of them")]
+    Duplicate { line: usize, first: usize, name: String },
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct DeviceFile {
+    names: String,
+    records: Vec<u8>,
+    index: Vec<Entry>,
+    revoked: Vec<KeyId>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Entry {
+    name: Range<u32>,
+    record: Range<u32>,
+}
+
+impl DeviceFile {
+    pub fn parse(text: &str) -> Result<Self, FileError> {
+        check_whole(text)?;
+        let (mut file, mut unclosed) = (Self::default(), 0_isize);
+        for (number, line) in (1..).zip(text.lines().map(str::trim_ascii)) {
+            if let Some(id) = line.strip_prefix(REVOKED) {
+                file.revoked.push(KeyId(from_hex(id).ok_or(FileError::Revocation(number))?));
+            } else if line.is_empty() || line.starts_with('#') {
+                unclosed += isize::from(line == BEGIN) - isize::from(line == END);
+            } else {
+                file.push(line).map_err(|why| FileError::Field(number, why))?;
+            }
+        }
+        if unclosed > 0 {
+            return Err(FileError::NoEnd(text.lines().count()));
+        }
+        file.finish();
+        file.check_distinct(text).map(|()| file)
+    }
+
+    pub fn record(&self, name: &str) -> Option<&[u8]> {
+        let at = self.index.binary_search_by(|entry| self.name(entry).cmp(name)).ok()?;
+        Some(&self.records[wide(&self.index[at].record)])
+    }
+
+    /// Names greater than `name` in order, with their records.
+    pub fn after(&self, name: &str) -> impl Iterator<Item = (&str, &[u8])> + use<'_> {
+        let start = self.index.partition_point(|entry| self.name(entry) <= name);
+        self.index[start..]
+            .iter()
+            .map(|entry| (self.name(entry), &self.records[wide(&entry.record)]))
+    }
+
+    pub fn revoked(&self) -> &[KeyId] {
+        &self.revoked
+    }
+
+    pub fn revokes(&self, key: &KeyId) -> bool {
+        self.revoked.binary_search(key).is_ok()
+    }
+
+    pub fn len(&self) -> usize {
+        self.index.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.index.is_empty()
+    }
+
+    fn push(&mut self, line: &str) -> Result<(), DeviceError> {
+        let (name, rest) = first_word(split_comment(line).0);
+        let (hash, attributes) = first_word(rest);
+        check_name(name)?;
+        let KeyHash(hash) = KeyHash::parse(hash)?;
+        Attributes::parse(attributes)?;
+        let (name_at, record_at) = (self.names.len() as u32, self.records.len() as u32);
+        self.names.push_str(name);
+        self.records.extend_from_slice(&hash);
+        self.records.extend_from_slice(attributes.as_bytes());
+        let (name, record) =
+            (name_at..self.names.len() as u32, record_at..self.records.len() as u32);
+        self.index.push(Entry { name, record });
+        Ok(())
+    }
+
+    fn finish(&mut self) {
+        self.index.sort_by_key(|entry| &self.names.as_bytes()[wide(&entry.name)]);
+        self.revoked.sort_unstable();
+        self.names.shrink_to_fit();
+        self.records.shrink_to_fit();
+        self.index.shrink_to_fit();
+    }
+
+    fn check_distinct(&self, text: &str) -> Result<(), FileError> {
+        let twice = self.index.windows(2).find(|pair| self.name(&pair[0]) == self.name(&pair[1]));
+        let Some(name) = twice.map(|pair| self.name(&pair[0])) else { return Ok(()) };
+        let mut lines = (1..).zip(text.lines()).filter(|(_, line)| first_word(line).0 == name);
+        let mut next = || lines.next().map_or(0, |(number, _)| number);
+        let (first, line) = (next(), next());
+        Err(FileError::Duplicate { line, first, name: name.to_owned() })
+    }
+
+    fn name(&self, entry: &Entry) -> &str {
+        &self.names[wide(&entry.name)]
+    }
+}
+
+fn check_whole(text: &str) -> Result<(), FileError> {
+    if text.len() > DEVICE_FILE_BYTES_MAX {
+        Err(FileError::TooLarge)
+    } else if text.trim_ascii().is_empty() {
+        Err(FileError::Empty)
+    } else if text.ends_with('\n') || text.lines().next_back() == Some(END) {
+        Ok(())
+    } else {
+        Err(FileError::Unterminated(text.lines().count()))
+    }
+}
+
+pub(super) fn first_word(text: &str) -> (&str, &str) {
+    let text = text.trim_ascii();
+    let end = text.bytes().position(|byte| byte.is_ascii_whitespace()).unwrap_or(text.len());
+    (&text[..end], text[end..].trim_ascii_start())
+}
+
+/// Splits a device's line before the space that precedes its comment.
+pub(super) fn split_comment(line: &str) -> (&str, &str) {
+    let mark = line.match_indices('#').find(|(at, _)| line[..*at].ends_with([' ', '\t']));
+    line.split_at(mark.map_or(line.len(), |(at, _)| at - 1))
+}
+
+fn wide(range: &Range<u32>) -> Range<usize> {
+    range.start as usize..range.end as usize
+}

@@ -1,0 +1,150 @@
+//! Reads the device file again when it changes.
+//!
+//! The path is polled with `stat`, which follows swapped symlinks and costs the same for any size. A changed file is
+//! read once two polls agree, so a writer that is still at work is not overtaken.
+
+use std::borrow::Cow;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io};
+
+use outpost_security::devices::{DEVICE_FILE_BYTES_MAX, DeviceFile, FileError};
+use outpost_security::text;
+use tracing::info;
+
+use super::Devices;
+use crate::health::problems::Problems;
+
+const POLL_EVERY: Duration = Duration::from_millis(200);
+
+/// Name among the node's problems.
+const PART: &str = "security.devices_file";
+
+#[derive(Default)]
+pub(super) struct Watched {
+    is_configured: bool,
+    path: Option<PathBuf>,
+    polled: Option<Stamp>,
+    /// The stamp of the content that was last accepted or rejected.
+    read: Option<Stamp>,
+    error: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Stamp {
+    inode: (u64, u64),
+    bytes: u64,
+    times: [i64; 4],
+}
+
+/// The text of a device file. Errors of the content have the kind `InvalidData`.
+pub fn read_text(path: &Path) -> io::Result<String> {
+    let found = fs::metadata(path)?;
+    if !found.is_file() {
+        return Err(invalid("it is not a regular file"));
+    }
+    if found.len() > DEVICE_FILE_BYTES_MAX as u64 {
+        return Err(invalid(FileError::TooLarge));
+    }
+    let bytes = fs::read(path)?;
+    match text::decode(&bytes).map_err(invalid)? {
+        Cow::Borrowed(text) if text.len() == bytes.len() => {
+            String::from_utf8(bytes).map_err(invalid)
+        }
+        text => Ok(text.into_owned()),
+    }
+}
+
+impl Devices {
+    /// Follows the file, and lists its error among the problems.
+    pub(crate) async fn follow_file(self, problems: Problems) {
+        let mut changes = self.watch();
+        loop {
+            let (devices, problems) = (self.clone(), problems.clone());
+            // The file may be on a slow disk. A panic ends this poll only.
+            let has_file = tokio::task::spawn_blocking(move || devices.poll(&problems)).await;
+            if matches!(has_file, Ok(false)) {
+                let _ = changes.changed().await;
+            }
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+    }
+
+    /// `false`: no file is configured.
+    fn poll(&self, problems: &Problems) -> bool {
+        let mut file = self.0.file.lock();
+        let stamp = file.path.as_deref().and_then(Stamp::of);
+        if std::mem::replace(&mut file.polled, stamp) == stamp {
+            file.read_if_changed(self);
+        }
+        match file.problem(self) {
+            Some(problem) => problems.set(PART, problem),
+            None => problems.clear(PART),
+        }
+        file.path.is_some()
+    }
+}
+
+impl Watched {
+    pub(super) fn set_path(&mut self, path: Option<&Path>, devices: &Devices) {
+        if self.is_configured && self.path.as_deref() == path {
+            return;
+        }
+        if path.is_none() {
+            devices.set_content(Some(DeviceFile::default()));
+        } else if !self.is_configured {
+            devices.set_content(None);
+        }
+        *self = Self { is_configured: true, path: path.map(Path::to_owned), ..Self::default() };
+        self.read_if_changed(devices);
+        // Wakes `follow_file`, also when the new file is unreadable.
+        devices.0.changed.send_modify(|count| *count += 1);
+    }
+
+    fn read_if_changed(&mut self, devices: &Devices) {
+        let Some(path) = &self.path else { return };
+        let stamp = Stamp::of(path);
+        if stamp.is_some() && stamp == self.read {
+            return;
+        }
+        let text = read_text(path);
+        if Stamp::of(path) != stamp {
+            return;
+        }
+        match text.and_then(|text| DeviceFile::parse(&text).map_err(invalid)) {
+            Ok(content) => {
+                (self.read, self.error) = (stamp, None);
+                if devices.content().as_deref() != Some(&content) {
+                    info!("read {} devices from {}", content.len(), path.display());
+                    devices.set_content(Some(content));
+                }
+            }
+            Err(why) => {
+                // Other errors, such as a lack of descriptors, may pass without a change of the file.
+                self.read = stamp.filter(|_| why.kind() == io::ErrorKind::InvalidData);
+                self.error = Some(format!("{}: {why}", path.display()));
+            }
+        }
+    }
+
+    fn problem(&self, devices: &Devices) -> Option<String> {
+        let state = match devices.content() {
+            Some(_) => "The devices read before stay in force",
+            None => "No device can log in until the file is readable",
+        };
+        Some(format!("{}. {state}", self.error.as_ref()?))
+    }
+}
+
+impl Stamp {
+    fn of(path: &Path) -> Option<Self> {
+        let found = fs::metadata(path).ok()?;
+        let times = [found.mtime(), found.mtime_nsec(), found.ctime(), found.ctime_nsec()];
+        Some(Self { inode: (found.dev(), found.ino()), bytes: found.len(), times })
+    }
+}
+
+fn invalid(why: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, why)
+}

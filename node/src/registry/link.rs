@@ -1,0 +1,146 @@
+//! Replicates the registry over one link or circuit, in a task. A task that fails closes its link, and the next link
+//! starts afresh.
+
+use std::collections::VecDeque;
+use std::error::Error;
+use std::panic::AssertUnwindSafe;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use outpost_cluster::{LinkFull, LinkHandle};
+use outpost_membership::PeerFrame;
+use outpost_model::NodeId;
+use outpost_registry::{Frame, Peers, Table, WINDOW_FRAMES_MAX};
+use outpost_store::Lsn;
+use tokio::sync::mpsc;
+use tokio::task::AbortHandle;
+use tracing::warn;
+
+use super::Registry;
+
+/// A window of rows, a window of acknowledgements, and a comparison in each direction. The lane thus never waits for
+/// the registry.
+const INBOX_FRAMES: usize = 2 * WINDOW_FRAMES_MAX + 2;
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// The way to the task of a link. Dropping it ends the task.
+pub(super) struct Inbox {
+    frames: mpsc::Sender<Bytes>,
+    task: AbortHandle,
+}
+
+impl Drop for Inbox {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Registry {
+    pub(crate) fn peer_up(&self, link: &LinkHandle) {
+        let peer = link.peer();
+        if peer.legacy {
+            if self.read(Table::live_rows) > 0 {
+                warn!(
+                    "registry: {} gets no devices, keys or revocations until it is upgraded",
+                    peer.name
+                );
+            }
+            return;
+        }
+        let (frames, inbox) = mpsc::channel(INBOX_FRAMES);
+        let task = Task { registry: self.clone(), link: link.clone(), unsynced: VecDeque::new() };
+        let mut writer = self.0.writer.lock();
+        writer.peers.handle_up(peer.id);
+        let task = tokio::spawn(task.run(inbox)).abort_handle();
+        writer.inboxes.insert(peer.id, Inbox { frames, task });
+    }
+
+    pub(crate) fn peer_down(&self, peer: NodeId) {
+        let mut writer = self.0.writer.lock();
+        writer.peers.handle_down(peer);
+        writer.inboxes.remove(&peer);
+    }
+
+    /// `false`: the frame is lost, and the link must be closed.
+    pub(crate) fn peer_frame(&self, peer: NodeId, frame: Bytes) -> bool {
+        let writer = self.0.writer.lock();
+        writer.inboxes.get(&peer).is_some_and(|inbox| inbox.frames.try_send(frame).is_ok())
+    }
+}
+
+struct Task {
+    registry: Registry,
+    link: LinkHandle,
+    /// The batch of each received frame that is not acknowledged yet.
+    unsynced: VecDeque<Lsn>,
+}
+
+impl Task {
+    async fn run(mut self, inbox: mpsc::Receiver<Bytes>) {
+        let ended = AssertUnwindSafe(self.exchange(inbox)).catch_unwind().await;
+        if let Err(why) = ended.unwrap_or_else(|_| Err("its task panicked".into())) {
+            warn!("registry: closing the link to {}: {why}", self.link.peer().name);
+            self.link.close("the replication of the registry failed");
+        }
+    }
+
+    async fn exchange(&mut self, mut inbox: mpsc::Receiver<Bytes>) -> Result<(), Failure> {
+        let mut changes = self.registry.watch("");
+        loop {
+            let has_more = self.send_next()?;
+            let oldest = self.unsynced.front().copied();
+            tokio::select! {
+                frame = inbox.recv() => match frame {
+                    Some(frame) => self.receive(&frame).await?,
+                    None => return Ok(()),
+                },
+                () = self.registry.synced(oldest.unwrap_or_default()), if oldest.is_some() => {
+                    self.unsynced.pop_front();
+                    self.send(&Frame::Ack)?;
+                }
+                () = tokio::task::yield_now(), if has_more => {}
+                _ = changes.changed() => {}
+            }
+        }
+    }
+
+    /// `true`: further frames may be due.
+    fn send_next(&self) -> Result<bool, LinkFull> {
+        match self.with_peers(|peers, table| peers.poll_frame(self.link.peer().id, table)) {
+            Some(Poll::Ready(Some(frame))) => self.send(&frame).map(|()| true),
+            Some(Poll::Pending) => Ok(true),
+            Some(Poll::Ready(None)) | None => Ok(false),
+        }
+    }
+
+    async fn receive(&mut self, frame: &[u8]) -> Result<(), Failure> {
+        let (peer, frame) = (self.link.peer().id, Frame::decode(frame)?);
+        let rows = self.with_peers(|peers, table| peers.handle_frame(peer, frame, table));
+        let Some(rows) = rows.flatten() else { return Ok(()) };
+        if self.unsynced.len() >= WINDOW_FRAMES_MAX {
+            return Err("the peer exceeded WINDOW_FRAMES_MAX".into());
+        }
+        let new =
+            |table: &Table| Ok(rows.iter().filter(|row| table.is_new(row)).cloned().collect());
+        self.unsynced.push_back(self.registry.commit(Some(peer), new).await?);
+        Ok(())
+    }
+
+    fn send(&self, frame: &Frame) -> Result<(), LinkFull> {
+        self.registry.0.frames_sent.fetch_add(1, Ordering::Relaxed);
+        match self.link.try_send(PeerFrame::Registry(frame.encode().into())) {
+            Err(LinkFull::Closed) => Ok(()),
+            sent => sent,
+        }
+    }
+
+    /// `None` after the link's end. An aborted task runs until it waits, and must not take frames of the next link.
+    fn with_peers<T>(&self, act: impl FnOnce(&mut Peers, &Table) -> T) -> Option<T> {
+        let mut writer = self.registry.0.writer.lock();
+        let is_current = writer.inboxes.get(&self.link.peer().id)?.task.id() == tokio::task::id();
+        is_current.then(|| self.registry.read(|table| act(&mut writer.peers, table)))
+    }
+}

@@ -1,0 +1,239 @@
+//! The replicated, durable map for credentials and settings. All rows are in memory, so reads never wait for the disk.
+//!
+//! ```text
+//!  write ──────┬─▶ store (`registry/` in `Space::Meta`)
+//!  peer's rows ┴─▶ table ─▶ watchers, other peers
+//! ```
+//! A row enters the table once the store has accepted it. Writers and peers get their answer after the sync.
+
+mod link;
+mod stored;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use outpost_model::{Meter, NodeId, Observe};
+use outpost_registry::{Peers, Row, RowError, Table, WriteKind};
+use outpost_store::{Lsn, ReadError, Store, StoreEvent, SubmitError};
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::watch;
+use tracing::warn;
+
+use crate::system::clock;
+
+pub use outpost_registry::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+pub use stored::salvage;
+
+/// Bytes of registry rows above which a node refuses writes that remove nothing (`outpost_registry_refused_total`).
+/// Lower: a large fleet does not fit; higher: a runaway script can fill the memory of every node.
+pub const REGISTRY_BYTES_MAX: usize = 512 << 20;
+
+/// Wait for the disk in a write to the registry. Shorter: writes fail on a slow card; longer: a caller waits that long
+/// for the error of a full disk.
+pub const REGISTRY_WAIT_MAX: Duration = Duration::from_secs(8);
+
+/// A key with its new value. `None` removes the key.
+pub type Change = (String, Option<Bytes>);
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum RegistryError {
+    #[error("{0}; nothing was changed")]
+    Row(#[from] RowError),
+    #[error(
+        "the registry is full at {REGISTRY_BYTES_MAX} bytes (REGISTRY_BYTES_MAX); nothing was changed"
+    )]
+    Full,
+    #[error(transparent)]
+    Store(#[from] SubmitError),
+    #[error(
+        "the disk did not confirm the change; it may be in force, and may be lost at a restart. Check the disk and repeat the change"
+    )]
+    NotDurable,
+}
+
+/// The registry of a node. Clones share it.
+#[derive(Clone)]
+pub struct Registry(Arc<Inner>);
+
+struct Inner {
+    /// Weak, so that no clone keeps the store of a stopped node open.
+    store: Option<Weak<dyn Store>>,
+    synced: watch::Sender<Lsn>,
+    /// Locked before `table`, and for the whole of each change.
+    writer: Mutex<Writer>,
+    table: RwLock<Table>,
+    watchers: Mutex<BTreeMap<&'static str, watch::Sender<u64>>>,
+    refused: AtomicU64,
+    frames_sent: AtomicU64,
+}
+
+#[derive(Default)]
+struct Writer {
+    peers: Peers,
+    inboxes: BTreeMap<NodeId, link::Inbox>,
+    /// The whole table is durable once this batch is.
+    submitted: Lsn,
+}
+
+impl Registry {
+    /// Loads the rows of a store. Blocks.
+    pub fn open<S: Store>(store: &Arc<S>) -> Result<Self, ReadError> {
+        let weak: Weak<S> = Arc::downgrade(store);
+        let registry = Self::with(Some(weak), stored::load(&**store)?);
+        let synced = registry.0.synced.clone();
+        store.listen(Arc::new(move |event| {
+            if let StoreEvent::Synced(lsn) = event {
+                synced.send_replace(lsn);
+            }
+        }));
+        Ok(registry)
+    }
+
+    /// An empty registry without a store, for tests and for checks of a configuration.
+    pub fn in_memory() -> Self {
+        Self::with(None, Vec::new())
+    }
+
+    pub fn get(&self, key: &str) -> Option<Bytes> {
+        self.read(|table| table.get(key).map(Bytes::copy_from_slice))
+    }
+
+    /// Up to `limit` rows with this prefix, in key order. `after` and the returned keys include the prefix.
+    pub fn scan(&self, prefix: &str, after: Option<&str>, limit: usize) -> Vec<(String, Bytes)> {
+        self.read(|table| {
+            let rows = table.scan(prefix, after).take(limit);
+            rows.map(|(key, value)| (key.to_owned(), Bytes::copy_from_slice(value))).collect()
+        })
+    }
+
+    /// Reads without copies. `read` must be short and must not call the registry.
+    pub fn read<T>(&self, read: impl FnOnce(&Table) -> T) -> T {
+        read(&self.0.table.read())
+    }
+
+    /// Applies the changes atomically on this node, and returns when they are durable. Peers merge each key by itself.
+    /// The update of a key loses to its concurrent removal or replacement.
+    pub async fn write(&self, changes: Vec<Change>) -> Result<(), RegistryError> {
+        self.write_as(WriteKind::Update, changes).await
+    }
+
+    /// Like [`Registry::write`], for values with a new secret. They win over concurrent updates of the old value.
+    pub async fn replace(&self, changes: Vec<Change>) -> Result<(), RegistryError> {
+        self.write_as(WriteKind::Replace, changes).await
+    }
+
+    /// A number that grows with each local or replicated change of a key with this prefix.
+    pub fn watch(&self, prefix: &'static str) -> watch::Receiver<u64> {
+        self.notifier(prefix).subscribe()
+    }
+
+    pub(crate) fn notifier(&self, prefix: &'static str) -> watch::Sender<u64> {
+        self.0.watchers.lock().entry(prefix).or_default().clone()
+    }
+
+    fn with(store: Option<Weak<dyn Store>>, rows: Vec<Row>) -> Self {
+        Self(Arc::new(Inner {
+            store,
+            synced: watch::Sender::default(),
+            writer: Mutex::default(),
+            table: RwLock::new(Table::new(rows)),
+            watchers: Mutex::default(),
+            refused: AtomicU64::new(0),
+            frames_sent: AtomicU64::new(0),
+        }))
+    }
+
+    async fn write_as(&self, kind: WriteKind, changes: Vec<Change>) -> Result<(), RegistryError> {
+        let changes: BTreeMap<_, _> = changes.into_iter().collect();
+        let durable = async {
+            let lsn = self.commit(None, |table| new_rows(table, &changes, kind)).await?;
+            self.synced(lsn).await;
+            Ok(())
+        };
+        let written = tokio::time::timeout(REGISTRY_WAIT_MAX, durable).await;
+        written.unwrap_or(Err(RegistryError::NotDurable)).inspect_err(|why| {
+            self.0.refused.fetch_add(1, Ordering::Relaxed);
+            warn!("registry: {why}");
+        })
+    }
+
+    /// Stores and applies rows that win over those of the table. Waits while the store's backlog is full.
+    async fn commit(
+        &self,
+        source: Option<NodeId>,
+        rows: impl Fn(&Table) -> Result<Vec<Row>, RegistryError>,
+    ) -> Result<Lsn, RegistryError> {
+        let mut synced = self.0.synced.subscribe();
+        loop {
+            match self.try_commit(source, &rows) {
+                Err(RegistryError::Store(SubmitError::Busy { .. })) => _ = synced.changed().await,
+                done => return done,
+            }
+        }
+    }
+
+    fn try_commit(
+        &self,
+        source: Option<NodeId>,
+        rows: impl Fn(&Table) -> Result<Vec<Row>, RegistryError>,
+    ) -> Result<Lsn, RegistryError> {
+        let mut writer = self.0.writer.lock();
+        let rows = self.read(rows)?;
+        if rows.is_empty() {
+            return Ok(writer.submitted);
+        }
+        if let Some(store) = &self.0.store {
+            let store =
+                store.upgrade().ok_or_else(|| SubmitError::Failed("it is closed".into()))?;
+            writer.submitted = store.submit(rows.iter().map(stored::put).collect())?;
+        }
+        writer.peers.handle_changes(&rows, source);
+        self.apply(rows);
+        Ok(writer.submitted)
+    }
+
+    fn apply(&self, rows: Vec<Row>) {
+        let watchers = self.0.watchers.lock();
+        let is_touched = |prefix: &str| rows.iter().any(|row| row.key().starts_with(prefix));
+        let touched: Vec<_> = watchers.iter().filter(|(prefix, _)| is_touched(prefix)).collect();
+        let mut table = self.0.table.write();
+        rows.into_iter().for_each(|row| table.merge(row));
+        drop(table);
+        touched.iter().for_each(|(_, watcher)| watcher.send_modify(|count| *count += 1));
+    }
+
+    async fn synced(&self, lsn: Lsn) {
+        let mut synced = self.0.synced.subscribe();
+        synced.wait_for(|synced| *synced >= lsn).await.expect("the registry holds the sender");
+    }
+}
+
+impl Observe for Registry {
+    fn observe(&self, meter: &mut dyn Meter) {
+        let writer = self.0.writer.lock();
+        meter.set("registry.rows", self.read(Table::live_rows));
+        meter.set("registry.tombstones", self.read(Table::tombstones));
+        meter.set("registry.bytes", self.read(Table::bytes));
+        meter.set("registry.peers_behind", writer.peers.behind());
+        meter.set("registry.overflows_total", writer.peers.overflows());
+        meter.set("registry.refused_total", self.0.refused.load(Ordering::Relaxed));
+        meter.set("registry.frames_sent_total", self.0.frames_sent.load(Ordering::Relaxed));
+    }
+}
+
+fn new_rows(
+    table: &Table,
+    changes: &BTreeMap<String, Option<Bytes>>,
+    kind: WriteKind,
+) -> Result<Vec<Row>, RegistryError> {
+    if table.bytes() >= REGISTRY_BYTES_MAX && changes.values().all(Option::is_some) {
+        return Err(RegistryError::Full);
+    }
+    let wall_ms = clock::now().wall_ms;
+    let rows = changes.iter();
+    rows.map(|(key, value)| Ok(Row::after(table.row(key), key, value.as_deref(), kind, wall_ms)?))
+        .collect()
+}
