@@ -30,6 +30,7 @@ mod paths;
 mod publish;
 mod qos;
 mod relaying;
+mod reload_limits;
 mod rename;
 mod retained;
 mod rights;

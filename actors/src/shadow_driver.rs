@@ -113,6 +113,11 @@ impl ShadowDriver {
         }
     }
 
+    pub fn reconfigure(&mut self, config: outpost_shadow::HubConfig) {
+        self.in_flight_max = config.limits.in_flight_max;
+        self.hub.reconfigure(config);
+    }
+
     pub fn hub(&self) -> &Hub {
         &self.hub
     }

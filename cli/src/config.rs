@@ -108,11 +108,15 @@ pub(super) fn load(file: Option<PathBuf>, set: Vec<String>) -> Result<Config, Fa
     load_and_warn(file, set).map(|(config, _)| config)
 }
 
+pub(super) fn sources(file: Option<PathBuf>, set: Vec<String>) -> Sources {
+    Sources { file, ..Sources::default() }.with_env().with_set(set)
+}
+
 pub(super) fn load_and_warn(
     file: Option<PathBuf>,
     set: Vec<String>,
 ) -> Result<(Config, Vec<Issue>), Failure> {
-    let sources = Sources { file, ..Sources::default() }.with_env().with_set(set);
+    let sources = sources(file, set);
     Config::load_and_warn(&sources).map_err(|error| {
         let issues = &error.0;
         let lines: String =

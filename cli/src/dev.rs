@@ -44,10 +44,11 @@ impl Dev {
             "log.level=info".to_owned(),
         ];
         set.extend(self.set);
+        let sources = config::sources(None, set.clone());
         let config = config::load(None, set)?;
         let data_dir = config.node.data_dir.clone();
         run::ports_are_free(&config)?;
-        run::run(config, |node| {
+        run::run(config, sources, |node| {
             if let (Some(mqtt), Some(http)) = (node.mqtt_addr(), node.http_addr()) {
                 let _ = output::print(&welcome(mqtt, http, &data_dir.display().to_string()));
             }

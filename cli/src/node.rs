@@ -71,10 +71,11 @@ impl Node {
             None => {}
         }
         let unread = local::find(None).filter(|_| self.config.is_none());
+        let sources = config::sources(self.config.clone(), self.set.clone());
         let (config, warnings) = config::load_and_warn(self.config, self.set)?;
         let data = std::path::absolute(&config.node.data_dir)?;
         let is_new = !has_store(&data);
-        run::run(config, |node| {
+        run::run(config, sources, |node| {
             let shown = |address: Option<SocketAddr>| {
                 address.map_or_else(|| "none".to_owned(), |address| address.to_string())
             };

@@ -2,11 +2,12 @@
 
 use std::net::TcpListener;
 
-use outpost_node::Node;
-use outpost_node::config::Config;
+use outpost_node::config::{Config, Sources};
 use outpost_node::listen::descriptors;
 use outpost_node::system::systemd;
 use outpost_node::telemetry::log;
+use outpost_node::{Hooks, Node};
+use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::failure::Failure;
 
@@ -15,18 +16,21 @@ const SERVING: &str = "serving clients";
 const WAITING: &str = "no listener is open yet, and clients are not served: see /healthz";
 
 /// Starts a node, calls `up`, and waits for Ctrl-C or SIGTERM.
-pub(super) fn run(config: Config, up: impl FnOnce(&Node)) -> Result<(), Failure> {
+pub(super) fn run(config: Config, sources: Sources, up: impl FnOnce(&Node)) -> Result<(), Failure> {
     log::init(&config.log);
     descriptors::raise_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime =
         runtime.map_err(|why| Failure::new(format!("cannot start the runtime: {why}")))?;
     runtime.block_on(async {
-        let node = Node::start(config).await.map_err(|why| Failure::new(chain(&why)))?;
+        // Without a handler, a SIGHUP during the start would end the process.
+        let hang_up = signal(SignalKind::hangup())?;
+        let node = Node::start_from(config, sources, Hooks::default()).await;
+        let node = node.map_err(|why| Failure::new(chain(&why)))?;
         up(&node);
         systemd::ready(if node.listeners().all().is_empty() { WAITING } else { SERVING });
         let alive = tokio::spawn(systemd::alive(node.data_thread().clone()));
-        told_to_stop(&node).await?;
+        told_to_stop(&node, hang_up).await?;
         tracing::info!("stopping");
         alive.abort();
         systemd::stopping();
@@ -54,11 +58,9 @@ pub(super) fn ports_are_free(config: &Config) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Waits for SIGINT or SIGTERM. SIGHUP reloads the certificates.
-async fn told_to_stop(node: &Node) -> Result<(), Failure> {
-    use tokio::signal::unix::{SignalKind, signal};
+/// Waits for SIGINT or SIGTERM. SIGHUP reloads the configuration and the certificates.
+async fn told_to_stop(node: &Node, mut hang_up: Signal) -> Result<(), Failure> {
     let mut terminate = signal(SignalKind::terminate())?;
-    let mut hang_up = signal(SignalKind::hangup())?;
     loop {
         tokio::select! {
             interrupted = tokio::signal::ctrl_c() => return Ok(interrupted?),
@@ -68,6 +70,7 @@ async fn told_to_stop(node: &Node) -> Result<(), Failure> {
                 let listeners = node.listeners().clone();
                 // The log has the result.
                 let _ = tokio::task::spawn_blocking(move || listeners.reload()).await;
+                node.reloader().reload().await;
                 systemd::ready(SERVING);
             }
         }

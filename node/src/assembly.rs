@@ -24,7 +24,7 @@ use crate::auth::devices::Devices;
 use crate::auth::gate::ConfigGate;
 use crate::cluster::ClusterPart;
 use crate::cluster::links::{LinkUser, Links};
-use crate::config::Config;
+use crate::config::{Config, Sources};
 use crate::data_thread::{
     Command, DataThreadActor, DataThreadHandle, DataThreadPorts, DataThreadSpec, Request,
 };
@@ -35,11 +35,12 @@ use crate::http::HttpServer;
 use crate::http::node::admin::AdminAccess;
 use crate::listen::listeners::Listeners;
 use crate::registry::Registry;
+use crate::reload::{self, LiveConfig, Reloader};
 use crate::shadow::{ShadowActor, ShadowCommand, ShadowHandle, ShadowSpec};
 use crate::system::clock::CertificateClock;
 use crate::telemetry::traces::Traces;
 
-mod core_settings;
+pub(crate) mod core_settings;
 pub(crate) mod features;
 mod outer_parts;
 mod quotas;
@@ -74,6 +75,7 @@ pub struct Hooks {
 }
 
 pub struct Node {
+    reloader: Reloader,
     listeners: Listeners,
     watching: Vec<tokio::task::JoinHandle<()>>,
     data_thread: DataThreadHandle,
@@ -163,6 +165,21 @@ impl Node {
     /// # Errors
     /// [`StartError`]; no part keeps running.
     pub async fn start_with(config: Config, hooks: Hooks) -> Result<Self, StartError> {
+        Self::start_from(config, Sources::default(), hooks).await
+    }
+
+    /// Starts a node that follows `sources`, from which `config` was loaded.
+    ///
+    /// # Errors
+    /// [`StartError`]; no part keeps running.
+    pub async fn start_from(
+        config: Config,
+        sources: Sources,
+        hooks: Hooks,
+    ) -> Result<Self, StartError> {
+        let reloads = reload::State::new(config, sources);
+        let live = reloads.live();
+        let config = Arc::clone(&live.borrow());
         let (clock, outages) = (CertificateClock::default(), Outages::default());
         let listeners = Listeners::open(&config, &clock, &outages);
         let store = open_store(&config).await?;
@@ -201,6 +218,7 @@ impl Node {
         };
         let features = features::build(&Context {
             config: &config,
+            live: &live,
             data_thread: &data_thread,
             store: &store,
             registry: &registry,
@@ -209,14 +227,24 @@ impl Node {
             probe: hooks.probe.as_ref(),
         })
         .map_err(StartError::Part)?;
-        let mut parts = children(data_thread_spec, shadow_spec);
+        let mut parts = children(data_thread_spec, shadow_spec, &live);
         parts.extend(features.iter().flat_map(|feature| feature.children()));
         let tree = Tree::start(parts, RestartPolicy::default(), outages.clone());
         let tree = tree.await.map_err(|error| {
             StartError::Part(format!("cannot start the supervision tree: {error}"))
         })?;
+        let problems = Problems::default();
+        let reloaded_parts = reload::Parts {
+            store_id: store.store_id(),
+            data_thread: data_thread.clone(),
+            shadows: shadows.clone(),
+            listeners: listeners.clone(),
+            problems: problems.clone(),
+        };
+        let (reloader, reloading) = Reloader::start(reloads, reloaded_parts);
         let mut node = Self {
-            watching: Vec::new(),
+            reloader,
+            watching: vec![reloading],
             listeners,
             data_thread,
             shadows,
@@ -226,7 +254,7 @@ impl Node {
             features,
             http: Arc::default(),
             starting: Vec::new(),
-            problems: Problems::default(),
+            problems,
             admin,
             registry,
             devices,
@@ -245,6 +273,10 @@ impl Node {
     /// The address of the first open listener. That is `[listen.mqtt]`, when it is enabled.
     pub fn mqtt_addr(&self) -> Option<SocketAddr> {
         self.listeners.all().first().map(|listening| listening.address)
+    }
+
+    pub fn reloader(&self) -> &Reloader {
+        &self.reloader
     }
 
     pub fn listeners(&self) -> &Listeners {
@@ -383,14 +415,18 @@ fn watch_store(
     failed
 }
 
-fn children(data_thread: DataThreadSpec, shadows: ShadowSpec) -> Vec<ChildSpec> {
+/// A child that restarts takes its settings from the configuration in force.
+fn children(data_thread: DataThreadSpec, shadows: ShadowSpec, live: &LiveConfig) -> Vec<ChildSpec> {
+    let (for_shard, for_hub) = (live.clone(), live.clone());
     let start_data_thread = move |supervisor| {
-        let spec = data_thread.clone();
+        let mut spec = data_thread.clone();
+        spec.shard = shard_config(&for_shard.borrow(), spec.shard.node, spec.shard.store_id);
         Box::pin(DataThreadActor::start(spec, supervisor))
             as std::pin::Pin<Box<dyn Future<Output = _> + Send>>
     };
     let start_shadows = move |supervisor| {
-        let spec = shadows.clone();
+        let mut spec = shadows.clone();
+        spec.hub = hub_config(&for_hub.borrow(), spec.hub.node);
         Box::pin(ShadowActor::start(spec, supervisor))
             as std::pin::Pin<Box<dyn Future<Output = _> + Send>>
     };

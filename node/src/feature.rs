@@ -22,12 +22,15 @@ use crate::data_thread::DataThreadHandle;
 use crate::health::checks::Validity;
 use crate::http::BoxFuture;
 use crate::registry::Registry;
+use crate::reload::LiveConfig;
 use crate::system::clock::CertificateClock;
 
 /// The node as a new feature finds it. Nothing runs yet.
 pub struct Context<'a> {
     /// The checked configuration. A feature reads its own section.
     pub config: &'a Config,
+    /// The configuration in force, for keys that change without a restart.
+    pub live: &'a LiveConfig,
     /// The shard, also as an [`outpost_actors::broker::Broker`].
     pub data_thread: &'a DataThreadHandle,
     pub store: &'a Arc<DiskStore>,
@@ -42,9 +45,6 @@ pub struct Context<'a> {
 pub trait Configured: Feature + Sized {
     /// A struct declared with `section!`, or a `Vec` of one.
     type Section;
-
-    /// The section with one entry in each list of tables. The reference takes its defaults from there.
-    fn example() -> Self::Section;
 
     /// Reports the mistakes that the form of each single key does not show.
     fn check(config: &Config, checks: &mut Checks<'_>);

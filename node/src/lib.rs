@@ -24,6 +24,7 @@ pub mod http;
 pub mod io_worker;
 pub mod listen;
 pub mod registry;
+pub mod reload;
 pub mod shadow;
 pub mod system;
 pub mod telemetry;

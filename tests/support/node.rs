@@ -2,9 +2,11 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Mutex;
 
 use outpost_node::config::{Config, QueueFullPolicy, QueueFullRule};
 use outpost_node::listen::listeners::Listeners;
+use outpost_node::reload::Outcome;
 use outpost_node::{Hooks, Node};
 use tempfile::TempDir;
 
@@ -18,6 +20,7 @@ pub fn refusing_at(config: &mut Config, queue_max: usize) {
 /// A node on its own, with its data.
 pub struct TestNode {
     node: Node,
+    config: Mutex<Config>,
     /// Kept until the node has stopped.
     data: TempDir,
 }
@@ -31,8 +34,19 @@ impl TestNode {
         let data = tempfile::tempdir().expect("a folder");
         let mut config = config(data.path());
         change(&mut config);
-        let node = Node::start_with(config, hooks).await.unwrap_or_else(|why| panic!("{why}"));
-        Self { node, data }
+        let node =
+            Node::start_with(config.clone(), hooks).await.unwrap_or_else(|why| panic!("{why}"));
+        Self { node, config: config.into(), data }
+    }
+
+    /// Changes the configuration of the running node. The change is in force afterwards.
+    pub async fn reload(&self, change: impl FnOnce(&mut Config)) -> Outcome {
+        let mut config = self.config.lock().expect("no panic").clone();
+        change(&mut config);
+        let outcome = self.node.reloader().apply(&config).await;
+        assert!(outcome.errors.is_empty(), "{outcome:?}");
+        *self.config.lock().expect("no panic") = config;
+        outcome
     }
 
     pub fn mqtt(&self) -> SocketAddr {
@@ -82,8 +96,8 @@ impl Stopped {
     pub async fn start_with(self, change: impl FnOnce(&mut Config)) -> TestNode {
         let mut config = config(self.0.path());
         change(&mut config);
-        let node = Node::start(config).await.unwrap_or_else(|why| panic!("{why}"));
-        TestNode { node, data: self.0 }
+        let node = Node::start(config.clone()).await.unwrap_or_else(|why| panic!("{why}"));
+        TestNode { node, config: config.into(), data: self.0 }
     }
 }
 

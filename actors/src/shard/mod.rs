@@ -32,6 +32,7 @@ mod durability;
 mod event;
 mod memory;
 mod peers;
+mod reconfigure;
 mod retained;
 mod routing;
 mod scheduler;

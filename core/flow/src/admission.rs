@@ -40,6 +40,13 @@ impl Admission {
         Self { limits, ..Self::default() }
     }
 
+    /// Changed limits start with full buckets.
+    pub fn set_limits(&mut self, limits: AdmissionLimits) {
+        if limits != self.limits {
+            *self = Self::new(limits);
+        }
+    }
+
     /// Milliseconds until the next connection may be accepted; 0 accepts one now.
     pub fn wait_ms(&mut self, now_ms: u64) -> u64 {
         if self.limits.all == 0 {

@@ -118,6 +118,11 @@ impl Budget {
         Self { limit_bytes, used, total: 0, slow_from, pressure: Pressure::Calm }
     }
 
+    /// The level follows at the next [`Budget::poll`].
+    pub fn set_limit(&mut self, limit_bytes: u64) {
+        (self.limit_bytes, self.slow_from) = (limit_bytes, Self::new(limit_bytes).slow_from);
+    }
+
     /// Replaces the charge `before` of one item by `now`.
     pub fn recharge(&mut self, class: Class, before: u64, now: u64) {
         let used = self.used(class);

@@ -36,6 +36,20 @@ pub fn verify(stored: &str, password: &[u8]) -> Result<bool, PasswordError> {
     if password.len() > PASSWORD_BYTES_MAX {
         return Err(PasswordError::TooLong);
     }
+    let stored = parse(stored)?;
+    match Argon2::default().verify_password(password, &stored) {
+        Ok(()) => Ok(true),
+        Err(password_hash::Error::PasswordInvalid) => Ok(false),
+        Err(error) => Err(PasswordError::Hash(error)),
+    }
+}
+
+/// Checks the form and the cost of a hash.
+pub fn check(stored: &str) -> Result<(), PasswordError> {
+    parse(stored).map(drop)
+}
+
+fn parse(stored: &str) -> Result<PasswordHash, PasswordError> {
     let stored = PasswordHash::new(stored)
         .map_err(|_| PasswordError::Stored(password_hash::Error::EncodingInvalid))?;
     if !stored.algorithm.as_str().starts_with("argon2") {
@@ -51,11 +65,7 @@ pub fn verify(stored: &str, password: &[u8]) -> Result<bool, PasswordError> {
             passes: params.t_cost(),
         });
     }
-    match Argon2::default().verify_password(password, &stored) {
-        Ok(()) => Ok(true),
-        Err(password_hash::Error::PasswordInvalid) => Ok(false),
-        Err(error) => Err(PasswordError::Hash(error)),
-    }
+    Ok(stored)
 }
 
 /// Argon2id, 19 MiB, 2 passes. `salt`: 16 random bytes (8 to 48 are accepted), new for each

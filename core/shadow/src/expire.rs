@@ -18,6 +18,7 @@ impl Hub {
         self.settle_pending(None, now);
         self.expire_sketches(now);
         self.end_overrides(now);
+        self.review_some_marks(now);
         self.end_quarantines(now);
         self.trim_history();
         self.give_up_some_homes(now);
@@ -32,7 +33,9 @@ impl Hub {
     /// Monotonic time of the next [`Hub::handle_tick`]. Ask again after every call.
     pub fn next_tick_ms(&self, now: Now) -> Option<u64> {
         let sweep = self.sweep_at_ms.or((!self.shadows.is_empty()).then_some(0));
-        let continues = self.too_much_history() > 0 || self.restored_disk.is_searching;
+        let continues = self.too_much_history() > 0
+            || self.restored_disk.is_searching
+            || self.review_from.is_some();
         let part = continues.then_some(0);
         let override_ends = (!self.overrides.is_empty())
             .then(|| now.mono_ms + self.overrides_due_ms.saturating_sub(self.time_ms(now)));

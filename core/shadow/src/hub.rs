@@ -249,6 +249,8 @@ pub struct Hub {
     pub(crate) overrides: BTreeMap<ShadowKey, u64>,
     /// Earliest expiry of these overrides, by the wall clock.
     pub(crate) overrides_due_ms: u64,
+    /// The shadows from here on have marks of earlier policies.
+    pub(crate) review_from: Option<std::ops::Bound<ShadowKey>>,
     /// Peers in quarantine, now or earlier.
     pub(crate) quarantines: BTreeMap<NodeId, Quarantine>,
     /// Quarantined peers with a link.
@@ -298,6 +300,7 @@ impl Hub {
             time_kept_ms: 0,
             overrides: BTreeMap::new(),
             overrides_due_ms: 0,
+            review_from: None,
             quarantines: BTreeMap::new(),
             shut_out: BTreeSet::new(),
             restored_disk: RestoredDisk::default(),

@@ -42,6 +42,7 @@ mod peer;
 mod policy;
 mod quarantine;
 mod reconcile;
+mod reconfigure;
 mod request;
 mod restored_disk;
 mod serve;

@@ -93,6 +93,7 @@ impl Shadow {
     /// Marks writes satisfied by now, and determines the leaves of the delta. `true` when a write became satisfied.
     pub fn update_marks(&mut self, thing: &str, policies: &Policies, now: Now) -> bool {
         if policies.is_empty() {
+            self.marks.0.values_mut().for_each(|mark| mark.muted = false);
             return false;
         }
         let (mut changed, mut marks) = (false, Marks::default());

@@ -15,7 +15,7 @@ use crate::system::memory;
 /// A peer's shadow stamp is refused when it is further in the future.
 const CLOCK_AHEAD_MS_MAX: u64 = 60_000;
 
-pub(super) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> ShardConfig {
+pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> ShardConfig {
     let limits = &config.limits;
     let memory_bytes_max =
         limits.memory_bytes_max.map_or_else(memory::budget_bytes, |bytes| bytes as u64);
@@ -87,7 +87,7 @@ fn queue_full_rule(rule: &QueueFullRule) -> Option<(TopicFilter, QueueFull)> {
     TopicFilter::new(rule.filter.as_str()).ok().map(|filter| (filter, policy))
 }
 
-pub(super) fn hub_config(config: &Config, node: NodeId) -> HubConfig {
+pub(crate) fn hub_config(config: &Config, node: NodeId) -> HubConfig {
     HubConfig {
         node,
         node_name: config.node.name.clone(),

@@ -28,10 +28,6 @@ macro_rules! declare_functions {
         pub(crate) fn check(config: &Config, checks: &mut Checks<'_>) {
             $(<$feature>::check(config, checks);)+
         }
-
-        pub(crate) fn set_examples(config: &mut Config) {
-            $(config.$key = <$feature>::example();)+
-        }
     };
 }
 with_features!(declare_functions);

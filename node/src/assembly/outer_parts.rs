@@ -57,7 +57,7 @@ impl Node {
             listeners: self.listeners.clone(),
             cluster: self.cluster.clone(),
             features: Arc::clone(&self.features),
-            users: config.security.user.clone(),
+            config: self.reloader.live(),
             shadows: self.shadows.clone(),
             data_thread: self.data_thread.clone(),
             clock: clock.clone(),
@@ -78,7 +78,7 @@ impl Node {
         let backend = NodeBackend {
             features: Arc::clone(&self.features),
             name: config.node.name.clone(),
-            config_sha256: config.sha256(),
+            reloader: self.reloader.clone(),
             started: Instant::now(),
             store: Arc::clone(&self.store),
             store_failed,

@@ -121,10 +121,6 @@ impl Bridges {
 impl Configured for Bridges {
     type Section = Vec<config::Bridge>;
 
-    fn example() -> Self::Section {
-        vec![config::Bridge { topic: vec![config::BridgeTopic::default()], ..Default::default() }]
-    }
-
     fn check(config: &Config, checks: &mut Checks<'_>) {
         config::check(config, checks);
     }

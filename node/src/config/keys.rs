@@ -23,11 +23,11 @@ macro_rules! declare_config {
                 /// The node's peers. Leave the whole section out for a single node.
                 pub cluster: Option<Cluster> = None;
                 /// Limits. Every queue, table and buffer that a device can fill has one.
-                pub limits: Limits = Limits::default();
+                pub limits: Limits = Limits::default(), applies Now;
                 /// Device shadows: conflicts and offline changes.
-                pub shadows: Shadows = Shadows::default();
+                pub shadows: Shadows = Shadows::default(), applies Now;
                 /// Users and access rules.
-                pub security: Security = Security::default();
+                pub security: Security = Security::default(), applies Now;
                 $($(#[doc = $doc])+ pub $key: Section<$feature> = Default::default();)+
                 /// The node's log on standard error.
                 pub log: Log = Log::default();
@@ -50,10 +50,10 @@ section! {
         pub data_dir: PathBuf = PathBuf::from("outpost-data");
         /// Seconds between updates of the `$SYS` topics; 0 turns them off. Lower: subscribers get values that have
         /// hardly changed; higher: dashboards lag behind.
-        pub sys_interval_s: u32 = 10, if Range(0, 86_400);
+        pub sys_interval_s: u32 = 10, if Range(0, 86_400), applies Now;
         /// Address of the server that replaces this one: `host:port`, or several separated by a space. Clients are
         /// refused with this address (MQTT 5: 0x9D; MQTT 3.1.1 has only the code 0x03). Left out: clients are served.
-        pub moved_to: Option<String> = None;
+        pub moved_to: Option<String> = None, applies Now;
     }
 }
 
@@ -83,7 +83,7 @@ section! {
         pub durability: Durability = Durability::Disk;
         /// Admits clients without a user name. Left out: only while `bind` is a loopback address. With `true` on an
         /// open address only the access rules restrict clients.
-        pub anonymous: Option<bool> = None;
+        pub anonymous: Option<bool> = None, applies Now;
     }
 }
 
@@ -120,7 +120,7 @@ section! {
         /// is refused.
         pub user_from: UserFrom = UserFrom::Cn;
         /// Admits clients without a user name. Left out: only while `bind` is a loopback address.
-        pub anonymous: Option<bool> = None;
+        pub anonymous: Option<bool> = None, applies Now;
         /// Expects a PROXY protocol header (version 2) with the client's address at the beginning of each connection.
         /// Connections without it are closed. Open the port to the proxy only, because every sender of a header can
         /// claim any address.
@@ -128,7 +128,7 @@ section! {
         /// Connections of this listener at a time. Left out: only `limits.connections_max` applies, to all listeners
         /// together. Lower: devices are refused; higher: one listener can use up the connections of the others.
         /// Metrics: `outpost_mqtt_connections`, `outpost_mqtt_connections_refused_total`.
-        pub connections_max: Option<usize> = None, if Range(1, 10_000_000);
+        pub connections_max: Option<usize> = None, if Range(1, 10_000_000), applies NewConnections;
     }
 }
 
@@ -193,7 +193,7 @@ section! {
         pub bind: SocketAddr = SocketAddr::from((Ipv4Addr::LOCALHOST, 18080));
         /// File with the API's token in its first line, at least 16 characters. Requests need the header
         /// `Authorization: Bearer …`. Left out: no login, on loopback addresses only.
-        pub token_file: Option<PathBuf> = None;
+        pub token_file: Option<PathBuf> = None, applies Now;
         /// Largest request body in bytes. Lower: large shadow updates and messages are refused; higher: each of
         /// `connections_max` clients can use that much memory.
         pub body_max_bytes: usize = 256 << 10, if Range(1_024, 64 << 20);
@@ -302,7 +302,7 @@ section! {
         pub acl: Vec<Acl> = Vec::new();
         /// Prefix for response topics, sent to clients that request response information (MQTT 5) and may read below
         /// it. `%c` stands for the client id, `%u` for the user name. Left out: nothing is sent.
-        pub response_information: Option<String> = None;
+        pub response_information: Option<String> = None, applies NewConnections;
         /// Checks payloads that their publisher marks as UTF-8 text (MQTT 5, payload format indicator), and refuses
         /// invalid ones with 0x99. The check reads each byte of such payloads.
         pub payload_format_check: bool = false;
@@ -376,7 +376,7 @@ section! {
         /// `off`, `error`, `warn`, `info`, `debug` or `trace` for Outpost's own records, or directives such as
         /// `info,outpost_cluster=debug`. With a single level, libraries log warnings only. `RUST_LOG` takes precedence.
         /// `trace` writes a line for each packet.
-        pub level: String = "info".into();
+        pub level: String = "info".into(), applies Now;
         /// `text` for people, `json` for one JSON object a line.
         pub format: LogFormat = LogFormat::Text;
     }

@@ -8,21 +8,21 @@ section! {
     pub struct Limits {
         /// MQTT connections at a time. Lower: devices are refused; higher than the process's file descriptors:
         /// connections fail with EMFILE. Metrics: `outpost_mqtt_connections`, `outpost_mqtt_connections_refused_total`.
-        pub connections_max: usize = 16_000, if Range(1, 10_000_000);
+        pub connections_max: usize = 16_000, if Range(1, 10_000_000), applies NewConnections;
         /// Connections of one listener that have not sent CONNECT yet. Lower: devices of a fleet that reconnects are
         /// refused; higher: unauthenticated clients can hold more sockets. Metrics:
         /// `outpost_listener_connections_pending`, `outpost_listener_refused_total`.
-        pub pending_connect_max: usize = 1_024, if Range(1, 1_000_000);
+        pub pending_connect_max: usize = 1_024, if Range(1, 1_000_000), applies Restart;
         /// Seconds from accept to CONNECT, including TLS and WebSocket handshakes. Lower: clients on slow radio links
         /// are cut off; higher: slow-loris attacks are easier.
-        pub connect_timeout_s: u16 = 5, if Range(1, 300);
+        pub connect_timeout_s: u16 = 5, if Range(1, 300), applies Restart;
         /// Bytes read from a connection until its CONNECT is complete, including TLS and WebSocket handshakes. After a
         /// TLS handshake at most half of them are left. Lower: large wills and long certificate chains are refused;
         /// higher: each unauthenticated client can use that much memory. Metric: `outpost_listener_refused_total`.
-        pub connect_bytes_max: usize = 8_192, if Range(1_024, 1 << 20);
+        pub connect_bytes_max: usize = 8_192, if Range(1_024, 1 << 20), applies Restart;
         /// Sessions, connected or kept. Above the limit a new client gets 0x97 (quota exceeded). Metrics:
         /// `outpost_mqtt_sessions`, `outpost_mqtt_connects_refused_total`.
-        pub sessions_max: usize = 100_000, if Range(1, 10_000_000);
+        pub sessions_max: usize = 100_000, if Range(1, 10_000_000), applies NewConnections;
         /// Subscriptions of one session. Above the limit SUBACK has 0x97. Metric:
         /// `outpost_mqtt_subscriptions_refused_total`.
         pub subscriptions_max: usize = 1_000, if Range(1, 1_000_000);
@@ -55,23 +55,23 @@ section! {
         pub queue_full: Vec<QueueFullRule> = Vec::new();
         /// Unacknowledged QoS 1 and 2 messages to one client, even if its receive maximum is higher. Lower: each
         /// message waits for a round trip; higher: more messages are sent again after a reconnect.
-        pub inflight_max: u16 = 64, if Range(1, 65_535);
+        pub inflight_max: u16 = 64, if Range(1, 65_535), applies Restart;
         /// Unacknowledged QoS 1 and 2 messages from one client: the receive maximum of CONNACK. Lower: each message
         /// waits for a round trip; higher: more memory for each client. An MQTT 5 client above the limit is
         /// disconnected with 0x93. Metric: `outpost_mqtt_protocol_errors_total`.
-        pub receive_max: u16 = 20, if Range(1, 65_535);
+        pub receive_max: u16 = 20, if Range(1, 65_535), applies Restart;
         /// Topic aliases of a client. Each takes memory for a topic on its connection. 0 turns them off. Metric:
         /// `outpost_mqtt_protocol_errors_total`.
-        pub topic_alias_max: u16 = 10, if Range(0, 65_535);
+        pub topic_alias_max: u16 = 10, if Range(0, 65_535), applies Restart;
         /// Topic aliases from the node to a client that accepts some. Each takes memory for a topic on its connection
         /// and time for each message. 0 sends every topic name in full.
-        pub topic_alias_out_max: u16 = 16, if Range(0, 1_024);
+        pub topic_alias_out_max: u16 = 16, if Range(0, 1_024), applies NewConnections;
         /// Longest keep-alive of a client in seconds. It replaces longer values and 0 (none). Lower: sleeping devices
         /// wake more often; higher: dead connections stay for longer.
-        pub keep_alive_s_max: u16 = 3_600, if Range(5, 65_535);
+        pub keep_alive_s_max: u16 = 3_600, if Range(5, 65_535), applies NewConnections;
         /// Longest session expiry in seconds. Lower: devices that are off for long lose their session; higher: queues
         /// of devices that never return stay for longer. Metric: `outpost_mqtt_sessions_expired_total`.
-        pub session_expiry_s_max: u32 = 7 * 24 * 3_600, if Range(0, 0xffff_ffff);
+        pub session_expiry_s_max: u32 = 7 * 24 * 3_600, if Range(0, 0xffff_ffff), applies NewConnections;
         /// Retained messages. Above the limit a message on a new topic is refused with 0x97. Known topics can still be
         /// updated. The node keeps as many removals for peers that have not confirmed them. Above that the oldest are
         /// dropped, and a peer that is away then keeps these messages. Metrics: `outpost_mqtt_retained`,
@@ -93,16 +93,16 @@ section! {
         /// packets, for no longer than eight packets take, and never while clients wait for an answer. Lower, or 0:
         /// packets are served sooner and cost more CPU; higher: messages wait for longer. Metric:
         /// `outpost_turns_total`.
-        pub gather_us_max: u32 = 200, if Range(0, 1_000);
+        pub gather_us_max: u32 = 200, if Range(0, 1_000), applies Restart;
         /// Plain TCP connections written to with one system call (`io_uring`, where the system allows it), at least
         /// four. Lower: more system calls; 0: a system call for each write; higher: a hundred bytes for each in the
         /// ring. Metric: `outpost_sends_together_total`.
-        pub sends_at_once_max: usize = 256, if Range(0, 4_096);
+        pub sends_at_once_max: usize = 256, if Range(0, 4_096), applies Restart;
         /// Policies for QoS 0 messages that do not fit into a slow client's buffer.
         pub overload: Vec<OverloadRule> = Vec::new();
         /// Bytes accepted and not yet on disk before publishers are slowed down. Lower: every sync causes a pause;
         /// higher: a slow card takes more memory. Metric: `outpost_store_backlog_bytes`.
-        pub store_backlog_bytes_max: usize = 32 << 20, if Range(1 << 20, 4 << 30);
+        pub store_backlog_bytes_max: usize = 32 << 20, if Range(1 << 20, 4 << 30), applies Restart;
         /// Bytes of memory for sessions, queues, buffers, retained messages, shadows and the store's backlog together.
         /// Left out: a quarter of the memory available to the process (the limit of its control group, else the
         /// machine's memory). Lower: publishers are slowed down and messages refused that would fit; higher: the system
@@ -123,22 +123,22 @@ section! {
         /// (MQTT 3.1.1). Lower: a full disk stops deliveries, because acknowledgements are written too; higher: more
         /// disk space stays unused. The limit is at most a quarter of the disk. 0: messages are refused only after a
         /// write has failed.
-        pub disk_reserve_bytes: usize = 16 << 20, if Range(0, 1 << 40);
+        pub disk_reserve_bytes: usize = 16 << 20, if Range(0, 1 << 40), applies Restart;
         /// New connections a second on each listener, after a burst of as many; 0 is no limit. Further ones wait in the
         /// kernel's queue. Lower: a fleet that reconnects waits for longer; higher: its handshakes slow down connected
         /// clients. Metric: `outpost_listener_connections_pending`.
-        pub connect_rate_max: usize = 2_000, if Range(0, 1_000_000);
+        pub connect_rate_max: usize = 2_000, if Range(0, 1_000_000), applies NewConnections;
         /// New connections a second from one address, after a burst of ten times as many; 0 is no limit. Further ones
         /// are closed at once. Lower: sites whose devices share an address are locked out. Metric:
         /// `outpost_listener_refused_total`.
-        pub connect_rate_per_address_max: usize = 0, if Range(0, 1_000_000);
+        pub connect_rate_per_address_max: usize = 0, if Range(0, 1_000_000), applies NewConnections;
         /// Shadows on this node. Above the limit an update that would create one is rejected with 429. Metrics:
         /// `outpost_shadows_stored`, `outpost_shadows_rejected_total`.
         pub shadows_max: usize = 100_000, if Range(1, 10_000_000);
         /// Shadows kept in memory, the most recently used. The others are on disk. Lower: busy shadows are read again
         /// and again; higher: about two kilobytes each, and 40 for a large one. Metrics: `outpost_shadows_hot`,
         /// `outpost_shadows_reads_total`.
-        pub shadows_hot_max: usize = 2_048, if Range(1, 10_000_000);
+        pub shadows_hot_max: usize = 2_048, if Range(1, 10_000_000), applies Restart;
         /// Largest state of a shadow in bytes, `desired` and `reported` together (AWS: 8 KiB). Larger updates are
         /// rejected with 413. Use the same value on all nodes, because each keeps what another has accepted. Metric:
         /// `outpost_shadows_rejected_total`.

@@ -6,7 +6,9 @@
 //! Each key is declared once, in `keys.rs` or by its feature. The struct, the check with line and column, and
 //! `docs/reference/config.md` come from that declaration.
 
+mod changes;
 mod cross;
+mod files;
 mod issue;
 mod keys;
 mod limit_keys;
@@ -22,11 +24,12 @@ mod unchecked;
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-use sha2::{Digest, Sha256};
 
 pub use crate::bridge::config::{Bridge, BridgeDirection, BridgeProtocol, BridgeSide, BridgeTopic};
 pub use crate::hardware::config::{Bias, Board, Device, Hardware};
+pub use changes::Changes;
 pub use cross::{Checks, TOKEN_CHARS_MIN, first_line, line};
+pub use files::{File, sha256};
 pub use issue::{ConfigError, Issue, Origin, closest};
 pub use keys::{
     Access, Acl, ClientCertificate, Cluster, Config, Durability, Effect, Limits, Listen,
@@ -37,7 +40,7 @@ pub use keys::{
 pub use listener_checks::{LISTENERS_MAX, MQTT_LISTENER};
 pub use paths::has_store;
 pub use reference::reference;
-pub use schema::{Field, Kind};
+pub use schema::{Applies, Field, Kind};
 pub use source::{ENV_PREFIX, FILE_BYTES_MAX};
 
 #[derive(Debug, Clone, Default)]
@@ -70,6 +73,27 @@ impl Sources {
     }
 }
 
+/// The sections that `outpost config push` gives to a cluster.
+pub const PUSHED_SECTIONS: [&str; 3] = ["limits", "shadows", "security"];
+
+/// A checked configuration with the places of its values.
+pub(crate) struct Loaded {
+    pub config: Config,
+    tree: source::Tree,
+}
+
+impl Loaded {
+    /// Checks `mixed`: this configuration with the running values of the keys that need a restart.
+    pub fn check_until_restart(&mut self, mixed: &Config) -> Result<(), ConfigError> {
+        cross::check(mixed, &mut self.tree);
+        let mut issues = std::mem::take(&mut self.tree.issues);
+        for issue in &mut issues {
+            issue.help = Some("the running value of this key stays until a restart".into());
+        }
+        if issues.is_empty() { Ok(()) } else { Err(ConfigError(issues)) }
+    }
+}
+
 impl Config {
     /// Reads, merges and checks the sources.
     ///
@@ -85,18 +109,21 @@ impl Config {
     /// # Errors
     /// [`ConfigError`] with all issues.
     pub fn load_and_warn(sources: &Sources) -> Result<(Self, Vec<Issue>), ConfigError> {
+        let files = sources.file.as_deref().map(File::read_with_drop_ins).unwrap_or_default();
+        Self::load_files(&files, None, sources).map(|loaded| (loaded.config, loaded.tree.warnings))
+    }
+
+    /// Merges and checks `files`, then `pushed`, then the variables and assignments of `sources`.
+    pub(crate) fn load_files(
+        files: &[File],
+        pushed: Option<&File>,
+        sources: &Sources,
+    ) -> Result<Loaded, ConfigError> {
         let fields = Self::fields();
         let mut tree = source::Tree::default();
-        if let Some(file) = &sources.file {
-            tree.read_file(file, &fields);
-            match source::drop_ins(file) {
-                Ok(more) => more.iter().for_each(|path| tree.read_file(path, &fields)),
-                Err(cause) => {
-                    let origin =
-                        Origin::File { path: file.with_file_name("conf.d"), line: 1, column: 1 };
-                    tree.issue(origin, "", format!("cannot read this directory: {cause}"), None);
-                }
-            }
+        files.iter().for_each(|file| tree.read_file(file, &fields));
+        if let Some(pushed) = pushed {
+            tree.read_pushed(pushed, &fields);
         }
         tree.read_env(sources.env.iter().cloned(), &fields);
         sources.set.iter().for_each(|assignment| tree.read_set(assignment, &fields));
@@ -119,7 +146,7 @@ impl Config {
         tree.issues.sort_by(|a, b| a.origin.cmp(&b.origin));
         tree.warnings.sort_by(|a, b| a.origin.cmp(&b.origin));
         match config {
-            Some(config) if tree.issues.is_empty() => Ok((config, tree.warnings)),
+            Some(config) if tree.issues.is_empty() => Ok(Loaded { config, tree }),
             _ => Err(ConfigError(tree.issues)),
         }
     }
@@ -134,12 +161,7 @@ impl Config {
 
     /// A digest of the values. Equal values have equal digests, whatever their source.
     pub fn sha256(&self) -> String {
-        let digest = Sha256::digest(self.to_toml().as_bytes());
-        digest.iter().fold(String::with_capacity(64), |mut text, byte| {
-            use std::fmt::Write;
-            write!(text, "{byte:02x}").expect("writing to a String does not fail");
-            text
-        })
+        sha256(self.to_toml().as_bytes())
     }
 }
 

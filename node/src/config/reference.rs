@@ -2,11 +2,8 @@
 
 use std::fmt::Write;
 
-use toml::Value;
-
-use super::keys::{Acl, Config, Listener, User};
-use super::schema::{Field, Kind};
-use crate::assembly::features;
+use super::keys::Config;
+use super::schema::{Applies, Field, Kind};
 
 const HEAD: &str = "# Configuration
 
@@ -21,22 +18,11 @@ This page is written from the declarations in `node/src/config/keys.rs`; a test 
 
 pub fn reference() -> String {
     let mut page = HEAD.to_owned();
-    let defaults = Value::try_from(one_of_each()).expect("the default is plain TOML");
-    sections(&mut page, "", &Config::fields(), Some(&defaults));
+    sections(&mut page, "", &Config::fields(), Applies::Restart);
     page
 }
 
-/// The default configuration with one entry in each list of tables, for the defaults of their keys.
-fn one_of_each() -> Config {
-    let mut config = Config::default();
-    config.listener.push(Listener::default());
-    features::set_examples(&mut config);
-    config.security.user.push(User::default());
-    config.security.acl.push(Acl::default());
-    config
-}
-
-fn sections(page: &mut String, prefix: &str, fields: &[Field], defaults: Option<&Value>) {
+fn sections(page: &mut String, prefix: &str, fields: &[Field], inherited: Applies) {
     for field in fields {
         let dotted = if prefix.is_empty() {
             field.key.to_owned()
@@ -48,27 +34,30 @@ fn sections(page: &mut String, prefix: &str, fields: &[Field], defaults: Option<
             Kind::Entries(inner) => (inner(), format!("[[{dotted}]]")),
             _ => continue,
         };
-        let own = defaults.and_then(|table| table.get(field.key));
-        let own = own.and_then(|own| own.as_array().map_or(Some(own), |entries| entries.first()));
+        let applies = field.applies.unwrap_or(inherited);
         let keys: Vec<_> = inner
             .iter()
             .filter(|f| !matches!(f.kind, Kind::Section(_) | Kind::Entries(_)))
             .collect();
         if !keys.is_empty() {
             line(page, &format!("\n## `{title}`\n\n{}\n", prose(field)));
-            line(page, "| Key | Takes | Default | Meaning |\n|---|---|---|---|");
+            line(
+                page,
+                "| Key | Takes | Default | A change applies | Meaning |\n|---|---|---|---|---|",
+            );
             for key in keys {
                 let row = format!(
-                    "| `{}` | {} | {} | {} |",
+                    "| `{}` | {} | {} | {} | {} |",
                     key.key,
                     key.kind.words(),
-                    default(key, own),
+                    default(key),
+                    key.applies.unwrap_or(applies).words(),
                     prose(key)
                 );
                 line(page, &row);
             }
         }
-        sections(page, &dotted, &inner, own);
+        sections(page, &dotted, &inner, applies);
     }
 }
 
@@ -77,11 +66,12 @@ fn prose(field: &Field) -> String {
     lines.join(" ").replace('|', "\\|")
 }
 
-fn default(field: &Field, section: Option<&Value>) -> String {
-    match section.and_then(|table| table.get(field.key)) {
+fn default(field: &Field) -> String {
+    match (field.default)() {
         _ if field.required => "must be given".into(),
         Some(value) => format!("`{value}`"),
-        None => "–".into(),
+        None if prose(field).contains("Left out") => "see Meaning".into(),
+        None => "none".into(),
     }
 }
 

@@ -43,6 +43,24 @@ impl Kind {
     }
 }
 
+/// The time at which a changed value takes effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Applies {
+    Now,
+    NewConnections,
+    Restart,
+}
+
+impl Applies {
+    pub fn words(self) -> &'static str {
+        match self {
+            Self::Now => "now",
+            Self::NewConnections => "for new connections",
+            Self::Restart => "at restart",
+        }
+    }
+}
+
 /// A restriction beyond the type.
 #[derive(Debug, Clone, Copy)]
 pub enum Rule {
@@ -59,6 +77,10 @@ pub struct Field {
     pub doc: &'static [&'static str],
     pub kind: Kind,
     pub required: bool,
+    /// `None` for a key that is unset by default.
+    pub default: fn() -> Option<toml::Value>,
+    /// `None`: as for the section around it, and at restart for the outermost ones.
+    pub applies: Option<Applies>,
 }
 
 impl Field {
@@ -99,10 +121,11 @@ impl<T: Setting> Setting for Option<T> {
     }
 }
 
-/// Declares a section: the struct, its default, and its list of [`Field`]s.
+/// Declares a section: the struct, its default, and its list of [`Field`]s. `, applies Now` at the end of a key
+/// sets [`Field::applies`].
 macro_rules! section {
     ($(#[doc = $about:literal])+ pub struct $name:ident {
-        $($(#[doc = $doc:literal])+ pub $key:ident: $ty:ty = $default:expr $(, if $rule:expr)*;)+
+        $($(#[doc = $doc:literal])+ pub $key:ident: $ty:ty = $default:expr $(, if $rule:expr)* $(, applies $applies:ident)?;)+
     }) => {
         $(#[doc = $about])+
         #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -122,6 +145,8 @@ macro_rules! section {
                     doc: &[$($doc),+],
                     kind: <$ty as $crate::config::schema::Setting>::kind(),
                     required: false,
+                    default: || toml::Value::try_from(Self::default().$key).ok(),
+                    applies: [$($crate::config::schema::Applies::$applies)?].into_iter().next(),
                 }.with(&[$($rule),*])),+]
             }
         }

@@ -8,6 +8,8 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 use toml::{Table, Value};
 
+use super::PUSHED_SECTIONS;
+use super::files::File;
 use super::issue::{Issue, Origin, closest};
 use super::schema::{Field, Kind};
 
@@ -29,8 +31,9 @@ pub(super) struct Tree {
 
 impl Tree {
     /// Merges one file into the tree. Later values win, and lists of tables grow.
-    pub fn read_file(&mut self, path: &Path, fields: &[Field]) {
-        match read_text(path) {
+    pub fn read_file(&mut self, file: &File, fields: &[Field]) {
+        let path = file.path.as_path();
+        match file.text() {
             Ok(text) => self.read_text(path, &text, fields),
             Err(cause) => self.issue(
                 Origin::File { path: path.to_owned(), line: 1, column: 1 },
@@ -39,6 +42,27 @@ impl Tree {
                 None,
             ),
         }
+    }
+
+    /// Replaces each section that the pushed file has.
+    pub fn read_pushed(&mut self, file: &File, fields: &[Field]) {
+        let mut alone = Self::default();
+        alone.read_file(file, fields);
+        for section in alone.values.keys() {
+            if PUSHED_SECTIONS.contains(&section.as_str()) {
+                self.values.remove(section);
+                self.origins.retain(|key, _| key.split('.').next() != Some(section));
+            } else {
+                let help = format!("a push may have {}", PUSHED_SECTIONS.join(", "));
+                self.issue(
+                    alone.origin(section),
+                    section,
+                    "belongs to one node".into(),
+                    Some(help),
+                );
+            }
+        }
+        self.read_file(file, fields);
     }
 
     fn read_text(&mut self, path: &Path, text: &str, fields: &[Field]) {
@@ -139,14 +163,6 @@ pub(super) fn drop_ins(file: &Path) -> std::io::Result<Vec<PathBuf>> {
     }
     found.sort();
     Ok(found)
-}
-
-fn read_text(path: &Path) -> Result<String, String> {
-    let bytes = std::fs::metadata(path).map_err(|cause| cause.to_string())?.len();
-    if bytes > FILE_BYTES_MAX {
-        return Err(format!("it has {bytes} bytes, more than {FILE_BYTES_MAX}"));
-    }
-    std::fs::read_to_string(path).map_err(|cause| cause.to_string())
 }
 
 /// Compares a parsed file with the schema.

@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-use super::{Config, Sources, paths, source};
+use super::{Config, File, Sources, paths, source};
 
 impl Config {
     /// Reads the file, its `conf.d` and the environment. Keys with a mistake keep their defaults.
@@ -10,8 +10,7 @@ impl Config {
         let fields = Self::fields();
         let mut tree = source::Tree::default();
         if let Some(file) = &sources.file {
-            tree.read_file(file, &fields);
-            source::drop_ins(file).iter().flatten().for_each(|more| tree.read_file(more, &fields));
+            File::read_with_drop_ins(file).iter().for_each(|file| tree.read_file(file, &fields));
             paths::resolve(file, &mut tree);
         }
         tree.read_env(sources.env.iter().cloned(), &fields);

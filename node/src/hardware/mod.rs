@@ -25,10 +25,6 @@ pub struct Devices(Option<Hardware>);
 impl Configured for Devices {
     type Section = config::Hardware;
 
-    fn example() -> Self::Section {
-        config::Hardware { device: vec![config::Device::default()] }
-    }
-
     fn check(config: &Config, checks: &mut Checks<'_>) {
         config::check(config, checks);
     }

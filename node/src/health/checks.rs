@@ -10,11 +10,11 @@ use serde_json::{Map, Value};
 use tracing::warn;
 
 use crate::cluster::ClusterPart;
-use crate::config::User;
 use crate::data_thread::DataThreadHandle;
 use crate::feature::Features;
 use crate::health::problems::Problems;
 use crate::listen::listeners::Listeners;
+use crate::reload::LiveConfig;
 use crate::shadow::{ShadowCommand, ShadowHandle};
 use crate::system::clock::CertificateClock;
 use crate::system::clock::utc;
@@ -67,7 +67,7 @@ pub struct Checks {
     pub(crate) listeners: Listeners,
     pub(crate) cluster: ClusterPart,
     pub(crate) features: Features,
-    pub(crate) users: Vec<User>,
+    pub(crate) config: LiveConfig,
     pub(crate) shadows: ShadowHandle,
     pub(crate) data_thread: DataThreadHandle,
     pub(crate) clock: CertificateClock,
@@ -102,13 +102,13 @@ impl Checks {
         self.problems.replace("seed ", self.cluster.failing_seeds());
         self.problems.replace("name ", self.cluster.duplicates());
         let (listeners, cluster) = (self.listeners.clone(), self.cluster.clone());
-        let (features, users) = (Arc::clone(&self.features), self.users.clone());
+        let (features, config) = (Arc::clone(&self.features), Arc::clone(&self.config.borrow()));
         // Files may be on a slow disk. A panic ends this check only.
         let files = tokio::task::spawn_blocking(move || {
             listeners.reload_changed();
             cluster.reload_changed();
             let all = listeners.validities().into_iter().chain(cluster.validity());
-            let unreadable = users.iter().filter_map(|user| {
+            let unreadable = config.security.user.iter().filter_map(|user| {
                 let why = user.password_hash().err()?;
                 Some((format!("user {}", user.name), format!("the password cannot be read: {why}")))
             });

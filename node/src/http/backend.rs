@@ -11,6 +11,7 @@ use outpost_shadow::{Entry, Reason, RequestKind, ShadowKey};
 use serde::{Deserialize, Serialize};
 
 use crate::health::problems::Problem;
+use crate::reload::DiskStatus;
 
 use super::routes::LedgerPage;
 
@@ -79,7 +80,7 @@ pub trait Backend: Send + Sync + 'static {
     /// Requests of administrators about clients, queues, retained messages and traces.
     fn admin(&self, request: AdminRequest) -> BoxFuture<'_, Result<serde_json::Value, AdminError>>;
 
-    /// Loads changed certificates of the listeners. Returns the result for each.
+    /// Reloads the configuration and the certificates of the listeners. Returns the result for each.
     fn reload(&self) -> BoxFuture<'_, serde_json::Value>;
 
     /// Must not wait.
@@ -208,6 +209,8 @@ pub struct Health {
     pub version: String,
     /// Digest of the configuration in force.
     pub config_sha256: String,
+    #[serde(flatten)]
+    pub config_disk: DiskStatus,
     pub uptime_s: u64,
     /// `ok`, the store's error, or the data lost since the start.
     pub store: String,

@@ -106,6 +106,7 @@ mod tests {
             status: "ok".into(),
             node: "edge-1".into(),
             version: "0.1.0".into(),
+            config_disk: crate::reload::DiskStatus::default(),
             config_sha256: String::new(),
             uptime_s: 9,
             store: "ok".into(),

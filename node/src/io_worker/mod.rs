@@ -99,6 +99,11 @@ impl<P: ShardPort> IoWorker<P> {
         Admission::new(self.shard.admission())
     }
 
+    /// Takes over rates that a reload has changed.
+    pub fn update_admission(&self, admission: &mut Admission) {
+        admission.set_limits(self.shard.admission());
+    }
+
     /// Runs a task on this thread. A panic in the task ends the thread, because the shard may be inconsistent. The next
     /// thread recovers all acknowledged state from disk.
     pub fn spawn(self: &Rc<Self>, task: impl Future<Output = ()> + 'static) -> JoinHandle<()> {

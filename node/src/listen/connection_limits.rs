@@ -97,7 +97,7 @@ impl Sockets {
 pub struct ConnectionLimits {
     pub name: Arc<str>,
     pub before_connect: PendingLimits,
-    connections_max: usize,
+    connections_max: AtomicUsize,
     sockets: Option<Arc<Sockets>>,
     open: AtomicUsize,
     pending: AtomicUsize,
@@ -124,7 +124,7 @@ impl ConnectionLimits {
         Arc::new(Self {
             name: Arc::from(name),
             before_connect: limits,
-            connections_max,
+            connections_max: connections_max.into(),
             sockets,
             open: AtomicUsize::new(0),
             pending: AtomicUsize::new(0),
@@ -135,6 +135,11 @@ impl ConnectionLimits {
         })
     }
 
+    /// Open connections above the new limit stay.
+    pub fn set_connections_max(&self, limit: usize) {
+        self.connections_max.store(limit, Ordering::Relaxed);
+    }
+
     /// Admits a connection.
     ///
     /// # Errors
@@ -143,7 +148,7 @@ impl ConnectionLimits {
         if self.pending.load(Ordering::Relaxed) >= self.before_connect.pending_max {
             return Err(Refusal::Pending);
         }
-        if self.open.load(Ordering::Relaxed) >= self.connections_max {
+        if self.open.load(Ordering::Relaxed) >= self.connections_max.load(Ordering::Relaxed) {
             return Err(Refusal::Connections);
         }
         if let Some(sockets) = &self.sockets {

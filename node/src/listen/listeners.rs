@@ -1,5 +1,6 @@
 //! All listeners of a node: opening them one by one, counting connections, and loading new certificates.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,7 +32,8 @@ struct Inner {
     /// The open listeners, in the order of the configuration.
     open: Mutex<Vec<Arc<Listening>>>,
     limits: PendingLimits,
-    connections_max: usize,
+    /// By listener.
+    connections_max: Mutex<BTreeMap<String, usize>>,
     message_bytes_max: usize,
     sockets: Arc<Sockets>,
     is_open: watch::Sender<bool>,
@@ -74,7 +76,7 @@ impl Listeners {
                 bytes_max: config.limits.connect_bytes_max,
                 time_max: Duration::from_secs(config.limits.connect_timeout_s.into()),
             },
-            connections_max: config.limits.connections_max,
+            connections_max: Mutex::default(),
             message_bytes_max: config.listen.mqtt.packet_max_bytes as usize
                 + MESSAGE_HEADROOM_BYTES,
             sockets: Sockets::new(descriptors::sockets_max()),
@@ -82,6 +84,7 @@ impl Listeners {
             clock: clock.clone(),
             outages: outages.clone(),
         }));
+        listeners.set_limits(config);
         for name in listeners.closed() {
             // The next attempt reports the cause.
             let _ = listeners.open_one(&name);
@@ -101,6 +104,17 @@ impl Listeners {
         open.push(Arc::clone(&opened));
         open.sort_by_key(|one| place(&one.config.name));
         Ok(opened)
+    }
+
+    /// Sets the number of connections of each listener, open or not.
+    pub fn set_limits(&self, config: &Config) {
+        for listener in config.listeners() {
+            let limit = listener.connections_max.unwrap_or(config.limits.connections_max);
+            self.0.connections_max.lock().insert(listener.name.clone(), limit);
+            if let Some(listening) = self.named(&listener.name) {
+                listening.limits.set_connections_max(limit);
+            }
+        }
     }
 
     pub fn closed(&self) -> Vec<String> {
@@ -221,7 +235,7 @@ impl Inner {
         let limits = ConnectionLimits::new(
             &name,
             self.limits,
-            listener.connections_max.unwrap_or(self.connections_max),
+            self.connections_max.lock()[&name],
             has_sockets.then(|| Arc::clone(&self.sockets)),
         );
         let tls =

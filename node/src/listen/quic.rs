@@ -159,6 +159,7 @@ async fn accept(
     endpoint.set_server_config(Some((*now).clone()));
     let mut admission = worker.admission();
     while let Some(incoming) = endpoint.accept().await {
+        worker.update_admission(&mut admission);
         let remote = incoming.remote_address();
         // Half of the pending connections may come from unverified addresses.
         let is_crowded =

@@ -58,7 +58,9 @@ pub async fn serve(
             tokio::time::sleep(Duration::from_millis(wait_ms)).await;
             continue;
         }
-        match socket.accept().await {
+        let accepted = socket.accept().await;
+        worker.update_admission(&mut admission);
+        match accepted {
             Ok((_, remote)) if !admission.admits(remote.ip(), now().mono_ms) => {
                 handshake::refuse(&listening.limits, Some(remote), Refusal::Address, "");
             }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use outpost_model::NodeId;
-use outpost_shadow::{Entry, Home, HubStats, Reason, RequestKind, ShadowKey};
+use outpost_shadow::{Entry, Home, HubConfig, HubStats, Reason, RequestKind, ShadowKey};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
@@ -59,6 +59,8 @@ pub enum ShadowCommand {
     PeerUp(NodeId, NewLink),
     /// From links: a peer's time, milliseconds since 1970.
     PeerClock(NodeId, u64),
+    /// From a reload: new limits and policies.
+    Reconfigure(Box<HubConfig>, oneshot::Sender<()>),
     /// From the node itself: the wall clock was set.
     ClockSet,
     /// From links: a link is down.

@@ -213,6 +213,10 @@ impl HubThread {
                 self.measure_link(peer);
             }
             ShadowCommand::PeerClock(peer, ms) => hub.peer_clock(peer, ms, now),
+            ShadowCommand::Reconfigure(config, done) => {
+                self.driver.reconfigure(*config);
+                let _ = done.send(());
+            }
             ShadowCommand::ClockSet => hub.handle_clock_set(now),
             ShadowCommand::PeerDown(peer) => hub.peer_down(peer, now),
             ShadowCommand::ForgetPeer(peer) => hub.forget_peer(peer, now),

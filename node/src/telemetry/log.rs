@@ -1,23 +1,37 @@
 //! The log: one line for each record on standard error, as text or as JSON.
 
 use std::io::IsTerminal;
+use std::sync::OnceLock;
 
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::prelude::*;
+use tracing_subscriber::{EnvFilter, Registry, reload};
 
 use crate::config::{Log, LogFormat};
 
+/// The filter of the one log that a process has.
+static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
+
 /// Starts the log. Later calls in one process have no effect, so that several nodes fit into it.
 pub fn init(config: &Log) {
-    let builder =
-        tracing_subscriber::fmt().with_env_filter(filter(config)).with_writer(std::io::stderr);
+    let (filter, handle) = reload::Layer::new(filter(config));
+    let log = tracing_subscriber::registry().with(filter);
+    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
     let started = match config.format {
-        LogFormat::Text => builder.with_ansi(colour()).with_target(false).try_init(),
-        LogFormat::Json => builder.json().flatten_event(true).with_ansi(false).try_init(),
+        LogFormat::Text => log.with(lines.with_ansi(colour()).with_target(false)).try_init(),
+        LogFormat::Json => log.with(lines.json().flatten_event(true).with_ansi(false)).try_init(),
     };
     if started.is_err() {
         return tracing::debug!("the log runs already");
     }
     std::panic::set_hook(Box::new(log_panic));
+    FILTER.get_or_init(|| handle);
+}
+
+/// Changes the level of a log that [`init`] has started.
+pub fn set_level(config: &Log) {
+    if let Some(Err(cause)) = FILTER.get().map(|handle| handle.reload(filter(config))) {
+        tracing::warn!("the log keeps its level: {cause}");
+    }
 }
 
 /// The supervisor logs the panic of a supervised thread with the consequence. This adds the place.

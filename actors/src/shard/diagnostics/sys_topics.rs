@@ -165,6 +165,14 @@ impl Shard {
         }
     }
 
+    pub(crate) fn restart_sys_timer(&mut self) {
+        let (sys, interval_ms) = (&mut self.diagnostics.sys, self.config.sys_interval_ms);
+        sys.due_ms = (interval_ms > 0).then_some(self.now.mono_ms + interval_ms);
+        if interval_ms == 0 {
+            sys.values.clear();
+        }
+    }
+
     /// At the interval: updates the load averages and publishes changed figures.
     pub(crate) fn sys_timeout(&mut self) {
         let now_ms = self.now.mono_ms;

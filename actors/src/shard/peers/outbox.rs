@@ -158,6 +158,13 @@ impl Shard {
         self.sessions.count_outbox_marks(crossed);
     }
 
+    /// Compares the outboxes with changed limits.
+    pub(crate) fn review_outboxes(&mut self) {
+        for id in self.peers.all.keys().copied().collect::<Vec<_>>() {
+            self.release_outbox_quota(id, 0, 0);
+        }
+    }
+
     /// Gives quota back for messages that left the outbox.
     fn release_outbox_quota(&mut self, id: NodeId, messages: u64, bytes: u64) {
         let limits = self.outbox_limits();

@@ -120,7 +120,7 @@ impl Shard {
         }
     }
 
-    /// Raises the limits of queues that are too long at the start; see [`RaisedLimits`].
+    /// Raises the limits of queues that are too long at a start or a reload; see [`RaisedLimits`].
     pub(crate) fn raise_limits(&mut self) {
         let limits = self.queue_limits();
         let sessions = self.sessions.iter().map(|(_, slot)| {
@@ -134,6 +134,22 @@ impl Shard {
         let all = Some(used(&self.sessions.watermarks.all))
             .filter(|is| exceeds(*is, self.node_queue_limits()));
         self.sessions.full_queues.raised = RaisedLimits { sessions, outboxes, all };
+    }
+
+    /// Compares the queues with changed limits.
+    pub(crate) fn review_queues(&mut self) {
+        let queues = self.sessions.iter().filter(|(_, slot)| slot.queued > 0);
+        for session in queues.map(|(session, _)| session).collect::<Vec<_>>() {
+            let slot = &self.sessions[session];
+            if slot.full && !self.is_over_quota(slot, 1) {
+                self.sessions[session].full = false;
+                self.sessions.full -= 1;
+                self.retained.wake_replays(session);
+            }
+            self.mark_full(session);
+            self.mark_queue(session);
+        }
+        self.take_from_node_queue(0, 0);
     }
 
     pub(crate) fn outbox_room(&mut self, id: NodeId) -> QuotaLimits {

@@ -36,6 +36,7 @@ use crate::http::{
     ShadowRequest, ShadowResponse, ShadowsDown,
 };
 use crate::listen::listeners::Listeners;
+use crate::reload::Reloader;
 use crate::shadow::{QuarantinedPeer, ShadowCommand, ShadowHandle};
 use crate::system::clock::CertificateClock;
 
@@ -46,7 +47,7 @@ pub const ACTORS_MAX: usize = 10_000;
 pub struct NodeBackend {
     pub(crate) features: Features,
     pub(crate) name: String,
-    pub(crate) config_sha256: String,
+    pub(crate) reloader: Reloader,
     pub(crate) started: Instant,
     pub(crate) store: Arc<DiskStore>,
     pub(crate) store_failed: Arc<Mutex<Option<String>>>,
@@ -221,7 +222,7 @@ impl Backend for NodeBackend {
                 .into_iter()
                 .map(|one| json!({ "name": one.listener, "reloaded": one.outcome.is_ok(), "why": one.outcome.err() }))
                 .collect();
-            json!({ "listeners": listeners })
+            json!({ "listeners": listeners, "config": self.reloader.reload().await })
         })
     }
 
@@ -231,6 +232,7 @@ impl Backend for NodeBackend {
         let problems = self.all_problems();
         let losses = self.store.losses().join("; ");
         let lost = (!losses.is_empty()).then_some(losses);
+        let config = self.reloader.status();
         Health {
             status: match (&failed, &stall) {
                 (Some(_), _) => "store_failed",
@@ -244,7 +246,8 @@ impl Backend for NodeBackend {
             .to_owned(),
             node: self.name.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            config_sha256: self.config_sha256.clone(),
+            config_sha256: config.sha256,
+            config_disk: config.disk,
             uptime_s: self.started.elapsed().as_secs(),
             store: failed
                 .or(stall.map(|stall| stall.cause))

@@ -16,6 +16,7 @@ impl NodeBackend {
         let mut tree = Tree(self.figures_of_parts());
         shard.observe(&mut tree);
         hub.observe(&mut tree);
+        self.reloader.observe(&mut tree);
         self.data_thread.observe(&mut tree);
         if let Some(cluster) = self.cluster.running() {
             cluster.status().observe(&mut tree);

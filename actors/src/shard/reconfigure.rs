@@ -1,0 +1,27 @@
+//! New settings for a running shard. A lower limit ends no connection and drops no queued message.
+
+use outpost_model::Now;
+
+use super::{Shard, ShardConfig};
+
+impl Shard {
+    /// Replaces the settings. The caller keeps `durable` and the limits that CONNACK has announced to open connections.
+    pub fn reconfigure(&mut self, config: ShardConfig, now: Now) {
+        self.set_now(now);
+        let ShardConfig { node, store_id, life, .. } = self.config;
+        let config = ShardConfig { node, store_id, life, ..config };
+        let old = std::mem::replace(&mut self.config, config);
+        self.budget.set_limit(self.config.memory_bytes_max);
+        self.raise_limits();
+        self.review_queues();
+        self.review_outboxes();
+        self.connections.retry_held_publishes();
+        if old.sys_interval_ms != self.config.sys_interval_ms {
+            self.restart_sys_timer();
+        }
+        if old.redirect != self.config.redirect {
+            self.redirect(self.config.redirect.clone(), now);
+        }
+        self.settle();
+    }
+}

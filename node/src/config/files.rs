@@ -1,0 +1,59 @@
+//! The contents of configuration files at one moment. A reload compares and parses the same bytes.
+
+use std::io::Read;
+use std::path::{Path, PathBuf};
+
+use sha2::{Digest, Sha256};
+
+use super::source::{FILE_BYTES_MAX, drop_ins};
+
+#[derive(Clone, PartialEq, Eq)]
+pub struct File {
+    pub path: PathBuf,
+    /// `Err`: the reason why the file cannot be read.
+    pub bytes: Result<Vec<u8>, String>,
+}
+
+impl File {
+    pub fn read(path: &Path) -> Self {
+        Self { path: path.to_owned(), bytes: read(path).map_err(|cause| cause.to_string()) }
+    }
+
+    /// The file at `path`, followed by `conf.d/*.toml` beside it.
+    pub fn read_with_drop_ins(path: &Path) -> Vec<Self> {
+        let mut files = vec![Self::read(path)];
+        match drop_ins(path) {
+            Ok(more) => files.extend(more.iter().map(|path| Self::read(path))),
+            Err(cause) => files
+                .push(Self { path: path.with_file_name("conf.d"), bytes: Err(cause.to_string()) }),
+        }
+        files
+    }
+
+    /// A text that is not on disk. Issues name `path` as its place.
+    pub fn of_text(path: impl Into<PathBuf>, text: &str) -> Self {
+        Self { path: path.into(), bytes: Ok(text.into()) }
+    }
+
+    pub fn text(&self) -> Result<String, String> {
+        let text = outpost_security::text::decode(self.bytes.as_ref()?);
+        text.map(Into::into).map_err(|cause| cause.to_string())
+    }
+}
+
+/// The SHA-256 as `sha256sum` prints it.
+pub fn sha256(bytes: &[u8]) -> String {
+    Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
+}
+
+fn read(path: &Path) -> std::io::Result<Vec<u8>> {
+    let file = std::fs::File::open(path)?;
+    let mut bytes = Vec::with_capacity(4_096);
+    if (&file).take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
+        let size = file.metadata()?.len().max(bytes.len() as u64);
+        return Err(std::io::Error::other(format!(
+            "it has {size} bytes, more than {FILE_BYTES_MAX}"
+        )));
+    }
+    Ok(bytes)
+}

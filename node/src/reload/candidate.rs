@@ -1,0 +1,152 @@
+//! From the contents of files to a checked configuration that can replace the running one.
+
+use std::path::PathBuf;
+
+use crate::config::{Changes, Config, ConfigError, File, Issue, Origin, Sources};
+
+/// Characters of an Argon2 digest of 16, 32 and 64 bytes.
+const DIGEST_CHARS: [usize; 3] = [22, 43, 86];
+
+/// The files behind a configuration.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(super) struct Files {
+    /// The main file and its drop-ins.
+    pub config: Vec<File>,
+    /// Password and token files.
+    pub secrets: Vec<File>,
+}
+
+impl Files {
+    pub fn all(&self) -> impl Iterator<Item = &File> {
+        self.config.iter().chain(&self.secrets)
+    }
+
+    /// Another version of `file`.
+    pub fn version_of(&self, file: &File) -> Option<&File> {
+        self.all().find(|one| one.path == file.path)
+    }
+
+    /// The text of another version of `file`. Empty when there is none.
+    pub fn text_of(&self, file: &File) -> String {
+        self.version_of(file).and_then(|one| one.text().ok()).unwrap_or_default()
+    }
+}
+
+/// A configuration with the files that it was made from.
+#[derive(Clone)]
+pub(super) struct Snapshot {
+    pub config: Config,
+    pub files: Files,
+    /// The sections that the cluster provides.
+    pub pushed: Option<File>,
+}
+
+pub(super) struct Candidate {
+    pub snapshot: Snapshot,
+    pub changes: Changes,
+    /// Digest of the values that a restart would use.
+    pub wanted_sha256: String,
+}
+
+impl Snapshot {
+    /// The successor of this snapshot from other files. `watched` receives the secret files that they name.
+    pub fn successor(
+        &self,
+        config_files: Vec<File>,
+        pushed: Option<File>,
+        sources: &Sources,
+        watched: &mut Vec<PathBuf>,
+    ) -> Result<Candidate, ConfigError> {
+        reject(config_files.iter().filter_map(|file| self.emptied(file)))?;
+        let mut loaded = Config::load_files(&config_files, pushed.as_ref(), sources)?;
+        let (config, changes) = self.config.reloaded(&loaded.config);
+        let secrets = secret_paths(&config);
+        watched.extend(secrets.iter().cloned());
+        if !changes.restart.is_empty() {
+            loaded.check_until_restart(&config)?;
+        }
+        let files = Files { config: config_files, secrets: read_secrets(&secrets) };
+        let snapshot = Self { config, files, pushed };
+        // A file that was unusable at the start must not block other changes.
+        let is_new = |file: &&File| self.files.version_of(file) != Some(file);
+        let new_secrets = snapshot.files.secrets.iter().filter(is_new);
+        reject(new_secrets.filter_map(|file| snapshot.check_secret(file).err()))?;
+        Ok(Candidate { snapshot, changes, wanted_sha256: loaded.config.sha256() })
+    }
+
+    /// The configuration with the contents of its password files, so that no part reads a later version of them.
+    pub fn resolved(&self) -> Config {
+        let mut config = self.config.clone();
+        for user in &mut config.security.user {
+            let mut secrets = self.files.secrets.iter();
+            let file = secrets.find(|file| Some(&file.path) == user.password_file.as_ref());
+            if let Some(Ok((hash, verifier))) = file.map(password_lines) {
+                user.password.get_or_insert(hash);
+                user.scram.get_or_insert(verifier);
+            }
+        }
+        config
+    }
+
+    fn emptied(&self, file: &File) -> Option<Issue> {
+        let is_emptied =
+            file.text().ok()?.trim().is_empty() && !self.files.text_of(file).trim().is_empty();
+        let message = "the file is empty; to drop all of its keys, leave a comment in it";
+        is_emptied.then(|| issue(file, 1, message))
+    }
+
+    fn check_secret(&self, file: &File) -> Result<(), Issue> {
+        let mut users = self.config.security.user.iter();
+        if users.any(|user| user.password_file.as_ref() == Some(&file.path)) {
+            return password_lines(file).map(drop);
+        }
+        text(file).map(drop)
+    }
+}
+
+/// The password and token files of a configuration.
+pub(super) fn secret_paths(config: &Config) -> Vec<PathBuf> {
+    let passwords = config.security.user.iter().filter_map(|user| user.password_file.clone());
+    passwords.chain(config.listen.http.token_file.clone()).collect()
+}
+
+/// Pipes and devices are left out, because a second read of them may never return.
+pub(super) fn read_secrets(paths: &[PathBuf]) -> Vec<File> {
+    let paths = paths.iter().filter(|path| path.is_file() || path.is_dir() || !path.exists());
+    paths.map(|path| File::read(path)).collect()
+}
+
+pub(super) fn issue(file: &File, line: usize, message: impl Into<String>) -> Issue {
+    let origin = Origin::File { path: file.path.clone(), line, column: 1 };
+    Issue { origin, key: String::new(), message: message.into(), help: None }
+}
+
+fn reject(issues: impl Iterator<Item = Issue>) -> Result<(), ConfigError> {
+    let issues: Vec<_> = issues.collect();
+    if issues.is_empty() { Ok(()) } else { Err(ConfigError(issues)) }
+}
+
+fn text(file: &File) -> Result<String, Issue> {
+    file.text().map_err(|cause| issue(file, 1, format!("cannot read this file: {cause}")))
+}
+
+/// The hash and the SCRAM verifier in a password file. The verifier may be empty.
+fn password_lines(file: &File) -> Result<(String, String), Issue> {
+    let wrong = |line, what| {
+        let help = "`outpost passwd --hash-only NAME > FILE` writes the file";
+        Err(issue(file, line, format!("this line is no complete {what}; {help}")))
+    };
+    let text = text(file)?;
+    let mut lines = text.lines().map(str::trim_end);
+    let (hash, verifier) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
+    let digest = hash.rsplit('$').next().unwrap_or_default();
+    // The beginning of a hash can be a valid hash with a shorter digest.
+    let is_whole = text.contains('\n') || DIGEST_CHARS.contains(&digest.len());
+    if !is_whole || outpost_security::password::check(hash).is_err() {
+        return wrong(1, "password hash");
+    }
+    if !verifier.is_empty() && verifier.parse::<outpost_security::scram::Verifier>().is_err() {
+        return wrong(2, "SCRAM verifier");
+    }
+    Ok((hash.to_owned(), verifier.to_owned()))
+}

@@ -1,0 +1,140 @@
+//! Changes that an automatic reload leaves to an explicit one.
+//!
+//! TOML has no end mark, so the beginning of a file is often valid too. A writer that stalls or fills its disk must not
+//! open the node. See `docs/decisions/0022-reloads-and-half-written-files.md`.
+
+use toml::Value;
+
+use super::candidate::{Snapshot, issue};
+use crate::config::{Acl, Config, Effect, File, Issue, Listener};
+
+/// Tables that an automatic reload accepts as deleted from the end of a file, such as a user with a rule. Lower: plain
+/// revocations wait for an explicit reload; higher: a cut file disconnects more users.
+pub const TABLES_DELETED_MAX: usize = 2;
+
+/// The reason why `next` needs an explicit reload, at the last line of the file that changed.
+pub(super) fn needed(running: &Snapshot, next: &Snapshot) -> Option<Issue> {
+    let deleted = running.files.config.iter().filter(|file| next.files.version_of(file).is_none());
+    let deleted: Vec<_> = deleted.map(|file| File::of_text(&file.path, "")).collect();
+    next.files.all().chain(&deleted).find_map(|file| {
+        let (old, new) = (running.files.text_of(file), file.text().ok()?);
+        if old == new {
+            return None;
+        }
+        let reason = if next.files.secrets.contains(file) {
+            cut_secret(&old, &new)
+        } else {
+            opened(&running.config, &next.config).or_else(|| {
+                let lost = || lost_restriction(&running.config, &next.config);
+                (!has_same_end(&old, &new)).then(|| cut_text(&old, &new).or_else(lost))?
+            })
+        }?;
+        let help = "if the file is complete, confirm it with `outpost config reload` or SIGHUP";
+        Some(issue(file, new.lines().count().max(1), format!("{reason}; {help}")))
+    })
+}
+
+/// Changes that turn a whole check off.
+fn opened(old: &Config, new: &Config) -> Option<String> {
+    let mut listeners = old.listeners().into_iter().zip(new.listeners());
+    let opens = |(old, new): (Listener, Listener)| {
+        !old.is_anonymous() && new.is_anonymous() && new.anonymous.is_none()
+    };
+    let reason = if !old.security.acl.is_empty() && new.security.acl.is_empty() {
+        "the last access rule is gone, so every client could use every topic"
+    } else if old.listen.http.token_file.is_some() && new.listen.http.token_file.is_none() {
+        "listen.http.token_file is gone, so the API would need no token"
+    } else if listeners.any(opens) {
+        "`anonymous = false` is gone, so clients would need no name"
+    } else if !old.security.user.is_empty() && new.security.user.is_empty() && new.anonymous() {
+        "the last user is gone, so no password would be checked"
+    } else {
+        return None;
+    };
+    Some(reason.into())
+}
+
+/// Restrictions that may stand in the missing end of a file.
+fn lost_restriction(old: &Config, new: &Config) -> Option<String> {
+    let is_kept = |rule: &Acl| {
+        let rules = &new.security.acl;
+        let allowed = Acl { effect: Effect::Allow, ..rule.clone() };
+        rules.contains(rule) || (rules.contains(&allowed) && !old.security.acl.contains(&allowed))
+    };
+    let denials = || old.security.acl.iter().filter(|rule| rule.effect == Effect::Deny);
+    if let Some(rule) = denials().find(|rule| !is_kept(rule)) {
+        return Some(format!("the rule that denies {:?} is gone", rule.filter));
+    }
+    // A client with a certificate stays admitted without its entry, and escapes the rules for its roles.
+    let has_certificates = old.listener.iter().any(Listener::has_names);
+    let mut users = old.security.user.iter().filter(|user| !user.roles.is_empty());
+    if has_certificates
+        && denials().any(|rule| rule.who.starts_with("role:"))
+        && let Some(user) = users.find(|user| new.security.user.iter().all(|u| u.name != user.name))
+    {
+        return Some(format!("the roles of user {:?} are gone", user.name));
+    }
+    shortened_list(old, new).map(|key| format!("an entry of {key} is gone"))
+}
+
+/// A list of policies that has lost an entry. A lost user or allowing rule only takes rights away.
+fn shortened_list(old: &Config, new: &Config) -> Option<String> {
+    let (old, new) = (old.to_table(), new.to_table());
+    let count = |list: Option<&Value>| list.and_then(Value::as_array).map_or(0, Vec::len);
+    ["security", "limits", "shadows"].into_iter().find_map(|section| {
+        let lists = old.get(section)?.as_table()?.iter();
+        let mut lists = lists.filter(|(key, _)| !["user", "acl"].contains(&key.as_str()));
+        let new = new.get(section)?;
+        let (key, _) = lists.find(|(key, list)| count(new.get(key)) < count(Some(list)))?;
+        Some(format!("{section}.{key}"))
+    })
+}
+
+/// Whether the writer has reached the table with which the file ended before.
+fn has_same_end(old: &str, new: &str) -> bool {
+    !old.starts_with(new) && tables(old).last() == tables(new).last()
+}
+
+/// Signs of a cut in the text itself.
+fn cut_text(old: &str, new: &str) -> Option<String> {
+    let (old_tables, new_tables) = (tables(old), tables(new));
+    let last = new_tables.last()?;
+    let rest = old.strip_prefix(new);
+    let is_within_line = match rest {
+        Some(rest) => !new.ends_with('\n') && !rest.starts_with(['\r', '\n']),
+        None => old.ends_with('\n') && new.ends_with(|last: char| last.is_ascii_digit()),
+    };
+    let is_new = !old_tables.contains(last);
+    let has = |key: &str| last.iter().any(|line| line.starts_with(key));
+    let reason = if is_within_line {
+        "the file ends within a line"
+    } else if rest.is_some() && old_tables.len() > new_tables.len() + TABLES_DELETED_MAX {
+        "the file is only the beginning of its previous version"
+    } else if is_new
+        && last[0].contains("security")
+        && old_tables.iter().any(|table| table.starts_with(last))
+    {
+        "the last table has lost its last keys"
+    } else if is_new
+        && last[0].contains("security.acl")
+        && last.iter().any(|line| line.starts_with("effect") && line.contains("allow"))
+        && !has("who")
+    {
+        "the last rule has no `who`, so it would allow everyone"
+    } else {
+        return None;
+    };
+    Some(reason.into())
+}
+
+fn cut_secret(old: &str, new: &str) -> Option<String> {
+    let is_cut = !new.contains('\n') && new.len() < old.lines().next()?.len();
+    is_cut.then(|| "the line is shorter than before and has no line end".into())
+}
+
+/// The lines of each table, without comments and empty lines.
+fn tables(text: &str) -> Vec<Vec<&str>> {
+    let lines = text.lines().map(str::trim);
+    let lines: Vec<_> = lines.filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
+    lines.chunk_by(|_, next| !next.starts_with('[')).map(<[_]>::to_vec).collect()
+}

@@ -1,0 +1,45 @@
+//! The parts of a node that a reload updates before it returns.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use outpost_model::NodeId;
+
+use crate::assembly::core_settings::{hub_config, shard_config};
+use crate::config::Config;
+use crate::data_thread::DataThreadHandle;
+use crate::health::problems::Problems;
+use crate::listen::listeners::Listeners;
+use crate::shadow::{ShadowCommand, ShadowHandle};
+use crate::telemetry::log;
+
+/// Longest wait for the hub, which itself waits for a stalled disk. Longer: the next revocation is delayed.
+const HUB_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(crate) struct Parts {
+    pub store_id: u64,
+    pub data_thread: DataThreadHandle,
+    pub shadows: ShadowHandle,
+    pub listeners: Listeners,
+    pub problems: Problems,
+}
+
+impl Parts {
+    /// Runs before the snapshot is published.
+    pub(super) fn prepare(&self, config: &Config) {
+        self.listeners.set_limits(config);
+        log::set_level(&config.log);
+    }
+
+    /// Sends the snapshot to the shard and the hub. `None`: one of them is restarting.
+    pub(super) async fn update(&self, config: Arc<Config>) -> Option<()> {
+        let (node, store_id) = (NodeId::from_name(&config.node.name), self.store_id);
+        let hub = Box::new(hub_config(&config, node));
+        // The default quotas depend on the size of the data directory.
+        let settings = tokio::task::spawn_blocking(move || shard_config(&config, node, store_id));
+        let settings = settings.await.ok()?;
+        let shard = self.data_thread.with(|shard, now| shard.reconfigure(settings, now)).await;
+        let hub = self.shadows.ask(|done| ShadowCommand::Reconfigure(hub, done));
+        shard.ok().and(tokio::time::timeout(HUB_TIMEOUT, hub).await.ok()?)
+    }
+}

@@ -1,0 +1,166 @@
+//! The snapshot in force, and the steps of one reload. All of them may block.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use tokio::sync::watch;
+use tracing::{info, warn};
+
+use super::candidate::{Candidate, Files, Snapshot, read_secrets, secret_paths};
+use super::{LiveConfig, Outcome, Parts, Status, confirmation};
+use crate::config::{Config, ConfigError, File, Sources, sha256};
+
+/// The part in the list of problems, and the place of issues in a configuration without a file.
+const NAME: &str = "configuration";
+
+/// Mistakes of one reload in the log and in `/healthz`. Lower: causes are missing; higher: a damaged file fills the log.
+pub const ERRORS_LOGGED_MAX: usize = 8;
+
+pub(super) enum Trigger {
+    /// SIGHUP or a request.
+    Explicit,
+    /// The files have these new contents.
+    Changed(Files),
+    /// A program in this process provides the configuration.
+    Text(String),
+}
+
+pub(crate) struct State {
+    sources: Sources,
+    running: Snapshot,
+    /// The files at the last reload, accepted or not.
+    tried: Files,
+    /// The secret files of the running configuration and of a rejected one.
+    watched: Vec<PathBuf>,
+    live: watch::Sender<Arc<Config>>,
+    pub(super) status: Status,
+}
+
+impl State {
+    /// `config` was loaded from `sources`. A pipe in place of the file is not read again.
+    pub fn new(config: Config, mut sources: Sources) -> Self {
+        sources.file.take_if(|file| !file.is_file());
+        let watched = secret_paths(&config);
+        let config_files = match &sources.file {
+            Some(file) => File::read_with_drop_ins(file),
+            None => vec![File::of_text(NAME, &config.to_toml())],
+        };
+        let files = Files { config: config_files, secrets: read_secrets(&watched) };
+        // The file may have changed since it was loaded, so the first poll checks it.
+        let tried = if sources.file.is_some() { Files::default() } else { files.clone() };
+        let running = Snapshot { config, files, pushed: None };
+        let live = watch::Sender::new(Arc::new(running.resolved()));
+        let mut state = Self { sources, running, tried, watched, live, status: Status::default() };
+        state.set_digests(state.running.config.sha256());
+        state
+    }
+
+    pub fn live(&self) -> LiveConfig {
+        self.live.subscribe()
+    }
+
+    pub(super) fn has_files(&self) -> bool {
+        self.sources.file.is_some() || !self.watched.is_empty()
+    }
+
+    /// The contents of the files, when they differ from those of the last reload.
+    pub(super) fn changed_files(&self) -> Option<Files> {
+        Some(self.read()).filter(|files| *files != self.tried)
+    }
+
+    pub(super) fn reload(&mut self, trigger: Trigger, parts: &Parts) -> Outcome {
+        let is_explicit = !matches!(trigger, Trigger::Changed(_));
+        self.tried = match &trigger {
+            Trigger::Changed(files) => files.clone(),
+            Trigger::Explicit | Trigger::Text(_) => self.read(),
+        };
+        let files = match trigger {
+            Trigger::Text(text) => vec![File::of_text(NAME, &text)],
+            Trigger::Explicit | Trigger::Changed(_) => self.tried.config.clone(),
+        };
+        self.watched = secret_paths(&self.running.config);
+        let candidate = self.candidate(files, self.running.pushed.clone());
+        let wanted_sha256 = candidate.as_ref().ok().map(|next| next.wanted_sha256.clone());
+        let result = candidate.and_then(|next| self.accept(next, is_explicit, parts));
+        self.status.disk.sha256 = wanted_sha256;
+        self.status.is_rejected = result.is_err();
+        self.status.rejections += u64::from(result.is_err());
+        match result {
+            Ok(outcome) => {
+                parts.problems.clear(NAME);
+                outcome
+            }
+            Err(errors) => {
+                let cause = format!("the previous version stays in force: {}", summary(&errors));
+                parts.problems.set(NAME, cause);
+                Outcome { sha256: self.running.config.sha256(), errors, ..Outcome::default() }
+            }
+        }
+    }
+
+    fn read(&self) -> Files {
+        let config = match &self.sources.file {
+            Some(file) => File::read_with_drop_ins(file),
+            None => self.running.files.config.clone(),
+        };
+        Files { config, secrets: read_secrets(&self.watched) }
+    }
+
+    fn candidate(
+        &mut self,
+        files: Vec<File>,
+        pushed: Option<File>,
+    ) -> Result<Candidate, Vec<String>> {
+        let next = self.running.successor(files, pushed, &self.sources, &mut self.watched);
+        self.watched.sort();
+        self.watched.dedup();
+        next.map_err(|ConfigError(issues)| issues.iter().map(ToString::to_string).collect())
+    }
+
+    fn accept(
+        &mut self,
+        next: Candidate,
+        is_confirmed: bool,
+        parts: &Parts,
+    ) -> Result<Outcome, Vec<String>> {
+        let Candidate { snapshot, changes, wanted_sha256 } = next;
+        if !is_confirmed && let Some(issue) = confirmation::needed(&self.running, &snapshot) {
+            return Err(vec![issue.to_string()]);
+        }
+        let secrets = snapshot.files.secrets.iter();
+        let secrets = secrets.filter(|file| self.running.files.version_of(file) != Some(file));
+        let files: Vec<_> = secrets.map(|file| file.path.display().to_string()).collect();
+        let changed: Vec<_> = changes.applied().chain(files.iter().map(String::as_str)).collect();
+        if !changed.is_empty() {
+            let config = Arc::new(snapshot.resolved());
+            parts.prepare(&config);
+            self.live.send_replace(config);
+            self.status.reloads += 1;
+            info!("config.reloaded: new values of {} are in force", changed.join(", "));
+        }
+        if !changes.restart.is_empty() && changes.restart != self.status.disk.restart {
+            warn!("config.restart: changes of {} need a restart", changes.restart.join(", "));
+        }
+        self.running = snapshot;
+        self.status.disk.restart.clone_from(&changes.restart);
+        self.set_digests(wanted_sha256);
+        Ok(Outcome { sha256: self.running.config.sha256(), changes, files, errors: Vec::new() })
+    }
+
+    fn set_digests(&mut self, wanted_sha256: String) {
+        let main = self.running.files.config.first().filter(|_| self.sources.file.is_some());
+        self.status.sha256 = self.running.config.sha256();
+        self.status.disk.sha256 = Some(wanted_sha256);
+        self.status.disk.file_sha256 = main.and_then(|file| file.bytes.as_deref().ok()).map(sha256);
+    }
+}
+
+/// The first errors on one line.
+fn summary(errors: &[String]) -> String {
+    let first = errors[..errors.len().min(ERRORS_LOGGED_MAX)].join(" | ");
+    let first = first.replace(char::is_control, " ");
+    match errors.len().saturating_sub(ERRORS_LOGGED_MAX) {
+        0 => first,
+        more => format!("{first} | and {more} more"),
+    }
+}
