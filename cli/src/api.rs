@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::endpoint::Endpoint;
 use super::failure::Failure;
+use super::https;
 
 /// Longer than the node's own time limit, so that its error message arrives.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -27,6 +28,9 @@ pub struct Api {
     /// File with the node's token, if the node requires one
     #[arg(long, value_name = "FILE", env = "OUTPOST_TOKEN_FILE", hide_env_values = true)]
     pub token_file: Option<PathBuf>,
+    /// Trusted CA certificates for https://; left out: those of the system
+    #[arg(long, value_name = "FILE", env = "OUTPOST_CAFILE", hide_env_values = true)]
+    pub cafile: Option<PathBuf>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -53,13 +57,11 @@ impl Api {
 impl Endpoint {
     fn ask(&self, method: Method<'_>, path: &str) -> Result<Answer, Failure> {
         let url = format!("{}{path}", self.url);
-        if !url.starts_with("http://") {
-            return Err(Failure::usage(format!("--url {}: it must begin with http://", self.url)));
-        }
         let agent: ureq::Agent = ureq::Agent::config_builder()
             .timeout_global(Some(TIMEOUT))
             .http_status_as_error(false)
             .proxy(None)
+            .tls_config(https::config(&self.url, self.cafile.as_deref())?)
             .build()
             .into();
         let token = self.token()?.map(|token| format!("Bearer {token}"));
@@ -95,6 +97,9 @@ impl Endpoint {
     }
 
     fn no_answer(&self, why: &ureq::Error) -> Failure {
+        if let Some(failure) = https::failure(&self.url, why) {
+            return failure;
+        }
         Failure::new(format!("no answer from {}: {why}; {}", self.url, self.advice))
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use outpost_cluster::ca::{CA_FILE, CA_KEY_FILE};
-use outpost_cluster::listener_ca::ListenerCa;
+use outpost_cluster::listener_ca::{KeyType, ListenerCa};
 
 use super::failure::Failure;
 use super::output;
@@ -17,6 +17,9 @@ use super::output;
 pub struct Cert {
     #[command(subcommand)]
     verb: Verb,
+    /// Make an RSA key of 2048 bits, for devices without ECDSA; the default under an RSA CA
+    #[arg(long, global = true)]
+    rsa: bool,
 }
 
 #[derive(Debug, Subcommand)]
@@ -78,9 +81,9 @@ struct To {
 impl Cert {
     pub fn run(self) -> Result<(), Failure> {
         match self.verb {
-            Verb::Authority(ca) => ca.run(),
-            Verb::Server(server) => server.run(),
-            Verb::Device(device) => device.run(),
+            Verb::Authority(ca) => ca.run(self.rsa),
+            Verb::Server(server) => server.run(self.rsa),
+            Verb::Device(device) => device.run(self.rsa),
         }
     }
 }
@@ -90,8 +93,9 @@ fn failed(error: impl std::fmt::Display) -> Failure {
 }
 
 impl Authority {
-    fn run(self) -> Result<(), Failure> {
-        let ca = ListenerCa::create(&self.dir, &self.name).map_err(failed)?;
+    fn run(self, rsa: bool) -> Result<(), Failure> {
+        let key_type = if rsa { KeyType::Rsa2048 } else { KeyType::EcdsaP256 };
+        let ca = ListenerCa::create_with(&self.dir, &self.name, key_type).map_err(failed)?;
         let dir = self.dir.display();
         output::print(&format!(
             "CA {} in {dir}: {CA_FILE}, {CA_KEY_FILE} (everybody who can read the key can create device certificates)\nfingerprint {}\n\n\
@@ -103,9 +107,9 @@ impl Authority {
 }
 
 impl Server {
-    fn run(self) -> Result<(), Failure> {
+    fn run(self, rsa: bool) -> Result<(), Failure> {
         super::ca::refuse_for_hosts(&self.to.dir)?;
-        let ca = ListenerCa::load(&self.to.dir).map_err(failed)?;
+        let ca = self.to.authority(rsa)?;
         let issued = ca.issue_server(&self.hosts, self.to.valid()).map_err(failed)?;
         let out = self.to.out();
         issued.write_as(out, "server").map_err(failed)?;
@@ -125,8 +129,14 @@ impl Server {
 }
 
 impl Device {
-    fn run(self) -> Result<(), Failure> {
-        let ca = ListenerCa::load(&self.to.dir).map_err(failed)?;
+    fn run(self, rsa: bool) -> Result<(), Failure> {
+        let ca = self.to.authority(rsa)?;
+        if ["ca", "server"].contains(&self.name.as_str()) && self.to.out().join(CA_FILE).exists() {
+            let name = &self.name;
+            return Err(Failure::usage(format!(
+                "{name}.pem and {name}.key beside the CA are not for a device; choose another name or --out"
+            )));
+        }
         let issued = ca.issue_device(&self.name, self.to.valid()).map_err(failed)?;
         let out = self.to.out();
         issued.write_as(out, &self.name).map_err(failed)?;
@@ -141,6 +151,17 @@ impl Device {
 }
 
 impl To {
+    fn authority(&self, rsa: bool) -> Result<ListenerCa, Failure> {
+        let mut ca = ListenerCa::load(&self.dir).map_err(failed)?;
+        if rsa && ca.key_type != KeyType::Rsa2048 {
+            eprintln!(
+                "warning: the CA does not sign with RSA; devices without ECDSA need one from `outpost cert ca --rsa`"
+            );
+            ca.key_type = KeyType::Rsa2048;
+        }
+        Ok(ca)
+    }
+
     fn out(&self) -> &PathBuf {
         self.out.as_ref().unwrap_or(&self.dir)
     }

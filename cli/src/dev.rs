@@ -41,6 +41,8 @@ impl Dev {
             format!("listen.mqtt.bind=127.0.0.1:{}", self.mqtt_port),
             format!("listen.http.bind=127.0.0.1:{}", self.http_port),
             format!("node.data_dir={}", self.data_dir.display()),
+            "listen.mqtt.ipv6_loopback=true".to_owned(),
+            "listen.http.ipv6_loopback=true".to_owned(),
             "log.level=info".to_owned(),
         ];
         set.extend(self.set);

@@ -13,6 +13,7 @@ pub struct Endpoint {
     /// Without a slash at its end.
     pub url: String,
     pub token_file: Option<PathBuf>,
+    pub cafile: Option<PathBuf>,
     /// Advice for a request that gets no answer.
     pub advice: String,
 }
@@ -24,6 +25,7 @@ impl Api {
         let mut endpoint = Endpoint {
             url: given.unwrap_or(DEFAULT_URL).to_owned(),
             token_file: self.token_file.clone(),
+            cafile: self.cafile.clone(),
             advice: "does a node run there? `outpost dev` starts one, --url names another".into(),
         };
         match local::find(self.config.as_deref()).map(Local::read) {

@@ -15,6 +15,7 @@ mod dev;
 mod drain;
 mod endpoint;
 mod failure;
+mod https;
 mod lab;
 mod ledger;
 mod local;

@@ -55,7 +55,7 @@ impl Rename {
         if *old == self.name {
             return Err(Failure::usage(format!("{file} names the node {old} already")));
         }
-        let text = std::fs::read_to_string(&self.config)
+        let text = outpost_cluster::files::read_text(&self.config)
             .map_err(|why| Failure::new(format!("cannot read {file}: {why}")))?;
         let changed = renamed(&text, old, &self.name)
             .map_err(|why| Failure::new(format!("{file}: {why}")))?;

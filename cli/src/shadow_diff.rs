@@ -29,6 +29,9 @@ pub struct Diff {
     /// File with the token of both nodes, if they require one
     #[arg(long, value_name = "FILE", env = "OUTPOST_TOKEN_FILE", hide_env_values = true)]
     token_file: Option<std::path::PathBuf>,
+    /// Trusted CA certificates for https://; left out: those of the system
+    #[arg(long, value_name = "FILE", env = "OUTPOST_CAFILE", hide_env_values = true)]
+    cafile: Option<std::path::PathBuf>,
 }
 
 /// Thing and name of a shadow.
@@ -62,7 +65,12 @@ impl Diff {
     fn api(&self, address: &str) -> Api {
         let url =
             if address.contains("://") { address.to_owned() } else { format!("http://{address}") };
-        Api { url: Some(url), token_file: self.token_file.clone(), ..Api::default() }
+        Api {
+            url: Some(url),
+            token_file: self.token_file.clone(),
+            cafile: self.cafile.clone(),
+            ..Api::default()
+        }
     }
 }
 

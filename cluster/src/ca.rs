@@ -14,13 +14,15 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use aws_lc_rs::digest;
 use outpost_security::eviction::EvictionError;
 use outpost_security::identity::{self, GENERATION_OID, IdentityKind};
+use outpost_security::pem;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, CidrSubnet,
     DistinguishedName, DnType, ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, NameConstraints, PublicKeyData, SanType,
+    KeyUsagePurpose, NameConstraints, SanType,
 };
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer};
+
+use crate::files::{self, FileError, Pair};
 
 /// File name of the CA's certificate in a folder.
 pub const CA_FILE: &str = "ca.pem";
@@ -54,6 +56,8 @@ pub enum CaError {
     /// The file has other contents than expected.
     #[error("{} contains no {what}: {why}", path.display())]
     NotPem { path: PathBuf, what: &'static str, why: String },
+    #[error(transparent)]
+    Unusable(#[from] FileError),
     /// Building or signing failed.
     #[error("the certificate could not be created: {0}")]
     Make(#[from] rcgen::Error),
@@ -101,19 +105,11 @@ impl Ca {
     /// # Errors
     /// [`CaError`] when a file is missing or invalid.
     pub fn load(ca_pem: &Path, ca_key: &Path) -> Result<Self, CaError> {
-        let pem = read_text(ca_pem)?;
-        let not =
-            |path: &Path, what, why: String| CaError::NotPem { path: path.to_owned(), what, why };
-        let key = KeyPair::from_pem(&read_text(ca_key)?)
-            .map_err(|e| not(ca_key, "private key", e.to_string()))?;
-        let der = CertificateDer::from_pem_slice(pem.as_bytes())
-            .map_err(|e| not(ca_pem, "certificate", e.to_string()))?
-            .into_owned();
-        let why = "it names no cluster; `outpost ca init` creates the CA for nodes, `outpost cert ca` that for listeners";
-        let cluster = cluster_of(&der).ok_or_else(|| not(ca_pem, "cluster CA", why.to_owned()))?;
-        if public_key_of(&der).as_deref() != Some(key.der_bytes()) {
-            return Err(not(ca_key, "private key of this CA", "the public keys differ".to_owned()));
-        }
+        let (der, key) = read_authority(ca_pem, ca_key)?;
+        let pem = pem::encode_certificate(&der);
+        let why = "it names no cluster; `outpost ca init` makes a CA for nodes, `outpost cert ca` one for listeners";
+        let cluster =
+            cluster_of(&der).ok_or_else(|| FileError::content(ca_pem, "cluster CA", why))?;
         let issuer = Issuer::from_ca_cert_der(&der, key)?;
         let folder = ca_key.parent().unwrap_or(Path::new(".")).to_owned();
         Ok(Self { issuer, pem, der, cluster, folder })
@@ -214,13 +210,21 @@ pub fn is_for_listeners(ca_pem: &Path) -> bool {
 }
 
 pub(crate) fn read_certificate(path: &Path) -> Result<CertificateDer<'static>, CaError> {
-    let not = |why: String| CaError::NotPem { path: path.to_owned(), what: "certificate", why };
-    CertificateDer::from_pem_slice(read_text(path)?.as_bytes()).map_err(|e| not(e.to_string()))
+    Ok(files::certificates(path)?.swap_remove(0))
+}
+
+/// The certificate of a CA and its key.
+pub(crate) fn read_authority(
+    cert: &Path,
+    key: &Path,
+) -> Result<(CertificateDer<'static>, KeyPair), CaError> {
+    let der = Pair::read(cert, key)?.leaf().clone();
+    Ok((der, KeyPair::try_from(&files::private_key(key)?)?))
 }
 
 /// Reads a PEM file; certificates and keys are a few kilobytes.
 pub(crate) fn read_text(path: &Path) -> Result<String, CaError> {
-    fs::read_to_string(path).map_err(|cause| file_error("read", path, cause))
+    files::read_text(path).map_err(|cause| file_error("read", path, cause))
 }
 
 /// Replaces a file atomically. The owner and mode of an existing file are kept, as a service may read it by its
@@ -328,10 +332,6 @@ pub(crate) fn cluster_of(ca_der: &[u8]) -> Option<String> {
         .ok()?
         .strip_prefix(CA_NAME_PREFIX)?;
     (certificate.is_ca() && identity::is_cluster_name(name)).then(|| name.to_owned())
-}
-
-pub(crate) fn public_key_of(der: &[u8]) -> Option<Vec<u8>> {
-    x509(der).map(|(_, certificate)| certificate.public_key().subject_public_key.data.to_vec())
 }
 
 fn x509(der: &[u8]) -> Option<(&[u8], x509_parser::certificate::X509Certificate<'_>)> {

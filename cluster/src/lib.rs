@@ -11,6 +11,7 @@ mod credentials;
 mod dial;
 mod duplicate_identity;
 mod eviction;
+pub mod files;
 pub mod join;
 mod keep_alive;
 mod link;

@@ -8,26 +8,44 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use outpost_security::pem;
 use rcgen::{
     BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, PublicKeyData, SanType,
+    KeyUsagePurpose, PKCS_RSA_SHA256, SanType,
 };
 use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 
 use crate::ca::{
     CA_FILE, CA_KEY_FILE, CA_VALID, CaError, Issued, common_name, dated, file_error, fingerprint,
-    public_key_of, read_text, replace_file, write_new,
+    read_authority, replace_file, write_new,
 };
 
 /// Longest common name in X.520. It is the user name of a device.
 pub const COMMON_NAME_CHARS_MAX: usize = 64;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyType {
+    EcdsaP256,
+    /// For devices without ECDSA.
+    Rsa2048,
+}
+
+impl KeyType {
+    fn generate(self) -> Result<KeyPair, rcgen::Error> {
+        match self {
+            Self::EcdsaP256 => KeyPair::generate(),
+            Self::Rsa2048 => KeyPair::generate_rsa_for(&PKCS_RSA_SHA256, rcgen::RsaKeySize::_2048),
+        }
+    }
+}
 
 /// A CA for listeners, with its private key in memory.
 pub struct ListenerCa {
     issuer: Issuer<'static, KeyPair>,
     pem: String,
     der: CertificateDer<'static>,
+    /// The type of new keys. At first it is RSA if the CA's own key is.
+    pub key_type: KeyType,
 }
 
 impl ListenerCa {
@@ -36,12 +54,17 @@ impl ListenerCa {
     /// # Errors
     /// [`CaError::Exists`] when either file exists.
     pub fn create(folder: &Path, name: &str) -> Result<Self, CaError> {
+        Self::create_with(folder, name, KeyType::EcdsaP256)
+    }
+
+    /// [`Self::create`] with a key of this type.
+    pub fn create_with(folder: &Path, name: &str, key_type: KeyType) -> Result<Self, CaError> {
         let mut params = dated(CA_VALID);
         params.distinguished_name = common_name(checked(name, "CA")?);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         fs::create_dir_all(folder).map_err(|cause| file_error("create", folder, cause))?;
-        let key = KeyPair::generate()?;
+        let key = key_type.generate()?;
         let pem = params.self_signed(&key)?.pem();
         write_new(&folder.join(CA_KEY_FILE), key.serialize_pem().as_bytes(), 0o600)?;
         write_new(&folder.join(CA_FILE), pem.as_bytes(), 0o644)?;
@@ -55,19 +78,13 @@ impl ListenerCa {
     pub fn load(folder: &Path) -> Result<Self, CaError> {
         let (ca, ca_key) = (folder.join(CA_FILE), folder.join(CA_KEY_FILE));
         let not = |path: &Path, what, why| CaError::NotPem { path: path.to_owned(), what, why };
-        let pem = read_text(&ca)?;
-        let key = KeyPair::from_pem(&read_text(&ca_key)?)
-            .map_err(|why| not(&ca_key, "private key", why.to_string()))?;
-        let der = CertificateDer::from_pem_slice(pem.as_bytes())
-            .map_err(|why| not(&ca, "certificate", why.to_string()))?
-            .into_owned();
-        if public_key_of(&der).as_deref() != Some(key.der_bytes()) {
-            let why = "the public keys differ".to_owned();
-            return Err(not(&ca_key, "private key of this CA", why));
-        }
+        let (der, key) = read_authority(&ca, &ca_key)?;
+        let pem = pem::encode_certificate(&der);
+        let key_type =
+            if key.is_compatible(&PKCS_RSA_SHA256) { KeyType::Rsa2048 } else { KeyType::EcdsaP256 };
         let issuer = Issuer::from_ca_cert_der(&der, key)
             .map_err(|why| not(&ca, "CA certificate", why.to_string()))?;
-        Ok(Self { issuer, pem, der })
+        Ok(Self { issuer, pem, der, key_type })
     }
 
     /// The certificate as PEM, for clients and for a listener's `client_ca`.
@@ -114,7 +131,7 @@ impl ListenerCa {
     }
 
     fn issue(&self, params: &CertificateParams) -> Result<Issued, CaError> {
-        let key = KeyPair::generate()?;
+        let key = self.key_type.generate()?;
         let cert_pem = params.signed_by(&key, &self.issuer)?.pem();
         Ok(Issued { cert_pem, key_pem: key.serialize_pem() })
     }
@@ -164,6 +181,7 @@ fn is_host_name(host: &str) -> bool {
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 
+    use rustls::pki_types::pem::PemObject;
     use x509_parser::prelude::*;
 
     use super::*;

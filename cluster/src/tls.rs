@@ -17,7 +17,6 @@ use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor};
 use rustls::crypto::{
     CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls13_signature,
 };
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
@@ -28,6 +27,7 @@ use rustls::{
 
 use crate::ca::{self, CaError};
 use crate::config::ClusterConfig;
+use crate::files::{self, Pair};
 
 /// ALPN for links between nodes.
 pub(crate) const ALPN_LINK: &[u8] = b"outpost/2";
@@ -70,11 +70,9 @@ pub(crate) struct NodeTls {
 impl NodeTls {
     pub(crate) fn load(config: &ClusterConfig) -> Result<Self, TlsError> {
         let ca_der = ca::read_certificate(&config.ca_pem)?;
-        let cert = ca::read_certificate(&config.cert_pem)?;
-        let key_text = ca::read_text(&config.key_pem)?;
-        let key = PrivateKeyDer::from_pem_slice(key_text.as_bytes()).map_err(|e| {
-            TlsError::Mismatch(format!("{} holds no private key: {e}", config.key_pem.display()))
-        })?;
+        let cert =
+            Pair::read(&config.cert_pem, &config.key_pem).map_err(CaError::from)?.leaf().clone();
+        let key = files::private_key(&config.key_pem).map_err(CaError::from)?;
         let identity = own_identity(config, &cert)?;
         let verifier =
             Arc::new(NodeVerifier::new(&ca_der, &config.cluster, config.ca_key.is_some())?);
@@ -84,9 +82,10 @@ impl NodeTls {
         let when = UnixTime::since_unix_epoch(Duration::from_secs(valid_s));
         verifier.check_chain(&chain[0], &[], when).map_err(|error| {
             TlsError::Mismatch(format!(
-                "{} is not valid under {}: {error}",
+                "{} is not valid under {}: {error}; {}",
                 config.cert_pem.display(),
-                config.ca_pem.display()
+                config.ca_pem.display(),
+                remedy(config)
             ))
         })?;
         let reset_key = reset_key(&key);
@@ -135,16 +134,21 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 
 fn own_identity(config: &ClusterConfig, cert: &CertificateDer<'_>) -> Result<Identity, TlsError> {
     let path = config.cert_pem.display();
-    let identity =
-        Identity::from_der(cert).map_err(|e| TlsError::Mismatch(format!("{path}: {e}")))?;
+    let identity = Identity::from_der(cert)
+        .map_err(|e| TlsError::Mismatch(format!("{path}: {e}; {}", remedy(config))))?;
     let wanted = outpost_security::identity::uri(&config.cluster, IdentityKind::Node, &config.name);
     if identity.uri() != wanted {
         return Err(TlsError::Mismatch(format!(
-            "{path} is for {}, the configuration says {wanted}",
-            identity.uri()
+            "{path} is for {}, the configuration says {wanted}; correct node.name and cluster.name, or {}",
+            identity.uri(),
+            remedy(config)
         )));
     }
     Ok(identity)
+}
+
+fn remedy(config: &ClusterConfig) -> String {
+    format!("make this node's certificate with `outpost ca issue {}`", config.name)
 }
 
 fn reset_key(key: &PrivateKeyDer<'_>) -> hmac::Key {

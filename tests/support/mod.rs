@@ -10,6 +10,7 @@ pub mod node;
 pub mod outpost;
 pub mod port;
 pub mod relay;
+pub mod scratch;
 pub mod stall;
 pub mod steady;
 pub mod tls;

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
+use outpost_cluster::files::{self, Pair};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::aws_lc_rs;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     SupportedProtocolVersion,
@@ -22,8 +22,6 @@ use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use crate::failure::Failure;
 use outpost_node::listen::websocket::{self, Frames};
 
-/// The system's CA certificates on Debian and many other systems.
-const SYSTEM_CA: &str = "/etc/ssl/certs/ca-certificates.crt";
 /// Longest WebSocket message. The server decides how it cuts packets into frames.
 const MESSAGE_BYTES: usize = 268_435_455 + 5;
 
@@ -146,12 +144,11 @@ impl Secure {
         };
         let mut config = match (&self.cert, &self.key) {
             (Some(cert), Some(key)) => {
-                let key_text = read("--key", key)?;
-                let pair = PrivateKeyDer::from_pem_slice(&key_text)
-                    .map_err(|why| wrong("--key", key, why))
-                    .and_then(|key| Ok((certificates("--cert", cert)?, key)))?;
-                let config = builder.with_client_auth_cert(pair.0, pair.1);
-                config.map_err(|why| wrong("--cert", cert, why))?
+                let pair = Pair::read(cert, key).map_err(|why| {
+                    let flag = if why.path() == cert { "--cert" } else { "--key" };
+                    Failure::usage(format!("{flag}: {why}"))
+                })?;
+                builder.with_client_cert_resolver(pair.resolver())
             }
             _ => builder.with_no_client_auth(),
         };
@@ -164,7 +161,9 @@ impl Secure {
         let files = match (&self.cafile, &self.capath) {
             (Some(file), _) => vec![("--cafile", file.clone())],
             (None, Some(folder)) => in_folder(folder)?,
-            (None, None) => vec![("no --cafile given, and of the system", SYSTEM_CA.into())],
+            (None, None) => {
+                vec![("no --cafile given, and of the system", files::SYSTEM_CAS.into())]
+            }
         };
         let mut roots = RootCertStore::empty();
         for (flag, file) in files {
@@ -190,16 +189,7 @@ fn in_folder(folder: &Path) -> Result<Vec<(&'static str, PathBuf)>, Failure> {
 }
 
 fn certificates(flag: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, Failure> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(flag, path)?).collect();
-    let found = found.map_err(|why| wrong(flag, path, why))?;
-    if found.is_empty() {
-        return Err(wrong(flag, path, "it holds no certificate"));
-    }
-    Ok(found)
-}
-
-fn read(flag: &str, path: &Path) -> Result<Vec<u8>, Failure> {
-    std::fs::read(path).map_err(|why| wrong(flag, path, why))
+    files::certificates(path).map_err(|why| Failure::usage(format!("{flag}: {why}")))
 }
 
 fn wrong(flag: &str, path: &Path, why: impl std::fmt::Display) -> Failure {

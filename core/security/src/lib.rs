@@ -1,10 +1,13 @@
 //! Node and device identity, passwords and access control.
 
 pub mod acl;
+pub mod client_hello;
 pub mod devices;
 pub mod eviction;
 pub mod identity;
 pub mod password;
+pub mod pem;
+pub mod proxy_line;
 pub mod scram;
 pub mod subject;
 pub mod text;

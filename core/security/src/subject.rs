@@ -39,6 +39,11 @@ pub fn validity_s(der: &[u8]) -> Option<(i64, i64)> {
     Some((validity.not_before.timestamp(), validity.not_after.timestamp()))
 }
 
+/// The SubjectPublicKeyInfo, of a certificate of any version.
+pub fn public_key_info(der: &[u8]) -> Option<&[u8]> {
+    Some(parsed(der)?.tbs_certificate.subject_pki.raw)
+}
+
 fn parsed(der: &[u8]) -> Option<X509Certificate<'_>> {
     if der.len() > CERTIFICATE_BYTES_MAX {
         return None;

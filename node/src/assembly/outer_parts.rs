@@ -131,8 +131,10 @@ impl Node {
 
     async fn start_http(&mut self, config: &Config, backend: Arc<dyn Backend>) {
         let (config, http) = (config.listen.http.clone(), Arc::clone(&self.http));
+        let listeners = self.listeners.clone();
         let attempt = move || {
             let started = HttpServer::start(&config, Arc::clone(&backend));
+            let started = started.inspect(|server| listeners.set_https(server.tls()));
             std::future::ready(started.map(|server| *http.lock() = Some(server)))
         };
         self.starting.push(Starting::begin("http", &self.problems, attempt).await);

@@ -140,6 +140,7 @@ pub(super) fn check(config: &Config, checks: &mut Checks<'_>) {
                 checks.absent(&format!("{key}.{}", one.key), one.why);
             }),
         }
+        checks.bridge_files(&key, bridge);
         if !names.insert(&bridge.name) && !missing {
             checks.wrong(&format!("{key}.name"), format!("{:?} is there twice", bridge.name), "");
         }

@@ -13,7 +13,10 @@ use super::remote::SIDE;
 pub enum LinkError {
     #[error("cannot connect to {address}: {why}")]
     Connect { address: String, why: String },
-    #[error("the TLS handshake with {address} failed: {source}")]
+    #[error(
+        "the TLS handshake with {address} failed: {}",
+        outpost_cluster::files::explain_version_1(source)
+    )]
     Tls { address: String, source: io::Error },
     /// CONNACK refused the connection.
     #[error("{side} refused the connection: {reason:?}{text}")]

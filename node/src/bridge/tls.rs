@@ -3,20 +3,17 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use outpost_cluster::files::{self, Pair, SYSTEM_CAS};
 use outpost_security::subject;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::settings::unreadable;
 use crate::config;
+use crate::listen::tls_session::Closing;
 use crate::system::clock::CertificateClock;
-
-/// The system's CA certificates on Debian, Ubuntu and Alpine, for bridges without a `cafile`.
-const SYSTEM_CAS: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 /// The files of a bridge. They are read at each attempt to connect, so that renewed files need no restart.
 #[derive(Debug, Clone)]
@@ -60,12 +57,10 @@ impl Files {
         let config = match &self.pair {
             None => builder.with_no_client_auth(),
             Some((cert, key)) => {
-                let chain = certificates(cert).map_err(|why| ("certfile", why))?;
-                let key = PrivateKeyDer::from_pem_file(key)
-                    .map_err(|why| ("keyfile", format!("{}: {why}", key.display())))?;
-                builder
-                    .with_client_auth_cert(chain, key)
-                    .map_err(|why| ("keyfile", format!("does not fit certfile: {why}")))?
+                let pair = Pair::read(cert, key).map_err(|why| {
+                    (if why.path() == cert { "certfile" } else { "keyfile" }, why.to_string())
+                })?;
+                builder.with_client_cert_resolver(pair.resolver())
             }
         };
         Ok(Connector { config: Arc::new(config) })
@@ -73,8 +68,8 @@ impl Files {
 
     /// First and last second in which the client certificate is valid, since 1970.
     pub(super) fn validity_s(&self) -> Option<(i64, i64)> {
-        let (certificate, _) = self.pair.as_ref()?;
-        subject::validity_s(certificates(certificate).ok()?.first()?)
+        let (cert, key) = self.pair.as_ref()?;
+        subject::validity_s(Pair::read(cert, key).ok()?.leaf())
     }
 }
 
@@ -87,29 +82,23 @@ impl Connector {
         &self,
         host: &str,
         stream: S,
-    ) -> std::io::Result<tokio_rustls::client::TlsStream<S>> {
+    ) -> std::io::Result<Closing<tokio_rustls::client::TlsStream<S>>> {
         let name = ServerName::try_from(host.to_owned()).map_err(std::io::Error::other)?;
-        tokio_rustls::TlsConnector::from(Arc::clone(&self.config)).connect(name, stream).await
+        tokio_rustls::TlsConnector::from(Arc::clone(&self.config))
+            .connect(name, stream)
+            .await
+            .map(Closing)
     }
 }
 
 fn roots(file: &Path) -> Result<RootCertStore, String> {
     let mut roots = RootCertStore::empty();
-    let (added, _) = roots.add_parsable_certificates(certificates(file)?);
+    let (added, _) =
+        roots.add_parsable_certificates(files::certificates(file).map_err(|why| why.to_string())?);
     if added == 0 {
         return Err(format!("{} has no certificate that can be used", file.display()));
     }
     Ok(roots)
-}
-
-fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let text = std::fs::read(file).map_err(|why| unreadable(file, &why))?;
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
-    match all {
-        Ok(all) if !all.is_empty() => Ok(all),
-        Ok(_) => Err(format!("{} has no certificate (PEM)", file.display())),
-        Err(why) => Err(format!("{}: {why}", file.display())),
-    }
 }
 
 /// Accepts any certificate, for `insecure = true`.
@@ -145,7 +134,14 @@ impl ServerCertVerifier for AcceptAnyCertificate {
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
         let algorithms = &self.0.signature_verification_algorithms;
-        rustls::crypto::verify_tls13_signature(message, cert, signed, algorithms)
+        // With the bare key, a certificate of X.509 version 1 works too.
+        let key = subject::public_key_info(cert).ok_or(rustls::CertificateError::BadEncoding)?;
+        rustls::crypto::verify_tls13_signature_with_raw_key(
+            message,
+            &key.into(),
+            signed,
+            algorithms,
+        )
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

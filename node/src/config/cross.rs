@@ -12,8 +12,7 @@ use outpost_shadow::{POLICIES_MAX, PolicyError};
 
 use crate::assembly::features;
 use crate::cluster::link_config;
-use crate::health::checks::Validity;
-use crate::system::clock::{self, CertificateClock};
+use crate::system::clock::CertificateClock;
 
 use super::issue::Issue;
 use super::keys::{Cluster, Config, Listener, User};
@@ -30,6 +29,7 @@ pub(super) fn check(config: &Config, tree: &mut Tree) {
     checks.node(config);
     checks.mqtt(config);
     checks.http(config);
+    checks.https(&config.listen.http);
     if let Some(cluster) = &config.cluster {
         checks.cluster(cluster);
         checks.cluster_certificate(config);
@@ -213,18 +213,7 @@ impl Checks<'_> {
         let warned = missing.any(|warning| warning.key.starts_with("cluster."));
         let links = link_config(config, &CertificateClock::default());
         let Some(links) = links.filter(|_| !warned && !self.has_issue("cluster")) else { return };
-        match outpost_cluster::validity_s(&links) {
-            Ok((from_s, until_s)) => self.in_time("cluster.cert", from_s, until_s),
-            Err(why) => self.absent("cluster.cert", why.to_string()),
-        }
-    }
-
-    /// Warns of a certificate that is not valid by this machine's clock.
-    pub(super) fn in_time(&mut self, key: &str, from_s: i64, until_s: i64) {
-        let validity = Validity { part: key.to_owned(), from_s, until_s };
-        if let Some(why) = validity.wrong_at((clock::now().wall_ms / 1_000) as i64) {
-            self.absent(key, format!("the certificate {why}"));
-        }
+        self.cluster_files(&links);
     }
 
     fn host_port(&mut self, key: &str, text: &str) {
@@ -394,12 +383,11 @@ pub fn first_line(file: &Path) -> std::io::Result<String> {
     line(file, 0)
 }
 
-/// A line of a small file, counted from 0. Empty when the file is shorter.
+/// A line of a small file, counted from 0 and without blank lines. Empty when the file is shorter.
 pub fn line(file: &Path, number: usize) -> std::io::Result<String> {
-    use std::io::Read;
-    let mut text = String::new();
-    std::fs::File::open(file)?.take(4_096).read_to_string(&mut text)?;
-    Ok(text.lines().nth(number).unwrap_or_default().trim_end().to_owned())
+    let text = outpost_cluster::files::read_text(file)?;
+    let mut lines = text.split(['\r', '\n']).map(str::trim_end).filter(|line| !line.is_empty());
+    Ok(lines.nth(number).unwrap_or_default().to_owned())
 }
 
 pub(super) fn collide(a: SocketAddr, b: SocketAddr) -> bool {

@@ -75,6 +75,9 @@ section! {
         /// Address and port. Addresses other than loopback are refused until there are users (or `anonymous = true`)
         /// and access rules.
         pub bind: SocketAddr = SocketAddr::from((Ipv4Addr::LOCALHOST, 1883));
+        /// With `bind` on 127.0.0.1, also listens on `::1` if the machine has IPv6. Some clients resolve `localhost` to
+        /// `::1` only. `outpost dev` sets it.
+        pub ipv6_loopback: bool = false;
         /// Largest packet in bytes, as CONNACK announces it. Lower: large messages such as firmware are refused;
         /// higher: each connection can use that much memory.
         pub packet_max_bytes: u32 = 1 << 20, if Range(1_024, 268_435_455);
@@ -97,8 +100,8 @@ section! {
         /// Address and port. Left out: loopback and the usual port (1883 tcp, 8883 tls, 8083 ws, 8084 wss, UDP 14567
         /// quic). Addresses other than loopback are refused until clients can authenticate and there are access rules.
         pub bind: Option<SocketAddr> = None;
-        /// Path of the WebSocket. Requests for other paths get 404.
-        pub path: String = "/mqtt".into();
+        /// Path of the WebSocket. Requests for other paths get 404. Left out: any path.
+        pub path: Option<String> = None;
         /// Origins of web pages that may connect to a WebSocket: `"https://panel.example"`; `"null"` is a page without
         /// an origin, `"*"` any page. Left out: on a loopback address only pages of loopback addresses, else any page.
         /// Clients other than browsers are always admitted. With too many origins, a page in a browser on this machine
@@ -121,7 +124,7 @@ section! {
         pub user_from: UserFrom = UserFrom::Cn;
         /// Admits clients without a user name. Left out: only while `bind` is a loopback address.
         pub anonymous: Option<bool> = None, applies Now;
-        /// Expects a PROXY protocol header (version 2) with the client's address at the beginning of each connection.
+        /// Expects a PROXY protocol header (version 1 or 2) with the client's address at the beginning of each connection.
         /// Connections without it are closed. Open the port to the proxy only, because every sender of a header can
         /// claim any address.
         pub proxy_protocol: bool = false;
@@ -191,6 +194,14 @@ section! {
     pub struct ListenHttp {
         /// Address and port. Addresses other than loopback are refused until there is a `token_file`.
         pub bind: SocketAddr = SocketAddr::from((Ipv4Addr::LOCALHOST, 18080));
+        /// With `bind` on 127.0.0.1, also listens on `::1` if the machine has IPv6. Some clients resolve `localhost` to
+        /// `::1` only. `outpost dev` sets it.
+        pub ipv6_loopback: bool = false;
+        /// Certificate chain (PEM) for HTTPS. A changed file is loaded automatically. Left out: plain HTTP, and tokens
+        /// cross the network unencrypted.
+        pub cert: Option<PathBuf> = None;
+        /// Key of the certificate (PEM).
+        pub key: Option<PathBuf> = None;
         /// File with the API's token in its first line, at least 16 characters. Requests need the header
         /// `Authorization: Bearer …`. Left out: no login, on loopback addresses only.
         pub token_file: Option<PathBuf> = None, applies Now;

@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use super::cross::{Checks, collide};
 use super::keys::{ClientCertificate, Config, Listener, Transport, UserFrom};
 use crate::auth::origins::{Origins, is_origin};
-use crate::system::clock::CertificateClock;
 
 /// Name of the listener of `[listen.mqtt]`.
 pub const MQTT_LISTENER: &str = "mqtt";
@@ -233,13 +232,15 @@ impl Checks<'_> {
                 "an origin is like \"https://panel.example:8443\", without a path; \"*\" is any";
             useless("origins", format!("{bad:?} is no origin"), help);
         }
-        if transport.has_websocket() && !is_path(&listener.path) {
-            let why = format!("{:?} is no path", listener.path);
+        if transport.has_websocket()
+            && let Some(path) = &listener.path
+            && !is_path(path)
+        {
+            let why = format!("{path:?} is no path");
             useless("path", why, "a path is like \"/mqtt\"");
         }
     }
 
-    /// Loads the files as the listener will.
     fn certificate(&mut self, key: &str, listener: &Listener) {
         for (name, file) in [("cert", &listener.cert), ("key", &listener.key)] {
             if file.is_none() {
@@ -257,11 +258,7 @@ impl Checks<'_> {
         if self.has_issue(key) {
             return;
         }
-        let clock = CertificateClock::default();
-        match crate::listen::tls::Files::of(listener, &clock).load() {
-            Ok(loaded) => self.in_time(&format!("{key}.cert"), loaded.begins_s, loaded.expires_s),
-            Err(why) => self.absent(&format!("{key}.{}", why.key()), why),
-        }
+        self.listener_files(key, listener);
     }
 
     fn ports(&mut self, config: &Config) {

@@ -6,6 +6,7 @@
 //! Each key is declared once, in `keys.rs` or by its feature. The struct, the check with line and column, and
 //! `docs/reference/config.md` come from that declaration.
 
+mod certificate_checks;
 mod changes;
 mod cross;
 mod files;

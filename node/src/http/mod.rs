@@ -12,6 +12,7 @@ pub mod metrics;
 pub(crate) mod node;
 mod routes;
 mod server;
+mod transport;
 
 use std::time::Duration;
 

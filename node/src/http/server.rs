@@ -14,8 +14,12 @@ use actix_web::{App, rt};
 use super::backend::Backend;
 use super::error::BodyMax;
 use super::guard::{self, Guard};
+use super::transport::Transport;
 use super::{error, routes};
 use crate::config::{ListenHttp, TOKEN_CHARS_MIN, first_line};
+use crate::listen::tcp;
+use crate::listen::tls::{FilesError, Tls};
+use crate::system::clock::CertificateClock;
 
 /// The backend as handlers see it.
 pub(super) type Shared = Arc<dyn Backend>;
@@ -24,10 +28,6 @@ pub(super) type Shared = Arc<dyn Backend>;
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// An idle connection is closed after this time.
 pub const KEEP_ALIVE: Duration = Duration::from_secs(30);
-/// Connections that the kernel queues while the thread is busy.
-const BACKLOG: u32 = 128;
-/// Seconds for open requests when the node stops.
-const SHUTDOWN_S: u64 = 3;
 
 /// Reasons why the HTTP API did not start. Nothing listens then.
 #[derive(Debug, thiserror::Error)]
@@ -42,6 +42,8 @@ pub enum HttpError {
     Open(SocketAddr),
     #[error("cannot use the token in {file}: {why}; the HTTP API was not started")]
     Token { file: String, why: String },
+    #[error("{0}; the HTTP API was not started")]
+    Certificate(#[from] FilesError),
     #[error("cannot start the HTTP thread: {0}")]
     Thread(std::io::Error),
 }
@@ -51,6 +53,7 @@ pub enum HttpError {
 pub struct HttpServer {
     address: SocketAddr,
     handle: ServerHandle,
+    tls: Option<Arc<Tls>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -58,23 +61,36 @@ impl HttpServer {
     pub fn start(config: &ListenHttp, backend: Arc<dyn Backend>) -> Result<Self, HttpError> {
         let guard = guard_for(config)?;
         let bind = config.bind;
+        let tls =
+            config.tls().map(|tls| Tls::load(&tls, &CertificateClock::default())).transpose()?;
         let listener =
             TcpListener::bind(bind).map_err(|source| HttpError::Bind { bind, source })?;
         let address = listener.local_addr().map_err(|source| HttpError::Bind { bind, source })?;
+        let mut sockets = vec![listener];
+        if config.ipv6_loopback {
+            sockets.extend(tcp::bind_ipv6_loopback(address));
+        }
+        let transport =
+            Transport { sockets, tls: tls.clone(), connections: config.connections_max };
         let config = config.clone();
         let (started, starting) = mpsc::sync_channel(1);
         let thread = std::thread::Builder::new()
             .name("http".into())
-            .spawn(move || serve(&config, guard, backend, listener, &started))
+            .spawn(move || serve(&config, guard, backend, transport, &started))
             .map_err(HttpError::Thread)?;
         let ended = || HttpError::Thread(std::io::Error::other("it ended before it listened"));
         let handle = starting.recv().map_err(|_| ended())?.map_err(HttpError::Thread)?;
-        Ok(Self { address, handle, thread: Some(thread) })
+        Ok(Self { address, handle, tls, thread: Some(thread) })
     }
 
     /// The address, with the port that the system chose when the configured port is 0.
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// The certificate, for HTTPS.
+    pub fn tls(&self) -> Option<Arc<Tls>> {
+        self.tls.clone()
     }
 
     /// Stops the server and waits for open requests, a few seconds at most.
@@ -117,12 +133,12 @@ fn serve(
     config: &ListenHttp,
     guard: Guard,
     backend: Shared,
-    listener: TcpListener,
+    transport: Transport,
     started: &Started,
 ) {
     let body_max = config.body_max_bytes;
     let (guard, backend) = (Data::new(guard), Data::new(backend));
-    let server = actix_web::HttpServer::new(move || {
+    let server = transport.serve(move || {
         App::new()
             .app_data(guard.clone())
             .app_data(backend.clone())
@@ -133,20 +149,11 @@ fn serve(
             .configure(routes::all)
             .configure(|api| backend.routes(api))
             .default_service(web::to(error::not_found))
-    })
-    .workers(1)
-    .backlog(BACKLOG)
-    .max_connections(config.connections_max)
-    .client_request_timeout(HEAD_TIMEOUT)
-    .keep_alive(KEEP_ALIVE)
-    .shutdown_timeout(SHUTDOWN_S)
-    .disable_signals()
-    .listen(listener);
+    });
     let ended = match server {
         Ok(server) => rt::System::new().block_on(async move {
-            let running = server.run();
-            let _ = started.send(Ok(running.handle()));
-            running.await
+            let _ = started.send(Ok(server.handle()));
+            server.await
         }),
         Err(error) => {
             let _ = started.send(Err(error));

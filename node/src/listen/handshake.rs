@@ -114,7 +114,7 @@ async fn handshakes(
     };
     let (mut stream, certificate) = tls::accept(tls, stream).await?;
     // A TLS session takes memory for the other half of the limit.
-    stream.get_mut().0.at_most(listening.limits.before_connect.bytes_max / 2);
+    stream.0.get_mut().0.at_most(listening.limits.before_connect.bytes_max / 2);
     Ok((origin(listening, remote, certificate), framed(stream, listening).await?))
 }
 
@@ -125,8 +125,12 @@ async fn framed<S: ByteStream + 'static>(
     if listening.config.transport.has_websocket() {
         let Listening { config, origins, message_bytes_max, .. } = listening;
         // Boxed: connections without WebSocket do not keep room for this handshake.
-        let accepting =
-            Box::pin(websocket::accept(stream, &config.path, origins, *message_bytes_max));
+        let accepting = Box::pin(websocket::accept(
+            stream,
+            config.path.as_deref(),
+            origins,
+            *message_bytes_max,
+        ));
         return Ok(Box::new(accepting.await?).into());
     }
     Ok(Box::new(stream).into())

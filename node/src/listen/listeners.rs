@@ -22,6 +22,9 @@ use crate::system::clock::CertificateClock;
 /// Room in a WebSocket message beyond one packet, because a client may put several packets into a message.
 const MESSAGE_HEADROOM_BYTES: usize = 64 << 10;
 
+/// The API among the listeners with certificates. No `[[listener]]` can have this name.
+const HTTPS: &str = "listen.http";
+
 /// The listeners of a node. Clones share them.
 #[derive(Debug, Clone)]
 pub struct Listeners(Arc<Inner>);
@@ -39,6 +42,9 @@ struct Inner {
     is_open: watch::Sender<bool>,
     clock: CertificateClock,
     outages: Outages,
+    /// `listen.mqtt.ipv6_loopback`.
+    has_ipv6_loopback: bool,
+    https: Mutex<Option<Arc<Tls>>>,
 }
 
 /// Reasons why a listener was not opened. Other listeners are not affected.
@@ -83,6 +89,8 @@ impl Listeners {
             is_open: watch::Sender::new(false),
             clock: clock.clone(),
             outages: outages.clone(),
+            has_ipv6_loopback: config.listen.mqtt.ipv6_loopback,
+            https: Mutex::default(),
         }));
         listeners.set_limits(config);
         for name in listeners.closed() {
@@ -167,29 +175,35 @@ impl Listeners {
     }
 
     pub fn validities(&self) -> Vec<Validity> {
-        let validity = |listening: &Arc<Listening>| {
-            let (part, loaded) =
-                (format!("listener {}", listening.config.name), listening.tls.as_ref()?.current());
-            Some(Validity { part, from_s: loaded.begins_s, until_s: loaded.expires_s })
+        let validity = |(name, tls): (String, Arc<Tls>)| {
+            let (part, loaded) = (format!("listener {name}"), tls.current());
+            Validity { part, from_s: loaded.begins_s, until_s: loaded.expires_s }
         };
-        self.all().iter().filter_map(validity).collect()
+        self.certificates().into_iter().map(validity).collect()
+    }
+
+    /// Renews and watches the certificate of the API together with those of the listeners.
+    pub fn set_https(&self, tls: Option<Arc<Tls>>) {
+        *self.0.https.lock() = tls;
+    }
+
+    fn certificates(&self) -> Vec<(String, Arc<Tls>)> {
+        let https = self.0.https.lock().clone().map(|tls| (HTTPS.to_owned(), tls));
+        let named = |one: &Arc<Listening>| Some((one.config.name.clone(), one.tls.clone()?));
+        self.all().iter().filter_map(named).chain(https).collect()
     }
 
     fn each_tls(&self, load: impl Fn(&Tls) -> Option<Result<(), FilesError>>) -> Vec<Reloaded> {
         let mut all = Vec::new();
-        for listening in self.all() {
-            let Some(outcome) = listening.tls.as_ref().and_then(|tls| load(tls)) else { continue };
-            let name = &listening.config.name;
+        for (name, tls) in self.certificates() {
+            let Some(outcome) = load(&tls) else { continue };
             match &outcome {
                 Ok(()) => info!("listener {name}: loaded new certificates, for new connections"),
                 Err(why) => {
                     warn!("listener {name}: {why}; the old certificates stay in use")
                 }
             }
-            all.push(Reloaded {
-                listener: name.clone(),
-                outcome: outcome.map_err(|why| why.to_string()),
-            });
+            all.push(Reloaded { listener: name, outcome: outcome.map_err(|why| why.to_string()) });
         }
         all
     }
@@ -247,7 +261,9 @@ impl Inner {
             "its bind"
         };
         let (bytes_max, is_open) = (self.message_bytes_max, self.is_open.subscribe());
+        let is_dual = self.has_ipv6_loopback && name == crate::config::MQTT_LISTENER;
         Listening::open(listener, limits, tls, bytes_max, is_open, self.outages.clone())
+            .map(|open| if is_dual { open.with_ipv6_loopback() } else { open })
             .map_err(|source| OpenError::Address { address, key, source })
     }
 }

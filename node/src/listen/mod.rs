@@ -18,6 +18,7 @@ pub mod reject;
 pub mod socket;
 pub mod tcp;
 pub mod tls;
+pub mod tls_session;
 pub mod websocket;
 
 use std::io;
@@ -54,6 +55,8 @@ pub struct Listening {
     /// Whether clients are admitted yet.
     is_open: watch::Receiver<bool>,
     socket: Socket,
+    /// The same port on `::1`.
+    ipv6_loopback: Option<TcpListener>,
 }
 
 #[derive(Debug)]
@@ -96,7 +99,14 @@ impl Listening {
             message_bytes_max,
             is_open,
             socket,
+            ipv6_loopback: None,
         })
+    }
+
+    /// Also listens on `::1`, where that is possible.
+    fn with_ipv6_loopback(mut self) -> Self {
+        self.ipv6_loopback = tcp::bind_ipv6_loopback(self.address);
+        self
     }
 
     /// Serves the listener on this worker's thread.
@@ -109,8 +119,14 @@ impl Listening {
     ) -> io::Result<tokio::task::JoinHandle<()>> {
         Ok(match &self.socket {
             Socket::Tcp(socket) => {
-                let socket = acceptor::Acceptor::new(socket.try_clone()?, worker.reactor());
-                worker.spawn(tcp::serve(socket, Arc::clone(&self), Rc::clone(worker)))
+                let mut serving = Vec::new();
+                for socket in std::iter::once(socket).chain(&self.ipv6_loopback) {
+                    let socket = acceptor::Acceptor::new(socket.try_clone()?, worker.reactor());
+                    serving.push(tcp::serve(socket, Arc::clone(&self), Rc::clone(worker)));
+                }
+                worker.spawn(async {
+                    futures_util::future::join_all(serving).await;
+                })
             }
             Socket::Udp(socket) => {
                 let endpoint = quic::endpoint(socket.try_clone()?)?;
@@ -141,7 +157,12 @@ impl Listening {
             Transport::Wss => "WebSocket with TLS",
             Transport::Quic => "QUIC",
         };
-        let path = if self.config.transport.has_websocket() { &self.config.path } else { "" };
+        let path = self
+            .config
+            .path
+            .as_deref()
+            .filter(|_| self.config.transport.has_websocket())
+            .unwrap_or_default();
         format!("MQTT over {over} on {}{path}", self.address)
     }
 }

@@ -1,13 +1,13 @@
-//! The PROXY protocol, version 2: a proxy in front of the listener sends the client's address.
+//! The PROXY protocol, versions 1 and 2: a proxy in front of the listener sends the client's address.
 //!
 //! ```text
+//!  PROXY TCP4 203.0.113.7 10.0.0.1 12345 1883\r\n
 //!  0d0a0d0a000d0a515549540a | 2 command | family | length (2) | addresses … TLVs …
 //! ```
-//! Version 1, the text form, is refused. Its length is known only at its end, and every proxy with version 1 has
-//! version 2.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use outpost_security::proxy_line;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::connection_limits::Refusal;
@@ -16,6 +16,9 @@ use super::handshake::Refused;
 /// Bytes of a PROXY header after the first 16. Lower: proxies that add certificates and ids as TLVs are refused;
 /// higher: a pending connection makes the node read more.
 pub const PROXY_BYTES_MAX: usize = 2_048;
+
+/// Longest header of version 1, by its specification.
+const LINE_BYTES_MAX: usize = 107;
 
 const SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";
 
@@ -26,15 +29,15 @@ const SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";
 /// The header is missing or invalid.
 pub async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Result<Option<SocketAddr>, Refused> {
     let mut head = [0; 16];
-    stream.read_exact(&mut head).await.map_err(refused)?;
-    if head[..12] != SIGNATURE {
-        let version_1 = head.starts_with(b"PROXY ");
-        return Err(refused(if version_1 {
-            "it is version 1; have the proxy send version 2"
-        } else {
-            "the connection does not begin with one"
-        }));
+    // The shortest header of version 1 has 15 bytes.
+    stream.read_exact(&mut head[..12]).await.map_err(refused)?;
+    if head.starts_with(b"PROXY ") {
+        return read_line(stream, head[..12].to_vec()).await;
     }
+    if head[..12] != SIGNATURE {
+        return Err(refused("the connection does not begin with one"));
+    }
+    stream.read_exact(&mut head[12..]).await.map_err(refused)?;
     let (version, command, family) = (head[12] >> 4, head[12] & 15, head[13]);
     let length = usize::from(u16::from_be_bytes([head[14], head[15]]));
     if version != 2 || command > 1 {
@@ -49,6 +52,17 @@ pub async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Result<Option<Socket
         return Ok(None);
     }
     source(family, &rest)
+}
+
+/// Reads byte by byte, because the bytes behind the line belong to the next layer.
+async fn read_line(
+    stream: &mut (impl AsyncRead + Unpin),
+    mut line: Vec<u8>,
+) -> Result<Option<SocketAddr>, Refused> {
+    while !line.ends_with(b"\n") && line.len() < LINE_BYTES_MAX {
+        line.push(stream.read_u8().await.map_err(refused)?);
+    }
+    proxy_line::parse(&line).map_err(refused)
 }
 
 fn source(family: u8, rest: &[u8]) -> Result<Option<SocketAddr>, Refused> {
@@ -120,7 +134,7 @@ mod tests {
     async fn what_breaks_the_rules_is_refused_with_its_reason() {
         let cases: [(Vec<u8>, &str); 7] = [
             (b"\x10\x10\0\x04MQTT\x04\x02\0\x3c\0\x04tlsc".to_vec(), "does not begin with one"),
-            (b"PROXY TCP4 192.0.2.1 192.0.2.2 1 2\r\n".to_vec(), "version 1"),
+            (b"PROXY TCP4 192.0.2.1 192.0.2.2 1\r\n".to_vec(), "its line is not"),
             (header(0x31, 0x11, &[0; 12]), "version and command"),
             (header(0x22, 0x11, &[0; 12]), "version and command"),
             (header(0x21, 0x11, &[0; 11]), "cut off"),

@@ -1,7 +1,7 @@
 //! Accepts TCP connections, for every transport above TCP.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,6 +37,21 @@ pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
     Ok(socket.into())
+}
+
+/// Opens the port of an IPv4 loopback address on `::1` too. `None` for other addresses and on machines without IPv6.
+pub fn bind_ipv6_loopback(beside: SocketAddr) -> Option<TcpListener> {
+    if !beside.is_ipv4() || !beside.ip().is_loopback() {
+        return None;
+    }
+    let address = SocketAddr::from((Ipv6Addr::LOCALHOST, beside.port()));
+    let bound = bind(address);
+    if bound.as_ref().is_err_and(|why| why.kind() == io::ErrorKind::AddrInUse) {
+        warn!(
+            "{address} is in use, so clients of `localhost` may reach another program; connect to {beside}"
+        );
+    }
+    bound.ok()
 }
 
 /// Accepts connections, once the node admits clients.

@@ -4,23 +4,22 @@
 //! TLS 1.2 and 1.3 with forward secrecy and AEAD only; rustls has nothing else. There is no resumption and no early
 //! data. Each connection sends its certificate again, so a new CA or a revocation applies from the next connection on.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use outpost_cluster::files::{self, FileError, Pair};
 use outpost_security::subject;
 use parking_lot::Mutex;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+use rustls::pki_types::CertificateDer;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{RootCertStore, ServerConfig};
-use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::connection_limits::Refusal;
 use super::handshake::Refused;
+use super::tls_session::{self, Closing};
 use crate::config::{ClientCertificate, Listener, Transport, UserFrom};
 use crate::io_worker::connection::ByteStream;
 use crate::system::clock::CertificateClock;
@@ -49,35 +48,16 @@ pub struct Files {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum FilesError {
-    #[error("cannot read {}: {cause}", path.display())]
-    Read {
-        /// Its key in the configuration.
-        key: &'static str,
-        path: PathBuf,
-        cause: io::Error,
-    },
-    #[error("{} holds no {what}: {why}", path.display())]
-    Content {
-        /// Its key in the configuration.
-        key: &'static str,
-        path: PathBuf,
-        /// The expected content.
-        what: &'static str,
-        why: String,
-    },
-    /// The certificate does not belong to the key.
-    #[error("{} is not the certificate of {}: {why}", cert.display(), key.display())]
-    Pair { cert: PathBuf, key: PathBuf, why: rustls::Error },
+#[error("{cause}")]
+pub struct FilesError {
+    key: &'static str,
+    cause: FileError,
 }
 
 impl FilesError {
     /// The key in the configuration that names the file.
     pub fn key(&self) -> &'static str {
-        match self {
-            Self::Read { key, .. } | Self::Content { key, .. } => key,
-            Self::Pair { .. } => "key",
-        }
+        self.key
     }
 }
 
@@ -111,11 +91,11 @@ impl Files {
     /// # Errors
     /// [`FilesError`] for the first file that cannot be used.
     pub fn load(&self) -> Result<Loaded, FilesError> {
-        let chain: Vec<CertificateDer<'static>> = all("cert", &self.cert, "certificate")?;
-        let (begins_s, expires_s) = subject::validity_s(&chain[0]).unwrap_or_default();
-        let text = read("key", &self.key)?;
-        let key = PrivateKeyDer::from_pem_slice(&text)
-            .map_err(|why| content("key", &self.key, "private key", why))?;
+        let pair = Pair::read(&self.cert, &self.key).map_err(|cause| FilesError {
+            key: if cause.path() == self.cert { "cert" } else { "key" },
+            cause,
+        })?;
+        let (begins_s, expires_s) = subject::validity_s(pair.leaf()).unwrap_or_default();
         let versions: &[_] = match self.transport {
             Transport::Quic => &[&rustls::version::TLS13],
             _ => rustls::ALL_VERSIONS,
@@ -127,11 +107,7 @@ impl Files {
             (None, _) | (_, ClientCertificate::Off) => builder.with_no_client_auth(),
             (Some(ca), mode) => builder.with_client_cert_verifier(self.verifier(ca, mode)?),
         };
-        let mut config = builder.with_single_cert(chain, key).map_err(|why| FilesError::Pair {
-            cert: self.cert.clone(),
-            key: self.key.clone(),
-            why,
-        })?;
+        let mut config = builder.with_cert_resolver(pair.resolver());
         let names: &[&[u8]] = match self.transport {
             Transport::Wss => &ALPN_WEB,
             Transport::Quic => &ALPN_QUIC,
@@ -154,22 +130,26 @@ impl Files {
         mode: ClientCertificate,
     ) -> Result<Arc<dyn rustls::server::danger::ClientCertVerifier>, FilesError> {
         let mut roots = RootCertStore::empty();
-        for certificate in all::<CertificateDer<'static>>("client_ca", ca, "CA certificate")? {
+        for certificate in
+            files::certificates(ca).map_err(|cause| FilesError { key: "client_ca", cause })?
+        {
             roots
                 .add(certificate)
                 .map_err(|why| content("client_ca", ca, "CA certificate", why))?;
         }
         let mut builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider());
         if let Some(crl) = &self.client_crl {
-            let lists: Vec<CertificateRevocationListDer<'static>> =
-                all("client_crl", crl, "revocation list")?;
+            let lists = files::revocation_lists(crl)
+                .map_err(|cause| FilesError { key: "client_crl", cause })?;
             builder = builder.with_crls(lists).only_check_end_entity_revocation();
         }
         if mode == ClientCertificate::Optional {
             builder = builder.allow_unauthenticated();
         }
-        let path = self.client_crl.as_deref().unwrap_or(ca);
-        builder.build().map_err(|why| content("client_ca", path, "usable trust", why))
+        builder.build().map_err(|why| match &self.client_crl {
+            Some(crl) => content("client_crl", crl, "usable revocation list", why),
+            None => content("client_ca", ca, "usable CA", why),
+        })
     }
 
     /// A stamp that differs after a file has changed.
@@ -193,39 +173,13 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(aws_lc_rs::default_provider())
 }
 
-/// Larger files are refused: certificates and keys have a few kilobytes.
-const FILE_BYTES_MAX: u64 = 1 << 20;
-
-fn read(key: &'static str, path: &Path) -> Result<Vec<u8>, FilesError> {
-    use std::io::Read;
-    let mut text = Vec::new();
-    let read =
-        std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut text));
-    read.map_err(|cause| FilesError::Read { key, path: path.to_owned(), cause })?;
-    Ok(text)
-}
-
-fn all<T: PemObject>(
-    key: &'static str,
-    path: &Path,
-    what: &'static str,
-) -> Result<Vec<T>, FilesError> {
-    let text = read(key, path)?;
-    let items: Result<Vec<T>, _> = T::pem_slice_iter(&text).collect();
-    let items = items.map_err(|why| content(key, path, what, why))?;
-    if items.is_empty() {
-        return Err(content(key, path, what, "there is no such PEM block in it"));
-    }
-    Ok(items)
-}
-
 fn content(
     key: &'static str,
     path: &Path,
     what: &'static str,
     why: impl std::fmt::Display,
 ) -> FilesError {
-    FilesError::Content { key, path: path.to_owned(), what, why: why.to_string() }
+    FilesError { key, cause: FileError::content(path, what, why) }
 }
 
 /// A listener's certificates. New connections use the current ones; open connections keep theirs.
@@ -302,17 +256,11 @@ impl Tls {
 pub async fn accept<S: ByteStream>(
     tls: &Tls,
     stream: S,
-) -> Result<(TlsStream<S>, Option<Arc<str>>), Refused> {
-    let acceptor = TlsAcceptor::from(tls.current().config);
-    let accepting =
-        acceptor.accept_with(stream, |session| session.set_buffer_limit(Some(RECORDS_BYTES_MAX)));
-    let stream = accepting.await.map_err(|why| Refused::new(Refusal::Tls, why))?;
-    let user = tls.user(stream.get_ref().1.peer_certificates())?;
+) -> Result<(Closing<TlsStream<S>>, Option<Arc<str>>), Refused> {
+    let accepting = tls_session::accept(tls.current().config, stream);
+    let stream = accepting
+        .await
+        .map_err(|why| Refused::new(Refusal::Tls, files::explain_version_1(&why)))?;
+    let user = tls.user(stream.0.get_ref().1.peer_certificates())?;
     Ok((stream, user))
-}
-
-impl<S: ByteStream> ByteStream for TlsStream<S> {
-    fn opened(&mut self) {
-        self.get_mut().0.opened();
-    }
 }

@@ -34,7 +34,7 @@ const HEADERS_MAX: usize = 64;
 /// The reason for refusing the request. The client has the answer already.
 pub async fn accept<S: ByteStream>(
     mut stream: S,
-    path: &str,
+    path: Option<&str>,
     origins: &Origins,
     message_bytes_max: usize,
 ) -> Result<Frames<S>, Refused> {
@@ -121,7 +121,7 @@ impl From<origins::Refused> for NotServed {
 }
 
 /// `None`: the request is incomplete.
-fn parse(head: &[u8], path: &str, origins: &Origins) -> Option<Result<Request, NotServed>> {
+fn parse(head: &[u8], path: Option<&str>, origins: &Origins) -> Option<Result<Request, NotServed>> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut request = httparse::Request::new(&mut headers);
     match request.parse(head) {
@@ -133,7 +133,7 @@ fn parse(head: &[u8], path: &str, origins: &Origins) -> Option<Result<Request, N
 
 fn check(
     request: &httparse::Request<'_, '_>,
-    path: &str,
+    path: Option<&str>,
     origins: &Origins,
     length: usize,
 ) -> Result<Request, NotServed> {
@@ -142,7 +142,7 @@ fn check(
         return Err(bad.into());
     }
     let asked = request.path.unwrap_or_default();
-    if asked.split('?').next() != Some(path) {
+    if path.is_some() && asked.split('?').next() != path {
         return Err("404 Not Found".into());
     }
     let all = |name: &'static str| {
@@ -382,13 +382,14 @@ mod tests {
         Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Protocol: x, mqtt\r\n\r\n";
 
     fn parsed(head: &str) -> Option<Result<&'static str, &'static str>> {
-        let request = parse(head.as_bytes(), "/mqtt", &Origins::Loopback)?;
+        let request = parse(head.as_bytes(), Some("/mqtt"), &Origins::Loopback)?;
         Some(request.map(|request| request.protocol).map_err(|refused| refused.status))
     }
 
     #[test]
     fn the_request_of_rfc_6455_is_answered_with_its_key() {
-        let request = parse(GOOD.as_bytes(), "/mqtt", &Origins::Any).expect("whole").expect("good");
+        let request =
+            parse(GOOD.as_bytes(), Some("/mqtt"), &Origins::Any).expect("whole").expect("good");
         assert_eq!(request.length, GOOD.len());
         let answer = String::from_utf8(request.answer()).expect("text");
         assert!(

@@ -1,0 +1,10 @@
+//! A listener's files and the first bytes of its connections: no panic. `cargo +nightly fuzz run listener_input`
+
+#![no_main]
+
+use outpost_security::{client_hello, pem, proxy_line, text};
+
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
+    let _ = (pem::parse(bytes), text::decode(bytes), proxy_line::parse(bytes));
+    assert!(client_hello::record_limit(bytes).is_none_or(|limit| (63..1 << 14).contains(&limit)));
+});

@@ -1,0 +1,122 @@
+//! Checks of certificate files. Their faults are warnings, because a node starts and serves what it can.
+
+use std::path::Path;
+
+use outpost_cluster::files::review::{self, Purpose};
+use outpost_cluster::files::{self, Pair};
+use outpost_cluster::{ClusterConfig, ca::Ca};
+use outpost_security::subject;
+
+use super::Bridge;
+use super::cross::Checks;
+use super::keys::{ListenHttp, Listener, Transport};
+use crate::health::checks::Validity;
+use crate::listen::tls::Files;
+use crate::system::clock::{self, CertificateClock};
+
+impl ListenHttp {
+    /// The TLS settings of the API, which are those of a WebSocket listener. `None`: plain HTTP.
+    pub fn tls(&self) -> Option<Listener> {
+        (self.cert.is_some() || self.key.is_some()).then(|| Listener {
+            transport: Transport::Wss,
+            cert: self.cert.clone(),
+            key: self.key.clone(),
+            ..Listener::default()
+        })
+    }
+}
+
+impl Checks<'_> {
+    pub(super) fn https(&mut self, http: &ListenHttp) {
+        let Some(tls) = http.tls() else { return };
+        let missing = match (&http.cert, &http.key) {
+            (None, _) => "listen.http.cert",
+            (_, None) => "listen.http.key",
+            _ => return self.listener_files("listen.http", &tls),
+        };
+        self.wrong(
+            missing,
+            "is missing: HTTPS needs a certificate and its key",
+            "`outpost cert server HOST` makes both",
+        );
+    }
+
+    /// Loads the files as the listener will.
+    pub(super) fn listener_files(&mut self, key: &str, listener: &Listener) {
+        if let Err(why) = Files::of(listener, &CertificateClock::default()).load() {
+            return self.absent(&format!("{key}.{}", why.key()), why);
+        }
+        let pair = listener.cert.as_deref().zip(listener.key.as_deref());
+        self.chain(&format!("{key}.cert"), pair, Purpose::Server);
+        let Some(ca) = &listener.client_ca else { return };
+        self.warn_all(&format!("{key}.client_ca"), review::authorities(ca, now_s()));
+        if let Some(crl) = &listener.client_crl {
+            self.warn_all(&format!("{key}.client_crl"), review::revocations(crl, ca, now_s()));
+        }
+    }
+
+    pub(crate) fn bridge_files(&mut self, key: &str, bridge: &Bridge) {
+        let pair = bridge.certfile.as_deref().zip(bridge.keyfile.as_deref());
+        self.chain(&format!("{key}.certfile"), pair, Purpose::Client);
+        if let Some(ca) = bridge.cafile.as_deref().filter(|ca| *ca != Path::new(files::SYSTEM_CAS))
+        {
+            self.warn_all(&format!("{key}.cafile"), review::authorities(ca, now_s()));
+        }
+    }
+
+    pub(super) fn cluster_files(&mut self, links: &ClusterConfig) {
+        match files::certificates(&links.ca_pem) {
+            Err(why) => return self.absent("cluster.ca", why),
+            Ok(all) if all.len() > 1 => {
+                self.warn("cluster.ca", "only the first certificate is trusted; remove the others")
+            }
+            Ok(_) => self.warn_all("cluster.ca", review::authorities(&links.ca_pem, now_s())),
+        }
+        if let Err(why) = files::private_key(&links.key_pem) {
+            return self.absent("cluster.key", why);
+        }
+        match outpost_cluster::validity_s(links) {
+            Ok(validity_s) => self.in_time(
+                "cluster.cert",
+                validity_s,
+                &format!("renew it with `outpost ca issue {}`", links.name),
+            ),
+            Err(why) => self.absent("cluster.cert", why),
+        }
+        if let Some(Err(why)) = links.ca_key.as_ref().map(|key| Ca::load(&links.ca_pem, key)) {
+            self.absent("cluster.ca_key", why);
+        }
+    }
+
+    fn chain(&mut self, key: &str, files: Option<(&Path, &Path)>, purpose: Purpose) {
+        let Some(Ok(pair)) = files.map(|(cert, key)| Pair::read(cert, key)) else { return };
+        let renewal = match purpose {
+            Purpose::Server => "renew it with `outpost cert server HOST` or at its CA",
+            Purpose::Client => "renew it at the broker's CA",
+        };
+        if let Some(validity_s) = subject::validity_s(pair.leaf()) {
+            self.in_time(key, validity_s, renewal);
+        }
+        self.warn_all(key, review::chain(&pair, purpose, now_s()));
+    }
+
+    /// Warns of a certificate that is not valid by this machine's clock.
+    fn in_time(&mut self, key: &str, (from_s, until_s): (i64, i64), renewal: &str) {
+        let (validity, now_s) = (Validity { part: key.to_owned(), from_s, until_s }, now_s());
+        let Some(why) = validity.wrong_at(now_s) else { return };
+        let (state, remedy) = if now_s < from_s {
+            ("not yet valid", "check the clocks of this machine and of the CA")
+        } else {
+            ("expired", renewal)
+        };
+        self.warn(key, format!("the certificate {why}, so peers refuse it as {state}; {remedy}"));
+    }
+
+    fn warn_all(&mut self, key: &str, warnings: Vec<String>) {
+        warnings.into_iter().for_each(|warning| self.warn(key, warning));
+    }
+}
+
+fn now_s() -> i64 {
+    (clock::now().wall_ms / 1_000) as i64
+}
