@@ -63,14 +63,8 @@ const LISTENER: &str = "[[listener]]\nname='in'\ntransport='tls'\ncert='cert'\nk
 #[tokio::test(flavor = "multi_thread")]
 async fn the_check_names_each_fault_of_a_listener() {
     let files = Scratch::with(PKI).await;
-    let mut future = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
-    future.not_before = rcgen::date_time_ymd(3000, 1, 1);
-    let key = rcgen::KeyPair::generate().unwrap();
-    std::fs::write(
-        files.path("future"),
-        future.self_signed(&key).unwrap().pem() + &key.serialize_pem(),
-    )
-    .unwrap();
+    valid_in(&files, 2020);
+    valid_in(&files, 3000);
     let sound = "cp server.pem cert; cp server.key key; cp ca.pem ca
         list() { openssl ca -gencrl -config $1.cnf -cert $2/ca.pem -keyfile $2/ca.key -out crl; }; list v2 .";
     let faults = [
@@ -100,12 +94,8 @@ async fn the_check_names_each_fault_of_a_listener() {
         ("cat ca.pem server.pem > cert", ".cert", "wrong order"),
         ("cat other/ca.pem >> cert", ".cert", "foreign"),
         ("cp lamp.pem cert; cp lamp.key key", ".cert", "not for servers"),
-        (
-            "openssl x509 -in server.pem -CA ca.pem -CAkey ca.key -days -1 -out cert",
-            ".cert",
-            "expired; renew",
-        ),
-        ("cp future cert; cp future key", ".cert", "not yet valid"),
+        ("cp 2020 cert; cp 2020 key", ".cert", "expired; renew"),
+        ("cp 3000 cert; cp 3000 key", ".cert", "not yet valid"),
         ("cp lamp.pem ca", ".client_ca", "is not a CA"),
         ("list v2 other", ".client_crl", "no list is signed by"),
         ("list v1 .", ".client_crl", "crlnumber"),
@@ -119,15 +109,13 @@ async fn the_check_names_each_fault_of_a_bridge() {
     let sound = "cat bom ca.pem > ca; cat bom lamp.pem > cert; cat bom lamp.key > key";
     let faults = [
         ("openssl pkey -in lamp.key -aes128 -passout pass:word -out key", ".keyfile", "encrypted"),
-        (
-            "openssl x509 -in lamp.pem -CA ca.pem -CAkey ca.key -days -1 -out cert",
-            ".certfile",
-            "expired",
-        ),
+        ("cp 2020 cert; cp 2020 key", ".certfile", "expired"),
         ("cp server.pem cert; cp server.key key", ".certfile", "not for clients"),
         ("cp server.pem ca", ".cafile", "is not a CA"),
     ];
-    check(&Scratch::with(PKI).await, bridge, sound, &faults).await;
+    let files = Scratch::with(PKI).await;
+    valid_in(&files, 2020);
+    check(&files, bridge, sound, &faults).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -168,4 +156,14 @@ async fn check(files: &Scratch, config: &str, sound: &str, faults: &[(&str, &str
         let is_named = |line: &str| line.contains(&format!("{key}: ")) && line.contains(words);
         assert!(said.lines().any(is_named), "{fault}: {said}");
     }
+}
+
+/// Writes a certificate for one year and its key into a file named after the year.
+fn valid_in(files: &Scratch, year: i32) {
+    let mut params = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
+    params.not_before = rcgen::date_time_ymd(year, 1, 1);
+    params.not_after = rcgen::date_time_ymd(year, 12, 31);
+    let key = rcgen::KeyPair::generate().unwrap();
+    let text = params.self_signed(&key).unwrap().pem() + &key.serialize_pem();
+    std::fs::write(files.path(&year.to_string()), text).unwrap();
 }

@@ -23,8 +23,9 @@ pub const FILE_BYTES_MAX: u64 = 16 << 20;
 /// The system's CA certificates on Debian, Ubuntu and Alpine.
 pub const SYSTEM_CAS: &str = "/etc/ssl/certs/ca-certificates.crt";
 
-const TO_VERSION_3: &str = "make a version 3 certificate for the same key with `echo subjectAltName=DNS:NAME | \
-    openssl x509 -in OLD.crt -CA ca.crt -CAkey ca.key -days 365 -extfile /dev/stdin -out NEW.crt`";
+const TO_VERSION_3: &str = "make a version 3 certificate for the same key with `echo subjectAltName=DNS:NAME > v3.ext; \
+    openssl x509 -x509toreq -in OLD.crt -signkey OLD.key | \
+    openssl x509 -req -CA ca.crt -CAkey ca.key -CAcreateserial -days 365 -extfile v3.ext -out NEW.crt`";
 
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
