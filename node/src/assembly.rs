@@ -349,7 +349,7 @@ async fn open_store(config: &Config) -> Result<Arc<DiskStore>, StartError> {
     let path = config.node.data_dir.clone();
     let options = Options {
         backlog_bytes_max: config.limits.store_backlog_bytes_max,
-        reserve_bytes: config.limits.disk_reserve_bytes as u64,
+        reserve_bytes: config.limits.disk_reserve_bytes,
         ..Options::default()
     };
     let opened = tokio::task::spawn_blocking({

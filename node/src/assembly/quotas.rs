@@ -35,24 +35,21 @@ const BLOCK_BYTES: u64 = 512;
 impl Quotas {
     /// The configured limits, and computed ones for unset keys.
     pub fn new(limits: &Limits, data_dir: &Path, memory_bytes: u64) -> Self {
-        let disk = disk_bytes(data_dir, limits.disk_reserve_bytes as u64);
+        let disk = disk_bytes(data_dir, limits.disk_reserve_bytes);
         let fitting = Self::fitting(disk, memory_bytes);
-        let or = |configured: Option<usize>, released: u64, fitting: u64| {
-            configured
-                .map(|limit| limit as u64)
-                .filter(|limit| *limit != released)
-                .unwrap_or(fitting)
+        let or = |configured: Option<u64>, released: u64, fitting: u64| {
+            configured.filter(|limit| *limit != released).unwrap_or(fitting)
         };
         let is = RELEASED;
         Self {
             queue_messages: or(
-                limits.queue_messages_max,
+                limits.queue_messages_max.map(|limit| limit as u64),
                 is.queue_messages,
                 fitting.queue_messages,
             ),
             queue_bytes: or(limits.queue_bytes_max, is.queue_bytes, fitting.queue_bytes),
             node_queue_messages: or(
-                limits.node_queue_messages_max,
+                limits.node_queue_messages_max.map(|limit| limit as u64),
                 is.node_queue_messages,
                 fitting.node_queue_messages,
             ),
@@ -62,7 +59,7 @@ impl Quotas {
                 fitting.node_queue_bytes,
             ),
             outbox_messages: or(
-                limits.outbox_messages_max,
+                limits.outbox_messages_max.map(|limit| limit as u64),
                 is.outbox_messages,
                 fitting.outbox_messages,
             ),
@@ -131,7 +128,7 @@ mod tests {
         let unset = Quotas::new(&Limits::default(), folder.path(), 1 << 30);
         let as_written = Limits {
             queue_messages_max: Some(RELEASED.queue_messages as usize),
-            outbox_bytes_max: Some(RELEASED.outbox_bytes as usize),
+            outbox_bytes_max: Some(RELEASED.outbox_bytes),
             ..Limits::default()
         };
         let written = Quotas::new(&as_written, folder.path(), 1 << 30);

@@ -34,7 +34,7 @@ section! {
         /// Bytes that wait for one session, in addition to the limit in messages. Left out, or 16777216: an eighth of
         /// the disk space for the node. Metrics: `outpost_mqtt_queues_full`, `outpost_mqtt_queues_high`,
         /// `outpost_messages_dropped_total`.
-        pub queue_bytes_max: Option<usize> = None, if Range(1_024, 1 << 40);
+        pub queue_bytes_max: Option<u64> = None, if Range(1_024, 1 << 40);
         /// QoS 1 and 2 messages that wait for all sessions of this node together. Above the limit the longest queues
         /// drop their oldest messages. Left out, or 10000000: four for each kilobyte of `memory_bytes_max`. Lower:
         /// clients that are away miss messages; higher: all queues together can fill the disk. Metrics:
@@ -42,7 +42,7 @@ section! {
         pub node_queue_messages_max: Option<usize> = None, if Range(1, 1_000_000_000);
         /// Bytes that wait for all sessions together, in addition to the limit in messages. Left out, or 1073741824:
         /// half of the disk space for the node. Metric: `outpost_mqtt_queued_bytes`.
-        pub node_queue_bytes_max: Option<usize> = None, if Range(1_024, 1 << 50);
+        pub node_queue_bytes_max: Option<u64> = None, if Range(1_024, 1 << 50);
         /// Messages that wait for one peer of the cluster; `queue_full` applies above the limit. Left out, or 1000000:
         /// two for each kilobyte of `memory_bytes_max`. Lower: a cut link loses messages; higher: a peer that never
         /// returns can fill the disk. Metrics: `outpost_peers_outbox`, `outpost_peers_outboxes_full`,
@@ -50,7 +50,7 @@ section! {
         pub outbox_messages_max: Option<usize> = None, if Range(1, 1_000_000_000);
         /// Bytes that wait for one peer, in addition to the limit in messages. Left out, or 268435456: a quarter of the
         /// disk space for the node. Metric: `outpost_peers_outbox_bytes`.
-        pub outbox_bytes_max: Option<usize> = None, if Range(1_024, 1 << 50);
+        pub outbox_bytes_max: Option<u64> = None, if Range(1_024, 1 << 50);
         /// Policies for QoS 1 and 2 messages when a client's or peer's queue is full.
         pub queue_full: Vec<QueueFullRule> = Vec::new();
         /// Unacknowledged QoS 1 and 2 messages to one client, even if its receive maximum is higher. Lower: each
@@ -123,7 +123,7 @@ section! {
         /// (MQTT 3.1.1). Lower: a full disk stops deliveries, because acknowledgements are written too; higher: more
         /// disk space stays unused. The limit is at most a quarter of the disk. 0: messages are refused only after a
         /// write has failed.
-        pub disk_reserve_bytes: usize = 16 << 20, if Range(0, 1 << 40), applies Restart;
+        pub disk_reserve_bytes: u64 = 16 << 20, if Range(0, 1 << 40), applies Restart;
         /// New connections a second on each listener, after a burst of as many; 0 is no limit. Further ones wait in the
         /// kernel's queue. Lower: a fleet that reconnects waits for longer; higher: its handshakes slow down connected
         /// clients. Metric: `outpost_listener_connections_pending`.

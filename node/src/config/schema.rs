@@ -24,6 +24,14 @@ pub enum Kind {
 }
 
 impl Kind {
+    /// A range, cut to what the type holds: on 32 bits a `usize` ends below 4 GiB.
+    fn within(self, min: i64, max: i64) -> Self {
+        match self {
+            Self::Integer { max: largest, .. } => Self::Integer { min, max: max.min(largest) },
+            _ => Self::Integer { min, max },
+        }
+    }
+
     /// The form in words, for the reference page and for error messages.
     pub fn words(&self) -> String {
         match self {
@@ -88,7 +96,7 @@ impl Field {
     pub fn with(mut self, rules: &[Rule]) -> Self {
         for rule in rules {
             match rule {
-                Rule::Range(min, max) => self.kind = Kind::Integer { min: *min, max: *max },
+                Rule::Range(min, max) => self.kind = self.kind.within(*min, *max),
                 Rule::Required => self.required = true,
             }
         }
@@ -108,7 +116,8 @@ simple_settings! {
     bool => Kind::Bool;
     u16 => Kind::Integer { min: 0, max: 0xffff };
     u32 => Kind::Integer { min: 0, max: 0xffff_ffff };
-    usize => Kind::Integer { min: 0, max: i64::MAX };
+    u64 => Kind::Integer { min: 0, max: i64::MAX };
+    usize => Kind::Integer { min: 0, max: i64::try_from(usize::MAX).unwrap_or(i64::MAX) };
     String => Kind::Text;
     PathBuf => Kind::Path;
     SocketAddr => Kind::Address;
@@ -181,3 +190,14 @@ macro_rules! choice {
 }
 
 pub(crate) use {choice, section};
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_range_ends_where_its_type_ends() {
+        assert_eq!(u32::kind().within(1, 1 << 40).words(), "a whole number, 1 to 4294967295");
+        assert_eq!(u64::kind().within(1, 1 << 40).words(), "a whole number, 1 to 1099511627776");
+    }
+}

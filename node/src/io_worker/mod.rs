@@ -11,7 +11,7 @@ mod fair_turns;
 mod port;
 pub(crate) mod reactor;
 mod ready_list;
-#[cfg_attr(not(target_os = "linux"), path = "no_send_ring.rs")]
+#[cfg_attr(not(all(target_os = "linux", target_pointer_width = "64")), path = "no_send_ring.rs")]
 mod send_ring;
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,4 @@
-//! A placeholder for systems without `io_uring`. Each send is a system call of its own there.
+//! A placeholder for systems without `io_uring`, and for 32 bits. Each send is a system call of its own there.
 
 use std::convert::Infallible;
 use std::io;

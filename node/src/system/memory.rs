@@ -11,10 +11,13 @@ const SHARE_PERCENT: u64 = 25;
 /// The smallest default of the budget. An idle node takes as much.
 const BUDGET_BYTES_MIN: u64 = 8 << 20;
 
+/// A process can use three quarters of its addresses. On 32 bits that is less than the memory of many machines.
+const ADDRESSABLE_BYTES: u64 = usize::MAX as u64 / 4 * 3;
+
 /// The default of the memory budget. 0 (no limit) where the available memory is unknown.
 pub fn budget_bytes() -> u64 {
     match available_bytes() {
-        Some(bytes) => (bytes / 100 * SHARE_PERCENT).max(BUDGET_BYTES_MIN),
+        Some(bytes) => (bytes.min(ADDRESSABLE_BYTES) / 100 * SHARE_PERCENT).max(BUDGET_BYTES_MIN),
         None => 0,
     }
 }
