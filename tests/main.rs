@@ -20,6 +20,7 @@ mod expiry;
 mod fan_out;
 mod full_disk;
 mod https;
+mod install;
 mod kills;
 mod lab;
 mod ledger;

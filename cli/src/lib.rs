@@ -10,6 +10,7 @@ mod ca;
 mod cert;
 mod client;
 mod cluster;
+mod completions;
 mod config;
 mod dev;
 mod drain;
@@ -19,6 +20,7 @@ mod https;
 mod lab;
 mod ledger;
 mod local;
+mod man;
 mod mqtt;
 mod node;
 mod output;
@@ -91,6 +93,8 @@ enum Verb {
     Bridge(bridge::Bridge),
     Store(store::Store),
     Lab(lab::Lab),
+    Completions(completions::Completions),
+    Man(man::Man),
 }
 
 pub fn main() -> ExitCode {
@@ -118,8 +122,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Verb::Ca(verb)) => verb.run(),
         Some(Verb::Cert(verb)) => verb.run(),
         Some(Verb::Passwd(verb)) => verb.run(),
-        Some(Verb::Publish(verb)) => verb.run(),
-        Some(Verb::Subscribe(verb)) => verb.run(),
+        Some(Verb::Publish(verb)) => tool(|| verb.run()),
+        Some(Verb::Subscribe(verb)) => tool(|| verb.run()),
         Some(Verb::Shadow(verb)) => verb.run(),
         Some(Verb::Client(verb)) => verb.run(),
         Some(Verb::Drain(verb)) => verb.run(),
@@ -131,8 +135,21 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Verb::Cluster(verb)) => verb.run(),
         Some(Verb::Bridge(verb)) => verb.run(),
         Some(Verb::Store(verb)) => verb.run(),
-        Some(Verb::Lab(verb)) => verb.run(),
+        Some(Verb::Lab(verb)) => tool(|| verb.run()),
+        Some(Verb::Completions(verb)) => tool(|| verb.run()),
+        Some(Verb::Man(verb)) => tool(|| verb.run()),
     }
+}
+
+/// Runs a subcommand that the gateway build leaves out. The linker drops its code there.
+fn tool(run: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
+    if cfg!(feature = "tools") {
+        return run();
+    }
+    let page = outpost_node::docs::url("guides/install.md");
+    Err(Failure::usage(format!(
+        "the gateway build lacks this command; use the full build, see {page}"
+    )))
 }
 
 #[cfg(test)]

@@ -244,7 +244,7 @@ impl Checks<'_> {
     fn certificate(&mut self, key: &str, listener: &Listener) {
         for (name, file) in [("cert", &listener.cert), ("key", &listener.key)] {
             if file.is_none() {
-                let help = "docs/guides/listeners.md shows how to make one";
+                let help = crate::docs::url("guides/listeners.md") + " shows how to make one";
                 self.wrong(
                     &format!("{key}.{name}"),
                     format!(

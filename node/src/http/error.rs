@@ -94,8 +94,8 @@ pub(super) fn query(
 }
 
 pub(super) async fn not_found(request: HttpRequest) -> HttpResponse {
-    let message =
-        format!("there is no {} {}; see docs/reference/http.md", request.method(), request.path());
+    let page = crate::docs::url("reference/http.md");
+    let message = format!("there is no {} {}; see {page}", request.method(), request.path());
     ApiError::new(404, message).error_response()
 }
 

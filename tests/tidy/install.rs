@@ -1,0 +1,35 @@
+//! Rules for a program that is installed away from its repository.
+
+use super::{Broken, cargo_metadata, read, root, shown, sources};
+
+#[test]
+fn cargo_install_finds_one_package_with_a_binary() {
+    let metadata = cargo_metadata();
+    let packages = metadata["packages"].as_array().expect("cargo lists the packages");
+    let has_binary = |package: &&serde_json::Value| {
+        package["targets"].as_array().into_iter().flatten().any(|target| target["kind"][0] == "bin")
+    };
+    let names: Vec<_> = packages.iter().filter(has_binary).map(|found| &found["name"]).collect();
+    assert_eq!(names, ["outpost-cli"], "other programs are examples");
+    assert!(read("fuzz/Cargo.toml").contains("\ncargo-features"), "a stable cargo skips fuzz/");
+}
+
+#[test]
+fn messages_point_to_existing_pages_through_one_address() {
+    let mut broken = Broken::default();
+    for (path, text) in sources() {
+        let shown = shown(&path);
+        if !shown.contains("/src/") || shown.ends_with("tests.rs") {
+            continue;
+        }
+        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        for line in code.lines().filter(|line| !line.trim_start().starts_with("//")) {
+            let page = line.split("docs::url(\"").nth(1).and_then(|at| at.split(['"', '#']).next());
+            let is_missing = page.is_some_and(|page| !root().join("docs").join(page).exists());
+            if is_missing || line.contains("docs/") && line.contains(".md") {
+                broken.add(format!("{shown}: {}", line.trim()));
+            }
+        }
+    }
+    broken.finish("a message names a page with `docs::url`, and the page exists");
+}
