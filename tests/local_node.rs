@@ -94,8 +94,9 @@ async fn the_local_token_goes_to_the_local_node_only() {
     let _nodes = (start(&etc, "outpost.toml").await, start(&work, "outpost.toml").await);
     output(&etc, &format!("shadow set lamp desired.on=true --url {own}")).await;
     // The other node would accept the token.
-    let refused = outpost_in(&etc, &format!("actors --url {other}")).await;
-    assert!(refused.stderr.contains("401"), "{refused:?}");
+    output(&etc, &format!("key add k --url {other}")).await;
+    let acts = output(&etc, &format!("audit ls --url {other}")).await;
+    assert!(acts.contains("local_token") && !acts.contains("token_file"), "{acts}");
 
     let mut by_variable = command();
     by_variable.args(["shadow", "get", "lamp"]).env("OUTPOST_CONFIG", etc.join("outpost.toml"));

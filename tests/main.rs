@@ -4,6 +4,8 @@ mod support;
 
 mod actors;
 mod admin;
+mod api_roles;
+mod audit;
 mod bridge;
 mod bridge_faults;
 mod bridge_links;

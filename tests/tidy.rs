@@ -8,6 +8,7 @@ use std::process::Command;
 mod install;
 mod limits;
 mod reference;
+mod routes;
 mod walks;
 
 /// A longer file holds a second thing.

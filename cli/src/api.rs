@@ -25,7 +25,7 @@ pub struct Api {
     /// The configuration of a node on this machine; left out: ./outpost.toml, else /etc/outpost/outpost.toml
     #[arg(short = 'c', long, value_name = "FILE", env = "OUTPOST_CONFIG", hide_env_values = true)]
     pub config: Option<PathBuf>,
-    /// File with the node's token, if the node requires one
+    /// File with the node's token, an API key or a JWT; the node's own user needs none
     #[arg(long, value_name = "FILE", env = "OUTPOST_TOKEN_FILE", hide_env_values = true)]
     pub token_file: Option<PathBuf>,
     /// Trusted CA certificates for https://; left out: those of the system
@@ -56,6 +56,18 @@ impl Api {
 
 impl Endpoint {
     fn ask(&self, method: Method<'_>, path: &str) -> Result<Answer, Failure> {
+        match self.token()? {
+            None => self.ask_locally(method, path),
+            token => self.send(method, path, token),
+        }
+    }
+
+    pub fn send(
+        &self,
+        method: Method<'_>,
+        path: &str,
+        token: Option<String>,
+    ) -> Result<Answer, Failure> {
         let url = format!("{}{path}", self.url);
         let agent: ureq::Agent = ureq::Agent::config_builder()
             .timeout_global(Some(TIMEOUT))
@@ -64,7 +76,7 @@ impl Endpoint {
             .tls_config(https::config(&self.url, self.cafile.as_deref())?)
             .build()
             .into();
-        let token = self.token()?.map(|token| format!("Bearer {token}"));
+        let token = token.map(|token| format!("Bearer {token}"));
         let answer = match (method, token) {
             (Method::Get, None) => agent.get(&url).call(),
             (Method::Get, Some(token)) => agent.get(&url).header("Authorization", token).call(),

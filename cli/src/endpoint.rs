@@ -8,7 +8,7 @@ use super::local::{self, Local};
 
 const DEFAULT_URL: &str = "http://127.0.0.1:18080";
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Endpoint {
     /// Without a slash at its end.
     pub url: String,

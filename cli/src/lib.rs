@@ -5,6 +5,7 @@
 
 mod actors;
 mod api;
+mod audit;
 mod bridge;
 mod ca;
 mod cert;
@@ -17,9 +18,11 @@ mod drain;
 mod endpoint;
 mod failure;
 mod https;
+mod key;
 mod lab;
 mod ledger;
 mod local;
+mod local_login;
 mod man;
 mod mqtt;
 mod node;
@@ -87,6 +90,8 @@ enum Verb {
     Retained(retained::Retained),
     Trace(trace::Trace),
     Why(why::Why),
+    Key(key::Key),
+    Audit(audit::Audit),
     Actors(actors::Actors),
     Ledger(ledger::Ledger),
     Cluster(cluster::Cluster),
@@ -130,6 +135,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Verb::Retained(verb)) => verb.run(),
         Some(Verb::Trace(verb)) => verb.run(),
         Some(Verb::Why(verb)) => verb.run(),
+        Some(Verb::Key(verb)) => verb.run(),
+        Some(Verb::Audit(verb)) => verb.run(),
         Some(Verb::Actors(verb)) => verb.run(),
         Some(Verb::Ledger(verb)) => verb.run(),
         Some(Verb::Cluster(verb)) => verb.run(),

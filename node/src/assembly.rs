@@ -20,8 +20,10 @@ use tracing::{error, info, warn};
 
 use core_settings::{hub_config, shard_config};
 
+use crate::audit::{Audit, Upkeep};
 use crate::auth::devices::Devices;
 use crate::auth::gate::ConfigGate;
+use crate::auth::jwt::Tokens;
 use crate::cluster::ClusterPart;
 use crate::cluster::links::{LinkUser, Links};
 use crate::config::{Config, Sources};
@@ -91,6 +93,9 @@ pub struct Node {
     admin: AdminAccess,
     registry: Registry,
     devices: Devices,
+    tokens: Tokens,
+    audit: Audit,
+    audit_upkeep: Box<Upkeep>,
     store: Arc<DiskStore>,
 }
 
@@ -184,6 +189,8 @@ impl Node {
         let listeners = Listeners::open(&config, &clock, &outages);
         let store = open_store(&config).await?;
         let (registry, devices) = open_registry(&config, &store).await?;
+        let audit = Audit::new(&config.node.data_dir, config.log.audit_bytes_max as u64);
+        let tokens = Tokens::new(&config, &clock);
         let gate = Arc::new(ConfigGate::new(&config).map_err(StartError::Part)?);
         let traces = Traces::start(&config.node.data_dir)
             .map_err(|error| StartError::Part(format!("cannot start the traces: {error}")))?;
@@ -222,6 +229,7 @@ impl Node {
             data_thread: &data_thread,
             store: &store,
             registry: &registry,
+            audit: &audit,
             clock: &clock,
             boards: &hooks.boards,
             probe: hooks.probe.as_ref(),
@@ -256,6 +264,9 @@ impl Node {
             starting: Vec::new(),
             problems,
             admin,
+            audit_upkeep: Box::new(Upkeep::new(&audit, &registry, &config.node.name)),
+            audit,
+            tokens,
             registry,
             devices,
             store,
@@ -310,6 +321,7 @@ impl Node {
         if let Some(http) = http {
             http.stop().await;
         }
+        self.audit_upkeep.finish().await;
         // Taken, because features hold the store open.
         for feature in &*std::mem::take(&mut self.features) {
             feature.stop().await;

@@ -17,6 +17,7 @@ use outpost_hardware::Boards;
 use outpost_model::Meter;
 use outpost_store::disk::DiskStore;
 
+use crate::audit::Audit;
 use crate::config::{Checks, Config};
 use crate::data_thread::DataThreadHandle;
 use crate::health::checks::Validity;
@@ -35,6 +36,7 @@ pub struct Context<'a> {
     pub data_thread: &'a DataThreadHandle,
     pub store: &'a Arc<DiskStore>,
     pub registry: &'a Registry,
+    pub audit: &'a Audit,
     pub clock: &'a CertificateClock,
     pub boards: &'a Boards,
     /// Called at each turn of a feature's actor. It may panic. For tests only.

@@ -11,6 +11,7 @@
 //! ```
 
 mod assembly;
+pub mod audit;
 pub mod auth;
 pub mod bridge;
 pub mod cluster;

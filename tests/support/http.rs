@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use outpost_node::http::local_token::LocalToken;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -16,10 +17,47 @@ pub async fn post(server: SocketAddr, path: &str, body: &str) -> (u16, Value) {
     ask(server, "POST", path, body).await
 }
 
-/// Status and body; a body that is no JSON is a text.
+/// Status and body. Like the command line, it repeats a refused request with the node's local token.
 pub async fn ask(server: SocketAddr, method: &str, path: &str, body: &str) -> (u16, Value) {
+    // A refusal could reset the connection while a large body is on its way.
+    let is_large = body.len() > 8 << 10;
+    let first = if is_large { ("GET", "/api/v1/session", "") } else { (method, path, body) };
+    let mut answer = exchange(server, first.0, first.1, "", first.2).await;
+    let login = answer.body["token_file"].as_str().map(|file| {
+        let local = LocalToken::read(file.as_ref(), server).expect("the node's token");
+        format!("Authorization: Bearer {}\r\n", local.token)
+    });
+    if is_large || login.is_some() {
+        answer = exchange(server, method, path, &login.unwrap_or_default(), body).await;
+    }
+    (answer.status, answer.body)
+}
+
+#[derive(Debug)]
+pub struct Answer {
+    pub status: u16,
+    head: String,
+    /// A body that is no JSON is a text.
+    pub body: Value,
+}
+
+impl Answer {
+    pub fn header(&self, name: &str) -> &str {
+        let value = self.head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
+        value.unwrap_or_else(|| panic!("no {name} in {self:?}"))
+    }
+}
+
+/// One request. Each line of `headers` ends with CRLF.
+pub async fn exchange(
+    server: SocketAddr,
+    method: &str,
+    path: &str,
+    headers: &str,
+    body: &str,
+) -> Answer {
     let request = format!(
-        "{method} {path} HTTP/1.1\r\nHost: {server}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
+        "{method} {path} HTTP/1.1\r\nHost: {server}\r\n{headers}Connection: close\r\nContent-Length: {}\r\n\r\n{body}",
         body.len()
     );
     let exchange = async {
@@ -38,5 +76,6 @@ pub async fn ask(server: SocketAddr, method: &str, path: &str, body: &str) -> (u
         !head.to_lowercase().contains("transfer-encoding: chunked"),
         "chunks are not understood here"
     );
-    (status, serde_json::from_str(body).unwrap_or_else(|_| Value::String(body.to_owned())))
+    let body = serde_json::from_str(body).unwrap_or_else(|_| Value::String(body.to_owned()));
+    Answer { status, head: head.to_owned(), body }
 }

@@ -1,5 +1,6 @@
 //! Helpers of the stories: nodes, clients, processes, and waiting for conditions.
 
+pub mod api;
 pub mod burst;
 pub mod client;
 pub mod flood;

@@ -1,10 +1,14 @@
 //! Node and device identity, passwords and access control.
 
 pub mod acl;
+pub mod api;
+pub mod audit;
 pub mod client_hello;
 pub mod devices;
+pub mod digest;
 pub mod eviction;
 pub mod identity;
+pub mod jwt;
 pub mod password;
 pub mod pem;
 pub mod proxy_line;

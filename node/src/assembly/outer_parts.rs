@@ -18,7 +18,7 @@ use crate::data_thread::Command;
 use crate::health::clock_step;
 use crate::health::retry::Starting;
 use crate::http::node::NodeBackend;
-use crate::http::{Backend, HttpServer};
+use crate::http::{Backend, Guard, GuardParts, HttpServer};
 use crate::listen::listeners::OpenError;
 use crate::system::clock::CertificateClock;
 
@@ -75,7 +75,11 @@ impl Node {
                 links.clone(),
             )));
         }
+        self.watching.push(tokio::spawn(self.audit_upkeep.clone().run(self.problems.clone())));
+        self.watching.push(tokio::spawn(self.tokens.clone().follow(self.problems.clone())));
+        let guard = self.guard(&clock);
         let backend = NodeBackend {
+            guard: Arc::clone(&guard),
             features: Arc::clone(&self.features),
             name: config.node.name.clone(),
             reloader: self.reloader.clone(),
@@ -94,7 +98,7 @@ impl Node {
             listeners: self.listeners.clone(),
             admin: self.admin.clone(),
         };
-        self.start_http(config, Arc::new(backend)).await;
+        self.start_http(config, Arc::new(backend), guard).await;
         Ok(())
     }
 
@@ -129,11 +133,23 @@ impl Node {
         }
     }
 
-    async fn start_http(&mut self, config: &Config, backend: Arc<dyn Backend>) {
+    fn guard(&self, clock: &CertificateClock) -> Arc<Guard> {
+        Arc::new(Guard::new(GuardParts {
+            live: self.reloader.live(),
+            registry: self.registry.clone(),
+            devices: self.devices.clone(),
+            tokens: self.tokens.clone(),
+            gate: self.admin.gate.clone(),
+            audit: self.audit.clone(),
+            clock: clock.clone(),
+        }))
+    }
+
+    async fn start_http(&mut self, config: &Config, backend: Arc<dyn Backend>, guard: Arc<Guard>) {
         let (config, http) = (config.listen.http.clone(), Arc::clone(&self.http));
         let listeners = self.listeners.clone();
         let attempt = move || {
-            let started = HttpServer::start(&config, Arc::clone(&backend));
+            let started = HttpServer::start(&config, Arc::clone(&backend), Arc::clone(&guard));
             let started = started.inspect(|server| listeners.set_https(server.tls()));
             std::future::ready(started.map(|server| *http.lock() = Some(server)))
         };

@@ -30,6 +30,7 @@ pub(super) fn check(config: &Config, tree: &mut Tree) {
     checks.mqtt(config);
     checks.http(config);
     checks.https(&config.listen.http);
+    super::api_access::check(config, &mut checks);
     if let Some(cluster) = &config.cluster {
         checks.cluster(cluster);
         checks.cluster_certificate(config);
@@ -117,13 +118,13 @@ impl Checks<'_> {
     fn http(&mut self, config: &Config) {
         let http = &config.listen.http;
         match &http.token_file {
-            None if !http.bind.ip().is_loopback() => self.wrong(
+            None if !http.bind.ip().is_loopback() && !config.has_api_login() => self.wrong(
                 "listen.http.bind",
                 format!(
                     "{} can be reached from other machines, and requests need no token",
                     http.bind
                 ),
-                "set listen.http.token_file",
+                "set listen.http.token_file, or give a user an api_role",
             ),
             None => {}
             Some(file) => match first_line(file) {

@@ -3,6 +3,9 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use outpost_security::api::ApiRole;
+
+use super::api_access::Jwt;
 pub use super::limit_keys::{Limits, OverloadPolicy, OverloadRule, QueueFullPolicy, QueueFullRule};
 use super::schema::Rule::{Range, Required};
 use super::schema::{choice, section};
@@ -192,7 +195,8 @@ choice! {
 section! {
     /// The HTTP API.
     pub struct ListenHttp {
-        /// Address and port. Addresses other than loopback are refused until there is a `token_file`.
+        /// Address and port. Addresses other than loopback are refused until there is a `token_file`, a user with
+        /// `api_role` or a token issuer.
         pub bind: SocketAddr = SocketAddr::from((Ipv4Addr::LOCALHOST, 18080));
         /// With `bind` on 127.0.0.1, also listens on `::1` if the machine has IPv6. Some clients resolve `localhost` to
         /// `::1` only. `outpost dev` sets it.
@@ -202,9 +206,12 @@ section! {
         pub cert: Option<PathBuf> = None;
         /// Key of the certificate (PEM).
         pub key: Option<PathBuf> = None;
-        /// File with the API's token in its first line, at least 16 characters. Requests need the header
-        /// `Authorization: Bearer …`. Left out: no login, on loopback addresses only.
+        /// File with an administrator's token in its first line, at least 16 characters, for the header
+        /// `Authorization: Bearer …`. Left out: on a loopback address most routes need no login.
         pub token_file: Option<PathBuf> = None, applies Now;
+        /// Address of the API behind a reverse proxy, such as `https://outpost.example`. Pages of that origin may use
+        /// sessions, and every route then needs a login, on loopback too.
+        pub public_url: Option<String> = None, applies Now;
         /// Largest request body in bytes. Lower: large shadow updates and messages are refused; higher: each of
         /// `connections_max` clients can use that much memory.
         pub body_max_bytes: usize = 256 << 10, if Range(1_024, 64 << 20);
@@ -311,6 +318,8 @@ section! {
         /// allow. Without a match access is refused. Without any rule a node on loopback allows everything, and other
         /// addresses are refused.
         pub acl: Vec<Acl> = Vec::new();
+        /// Issuers whose JSON Web Tokens serve as MQTT passwords and as bearer tokens of the HTTP API.
+        pub jwt: Vec<Jwt> = Vec::new();
         /// Prefix for response topics, sent to clients that request response information (MQTT 5) and may read below
         /// it. `%c` stands for the client id, `%u` for the user name. Left out: nothing is sent.
         pub response_information: Option<String> = None, applies NewConnections;
@@ -335,6 +344,8 @@ section! {
         pub scram: Option<String> = None;
         /// Roles for access rules with `role:NAME`.
         pub roles: Vec<String> = Vec::new();
+        /// The user's rights in the HTTP API, unrelated to `roles`. Left out: the user cannot use the API.
+        pub api_role: Option<ApiRole> = None;
         /// Client ids that only this user may use, such as `meter-*`; `*` matches any characters. When this user
         /// connects, kept sessions of other users under such an id end. Left out: such a client is refused until the
         /// old session expires.
@@ -388,6 +399,9 @@ section! {
         /// `info,outpost_cluster=debug`. With a single level, libraries log warnings only. `RUST_LOG` takes precedence.
         /// `trace` writes a line for each packet.
         pub level: String = "info".into(), applies Now;
+        /// Bytes of each of the two chains of the audit log, in `audit/` of the data directory. Beyond this the oldest
+        /// eighth is removed. Lower: a shorter history; higher: less room for messages, and a slower check.
+        pub audit_bytes_max: usize = 4 << 20, if Range(16 << 10, 256 << 20);
         /// `text` for people, `json` for one JSON object a line.
         pub format: LogFormat = LogFormat::Text;
     }

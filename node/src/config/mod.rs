@@ -6,6 +6,7 @@
 //! Each key is declared once, in `keys.rs` or by its feature. The struct, the check with line and column, and
 //! `docs/reference/config.md` come from that declaration.
 
+mod api_access;
 mod certificate_checks;
 mod changes;
 mod cross;
@@ -28,6 +29,7 @@ use serde::Deserialize;
 
 pub use crate::bridge::config::{Bridge, BridgeDirection, BridgeProtocol, BridgeSide, BridgeTopic};
 pub use crate::hardware::config::{Bias, Board, Device, Hardware};
+pub use api_access::Jwt;
 pub use changes::Changes;
 pub use cross::{Checks, TOKEN_CHARS_MIN, first_line, line};
 pub use files::{File, sha256};

@@ -152,7 +152,7 @@ fn an_open_http_port_needs_a_token_of_some_length() {
         "[listen.http]\nbind = \"[::]:18080\"\n",
         &[
             "bad.toml:2:8: listen.http.bind: [::]:18080 can be reached from other machines, and requests need no token; \
-           set listen.http.token_file",
+           set listen.http.token_file, or give a user an api_role",
         ],
     );
     let (directory, token) = files(&[("token", "short\n")]);

@@ -4,6 +4,7 @@ use std::fmt;
 use std::future::Future;
 
 use actix_web::http::StatusCode;
+use actix_web::http::header::{ALLOW, HeaderName};
 use actix_web::web::Bytes;
 use actix_web::{HttpRequest, HttpResponse, ResponseError};
 use serde_json::json;
@@ -16,11 +17,22 @@ use super::backend::ShadowsDown;
 pub(crate) struct ApiError {
     pub code: u16,
     pub message: String,
+    /// The file of the local token, for a 401 to a program on this machine.
+    pub token_file: Option<String>,
+    pub header: Option<Box<(HeaderName, String)>>,
 }
 
 impl ApiError {
     pub fn new(code: u16, message: impl Into<String>) -> Self {
-        Self { code, message: message.into() }
+        Self { code, message: message.into(), token_file: None, header: None }
+    }
+
+    pub fn unavailable(cause: impl fmt::Display) -> Self {
+        Self::new(503, cause.to_string())
+    }
+
+    pub fn with_header(self, name: HeaderName, value: String) -> Self {
+        Self { header: Some(Box::new((name, value))), ..self }
     }
 
     pub fn bad_request(message: impl Into<String>) -> Self {
@@ -53,7 +65,14 @@ impl ResponseError for ApiError {
         if let Some(exception) = exception(self.code) {
             response.insert_header((ERROR_TYPE, exception));
         }
-        response.json(json!({ "code": self.code, "message": self.message }))
+        if let Some(header) = self.header.clone() {
+            response.insert_header(*header);
+        }
+        let mut body = json!({ "code": self.code, "message": self.message });
+        if let Some(file) = &self.token_file {
+            body["token_file"] = file.as_str().into();
+        }
+        response.json(body)
     }
 }
 
@@ -93,10 +112,10 @@ pub(super) fn query(
     ApiError::bad_request(error.to_string()).into()
 }
 
-pub(super) async fn not_found(request: HttpRequest) -> HttpResponse {
+pub(super) fn not_found(request: &HttpRequest) -> ApiError {
     let page = crate::docs::url("reference/http.md");
     let message = format!("there is no {} {}; see {page}", request.method(), request.path());
-    ApiError::new(404, message).error_response()
+    ApiError::new(404, message)
 }
 
 /// A request's body, or the reason for refusing it. Handlers take this type so that the error has the API's form.
@@ -120,11 +139,9 @@ pub(super) struct BodyMax(pub usize);
 
 /// Answers 405 with the allowed methods.
 pub(crate) fn method_not_allowed(allowed: &'static str) -> actix_web::Route {
-    actix_web::web::to(move || async move {
-        let error = ApiError::new(405, format!("this path takes {allowed}"));
-        let mut response = error.error_response();
-        let value = actix_web::http::header::HeaderValue::from_static(allowed);
-        response.headers_mut().insert(actix_web::http::header::ALLOW, value);
-        response
-    })
+    actix_web::web::to(move || async move { wrong_method(allowed).error_response() })
+}
+
+pub(super) fn wrong_method(allowed: &str) -> ApiError {
+    ApiError::new(405, format!("this path takes {allowed}")).with_header(ALLOW, allowed.to_owned())
 }

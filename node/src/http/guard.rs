@@ -1,77 +1,236 @@
-//! Access control of the API. On loopback every program of this machine is admitted, but no web page from elsewhere. On
-//! other addresses a token is required.
+//! Access control of the API.
+//!
+//! ```text
+//!  request ─▶ host, origin ─▶ credentials ─▶ Caller ─▶ policy of the route ─▶ handler ─▶ audit log ─▶ answer
+//! ```
+
+mod caller;
+mod credentials;
+mod passwords;
+mod recording;
+mod site;
+mod token_file;
+mod topic_rules;
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
 use actix_web::body::MessageBody;
 use actix_web::dev::{ServiceRequest, ServiceResponse};
-use actix_web::http::header::{AUTHORIZATION, HOST, HeaderName, HeaderValue, ORIGIN};
 use actix_web::middleware::Next;
 use actix_web::web::Data;
-use sha2::{Digest, Sha256};
+use actix_web::{HttpMessage, HttpRequest};
+use outpost_actors::ports::Gate;
+use outpost_model::{Meter, Observe};
+use outpost_security::api::sessions::Sessions;
+use outpost_security::api::{Policy, Rights};
+use parking_lot::Mutex;
+use tracing::warn;
 
-use super::error::ApiError;
-use crate::auth::origins::{Origins, is_loopback};
+use super::HttpError;
+use super::error::{self, ApiError};
+use super::local_token::{self, LocalToken};
+use super::policy::POLICIES;
+use crate::audit::Audit;
+use crate::auth::devices::Devices;
+use crate::auth::jwt::Tokens;
+use crate::config::Config;
+use crate::registry::Registry;
+use crate::reload::LiveConfig;
+use crate::system::clock::{self, CertificateClock};
+pub use caller::Caller;
+pub(super) use credentials::{COOKIE_NAME, session_cookie};
+pub use recording::AuditDetail;
+use recording::Recording;
+pub(super) use topic_rules::TopicRules;
 
-/// Header for the session token in the SDKs of AWS. Their `Authorization` is a signature.
-const SESSION_TOKEN: HeaderName = HeaderName::from_static("x-amz-security-token");
+/// The parts of the node that hold credentials and rules.
+pub struct GuardParts {
+    pub live: LiveConfig,
+    pub registry: Registry,
+    pub devices: Devices,
+    pub tokens: Tokens,
+    pub gate: Arc<dyn Gate>,
+    pub audit: Audit,
+    pub clock: CertificateClock,
+}
 
-/// The check before a request reaches its handler.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Guard {
-    /// For loopback. The request must name a loopback host, against DNS rebinding, and must not come from a page of
-    /// another origin.
-    Loopback,
-    /// For other addresses. The request must have the token with this SHA-256.
-    Token([u8; 32]),
+pub struct Guard {
+    pub(super) node: GuardParts,
+    pub(super) sessions: Mutex<Sessions>,
+    token_file: Mutex<token_file::TokenFile>,
+    local_token: OnceLock<LocalToken>,
+    passwords: passwords::Passwords,
+    refused: [AtomicU64; 3],
+}
+
+#[derive(Clone, Copy)]
+enum Refusal {
+    Credentials,
+    Forbidden,
+    Attempts,
 }
 
 impl Guard {
-    pub fn token(token: &str) -> Self {
-        Self::Token(Sha256::digest(token.as_bytes()).into())
+    pub fn new(node: GuardParts) -> Self {
+        Self {
+            node,
+            sessions: Mutex::default(),
+            token_file: Mutex::default(),
+            local_token: OnceLock::new(),
+            passwords: passwords::Passwords::default(),
+            refused: Default::default(),
+        }
     }
 
-    fn check(&self, request: &ServiceRequest) -> Result<(), ApiError> {
-        match self {
-            Self::Loopback => {
-                let host = header(request, HOST)
-                    .ok_or_else(|| ApiError::new(403, "the request names no host"))?;
-                if !is_loopback(host) {
-                    return Err(ApiError::new(
-                        403,
-                        format!("the host {host:?} is not this machine's loopback; use 127.0.0.1"),
-                    ));
-                }
-                let origins = request.headers().get_all(ORIGIN).map(HeaderValue::as_bytes);
-                Origins::Loopback.check(origins).map_err(|why| ApiError::new(403, why.to_string()))
-            }
-            Self::Token(expected) => {
-                let bearer =
-                    header(request, AUTHORIZATION).and_then(|value| value.strip_prefix("Bearer "));
-                let given = bearer.or_else(|| header(request, SESSION_TOKEN));
-                // Comparing digests takes the same time for every token.
-                match given.map(|token| <[u8; 32]>::from(Sha256::digest(token.trim().as_bytes()))) {
-                    Some(digest) if digest == *expected => Ok(()),
-                    _ => Err(ApiError::new(
-                        401,
-                        "this needs the header `Authorization: Bearer <token>` with the node's token",
-                    )),
-                }
-            }
+    /// Checks that the API may start.
+    pub(super) fn prepare(&self) -> Result<(), HttpError> {
+        let config = self.config();
+        let http = &config.listen.http;
+        if !http.bind.ip().is_loopback() && !config.has_api_login() {
+            return Err(HttpError::Open(http.bind));
         }
+        let Some(file) = &http.token_file else { return Ok(()) };
+        self.token_file
+            .lock()
+            .load(file)
+            .map_err(|why| HttpError::Token { file: file.display().to_string(), why })
+    }
+
+    pub(super) fn write_local_token(&self, api: impl Iterator<Item = SocketAddr>) {
+        let folder = &self.config().node.data_dir;
+        match LocalToken::create(folder, api) {
+            Ok(token) => _ = self.local_token.set(token),
+            Err(why) => warn!(
+                "cannot write {}: {why}; commands on this machine need --token-file until the next start",
+                folder.join(local_token::FILE).display()
+            ),
+        }
+    }
+
+    pub(super) fn config(&self) -> Arc<Config> {
+        Arc::clone(&self.node.live.borrow())
+    }
+
+    async fn admit(&self, request: &HttpRequest) -> Result<(Caller, &'static Policy), ApiError> {
+        let config = self.config();
+        let is_open =
+            site::is_local(&config.listen.http) && config.listen.http.token_file.is_none();
+        if is_open {
+            site::check_loopback(request)?;
+        }
+        let policy = policy_of(request);
+        let is_open = is_open && policy.as_ref().map_or(true, |policy| policy.loopback);
+        let caller = match &policy {
+            // Signing in and out must work beside a stale token, or the password of a proxy.
+            Ok(policy) if policy.role.is_none() && policy.method != "GET" => {
+                site::check_same_origin(request, &config.listen.http)?;
+                Caller::anonymous(address(request))
+            }
+            _ => self.identify(request, &config, is_open).await?,
+        };
+        match policy {
+            Ok(policy) if policy.allows(caller.rights) => Ok((caller, policy)),
+            _ if caller.rights == Rights::Anonymous => Err(self.credentials_needed(caller.from)),
+            Ok(policy) => Err(self.forbid(&caller, missing_role(&caller, policy))),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn credentials_needed(&self, from: IpAddr) -> ApiError {
+        let message = "this needs the header `Authorization: Bearer <token>` with the node's token or an API key, or a session";
+        let local = self
+            .local_token
+            .get()
+            .filter(|_| from.is_loopback() || from == self.config().listen.http.bind.ip());
+        ApiError {
+            token_file: local.map(|local| local.file.display().to_string()),
+            ..ApiError::new(401, message)
+        }
+    }
+
+    fn refuse_login(&self, from: IpAddr, who: &str, reason: &str) -> ApiError {
+        self.count(Refusal::Credentials);
+        self.node.audit.refused_login(from, "http", who, reason);
+        ApiError::new(401, reason)
+    }
+
+    fn forbid(&self, caller: &Caller, reason: String) -> ApiError {
+        self.count(Refusal::Forbidden);
+        self.node.audit.security_event(
+            "request.forbidden",
+            Some(caller.from),
+            &caller.name,
+            &reason,
+        );
+        ApiError::new(403, reason)
+    }
+
+    fn count(&self, refusal: Refusal) {
+        self.refused[refusal as usize].fetch_add(1, Relaxed);
     }
 }
 
-/// The middleware.
+impl Observe for Guard {
+    fn observe(&self, meter: &mut dyn Meter) {
+        let counts = self.refused.iter().map(|count| count.load(Relaxed));
+        meter.set_by(
+            "http.refused_total",
+            "reason",
+            ["credentials", "forbidden", "attempts"].into_iter().zip(counts),
+        );
+        meter.set("http.sessions", self.sessions.lock().count(clock::now().mono_ms));
+        self.node.audit.observe(meter);
+        self.node.tokens.observe(meter);
+    }
+}
+
+/// The middleware. Handlers get the caller as `ReqData<Caller>`.
 pub(super) async fn check(
+    guard: Data<Guard>,
     request: ServiceRequest,
     next: Next<impl MessageBody>,
 ) -> Result<ServiceResponse<impl MessageBody>, actix_web::Error> {
-    match request.app_data::<Data<Guard>>() {
-        Some(guard) => guard.check(&request)?,
-        None => return Err(ApiError::new(500, "the API has no guard; nothing is served").into()),
+    let (caller, policy) = guard.admit(request.request()).await?;
+    let recording = policy
+        .is_audited()
+        .then(|| Recording::begin(&guard.node.audit, &caller, request.request()));
+    request.extensions_mut().insert(caller);
+    let response = next.call(request).await?;
+    if let Some(recording) = recording {
+        recording.finish(response.response()).await?;
     }
-    next.call(request).await
+    Ok(response)
 }
 
-fn header(request: &ServiceRequest, name: HeaderName) -> Option<&str> {
-    request.headers().get(name)?.to_str().ok()
+fn policy_of(request: &HttpRequest) -> Result<&'static Policy, ApiError> {
+    // The router matches the path after decoding it, unlike `HttpRequest::match_pattern`.
+    let pattern = request.resource_map().match_pattern(request.match_info().as_str());
+    let pattern = pattern.ok_or_else(|| error::not_found(request))?;
+    let of_path = || POLICIES.iter().filter(|policy| policy.path == pattern);
+    if let Some(policy) = of_path().find(|policy| policy.method == request.method().as_str()) {
+        return Ok(policy);
+    }
+    let methods: Vec<&str> = of_path().map(|policy| policy.method).collect();
+    if methods.is_empty() {
+        return Err(ApiError::new(
+            403,
+            format!("{pattern} has no access policy and is not served"),
+        ));
+    }
+    Err(error::wrong_method(&methods.join(", ")))
+}
+
+fn missing_role(caller: &Caller, policy: &Policy) -> String {
+    let [needed, own] = [policy.role, caller.role()]
+        .map(|role| role.map_or("none".to_owned(), |role| role.to_string()));
+    format!(
+        "{} {} needs the API role {needed}; {:?} has {own}",
+        policy.method, policy.path, caller.name
+    )
+}
+
+fn address(request: &HttpRequest) -> IpAddr {
+    request.peer_addr().map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip().to_canonical())
 }

@@ -1,15 +1,17 @@
 //! The HTTP API: actix-web on a thread of its own.
 //!
 //! ```text
-//!  socket ─▶ guard (host, origin, token) ─▶ handler ─▶ Backend (the assembly) ─▶ shard, hub, store
+//!  socket ─▶ guard (credentials, policy) ─▶ handler ─▶ Backend (the assembly) ─▶ shard, hub, store
 //! ```
 //! The handlers make no decisions about messages or shadows. They ask the [`Backend`] and format the answer.
 
 pub mod backend;
 pub(crate) mod error;
 mod guard;
+pub mod local_token;
 pub mod metrics;
 pub(crate) mod node;
+pub mod policy;
 mod routes;
 mod server;
 mod transport;
@@ -20,6 +22,7 @@ pub use backend::{
     AdminError, AdminRequest, Backend, BoxFuture, Health, PublishError, PublishRequest,
     ShadowRequest, ShadowResponse, ShadowsDown,
 };
+pub use guard::{AuditDetail, Caller, Guard, GuardParts};
 pub use routes::LedgerPage;
 pub use server::{HttpError, HttpServer};
 

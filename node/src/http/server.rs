@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use actix_web::dev::ServerHandle;
 use actix_web::middleware::from_fn;
-use actix_web::web::{self, Data, PayloadConfig, QueryConfig};
+use actix_web::web::{Data, PayloadConfig, QueryConfig};
 use actix_web::{App, rt};
 
 use super::backend::Backend;
@@ -16,7 +16,7 @@ use super::error::BodyMax;
 use super::guard::{self, Guard};
 use super::transport::Transport;
 use super::{error, routes};
-use crate::config::{ListenHttp, TOKEN_CHARS_MIN, first_line};
+use crate::config::ListenHttp;
 use crate::listen::tcp;
 use crate::listen::tls::{FilesError, Tls};
 use crate::system::clock::CertificateClock;
@@ -58,8 +58,12 @@ pub struct HttpServer {
 }
 
 impl HttpServer {
-    pub fn start(config: &ListenHttp, backend: Arc<dyn Backend>) -> Result<Self, HttpError> {
-        let guard = guard_for(config)?;
+    pub fn start(
+        config: &ListenHttp,
+        backend: Arc<dyn Backend>,
+        guard: Arc<Guard>,
+    ) -> Result<Self, HttpError> {
+        guard.prepare()?;
         let bind = config.bind;
         let tls =
             config.tls().map(|tls| Tls::load(&tls, &CertificateClock::default())).transpose()?;
@@ -70,6 +74,7 @@ impl HttpServer {
         if config.ipv6_loopback {
             sockets.extend(tcp::bind_ipv6_loopback(address));
         }
+        guard.write_local_token(sockets.iter().flat_map(TcpListener::local_addr));
         let transport =
             Transport { sockets, tls: tls.clone(), connections: config.connections_max };
         let config = config.clone();
@@ -111,33 +116,17 @@ impl Drop for HttpServer {
     }
 }
 
-fn guard_for(config: &ListenHttp) -> Result<Guard, HttpError> {
-    let Some(file) = &config.token_file else {
-        return if config.bind.ip().is_loopback() {
-            Ok(Guard::Loopback)
-        } else {
-            Err(HttpError::Open(config.bind))
-        };
-    };
-    let refused = |why: String| HttpError::Token { file: file.display().to_string(), why };
-    let token = first_line(file).map_err(|cause| refused(cause.to_string()))?;
-    if token.chars().count() < TOKEN_CHARS_MIN {
-        return Err(refused(format!("it has fewer than {TOKEN_CHARS_MIN} characters")));
-    }
-    Ok(Guard::token(&token))
-}
-
 type Started = mpsc::SyncSender<std::io::Result<ServerHandle>>;
 
 fn serve(
     config: &ListenHttp,
-    guard: Guard,
+    guard: Arc<Guard>,
     backend: Shared,
     transport: Transport,
     started: &Started,
 ) {
     let body_max = config.body_max_bytes;
-    let (guard, backend) = (Data::new(guard), Data::new(backend));
+    let (guard, backend) = (Data::from(guard), Data::new(backend));
     let server = transport.serve(move || {
         App::new()
             .app_data(guard.clone())
@@ -148,7 +137,6 @@ fn serve(
             .wrap(from_fn(guard::check))
             .configure(routes::all)
             .configure(|api| backend.routes(api))
-            .default_service(web::to(error::not_found))
     });
     let ended = match server {
         Ok(server) => rt::System::new().block_on(async move {

@@ -32,8 +32,8 @@ use crate::health::checks::Certificates;
 use crate::health::problems::{Problem, Problems};
 use crate::http::node::admin::AdminAccess;
 use crate::http::{
-    AdminError, AdminRequest, Backend, BoxFuture, Health, LedgerPage, PublishError, PublishRequest,
-    ShadowRequest, ShadowResponse, ShadowsDown,
+    AdminError, AdminRequest, Backend, BoxFuture, Guard, Health, LedgerPage, PublishError,
+    PublishRequest, ShadowRequest, ShadowResponse, ShadowsDown,
 };
 use crate::listen::listeners::Listeners;
 use crate::reload::Reloader;
@@ -45,6 +45,7 @@ use crate::system::clock::CertificateClock;
 pub const ACTORS_MAX: usize = 10_000;
 
 pub struct NodeBackend {
+    pub(crate) guard: Arc<Guard>,
     pub(crate) features: Features,
     pub(crate) name: String,
     pub(crate) reloader: Reloader,

@@ -14,6 +14,7 @@ impl NodeBackend {
         let hub = self.shadows.ask(ShadowCommand::Stats).await.unwrap_or_default();
         let quarantined = self.quarantined().await.len();
         let mut tree = Tree(self.figures_of_parts());
+        self.guard.observe(&mut tree);
         shard.observe(&mut tree);
         hub.observe(&mut tree);
         self.reloader.observe(&mut tree);

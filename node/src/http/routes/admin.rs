@@ -332,7 +332,7 @@ pub(super) async fn ask(backend: &Shared, request: AdminRequest) -> Result<Value
     })
 }
 
-fn checked_limit(limit: Option<usize>, limit_max: usize) -> Result<usize, ApiError> {
+pub(super) fn checked_limit(limit: Option<usize>, limit_max: usize) -> Result<usize, ApiError> {
     let limit = limit.unwrap_or(PAGE_DEFAULT);
     if (1..=limit_max).contains(&limit) {
         return Ok(limit);

@@ -14,6 +14,7 @@ use super::publish::{Wanted, checked_name, send};
 use crate::http::backend::AdminRequest;
 use crate::http::backend::PublishRequest;
 use crate::http::error::{self, ApiError, Body, BodyMax};
+use crate::http::guard::TopicRules;
 use crate::http::server::Shared;
 
 /// Bytes of a text in a property. Its length has two bytes on the wire (MQTT 5, §1.5.4).
@@ -35,6 +36,7 @@ pub(super) struct TopicQuery {
 /// MQTT 5 properties are headers.
 pub(super) async fn publish(
     backend: Data<Shared>,
+    rules: TopicRules,
     topic: Path<String>,
     query: Query<TopicQuery>,
     request: HttpRequest,
@@ -51,7 +53,7 @@ pub(super) async fn publish(
         expiry_s: message_expiry.filter(|seconds| *seconds > 0),
         ..wanted.with(payload)?
     };
-    send(&backend, message).await?;
+    send(&backend, &rules, message).await?;
     Ok(HttpResponse::Ok().json(json!({ "message": "OK" })))
 }
 
@@ -168,11 +170,20 @@ pub(super) async fn list_retained(
 /// `GET /retainedMessage/{topic}`.
 pub(super) async fn retained(
     backend: Data<Shared>,
+    rules: TopicRules,
     topic: Path<String>,
 ) -> Result<HttpResponse, ApiError> {
     let topic = topic.into_inner();
     checked_name(&topic)?;
-    admin::answer(&backend, AdminRequest::RetainedMessage(topic)).await
+    let whole = rules.read(&topic)?;
+    // A device does not see its mount point.
+    let unmounted =
+        |error: ApiError| ApiError::new(error.code, error.message.replace(&whole, &topic));
+    let mut message = admin::ask(&backend, AdminRequest::RetainedMessage(whole.clone()))
+        .await
+        .map_err(unmounted)?;
+    message["topic"] = topic.into();
+    Ok(HttpResponse::Ok().json(message))
 }
 
 #[derive(Debug, Deserialize)]

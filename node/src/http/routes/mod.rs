@@ -1,9 +1,12 @@
 //! Every path of the HTTP API with its handlers.
 
 mod admin;
+mod audit;
 mod aws_iot;
+mod keys;
 mod ledger;
 mod publish;
+mod session;
 mod shadows;
 mod status;
 
@@ -14,6 +17,7 @@ pub use ledger::LedgerPage;
 
 pub(super) fn all(app: &mut web::ServiceConfig) {
     let only_get = || error::method_not_allowed("GET");
+    access_routes(app);
     admin_routes(app);
     aws_iot_routes(app);
     app.service(web::resource("/healthz").get(status::healthz).default_service(only_get()))
@@ -44,6 +48,32 @@ pub(super) fn all(app: &mut web::ServiceConfig) {
                 .post(publish::publish)
                 .default_service(error::method_not_allowed("POST")),
         );
+}
+
+fn access_routes(app: &mut web::ServiceConfig) {
+    let only = error::method_not_allowed;
+    app.service(
+        web::resource("/api/v1/session")
+            .get(session::show)
+            .post(session::sign_in)
+            .delete(session::sign_out)
+            .default_service(only("GET, POST, DELETE")),
+    )
+    .service(
+        web::resource("/api/v1/keys")
+            .get(keys::list)
+            .post(keys::add)
+            .delete(keys::remove)
+            .default_service(only("GET, POST, DELETE")),
+    )
+    .service(web::resource("/api/v1/audit").get(audit::list).default_service(only("GET")))
+    .service(web::resource("/api/v1/audit/verify").get(audit::verify).default_service(only("GET")))
+    .service(
+        web::resource("/api/v1/audit/heads")
+            .get(audit::heads)
+            .delete(audit::accept_loss)
+            .default_service(only("GET, DELETE")),
+    );
 }
 
 fn admin_routes(app: &mut web::ServiceConfig) {

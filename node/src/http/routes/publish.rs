@@ -10,6 +10,7 @@ use serde_json::json;
 
 use crate::http::backend::{PublishError, PublishRequest};
 use crate::http::error::{self, ApiError, Body, BodyMax, within};
+use crate::http::guard::TopicRules;
 use crate::http::server::Shared;
 
 #[derive(Debug, Deserialize)]
@@ -25,13 +26,14 @@ pub(super) struct PublishQuery {
 /// Answers 200 once the message is as durable as a PUBACK promises.
 pub(super) async fn publish(
     backend: Data<Shared>,
+    rules: TopicRules,
     query: Query<PublishQuery>,
     max: Data<BodyMax>,
     payload: Body,
 ) -> Result<HttpResponse, ApiError> {
     let payload = error::body(payload, **max)?;
     let PublishQuery { topic, qos, retain } = query.into_inner();
-    send(&backend, Wanted { topic, qos, retain }.with(payload)?).await?;
+    send(&backend, &rules, Wanted { topic, qos, retain }.with(payload)?).await?;
     Ok(HttpResponse::Ok().json(json!({ "published": true })))
 }
 
@@ -61,7 +63,12 @@ pub(super) fn checked_name(topic: &str) -> Result<(), ApiError> {
 }
 
 /// Waits until the message is as durable as a PUBACK promises.
-pub(super) async fn send(backend: &Shared, message: PublishRequest) -> Result<(), ApiError> {
+pub(super) async fn send(
+    backend: &Shared,
+    rules: &TopicRules,
+    mut message: PublishRequest,
+) -> Result<(), ApiError> {
+    message.topic = rules.write(&message.topic)?;
     let sent = within(backend.publish(message)).await?;
     sent.map_err(|error| ApiError::new(code(&error), error.to_string()))
 }

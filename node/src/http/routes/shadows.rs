@@ -11,6 +11,7 @@ use serde_json::json;
 
 use crate::http::backend::ShadowRequest;
 use crate::http::error::{self, ApiError, Body, BodyMax, ERROR_TYPE, exception, within};
+use crate::http::guard::TopicRules;
 use crate::http::server::Shared;
 use crate::http::{HISTORY_PAGE_MAX, SHADOWS_PAGE_MAX};
 
@@ -26,34 +27,38 @@ pub(super) struct NameQuery {
 /// `GET /things/{thing}/shadow?name=`.
 pub(super) async fn get(
     backend: Data<Shared>,
+    rules: TopicRules,
     thing: Path<String>,
     query: Query<NameQuery>,
 ) -> Result<HttpResponse, ApiError> {
-    request(&backend, thing, query, RequestKind::Get, Bytes::new()).await
+    request(&backend, &rules, thing, query, RequestKind::Get, Bytes::new()).await
 }
 
 /// `POST /things/{thing}/shadow?name=`; the body is the document, `{"state": {"desired": …}}`.
 pub(super) async fn update(
     backend: Data<Shared>,
+    rules: TopicRules,
     thing: Path<String>,
     query: Query<NameQuery>,
     max: Data<BodyMax>,
     body: Body,
 ) -> Result<HttpResponse, ApiError> {
-    request(&backend, thing, query, RequestKind::Update, error::body(body, **max)?).await
+    request(&backend, &rules, thing, query, RequestKind::Update, error::body(body, **max)?).await
 }
 
 /// `DELETE /things/{thing}/shadow?name=`.
 pub(super) async fn delete(
     backend: Data<Shared>,
+    rules: TopicRules,
     thing: Path<String>,
     query: Query<NameQuery>,
 ) -> Result<HttpResponse, ApiError> {
-    request(&backend, thing, query, RequestKind::Delete, Bytes::new()).await
+    request(&backend, &rules, thing, query, RequestKind::Delete, Bytes::new()).await
 }
 
 async fn request(
     backend: &Shared,
+    rules: &TopicRules,
     thing: Path<String>,
     query: Query<NameQuery>,
     kind: RequestKind,
@@ -64,6 +69,13 @@ async fn request(
         let body = json!({ "code": 400, "message": why, "timestamp": now_s() }).to_string();
         return Ok(answer(400, body.into()));
     }
+    match kind {
+        RequestKind::Get => {
+            rules.write(&key.topic("get")).and_then(|_| rules.read(&key.topic("get/accepted")))
+        }
+        RequestKind::Update => rules.write(&key.topic("update")),
+        RequestKind::Delete => rules.write(&key.topic("delete")),
+    }?;
     let reply = within(backend.shadow(ShadowRequest { key, kind, payload })).await?;
     Ok(answer(reply.status, reply.body))
 }

@@ -1,22 +1,25 @@
 //! `/healthz`, `/metrics`, and the node's status: actors, cluster, bridges, stats.
 
 use actix_web::HttpResponse;
-use actix_web::web::{Data, Query};
+use actix_web::web::{Data, Query, ReqData};
 use outpost_actors::shard::ActorInfo;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::http::Caller;
 use crate::http::error::{ApiError, within};
 use crate::http::metrics;
 use crate::http::server::Shared;
 
-/// `GET /healthz`: 200 while devices are served as promised, else 503.
-pub(super) async fn healthz(backend: Data<Shared>) -> HttpResponse {
+/// `GET /healthz`: 200 while devices are served as promised, else 503. Only an API role gets more than the status.
+pub(super) async fn healthz(backend: Data<Shared>, caller: ReqData<Caller>) -> HttpResponse {
     let health = backend.health();
-    if health.is_ok() {
-        HttpResponse::Ok().json(health)
+    let mut response =
+        if health.is_ok() { HttpResponse::Ok() } else { HttpResponse::ServiceUnavailable() };
+    if caller.role().is_some() {
+        response.json(health)
     } else {
-        HttpResponse::ServiceUnavailable().json(health)
+        response.json(json!({ "status": health.status }))
     }
 }
 

@@ -6,17 +6,24 @@ use std::net::TcpStream;
 use std::sync::Mutex;
 
 use bytes::Bytes;
+use outpost_actors::ports::OpenGate;
 use outpost_actors::shard::ActorInfo;
 use outpost_model::NodeId;
 use outpost_shadow::{Entry, Reason, RequestKind, ShadowKey};
 use serde_json::{Value, json};
 
 use super::*;
+use crate::audit::Audit;
+use crate::auth::{devices::Devices, jwt::Tokens};
+use crate::config::Config;
+use crate::http::GuardParts;
 use crate::http::LedgerPage;
 use crate::http::{
     AdminError, AdminRequest, BoxFuture, Health, PublishError, PublishRequest, ShadowRequest,
     ShadowResponse, ShadowsDown,
 };
+use crate::registry::Registry;
+use crate::system::clock::CertificateClock;
 
 /// Stores each shadow's last document, and records publishes.
 #[derive(Default)]
@@ -24,9 +31,14 @@ struct SmallNode {
     shadows: Mutex<BTreeMap<ShadowKey, Bytes>>,
     published: Mutex<Vec<PublishRequest>>,
     ill: bool,
+    data: std::sync::OnceLock<tempfile::TempDir>,
 }
 
 impl Backend for SmallNode {
+    fn routes(&self, api: &mut actix_web::web::ServiceConfig) {
+        api.service(actix_web::web::resource("/forgotten").get(async || "served"));
+    }
+
     fn actors(&self) -> BoxFuture<'_, Vec<ActorInfo>> {
         let actor = |id: &str, parent: Option<&str>, role, state| ActorInfo {
             id: id.into(),
@@ -166,6 +178,25 @@ impl Backend for SmallNode {
     }
 }
 
+fn start(http: &ListenHttp, node: Arc<SmallNode>) -> Result<HttpServer, HttpError> {
+    let (data, mut config) = (
+        node.data.get_or_init(|| tempfile::tempdir().expect("a folder")).path(),
+        Config::default(),
+    );
+    (config.listen.http, config.node.data_dir) = (http.clone(), data.to_owned());
+    let registry = Registry::in_memory();
+    let guard = Guard::new(GuardParts {
+        live: tokio::sync::watch::channel(Arc::new(config)).1,
+        devices: Devices::new(&registry),
+        registry,
+        tokens: Tokens::default(),
+        gate: Arc::new(OpenGate),
+        audit: Audit::new(data, 1 << 20),
+        clock: CertificateClock::default(),
+    });
+    HttpServer::start(http, node, Arc::new(guard))
+}
+
 /// A listener on a free port, with its backend.
 struct Api {
     server: HttpServer,
@@ -180,7 +211,7 @@ impl Api {
     fn with(node: SmallNode, mut config: ListenHttp) -> Self {
         config.bind.set_port(0);
         let node = Arc::new(node);
-        let server = HttpServer::start(&config, node.clone()).expect("a free port on loopback");
+        let server = start(&config, node.clone()).expect("a free port on loopback");
         Self { server, node }
     }
 
@@ -436,25 +467,25 @@ fn with_a_token_file_only_the_token_opens() {
     std::fs::write(&token_file, "0123456789abcdef\n").expect("written");
     let config = ListenHttp { token_file: Some(token_file.clone()), ..ListenHttp::default() };
     let api = Api::with(SmallNode::default(), config.clone());
-    assert_eq!(api.ask("GET", "/healthz", "", b"").0, 401);
+    assert_eq!(api.ask("GET", "/metrics", "", b"").0, 401);
     assert_eq!(
-        api.ask("GET", "/healthz", "Authorization: Bearer 0123456789abcdeF\r\n", b"").0,
+        api.ask("GET", "/metrics", "Authorization: Bearer 0123456789abcdeF\r\n", b"").0,
         401
     );
     assert_eq!(
-        api.ask("GET", "/healthz", "Authorization: Bearer 0123456789abcdef\r\n", b"").0,
+        api.ask("GET", "/metrics", "Authorization: Bearer 0123456789abcdef\r\n", b"").0,
         200
     );
 
     // The SDKs of AWS sign their requests, and carry the session token they were given.
     let signed = "Authorization: AWS4-HMAC-SHA256 Credential=A/x, Signature=0\r\n";
     let with = |token: &str| format!("{signed}X-Amz-Security-Token: {token}\r\n");
-    assert_eq!(api.ask("GET", "/healthz", signed, b"").0, 401);
-    assert_eq!(api.ask("GET", "/healthz", &with("0123456789abcdeF"), b"").0, 401);
-    assert_eq!(api.ask("GET", "/healthz", &with("0123456789abcdef"), b"").0, 200);
+    assert_eq!(api.ask("GET", "/metrics", signed, b"").0, 401);
+    assert_eq!(api.ask("GET", "/metrics", &with("0123456789abcdeF"), b"").0, 401);
+    assert_eq!(api.ask("GET", "/metrics", &with("0123456789abcdef"), b"").0, 200);
 
     std::fs::write(&token_file, "").expect("written");
-    let refused = HttpServer::start(&config, Arc::new(SmallNode::default()));
+    let refused = start(&config, Arc::new(SmallNode::default()));
     assert!(
         matches!(refused, Err(HttpError::Token { .. })),
         "an empty token must not open anything"
@@ -465,22 +496,25 @@ fn with_a_token_file_only_the_token_opens() {
 fn an_open_address_without_a_token_is_not_served() {
     let config =
         ListenHttp { bind: "0.0.0.0:0".parse().expect("an address"), ..ListenHttp::default() };
-    assert!(matches!(
-        HttpServer::start(&config, Arc::new(SmallNode::default())),
-        Err(HttpError::Open(_))
-    ));
+    assert!(matches!(start(&config, Arc::new(SmallNode::default())), Err(HttpError::Open(_))));
 }
 
 #[test]
 fn a_port_in_use_is_an_error_at_start_and_free_again_after_stop() {
     let api = Api::new();
     let config = ListenHttp { bind: api.server.address(), ..ListenHttp::default() };
-    let taken = HttpServer::start(&config, Arc::new(SmallNode::default()));
+    let taken = start(&config, Arc::new(SmallNode::default()));
     assert!(matches!(taken, Err(HttpError::Bind { .. })));
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(api.server.stop());
-    HttpServer::start(&config, Arc::new(SmallNode::default())).expect("the port is free again");
+    start(&config, Arc::new(SmallNode::default())).expect("the port is free again");
+}
+
+#[test]
+fn a_route_without_a_policy_is_not_served() {
+    let (status, body) = Api::new().get("/forgotten");
+    assert!(status == 403 && body.to_string().contains("no access policy"), "{body}");
 }
 
 #[test]

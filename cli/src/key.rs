@@ -1,0 +1,145 @@
+//! `outpost key`: adds, lists and removes API keys.
+
+use clap::{Args, Subcommand};
+use outpost_node::system::clock::utc;
+use outpost_security::api::{ApiRole, keys};
+use serde_json::Value;
+
+use super::api::{Api, Method, accepted, encoded};
+use super::failure::Failure;
+use super::output::{self, Paint};
+
+/// Add, list and remove keys for the HTTP API
+#[derive(Debug, Args)]
+pub struct Key {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    Add(Add),
+    Ls(Ls),
+    Rm(Rm),
+}
+
+/// Make a key for all nodes of the cluster, and print it once
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  outpost key add grafana > grafana.key\n  outpost key add deploy --role operator --expires 12h"
+)]
+struct Add {
+    /// Name in lists and in the audit log
+    name: String,
+    /// The key's rights
+    #[arg(long, default_value = "viewer", value_parser = ApiRole::NAMES)]
+    role: String,
+    /// Lifetime, such as 30m, 12h or 365d, or `never`
+    #[arg(long, value_name = "TIME", default_value = "90d", value_parser = lifetime_s)]
+    expires: u32,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    api: Api,
+}
+
+/// List keys with role and expiry
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  outpost key ls")]
+struct Ls {
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    api: Api,
+}
+
+/// Revoke a key on all nodes
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  outpost key rm grafana")]
+struct Rm {
+    /// The key's name
+    name: String,
+    #[command(flatten)]
+    api: Api,
+}
+
+impl Key {
+    pub fn run(self) -> Result<(), Failure> {
+        match self.verb {
+            Verb::Add(verb) => verb.run(),
+            Verb::Ls(verb) => verb.run(),
+            Verb::Rm(verb) => verb.run(),
+        }
+    }
+}
+
+impl Add {
+    fn run(self) -> Result<(), Failure> {
+        let Self { name, role, expires, json, api } = self;
+        let path =
+            format!("/api/v1/keys?name={}&role={role}&expires_in_s={expires}", encoded(&name));
+        let key = accepted(api.ask(Method::Post(&[]), &path)?)?;
+        if json {
+            return output::print(&format!("{key:#}\n"));
+        }
+        eprintln!(
+            "Key {name} ({role}, expires {}) is shown only now:",
+            date(&key["expires_wall_ms"])
+        );
+        output::print(&format!("{}\n", text(&key["key"])))
+    }
+}
+
+impl Ls {
+    fn run(self) -> Result<(), Failure> {
+        let answer = self.api.get("/api/v1/keys")?;
+        if self.json {
+            return output::print(&format!("{answer:#}\n"));
+        }
+        let mut rows = vec![["NAME", "ROLE", "EXPIRES", "CREATED", "BY"].map(str::to_owned)];
+        for key in answer["keys"].as_array().into_iter().flatten() {
+            let expires = date(&key["expires_wall_ms"])
+                + if key["expired"] == true { " (expired)" } else { "" };
+            rows.push([
+                text(&key["name"]),
+                text(&key["role"]),
+                expires,
+                date(&key["created_wall_ms"]),
+                text(&key["created_by"]),
+            ]);
+        }
+        output::print(&output::columns(&rows, Paint::for_stdout()))
+    }
+}
+
+impl Rm {
+    fn run(self) -> Result<(), Failure> {
+        // A pasted key must not reach the audit log.
+        let name = keys::name_in(&self.name).unwrap_or(&self.name);
+        accepted(self.api.ask(Method::Delete, &format!("/api/v1/keys?name={}", encoded(name)))?)?;
+        output::print(&format!("removed the key {name}\n"))
+    }
+}
+
+/// 0 stands for `never`.
+fn lifetime_s(text: &str) -> Result<u32, &'static str> {
+    if text == "never" {
+        return Ok(0);
+    }
+    let units = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400), ('y', 365 * 86_400)];
+    let seconds = |(unit, factor): (char, u32)| {
+        text.strip_suffix(unit)?.parse::<u32>().ok()?.checked_mul(factor)
+    };
+    let lifetime_s = units.into_iter().find_map(seconds).filter(|seconds| *seconds > 0);
+    lifetime_s.ok_or("give 1s to 136y with the unit s, m, h, d or y, or `never`")
+}
+
+fn date(wall_ms: &Value) -> String {
+    wall_ms.as_u64().map_or("never".to_owned(), |wall_ms| format!("{:.16}Z", utc(wall_ms)))
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().unwrap_or_default().to_owned()
+}

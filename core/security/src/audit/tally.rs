@@ -1,0 +1,38 @@
+//! Counts events that strangers can cause, so that each kind and address takes one line.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use super::{Act, Entry};
+
+/// Counted audit lines a minute. Further addresses share one line for each kind of event. Higher: a flood from many
+/// addresses replaces older events sooner.
+pub const COUNTED_LINES_MAX: usize = 64;
+
+#[derive(Debug, Default)]
+pub struct Tally(BTreeMap<(&'static str, Option<IpAddr>), Entry>);
+
+impl Tally {
+    /// Counts one event. `first` is called only for a new line.
+    pub fn count(
+        &mut self,
+        kind: &'static str,
+        from: Option<IpAddr>,
+        first: impl FnOnce() -> Entry,
+    ) {
+        let has_room = self.0.len() < COUNTED_LINES_MAX || self.0.contains_key(&(kind, from));
+        let from = from.filter(|_| has_room);
+        let entry = self.0.entry((kind, from)).or_insert_with(|| {
+            let Entry { at, act, .. } = first();
+            Entry { at, act: Act { from, did: kind.to_owned(), ..act }, count: None }
+        });
+        *entry.count.get_or_insert(0) += 1;
+    }
+
+    /// Returns the lines in the order of their time, and starts anew.
+    pub fn take(&mut self) -> Vec<Entry> {
+        let mut entries: Vec<Entry> = std::mem::take(&mut self.0).into_values().collect();
+        entries.sort_by(|a, b| a.at.cmp(&b.at));
+        entries
+    }
+}

@@ -1,0 +1,165 @@
+//! JSON Web Tokens (RFC 7519) under the rules of RFC 8725. The key decides the algorithm, and no token brings its own key.
+
+mod keys;
+mod refresh;
+mod token;
+
+use serde_json::{Map, Value};
+
+use crate::api::ApiRole;
+pub use keys::{KeyError, KeySet, is_algorithm};
+pub use refresh::Refresh;
+pub use token::{JWT_BYTES_MAX, Token, has_token_form};
+
+/// Bytes of a token's subject, and of each of its roles.
+pub const JWT_NAME_BYTES_MAX: usize = 256;
+/// Roles in a token. A token with more is refused, because a dropped role could be one that denies.
+pub const JWT_ROLES_MAX: usize = 64;
+
+/// The demands on the tokens of one issuer.
+#[derive(Debug, Clone, Copy)]
+pub struct Rules<'a> {
+    pub issuer: &'a str,
+    pub audience: &'a str,
+    pub leeway_s: u32,
+    pub roles_claim: Option<&'a str>,
+    pub api_role_claim: Option<&'a str>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Claims {
+    pub subject: String,
+    pub roles: Vec<String>,
+    pub api_role: Option<ApiRole>,
+    /// `exp` plus the leeway, in milliseconds since 1970.
+    pub until_ms: u64,
+    /// Fingerprint of the signing key.
+    pub key: u32,
+}
+
+/// The cause of a refusal. No message quotes the token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum JwtError {
+    TooLarge,
+    Malformed,
+    Header,
+    Type,
+    Issuer,
+    UnknownKey,
+    Algorithm,
+    Signature,
+    Audience,
+    NoExpiry,
+    Expired,
+    NotYetValid,
+    Subject,
+    Roles,
+}
+
+impl JwtError {
+    pub fn reason(self) -> &'static str {
+        match self {
+            Self::TooLarge => "the token is longer than JWT_BYTES_MAX",
+            Self::Malformed => {
+                "the token is not three parts of base64url with well-formed JSON and unique names"
+            }
+            Self::Header => "the token's header has jku, jwk, x5u, crit, b64, zip, enc or cty",
+            Self::Type => "the token's typ is neither JWT nor at+jwt",
+            Self::Issuer => "the token's iss is no security.jwt.issuer",
+            Self::UnknownKey => "the node has no key for the token's kid",
+            Self::Algorithm => "the token's alg is not that of its key (security.jwt.algorithm)",
+            Self::Signature => "the token's signature is wrong",
+            Self::Audience => "the token's aud lacks security.jwt.audience",
+            Self::NoExpiry => "the token has no exp in seconds since 1970",
+            Self::Expired => "the token has expired",
+            Self::NotYetValid => {
+                "the token's nbf is in the future; compare the clocks of node and issuer"
+            }
+            Self::Subject => {
+                "the token's sub is missing, too long, begins with $ or has control characters"
+            }
+            Self::Roles => {
+                "the token's roles are no texts, or exceed JWT_ROLES_MAX or JWT_NAME_BYTES_MAX"
+            }
+        }
+    }
+}
+
+/// The year 10000. A later `exp` is in milliseconds by mistake, and would never pass.
+const END_OF_TIME_MS: u64 = 253_402_300_800_000;
+
+impl Token<'_> {
+    pub fn verify(
+        &self,
+        keys: &KeySet,
+        rules: &Rules<'_>,
+        wall_ms: u64,
+    ) -> Result<Claims, JwtError> {
+        let key = keys.verify(self)?;
+        if self.issuer() != Some(rules.issuer) {
+            return Err(JwtError::Issuer);
+        }
+        if !texts(self.claims.get("aud")).is_some_and(|all| all.contains(&rules.audience)) {
+            return Err(JwtError::Audience);
+        }
+        let until_ms = self.valid_until(wall_ms, u64::from(rules.leeway_s) * 1_000)?;
+        let subject = self.claims.get("sub").and_then(Value::as_str);
+        let subject = subject
+            .filter(|name| is_name(name) && !name.starts_with('$'))
+            .ok_or(JwtError::Subject)?;
+        let roles = self.roles(rules.roles_claim)?.into_iter().map(str::to_owned).collect();
+        let api_role =
+            self.roles(rules.api_role_claim)?.iter().filter_map(|role| role.parse().ok()).max();
+        Ok(Claims { subject: subject.to_owned(), roles, api_role, until_ms, key })
+    }
+
+    fn valid_until(&self, wall_ms: u64, leeway_ms: u64) -> Result<u64, JwtError> {
+        // A date may have a fraction (RFC 7519, §2). The cast saturates.
+        let ms = |date: &Value| date.as_f64().map(|seconds| (seconds * 1_000.0) as u64);
+        let exp_ms = self.claims.get("exp").and_then(ms).filter(|exp_ms| *exp_ms < END_OF_TIME_MS);
+        let until_ms = exp_ms.ok_or(JwtError::NoExpiry)? + leeway_ms;
+        let from_ms = self.claims.get("nbf").map_or(Some(0), ms).ok_or(JwtError::Malformed)?;
+        if wall_ms < from_ms.saturating_sub(leeway_ms) {
+            return Err(JwtError::NotYetValid);
+        }
+        if wall_ms < until_ms { Ok(until_ms) } else { Err(JwtError::Expired) }
+    }
+
+    fn roles(&self, claim: Option<&str>) -> Result<Vec<&str>, JwtError> {
+        let roles = match claim.and_then(|claim| find(&self.claims, claim)) {
+            // Only scopes are lists within one text (RFC 8693, §4.2). A role "site admin" is not the role "admin".
+            Some(Value::String(words)) if matches!(claim, Some("scope" | "scp")) => {
+                Some(words.split_whitespace().collect())
+            }
+            value => texts(value),
+        };
+        let fit = |roles: &Vec<&str>| {
+            roles.len() <= JWT_ROLES_MAX && roles.iter().all(|role| is_name(role))
+        };
+        roles.filter(fit).ok_or(JwtError::Roles)
+    }
+}
+
+/// A claim by its whole name, such as `https://plant.example/roles`, or by a path, such as `realm_access.roles`.
+fn find<'a>(claims: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
+    claims.get(name).or_else(|| {
+        let (first, rest) = name.split_once('.')?;
+        find(claims.get(first)?.as_object()?, rest)
+    })
+}
+
+/// One text or a list of texts. `None` for other values.
+fn texts(value: Option<&Value>) -> Option<Vec<&str>> {
+    match value {
+        None | Some(Value::Null) => Some(Vec::new()),
+        Some(Value::Array(all)) => all.iter().map(Value::as_str).collect(),
+        Some(one) => Some(vec![one.as_str()?]),
+    }
+}
+
+fn is_name(name: &str) -> bool {
+    (1..=JWT_NAME_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,15 @@
+//! Tokens and key sets: the parsers never panic, and no token passes without a signature.
+//! `cargo +nightly fuzz run jwt`
+
+#![no_main]
+
+use outpost_security::jwt::{KeySet, Rules, Token};
+
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
+    let text = String::from_utf8_lossy(bytes);
+    let _ = (KeySet::from_jwks(&text, None), KeySet::from_pem(&text, None));
+    let keys = KeySet::from_secret(&"s".repeat(32), None).expect("it is long enough");
+    let rules =
+        Rules { issuer: "i", audience: "a", leeway_s: 0, roles_claim: None, api_role_claim: None };
+    assert!(Token::parse(bytes).and_then(|token| token.verify(&keys, &rules, 0)).is_err());
+});

@@ -1,0 +1,161 @@
+//! Keys and checks for token issuers and for access to the API.
+
+use std::path::PathBuf;
+
+use outpost_security::api::ApiRole;
+use outpost_security::jwt::is_algorithm;
+
+use super::schema::Rule::{Range, Required};
+use super::schema::{Kind, Setting, section};
+use super::{Checks, Config, ListenHttp, User};
+use crate::auth::jwt::source::{self, SourceError};
+use crate::auth::origins::{is_loopback, is_origin};
+
+section! {
+    /// An issuer of JSON Web Tokens.
+    pub struct Jwt {
+        /// The `iss` of its tokens, character for character.
+        pub issuer: String = String::new(), if Required;
+        /// A name that `aud` must contain. With a name that other services use, their tokens work here too.
+        pub audience: String = String::new(), if Required;
+        /// HTTPS address of the issuer's key set. Give one of `jwks_url`, `jwks_file`, `key_file` and `secret_file`.
+        pub jwks_url: Option<String> = None;
+        /// CA certificates (PEM) for `jwks_url`. Left out: those of the system.
+        pub cafile: Option<PathBuf> = None;
+        /// File with a key set (RFC 7517).
+        pub jwks_file: Option<PathBuf> = None;
+        /// File with public keys or certificates (PEM).
+        pub key_file: Option<PathBuf> = None;
+        /// File with a shared secret of at least 32 bytes in its first line. Every node that has it can sign tokens.
+        pub secret_file: Option<PathBuf> = None;
+        /// The only algorithm, such as `PS256`. Left out: each key's `alg`, else RS256, ES256, ES384, EdDSA or HS256 by
+        /// the type of the key.
+        pub algorithm: Option<String> = None;
+        /// Seconds of tolerance for `exp` and `nbf`. Lower: fresh tokens fail when clocks differ; higher: tokens work
+        /// longer than issued.
+        pub leeway_s: u32 = 30, if Range(0, 3_600);
+        /// Text before `sub` in the user name. It keeps the names of several issuers apart.
+        pub user_prefix: String = String::new();
+        /// Admits any client id. `false`: the client id must be the user name, so that rules with `%c` hold.
+        pub any_client_id: bool = false;
+        /// Roles of all its tokens, for access rules with `role:NAME`.
+        pub roles: Vec<String> = Vec::new();
+        /// Claim with further roles for access rules, such as `realm_access.roles`. Left out: tokens bring no roles.
+        pub roles_claim: Option<String> = None;
+        /// Claim with `viewer`, `operator` or `admin` for the HTTP API. Left out: tokens have no API role.
+        pub api_role_claim: Option<String> = None;
+    }
+}
+
+impl Setting for ApiRole {
+    fn kind() -> Kind {
+        Kind::Choice(&ApiRole::NAMES)
+    }
+}
+
+impl Config {
+    /// Whether the configuration has any credentials for the API.
+    pub fn has_api_login(&self) -> bool {
+        self.listen.http.token_file.is_some()
+            || !self.security.jwt.is_empty()
+            || self.security.user.iter().any(|user| user.api_role.is_some())
+    }
+
+    pub fn api_user(&self, name: &str) -> Option<(&User, ApiRole)> {
+        let user = self.security.user.iter().find(|user| user.name == name)?;
+        Some((user, user.api_role?))
+    }
+}
+
+impl ListenHttp {
+    /// Scheme, host and port of `public_url`.
+    pub fn public_origin(&self) -> Option<String> {
+        scheme_and_host(self.public_url.as_deref()?)
+            .map(|(scheme, host)| format!("{scheme}://{host}"))
+    }
+}
+
+pub(super) fn check(config: &Config, checks: &mut Checks<'_>) {
+    let http = &config.listen.http;
+    if let Some(url) = http.public_url.as_ref().filter(|_| http.public_origin().is_none()) {
+        checks.wrong(
+            "listen.http.public_url",
+            format!("{url:?} is no URL"),
+            "like \"https://outpost.example\"",
+        );
+    }
+    for (index, jwt) in config.security.jwt.iter().enumerate() {
+        let key = |name: &str| format!("security.jwt[{index}].{name}");
+        let earlier = &config.security.jwt[..index];
+        if earlier.iter().any(|other| other.issuer == jwt.issuer) {
+            checks.wrong(&key("issuer"), format!("{:?} is there twice", jwt.issuer), "");
+        } else if let Some(other) = earlier.iter().find(|other| share_names(other, jwt)) {
+            checks.warn(
+                &key("issuer"),
+                format!(
+                    "can issue the same user names as {:?}; give each a user_prefix",
+                    other.issuer
+                ),
+            );
+        }
+        for (name, message, help) in mistakes(jwt) {
+            if !checks.has_issue(&key(name)) {
+                checks.wrong(&key(name), message, help);
+            }
+        }
+        if let Some((name, file)) = source::file(jwt).filter(|_| !checks.has_issue(&key(""))) {
+            match source::read(file).and_then(|bytes| source::parse(jwt, &bytes)) {
+                Ok(_) => {}
+                Err(SourceError::Read(why)) => {
+                    checks.absent(&key(name), format!("cannot read {}: {why}", file.display()))
+                }
+                Err(why) => checks.absent(&key(name), format!("{}: {why}", file.display())),
+            }
+        }
+    }
+}
+
+/// The key, the message and the advice for each mistake.
+fn mistakes(jwt: &Jwt) -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
+    let files = [&jwt.jwks_file, &jwt.key_file, &jwt.secret_file].into_iter().flatten().count();
+    let is_safe = |url| {
+        scheme_and_host(url).is_some_and(|(scheme, host)| scheme == "https" || is_loopback(host))
+    };
+    [
+        jwt.issuer.is_empty().then_some(("issuer", "is empty", "give the iss of the tokens")),
+        jwt.audience.is_empty().then_some(("audience", "is empty", "give the aud of the tokens")),
+        (files + usize::from(jwt.jwks_url.is_some()) != 1).then_some((
+            "issuer",
+            "needs exactly one source of keys",
+            "give jwks_url, jwks_file, key_file or secret_file",
+        )),
+        (!jwt.jwks_url.as_deref().is_none_or(is_safe)).then_some((
+            "jwks_url",
+            "is no HTTPS address",
+            "http:// works for loopback only; cafile names a private CA",
+        )),
+        (!jwt.algorithm.as_deref().is_none_or(is_algorithm)).then_some((
+            "algorithm",
+            "is not supported",
+            "use ES256, ES384, EdDSA, or RS, PS or HS with 256, 384 or 512",
+        )),
+        jwt.user_prefix.starts_with('$').then_some((
+            "user_prefix",
+            "begins with $",
+            "such names are reserved",
+        )),
+    ]
+    .into_iter()
+    .flatten()
+}
+
+fn share_names(a: &Jwt, b: &Jwt) -> bool {
+    a.user_prefix.starts_with(&b.user_prefix) || b.user_prefix.starts_with(&a.user_prefix)
+}
+
+fn scheme_and_host(url: &str) -> Option<(&str, &str)> {
+    let (scheme, rest) =
+        url.split_once("://").filter(|(scheme, _)| matches!(*scheme, "http" | "https"))?;
+    let host = rest.split('/').next()?;
+    is_origin(&format!("{scheme}://{host}")).then_some((scheme, host))
+}

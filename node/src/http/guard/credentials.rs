@@ -1,0 +1,166 @@
+//! Finds the caller behind the credentials of a request: a token, else a session, else name and secret.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use actix_web::HttpRequest;
+use actix_web::http::header::{AUTHORIZATION, COOKIE};
+use base64ct::{Base64, Encoding};
+use outpost_actors::ports::{Admission, Credentials, Identity, Origin};
+use outpost_security::api::{ApiRole, keys};
+use outpost_security::digest;
+
+use super::{Caller, Guard, address, site};
+use crate::auth::api_keys;
+use crate::config::Config;
+use crate::http::error::{ApiError, within};
+use crate::system::clock;
+
+/// Browsers take a cookie with this prefix only from the host itself, over HTTPS or loopback.
+pub const COOKIE_NAME: &str = "__Host-outpost";
+
+/// Header for the session token in the SDKs of AWS. Their `Authorization` is a signature.
+const SESSION_TOKEN: &str = "x-amz-security-token";
+
+impl Guard {
+    /// An open route ignores credentials that are not this node's, such as those for a proxy or for AWS.
+    pub(super) async fn identify(
+        &self,
+        request: &HttpRequest,
+        config: &Config,
+        is_open: bool,
+    ) -> Result<Caller, ApiError> {
+        let from = address(request);
+        if let Some(token) = bearer(request) {
+            match self.by_token(token, from, config).await? {
+                Some(caller) => return Ok(caller),
+                None if is_open => {}
+                None => return Err(self.refuse_login(from, "", "the token is wrong")),
+            }
+        }
+        if let Some(caller) = self.by_session(request, config) {
+            site::check_same_origin(request, &config.listen.http)?;
+            return Ok(caller);
+        }
+        let is_device = |name: &str| self.node.devices.get(name).is_some();
+        let counts = |name: &str| !is_open || is_device(name) || config.api_user(name).is_some();
+        if let Some((name, secret)) = basic(request, is_device).filter(|(name, _)| counts(name)) {
+            site::check_same_origin(request, &config.listen.http)?;
+            if let Some(device) = self.by_device_key(&name, &secret, from) {
+                return Ok(device);
+            }
+            let (role, _) = self.check_password(&name, secret, from).await?;
+            return Ok(Caller::with_role(&name, "password", from, role));
+        }
+        Ok(if is_open {
+            Caller::with_role("anonymous", "loopback", from, ApiRole::Admin)
+        } else {
+            Caller::anonymous(from)
+        })
+    }
+
+    async fn by_token(
+        &self,
+        token: &str,
+        from: IpAddr,
+        config: &Config,
+    ) -> Result<Option<Caller>, ApiError> {
+        let admin = |name, how| Ok(Some(Caller::with_role(name, how, from, ApiRole::Admin)));
+        if self
+            .local_token
+            .get()
+            .is_some_and(|local| digest::matches(&digest::sha256(&local.token), token))
+        {
+            return admin("local", "local_token");
+        }
+        if config
+            .listen
+            .http
+            .token_file
+            .as_ref()
+            .is_some_and(|file| self.token_file.lock().matches(file, token))
+        {
+            return admin("token", "token_file");
+        }
+        if let Some(name) = keys::name_in(token) {
+            let key = api_keys::get(&self.node.registry, name).ok_or(keys::KeyError::Unknown);
+            let role = key.and_then(|key| key.check(token, self.node.clock.now_ms()));
+            let role = role.map_err(|why| self.refuse_login(from, name, &why.to_string()))?;
+            return Ok(Some(Caller::with_role(name, "api_key", from, role)));
+        }
+        if self.node.tokens.is_token(token.as_bytes()) {
+            return self.by_jwt(token.to_owned(), from).await.map(Some);
+        }
+        Ok(None)
+    }
+
+    async fn by_jwt(&self, token: String, from: IpAddr) -> Result<Caller, ApiError> {
+        let tokens = self.node.tokens.clone();
+        let verified =
+            within(tokio::task::spawn_blocking(move || tokens.verify(token.as_bytes()))).await?;
+        let bearer = verified
+            .map_err(ApiError::unavailable)?
+            .map_err(|reason| self.refuse_login(from, "", reason))?;
+        if let Some(role) = bearer.api_role {
+            return Ok(Caller::with_role(&bearer.user, "jwt", from, role));
+        }
+        let identity = Identity { client_id: (*bearer.user).into(), user: Some(bearer.user) };
+        Ok(Caller::device(identity, "jwt", from))
+    }
+
+    /// Role and password are those of the configuration in force.
+    fn by_session(&self, request: &HttpRequest, config: &Config) -> Option<Caller> {
+        let cookie = session_cookie(request)?;
+        let session = self.sessions.lock().get(cookie, clock::now().mono_ms)?.clone();
+        let (user, role) = config.api_user(&session.user)?;
+        let is_current = user.password_hash().is_ok_and(|hash| hash == session.password_hash);
+        is_current.then(|| Caller::with_role(&user.name, "session", address(request), role))
+    }
+
+    /// The gate decides as for a CONNECT with the device's name, or its bound id, as client id.
+    fn by_device_key(&self, name: &str, key: &str, from: IpAddr) -> Option<Caller> {
+        let device =
+            self.node.devices.get(name).filter(|device| device.key.matches(key.as_bytes()))?;
+        let client_id = device.client_id.as_deref().unwrap_or(name);
+        let origin =
+            Origin { listener: Arc::from("$http"), remote: (from, 0).into(), certificate: None };
+        let credentials =
+            Credentials { username: Some(name.into()), password: Some(key.to_owned().into()) };
+        let Admission::Admit(admitted) = self.node.gate.admit(&origin, client_id, &credentials)
+        else {
+            return None;
+        };
+        let identity = Identity { client_id: client_id.into(), user: Some(admitted.user?) };
+        Some(Caller::device(identity, "device_key", from))
+    }
+}
+
+pub fn session_cookie(request: &HttpRequest) -> Option<&str> {
+    // Cookies of other programs on this host need not be ASCII.
+    let pairs = request
+        .headers()
+        .get_all(COOKIE)
+        .flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+    pairs
+        .filter_map(|pair| std::str::from_utf8(pair).ok())
+        .find_map(|pair| pair.trim().strip_prefix(COOKIE_NAME)?.strip_prefix('='))
+}
+
+fn bearer(request: &HttpRequest) -> Option<&str> {
+    authorization(request, "Bearer")
+        .or_else(|| request.headers().get(SESSION_TOKEN)?.to_str().ok().map(str::trim))
+}
+
+/// Splits at the last colon when the name before it is a device, because MAC addresses serve as names.
+fn basic(request: &HttpRequest, is_device: impl Fn(&str) -> bool) -> Option<(String, String)> {
+    let pair =
+        String::from_utf8(Base64::decode_vec(authorization(request, "Basic")?).ok()?).ok()?;
+    let parts =
+        pair.rsplit_once(':').filter(|(name, _)| is_device(name)).or_else(|| pair.split_once(':'));
+    parts.map(|(name, secret)| (name.to_owned(), secret.to_owned()))
+}
+
+fn authorization<'a>(request: &'a HttpRequest, scheme: &str) -> Option<&'a str> {
+    let (given, rest) = request.headers().get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    given.eq_ignore_ascii_case(scheme).then(|| rest.trim())
+}

@@ -1,0 +1,48 @@
+//! Checks of `Host` and `Origin`, which keep foreign web pages from using a browser's access.
+
+use actix_web::HttpRequest;
+use actix_web::http::header::{HOST, HeaderValue, ORIGIN};
+
+use crate::auth::origins::{Origins, is_loopback};
+use crate::config::ListenHttp;
+use crate::http::error::ApiError;
+
+const ADVICE: &str = "behind a reverse proxy set listen.http.public_url";
+
+/// Whether the API is meant for this machine only.
+pub(super) fn is_local(http: &ListenHttp) -> bool {
+    http.bind.ip().is_loopback() && http.public_url.is_none()
+}
+
+/// For an API without a token: a foreign host name is DNS rebinding.
+pub(super) fn check_loopback(request: &HttpRequest) -> Result<(), ApiError> {
+    let host = host(request).ok_or_else(|| ApiError::new(403, "the request names no host"))?;
+    if !is_loopback(host) {
+        let message =
+            format!("the host {host:?} is not this machine's loopback; use 127.0.0.1, or {ADVICE}");
+        return Err(ApiError::new(403, message));
+    }
+    check_origin(request, &Origins::Loopback)
+}
+
+/// For credentials that a browser adds by itself. `SameSite` would admit pages of other ports and subdomains.
+pub(super) fn check_same_origin(request: &HttpRequest, http: &ListenHttp) -> Result<(), ApiError> {
+    let secure = host(request).map(|host| format!("https://{host}"));
+    let local = host(request).filter(|host| is_loopback(host)).map(|host| format!("http://{host}"));
+    let origins: Vec<String> =
+        [secure, local, http.public_origin()].into_iter().flatten().collect();
+    check_origin(request, &Origins::listed(&origins))
+}
+
+fn check_origin(request: &HttpRequest, origins: &Origins) -> Result<(), ApiError> {
+    let given = request.headers().get_all(ORIGIN).map(HeaderValue::as_bytes);
+    origins.check(given).map_err(|why| ApiError::new(403, format!("{why}; {ADVICE}")))
+}
+
+/// HTTP/2 has the host in the request's URI.
+fn host(request: &HttpRequest) -> Option<&str> {
+    match request.headers().get(HOST) {
+        Some(header) => header.to_str().ok(),
+        None => Some(request.uri().authority()?.as_str()),
+    }
+}

@@ -1,0 +1,75 @@
+//! The policy of every route. The guard refuses a route without a line here.
+
+pub use outpost_security::api::{ApiRole, Policy};
+
+/// `.loopback()` is for the routes of version 0.1 only, because a reverse proxy makes every visitor local.
+pub const POLICIES: &[Policy] = &[
+    Policy::public("GET", "/healthz").loopback(),
+    viewer("GET", "/metrics").loopback(),
+    viewer("GET", "/api/v1/stats").loopback(),
+    viewer("GET", "/api/v1/ledger").loopback(),
+    viewer("GET", "/api/v1/actors").loopback(),
+    viewer("GET", "/api/v1/bridges").loopback(),
+    admin("POST", "/api/v1/reload").loopback(),
+    // Cluster
+    viewer("GET", "/api/v1/cluster").loopback(),
+    admin("DELETE", "/api/v1/cluster/member").loopback(),
+    admin("POST", "/api/v1/cluster/evict"),
+    // Messages
+    operator("POST", "/api/v1/publish").devices().loopback(),
+    operator("POST", "/topics/{topic:.*}").devices().loopback(),
+    viewer("GET", "/api/v1/retained").loopback(),
+    operator("DELETE", "/api/v1/retained").loopback(),
+    viewer("GET", "/retainedMessage").loopback(),
+    viewer("GET", "/retainedMessage/{topic:.*}").devices().loopback(),
+    // Clients
+    viewer("GET", "/api/v1/clients").loopback(),
+    viewer("GET", "/api/v1/client").loopback(),
+    operator("POST", "/api/v1/client/kick").loopback(),
+    operator("DELETE", "/connections/{clientId}").loopback(),
+    viewer("GET", "/api/v1/client/queue").loopback(),
+    operator("GET", "/api/v1/client/queue/messages").loopback(),
+    operator("POST", "/api/v1/client/queue/drain").loopback(),
+    viewer("GET", "/api/v1/redirect").loopback(),
+    // Redirected clients send their credentials to the other server.
+    admin("POST", "/api/v1/redirect").loopback(),
+    admin("DELETE", "/api/v1/redirect").loopback(),
+    // Explanations and traces
+    viewer("GET", "/api/v1/why").loopback(),
+    viewer("GET", "/api/v1/traces").loopback(),
+    operator("POST", "/api/v1/traces").loopback(),
+    operator("GET", "/api/v1/trace").loopback(),
+    operator("DELETE", "/api/v1/trace").loopback(),
+    // Shadows
+    viewer("GET", "/things/{thing}/shadow").devices().loopback(),
+    operator("POST", "/things/{thing}/shadow").devices().loopback(),
+    operator("DELETE", "/things/{thing}/shadow").devices().loopback(),
+    viewer("GET", "/api/things/shadow/ListNamedShadowsForThing/{thing}").loopback(),
+    viewer("GET", "/api/v1/shadows").loopback(),
+    viewer("GET", "/api/v1/shadow/history").loopback(),
+    viewer("GET", "/api/v1/shadow/why").loopback(),
+    operator("POST", "/api/v1/shadows/home").loopback(),
+    // Sessions, API keys, audit log
+    viewer("GET", "/api/v1/session").devices(),
+    Policy::public("POST", "/api/v1/session"),
+    Policy::public("DELETE", "/api/v1/session"),
+    admin("GET", "/api/v1/keys"),
+    admin("POST", "/api/v1/keys"),
+    admin("DELETE", "/api/v1/keys"),
+    admin("GET", "/api/v1/audit"),
+    admin("GET", "/api/v1/audit/verify"),
+    admin("GET", "/api/v1/audit/heads"),
+    admin("DELETE", "/api/v1/audit/heads"),
+];
+
+const fn viewer(method: &'static str, path: &'static str) -> Policy {
+    Policy::new(method, path, ApiRole::Viewer)
+}
+
+const fn operator(method: &'static str, path: &'static str) -> Policy {
+    Policy::new(method, path, ApiRole::Operator)
+}
+
+const fn admin(method: &'static str, path: &'static str) -> Policy {
+    Policy::new(method, path, ApiRole::Admin)
+}

@@ -1,0 +1,111 @@
+//! `/api/v1/keys`: lists, adds and removes API keys.
+
+use actix_web::HttpResponse;
+use actix_web::http::header::CACHE_CONTROL;
+use actix_web::web::{Data, Query, ReqData};
+use outpost_security::api::ApiRole;
+use outpost_security::api::keys::{self, ApiKey};
+use outpost_security::digest::sha256;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::auth::api_keys;
+use crate::http::error::ApiError;
+use crate::http::{Caller, Guard};
+use crate::system::random;
+
+/// API keys of a cluster. A further one is refused. Devices have keys of their own, which do not count.
+pub const API_KEYS_MAX: usize = 1_000;
+
+const LIFETIME_DEFAULT_S: u32 = 90 * 86_400;
+
+pub(super) async fn list(guard: Data<Guard>) -> HttpResponse {
+    let all = api_keys::all(&guard.node.registry);
+    let keys: Vec<Value> = all.iter().map(|(name, key)| shown(&guard, name, key)).collect();
+    HttpResponse::Ok().json(json!({ "keys": keys }))
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AddQuery {
+    name: String,
+    role: ApiRole,
+    /// 0: the key does not expire.
+    expires_in_s: Option<u32>,
+}
+
+pub(super) async fn add(
+    guard: Data<Guard>,
+    caller: ReqData<Caller>,
+    query: Query<AddQuery>,
+) -> Result<HttpResponse, ApiError> {
+    let AddQuery { name, role, expires_in_s } = query.into_inner();
+    check_new(&guard, &name)?;
+    let (text, wall_ms) = (keys::text(&name, &random::secret()), guard.node.clock.now_ms());
+    let lifetime_ms = u64::from(expires_in_s.unwrap_or(LIFETIME_DEFAULT_S)) * 1_000;
+    let key = ApiKey {
+        sha256: sha256(&text),
+        role,
+        created_wall_ms: wall_ms,
+        created_by: caller.name.clone(),
+        expires_wall_ms: (lifetime_ms > 0).then_some(wall_ms + lifetime_ms),
+    };
+    api_keys::set(&guard.node.registry, &name, Some(&key)).await.map_err(ApiError::unavailable)?;
+    let mut answer = shown(&guard, &name, &key);
+    answer["key"] = text.into();
+    Ok(HttpResponse::Ok().insert_header((CACHE_CONTROL, "no-store")).json(answer))
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NameQuery {
+    name: String,
+}
+
+pub(super) async fn remove(
+    guard: Data<Guard>,
+    query: Query<NameQuery>,
+) -> Result<HttpResponse, ApiError> {
+    let (registry, name) = (&guard.node.registry, &query.name);
+    if api_keys::get(registry, name).is_none() {
+        return Err(ApiError::new(
+            404,
+            format!("there is no API key {name:?}; `outpost key ls` lists them"),
+        ));
+    }
+    api_keys::set(registry, name, None).await.map_err(ApiError::unavailable)?;
+    Ok(HttpResponse::Ok().json(json!({ "removed": name })))
+}
+
+fn check_new(guard: &Guard, name: &str) -> Result<(), ApiError> {
+    if !keys::is_name(name) {
+        return Err(ApiError::bad_request(format!(
+            "{name:?} is no key name; use 1 to 64 of a-z, A-Z, 0-9, - and _"
+        )));
+    }
+    let all = api_keys::all(&guard.node.registry);
+    if all.iter().any(|(other, _)| other == name) {
+        return Err(ApiError::new(
+            409,
+            format!("the API key {name:?} exists; choose another name, or remove that key first"),
+        ));
+    }
+    if all.len() >= API_KEYS_MAX {
+        return Err(ApiError::new(
+            409,
+            format!("there are {API_KEYS_MAX} API keys (API_KEYS_MAX); remove unused ones"),
+        ));
+    }
+    Ok(())
+}
+
+fn shown(guard: &Guard, name: &str, key: &ApiKey) -> Value {
+    json!({
+        "name": name,
+        "role": key.role,
+        "created_wall_ms": key.created_wall_ms,
+        "created_by": key.created_by,
+        "expires_wall_ms": key.expires_wall_ms,
+        "expired": key.is_expired(guard.node.clock.now_ms()),
+    })
+}
