@@ -1,10 +1,14 @@
-//! Passwords as Argon2 hashes (RFC 9106, PHC string format).
+//! Passwords as Argon2 hashes (RFC 9106, PHC string format). The PBKDF2 hashes of mosquitto 2 are checked too.
 //!
 //! A check takes tens of milliseconds and megabytes on purpose: never run one on a shard.
+
+use std::num::NonZeroU32;
 
 use argon2::password_hash::phc::PasswordHash;
 use argon2::password_hash::{self, CustomizedPasswordHasher, PasswordVerifier};
 use argon2::{Argon2, Params};
+use aws_lc_rs::pbkdf2;
+use base64ct::{Base64, Encoding};
 
 /// Longest password that is checked. Higher: clients can make the node hash large inputs.
 pub const PASSWORD_BYTES_MAX: usize = 1_024;
@@ -15,6 +19,9 @@ pub const MEMORY_KIB_MAX: u32 = 256 * 1_024;
 
 /// Highest number of passes of a stored hash. Higher: one login takes seconds.
 pub const PASSES_MAX: u32 = 32;
+
+/// Highest number of iterations of a stored PBKDF2 hash. Higher: one login takes seconds.
+pub const PBKDF2_ITERATIONS_MAX: u32 = 1_000_000;
 
 /// Treat this as a refusal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -36,6 +43,11 @@ pub fn verify(stored: &str, password: &[u8]) -> Result<bool, PasswordError> {
     if password.len() > PASSWORD_BYTES_MAX {
         return Err(PasswordError::TooLong);
     }
+    if let Some((iterations, salt, hash)) = parse_pbkdf2(stored) {
+        return Ok(
+            pbkdf2::verify(pbkdf2::PBKDF2_HMAC_SHA512, iterations, &salt, password, &hash).is_ok()
+        );
+    }
     let stored = parse(stored)?;
     match Argon2::default().verify_password(password, &stored) {
         Ok(()) => Ok(true),
@@ -46,7 +58,7 @@ pub fn verify(stored: &str, password: &[u8]) -> Result<bool, PasswordError> {
 
 /// Checks the form and the cost of a hash.
 pub fn check(stored: &str) -> Result<(), PasswordError> {
-    parse(stored).map(drop)
+    if parse_pbkdf2(stored).is_some() { Ok(()) } else { parse(stored).map(drop) }
 }
 
 fn parse(stored: &str) -> Result<PasswordHash, PasswordError> {
@@ -66,6 +78,20 @@ fn parse(stored: &str) -> Result<PasswordHash, PasswordError> {
         });
     }
     Ok(stored)
+}
+
+/// Whether a text has the form of a hash that [`verify`] takes.
+pub fn is_hash(text: &str) -> bool {
+    (text.starts_with("$argon2") && text.split('$').count() == 6) || parse_pbkdf2(text).is_some()
+}
+
+/// Iterations, salt and hash of `$7$ITERATIONS$SALT$HASH`.
+fn parse_pbkdf2(text: &str) -> Option<(NonZeroU32, Vec<u8>, [u8; 64])> {
+    let (iterations, rest) = text.strip_prefix("$7$")?.split_once('$')?;
+    let (salt, hash) = rest.split_once('$')?;
+    let iterations = iterations.parse().ok().filter(|n| *n <= PBKDF2_ITERATIONS_MAX)?;
+    let hash = Base64::decode_vec(hash).ok()?.try_into().ok()?;
+    Some((NonZeroU32::new(iterations)?, Base64::decode_vec(salt).ok()?, hash))
 }
 
 /// Argon2id, 19 MiB, 2 passes. `salt`: 16 random bytes (8 to 48 are accepted), new for each
