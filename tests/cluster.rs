@@ -165,6 +165,13 @@ impl Member {
         cluster.advertise.unwrap_or(cluster.bind)
     }
 
+    /// Puts a change of the configuration of the start in force.
+    pub async fn reload(&self, change: impl FnOnce(&mut Config)) {
+        let mut config = self.config.clone();
+        change(&mut config);
+        assert_eq!(self.node.reloader().apply(&config).await.errors, [""; 0]);
+    }
+
     pub fn set_cut(&self, cut: bool) {
         self.relay.as_ref().expect("it is behind a relay").set_cut(cut);
     }

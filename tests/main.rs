@@ -2,6 +2,8 @@
 
 mod support;
 
+mod access_changes;
+mod access_matrix;
 mod actors;
 mod admin;
 mod api_roles;
@@ -17,6 +19,7 @@ mod conformance;
 mod damage;
 mod dev;
 mod durability;
+mod dynsec;
 mod eviction;
 mod expiry;
 mod fan_out;

@@ -64,7 +64,7 @@ async fn subscribe(wire: &mut Wire, is_v5: bool, filter: &str) -> u8 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nobody_reads_or_writes_below_control() {
+async fn control_is_closed_without_a_rule_that_names_it() {
     let node = TestNode::start().await;
     let topic = "$CONTROL/dynamic-security/v1";
     let mut v5 = Wire::connected(node.mqtt(), "spy-5").await;
@@ -93,6 +93,6 @@ async fn nobody_reads_or_writes_below_control() {
 
     let url = format!("http://{}", node.http());
     let why = outpost(&["why", "admin", "--topic", topic, "--url", &url]).await.stdout;
-    assert!(why.contains("nothing on this node serves $CONTROL"), "{why}");
+    assert!(why.contains("$CONTROL takes only requests of dynamic security"), "{why}");
     node.stop().await;
 }

@@ -30,18 +30,48 @@ impl Origin {
     }
 }
 
+pub type Roles = Arc<[Arc<str>]>;
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     pub client_id: ByteString,
     /// User name proved by password or certificate; absent for an anonymous client.
     pub user: Option<Arc<str>>,
+    /// Roles from the client's token. The gate has those of its account.
+    pub roles: Vec<Arc<str>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     /// Publish to a topic name; wills too.
     Publish,
+    /// Subscribe to a filter, of whose topics some may be forbidden.
     Subscribe,
+    /// Receive the messages of a topic name, or of all topics of a filter.
+    Receive,
+    Unsubscribe,
+}
+
+/// The credential behind a login, by a fingerprint. The login ends when the gate no longer has that credential.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Proof {
+    /// The client is anonymous, or has a certificate.
+    #[default]
+    None,
+    /// The stored hash of a password or key.
+    Secret(u32),
+    /// The key that has signed a token.
+    Token(u32),
+}
+
+/// The state of a login under the present credentials.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Standing {
+    Unchanged,
+    /// The login holds, with this [`Admitted::until_ms`].
+    Until(Option<u64>),
+    /// The login has ended, for this reason.
+    Revoked(&'static str),
 }
 
 #[derive(Clone)]
@@ -65,6 +95,7 @@ pub struct Admitted {
     pub roles: Vec<Arc<str>>,
     /// End of the admission, milliseconds since 1970. The connection is closed then. `None`: no end.
     pub until_ms: Option<u64>,
+    pub proof: Proof,
 }
 
 impl Admitted {
@@ -80,6 +111,8 @@ pub enum Admission {
     BadCredentials,
     /// The client is known, and may not connect.
     NotAuthorized,
+    /// The credentials are right, and the account may not connect for this reason.
+    Refused(&'static str),
     /// The check is slow (a password hash): ask [`Gate::check_slowly`] on another thread.
     Slow,
 }
@@ -129,16 +162,40 @@ pub trait Gate: Send + Sync + fmt::Debug {
         false
     }
 
-    /// Whether a client may do this. Permission is remembered while the client is connected and the [`Gate::epoch`] is
-    /// the same.
+    /// Checks an earlier login again. Quick.
+    fn standing(&self, _origin: &Origin, _identity: &Identity, _proof: Proof) -> Standing {
+        Standing::Unchanged
+    }
+
+    /// The prefix of a client's topics, with its closing `/`.
+    fn mount_point(&self, _identity: &Identity) -> Option<Arc<str>> {
+        None
+    }
+
+    /// Whether a client may do this. The answer is remembered while the [`Gate::version`] is the same.
     fn allows(&self, identity: &Identity, action: Action, topic: &str) -> bool;
 
-    /// Version of the access rules. Permissions given under another version are checked again. 0: there are no rules.
+    /// The roles of a device. The shard keeps them with the session, so that a message costs no search in a large fleet.
+    fn device_roles(&self, _identity: &Identity) -> Option<Roles> {
+        None
+    }
+
+    /// [`Gate::allows`] with the answer of [`Gate::device_roles`].
+    fn allows_device(&self, identity: &Identity, _: &Roles, action: Action, topic: &str) -> bool {
+        self.allows(identity, action, topic)
+    }
+
+    /// A number that changes after each change of rules or credentials.
+    fn version(&self) -> u64 {
+        self.epoch()
+    }
+
+    /// Digest of the configured access rules, for comparing nodes. 0: there are no rules.
     fn epoch(&self) -> u64 {
         0
     }
 
-    /// Whether [`Gate::allows`] permits everything, so that it need not be called for each message.
+    /// Whether [`Gate::allows`] permits everything and no client has a mount point, so that messages need no check.
     fn allows_all(&self) -> bool {
         false
     }

@@ -47,6 +47,17 @@ pub struct SessionRecord {
     /// Sequence number of the next delivery. Absent in rows of earlier releases.
     #[n(9)]
     pub next_seq: Option<u64>,
+    #[n(10)]
+    pub rights: Option<RightsRecord>,
+}
+
+/// The roles from a client's token, and the mount point within its stored filters.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
+pub struct RightsRecord {
+    #[n(0)]
+    pub roles: Vec<String>,
+    #[n(1)]
+    pub mount: Option<String>,
 }
 
 /// Entry of a client id in the directory; see [`outpost_membership::SessionClaim`].
@@ -133,6 +144,8 @@ pub enum PartKind {
         /// Packet ids of QoS 2 messages from the client that are not released yet.
         #[n(2)]
         received: Vec<u16>,
+        #[n(3)]
+        rights: Option<RightsRecord>,
     },
     /// A queued delivery. Its message is that of the event.
     #[n(1)]

@@ -4,8 +4,12 @@ use crate::ports::Action;
 
 const SYS: &str = "$SYS/";
 
-/// The first level of the topics by which other brokers are administered (`mosquitto_ctrl`). Their requests carry passwords.
+/// The first level of the topics for administration (`mosquitto_ctrl`). Their requests carry passwords.
 const CONTROL: &str = "$CONTROL";
+
+/// The topic of requests to the dynamic security. The shard takes them before it asks [`refusal`].
+pub const DYNSEC_REQUESTS: &str = "$CONTROL/dynamic-security/v1";
+pub const DYNSEC_RESPONSES: &str = "$CONTROL/dynamic-security/v1/response";
 
 /// Whether a topic name, or a filter without its share group, is below `$CONTROL`. No wildcard stands for a first level that
 /// begins with `$` (MQTT 5, §4.7.2), so the text decides.
@@ -20,7 +24,9 @@ pub fn refusal(action: Action, topic: &str) -> Option<&'static str> {
         return None;
     }
     if is_control(topic) {
-        return Some("nothing on this node serves $CONTROL; its requests carry passwords");
+        return Some(
+            "$CONTROL takes only requests of dynamic security, by MQTT and with an access rule that names it",
+        );
     }
     let writes_sys = action == Action::Publish && topic.starts_with(SYS);
     writes_sys.then_some("only the node itself publishes below $SYS/")

@@ -21,8 +21,9 @@ use tracing::{error, info, warn};
 use core_settings::{hub_config, shard_config};
 
 use crate::audit::{Audit, Upkeep};
+use crate::auth::access::Access;
 use crate::auth::devices::Devices;
-use crate::auth::gate::ConfigGate;
+use crate::auth::dynsec::Dynsec;
 use crate::auth::jwt::Tokens;
 use crate::cluster::ClusterPart;
 use crate::cluster::links::{LinkUser, Links};
@@ -101,6 +102,7 @@ pub struct Node {
 
 /// The data thread's connections to the rest of the node.
 struct Ports {
+    dynsec: Arc<Dynsec>,
     traces: Traces,
     links: Links,
     shadows: ShadowHandle,
@@ -120,6 +122,10 @@ impl DataThreadPorts for Ports {
         match service {
             Service::Shadows => self.shadows.try_send(ShadowCommand::Request(request)),
         }
+    }
+
+    fn dynsec(&self) -> Option<Arc<Dynsec>> {
+        Some(Arc::clone(&self.dynsec))
     }
 
     fn traced(&self, trace: u64, record: Option<&TraceRecord>) {
@@ -191,7 +197,10 @@ impl Node {
         let (registry, devices) = open_registry(&config, &store).await?;
         let audit = Audit::new(&config.node.data_dir, config.log.audit_bytes_max as u64);
         let tokens = Tokens::new(&config, &clock);
-        let gate = Arc::new(ConfigGate::new(&config).map_err(StartError::Part)?);
+        let problems = Problems::default();
+        let access = Access::new(&config, &devices, &registry, &problems, &audit)
+            .map_err(StartError::Part)?;
+        let gate = Arc::clone(&access.gate);
         let traces = Traces::start(&config.node.data_dir)
             .map_err(|error| StartError::Part(format!("cannot start the traces: {error}")))?;
         let admin = AdminAccess { gate: gate.clone(), traces };
@@ -205,6 +214,7 @@ impl Node {
             store: Arc::clone(&store),
             gate,
             ports: Arc::new(Ports {
+                dynsec: Arc::clone(&access.dynsec),
                 traces: admin.traces.clone(),
                 links: links.clone(),
                 shadows: shadows.clone(),
@@ -241,8 +251,8 @@ impl Node {
         let tree = tree.await.map_err(|error| {
             StartError::Part(format!("cannot start the supervision tree: {error}"))
         })?;
-        let problems = Problems::default();
         let reloaded_parts = reload::Parts {
+            access: access.clone(),
             store_id: store.store_id(),
             data_thread: data_thread.clone(),
             shadows: shadows.clone(),
@@ -252,7 +262,7 @@ impl Node {
         let (reloader, reloading) = Reloader::start(reloads, reloaded_parts);
         let mut node = Self {
             reloader,
-            watching: vec![reloading],
+            watching: vec![reloading, tokio::spawn(access.follow(data_thread.clone()))],
             listeners,
             data_thread,
             shadows,

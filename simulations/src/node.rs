@@ -390,7 +390,11 @@ impl Process {
             Event::Request { service: Service::Shadows, topic, payload, client, request_id } => {
                 self.shadows.request(&topic, &payload, &client, request_id, now);
             }
-            Event::Published(..) | Event::Local(..) | Event::Traced(..) | Event::TraceEnded(_) => {}
+            Event::Control(..)
+            | Event::Published(..)
+            | Event::Local(..)
+            | Event::Traced(..)
+            | Event::TraceEnded(_) => {}
             Event::Log(LogLevel::Info | LogLevel::Warn, text) => {
                 wanted.push_back(Wanted::Log(text))
             }

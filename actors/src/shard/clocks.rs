@@ -106,6 +106,7 @@ impl Shard {
         if let Some(set) = set {
             self.clock_was_set(&set);
         }
+        self.follow_gate();
     }
 
     /// A new stamp for a retained message or for cluster state.

@@ -8,7 +8,7 @@ use outpost_membership::PeerFrame;
 use outpost_model::{Message, NodeId};
 use outpost_mqtt::packet::ReasonCode;
 
-use super::{ConnId, Service, TraceRecord};
+use super::{ConnId, ControlRequest, ControlTicket, Service, TraceRecord};
 use crate::ports::{Credentials, Method, Origin};
 
 /// Work for the driver, from `Shard::poll_event`.
@@ -48,6 +48,8 @@ pub enum Event {
         /// Id of the acknowledgement that waits for the answer.
         request_id: u64,
     },
+    /// A request to the dynamic security. Answer with [`super::Shard::control_answered`].
+    Control(Box<ControlRequest>, ControlTicket),
     /// A message [`super::Shard::publish`]ed with this job number is durable, or was refused.
     Published(u64, ReasonCode),
     /// A message for a subscription of the node itself, by its number.

@@ -23,6 +23,7 @@ use outpost_store::{Lsn, Store};
 use crate::ledger::Ledger;
 use crate::ports::Gate;
 
+mod access;
 mod bridge;
 mod clocks;
 mod config;
@@ -39,6 +40,8 @@ mod scheduler;
 mod session;
 mod takeover;
 
+pub use access::control::{ControlRequest, ControlTicket};
+pub use access::mount::mounted_name;
 pub use bridge::loop_detection::LOOP_CHECKED_LINKS_MAX;
 pub use bridge::{BRIDGE_STATES_MAX, SessionView};
 pub use config::ShardConfig;
@@ -70,6 +73,7 @@ pub use routing::service::Service;
 pub use routing::share_groups::PASSING_MAX;
 pub use takeover::pending_connects::{TAKEOVER_ANSWERS_MAX, TAKEOVER_WAIT_MS_MAX};
 
+use access::Access;
 use bridge::Bridges;
 use clocks::Clocks;
 #[cfg(debug_assertions)]
@@ -134,6 +138,7 @@ pub type Probe = Arc<dyn Fn(&str, &str) + Send + Sync>;
 pub struct Shard {
     config: ShardConfig,
     gate: Arc<dyn Gate>,
+    access: Access,
     now: Now,
     clocks: Clocks,
     connections: Connections,
@@ -174,6 +179,7 @@ impl Shard {
         now: Now,
     ) -> Result<Self, outpost_store::ReadError> {
         let mut shard = Self {
+            access: Access::new(&gate),
             gate,
             now,
             clocks: Clocks::new(now),
@@ -343,6 +349,7 @@ impl Shard {
         for index in due {
             self.pace_timeout(index);
         }
+        self.access_timeout();
         self.sys_timeout();
         self.trace_timeout();
         self.redirect_timeout();
@@ -368,6 +375,7 @@ impl Shard {
         look_at(self.connections.next_paced_ms());
         look_at(self.diagnostics.sys_due_ms());
         look_at(self.diagnostics.traces_due_ms());
+        look_at(self.access.review_due_ms());
         look_at(self.redirect_due_ms());
         look_at(self.review_due_ms());
         look_at(self.expire_due_ms());

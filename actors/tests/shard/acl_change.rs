@@ -1,10 +1,12 @@
-//! Access rules that changed while the node was down, and rights granted under the old rules.
+//! Access rules that change while the node runs or is down, and rights granted under the old rules.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 use outpost_actors::ledger::DropReason;
-use outpost_actors::ports::{Action, Admission, Credentials, Gate, Identity, OpenGate, Origin};
+use outpost_actors::ports::{
+    Action, Admission, Admitted, Credentials, Gate, Identity, OpenGate, Origin,
+};
 use outpost_actors::shard::RefusalKind;
 use outpost_mqtt::packet::{Connect, Packet, ReasonCode};
 
@@ -14,13 +16,19 @@ use crate::world::{World, fleeting, publish, v5, will};
 #[derive(Debug, Default)]
 pub struct Rules {
     denied: Mutex<Vec<(&'static str, &'static str)>>,
+    tenant_mount: Mutex<Option<&'static str>>,
     epoch: AtomicU64,
 }
 
 impl Rules {
-    /// `client` may not publish below `level` from now on, nor receive from the next start on.
+    /// `client` may neither publish nor receive below `level` from now on.
     pub fn deny(&self, client: &'static str, level: &'static str) {
         self.denied.lock().expect("nobody panics with it").push((client, level));
+        self.epoch.fetch_add(1, Relaxed);
+    }
+
+    fn mount_tenant(&self, at: Option<&'static str>) {
+        *self.tenant_mount.lock().expect("nobody panics with it") = at;
         self.epoch.fetch_add(1, Relaxed);
     }
 
@@ -32,6 +40,12 @@ impl Rules {
 
 impl Gate for Rules {
     fn admit(&self, origin: &Origin, client_id: &str, credentials: &Credentials) -> Admission {
+        if credentials.password.is_some() {
+            return Admission::Admit(Admitted {
+                roles: vec!["token".into()],
+                ..Admitted::default()
+            });
+        }
         OpenGate.admit(origin, client_id, credentials)
     }
 
@@ -40,8 +54,16 @@ impl Gate for Rules {
     }
 
     fn allows(&self, who: &Identity, _: Action, topic: &str) -> bool {
+        if topic == "for-tokens" && who.client_id != "boss" {
+            return !who.roles.is_empty();
+        }
         let denied = self.denied.lock().expect("nobody panics with it");
         !denied.iter().any(|(client, level)| *who.client_id == **client && topic.starts_with(level))
+    }
+
+    fn mount_point(&self, who: &Identity) -> Option<Arc<str>> {
+        let mount = *self.tenant_mount.lock().expect("nobody panics with it");
+        mount.filter(|_| who.client_id == "tenant").map(Arc::from)
     }
 
     fn epoch(&self) -> u64 {
@@ -59,7 +81,7 @@ fn revoked(world: &World) -> u64 {
 }
 
 #[test]
-fn revoked_subscriptions_end_with_their_queued_messages() {
+fn revoked_subscriptions_stay_and_lose_their_queued_messages() {
     let (mut world, rules) = guarded();
     let reader = world.connect(v5("reader"));
     for filter in ["open/#", "secret/+", "$share/g/secret/b"] {
@@ -76,13 +98,11 @@ fn revoked_subscriptions_end_with_their_queued_messages() {
 
     let (view, decided) =
         (&world.shard(0).sessions("reader")[0], world.shard(0).refusals_about("reader"));
-    assert_eq!(view.filters, ["open/#"]);
+    assert_eq!(view.filters, ["$share/g/secret/b", "open/#", "secret/+"]);
     let kinds: Vec<_> = decided.iter().map(|d| (d.kind, &*d.topic, &*d.reason)).collect();
     let gone = |filter| (RefusalKind::SubscriptionRevoked, filter, "NotAuthorized");
     assert_eq!(kinds, [gone("secret/+"), gone("$share/g/secret/b")]);
-    assert!(
-        world.logs.iter().any(|line| line.contains("\"reader\" may not subscribe to \"secret/+\""))
-    );
+    assert!(world.logs.iter().any(|line| line.contains("\"reader\" to \"secret/+\"")));
     let boss = world.connect(v5("boss"));
     world.publish(boss, publish("secret/c", "later", 1, 9));
     world.publish(boss, publish("open/c", "open/c", 1, 10));
@@ -94,8 +114,10 @@ fn revoked_subscriptions_end_with_their_queued_messages() {
     rules.allow_all();
     world.crash(0);
     let reader = world.connect(v5("reader"));
-    assert_eq!(world.drain(reader), Vec::<String>::new(), "nothing comes back by itself");
-    assert_eq!(world.shard(0).sessions("reader")[0].filters, ["open/#"]);
+    assert_eq!(world.drain(reader), Vec::<String>::new(), "dropped messages stay dropped");
+    let boss = world.connect(v5("boss"));
+    world.publish(boss, publish("secret/d", "allowed again", 1, 11));
+    assert_eq!(world.drain(reader), ["allowed again"]);
 }
 
 #[test]
@@ -173,4 +195,132 @@ fn a_rejected_connect_does_not_disconnect_the_current_client() {
     world.subscribe(there, "a", 1);
     world.publish(there, publish("a", "x", 1, 1));
     assert_eq!(world.drain(there), ["x"], "it was not even disturbed");
+}
+
+fn cluster(nodes: usize) -> (World, Arc<Rules>) {
+    let (mut world, rules) = (World::with(nodes, |_| {}), Arc::new(Rules::default()));
+    (0..nodes).for_each(|node| world.guard_node(node, Arc::clone(&rules) as Arc<dyn Gate>));
+    world.mesh();
+    (world, rules)
+}
+
+#[test]
+fn allowed_messages_pass_many_windows_of_revoked_ones() {
+    for (qos, receive_max) in [(1, 1), (2, 5), (1, 256)] {
+        let (mut world, rules) = guarded();
+        let connect = || Connect { receive_max: Some(receive_max), ..v5("reader") };
+        let reader = world.connect(connect());
+        world.subscribe(reader, "#", qos);
+        world.disconnect(reader);
+        let boss = world.connect(fleeting("boss"));
+        for id in 1..=600 {
+            world.publish(boss, publish(if id % 300 == 0 { "open" } else { "secret" }, "x", 1, id));
+            world.sync();
+        }
+        rules.deny("reader", "secret");
+        let reader = world.connect(connect());
+        assert_eq!((world.drain(reader).len(), revoked(&world)), (2, 598));
+        world.check_ledgers();
+    }
+}
+
+#[test]
+fn a_message_too_large_for_its_client_frees_the_window() {
+    let mut world = World::new();
+    let small = || Connect { receive_max: Some(1), packet_max: Some(100), ..v5("reader") };
+    let reader = world.connect(small());
+    world.subscribe(reader, "t", 1);
+    world.disconnect(reader);
+    let boss = world.connect(fleeting("boss"));
+    world.publish(boss, publish("t", &"x".repeat(200), 1, 1));
+    world.publish(boss, publish("t", "small", 1, 2));
+    world.sync();
+    let reader = world.connect(small());
+    assert_eq!(world.drain(reader), ["small"]);
+}
+
+#[test]
+fn a_revoked_qos_2_message_in_flight_is_not_sent_again() {
+    let (mut world, rules) = guarded();
+    let reader = world.connect(v5("reader"));
+    world.subscribe(reader, "secret", 2);
+    let boss = world.connect(fleeting("boss"));
+    world.publish(boss, publish("secret", "x", 2, 1));
+    world.sync();
+    assert_eq!(world.peek(reader), ["x"]);
+    world.cut(reader);
+    rules.deny("reader", "secret");
+    let reader = world.connect(v5("reader"));
+    world.sync();
+    let packets = world.take(reader);
+    assert!(matches!(packets[..], [Packet::Pubrel(_)]), "{packets:?}");
+}
+
+#[test]
+fn a_share_group_loses_nothing_to_revoked_members_on_other_nodes() {
+    let (mut world, rules) = cluster(4);
+    let members = [(1, "one"), (2, "two"), (3, "three")].map(|(node, id)| {
+        let member = world.connect_to(node, fleeting(id));
+        world.subscribe(member, "$share/g/job", 1);
+        member
+    });
+    let boss = world.connect(fleeting("boss"));
+    let round = |world: &mut World| {
+        world.pass(100);
+        (1..=90).for_each(|id| world.publish(boss, publish("job", "x", 1, id)));
+        world.sync();
+        members.map(|member| world.drain(member).len())
+    };
+    rules.deny("one", "job");
+    rules.deny("two", "job");
+    assert_eq!(round(&mut world), [0, 0, 90]);
+    rules.allow_all();
+    let counts = round(&mut world);
+    assert!(counts.iter().sum::<usize>() == 90 && !counts.contains(&0), "{counts:?}");
+}
+
+#[test]
+fn the_roles_of_a_token_outlive_a_crash_and_follow_the_session() {
+    let (mut world, _) = cluster(2);
+    let with_token = || Connect { password: Some("token".into()), ..v5("reader") };
+    let reader = world.connect(with_token());
+    world.subscribe(reader, "for-tokens", 1);
+    world.disconnect(reader);
+    world.sync();
+    world.crash(0);
+    world.mesh();
+    let boss = world.connect(fleeting("boss"));
+    world.publish(boss, publish("for-tokens", "queued", 1, 1));
+    world.sync();
+    let reader = world.connect_to(1, with_token());
+    assert_eq!(world.drain(reader), ["queued"]);
+    let without = world.connect_to(1, v5("reader"));
+    world.publish(boss, publish("for-tokens", "later", 1, 2));
+    assert_eq!(world.drain(without), Vec::<String>::new());
+}
+
+#[test]
+fn subscriptions_follow_a_mount_point_that_changes() {
+    let (mut world, rules) = guarded();
+    rules.mount_tenant(Some("a/"));
+    let mut tenant = world.connect(v5("tenant"));
+    world.subscribe(tenant, "t", 1);
+    for (mount, crashes) in
+        [(Some("b/"), false), (Some("a/"), true), (None, true), (Some("b/"), false)]
+    {
+        rules.mount_tenant(mount);
+        if crashes {
+            world.crash(0);
+        }
+        world.pass(100);
+        let boss = world.connect(fleeting("boss"));
+        for (id, topic) in (1..).zip(["t", "a/t", "b/t"]) {
+            world.publish(boss, publish(topic, topic, 1, id));
+        }
+        if crashes {
+            tenant = world.connect(v5("tenant"));
+        }
+        assert_eq!(world.drain(tenant), [format!("{}t", mount.unwrap_or_default())]);
+        world.sync();
+    }
 }

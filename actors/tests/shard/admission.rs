@@ -23,7 +23,7 @@ impl Tickets {
 
     fn admitted(&self) -> Admitted {
         let until_ms = Some(self.0.load(Relaxed)).filter(|until_ms| *until_ms > 0);
-        Admitted { user: None, roles: vec!["guest".into()], until_ms }
+        Admitted { user: None, roles: vec!["guest".into()], until_ms, ..Admitted::default() }
     }
 }
 

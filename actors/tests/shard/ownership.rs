@@ -53,8 +53,10 @@ fn a_first_login_continues_the_session_within_its_access_rules() {
         let (client, connack) = world.try_connect(0, as_user(connect.clone(), "ann"));
         assert_eq!((connack.reason, connack.session_present), (ReasonCode::Success, true));
         assert_eq!(world.drain(client), ["kept"]);
-        let filters = world.shard(0).client("lamp", world.now()).expect("a session").filters;
-        assert_eq!(filters.iter().map(|f| &*f.filter).collect::<Vec<_>>(), ["t"]);
+        let sender = world.connect(v5("sender"));
+        world.publish(sender, publish("secret", "forbidden", 1, 2));
+        world.publish(sender, publish("t", "allowed", 1, 3));
+        assert_eq!(world.drain(client), ["allowed"]);
         world.crash(0);
         let (_, connack) = world.try_connect(0, connect);
         assert_eq!(connack.reason, ReasonCode::NotAuthorized, "it has an owner now");

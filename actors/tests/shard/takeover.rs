@@ -427,7 +427,8 @@ fn what_no_client_can_have_is_left_out_when_a_peer_passes_it_on() {
         kind,
         copied: None,
     };
-    let begin = |next_seq| PartKind::Begin { expiry_s: 60, next_seq, received: vec![0, 7] };
+    let begin =
+        |next_seq| PartKind::Begin { expiry_s: 60, next_seq, received: vec![0, 7], rights: None };
     let long = "c".repeat(NAME_BYTES_MAX + 1);
     let record = DeliveryRecord {
         node: 2,

@@ -7,17 +7,22 @@
 //! from the left, a plain level before `+` before `#`. Of equally specific rules deny wins. Without a matching rule
 //! access is denied.
 //!
-//! A subscription needs one allowing rule that covers its whole filter, and no denying rule within it that would win.
-//! So every topic a granted filter can deliver may be read.
+//! A subscription is granted when some topic of its filter may be read. Each delivery is then decided by its topic.
 
 mod config;
+mod hidden;
+mod partial;
 mod template;
 mod tree;
+
+use std::sync::Arc;
 
 use bytestring::ByteString;
 use outpost_model::topic::TopicError;
 
 pub use config::{Access, AclConfig, Effect, Rule, Who, glob_matches};
+pub use hidden::hidden_rules;
+use partial::Readers;
 use tree::Tree;
 
 /// Rules of an ACL. Lower: a site that lists every device is rejected (`%c` avoids the list); higher: a subscription
@@ -50,9 +55,9 @@ pub struct Subject {
     /// MQTT client id. Chosen by the client unless authentication fixed it.
     pub client_id: ByteString,
     /// The authenticated name, from a certificate or a password. `None`: anonymous.
-    pub user: Option<ByteString>,
-    /// Roles from the configuration or the certificate.
-    pub roles: Vec<ByteString>,
+    pub user: Option<Arc<str>>,
+    /// Roles of the account and of the token.
+    pub roles: Arc<[Arc<str>]>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,6 +86,7 @@ pub struct Acl {
     rules: Vec<Rule>,
     allow: Tree,
     deny: Tree,
+    readers: Readers,
 }
 
 impl Acl {
@@ -95,6 +101,7 @@ impl Acl {
             rule.check(index)?;
             let tree = if rule.effect == Effect::Allow { &mut acl.allow } else { &mut acl.deny };
             tree.insert(&rule.filter, index);
+            acl.readers.insert(rule, index);
         }
         Ok(acl)
     }

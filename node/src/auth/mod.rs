@@ -1,8 +1,11 @@
 //! Access control for clients and for web pages.
 
+pub mod access;
 pub(crate) mod api_keys;
 pub mod devices;
+pub mod dynsec;
 pub mod gate;
 pub mod jwt;
 pub mod origins;
+mod password_cache;
 mod scram;

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use outpost_actors::ports::{Admitted, Method, Step};
 use outpost_security::scram::{Exchange, Verifier};
 
+use crate::auth::gate::secret;
+
 /// The users with a SCRAM verifier.
 pub struct ScramUsers {
     verifiers: BTreeMap<String, Verifier>,
@@ -69,7 +71,12 @@ impl Method for Scram {
             },
             Some(exchange) => match exchange.finish(data) {
                 Ok(proof) => {
-                    Step::Done(Admitted::user(Some(Arc::from(exchange.name()))), Some(proof.into()))
+                    let verifier = self.users.find(exchange.name()).to_string();
+                    let user = Admitted::user(Some(Arc::from(exchange.name())));
+                    Step::Done(
+                        Admitted { proof: secret(verifier.as_bytes()), ..user },
+                        Some(proof.into()),
+                    )
                 }
                 Err(_) => Step::Refused("SCRAM: the proof is wrong"),
             },

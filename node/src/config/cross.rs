@@ -39,6 +39,7 @@ pub(super) fn check(config: &Config, tree: &mut Tree) {
     }
     checks.users(&config.security.user);
     checks.rules(config);
+    checks.access(config);
     features::check(config, &mut checks);
     checks.log(&config.log.level);
 }
@@ -322,7 +323,11 @@ impl Checks<'_> {
                 Who::Role(name) => (
                     "role",
                     name,
-                    users().flat_map(|user| &user.roles).map(String::as_str).collect(),
+                    users()
+                        .flat_map(|user| &user.roles)
+                        .chain(config.security.role.iter().map(|role| &role.name))
+                        .map(String::as_str)
+                        .collect(),
                 ),
                 _ => continue,
             };

@@ -314,6 +314,11 @@ section! {
         /// File of devices with keys, one a line, as `outpost device add` writes it. The node reads it again within a
         /// second of a change. Its lines win over stored devices. Left out: all devices are in the store.
         pub devices_file: Option<PathBuf> = None;
+        /// mosquitto's `dynamic-security.json`, as `mosquitto_ctrl dynsec init` writes it. The node only reads it:
+        /// changes by `mosquitto_ctrl` go to the store and win over the file. With this key, loopback needs rules too.
+        pub dynsec_file: Option<PathBuf> = None;
+        /// Settings of roles. A role without settings needs no entry.
+        pub role: Vec<Role> = Vec::new();
         /// Access rules. Of the matching rules the one with the most specific filter applies, and deny goes before
         /// allow. Without a match access is refused. Without any rule a node on loopback allows everything, and other
         /// addresses are refused.
@@ -334,7 +339,7 @@ section! {
     pub struct User {
         /// The user name in CONNECT.
         pub name: String = String::new(), if Required;
-        /// Argon2 hash of the password in PHC form, `$argon2id$v=19$…`. Never enter the password itself.
+        /// Argon2 hash of the password in PHC form, `$argon2id$v=19$…`, or a `$7$…` hash of `mosquitto_passwd`. Never enter the password itself.
         pub password: Option<String> = None;
         /// File with that hash in its first line and, optionally, the value of `scram` in its second line. `password`
         /// or `password_file` must be given.
@@ -350,6 +355,17 @@ section! {
         /// connects, kept sessions of other users under such an id end. Left out: such a client is refused until the
         /// old session expires.
         pub client_ids: Vec<String> = Vec::new();
+    }
+}
+
+section! {
+    /// A role of users, devices and tokens.
+    pub struct Role {
+        /// The name, as in `who = "role:NAME"`.
+        pub name: String = String::new(), if Required;
+        /// Prefix before all topics of the role's clients, which they do not see, such as `tenants/acme/`. Topics that
+        /// begin with `$` get none. Access rules name the whole topic. Left out: no prefix.
+        pub mount_point: Option<String> = None;
     }
 }
 

@@ -138,7 +138,7 @@ impl Checks<'_> {
     /// A listener that other machines can reach needs users and access rules.
     pub(super) fn open(&mut self, key: &str, listener: &Listener, config: &Config) {
         let address = listener.address();
-        if address.ip().is_loopback() {
+        if address.ip().is_loopback() || config.security.dynsec_file.is_some() {
             return;
         }
         let open = format!("{address} can be reached from other machines");

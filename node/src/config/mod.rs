@@ -6,6 +6,7 @@
 //! Each key is declared once, in `keys.rs` or by its feature. The struct, the check with line and column, and
 //! `docs/reference/config.md` come from that declaration.
 
+mod access_checks;
 mod api_access;
 mod certificate_checks;
 mod changes;
@@ -37,8 +38,8 @@ pub use issue::{ConfigError, Issue, Origin, closest};
 pub use keys::{
     Access, Acl, ClientCertificate, Cluster, Config, Durability, Effect, Limits, Listen,
     ListenHttp, ListenMqtt, Listener, Log, LogFormat, Node, OverloadPolicy, OverloadRule,
-    PolicyKind, QueueFullPolicy, QueueFullRule, Security, ShadowPolicy, Shadows, Transport, User,
-    UserFrom,
+    PolicyKind, QueueFullPolicy, QueueFullRule, Role, Security, ShadowPolicy, Shadows, Transport,
+    User, UserFrom,
 };
 pub use listener_checks::{LISTENERS_MAX, MQTT_LISTENER};
 pub use paths::has_store;

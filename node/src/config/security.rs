@@ -1,10 +1,11 @@
 //! Users and access rules as `outpost_security` takes them.
 
 use outpost_security::acl::{self, AclConfig, Rule};
+pub(super) use outpost_security::password::is_hash;
 use outpost_security::scram::Verifier;
 
 use super::cross::who;
-use super::keys::{Access, Config, Effect, Listener, User};
+use super::keys::{Access, Config, Effect, Listener, Role, User};
 
 impl Config {
     /// Whether any listener admits clients without a user name.
@@ -15,7 +16,7 @@ impl Config {
     /// The access rules. `None` when everything is allowed, which only a node on loopback without rules does.
     pub fn acl(&self) -> Option<AclConfig> {
         let is_local = self.listeners().iter().all(|l| l.address().ip().is_loopback());
-        if self.security.acl.is_empty() && is_local {
+        if self.security.acl.is_empty() && self.security.dynsec_file.is_none() && is_local {
             return None;
         }
         let rules = self.security.acl.iter().filter_map(|rule| {
@@ -38,10 +39,13 @@ impl Config {
     }
 }
 
-/// Whether this is an Argon2 hash in PHC form.
-pub(super) fn is_hash(text: &str) -> bool {
-    let parts: Vec<_> = text.split('$').collect();
-    parts.len() == 6 && parts[0].is_empty() && parts[1].starts_with("argon2")
+impl Role {
+    /// The mount point with a closing `/`, so that `acme` does not reach into `acme2`.
+    pub fn prefix(&self) -> Option<String> {
+        self.mount_point
+            .as_deref()
+            .map(|mount| format!("{}/", mount.strip_suffix('/').unwrap_or(mount)))
+    }
 }
 
 fn unusable(what: &str) -> std::io::Error {

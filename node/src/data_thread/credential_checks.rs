@@ -1,4 +1,4 @@
-//! Checks of credentials. They are slow by design, so a few at a time run on other threads.
+//! Checks and changes of credentials. They are slow by design, so a few at a time run on other threads.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use outpost_actors::ports::{Admission, Credentials, Method, Origin, Step};
-use outpost_actors::shard::ConnId;
+use outpost_actors::shard::{ConnId, ControlRequest, ControlTicket};
 
+use super::handle::ShardWork;
 use super::{Command, DataThread};
+use crate::auth::dynsec::Dynsec;
 
 /// Longest wait of a password for its check. Higher: clients that have given up are checked before clients that still
 /// wait; lower: the last clients of a fleet have to connect again.
@@ -42,6 +44,25 @@ impl DataThread {
             let admission = check.await.unwrap_or(Admission::NotAuthorized);
             // Connections do not outlive the data thread.
             let _ = commands.send(Command::Admitted(conn, admission)).await;
+        });
+    }
+
+    /// Passes a request to dynsec, and its answer back to this data thread.
+    pub(super) fn administer(
+        &self,
+        dynsec: Option<Arc<Dynsec>>,
+        request: ControlRequest,
+        ticket: ControlTicket,
+    ) {
+        let Some((dynsec, commands)) = dynsec.zip(self.handle.commands()) else { return };
+        let answer = dynsec.serve(request, self.handle.clone());
+        self.control.spawn(async move {
+            let answer = answer.await;
+            let result = (answer.reason, answer.response.clone());
+            let work = ShardWork(Box::new(move |shard, now, _| {
+                shard.control_answered(ticket, result, now)
+            }));
+            let _ = commands.send(Command::With(work, None)).await;
         });
     }
 

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::io::DuplexStream;
 use tokio::sync::{mpsc, oneshot};
 
+use crate::auth::dynsec::Dynsec;
 use crate::cluster::links::NewLink;
 use crate::io_worker::TurnStats;
 use crate::listen::Listening;
@@ -98,6 +99,10 @@ pub trait DataThreadPorts: Send + Sync + 'static {
     fn peer_up(&self, peer: NodeId, link: u64);
     /// Passes on a client's request to a service. `false`: the service's queue is full.
     fn request(&self, service: Service, request: Request) -> bool;
+    /// The server of dynsec requests. `None`: they stay unanswered.
+    fn dynsec(&self) -> Option<Arc<Dynsec>> {
+        None
+    }
     /// Memory that other parts charge to the budget now.
     fn charges(&self) -> [(Class, u64); 2];
     fn memory_is_short(&self, is: bool);

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use crate::config::{Changes, Config, ConfigError, File, Issue, Origin, Sources};
 
-/// Characters of an Argon2 digest of 16, 32 and 64 bytes.
-const DIGEST_CHARS: [usize; 3] = [22, 43, 86];
+/// Characters of an Argon2 digest of 16, 32 and 64 bytes, and of a PBKDF2 digest.
+const DIGEST_CHARS: [usize; 4] = [22, 43, 86, 88];
 
 /// The files behind a configuration.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -104,10 +104,13 @@ impl Snapshot {
     }
 }
 
-/// The password and token files of a configuration.
+/// The password, dynsec and token files of a configuration.
 pub(super) fn secret_paths(config: &Config) -> Vec<PathBuf> {
     let passwords = config.security.user.iter().filter_map(|user| user.password_file.clone());
-    passwords.chain(config.listen.http.token_file.clone()).collect()
+    passwords
+        .chain(config.security.dynsec_file.clone())
+        .chain(config.listen.http.token_file.clone())
+        .collect()
 }
 
 /// Pipes and devices are left out, because a second read of them may never return.

@@ -44,6 +44,8 @@ fn opened(old: &Config, new: &Config) -> Option<String> {
         "the last access rule is gone, so every client could use every topic"
     } else if old.listen.http.token_file.is_some() && new.listen.http.token_file.is_none() {
         "listen.http.token_file is gone, so the API would need no token"
+    } else if old.security.dynsec_file.is_some() && new.security.dynsec_file.is_none() {
+        "security.dynsec_file is gone, and with it its rules"
     } else if listeners.any(opens) {
         "`anonymous = false` is gone, so clients would need no name"
     } else if !old.security.user.is_empty() && new.security.user.is_empty() && new.anonymous() {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use outpost_model::NodeId;
 
 use crate::assembly::core_settings::{hub_config, shard_config};
+use crate::auth::access::Access;
 use crate::config::Config;
 use crate::data_thread::DataThreadHandle;
 use crate::health::problems::Problems;
@@ -18,6 +19,7 @@ const HUB_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Parts {
     pub store_id: u64,
+    pub access: Access,
     pub data_thread: DataThreadHandle,
     pub shadows: ShadowHandle,
     pub listeners: Listeners,
@@ -26,9 +28,11 @@ pub(crate) struct Parts {
 
 impl Parts {
     /// Runs before the snapshot is published.
-    pub(super) fn prepare(&self, config: &Config) {
+    pub(super) fn prepare(&self, config: &Config) -> Result<(), String> {
+        self.access.configure(config)?;
         self.listeners.set_limits(config);
         log::set_level(&config.log);
+        Ok(())
     }
 
     /// Sends the snapshot to the shard and the hub. `None`: one of them is restarting.

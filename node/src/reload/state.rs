@@ -133,7 +133,7 @@ impl State {
         let changed: Vec<_> = changes.applied().chain(files.iter().map(String::as_str)).collect();
         if !changed.is_empty() {
             let config = Arc::new(snapshot.resolved());
-            parts.prepare(&config);
+            parts.prepare(&config).map_err(|why| vec![why])?;
             self.live.send_replace(config);
             self.status.reloads += 1;
             info!("config.reloaded: new values of {} are in force", changed.join(", "));

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use outpost_mqtt::packet::{Auth, Connack, Connect, Packet, ReasonCode};
 
-use crate::ports::{Admission, Method, Step};
+use crate::ports::{Admission, Admitted, Identity, Method, Step};
 use crate::shard::connection::slot::Phase;
 use crate::shard::{ConnId, Event, Shard};
 
@@ -121,10 +121,7 @@ impl Shard {
                 Some(Phase::Open(session)) => {
                     let same = self.sessions.get(session).is_some_and(|s| s.user == admitted.user);
                     if same {
-                        self.set_admission_end(conn, admitted.until_ms);
-                        // The deadline may be later now, or gone.
-                        self.connections.deadlines.cancel(conn.index);
-                        self.touch(conn);
+                        self.renew_admission(conn, session, admitted);
                         self.turn(conn, Turn::Idle);
                         self.send_auth(conn, ReasonCode::Success, data);
                     } else {
@@ -151,6 +148,17 @@ impl Shard {
         connack.auth_method = Some(auth.method.clone());
         if let Turn::Over(data) = std::mem::replace(&mut auth.turn, Turn::Idle) {
             connack.auth_data = data;
+        }
+    }
+
+    fn renew_admission(&mut self, conn: ConnId, session: u32, admitted: Admitted) {
+        self.move_admission_end(conn, admitted.until_ms);
+        self.access.set_proof(conn, admitted.proof);
+        let slot = &self.sessions[session];
+        if slot.roles() != admitted.roles {
+            self.assign_user(session, &Identity { roles: admitted.roles, ..slot.identity() });
+            self.review_rights(session);
+            self.rewrite_session_row(session);
         }
     }
 

@@ -1,7 +1,5 @@
 //! CONNECT: who is it, may it come in, is there a session already (MQTT 5, §3.1.4, §4.9 of 3.1.1 alike).
 
-use std::sync::Arc;
-
 use bytestring::ByteString;
 use outpost_flow::Pressure;
 use outpost_mqtt::alias::SentAliases;
@@ -9,7 +7,8 @@ use outpost_mqtt::error::DecodeError;
 use outpost_mqtt::packet::{Connack, Connect, Packet, ReasonCode, Version};
 use outpost_mqtt::session::keep_alive_override;
 
-use crate::ports::{Action, Admission, BRIDGE_CLIENTS, Credentials, Identity};
+use crate::ports::{Action, Admission, BRIDGE_CLIENTS, Credentials, Identity, Standing};
+use crate::shard::access::mount::mounted_name;
 use crate::shard::bridge::Kind;
 use crate::shard::connection::slot::Phase;
 use crate::shard::durability::after_sync::AfterSync;
@@ -93,17 +92,31 @@ impl Shard {
         self.admit_client(conn, connect, admission);
     }
 
-    fn admit_client(&mut self, conn: ConnId, connect: Box<Connect>, admission: Admission) {
+    fn admit_client(&mut self, conn: ConnId, mut connect: Box<Connect>, admission: Admission) {
         let client_id = connect.client_id.clone();
         match admission {
             Admission::Admit(admitted) => {
                 self.set_admission_end(conn, admitted.until_ms);
-                self.enter(conn, connect, admitted.user);
+                self.access.set_proof(conn, admitted.proof);
+                let identity = Identity { client_id, user: admitted.user, roles: admitted.roles };
+                if let Some(will) = &mut connect.will
+                    && let Some(mount) = self.gate.mount_point(&identity)
+                {
+                    let Some(topic) = mounted_name(&mount, &will.topic) else {
+                        return self.refuse_client(
+                            conn,
+                            identity.client_id,
+                            ReasonCode::TopicNameInvalid,
+                        );
+                    };
+                    will.topic = topic;
+                }
+                self.enter(conn, connect, identity);
             }
             Admission::BadCredentials => {
                 self.refuse_client(conn, client_id, ReasonCode::BadUserNameOrPassword)
             }
-            Admission::NotAuthorized | Admission::Slow => {
+            Admission::Refused(_) | Admission::NotAuthorized | Admission::Slow => {
                 self.refuse_client(conn, client_id, ReasonCode::NotAuthorized)
             }
         }
@@ -118,14 +131,26 @@ impl Shard {
         }
     }
 
+    /// Like [`Shard::set_admission_end`], for a connected client.
+    pub(crate) fn move_admission_end(&mut self, conn: ConnId, until_ms: Option<u64>) {
+        let end_of =
+            |shard: &Self| shard.connection(conn).and_then(|c| c.extras.admission_end_ms());
+        let earlier_ms = end_of(self).unwrap_or(u64::MAX);
+        self.set_admission_end(conn, until_ms);
+        // The two clocks tick apart by a millisecond now and then.
+        let has_moved = end_of(self).unwrap_or(u64::MAX).abs_diff(earlier_ms) > 100;
+        if has_moved && self.connection(conn).is_some_and(|c| c.welcomed) {
+            self.connections.deadlines.cancel(conn.index);
+            self.touch(conn);
+        }
+    }
+
     /// The client is admitted: takes over, resumes or makes its session.
-    pub(crate) fn enter(
-        &mut self,
-        conn: ConnId,
-        mut connect: Box<Connect>,
-        user: Option<Arc<str>>,
-    ) {
-        let identity = Identity { client_id: connect.client_id.clone(), user };
+    pub(crate) fn enter(&mut self, conn: ConnId, mut connect: Box<Connect>, identity: Identity) {
+        // The credential may have been revoked during its check, or while the session was fetched.
+        if let Standing::Revoked(_) = self.standing(conn, &identity) {
+            return self.refuse_client(conn, identity.client_id, ReasonCode::NotAuthorized);
+        }
         let is_own = self.is_own(conn);
         if let Some(connack) = self.refusal_elsewhere().filter(|_| !is_own) {
             self.note_connect_refused(conn, identity.client_id, connack.reason);
@@ -191,7 +216,7 @@ impl Shard {
                 self.keep_session(session, !elsewhere.is_empty());
             }
             if !elsewhere.is_empty() || moving.is_some() {
-                return self.wait_for_session(conn, connect, identity.user, elsewhere);
+                return self.wait_for_session(conn, connect, identity, elsewhere);
             }
         }
         let mut wait = false;
@@ -221,6 +246,7 @@ impl Shard {
                 session
             }
         };
+        self.review_rights(session);
         let is_present = existing.is_some() && !self.must_start_new(session);
         self.welcome(conn, session, connect, is_present, wait);
     }
@@ -367,7 +393,8 @@ impl Shard {
                 name.filter(|name| !name.is_empty() && !name.contains(['+', '#', '/', '%', '$']))?;
             prefix = prefix.replace(placeholder, name);
         }
-        let reads = self.gate.allows(identity, Action::Subscribe, &format!("{prefix}/#"));
+        let whole = mounted_name(&self.gate.mount_point(identity).unwrap_or_default(), &prefix)?;
+        let reads = self.gate.allows(identity, Action::Receive, &format!("{whole}/#"));
         reads.then(|| prefix.into())
     }
 

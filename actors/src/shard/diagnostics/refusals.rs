@@ -33,7 +33,7 @@ pub enum RefusalKind {
     Disconnected,
     PublishRefused,
     SubscribeRefused,
-    /// New access rules ended a subscription.
+    /// New access rules forbid topics of a subscription.
     SubscriptionRevoked,
     Dropped,
 }
@@ -281,9 +281,9 @@ impl Shard {
         self.log(LogLevel::Info, text);
     }
 
-    pub(crate) fn note_revoked(&mut self, session: u32, filter: &str) {
+    pub(crate) fn note_revoked(&mut self, session: u32, filter: &str, detail: String) {
         let subject = (self.client_id_of(session), filter);
-        let (why, detail) = (name(ReasonCode::NotAuthorized), "the access rules have changed");
+        let why = name(ReasonCode::NotAuthorized);
         self.note(RefusalKind::SubscriptionRevoked, subject, why, detail.into(), 1);
     }
 }

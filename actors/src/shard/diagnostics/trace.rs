@@ -8,6 +8,7 @@ use outpost_model::{Message, Now, QoS, TopicFilter};
 use outpost_mqtt::packet::{Ack, Packet, PacketId, Publish};
 use serde::Serialize;
 
+use crate::reserved::is_control;
 use crate::shard::diagnostics::queues::hex;
 use crate::shard::diagnostics::refusals::{Refusal, name};
 use crate::shard::routing::deliver::Outgoing;
@@ -363,7 +364,7 @@ fn describe_publish<'a>(publish: &'a Publish, fact: &mut Fact<'a>) {
     fact.qos = Some(publish.qos);
     (fact.retain, fact.dup) = (publish.retain, publish.dup);
     fact.packet_id = publish.packet_id;
-    fact.payload = Some(&publish.payload);
+    fact.payload = Some(&publish.payload).filter(|_| !is_control(&publish.topic));
 }
 
 fn describe_ack(ack: &Ack, fact: &mut Fact<'_>, packet: &'static str) -> &'static str {

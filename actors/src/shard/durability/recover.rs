@@ -71,7 +71,7 @@ impl Shard {
         self.journal.begin_body_sweep(self.now.mono_ms)?;
         self.review_all();
         // Before the wills, which must not reach a client without the right to them.
-        self.revoke_subscriptions()?;
+        self.review_at_start();
         self.recover_wills()?;
         self.answer_owners();
         self.detect_copy()
@@ -131,6 +131,7 @@ impl Shard {
         let identity = Identity {
             client_id: client_id.into(),
             user: record.username.as_deref().map(Into::into),
+            roles: Vec::new(),
         };
         let session = self.new_session(&identity);
         self.sessions.skip_to(record.number);
@@ -142,6 +143,7 @@ impl Shard {
         let left_s = expiry_s.saturating_sub(away_s).max(expiry_s.min(BACK_WITHIN_S));
         let slot = &mut self.sessions[session];
         (slot.number, slot.durable, slot.expiry_s) = (record.number, true, record.expiry_s);
+        slot.restore_rights(record.rights);
         (slot.on_disk, slot.expiry_kept) = (true, true);
         slot.renewals = record.renewals.unwrap_or(0) as u8;
         slot.expires_ms = Deadline::at(self.now.mono_ms + left_s * 1000);

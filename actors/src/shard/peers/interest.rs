@@ -56,7 +56,10 @@ impl Shard {
                 let Some((options, _)) = self.subscription_of(*cell) else { continue };
                 let durable = slot.durable && options.qos > QoS::AtMostOnce;
                 interest.add(filter, durable);
-                if slot.conn.is_some() && filter.starts_with("$share/") {
+                if slot.conn.is_some()
+                    && filter.starts_with("$share/")
+                    && !self.access.is_revoked(*cell)
+                {
                     interest.set_live(filter, true);
                 }
             }

@@ -163,7 +163,10 @@ impl Shard {
         };
         let wall_ms = self.wall_now().wall_ms;
         for message in messages {
-            if message.expiry_left_s(wall_ms) != Some(0) && !self.is_from_the_future(&message) {
+            if message.expiry_left_s(wall_ms) != Some(0)
+                && !self.is_from_the_future(&message)
+                && self.may_receive(session, &message.topic)
+            {
                 let message = self.in_own_time(&message);
                 let qos = due.qos.min(message.qos);
                 let ids = due.id.as_slice();

@@ -15,7 +15,7 @@ pub const ACL_CACHE_MAX: usize = 1 << 14;
 /// Allowed pairs of connection and channel. Allocates its table with the first pair.
 #[derive(Debug, Default)]
 pub(super) struct AclCache {
-    /// Version of the rules that allowed the pairs; see [`crate::ports::Gate::epoch`].
+    /// Version of the rules that allowed the pairs; see [`crate::ports::Gate::version`].
     epoch: u64,
     table: Vec<Option<Grant>>,
 }
@@ -51,8 +51,8 @@ impl Grant {
 impl Shard {
     /// Whether the cache allows a client to publish on the topic of this channel. `false`: ask the gate.
     pub(super) fn may_publish_cached(&self, conn: ConnId, channel: CellId) -> bool {
-        let known = || self.router.acl_cache.has(Grant { conn, channel }, self.gate.epoch());
-        self.gate.allows_all() || known()
+        let known = || self.router.acl_cache.has(Grant { conn, channel }, self.access.version());
+        self.access.is_open() || known()
     }
 
     /// Whether the connected client of a session may publish on a topic. The cache keeps a yes when the topic has a channel.
@@ -60,17 +60,16 @@ impl Shard {
         if refusal(Action::Publish, topic).is_some() {
             return false;
         }
-        if self.gate.allows_all() {
+        if self.access.is_open() {
             return true;
         }
         let channel = self.router.channels.get(topic).map(|entry| entry.cell);
         if channel.is_some_and(|channel| self.may_publish_cached(conn, channel)) {
             return true;
         }
-        let slot = self.sessions.get(session);
-        let is_allowed = slot.is_some_and(|slot| self.may_publish(&slot.identity(), topic));
+        let is_allowed = self.is_allowed(session, Action::Publish, topic);
         if let Some(channel) = channel.filter(|_| is_allowed) {
-            self.router.acl_cache.remember(Grant { conn, channel }, self.gate.epoch());
+            self.router.acl_cache.remember(Grant { conn, channel }, self.access.version());
         }
         is_allowed
     }

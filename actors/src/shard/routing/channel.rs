@@ -160,9 +160,17 @@ impl Shard {
         let mut found: Vec<Recipient> = Vec::new();
         let mut of_session: HashMap<u32, usize> = HashMap::new();
         self.router.table.matches(topic, |route| match *route {
-            Route::Group(group) => found.push(Recipient::Group(group)),
+            Route::Group(group) if self.has_reader(group, topic) => {
+                found.push(Recipient::Group(group))
+            }
+            Route::Group(_) => {}
             Route::Local(subscription) => found.push(Recipient::Local(subscription)),
+            Route::Subscriber(cell) if self.access.is_revoked(cell) => {}
             Route::Subscriber(cell) => self.merge_recipient(cell, &mut found, &mut of_session),
+        });
+        found.retain(|recipient| match recipient {
+            Recipient::Session { session, .. } => self.may_receive(*session, topic),
+            _ => true,
         });
         for (id, peer) in self.peers.iter() {
             if let Some(durable) = peer.interest().wants(topic) {

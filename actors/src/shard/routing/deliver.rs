@@ -13,7 +13,7 @@ use outpost_mqtt::window::Delivery;
 
 use crate::cell::{CellId, Turn};
 use crate::ledger::DropReason;
-use crate::shard::bridge::Kind;
+use crate::shard::access::mount::unmounted;
 use crate::shard::connection::Connection;
 use crate::shard::memory::SHED_DIVISOR;
 use crate::shard::routing::channel::Recipient;
@@ -205,7 +205,7 @@ impl Shard {
     /// The connection of an ordinary client with no QoS 0 message queued.
     pub(super) fn plain_connection(&self, session: u32) -> Option<ConnId> {
         let slot = self.sessions.get(session)?;
-        slot.conn.filter(|_| slot.kind == Kind::Client && slot.qos0_buffer.is_none())
+        slot.conn.filter(|_| slot.is_plain() && slot.qos0_buffer.is_none())
     }
 
     /// A turn of a subscriber with a message that matches its filter. The cell only counts, so the message goes on to the session
@@ -249,6 +249,9 @@ impl Shard {
         let Some(conn) = self.sessions.get(session).and_then(|s| s.conn) else {
             return;
         };
+        if let Some(id) = id.filter(|_| !self.may_receive(session, &delivery.message.topic)) {
+            return self.withdraw(session, delivery, id, dup);
+        }
         let outgoing = Outgoing::of(delivery);
         if self.connection(conn).is_some_and(Connection::is_welcomed)
             && !self.write_publish(session, conn, outgoing, id, dup)
@@ -277,11 +280,14 @@ impl Shard {
             self.note_sent(session, &message.topic, &message.payload);
         }
         let Some(writer) = self.connections.writer(conn) else { return false };
+        let mount = self.sessions.get(session).and_then(|slot| slot.mount());
         let head = PublishHead {
             dup,
             qos,
             retain,
-            topic: &message.topic,
+            topic: mount
+                .and_then(|mount| unmounted(mount, &message.topic))
+                .unwrap_or(&message.topic),
             packet_id: id,
             topic_alias: None,
             expiry_s: message.expiry_left_s(self.now.wall_ms),

@@ -16,7 +16,6 @@ use outpost_mqtt::plain::{FIRST_BYTE, FIRST_BYTE_ACKED, FIRST_BYTE_OF_ACK, Plain
 use outpost_mqtt::session::Session;
 
 use crate::cell::CellId;
-use crate::shard::bridge::Kind;
 use crate::shard::connection::Connection;
 use crate::shard::memory::SHED_DIVISOR;
 use crate::shard::routing::channel::{NameBytes, Recipient};
@@ -142,7 +141,7 @@ impl Shard {
         if is_watched || !self.scheduler.is_idle() || self.budget.pressure() >= Pressure::Shed {
             return false;
         }
-        let slot = self.sessions.get(session).filter(|slot| slot.kind == Kind::Client);
+        let slot = self.sessions.get(session).filter(|slot| slot.is_plain());
         let session = slot.and_then(|slot| self.scheduler.session(slot.cell));
         session.is_some_and(Session::is_connected)
     }

@@ -7,6 +7,7 @@ use hashbrown::HashMap;
 use outpost_model::{Message, QoS, TopicFilter};
 use outpost_mqtt::packet::SubscribeOptions;
 
+use crate::cell::CellId;
 use crate::ledger::DropReason;
 use crate::shard::Shard;
 use crate::shard::routing::deliver::Outgoing;
@@ -32,15 +33,21 @@ struct Group {
 #[derive(Debug, Clone)]
 pub(super) struct Member {
     session: u32,
+    subscriber: CellId,
     qos: QoS,
     retain_as_published: bool,
     id: Option<u32>,
 }
 
 impl Member {
-    pub(super) fn new(session: u32, options: SubscribeOptions, id: Option<u32>) -> Self {
+    pub(super) fn new(
+        session: u32,
+        subscriber: CellId,
+        options: SubscribeOptions,
+        id: Option<u32>,
+    ) -> Self {
         let SubscribeOptions { qos, retain_as_published, .. } = options;
-        Self { session, qos, retain_as_published, id }
+        Self { session, subscriber, qos, retain_as_published, id }
     }
 }
 
@@ -135,11 +142,15 @@ impl Shard {
 
     /// Index of the next member: one that is connected and has room, else a durable one with room, else a durable one that
     /// gives up an older message.
-    fn next_member(&self, group: &Group, qos: QoS) -> Option<usize> {
+    fn next_member(&self, group: &Group, message: &Message) -> Option<usize> {
         let count = group.members.len();
         let find = |connected: bool, room: bool| {
             let mut turns = (0..count).map(|i| (group.next + i) % count);
-            turns.find(|index| self.fits_member(&group.members[*index], qos, connected, room))
+            turns.find(|index| {
+                let member = &group.members[*index];
+                self.fits_member(member, message.qos, connected, room)
+                    && self.may_receive(member.session, &message.topic)
+            })
         };
         find(true, true).or_else(|| find(false, true)).or_else(|| find(false, false))
     }
@@ -148,8 +159,16 @@ impl Shard {
         let waits = qos.min(member.qos) > QoS::AtMostOnce;
         self.sessions.get(member.session).is_some_and(|s| {
             let here = s.conn.is_some() || (!connected && s.durable && waits);
-            here && (!room || !self.lacks_room(s))
+            here && (!room || !self.lacks_room(s)) && !self.access.is_revoked(member.subscriber)
         })
+    }
+
+    /// Whether a member of the group may read this topic.
+    pub(super) fn has_reader(&self, id: u32, topic: &str) -> bool {
+        let reads = |member: &Member| {
+            !self.access.is_revoked(member.subscriber) && self.may_receive(member.session, topic)
+        };
+        self.router.groups.all.get(&id).is_some_and(|group| group.members.iter().any(reads))
     }
 
     /// Whether every member that could take a QoS 1 or 2 message is full.
@@ -174,7 +193,7 @@ impl Shard {
     /// Passes a message to one member of a group; `waits` as in [`Outgoing`].
     pub(crate) fn enqueue_group(&mut self, id: u32, message: &Arc<Message>, waits: bool) {
         let group = self.router.groups.all.get(&id);
-        let chosen = group.and_then(|group| self.next_member(group, message.qos));
+        let chosen = group.and_then(|group| self.next_member(group, message));
         let (Some(index), Some(group)) = (chosen, self.router.groups.all.get_mut(&id)) else {
             return self.ledger.drop_unqueued(DropReason::Offline, 1);
         };

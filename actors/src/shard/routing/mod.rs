@@ -54,6 +54,12 @@ impl Router {
         self.epoch += 1;
     }
 
+    /// A client has other roles: no cached decision holds.
+    pub(crate) fn rights_changed(&mut self) {
+        self.receivers_changed();
+        self.acl_cache = AclCache::default();
+    }
+
     pub(crate) fn node_filters(&self) -> &[Arc<str>] {
         &self.node_filters
     }

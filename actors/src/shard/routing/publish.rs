@@ -10,7 +10,8 @@ use outpost_mqtt::packet::{Publish, ReasonCode, Version};
 
 use crate::ledger::DropReason;
 use crate::ports::{Action, Identity};
-use crate::reserved::refusal;
+use crate::reserved::{DYNSEC_REQUESTS, refusal};
+use crate::shard::access::mount::mounted_name;
 use crate::shard::bridge::{Kind, Taken};
 use crate::shard::diagnostics::sys_topics::is_sys;
 use crate::shard::durability::after_sync::AckTo;
@@ -61,6 +62,15 @@ impl LocalPublish {
 }
 
 impl Shard {
+    /// Handles a PUBLISH as its client has sent it.
+    pub(crate) fn take_publish(&mut self, session: u32, mut publish: Publish) {
+        if let Some(mount) = self.sessions.get(session).and_then(|slot| slot.mount()) {
+            // The empty name is rejected in its turn, behind held publishes.
+            publish.topic = mounted_name(mount, &publish.topic).unwrap_or_default();
+        }
+        self.route_from_client(session, publish, false);
+    }
+
     /// Handles a PUBLISH of a client. `again`: the publish was held back before.
     pub(crate) fn route_from_client(&mut self, session: u32, mut publish: Publish, again: bool) {
         let Some(conn) = self.sessions.get(session).and_then(|s| s.conn) else {
@@ -81,6 +91,15 @@ impl Shard {
             return;
         }
         if self.sessions.get(session).is_none() {
+            return;
+        }
+        if publish.topic.is_empty() {
+            self.ledger.refused += 1;
+            self.note_publish_refused(session, "", ReasonCode::TopicNameInvalid);
+            return self.answer(ack_to, ReasonCode::TopicNameInvalid);
+        }
+        if publish.topic == DYNSEC_REQUESTS && self.take_control(session, &publish.payload, ack_to)
+        {
             return;
         }
         if !self.may_publish_now(session, conn, &publish.topic) {
@@ -209,8 +228,9 @@ impl Shard {
         if let Some(service) = service {
             self.request(service, &message, from, ack_to);
         } else {
-            let has_no_subscribers =
-                recipients.is_empty() && self.may_report_no_subscribers(ack_to);
+            let has_no_subscribers = recipients.is_empty()
+                && self.may_report_no_subscribers(ack_to)
+                && !self.is_withheld(&message.topic);
             let reason = if has_no_subscribers {
                 ReasonCode::NoMatchingSubscribers
             } else {
@@ -239,6 +259,15 @@ impl Shard {
     /// only a PUBACK has this reason.
     fn may_report_no_subscribers(&self, ack_to: AckTo) -> bool {
         matches!(ack_to, AckTo::Client { qos: QoS::AtLeastOnce, .. }) && self.has_all_interest()
+    }
+
+    /// Whether a topic without recipients has subscribers that may not read it.
+    fn is_withheld(&self, topic: &str) -> bool {
+        let mut is_matched = false;
+        if !self.access.is_open() {
+            self.router.table.matches(topic, |_| is_matched = true);
+        }
+        is_matched
     }
 
     fn request(

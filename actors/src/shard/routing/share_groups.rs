@@ -73,11 +73,12 @@ impl Shard {
         found.extend(elsewhere.map(Recipient::ClusterGroup));
     }
 
-    /// The nodes with members of a share group, by its name.
-    pub(crate) fn shared(&self, name: Arc<str>) -> ClusterGroup {
+    /// The nodes with members of a share group, by its name. Members here count if they may read the topic.
+    pub(crate) fn shared(&self, name: Arc<str>, topic: &str) -> ClusterGroup {
         let of = |(id, peer): (NodeId, &Peer)| Some((id, peer.interest().share(&name)?));
         let away = self.peers.iter().filter_map(of).collect();
-        ClusterGroup { here: self.group_of(&name), name, away }
+        let here = self.group_of(&name).filter(|group| self.has_reader(*group, topic));
+        ClusterGroup { name, here, away }
     }
 
     pub(crate) fn here(all: &Arc<[Recipient]>) -> Arc<[Recipient]> {
@@ -237,7 +238,7 @@ impl Shard {
         let mut recipients: Vec<Recipient> = plain.cloned().collect();
         let mut away = Vec::new();
         for name in target.iter().flat_map(|target| &target.groups) {
-            let shared = self.shared(name.as_str().into());
+            let shared = self.shared(name.as_str().into(), &message.topic);
             let here =
                 shared.here.filter(|group| self.has_member(*group, message.qos, false, false));
             match here {

@@ -13,8 +13,8 @@ use outpost_store::Space;
 use crate::cell::CellId;
 use crate::ports::Action;
 use crate::record::{self, SubscriptionRecord};
-use crate::reserved::refusal;
 use crate::shard::Shard;
+use crate::shard::access::Coverage;
 use crate::shard::diagnostics::sys_topics::is_sys;
 use crate::shard::retained::replay::Replay;
 use crate::shard::routing::Route;
@@ -27,6 +27,7 @@ impl Shard {
         let mut retained = Vec::new();
         let mut reasons = Vec::with_capacity(request.filters.len());
         for (filter, options) in request.filters {
+            let filter = self.mounted_filter(session, filter);
             let options = self.options_of_bridge(session, options);
             reasons.push(
                 match self.add_subscription(session, &filter, options, request.subscription_id) {
@@ -79,8 +80,9 @@ impl Shard {
         let Some(slot) = self.sessions.get(session) else {
             return Err(ReasonCode::UnspecifiedError);
         };
-        let is_reserved = refusal(Action::Subscribe, filter.pattern()).is_some();
-        if is_reserved || !self.gate.allows(&slot.identity(), Action::Subscribe, filter.pattern()) {
+        // Other nodes choose among the nodes of a share group without the rights of its members.
+        let needed = if filter.share_group().is_some() { Coverage::Whole } else { Coverage::Part };
+        if self.coverage(&slot.identity(), filter.pattern()) < needed {
             return Err(ReasonCode::NotAuthorized);
         }
         let is_new = slot.subscriptions.get(filter.as_str()).is_none();
@@ -118,11 +120,18 @@ impl Shard {
         let name: Arc<str> = filter.as_str().into();
         let owner = Owner::Subscriber { session, options, id: id.and_then(NonZeroU32::new) };
         let cell = self.scheduler.spawn(owner);
+        if !self.access.is_open() {
+            let coverage = self.coverage(&self.sessions[session].identity(), filter.pattern());
+            self.access.set_coverage(cell, coverage);
+            if coverage == Coverage::Nothing {
+                self.report_narrowed(session, &name, coverage); // from the disk, or from another node
+            }
+        }
         let slot = &mut self.sessions[session];
         let durable = slot.durable;
         slot.subscriptions.insert(Arc::clone(&name), cell);
         if let Some(group) = filter.share_group() {
-            let member = Member::new(session, options, id);
+            let member = Member::new(session, cell, options, id);
             if let Some(group) = self.router.groups.join(group, filter.pattern(), member) {
                 self.router.table.insert(&filter.pattern().into(), Route::Group(group));
             }
@@ -135,7 +144,7 @@ impl Shard {
             self.connections.retry_held_publishes();
         } // a new member of a group may have room
         self.announce_interest(&name, options.qos, durable, true);
-        if self.sessions[session].conn.is_some() {
+        if self.sessions[session].conn.is_some() && !self.access.is_revoked(cell) {
             self.announce_live_filter(&name, true);
         }
     }
@@ -160,7 +169,7 @@ impl Shard {
         let old_qos = std::mem::replace(old, options).qos;
         *old_id = id.and_then(NonZeroU32::new);
         if let Some(share) = filter.share_group() {
-            let member = Member::new(session, options, id);
+            let member = Member::new(session, cell, options, id);
             self.router.groups.change(share, filter.pattern(), &member);
         }
         self.router.receivers_changed();
@@ -171,6 +180,11 @@ impl Shard {
     pub(crate) fn unsubscribe(&mut self, session: u32, request: Unsubscribe) {
         let mut reasons = Vec::with_capacity(request.filters.len());
         for filter in request.filters {
+            let filter = self.mounted_filter(session, filter);
+            if !self.may_unsubscribe(session, &filter) {
+                reasons.push(ReasonCode::NotAuthorized);
+                continue;
+            }
             if self.takeover.has_migrations() {
                 self.send_unsubscribed(session, &filter);
             }
@@ -183,6 +197,11 @@ impl Shard {
         let Some(slot) = self.sessions.get(session) else { return };
         let cell = slot.cell;
         self.send(cell, CellMsg::Subscribed(request.packet_id, reasons, true));
+    }
+
+    fn may_unsubscribe(&self, session: u32, filter: &str) -> bool {
+        let (slot, pattern) = (self.sessions.get(session), TopicFilter::pattern_of(filter));
+        slot.is_none_or(|slot| self.gate.allows(&slot.identity(), Action::Unsubscribe, pattern))
     }
 
     pub(crate) fn remove_subscription(&mut self, session: u32, filter: &str) -> bool {
@@ -207,7 +226,8 @@ impl Shard {
             self.connections.retry_held_publishes();
         } // publishers may have waited for this session's full queue
         self.announce_interest(filter, qos, durable, false);
-        if self.sessions[session].conn.is_some() {
+        let was_revoked = self.access.set_coverage(cell, Coverage::Whole) == Coverage::Nothing;
+        if self.sessions[session].conn.is_some() && !was_revoked {
             self.announce_live_filter(filter, false);
         }
         if durable {
@@ -258,12 +278,14 @@ impl Shard {
             return;
         }
         let filters = self.sessions[session].subscriptions.iter();
-        let shared: Vec<_> =
-            filters.filter(|(f, _)| f.starts_with("$share/")).map(|(f, _)| Arc::clone(f)).collect();
+        let shared: Vec<_> = filters
+            .filter(|(f, cell)| f.starts_with("$share/") && !self.access.is_revoked(*cell))
+            .map(|(f, _)| Arc::clone(f))
+            .collect();
         shared.iter().for_each(|filter| self.announce_live_filter(filter, more));
     }
 
-    fn announce_live_filter(&mut self, filter: &str, more: bool) {
+    pub(crate) fn announce_live_filter(&mut self, filter: &str, more: bool) {
         if filter.starts_with("$share/") {
             let change = self.peers.count_live(filter, more);
             self.announce(change);

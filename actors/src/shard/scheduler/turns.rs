@@ -107,6 +107,12 @@ impl Shard {
 
     fn run_turn(&mut self, id: CellId, message: CellMsg) {
         self.scheduler.in_turn = true;
+        if let CellMsg::Loaded { from, .. } = message
+            && let Some(&Owner::Session(session)) = self.scheduler.cells.owner(id)
+            && self.sessions[session].loading() == Some(from)
+        {
+            self.sessions[session].set_loading(None);
+        }
         let is_from_client = message.is_from_client();
         let probe = self.probe_of(id);
         let mut fx = std::mem::take(&mut self.scheduler.effects);
@@ -157,7 +163,7 @@ impl Shard {
             }
             Effect::SendDurable(packet) => self.send_when_durable(session, packet),
             Effect::Deliver { delivery, id, dup } => self.deliver(session, &delivery, id, dup),
-            Effect::Publish(publish) => self.route_from_client(session, *publish, false),
+            Effect::Publish(publish) => self.take_publish(session, *publish),
             Effect::Subscribe(subscribe) => self.subscribe(session, subscribe),
             Effect::Unsubscribe(unsubscribe) => self.unsubscribe(session, unsubscribe),
             Effect::Released(delivery) => self.write_released(session, &delivery),
@@ -227,7 +233,10 @@ fn handle_message(
             session.outbound.restore(delivery, progress);
             session.transmit(now, fx);
         }
-        CellMsg::Skip(id, qos, end) => session.skip(id, qos, end, fx),
+        CellMsg::Skip(id, qos, end) => {
+            session.skip(id, qos, end, fx);
+            session.transmit(now, fx);
+        }
         CellMsg::LinkLost => session.handle_connection_lost(),
     }
 }

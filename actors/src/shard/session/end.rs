@@ -28,6 +28,7 @@ impl Shard {
         self.retained.cancel_replays(session);
         let slot = self.sessions.slots.remove(session as usize);
         self.takeover.forget(session);
+        self.access.set_device_roles(session, None);
         self.leave_directory(&slot.client_id);
         self.ledger.drop(DropReason::SessionEnded, u64::from(slot.queued));
         self.discharge_queue(&slot);
@@ -66,7 +67,7 @@ impl Shard {
     /// (MQTT-4.8.2-6). `counted`: the ledger has the delivery as dropped with its session.
     pub(crate) fn reroute(&mut self, delivery: &Delivery, counted: bool) {
         let Some(share) = delivery.share.clone() else { return };
-        let shared = self.shared(share);
+        let shared = self.shared(share, &delivery.message.topic);
         let node = self.choose(&shared, delivery.message.qos, delivery.message.id.seq);
         let Some(node) = node.or(shared.here.map(Destination::Here)) else { return };
         if counted {

@@ -22,6 +22,7 @@ impl Shard {
         let cell = self.scheduler.spawn(Owner::Session(session));
         let mut slot = SessionSlot::new(identity, number, cell);
         slot.renewals = self.peers.renewals();
+        slot.set_roles(&identity.roles);
         entry.insert(slot);
         self.name_session(session);
         session
@@ -40,6 +41,19 @@ impl Shard {
     pub(crate) fn write_session(&mut self, session: u32, left_wall_ms: Option<u64>) {
         let unsure = self.sent_mark(session).unsure();
         self.write_session_row(session, left_wall_ms, unsure);
+    }
+
+    /// Writes the session's row again, while its client stays connected or away.
+    pub(crate) fn rewrite_session_row(&mut self, session: u32) {
+        let slot = &self.sessions[session];
+        let Some(expires_ms) = slot.expires_ms.get() else {
+            return self.write_connected(session, u16::MAX);
+        };
+        let end_wall_ms = self.now.wall_ms + expires_ms.saturating_sub(self.now.mono_ms);
+        self.write_session(
+            session,
+            Some(end_wall_ms.saturating_sub(u64::from(slot.expiry_s) * 1000)),
+        );
     }
 
     /// Writes the session's row as its client connects with this receive maximum.
@@ -65,6 +79,7 @@ impl Shard {
             sent_below: Some(sent.below),
             unsure: Some(unsure),
             next_seq: Some(slot.next_seq),
+            rights: slot.rights_record(),
         };
         let key = Bytes::copy_from_slice(slot.client_id.as_bytes());
         self.journal.put(Space::Sessions, key, record::encode(&record));

@@ -1,7 +1,6 @@
 //! Sessions. Each has a slot in the shard, which outlives the session's cell and its connection. The row of a durable
 //! session outlives the process too.
 
-pub(crate) mod acl_change;
 #[cfg(debug_assertions)]
 mod check;
 pub(crate) mod end;

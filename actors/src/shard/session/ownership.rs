@@ -68,19 +68,19 @@ impl Shard {
         self.log(LogLevel::Warn, text);
     }
 
-    /// Gives the session to this user. Subscriptions that the rules forbid the user are removed.
+    /// Gives the session to this user, with the roles of its token.
     pub(crate) fn assign_user(&mut self, session: u32, identity: &Identity) {
         let slot = &mut self.sessions[session];
-        if slot.user == identity.user {
+        if slot.user == identity.user && slot.roles() == identity.roles {
             return;
         }
-        slot.user.clone_from(&identity.user);
-        slot.expiry_kept = false; // the row on disk has no user yet
-        let text = format!("client {:?} has a login now: its session goes on", identity.client_id);
-        self.log(LogLevel::Info, text);
-        for filter in self.denied_filters(session) {
-            self.remove_subscription(session, &filter);
-            self.note_revoked(session, &filter);
+        slot.set_roles(&identity.roles);
+        slot.expiry_kept = false; // the row on disk is out of date
+        if std::mem::replace(&mut slot.user, identity.user.clone()) != identity.user {
+            let text =
+                format!("client {:?} has a login now: its session goes on", identity.client_id);
+            self.log(LogLevel::Info, text);
         }
+        self.router.rights_changed();
     }
 }

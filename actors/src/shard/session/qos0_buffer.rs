@@ -84,8 +84,11 @@ impl Shard {
             if ring.is_empty() {
                 slot.qos0_buffer = None;
             }
-            if let Some(delivery) = delivery {
+            let Some(delivery) = delivery else { continue };
+            if self.may_receive(session, &delivery.message.topic) {
                 self.write_qos0(session, conn, Outgoing::of(&delivery));
+            } else {
+                self.drop_for(session, DropReason::Revoked, 1, &delivery.message.topic);
             }
         }
     }

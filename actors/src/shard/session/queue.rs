@@ -323,6 +323,10 @@ impl Shard {
                 slot.set_sent(sent.behind(next));
             }
         }
+        // Earlier messages in the mailbox make the cell ask for these rows again, and a dropped row would count twice.
+        if self.scheduler.has_room(cell) {
+            self.sessions[session].set_loading(Some(from));
+        }
         self.send(cell, CellMsg::Loaded { from, rows: loaded, next, open });
         true
     }

@@ -9,6 +9,7 @@ use outpost_mqtt::window::SentMark;
 
 use crate::cell::CellId;
 use crate::ports::Identity;
+use crate::record::RightsRecord;
 use crate::shard::ConnId;
 use crate::shard::bridge::Kind;
 use crate::shard::diagnostics::refusals::SessionDrops;
@@ -52,6 +53,14 @@ struct Extras {
     drops: Option<Box<SessionDrops>>,
     /// Rows read ahead from disk, to be dropped one by one while the queue is full.
     oldest_rows: OldestRows,
+    rights: Option<Box<Rights>>,
+}
+
+#[derive(Debug, Default)]
+struct Rights {
+    /// Roles from the client's token.
+    roles: Vec<Arc<str>>,
+    mount: Option<Arc<str>>,
 }
 
 /// State of a session outside its cell.
@@ -152,7 +161,57 @@ impl SessionSlot {
     }
 
     pub(crate) fn identity(&self) -> Identity {
-        Identity { client_id: self.client_id(), user: self.user.clone() }
+        Identity {
+            client_id: self.client_id(),
+            user: self.user.clone(),
+            roles: self.roles().into(),
+        }
+    }
+
+    pub(crate) fn roles(&self) -> &[Arc<str>] {
+        self.rights().map_or(&[], |rights| &rights.roles)
+    }
+
+    pub(crate) fn set_roles(&mut self, roles: &[Arc<str>]) {
+        if self.roles() != roles {
+            self.rights_mut().roles = roles.into();
+        }
+    }
+
+    /// The prefix within the session's filters, which its client does not see.
+    pub(crate) fn mount(&self) -> Option<&str> {
+        self.rights()?.mount.as_deref()
+    }
+
+    pub(crate) fn set_mount(&mut self, mount: Option<Arc<str>>) {
+        self.rights_mut().mount = mount;
+    }
+
+    /// Whether packets can be copied from and to the client as they are.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.kind == Kind::Client && self.mount().is_none()
+    }
+
+    pub(crate) fn rights_record(&self) -> Option<RightsRecord> {
+        self.rights().map(|rights| RightsRecord {
+            roles: rights.roles.iter().map(ToString::to_string).collect(),
+            mount: rights.mount.as_deref().map(Into::into),
+        })
+    }
+
+    pub(crate) fn restore_rights(&mut self, record: Option<RightsRecord>) {
+        if let Some(RightsRecord { roles, mount }) = record {
+            let roles = roles.into_iter().map(Into::into).collect();
+            *self.rights_mut() = Rights { roles, mount: mount.map(Into::into) };
+        }
+    }
+
+    fn rights(&self) -> Option<&Rights> {
+        self.extras.as_ref()?.rights.as_deref()
+    }
+
+    fn rights_mut(&mut self) -> &mut Rights {
+        self.extras.get_or_insert_default().rights.get_or_insert_default()
     }
 
     pub(crate) fn client_id(&self) -> ByteString {
@@ -199,7 +258,8 @@ impl SessionSlot {
 
     /// Frees the rarely used state of a session whose queue is empty after a start.
     pub(crate) fn forget_sent(&mut self) {
-        self.extras = None;
+        let rights = self.extras.take().and_then(|extras| extras.rights);
+        self.extras = rights.is_some().then(|| Box::new(Extras { rights, ..Extras::default() }));
     }
 
     pub(crate) fn drops(&self) -> Option<&SessionDrops> {

@@ -10,7 +10,7 @@ use outpost_store::{ReadError, Space};
 
 use crate::ledger::DropReason;
 use crate::ports::Identity;
-use crate::record;
+use crate::record::{self, RightsRecord};
 use crate::shard::durability::after_sync::AckTo;
 use crate::shard::routing::publish::Audience;
 use crate::shard::session::slot::{Deadline, PendingWill};
@@ -39,6 +39,8 @@ struct WillRecord {
     due_wall_ms: Option<u64>,
     #[n(3)]
     user: Option<String>,
+    #[n(4)]
+    rights: Option<RightsRecord>,
 }
 
 impl Shard {
@@ -124,6 +126,7 @@ impl Shard {
             delay_s: will.delay_s,
             due_wall_ms,
             user: slot.user.as_deref().map(ToOwned::to_owned),
+            rights: slot.rights_record(),
         };
         let key = key_of(&slot.client_id);
         self.journal.put(Space::Meta, key, record::encode(&record));
@@ -166,7 +169,10 @@ impl Shard {
         // A client without a durable session gets a new session for its will.
         let session = self.session_of(&client_id).unwrap_or_else(|| {
             let user = record.user.as_deref().map(Into::into);
-            self.new_session(&Identity { client_id: ByteString::from(client_id), user })
+            let client_id = ByteString::from(client_id);
+            let session = self.new_session(&Identity { client_id, user, roles: Vec::new() });
+            self.sessions[session].restore_rights(record.rights.clone());
+            session
         });
         let delay_ms = u64::from(record.delay_s.unwrap_or(0)) * 1000;
         let slot = &mut self.sessions[session];

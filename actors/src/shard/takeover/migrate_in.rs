@@ -11,7 +11,7 @@ use outpost_mqtt::window::{Delivery, Outbound, SendProgress, packet_id_of};
 use outpost_store::Space;
 
 use crate::ledger::DropReason;
-use crate::ports::{Action, BRIDGE_CLIENTS, Identity};
+use crate::ports::{BRIDGE_CLIENTS, Identity};
 use crate::record::{self, DeliveryRecord, PartKind, SessionPart, SubscriptionRecord};
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::routing::deliver::Outgoing;
@@ -123,10 +123,10 @@ impl Shard {
 
     fn begin_arrival(&mut self, part: SessionPart) {
         let SessionPart { client_id, user, kind, node, .. } = part;
-        let PartKind::Begin { expiry_s, next_seq, received } = kind else { return };
-        let identity =
-            Identity { client_id: client_id.into(), user: user.as_deref().map(Into::into) };
-        let session = self.new_session(&identity);
+        let PartKind::Begin { expiry_s, next_seq, received, rights } = kind else { return };
+        let (client_id, user) = (client_id.into(), user.map(Into::into));
+        let session = self.new_session(&Identity { client_id, user, roles: Vec::new() });
+        self.sessions[session].restore_rights(rights);
         let stay = self.takeover.migrations.next_step();
         let arriving = Arriving { from: NodeId(node), taken: BTreeSet::new(), stay };
         self.takeover.migrations.all.insert(session, MigrationState::Arriving(arriving));
@@ -313,8 +313,7 @@ impl Shard {
             self.ledger.delivered += 1;
             return;
         };
-        let identity = self.sessions[session].identity();
-        if !self.gate.allows(&identity, Action::Subscribe, &message.topic) {
+        if !self.may_receive(session, &message.topic) {
             self.ledger.owed += 1; // this node has other access rules
             return self.drop_for(session, DropReason::Revoked, 1, &message.topic);
         }
@@ -398,9 +397,12 @@ impl Shard {
             }
             return is_higher;
         }
-        let allowed = self.gate.allows(&slot.identity(), Action::Subscribe, parsed.pattern());
-        if !allowed || slot.subscriptions.len() >= self.config.subscriptions_max {
-            self.note_revoked(session, filter);
+        if slot.subscriptions.len() >= self.config.subscriptions_max {
+            self.note_revoked(
+                session,
+                filter,
+                "this node allows fewer (limits.subscriptions_max)".into(),
+            );
             return false;
         }
         self.insert_subscription(session, &parsed, options, record.id);

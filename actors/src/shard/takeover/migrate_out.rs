@@ -156,6 +156,7 @@ impl Shard {
                 expiry_s: slot.expiry_s,
                 next_seq: slot.next_seq,
                 received: received.iter().map(|id| id.get()).collect(),
+                rights: slot.rights_record(),
             };
             self.send_part(to, &client_id, user.as_deref(), begin, None);
         }

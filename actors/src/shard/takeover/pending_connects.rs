@@ -2,13 +2,13 @@
 //! See [`outpost_membership::takeover`].
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use bytestring::ByteString;
 use outpost_membership::PeerFrame;
 use outpost_model::NodeId;
 use outpost_mqtt::packet::{Connect, ReasonCode};
 
+use crate::ports::Identity;
 use crate::record::PartKind;
 use crate::shard::connection::Connection;
 use crate::shard::durability::after_sync::AfterSync;
@@ -36,7 +36,7 @@ pub(super) struct PendingConnects {
 #[derive(Debug)]
 struct Waiting {
     conn: ConnId,
-    user: Option<Arc<str>>,
+    identity: Identity,
     /// Nodes that may have parts of the session. Empty when the session is read from this node's disk.
     from: BTreeSet<NodeId>,
 }
@@ -54,7 +54,7 @@ impl Shard {
         &mut self,
         conn: ConnId,
         connect: Box<Connect>,
-        user: Option<Arc<str>>,
+        identity: Identity,
         from: BTreeSet<NodeId>,
     ) {
         let due_ms = self.now.mono_ms + TAKEOVER_WAIT_MS_MAX;
@@ -62,7 +62,7 @@ impl Shard {
         if !self.connections.await_session(conn, connect, due_ms) {
             return;
         }
-        let waiting = Waiting { conn, user, from };
+        let waiting = Waiting { conn, identity, from };
         if let Some(other) = self.takeover.pending.waiting.insert(client_id, waiting)
             && other.conn != conn
         {
@@ -89,7 +89,7 @@ impl Shard {
         let Some(waiting) = self.takeover.pending.waiting.remove(client_id) else { return };
         let connection = self.connection_mut(waiting.conn);
         if let Some(connect) = connection.and_then(Connection::take_awaiting_connect) {
-            self.enter(waiting.conn, connect, waiting.user);
+            self.enter(waiting.conn, connect, waiting.identity);
             self.run_cells();
             self.resume(waiting.conn);
         }

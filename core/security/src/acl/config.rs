@@ -107,6 +107,15 @@ impl Access {
 }
 
 impl Who {
+    /// The one user, client id or role that is meant. `None` for a pattern and for a kind of clients.
+    pub(super) fn name(&self) -> Option<&str> {
+        match self {
+            Self::User(name) | Self::Client(name) if !name.contains('*') => Some(name),
+            Self::Role(name) => Some(name),
+            _ => None,
+        }
+    }
+
     pub(super) fn fits(&self, who: &Subject, effect: Effect) -> bool {
         // An anonymous client chooses its id, so rules for a client id allow it nothing.
         let counts = who.user.is_some() || effect == Effect::Deny;
@@ -117,7 +126,7 @@ impl Who {
                 who.user.as_ref().is_some_and(|user| glob_matches(pattern, user))
             }
             Self::Client(pattern) => counts && glob_matches(pattern, &who.client_id),
-            Self::Role(role) => who.roles.iter().any(|r| r == role),
+            Self::Role(role) => who.roles.iter().any(|r| **r == **role),
         }
     }
 }

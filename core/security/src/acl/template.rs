@@ -46,7 +46,7 @@ impl Template {
 
     pub(super) fn fill(&self, who: &Subject, first_level: bool) -> Filled {
         for (place, part) in self.0.iter().enumerate() {
-            let id = match part {
+            let id: &str = match part {
                 Part::Text(_) => continue,
                 Part::ClientId => &who.client_id,
                 Part::User => match &who.user {
@@ -72,7 +72,7 @@ impl Template {
             let text: &str = match part {
                 Part::Text(text) => text,
                 Part::ClientId => &who.client_id,
-                Part::User => who.user.as_deref().map_or("", |user| user),
+                Part::User => who.user.as_deref().unwrap_or_default(),
             };
             let Some(after) = rest.strip_prefix(text) else { return false };
             rest = after;

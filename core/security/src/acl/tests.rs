@@ -26,7 +26,7 @@ fn a_device_reaches_its_own_topics_and_no_others() {
 
 #[test]
 fn the_most_specific_rule_decides_and_between_equals_deny_wins() {
-    let operator = Subject { roles: vec!["operator".into()], ..device("7") };
+    let operator = Subject { roles: ["operator".into()].into(), ..device("7") };
     let rules = [
         allow(Who::Everyone, Access::ReadWrite, "plant/#"),
         deny(Who::Everyone, Access::ReadWrite, "plant/door/#"),
@@ -41,7 +41,7 @@ fn the_most_specific_rule_decides_and_between_equals_deny_wins() {
 }
 
 #[test]
-fn a_subscription_that_would_reach_a_denied_topic_is_refused_whole() {
+fn a_filter_that_reaches_a_denied_topic_is_not_allowed_as_a_whole() {
     let rules = [
         allow(Who::Everyone, Access::Read, "plant/#"),
         deny(Who::Everyone, Access::Read, "plant/+/secret"),
@@ -55,6 +55,41 @@ fn a_subscription_that_would_reach_a_denied_topic_is_refused_whole() {
 }
 
 #[test]
+fn a_filter_is_granted_when_some_of_its_topics_may_be_read() {
+    let rules = vec![
+        allow(Who::Everyone, Access::Read, "dev/%c/#"),
+        deny(Who::Everyone, Access::Read, "dev/%c/secret/#"),
+        allow(Who::Everyone, Access::Write, "up/#"),
+        allow(Who::User("device".into()), Access::Read, "news/+"),
+        allow(Who::User("other".into()), Access::Read, "other/#"),
+    ];
+    let acl = Acl::compile(&AclConfig { anonymous: false, rules }).expect("valid");
+    let granted = |filter: &str| acl.decide_subscription(&device("7"), filter).allow;
+    assert!(["#", "dev/#", "+/+/t", "dev/7/#", "news/#", "news/a/#"].into_iter().all(granted));
+    let refused = ["dev/8/#", "dev/+/secret/#", "up/#", "other/+", "$SYS/#", "news/+/+", "dev/8"];
+    assert_eq!(refused.map(granted), [false; 7]);
+    assert!(!acl.decide_subscription(&device("a/b"), "dev/#").allow);
+}
+
+#[test]
+fn rules_that_never_decide_are_named_with_the_rules_that_hide_them() {
+    let ann = || Who::User("ann".into());
+    let rules = [
+        allow(ann(), Access::Read, "a/#"),
+        deny(Who::Everyone, Access::ReadWrite, "a/#"),
+        allow(ann(), Access::ReadWrite, "a/b"),
+        deny(ann(), Access::Read, "a/b"),
+        allow(Who::User("a*".into()), Access::Read, "c"),
+        allow(ann(), Access::Read, "c"),
+        allow(Who::Anonymous, Access::Read, "c"),
+        allow(ann(), Access::ReadWrite, "d"),
+        deny(ann(), Access::Read, "d"),
+        deny(ann(), Access::Write, "d"),
+    ];
+    assert_eq!(hidden_rules(&rules), [(0, vec![1]), (5, vec![4]), (7, vec![8, 9])]);
+}
+
+#[test]
 fn cve_2017_7650_ids_with_wildcards_widen_nothing() {
     let rules = [
         allow(Who::Everyone, Access::ReadWrite, "dev/%c/#"),
@@ -62,7 +97,7 @@ fn cve_2017_7650_ids_with_wildcards_widen_nothing() {
         allow(Who::Everyone, Access::ReadWrite, "%c/top"),
     ];
     for id in ["+", "#", "a/b", "", "+/+", "a\0", "7/../8"] {
-        let who = Subject { client_id: id.into(), user: Some(id.into()), roles: vec![] };
+        let who = Subject { client_id: id.into(), user: Some(id.into()), roles: Arc::default() };
         for topic in [
             "dev/7/x",
             "dev/+/x",
@@ -80,7 +115,8 @@ fn cve_2017_7650_ids_with_wildcards_widen_nothing() {
     }
     let reserved = Subject { client_id: "$SYS".into(), ..device("x") };
     check(&rules, &reserved, Action::Read, "$SYS/top", None, false);
-    let tricky = Subject { client_id: "%u".into(), user: Some("root".into()), roles: vec![] };
+    let tricky =
+        Subject { client_id: "%u".into(), user: Some("root".into()), roles: Arc::default() };
     check(&rules, &tricky, Action::Read, "dev/root/x", None, false);
     check(&rules, &tricky, Action::Read, "dev/%u/x", Some(0), true);
 }
@@ -269,10 +305,10 @@ fn some_rules() -> impl Strategy<Value = Vec<Rule>> {
 fn someone() -> impl Strategy<Value = Subject> {
     let roles = prop_oneof![Just(vec![]), Just(vec!["r".into()])];
     ("[abc]", "[ab]", roles).prop_map(
-        |(client_id, user, roles): (String, String, Vec<ByteString>)| Subject {
+        |(client_id, user, roles): (String, String, Vec<Arc<str>>)| Subject {
             client_id: client_id.into(),
             user: Some(user.into()),
-            roles,
+            roles: roles.into(),
         },
     )
 }
@@ -322,7 +358,7 @@ fn compile(anonymous: bool, rules: Vec<Rule>) -> Acl {
 }
 
 fn device(id: &str) -> Subject {
-    Subject { client_id: id.into(), user: Some("device".into()), roles: vec![] }
+    Subject { client_id: id.into(), user: Some("device".into()), roles: Arc::default() }
 }
 
 fn allow(who: Who, access: Access, filter: &str) -> Rule {

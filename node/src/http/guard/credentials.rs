@@ -104,7 +104,11 @@ impl Guard {
         if let Some(role) = bearer.api_role {
             return Ok(Caller::with_role(&bearer.user, "jwt", from, role));
         }
-        let identity = Identity { client_id: (*bearer.user).into(), user: Some(bearer.user) };
+        let identity = Identity {
+            client_id: (*bearer.user).into(),
+            user: Some(bearer.user),
+            roles: bearer.roles,
+        };
         Ok(Caller::device(identity, "jwt", from))
     }
 
@@ -130,7 +134,11 @@ impl Guard {
         else {
             return None;
         };
-        let identity = Identity { client_id: client_id.into(), user: Some(admitted.user?) };
+        let identity = Identity {
+            client_id: client_id.into(),
+            user: Some(admitted.user?),
+            roles: admitted.roles,
+        };
         Some(Caller::device(identity, "device_key", from))
     }
 }

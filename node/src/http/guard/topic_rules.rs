@@ -22,7 +22,7 @@ impl TopicRules {
     }
 
     pub fn read(&self, topic: &str) -> Result<String, ApiError> {
-        self.check(Action::Subscribe, "read", topic)
+        self.check(Action::Receive, "read", topic)
     }
 
     fn check(&self, action: Action, verb: &str, topic: &str) -> Result<String, ApiError> {

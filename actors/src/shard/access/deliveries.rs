@@ -1,0 +1,76 @@
+//! The right to receive a message. It is checked when the message is routed, and again when it leaves a queue.
+
+use outpost_model::QoS;
+use outpost_mqtt::packet::{Ack, Packet, PacketId, ReasonCode};
+use outpost_mqtt::window::{Delivery, SendProgress};
+
+use crate::cell::Turn;
+use crate::ledger::DropReason;
+use crate::ports::Action;
+use crate::shard::Shard;
+use crate::shard::access::mount::unmounted;
+use crate::shard::scheduler::CellMsg;
+
+impl Shard {
+    pub(crate) fn may_receive(&self, session: u32, topic: &str) -> bool {
+        self.access.is_open
+            || self.sessions.get(session).is_some_and(|slot| {
+                slot.mount().is_none_or(|mount| unmounted(mount, topic).is_some())
+                    && self.is_allowed(session, Action::Receive, topic)
+            })
+    }
+
+    /// Returns a delivery read from disk, or drops it when the rules forbid the client its topic.
+    pub(crate) fn still_allowed(
+        &mut self,
+        session: u32,
+        (delivery, progress): (Delivery, SendProgress),
+    ) -> Option<(Delivery, SendProgress)> {
+        if progress == SendProgress::Released || self.may_receive(session, &delivery.message.topic)
+        {
+            return Some((delivery, progress));
+        }
+        if progress != SendProgress::Unsent && delivery.qos == QoS::ExactlyOnce {
+            // QoS 2 is under way, and both sides know the packet id: the exchange goes on without the message.
+            self.write_released(session, &delivery);
+            return Some((delivery, SendProgress::Released));
+        }
+        self.drop_revoked(session, &delivery);
+        None
+    }
+
+    /// Takes a forbidden delivery out of the window, in place of sending it.
+    pub(crate) fn withdraw(&mut self, session: u32, delivery: &Delivery, id: PacketId, dup: bool) {
+        let cell = self.sessions[session].cell;
+        let is_under_way = dup && delivery.qos == QoS::ExactlyOnce;
+        let mut is_window_empty = false;
+        let turn = self.scheduler.session_turn(cell, self.now.mono_ms, |body| {
+            if is_under_way {
+                body.outbound.handle_pubrec(id);
+            } else {
+                body.outbound.handle_done(id, delivery.qos);
+            }
+            is_window_empty = body.outbound.in_flight() == 0;
+        });
+        match turn {
+            Turn::Done if is_under_way => {
+                self.write_released(session, delivery);
+                self.send_when_durable(session, Packet::Pubrel(Ack::new(id, ReasonCode::Success)));
+            }
+            Turn::Done => self.drop_revoked(session, delivery),
+            Turn::Panicked(verdict) => self.cell_failed(cell, &verdict),
+            Turn::Gone | Turn::Unavailable => {}
+        }
+        // Otherwise the next acknowledgement refills the window.
+        if is_window_empty {
+            self.send(cell, CellMsg::Transmit);
+        }
+    }
+
+    fn drop_revoked(&mut self, session: u32, delivery: &Delivery) {
+        self.drop_for(session, DropReason::Revoked, 1, &delivery.message.topic);
+        self.reroute(delivery, false);
+        let cost_bytes = delivery.message.cost_bytes() as u64;
+        self.forget_delivery(session, delivery.seq, delivery.message.id, cost_bytes);
+    }
+}

@@ -1,0 +1,142 @@
+//! Enforcement of the access rules, which may change at any time.
+//!
+//! ```text
+//!  Gate::version changes ─▶ at once: channels find their recipients again, and the ACL cache is void
+//!                        └▶ review of all sessions, some each turn: logins, mount points, subscriptions
+//! ```
+
+pub(crate) mod control;
+mod deliveries;
+pub(crate) mod mount;
+mod review;
+
+use std::sync::Arc;
+
+use hashbrown::HashMap;
+
+use crate::cell::CellId;
+use crate::ports::{Action, Gate, Identity, Proof, Roles};
+use crate::reserved::is_control;
+use crate::shard::{ConnId, Shard};
+
+/// The part of a filter's topics that a client may read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Coverage {
+    Nothing,
+    Part,
+    Whole,
+}
+
+/// The results of the gate that the shard keeps.
+#[derive(Debug)]
+pub(crate) struct Access {
+    /// [`Gate::version`] when it was read last.
+    version: u64,
+    /// [`Gate::allows_all`] of that version.
+    is_open: bool,
+    /// By the index of the connection. Empty while all clients are anonymous.
+    proofs: Vec<Proof>,
+    /// [`Gate::device_roles`] by session, as of its last review.
+    device_roles: HashMap<u32, Roles>,
+    /// Subscriptions without [`Coverage::Whole`].
+    narrowed: HashMap<CellId, Coverage>,
+    review: review::Review,
+}
+
+impl Access {
+    pub(crate) fn new(gate: &Arc<dyn Gate>) -> Self {
+        Self {
+            version: gate.version(),
+            is_open: gate.allows_all(),
+            proofs: Vec::new(),
+            device_roles: HashMap::new(),
+            narrowed: HashMap::new(),
+            review: review::Review::default(),
+        }
+    }
+
+    pub(crate) fn version(&self) -> u64 {
+        self.version
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.is_open
+    }
+
+    pub(crate) fn set_proof(&mut self, conn: ConnId, proof: Proof) {
+        let index = conn.index as usize;
+        if index >= self.proofs.len() {
+            if proof == Proof::None {
+                return;
+            }
+            self.proofs.resize(index + 1, Proof::None);
+        }
+        self.proofs[index] = proof;
+    }
+
+    fn proof(&self, conn: ConnId) -> Proof {
+        self.proofs.get(conn.index as usize).copied().unwrap_or_default()
+    }
+
+    /// Returns whether roles were kept for the session, and differ.
+    pub(crate) fn set_device_roles(&mut self, session: u32, roles: Option<&Roles>) -> bool {
+        let earlier = match roles {
+            Some(roles) => self.device_roles.insert(session, Arc::clone(roles)),
+            None => self.device_roles.remove(&session),
+        };
+        earlier.is_some_and(|earlier| Some(&earlier) != roles)
+    }
+
+    /// Returns the earlier coverage.
+    pub(crate) fn set_coverage(&mut self, subscriber: CellId, coverage: Coverage) -> Coverage {
+        let earlier = match coverage {
+            Coverage::Whole => self.narrowed.remove(&subscriber),
+            _ => self.narrowed.insert(subscriber, coverage),
+        };
+        earlier.unwrap_or(Coverage::Whole)
+    }
+
+    /// Whether a subscription is kept, but delivers nothing.
+    pub(crate) fn is_revoked(&self, subscriber: CellId) -> bool {
+        self.narrowed.get(&subscriber) == Some(&Coverage::Nothing)
+    }
+}
+
+impl Shard {
+    /// Voids cached decisions when the gate has changed.
+    pub(crate) fn follow_gate(&mut self) {
+        let version = self.gate.version();
+        if version != self.access.version {
+            (self.access.version, self.access.is_open) = (version, self.gate.allows_all());
+            if self.access.is_open {
+                self.access.device_roles.clear();
+            }
+            self.router.receivers_changed();
+            self.access.review.request();
+        }
+    }
+
+    /// The gate's decision for a session.
+    pub(crate) fn is_allowed(&self, session: u32, action: Action, topic: &str) -> bool {
+        self.sessions.get(session).is_some_and(|slot| {
+            match self.access.device_roles.get(&session) {
+                Some(roles) => self.gate.allows_device(&slot.identity(), roles, action, topic),
+                None => self.gate.allows(&slot.identity(), action, topic),
+            }
+        })
+    }
+
+    /// The coverage of a filter without its share group.
+    pub(crate) fn coverage(&self, identity: &Identity, pattern: &str) -> Coverage {
+        if self.access.is_open {
+            return if is_control(pattern) { Coverage::Nothing } else { Coverage::Whole };
+        }
+        if !self.gate.allows(identity, Action::Subscribe, pattern) {
+            Coverage::Nothing
+        } else if self.gate.allows(identity, Action::Receive, pattern) {
+            Coverage::Whole
+        } else {
+            Coverage::Part
+        }
+    }
+}

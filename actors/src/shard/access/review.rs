@@ -1,0 +1,166 @@
+//! The review of sessions after a change of rules or credentials. It ends revoked logins, and no other connection.
+
+use outpost_model::{Now, TopicFilter};
+use outpost_mqtt::packet::ReasonCode;
+
+use crate::ledger::DropReason;
+use crate::ports::{Action, Identity, Standing};
+use crate::shard::access::{Access, Coverage};
+use crate::shard::{ConnId, LogLevel, Shard};
+
+/// Sessions and subscriptions that one turn checks against changed access rules. Lower: a change takes longer to reach
+/// the last session; higher: messages wait for the review.
+const REVIEWED_AT_ONCE_MAX: usize = 2_048;
+
+/// Sessions for each millisecond of the pause between two reviews, so that constant changes leave time for messages.
+const SESSIONS_PER_PAUSE_MS: u64 = 500;
+
+/// Log lines of one review. `outpost why` shows the others.
+const LOGGED: usize = 20;
+
+#[derive(Debug, Default)]
+pub(super) struct Review {
+    /// The next session of the running review.
+    next: Option<u32>,
+    /// The gate has changed since the last review began.
+    is_requested: bool,
+    not_before_ms: u64,
+    findings: usize,
+}
+
+impl Review {
+    pub(super) fn request(&mut self) {
+        self.is_requested = true;
+    }
+}
+
+impl Access {
+    pub(crate) fn review_due_ms(&self) -> Option<u64> {
+        let Review { next, is_requested, not_before_ms, .. } = self.review;
+        (is_requested || next.is_some()).then_some(not_before_ms)
+    }
+}
+
+impl Shard {
+    /// Wakes the shard after a change of its gate.
+    pub fn access_changed(&mut self, now: Now) {
+        self.set_now(now);
+        self.access_timeout();
+    }
+
+    pub(crate) fn access_timeout(&mut self) {
+        if self.access.review_due_ms().is_none_or(|due_ms| due_ms > self.now.mono_ms) {
+            return;
+        }
+        let review = &mut self.access.review;
+        review.is_requested &= review.next.is_some();
+        let (mut session, mut work) = (review.next.unwrap_or(0), 0);
+        while session < self.sessions.end() && work < REVIEWED_AT_ONCE_MAX {
+            work += self.sessions.get(session).map_or(0, |slot| 1 + slot.subscriptions.len());
+            self.review_login(session);
+            self.review_rights(session);
+            self.settle();
+            session += 1;
+        }
+        self.access.review.next = Some(session);
+        if session >= self.sessions.end() {
+            self.end_review();
+        }
+    }
+
+    /// Moves stored sessions to their mount points. Their subscriptions were checked as they were read.
+    pub(crate) fn review_at_start(&mut self) {
+        for session in 0..self.sessions.end() {
+            let Some(slot) = self.sessions.get(session) else { continue };
+            let mount =
+                if self.access.is_open { None } else { self.gate.mount_point(&slot.identity()) };
+            self.remount(session, mount);
+        }
+        self.end_review();
+    }
+
+    fn end_review(&mut self) {
+        let review = &mut self.access.review;
+        review.next = None;
+        review.not_before_ms =
+            self.now.mono_ms + self.sessions.len() as u64 / SESSIONS_PER_PAUSE_MS;
+        let more = std::mem::take(&mut review.findings).saturating_sub(LOGGED);
+        if more > 0 {
+            let text = format!("{more} more logins and subscriptions have lost rights");
+            self.log(LogLevel::Warn, text);
+        }
+    }
+
+    /// Whether the login of a connection holds under the present credentials.
+    pub(crate) fn standing(&self, conn: ConnId, identity: &Identity) -> Standing {
+        match self.origin(conn) {
+            Some(origin) => self.gate.standing(&origin, identity, self.access.proof(conn)),
+            None => Standing::Unchanged,
+        }
+    }
+
+    fn review_login(&mut self, session: u32) {
+        let Some(slot) = self.sessions.get(session) else { return };
+        let Some(conn) = slot.conn else { return };
+        let (identity, has_will) = (slot.identity(), slot.will.is_some());
+        match self.standing(conn, &identity) {
+            Standing::Unchanged => {}
+            Standing::Until(until_ms) => self.move_admission_end(conn, until_ms),
+            Standing::Revoked(why) => {
+                let (id, user) =
+                    (&identity.client_id, identity.user.as_deref().unwrap_or_default());
+                self.log_finding(format!("disconnecting client {id:?} of user {user:?}: {why}"));
+                self.ledger.drop_unqueued(DropReason::Denied, has_will.into());
+                self.forget_will(session);
+                self.close(conn, ReasonCode::NotAuthorized, why);
+            }
+        }
+    }
+
+    /// Brings the mount point and the subscriptions of a session in line with the rules.
+    pub(crate) fn review_rights(&mut self, session: u32) {
+        let Some(slot) = self.sessions.get(session) else { return };
+        if self.access.is_open && self.access.narrowed.is_empty() && slot.mount().is_none() {
+            return;
+        }
+        let identity = slot.identity();
+        if self.access.set_device_roles(session, self.gate.device_roles(&identity).as_ref()) {
+            self.router.rights_changed();
+        }
+        self.remount(session, self.gate.mount_point(&identity));
+        let subscriptions: Vec<_> = self.sessions[session].subscriptions.iter().cloned().collect();
+        for (filter, subscriber) in subscriptions {
+            let coverage = self.coverage(&identity, TopicFilter::pattern_of(&filter));
+            let earlier = self.access.set_coverage(subscriber, coverage);
+            if (earlier == Coverage::Nothing) != (coverage == Coverage::Nothing) {
+                self.router.receivers_changed();
+                if self.sessions[session].conn.is_some() {
+                    self.announce_live_filter(&filter, earlier == Coverage::Nothing);
+                }
+            }
+            if coverage < earlier {
+                self.report_narrowed(session, &filter, coverage);
+            }
+        }
+    }
+
+    pub(crate) fn report_narrowed(&mut self, session: u32, filter: &str, coverage: Coverage) {
+        let identity = self.sessions[session].identity();
+        let (action, outcome) = match coverage {
+            Coverage::Nothing => (Action::Subscribe, "delivers nothing"),
+            _ => (Action::Receive, "delivers only the allowed topics"),
+        };
+        let rule = self.gate.explain(&identity, action, TopicFilter::pattern_of(filter));
+        let detail = format!("the access rules have changed; it stays and {outcome} ({rule})");
+        let id = &identity.client_id;
+        self.log_finding(format!("subscription of client {id:?} to {filter:?}: {detail}"));
+        self.note_revoked(session, filter, detail);
+    }
+
+    fn log_finding(&mut self, text: String) {
+        self.access.review.findings += 1;
+        if self.access.review.findings <= LOGGED {
+            self.log(LogLevel::Warn, text);
+        }
+    }
+}

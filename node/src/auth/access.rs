@@ -1,0 +1,56 @@
+//! Keeps the gate up to date with the configuration and the registry, and wakes the shard after each change.
+
+use std::sync::Arc;
+
+use outpost_actors::shard::Shard;
+
+use crate::audit::Audit;
+use crate::auth::devices::Devices;
+use crate::auth::dynsec::Dynsec;
+use crate::auth::gate::NodeGate;
+use crate::config::Config;
+use crate::data_thread::DataThreadHandle;
+use crate::health::problems::Problems;
+use crate::registry::Registry;
+
+#[derive(Clone)]
+pub struct Access {
+    pub gate: Arc<NodeGate>,
+    pub dynsec: Arc<Dynsec>,
+}
+
+impl Access {
+    pub fn new(
+        config: &Config,
+        devices: &Devices,
+        registry: &Registry,
+        problems: &Problems,
+        audit: &Audit,
+    ) -> Result<Self, String> {
+        let gate = Arc::new(NodeGate::new(config, devices.clone())?);
+        let dynsec = Arc::new(Dynsec::new(&gate, registry, problems, audit));
+        dynsec.set_file(config.security.dynsec_file.as_deref());
+        Ok(Self { gate, dynsec })
+    }
+
+    /// Puts a configuration in force. After an error the old one stays. Blocks.
+    pub fn configure(&self, config: &Config) -> Result<(), String> {
+        self.gate.configure(config)?;
+        self.dynsec.set_file(config.security.dynsec_file.as_deref());
+        Ok(())
+    }
+
+    pub async fn follow(self, data_thread: DataThreadHandle) {
+        let (mut devices, mut dynsec) = (self.gate.devices().watch(), self.dynsec.watch());
+        dynsec.mark_changed(); // rows may have arrived before this task began
+        loop {
+            tokio::select! {
+                Ok(()) = devices.changed() => self.gate.changed(),
+                Ok(()) = dynsec.changed() => self.dynsec.refresh().await,
+                else => return,
+            }
+            // A shard that is restarting reads the gate at its start.
+            let _ = data_thread.with(Shard::access_changed).await;
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Logins by certificate, key and password, and their check after a change of credentials.
+
+use outpost_actors::ports::{
+    Admission, Admitted, BRIDGE_CLIENTS, BRIDGE_LISTENER, Credentials, Identity, Origin, Proof,
+    Standing,
+};
+use outpost_security::password;
+use sha2::{Digest, Sha256};
+
+use super::{Account, NodeGate, Policy};
+use crate::system::clock;
+
+impl NodeGate {
+    /// The quick part of a login.
+    pub(super) fn log_in(
+        &self,
+        policy: &Policy,
+        origin: &Origin,
+        client_id: &str,
+        credentials: &Credentials,
+    ) -> Admission {
+        if &*origin.listener == BRIDGE_LISTENER {
+            return Admission::user(Some(BRIDGE_LISTENER.into()));
+        }
+        // Other clients must not get the sessions and rights of this node's bridges.
+        let names = [origin.certificate.as_deref(), credentials.username.as_deref()];
+        let is_bridge = |name: &str| without_query(name) == BRIDGE_LISTENER;
+        if client_id.starts_with(BRIDGE_CLIENTS) || names.into_iter().flatten().any(is_bridge) {
+            return Admission::NotAuthorized;
+        }
+        if let Some(name) = &origin.certificate {
+            return admit(name, self.account(policy, name).as_ref(), client_id, Proof::None);
+        }
+        let anonymous = policy.settings.anonymous.contains(&*origin.listener);
+        let Some(name) = credentials.username.as_deref() else {
+            return if anonymous { Admission::user(None) } else { Admission::NotAuthorized };
+        };
+        let password = credentials.password.as_deref().unwrap_or_default();
+        match self.named_account(policy, name) {
+            Some((name, account)) if self.is_known_password(&account, password) => {
+                admit(name, Some(&account), client_id, account.proof())
+            }
+            Some((_, Account::Device(_))) => Admission::BadCredentials,
+            // The name holds only an SDK's description of itself, or this node verifies no names.
+            None if anonymous && (without_query(name).is_empty() || !self.has_accounts(policy)) => {
+                Admission::user(None)
+            }
+            None if policy.any_hash().is_none() => Admission::BadCredentials,
+            // Unknown names are checked too. Otherwise the time of the answer would show which users exist.
+            _ => Admission::Slow,
+        }
+    }
+
+    pub(super) fn check_password(
+        &self,
+        policy: &Policy,
+        client_id: &str,
+        credentials: &Credentials,
+    ) -> Admission {
+        let password = credentials.password.as_deref().unwrap_or_default();
+        let found =
+            credentials.username.as_deref().and_then(|name| self.named_account(policy, name));
+        let own = found.as_ref().and_then(|(_, account)| account.hash());
+        let hash = own.or_else(|| policy.any_hash()).unwrap_or_default();
+        let is_right = (own.is_some() && self.passwords.has(hash, password))
+            || password::verify(hash, password) == Ok(true);
+        match found.filter(|_| is_right && own.is_some()) {
+            Some((name, account)) => {
+                self.passwords.insert(hash, password);
+                admit(name, Some(&account), client_id, account.proof())
+            }
+            // mosquitto's code, and the same for all names.
+            None if policy.settings.has_dynsec_file => Admission::NotAuthorized,
+            None => Admission::BadCredentials,
+        }
+    }
+
+    /// `Err`: the reason why an earlier login has ended.
+    pub(super) fn check_again(
+        &self,
+        policy: &Policy,
+        origin: &Origin,
+        who: &Identity,
+        proof: Proof,
+    ) -> Result<Standing, &'static str> {
+        if who.user.is_none() && !policy.settings.anonymous.contains(&*origin.listener) {
+            return Err("the listener no longer admits anonymous clients");
+        }
+        let account = self.account_of(policy, who);
+        let until_ms =
+            account.as_ref().map_or(Ok(None), |account| account.terms(&who.client_id))?;
+        match (proof, account) {
+            (Proof::Secret(_), None) => Err("the account was removed"),
+            (Proof::Secret(_), Some(account)) if !account.accepts(proof) => {
+                Err("the password or key has changed")
+            }
+            (Proof::Token(_), _) => Ok(Standing::Unchanged),
+            _ => Ok(Standing::Until(until_ms)),
+        }
+    }
+
+    fn named_account<'a, 'n>(
+        &self,
+        policy: &'a Policy,
+        name: &'n str,
+    ) -> Option<(&'n str, Account<'a>)> {
+        let find = |name| Some((name, self.account(policy, name)?));
+        find(name).or_else(|| find(name.split_once('?')?.0))
+    }
+
+    fn is_known_password(&self, account: &Account<'_>, password: &[u8]) -> bool {
+        match account {
+            Account::Device(device) => device.key.matches(password),
+            _ => account.hash().is_some_and(|hash| self.passwords.has(hash, password)),
+        }
+    }
+
+    fn has_accounts(&self, Policy { settings, dynsec }: &Policy) -> bool {
+        let has_file = settings.has_devices_file || settings.has_dynsec_file;
+        has_file
+            || !settings.users.is_empty()
+            || dynsec.clients().len() > 0
+            || !self.devices.is_empty()
+    }
+}
+
+impl Policy {
+    /// A hash on which to spend the time of a check.
+    fn any_hash(&self) -> Option<&str> {
+        let of_user = self.settings.users.values().next().map(|user| user.hash.as_str());
+        of_user.or_else(|| {
+            self.dynsec.clients().next().map(|c| c.password.as_deref().unwrap_or_default())
+        })
+    }
+}
+
+impl<'a> Account<'a> {
+    pub(super) fn is_disabled(&self) -> bool {
+        match self {
+            Self::User(_) => false,
+            Self::Device(device) => device.off,
+            Self::Dynsec(client) => client.disabled,
+        }
+    }
+
+    /// The only client id that the account may use.
+    pub(super) fn client_id(&self) -> Option<&str> {
+        match self {
+            Self::User(_) => None,
+            Self::Device(device) => device.client_id.as_deref(),
+            Self::Dynsec(client) => client.client_id.as_deref(),
+        }
+    }
+
+    fn hash(&self) -> Option<&'a str> {
+        match *self {
+            Self::User(user) => Some(&user.hash),
+            Self::Device(_) => None,
+            Self::Dynsec(client) => client.password.as_deref(),
+        }
+    }
+
+    fn proof(&self) -> Proof {
+        match self {
+            Self::Device(device) => secret(&device.key.0),
+            _ => secret(self.hash().unwrap_or_default().as_bytes()),
+        }
+    }
+
+    fn accepts(&self, proof: Proof) -> bool {
+        proof == self.proof() || matches!(self, Self::User(user) if user.scram == Some(proof))
+    }
+
+    /// The end of a login with this client id, or the reason why there is no login.
+    fn terms(&self, client_id: &str) -> Result<Option<u64>, &'static str> {
+        let until_ms = if let Self::Device(device) = self { device.until_ms } else { None };
+        if self.is_disabled() {
+            Err("the account is disabled")
+        } else if self.client_id().is_some_and(|bound| bound != client_id) {
+            Err("the account is bound to another client id")
+        } else if until_ms.is_some_and(|until_ms| until_ms <= clock::now().wall_ms) {
+            Err("the device has expired")
+        } else {
+            Ok(until_ms)
+        }
+    }
+}
+
+/// The fingerprint of a stored hash.
+pub(in crate::auth) fn secret(hash: &[u8]) -> Proof {
+    Proof::Secret(u32::from_be_bytes(*Sha256::digest(hash).first_chunk().expect("it has 32 bytes")))
+}
+
+/// Admits a name that has been proved.
+fn admit(name: &str, account: Option<&Account<'_>>, client_id: &str, proof: Proof) -> Admission {
+    match account.map_or(Ok(None), |account| account.terms(client_id)) {
+        Ok(until_ms) => {
+            Admission::Admit(Admitted { until_ms, proof, ..Admitted::user(Some(name.into())) })
+        }
+        Err(why) => Admission::Refused(why),
+    }
+}
+
+/// The user name without the query that SDKs of AWS IoT append, `ann?SDK=…&Version=…`.
+fn without_query(name: &str) -> &str {
+    name.split_once('?').map_or(name, |(name, _)| name)
+}

@@ -1,0 +1,198 @@
+//! The node's [`Gate`]: logins and access decisions from the configuration, the devices and dynsec.
+//!
+//! A name belongs to the first of these that has it. Each decision reads one version of the rules.
+
+mod login;
+mod rules;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use outpost_actors::ports::{
+    Action, Admission, Credentials, Gate, Identity, Method, Origin, Proof, Roles, Standing,
+};
+use outpost_security::devices::Device;
+use outpost_security::{acl, scram};
+use parking_lot::RwLock;
+
+use crate::auth::devices::Devices;
+use crate::auth::password_cache::PasswordCache;
+use crate::auth::scram::Scram;
+use crate::config::Config;
+use crate::system::random;
+use settings::{Settings, UserEntry};
+
+pub(super) use login::secret;
+
+pub struct NodeGate {
+    policy: RwLock<Policy>,
+    devices: Devices,
+    passwords: PasswordCache,
+    version: AtomicU64,
+}
+
+/// One version of the users and rules.
+#[derive(Clone)]
+struct Policy {
+    settings: Arc<Settings>,
+    dynsec: Arc<outpost_dynsec::State>,
+}
+
+enum Account<'a> {
+    User(&'a UserEntry),
+    Device(Device),
+    Dynsec(&'a outpost_dynsec::Client),
+}
+
+impl NodeGate {
+    /// Fails for an invalid rule.
+    pub fn new(config: &Config, devices: Devices) -> Result<Self, String> {
+        let policy = Policy { settings: Settings::new(config)?.into(), dynsec: Arc::default() };
+        Ok(Self {
+            policy: policy.into(),
+            devices,
+            passwords: PasswordCache::new(),
+            version: 1.into(),
+        })
+    }
+
+    /// Replaces users, roles and rules. After an error the old ones stay.
+    pub fn configure(&self, config: &Config) -> Result<(), String> {
+        let settings = Arc::new(Settings::new(config)?);
+        self.devices.set_file(config.security.devices_file.as_deref());
+        // The old version is freed outside the lock.
+        let _old = std::mem::replace(&mut self.policy.write().settings, settings);
+        self.changed();
+        Ok(())
+    }
+
+    pub(super) fn dynsec(&self) -> Arc<outpost_dynsec::State> {
+        Arc::clone(&self.policy.read().dynsec)
+    }
+
+    pub(super) fn set_dynsec(&self, state: outpost_dynsec::State) {
+        let _old = std::mem::replace(&mut self.policy.write().dynsec, Arc::new(state));
+        self.changed();
+    }
+
+    pub(super) fn devices(&self) -> &Devices {
+        &self.devices
+    }
+
+    /// Makes the shard review its sessions in its next turn.
+    pub(super) fn changed(&self) {
+        self.version.fetch_add(1, Ordering::Release);
+    }
+
+    /// Whether a configured user or a device has this name.
+    pub(super) fn is_taken(&self, name: &str) -> bool {
+        matches!(
+            self.account(&self.policy.read(), name),
+            Some(Account::User(_) | Account::Device(_))
+        )
+    }
+
+    fn account<'a>(&self, policy: &'a Policy, name: &str) -> Option<Account<'a>> {
+        (policy.settings.users.get(name).map(Account::User))
+            .or_else(|| self.devices.get(name).map(Account::Device))
+            .or_else(|| policy.dynsec.client(name).map(Account::Dynsec))
+    }
+
+    fn account_of<'a>(&self, policy: &'a Policy, who: &Identity) -> Option<Account<'a>> {
+        self.account(policy, who.user.as_deref()?)
+    }
+}
+
+impl fmt::Debug for NodeGate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NodeGate").field("version", &self.version).finish_non_exhaustive()
+    }
+}
+
+impl Gate for NodeGate {
+    fn admit(&self, origin: &Origin, client_id: &str, credentials: &Credentials) -> Admission {
+        self.log_in(&self.policy.read(), origin, client_id, credentials)
+    }
+
+    fn check_slowly(&self, _: &Origin, client_id: &str, credentials: &Credentials) -> Admission {
+        let policy = self.policy.read().clone();
+        self.check_password(&policy, client_id, credentials)
+    }
+
+    fn begin(&self, _: &Origin, _: &str, method: &str) -> Option<Box<dyn Method>> {
+        let users =
+            self.policy.read().settings.scram.clone().filter(|_| method == scram::METHOD)?;
+        Some(Box::new(Scram::new(users, random::nonce())))
+    }
+
+    fn standing(&self, origin: &Origin, who: &Identity, proof: Proof) -> Standing {
+        self.check_again(&self.policy.read(), origin, who, proof).unwrap_or_else(Standing::Revoked)
+    }
+
+    fn owns_client_id(&self, who: &Identity) -> bool {
+        match self.account_of(&self.policy.read(), who) {
+            Some(Account::User(user)) => {
+                user.client_ids.iter().any(|pattern| acl::glob_matches(pattern, &who.client_id))
+            }
+            account => account.is_some_and(|account| account.client_id() == Some(&who.client_id)),
+        }
+    }
+
+    fn mount_point(&self, who: &Identity) -> Option<Arc<str>> {
+        let policy = self.policy.read();
+        if policy.settings.mounts.is_empty() {
+            return None;
+        }
+        let roles = match self.account_of(&policy, who) {
+            Some(Account::User(user)) => Arc::clone(&user.roles),
+            Some(Account::Device(device)) => device.roles,
+            Some(Account::Dynsec(_)) => return None,
+            None => Roles::default(),
+        };
+        policy.settings.mount_point(&rules::subject(who, roles)).cloned()
+    }
+
+    fn device_roles(&self, who: &Identity) -> Option<Roles> {
+        match self.account_of(&self.policy.read(), who)? {
+            Account::Device(device) if !device.off => Some(device.roles),
+            _ => None,
+        }
+    }
+
+    fn allows(&self, who: &Identity, action: Action, topic: &str) -> bool {
+        let policy = self.policy.read();
+        policy.decide(self.authority(&policy, who), action, topic).allows()
+    }
+
+    fn allows_device(&self, who: &Identity, roles: &Roles, action: Action, topic: &str) -> bool {
+        let authority = rules::Authority::Rules(rules::subject(who, Arc::clone(roles)));
+        self.policy.read().decide(authority, action, topic).allows()
+    }
+
+    fn version(&self) -> u64 {
+        self.version.load(Ordering::Acquire)
+    }
+
+    fn epoch(&self) -> u64 {
+        self.policy.read().settings.epoch
+    }
+
+    fn allows_all(&self) -> bool {
+        let Policy { settings, dynsec } = &*self.policy.read();
+        settings.acl.is_none() && settings.mounts.is_empty() && dynsec.clients().len() == 0
+    }
+
+    fn explain(&self, who: &Identity, action: Action, topic: &str) -> String {
+        let policy = self.policy.read();
+        policy.decide(self.authority(&policy, who), action, topic).to_string()
+    }
+
+    fn rules_about(&self, who: &Identity, limit: usize) -> Vec<String> {
+        let policy = self.policy.read();
+        policy.rules_about(self.authority(&policy, who), limit)
+    }
+}

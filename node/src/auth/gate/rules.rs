@@ -1,0 +1,138 @@
+//! The choice between the configured rules and those of dynsec. No client is subject to both.
+
+use std::fmt;
+
+use outpost_actors::ports::{Action, BRIDGE_LISTENER, Identity, Roles};
+use outpost_actors::reserved::is_control;
+use outpost_dynsec as dynsec;
+use outpost_security::acl::{self, Acl, Subject};
+
+use super::{Account, NodeGate, Policy};
+
+pub(super) enum Authority<'a> {
+    Rules(Subject),
+    Dynsec(dynsec::Subject<'a>),
+    Bridge,
+    Disabled,
+}
+
+pub(super) enum Verdict<'a> {
+    Rule(&'a Acl, acl::Decision),
+    Dynsec(dynsec::Decision<'a>),
+    Fixed(bool, &'static str),
+}
+
+impl NodeGate {
+    pub(super) fn authority<'a>(&self, policy: &Policy, who: &'a Identity) -> Authority<'a> {
+        let user = who.user.as_deref();
+        let dynsec = Authority::Dynsec(dynsec::Subject { user, client_id: &who.client_id });
+        match self.account_of(policy, who) {
+            _ if user == Some(BRIDGE_LISTENER) => Authority::Bridge,
+            Some(account) if account.is_disabled() => Authority::Disabled,
+            Some(Account::User(user)) => Authority::Rules(subject(who, user.roles.clone())),
+            Some(Account::Device(device)) => Authority::Rules(subject(who, device.roles)),
+            Some(Account::Dynsec(_)) => dynsec,
+            None if user.is_none() && policy.has_dynsec_for_anonymous() => dynsec,
+            None => Authority::Rules(subject(who, Roles::default())),
+        }
+    }
+}
+
+impl Policy {
+    pub(super) fn decide<'a>(
+        &'a self,
+        authority: Authority<'a>,
+        action: Action,
+        topic: &str,
+    ) -> Verdict<'a> {
+        match authority {
+            Authority::Rules(subject) => self.decide_by_rules(&subject, action, topic),
+            Authority::Dynsec(subject) => {
+                let access = match action {
+                    Action::Publish => dynsec::Access::Send,
+                    Action::Subscribe => dynsec::Access::Subscribe,
+                    Action::Receive => dynsec::Access::Receive,
+                    Action::Unsubscribe => dynsec::Access::Unsubscribe,
+                };
+                Verdict::Dynsec(self.dynsec.decide(subject, access, topic))
+            }
+            Authority::Bridge => {
+                Verdict::Fixed(!is_control(topic), "the topics of the bridge decide")
+            }
+            Authority::Disabled => Verdict::Fixed(false, "the account is disabled"),
+        }
+    }
+
+    pub(super) fn rules_about(&self, authority: Authority<'_>, limit: usize) -> Vec<String> {
+        match authority {
+            Authority::Rules(subject) => {
+                let mount =
+                    self.settings.mount_point(&subject).map(|at| format!("mount point {at:?}"));
+                let rules = self.settings.acl.iter().flat_map(|acl| acl.about(&subject));
+                let rules = rules.map(|(index, rule)| format!("rule {}: {rule}", index + 1));
+                mount.into_iter().chain(rules).take(limit).collect()
+            }
+            Authority::Dynsec(subject) => self.dynsec.rules_about(subject, limit),
+            Authority::Bridge | Authority::Disabled => Vec::new(),
+        }
+    }
+
+    fn decide_by_rules(&self, who: &Subject, action: Action, topic: &str) -> Verdict<'_> {
+        let mount = self.settings.mount_point(who).filter(|_| !topic.starts_with('$'));
+        match (&self.settings.acl, action) {
+            (_, Action::Unsubscribe) => Verdict::Fixed(true, "unsubscribing needs no rule"),
+            _ if mount.is_some_and(|mount| !topic.starts_with(&**mount)) => {
+                Verdict::Fixed(false, "the topic lies outside the client's mount point")
+            }
+            (None, _) => Verdict::Fixed(!is_control(topic), "there are no access rules"),
+            (Some(acl), Action::Publish) => {
+                Verdict::Rule(acl, acl.decide(who, acl::Action::Write, topic))
+            }
+            (Some(acl), Action::Receive) => {
+                Verdict::Rule(acl, acl.decide(who, acl::Action::Read, topic))
+            }
+            (Some(acl), Action::Subscribe) => {
+                Verdict::Rule(acl, acl.decide_subscription(who, topic))
+            }
+        }
+    }
+
+    fn has_dynsec_for_anonymous(&self) -> bool {
+        self.settings.acl.as_ref().is_some_and(|acl| {
+            self.dynsec.has_anonymous_group() || (self.settings.has_dynsec_file && acl.is_empty())
+        })
+    }
+}
+
+impl Verdict<'_> {
+    pub(super) fn allows(&self) -> bool {
+        match self {
+            Self::Rule(_, decision) => decision.allow,
+            Self::Dynsec(decision) => decision.allow,
+            Self::Fixed(allows, _) => *allows,
+        }
+    }
+}
+
+impl fmt::Display for Verdict<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let word = if self.allows() { "allowed" } else { "refused" };
+        match self {
+            Self::Rule(acl, decision) => {
+                match decision.rule.and_then(|at| Some((at, acl.rule(at)?))) {
+                    Some((index, rule)) => write!(f, "{word} by rule {}: {rule}", index + 1),
+                    None => write!(f, "{word}: no rule matches"),
+                }
+            }
+            Self::Dynsec(decision) => decision.fmt(f),
+            Self::Fixed(_, why) => write!(f, "{word}: {why}"),
+        }
+    }
+}
+
+/// A client with the roles of its account, followed by those of its token.
+pub(super) fn subject(who: &Identity, own: Roles) -> Subject {
+    let roles =
+        if who.roles.is_empty() { own } else { own.iter().chain(&who.roles).cloned().collect() };
+    Subject { client_id: who.client_id.clone(), user: who.user.clone(), roles }
+}

@@ -1,0 +1,86 @@
+//! The part of the gate that comes from the configuration.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use outpost_actors::ports::{Proof, Roles};
+use outpost_security::acl::{Acl, AclConfig, Subject};
+use outpost_security::scram::Verifier;
+use sha2::{Digest, Sha256};
+
+use super::secret;
+use crate::auth::scram::ScramUsers;
+use crate::config::{Config, Listener};
+
+pub(super) struct Settings {
+    /// Listeners that admit clients without a user name.
+    pub anonymous: BTreeSet<String>,
+    pub users: BTreeMap<String, UserEntry>,
+    /// Users with SCRAM-SHA-256. Absent when there are none.
+    pub scram: Option<Arc<ScramUsers>>,
+    /// Absent: everything is allowed, which only a node on loopback without rules does.
+    pub acl: Option<Acl>,
+    /// Mount points by role.
+    pub mounts: BTreeMap<String, Arc<str>>,
+    pub has_devices_file: bool,
+    pub has_dynsec_file: bool,
+    /// Identifies the rules and the users' roles. 0 without rules.
+    pub epoch: u64,
+}
+
+pub(super) struct UserEntry {
+    /// Empty while the password file is unreadable. A reload follows when it changes.
+    pub hash: String,
+    pub scram: Option<Proof>,
+    pub roles: Roles,
+    /// Patterns of client ids that only this user may have; `*` matches any characters.
+    pub client_ids: Vec<String>,
+}
+
+impl Settings {
+    pub fn new(config: &Config) -> Result<Self, String> {
+        let (mut users, mut verifiers) = (BTreeMap::new(), BTreeMap::new());
+        for user in &config.security.user {
+            let verifier = user.scram_verifier().ok().filter(|text| !text.is_empty());
+            let verifier = verifier.map(|text| text.parse::<Verifier>()).transpose();
+            let verifier = verifier.map_err(|why| format!("user {:?}: {why}", user.name))?;
+            let entry = UserEntry {
+                hash: user.password_hash().unwrap_or_default(),
+                scram: verifier.as_ref().map(|verifier| secret(verifier.to_string().as_bytes())),
+                roles: user.roles.iter().map(|role| role.as_str().into()).collect(),
+                client_ids: user.client_ids.clone(),
+            };
+            users.insert(user.name.clone(), entry);
+            verifiers.extend(verifier.map(|verifier| (user.name.clone(), verifier)));
+        }
+        let rules = config.acl();
+        let open = config.listeners().into_iter().filter(Listener::is_anonymous);
+        let roles = config.security.role.iter();
+        Ok(Self {
+            anonymous: open.map(|listener| listener.name).collect(),
+            scram: ScramUsers::new(verifiers),
+            acl: rules.as_ref().map(Acl::compile).transpose().map_err(|error| error.to_string())?,
+            mounts: roles
+                .filter_map(|role| Some((role.name.clone(), role.prefix()?.into())))
+                .collect(),
+            has_devices_file: config.security.devices_file.is_some(),
+            has_dynsec_file: config.security.dynsec_file.is_some(),
+            epoch: rules.as_ref().map_or(0, |rules| epoch_of(rules, &users)),
+            users,
+        })
+    }
+
+    /// The mount point of the first role that has one.
+    pub fn mount_point(&self, who: &Subject) -> Option<&Arc<str>> {
+        who.roles.iter().find_map(|role| self.mounts.get(&**role))
+    }
+}
+
+/// The number differs for other rules, other roles and other releases, as a release may interpret rules differently.
+fn epoch_of(rules: &AclConfig, users: &BTreeMap<String, UserEntry>) -> u64 {
+    let roles: Vec<_> = users.iter().map(|(name, user)| (name, &user.roles)).collect();
+    let text = format!("{} {rules:?} {roles:?}", env!("CARGO_PKG_VERSION"));
+    let digest = Sha256::digest(text.as_bytes());
+    let first = digest.first_chunk().copied().expect("it has 32 bytes");
+    u64::from_be_bytes(first).max(1)
+}
