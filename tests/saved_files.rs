@@ -55,6 +55,12 @@ async fn secrets_and_configurations_from_notepad_keep_their_values() {
     assert!(
         line(&files.path("ansi"), 0).unwrap_err().to_string().contains("save the file as UTF-8")
     );
+    let node = TestNode::start().await;
+    let done = files
+        .run(&format!(": > empty; outpost actors --url http://{} --token-file empty", node.http()))
+        .await;
+    assert!(done.stderr.contains("the file is empty"), "{done:?}");
+    node.stop().await;
     assert_eq!(Config::load(&Sources::file(files.path("16.toml"))).unwrap().node.name, "gw");
 }
 

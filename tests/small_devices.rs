@@ -34,9 +34,13 @@ async fn version_1_serves_as_ca_and_server_and_a_client_gets_the_command_for_ver
         "mosquitto_pub -h localhost -p {port} -t t -m on -q 1 --cafile ca.crt --key OLD.key --cert"
     );
     assert_ne!(files.run(&format!("{publish} OLD.crt")).await.code, Some(0));
-    let refusal = node.logs("its certificate is X.509 version 1").await;
+    let refusal = node.logs("it is X.509 version 1").await;
     files.ok(refusal.split('`').nth(1).expect("a command")).await;
     files.ok(&format!("{publish} NEW.crt")).await;
+    let own = files
+        .run(&format!("outpost pub -L mqtts://localhost:{port}/t -m on --cafile ca.crt"))
+        .await;
+    assert!(own.stderr.contains("it is X.509 version 1"), "{own:?}");
     node.kill_9().await;
 }
 
@@ -67,11 +71,15 @@ async fn an_rsa_client_gets_records_as_short_as_it_asks_rfc6066_4() {
                 node.listener("in")
             );
             let headers = files.ok(&script).await;
-            let longest = headers
-                .lines()
-                .map(|header| usize::from_str_radix(&header[6..], 16).unwrap())
-                .max();
-            assert_eq!(longest, Some(limit + overhead), "{version}");
+            let longest = |content_type| {
+                let headers = headers.lines().filter(|header| header.starts_with(content_type));
+                headers.map(|header| usize::from_str_radix(&header[6..], 16).unwrap()).max()
+            };
+            assert_eq!(longest("17"), Some(limit + overhead), "encrypted data, {version}");
+            assert!(
+                version == "-tls1_3" || longest("16") > Some(700),
+                "Mbed TLS 2 needs the certificate in one record"
+            );
             assert!(std::fs::read(files.path("got")).unwrap().ends_with(payload.as_bytes()));
         }
     }

@@ -102,7 +102,13 @@ impl Endpoint {
 
     fn token(&self) -> Result<Option<String>, Failure> {
         let Some(file) = &self.token_file else { return Ok(None) };
-        let token = first_line(file);
+        let token = first_line(file).and_then(|token| {
+            if token.is_empty() {
+                Err(std::io::Error::other("the file is empty"))
+            } else {
+                Ok(token)
+            }
+        });
         token.map(Some).map_err(|why| {
             Failure::new(format!("cannot read the token in {}: {why}", file.display()))
         })

@@ -20,6 +20,7 @@ use tokio_rustls::TlsConnector;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 
 use crate::failure::Failure;
+use outpost_node::listen::tls_session::Session;
 use outpost_node::listen::websocket::{self, Frames};
 
 /// Longest WebSocket message. The server decides how it cuts packets into frames.
@@ -219,9 +220,13 @@ impl Dialer {
         if let Some(config) = self.tls {
             let name = ServerName::try_from(self.host.clone()).map_err(io::Error::other)?;
             let connector = TlsConnector::from(config);
-            let failed =
-                |why: io::Error| io::Error::other(format!("the TLS handshake failed: {why}"));
-            stream = Box::new(connector.connect(name, stream).await.map_err(failed)?);
+            let failed = |why: io::Error| {
+                io::Error::other(format!(
+                    "the TLS handshake failed: {}",
+                    files::explain_version_1(&why)
+                ))
+            };
+            stream = Box::new(Session::new(connector.connect(name, stream).await.map_err(failed)?));
         }
         let Some(path) = self.ws else { return Ok(stream) };
         let host = if self.host.contains(':') { format!("[{}]", self.host) } else { self.host };

@@ -129,7 +129,7 @@ pub fn explain_version_1(error: &impl std::fmt::Display) -> String {
     // rustls has no variant for this error, and QUIC passes on only its text.
     let text = error.to_string();
     if text.contains("UnsupportedCertVersion") {
-        return format!("its certificate is X.509 version 1; {TO_VERSION_3}");
+        return format!("invalid peer certificate: it is X.509 version 1; {TO_VERSION_3}");
     }
     text
 }

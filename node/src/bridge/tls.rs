@@ -12,7 +12,7 @@ use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::config;
-use crate::listen::tls_session::Closing;
+use crate::listen::tls_session::Session;
 use crate::system::clock::CertificateClock;
 
 /// The files of a bridge. They are read at each attempt to connect, so that renewed files need no restart.
@@ -82,12 +82,12 @@ impl Connector {
         &self,
         host: &str,
         stream: S,
-    ) -> std::io::Result<Closing<tokio_rustls::client::TlsStream<S>>> {
+    ) -> std::io::Result<Session<tokio_rustls::client::TlsStream<S>>> {
         let name = ServerName::try_from(host.to_owned()).map_err(std::io::Error::other)?;
         tokio_rustls::TlsConnector::from(Arc::clone(&self.config))
             .connect(name, stream)
             .await
-            .map(Closing)
+            .map(Session::new)
     }
 }
 

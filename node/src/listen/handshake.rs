@@ -114,7 +114,7 @@ async fn handshakes(
     };
     let (mut stream, certificate) = tls::accept(tls, stream).await?;
     // A TLS session takes memory for the other half of the limit.
-    stream.0.get_mut().0.at_most(listening.limits.before_connect.bytes_max / 2);
+    stream.inner.get_mut().0.at_most(listening.limits.before_connect.bytes_max / 2);
     Ok((origin(listening, remote, certificate), framed(stream, listening).await?))
 }
 

@@ -19,7 +19,7 @@ use tokio_rustls::server::TlsStream;
 
 use super::connection_limits::Refusal;
 use super::handshake::Refused;
-use super::tls_session::{self, Closing};
+use super::tls_session::{self, Session};
 use crate::config::{ClientCertificate, Listener, Transport, UserFrom};
 use crate::io_worker::connection::ByteStream;
 use crate::system::clock::CertificateClock;
@@ -256,11 +256,11 @@ impl Tls {
 pub async fn accept<S: ByteStream>(
     tls: &Tls,
     stream: S,
-) -> Result<(Closing<TlsStream<S>>, Option<Arc<str>>), Refused> {
+) -> Result<(Session<TlsStream<S>>, Option<Arc<str>>), Refused> {
     let accepting = tls_session::accept(tls.current().config, stream);
     let stream = accepting
         .await
         .map_err(|why| Refused::new(Refusal::Tls, files::explain_version_1(&why)))?;
-    let user = tls.user(stream.0.get_ref().1.peer_certificates())?;
+    let user = tls.user(stream.inner.get_ref().1.peer_certificates())?;
     Ok((stream, user))
 }

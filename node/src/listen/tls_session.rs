@@ -25,22 +25,40 @@ const READ_BYTES: usize = 2_048;
 const RECORD_HEADER_BYTES: usize = 5;
 
 /// A TLS stream that ends with close_notify on every path, unless its socket is full (RFC 8446, §6.1).
-pub struct Closing<S: AsyncWrite + Unpin>(pub S);
+pub struct Session<S: AsyncWrite + Unpin> {
+    pub inner: S,
+    /// Bytes of one write, and so of one record.
+    write_limit: Option<usize>,
+}
+
+impl<S: AsyncWrite + Unpin> Session<S> {
+    pub fn new(inner: S) -> Self {
+        Self { inner, write_limit: None }
+    }
+}
 
 /// Makes the server's handshake.
+///
+/// The unencrypted handshake of TLS 1.2 stays in whole records, because Mbed TLS 2 cannot reassemble it.
 pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     mut config: Arc<ServerConfig>,
     mut stream: S,
-) -> io::Result<Closing<TlsStream<S>>> {
-    let accepting = {
-        let (hello, record_limit) = read_hello(&mut stream).await?;
-        if let Some(bytes) = record_limit {
+) -> io::Result<Session<TlsStream<S>>> {
+    let (accepting, write_limit) = {
+        let (hello, mut limit) = read_hello(&mut stream).await?;
+        if let Some(bytes) = limit.take_if(|_| offers_tls13(&hello)) {
             Arc::make_mut(&mut config).max_fragment_size = Some(bytes + RECORD_HEADER_BYTES);
         }
-        StartHandshake::from_parts(hello, stream)
-            .into_stream_with(config, |session| session.set_buffer_limit(Some(RECORDS_BYTES_MAX)))
+        let accepting = StartHandshake::from_parts(hello, stream)
+            .into_stream_with(config, |session| session.set_buffer_limit(Some(RECORDS_BYTES_MAX)));
+        (accepting, limit)
     };
-    accepting.await.map(Closing)
+    Ok(Session { inner: accepting.await?, write_limit })
+}
+
+/// The numbers of its cipher suites begin with 0x13 (RFC 8446, §B.4).
+fn offers_tls13(hello: &Accepted) -> bool {
+    hello.client_hello().cipher_suites().iter().any(|suite| u16::from(*suite) >> 8 == 0x13)
 }
 
 async fn read_hello(
@@ -72,37 +90,39 @@ async fn read_hello(
     Err(io::Error::other(format!("its ClientHello has more than {HELLO_BYTES_MAX} bytes")))
 }
 
-impl<S: AsyncWrite + Unpin> Drop for Closing<S> {
+impl<S: AsyncWrite + Unpin> Drop for Session<S> {
     fn drop(&mut self) {
         if !std::thread::panicking() {
-            let _ = Pin::new(&mut self.0).poll_shutdown(&mut Context::from_waker(Waker::noop()));
+            let _ =
+                Pin::new(&mut self.inner).poll_shutdown(&mut Context::from_waker(Waker::noop()));
         }
     }
 }
 
-impl<S: ByteStream> ByteStream for Closing<TlsStream<S>> {
+impl<S: ByteStream> ByteStream for Session<TlsStream<S>> {
     fn opened(&mut self) {
-        self.0.get_mut().0.opened();
+        self.inner.get_mut().0.opened();
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Closing<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Session<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_read(cx, buffer)
+        Pin::new(&mut self.inner).poll_read(cx, buffer)
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Closing<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for Session<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write(cx, bytes)
+        let part = self.write_limit.and_then(|limit| bytes.get(..limit)).unwrap_or(bytes);
+        Pin::new(&mut self.inner).poll_write(cx, part)
     }
 
     fn poll_write_vectored(
@@ -110,18 +130,23 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Closing<S> {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.0).poll_write_vectored(cx, slices)
+        if self.write_limit.is_some()
+            && let Some(first) = slices.iter().find(|slice| !slice.is_empty())
+        {
+            return self.poll_write(cx, first);
+        }
+        Pin::new(&mut self.inner).poll_write_vectored(cx, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.0.is_write_vectored()
+        self.inner.is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_flush(cx)
+        Pin::new(&mut self.inner).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.0).poll_shutdown(cx)
+        Pin::new(&mut self.inner).poll_shutdown(cx)
     }
 }
