@@ -300,7 +300,8 @@ impl<'a> Relay<'a> {
             }
             Packet::Pubrel(ack) => self.steps.push_back(Step::ToLocal(pubrel(ack.packet_id))),
             Packet::Suback(suback) => {
-                self.knowledge.subscriptions.handle_answer(&suback.reasons, now_ms);
+                let subscriptions = &mut self.knowledge.subscriptions;
+                subscriptions.handle_answer(suback.packet_id, &suback.reasons, now_ms);
             }
             Packet::Disconnect(disconnect) => {
                 let text = disconnect.reason_string.as_deref().unwrap_or_default();
@@ -342,8 +343,8 @@ impl<'a> Relay<'a> {
     pub fn handle_timeout(&mut self, now_ms: u64) {
         let subscriptions = &mut self.knowledge.subscriptions;
         if subscriptions.poll_timeout().is_some_and(|due_ms| due_ms <= now_ms) {
-            let request = subscriptions.ask_again().map(Packet::Subscribe);
-            self.steps.extend(request.map(Step::ToRemote));
+            let requests = subscriptions.ask_again().into_iter().map(Packet::Subscribe);
+            self.steps.extend(requests.map(Step::ToRemote));
         }
         self.send_waiting(now_ms);
     }

@@ -10,6 +10,9 @@ use outpost_mqtt::packet::{PacketId, ReasonCode, Subscribe, SubscribeOptions};
 /// Packet id of the bridge's own requests; messages are numbered from the other end.
 pub const REQUEST_ID: PacketId = PacketId::MAX;
 
+/// Filters in one SUBSCRIBE of a bridge. AWS IoT accepts no more.
+pub const SUBSCRIBE_FILTERS_MAX: usize = 8;
+
 /// First and longest pause before a refused filter is requested again; doubles each time. Lower: refusals fill the
 /// other broker's log; higher: a corrected rule there is noticed late.
 const AGAIN_MS: (u64, u64) = (10_000, 600_000);
@@ -20,36 +23,39 @@ const NAMED_MAX: usize = 3;
 /// Survives the links.
 #[derive(Debug, Default)]
 pub struct Subscriptions {
-    /// In the order of the last request.
-    asked: Vec<(ByteString, SubscribeOptions)>,
+    /// The filters of each unanswered request.
+    asked: BTreeMap<PacketId, Vec<(ByteString, SubscribeOptions)>>,
     refused: BTreeMap<ByteString, (SubscribeOptions, ReasonCode)>,
     again_ms: Option<u64>,
     pause_ms: u64,
 }
 
 impl Subscriptions {
-    /// `None` without filters.
-    pub fn ask(&mut self, filters: Vec<(ByteString, SubscribeOptions)>) -> Option<Subscribe> {
+    /// The requests for these filters, with packet ids from [`REQUEST_ID`] downwards.
+    pub fn ask(&mut self, filters: &[(ByteString, SubscribeOptions)]) -> Vec<Subscribe> {
         self.again_ms = None;
-        self.asked.clone_from(&filters);
-        (!filters.is_empty()).then_some(Subscribe {
-            packet_id: REQUEST_ID,
+        let ids = (1..=REQUEST_ID.get()).rev().filter_map(PacketId::new);
+        self.asked = ids.zip(filters.chunks(SUBSCRIBE_FILTERS_MAX).map(<[_]>::to_vec)).collect();
+        let requests = self.asked.iter().rev().map(|(id, filters)| Subscribe {
+            packet_id: *id,
             subscription_id: None,
-            filters,
+            filters: filters.clone(),
             user: Vec::new(),
-        })
+        });
+        requests.collect()
     }
 
-    /// The request for all refused filters; `None` without any.
-    pub fn ask_again(&mut self) -> Option<Subscribe> {
+    /// The requests for all refused and unanswered filters.
+    pub fn ask_again(&mut self) -> Vec<Subscribe> {
         let refused = self.refused.iter();
-        let refused = refused.map(|(filter, (options, _))| (filter.clone(), *options)).collect();
-        self.ask(refused)
+        let refused = refused.map(|(filter, (options, _))| (filter.clone(), *options));
+        let open: BTreeMap<_, _> = refused.chain(self.asked.values().flatten().cloned()).collect();
+        self.ask(&Vec::from_iter(open))
     }
 
-    /// Handles the foreign broker's answer to the last request.
-    pub fn handle_answer(&mut self, reasons: &[ReasonCode], now_ms: u64) {
-        for ((filter, options), reason) in std::mem::take(&mut self.asked).into_iter().zip(reasons)
+    /// Handles the foreign broker's answer to one request.
+    pub fn handle_answer(&mut self, id: PacketId, reasons: &[ReasonCode], now_ms: u64) {
+        for ((filter, options), reason) in self.asked.remove(&id).into_iter().flatten().zip(reasons)
         {
             if reason.is_error() {
                 self.refused.insert(filter, (options, *reason));
@@ -59,7 +65,7 @@ impl Subscriptions {
         }
         if self.refused.is_empty() {
             (self.again_ms, self.pause_ms) = (None, 0);
-        } else {
+        } else if self.asked.is_empty() {
             self.pause_ms = (self.pause_ms * 2).clamp(AGAIN_MS.0, AGAIN_MS.1);
             self.again_ms = Some(now_ms + self.pause_ms);
         }
@@ -96,26 +102,37 @@ mod tests {
         names.iter().map(|name| ((*name).into(), SubscribeOptions::default())).collect()
     }
 
-    fn names(request: Option<Subscribe>) -> Vec<String> {
-        let filters = request.map(|request| request.filters).unwrap_or_default();
-        filters.into_iter().map(|(filter, _)| filter.to_string()).collect()
+    fn names(requests: Vec<Subscribe>) -> Vec<String> {
+        let filters = requests.into_iter().flat_map(|request| request.filters);
+        filters.map(|(filter, _)| filter.to_string()).collect()
+    }
+
+    #[test]
+    fn nine_filters_take_two_requests_whose_answers_may_come_in_any_order() {
+        let mut all = Subscriptions::default();
+        let requests = all.ask(&filters(&["a", "b", "c", "d", "e", "f", "g", "h", "i"]));
+        assert_eq!(requests.iter().map(|one| one.filters.len()).collect::<Vec<_>>(), [8, 1]);
+        all.handle_answer(requests[1].packet_id, &[ReasonCode::NotAuthorized], 0);
+        all.handle_answer(requests[0].packet_id, &[ReasonCode::Success; 8], 0);
+        assert_eq!(all.poll_timeout(), Some(AGAIN_MS.0));
+        assert_eq!(names(all.ask_again()), ["i"]);
     }
 
     #[test]
     fn a_refused_filter_is_named_and_asked_for_again_ever_more_rarely() {
         let mut all = Subscriptions::default();
-        assert!(all.ask(Vec::new()).is_none());
-        all.ask(filters(&["a/#", "secret/#"]));
-        all.handle_answer(&[ReasonCode::GrantedQoS1, ReasonCode::NotAuthorized], 0);
+        assert!(all.ask(&[]).is_empty());
+        all.ask(&filters(&["a/#", "secret/#"]));
+        all.handle_answer(REQUEST_ID, &[ReasonCode::GrantedQoS1, ReasonCode::NotAuthorized], 0);
         assert!(all.problem().is_some_and(|text| text.contains("\"secret/#\" (NotAuthorized)")));
         assert_eq!(all.poll_timeout(), Some(AGAIN_MS.0));
         assert_eq!(names(all.ask_again()), ["secret/#"]);
         assert_eq!(all.poll_timeout(), None, "the answer is on its way");
-        all.handle_answer(&[ReasonCode::NotAuthorized], 10_000);
+        all.handle_answer(REQUEST_ID, &[ReasonCode::NotAuthorized], 10_000);
         assert_eq!(all.poll_timeout(), Some(10_000 + 2 * AGAIN_MS.0));
         all.ask_again();
-        all.handle_answer(&[ReasonCode::Success], 30_000);
+        all.handle_answer(REQUEST_ID, &[ReasonCode::Success], 30_000);
         assert_eq!((all.problem(), all.poll_timeout()), (None, None));
-        assert!(all.ask_again().is_none());
+        assert!(all.ask_again().is_empty());
     }
 }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use bytestring::ByteString;
+use outpost_bridge::subscriptions::SUBSCRIBE_FILTERS_MAX;
 use outpost_model::QoS;
 use outpost_mqtt::packet::{
     Connect, Packet, PacketId, Publish, ReasonCode, RetainHandling, Subscribe, SubscribeOptions,
@@ -13,9 +14,6 @@ use outpost_mqtt::packet::{
 use super::link::LinkError;
 use super::remote::{self, RemoteWire, leave};
 use super::settings::Settings;
-
-/// Filters in one SUBSCRIBE. AWS IoT accepts no more.
-const FILTERS_MAX: usize = 8;
 
 /// Delay after the answers, because some brokers send retained messages a moment later. Lower: those messages are
 /// missed; higher: a link comes up later.
@@ -59,7 +57,7 @@ pub(super) async fn read(
     let mut far = enter(settings, reads).await?;
     let client = Silence(Duration::from_millis(settings.link_timeout_ms));
     let mut hidden = Vec::new();
-    for filters in filters.chunks(FILTERS_MAX) {
+    for filters in filters.chunks(SUBSCRIBE_FILTERS_MAX) {
         put(&mut far, &Packet::Subscribe(subscribe(filters)))?;
         loop {
             match client.next(&mut far).await? {

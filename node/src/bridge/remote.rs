@@ -185,7 +185,7 @@ pub(super) fn subscribe(
     remote: &Remote,
     first: bool,
     subscriptions: &mut Subscriptions,
-) -> Option<Subscribe> {
+) -> Vec<Subscribe> {
     if settings.version != Version::V5 && remote.session_present && !first {
         return subscriptions.ask_again();
     }
@@ -199,7 +199,7 @@ pub(super) fn subscribe(
         };
         (filter, options)
     });
-    subscriptions.ask(filters.collect())
+    subscriptions.ask(&filters.collect::<Vec<_>>())
 }
 
 /// The message that reports the link at the other broker.

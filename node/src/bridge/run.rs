@@ -125,7 +125,7 @@ async fn attempt(
     let (mut far, peer, facts, connack) = connected?;
     let mut subacks_due = 0;
     let subscriptions = &mut memory.knowledge.subscriptions;
-    if let Some(request) = remote::subscribe(settings, &facts, memory.first, subscriptions) {
+    for request in remote::subscribe(settings, &facts, memory.first, subscriptions) {
         put(&mut far, &Packet::Subscribe(request))?;
         subacks_due += 1;
     }
