@@ -25,6 +25,7 @@ mod expiry;
 mod fan_out;
 mod full_disk;
 mod https;
+mod init;
 mod install;
 mod kills;
 mod lab;

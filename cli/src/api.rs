@@ -45,7 +45,15 @@ pub type Answer = (u16, Value);
 impl Api {
     /// Sends a request. Returns any JSON answer, whatever its status.
     pub fn ask(&self, method: Method<'_>, path: &str) -> Result<Answer, Failure> {
-        self.endpoint()?.ask(method, path)
+        let endpoint = self.endpoint()?;
+        let (status, mut body) = endpoint.ask(method, path)?;
+        // 400 is also the answer of an HTTPS port to a plain request.
+        if let (400 | 401, Some(why), Some(Value::String(message))) =
+            (status, &endpoint.unread, body.get_mut("message"))
+        {
+            message.extend(["\n", why]);
+        }
+        Ok((status, body))
     }
 
     /// Sends a GET request. A refusal is a failure.
@@ -116,7 +124,11 @@ impl Endpoint {
 
     fn no_answer(&self, why: &ureq::Error) -> Failure {
         if let Some(failure) = https::failure(&self.url, why) {
-            return failure;
+            let Some(file) = &self.source else { return failure };
+            return Failure::new(format!(
+                "{failure}\nThe URL is that of {}. A node that started before that file was written needs a restart.",
+                file.display()
+            ));
         }
         Failure::new(format!("no answer from {}: {why}; {}", self.url, self.advice))
     }

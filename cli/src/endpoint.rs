@@ -16,6 +16,10 @@ pub struct Endpoint {
     pub cafile: Option<PathBuf>,
     /// Advice for a request that gets no answer.
     pub advice: String,
+    /// The cause, where a local configuration exists and cannot be read.
+    pub unread: Option<String>,
+    /// The configuration that has supplied the URL.
+    pub source: Option<PathBuf>,
 }
 
 impl Api {
@@ -27,12 +31,15 @@ impl Api {
             token_file: self.token_file.clone(),
             cafile: self.cafile.clone(),
             advice: "does a node run there? `outpost dev` starts one, --url names another".into(),
+            unread: None,
+            source: None,
         };
         match local::find(self.config.as_deref()).map(Local::read) {
             Some(Ok(local)) if given.is_none_or(|url| url == local.url()) => endpoint.fill(&local),
             // A node without a token serves users who cannot read its configuration.
             Some(Err(why)) if given.is_none() && self.config.is_none() => {
                 endpoint.advice = why.to_string();
+                endpoint.unread = Some(why.to_string());
             }
             Some(Err(why)) if given.is_none() => return Err(why),
             _ => {}
@@ -44,8 +51,12 @@ impl Api {
 impl Endpoint {
     fn fill(&mut self, local: &Local) {
         self.url = local.url();
+        self.source = Some(local.file.clone());
         if self.token_file.is_none() {
             self.token_file.clone_from(&local.config.listen.http.token_file);
+        }
+        if self.cafile.is_none() && self.url.starts_with("https:") {
+            self.cafile = local.ca_file();
         }
         self.advice = format!(
             "does the node of {} run? `{}` starts it, --url names another",

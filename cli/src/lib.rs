@@ -18,6 +18,7 @@ mod drain;
 mod endpoint;
 mod failure;
 mod https;
+mod init;
 mod key;
 mod lab;
 mod ledger;
@@ -58,6 +59,7 @@ pub use failure::Failure;
     disable_help_subcommand = true,
     after_help = "Example:
   outpost dev                                  start a node on this machine, with commands to try
+  outpost init                                 create a secure node for the network
   outpost sub -t 'plant/#' -v                  print received messages
   outpost pub -t plant/7/temp -m 21.5 -q 1     publish a message
   outpost node -c /etc/outpost/outpost.toml    run a node
@@ -74,6 +76,7 @@ pub struct Cli {
 #[derive(Debug, Subcommand)]
 enum Verb {
     Dev(dev::Dev),
+    Init(init::Init),
     Node(node::Node),
     #[command(name = "config")]
     Config(config::ConfigVerb),
@@ -122,6 +125,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
     match cli.verb {
         None => dev::Dev::default().run(),
         Some(Verb::Dev(verb)) => verb.run(),
+        Some(Verb::Init(verb)) => verb.run(),
         Some(Verb::Node(verb)) => verb.run(),
         Some(Verb::Config(verb)) => verb.run(),
         Some(Verb::Ca(verb)) => verb.run(),

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use outpost_cluster::ca::CA_FILE;
 use outpost_node::config::{Config, Sources};
 
 use super::failure::Failure;
@@ -63,7 +64,14 @@ impl Local {
             IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
             ip => ip,
         };
-        format!("http://{}", SocketAddr::new(ip, http.bind.port()))
+        let scheme = if http.cert.is_some() { "https" } else { "http" };
+        format!("{scheme}://{}", SocketAddr::new(ip, http.bind.port()))
+    }
+
+    /// `ca.pem` beside the configuration, else beside the certificate of the API.
+    pub fn ca_file(&self) -> Option<PathBuf> {
+        let neighbours = std::iter::once(&self.file).chain(&self.config.listen.http.cert);
+        neighbours.map(|file| file.with_file_name(CA_FILE)).find(|file| file.exists())
     }
 }
 

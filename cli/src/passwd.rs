@@ -53,7 +53,7 @@ impl Passwd {
     }
 }
 
-fn salt() -> std::io::Result<[u8; SALT_BYTES]> {
+pub(super) fn salt() -> std::io::Result<[u8; SALT_BYTES]> {
     let mut salt = [0; SALT_BYTES];
     std::fs::File::open("/dev/urandom")?.read_exact(&mut salt)?;
     Ok(salt)

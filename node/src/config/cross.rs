@@ -334,7 +334,8 @@ impl Checks<'_> {
             // A pattern may match names in client certificates. With a CA any name may come from a certificate.
             let certificates =
                 config.cluster.is_some() || config.listeners().iter().any(Listener::has_names);
-            if !name.contains('*') && !known.contains(&name.as_str()) && !certificates {
+            let is_open = certificates || config.security.devices_file.is_some();
+            if !name.contains('*') && !known.contains(&name.as_str()) && !is_open {
                 let help = super::issue::closest(name, known)
                     .map(|close| format!("did you mean \"{kind}:{close}\"?"));
                 self.wrong(

@@ -1,0 +1,153 @@
+//! `outpost init`: creates the files of a secure node, without questions.
+
+mod files;
+mod hosts;
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use outpost_node::system::clock;
+use outpost_security::identity::is_node_name;
+
+use self::files::{DROP_INS, Folder, PASSWORD_FILE};
+use super::failure::Failure;
+use super::local::{self, CONFIG_FILE, SYSTEM_FOLDER, shell_word};
+use super::{output, service_user};
+
+const TEMPLATE: &str = include_str!("init/outpost.toml");
+const SYSTEM_DATA: &str = "/var/lib/outpost";
+/// 2025-01-01. An earlier clock has not been set, and certificates from it would be expired.
+const CLOCK_MS_MIN: u64 = 1_735_689_600_000;
+
+/// Create a secure node: CA, server certificate, administrator, access rules and configuration
+///
+/// Nothing is changed where a configuration exists, other than the sample of a package. A CA in the folder (ca.pem and ca.key) is used.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  sudo outpost init\n  outpost init --dir gw --host mqtt.example.org"
+)]
+pub struct Init {
+    /// Folder to write to; left out: /etc/outpost for root, else the current folder
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+    /// Name of the node: a-z, 0-9 and -; left out: the host name
+    #[arg(long, value_name = "NAME")]
+    name: Option<String>,
+    /// A further host name or address for the certificate; may be repeated
+    #[arg(long, value_name = "HOST")]
+    host: Vec<String>,
+}
+
+impl Init {
+    pub fn run(self) -> Result<(), Failure> {
+        let usual = if service_user::is_root() { SYSTEM_FOLDER } else { "." };
+        let dir = std::path::absolute(self.dir.unwrap_or_else(|| usual.into()))?;
+        let name = self.name.unwrap_or_else(hosts::node_name);
+        if !is_node_name(&name) {
+            return Err(Failure::usage(format!("--name {name:?}: use 1 to 63 of a-z, 0-9 and -")));
+        }
+        let folder = Folder::lock(&dir)?;
+        let is_sample = is_sample(&dir);
+        if folder.has(CONFIG_FILE) && !is_sample {
+            return output::print(&unchanged(&folder, &dir));
+        }
+        check_clock(clock::now().wall_ms)?;
+        let (hosts, password) = (hosts::of_this_machine(self.host), password()?);
+        let is_system = is_sample || dir == Path::new(SYSTEM_FOLDER);
+        let data = if is_system { SYSTEM_DATA.into() } else { dir.join("data") };
+        let fingerprint = folder.prepare(&name, &hosts, &password, &configuration(&name, &data))?;
+        // Printed first: after an interruption the user has the password, or a second run creates another.
+        let printed = output::print(&summary(&dir, &hosts, &password, &fingerprint));
+        printed.map_err(|_| Failure::new("cannot print the password; run `outpost init` again"))?;
+        folder.commit()
+    }
+}
+
+/// Whether the folder has only the configuration of the packages, which names nothing but the data directory.
+fn is_sample(dir: &Path) -> bool {
+    let has_drop_ins = std::fs::read_dir(dir.join(DROP_INS)).is_ok_and(|all| all.count() > 0);
+    let text = std::fs::read_to_string(dir.join(CONFIG_FILE)).unwrap_or_default();
+    let sample = format!("node.data_dir = {SYSTEM_DATA:?}");
+    !has_drop_ins && text.parse::<toml::Table>().ok() == sample.parse().ok()
+}
+
+fn check_clock(wall_ms: u64) -> Result<(), Failure> {
+    if wall_ms >= CLOCK_MS_MIN {
+        return Ok(());
+    }
+    let now = clock::utc(wall_ms);
+    Err(Failure::new(format!(
+        "the clock shows {now}; set it first, or the certificates are expired"
+    )))
+}
+
+/// 100 random bits, without the letters that look like digits.
+fn password() -> Result<String, Failure> {
+    let groups: Result<Vec<_>, _> = (0..5).map(|_| files::random_text(4)).collect();
+    Ok(groups?.join("-"))
+}
+
+fn configuration(name: &str, data: &Path) -> String {
+    let data = toml::Value::from(data.display().to_string()).to_string();
+    TEMPLATE.replace("{name}", name).replace("\"{data_dir}\"", &data)
+}
+
+fn summary(dir: &Path, hosts: &[String], password: &str, fingerprint: &str) -> String {
+    let shown = hosts::shown(hosts);
+    let mqtt: Vec<_> = shown.iter().map(|host| format!("{host}:8883")).collect();
+    format!(
+        "\
+A secure node, in {dir}. Its ports open at its next start.
+
+  MQTT with TLS   {mqtt}
+  MQTT, plain     127.0.0.1:1883 (this machine only, with a login)
+  HTTP API        https://{first}:18080
+  user            admin
+  password        {password}   (shown only now)
+  CA              {fingerprint}
+
+{next}",
+        next = next_steps(dir),
+        dir = dir.display(),
+        mqtt = mqtt.join("  "),
+        first = shown[0],
+    )
+}
+
+fn unchanged(folder: &Folder, dir: &Path) -> String {
+    let exists = format!("{} exists; nothing was changed.", dir.join(CONFIG_FILE).display());
+    if !folder.has(PASSWORD_FILE) {
+        return format!("{exists}\nFor a new, secure node, move that file away or use --dir.\n");
+    }
+    format!(
+        "{exists}\n\n{}New password: outpost passwd admin --hash-only | {}tee {}\n",
+        next_steps(dir),
+        sudo(),
+        shell_word(&dir.join(PASSWORD_FILE)),
+    )
+}
+
+fn next_steps(dir: &Path) -> String {
+    let (file, sudo) = (dir.join(CONFIG_FILE), sudo());
+    let is_here = std::env::current_dir().is_ok_and(|here| here == dir);
+    let is_found = is_here || dir == Path::new(SYSTEM_FOLDER) && !Path::new(CONFIG_FILE).exists();
+    let flag = if is_found { String::new() } else { format!(" -c {}", shell_word(&file)) };
+    let start = local::start_command(&file);
+    let start = if start.starts_with("sudo") { start } else { format!("{sudo}{start}") };
+    format!("Start it:     {start}\nFirst device: {sudo}outpost device add lamp-1{flag}\n")
+}
+
+fn sudo() -> &'static str {
+    if std::env::var_os("SUDO_UID").is_some() { "sudo " } else { "" }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clock_that_was_never_set_is_refused() {
+        assert!(check_clock(90_000).is_err_and(|why| why.to_string().contains("1970-01-01")));
+        assert_eq!(check_clock(CLOCK_MS_MIN), Ok(()));
+    }
+}
