@@ -16,6 +16,8 @@ pub enum Event {
         /// It was accepted without contact to its home node.
         partitioned: bool,
     },
+    /// A request was rejected for its JSON. Further ones are only counted for a while.
+    InvalidJson { key: ShadowKey, detail: String },
     /// A merge changed the visible state.
     Merged {
         key: ShadowKey,

@@ -240,6 +240,7 @@ pub struct Hub {
     pub(crate) slots: BTreeMap<NodeId, u8>,
     pub(crate) pending: BTreeMap<u64, Pending>,
     pub(crate) pending_last: u64,
+    pub(crate) next_json_event_ms: u64,
     pub(crate) links: u64,
     /// Monotonic time of the last call that had one.
     pub(crate) mono_ms: u64,
@@ -294,6 +295,7 @@ impl Hub {
             peers: BTreeMap::new(),
             slots,
             pending: BTreeMap::new(),
+            next_json_event_ms: 0,
             pending_last: incarnation >> 8,
             links: 0,
             mono_ms: 0,

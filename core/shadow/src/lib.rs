@@ -15,6 +15,7 @@
 
 pub mod exercise;
 pub mod hub;
+pub mod json;
 pub mod key;
 pub mod stamp;
 

@@ -4,6 +4,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use crate::hub::Limits;
+use crate::json::{parse_exact, without_bom};
 use crate::leaves::SEPARATOR;
 
 /// Longest client token in AWS IoT.
@@ -16,11 +17,17 @@ pub const ENVELOPE_BYTES: usize = 1024;
 pub struct Reject {
     pub code: u16,
     pub message: String,
+    /// Cause and place of invalid JSON. AWS IoT has no such field.
+    pub detail: Option<String>,
 }
 
 impl Reject {
     pub(crate) fn new(code: u16, message: impl Into<String>) -> Self {
-        Self { code, message: message.into() }
+        Self { code, message: message.into(), detail: None }
+    }
+
+    fn invalid_json(detail: String) -> Self {
+        Self { detail: Some(detail), ..Self::new(400, "Invalid JSON") }
     }
 
     pub(crate) fn conflict() -> Self {
@@ -91,7 +98,7 @@ pub fn token_of(payload: &[u8]) -> Option<String> {
         #[serde(rename = "clientToken")]
         token: Option<String>,
     }
-    let envelope: Envelope = serde_json::from_slice(payload).ok()?;
+    let envelope: Envelope = serde_json::from_slice(without_bom(payload)).ok()?;
     envelope.token.filter(|token| token.len() <= CLIENT_TOKEN_BYTES_MAX)
 }
 
@@ -108,8 +115,10 @@ fn parse_object(payload: &[u8]) -> Result<(Object, Option<String>), Refused> {
     let text = std::str::from_utf8(payload).map_err(|_| {
         (Reject::new(415, "Unsupported documented encoding; supported encoding is UTF-8"), None)
     })?;
-    let Ok(Value::Object(fields)) = serde_json::from_str(text) else {
-        return Err((Reject::new(400, "Invalid JSON"), None));
+    let fields = match parse_exact(text) {
+        Ok(Value::Object(fields)) => fields,
+        Ok(_) => return Err((Reject::invalid_json("expected an object".to_owned()), None)),
+        Err(why) => return Err((Reject::invalid_json(why.to_string()), token_of(payload))),
     };
     match fields.get("clientToken") {
         None | Some(Value::Null) => Ok((fields, None)),

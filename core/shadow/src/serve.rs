@@ -26,6 +26,8 @@ use crate::version::Class;
 /// Times a request is forwarded when the other node is not responsible. Lower: a moving home costs version jumps;
 /// higher: a request may circulate while homes move.
 const TRIES_MAX: u8 = 3;
+/// Shortest interval of [`Event::InvalidJson`], so that a faulty device cannot fill the log.
+const JSON_EVENT_EVERY_MS: u64 = 10_000;
 
 /// A request of a client of this node.
 #[derive(Debug, Clone)]
@@ -72,7 +74,7 @@ impl Hub {
         client: Option<String>,
         now: Now,
     ) {
-        self.serve(key, kind, payload, id, client, now);
+        self.serve(key, kind, crate::json::without_bom(payload), id, client, now);
         self.finish();
     }
 
@@ -500,10 +502,20 @@ impl Hub {
             Ok(body) => (200, body),
             Err((reject, token)) => {
                 self.stats.rejected += 1;
+                self.report_invalid_json(key, &reject, now);
                 (reject.code, rejection(&reject, token.as_deref(), now))
             }
         };
         self.publish_answer(key, kind, id, status, to_bytes(&body));
+    }
+
+    fn report_invalid_json(&mut self, key: &ShadowKey, reject: &Reject, now: Now) {
+        if let Some(detail) = reject.detail.clone()
+            && now.mono_ms >= self.next_json_event_ms
+        {
+            self.next_json_event_ms = now.mono_ms + JSON_EVENT_EVERY_MS;
+            self.then.push(Output::Event(Event::InvalidJson { key: key.clone(), detail }));
+        }
     }
 
     fn publish_answer(
@@ -551,7 +563,11 @@ fn not_there(key: &ShadowKey) -> Reject {
 }
 
 fn rejection(reject: &Reject, token: Option<&str>, now: Now) -> Value {
-    let body = json!({ "code": reject.code, "message": reject.message, "timestamp": now.wall_s() });
+    let mut body =
+        json!({ "code": reject.code, "message": reject.message, "timestamp": now.wall_s() });
+    if let Some(detail) = &reject.detail {
+        body["detail"] = json!(detail);
+    }
     with_token(body, token)
 }
 

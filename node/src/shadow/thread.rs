@@ -291,6 +291,9 @@ impl HubThread {
                 let reason = reason.replace(&peer.to_string(), &name);
                 warn!("ignoring shadow frames from peer {name} for {} s: {reason}", ms / 1_000);
             }
+            Event::InvalidJson { key, detail } => {
+                info!(thing = ?key.thing, "rejected a shadow request with invalid JSON: {detail}");
+            }
             Event::Written { .. } | Event::Merged { .. } => debug!("shadow: {event:?}"),
             event => info!("shadow: {event:?}"),
         }
