@@ -184,12 +184,16 @@ impl Dialler {
             let changed = self.next_change(LOOK_AGAIN);
             if let Some(addr) = self.target.addr(context) {
                 let findings = self.findings.borrow();
-                let is_found = findings.node.is_some_and(|id| context.links.is_linked(id))
-                    || self.target.member(context).is_some();
+                let member = self.target.member(context);
+                let is_linked =
+                    findings.node.into_iter().chain(member).any(|id| context.links.is_linked(id));
+                let is_found = is_linked || member.is_some();
                 let why = findings.failures.values().cloned().collect::<Vec<_>>().join("; ");
-                if !is_found && findings.failures.len() > logged {
+                let error = (!is_linked && !why.is_empty()).then(|| why.clone());
+                context.targets.report(seed, is_linked, error);
+                if !is_linked && findings.failures.len() > logged {
                     logged = findings.failures.len();
-                    tracing::info!(%seed, "no link yet: {why}");
+                    tracing::warn!(%seed, "no link yet: {why}");
                 }
                 context
                     .note_seed(seed, (!is_found && !why.is_empty()).then_some((Some(addr), why)));

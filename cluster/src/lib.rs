@@ -36,7 +36,7 @@ pub use config::{ClusterConfig, DEFAULT_PORT, LinkLimits};
 pub use duplicate_identity::{DUPLICATES_MAX, DuplicateIdentity};
 pub use eviction::EvictError;
 pub use sink::{BoxFuture, LinkFull, LinkHandle, LinkQuality, PeerInfo, PeerSink};
-pub use stats::{ClusterStatus, CounterStatus, LaneStatus, MemberStatus, RelayStatus};
+pub use stats::{ClusterStatus, CounterStatus, LaneStatus, MemberStatus, RelayStatus, SeedStatus};
 pub use tls::{TlsError, validity_s};
 pub use usage::{DayUsage, Transport, Usage};
 

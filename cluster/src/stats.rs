@@ -107,6 +107,7 @@ pub struct ClusterStatus {
     pub ca_fingerprint: String,
     /// All other nodes seen since the start, by name.
     pub members: Vec<MemberStatus>,
+    pub seeds: Vec<SeedStatus>,
     /// The links of the cluster that occur in routes known here, by the names of their ends.
     pub links: Vec<[String; 2]>,
     /// Names used by two live nodes.
@@ -117,6 +118,15 @@ pub struct ClusterStatus {
     pub refused_duplicates: u64,
     /// Counters since the start.
     pub counters: CounterStatus,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct SeedStatus {
+    /// `host:port`, as configured.
+    pub seed: String,
+    pub linked: bool,
+    /// The failure of the last dial, while there is no link.
+    pub error: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

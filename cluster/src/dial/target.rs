@@ -10,6 +10,7 @@ use outpost_model::NodeId;
 use tokio::time::timeout;
 
 use crate::cluster::Context;
+use crate::stats::SeedStatus;
 use crate::usage::Transport;
 
 const RESOLVE_TIME_MAX: Duration = Duration::from_secs(5);
@@ -19,6 +20,7 @@ const RESOLVE_TIME_MAX: Duration = Duration::from_secs(5);
 pub(crate) struct Targets {
     /// The address of each seed, and the time of its look-up.
     seeds: Mutex<BTreeMap<String, (SocketAddr, Instant)>>,
+    reports: Mutex<BTreeMap<String, SeedStatus>>,
     /// Members that are being dialled.
     absent: AtomicU64,
 }
@@ -78,7 +80,13 @@ impl Target {
             (Ok(addr), _) | (Err(_), Some((addr, _))) => {
                 context.targets.seeds().insert(seed.clone(), (addr, Instant::now()));
             }
-            (Err(why), None) => context.note_seed(seed, Some((None, why))),
+            (Err(why), None) => {
+                if context.targets.seed_status(seed).error.is_none() {
+                    tracing::warn!(%seed, "no link yet: {why}");
+                }
+                context.targets.report(seed, false, Some(why.clone()));
+                context.note_seed(seed, Some((None, why)));
+            }
         }
     }
 
@@ -128,6 +136,17 @@ impl Target {
 }
 
 impl Targets {
+    pub(crate) fn seed_status(&self, seed: &str) -> SeedStatus {
+        let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        let untried = || SeedStatus { seed: seed.to_owned(), linked: false, error: None };
+        reports.get(seed).cloned().unwrap_or_else(untried)
+    }
+
+    pub(super) fn report(&self, seed: &str, linked: bool, error: Option<String>) {
+        let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        reports.insert(seed.to_owned(), SeedStatus { seed: seed.to_owned(), linked, error });
+    }
+
     pub(super) fn begin_absence(&self) -> Absence<'_> {
         self.absent.fetch_add(1, Ordering::Relaxed);
         Absence(self)

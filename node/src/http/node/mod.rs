@@ -270,6 +270,7 @@ impl NodeBackend {
         }
         let ended = ended.into_iter().map(|(part, cause)| (format!("actor {part}"), cause));
         self.problems.replace("actor ", ended);
+        self.problems.replace("seed ", self.cluster.failing_seeds());
         self.problems.replace("eviction", self.cluster.own_eviction());
         self.problems.all()
     }
