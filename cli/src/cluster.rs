@@ -9,7 +9,7 @@ use std::fmt::Write;
 
 use clap::{Args, Subcommand};
 use outpost_node::system::clock::utc;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::api::{Api, Method, accepted, encoded};
 use super::failure::Failure;
@@ -70,7 +70,7 @@ impl Cluster {
             Verb::Forget(forget) => return forget.run(),
             Verb::Evict(evict) => return evict.run(),
         };
-        let body = status.api.get("/api/v1/cluster")?;
+        let body = fetch(&status.api)?;
         let text =
             if status.json { format!("{body:#}\n") } else { table(&body, Paint::for_stdout()) };
         output::print(&text)
@@ -86,11 +86,23 @@ impl Forget {
     }
 }
 
-fn text(value: &Value) -> &str {
+/// The cluster's status. A single node has no `cluster` and no members.
+pub(crate) fn fetch(api: &Api) -> Result<Value, Failure> {
+    let answer = api.ask(Method::Get, "/api/v1/cluster")?;
+    if answer.0 != 404 {
+        return accepted(answer);
+    }
+    let (_, health) = api.ask(Method::Get, "/healthz")?;
+    let Some(name) = health["node"].as_str() else { return accepted(answer) };
+    let problems: Vec<&Value> = list(&health["problems"]).collect();
+    Ok(json!({ "cluster": null, "name": name, "members": [], "seeds": [], "problems": problems }))
+}
+
+pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or("–")
 }
 
-fn list(value: &Value) -> impl Iterator<Item = &Value> {
+pub(crate) fn list(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
@@ -102,9 +114,14 @@ fn table(status: &Value, paint: Paint) -> String {
             status["incarnation"],
             text(&status["ca_fingerprint"]),
         ),
+        None if status["cluster"].is_null() => {
+            format!("{name} is a single node; [cluster] in its configuration makes it a member\n")
+        }
         None => format!("cluster {cluster}, this node {name} is not part of it now\n"),
     };
-    for problem in status["problems"].as_array().into_iter().flatten() {
+    out.extend(list(&status["seeds"]).map(|seed| seed_line(seed, paint)));
+    let is_shown = |part: &str| part.starts_with("seed ") && status["seeds"].is_array();
+    for problem in list(&status["problems"]).filter(|problem| !is_shown(text(&problem["part"]))) {
         let since = utc(problem["since_wall_ms"].as_u64().unwrap_or_default());
         let said = format!("{}: {}", text(&problem["part"]), text(&problem["cause"]));
         let _ = writeln!(out, "  {}", paint.bad(&format!("{said} (since {since})")));
@@ -174,10 +191,18 @@ fn table(status: &Value, paint: Paint) -> String {
     out + &usage::table(members)
 }
 
+fn seed_line(seed: &Value, paint: Paint) -> String {
+    let state = match seed["error"].as_str() {
+        Some(error) => paint.bad(error),
+        None if seed["linked"] == true => paint.good("linked"),
+        None => "being dialled, or this node itself".to_owned(),
+    };
+    format!("seed {}: {state}\n", text(&seed["seed"]))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     #[test]
     fn problems_stand_above_the_members() {

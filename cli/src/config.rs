@@ -29,8 +29,9 @@ enum Verb {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  outpost config check /etc/outpost/outpost.toml")]
 struct Check {
-    /// The file; conf.d/*.toml beside it and OUTPOST_… variables apply too
-    file: PathBuf,
+    /// The file; conf.d/*.toml beside it and OUTPOST_… variables apply too. Left out: ./outpost.toml, else
+    /// /etc/outpost/outpost.toml
+    file: Option<PathBuf>,
     /// Set a key; takes precedence over all other sources
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
@@ -87,20 +88,33 @@ impl ConfigVerb {
     pub fn run(self) -> Result<(), Failure> {
         match self.verb {
             Verb::Check(check) => {
-                let (config, warnings) = load_and_warn(Some(check.file.clone()), check.set)?;
+                let file = crate::local::find(check.file.as_deref()).ok_or_else(|| {
+                    Failure::usage(
+                        "no outpost.toml was found; name the file: outpost config check FILE",
+                    )
+                })?;
+                let (config, warnings) = load_and_warn(Some(file.clone()), check.set)?;
                 for warning in warnings {
                     eprintln!("warning: {warning}");
                 }
                 output::print(&format!(
                     "configuration {} is valid\nsha256 {}\n",
-                    check.file.display(),
+                    file.display(),
                     config.sha256()
                 ))
             }
             Verb::Reload(reload) => reload.run(),
-            Verb::Show(show) => output::print(&load(show.config, show.set)?.to_toml()),
+            Verb::Show(show) => output::print(&extensible_toml(&load(show.config, show.set)?)),
         }
     }
+}
+
+/// Empty lists become comments, because TOML forbids `[[security.user]]` after `user = []`.
+fn extensible_toml(config: &Config) -> String {
+    let (defaults, text) = (Config::default().to_toml(), config.to_toml());
+    let empty: Vec<&str> = defaults.lines().filter(|line| line.ends_with(" = []")).collect();
+    let mark = |line| if empty.contains(&line) { "# " } else { "" };
+    text.lines().flat_map(|line| [mark(line), line, "\n"]).collect()
 }
 
 /// For `node` and `dev`. Fails with exit code 3 and every issue.

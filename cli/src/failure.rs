@@ -26,7 +26,12 @@ impl Failure {
 
     /// Exit code 27, as in mosquitto_sub.
     pub fn timeout() -> Self {
-        Self { code: 27, message: String::new() }
+        Self { code: 27, message: "timed out".to_owned() }
+    }
+
+    /// Appends advice.
+    pub fn and(self, advice: &str) -> Self {
+        Self { message: format!("{}; {advice}", self.message), ..self }
     }
 
     pub fn code(&self) -> u8 {

@@ -3,6 +3,9 @@
 //! Exit codes: 0 success, 1 failure, 2 wrong usage, 3 wrong configuration, 27 timeout (`sub -W`, as mosquitto_sub).
 //! Results go to standard output, messages to standard error.
 
+#[macro_use]
+mod pipe;
+
 mod actors;
 mod api;
 mod audit;
@@ -14,11 +17,14 @@ mod cluster;
 mod completions;
 mod config;
 mod dev;
+mod doctor;
 mod drain;
 mod endpoint;
 mod failure;
+mod finding;
 mod https;
 mod init;
+mod input;
 mod key;
 mod lab;
 mod ledger;
@@ -37,11 +43,14 @@ mod run;
 mod service_user;
 mod shadow;
 mod shadow_diff;
+mod shadow_input;
 mod shadow_past;
+mod status;
 mod store;
 mod subscribe;
 mod trace;
 mod why;
+mod words;
 
 use std::process::ExitCode;
 
@@ -63,6 +72,7 @@ pub use failure::Failure;
   outpost sub -t 'plant/#' -v                  print received messages
   outpost pub -t plant/7/temp -m 21.5 -q 1     publish a message
   outpost node -c /etc/outpost/outpost.toml    run a node
+  outpost status                               see whether a node needs attention
   outpost lab cut                              watch a cluster survive a cut link
 
 Exit codes: 0 success, 1 failure, 2 wrong usage, 3 wrong configuration, 27 timeout (sub -W).
@@ -78,6 +88,8 @@ enum Verb {
     Dev(dev::Dev),
     Init(init::Init),
     Node(node::Node),
+    Status(status::Status),
+    Doctor(doctor::Doctor),
     #[command(name = "config")]
     Config(config::ConfigVerb),
     Ca(ca::Ca),
@@ -106,7 +118,7 @@ enum Verb {
 }
 
 pub fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli = words::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
     let quiet = matches!(&cli.verb, Some(Verb::Publish(verb)) if verb.is_quiet())
         || matches!(&cli.verb, Some(Verb::Subscribe(verb)) if verb.is_quiet());
     match run(cli) {
@@ -127,6 +139,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Verb::Dev(verb)) => verb.run(),
         Some(Verb::Init(verb)) => verb.run(),
         Some(Verb::Node(verb)) => verb.run(),
+        Some(Verb::Status(verb)) => verb.run(),
+        Some(Verb::Doctor(verb)) => verb.run(),
         Some(Verb::Config(verb)) => verb.run(),
         Some(Verb::Ca(verb)) => verb.run(),
         Some(Verb::Cert(verb)) => verb.run(),

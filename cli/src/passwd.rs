@@ -7,16 +7,18 @@ use outpost_security::password;
 use outpost_security::scram::{self, Verifier};
 
 use super::failure::Failure;
+use super::input::stdin_text;
 use super::output;
 
 /// Bytes of salt (RFC 9106, §3.1 recommends 16).
 const SALT_BYTES: usize = 16;
 
-/// Hash a password (read from standard input) for the configuration
+/// Hash a password (typed unseen, or the first line of standard input) for the configuration
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  outpost passwd ann < password.txt >> conf.d/users.toml")]
 pub struct Passwd {
     /// The user name
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     name: String,
     /// Print only the hash and the verifier, for password_file
     #[arg(long)]
@@ -25,14 +27,12 @@ pub struct Passwd {
 
 impl Passwd {
     pub fn run(self) -> Result<(), Failure> {
-        if std::io::stdin().is_terminal() {
-            eprintln!("Password (it is shown as you type; end with Enter and Ctrl-D):");
-        }
-        let mut text = String::new();
-        std::io::stdin().lock().take(64 << 10).read_to_string(&mut text)?;
+        let text = if std::io::stdin().is_terminal() { typed()? } else { stdin_text()? };
         let password = text.lines().next().unwrap_or_default();
         if password.is_empty() {
-            return Err(Failure::usage("the password is empty"));
+            return Err(Failure::usage(
+                "the password is empty; it is the first line of standard input",
+            ));
         }
         let hash = password::hash(password.as_bytes(), &salt()?)
             .map_err(|why| Failure::new(why.to_string()))?;
@@ -46,11 +46,25 @@ impl Passwd {
             (true, Err(_)) => format!("{hash}\n"),
             (false, verifier) => {
                 let scram = verifier.map_or(String::new(), |v| format!("scram = \"{v}\"\n"));
-                let name = &self.name;
-                format!("[[security.user]]\nname = {name:?}\npassword = {hash:?}\n{scram}")
+                let name = toml::Value::from(self.name);
+                format!("[[security.user]]\nname = {name}\npassword = {hash:?}\n{scram}")
             }
         })
     }
+}
+
+/// Prompts twice, because a typing error cannot be seen.
+fn typed() -> Result<String, Failure> {
+    let prompt = |text| {
+        rpassword::prompt_password(text).map_err(|why| {
+            Failure::new(format!("cannot read the password from the terminal: {why}"))
+        })
+    };
+    let password = prompt("Password: ")?;
+    if !password.is_empty() && password != prompt("Repeat the password: ")? {
+        return Err(Failure::usage("the passwords differ"));
+    }
+    Ok(password)
 }
 
 pub(super) fn salt() -> std::io::Result<[u8; SALT_BYTES]> {

@@ -1,7 +1,9 @@
 //! `outpost pub`, with mosquitto_pub's flags. It ends with 0 when every message is acknowledged as its QoS promises.
 
 use std::collections::VecDeque;
+use std::ffi::OsString;
 use std::io::{BufRead, Read};
+use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -11,6 +13,8 @@ use tokio::sync::mpsc;
 
 use super::failure::Failure;
 use super::mqtt::link::Outcome;
+use super::mqtt::options::Target;
+use super::mqtt::remedy::{no_connection, not_acknowledged};
 use super::mqtt::{Broken, Connection, Event, Link, Outgoing};
 use super::output::{Say, runtime};
 
@@ -23,6 +27,7 @@ const PAYLOAD_BYTES_MAX: u64 = 268_435_455;
 #[derive(Debug, Args)]
 #[command(
     disable_help_flag = true,
+    args_override_self = true,
     after_help = "Example:
   outpost pub -t plant/7/temp -m 21.5 -q 1
   echo hello | outpost pub -t greetings -l"
@@ -34,7 +39,7 @@ pub struct Publish {
     topic: Option<String>,
     /// The payload
     #[arg(short = 'm', long, value_name = "TEXT", allow_hyphen_values = true)]
-    message: Option<String>,
+    message: Option<OsString>,
     /// File whose content is the payload
     #[arg(short = 'f', long, value_name = "FILE")]
     file: Option<PathBuf>,
@@ -59,9 +64,6 @@ pub struct Publish {
     /// Seconds between repetitions, fractions allowed
     #[arg(long, value_name = "SECONDS", default_value_t = 0.0)]
     repeat_delay: f64,
-    /// Accepted for compatibility with mosquitto; TCP_NODELAY is always on
-    #[arg(long, hide = true)]
-    nodelay: bool,
     #[command(flatten)]
     connection: Connection,
     /// Print this help
@@ -92,18 +94,14 @@ impl Publish {
             properties: target.properties.publish.clone(),
         };
         runtime()?.block_on(async move {
-            let mut session = Session {
-                link: Link::open(&target),
-                say,
-                waiting: VecDeque::new(),
-                window: usize::from(target.inflight_max),
-            };
+            let mut session =
+                Session { link: Link::open(&target), say, waiting: VecDeque::new(), target };
             session.connect().await?;
             if let Some(payload) = first {
                 let delay = Duration::from_secs_f64(self.repeat_delay);
                 for turn in 0..self.repeat {
                     if turn > 0 && !delay.is_zero() {
-                        tokio::time::sleep(delay).await;
+                        session.during(tokio::time::sleep(delay)).await?;
                     }
                     session
                         .publish(Outgoing { payload: payload.clone(), ..message.clone() })
@@ -112,7 +110,7 @@ impl Publish {
                 return session.finish().await;
             }
             let mut lines = stdin_lines();
-            while let Some(line) = lines.recv().await {
+            while let Some(line) = session.during(lines.recv()).await? {
                 session.publish(Outgoing { payload: line?, ..message.clone() }).await?;
             }
             session.finish().await
@@ -135,20 +133,20 @@ impl Publish {
             let cannot = |why: std::io::Error| {
                 Failure::new(format!("cannot read {}: {why}", file.display()))
             };
-            return read_all(std::fs::File::open(file).map_err(cannot)?).map(Some);
+            return std::fs::File::open(file).and_then(read_all).map(Some).map_err(cannot);
         }
         if self.stdin_file {
-            return read_all(std::io::stdin().lock()).map(Some);
+            return Ok(Some(read_all(std::io::stdin().lock())?));
         }
         Ok(Some(Bytes::new()))
     }
 }
 
-fn read_all(from: impl Read) -> Result<Bytes, Failure> {
+fn read_all(from: impl Read) -> std::io::Result<Bytes> {
     let mut bytes = Vec::new();
     from.take(PAYLOAD_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > PAYLOAD_BYTES_MAX {
-        return Err(Failure::new(format!(
+        return Err(std::io::Error::other(format!(
             "the payload is longer than {PAYLOAD_BYTES_MAX} bytes, the most MQTT can carry"
         )));
     }
@@ -188,7 +186,7 @@ struct Session {
     say: Say,
     /// Messages without acknowledgement, the oldest first.
     waiting: VecDeque<Outcome>,
-    window: usize,
+    target: Target,
 }
 
 impl Session {
@@ -196,7 +194,7 @@ impl Session {
         loop {
             match self.link.next().await {
                 Some(Event::Connected { .. }) => return Ok(()),
-                Some(Event::Lost(broken)) => return Err(no_connection(&broken)),
+                Some(Event::Lost(broken)) => return Err(no_connection(&broken, &self.target)),
                 Some(event) => self.say.event(&event),
                 None => return Err(Failure::new("the connection ended before it began")),
             }
@@ -204,54 +202,66 @@ impl Session {
     }
 
     async fn publish(&mut self, message: Outgoing) -> Result<(), Failure> {
-        while self.waiting.len() >= self.window {
-            self.acknowledged().await?;
+        while self.waiting.len() >= usize::from(self.target.inflight_max) {
+            self.step().await?;
         }
-        let topic = message.topic.clone();
-        let outcome = self
-            .link
-            .publish(message)
-            .await
-            .map_err(|why| Failure::new(format!("publishing to {topic:?}: {why}")))?;
-        self.waiting.push_back(outcome);
+        let outcome = self.during(self.link.publish(message)).await?;
+        self.waiting.push_back(outcome.map_err(|why| not_acknowledged(&why))?);
         Ok(())
     }
 
-    /// Waits for the oldest message, and handles events meanwhile.
-    async fn acknowledged(&mut self) -> Result<(), Failure> {
-        let Some(mut outcome) = self.waiting.pop_front() else { return Ok(()) };
+    /// Keeps the connection working while it waits for `future`.
+    async fn during<T>(&mut self, future: impl Future<Output = T>) -> Result<T, Failure> {
+        let mut future = std::pin::pin!(future);
         loop {
             tokio::select! {
                 biased;
-                done = &mut outcome => {
-                    return done.map_err(|why| Failure::new(format!("a message was not acknowledged: {why}")));
-                }
-                event = self.link.next() => match event {
-                    Some(Event::Lost(broken @ Broken::Refused(..))) => return Err(no_connection(&broken)),
-                    Some(Event::Lost(broken)) => self.say.warn(&format!("{broken}; connecting again")),
-                    Some(event) => self.say.event(&event),
-                    None => return Err(Failure::new("the connection ended; what was not acknowledged may be lost")),
-                },
+                stepped = self.step() => stepped?,
+                value = &mut future => return Ok(value),
             }
         }
     }
 
+    /// Handles one event, or the outcome of the oldest message.
+    async fn step(&mut self) -> Result<(), Failure> {
+        let oldest = async {
+            match self.waiting.front_mut() {
+                Some(outcome) => outcome.await,
+                None => std::future::pending().await,
+            }
+        };
+        // Events come first: a lost connection has the cause of a failed message.
+        tokio::select! {
+            biased;
+            event = self.link.next() => self.handle(event),
+            outcome = oldest => {
+                self.waiting.pop_front();
+                outcome.map_err(|why| not_acknowledged(&why))
+            }
+        }
+    }
+
+    fn handle(&self, event: Option<Event>) -> Result<(), Failure> {
+        match event {
+            Some(Event::Lost(broken @ Broken::Refused(..))) => {
+                return Err(no_connection(&broken, &self.target));
+            }
+            // Another attempt would fail too.
+            Some(Event::Lost(Broken::Network(_, why))) if why.starts_with("Cannot ") => {
+                return Err(not_acknowledged(&why));
+            }
+            Some(Event::Lost(broken)) => self.say.warn(&format!("{broken}; connecting again")),
+            Some(event) => self.say.event(&event),
+            None => return Err(not_acknowledged("the connection ended")),
+        }
+        Ok(())
+    }
+
     async fn finish(mut self) -> Result<(), Failure> {
         while !self.waiting.is_empty() {
-            self.acknowledged().await?;
+            self.step().await?;
         }
         self.link.close().await;
         Ok(())
     }
-}
-
-/// The failure of a connection that never came up, with a remedy.
-pub(super) fn no_connection(broken: &Broken) -> Failure {
-    let help = match broken {
-        Broken::Network(..) => {
-            "; `outpost dev` starts a node on 127.0.0.1:1883, -h and -p name another"
-        }
-        Broken::Refused(..) => "",
-    };
-    Failure::new(format!("cannot connect: {broken}{help}"))
 }

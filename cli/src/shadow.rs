@@ -1,17 +1,19 @@
 //! `outpost shadow get|set|rm|ls|watch|…`: device shadows by HTTP. `watch` uses MQTT, as a device does.
 
-use std::io::Read;
-
 use clap::{ArgAction, Args, Subcommand};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use super::api::{Api, Method, accepted, encoded};
 use super::failure::Failure;
+use super::input::stdin_text;
+use super::mqtt::options::Target;
+use super::mqtt::remedy::no_connection;
 use super::mqtt::{Broken, Connection, Event, Link, Subscription};
 use super::output::{self, Say, runtime};
-use super::publish::no_connection;
 use super::shadow_diff::Diff;
+use super::shadow_input::{from_pairs, is_document, whole};
 use super::shadow_past::{History, Why};
+use super::subscribe::until_stopped;
 
 /// Shadows in one request of `ls`.
 const PAGE: usize = 1_000;
@@ -41,6 +43,7 @@ enum Verb {
 #[derive(Debug, Args)]
 pub(super) struct Which {
     /// The thing, for example a device's client id
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     thing: String,
     /// A named shadow; left out: the classic one
     #[arg(short = 'n', long, value_name = "NAME")]
@@ -86,9 +89,12 @@ struct Move {
 }
 
 /// Merge values into a shadow
+///
+/// A value is JSON or plain text. Values that only resemble JSON, such as True, 007 or [1,2 are refused without --text.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
   outpost shadow set lamp desired.on=true desired.colour=red
+  outpost shadow set lamp --text reported.serial=007 reported.firmware=1.10
   outpost shadow set lamp '{\"desired\": {\"on\": null}}'     null takes a key away
   echo '{\"state\": {\"reported\": {\"on\": true}}}' | outpost shadow set lamp -")]
 struct Set {
@@ -97,6 +103,9 @@ struct Set {
     /// path=value pairs, or one JSON document, or - for standard input
     #[arg(required = true, value_name = "VALUES")]
     values: Vec<String>,
+    /// Store the value of each pair as a string
+    #[arg(long)]
+    text: bool,
     /// Only if the shadow still has this version
     #[arg(long, value_name = "NUMBER")]
     version: Option<u64>,
@@ -188,13 +197,9 @@ impl Move {
 impl Set {
     fn run(self) -> Result<(), Failure> {
         let mut document = match self.values.as_slice() {
-            [dash] if dash == "-" => {
-                let mut text = String::new();
-                std::io::stdin().lock().take(1 << 20).read_to_string(&mut text)?;
-                whole(&text)?
-            }
-            [text] if text.trim_start().starts_with('{') => whole(text)?,
-            pairs => json!({ "state": from_pairs(pairs)? }),
+            [dash] if dash == "-" => whole(&stdin_text()?)?,
+            [text] if is_document(text) => whole(text)?,
+            pairs => json!({ "state": from_pairs(pairs, self.text)? }),
         };
         if let Some(version) = self.version {
             document["version"] = json!(version);
@@ -202,45 +207,6 @@ impl Set {
         let body = document.to_string();
         show(&accepted(self.api.ask(Method::Post(body.as_bytes()), &self.which.path())?)?)
     }
-}
-
-/// A whole document. `{"desired": …}` is short for `{"state": {"desired": …}}`.
-fn whole(text: &str) -> Result<Value, Failure> {
-    let value: Value = serde_json::from_str(text)
-        .map_err(|why| Failure::usage(format!("this is no JSON: {why}")))?;
-    if !value.is_object() {
-        return Err(Failure::usage("a shadow document is a JSON object"));
-    }
-    Ok(if value.get("state").is_some() { value } else { json!({ "state": value }) })
-}
-
-/// Converts `desired.a.b=1` to `{"desired": {"a": {"b": 1}}}`. A value that is not JSON is a text.
-fn from_pairs(pairs: &[String]) -> Result<Value, Failure> {
-    let mut state = Value::Object(Map::new());
-    for pair in pairs {
-        let (path, text) = pair
-            .split_once('=')
-            .ok_or_else(|| Failure::usage(format!("{pair:?} is no path=value")))?;
-        if !(path.starts_with("desired.") || path.starts_with("reported."))
-            || path.split('.').any(str::is_empty)
-        {
-            return Err(Failure::usage(format!(
-                "{path:?}: a path begins with desired. or reported. and has no empty part"
-            )));
-        }
-        let mut place = &mut state;
-        for key in path.split('.') {
-            if !place.is_object() {
-                return Err(Failure::usage(format!("{path:?} goes through a value given before")));
-            }
-            place = &mut place[key];
-            if place.is_null() {
-                *place = Value::Object(Map::new());
-            }
-        }
-        *place = serde_json::from_str(text).unwrap_or_else(|_| Value::from(text));
-    }
-    Ok(state)
 }
 
 impl Ls {
@@ -279,6 +245,17 @@ pub(super) fn pages(
 impl Watch {
     fn run(self) -> Result<(), Failure> {
         let target = self.connection.target("watch")?;
+        outpost_model::TopicFilter::new(self.which.topic().as_str())
+            .map_err(|why| Failure::usage(format!("the topic of this shadow {why}")))?;
+        runtime()?.block_on(async {
+            let mut link = Link::open(&target);
+            let ended = until_stopped(self.follow(&mut link, &target)).await;
+            link.close().await;
+            ended
+        })
+    }
+
+    async fn follow(&self, link: &mut Link, target: &Target) -> Result<(), Failure> {
         let say = Say::new(self.connection.debug, self.connection.quiet);
         let prefix = self.which.topic();
         let subscriptions = ["documents", "delta"].map(|kind| Subscription {
@@ -289,56 +266,52 @@ impl Watch {
             retain_handling: 0,
         });
         let mut left = self.count;
-        runtime()?.block_on(async move {
-            let mut link = Link::open(&target);
-            let mut was_connected = false;
-            loop {
-                match link.next().await {
-                    Some(Event::Connected { .. }) => {
-                        was_connected = true;
-                        link.subscribe(&subscriptions).await.map_err(Failure::new)?;
-                    }
-                    Some(Event::Subscribed(granted)) => {
-                        if let Some(Err(why)) = granted.iter().find(|answer| answer.is_err()) {
-                            return Err(Failure::new(format!(
-                                "the node refused to show {}: {why}",
-                                self.which.thing
-                            )));
-                        }
-                        say.warn(&format!(
-                            "watching the shadow of {:?}; Ctrl-C ends",
-                            self.which.thing
-                        ));
-                    }
-                    Some(Event::Message(message)) => {
-                        let kind = message.topic.rsplit('/').next().unwrap_or_default();
-                        output::print(&line(kind, &message.payload, self.json))?;
-                        if let Some(left) = &mut left {
-                            *left -= 1;
-                            if *left == 0 {
-                                link.close().await;
-                                return Ok(());
-                            }
-                        }
-                    }
-                    Some(Event::Lost(broken))
-                        if !was_connected || matches!(broken, Broken::Refused(..)) =>
-                    {
-                        return Err(no_connection(&broken));
-                    }
-                    Some(Event::Lost(broken)) => say.warn(&format!("{broken}; connecting again")),
-                    Some(event) => say.event(&event),
-                    None => return Err(Failure::new("the connection ended")),
+        let mut was_connected = false;
+        loop {
+            match link.next().await {
+                Some(Event::Connected { .. }) => {
+                    was_connected = true;
+                    link.subscribe(&subscriptions).await.map_err(Failure::new)?;
                 }
+                Some(Event::Subscribed(granted)) => {
+                    if let Some(Err(why)) = granted.iter().find(|answer| answer.is_err()) {
+                        return Err(Failure::new(format!(
+                            "the node refused to show {}: {why}",
+                            self.which.thing
+                        )));
+                    }
+                    say.warn(&format!(
+                        "watching the shadow of {:?}; Ctrl-C ends",
+                        self.which.thing
+                    ));
+                }
+                Some(Event::Message(message)) => {
+                    let kind = message.topic.rsplit('/').next().unwrap_or_default();
+                    output::print(&line(kind, &message.payload, self.json))?;
+                    if let Some(left) = &mut left {
+                        *left -= 1;
+                        if *left == 0 {
+                            return Ok(());
+                        }
+                    }
+                }
+                Some(Event::Lost(broken))
+                    if !was_connected || matches!(broken, Broken::Refused(..)) =>
+                {
+                    return Err(no_connection(&broken, target));
+                }
+                Some(Event::Lost(broken)) => say.warn(&format!("{broken}; connecting again")),
+                Some(event) => say.event(&event),
+                None => return Err(Failure::new("the connection ended")),
             }
-        })
+        }
     }
 }
 
 /// One change: `documents` has the new state, `delta` the device's pending changes.
 fn line(kind: &str, payload: &[u8], as_json: bool) -> String {
-    let document: Value = serde_json::from_slice(payload)
-        .unwrap_or_else(|_| Value::from(String::from_utf8_lossy(payload)));
+    let text = String::from_utf8_lossy(payload);
+    let document = outpost_shadow::json::parse(&text).unwrap_or_else(|_| Value::from(text));
     if as_json {
         return format!("{}\n", json!({ "kind": kind, "document": document }));
     }
@@ -355,7 +328,7 @@ mod tests {
     use super::*;
 
     fn pairs(texts: &[&str]) -> Result<Value, Failure> {
-        from_pairs(&texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>())
+        from_pairs(&texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>(), false)
     }
 
     #[test]

@@ -1,21 +1,32 @@
 //! `outpost sub`, with mosquitto_sub's flags.
 
-use std::io::Write;
 use std::time::Duration;
 
 use clap::{ArgAction, Args};
 use outpost_model::TopicFilter;
+use outpost_node::system::random::random_u64;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::JoinSet;
 
 use super::failure::Failure;
-use super::mqtt::format::{Arrived, Format};
+use super::mqtt::format::Format;
+use super::mqtt::options::Target;
+use super::mqtt::remedy::{no_connection, not_acknowledged};
 use super::mqtt::{Broken, Connection, Event, Link, Outgoing, Received, Subscription};
-use super::output::{Say, runtime};
-use super::publish::no_connection;
+use super::output::{self, Say, runtime};
+use super::pipe;
+
+/// Unacknowledged removals of `--remove-retained`. They cannot wait for room, because their acknowledgements arrive
+/// behind the retained messages. Beyond this the command fails, and another run removes the rest.
+pub const REMOVALS_MAX: usize = 100_000;
+/// Longest wait for the next acknowledgement of a removal, at the end.
+const REMOVAL_TIME_MAX: Duration = Duration::from_secs(15);
 
 /// Print received messages, as mosquitto_sub does
 #[derive(Debug, Args)]
 #[command(
     disable_help_flag = true,
+    args_override_self = true,
     after_help = "Example:
   outpost sub -t 'plant/#' -v
   outpost sub -t 'plant/+/temp' -F '%I %t %p' -C 10
@@ -24,6 +35,8 @@ Formats (-F): %t topic, %p payload, %x %X payload in hex, %l its length, %q QoS,
 %I time in ISO 8601, %U Unix time, %N its nanoseconds, %j all as JSON, %J the same with the payload as JSON,
 %C content type, %D correlation data, %E expiry, %F payload format, %P user properties, %R response topic,
 %S subscription identifiers, %A topic alias, %% a percent sign. %10t, %-10t, %010l and %.10p pad and cut.
+@Y, @H and the other letters of strftime print the local time, @N its nanoseconds, @@ an at sign.
+In %j an empty payload is null, and a payload that is not UTF-8 is an array of bytes.
 
 Exit code 27: -W seconds have passed."
 )]
@@ -41,7 +54,7 @@ pub struct Subscribe {
     #[arg(short = 'q', long, value_name = "QOS", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=2))]
     qos: u8,
     /// Print the topic before the payload
-    #[arg(short = 'v', long, conflicts_with = "format")]
+    #[arg(short = 'v', long)]
     verbose: bool,
     /// Print in this format, see below
     #[arg(short = 'F', long, value_name = "FORMAT", allow_hyphen_values = true)]
@@ -67,9 +80,12 @@ pub struct Subscribe {
     /// Print only retained messages, and end at the first other one
     #[arg(long, conflicts_with = "no_stale")]
     retained_only: bool,
-    /// Clear each received retained message
+    /// Clear each received retained message, except those of -T
     #[arg(long)]
     remove_retained: bool,
+    /// Print only this share of the messages, chosen at random
+    #[arg(long, value_name = "PERCENT", value_parser = percent)]
+    random_filter: Option<f64>,
     /// Keep the retain flag as published (MQTT 5)
     #[arg(long)]
     retain_as_published: bool,
@@ -104,16 +120,25 @@ impl Subscribe {
         let limit = self.timeout.map(Duration::from_secs);
         let say = Say::new(self.connection.debug, self.connection.quiet);
         let subscriptions = filters.into_iter().map(|filter| self.subscription(filter)).collect();
-        let mut session =
-            Session { left: self.count, options: self, subscriptions, filter_out, format, say };
+        let mut session = Session {
+            left: self.count,
+            options: self,
+            subscriptions,
+            filter_out,
+            format,
+            say,
+            removals: JoinSet::new(),
+        };
         runtime()?.block_on(async move {
             let mut link = Link::open(&target);
+            let work = until_stopped(session.work(&mut link, &target));
             let ended = match limit {
-                None => session.work(&mut link).await,
-                Some(limit) => tokio::time::timeout(limit, session.work(&mut link))
-                    .await
-                    .unwrap_or(Err(Failure::timeout())),
+                None => work.await,
+                Some(limit) => {
+                    tokio::time::timeout(limit, work).await.unwrap_or(Err(Failure::timeout()))
+                }
             };
+            session.finish_removals(&mut link).await?;
             link.close().await;
             ended
         })
@@ -140,6 +165,24 @@ impl Subscribe {
     }
 }
 
+/// Runs `work` until Ctrl-C, SIGTERM or a closed pipe. The caller can then send DISCONNECT, which discards the will.
+pub(super) async fn until_stopped(
+    work: impl Future<Output = Result<(), Failure>>,
+) -> Result<(), Failure> {
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    tokio::select! {
+        ended = work => ended,
+        () = pipe::closed() => Ok(()),
+        _ = terminate.recv() => Ok(()),
+        _ = interrupt.recv() => Ok(()),
+    }
+}
+
+fn percent(text: &str) -> Result<f64, &'static str> {
+    text.parse().ok().filter(|share| (0.0..=100.0).contains(share)).ok_or("expected 0 to 100")
+}
+
 fn checked(flag: &str, text: &str) -> Result<TopicFilter, Failure> {
     TopicFilter::new(text).map_err(|why| Failure::usage(format!("{flag} {text:?} {why}")))
 }
@@ -151,10 +194,11 @@ struct Session {
     format: Option<Format>,
     say: Say,
     left: Option<u64>,
+    removals: JoinSet<Result<(), String>>,
 }
 
 impl Session {
-    async fn work(&mut self, link: &mut Link) -> Result<(), Failure> {
+    async fn work(&mut self, link: &mut Link, target: &Target) -> Result<(), Failure> {
         let mut was_connected = false;
         loop {
             match link.next().await {
@@ -170,7 +214,7 @@ impl Session {
                     }
                 }
                 Some(Event::Message(message)) => {
-                    if self.message(&message, link).await? {
+                    if self.message(&message, link)? {
                         return Ok(());
                     }
                 }
@@ -178,7 +222,7 @@ impl Session {
                 Some(Event::Lost(broken))
                     if !was_connected || matches!(broken, Broken::Refused(..)) =>
                 {
-                    return Err(no_connection(&broken));
+                    return Err(no_connection(&broken, target));
                 }
                 Some(Event::Lost(broken)) => self.say.warn(&format!("{broken}; connecting again")),
                 Some(event) => self.say.event(&event),
@@ -206,28 +250,28 @@ impl Session {
             }
         }
         if granted.iter().all(Result::is_err) && !granted.is_empty() {
-            return Err(Failure::new("the server refused every subscription"));
+            return Err(Failure::new(
+                "the server refused every subscription; check -u and the node's access rules",
+            ));
         }
         Ok(())
     }
 
     /// Prints a message. `true` when it was the last one.
-    async fn message(&mut self, message: &Received, link: &Link) -> Result<bool, Failure> {
+    fn message(&mut self, message: &Received, link: &Link) -> Result<bool, Failure> {
         if self.options.retained_only && !message.retain {
             return Ok(true);
         }
-        if message.retain && self.options.remove_retained {
-            let empty = Outgoing {
-                topic: message.topic.clone(),
-                qos: 1,
-                retain: true,
-                ..Outgoing::default()
-            };
-            let outcome = link.publish(empty).await.map_err(Failure::new)?;
-            tokio::spawn(outcome);
+        if self.filter_out.iter().any(|filter| filter.matches(&message.topic)) {
+            return Ok(false);
         }
-        let left_out = self.filter_out.iter().any(|filter| filter.matches(&message.topic));
-        if left_out || (message.retain && self.options.no_stale) {
+        if message.retain && self.options.remove_retained {
+            self.remove(message.topic.clone(), link)?;
+        }
+        let is_skipped = |percent: f64| (random_u64() % 10_000) as f64 >= percent * 100.0;
+        if self.options.random_filter.is_some_and(is_skipped)
+            || (message.retain && self.options.no_stale)
+        {
             return Ok(false);
         }
         self.print(message)?;
@@ -238,33 +282,59 @@ impl Session {
         Ok(false)
     }
 
-    fn print(&self, message: &Received) -> Result<(), Failure> {
-        let mut line = Vec::new();
-        if let Some(format) = &self.format {
-            match format.render(message, Arrived::now(), self.options.pretty) {
-                Ok(text) => line = text,
-                Err(why) => {
-                    self.say.warn(&format!("a message of {:?} is left out: {why}", message.topic));
-                    return Ok(());
+    fn remove(&mut self, topic: String, link: &Link) -> Result<(), Failure> {
+        while let Some(Ok(outcome)) = self.removals.try_join_next() {
+            outcome.map_err(|why| not_acknowledged(&why))?;
+        }
+        if self.removals.len() >= REMOVALS_MAX {
+            return Err(Failure::new("retained messages remain; run the command again"));
+        }
+        let queued = link.publish(Outgoing { topic, qos: 1, retain: true, ..Outgoing::default() });
+        self.removals.spawn(async move { queued.await?.await });
+        Ok(())
+    }
+
+    async fn finish_removals(&mut self, link: &mut Link) -> Result<(), Failure> {
+        loop {
+            tokio::select! {
+                biased;
+                removal = self.removals.join_next() => match removal {
+                    Some(Ok(Err(why))) => return Err(not_acknowledged(&why)),
+                    Some(_) => {}
+                    None => return Ok(()),
+                },
+                () = tokio::time::sleep(REMOVAL_TIME_MAX) => return Err(not_acknowledged("no answer in time")),
+                () = async { while link.next().await.is_some() {} } => {
+                    return Err(not_acknowledged("the connection ended"));
                 }
             }
-        } else if self.options.verbose {
-            line.extend_from_slice(message.topic.as_bytes());
-            line.push(b' ');
-            line.extend_from_slice(if message.payload.is_empty() {
-                b"(null)"
-            } else {
-                &message.payload
-            });
-        } else {
-            line.extend_from_slice(&message.payload);
         }
+    }
+
+    fn print(&self, message: &Received) -> Result<(), Failure> {
+        let Some(mut line) = self.line(message) else { return Ok(()) };
         if !self.options.no_newline {
             line.push(b'\n');
         }
-        let mut out = std::io::stdout().lock();
-        out.write_all(&line)?;
-        out.flush()?;
-        Ok(())
+        output::print_bytes(&line)
+    }
+
+    fn line(&self, message: &Received) -> Option<Vec<u8>> {
+        let Received { topic, payload, .. } = message;
+        if let Some(format) = &self.format {
+            let line =
+                format.render(message, chrono::Local::now().fixed_offset(), self.options.pretty);
+            return line
+                .map_err(|why| self.say.warn(&format!("a message of {topic:?} is left out: {why}")))
+                .ok();
+        }
+        match (self.options.verbose, payload.is_empty()) {
+            (true, true) if !self.options.no_newline => {
+                Some(format!("{topic} (null)").into_bytes())
+            }
+            (_, true) => None,
+            (true, false) => Some([topic.as_bytes(), b" ", payload].concat()),
+            (false, false) => Some(payload.to_vec()),
+        }
     }
 }

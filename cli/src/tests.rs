@@ -1,12 +1,9 @@
 //! Command lines that must be accepted or refused, for example those of mosquitto's clients.
 
-use clap::Parser;
-
 use super::*;
 
 fn takes(line: &str) -> Result<Cli, clap::Error> {
-    let words = shell_words(line);
-    Cli::try_parse_from(words.iter().map(String::as_str))
+    words::parse(shell_words(line).into_iter().map(Into::into))
 }
 
 /// Splits at blanks outside of single quotes.
@@ -81,10 +78,9 @@ fn wrong_usage_is_exit_code_2() {
         "pub -t a -m x -c",
         "sub",
         "sub -t a -C 0",
-        "sub -t a -F %t -v",
         "shadow",
         "shadow set lamp",
-        "config check",
+        "config check a b",
         "ca issue",
         "frobnicate",
         "dev --mqtt-port 70000",

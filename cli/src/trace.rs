@@ -152,6 +152,9 @@ fn print(api: &Api, id: u64, follow: bool) -> Result<(), Failure> {
         let page = api.get(&format!("/api/v1/trace?id={id}&offset={offset}"))?;
         let lines = page["lines"].as_str().unwrap_or_default();
         output::print(lines)?;
+        if crate::pipe::is_closed() {
+            return Ok(());
+        }
         offset = page["next"].as_u64().unwrap_or(offset);
         if lines.is_empty() {
             // The last lines may reach the file after the trace has ended.

@@ -27,7 +27,7 @@ pub(super) struct Graph {
 
 impl Graph {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let status = self.api.get("/api/v1/cluster")?;
+        let status = super::fetch(&self.api)?;
         output::print(&if self.dot { dot(&status) } else { tree(&status) })
     }
 }

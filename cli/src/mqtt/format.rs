@@ -2,8 +2,9 @@
 
 use std::fmt::Write;
 
-use serde_json::{Map, Value, json};
+use chrono::{DateTime, FixedOffset};
 
+use super::json;
 use super::link::Received;
 
 /// A parsed `-F` format.
@@ -13,7 +14,12 @@ pub struct Format(Vec<Piece>);
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Piece {
     Text(Vec<u8>),
-    Field { letter: char, pad: Pad },
+    Field {
+        letter: char,
+        pad: Pad,
+    },
+    /// `@Y`: a letter of strftime.
+    Time(char),
 }
 
 /// `%-10t`, `%05l`, `%.3p`.
@@ -28,86 +34,25 @@ struct Pad {
 /// Largest width of a field. Lower: padded tables break; higher: a typing error fills the screen.
 pub const WIDTH_MAX: usize = 10_000;
 const LETTERS: &str = "AmtpqrlxXCDEFPRSIjJNU";
+const TIME_LETTERS: &str = "aAbBcCdDeFgGhHIjklmMnNpPrRsStTuUVwWxXyYzZ";
 
-/// The arrival time of a message: seconds since 1970, and nanoseconds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Arrived {
-    pub unix_s: u64,
-    pub nanos: u32,
-}
-
-impl Arrived {
-    pub fn now() -> Self {
-        let since =
-            std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-        Self { unix_s: since.as_secs(), nanos: since.subsec_nanos() }
-    }
-
-    /// ISO 8601 in UTC, to the second.
-    pub fn iso(self) -> String {
-        let (date, time) = self.parts();
-        format!("{date}T{time}+0000")
-    }
-
-    fn iso_micros(self) -> String {
-        let (date, time) = self.parts();
-        format!("{date}T{time}.{:06}Z", self.nanos / 1_000)
-    }
-
-    fn parts(self) -> (String, String) {
-        let (days, second) = (self.unix_s / 86_400, self.unix_s % 86_400);
-        let (year, month, day) = civil(days);
-        (
-            format!("{year:04}-{month:02}-{day:02}"),
-            format!("{:02}:{:02}:{:02}", second / 3_600, second / 60 % 60, second % 60),
-        )
-    }
-}
-
-/// Year, month and day of a day since 1970 (Hinnant, "chrono-compatible low-level date algorithms").
-fn civil(days: u64) -> (u64, u64, u64) {
-    let shifted = days + 719_468;
-    let era = shifted / 146_097;
-    let of_era = shifted % 146_097;
-    let year_of_era = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-    (year_of_era + era * 400 + u64::from(month <= 2), month, day)
-}
+/// The arrival time of a message, in the local time zone.
+pub type Arrived = DateTime<FixedOffset>;
 
 impl Format {
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut pieces = Vec::new();
-        let mut plain = Vec::new();
         let mut rest = text.chars().peekable();
         while let Some(c) = rest.next() {
-            match c {
-                '\\' => plain.push(escape(rest.next())?),
-                '%' if rest.peek() == Some(&'%') => {
-                    rest.next();
-                    plain.push(b'%');
-                }
-                '%' => {
-                    if !plain.is_empty() {
-                        pieces.push(Piece::Text(std::mem::take(&mut plain)));
-                    }
-                    let pad = pad(&mut rest)?;
-                    let letter = rest.next().ok_or("it ends after %")?;
-                    if !LETTERS.contains(letter) {
-                        return Err(format!(
-                            "%{letter} is not known; known are %% and %{}",
-                            spaced(LETTERS)
-                        ));
-                    }
-                    pieces.push(Piece::Field { letter, pad });
-                }
-                c => plain.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
-            }
-        }
-        if !plain.is_empty() {
-            pieces.push(Piece::Text(plain));
+            pieces.push(match c {
+                '\\' => Piece::Text(vec![escape(rest.next())?]),
+                '%' => parse_field(&mut rest)?,
+                '@' => match rest.next_if(|c| *c == '@' || TIME_LETTERS.contains(*c)) {
+                    None | Some('@') => Piece::Text(vec![b'@']),
+                    Some(letter) => Piece::Time(letter),
+                },
+                c => Piece::Text(c.to_string().into_bytes()),
+            });
         }
         Ok(Self(pieces))
     }
@@ -123,12 +68,24 @@ impl Format {
         for piece in &self.0 {
             match piece {
                 Piece::Text(text) => out.extend_from_slice(text),
+                Piece::Time(letter) => out.extend_from_slice(time(*letter, arrived).as_bytes()),
+                Piece::Field { letter: 'R', .. } if message.properties.response_topic.is_none() => {
+                }
                 Piece::Field { letter, pad } => {
                     pad.put(&field(*letter, message, arrived, pretty)?, &mut out)
                 }
             }
         }
         Ok(out)
+    }
+}
+
+fn parse_field(rest: &mut std::iter::Peekable<std::str::Chars<'_>>) -> Result<Piece, String> {
+    let pad = pad(rest)?;
+    match rest.next().ok_or("it ends after %")? {
+        '%' => Ok(Piece::Text(vec![b'%'])),
+        letter if LETTERS.contains(letter) => Ok(Piece::Field { letter, pad: pad.of(letter) }),
+        letter => Err(format!("%{letter} is not known; known are %% and %{}", spaced(LETTERS))),
     }
 }
 
@@ -187,6 +144,18 @@ fn digits(rest: &mut std::iter::Peekable<std::str::Chars<'_>>) -> Result<Option<
 }
 
 impl Pad {
+    /// The parts that apply to a letter, as in mosquitto_sub. A width also cuts a payload.
+    fn of(self, letter: char) -> Self {
+        match letter {
+            'A' | 'E' | 'F' | 'S' | 'l' | 'm' => Self { cut: None, ..self },
+            'C' | 'I' | 'R' | 't' => Self { zero: false, ..self },
+            'p' if self.width > 0 => Self { cut: Some(self.width), ..self },
+            'x' | 'X' if self.width > 0 => Self { cut: Some(self.width / 2 * 2), ..self },
+            'p' | 'x' | 'X' | 'N' => self,
+            _ => Self::default(),
+        }
+    }
+
     fn put(self, text: &[u8], out: &mut Vec<u8>) {
         let text = &text[..self.cut.unwrap_or(text.len()).min(text.len())];
         let missing = self.width.saturating_sub(text.len());
@@ -242,74 +211,27 @@ fn field(
             .map(usize::to_string)
             .collect::<Vec<_>>()
             .join(","),
-        'I' => arrived.iso(),
-        'N' => format!("{:09}", arrived.nanos),
-        'U' => format!("{}.{:09}", arrived.unix_s, arrived.nanos),
-        'j' => as_json(
-            message,
-            arrived,
-            Value::String(String::from_utf8_lossy(&message.payload).into_owned()),
-            pretty,
-        ),
+        'I' => arrived.format("%FT%T%z").to_string(),
+        'N' => time('N', arrived),
+        'U' => arrived.format("%s%.9f").to_string(),
+        'j' | 'J' if message.payload.is_empty() => json::message(message, arrived, "null", pretty),
+        'j' => json::message(message, arrived, &json::data(&message.payload), pretty),
         'J' => {
-            let payload = serde_json::from_slice(&message.payload)
+            let payload = json::compact(&message.payload)
                 .map_err(|why| format!("the payload is no JSON: {why}"))?;
-            as_json(message, arrived, payload, pretty)
+            json::message(message, arrived, &payload, pretty)
         }
         _ => return Err(format!("%{letter} is not known")),
     };
     Ok(text.into_bytes())
 }
 
-fn as_json(message: &Received, arrived: Arrived, payload: Value, pretty: bool) -> String {
-    let mut object = json!({
-        "tst": arrived.iso_micros(),
-        "topic": message.topic,
-        "qos": message.qos,
-        "retain": u8::from(message.retain),
-        "payloadlen": message.payload.len(),
-    });
-    if message.qos > 0 {
-        object["mid"] = json!(message.packet_id);
+fn time(letter: char, arrived: Arrived) -> String {
+    match letter {
+        'N' => arrived.format("%9f").to_string(),
+        'Z' if arrived.offset().local_minus_utc() == 0 => "UTC".to_owned(),
+        _ => arrived.format(&format!("%{letter}")).to_string(),
     }
-    let properties = properties(message);
-    if !properties.is_empty() {
-        object["properties"] = Value::Object(properties);
-    }
-    object["payload"] = payload;
-    if pretty { format!("{object:#}") } else { object.to_string() }
-}
-
-fn properties(message: &Received) -> Map<String, Value> {
-    let given = &message.properties;
-    let mut found = Map::new();
-    let mut put = |name: &str, value: Option<Value>| {
-        if let Some(value) = value {
-            found.insert(name.to_owned(), value);
-        }
-    };
-    put("payload-format-indicator", given.payload_format_indicator.map(Value::from));
-    put("message-expiry-interval", given.message_expiry_interval.map(Value::from));
-    put("content-type", given.content_type.clone().map(Value::from));
-    put("response-topic", given.response_topic.clone().map(Value::from));
-    put(
-        "correlation-data",
-        given
-            .correlation_data
-            .as_ref()
-            .map(|data| Value::from(String::from_utf8_lossy(data).into_owned())),
-    );
-    put("topic-alias", given.topic_alias.map(Value::from));
-    let ids = &given.subscription_identifiers;
-    put(
-        "subscription-identifier",
-        if let [id] = ids[..] { Some(json!(id)) } else { (!ids.is_empty()).then(|| json!(ids)) },
-    );
-    let user = || {
-        given.user.iter().map(|(name, value)| json!({ name.as_str(): value })).collect::<Vec<_>>()
-    };
-    put("user-properties", (!given.user.is_empty()).then(|| Value::from(user())));
-    found
 }
 
 fn hex(bytes: &[u8], upper: bool) -> String {
@@ -324,6 +246,7 @@ mod tests {
     use super::*;
     use crate::mqtt::properties::PublishProperties;
     use bytes::Bytes;
+    use serde_json::{Value, json};
 
     fn message() -> Received {
         Received {
@@ -343,7 +266,7 @@ mod tests {
     }
 
     fn check(format: &str, expected: &str) {
-        let arrived = Arrived { unix_s: 1_795_314_407, nanos: 12_345_678 };
+        let arrived = arrived();
         let rendered =
             Format::parse(format).expect(format).render(&message(), arrived, false).expect(format);
         assert_eq!(String::from_utf8_lossy(&rendered), expected, "{format}");
@@ -372,7 +295,7 @@ mod tests {
     fn json_has_the_payload_as_text_or_as_json() {
         let payloads = [("%j", json!("{\"t\":21}")), ("%J", json!({ "t": 21 }))];
         for (format, payload) in payloads {
-            let arrived = Arrived { unix_s: 1_795_314_407, nanos: 12_345_678 };
+            let arrived = arrived();
             let rendered = Format::parse(format)
                 .expect("valid")
                 .render(&message(), arrived, false)
@@ -407,10 +330,12 @@ mod tests {
     }
 
     #[test]
-    fn days_become_dates() {
-        assert_eq!(civil(0), (1970, 1, 1));
-        assert_eq!(civil(59), (1970, 3, 1));
-        assert_eq!(civil(11_016), (2000, 2, 29));
-        assert_eq!(civil(20_779), (2026, 11, 22));
+    fn times_have_the_letters_of_strftime() {
+        check("@Y-@m-@d @T.@N @Z @@ @ @", "2026-11-22 02:26:47.012345678 UTC @ @ @");
+        assert!(TIME_LETTERS.chars().all(|letter| !time(letter, arrived()).is_empty()));
+    }
+
+    fn arrived() -> Arrived {
+        DateTime::from_timestamp(1_795_314_407, 12_345_678).expect("in range").fixed_offset()
     }
 }

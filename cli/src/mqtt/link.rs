@@ -1,5 +1,6 @@
 //! One connection. [`Link`] takes commands, and a bounded queue returns events.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -81,9 +82,10 @@ pub type Outcome = std::pin::Pin<Box<dyn Future<Output = Result<(), String>> + S
 /// A connection. Dropping it closes the socket without DISCONNECT, so that the will is published.
 #[derive(Debug)]
 pub struct Link {
-    client: Client,
+    client: Arc<Client>,
     pump: tokio::task::JoinHandle<()>,
     events: mpsc::Receiver<Event>,
+    is_connected: bool,
 }
 
 #[derive(Debug)]
@@ -106,25 +108,38 @@ impl Link {
                 (Client::V5(Box::new(client)), pump)
             }
         };
-        Self { client, pump, events }
+        Self { client: Arc::new(client), pump, events, is_connected: false }
     }
 
     /// `None` after the end of the link.
     pub async fn next(&mut self) -> Option<Event> {
-        self.events.recv().await
+        let event = self.events.recv().await?;
+        match event {
+            Event::Connected { .. } => self.is_connected = true,
+            Event::Lost(_) => self.is_connected = false,
+            _ => {}
+        }
+        Some(event)
     }
 
     /// Publishes a message. The result comes with the acknowledgement, at QoS 0 when the message is sent.
-    pub async fn publish(&self, message: Outgoing) -> Result<Outcome, String> {
-        match &self.client {
-            Client::V311(client) => client.publish(message).await,
-            Client::V5(client) => client.publish(message).await,
+    /// The caller must go on reading events meanwhile: a full queue of events stops the connection.
+    pub fn publish(
+        &self,
+        message: Outgoing,
+    ) -> impl Future<Output = Result<Outcome, String>> + use<> {
+        let client = Arc::clone(&self.client);
+        async move {
+            match &*client {
+                Client::V311(client) => client.publish(message).await,
+                Client::V5(client) => client.publish(message).await,
+            }
         }
     }
 
     /// Subscribes. [`Event::Subscribed`] follows.
     pub async fn subscribe(&self, subscriptions: &[Subscription]) -> Result<(), String> {
-        match &self.client {
+        match &*self.client {
             Client::V311(client) => client.subscribe(subscriptions).await,
             Client::V5(client) => client.subscribe(subscriptions).await,
         }
@@ -132,7 +147,7 @@ impl Link {
 
     /// Unsubscribes. [`Event::Unsubscribed`] follows.
     pub async fn unsubscribe(&self, filters: &[String]) -> Result<(), String> {
-        match &self.client {
+        match &*self.client {
             Client::V311(client) => client.unsubscribe(filters).await,
             Client::V5(client) => client.unsubscribe(filters).await,
         }
@@ -140,7 +155,10 @@ impl Link {
 
     /// Sends DISCONNECT after all queued messages, and waits for the end, a few seconds at most.
     pub async fn close(mut self) {
-        let said = match &self.client {
+        if !self.is_connected {
+            return;
+        }
+        let said = match &*self.client {
             Client::V311(client) => client.disconnect().await,
             Client::V5(client) => client.disconnect().await,
         };
@@ -181,4 +199,12 @@ pub(super) fn network(address: &str, error: &std::io::Error) -> Broken {
         _ => error.to_string(),
     };
     Broken::Network(address.to_owned(), text)
+}
+
+/// Any other error, without the names of the library's layers.
+pub(super) fn protocol(address: &str, error: &impl std::fmt::Display) -> Broken {
+    let text = error.to_string();
+    let layers = ["Mqtt state: ", "Mqtt serialization/deserialization error: ", "IO: "];
+    let cause = layers.into_iter().fold(text.as_str(), str::trim_start_matches);
+    Broken::Network(address.to_owned(), cause.to_owned())
 }

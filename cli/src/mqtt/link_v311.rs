@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 
 use super::link::{
     Broken, COMMANDS_MAX, Event, Outcome, Outgoing, PACKET_BYTES_MAX, RECONNECT_PAUSE, Received,
-    Subscription, network, refused,
+    Subscription, network, protocol, refused,
 };
 use super::options::Target;
 
@@ -37,10 +37,9 @@ fn options(target: &Target) -> MqttOptions {
     options.set_inflight(target.inflight_max);
     options.set_max_packet_size(PACKET_BYTES_MAX as usize, PACKET_BYTES_MAX as usize);
     match (&target.username, &target.password) {
-        (Some(name), password) => {
-            options.set_credentials(name.clone(), password.clone().unwrap_or_default())
-        }
-        // MQTT 3.1.1, §3.1.2.9 has no password without a user name. The command line was checked for that.
+        (Some(name), Some(password)) => options.set_credentials(name.clone(), password.clone()),
+        (Some(name), None) => options.set_username(name.clone()),
+        // MQTT 3.1.1, §3.1.2.9 has no password without a user name.
         (None, _) => &mut options,
     };
     if let Some(will) = &target.will {
@@ -140,7 +139,7 @@ fn broken(address: &str, error: ConnectionError) -> Broken {
         ConnectionError::NetworkTimeout => {
             Broken::Network(address.to_owned(), "no answer in time".into())
         }
-        other => Broken::Network(address.to_owned(), other.to_string()),
+        other => protocol(address, &other),
     }
 }
 

@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use super::kept::Kept;
 use super::link::{
     Broken, COMMANDS_MAX, Event, Outcome, Outgoing, PACKET_BYTES_MAX, RECONNECT_PAUSE, Received,
-    Subscription, network, refused,
+    Subscription, network, protocol, refused,
 };
 use super::options::Target;
 use super::properties::{Properties, PublishProperties};
@@ -217,7 +217,7 @@ fn broken(address: &str, error: ConnectionError) -> Broken {
         ConnectionError::Timeout(_) => {
             Broken::Network(address.to_owned(), "no answer in time".into())
         }
-        other => Broken::Network(address.to_owned(), other.to_string()),
+        other => protocol(address, &other),
     }
 }
 

@@ -3,12 +3,14 @@
 
 pub(crate) mod dial;
 pub mod format;
+mod json;
 mod kept;
 pub mod link;
 mod link_v311;
 mod link_v5;
 pub mod options;
 pub mod properties;
+pub mod remedy;
 
 pub use link::{Broken, Event, Link, Outgoing, Received, Subscription};
 pub use options::Connection;

@@ -49,6 +49,7 @@ pub struct Connection {
         short = 'P',
         long,
         value_name = "PASSWORD",
+        allow_hyphen_values = true,
         env = "OUTPOST_MQTT_PASSWORD",
         hide_env_values = true
     )]
@@ -68,8 +69,8 @@ pub struct Connection {
     /// mqttv5 (or 5), mqttv311 (or 311)
     #[arg(short = 'V', long, value_name = "VERSION", default_value = "mqttv5", value_parser = Version::parse)]
     pub protocol_version: Version,
-    /// Session expiry interval in seconds after disconnecting (MQTT 5)
-    #[arg(short = 'x', long, value_name = "SECONDS")]
+    /// Session expiry interval in seconds after disconnecting (MQTT 5); -1: never
+    #[arg(short = 'x', long, value_name = "SECONDS", allow_negative_numbers = true, value_parser = expiry_s)]
     pub session_expiry_interval: Option<u32>,
     /// Unacknowledged QoS 1 and 2 messages at a time
     #[arg(short = 'M', long, value_name = "COUNT", default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..))]
@@ -81,7 +82,7 @@ pub struct Connection {
     #[arg(long, value_name = "TOPIC")]
     pub will_topic: Option<String>,
     /// Payload of the will
-    #[arg(long, value_name = "TEXT", requires = "will_topic")]
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true, requires = "will_topic")]
     pub will_payload: Option<String>,
     /// QoS of the will
     #[arg(long, value_name = "QOS", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=2))]
@@ -89,6 +90,12 @@ pub struct Connection {
     /// Retain the will
     #[arg(long, requires = "will_topic")]
     pub will_retain: bool,
+    /// Accepted for compatibility with mosquitto; TCP_NODELAY is always on
+    #[arg(long, hide = true)]
+    pub nodelay: bool,
+    /// Trust the system's CA certificates; turns on TLS
+    #[arg(long, conflicts_with_all = ["cafile", "capath"])]
+    pub tls_use_os_certs: bool,
     #[command(flatten)]
     pub secure: Secure,
     #[command(flatten)]
@@ -106,6 +113,9 @@ pub struct Absent {
     /// Identity of the pre-shared key
     #[arg(long, value_name = "ID")]
     pub psk_identity: Option<String>,
+    /// OpenSSL's list of ciphers
+    #[arg(long, value_name = "LIST")]
+    pub ciphers: Option<String>,
     /// Unix socket
     #[arg(long, value_name = "PATH")]
     pub unix: Option<PathBuf>,
@@ -122,6 +132,7 @@ impl Absent {
         let flags = [
             (self.psk.is_some(), "--psk"),
             (self.psk_identity.is_some(), "--psk-identity"),
+            (self.ciphers.is_some(), "--ciphers"),
             (self.unix.is_some(), "--unix"),
             (self.proxy.is_some(), "--proxy"),
             (self.bind.is_some(), "-A"),
@@ -184,6 +195,9 @@ impl Connection {
         if let Some(flag) = self.absent.first() {
             return Err(Failure::usage(format!("{flag}: not supported; nothing was sent")));
         }
+        if self.host.matches(':').count() == 1 || self.host.contains('/') {
+            return Err(Failure::usage("-h takes only the host; a port follows -p, and a URL -L"));
+        }
         let properties = Properties::parse(&self.property)?;
         if self.protocol_version == Version::V311
             && (!self.property.is_empty() || self.session_expiry_interval.is_some())
@@ -211,9 +225,10 @@ impl Connection {
             topic: None,
         };
         let (mut layers, mut port) = (self.secure.layers(), self.port);
+        layers.tls |= self.tls_use_os_certs;
         if let Some(url) = &self.url {
             let of_url = apply_url(url, &mut target)
-                .map_err(|why| Failure::usage(format!("-L {url}: {why}")))?;
+                .map_err(|why| Failure::usage(format!("the URL after -L: {why}")))?;
             port = of_url.port;
             layers =
                 Layers { tls: layers.tls || of_url.layers.tls, ws: layers.ws || of_url.layers.ws };
@@ -255,6 +270,10 @@ impl Connection {
             retain: self.will_retain,
         })
     }
+}
+
+fn expiry_s(text: &str) -> Result<u32, std::num::ParseIntError> {
+    if matches!(text, "-1" | "∞") { Ok(u32::MAX) } else { text.parse() }
 }
 
 /// The connection's address in a URL.

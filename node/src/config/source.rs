@@ -294,7 +294,7 @@ fn put(table: &mut Table, dotted: &str, value: Value) {
     }
 }
 
-/// Parses a value from outside of a file. Lists are separated by commas.
+/// Parses a value from outside of a file. Lists are separated by commas, or written as in TOML.
 fn from_text(kind: &Kind, text: &str) -> Result<Value, String> {
     match kind {
         Kind::Bool => match text {
@@ -307,6 +307,11 @@ fn from_text(kind: &Kind, text: &str) -> Result<Value, String> {
             Err(_) => Err(format!("expected {}, found {text:?}", kind.words())),
         },
         Kind::Texts => {
+            if let Ok(Value::Array(items)) = text.parse()
+                && items.iter().all(Value::is_str)
+            {
+                return Ok(Value::Array(items));
+            }
             let items = text.split(',').map(str::trim).filter(|item| !item.is_empty());
             Ok(Value::Array(items.map(|item| Value::String(item.to_owned())).collect()))
         }

@@ -1,0 +1,157 @@
+//! `outpost doctor`: checks of the configuration and of this machine, with or without a running node.
+
+mod files;
+mod machine;
+mod ports;
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use clap::builder::PossibleValuesParser;
+use outpost_node::config::{Config, Issue, Sources};
+use serde_json::json;
+
+use crate::api::Api;
+use crate::failure::Failure;
+use crate::finding::{self, Finding, Level};
+use crate::local;
+use crate::output::{self, Paint};
+use crate::status::Snapshot;
+
+type Check = fn(&Installation) -> Vec<Finding>;
+
+/// Each row is a word after `outpost doctor`.
+const CHECKS: [(&str, Check); 7] = [
+    ("config", configuration),
+    ("clock", machine::clock),
+    ("disk", machine::disk),
+    ("permissions", files::permissions),
+    ("ports", ports::check),
+    ("certificates", files::certificates),
+    ("node", node),
+];
+
+/// The data directory that the systemd unit sets.
+const SERVICE_DATA_DIR: &str = "/var/lib/outpost";
+
+/// Check configuration, clock, disk, permissions, ports and certificates
+///
+/// The node may be running or stopped. Nothing is changed.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:
+  outpost doctor
+  outpost doctor ports certificates -c outpost.toml
+
+Exit code 1 when a finding is an error.")]
+pub struct Doctor {
+    /// Only these checks
+    #[arg(value_name = "CHECK", value_parser = PossibleValuesParser::new(CHECKS.map(|(name, _)| name)))]
+    only: Vec<String>,
+    /// Set a key, as at the node's start
+    #[arg(long, value_name = "KEY=VALUE")]
+    set: Vec<String>,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    api: Api,
+}
+
+impl Doctor {
+    pub fn run(self) -> Result<(), Failure> {
+        let installation = Installation::read(&self.api, self.set)?;
+        let is_chosen = |name| self.only.is_empty() || self.only.iter().any(|only| only == name);
+        let chosen = CHECKS.into_iter().filter(|(name, _)| is_chosen(*name));
+        let findings: Vec<_> = chosen.flat_map(|(_, check)| check(&installation)).collect();
+        output::print(&if self.json {
+            format!("{:#}\n", json!({ "level": finding::worst(&findings), "findings": findings }))
+        } else {
+            finding::table(&findings, Paint::for_stdout())
+        })?;
+        finding::outcome(&findings)
+    }
+}
+
+/// The input of all checks.
+struct Installation {
+    file: Option<PathBuf>,
+    /// The file is that of the systemd unit.
+    is_service: bool,
+    /// Wrong values are left out.
+    config: Config,
+    /// The mistakes or warnings of `config check`.
+    issues: Vec<Finding>,
+    /// A node has the data directory open.
+    is_running: bool,
+    answer: Result<Snapshot, Failure>,
+}
+
+impl Installation {
+    fn read(api: &Api, set: Vec<String>) -> Result<Self, Failure> {
+        let file = local::find(api.config.as_deref());
+        // The defaults must not be checked in place of an unreadable file.
+        file.clone().map(local::Local::read).transpose()?;
+        let is_service = file.as_ref().is_some_and(|file| file.starts_with(local::SYSTEM_FOLDER));
+        let sources = Sources { file: file.clone(), ..Sources::default() }.with_env().with_set(set);
+        let (mut config, issues, level) = match Config::load_and_warn(&sources) {
+            Ok((config, warnings)) => (config, warnings, Level::Warning),
+            Err(mistakes) => (Config::load_unchecked(&sources), mistakes.0, Level::Error),
+        };
+        if is_service && !config.node.data_dir.exists() && Path::new(SERVICE_DATA_DIR).exists() {
+            config.node.data_dir = SERVICE_DATA_DIR.into();
+        }
+        let issues = issues.into_iter().map(|issue| of_issue(issue, level)).collect();
+        let answer = Snapshot::fetch(api);
+        let is_running = machine::is_locked(&config.node.data_dir).unwrap_or(answer.is_ok());
+        Ok(Self { file, is_service, config, issues, is_running, answer })
+    }
+
+    fn issues_of(&self, subject: &str) -> Vec<Finding> {
+        self.issues.iter().filter(|issue| issue.subject == subject).cloned().collect()
+    }
+}
+
+/// A warning about a part that cannot start counts as an error.
+fn of_issue(mut issue: Issue, level: Level) -> Finding {
+    let subject = if files::is_tls_file(&issue.key) { "certificates" } else { "config" };
+    let level = if issue.message.contains("starts without") { Level::Error } else { level };
+    let remedy = issue.help.take();
+    Finding { level, subject, message: issue.to_string(), remedy }
+}
+
+fn configuration(installation: &Installation) -> Vec<Finding> {
+    let state = match &installation.file {
+        Some(file) if installation.issues.is_empty() => format!("{} is valid", file.display()),
+        Some(file) => format!("{} is valid, except for its certificates", file.display()),
+        None => "no file was found, so the defaults apply; -c names one".to_owned(),
+    };
+    or_ok(installation.issues_of("config"), "config", state)
+}
+
+fn node(installation: &Installation) -> Vec<Finding> {
+    let data_dir = installation.config.node.data_dir.display();
+    match (&installation.answer, installation.is_running) {
+        (Ok(node), is_running) if is_running || installation.file.is_none() => {
+            or_ok(node.findings(), "node", node.headline())
+        }
+        (Ok(node), _) => vec![Finding::warning(
+            "node",
+            format!("a node answers ({}), but it does not use {data_dir}", node.headline()),
+            "stop that node, or give doctor its -c and --set",
+        )],
+        (Err(why), true) => vec![Finding::error(
+            "node",
+            format!("a node uses {data_dir}, but its API fails: {why}"),
+            "check --url, --token-file and the node's log",
+        )],
+        (Err(_), false) => {
+            let start =
+                installation.file.as_deref().map_or("outpost dev".into(), local::start_command);
+            vec![Finding::warning("node", "not running", start)]
+        }
+    }
+}
+
+fn or_ok(findings: Vec<Finding>, subject: &'static str, state: impl Into<String>) -> Vec<Finding> {
+    if findings.is_empty() { vec![Finding::ok(subject, state)] } else { findings }
+}

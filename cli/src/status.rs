@@ -1,0 +1,153 @@
+//! `outpost status`: a running node at one glance.
+
+mod attention;
+
+use std::fmt::Write;
+
+use clap::Args;
+use serde_json::{Value, json};
+
+use crate::api::{Api, Method};
+use crate::cluster::{self, list, text};
+use crate::failure::Failure;
+use crate::finding::{self, duration, size};
+use crate::output::{self, Paint};
+
+/// Show a running node at one glance, with everything that needs attention
+#[derive(Debug, Args)]
+#[command(after_help = "Example:
+  outpost status
+  outpost status --json | jq '.findings[].message'
+
+Exit code 1 when the node does not answer or a finding is an error.")]
+pub struct Status {
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    api: Api,
+}
+
+impl Status {
+    pub fn run(self) -> Result<(), Failure> {
+        let node =
+            Snapshot::fetch(&self.api).map_err(|why| why.and("see also `outpost doctor`"))?;
+        let findings = node.findings();
+        output::print(&if self.json {
+            let Snapshot { health, stats, cluster } = node;
+            let level = finding::worst(&findings);
+            let all = json!({
+                "level": level, "findings": findings, "health": health, "stats": stats, "cluster": cluster,
+            });
+            format!("{all:#}\n")
+        } else {
+            format!("{}\n{}", node.summary(), finding::table(&findings, Paint::for_stdout()))
+        })?;
+        finding::outcome(&findings)
+    }
+}
+
+/// The answers of a running node.
+pub struct Snapshot {
+    health: Value,
+    stats: Value,
+    cluster: Value,
+}
+
+impl Snapshot {
+    pub fn fetch(api: &Api) -> Result<Self, Failure> {
+        let stats = api.get("/api/v1/stats")?;
+        let (_, health) = api.ask(Method::Get, "/healthz")?;
+        Ok(Self { health, stats, cluster: cluster::fetch(api)? })
+    }
+
+    pub fn headline(&self) -> String {
+        let [name, version, status] =
+            ["node", "version", "status"].map(|key| text(&self.health[key]));
+        let uptime = duration(self.health["uptime_s"].as_u64().unwrap_or_default());
+        format!("{name}: {status}, version {version}, up {uptime}")
+    }
+
+    pub fn has_problem(&self, part: &str) -> bool {
+        list(&self.health["problems"]).any(|problem| problem["part"] == part)
+    }
+
+    fn summary(&self) -> String {
+        let (count, bytes) = (|path| self.count(path), |path| size(self.count(path)));
+        let connected = count("/mqtt/sessions_connected");
+        let away = count("/mqtt/sessions").saturating_sub(connected);
+        let (accepted, delivered) =
+            (count("/messages/accepted_total"), count("/messages/delivered_total"));
+        let dropped: i64 = self.by_label("/messages/dropped_total/by_reason").map(|(_, n)| n).sum();
+        let queue = |messages, sum| format!("{} ({})", count(messages), bytes(sum));
+        let (queued, outbox) = (
+            queue("/mqtt/queued", "/mqtt/queued_bytes"),
+            queue("/peers/outbox", "/peers/outbox_bytes"),
+        );
+        let rows = [
+            ("node", self.headline()),
+            ("clients", format!("{connected} connected, {away} away")),
+            (
+                "listeners",
+                self.joined("/listener/connections/by_listener", |n| format!("{n} connected")),
+            ),
+            ("messages", format!("{accepted} accepted, {delivered} delivered, {dropped} dropped")),
+            ("queues", format!("{queued} for clients, {outbox} for peers")),
+            (
+                "stored",
+                format!(
+                    "{} retained, {} shadows",
+                    count("/mqtt/retained"),
+                    count("/shadows/stored")
+                ),
+            ),
+            (
+                "disk",
+                format!("{} used, {} free", bytes("/store/disk_bytes"), bytes("/store/free_bytes")),
+            ),
+            ("memory", format!("{} resident", bytes("/process/resident_bytes"))),
+            ("peers", self.peers()),
+            ("certificates", self.joined("/certificate_seconds_left/by_part", time_left)),
+        ];
+        rows.iter().fold(String::new(), |mut out, (subject, state)| {
+            let _ = writeln!(out, "{subject:<14}{state}");
+            out
+        })
+    }
+
+    fn peers(&self) -> String {
+        let Some(name) = self.cluster["cluster"].as_str() else {
+            return "none, a single node".to_owned();
+        };
+        let members = || list(&self.cluster["members"]);
+        let reachable = members().filter(|member| is_reachable(member)).count();
+        format!("{reachable} of {} reachable in cluster {name}", members().count())
+    }
+
+    fn joined(&self, path: &str, describe: fn(i64) -> String) -> String {
+        let parts = self.by_label(path).map(|(label, n)| format!("{label} ({})", describe(n)));
+        parts.reduce(|all, part| format!("{all}, {part}")).unwrap_or_else(|| "none".to_owned())
+    }
+
+    /// A flag counts as 0 or 1.
+    fn count(&self, path: &str) -> u64 {
+        self.stats
+            .pointer(path)
+            .and_then(|n| n.as_u64().or(n.as_bool().map(u64::from)))
+            .unwrap_or_default()
+    }
+
+    fn by_label(&self, path: &str) -> impl Iterator<Item = (&str, i64)> {
+        let figures = self.stats.pointer(path).and_then(Value::as_object).into_iter().flatten();
+        figures.filter_map(|(label, n)| Some((label.as_str(), n.as_i64()?)))
+    }
+}
+
+fn is_reachable(member: &Value) -> bool {
+    member["reachable"] == true || member["linked"] == true
+}
+
+fn time_left(seconds: i64) -> String {
+    u64::try_from(seconds)
+        .map_or_else(|_| "expired".to_owned(), |s| format!("{} left", duration(s)))
+}

@@ -1,0 +1,133 @@
+//! The states of a running node that need attention, each with the command that helps.
+
+use super::{Snapshot, is_reachable};
+use crate::cluster::path::{path, waiting};
+use crate::cluster::{list, text};
+use crate::finding::{Finding, Level, size};
+
+/// Below this the store soon refuses messages: twice the default of `limits.disk_reserve_bytes`.
+const FREE_BYTES_MIN: u64 = 32 << 20;
+const QUEUED: &str = "outpost client ls --queued";
+const CLUSTER: &str = "outpost cluster status";
+
+/// Figures that should be 0: path, subject, meaning and remedy.
+const FIGURES: [[&str; 4]; 10] = [
+    ["/mqtt/queues_full", "queues", "full queues of clients", QUEUED],
+    ["/mqtt/queues_high", "queues", "queues of clients above 70 %", QUEUED],
+    ["/mqtt/node_queue_full", "queues", "limit of all queues together reached", QUEUED],
+    ["/peers/outboxes_full", "queues", "full outboxes of peers", CLUSTER],
+    ["/peers/outboxes_high", "queues", "outboxes of peers above 70 %", CLUSTER],
+    ["/memory/pressure", "memory", "pressure, from 0 to 4", "raise limits.memory_bytes_max"],
+    [
+        "/mqtt/connects_refused_total",
+        "clients",
+        "logins refused since the start",
+        "outpost why CLIENT",
+    ],
+    [
+        "/mqtt/connections_refused_total",
+        "clients",
+        "connections refused since the start",
+        "outpost why ADDRESS",
+    ],
+    ["/messages/refused_total", "messages", "refused since the start", "outpost why TOPIC"],
+    ["/actors/panics_total", "node", "crashes of actors since the start", "outpost actors"],
+];
+
+/// Drops that a client or an operator has asked for.
+const INTENDED_DROPS: [&str; 6] =
+    ["denied", "drained", "expired", "looped", "offline", "session_ended"];
+
+impl Snapshot {
+    /// Errors first.
+    pub fn findings(&self) -> Vec<Finding> {
+        let problems = list(&self.health["problems"]);
+        let mut all: Vec<_> =
+            problems.map(|one| problem(text(&one["part"]), text(&one["cause"]))).collect();
+        all.extend(self.store());
+        all.extend(self.members());
+        // An expired certificate is among the problems.
+        let certificates = self.by_label("/certificate_seconds_left/by_part");
+        let certificates = certificates.map(|(part, left_s)| Finding::certificate(part, left_s));
+        all.extend(certificates.filter(|finding| finding.level == Level::Warning));
+        all.extend(self.figures());
+        all.extend(self.drops());
+        all.sort_by_key(|finding| std::cmp::Reverse(finding.level));
+        all
+    }
+
+    fn store(&self) -> Option<Finding> {
+        let make_room = format!("free disk space; `{QUEUED}` shows the queues that take it");
+        let cause = self.health["store"].as_str().filter(|state| *state != "ok");
+        let Some(cause) = cause else {
+            let free =
+                self.stats["store"]["free_bytes"].as_u64().filter(|free| *free < FREE_BYTES_MIN)?;
+            return Some(Finding::warning("disk", format!("only {} free", size(free)), make_room));
+        };
+        let remedy = match text(&self.health["status"]) {
+            "disk_full" => &make_room,
+            "data_lost" => "stop the node, and run `outpost store salvage DIR`",
+            _ => "check the disk, for example with `dmesg`",
+        };
+        Some(Finding::error("disk", cause, remedy))
+    }
+
+    fn members(&self) -> impl Iterator<Item = Finding> {
+        list(&self.cluster["members"]).filter_map(|member| {
+            let name = text(&member["name"]);
+            let (state, remedy) = if !is_reachable(member) {
+                let state: Vec<_> = std::iter::once(path(member)).chain(waiting(member)).collect();
+                (
+                    state.join("; "),
+                    format!("{CLUSTER}; if it is gone for good: outpost cluster forget {name}"),
+                )
+            } else if member["same_rules"] == false {
+                (
+                    "its access rules differ".into(),
+                    "compare `outpost config show` of both nodes".into(),
+                )
+            } else {
+                let reason = member["shadows_quarantined"]["reason"].as_str()?;
+                (format!("its shadows are ignored: {reason}"), CLUSTER.into())
+            };
+            Some(Finding::warning("peers", format!("{name}: {state}"), remedy))
+        })
+    }
+
+    fn figures(&self) -> impl Iterator<Item = Finding> {
+        FIGURES.into_iter().filter_map(|[path, subject, meaning, remedy]| {
+            let count = self.count(path);
+            (count > 0).then(|| Finding::warning(subject, format!("{meaning}: {count}"), remedy))
+        })
+    }
+
+    fn drops(&self) -> impl Iterator<Item = Finding> {
+        let drops = self.by_label("/messages/dropped_total/by_reason");
+        drops.filter(|(reason, count)| *count > 0 && !INTENDED_DROPS.contains(reason)).map(
+            |(reason, count)| {
+                Finding::warning(
+                    "messages",
+                    format!("dropped since the start ({reason}): {count}"),
+                    "outpost ledger",
+                )
+            },
+        )
+    }
+}
+
+fn problem(part: &str, cause: &str) -> Finding {
+    let (kind, name) = part.split_once(' ').unwrap_or((part, ""));
+    let (subject, remedy) = match kind {
+        "seed" => {
+            ("peers", "check cluster.seeds, and that the node there runs with its UDP port open")
+        }
+        "name" | "eviction" => ("peers", CLUSTER),
+        "bridge" => ("bridges", &*format!("outpost bridge show {name}")),
+        "actor" | "device" => ("node", "outpost actors"),
+        "certificate" => {
+            ("certificates", "replace its files, or correct the clock; see `outpost doctor`")
+        }
+        _ => ("node", "remove the cause; `outpost doctor` checks configuration and files"),
+    };
+    Finding::error(subject, format!("{part}: {cause}"), remedy)
+}
