@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::cluster::{Site, linked, start};
 use crate::support::api::{Caller, PASSWORD, PUBLIC_URL, add_key, behind_a_proxy, run, users};
 use crate::support::node::TestNode;
-use crate::support::outpost::outpost;
+use crate::support::outpost::{outpost, user};
 use crate::support::{http, until};
 
 const SESSION: &str = "/api/v1/session";
@@ -171,6 +171,28 @@ async fn a_session_serves_its_own_site_until_the_sign_out() {
     }
     assert_eq!(operator.status("DELETE", SESSION).await, 200);
     assert_eq!(operator.status("GET", SESSION).await, 401);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_follows_the_role_and_the_password_in_force() {
+    let node = node_with_users(|_| {}).await;
+    let (viewer, operator, admin) = tokio::join!(
+        Caller::signed_in(node.http(), "viewer"),
+        Caller::signed_in(node.http(), "operator"),
+        Caller::signed_in(node.http(), "admin")
+    );
+    let password = user("operator", "another one").await.password;
+    let change = |config: &mut Config| {
+        behind_a_proxy(config);
+        config.security.user[0].api_role = None;
+        config.security.user[1].password = password;
+        config.security.user[2].api_role = Some(ApiRole::Viewer);
+    };
+    node.reload(change).await;
+    assert_eq!(viewer.status("GET", "/metrics").await, 401);
+    assert_eq!(operator.status("GET", "/metrics").await, 401);
+    assert_eq!(admin.ask("GET", SESSION, "").await.body["role"], "viewer");
     node.stop().await;
 }
 

@@ -198,7 +198,7 @@ impl Node {
         let audit = Audit::new(&config.node.data_dir, config.log.audit_bytes_max as u64);
         let tokens = Tokens::new(&config, &clock);
         let problems = Problems::default();
-        let access = Access::new(&config, &devices, &registry, &problems, &audit)
+        let access = Access::new(&config, &devices, &tokens, &registry, &problems, &audit)
             .map_err(StartError::Part)?;
         let gate = Arc::clone(&access.gate);
         let traces = Traces::start(&config.node.data_dir)

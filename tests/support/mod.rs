@@ -6,6 +6,7 @@ pub mod client;
 pub mod flood;
 pub mod group;
 pub mod http;
+pub mod issuer;
 pub mod mosquitto;
 pub mod node;
 pub mod outpost;

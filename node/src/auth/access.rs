@@ -8,6 +8,7 @@ use crate::audit::Audit;
 use crate::auth::devices::Devices;
 use crate::auth::dynsec::Dynsec;
 use crate::auth::gate::NodeGate;
+use crate::auth::jwt::Tokens;
 use crate::config::Config;
 use crate::data_thread::DataThreadHandle;
 use crate::health::problems::Problems;
@@ -23,11 +24,12 @@ impl Access {
     pub fn new(
         config: &Config,
         devices: &Devices,
+        tokens: &Tokens,
         registry: &Registry,
         problems: &Problems,
         audit: &Audit,
     ) -> Result<Self, String> {
-        let gate = Arc::new(NodeGate::new(config, devices.clone())?);
+        let gate = Arc::new(NodeGate::new(config, devices.clone(), tokens.clone())?);
         let dynsec = Arc::new(Dynsec::new(&gate, registry, problems, audit));
         dynsec.set_file(config.security.dynsec_file.as_deref());
         Ok(Self { gate, dynsec })
@@ -42,10 +44,12 @@ impl Access {
 
     pub async fn follow(self, data_thread: DataThreadHandle) {
         let (mut devices, mut dynsec) = (self.gate.devices().watch(), self.dynsec.watch());
+        let mut tokens = self.gate.tokens().watch();
         dynsec.mark_changed(); // rows may have arrived before this task began
         loop {
             tokio::select! {
                 Ok(()) = devices.changed() => self.gate.changed(),
+                Ok(()) = tokens.changed() => self.gate.changed(),
                 Ok(()) = dynsec.changed() => self.dynsec.refresh().await,
                 else => return,
             }

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use outpost_security::acl::Who;
 use outpost_security::api::ApiRole;
 use outpost_security::jwt::is_algorithm;
 
@@ -44,6 +45,17 @@ section! {
         pub roles_claim: Option<String> = None;
         /// Claim with `viewer`, `operator` or `admin` for the HTTP API. Left out: tokens have no API role.
         pub api_role_claim: Option<String> = None;
+    }
+}
+
+impl Jwt {
+    /// Whether a token can have the user name or the role of an access rule.
+    pub(super) fn can_name(&self, who: &Who) -> bool {
+        match who {
+            Who::User(name) => name.starts_with(&self.user_prefix),
+            Who::Role(name) => self.roles_claim.is_some() || self.roles.contains(name),
+            _ => false,
+        }
     }
 }
 

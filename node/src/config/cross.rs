@@ -318,6 +318,9 @@ impl Checks<'_> {
                 self.wrong(&key("who"), format!("{:?} fits nobody", rule.who), help);
                 continue;
             };
+            if config.security.jwt.iter().any(|jwt| jwt.can_name(&who)) {
+                continue;
+            }
             let (kind, name, known): (_, _, Vec<&str>) = match &who {
                 Who::User(name) => ("user", name, users().map(|user| user.name.as_str()).collect()),
                 Who::Role(name) => (

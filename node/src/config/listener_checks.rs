@@ -143,7 +143,7 @@ impl Checks<'_> {
         }
         let open = format!("{address} can be reached from other machines");
         let has_users = !config.security.user.is_empty() || listener.has_names();
-        if !has_users && listener.anonymous != Some(true) {
+        if !has_users && config.security.jwt.is_empty() && listener.anonymous != Some(true) {
             let anonymous =
                 if listener.name == MQTT_LISTENER { "listen.mqtt.anonymous" } else { "anonymous" };
             let certificates = if listener.transport.has_tls() { ", or client_ca" } else { "" };

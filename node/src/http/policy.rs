@@ -5,6 +5,7 @@ pub use outpost_security::api::{ApiRole, Policy};
 /// `.loopback()` is for the routes of version 0.1 only, because a reverse proxy makes every visitor local.
 pub const POLICIES: &[Policy] = &[
     Policy::public("GET", "/healthz").loopback(),
+    Policy::public("HEAD", "/healthz"),
     viewer("GET", "/metrics").loopback(),
     viewer("GET", "/api/v1/stats").loopback(),
     viewer("GET", "/api/v1/ledger").loopback(),

@@ -7,7 +7,7 @@ use outpost_actors::ports::{
 use outpost_security::password;
 use sha2::{Digest, Sha256};
 
-use super::{Account, NodeGate, Policy};
+use super::{Account, NodeGate, Policy, token};
 use crate::system::clock;
 
 impl NodeGate {
@@ -30,6 +30,9 @@ impl NodeGate {
         }
         if let Some(name) = &origin.certificate {
             return admit(name, self.account(policy, name).as_ref(), client_id, Proof::None);
+        }
+        if self.token_in(policy, credentials).is_some() {
+            return Admission::Slow;
         }
         let anonymous = policy.settings.anonymous.contains(&*origin.listener);
         let Some(name) = credentials.username.as_deref() else {
@@ -94,7 +97,9 @@ impl NodeGate {
             (Proof::Secret(_), Some(account)) if !account.accepts(proof) => {
                 Err("the password or key has changed")
             }
-            (Proof::Token(_), _) => Ok(Standing::Unchanged),
+            (Proof::Token(_), Some(_)) => Err(token::NAME_TAKEN),
+            (Proof::Token(key), None) if self.tokens.trusts(key) => Ok(Standing::Unchanged),
+            (Proof::Token(_), None) => Err("the token's key was withdrawn, or its issuer changed"),
             _ => Ok(Standing::Until(until_ms)),
         }
     }
@@ -121,6 +126,7 @@ impl NodeGate {
             || !settings.users.is_empty()
             || dynsec.clients().len() > 0
             || !self.devices.is_empty()
+            || !self.tokens.is_empty()
     }
 }
 

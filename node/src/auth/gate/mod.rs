@@ -7,6 +7,7 @@ mod rules;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod token;
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use outpost_security::{acl, scram};
 use parking_lot::RwLock;
 
 use crate::auth::devices::Devices;
+use crate::auth::jwt::Tokens;
 use crate::auth::password_cache::PasswordCache;
 use crate::auth::scram::Scram;
 use crate::config::Config;
@@ -31,6 +33,7 @@ pub(super) use login::secret;
 pub struct NodeGate {
     policy: RwLock<Policy>,
     devices: Devices,
+    tokens: Tokens,
     passwords: PasswordCache,
     version: AtomicU64,
 }
@@ -50,11 +53,12 @@ enum Account<'a> {
 
 impl NodeGate {
     /// Fails for an invalid rule.
-    pub fn new(config: &Config, devices: Devices) -> Result<Self, String> {
+    pub fn new(config: &Config, devices: Devices, tokens: Tokens) -> Result<Self, String> {
         let policy = Policy { settings: Settings::new(config)?.into(), dynsec: Arc::default() };
         Ok(Self {
             policy: policy.into(),
             devices,
+            tokens,
             passwords: PasswordCache::new(),
             version: 1.into(),
         })
@@ -64,6 +68,7 @@ impl NodeGate {
     pub fn configure(&self, config: &Config) -> Result<(), String> {
         let settings = Arc::new(Settings::new(config)?);
         self.devices.set_file(config.security.devices_file.as_deref());
+        self.tokens.configure(config);
         // The old version is freed outside the lock.
         let _old = std::mem::replace(&mut self.policy.write().settings, settings);
         self.changed();
@@ -83,6 +88,10 @@ impl NodeGate {
         &self.devices
     }
 
+    pub(super) fn tokens(&self) -> &Tokens {
+        &self.tokens
+    }
+
     /// Makes the shard review its sessions in its next turn.
     pub(super) fn changed(&self) {
         self.version.fetch_add(1, Ordering::Release);
@@ -97,13 +106,19 @@ impl NodeGate {
     }
 
     fn account<'a>(&self, policy: &'a Policy, name: &str) -> Option<Account<'a>> {
-        (policy.settings.users.get(name).map(Account::User))
-            .or_else(|| self.devices.get(name).map(Account::Device))
-            .or_else(|| policy.dynsec.client(name).map(Account::Dynsec))
+        policy.account(&self.devices, name)
     }
 
     fn account_of<'a>(&self, policy: &'a Policy, who: &Identity) -> Option<Account<'a>> {
         self.account(policy, who.user.as_deref()?)
+    }
+}
+
+impl Policy {
+    fn account(&self, devices: &Devices, name: &str) -> Option<Account<'_>> {
+        (self.settings.users.get(name).map(Account::User))
+            .or_else(|| devices.get(name).map(Account::Device))
+            .or_else(|| self.dynsec.client(name).map(Account::Dynsec))
     }
 }
 
@@ -120,10 +135,17 @@ impl Gate for NodeGate {
 
     fn check_slowly(&self, _: &Origin, client_id: &str, credentials: &Credentials) -> Admission {
         let policy = self.policy.read().clone();
+        if let Some(token) = self.token_in(&policy, credentials) {
+            let checked = self.token_login(client_id).check(token);
+            return checked.map_or_else(Admission::Refused, Admission::Admit);
+        }
         self.check_password(&policy, client_id, credentials)
     }
 
-    fn begin(&self, _: &Origin, _: &str, method: &str) -> Option<Box<dyn Method>> {
+    fn begin(&self, _: &Origin, client_id: &str, method: &str) -> Option<Box<dyn Method>> {
+        if method == token::METHOD && !self.tokens.is_empty() {
+            return Some(Box::new(self.token_login(client_id)));
+        }
         let users =
             self.policy.read().settings.scram.clone().filter(|_| method == scram::METHOD)?;
         Some(Box::new(Scram::new(users, random::nonce())))

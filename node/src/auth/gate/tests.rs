@@ -13,7 +13,7 @@ fn gate(anonymous: bool, users: &[&str]) -> NodeGate {
     let mut config = Config::default();
     config.listen.mqtt.anonymous = Some(anonymous);
     config.security.user = users.iter().map(user).collect();
-    NodeGate::new(&config, Devices::new(&Registry::in_memory())).expect("valid")
+    NodeGate::new(&config, Devices::new(&Registry::in_memory()), Tokens::default()).expect("valid")
 }
 
 /// The answer without its proof.

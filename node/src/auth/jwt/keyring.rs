@@ -65,6 +65,14 @@ impl Keyring {
         ring
     }
 
+    /// A new source that has no keys yet continues with those of the source before it.
+    pub fn succeeding(mut self, earlier: Option<&Self>) -> Self {
+        if let Some(earlier) = earlier.filter(|_| self.keys().is_empty()) {
+            self.loaded.get_mut().keys = earlier.keys();
+        }
+        self
+    }
+
     pub fn serves(&self, other: &Jwt) -> bool {
         let own = &self.config;
         source::file(own) == source::file(other)

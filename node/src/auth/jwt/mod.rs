@@ -63,16 +63,18 @@ impl Tokens {
         if old.iter().map(|issuer| &issuer.config).eq(&config.security.jwt) {
             return;
         }
-        let new = config.security.jwt.iter().map(|jwt| {
-            let kept = old.iter().map(|issuer| &issuer.ring).find(|ring| ring.serves(jwt)).cloned();
-            Issuer::new(
-                jwt,
-                kept.unwrap_or_else(|| {
-                    Keyring::open(jwt, &config.node.data_dir, &self.counters).into()
-                }),
-            )
-        });
-        let new = new.collect();
+        let issuer = |jwt: &Jwt| {
+            let earlier = old.iter().find(|issuer| issuer.config.issuer == jwt.issuer);
+            let ring = match earlier.map(|issuer| &issuer.ring) {
+                Some(ring) if ring.serves(jwt) => Arc::clone(ring),
+                earlier => {
+                    let ring = Keyring::open(jwt, &config.node.data_dir, &self.counters);
+                    Arc::new(ring.succeeding(earlier.map(Arc::as_ref)))
+                }
+            };
+            Issuer::new(jwt, ring)
+        };
+        let new = config.security.jwt.iter().map(issuer).collect();
         *self.issuers.write() = new;
         self.counters.changes.send_modify(|count| *count += 1);
     }

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use actix_web::HttpRequest;
 use actix_web::http::header::{AUTHORIZATION, COOKIE};
 use base64ct::{Base64, Encoding};
-use outpost_actors::ports::{Admission, Credentials, Identity, Origin};
+use outpost_actors::ports::{Admission, Credentials, Identity, Origin, Proof, Standing};
 use outpost_security::api::{ApiRole, keys};
 use outpost_security::digest;
 
 use super::{Caller, Guard, address, site};
 use crate::auth::api_keys;
+use crate::auth::jwt::Bearer;
 use crate::config::Config;
 use crate::http::error::{ApiError, within};
 use crate::system::clock;
@@ -101,15 +102,16 @@ impl Guard {
         let bearer = verified
             .map_err(ApiError::unavailable)?
             .map_err(|reason| self.refuse_login(from, "", reason))?;
-        if let Some(role) = bearer.api_role {
-            return Ok(Caller::with_role(&bearer.user, "jwt", from, role));
+        let Bearer { user, roles, api_role, fingerprint, .. } = bearer;
+        let identity = Identity { client_id: (*user).into(), user: Some(Arc::clone(&user)), roles };
+        match (
+            self.node.gate.standing(&origin(from), &identity, Proof::Token(fingerprint)),
+            api_role,
+        ) {
+            (Standing::Revoked(reason), _) => Err(self.refuse_login(from, &user, reason)),
+            (_, Some(role)) => Ok(Caller::with_role(&user, "jwt", from, role)),
+            (_, None) => Ok(Caller::device(identity, "jwt", from)),
         }
-        let identity = Identity {
-            client_id: (*bearer.user).into(),
-            user: Some(bearer.user),
-            roles: bearer.roles,
-        };
-        Ok(Caller::device(identity, "jwt", from))
     }
 
     /// Role and password are those of the configuration in force.
@@ -126,11 +128,10 @@ impl Guard {
         let device =
             self.node.devices.get(name).filter(|device| device.key.matches(key.as_bytes()))?;
         let client_id = device.client_id.as_deref().unwrap_or(name);
-        let origin =
-            Origin { listener: Arc::from("$http"), remote: (from, 0).into(), certificate: None };
         let credentials =
             Credentials { username: Some(name.into()), password: Some(key.to_owned().into()) };
-        let Admission::Admit(admitted) = self.node.gate.admit(&origin, client_id, &credentials)
+        let Admission::Admit(admitted) =
+            self.node.gate.admit(&origin(from), client_id, &credentials)
         else {
             return None;
         };
@@ -152,6 +153,10 @@ pub fn session_cookie(request: &HttpRequest) -> Option<&str> {
     pairs
         .filter_map(|pair| std::str::from_utf8(pair).ok())
         .find_map(|pair| pair.trim().strip_prefix(COOKIE_NAME)?.strip_prefix('='))
+}
+
+fn origin(from: IpAddr) -> Origin {
+    Origin { listener: Arc::from("$http"), remote: (from, 0).into(), certificate: None }
 }
 
 fn bearer(request: &HttpRequest) -> Option<&str> {

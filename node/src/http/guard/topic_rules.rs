@@ -6,6 +6,7 @@ use actix_web::dev::Payload;
 use actix_web::web::Data;
 use actix_web::{FromRequest, HttpMessage, HttpRequest};
 use outpost_actors::ports::Action;
+use outpost_actors::shard::mounted_name;
 
 use super::{Caller, Guard, site};
 use crate::http::error::ApiError;
@@ -29,10 +30,13 @@ impl TopicRules {
         let Self { guard, caller } = self;
         let Some(device) = &caller.device else { return Ok(topic.to_owned()) };
         let (gate, config) = (&guard.node.gate, guard.config());
+        let whole = mounted_name(gate.mount_point(device).as_deref().unwrap_or_default(), topic);
+        let whole =
+            whole.ok_or_else(|| ApiError::bad_request("the topic is too long or too deep"))?;
         // Without rules the gate allows everything, which is meant for this machine only.
         let is_exposed = config.security.acl.is_empty() && !site::is_local(&config.listen.http);
-        if !is_exposed && gate.allows(device, action, topic) {
-            return Ok(topic.to_owned());
+        if !is_exposed && gate.allows(device, action, &whole) {
+            return Ok(whole.to_string());
         }
         Err(guard.forbid(
             caller,

@@ -20,34 +20,37 @@ pub(super) fn all(app: &mut web::ServiceConfig) {
     access_routes(app);
     admin_routes(app);
     aws_iot_routes(app);
-    app.service(web::resource("/healthz").get(status::healthz).default_service(only_get()))
-        .service(web::resource("/metrics").get(status::prometheus).default_service(only_get()))
-        .service(web::resource("/api/v1/actors").get(status::actors).default_service(only_get()))
-        .service(web::resource("/api/v1/cluster").get(status::cluster).default_service(only_get()))
-        .service(web::resource("/api/v1/stats").get(status::stats).default_service(only_get()))
-        .service(web::resource("/api/v1/ledger").get(ledger::ledger).default_service(only_get()))
-        .service(
-            web::resource("/api/v1/reload")
-                .post(status::reload)
-                .default_service(error::method_not_allowed("POST")),
-        )
-        .service(web::resource("/api/v1/shadows").get(shadows::list).default_service(only_get()))
-        .service(
-            web::resource("/api/v1/shadow/history")
-                .get(shadows::history)
-                .default_service(only_get()),
-        )
-        .service(web::resource("/api/v1/shadow/why").get(shadows::why).default_service(only_get()))
-        .service(
-            web::resource("/api/v1/shadows/home")
-                .post(shadows::move_home)
-                .default_service(error::method_not_allowed("POST")),
-        )
-        .service(
-            web::resource("/api/v1/publish")
-                .post(publish::publish)
-                .default_service(error::method_not_allowed("POST")),
-        );
+    app.service(
+        web::resource("/healthz")
+            .get(status::healthz)
+            .head(status::healthz)
+            .default_service(error::method_not_allowed("GET, HEAD")),
+    )
+    .service(web::resource("/metrics").get(status::prometheus).default_service(only_get()))
+    .service(web::resource("/api/v1/actors").get(status::actors).default_service(only_get()))
+    .service(web::resource("/api/v1/cluster").get(status::cluster).default_service(only_get()))
+    .service(web::resource("/api/v1/stats").get(status::stats).default_service(only_get()))
+    .service(web::resource("/api/v1/ledger").get(ledger::ledger).default_service(only_get()))
+    .service(
+        web::resource("/api/v1/reload")
+            .post(status::reload)
+            .default_service(error::method_not_allowed("POST")),
+    )
+    .service(web::resource("/api/v1/shadows").get(shadows::list).default_service(only_get()))
+    .service(
+        web::resource("/api/v1/shadow/history").get(shadows::history).default_service(only_get()),
+    )
+    .service(web::resource("/api/v1/shadow/why").get(shadows::why).default_service(only_get()))
+    .service(
+        web::resource("/api/v1/shadows/home")
+            .post(shadows::move_home)
+            .default_service(error::method_not_allowed("POST")),
+    )
+    .service(
+        web::resource("/api/v1/publish")
+            .post(publish::publish)
+            .default_service(error::method_not_allowed("POST")),
+    );
 }
 
 fn access_routes(app: &mut web::ServiceConfig) {
