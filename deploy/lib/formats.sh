@@ -12,8 +12,7 @@ stage_files() {
     put "$usr/lib/sysusers.d/outpost.conf" <deploy/systemd/sysusers.conf
     put "$usr/share/outpost/outpost.toml" <deploy/outpost.toml
     python3 deploy/lib/licences.py "$rust_target" | put "$doc/copyright"
-    cp -r --no-preserve=mode README.md docs "$doc"
-    gzip -9n <CHANGELOG.md >"$doc/changelog.gz"
+    cp -r --no-preserve=mode README.md CHANGELOG.md docs "$doc"
     [ "$profile" = release ] || return 0
     run_program man --out "$usr/share/man/man1"
     gzip -9n "$usr"/share/man/man1/*
@@ -36,7 +35,7 @@ make_deb() {
     # The tools of Debian 12 and older look for units in /lib.
     mv "$root/usr/lib/systemd" "$root/lib"
     install deploy/debian/{postinst,prerm,postrm} "$root/DEBIAN"
-    depends="libc6 (>= $(glibc_needed)), adduser, init-system-helpers"
+    depends="libc6 (>= $(glibc_needed)), adduser, init-system-helpers (>= 1.48)"
     [[ $(libraries_needed) != *libgcc_s* ]] || depends+=", libgcc-s1"
     cat - deploy/debian/control >"$root/DEBIAN/control" <<END
 Package: outpost
@@ -53,24 +52,25 @@ END
 }
 
 make_image() {
-    local root=$work/image image=$work/oci:outpost volumes=(etc/outpost var/lib/outpost)
+    local root=$work/image image=$work/oci:outpost volumes=(etc/outpost var/lib/outpost) created
+    created=$(date -u -d "@$epoch" +%FT%TZ)
     stage_image
     tar_as 0 -C "$root" "${volumes[@]/#/--exclude=./}" -f "$work/layer.tar" .
     tar_as $IMAGE_UID -C "$root" -f "$work/volumes.tar" "${volumes[@]}"
     tar --concatenate -f "$work/layer.tar" "$work/volumes.tar"
     umoci init --layout "$work/oci"
     umoci new --image "$image"
-    umoci raw add-layer --no-history --image "$image" "$work/layer.tar"
-    umoci config --no-history --image "$image" --created "$(date -u -d "@$epoch" +%FT%TZ)" \
+    umoci raw add-layer --history.created "$created" --image "$image" "$work/layer.tar"
+    umoci config --no-history --image "$image" --created "$created" \
         --os linux --architecture "$oci_arch" --config.user $IMAGE_UID:$IMAGE_UID \
         --config.entrypoint /usr/bin/outpost --config.cmd={node,-c,/etc/outpost/outpost.toml} \
         --config.env={PATH=/usr/bin,OUTPOST_NODE__DATA_DIR=/var/lib/outpost} --config.workingdir /etc/outpost \
         --config.volume /var/lib/outpost --config.exposedports={8883/tcp,17447/udp} \
         --config.label=org.opencontainers.image.{title=Outpost,version="$version"}
-    begin_file "outpost-image-$version-$arch.tar.gz"
-    # Every version of Docker and Podman loads this format.
+    begin_file "outpost-image-$version-$arch.tar"
+    # Not compressed: skopeo 1.9 fails to read such a file.
     skopeo copy --quiet "oci:$image" "docker-archive:$work/image.tar:outpost:$version"
-    gzip -n <"$work/image.tar" >"$file"
+    mv "$work/image.tar" "$file"
 }
 
 # The image has the program, its C library and the public CAs, and no shell.
