@@ -10,7 +10,7 @@ use crate::support::until;
 #[tokio::test(flavor = "multi_thread")]
 async fn status_graph_and_why_name_the_relay() {
     let site = Site::new();
-    let [cloud, a, b] = star(&site).await;
+    let [cloud, a, b] = Box::pin(star(&site)).await;
     let table = shown(&a, &["cluster", "status"]).await;
     assert!(table.contains(" relayed ") && table.contains("\n  via cloud\n"), "{table}");
     assert_eq!(shown(&a, &["cluster", "graph"]).await, "a (this node)\n└─ cloud\n   └─ b\n");
@@ -24,7 +24,7 @@ async fn status_graph_and_why_name_the_relay() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_away_stays_listed_with_its_messages_until_it_is_forgotten() {
     let site = Site::new();
-    let [cloud, a, b] = star(&site).await;
+    let [cloud, a, b] = Box::pin(star(&site)).await;
     b.stop().await;
     cloud.stop().await;
     let publisher = Client::connect(a.mqtt(), Options::v5("publisher")).await;
@@ -48,7 +48,7 @@ async fn a_node_that_is_away_stays_listed_with_its_messages_until_it_is_forgotte
 #[tokio::test(flavor = "multi_thread")]
 async fn a_site_evicts_another_behind_the_relay_and_reaches_its_replacement() {
     let site = Site::new();
-    let [cloud, a, stolen] = star(&site).await;
+    let [cloud, a, stolen] = Box::pin(star(&site)).await;
     let done = evict(a.http(), &["b", "--ca", &site.path("ca")]).await;
     assert!(done.stdout.contains("the list is sent to: cloud"), "{done:?}");
     until("b is forgotten", async || !shown(&a, &["why", "valve"]).await.contains("peer")).await;
@@ -67,7 +67,7 @@ async fn a_site_evicts_another_behind_the_relay_and_reaches_its_replacement() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forgotten_node_is_not_listed_until_it_returns() {
     let site = Site::new();
-    let [cloud, a, b] = star(&site).await;
+    let [cloud, a, b] = Box::pin(star(&site)).await;
     let b = b.stop().await;
     let only_cloud = "a (this node)\n└─ cloud\n";
     for member in [&cloud, &a] {

@@ -135,7 +135,7 @@ fn broken() -> Vec<(&'static str, Vec<u8>, u8, &'static str)> {
     vec![
         ("a topic that is not UTF-8", framed(0x30, &[0, 3, b'a', 0xff, b'b', 0]), 0x81, "UTF-8"),
         ("QoS 3", framed(0x36, &[0, 1, b'a', 0, 1, 0]), 0x81, "PUBLISH"),
-        ("a packet longer than allowed", vec![0x30, 0xff, 0xff, 0xff, 0x7f], 0x95, "1048576"),
+        ("a packet longer than allowed", vec![0x30, 0xff, 0xff, 0xff, 0x7f], 0x95, "4050000"),
         ("a length of five bytes", vec![0x30, 0xff, 0xff, 0xff, 0xff, 0x01], 0x81, "malformed"),
         ("a second CONNECT", connect(5, "again"), 0x82, "CONNECT"),
         ("a packet of type 0", vec![0x00, 0x00], 0x82, "type 0"),

@@ -36,7 +36,7 @@ async fn wants(member: &Member, topic: &str) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_finds_its_subscriptions_and_its_messages_at_another_node() {
     let site = Site::new();
-    let members = three(&site).await;
+    let members = Box::pin(three(&site)).await;
     let [a, b, c] = &members;
     for (version, name) in BOTH.into_iter().zip(["old", "new"]) {
         let options = || Options::new(version, name).kept(3600);
@@ -70,7 +70,7 @@ async fn a_client_finds_its_subscriptions_and_its_messages_at_another_node() {
 #[tokio::test(flavor = "multi_thread")]
 async fn of_many_connects_at_three_nodes_at_once_one_stays_and_nothing_is_lost() {
     let site = Site::new();
-    let members = three(&site).await;
+    let members = Box::pin(three(&site)).await;
     let addresses = members.each_ref().map(Member::mqtt);
     let device = Client::connect(addresses[0], Options::v5("device").kept(3600)).await;
     device.subscribe("jobs", 2).await;

@@ -122,6 +122,8 @@ pub struct Ledger {
     pub refused_subscriptions: u64,
     /// Connections refused at CONNECT.
     pub refused_connects: u64,
+    pub breakers_opened: u64,
+    pub duplicate_id_bans: u64,
     pub connections: u64,
     pub panics: u64,
     /// How often a publisher was made to wait by its pace.

@@ -9,6 +9,9 @@ use bytes::{Buf, Bytes};
 /// Payloads from this size on are not copied.
 const BY_REFERENCE_BYTES: usize = 2 * 1024;
 
+/// Chunks from this size on count for [`OutBuffer::large_len`].
+const LARGE_BYTES: usize = 256 * 1024;
+
 /// Larger allocations are freed when the buffer is empty.
 const KEEP_BYTES: usize = 4 * 1024;
 
@@ -35,11 +38,17 @@ pub struct OutBuffer {
 struct Front {
     chunks: VecDeque<Bytes>,
     bytes: usize,
+    large_bytes: usize,
+}
+
+fn large_len(chunk: &Bytes) -> usize {
+    if chunk.len() >= LARGE_BYTES { chunk.len() } else { 0 }
 }
 
 impl Front {
     fn push(&mut self, chunk: Bytes) {
         self.bytes += chunk.len();
+        self.large_bytes += large_len(&chunk);
         self.chunks.push_back(chunk);
     }
 
@@ -51,7 +60,9 @@ impl Front {
             && let Some(chunk) = self.chunks.front_mut()
         {
             let part = left.min(chunk.len());
+            self.large_bytes -= large_len(chunk);
             chunk.advance(part);
+            self.large_bytes += large_len(chunk);
             left -= part;
             if chunk.is_empty() {
                 self.chunks.pop_front();
@@ -67,6 +78,11 @@ impl OutBuffer {
     pub fn len(&self) -> usize {
         let tail = self.tail.len() - self.written();
         self.front.as_ref().map_or(tail, |front| front.bytes + tail)
+    }
+
+    /// Waiting bytes that belong to large payloads.
+    pub fn large_len(&self) -> usize {
+        self.front.as_ref().map_or(0, |front| front.large_bytes)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -88,8 +104,10 @@ impl OutBuffer {
         }
         if self.tail.len() > self.written() {
             let tail = Bytes::from(std::mem::take(&mut self.tail));
-            let rest = tail.slice(self.written()..);
-            self.front.get_or_insert_default().push(rest);
+            // In pieces, so that many small packets do not count as a large payload.
+            for piece in tail[self.written()..].chunks(LARGE_BYTES - 1) {
+                self.front.get_or_insert_default().push(tail.slice_ref(piece));
+            }
             self.written = 0;
         }
         self.front.get_or_insert_default().push(payload.clone());

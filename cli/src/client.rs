@@ -265,9 +265,11 @@ pub(super) fn recent(decisions: &Value, paint: Paint) -> String {
         let when = utc(decision["wall_ms"].as_u64().unwrap_or_default());
         let kind = text("kind").replace('_', " ");
         let _ = write!(out, "{} {kind}: {}", paint.faint(&when), paint.fair(text("reason")));
-        for (before, key) in [(" client ", "client_id"), (" topic ", "topic"), (", ", "detail")] {
+        for (before, key) in
+            [(" client ", "client_id"), (" user ", "user"), (" topic ", "topic"), (", ", "detail")]
+        {
             if !text(key).is_empty() {
-                let _ = write!(out, "{before}{}", text(key));
+                let _ = write!(out, "{before}{}", printable(text(key)));
             }
         }
         if decision["count"].as_u64() > Some(1) {
@@ -276,6 +278,11 @@ pub(super) fn recent(decisions: &Value, paint: Paint) -> String {
         out.push('\n');
     }
     out
+}
+
+/// Text from a client, without control characters for the terminal.
+pub(super) fn printable(text: &str) -> String {
+    text.replace(char::is_control, "\u{fffd}")
 }
 
 impl Kick {

@@ -7,7 +7,7 @@ use outpost_node::system::clock::utc;
 use serde_json::Value;
 
 use super::api::{Api, encoded};
-use super::client::{recent, shown};
+use super::client::{printable, recent, shown};
 use super::cluster::path::{path, waiting};
 use super::failure::Failure;
 use super::output::{self, Paint};
@@ -15,10 +15,10 @@ use super::output::{self, Paint};
 /// Explain why a client is missing or a message does not arrive: the rule, limit, filter or drop
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  outpost why sensor-7                       a client: connection, full queues, refusals\n  outpost why sensor-7 --topic plant/7/temp  its rights on a topic, with the rule\n  outpost why plant/7/temp                   a topic: receivers, refusals and drops"
+    after_help = "Example:\n  outpost why sensor-7                       a client: connection, full queues, refusals\n  outpost why sensor-7 --topic plant/7/temp  its rights on a topic, with the rule\n  outpost why plant/7/temp                   a topic: receivers, refusals and drops\n  outpost why ann                            a user: clients and refused logins\n  outpost why 192.0.2.7                      an address: the same, and failed TLS handshakes"
 )]
 pub struct Why {
-    /// A client id or a topic name
+    /// A client id, a user name, an IP address or a topic name
     name: String,
     /// For a client: a topic or filter
     #[arg(long, value_name = "TOPIC")]
@@ -52,7 +52,7 @@ fn has(list: &Value) -> bool {
     list.as_array().is_some_and(|list| !list.is_empty())
 }
 
-/// The explanation in words: the name as a client and as a topic.
+/// The explanation in words: the name as a client, a user, an address and a topic.
 fn explained(body: &Value, paint: Paint) -> String {
     let name = body["name"].as_str().unwrap_or_default();
     let (client, topic) = (&body["client"], &body["topic"]);
@@ -63,7 +63,8 @@ fn explained(body: &Value, paint: Paint) -> String {
         || has(&topic["recent"])
         || topic_name != name;
     let mut out = String::new();
-    if is_client || !is_topic {
+    let sources = ["user", "address"].map(|kind| source(kind, name, &body[kind], paint)).concat();
+    if is_client || (!is_topic && sources.is_empty()) {
         let _ = writeln!(out, "{}", paint.strong(&format!("client {name}: {}", verdict(client))));
         if client["session"].is_object() {
             out.push_str(&shown(&client["session"], paint));
@@ -79,7 +80,8 @@ fn explained(body: &Value, paint: Paint) -> String {
             }
         }
     }
-    if topic.is_object() && (is_topic || !is_client) {
+    out.push_str(&sources);
+    if topic.is_object() && (is_topic || (!is_client && sources.is_empty())) {
         let count = topic["receivers_count"].as_u64().unwrap_or_default();
         let what = match count {
             0 => "no receivers".to_owned(),
@@ -91,6 +93,26 @@ fn explained(body: &Value, paint: Paint) -> String {
         out.push_str(&recent(&topic["recent"], paint));
     }
     out
+}
+
+/// The clients and refusals of a user or an address, unless they all belong to the client of that name.
+fn source(kind: &str, name: &str, found: &Value, paint: Paint) -> String {
+    let list = |key: &str| found[key].as_array().into_iter().flatten();
+    let mut out = String::new();
+    if list("clients").chain(list("recent")).all(|one| one["client_id"] == name) {
+        return out;
+    }
+    let count = &found["clients_count"];
+    let noun = if count == 1 { "client" } else { "clients" };
+    let _ = writeln!(out, "{}", paint.strong(&format!("{kind} {name}: {count} {noun}")));
+    for client in list("clients") {
+        let id = printable(client["client_id"].as_str().unwrap_or_default());
+        let _ = match client["connection"]["address"].as_str() {
+            Some(address) => writeln!(out, "  client {id}: connected from {address}"),
+            None => writeln!(out, "  client {id}: away"),
+        };
+    }
+    out + &recent(&found["recent"], paint)
 }
 
 /// Whether a client is connected, and if not, the last decision about it.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use outpost_actors::outages::Outages;
-use outpost_actors::shard::{ActorInfo, Probe, Service, TraceRecord};
+use outpost_actors::shard::{ActorInfo, Incident, IncidentKind, Probe, Service, TraceRecord};
 use outpost_actors::tree::{ChildSpec, Tree, TreeMsg};
 use outpost_flow::{Class, RestartPolicy};
 use outpost_hardware::Boards;
@@ -102,6 +102,7 @@ pub struct Node {
 
 /// The data thread's connections to the rest of the node.
 struct Ports {
+    audit: Audit,
     dynsec: Arc<Dynsec>,
     traces: Traces,
     links: Links,
@@ -112,6 +113,19 @@ struct Ports {
 impl DataThreadPorts for Ports {
     fn peer(&self, peer: NodeId, frame: PeerFrame) -> bool {
         self.links.send(LinkUser::Shard, peer, frame)
+    }
+
+    fn audit(&self, incident: &Incident) {
+        let Incident { kind, user, client_id, reason, detail, .. } = incident;
+        let (first, second) =
+            if *kind == IncidentKind::LoginRefused { (user, client_id) } else { (client_id, user) };
+        let who = if first.is_empty() { second } else { first };
+        match (kind, incident.address.map(|address| address.ip())) {
+            (IncidentKind::LoginRefused, Some(from)) => {
+                self.audit.refused_login(from, "mqtt", who, reason)
+            }
+            (_, from) => self.audit.security_event(kind.name(), from, who, detail),
+        }
     }
 
     fn peer_up(&self, peer: NodeId, link: u64) {
@@ -214,6 +228,7 @@ impl Node {
             store: Arc::clone(&store),
             gate,
             ports: Arc::new(Ports {
+                audit: audit.clone(),
                 dynsec: Arc::clone(&access.dynsec),
                 traces: admin.traces.clone(),
                 links: links.clone(),

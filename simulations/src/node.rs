@@ -390,7 +390,8 @@ impl Process {
             Event::Request { service: Service::Shadows, topic, payload, client, request_id } => {
                 self.shadows.request(&topic, &payload, &client, request_id, now);
             }
-            Event::Control(..)
+            Event::Audit(_)
+            | Event::Control(..)
             | Event::Published(..)
             | Event::Local(..)
             | Event::Traced(..)

@@ -65,6 +65,12 @@ impl Pki {
         self.issue(&params, name);
     }
 
+    pub fn issue_expired_client(&self, name: &str) {
+        let mut params = named(name);
+        params.not_after = rcgen::date_time_ymd(2020, 1, 1);
+        self.issue(&params, name);
+    }
+
     fn issue(&self, params: &CertificateParams, file: &str) {
         let key = KeyPair::generate().expect("a key");
         let certificate = params.signed_by(&key, &self.issuer).expect("signed");

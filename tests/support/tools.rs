@@ -52,11 +52,21 @@ pub fn python_with_paho() -> Command {
     python
 }
 
+/// fail2ban's tester of filters, with the Python modules of a fetched one.
+pub fn fail2ban_regex() -> Command {
+    let mut command = tool("fail2ban-regex");
+    command.env("PYTHONPATH", folder().join("usr/lib/python3/dist-packages"));
+    command
+}
+
 /// The folder of programs fetched by `tests/peers`.
 fn peers() -> &'static Path {
     static FETCHED: OnceLock<()> = OnceLock::new();
     FETCHED.get_or_init(|| {
-        if folder().join("complete").exists() {
+        // The mark is a copy of the script, so a new package is fetched too.
+        if std::fs::read(folder().join("complete"))
+            .is_ok_and(|mark| mark == include_bytes!("../peers"))
+        {
             return;
         }
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("peers");

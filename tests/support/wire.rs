@@ -114,16 +114,13 @@ pub fn kept_connect(id: &str) -> Vec<u8> {
     packet
 }
 
-/// A packet of a body shorter than 16,384 bytes.
 pub fn framed(first: u8, body: &[u8]) -> Vec<u8> {
-    let length = body.len();
-    assert!(length < 16_384, "two bytes of length are enough here");
-    let mut packet = vec![first];
-    if length < 128 {
-        packet.push(length as u8);
-    } else {
-        packet.extend_from_slice(&[(length % 128) as u8 | 0x80, (length / 128) as u8]);
+    let (mut packet, mut length) = (vec![first], body.len());
+    while length >= 128 {
+        packet.push((length % 128) as u8 | 0x80);
+        length /= 128;
     }
+    packet.push(length as u8);
     packet.extend_from_slice(body);
     packet
 }

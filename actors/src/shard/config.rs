@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use outpost_flow::breaker::BreakerPolicy;
 use outpost_flow::{AdmissionLimits, Overload, PaceLimits, QueueFull, RestartPolicy};
 use outpost_model::{NodeId, TopicFilter};
 use outpost_mqtt::session::SessionLimits;
@@ -70,6 +71,9 @@ pub struct ShardConfig {
     /// How fast each client may publish.
     pub pace: PaceLimits,
     pub restart: RestartPolicy,
+    pub breaker: BreakerPolicy,
+    /// 0: duplicate client ids are not banned.
+    pub duplicate_id_ban_ms: u64,
 }
 
 impl ShardConfig {
@@ -106,6 +110,8 @@ impl ShardConfig {
             redirect: None,
             pace: PaceLimits::default(),
             restart: RestartPolicy::default(),
+            breaker: BreakerPolicy::default(),
+            duplicate_id_ban_ms: 60_000,
         }
     }
 }

@@ -8,7 +8,7 @@ use outpost_membership::PeerFrame;
 use outpost_model::{Message, NodeId};
 use outpost_mqtt::packet::ReasonCode;
 
-use super::{ConnId, ControlRequest, ControlTicket, Service, TraceRecord};
+use super::{ConnId, ControlRequest, ControlTicket, Incident, Service, TraceRecord};
 use crate::ports::{Credentials, Method, Origin};
 
 /// Work for the driver, from `Shard::poll_event`.
@@ -60,6 +60,8 @@ pub enum Event {
     /// Stamps were corrected, as the clock had been ahead: close the links to all peers.
     ClockSetBack,
     Log(LogLevel, String),
+    /// An incident for the audit log.
+    Audit(Box<Incident>),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,7 +4,7 @@
 //! clients counts for each.
 
 use outpost_flow::{Class, Pressure};
-use outpost_mqtt::window::HOT_MAX;
+use outpost_mqtt::window::{HOT_BYTES_MAX, HOT_MAX};
 
 #[cfg(debug_assertions)]
 use super::CHECKED_MAX;
@@ -37,10 +37,15 @@ pub(crate) const SHED_DIVISOR: usize = 16;
 impl SessionSlot {
     /// Memory of the deliveries; a durable session holds only the first ones.
     fn queue_bytes(&self) -> u64 {
-        if !self.durable || self.queued <= HOT_MAX as u32 {
+        if !self.durable {
             return self.queued_bytes;
         }
-        self.queued_bytes / u64::from(self.queued) * HOT_MAX as u64
+        let first = if self.queued <= HOT_MAX as u32 {
+            self.queued_bytes
+        } else {
+            self.queued_bytes / u64::from(self.queued) * HOT_MAX as u64
+        };
+        first.min(2 * HOT_BYTES_MAX as u64)
     }
 }
 

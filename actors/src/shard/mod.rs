@@ -45,6 +45,7 @@ pub use access::mount::mounted_name;
 pub use bridge::loop_detection::LOOP_CHECKED_LINKS_MAX;
 pub use bridge::{BRIDGE_STATES_MAX, SessionView};
 pub use config::ShardConfig;
+pub use connection::auth::LATE_CHECK;
 pub use connection::io::Received;
 pub use connection::redirect::{MOVED_AT_ONCE_MAX, REFERENCE_BYTES_MAX, Redirect, RedirectInfo};
 pub use connection::traffic::{ListenerStats, Messages, Totals};
@@ -52,6 +53,7 @@ pub use diagnostics::clients::{
     CLIENTS_PAGE_MAX, ClientDetail, ClientFilter, ClientInfo, ClientPage, Kicked, LinkInfo,
     REFUSALS_SHOWN_MAX, SUBSCRIPTIONS_SHOWN_MAX, SubscriptionInfo,
 };
+pub use diagnostics::incident::{Incident, IncidentKind};
 pub use diagnostics::queues::{
     DRAIN_AT_ONCE_MAX, Drained, QUEUE_PAGE_MAX, QueueInfo, QueuePage, QueuedMessage,
 };
@@ -59,7 +61,7 @@ pub use diagnostics::refusals::{REFUSALS_MAX, Refusal, RefusalKind};
 pub use diagnostics::retained::{RETAINED_PAGE_MAX, RetainedInfo, RetainedPage};
 pub use diagnostics::stats::{ActorInfo, ShardStats};
 pub use diagnostics::trace::{TRACE_MS_MAX, TRACES_MAX, TraceInfo, TraceRecord, TraceTarget};
-pub use diagnostics::why::{Receiver, TopicWhy};
+pub use diagnostics::why::{Receiver, Source, SourceWhy, TopicWhy};
 pub use durability::salvage::{SalvageError, Salvaged, salvage, salvage_spaces};
 pub use event::{Event, LogLevel};
 pub use peers::backlog::PeerBacklog;
@@ -423,6 +425,13 @@ impl Shard {
     /// Counts a QoS 0 message that the driver had to drop ([`Event::Peer`], [`Event::Local`]).
     pub fn not_taken(&mut self, why: crate::ledger::DropReason) {
         self.ledger.not_taken(why);
+        if why == crate::ledger::DropReason::SlowPeer {
+            self.log_limit(
+                "events_queue_bytes_max",
+                None,
+                "QoS 0 messages for a slow or lost link are dropped",
+            );
+        }
     }
 
     pub fn admission(&self) -> AdmissionLimits {

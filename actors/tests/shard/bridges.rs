@@ -177,8 +177,8 @@ fn a_mosquitto_bridge_in_version_5_may_exceed_the_receive_maximum() {
     let mosquitto = world.connect(Connect { will: Some(state), ..v5("vm.edge") });
     let device = world.connect(v5("device"));
     // Each waits for the disk, and mosquitto sends up to its own `max_inflight_messages`.
-    for client in [mosquitto, device] {
-        (1..=100).for_each(|id| world.publish(client, publish("t", "x", 1, id)));
+    for (client, qos) in [(mosquitto, 1), (device, 2)] {
+        (1..=100).for_each(|id| world.publish(client, publish("t", "x", qos, id)));
     }
     world.sync();
     assert_eq!(answers(&mut world, mosquitto), 100);

@@ -65,6 +65,8 @@ pub struct World {
     taken: BTreeMap<String, BTreeSet<PacketId>>,
     pub logs: Vec<String>,
     next_id: u16,
+    /// The address of new connections.
+    pub remote: [u8; 4],
 }
 
 fn node_id(node: usize) -> NodeId {
@@ -96,6 +98,7 @@ impl World {
             taken: BTreeMap::new(),
             logs: Vec::new(),
             next_id: 30_000,
+            remote: [127, 0, 0, 1],
         }
     }
 
@@ -183,11 +186,8 @@ impl World {
 
     /// Sends CONNECT and does not wait.
     pub fn start_connect(&mut self, node: usize, connect: Connect) -> Client {
-        let origin = Origin {
-            listener: "tcp".into(),
-            remote: "127.0.0.1:9".parse().expect("an address"),
-            certificate: None,
-        };
+        let origin =
+            Origin { listener: "tcp".into(), remote: (self.remote, 9).into(), certificate: None };
         let conn = self.nodes[node].shard.accept(origin, self.now).expect("there is room");
         let (name, version) = (connect.client_id.to_string(), connect.version);
         if connect.clean_start {

@@ -5,12 +5,15 @@
 pub mod adaptive_window;
 pub mod admission;
 pub mod backoff;
+pub mod breaker;
 pub mod budget;
 pub mod coalesce;
+pub mod duplicate_id;
 pub mod fair_share;
 pub mod link_rate;
 pub mod liveness;
 pub mod load;
+pub mod log_limit;
 pub mod loss;
 pub mod overload;
 pub mod pace;

@@ -31,6 +31,8 @@ pub struct SendQueue {
 struct Flow {
     frames: VecDeque<Bytes>,
     bytes: usize,
+    /// The part of `bytes` that its origin does not send again.
+    transient_bytes: usize,
     forwarded: bool,
 }
 
@@ -69,6 +71,7 @@ impl SendQueue {
             self.turns.push_back(label);
         }
         flow.bytes += cost(&frame);
+        flow.transient_bytes += transient_cost(&frame);
         self.forwarded_bytes += if flow.forwarded { cost(&frame) } else { 0 };
         flow.frames.push_back(frame);
         Ok(())
@@ -76,9 +79,11 @@ impl SendQueue {
 
     /// An empty queue accepts a frame of any size.
     fn has_room(&self, flow: &Flow, frame: &Bytes) -> bool {
-        let bytes = flow.bytes + cost(frame);
         if !flow.forwarded {
-            return flow.bytes == 0 || bytes <= self.flow_bytes_max;
+            // QoS 0 takes no room from the frames whose refusal would close the link.
+            let ignored = if wire::is_transient(frame) { 0 } else { flow.transient_bytes };
+            let bytes = flow.bytes - ignored;
+            return bytes == 0 || bytes + cost(frame) <= self.flow_bytes_max;
         }
         // QoS 0 leaves room for the frames whose refusal would close their circuit.
         let limit = self.forwarded_bytes_max / if wire::is_transient(frame) { 4 } else { 1 };
@@ -96,6 +101,7 @@ impl SendQueue {
             let fits = |frame: &mut Bytes| bytes == 0 || bytes + frame.len() <= bytes_max;
             let Some(frame) = flow.frames.pop_front_if(fits) else { break };
             flow.bytes -= cost(&frame);
+            flow.transient_bytes -= transient_cost(&frame);
             self.forwarded_bytes -= if flow.forwarded { cost(&frame) } else { 0 };
             self.turns.pop_front();
             if flow.frames.is_empty() {
@@ -126,6 +132,10 @@ fn cost(frame: &Bytes) -> usize {
     frame.len() + FRAME_OVERHEAD
 }
 
+fn transient_cost(frame: &Bytes) -> usize {
+    if wire::is_transient(frame) { cost(frame) } else { 0 }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -142,6 +152,17 @@ mod tests {
 
     fn fill(queue: &mut SendQueue, label: Label, frame: &Bytes) -> usize {
         (0..1_000).take_while(|_| queue.push(label, frame.clone()).is_ok()).count()
+    }
+
+    #[test]
+    fn own_qos_0_takes_no_room_from_other_frames() {
+        let mut queue = relay();
+        let event = wire::raw(5, &[0; 60]).expect("small");
+        for _ in 0..2 {
+            assert_eq!(fill(&mut queue, DIRECT, &event), 2);
+            assert_eq!(fill(&mut queue, DIRECT, &frame(1)), 2);
+            assert_eq!(queue.take(10_000).len(), 4);
+        }
     }
 
     #[test]

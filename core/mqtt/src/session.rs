@@ -409,7 +409,8 @@ impl Session {
             } // otherwise its PUBREC is on its way
             return;
         }
-        if publish.qos > QoS::AtMostOnce && !self.takes_publish(limits) {
+        // Many libraries ignore the receive maximum. At QoS 1 that works with brokers whose PUBACK waits for no disk.
+        if publish.qos == QoS::ExactlyOnce && !self.takes_publish(limits) {
             fx.push(Effect::Fail(
                 ReasonCode::ReceiveMaximumExceeded,
                 "more publishes unacknowledged than the CONNACK allowed",

@@ -22,6 +22,10 @@ use crate::session::End;
 /// for each offline session with a long queue.
 pub const HOT_MAX: usize = 128;
 
+/// Bytes of these deliveries, above which large messages stay on disk. Lower: fewer pictures are in flight at once;
+/// higher: more memory for each absent receiver of pictures.
+pub const HOT_BYTES_MAX: usize = 8 << 20;
+
 /// Deliveries of a session that wait outside the window until the time is certain. Lower: on a node without a clock,
 /// others wait behind them on disk; higher: memory for each.
 pub const HELD_MAX: usize = 1_024;
@@ -120,13 +124,25 @@ impl Queue {
 
     pub(crate) fn push(&mut self, delivery: Delivery, durable: bool, waits: bool) {
         debug_assert!(delivery.seq > 0, "QoS 0 has no seq");
-        if durable && (!self.cold.is_empty() || self.slots.len() >= HOT_MAX) {
+        if durable && (!self.cold.is_empty() || !self.has_room_for(&delivery)) {
             let start = if self.cold.is_empty() { delivery.seq } else { self.cold.start };
             self.cold = start..delivery.seq + 1;
             return;
         }
         let state = if waits { State::Written } else { State::Queued(SendProgress::Unsent) };
         self.slots.push_back(Slot { delivery, state });
+    }
+
+    fn has_room_for(&self, delivery: &Delivery) -> bool {
+        let is_small = delivery.message.payload.len() <= HOT_BYTES_MAX / HOT_MAX;
+        self.slots.len() < HOT_MAX && (is_small || self.hot_bytes() < HOT_BYTES_MAX)
+    }
+
+    /// Held deliveries do not count, because they must not keep later ones on disk.
+    fn hot_bytes(&self) -> usize {
+        let open =
+            self.slots.iter().filter(|slot| !matches!(slot.state, State::Held(_) | State::Done));
+        open.map(|slot| slot.delivery.message.payload.len()).sum()
     }
 
     pub(crate) fn push_sent(&mut self, delivery: Delivery) {
@@ -189,7 +205,8 @@ impl Queue {
 
     pub(crate) fn wants_load(&self) -> Option<(u64, usize)> {
         let room = HOT_MAX.saturating_sub(self.slots.len() - self.held.min(HELD_MAX));
-        (!self.cold.is_empty() && room > HOT_MAX / 2).then_some((self.cold.start, room))
+        (!self.cold.is_empty() && room > HOT_MAX / 2 && self.hot_bytes() <= HOT_BYTES_MAX / 2)
+            .then_some((self.cold.start, room))
     }
 
     pub(crate) fn load(

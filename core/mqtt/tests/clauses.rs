@@ -479,5 +479,9 @@ fn lists_have_limits() {
     );
     assert!(error.to_string().contains("user properties"), "{error}");
     let filters = "0001 61 00".repeat(outpost_mqtt::packet::FILTERS_MAX + 1);
-    refused(&server(Version::V4), &format!("82 86 20 0001 {filters}"), ReasonCode::QuotaExceeded);
+    refused(
+        &server(Version::V4),
+        &format!("82 86 80 08 0001 {filters}"),
+        ReasonCode::QuotaExceeded,
+    );
 }

@@ -28,6 +28,8 @@ pub enum Event {
     },
     /// After a merge the state exceeds the size limit; further updates must shrink it.
     Oversize { key: ShadowKey, bytes: usize },
+    /// A request was rejected at the limit with this configuration key.
+    LimitReached { key: ShadowKey, limit: &'static str },
     /// A peer's shadow was rejected because there are too many.
     Full { key: ShadowKey },
     /// A shadow's row is unreadable. The shadow counts as lost: the next write starts again, and peers' data is

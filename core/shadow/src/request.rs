@@ -15,6 +15,8 @@ pub const ENVELOPE_BYTES: usize = 1024;
 /// A rejected request in the words of AWS IoT. Nothing was changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reject {
+    /// The key of the limit that was reached.
+    pub limit: Option<&'static str>,
     pub code: u16,
     pub message: String,
     /// Cause and place of invalid JSON. AWS IoT has no such field.
@@ -23,11 +25,15 @@ pub struct Reject {
 
 impl Reject {
     pub(crate) fn new(code: u16, message: impl Into<String>) -> Self {
-        Self { code, message: message.into(), detail: None }
+        Self { code, message: message.into(), detail: None, limit: None }
     }
 
     fn invalid_json(detail: String) -> Self {
         Self { detail: Some(detail), ..Self::new(400, "Invalid JSON") }
+    }
+
+    pub(crate) fn at_limit(self, key: &'static str) -> Self {
+        Self { limit: Some(key), ..self }
     }
 
     pub(crate) fn conflict() -> Self {
@@ -40,10 +46,12 @@ impl Reject {
 
     pub(crate) fn busy() -> Self {
         Self::new(429, "Too many requests of this connection are under way")
+            .at_limit("limits.shadow_in_flight_max")
     }
 
     pub(crate) fn too_large() -> Self {
         Self::new(413, "The payload exceeds the maximum size allowed")
+            .at_limit("limits.shadow_bytes_max")
     }
 }
 
@@ -173,7 +181,7 @@ fn check_update(fields: &Object, limits: &Limits) -> Result<Update, Reject> {
                 "JSON contains too many levels of nesting; maximum is {}",
                 limits.depth_max
             );
-            return Err(Reject::new(400, message));
+            return Err(Reject::new(400, message).at_limit("limits.shadow_depth_max"));
         }
         collect_writes(root.to_owned(), section, writes, &mut update.emptied)?;
         kept.insert(name.clone(), section.clone());

@@ -207,7 +207,7 @@ impl Hub {
             match self.perform(key, kind, (payload, None), Standing::Decider(from), now) {
                 Ok(body) => Frame::Answer { id, status: 200, body: to_bytes(&body) },
                 Err((reject, token)) => {
-                    self.stats.rejected += 1;
+                    self.count_rejected(key, &reject);
                     let body = to_bytes(&rejection(&reject, token.as_deref(), now));
                     Frame::Answer { id, status: reject.code, body }
                 }
@@ -340,7 +340,8 @@ impl Hub {
         check_expected(expected, previous, self.peers.is_empty())?;
         self.check_policies(key, update)?;
         if previous.is_none() && self.shadows.len() >= self.config.limits.shadows_max {
-            return Err(Reject::new(429, "This node keeps as many shadows as it may"));
+            return Err(Reject::new(429, "This node keeps as many shadows as it may")
+                .at_limit("limits.shadows_max"));
         }
         let (mut shadow, context, class) = self.begin(previous, standing, now);
         shadow.update(update, &context, class);
@@ -501,8 +502,8 @@ impl Hub {
         let (status, body) = match outcome {
             Ok(body) => (200, body),
             Err((reject, token)) => {
-                self.stats.rejected += 1;
                 self.report_invalid_json(key, &reject, now);
+                self.count_rejected(key, &reject);
                 (reject.code, rejection(&reject, token.as_deref(), now))
             }
         };
@@ -515,6 +516,13 @@ impl Hub {
         {
             self.next_json_event_ms = now.mono_ms + JSON_EVENT_EVERY_MS;
             self.then.push(Output::Event(Event::InvalidJson { key: key.clone(), detail }));
+        }
+    }
+
+    fn count_rejected(&mut self, key: &ShadowKey, reject: &Reject) {
+        self.stats.rejected += 1;
+        if let Some(limit) = reject.limit {
+            self.then.push(Output::Event(Event::LimitReached { key: key.clone(), limit }));
         }
     }
 

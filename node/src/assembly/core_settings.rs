@@ -1,6 +1,7 @@
 //! The settings of the shard and the shadow hub, from the configuration.
 
 use outpost_actors::shard::{Redirect, ShardConfig};
+use outpost_flow::breaker::BreakerPolicy;
 use outpost_flow::{AdmissionLimits, Overload, PaceLimits, QueueFull};
 use outpost_model::{NodeId, TopicFilter};
 use outpost_mqtt::session::SessionLimits;
@@ -56,6 +57,11 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
             messages: limits.publish_rate_max as u64,
             bytes: limits.publish_bytes_rate_max as u64,
         },
+        breaker: BreakerPolicy {
+            failures: limits.breaker_failures,
+            pause_ms: u64::from(limits.breaker_pause_s) * 1000,
+        },
+        duplicate_id_ban_ms: u64::from(limits.duplicate_id_ban_s) * 1000,
         sys_interval_ms: u64::from(config.node.sys_interval_s) * 1000,
         payload_format_check: config.security.payload_format_check,
         response_information: config.security.response_information.clone(),

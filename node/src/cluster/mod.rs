@@ -48,6 +48,10 @@ impl ClusterPart {
         Self { down, ..Self::default() }
     }
 
+    pub fn is_configured(&self) -> bool {
+        self.down.is_some()
+    }
+
     /// Starts the part, and tries again while that fails. Devices are served meanwhile.
     pub async fn start(
         &self,

@@ -83,7 +83,7 @@ section! {
         pub ipv6_loopback: bool = false;
         /// Largest packet in bytes, as CONNACK announces it. Lower: large messages such as firmware are refused;
         /// higher: each connection can use that much memory.
-        pub packet_max_bytes: u32 = 1 << 20, if Range(1_024, 268_435_455);
+        pub packet_max_bytes: u32 = 4_050_000, if Range(1_024, 268_435_455);
         /// The promise of an acknowledgement. `disk`: the message is synced to disk. `memory`: the node has the
         /// message, and a power cut can lose it.
         pub durability: Durability = Durability::Disk;
@@ -214,7 +214,7 @@ section! {
         pub public_url: Option<String> = None, applies Now;
         /// Largest request body in bytes. Lower: large shadow updates and messages are refused; higher: each of
         /// `connections_max` clients can use that much memory.
-        pub body_max_bytes: usize = 256 << 10, if Range(1_024, 64 << 20);
+        pub body_max_bytes: usize = 4_050_000, if Range(1_024, 64 << 20);
         /// Connections at a time. Lower: dashboards that poll are refused; higher: fewer file descriptors are left for
         /// devices.
         pub connections_max: usize = 256, if Range(1, 65_536);

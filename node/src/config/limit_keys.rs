@@ -19,13 +19,13 @@ section! {
         /// Bytes read from a connection until its CONNECT is complete, including TLS and WebSocket handshakes. After a
         /// TLS handshake at most half of them are left. Lower: large wills and long certificate chains are refused;
         /// higher: each unauthenticated client can use that much memory. Metric: `outpost_listener_refused_total`.
-        pub connect_bytes_max: usize = 8_192, if Range(1_024, 1 << 20), applies Restart;
+        pub connect_bytes_max: usize = 65_536, if Range(1_024, 1 << 20), applies Restart;
         /// Sessions, connected or kept. Above the limit a new client gets 0x97 (quota exceeded). Metrics:
         /// `outpost_mqtt_sessions`, `outpost_mqtt_connects_refused_total`.
         pub sessions_max: usize = 100_000, if Range(1, 10_000_000), applies NewConnections;
         /// Subscriptions of one session. Above the limit SUBACK has 0x97. Metric:
         /// `outpost_mqtt_subscriptions_refused_total`.
-        pub subscriptions_max: usize = 1_000, if Range(1, 1_000_000);
+        pub subscriptions_max: usize = 25_000, if Range(1, 1_000_000);
         /// QoS 1 and 2 messages that wait for one session; `queue_full` applies above the limit. Left out, or 10000:
         /// one for each kilobyte of `memory_bytes_max`, and at least 10000. Lower: a client that is away for long
         /// misses messages; higher: one client can fill the disk. Metrics: `outpost_mqtt_queues_full`,
@@ -57,8 +57,8 @@ section! {
         /// message waits for a round trip; higher: more messages are sent again after a reconnect.
         pub inflight_max: u16 = 64, if Range(1, 65_535), applies Restart;
         /// Unacknowledged QoS 1 and 2 messages from one client: the receive maximum of CONNACK. Lower: each message
-        /// waits for a round trip; higher: more memory for each client. An MQTT 5 client above the limit is
-        /// disconnected with 0x93. Metric: `outpost_mqtt_protocol_errors_total`.
+        /// waits for a round trip; higher: more memory for each client. A QoS 2 message above the limit disconnects an
+        /// MQTT 5 client with 0x93. Metric: `outpost_mqtt_protocol_errors_total`.
         pub receive_max: u16 = 20, if Range(1, 65_535), applies Restart;
         /// Topic aliases of a client. Each takes memory for a topic on its connection. 0 turns them off. Metric:
         /// `outpost_mqtt_protocol_errors_total`.
@@ -66,9 +66,10 @@ section! {
         /// Topic aliases from the node to a client that accepts some. Each takes memory for a topic on its connection
         /// and time for each message. 0 sends every topic name in full.
         pub topic_alias_out_max: u16 = 16, if Range(0, 1_024), applies NewConnections;
-        /// Longest keep-alive of a client in seconds. It replaces longer values and 0 (none). Lower: sleeping devices
-        /// wake more often; higher: dead connections stay for longer.
-        pub keep_alive_s_max: u16 = 3_600, if Range(5, 65_535), applies NewConnections;
+        /// Longest keep-alive of a client in seconds; 0 is no limit. It replaces longer values and 0 (none). MQTT 3.1.1
+        /// cannot announce it, so these clients are disconnected when idle. Lower: sleeping devices wake more often;
+        /// higher: dead connections stay for longer.
+        pub keep_alive_s_max: u16 = 0, if Range(0, 65_535), applies NewConnections;
         /// Longest session expiry in seconds. Lower: devices that are off for long lose their session; higher: queues
         /// of devices that never return stay for longer. Metric: `outpost_mqtt_sessions_expired_total`.
         pub session_expiry_s_max: u32 = 7 * 24 * 3_600, if Range(0, 0xffff_ffff), applies NewConnections;
@@ -86,7 +87,8 @@ section! {
         /// Bytes that wait to be sent on one connection before the node stops reading from it. `[[limits.overload]]`
         /// applies to QoS 0 messages above a share of it: a third while the client keeps up, all of it after two
         /// seconds of lag. Lower: more system calls, and bursts are dropped; higher: more memory for slow readers.
-        /// Metric: `outpost_messages_dropped_total`.
+        /// Payloads from 256 KiB on have ten times this room in addition, while memory is available. Metric:
+        /// `outpost_messages_dropped_total`.
         pub write_buffer_bytes_max: usize = 3 << 20, if Range(16_384, 256 << 20);
         /// Longest pause in microseconds between turns of the data thread while clients send fast. The node serves all
         /// packets of a pause with one wake-up and one write a client. It pauses only when it expects at least four
@@ -132,6 +134,14 @@ section! {
         /// are closed at once. Lower: sites whose devices share an address are locked out. Metric:
         /// `outpost_listener_refused_total`.
         pub connect_rate_per_address_max: usize = 0, if Range(0, 1_000_000), applies NewConnections;
+        /// Protocol errors of one device within `breaker_pause_s` that open its circuit breaker; 0 turns breakers off.
+        /// Refused logins and topics do not count. Metric: `outpost_mqtt_breakers_opened_total`.
+        pub breaker_failures: u32 = 5, if Range(0, 1_000_000);
+        /// Seconds for which a device with an open circuit breaker is refused (0x89).
+        pub breaker_pause_s: u32 = 60, if Range(1, 86_400);
+        /// Seconds for which the first address keeps a client id that several addresses use at once; 0 bans none. The
+        /// others are refused (0x8A). Metric: `outpost_mqtt_duplicate_id_bans_total`.
+        pub duplicate_id_ban_s: u32 = 60, if Range(0, 86_400);
         /// Shadows on this node. Above the limit an update that would create one is rejected with 429. Metrics:
         /// `outpost_shadows_stored`, `outpost_shadows_rejected_total`.
         pub shadows_max: usize = 100_000, if Range(1, 10_000_000);

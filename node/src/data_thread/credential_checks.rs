@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use outpost_actors::ports::{Admission, Credentials, Method, Origin, Step};
-use outpost_actors::shard::{ConnId, ControlRequest, ControlTicket};
+use outpost_actors::shard::{ConnId, ControlRequest, ControlTicket, LATE_CHECK};
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::handle::ShardWork;
 use super::{Command, DataThread};
@@ -16,7 +17,21 @@ use crate::auth::dynsec::Dynsec;
 /// wait; lower: the last clients of a fleet have to connect again.
 const PASSWORD_WAIT_MAX: Duration = Duration::from_secs(5);
 
+/// Bytes of all credentials above 2 KiB that wait for their check. Further ones time out unchecked. Lower: fewer long tokens
+/// at once; higher: strangers can hold more memory.
+pub(super) const LONG_CREDENTIALS_BYTES_MAX: usize = 16 << 20;
+
+const ORDINARY_CREDENTIALS_BYTES: usize = 2 * 1024;
+
 impl DataThread {
+    /// Room for credentials in the queue, where they stay even when their connection ends.
+    fn reserve_credentials(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
+        let charged = if bytes > ORDINARY_CREDENTIALS_BYTES { bytes as u32 } else { 0 };
+        let room = Arc::clone(&self.long_credentials).try_acquire_many_owned(charged).ok();
+        self.handle.drops().late_checks.fetch_add(room.is_none().into(), Ordering::Relaxed);
+        room
+    }
+
     /// Checks credentials on another thread. The answer goes to this data thread only: the next one reuses the
     /// connection ids.
     pub(super) fn authenticate(
@@ -28,6 +43,15 @@ impl DataThread {
     ) {
         let Some(commands) = self.handle.commands() else { return };
         let (gate, checks) = (Arc::clone(&self.gate), Arc::clone(&self.checks));
+        // Copied, as they would keep their whole packet in memory.
+        let credentials = Credentials {
+            username: credentials.username.map(|name| (*name).into()),
+            password: credentials.password.map(|password| Bytes::copy_from_slice(&password)),
+        };
+        let bytes = client_id.len()
+            + credentials.username.as_deref().map_or(0, str::len)
+            + credentials.password.as_ref().map_or(0, Bytes::len);
+        let Some(room) = self.reserve_credentials(bytes) else { return };
         let handle = self.handle.clone();
         self.control.spawn(async move {
             let turn = tokio::time::timeout(PASSWORD_WAIT_MAX, checks.acquire_owned()).await;
@@ -38,7 +62,7 @@ impl DataThread {
             };
             let check = tokio::task::spawn_blocking(move || {
                 let admission = gate.check_slowly(&origin, &client_id, &credentials);
-                drop(turn);
+                drop((turn, room));
                 admission
             });
             let admission = check.await.unwrap_or(Admission::NotAuthorized);
@@ -69,18 +93,22 @@ impl DataThread {
     /// Runs a step of an authentication method on another thread, within the same limit.
     pub(super) fn step(&self, conn: ConnId, mut method: Box<dyn Method>, data: Option<Bytes>) {
         let Some(commands) = self.handle.commands() else { return };
+        let data = data.map(|data| Bytes::copy_from_slice(&data));
+        let Some(room) = self.reserve_credentials(data.as_ref().map_or(0, Bytes::len)) else {
+            return;
+        };
         let (checks, handle) = (Arc::clone(&self.checks), self.handle.clone());
         self.control.spawn(async move {
             let turn = tokio::time::timeout(PASSWORD_WAIT_MAX, checks.acquire_owned()).await;
             let Ok(Ok(turn)) = turn else {
                 handle.drops().late_checks.fetch_add(1, Ordering::Relaxed);
-                let late = Step::Refused("the node had no time to check it");
+                let late = Step::Refused(LATE_CHECK);
                 let _ = commands.send(Command::Stepped(conn, method, late)).await;
                 return;
             };
             let done = tokio::task::spawn_blocking(move || {
                 let step = method.step(data.as_deref());
-                drop(turn);
+                drop((turn, room));
                 (method, step)
             });
             // After a panic there is no method left to answer with. Before CONNACK the connection ends with its time to

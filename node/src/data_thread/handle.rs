@@ -8,7 +8,7 @@ use bytestring::ByteString;
 pub use outpost_actors::broker::Unavailable;
 use outpost_actors::ports::{Admission, Method, Origin, Step};
 use outpost_actors::shard::{
-    ActorInfo, ConnId, LocalPublish, Service, SessionView, Shard, ShardStats, TraceRecord,
+    ActorInfo, ConnId, Incident, LocalPublish, Service, SessionView, Shard, ShardStats, TraceRecord,
 };
 use outpost_flow::Class;
 use outpost_membership::PeerFrame;
@@ -116,6 +116,8 @@ pub trait DataThreadPorts: Send + Sync + 'static {
     }
     /// Stamps were set back, so links have to start anew.
     fn clock_set_back(&self) {}
+    /// Records an incident in the audit log.
+    fn audit(&self, _incident: &Incident) {}
     /// A peer broke the protocol, for the reason `why`.
     fn peer_failed(&self, peer: NodeId, why: &str);
 }

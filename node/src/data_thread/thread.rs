@@ -13,7 +13,7 @@ use hashbrown::HashMap;
 use outpost_actors::ledger::DropReason;
 use outpost_actors::out_buffer::OutBuffer;
 use outpost_actors::ports::{Gate, Origin};
-use outpost_actors::shard::{ConnId, Event, LogLevel, Received, Service, Shard};
+use outpost_actors::shard::{ConnId, Event, Incident, LogLevel, Received, Service, Shard};
 use outpost_flow::{AdmissionLimits, Coalescer, Pressure};
 use outpost_model::Now;
 use outpost_mqtt::packet::ReasonCode;
@@ -21,6 +21,7 @@ use outpost_store::Lsn;
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tracing::{info, warn};
 
+use super::credential_checks::LONG_CREDENTIALS_BYTES_MAX;
 use super::handle::{Command, DataThreadHandle, DataThreadPorts, Request};
 use super::local_subscriptions::LocalSubscriptions;
 use crate::io_worker::{IoWorker, Output, ShardPort};
@@ -72,6 +73,7 @@ pub struct DataThread {
     /// The end of a turn is in progress. It carries out its own consequences.
     in_turn: Cell<bool>,
     pub(super) checks: Arc<Semaphore>,
+    pub(super) long_credentials: Arc<Semaphore>,
     /// Time when the shard last read the memory use of other parts.
     charged_ms: Cell<u64>,
     synced: Cell<Lsn>,
@@ -110,6 +112,7 @@ impl DataThread {
             ticked_ms: Cell::new(0),
             in_turn: Cell::new(false),
             checks: Arc::new(Semaphore::new(PASSWORD_CHECKS_MAX)),
+            long_credentials: Arc::new(Semaphore::new(LONG_CREDENTIALS_BYTES_MAX)),
             charged_ms: Cell::new(0),
             synced: Cell::new(Lsn(0)),
             stall_changes: Cell::new(0),
@@ -271,6 +274,7 @@ impl DataThread {
             }
             Event::Traced(trace, record) => self.ports.traced(trace, Some(&record)),
             Event::TraceEnded(trace) => self.ports.traced(trace, None),
+            Event::Audit(incident) => self.ports.audit(&incident),
             Event::ClockSetBack => self.ports.clock_set_back(),
             Event::Log(LogLevel::Info, text) => info!("{text}"),
             Event::Log(LogLevel::Warn, text) => warn!("{text}"),
@@ -412,6 +416,19 @@ impl ShardPort for DataThread {
         }
         self.shard.borrow_mut().connection_lost(id, now());
         self.schedule_turn();
+    }
+
+    fn refused(&self, incident: Incident) {
+        self.shard.borrow_mut().listener_refused(incident, now());
+        self.schedule_turn();
+    }
+
+    fn input_too_large(&self, id: ConnId) {
+        self.shard.borrow_mut().input_too_large(id, now());
+    }
+
+    fn reads_before_login(&self, id: ConnId) -> bool {
+        self.shard.borrow().reads_before_login(id)
     }
 
     fn with_out_buffer(

@@ -126,6 +126,12 @@ pub(super) fn body(body: Body, bytes_max: BodyMax) -> Result<Bytes, ApiError> {
     body.map_err(|error| {
         let code = error.as_response_error().status_code().as_u16();
         let limit = bytes_max.0;
+        if code == 413 {
+            static LOGGED: std::sync::Once = std::sync::Once::new();
+            LOGGED.call_once(|| {
+                tracing::warn!("listen.http.body_max_bytes is reached: larger requests are refused")
+            });
+        }
         ApiError::new(
             code,
             format!("{error}; at most {limit} bytes are taken (listen.http.body_max_bytes)"),

@@ -131,6 +131,7 @@ impl Connection {
     /// Ends the connection after the last read and write.
     fn leave(this: &Rc<Self>, worker: &Rc<IoWorker<impl ShardPort>>) {
         this.with_permit(Permit::left);
+        this.rest.take();
         if this.broken.get() || !this.closing.get() {
             return worker.connection_lost(this.id);
         }
@@ -237,11 +238,12 @@ impl Connection {
             }
             reads += 1;
             let quantum = Quantum::of(is_its_turn || !worker.is_turn_used_up());
-            if self.unread.take()
-                && let Some(rest) = self.rest.take()
-            {
-                self.receive_rest(worker, rest, &[], quantum);
-                continue;
+            if self.unread.take() {
+                self.end_pending(worker);
+                if let Some(rest) = self.rest.take() {
+                    self.receive_rest(worker, rest, &[], quantum);
+                    continue;
+                }
             }
             let mut buffer = worker.read_buffer.borrow_mut();
             let most = buffer.len().min(quantum.bytes);
@@ -252,6 +254,7 @@ impl Connection {
                 Poll::Ready(Err(error)) => {
                     if error.kind() == io::ErrorKind::QuotaExceeded {
                         self.with_permit(|permit| permit.refused(Refusal::Bytes));
+                        worker.shard.input_too_large(self.id);
                     }
                     return Poll::Ready(());
                 }
@@ -302,10 +305,19 @@ impl Connection {
         self.paused.set(received.paused);
         self.unread.set(received.paused || received.packets >= quantum.packets);
         self.heavy.set(is_heavy(received.packets, received.used));
-        if received.used > 0 && self.with_permit(Permit::opened) {
-            self.stream.borrow_mut().pin().opened();
+        if received.used > 0 {
+            self.end_pending(worker);
         }
         received
+    }
+
+    fn end_pending(&self, worker: &IoWorker<impl ShardPort>) {
+        let opens = |permit: &mut Permit| {
+            permit.is_pending() && !worker.shard.reads_before_login(self.id) && permit.opened()
+        };
+        if self.with_permit(opens) {
+            self.stream.borrow_mut().pin().opened();
+        }
     }
 
     /// Writes as much as the stream takes. `true`: the out buffer is empty.

@@ -20,17 +20,19 @@ use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
 
-use outpost_actors::shard::ConnId;
+use outpost_actors::shard::{ConnId, Incident};
 use outpost_flow::{Admission, TurnShare};
 use tokio::task::JoinHandle;
 
-use crate::listen::connection_limits::Refusal;
-use crate::listen::handshake::{self, Established};
+use crate::listen::connection_limits::{ConnectionLimits, Refusal};
+use crate::listen::handshake::Established;
+use crate::listen::refusals;
 use batch_writes::BatchWrites;
 use connection::Connection;
 use reactor::ThreadWaker;
@@ -134,11 +136,28 @@ impl<P: ShardPort> IoWorker<P> {
         }
     }
 
+    pub fn refuse(
+        &self,
+        limits: &ConnectionLimits,
+        remote: Option<SocketAddr>,
+        why: Refusal,
+        text: &str,
+    ) {
+        self.shard.refused(refusals::counted(limits, remote, why, text));
+    }
+
+    pub fn handshake_ended(&self, outcome: Result<Established, Box<Incident>>) {
+        match outcome {
+            Ok(established) => self.accept(established),
+            Err(incident) => self.shard.refused(*incident),
+        }
+    }
+
     pub fn accept(&self, Established { origin, stream, permit }: Established) {
         let remote = origin.remote;
         let Some(id) = self.shard.accept(origin, permit.arrived_ms()) else {
-            let text = "limits.connections_max are open";
-            return handshake::refuse(permit.limits(), Some(remote), Refusal::Connections, text);
+            let text = "the node is full";
+            return self.refuse(permit.limits(), Some(remote), Refusal::Connections, text);
         };
         let waker = self.ready.waker_for(id.index());
         waker.wake(); // the client may have sent bytes already

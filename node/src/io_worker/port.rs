@@ -5,7 +5,7 @@ use std::ops::DerefMut;
 
 use outpost_actors::out_buffer::OutBuffer;
 use outpost_actors::ports::Origin;
-use outpost_actors::shard::{ConnId, Received};
+use outpost_actors::shard::{ConnId, Incident, Received};
 use outpost_flow::AdmissionLimits;
 
 /// Calls of a worker to the shard. The id of a closed connection is ignored, even when its index is in use again.
@@ -20,6 +20,17 @@ pub trait ShardPort: 'static {
     fn receive(&self, id: ConnId, bytes: &[u8], packets_max: usize) -> Received;
 
     fn connection_lost(&self, id: ConnId);
+
+    /// A listener has refused a connection.
+    fn refused(&self, _incident: Incident) {}
+
+    /// The stream has failed at a limit on the size of its input.
+    fn input_too_large(&self, _id: ConnId) {}
+
+    /// Whether a connection stays pending, because its login needs more packets.
+    fn reads_before_login(&self, _id: ConnId) -> bool {
+        false
+    }
 
     /// Lets `write` take from a connection's out buffer. `true`: the buffer is empty.
     ///

@@ -2,7 +2,7 @@
 //! until its first packet has arrived.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -103,15 +103,7 @@ pub struct ConnectionLimits {
     pending: AtomicUsize,
     accepted: AtomicU64,
     refused: [AtomicU64; Refusal::ALL.len()],
-    /// Refusals since the last log line, and the time of that line in milliseconds of the monotonic clock.
-    silent: AtomicU64,
-    logged_ms: AtomicI64,
 }
-
-/// Interval between log lines about refused connections of one listener. Shorter: refused clients fill the log; longer:
-/// a limit that is too low is noticed late.
-const REFUSAL_SILENCE_MS: i64 = 10_000;
-const NEVER: i64 = i64::MIN;
 
 impl ConnectionLimits {
     /// Limits for a listener. `sockets` counts connections that take a file descriptor.
@@ -130,8 +122,6 @@ impl ConnectionLimits {
             pending: AtomicUsize::new(0),
             accepted: AtomicU64::new(0),
             refused: Default::default(),
-            silent: AtomicU64::new(0),
-            logged_ms: AtomicI64::new(NEVER),
         })
     }
 
@@ -168,17 +158,8 @@ impl ConnectionLimits {
         })
     }
 
-    /// Counts a refusal. `Some`: write a log line, which also stands for this number of earlier refusals.
-    pub fn refused(&self, why: Refusal) -> Option<u64> {
+    pub fn refused(&self, why: Refusal) {
         self.refused[why as usize].fetch_add(1, Ordering::Relaxed);
-        let now_ms = now().mono_ms as i64;
-        let logged_ms = self.logged_ms.load(Ordering::Relaxed);
-        if logged_ms != NEVER && now_ms < logged_ms + REFUSAL_SILENCE_MS {
-            self.silent.fetch_add(1, Ordering::Relaxed);
-            return None;
-        }
-        self.logged_ms.store(now_ms, Ordering::Relaxed);
-        Some(self.silent.swap(0, Ordering::Relaxed))
     }
 
     /// Open connections, pending ones included.
@@ -228,6 +209,10 @@ impl Permit {
     /// The time by which CONNECT must arrive.
     pub fn deadline(&self) -> Instant {
         self.pending.as_ref().map_or_else(Instant::now, |pending| pending.deadline)
+    }
+
+    pub fn is_pending(&self) -> bool {
+        self.pending.is_some()
     }
 
     /// The first packet has arrived. `true` on the first call.
@@ -296,10 +281,10 @@ mod tests {
     }
 
     #[test]
-    fn the_log_hears_of_the_first_refusal_and_the_counters_of_all() {
+    fn refusals_are_counted_by_reason() {
         let limits = limits(1, 1, 1);
-        assert_eq!(limits.refused(Refusal::Tls), Some(0));
-        assert_eq!(limits.refused(Refusal::Tls), None);
+        limits.refused(Refusal::Tls);
+        limits.refused(Refusal::Tls);
         assert_eq!(limits.refusals(Refusal::Tls), 2);
         assert_eq!(limits.refusals(Refusal::Timeout), 0);
     }

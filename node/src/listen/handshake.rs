@@ -8,14 +8,14 @@ use std::task::{Context, Poll};
 use std::{fmt, io};
 
 use outpost_actors::ports::Origin;
+use outpost_actors::shard::Incident;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::error::Elapsed;
 use tokio::time::timeout_at;
-use tracing::info;
 
-use super::connection_limits::{ConnectionLimits, Permit, Refusal};
+use super::connection_limits::{Permit, Refusal};
 use super::socket::Socket;
-use super::{Listening, proxy, tls, websocket};
+use super::{Listening, proxy, refusals, tls, websocket};
 use crate::config::Transport;
 use crate::io_worker::Reactor;
 use crate::io_worker::connection::{ByteStream, Stream};
@@ -31,18 +31,6 @@ impl Refused {
     pub fn new(why: Refusal, text: impl fmt::Display) -> Self {
         Self { why, text: text.to_string() }
     }
-}
-
-/// Counts a refusal, and logs it unless the last log line is recent.
-pub fn refuse(limits: &ConnectionLimits, remote: Option<SocketAddr>, why: Refusal, text: &str) {
-    let Some(others) = limits.refused(why) else { return };
-    let from = remote.map_or_else(String::new, |remote| format!(" from {remote}"));
-    let text = if text.is_empty() { String::new() } else { format!(": {text}") };
-    info!(
-        "listener {}: refused a connection{from}, {}{text} ({others} more since the last message)",
-        limits.name,
-        why.name()
-    );
 }
 
 /// Whether the first byte is already MQTT.
@@ -73,42 +61,44 @@ impl Accepted {
         Established { origin: origin(listening, remote, None), stream: Stream::Tcp(socket), permit }
     }
 
-    /// `None`: the connection was refused and counted.
+    /// `Err`: the connection was refused and counted.
     pub async fn handshake(
-        self,
+        mut self,
         listening: &Listening,
         reactor: &Rc<Reactor>,
-    ) -> Option<Established> {
+    ) -> Result<Established, Box<Incident>> {
         let socket = Socket::new(self.stream, listening.limits.before_connect.bytes_max, reactor);
         let outcome =
-            timeout_at(self.permit.deadline(), handshakes(socket, self.remote, listening)).await;
-        conclude(outcome, self.remote, self.permit)
+            timeout_at(self.permit.deadline(), handshakes(socket, &mut self.remote, listening))
+                .await;
+        conclude(outcome, self.remote, self.permit, listening)
     }
 }
 
-/// The connection after a handshake. `None`: the handshake has failed, and the refusal is counted.
+/// The connection after a handshake. `Err`: the handshake has failed, and the refusal is counted.
 pub fn conclude(
     outcome: Result<Result<(Origin, Stream), Refused>, Elapsed>,
     remote: SocketAddr,
     permit: Permit,
-) -> Option<Established> {
+    listening: &Listening,
+) -> Result<Established, Box<Incident>> {
     let refused = match outcome {
-        Ok(Ok((origin, stream))) => return Some(Established { origin, stream, permit }),
+        Ok(Ok((origin, stream))) => return Ok(Established { origin, stream, permit }),
         Ok(Err(refused)) => refused,
-        Err(_) => Refused::new(Refusal::Timeout, ""),
+        Err(_) => Refused::new(Refusal::Timeout, "the handshake did not end in time"),
     };
-    refuse(permit.limits(), Some(remote), refused.why, &refused.text);
-    None
+    Err(Box::new(refusals::counted_handshake(listening, remote, &refused)))
 }
 
 async fn handshakes(
     mut stream: Socket,
-    mut remote: SocketAddr,
+    remote: &mut SocketAddr,
     listening: &Listening,
 ) -> Result<(Origin, Stream), Refused> {
     if listening.config.proxy_protocol {
-        remote = proxy::read(&mut stream).await?.unwrap_or(remote);
+        *remote = proxy::read(&mut stream).await?.unwrap_or(*remote);
     }
+    let remote = *remote;
     let Some(tls) = &listening.tls else {
         return Ok((origin(listening, remote, None), framed(stream, listening).await?));
     };

@@ -179,14 +179,14 @@ async fn accept(
             tokio::time::sleep(Duration::from_millis(wait_ms)).await;
         }
         if !admission.admits(remote.ip(), clock::now().mono_ms) {
-            handshake::refuse(&listening.limits, Some(remote), Refusal::Address, "");
+            worker.refuse(&listening.limits, Some(remote), Refusal::Address, "");
             incoming.refuse();
             continue;
         }
         let permit = match listening.limits.admit() {
             Ok(permit) => permit,
             Err(why) => {
-                handshake::refuse(&listening.limits, Some(remote), why, "");
+                worker.refuse(&listening.limits, Some(remote), why, "");
                 incoming.refuse();
                 continue;
             }
@@ -206,9 +206,7 @@ async fn arrived(
     worker: &Rc<IoWorker<impl ShardPort>>,
 ) {
     let outcome = timeout_at(permit.deadline(), handshake(incoming, listening)).await;
-    if let Some(established) = handshake::conclude(outcome, remote, permit) {
-        worker.accept(established);
-    }
+    worker.handshake_ended(handshake::conclude(outcome, remote, permit, listening));
 }
 
 async fn handshake(

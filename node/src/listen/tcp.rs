@@ -34,6 +34,8 @@ pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     socket.set_nonblocking(true)?;
     // Without it small answers wait for the client's next packet. On Linux accepted connections inherit the option.
     socket.set_tcp_nodelay(true)?;
+    // Ends the dead connections of clients without an MQTT keep-alive.
+    socket.set_keepalive(true)?;
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
     Ok(socket.into())
@@ -77,7 +79,7 @@ pub async fn serve(
         worker.update_admission(&mut admission);
         match accepted {
             Ok((_, remote)) if !admission.admits(remote.ip(), now().mono_ms) => {
-                handshake::refuse(&listening.limits, Some(remote), Refusal::Address, "");
+                worker.refuse(&listening.limits, Some(remote), Refusal::Address, "");
             }
             Ok((stream, remote)) => {
                 if let Err(error) = arrived(stream, remote, &listening, &worker, &rejections) {
@@ -90,7 +92,7 @@ pub async fn serve(
                 if turned_away.is_none() {
                     tokio::time::sleep(EXHAUSTED_PAUSE).await;
                 } else {
-                    handshake::refuse(
+                    worker.refuse(
                         &listening.limits,
                         None,
                         Refusal::Descriptors,
@@ -121,7 +123,7 @@ fn arrived(
     let permit = match listening.limits.admit() {
         Ok(permit) => permit,
         Err(why) => {
-            handshake::refuse(&listening.limits, Some(remote), why, "");
+            worker.refuse(&listening.limits, Some(remote), why, "");
             let is_full = matches!(why, Refusal::Descriptors | Refusal::Connections);
             let is_plain = handshake::is_plain(listening);
             if is_full
@@ -152,9 +154,7 @@ fn establish(
     }
     let (listening, host) = (Arc::clone(listening), Rc::clone(worker));
     worker.spawn(async move {
-        if let Some(established) = accepted.handshake(&listening, host.reactor()).await {
-            host.accept(established);
-        }
+        host.handshake_ended(accepted.handshake(&listening, host.reactor()).await);
     });
 }
 

@@ -19,6 +19,7 @@ use tokio_rustls::server::TlsStream;
 
 use super::connection_limits::Refusal;
 use super::handshake::Refused;
+use super::rejected_certificates::RejectedCertificates;
 use super::tls_session::{self, Session};
 use crate::config::{ClientCertificate, Listener, Transport, UserFrom};
 use crate::io_worker::connection::ByteStream;
@@ -45,6 +46,7 @@ pub struct Files {
     certificates: ClientCertificate,
     /// The time for checking client certificates.
     clock: CertificateClock,
+    rejected: RejectedCertificates,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -83,6 +85,7 @@ impl Files {
             client_crl: listener.client_crl.clone(),
             certificates: listener.certificates(),
             clock: clock.clone(),
+            rejected: RejectedCertificates::default(),
         }
     }
 
@@ -105,7 +108,9 @@ impl Files {
             .expect("the provider knows both versions");
         let builder = match (&self.client_ca, self.certificates) {
             (None, _) | (_, ClientCertificate::Off) => builder.with_no_client_auth(),
-            (Some(ca), mode) => builder.with_client_cert_verifier(self.verifier(ca, mode)?),
+            (Some(ca), mode) => {
+                builder.with_client_cert_verifier(self.rejected.watch(self.verifier(ca, mode)?))
+            }
         };
         let mut config = builder.with_cert_resolver(pair.resolver());
         let names: &[&[u8]] = match self.transport {
@@ -207,6 +212,10 @@ impl Tls {
             current: Mutex::new(current),
             seen: Mutex::new(seen),
         }))
+    }
+
+    pub fn rejected(&self) -> &RejectedCertificates {
+        &self.files.rejected
     }
 
     /// The certificates for new connections.

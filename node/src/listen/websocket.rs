@@ -366,6 +366,7 @@ fn broken(error: Error) -> io::Error {
     match error {
         Error::Io(error) => error,
         Error::ConnectionClosed | Error::AlreadyClosed => io::ErrorKind::UnexpectedEof.into(),
+        Error::Capacity(why) => io::Error::new(io::ErrorKind::QuotaExceeded, why),
         other => invalid(&other.to_string()),
     }
 }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use outpost_actors::shadow_driver::{Action, ShadowDriver, Written};
 use outpost_actors::shard::Service;
+use outpost_flow::log_limit::LimitNotices;
 use outpost_membership::PeerFrame;
 use outpost_model::{Hlc, NodeId};
 use outpost_shadow::{Event, Hub, LinkQuality, PreviousHome, Quarantine, ShadowKey};
@@ -91,6 +92,7 @@ struct HubThread {
     is_memory_measured: bool,
     memory_measured: Instant,
     links_measured: Instant,
+    limit_notices: LimitNotices,
 }
 
 impl HubThread {
@@ -107,6 +109,7 @@ impl HubThread {
         Ok(Self {
             spec,
             driver,
+            limit_notices: LimitNotices::default(),
             replies: HashMap::new(),
             is_memory_measured: true,
             memory_measured: Instant::now(),
@@ -272,7 +275,7 @@ impl HubThread {
         }
     }
 
-    fn event(&self, event: &Event) {
+    fn event(&mut self, event: &Event) {
         match event {
             Event::QuarantineOver { peer } => {
                 let name = self.spec.links.name(*peer);
@@ -293,6 +296,11 @@ impl HubThread {
             }
             Event::InvalidJson { key, detail } => {
                 info!(thing = ?key.thing, "rejected a shadow request with invalid JSON: {detail}");
+            }
+            Event::LimitReached { key, limit } => {
+                if self.limit_notices.admit(limit, now().mono_ms) {
+                    warn!("{limit} is reached by thing {:?}: its request is rejected", key.thing);
+                }
             }
             Event::Written { .. } | Event::Merged { .. } => debug!("shadow: {event:?}"),
             event => info!("shadow: {event:?}"),

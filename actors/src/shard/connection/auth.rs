@@ -11,12 +11,17 @@ use bytestring::ByteString;
 use outpost_mqtt::packet::{Auth, Connack, Connect, Packet, ReasonCode};
 
 use crate::ports::{Admission, Admitted, Identity, Method, Step};
+use crate::shard::connection::reject::Cause;
 use crate::shard::connection::slot::Phase;
-use crate::shard::{ConnId, Event, Shard};
+use crate::shard::diagnostics::refusals::name;
+use crate::shard::{ConnId, Event, IncidentKind, Shard};
 
 /// Largest packet of a client before its CONNACK. Lower: long proofs and tickets do not fit; higher: unknown clients make the
 /// node keep that much for each connection.
 const AUTH_PACKET_BYTES: u32 = 16 * 1024;
+
+/// The refusal of a step that did not run. It is no wrong login, so fail2ban must not count it.
+pub const LATE_CHECK: &str = "the node had no time to check it";
 
 /// State of a connection that authenticates with a method.
 #[derive(Debug)]
@@ -52,7 +57,7 @@ impl Shard {
         let packet_max = self.config.session.packet_bytes_max;
         let Some(begun) = begun else {
             let reason = ReasonCode::BadAuthenticationMethod; // MQTT-4.12.0-1
-            return self.refuse_client(conn, connect.client_id, reason);
+            return self.reject(conn, &connect, Cause::Other(reason, "the method is not offered"));
         };
         let Some(connection) = self.connection_mut(conn) else { return };
         // Copied, as it would keep its whole packet in memory.
@@ -204,17 +209,18 @@ impl Shard {
     fn fail_authentication(&mut self, conn: ConnId, reason: ReasonCode, text: &'static str) {
         let Some(connection) = self.connection(conn) else { return };
         match connection.phase {
-            Phase::Open(session) => {
-                self.log_closing(conn, session, format_args!("{text}"));
+            Phase::Open(_) => {
+                self.report_violation(conn, reason, text);
                 self.close(conn, reason, text);
             }
             Phase::Authenticating | Phase::Challenged => {
-                let remote = connection.remote();
-                let text = format!("refused the connection from {remote}: {text}");
-                self.log(crate::shard::LogLevel::Info, text);
-                let client_id = self.connection(conn).and_then(|c| c.extras.connect());
-                let client_id = client_id.map(|c| c.client_id.clone()).unwrap_or_default();
-                self.refuse_client(conn, client_id, reason);
+                let kind = if text == LATE_CHECK {
+                    IncidentKind::ConnectionRefused
+                } else {
+                    IncidentKind::LoginRefused
+                };
+                self.report(self.incident(conn, kind, name(reason), text));
+                self.refuse(conn, reason);
             }
             Phase::Opening | Phase::Fetching | Phase::Closing => {}
         }

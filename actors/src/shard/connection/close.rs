@@ -1,7 +1,5 @@
 //! The end of a connection: from this side, by the client, or because nothing comes from it any more.
 
-use std::fmt;
-
 use outpost_flow::Class;
 use outpost_mqtt::packet::{ReasonCode, Version};
 use outpost_mqtt::session::disconnect;
@@ -10,8 +8,7 @@ use crate::shard::connection::held_publishes::HeldPublishes;
 use crate::shard::connection::slot::Phase;
 use crate::shard::diagnostics::refusals;
 use crate::shard::scheduler::CellMsg;
-use crate::shard::session::slot::SessionSlot;
-use crate::shard::{ConnId, Event, LogLevel, Shard};
+use crate::shard::{ConnId, Event, Shard};
 
 impl Shard {
     pub fn connection_lost(&mut self, conn: ConnId, now: outpost_model::Now) {
@@ -25,9 +22,9 @@ impl Shard {
         let Some(connection) = self.connections.slots.get(index as usize) else { return };
         let conn = ConnId { index, generation: connection.generation };
         match connection.phase {
-            Phase::Open(session) if connection.is_admission_over(self.now.mono_ms) => {
+            Phase::Open(_) if connection.is_admission_over(self.now.mono_ms) => {
                 let text = "the client's admission has ended";
-                self.log_closing(conn, session, format_args!("{text}"));
+                self.report_violation(conn, ReasonCode::MaximumConnectTime, text);
                 self.close(conn, ReasonCode::MaximumConnectTime, text);
             }
             // The CONNACK waits for a disk that is behind and may still fail. The keep alive has not begun.
@@ -40,29 +37,26 @@ impl Shard {
             // Its publishes are held back, so that its packets are not read.
             Phase::Open(_) if connection.extras.held_len() > 0 => self.touch(conn),
             Phase::Open(_) if !connection.welcomed => self.close(conn, ReasonCode::Success, ""),
-            Phase::Open(_) => {
+            Phase::Open(session) => {
+                if connection.keep_alive_s == self.config.session.keep_alive_s_max {
+                    self.log_limit(
+                        "limits.keep_alive_s_max",
+                        Some(session),
+                        "it was idle and is disconnected",
+                    );
+                }
                 let text = "nothing heard for 1.5 times the keep alive";
                 self.close(conn, ReasonCode::KeepAliveTimeout, text);
             }
             Phase::Fetching => self.pending_connect_timeout(conn),
             Phase::Opening | Phase::Authenticating | Phase::Challenged => {
-                self.close(conn, ReasonCode::Success, "")
+                self.login_timeout(conn, connection.phase)
             }
             Phase::Closing => {
                 self.events.push_back(Event::Close(conn));
                 self.forget_connection(conn);
             }
         }
-    }
-
-    /// A client broke the protocol: in 3.1.1 the log is the only place that says why its connection ends.
-    pub(crate) fn log_closing(&mut self, conn: ConnId, session: u32, why: fmt::Arguments<'_>) {
-        let Some(connection) = self.connection(conn) else { return };
-        let remote = connection.remote();
-        let slot = self.sessions.get(session);
-        let client_id = slot.map(SessionSlot::client_id).unwrap_or_default();
-        let text = format!("closing the connection of client {client_id:?} from {remote}: {why}");
-        self.log(LogLevel::Info, text);
     }
 
     /// Closes one of the connections that were cut off. `false`: there is none.
@@ -96,6 +90,7 @@ impl Shard {
         let Some(connection) = self.connection_mut(conn) else { return };
         let phase = std::mem::replace(&mut connection.phase, Phase::Closing);
         let held = connection.extras.take_held();
+        connection.extras.take_connect();
         if phase == Phase::Closing {
             return;
         }

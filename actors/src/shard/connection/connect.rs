@@ -3,19 +3,19 @@
 use bytestring::ByteString;
 use outpost_flow::Pressure;
 use outpost_mqtt::alias::SentAliases;
-use outpost_mqtt::error::DecodeError;
-use outpost_mqtt::packet::{Connack, Connect, Packet, ReasonCode, Version};
+use outpost_mqtt::packet::{Connack, Connect, ReasonCode, Version};
 use outpost_mqtt::session::keep_alive_override;
 
 use crate::ports::{Action, Admission, BRIDGE_CLIENTS, Credentials, Identity, Standing};
 use crate::shard::access::mount::mounted_name;
 use crate::shard::bridge::Kind;
+use crate::shard::connection::reject::Cause;
 use crate::shard::connection::slot::Phase;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::scheduler::CellMsg;
 use crate::shard::session::ownership::SessionAccess;
 use crate::shard::session::slot::Deadline;
-use crate::shard::{ConnId, Event, LogLevel, Shard};
+use crate::shard::{ConnId, Event, Shard};
 
 impl Shard {
     pub(crate) fn connect(&mut self, conn: ConnId, mut connect: Box<Connect>) {
@@ -34,28 +34,20 @@ impl Shard {
             let may_choose = connect.version == Version::V5
                 || (connect.version == Version::V4 && connect.clean_start);
             if !may_choose {
-                return self.refuse_client(
-                    conn,
-                    connect.client_id,
-                    ReasonCode::ClientIdentifierNotValid,
-                );
+                return self.reject(conn, &connect, Cause::ClientId);
             }
             connect.client_id = self.new_client_id();
             if let Some(connection) = self.connection_mut(conn) {
                 connection.assigned = true;
             }
         } else if connect.client_id.len() > crate::shard::NAME_BYTES_MAX {
-            return self.refuse_client(
-                conn,
-                connect.client_id,
-                ReasonCode::ClientIdentifierNotValid,
-            );
+            return self.reject(conn, &connect, Cause::ClientId);
         } else {
             // Copied, as the id would keep its whole packet in memory.
             connect.client_id = ByteString::from(&*connect.client_id);
         }
         if connect.client_id.starts_with(BRIDGE_CLIENTS) && !self.is_own(conn) {
-            return self.refuse_client(conn, connect.client_id, ReasonCode::NotAuthorized);
+            return self.reject(conn, &connect, Cause::NotAuthorized);
         }
         if let Some(method) = connect.auth_method.clone() {
             return self.begin_authentication(conn, &method, connect);
@@ -103,21 +95,23 @@ impl Shard {
                     && let Some(mount) = self.gate.mount_point(&identity)
                 {
                     let Some(topic) = mounted_name(&mount, &will.topic) else {
-                        return self.refuse_client(
+                        return self.reject(
                             conn,
-                            identity.client_id,
-                            ReasonCode::TopicNameInvalid,
+                            &connect,
+                            Cause::Other(
+                                ReasonCode::TopicNameInvalid,
+                                "its will does not fit below its mount point",
+                            ),
                         );
                     };
                     will.topic = topic;
                 }
                 self.enter(conn, connect, identity);
             }
-            Admission::BadCredentials => {
-                self.refuse_client(conn, client_id, ReasonCode::BadUserNameOrPassword)
-            }
-            Admission::Refused(_) | Admission::NotAuthorized | Admission::Slow => {
-                self.refuse_client(conn, client_id, ReasonCode::NotAuthorized)
+            Admission::BadCredentials => self.reject(conn, &connect, Cause::BadCredentials),
+            Admission::Refused(why) => self.reject(conn, &connect, Cause::Login(why)),
+            Admission::NotAuthorized | Admission::Slow => {
+                self.reject(conn, &connect, Cause::NotAuthorized)
             }
         }
     }
@@ -148,24 +142,23 @@ impl Shard {
     /// The client is admitted: takes over, resumes or makes its session.
     pub(crate) fn enter(&mut self, conn: ConnId, mut connect: Box<Connect>, identity: Identity) {
         // The credential may have been revoked during its check, or while the session was fetched.
-        if let Standing::Revoked(_) = self.standing(conn, &identity) {
-            return self.refuse_client(conn, identity.client_id, ReasonCode::NotAuthorized);
+        if let Standing::Revoked(why) = self.standing(conn, &identity) {
+            return self.reject(conn, &connect, Cause::Login(why));
         }
         let is_own = self.is_own(conn);
         if let Some(connack) = self.refusal_elsewhere().filter(|_| !is_own) {
-            self.note_connect_refused(conn, identity.client_id, connack.reason);
-            return self.refuse_with(conn, connack);
+            return self.reject_to_other_server(conn, &connect, connack);
         }
         self.take_bridge_will(conn, &mut connect);
         if let Some(will) = &connect.will
             && !self.may_publish(&identity, &will.topic)
         {
-            return self.refuse_client(conn, identity.client_id, ReasonCode::NotAuthorized);
+            return self.reject(conn, &connect, Cause::Will);
         }
         if let Some(will) = &connect.will
             && !self.fits_format(Some(&will.properties), &will.payload)
         {
-            return self.refuse_client(conn, identity.client_id, ReasonCode::PayloadFormatInvalid);
+            return self.reject(conn, &connect, Cause::WillFormat);
         }
         let mut existing = self.session_of(&identity.client_id);
         let is_new = existing.is_none();
@@ -179,27 +172,26 @@ impl Shard {
             let slot = existing.and_then(|session| self.sessions.get(session));
             let is_kept = slot.is_some_and(|slot| slot.durable);
             if is_kept || asks_s(&connect) > 0 || connect.will.is_some() {
-                return self.refuse_client(conn, identity.client_id, ReasonCode::ServerUnavailable);
+                return self.reject(conn, &connect, Cause::Disk);
             }
         }
         if self.journal.stalled().is_some() {
             let slot = existing.and_then(|session| self.sessions.get(session));
             if Self::cannot_keep(slot, clean, asks_s(&connect)) {
-                return self.refuse(conn, ReasonCode::ServerUnavailable);
+                return self.reject(conn, &connect, Cause::Disk);
             }
         }
         if session_access == SessionAccess::Refuse {
-            return self.refuse_takeover(conn, identity);
+            return self.refuse_takeover(conn, &connect, &identity);
+        }
+        if self.reject_offender(conn, &connect, &identity) {
+            return;
         }
         if let Some(session) = existing {
             // Only now, as a refused CONNECT must not close the present connection.
             let slot = &self.sessions[session];
             if let Some(old) = slot.conn {
-                self.close(
-                    old,
-                    ReasonCode::SessionTakenOver,
-                    "another connection uses this client id",
-                );
+                self.take_over(old, conn);
                 self.settle();
                 existing = self.session_of(&identity.client_id);
             }
@@ -207,7 +199,7 @@ impl Shard {
         let stays = asks_s(&connect) > 0;
         if is_new && self.is_at_capacity() {
             // Before the session is taken from another node.
-            return self.refuse_client(conn, identity.client_id, ReasonCode::QuotaExceeded);
+            return self.reject(conn, &connect, Cause::Full);
         }
         if !clean {
             let elsewhere = self.claim(&identity, false, stays);
@@ -230,7 +222,7 @@ impl Shard {
         }
         let session = match existing {
             Some(session) if self.is_session_down(session) => {
-                return self.refuse_client(conn, identity.client_id, ReasonCode::ServerBusy);
+                return self.reject(conn, &connect, Cause::SessionDown);
             }
             Some(session) => {
                 self.assign_user(session, &identity);
@@ -346,39 +338,6 @@ impl Shard {
         self.send(cell, CellMsg::Connect(connect, connack));
     }
 
-    /// Refuses a client that has sent its id, and remembers the decision.
-    pub(crate) fn refuse_client(
-        &mut self,
-        conn: ConnId,
-        client_id: ByteString,
-        reason: ReasonCode,
-    ) {
-        self.note_connect_refused(conn, client_id, reason);
-        self.refuse(conn, reason);
-    }
-
-    pub(crate) fn refuse(&mut self, conn: ConnId, reason: ReasonCode) {
-        self.refuse_with(conn, Connack { reason, ..Connack::default() });
-    }
-
-    fn refuse_with(&mut self, conn: ConnId, connack: Connack) {
-        self.ledger.refused_connects += 1;
-        self.send_packet(conn, &Packet::Connack(Box::new(connack)));
-        self.end(conn);
-    }
-
-    /// Refuses bytes that are no valid CONNECT, with a CONNACK where the standard has one (MQTT-3.1.4-1).
-    pub(crate) fn refuse_connect_bytes(&mut self, conn: ConnId, error: &DecodeError, hint: &str) {
-        let Some(connection) = self.connection(conn) else { return };
-        let remote = connection.remote();
-        if matches!(error, DecodeError::UnsupportedVersion { .. }) {
-            self.refuse(conn, ReasonCode::UnsupportedProtocolVersion);
-        } else {
-            self.end(conn);
-        }
-        self.log(LogLevel::Info, format!("refused the connection from {remote}: {error}{hint}"));
-    }
-
     /// Prefix for a client's response topics, if it may read there (MQTT 5, §3.2.2.3.15, §4.10.1).
     fn response_information(&self, identity: &Identity) -> Option<ByteString> {
         let template = self.config.response_information.as_deref()?;
@@ -410,17 +369,5 @@ fn asks_s(connect: &Connect) -> u32 {
         Version::V5 => connect.session_expiry_s.unwrap_or(0),
         _ if connect.clean_start => 0,
         _ => u32::MAX,
-    }
-}
-
-/// Names another well-known protocol by its first bytes.
-pub(crate) fn looks_like(bytes: &[u8]) -> &'static str {
-    let begins = |with: &[u8]| bytes.starts_with(with);
-    if begins(&[0x16, 0x03]) {
-        "; it looks like TLS, and this listener is plain TCP"
-    } else if [&b"GET "[..], b"POST ", b"HEAD ", b"PUT "].into_iter().any(begins) {
-        "; it looks like HTTP, which has a port of its own (listen.http.bind)"
-    } else {
-        ""
     }
 }

@@ -11,7 +11,6 @@ use outpost_mqtt::packet::{Packet, ReasonCode, Version};
 use crate::out_buffer::OutBuffer;
 use crate::ports::{BRIDGE_LISTENER, Origin};
 use crate::shard::connection::Connection;
-use crate::shard::connection::connect::looks_like;
 use crate::shard::connection::extras::Extras;
 use crate::shard::connection::slot::Phase;
 use crate::shard::connection::traffic::Traffic;
@@ -105,6 +104,9 @@ impl Shard {
         connection.unread = u32::try_from(input.len() - received.used).unwrap_or(u32::MAX);
         connection.traffic.bytes_received += received.used as u64;
         if !connection.is_all_written() {
+            if !connection.welcomed {
+                self.limit_large_logins(conn);
+            }
             self.charge_buffers(conn);
         }
         received
@@ -148,7 +150,7 @@ impl Shard {
                 Ok(None) => break,
                 Err(error) => {
                     self.ledger.protocol_errors += 1;
-                    self.refuse_bytes(conn, &error, looks_like(rest));
+                    self.refuse_bytes(conn, &error, rest);
                     return Received { used: input.len(), packets, paused: false };
                 }
             }
@@ -236,8 +238,12 @@ impl Shard {
         let Some(connection) = self.connection_mut(conn) else { return };
         let written = connection.take_written();
         self.connections.totals.bytes_sent += written;
-        let Some(connection) = self.connection(conn) else { return };
-        if connection.paused && connection.out.len() <= limit && !self.journal.is_busy() {
+        let Some(connection) = self.connection(conn).filter(|c| c.paused) else { return };
+        let has_room = connection.backlog_bytes(limit) <= limit;
+        if written > 0 && connection.welcomed {
+            self.touch(conn); // the client reads, and its pings wait in the socket
+        }
+        if has_room && !self.journal.is_busy() {
             self.resume(conn);
         }
     }
@@ -302,7 +308,8 @@ impl Shard {
             || (connection.extras.held().is_some_and(|all| all.is_full(part))
                 && is_publish
                 && next.first().is_some_and(|b| b & QOS_BITS != 0));
-        connection.paused = busy || waits || connection.out.len() > limit;
+        let is_full = connection.out.len() > limit && connection.backlog_bytes(limit) > limit;
+        connection.paused = busy || waits || is_full;
         connection.paused
     }
 
@@ -333,14 +340,16 @@ impl Shard {
         }
     }
 
-    fn refuse_bytes(&mut self, conn: ConnId, error: &DecodeError, hint: &str) {
+    fn refuse_bytes(&mut self, conn: ConnId, error: &DecodeError, bytes: &[u8]) {
         let Some(connection) = self.connection(conn) else { return };
         match connection.phase {
-            Phase::Open(session) => {
-                self.log_closing(conn, session, format_args!("{error}"));
+            Phase::Open(_) => {
+                let reason = error.reason().unwrap_or(ReasonCode::MalformedPacket);
+                self.report_violation(conn, reason, &error.to_string());
                 self.close(conn, error.reason().unwrap_or_default(), "");
             }
-            _ => self.refuse_connect_bytes(conn, error, hint),
+            Phase::Closing => {}
+            _ => self.refuse_connect_bytes(conn, error, bytes),
         }
     }
 

@@ -1,13 +1,16 @@
 //! Client connections: bytes in, packets to sessions, packets out. The driver owns the sockets.
 
 pub(crate) mod auth;
+mod before_login;
 pub(crate) mod close;
 pub(crate) mod connect;
 mod extras;
 mod held_publishes;
 pub(crate) mod io;
 mod pacing;
+mod protection;
 pub(crate) mod redirect;
+pub(crate) mod reject;
 mod slot;
 pub(crate) mod traffic;
 mod writer;
@@ -15,6 +18,8 @@ mod writer;
 use std::collections::{BTreeMap, VecDeque};
 
 use outpost_flow::TimerWheel;
+use outpost_flow::breaker::Breakers;
+use outpost_flow::duplicate_id::DuplicateIds;
 use outpost_mqtt::packet::{Connect, ReasonCode};
 use slab::Slab;
 
@@ -50,6 +55,10 @@ pub(crate) struct Connections {
     retry_held: bool,
     /// Connections to close when all cells have run, with the reason and text of DISCONNECT.
     cut_off: BTreeMap<ConnId, (ReasonCode, &'static str)>,
+    /// Connections that have sent much before their login. Some may have logged in or ended since.
+    large_logins: Vec<ConnId>,
+    breakers: Breakers,
+    duplicate_ids: DuplicateIds,
     listeners: Vec<ListenerStats>,
     totals: Totals,
 }
@@ -65,6 +74,9 @@ impl Connections {
             holding: Vec::new(),
             retry_held: false,
             cut_off: BTreeMap::new(),
+            large_logins: Vec::new(),
+            breakers: Breakers::default(),
+            duplicate_ids: DuplicateIds::default(),
             listeners: Vec::new(),
             totals: Totals::default(),
         }

@@ -4,6 +4,7 @@ use outpost_flow::fair_share::{PACKETS_PER_WINDOW, TURN_PACKETS_MAX};
 use outpost_flow::pace::WAIT_MS_MAX;
 
 use crate::ledger::DropReason;
+use crate::shard::connection::Connection;
 use crate::shard::session::Behind;
 use crate::shard::{ConnId, Shard};
 
@@ -54,7 +55,11 @@ impl Shard {
         }
         let is_low = pace.is_low();
         self.ledger.in_vain += u64::from(in_vain);
-        self.ledger.demoted += u64::from(is_low && !was_low);
+        if is_low && !was_low {
+            self.ledger.demoted += 1;
+            let session = self.connection(conn).and_then(Connection::session);
+            self.log_limit("limits.publish_rate", session, "it is read with low priority");
+        }
     }
 
     /// Additional packets that a publish counts for: all its receivers are connected, and each has a full window.
@@ -76,8 +81,20 @@ impl Shard {
         if wait_ms > 0 {
             self.connections.paced.set(conn.index, now_ms + wait_ms);
             self.ledger.paced += 1;
+            self.log_rate_limit(conn);
         }
         wait_ms
+    }
+
+    fn log_rate_limit(&mut self, conn: ConnId) {
+        let key = match (self.config.pace.messages, self.config.pace.bytes) {
+            (0, 0) => return,
+            (_, 0) => "limits.publish_rate_max",
+            (0, _) => "limits.publish_bytes_rate_max",
+            _ => "limits.publish_rate_max or limits.publish_bytes_rate_max",
+        };
+        let session = self.connection(conn).and_then(Connection::session);
+        self.log_limit(key, session, "it is read more slowly");
     }
 
     pub(crate) fn pace_timeout(&mut self, index: u32) {

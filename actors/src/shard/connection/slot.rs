@@ -9,6 +9,10 @@ use crate::out_buffer::OutBuffer;
 use crate::shard::connection::extras::{Extras, Remote};
 use crate::shard::connection::traffic::Traffic;
 
+/// Room for large payloads beside a write buffer, in multiples of its size. Lower: a picture displaces the QoS 0 messages
+/// behind it; higher: more memory for each slow reader of pictures.
+const LARGE_PAYLOAD_BUFFERS_MAX: usize = 10;
+
 /// Phase of a connection, in the order of the variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
@@ -108,6 +112,11 @@ impl Connection {
     /// Bytes that the driver and this shard buffer for it.
     pub(crate) fn buffered_bytes(&self) -> usize {
         self.out.len() + self.unread as usize + self.extras.held_bytes()
+    }
+
+    /// Unwritten bytes that count for a write buffer of `out_max` bytes.
+    pub(crate) fn backlog_bytes(&self, out_max: usize) -> usize {
+        self.out.len() - self.out.large_len().min(out_max.saturating_mul(LARGE_PAYLOAD_BUFFERS_MAX))
     }
 
     /// Whether a message can be written as the same bytes that other clients get, with at most `out_max` bytes before it.

@@ -197,7 +197,7 @@ impl Shard {
         self.sessions.get(session).map(SessionSlot::identity)
     }
 
-    fn client_info(&self, slot: &SessionSlot, now: Now) -> ClientInfo {
+    pub(super) fn client_info(&self, slot: &SessionSlot, now: Now) -> ClientInfo {
         let session = self.scheduler.session(slot.cell);
         let in_flight = session.map_or(0, |session| session.outbound.in_flight());
         let dropped = slot.drops().map(|drops| {

@@ -84,6 +84,8 @@ impl Observe for Ledger {
     fn observe(&self, meter: &mut dyn Meter) {
         meter.set("mqtt.connections_total", self.connections);
         meter.set("mqtt.connects_refused_total", self.refused_connects);
+        meter.set("mqtt.breakers_opened_total", self.breakers_opened);
+        meter.set("mqtt.duplicate_id_bans_total", self.duplicate_id_bans);
         meter.set("mqtt.protocol_errors_total", self.protocol_errors);
         meter.set("mqtt.subscriptions_refused_total", self.refused_subscriptions);
         meter.set("messages.accepted_total", self.accepted);

@@ -2,6 +2,7 @@
 
 pub(crate) mod clients;
 mod figures;
+pub(crate) mod incident;
 pub(crate) mod queues;
 pub(crate) mod refusals;
 pub(crate) mod retained;
@@ -10,8 +11,10 @@ pub(crate) mod sys_topics;
 pub(crate) mod trace;
 pub(crate) mod why;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use outpost_flow::log_limit::{LimitNotices, LogLimiter};
 use outpost_model::{Message, TopicFilter};
 
 use crate::shard::diagnostics::refusals::Refusals;
@@ -23,6 +26,8 @@ use crate::shard::session::Sessions;
 pub(crate) struct Diagnostics {
     sys: Sys,
     refusals: Refusals,
+    incident_lines: BTreeMap<incident::IncidentKind, LogLimiter>,
+    limit_notices: LimitNotices,
     traces: Traces,
 }
 
@@ -31,6 +36,8 @@ impl Diagnostics {
         Self {
             sys: Sys::new(now_ms, sys_interval_ms),
             refusals: Refusals::default(),
+            incident_lines: BTreeMap::new(),
+            limit_notices: LimitNotices::default(),
             traces: Traces::default(),
         }
     }

@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 
 use bytestring::ByteString;
 use outpost_model::TopicFilter;
@@ -12,8 +13,9 @@ use serde::Serialize;
 use crate::ledger::DropReason;
 use crate::ports::Action;
 use crate::reserved::refusal;
+use crate::shard::diagnostics::incident::{Incident, IncidentKind, canonical};
 use crate::shard::session::slot::SessionSlot;
-use crate::shard::{ConnId, LogLevel, Shard};
+use crate::shard::{LogLevel, Shard};
 
 /// Refusals kept in memory of each sort; a new one replaces the oldest. Lower: a storm hides earlier ones; higher: memory and
 /// longer answers.
@@ -60,6 +62,11 @@ pub struct Refusal {
     /// Client id; empty before a CONNECT.
     #[serde(serialize_with = "as_text")]
     pub client_id: ByteString,
+    /// User name; for a refused CONNECT the claimed one.
+    #[serde(serialize_with = "as_text", skip_serializing_if = "str::is_empty")]
+    pub user: ByteString,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub address: Option<SocketAddr>,
     /// Topic or filter, if the refusal is about one.
     #[serde(serialize_with = "as_text")]
     pub topic: ByteString,
@@ -77,8 +84,8 @@ fn as_text<S: serde::Serializer>(text: &ByteString, to: S) -> Result<S::Ok, S::E
 
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
-    /// Refused connects, closed connections, and all others: no sort replaces another.
-    rings: [VecDeque<Refusal>; 3],
+    /// Failed handshakes, refused connects, closed connections, and all others: no sort replaces another.
+    rings: [VecDeque<Refusal>; 4],
     /// Time of the last log line about a refused packet.
     logged_ms: Option<u64>,
     /// Packets refused since that line.
@@ -98,6 +105,11 @@ impl Refusals {
 
     fn note(&mut self, refusal: Refusal) {
         let ring = &mut self.rings[match refusal.kind {
+            RefusalKind::ConnectRefused
+                if refusal.client_id.is_empty() && refusal.user.is_empty() =>
+            {
+                3
+            }
             RefusalKind::ConnectRefused => 0,
             RefusalKind::Disconnected => 1,
             _ => 2,
@@ -137,6 +149,8 @@ fn is_same(last: &Refusal, new: &Refusal) -> bool {
         && last.reason == new.reason
         && last.client_id == new.client_id
         && last.topic == new.topic
+        && last.user == new.user
+        && last.address.map(|address| address.ip()) == new.address.map(|address| address.ip())
 }
 
 /// Deliveries dropped for one session, by reason. Allocated with the first drop.
@@ -176,10 +190,27 @@ impl Shard {
         count: u64,
     ) {
         let wall_ms = self.wall_now().wall_ms;
+        let slot = self.session_of(&client_id).and_then(|session| self.sessions.get(session));
+        let user = slot.and_then(|slot| slot.user.as_deref()).map(cut).unwrap_or_default();
+        let address =
+            slot.and_then(|slot| self.connection(slot.conn?)).map(|c| canonical(c.remote()));
         let client_id = if client_id.len() > TEXT_BYTES_MAX { cut(&client_id) } else { client_id };
         // Copied: the topic must not keep the buffer of its packet in memory.
         let topic = cut(topic);
-        let refusal = Refusal { wall_ms, kind, client_id, topic, reason, detail, count };
+        self.keep_refusal(Refusal {
+            wall_ms,
+            kind,
+            client_id,
+            user,
+            address,
+            topic,
+            reason,
+            detail,
+            count,
+        });
+    }
+
+    fn keep_refusal(&mut self, refusal: Refusal) {
         if self.diagnostics.is_tracing() {
             self.trace_refusal(&refusal);
         }
@@ -204,6 +235,10 @@ impl Shard {
         if let Some(count) = drops.count(why, count, wall_ms) {
             let subject = (slot.client_id(), topic);
             self.note(RefusalKind::Dropped, subject, why.name().into(), "".into(), count);
+            if why == DropReason::SlowClient {
+                let effect = "it reads too slowly and loses QoS 0 messages";
+                self.log_limit("limits.write_buffer_bytes_max", Some(session), effect);
+            }
         }
     }
 
@@ -214,24 +249,28 @@ impl Shard {
         self.note(RefusalKind::Dropped, subject, why, "what was queued for it".into(), count);
     }
 
-    pub(crate) fn note_connect_refused(
-        &mut self,
-        conn: ConnId,
-        client_id: ByteString,
-        reason: ReasonCode,
-    ) {
-        let detail = self.connection(conn).map(|c| format!("from {}", c.remote()));
-        let detail = detail.unwrap_or_default().into();
-        self.note(RefusalKind::ConnectRefused, (client_id, ""), name(reason), detail, 1);
-    }
-
-    pub(crate) fn note_connect_refused_for(
-        &mut self,
-        client_id: ByteString,
-        reason: ReasonCode,
-        detail: String,
-    ) {
-        self.note(RefusalKind::ConnectRefused, (client_id, ""), name(reason), detail.into(), 1);
+    /// Notes a refused connection. [`Shard::note_disconnected`] notes closed ones.
+    pub(super) fn note_incident(&mut self, incident: &Incident) {
+        use IncidentKind::{CertificateExpired, ConnectionRefused, HandshakeFailed, LoginRefused};
+        if !matches!(
+            incident.kind,
+            LoginRefused | CertificateExpired | ConnectionRefused | HandshakeFailed
+        ) {
+            return;
+        }
+        let from = incident.address.map(|address| format!("from {address}: ")).unwrap_or_default();
+        let limit = incident.limit.map(|key| format!(" ({key})")).unwrap_or_default();
+        self.keep_refusal(Refusal {
+            wall_ms: self.wall_now().wall_ms,
+            kind: RefusalKind::ConnectRefused,
+            client_id: incident.client_id.clone(),
+            user: incident.user.clone(),
+            address: incident.address,
+            topic: ByteString::new(),
+            reason: incident.reason.clone(),
+            detail: format!("{from}{}{limit}", incident.detail).into(),
+            count: 1,
+        });
     }
 
     pub(crate) fn note_disconnected(
@@ -304,7 +343,7 @@ pub(crate) fn name(reason: ReasonCode) -> Cow<'static, str> {
     format!("{reason:?}").into()
 }
 
-fn cut(text: &str) -> ByteString {
+pub(crate) fn cut(text: &str) -> ByteString {
     text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned().into()
 }
 
@@ -317,6 +356,8 @@ mod tests {
             wall_ms,
             kind,
             client_id: "c".into(),
+            user: "".into(),
+            address: None,
             topic: topic.to_owned().into(),
             reason: "offline".into(),
             detail: "".into(),

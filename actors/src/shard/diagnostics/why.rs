@@ -1,12 +1,15 @@
-//! `outpost why` for a topic: the recipients of a message published now, and recent refusals.
+//! `outpost why` for a topic, a user or an address: recipients or clients, and recent refusals.
+
+use std::net::IpAddr;
 
 use outpost_model::Now;
 use outpost_model::topic::pattern_matches;
+use outpost_shadow::{RequestKind, parse_topic};
 use serde::Serialize;
 
 use crate::shard::diagnostics::refusals::{Refusal, RefusalKind};
 use crate::shard::routing::channel::Recipient;
-use crate::shard::{REFUSALS_SHOWN_MAX, RetainedInfo, Shard};
+use crate::shard::{ClientInfo, REFUSALS_SHOWN_MAX, RetainedInfo, Shard};
 
 /// Recipients shown of a topic; their number is always shown.
 pub const RECEIVERS_SHOWN_MAX: usize = 200;
@@ -14,7 +17,7 @@ pub const RECEIVERS_SHOWN_MAX: usize = 200;
 /// A recipient of a message published now.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Receiver {
-    /// `client`, `group`, `peer` or `node` (hardware, a program in the node).
+    /// `client`, `group`, `peer`, `service` or `node` (hardware, a program in the node).
     pub kind: &'static str,
     /// Client id, shared filter, or node id of the peer.
     pub name: String,
@@ -36,13 +39,57 @@ pub struct TopicWhy {
     pub recent: Vec<Refusal>,
 }
 
+/// A property that several clients can share.
+#[derive(Debug, Clone, Copy)]
+pub enum Source<'a> {
+    User(&'a str),
+    Address(IpAddr),
+}
+
+/// Sessions and refusals of a [`Source`].
+#[derive(Debug, Clone, Serialize)]
+pub struct SourceWhy {
+    /// The first `RECEIVERS_SHOWN_MAX` sessions.
+    pub clients: Vec<ClientInfo>,
+    pub clients_count: usize,
+    /// Recent refusals, the newest first.
+    pub recent: Vec<Refusal>,
+}
+
 impl Shard {
+    pub fn why_source(&self, source: Source<'_>, now: Now) -> SourceWhy {
+        let mut slots = self.sessions.iter().map(|(_, slot)| slot).filter(|slot| match source {
+            Source::User(name) => slot.user.as_deref() == Some(name),
+            Source::Address(ip) => slot
+                .conn
+                .and_then(|conn| self.connection(conn))
+                .is_some_and(|c| c.remote().ip().to_canonical() == ip),
+        });
+        let clients: Vec<_> = slots
+            .by_ref()
+            .take(RECEIVERS_SHOWN_MAX)
+            .map(|slot| self.client_info(slot, now))
+            .collect();
+        let recent = self.diagnostics.refusals.find(REFUSALS_SHOWN_MAX, |refusal| match source {
+            // SDKs of AWS IoT append a query to the name.
+            Source::User(name) => {
+                refusal.user == name || refusal.user.split('?').next() == Some(name)
+            }
+            Source::Address(ip) => refusal.address.is_some_and(|address| address.ip() == ip),
+        });
+        SourceWhy { clients_count: clients.len() + slots.count(), clients, recent }
+    }
+
     pub fn why_topic(&self, topic: &str, now: Now) -> TopicWhy {
         let found = self.find_recipients(topic);
         let shown = found.iter().take(RECEIVERS_SHOWN_MAX);
+        let service = shadow_service(topic);
         TopicWhy {
-            receivers: shown.map(|recipient| self.receiver(recipient)).collect(),
-            receivers_count: found.len(),
+            receivers_count: found.len() + usize::from(service.is_some()),
+            receivers: service
+                .into_iter()
+                .chain(shown.map(|recipient| self.receiver(recipient)))
+                .collect(),
             retained: self.retained_info(topic, now),
             recent: self.diagnostics.refusals.find(REFUSALS_SHOWN_MAX, |refusal| {
                 let filter = matches!(
@@ -113,4 +160,15 @@ impl Shard {
             }
         }
     }
+}
+
+fn shadow_service(topic: &str) -> Option<Receiver> {
+    let (key, kind) = parse_topic(topic)?;
+    let fate = match kind {
+        _ if !key.is_valid() => "rejects the invalid name, and answers on …/rejected",
+        RequestKind::Get => "reads the shadow, and answers on …/accepted or …/rejected",
+        RequestKind::Update => "updates the shadow, and answers on …/accepted or …/rejected",
+        RequestKind::Delete => "deletes the shadow, and answers on …/accepted or …/rejected",
+    };
+    Some(Receiver { kind: "service", name: "shadows".to_owned(), qos: None, fate })
 }

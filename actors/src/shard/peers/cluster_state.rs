@@ -148,6 +148,13 @@ impl Shard {
     pub(crate) fn write_state_at(&mut self, hlc: Hlc, key: &str, value: Option<Bytes>) -> bool {
         if value.is_some() && !self.has_state_room(key, value.as_ref()) {
             self.cluster_state.refused += 1;
+            if self.config.directory_max > 0 {
+                self.log_limit(
+                    "limits.directory_max",
+                    None,
+                    "new sessions do not follow their clients",
+                );
+            }
             return false;
         }
         let stamp = LwwStamp { hlc, node: self.config.node };

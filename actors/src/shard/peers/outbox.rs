@@ -17,6 +17,9 @@ use crate::shard::{Event, LogLevel, Shard};
 /// Messages of an outbox kept in memory. Later ones are read from disk when their turn comes.
 const OUTBOX_HOT_MAX: usize = 4_096;
 
+/// Bytes of an outbox above which new messages stay on disk only. Lower: more reads; higher: more memory for each absent peer.
+const OUTBOX_HOT_BYTES_MAX: u64 = 16 << 20;
+
 /// A message in the outbox of a peer.
 #[derive(Debug)]
 pub(crate) struct Owed {
@@ -91,7 +94,7 @@ impl Shard {
             return self.ledger.drop(DropReason::OutboxFull, 1);
         }
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
-        let hot = peer.outbox.len() < OUTBOX_HOT_MAX;
+        let hot = peer.outbox.len() < OUTBOX_HOT_MAX && peer.quota().bytes() < OUTBOX_HOT_BYTES_MAX;
         if hot {
             self.budget.recharge(Class::Peers, 0, message.cost_bytes() as u64);
         }

@@ -14,6 +14,10 @@ pub const SEND_WINDOW_BYTES_MAX: usize = 1024 * 1024;
 /// has room for, or it runs an earlier release. Shorter: a slow peer is sent more; longer: such a peer waits longer.
 const CONFIRM_TIMEOUT_MS: u64 = 1_000;
 
+/// Rate of a slow link, at which a very large change extends that time. Otherwise further windows would fill the queue of
+/// the link, which would close before the change has crossed it.
+const SLOW_BYTES_PER_MS: usize = 16;
+
 /// Changes that were sent and not yet confirmed. See the module.
 #[derive(Debug, Default)]
 pub(super) struct SendWindow {
@@ -45,11 +49,26 @@ impl SendWindow {
 
     /// When to stop waiting for confirmations. Only a full window waits.
     pub(super) fn due_ms(&self) -> Option<u64> {
-        (!self.has_room()).then_some(self.moved_ms + CONFIRM_TIMEOUT_MS)
+        let transfer_ms = self.bytes.saturating_sub(2 * SEND_WINDOW_BYTES_MAX) / SLOW_BYTES_PER_MS;
+        (!self.has_room()).then_some(self.moved_ms + CONFIRM_TIMEOUT_MS + transfer_ms as u64)
     }
 
     /// Stops waiting for confirmations.
     pub(super) fn clear(&mut self) {
         (self.unconfirmed, self.bytes) = (VecDeque::new(), 0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_picture_gets_the_time_to_cross_a_slow_link() {
+        for (bytes, due_s) in [(SEND_WINDOW_BYTES_MAX, 1), (4_000_000, 119)] {
+            let mut window = SendWindow::default();
+            window.push(1, bytes, 0);
+            assert_eq!(window.due_ms().map(|ms| ms / 1_000), Some(due_s));
+        }
     }
 }

@@ -1,12 +1,14 @@
 //! Replay of retained messages to new subscriptions. They are sent as the client and its queue have room.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
-use outpost_model::{QoS, TopicFilter};
+use outpost_model::{Message, QoS, TopicFilter};
 use outpost_mqtt::packet::PacketId;
 
 use crate::shard::Shard;
 use crate::shard::diagnostics::sys_topics::is_sys;
+use crate::shard::memory::SHED_DIVISOR;
 use crate::shard::retained::Retained;
 use crate::shard::routing::deliver::Outgoing;
 
@@ -46,10 +48,10 @@ pub(super) struct Replays {
 }
 
 impl Replays {
-    /// Begins a replay; an earlier one for the same subscription is replaced.
+    /// Begins a replay for a subscription that has none.
     fn push(&mut self, session: u32, due: Replay) {
         let replays = self.of_session.entry(session).or_default();
-        replays.retain(|other| other.filter != due.filter);
+
         replays.push_back(due);
         self.ready.insert(session);
     }
@@ -57,10 +59,20 @@ impl Replays {
     fn forget(&mut self, session: u32, filter: &str) {
         if let Some(replays) = self.of_session.get_mut(&session) {
             replays.retain(|due| due.filter.as_str() != filter);
-            if replays.is_empty() {
-                self.forget_all(session);
-            }
         }
+        self.forget_if_done(session);
+    }
+
+    fn forget_if_done(&mut self, session: u32) {
+        if self.of_session.get(&session).is_some_and(VecDeque::is_empty) {
+            self.forget_all(session);
+        }
+    }
+
+    /// Begins the replay of a subscription again.
+    fn replace(&mut self, session: u32, due: Replay) {
+        self.forget(session, due.filter.as_str());
+        self.push(session, due);
     }
 
     fn forget_all(&mut self, session: u32) {
@@ -124,8 +136,12 @@ impl Retained {
         !self.replays.ready.is_empty()
     }
 
-    pub(crate) fn queue_replay(&mut self, session: u32, replay: Replay) {
-        self.replays.push(session, replay);
+    pub(crate) fn queue_replay(&mut self, session: u32, replay: Replay, is_new: bool) {
+        if is_new {
+            self.replays.push(session, replay);
+        } else {
+            self.replays.replace(session, replay);
+        }
     }
 
     pub(crate) fn cancel_replay(&mut self, session: u32, filter: &str) {
@@ -156,11 +172,16 @@ impl Shard {
         let taken = replays.take(|session| self.has_retained_turn(session));
         self.retained.replays = replays;
         let Some((session, mut due)) = taken else { return false };
-        let (messages, last) = if is_sys(due.filter.pattern()) {
+        let (mut messages, mut last) = if is_sys(due.filter.pattern()) {
             self.diagnostics.sys_messages(&due.filter, &due.after, RETAINED_AT_ONCE)
         } else {
             self.retained.matching(&due.filter, &due.after, RETAINED_AT_ONCE)
         };
+        let fitting = fitting(&messages, self.config.out_bytes_max / SHED_DIVISOR);
+        if fitting < messages.len() {
+            messages.truncate(fitting);
+            last = messages.last().map(|message| message.topic.to_string());
+        }
         let wall_ms = self.wall_now().wall_ms;
         for message in messages {
             if message.expiry_left_s(wall_ms) != Some(0)
@@ -180,7 +201,7 @@ impl Shard {
                 due.after = last;
                 self.retained.replays.put_back(session, due);
             }
-            None => self.retained.replays.forget(session, due.filter.as_str()),
+            None => self.retained.replays.forget_if_done(session),
         }
         true
     }
@@ -190,6 +211,16 @@ impl Shard {
             !slot.full && slot.conn.is_none_or(|c| self.out_len(c) <= self.config.out_bytes_max / 4)
         })
     }
+}
+
+/// Number of messages that begin within `bytes_max`. Further ones of QoS 0 could find the write buffer full.
+fn fitting(messages: &[Arc<Message>], bytes_max: usize) -> usize {
+    let mut bytes = 0;
+    let fills = |message: &Arc<Message>| {
+        bytes += message.payload.len();
+        bytes > bytes_max
+    };
+    messages.iter().position(fills).map_or(messages.len(), |last| last + 1)
 }
 
 #[cfg(test)]
@@ -237,7 +268,7 @@ mod tests {
     fn a_subscription_is_owed_everything_once() {
         let mut replays = Replays::default();
         for filter in ["a", "b", "a"] {
-            replays.push(1, due(filter));
+            replays.replace(1, due(filter));
         }
         replays.forget(1, "b");
         let (session, due) = replays.take(|_| true).expect("one is left");

@@ -86,7 +86,7 @@ impl Shard {
     fn reject_retained(&mut self, id: NodeId) {
         if self.peers.get_mut(id).is_some_and(|peer| peer.retained_mut().record_rejected()) {
             let text = format!(
-                "no room for retained messages of peer {}; they are left out",
+                "no room for retained messages of peer {}; they are left out (limits.retained_max, memory_bytes_max)",
                 self.peers.name(id)
             );
             self.log(LogLevel::Warn, text);

@@ -162,7 +162,7 @@ impl Shard {
         match ack_to {
             AckTo::None => {
                 let text = "a payload that is said to be UTF-8 and is not";
-                self.log_closing(conn, session, format_args!("{text}"));
+                self.report_violation(conn, reason, text);
                 self.close(conn, reason, text);
             }
             _ => self.answer(ack_to, reason),
@@ -201,6 +201,13 @@ impl Shard {
         let (cell, all) = self.channel(&publish.topic);
         let recipients = if audience == Audience::ThisNode { Self::here(&all) } else { all };
         if let Some(reason) = self.cannot_take(&publish, ack_to, &recipients) {
+            if publish.retain && self.retained.len() >= self.config.retained_max {
+                self.log_limit(
+                    "limits.retained_max",
+                    from,
+                    "retained messages on new topics are refused",
+                );
+            }
             return Err((Box::new(publish), reason));
         }
         let service =

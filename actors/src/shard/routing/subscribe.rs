@@ -36,7 +36,7 @@ impl Shard {
                             && wants_retained(options.retain_handling, is_new)
                             && self.may_be_retained(&filter)
                         {
-                            retained.push((filter, options));
+                            retained.push((filter, options, is_new));
                         }
                         granted(options.qos)
                     }
@@ -50,13 +50,13 @@ impl Shard {
         let Some(slot) = self.sessions.get(session) else { return };
         let (cell, unanswered) = (slot.cell, slot.conn.map(|_| request.packet_id));
         self.send(cell, CellMsg::Subscribed(request.packet_id, reasons, false));
-        if retained.iter().any(|(filter, _)| is_sys(filter.pattern())) {
+        if retained.iter().any(|(filter, ..)| is_sys(filter.pattern())) {
             self.refresh_sys_for_subscriber();
         }
-        for (filter, options) in retained {
+        for (filter, options, is_new) in retained {
             let (qos, id) = (options.qos, request.subscription_id);
             let due = Replay::new(filter, qos, id, unanswered);
-            self.retained.queue_replay(session, due);
+            self.retained.queue_replay(session, due, is_new);
         }
     }
 
@@ -88,6 +88,8 @@ impl Shard {
         let is_new = slot.subscriptions.get(filter.as_str()).is_none();
         let closed = self.budget.pressure() >= Pressure::Closed;
         if is_new && (closed || slot.subscriptions.len() >= self.config.subscriptions_max) {
+            let key = if closed { "limits.memory_bytes_max" } else { "limits.subscriptions_max" };
+            self.log_limit(key, Some(session), "further subscriptions are refused");
             return Err(ReasonCode::QuotaExceeded);
         }
         if slot.durable && self.journal.stalled().is_some() {

@@ -27,6 +27,7 @@ impl Shard {
         self.sessions.wheel.cancel(session);
         self.retained.cancel_replays(session);
         let slot = self.sessions.slots.remove(session as usize);
+        self.unindex_session(&slot.client_id, session);
         self.takeover.forget(session);
         self.access.set_device_roles(session, None);
         self.leave_directory(&slot.client_id);
@@ -37,7 +38,6 @@ impl Shard {
             self.note_session_ended(&slot);
         }
         let body = self.scheduler.stop_session(slot.cell);
-        self.unindex_session(&slot.client_id, session);
         self.sessions.watermarks.high -= u32::from(slot.mark > 0);
         if slot.full {
             self.sessions.full -= 1;

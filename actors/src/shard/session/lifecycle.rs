@@ -141,6 +141,7 @@ impl Shard {
             self.forget_will(session);
         }
         self.note_disconnected(session, "Success".into(), "the client said DISCONNECT");
+        self.count_success(conn);
         self.end(conn);
     }
 
@@ -198,6 +199,9 @@ impl Shard {
             return self.retry_leaving(session);
         }
         if slot.expires_ms.get().is_some_and(|due_ms| due_ms <= now_ms) {
+            if slot.expiry_s == self.config.session.session_expiry_s_max {
+                self.log_limit("limits.session_expiry_s_max", Some(session), "its session ends");
+            }
             self.connections.count_session_expired();
             return self.end_session(session);
         }

@@ -2,10 +2,10 @@
 //! client that had none. Another user replaces the session when the client id is listed with that user.
 
 use outpost_membership::takeover::may_take_over;
-use outpost_mqtt::packet::ReasonCode;
+use outpost_mqtt::packet::{Connect, ReasonCode};
 
 use crate::ports::Identity;
-use crate::shard::connection::Connection;
+use crate::shard::connection::reject::Cause;
 use crate::shard::{ConnId, LogLevel, Shard};
 
 /// Access of a client to the session of its client id, on this node or another.
@@ -37,24 +37,18 @@ impl Shard {
     }
 
     /// Refuses a client whose id belongs to the session of another user. The log says how to give the id away.
-    pub(crate) fn refuse_takeover(&mut self, conn: ConnId, identity: Identity) {
-        let remote = self.connection(conn).map(Connection::remote);
-        let (id, remote) =
-            (&identity.client_id, remote.map_or_else(String::new, |a| format!(" from {a}")));
-        let (name, way) = match identity.user.as_deref() {
-            Some(user) => (
-                format!("user {user:?}"),
-                format!("add it to client_ids of user {user:?} in [[security.user]], or "),
-            ),
-            None => ("without a login".to_owned(), String::new()),
+    pub(crate) fn refuse_takeover(&mut self, conn: ConnId, connect: &Connect, identity: &Identity) {
+        let id = &identity.client_id;
+        let way = if identity.user.is_some() {
+            "add it to client_ids of this user in [[security.user]], or "
+        } else {
+            ""
         };
         let text = format!(
             "the client id has a kept session of another user; {way}end the old session: outpost client kick --end-session {:?}",
             &**id
         );
-        self.log(LogLevel::Warn, format!("client {id:?}, {name},{remote} is refused: {text}"));
-        self.note_connect_refused_for(identity.client_id, ReasonCode::NotAuthorized, text);
-        self.refuse(conn, ReasonCode::NotAuthorized);
+        self.reject(conn, connect, Cause::Other(ReasonCode::NotAuthorized, &text));
     }
 
     pub(crate) fn log_replaced_user(&mut self, existing: Option<u32>, identity: &Identity) {

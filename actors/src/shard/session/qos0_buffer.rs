@@ -20,7 +20,7 @@ pub(crate) type Qos0Buffer = Option<Box<VecDeque<Delivery>>>;
 impl Shard {
     /// Sends a QoS 0 message to a connected client, or keeps or drops the message.
     pub(crate) fn enqueue_qos0(&mut self, session: u32, conn: ConnId, outgoing: Outgoing<'_>) {
-        let (out, limit) = (self.out_len(conn), self.out_limit(conn));
+        let (out, limit) = self.out_use(conn);
         let short = self.budget.pressure() >= Pressure::Shed;
         let Some(slot) = self.sessions.get_mut(session) else { return };
         let waiting = slot.qos0_buffer.as_ref().map_or(0, |ring| ring.len());
@@ -75,8 +75,8 @@ impl Shard {
     /// The client has read something: the messages in its buffer follow.
     pub(crate) fn drain_qos0_buffer(&mut self, conn: ConnId) {
         let Some(session) = self.connection(conn).and_then(Connection::session) else { return };
-        let limit = self.out_limit(conn) / 2;
-        while self.out_len(conn) <= limit
+        while let (out, limit) = self.out_use(conn)
+            && out <= limit / 2
             && let Some(slot) = self.sessions.get_mut(session)
             && let Some(ring) = &mut slot.qos0_buffer
         {
@@ -98,15 +98,16 @@ impl Shard {
         self.ledger.drop(DropReason::Offline, ring.map_or(0, |ring| ring.len() as u64));
     }
 
-    /// Size of a client's write buffer, above which QoS 0 is dropped. The longer the client is behind, the larger the
+    /// Use and size of a client's write buffer, above which QoS 0 is dropped. The longer the client is behind, the larger the
     /// buffer. When all buffers together use up their share of the memory budget, each is small.
-    fn out_limit(&self, conn: ConnId) -> usize {
+    fn out_use(&self, conn: ConnId) -> (usize, usize) {
         let most = self.config.out_bytes_max;
         let lag_ms = self.connection(conn).map_or(0, |c| c.lag_ms(self.now.mono_ms));
         let (all, budget) = (self.budget.used(Class::Buffers), self.budget.limit_bytes());
         if budget > 0 && all > budget / 1_000 * share_permille(lag_ms) {
-            return most / SHED_DIVISOR;
+            return (self.out_len(conn), most / SHED_DIVISOR);
         }
-        buffer_bytes(most, lag_ms)
+        let spare = if self.budget.pressure() >= Pressure::Shed { 0 } else { most };
+        (self.connection(conn).map_or(0, |c| c.backlog_bytes(spare)), buffer_bytes(most, lag_ms))
     }
 }

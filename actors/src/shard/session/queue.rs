@@ -6,7 +6,7 @@ use bytes::Bytes;
 use outpost_model::{MessageId, NodeId, QoS};
 use outpost_mqtt::packet::PacketId;
 use outpost_mqtt::session::End;
-use outpost_mqtt::window::{Delivery, HOT_MAX, SendProgress, SentMark};
+use outpost_mqtt::window::{Delivery, HOT_BYTES_MAX, HOT_MAX, SendProgress, SentMark};
 use outpost_store::Space;
 
 use crate::ledger::DropReason;
@@ -63,8 +63,8 @@ impl Shard {
             return on_disk;
         };
         let below = body.outbound.first_unsent().unwrap_or(slot.next_seq).max(on_disk.below);
-        let unsure = body.outbound.unsure().min(HOT_MAX) as u8;
-        SentMark::new(below, unsure.max(on_disk.unsure()), slot.next_seq)
+        let unsure = body.outbound.unsure() + usize::from(on_disk.unsure());
+        SentMark::new(below, unsure.min(HOT_MAX) as u8, slot.next_seq)
     }
 
     /// Queues a message from one of the session's subscriptions. A migrating session may get the message at another
@@ -291,12 +291,17 @@ impl Shard {
         let mut complete = upto.is_some() && rows.len() < count;
         let end = upto.unwrap_or(u64::MAX);
         let (mut loaded, mut next) = (Vec::with_capacity(rows.len()), from);
-        let mut open = Vec::new();
+        let (mut open, mut bytes, mut is_cut) = (Vec::new(), 0, false);
         for (key, value) in rows {
             // Later rows are not durable yet.
             let Some(seq) = seq_of(&key).filter(|seq| *seq < end) else { continue };
+            if bytes >= HOT_BYTES_MAX {
+                (complete, is_cut) = (false, true);
+                break;
+            }
             match self.read_delivery(seq, &value) {
                 Ok((delivery, progress)) => {
+                    bytes += delivery.message.payload.len();
                     let progress = sent.progress(&delivery, progress);
                     open.extend(self.is_age_open(&delivery.message).then_some(seq));
                     loaded.extend(self.still_allowed(session, (delivery, progress)));
@@ -318,9 +323,9 @@ impl Shard {
         }
         let next = if complete { end } else { next };
         if let Some(slot) = self.slot_of(session, number) {
-            // Deliveries that a crash left in doubt all stand in the first window.
+            // Deliveries that a crash left in doubt all stand in the first window, unless it was cut short.
             if next > from {
-                slot.set_sent(sent.behind(next));
+                slot.set_sent(if is_cut { sent } else { sent.behind(next) });
             }
         }
         // Earlier messages in the mailbox make the cell ask for these rows again, and a dropped row would count twice.

@@ -281,6 +281,7 @@ impl Shard {
     /// Closes the connection of a session that another node has taken over.
     pub(crate) fn close_session(&mut self, session: u32, why: &'static str) {
         if let Some(conn) = self.sessions.get(session).and_then(|slot| slot.conn) {
+            self.report_takeover(conn, why);
             self.close(conn, ReasonCode::SessionTakenOver, why);
             self.run_cells();
         }

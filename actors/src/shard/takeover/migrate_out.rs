@@ -6,6 +6,7 @@ use std::sync::Arc;
 use outpost_membership::Migration;
 use outpost_model::NodeId;
 use outpost_mqtt::session::Session;
+use outpost_mqtt::window::HOT_BYTES_MAX;
 use outpost_store::Space;
 
 use crate::ledger::DropReason;
@@ -167,7 +168,11 @@ impl Shard {
             // Some deliveries came meanwhile and are not synced yet.
             return self.journal.hold_for_reading(AfterSync::Leave { session, step });
         }
+        let queued_bytes = self.sessions[session].queued_bytes;
         for (key, row) in rows {
+            if self.sessions[session].queued_bytes + (HOT_BYTES_MAX as u64) < queued_bytes {
+                break;
+            }
             if key.get(8) != Some(&0) {
                 self.journal.delete(Space::Queues, key); // a received packet id, which the first part contains
             } else if !self.send_delivery(session, to, &key, &row) {
@@ -224,8 +229,16 @@ impl Shard {
         let slot = &self.sessions[session];
         let (client_id, user, cell) = (slot.client_id(), slot.user.clone(), slot.cell);
         let (given, ahead) = self.given_to_send(session);
-        let end =
-            PartKind::End { subscriptions: self.subscriptions_to_send(session), given, ahead };
+        let mut subscriptions = self.subscriptions_to_send(session);
+        let lost = fit_into_frame(&mut subscriptions);
+        if lost > 0 {
+            self.ledger.refused_subscriptions += lost as u64;
+            let text = format!(
+                "client {client_id:?} moves without {lost} subscriptions (MOVED_FILTER_BYTES_MAX)"
+            );
+            self.log(LogLevel::Warn, text);
+        }
+        let end = PartKind::End { subscriptions, given, ahead };
         self.send_part(to, &client_id, user.as_deref(), end, None);
         if let Some(leaving) = self.takeover.migrations.leaving_mut(session) {
             leaving.all_sent = true;
@@ -323,4 +336,21 @@ impl Shard {
         self.arm_session(session);
         self.journal.hold_for_reading(AfterSync::Arrive { session, step });
     }
+}
+
+/// Bytes of the subscriptions that move with a session. Lower: large sessions lose some; higher: they do not fit a frame,
+/// which stops the link. `outpost_mqtt_subscriptions_refused_total`
+const MOVED_FILTER_BYTES_MAX: usize = 3 << 20;
+
+/// Encoded bytes of a subscription beside its filter.
+const SUBSCRIPTION_BYTES: usize = 16;
+
+/// Returns the number of removed subscriptions.
+fn fit_into_frame(subscriptions: &mut Vec<(String, SubscriptionRecord)>) -> usize {
+    let (before, mut bytes) = (subscriptions.len(), 0);
+    subscriptions.retain(|(filter, _)| {
+        bytes += filter.len() + SUBSCRIPTION_BYTES;
+        bytes <= MOVED_FILTER_BYTES_MAX
+    });
+    before - subscriptions.len()
 }

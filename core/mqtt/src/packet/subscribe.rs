@@ -11,7 +11,7 @@ use crate::wire::{Reader, put_string};
 
 /// Filters in one SUBSCRIBE or UNSUBSCRIBE. Lower: gateways that subscribe to all their devices at once are rejected;
 /// higher: each filter costs a walk of the topic table and up to a few hundred bytes.
-pub const FILTERS_MAX: usize = 1024;
+pub const FILTERS_MAX: usize = 32_768;
 
 const ALLOWED_SUBSCRIBE: PropertySet = PropertySet::of(&[P::SubscriptionId, P::User]);
 const ALLOWED_UNSUBSCRIBE: PropertySet = PropertySet::of(&[P::User]);

@@ -239,7 +239,7 @@ impl World {
                 model.due.push_back(Packet::Pubrec(ack(id)));
             }
             (QoS::ExactlyOnce, Some(Taken::Passed)) => {}
-            _ if five && model.unsettled >= usize::from(RECEIVE_MAX) => {
+            (QoS::ExactlyOnce, _) if five && model.unsettled >= usize::from(RECEIVE_MAX) => {
                 model.fails = Some(ReasonCode::ReceiveMaximumExceeded);
             }
             (QoS::AtLeastOnce, _) => {

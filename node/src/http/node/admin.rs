@@ -1,5 +1,6 @@
 //! The node's answers to administrators, see [`crate::http::AdminRequest`].
 
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use base64ct::{Base64, Encoding};
@@ -7,7 +8,7 @@ use bytes::Bytes;
 use outpost_actors::broker::Broker;
 use outpost_actors::ports::{Action, Gate};
 use outpost_actors::reserved::refusal;
-use outpost_actors::shard::{Forgotten, LocalPublish, Shard, TRACES_MAX, TraceTarget};
+use outpost_actors::shard::{Forgotten, LocalPublish, Shard, Source, TRACES_MAX, TraceTarget};
 use outpost_model::NodeId;
 use outpost_model::topic::check_name;
 use outpost_mqtt::packet::ReasonCode;
@@ -175,7 +176,7 @@ impl NodeBackend {
 }
 
 impl NodeBackend {
-    /// Everything known about a name, as a client id and as a topic.
+    /// Everything known about a name, as a client id, a user, an address and a topic.
     async fn why(&self, name: String, topic: Option<String>) -> Answer {
         let id = name.clone();
         let of_client = self.data_thread.with(move |shard, now| {
@@ -196,6 +197,18 @@ impl NodeBackend {
         }
         let asked = topic.unwrap_or_else(|| name.clone());
         let mut answer = json!({ "name": name, "client": client });
+        if let Some(ip) = address_in(&name) {
+            answer["address"] = body(
+                self.data_thread
+                    .with(move |shard, now| shard.why_source(Source::Address(ip), now))
+                    .await,
+            )?;
+        }
+        answer["user"] = body(
+            self.data_thread
+                .with(move |shard, now| shard.why_source(Source::User(&name), now))
+                .await,
+        )?;
         if check_name(&asked).is_ok() {
             let of = asked.clone();
             let found = self.data_thread.with(move |shard, now| shard.why_topic(&of, now)).await;
@@ -279,4 +292,10 @@ fn of_client<T: Serialize>(client_id: &str, answer: Result<Option<T>, Unavailabl
 #[allow(clippy::needless_pass_by_value)] // the signature suits map_err
 fn unavailable(error: Unavailable) -> AdminError {
     AdminError::Unavailable(error.to_string())
+}
+
+/// An IP address, also as the log writes it. The port is ignored, because each attempt has another.
+fn address_in(name: &str) -> Option<IpAddr> {
+    let with_port = name.parse::<SocketAddr>().map(|address| address.ip());
+    with_port.or_else(|_| name.trim_matches(['[', ']']).parse()).ok().map(|ip| ip.to_canonical())
 }

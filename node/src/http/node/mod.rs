@@ -44,6 +44,9 @@ use crate::system::clock::CertificateClock;
 /// request blocks the data thread for longer.
 pub const ACTORS_MAX: usize = 10_000;
 
+/// Topic and payload of a message by HTTP in a cluster. Higher: with its properties it does not fit a frame, which stops the link.
+const CLUSTER_MESSAGE_BYTES_MAX: usize = (4 << 20) - (128 << 10);
+
 pub struct NodeBackend {
     pub(crate) guard: Arc<Guard>,
     pub(crate) features: Features,
@@ -180,6 +183,13 @@ impl Backend for NodeBackend {
 
     fn publish(&self, message: PublishRequest) -> BoxFuture<'_, Result<(), PublishError>> {
         Box::pin(async move {
+            if self.cluster.is_configured()
+                && message.topic.len() + message.payload.len() > CLUSTER_MESSAGE_BYTES_MAX
+            {
+                return Err(PublishError::Refused(format!(
+                    "nodes can send each other at most {CLUSTER_MESSAGE_BYTES_MAX} bytes"
+                )));
+            }
             let publish = LocalPublish {
                 qos: message.qos,
                 retain: message.retain,

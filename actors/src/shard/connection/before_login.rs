@@ -1,0 +1,87 @@
+//! Limits on the bytes and the time of connections that have not logged in.
+
+use outpost_model::Now;
+use outpost_mqtt::packet::ReasonCode;
+
+use crate::shard::connection::Connection;
+use crate::shard::connection::slot::Phase;
+use crate::shard::{ConnId, Incident, IncidentKind, Shard};
+
+/// Bytes that every connection may send before its login, whatever other connections send.
+const ORDINARY_LOGIN_BYTES: u64 = 8 * 1024;
+
+/// Bytes of all connections that have sent more than 8 KiB before their login; above it the largest is closed. Lower: fewer
+/// large CONNECTs at once; higher: strangers can hold more memory. `outpost_mqtt_connects_refused_total`
+const LARGE_LOGINS_BYTES_MAX: u64 = 16 << 20;
+
+impl Connection {
+    fn bytes_before_login(&self) -> Option<u64> {
+        let waits =
+            matches!(self.phase, Phase::Opening | Phase::Authenticating | Phase::Challenged);
+        waits.then(|| self.traffic.bytes_received + u64::from(self.unread))
+    }
+}
+
+impl Shard {
+    /// Whether the node reads more from a connection before its login: the CONNECT, or AUTH packets.
+    pub fn reads_before_login(&self, conn: ConnId) -> bool {
+        let connection = self.connection(conn).filter(|c| c.bytes_before_login().is_some());
+        connection.is_some_and(|c| c.phase == Phase::Opening || c.extras.auth().is_some())
+    }
+
+    /// The transport has ended a connection for the size of its input.
+    pub fn input_too_large(&mut self, conn: ConnId, now: Now) {
+        self.set_now(now);
+        if self.connection(conn).and_then(Connection::session).is_some() {
+            self.ledger.protocol_errors += 1;
+            return self.report_violation(
+                conn,
+                ReasonCode::PacketTooLarge,
+                "a WebSocket message is too large",
+            );
+        }
+        let incident = self.incident(
+            conn,
+            IncidentKind::ConnectionRefused,
+            "connect_bytes_max".into(),
+            "too many bytes before the login",
+        );
+        self.report(Incident { limit: Some("limits.connect_bytes_max"), ..incident });
+    }
+
+    pub(super) fn login_timeout(&mut self, conn: ConnId, phase: Phase) {
+        let (kind, detail) = match phase {
+            Phase::Opening => (IncidentKind::HandshakeFailed, "no complete CONNECT came in time"),
+            _ => (IncidentKind::ConnectionRefused, "the login was not checked in time"),
+        };
+        let incident = self.incident(conn, kind, "connect_timeout".into(), detail);
+        self.report(Incident { limit: Some("limits.connect_timeout_s"), ..incident });
+        self.end(conn);
+    }
+
+    /// Enforces [`LARGE_LOGINS_BYTES_MAX`] after a read.
+    pub(super) fn limit_large_logins(&mut self, conn: ConnId) {
+        if self.connection(conn).and_then(Connection::bytes_before_login)
+            <= Some(ORDINARY_LOGIN_BYTES)
+        {
+            return;
+        }
+        let mut all = std::mem::take(&mut self.connections.large_logins);
+        let bytes = |conn: &ConnId| self.connection(*conn)?.bytes_before_login();
+        all.retain(|other| *other != conn && bytes(other).is_some());
+        all.push(conn);
+        let is_full = all.iter().filter_map(bytes).sum::<u64>() > LARGE_LOGINS_BYTES_MAX;
+        let largest = all.iter().copied().max_by_key(bytes).filter(|_| is_full);
+        self.connections.large_logins = all;
+        let Some(largest) = largest else { return };
+        let incident = self.incident(
+            largest,
+            IncidentKind::ConnectionRefused,
+            "ServerBusy".into(),
+            "too many large CONNECTs at once",
+        );
+        self.report(Incident { limit: Some("LARGE_LOGINS_BYTES_MAX"), ..incident });
+        self.ledger.refused_connects += 1;
+        self.end(largest);
+    }
+}

@@ -1,0 +1,154 @@
+//! Protection from faulty devices: circuit breakers, and bans of duplicate client ids.
+//!
+//! Both count only connections that have logged in, so a stranger cannot turn them against a device.
+
+use std::net::IpAddr;
+
+use outpost_flow::duplicate_id::Takeover;
+use outpost_mqtt::packet::{Connect, ReasonCode, Version};
+
+use crate::ports::Identity;
+use crate::shard::connection::reject::Cause;
+use crate::shard::diagnostics::incident::{canonical, digest};
+use crate::shard::diagnostics::refusals::name;
+use crate::shard::{ConnId, Incident, IncidentKind, Shard};
+
+impl Shard {
+    /// Refuses a client with an open breaker or a ban. `false`: the client may connect.
+    pub(super) fn reject_offender(
+        &mut self,
+        conn: ConnId,
+        connect: &Connect,
+        identity: &Identity,
+    ) -> bool {
+        let breakers = &self.connections.breakers;
+        let is_open = |device| breakers.is_open(device, self.now.mono_ms);
+        if !breakers.is_empty()
+            && self.config.breaker.failures > 0
+            && self.device(conn, identity).is_some_and(is_open)
+        {
+            let text =
+                "its circuit breaker is open after protocol errors (limits.breaker_failures)";
+            self.reject(conn, connect, Cause::Other(ReasonCode::ServerBusy, text));
+            return true;
+        }
+        let Some((holder, Takeover::Ban | Takeover::Refuse)) =
+            self.judge_takeover(conn, connect, identity)
+        else {
+            return false;
+        };
+        // MQTT 3.1.1 would report a ban as "not authorized", after which some clients never try again.
+        let reason = if connect.version == Version::V5 {
+            ReasonCode::Banned
+        } else {
+            ReasonCode::ServerUnavailable
+        };
+        let text = format!("banned while {holder} uses this client id (limits.duplicate_id_ban_s)");
+        self.reject(conn, connect, Cause::Other(reason, &text));
+        true
+    }
+
+    /// The address that uses the client id now, and the decision. Raises the alarm when a ban begins.
+    fn judge_takeover(
+        &mut self,
+        conn: ConnId,
+        connect: &Connect,
+        identity: &Identity,
+    ) -> Option<(IpAddr, Takeover)> {
+        let slot = self.sessions.get(self.session_of(&identity.client_id)?);
+        let old = slot.filter(|slot| slot.user == identity.user && !self.is_own(conn))?.conn?;
+        let (holder, new) = (self.ip_of(old)?, self.ip_of(conn)?);
+        let (id, ban_ms) =
+            (digest((&identity.client_id, &identity.user)), self.config.duplicate_id_ban_ms);
+        let takeover = self.connections.duplicate_ids.handle_takeover(
+            id,
+            (holder, new),
+            ban_ms,
+            self.now.mono_ms,
+        );
+        if takeover == Takeover::Ban {
+            self.ledger.duplicate_id_bans += 1;
+            let text = format!(
+                "{holder} uses this client id too and keeps it for {} s; give each device its own id",
+                ban_ms / 1_000
+            );
+            let incident = self.rejection(conn, connect, Cause::Other(ReasonCode::Banned, &text));
+            self.report(Incident { kind: IncidentKind::DuplicateClientId, ..incident });
+        }
+        Some((holder, takeover))
+    }
+
+    /// Closes the connection that `new` replaces.
+    pub(super) fn take_over(&mut self, old: ConnId, new: ConnId) {
+        let (reason, text) =
+            (ReasonCode::SessionTakenOver, "another connection uses this client id");
+        let from =
+            self.connection(new).map(|new| format!("{text}, from {}", canonical(new.remote())));
+        self.report_takeover(old, from.as_deref().unwrap_or(text));
+        self.close(old, reason, text);
+    }
+
+    pub(crate) fn report_takeover(&mut self, old: ConnId, detail: &str) {
+        if !self.is_own(old) {
+            self.report(self.incident(
+                old,
+                IncidentKind::TakenOver,
+                name(ReasonCode::SessionTakenOver),
+                detail,
+            ));
+        }
+    }
+
+    /// Reports a packet that ends its connection. A limit of this node is no failure of the device.
+    pub(crate) fn report_violation(&mut self, conn: ConnId, reason: ReasonCode, detail: &str) {
+        let limit = match reason {
+            ReasonCode::PacketTooLarge => Some("listen.mqtt.packet_max_bytes"),
+            ReasonCode::ReceiveMaximumExceeded => Some("limits.receive_max"),
+            ReasonCode::TopicAliasInvalid => Some("limits.topic_alias_max"),
+            _ => None,
+        };
+        let incident = self.incident(conn, IncidentKind::ConnectionClosed, name(reason), detail);
+        self.report(Incident { limit, ..incident });
+        if matches!(reason, ReasonCode::MalformedPacket | ReasonCode::ProtocolError) {
+            self.count_failure(conn, reason);
+        }
+    }
+
+    fn count_failure(&mut self, conn: ConnId, reason: ReasonCode) {
+        let Some(device) = self.connected_device(conn) else { return };
+        let policy = self.config.breaker;
+        if self.connections.breakers.handle_failure(policy, device, self.now.mono_ms) {
+            self.ledger.breakers_opened += 1;
+            let text = format!(
+                "refused for {} s after repeated protocol errors (limits.breaker_failures)",
+                policy.pause_ms / 1_000
+            );
+            self.report(self.incident(conn, IncidentKind::BreakerOpened, name(reason), &text));
+        }
+    }
+
+    /// A connection ends with the client's DISCONNECT.
+    pub(crate) fn count_success(&mut self, conn: ConnId) {
+        if !self.connections.breakers.is_empty()
+            && let Some(device) = self.connected_device(conn)
+        {
+            self.connections.breakers.handle_success(device);
+        }
+    }
+
+    fn connected_device(&self, conn: ConnId) -> Option<u64> {
+        self.device(conn, &self.sessions.get(self.connection(conn)?.session()?)?.identity())
+    }
+
+    /// The key of a breaker. Anonymous programs on this machine have none: they cannot be told apart, and test suites send
+    /// invalid packets on purpose.
+    fn device(&self, conn: ConnId, identity: &Identity) -> Option<u64> {
+        let address = self.ip_of(conn)?;
+        let is_exempt = self.is_own(conn) || (identity.user.is_none() && address.is_loopback());
+        (!is_exempt).then(|| digest((&identity.client_id, &identity.user, address)))
+    }
+
+    fn ip_of(&self, conn: ConnId) -> Option<IpAddr> {
+        Some(self.connection(conn)?.remote().ip().to_canonical())
+    }
+}
