@@ -20,6 +20,7 @@ mod conformance;
 mod damage;
 mod defaults;
 mod dev;
+mod devices;
 mod durability;
 mod dynsec;
 mod eviction;

@@ -97,6 +97,11 @@ impl ConfigVerb {
                 for warning in warnings {
                     eprintln!("warning: {warning}");
                 }
+                config
+                    .security
+                    .devices_file
+                    .as_deref()
+                    .map_or(Ok(()), super::device::check_file)?;
                 output::print(&format!(
                     "configuration {} is valid\nsha256 {}\n",
                     file.display(),

@@ -17,6 +17,7 @@ mod cluster;
 mod completions;
 mod config;
 mod dev;
+mod device;
 mod doctor;
 mod drain;
 mod endpoint;
@@ -95,6 +96,7 @@ enum Verb {
     Ca(ca::Ca),
     Cert(cert::Cert),
     Passwd(passwd::Passwd),
+    Device(device::Device),
     #[command(name = "pub")]
     Publish(Box<publish::Publish>),
     #[command(name = "sub")]
@@ -147,6 +149,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Verb::Passwd(verb)) => verb.run(),
         Some(Verb::Publish(verb)) => tool(|| verb.run()),
         Some(Verb::Subscribe(verb)) => tool(|| verb.run()),
+        Some(Verb::Device(verb)) => verb.run(),
         Some(Verb::Shadow(verb)) => verb.run(),
         Some(Verb::Client(verb)) => verb.run(),
         Some(Verb::Drain(verb)) => verb.run(),

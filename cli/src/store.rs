@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use outpost_actors::shard::{RESTORED_KEY, Salvaged, salvage, salvage_spaces};
+use outpost_node::auth::devices::DEVICES_PAGE_MAX;
+use outpost_node::registry;
 use outpost_store::disk::{pieces_with_rows, whole_stores};
 use outpost_store::{Batch, DiskStore, Op, Options, Space, Store as _};
 
@@ -29,7 +31,7 @@ enum Verb {
 /// Repair a damaged data directory, and recover data that was set aside
 ///
 /// The store is read completely, and losses are printed. Then each `data.damaged-N` with a whole store is read.
-/// Sessions with their waiting messages, retained messages and shadows that the store lacks are copied into it.
+/// Sessions with their waiting messages, retained messages, shadows and devices that the store lacks are copied into it.
 /// Existing data stays unchanged, and recovered messages are queued after those that already wait. From a
 /// `data.damaged-N` with parts of a store, missing rows are copied. This needs disk space for the copies.
 #[derive(Debug, Args)]
@@ -150,6 +152,7 @@ fn bring_back(dir: &Path, aside: &Path, store: &DiskStore) -> Result<Salvaged, F
     fs::create_dir_all(&place)?;
     fs::rename(aside, place.join("data"))?;
     let found = open(&place).and_then(|old| {
+        bring_registry_back(&old, store)?;
         let done = salvage(&old, store, &mut |batch| write(store, batch));
         done.map_err(|error| Failure::new(error.to_string()))
     });
@@ -169,8 +172,20 @@ fn bring_spaces_back(aside: &Path, store: &DiskStore) -> Result<u64, Failure> {
         }
     }
     let old = open(aside)?;
+    bring_registry_back(&old, store)?;
     let rows = salvage_spaces(&old, store, &mut |batch| write(store, batch));
     rows.map_err(|error| Failure::new(error.to_string()))
+}
+
+fn bring_registry_back(old: &DiskStore, store: &DiskStore) -> Result<(), Failure> {
+    let rows = registry::salvage(old, store).map_err(|error| Failure::new(error.to_string()))?;
+    if rows.is_empty() {
+        return Ok(());
+    }
+    rows.chunks(DEVICES_PAGE_MAX)
+        .try_for_each(|rows| write(store, rows.to_vec()))
+        .map_err(Failure::new)?;
+    output::print(&format!("brought back {} rows of devices, keys and revocations\n", rows.len()))
 }
 
 fn write(store: &DiskStore, batch: Batch) -> Result<(), String> {

@@ -256,6 +256,7 @@ impl Node {
             registry: &registry,
             audit: &audit,
             clock: &clock,
+            devices: &devices,
             boards: &hooks.boards,
             probe: hooks.probe.as_ref(),
         })

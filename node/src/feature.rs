@@ -18,6 +18,7 @@ use outpost_model::Meter;
 use outpost_store::disk::DiskStore;
 
 use crate::audit::Audit;
+use crate::auth::devices::Devices;
 use crate::config::{Checks, Config};
 use crate::data_thread::DataThreadHandle;
 use crate::health::checks::Validity;
@@ -38,6 +39,7 @@ pub struct Context<'a> {
     pub registry: &'a Registry,
     pub audit: &'a Audit,
     pub clock: &'a CertificateClock,
+    pub devices: &'a Devices,
     pub boards: &'a Boards,
     /// Called at each turn of a feature's actor. It may panic. For tests only.
     pub probe: Option<&'a Probe>,

@@ -94,6 +94,11 @@ impl KeyId {
         let KeyHash(both) = KeyHash::of(&[&key.0, name.as_bytes()].concat());
         Self(*both.first_chunk().expect("16 of 32 bytes"))
     }
+
+    /// The line in a device file that revokes this key, without its end.
+    pub fn line(self) -> String {
+        format!("{}{self}", file::REVOKED)
+    }
 }
 
 impl fmt::Display for KeyId {

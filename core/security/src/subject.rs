@@ -1,6 +1,8 @@
 //! Names in client certificates that a listener can use as user names (RFC 5280, §4.1.2.6 and §4.2.1.6). The TLS
 //! verifier checks signature and dates.
 
+use std::net::IpAddr;
+
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
@@ -30,6 +32,28 @@ pub fn uri_name(der: &[u8]) -> Option<String> {
         _ => None,
     })?;
     usable(uri)
+}
+
+/// The host names and addresses among the alternative names.
+pub fn hosts(der: &[u8]) -> Vec<String> {
+    let host = |name: &GeneralName<'_>| match *name {
+        GeneralName::DNSName(name) => usable(name),
+        GeneralName::IPAddress(&[a, b, c, d]) => Some(IpAddr::from([a, b, c, d]).to_string()),
+        GeneralName::IPAddress(bytes) => {
+            Some(IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?).to_string())
+        }
+        _ => None,
+    };
+    let Some(certificate) = parsed(der) else { return Vec::new() };
+    let names = certificate.subject_alternative_name().ok().flatten();
+    names.iter().flat_map(|names| &names.value.general_names).filter_map(host).collect()
+}
+
+/// Whether a certificate names the subject of `ca` as its issuer. No signature is checked.
+pub fn names_issuer(der: &[u8], ca: &[u8]) -> bool {
+    parsed(der)
+        .zip(parsed(ca))
+        .is_some_and(|(issued, ca)| issued.issuer().as_raw() == ca.subject().as_raw())
 }
 
 /// Start and end of validity in seconds since 1970.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::auth::devices::FleetFeature;
 use crate::config::{Checks, Config};
 use crate::feature::{Configured, Context, Feature, Features};
 
@@ -22,7 +23,8 @@ pub(crate) use with_features;
 macro_rules! declare_functions {
     ($($(#[doc = $doc:literal])+ $key:ident: $feature:ty,)+) => {
         pub(super) fn build(node: &Context<'_>) -> Result<Features, String> {
-            Ok(Arc::from([$(Arc::new(<$feature>::new(node)?) as Arc<dyn Feature>),+]))
+            let fleet = FleetFeature::build(node);
+            Ok(Arc::from([$(Arc::new(<$feature>::new(node)?) as Arc<dyn Feature>,)+ fleet]))
         }
 
         pub(crate) fn check(config: &Config, checks: &mut Checks<'_>) {

@@ -49,7 +49,9 @@ impl Node {
         let evictor = Evictor::new(&self.store, &self.data_thread, &self.shadows);
         self.starting.push(self.cluster.start(config, sink, evictor, &clock, &self.problems).await);
         self.start_late_children().await;
-        self.watching.push(tokio::spawn(self.devices.clone().follow_file(self.problems.clone())));
+        self.watching.push(tokio::spawn(
+            self.devices.clone().follow_file(self.reloader.live(), self.problems.clone()),
+        ));
         self.listeners.let_in();
         self.open_listeners().await;
         let certificates = Certificates::default();

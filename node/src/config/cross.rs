@@ -337,7 +337,7 @@ impl Checks<'_> {
             // A pattern may match names in client certificates. With a CA any name may come from a certificate.
             let certificates =
                 config.cluster.is_some() || config.listeners().iter().any(Listener::has_names);
-            let is_open = certificates || config.security.devices_file.is_some();
+            let is_open = certificates || config.expects_devices();
             if !name.contains('*') && !known.contains(&name.as_str()) && !is_open {
                 let help = super::issue::closest(name, known)
                     .map(|close| format!("did you mean \"{kind}:{close}\"?"));

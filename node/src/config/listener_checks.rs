@@ -142,7 +142,8 @@ impl Checks<'_> {
             return;
         }
         let open = format!("{address} can be reached from other machines");
-        let has_users = !config.security.user.is_empty() || listener.has_names();
+        let has_users =
+            !config.security.user.is_empty() || config.expects_devices() || listener.has_names();
         if !has_users && config.security.jwt.is_empty() && listener.anonymous != Some(true) {
             let anonymous =
                 if listener.name == MQTT_LISTENER { "listen.mqtt.anonymous" } else { "anonymous" };

@@ -8,6 +8,14 @@ use super::cross::who;
 use super::keys::{Access, Config, Effect, Listener, Role, User};
 
 impl Config {
+    /// Whether devices bring names and roles of their own: there is a device file, or a rule for their role that no user has.
+    pub(super) fn expects_devices(&self) -> bool {
+        let (security, role) = (&self.security, crate::auth::devices::DEFAULT_ROLE);
+        let has_rule = security.acl.iter().any(|rule| rule.who.strip_prefix("role:") == Some(role));
+        let is_of_user = security.user.iter().flat_map(|user| &user.roles).any(|own| own == role);
+        security.devices_file.is_some() || has_rule && !is_of_user
+    }
+
     /// Whether any listener admits clients without a user name.
     pub fn anonymous(&self) -> bool {
         self.listeners().iter().any(Listener::is_anonymous)

@@ -119,10 +119,10 @@ pub(super) fn not_found(request: &HttpRequest) -> ApiError {
 }
 
 /// A request's body, or the reason for refusing it. Handlers take this type so that the error has the API's form.
-pub(super) type Body = Result<Bytes, actix_web::Error>;
+pub(crate) type Body = Result<Bytes, actix_web::Error>;
 
 /// The body, or the error for one that is too large or incomplete.
-pub(super) fn body(body: Body, bytes_max: BodyMax) -> Result<Bytes, ApiError> {
+pub(crate) fn body(body: Body, bytes_max: BodyMax) -> Result<Bytes, ApiError> {
     body.map_err(|error| {
         let code = error.as_response_error().status_code().as_u16();
         let limit = bytes_max.0;
@@ -141,7 +141,7 @@ pub(super) fn body(body: Body, bytes_max: BodyMax) -> Result<Bytes, ApiError> {
 
 /// The limit of bodies, for the error message.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct BodyMax(pub usize);
+pub(crate) struct BodyMax(pub usize);
 
 /// Answers 405 with the allowed methods.
 pub(crate) fn method_not_allowed(allowed: &'static str) -> actix_web::Route {

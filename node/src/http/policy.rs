@@ -50,6 +50,18 @@ pub const POLICIES: &[Policy] = &[
     viewer("GET", "/api/v1/shadow/history").loopback(),
     viewer("GET", "/api/v1/shadow/why").loopback(),
     operator("POST", "/api/v1/shadows/home").loopback(),
+    // Devices
+    viewer("GET", "/api/v1/devices"),
+    viewer("GET", "/api/v1/devices/{name}"),
+    admin("POST", "/api/v1/devices/{name}"),
+    admin("DELETE", "/api/v1/devices/{name}"),
+    admin("POST", "/api/v1/devices/{name}/disable"),
+    admin("POST", "/api/v1/devices/{name}/enable"),
+    admin("POST", "/api/v1/devices/{name}/rotate"),
+    viewer("GET", "/api/v1/fleet"),
+    admin("POST", "/api/v1/fleet/reload"),
+    admin("GET", "/api/v1/fleet/export"),
+    admin("POST", "/api/v1/fleet/import"),
     // Sessions, API keys, audit log
     viewer("GET", "/api/v1/session").devices(),
     Policy::public("POST", "/api/v1/session"),

@@ -22,7 +22,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 use tracing::warn;
 
-use crate::system::clock;
+use crate::system::{allocator, clock};
 
 pub use outpost_registry::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 pub use stored::salvage;
@@ -83,6 +83,7 @@ impl Registry {
     pub fn open<S: Store>(store: &Arc<S>) -> Result<Self, ReadError> {
         let weak: Weak<S> = Arc::downgrade(store);
         let registry = Self::with(Some(weak), stored::load(&**store)?);
+        allocator::give_back();
         let synced = registry.0.synced.clone();
         store.listen(Arc::new(move |event| {
             if let StoreEvent::Synced(lsn) = event {

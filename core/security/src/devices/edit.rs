@@ -1,6 +1,6 @@
 //! Changes one device in the text of a device file. Other lines, comments and the kind of line break stay.
 
-use super::file::{BEGIN, END, REVOKED, first_word, split_comment};
+use super::file::{BEGIN, END, first_word, split_comment};
 use super::{Device, KeyId};
 
 /// The text of a file without devices.
@@ -30,7 +30,7 @@ pub fn edited(
         push(&device.line(name));
     }
     if let Some(key) = revoke {
-        push(&format!("{REVOKED}{key}"));
+        push(&key.line());
     }
     push(END);
     out

@@ -15,6 +15,8 @@ use tracing::info;
 
 use super::Devices;
 use crate::health::problems::Problems;
+use crate::reload::LiveConfig;
+use crate::system::allocator;
 
 const POLL_EVERY: Duration = Duration::from_millis(200);
 
@@ -58,17 +60,26 @@ pub fn read_text(path: &Path) -> io::Result<String> {
 
 impl Devices {
     /// Follows the file, and lists its error among the problems.
-    pub(crate) async fn follow_file(self, problems: Problems) {
-        let mut changes = self.watch();
+    pub(crate) async fn follow_file(self, mut live: LiveConfig, problems: Problems) {
         loop {
             let (devices, problems) = (self.clone(), problems.clone());
+            let is_set = live.borrow_and_update().security.devices_file.is_some();
             // The file may be on a slow disk. A panic ends this poll only.
-            let has_file = tokio::task::spawn_blocking(move || devices.poll(&problems)).await;
-            if matches!(has_file, Ok(false)) {
-                let _ = changes.changed().await;
+            let polled = tokio::task::spawn_blocking(move || devices.poll(&problems)).await;
+            let has_file = is_set || polled.unwrap_or(true);
+            tokio::select! {
+                Ok(()) = live.changed() => {}
+                () = tokio::time::sleep(POLL_EVERY), if has_file => {}
+                else => return,
             }
-            tokio::time::sleep(POLL_EVERY).await;
         }
+    }
+
+    /// Reads a changed file without waiting for the next poll. Blocks.
+    pub(super) fn read_file_now(&self) -> Result<(), String> {
+        let mut file = self.0.file.lock();
+        file.read_if_changed(self);
+        file.problem(self).map_or(Ok(()), Err)
     }
 
     /// `false`: no file is configured.
@@ -98,8 +109,6 @@ impl Watched {
         }
         *self = Self { is_configured: true, path: path.map(Path::to_owned), ..Self::default() };
         self.read_if_changed(devices);
-        // Wakes `follow_file`, also when the new file is unreadable.
-        devices.0.changed.send_modify(|count| *count += 1);
     }
 
     fn read_if_changed(&mut self, devices: &Devices) {
@@ -109,7 +118,11 @@ impl Watched {
             return;
         }
         let text = read_text(path);
-        if Stamp::of(path) != stamp {
+        // A write in place may have torn the text. A replacement cannot.
+        if Stamp::of(path)
+            .zip(stamp)
+            .is_some_and(|(now, then)| now != then && now.inode == then.inode)
+        {
             return;
         }
         match text.and_then(|text| DeviceFile::parse(&text).map_err(invalid)) {
@@ -119,6 +132,7 @@ impl Watched {
                     info!("read {} devices from {}", content.len(), path.display());
                     devices.set_content(Some(content));
                 }
+                allocator::give_back();
             }
             Err(why) => {
                 // Other errors, such as a lack of descriptors, may pass without a change of the file.

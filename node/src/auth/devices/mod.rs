@@ -1,20 +1,31 @@
 //! The devices that may log in at this node: those of the device file and those of the registry.
 
+mod feature;
 mod file;
+mod routes;
+mod sharing;
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use outpost_security::devices::{Device, DeviceFile};
+use outpost_fleet::{Fleet, PREFIX};
+use outpost_security::devices::{Device, DeviceFile, key_from};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
-use crate::registry::Registry;
+use crate::config::Config;
+use crate::registry::{Change, Registry};
 
+pub(crate) use feature::FleetFeature;
 pub use file::read_text;
+pub use routes::describe;
 
-const PREFIX: &str = "device/";
-const ROWS: &str = "device/row/";
+/// The role of a new device, unless others are given.
+pub const DEFAULT_ROLE: &str = "device";
+
+/// Devices in one page of a list, and in one write of an import. Lower: more requests and syncs; higher: logins wait
+/// longer for the registry.
+pub const DEVICES_PAGE_MAX: usize = 1_000;
 
 /// The devices of a node. Clones share them.
 #[derive(Clone)]
@@ -22,6 +33,8 @@ pub struct Devices(Arc<Inner>);
 
 struct Inner {
     registry: Registry,
+    /// This node's name, if it is part of a cluster.
+    node: OnceLock<String>,
     /// The last good content. `None` while the file has been unreadable since the start.
     content: RwLock<Option<Arc<DeviceFile>>>,
     /// Locked while the file is read.
@@ -33,6 +46,7 @@ impl Devices {
     pub fn new(registry: &Registry) -> Self {
         Self(Arc::new(Inner {
             registry: registry.clone(),
+            node: OnceLock::new(),
             content: RwLock::new(Some(Arc::default())),
             file: Mutex::default(),
             changed: registry.notifier(PREFIX),
@@ -48,21 +62,30 @@ impl Devices {
 
     /// The device with this user name. The caller checks `key`, `client_id`, `until_ms` and `off`.
     pub fn get(&self, name: &str) -> Option<Device> {
-        match self.content()?.record(name) {
-            Some(record) => Device::from_record(record),
-            None => Device::from_record(&self.0.registry.get(&[ROWS, name].concat())?),
-        }
+        self.with_file(&*self.content()?, |fleet| Some(fleet.find(name)?.0))
     }
 
     /// Whether this node certainly has no device.
     pub fn is_empty(&self) -> bool {
-        self.content().is_some_and(|file| file.is_empty())
-            && self.0.registry.scan(ROWS, None, 1).is_empty()
+        self.content()
+            .is_some_and(|file| self.with_file(&file, |fleet| fleet.names("", 1).is_empty()))
     }
 
     /// A number that grows when devices change, in the file or in the registry.
     pub fn watch(&self) -> watch::Receiver<u64> {
         self.0.changed.subscribe()
+    }
+
+    fn with_file<T>(&self, file: &DeviceFile, read: impl FnOnce(Fleet<'_>) -> T) -> T {
+        self.0.registry.read(|table| read(Fleet { file, table, node: self.node() }))
+    }
+
+    fn node(&self) -> Option<&str> {
+        self.0.node.get().map(String::as_str)
+    }
+
+    fn file_devices(&self) -> usize {
+        self.content().map_or(0, |file| file.len())
     }
 
     fn content(&self) -> Option<Arc<DeviceFile>> {
@@ -75,4 +98,23 @@ impl Devices {
         self.0.changed.send_modify(|count| *count += 1);
         drop(old);
     }
+}
+
+/// A new random key for a device.
+pub fn new_key() -> String {
+    let mut random = [0; 32];
+    aws_lc_rs::rand::fill(&mut random).expect("the operating system has entropy");
+    key_from(&random)
+}
+
+/// Refuses the name of a user for a new device, which would get that user's rules.
+pub fn check_no_user(config: &Config, name: &str) -> Result<(), String> {
+    if config.security.user.iter().any(|user| user.name == name) {
+        return Err(format!("{name:?} is the name of a [[security.user]]; choose another name"));
+    }
+    Ok(())
+}
+
+fn with_bytes(changes: Vec<outpost_fleet::Change>) -> Vec<Change> {
+    changes.into_iter().map(|(key, value)| (key, value.map(Into::into))).collect()
 }

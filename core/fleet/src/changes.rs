@@ -1,0 +1,147 @@
+//! The rows that an administrative act writes. Nodes never write device files, so marks in the registry overrule them.
+
+use outpost_security::devices::{Device, KeyHash, KeyId};
+
+use crate::keys::{CONFLICT, DISABLED, REVOKED, SHARED, STORED, key, mark};
+use crate::{Change, Fleet, Source, key_id};
+
+/// A refused act. Nothing is changed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum FleetError {
+    #[error("there is no device {0:?}; `outpost device ls` lists the devices")]
+    Unknown(String),
+    #[error("device {0:?} exists already; `outpost device rotate` gives it a new key")]
+    Exists(String),
+    #[error(
+        "device {name:?} is `off` in the device file of {node}; run `outpost device enable` on that machine"
+    )]
+    OffInFile { name: String, node: String },
+    #[error("the device file revokes the key of {0:?}; delete its line `#revoked:{1}` first")]
+    RevokedInFile(String, KeyId),
+}
+
+/// Counts of an import.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Imported {
+    pub stored: u64,
+    pub unchanged: u64,
+    /// Lines skipped for their revoked key.
+    pub revoked: u64,
+    /// Lines for which this node's file has a different line, which wins.
+    pub overridden: u64,
+}
+
+impl Fleet<'_> {
+    pub fn add(self, name: &str, device: &Device) -> Result<Vec<Change>, FleetError> {
+        if self.entry(name).is_some() {
+            return Err(FleetError::Exists(name.to_owned()));
+        }
+        Ok(self.removal(DISABLED, name).into_iter().chain([stored(name, device)]).collect())
+    }
+
+    pub fn remove(self, name: &str) -> Result<Vec<Change>, FleetError> {
+        self.entry(name).ok_or_else(|| unknown(name))?;
+        let mut changes = self.revoke_all(name);
+        changes.push((key(STORED, name), None));
+        // The mark of a disabled name stays: its removal could reach a peer before the revocation.
+        Ok(changes)
+    }
+
+    /// Revokes all keys of a device, and stores it with a new one.
+    pub fn rotate(self, name: &str, key: KeyHash) -> Result<Vec<Change>, FleetError> {
+        let (device, _) = self.entry(name).ok_or_else(|| unknown(name))?;
+        let mut changes = self.revoke_all(name);
+        changes.push(stored(name, &Device { key, ..device }));
+        Ok(changes)
+    }
+
+    pub fn disable(self, name: &str) -> Result<Vec<Change>, FleetError> {
+        self.entry(name).map(|_| vec![mark(DISABLED, name)]).ok_or_else(|| unknown(name))
+    }
+
+    pub fn enable(self, name: &str) -> Result<Vec<Change>, FleetError> {
+        let (device, source) = self.entry(name).ok_or_else(|| unknown(name))?;
+        let off_at = |node: &str| FleetError::OffInFile { name: name.into(), node: node.into() };
+        let row = match source {
+            _ if !device.off => None,
+            Source::File => return Err(off_at(self.node.unwrap_or("this node"))),
+            Source::Peer(Some(node)) => return Err(off_at(node)),
+            Source::Store | Source::Peer(None) => {
+                Some(stored(name, &Device { off: false, ..device }))
+            }
+        };
+        Ok(self.removal(DISABLED, name).into_iter().chain(row).collect())
+    }
+
+    /// Stores lines of a device file. A revoked key is skipped, unless `reinstate` lifts its revocation.
+    pub fn import(
+        self,
+        lines: &[(&str, &[u8])],
+        reinstate: bool,
+        counts: &mut Imported,
+    ) -> Result<Vec<Change>, FleetError> {
+        let mut changes = Vec::new();
+        for &(name, record) in lines {
+            if reinstate {
+                changes.extend(self.reinstate(name, record)?);
+            } else if self.is_revoked(name, record) {
+                counts.revoked += 1;
+                continue;
+            }
+            changes.extend(self.removal(DISABLED, name).filter(|_| self.entry(name).is_none()));
+            let differs = |other: &[u8]| Device::from_record(other) != Device::from_record(record);
+            let own =
+                self.file.record(name).filter(|own| differs(own) && !self.is_revoked(name, own));
+            counts.overridden += u64::from(own.is_some());
+            if self.table.get(&key(STORED, name)).is_none_or(differs) {
+                counts.stored += 1;
+                changes.push((key(STORED, name), Some(record.to_vec())));
+            } else {
+                counts.unchanged += 1;
+            }
+        }
+        Ok(changes)
+    }
+
+    /// Marks for those of the revocations that the registry lacks.
+    pub fn revoke(self, ids: &[KeyId]) -> Vec<Change> {
+        let marks = ids.iter().map(|id| mark(REVOKED, id));
+        marks.filter(|(key, _)| self.table.get(key).is_none()).collect()
+    }
+
+    fn reinstate(self, name: &str, record: &[u8]) -> Result<Option<Change>, FleetError> {
+        let id = key_id(name, record);
+        if self.file.revokes(&id) {
+            return Err(FleetError::RevokedInFile(name.to_owned(), id));
+        }
+        Ok(self.removal(REVOKED, &id.to_string()))
+    }
+
+    /// Hidden keys are revoked too, because each would take the place of the one above it.
+    fn revoke_all(self, name: &str) -> Vec<Change> {
+        let shared = self.shared_line(name).map(|line| line.record);
+        let records = [self.file.record(name), self.table.get(&key(STORED, name)), shared];
+        let ids = records.into_iter().flatten().map(|record| key_id(name, record));
+        let mut changes: Vec<_> = ids.map(|id| mark(REVOKED, id)).collect();
+        let conflicts = format!("{CONFLICT}{name}/");
+        for (conflict, _) in self.table.scan(&conflicts, None) {
+            changes.push(mark(REVOKED, &conflict[conflicts.len()..]));
+        }
+        changes.extend(self.removal(SHARED, name));
+        changes
+    }
+
+    /// `None` for an absent row, which needs no tombstone.
+    fn removal(self, kind: &str, rest: &str) -> Option<Change> {
+        let key = key(kind, rest);
+        self.table.get(&key).map(|_| (key, None))
+    }
+}
+
+fn stored(name: &str, device: &Device) -> Change {
+    (key(STORED, name), Some(device.record()))
+}
+
+fn unknown(name: &str) -> FleetError {
+    FleetError::Unknown(name.to_owned())
+}

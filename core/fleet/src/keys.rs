@@ -1,0 +1,28 @@
+//! The registry keys of devices. Keys that withdraw access sort first, so a peer that catches up gets them first.
+
+use std::fmt::Display;
+
+use crate::Change;
+
+/// The start of every key below.
+pub const PREFIX: &str = "device/";
+
+/// Before `NAME/KEY_ID`: a further key that some file has for a shared name. Removing the device revokes it too.
+pub(crate) const CONFLICT: &str = "device/conflict/";
+/// Before a name.
+pub(crate) const DISABLED: &str = "device/disabled/";
+/// Before the id of a key.
+pub(crate) const REVOKED: &str = "device/revoked/";
+/// Before a name. The value is the device's record.
+pub(crate) const STORED: &str = "device/row/";
+/// Before a name. The value is a line that a node shares from its file.
+pub(crate) const SHARED: &str = "device/shared/";
+
+pub(crate) fn key(kind: &str, rest: impl Display) -> String {
+    format!("{kind}{rest}")
+}
+
+/// A row whose presence is its whole content.
+pub(crate) fn mark(kind: &str, rest: impl Display) -> Change {
+    (key(kind, rest), Some(Vec::new()))
+}

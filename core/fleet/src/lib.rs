@@ -1,0 +1,92 @@
+//! The devices of a node, from its device file and from the registry.
+//!
+//! A name is looked up in the node's file, then among the stored devices, then among the lines that peers share from
+//! their files. A revoked key counts as absent in all three, and a disabled name is off in all three.
+
+mod changes;
+mod keys;
+mod sharing;
+
+use std::collections::BTreeSet;
+
+use outpost_registry::Table;
+use outpost_security::devices::{Device, DeviceFile, KeyHash, KeyId};
+
+pub use changes::{FleetError, Imported};
+pub use keys::PREFIX;
+use keys::{DISABLED, REVOKED, SHARED, STORED, key};
+pub use sharing::Before;
+use sharing::SharedLine;
+
+/// A key of the registry with its new value. `None` removes the key.
+pub type Change = (String, Option<Vec<u8>>);
+
+#[derive(Clone, Copy)]
+pub struct Fleet<'a> {
+    pub file: &'a DeviceFile,
+    pub table: &'a Table,
+    /// The name of this node, if it is part of a cluster.
+    pub node: Option<&'a str>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Source<'a> {
+    File,
+    Store,
+    /// The file of this peer. `None`: a file that was lost with its node's disk.
+    Peer(Option<&'a str>),
+}
+
+impl<'a> Fleet<'a> {
+    pub fn find(self, name: &str) -> Option<(Device, Source<'a>)> {
+        let (mut device, source) = self.entry(name)?;
+        device.off |= self.table.get(&key(DISABLED, name)).is_some();
+        Some((device, source))
+    }
+
+    /// The first `limit` names greater than `after`, including those whose key is revoked.
+    pub fn names(self, after: &str, limit: usize) -> Vec<&'a str> {
+        let rows = [STORED, SHARED].into_iter().flat_map(|kind| self.rows(kind, after).take(limit));
+        let all = self.file.after(after).take(limit).chain(rows);
+        all.map(|(name, _)| name).collect::<BTreeSet<_>>().into_iter().take(limit).collect()
+    }
+
+    fn entry(self, name: &str) -> Option<(Device, Source<'a>)> {
+        let valid = |record: &&[u8]| !self.is_revoked(name, record);
+        let stored = || Some((self.table.get(&key(STORED, name)).filter(valid)?, Source::Store));
+        let shared = || {
+            let (node, line) = (self.node?, self.shared_line(name)?);
+            (line.owner != Some(node) && valid(&line.record))
+                .then_some((line.record, Source::Peer(line.owner)))
+        };
+        let own = self.file.record(name).filter(valid).map(|record| (record, Source::File));
+        let (record, source) = own.or_else(stored).or_else(shared)?;
+        Some((Device::from_record(record)?, source))
+    }
+
+    fn shared_line(self, name: &str) -> Option<SharedLine<'a>> {
+        SharedLine::decode(self.table.get(&key(SHARED, name))?)
+    }
+
+    fn is_revoked(self, name: &str, record: &[u8]) -> bool {
+        let id = key_id(name, record);
+        self.file.revokes(&id) || self.table.get(&key(REVOKED, id)).is_some()
+    }
+
+    /// Names greater than `after` with their values, for one kind of row.
+    fn rows(
+        self,
+        kind: &'static str,
+        after: &str,
+    ) -> impl Iterator<Item = (&'a str, &'a [u8])> + use<'a> {
+        let rows = self.table.scan(kind, Some(&key(kind, after)));
+        rows.map(move |(key, value)| (&key[kind.len()..], value))
+    }
+}
+
+fn key_id(name: &str, record: &[u8]) -> KeyId {
+    KeyId::new(name, &KeyHash(record.first_chunk().copied().unwrap_or_default()))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,167 @@
+//! Three nodes with a file each, and one table that stands for their converged registries.
+
+use outpost_registry::{Row, WriteKind};
+
+use super::*;
+
+const NODES: [&str; 3] = ["a", "b", "c"];
+
+#[test]
+fn a_line_holds_at_all_nodes_while_some_file_has_it() {
+    let mut site = Site::new();
+    site.edit(0, "lamp 1");
+    site.edit(1, "lamp 1");
+    site.edit(1, "");
+    assert_eq!(site.keys(), "111");
+    site.edit(0, "lamp 1 off");
+    assert_eq!(site.keys(), "---");
+    assert!(
+        matches!(site.at(2).enable("lamp"), Err(FleetError::OffInFile { node, .. }) if node == "a")
+    );
+    site.edit(0, "");
+    assert_eq!(site.at(2).find("lamp"), None);
+}
+
+#[test]
+fn a_file_wins_at_its_node_and_a_removal_reaches_hidden_keys() {
+    let mut site = Site::new();
+    site.import("lamp 3", false);
+    site.edit(0, "lamp 1");
+    site.edit(1, "lamp 2");
+    assert_eq!(site.keys(), "123");
+    site.write(site.at(2).disable("lamp").unwrap());
+    assert_eq!(site.keys(), "---");
+    site.write(site.at(0).enable("lamp").unwrap());
+    assert_eq!(site.keys(), "123");
+    site.write(site.at(2).remove("lamp").unwrap());
+    assert_eq!(site.keys(), "---");
+    site.edit(2, "lamp 4");
+    assert_eq!(site.keys(), "444", "the name is free again");
+}
+
+#[test]
+fn a_rotated_key_does_not_return_by_an_old_file_or_export() {
+    let mut site = Site::new();
+    site.edit(0, "lamp 1");
+    site.write(site.at(1).rotate("lamp", KeyHash::of(b"2")).unwrap());
+    site.edit(2, "lamp 1");
+    assert_eq!(site.import("lamp 1", false), Imported { revoked: 1, ..Imported::default() });
+    assert_eq!(site.keys(), "222");
+    site.import("lamp 1", true);
+    assert_eq!(site.keys(), "111");
+}
+
+#[test]
+fn a_line_deleted_while_its_node_was_stopped_is_withdrawn() {
+    let mut site = Site::new();
+    site.edit(0, "door 1\nfan 1\nlamp 1\npump 1");
+    site.files[0] = file("door 1\npump 1");
+    site.restart(0);
+    assert_eq!(site.at(1).names("", 9), ["door", "pump"]);
+}
+
+#[test]
+fn a_node_that_lost_its_disk_deletes_no_device() {
+    let mut site = Site::new();
+    site.edit(0, "lamp 1");
+    site.files[0] = file("");
+    site.settle();
+    site.restart(0);
+    assert_eq!(site.keys(), "111");
+}
+
+#[test]
+fn all_short_series_of_edits_settle_with_a_key_of_some_file() {
+    for series in 0..9_usize.pow(4) {
+        let (mut site, mut in_files) = (Site::new(), ['-'; 3]);
+        for edit in (0..4).map(|place| series / 9_usize.pow(place) % 9) {
+            site.edit(edit / 3, ["", "lamp 1", "lamp 2"][edit % 3]);
+            in_files[edit / 3] = ['-', '1', '2'][edit % 3];
+        }
+        let keys = site.keys();
+        assert!(keys.chars().all(|key| in_files.contains(&key)), "series {series}");
+        assert_eq!(keys.contains('-'), in_files == ['-'; 3], "series {series}");
+        site.write(site.at(0).remove("lamp").unwrap_or_default());
+        assert_eq!(site.keys(), "---", "series {series}");
+    }
+}
+
+struct Site {
+    files: [DeviceFile; 3],
+    table: Table,
+}
+
+impl Site {
+    fn new() -> Self {
+        Self { files: Default::default(), table: Table::new(Vec::new()) }
+    }
+
+    fn at(&self, node: usize) -> Fleet<'_> {
+        Fleet { file: &self.files[node], table: &self.table, node: Some(NODES[node]) }
+    }
+
+    /// For each node, the digit with which `lamp` logs in.
+    fn keys(&self) -> String {
+        let key = |node| {
+            let (device, _) = self.at(node).find("lamp").filter(|(device, _)| !device.off)?;
+            (b'1'..=b'9').find(|digit| device.key.matches(&[*digit]))
+        };
+        (0..3).map(|node| key(node).map_or('-', char::from)).collect()
+    }
+
+    fn edit(&mut self, node: usize, lines: &str) {
+        let old = std::mem::replace(&mut self.files[node], file(lines));
+        self.write(self.pass(node, &old, &BTreeSet::new()));
+    }
+
+    fn restart(&mut self, node: usize) {
+        let missing = Fleet::missing_lines(&self.files[node], &self.table, NODES[node]);
+        self.write(self.pass(node, &self.files[node], &missing));
+    }
+
+    fn import(&mut self, lines: &str, reinstate: bool) -> Imported {
+        let (file, mut counts) = (file(lines), Imported::default());
+        let lines: Vec<_> = file.after("").collect();
+        self.write(self.at(0).import(&lines, reinstate, &mut counts).unwrap());
+        counts
+    }
+
+    fn settle(&mut self) {
+        self.write(Vec::new());
+    }
+
+    /// Applies changes, and then those of all nodes' passes until there are none.
+    fn write(&mut self, mut changes: Vec<Change>) {
+        for _ in 0..5 {
+            for (key, value) in changes {
+                let row =
+                    Row::after(self.table.row(&key), &key, value.as_deref(), WriteKind::Update, 0);
+                self.table.merge(row.unwrap());
+            }
+            changes = (0..3)
+                .flat_map(|node| self.pass(node, &self.files[node], &BTreeSet::new()))
+                .collect();
+            if changes.is_empty() {
+                return;
+            }
+        }
+        panic!("the nodes go on writing");
+    }
+
+    fn pass(&self, node: usize, file: &DeviceFile, missing: &BTreeSet<String>) -> Vec<Change> {
+        let (mut all, mut next) = (Vec::new(), Some(""));
+        while let Some(after) = next {
+            let (changes, last) = self.at(node).share(Before { file, missing }, after, 2);
+            all.extend(changes);
+            next = last;
+        }
+        all
+    }
+}
+
+/// A digit stands for the hash of that digit.
+fn file(lines: &str) -> DeviceFile {
+    let expand =
+        |c: char| if c.is_ascii_digit() { KeyHash::of(&[c as u8]).to_string() } else { c.into() };
+    DeviceFile::parse(&format!("#\n{}\n", lines.chars().map(expand).collect::<String>())).unwrap()
+}

@@ -1,0 +1,254 @@
+//! The HTTP routes for devices. A change is answered with 200 once it is durable on this node.
+
+use std::convert::identity;
+use std::fmt::Display;
+
+use actix_web::web::{self, Data, Json, Path, Query, ServiceConfig};
+use outpost_fleet::{Change, Fleet, FleetError, Imported, Source};
+use outpost_security::devices::{Device, DeviceFile, KeyHash, check_name, format_date};
+use outpost_security::text;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{DEFAULT_ROLE, DEVICES_PAGE_MAX, Devices, check_no_user, new_key, with_bytes};
+use crate::http::error::{self, ApiError, Body, BodyMax, method_not_allowed, within};
+use crate::reload::LiveConfig;
+use crate::system::clock;
+
+type Answer = Result<Json<Value>, ApiError>;
+
+pub(super) struct Admin {
+    devices: Devices,
+    live: LiveConfig,
+    /// Held from a decision until its rows are written, so that two requests cannot add one name.
+    deciding: tokio::sync::Mutex<()>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Page {
+    #[serde(default)]
+    after: String,
+    limit: Option<usize>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NewDevice {
+    roles: Option<Vec<String>>,
+    client_id: Option<String>,
+    until: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ImportOptions {
+    #[serde(default)]
+    reinstate: bool,
+}
+
+pub(super) fn all(api: &mut ServiceConfig) {
+    let only = method_not_allowed;
+    api.service(web::resource("/api/v1/devices").get(list).default_service(only("GET")))
+        .service(
+            web::resource("/api/v1/devices/{name}")
+                .get(show)
+                .post(add)
+                .delete(remove)
+                .default_service(only("GET, POST, DELETE")),
+        )
+        .service(
+            web::resource("/api/v1/devices/{name}/disable")
+                .post(disable)
+                .default_service(only("POST")),
+        )
+        .service(
+            web::resource("/api/v1/devices/{name}/enable")
+                .post(enable)
+                .default_service(only("POST")),
+        )
+        .service(
+            web::resource("/api/v1/devices/{name}/rotate")
+                .post(rotate)
+                .default_service(only("POST")),
+        )
+        .service(web::resource("/api/v1/fleet").get(file).default_service(only("GET")))
+        .service(web::resource("/api/v1/fleet/reload").post(reload).default_service(only("POST")))
+        .service(web::resource("/api/v1/fleet/export").get(export).default_service(only("GET")))
+        .service(web::resource("/api/v1/fleet/import").post(import).default_service(only("POST")));
+}
+
+/// A device as the API shows it, without the hash of its key.
+pub fn describe(name: &str, device: &Device, source: Source<'_>) -> Value {
+    let state = match device.until_ms {
+        _ if device.off => "disabled",
+        Some(until_ms) if until_ms <= clock::now().wall_ms => "expired",
+        _ => "enabled",
+    };
+    let (source, peer) = match source {
+        Source::File => ("file", None),
+        Source::Store => ("store", None),
+        Source::Peer(peer) => ("peer", peer),
+    };
+    json!({
+        "name": name,
+        "state": state,
+        "roles": device.roles.iter().map(|role| &**role).collect::<Vec<_>>(),
+        "client_id": device.client_id.as_deref(),
+        "until": device.until_ms.map(format_date),
+        "source": source,
+        "peer": peer,
+    })
+}
+
+async fn list(admin: Data<Admin>, page: Query<Page>) -> Answer {
+    admin.page(&page, describe)
+}
+
+async fn export(admin: Data<Admin>, page: Query<Page>) -> Answer {
+    admin.page(&page, |name, device, _| device.line(name).into())
+}
+
+async fn show(admin: Data<Admin>, name: Path<String>) -> Answer {
+    admin.show(&name)
+}
+
+async fn add(
+    admin: Data<Admin>,
+    name: Path<String>,
+    body: Body,
+    bytes_max: Data<BodyMax>,
+) -> Answer {
+    let body = error::body(body, **bytes_max)?;
+    let new: NewDevice =
+        serde_json::from_slice(if body.is_empty() { b"{}" } else { &body }).map_err(invalid)?;
+    check_name(&name).map_err(invalid)?;
+    check_no_user(&admin.live.borrow(), &name).map_err(|why| ApiError::new(409, why))?;
+    let (key, roles) = (new_key(), new.roles.unwrap_or_else(|| vec![DEFAULT_ROLE.into()]));
+    let device = Device::new(
+        KeyHash::of(key.as_bytes()),
+        &roles,
+        new.client_id.as_deref(),
+        new.until.as_deref(),
+    );
+    let device = device.map_err(invalid)?;
+    admin.change(|fleet| fleet.add(&name, &device)).await?;
+    admin.show_with_key(&name, key)
+}
+
+async fn remove(admin: Data<Admin>, name: Path<String>) -> Answer {
+    admin.change(|fleet| fleet.remove(&name)).await?;
+    Ok(Json(json!({ "removed": *name })))
+}
+
+async fn disable(admin: Data<Admin>, name: Path<String>) -> Answer {
+    admin.change(|fleet| fleet.disable(&name)).await?;
+    admin.show(&name)
+}
+
+async fn enable(admin: Data<Admin>, name: Path<String>) -> Answer {
+    admin.change(|fleet| fleet.enable(&name)).await?;
+    admin.show(&name)
+}
+
+async fn rotate(admin: Data<Admin>, name: Path<String>) -> Answer {
+    let key = new_key();
+    admin.change(|fleet| fleet.rotate(&name, KeyHash::of(key.as_bytes()))).await?;
+    admin.show_with_key(&name, key)
+}
+
+async fn file(admin: Data<Admin>) -> Answer {
+    let path = admin.live.borrow().security.devices_file.clone();
+    let path =
+        path.and_then(|path| std::path::absolute(path).ok()).map(|path| path.display().to_string());
+    Ok(Json(json!({ "file": path, "file_devices": admin.devices.file_devices() })))
+}
+
+async fn reload(admin: Data<Admin>) -> Answer {
+    let devices = admin.devices.clone();
+    let read = within(web::block(move || devices.read_file_now())).await?;
+    read.map_err(|why| why.to_string())
+        .and_then(identity)
+        .map_err(|why| ApiError::new(409, why))?;
+    file(admin).await
+}
+
+async fn import(
+    admin: Data<Admin>,
+    options: Query<ImportOptions>,
+    body: Body,
+    bytes_max: Data<BodyMax>,
+) -> Answer {
+    let body = error::body(body, **bytes_max)?;
+    let file = DeviceFile::parse(&text::decode(&body).map_err(invalid)?).map_err(invalid)?;
+    for ids in file.revoked().chunks(DEVICES_PAGE_MAX) {
+        admin.change(|fleet| Ok(fleet.revoke(ids))).await?;
+    }
+    let (lines, mut counts) = (file.after("").collect::<Vec<_>>(), Imported::default());
+    for lines in lines.chunks(DEVICES_PAGE_MAX) {
+        admin.change(|fleet| fleet.import(lines, options.reinstate, &mut counts)).await?;
+    }
+    let Imported { stored, unchanged, revoked, overridden } = counts;
+    Ok(Json(
+        json!({ "stored": stored, "unchanged": unchanged, "revoked": revoked, "overridden": overridden }),
+    ))
+}
+
+impl Admin {
+    pub fn new(devices: &Devices, live: &LiveConfig) -> Self {
+        Self { devices: devices.clone(), live: live.clone(), deciding: tokio::sync::Mutex::new(()) }
+    }
+
+    fn page(&self, page: &Page, entry: fn(&str, &Device, Source<'_>) -> Value) -> Answer {
+        let limit = page.limit.unwrap_or(DEVICES_PAGE_MAX);
+        if !(1..=DEVICES_PAGE_MAX).contains(&limit) {
+            return Err(invalid(format!("limit must be 1 to {DEVICES_PAGE_MAX}")));
+        }
+        self.read(|fleet| {
+            let names = fleet.names(&page.after, limit);
+            let found =
+                |name: &&str| fleet.find(name).map(|(device, source)| entry(name, &device, source));
+            let devices: Value = names.iter().filter_map(found).collect();
+            Json(Value::from_iter([("devices", devices), ("next", json!(names.get(limit - 1)))]))
+        })
+    }
+
+    fn show(&self, name: &str) -> Answer {
+        let found = self.read(|fleet| {
+            fleet.find(name).map(|(device, source)| describe(name, &device, source))
+        })?;
+        Ok(Json(found.ok_or_else(|| FleetError::Unknown(name.to_owned()))?))
+    }
+
+    fn show_with_key(&self, name: &str, key: String) -> Answer {
+        let mut device = self.show(name)?;
+        device["key"] = key.into();
+        Ok(device)
+    }
+
+    async fn change(
+        &self,
+        decide: impl FnOnce(Fleet<'_>) -> Result<Vec<Change>, FleetError>,
+    ) -> Result<(), ApiError> {
+        let _deciding = within(self.deciding.lock()).await?;
+        let changes = with_bytes(self.read(decide)??);
+        let written = self.devices.0.registry.replace(changes).await;
+        written.map_err(|why| ApiError::new(503, why.to_string()))
+    }
+
+    fn read<T>(&self, read: impl FnOnce(Fleet<'_>) -> T) -> Result<T, ApiError> {
+        let unreadable = "security.devices_file has been unreadable since the start; `outpost status` shows the cause";
+        let file = self.devices.content().ok_or_else(|| ApiError::new(503, unreadable))?;
+        Ok(self.devices.with_file(&file, read))
+    }
+}
+
+impl From<FleetError> for ApiError {
+    fn from(why: FleetError) -> Self {
+        Self::new(if matches!(why, FleetError::Unknown(_)) { 404 } else { 409 }, why.to_string())
+    }
+}
+
+fn invalid(why: impl Display) -> ApiError {
+    ApiError::bad_request(format!("{why}; nothing was changed"))
+}

@@ -1,0 +1,109 @@
+//! Copies the revocations of the device file into the registry and, in a cluster, its lines.
+
+use std::collections::BTreeSet;
+use std::error::Error;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::FutureExt as _;
+use outpost_fleet::{Before, Change, Fleet};
+use outpost_security::devices::DeviceFile;
+use outpost_store::{DiskStore, Op, Space, Store as _};
+use tracing::warn;
+
+use super::{DEVICES_PAGE_MAX, Devices, with_bytes};
+use crate::registry::RegistryError;
+
+/// In `Space::Meta`: the node name under which the lines of this store's node are shared.
+const OWNER_KEY: &[u8] = b"devices/owner";
+
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+const LONGEST_PAUSE: Duration = Duration::from_millis(200);
+
+pub(super) struct Sharing {
+    devices: Devices,
+    store: Arc<DiskStore>,
+    /// The file of the last complete pass.
+    shared: Arc<DeviceFile>,
+    missing: BTreeSet<String>,
+    is_owner_stored: bool,
+}
+
+impl Sharing {
+    /// Must precede the first link, see [`Fleet::missing_lines`].
+    pub fn new(devices: &Devices, store: &Arc<DiskStore>) -> Self {
+        let stored = store.get(Space::Meta, OWNER_KEY).ok().flatten();
+        let stored = stored.as_deref().and_then(|name| str::from_utf8(name).ok());
+        let (file, node) = (devices.content().unwrap_or_default(), devices.node());
+        let missing =
+            |owner| devices.0.registry.read(|table| Fleet::missing_lines(&file, table, owner));
+        let is_renamed = stored.is_some() && stored != node;
+        Self {
+            devices: devices.clone(),
+            store: Arc::clone(store),
+            missing: stored.or(node).map(missing).unwrap_or_default(),
+            // After a rename all lines count as new, and so get their new owner.
+            shared: if is_renamed { Arc::default() } else { file },
+            is_owner_stored: stored == node,
+        }
+    }
+
+    pub async fn run(mut self) {
+        let mut changes = self.devices.watch();
+        loop {
+            let began = Instant::now();
+            let passed = AssertUnwindSafe(self.pass()).catch_unwind().await;
+            if let Err(why) = passed.unwrap_or_else(|_| Err("the task panicked".into())) {
+                warn!("cannot share the device file, and trying again: {why}");
+                tokio::time::sleep(RETRY_AFTER).await;
+                continue;
+            }
+            // An import changes the registry all the time, and the passes must not take its CPU.
+            tokio::time::sleep(LONGEST_PAUSE.min(4 * began.elapsed())).await;
+            let _ = changes.changed().await;
+        }
+    }
+
+    async fn pass(&mut self) -> Result<(), Box<dyn Error + Send + Sync>> {
+        let Some(file) = self.devices.content() else { return Ok(()) };
+        for ids in file.revoked().chunks(DEVICES_PAGE_MAX) {
+            self.write(self.devices.with_file(&file, |fleet| fleet.revoke(ids))).await?;
+        }
+        if let Some(node) = self.devices.node() {
+            self.share_lines(&file).await?;
+            if !self.is_owner_stored && !file.is_empty() {
+                self.store.submit(vec![Op::Put(
+                    Space::Meta,
+                    OWNER_KEY.into(),
+                    node.to_owned().into(),
+                )])?;
+                self.is_owner_stored = true;
+            }
+        }
+        (self.shared, self.missing) = (file, BTreeSet::new());
+        Ok(())
+    }
+
+    async fn share_lines(&self, file: &DeviceFile) -> Result<(), RegistryError> {
+        let before = Before { file: &self.shared, missing: &self.missing };
+        let mut next = Some(String::new());
+        while let Some(after) = next.take() {
+            let changes = self.devices.with_file(file, |fleet| {
+                let (changes, last) = fleet.share(before, &after, DEVICES_PAGE_MAX);
+                next = last.map(str::to_owned);
+                changes
+            });
+            self.write(changes).await?;
+        }
+        Ok(())
+    }
+
+    async fn write(&self, changes: Vec<Change>) -> Result<(), RegistryError> {
+        if changes.is_empty() {
+            tokio::task::yield_now().await;
+            return Ok(());
+        }
+        self.devices.0.registry.write(with_bytes(changes)).await
+    }
+}
