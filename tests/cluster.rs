@@ -27,7 +27,7 @@ pub struct Site {
 
 /// A node of a cluster, perhaps with a relay in front of it.
 pub struct Member {
-    node: Node,
+    node: Box<Node>,
     config: Config,
     relay: Option<Relay>,
 }
@@ -148,7 +148,7 @@ pub struct Process {
 
 pub async fn start(config: Config) -> Member {
     let node = Node::start(config.clone()).await.unwrap_or_else(|why| panic!("{why}"));
-    Member { node, config, relay: None }
+    Member { node: Box::new(node), config, relay: None }
 }
 
 impl Member {

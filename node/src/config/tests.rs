@@ -95,7 +95,7 @@ fn an_unknown_key_is_named_with_its_place_and_the_closest_known_one() {
     check("[lisen]\n", &["bad.toml:1:2: lisen: unknown key; did you mean \"listen\"?"]);
     check(
         "[log]\ncolour = true\n",
-        &["bad.toml:2:1: log.colour: unknown key; known here: level, format"],
+        &["bad.toml:2:1: log.colour: unknown key; known here: level, audit_bytes_max, format"],
     );
 }
 
