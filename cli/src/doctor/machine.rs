@@ -60,7 +60,7 @@ pub fn disk(installation: &Installation) -> Vec<Finding> {
         )];
     };
     let [free, total] = [space.f_bavail, space.f_blocks].map(|n| n.saturating_mul(space.f_frsize));
-    let reserve = (config.limits.disk_reserve_bytes as u64).min(total / RESERVE_SHARE_MAX);
+    let reserve = config.limits.disk_reserve_bytes.min(total / RESERVE_SHARE_MAX);
     let state = format!("{shown}: {} of {} free", size(free), size(total));
     let mut findings = vec![if space.f_files > 0 && space.f_favail == 0 {
         Finding::error("disk", format!("{state}, but no inode"), "delete files on this disk")
