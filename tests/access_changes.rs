@@ -7,7 +7,9 @@ use outpost_security::devices::KeyHash;
 use crate::access_matrix::{PASSWORD, allow, user};
 use crate::support::client::{Client, Options, Will};
 use crate::support::node::TestNode;
-use crate::support::outpost::{outpost, outpost_in};
+use crate::support::outpost::{Running, outpost, outpost_in};
+use crate::support::scratch::Scratch;
+use crate::support::tools::tool;
 use crate::support::until;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -76,6 +78,41 @@ async fn a_connected_device_follows_its_line_in_the_file() {
         expect_end(&node, (client, name), why).await;
         assert!(Client::try_connect(node.mqtt(), options(name)).await.is_err(), "{name}");
     }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revoked_certificate_loses_its_connection() {
+    const CA: &str = "openssl ca -config ca.cnf -cert ca.pem -keyfile ca.key";
+    let files = Scratch::with(&format!(
+        r"outpost cert ca --dir .; outpost cert server localhost --dir .; touch index; echo 01 > number
+        outpost cert device lamp --dir .; outpost cert device stolen --dir .
+        printf '[ca]\ndefault_ca=own\n[own]\ndatabase=index\ndefault_md=sha256\ndefault_crl_days=9\ncrlnumber=number\n' > ca.cnf
+        {CA} -gencrl -out crl"
+    ))
+    .await;
+    let mut listener = files.listener("server.pem", "server.key", Some("ca.pem"));
+    listener.client_crl = Some(files.path("crl"));
+    let node =
+        TestNode::start_with(|config| config.listener.push(listener), Hooks::default()).await;
+    let boss = Client::connect(node.mqtt(), Options::v5("boss")).await;
+    boss.retain("t", "connected", 1).await;
+    let [mut lamp, mut stolen] = ["lamp", "stolen"].map(|name| {
+        let port = node.listener("in").port();
+        let words = format!(
+            "-V 5 -h localhost -p {port} -t t --cafile ca.pem --cert {name}.pem --key {name}.key"
+        );
+        let mut command = tool("mosquitto_sub");
+        command.current_dir(files.path("")).args(words.split(' '));
+        Running::start(command)
+    });
+    lamp.says("connected").await;
+    stolen.says("connected").await;
+    files.ok(&format!("{CA} -revoke stolen.pem; {CA} -gencrl -out crl")).await;
+    stolen.wait().await;
+    boss.publish("t", "still here", 1).await;
+    lamp.says("still here").await;
+    assert_eq!(lamp.out.all(), ["connected", "still here"]);
     node.stop().await;
 }
 

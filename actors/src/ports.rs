@@ -19,11 +19,24 @@ pub struct Origin {
     /// Name of the listener, for metrics and rules.
     pub listener: Arc<str>,
     pub remote: SocketAddr,
-    /// Name from a verified client certificate.
-    pub certificate: Option<Arc<str>>,
+    pub certificate: Option<Arc<Certificate>>,
+}
+
+/// A verified client certificate.
+#[derive(Debug, Default)]
+pub struct Certificate {
+    /// Absent on a listener that takes user names from CONNECT.
+    pub user: Option<Box<str>>,
+    /// A digest of issuer and serial number, by which revocation lists name the certificate.
+    pub id: [u8; 16],
 }
 
 impl Origin {
+    /// The user name from the client's certificate.
+    pub fn certified_user(&self) -> Option<&str> {
+        self.certificate.as_ref()?.user.as_deref()
+    }
+
     /// One of this node's bridges, with a link to the broker at `remote`. The access rules allow it everything.
     pub fn bridge(remote: SocketAddr) -> Self {
         Self { listener: BRIDGE_LISTENER.into(), remote, certificate: None }

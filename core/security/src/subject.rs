@@ -3,8 +3,9 @@
 
 use std::net::IpAddr;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use x509_parser::extensions::{GeneralName, ParsedExtension};
-use x509_parser::prelude::{FromDer, X509Certificate};
+use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
 
 use crate::identity::CERTIFICATE_BYTES_MAX;
 
@@ -66,6 +67,23 @@ pub fn validity_s(der: &[u8]) -> Option<(i64, i64)> {
 /// The SubjectPublicKeyInfo, of a certificate of any version.
 pub fn public_key_info(der: &[u8]) -> Option<&[u8]> {
     Some(parsed(der)?.tbs_certificate.subject_pki.raw)
+}
+
+/// A digest of issuer and serial number.
+pub fn id(der: &[u8]) -> Option<[u8; 16]> {
+    let certificate = parsed(der)?;
+    Some(id_of(certificate.issuer().as_raw(), certificate.raw_serial()))
+}
+
+/// The [`id`] of each certificate in a revocation list.
+pub fn revoked_ids(der: &[u8]) -> Option<Vec<[u8; 16]>> {
+    let (_, list) = CertificateRevocationList::from_der(der).ok()?;
+    let revoked = list.iter_revoked_certificates();
+    Some(revoked.map(|entry| id_of(list.issuer().as_raw(), entry.raw_serial())).collect())
+}
+
+fn id_of(issuer: &[u8], serial: &[u8]) -> [u8; 16] {
+    *digest(&SHA256, &[issuer, serial].concat()).as_ref().first_chunk().expect("it has 32 bytes")
 }
 
 fn parsed(der: &[u8]) -> Option<X509Certificate<'_>> {

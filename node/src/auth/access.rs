@@ -1,7 +1,9 @@
 //! Keeps the gate up to date with the configuration and the registry, and wakes the shard after each change.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use outpost_actors::shard::Shard;
 
 use crate::audit::Audit;
@@ -9,6 +11,7 @@ use crate::auth::devices::Devices;
 use crate::auth::dynsec::Dynsec;
 use crate::auth::gate::NodeGate;
 use crate::auth::jwt::Tokens;
+use crate::auth::revocations;
 use crate::config::Config;
 use crate::data_thread::DataThreadHandle;
 use crate::health::problems::Problems;
@@ -18,6 +21,8 @@ use crate::registry::Registry;
 pub struct Access {
     pub gate: Arc<NodeGate>,
     pub dynsec: Arc<Dynsec>,
+    /// Listeners with their revocation lists.
+    lists: Vec<(String, PathBuf)>,
 }
 
 impl Access {
@@ -32,7 +37,9 @@ impl Access {
         let gate = Arc::new(NodeGate::new(config, devices.clone(), tokens.clone())?);
         let dynsec = Arc::new(Dynsec::new(&gate, registry, problems, audit));
         dynsec.set_file(config.security.dynsec_file.as_deref());
-        Ok(Self { gate, dynsec })
+        let lists =
+            config.listener.iter().filter_map(|l| Some((l.name.clone(), l.client_crl.clone()?)));
+        Ok(Self { gate, dynsec, lists: lists.collect() })
     }
 
     /// Puts a configuration in force. After an error the old one stays. Blocks.
@@ -43,6 +50,14 @@ impl Access {
     }
 
     pub async fn follow(self, data_thread: DataThreadHandle) {
+        let lists = self
+            .lists
+            .iter()
+            .map(|list| revocations::follow(list.clone(), &self.gate, &data_thread));
+        tokio::join!(join_all(lists), self.follow_accounts(&data_thread));
+    }
+
+    async fn follow_accounts(&self, data_thread: &DataThreadHandle) {
         let (mut devices, mut dynsec) = (self.gate.devices().watch(), self.dynsec.watch());
         let mut tokens = self.gate.tokens().watch();
         dynsec.mark_changed(); // rows may have arrived before this task began

@@ -8,4 +8,5 @@ pub mod gate;
 pub mod jwt;
 pub mod origins;
 mod password_cache;
+mod revocations;
 mod scram;

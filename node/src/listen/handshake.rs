@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::{fmt, io};
 
-use outpost_actors::ports::Origin;
+use outpost_actors::ports::{Certificate, Origin};
 use outpost_actors::shard::Incident;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::error::Elapsed;
@@ -132,7 +132,11 @@ pub fn too_many_bytes() -> io::Error {
     io::Error::new(io::ErrorKind::QuotaExceeded, text)
 }
 
-pub fn origin(listening: &Listening, remote: SocketAddr, certificate: Option<Arc<str>>) -> Origin {
+pub fn origin(
+    listening: &Listening,
+    remote: SocketAddr,
+    certificate: Option<Arc<Certificate>>,
+) -> Origin {
     Origin { listener: Arc::clone(&listening.limits.name), remote, certificate }
 }
 

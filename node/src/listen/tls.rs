@@ -2,12 +2,13 @@
 //! client certificates.
 //!
 //! TLS 1.2 and 1.3 with forward secrecy and AEAD only; rustls has nothing else. There is no resumption and no early
-//! data. Each connection sends its certificate again, so a new CA or a revocation applies from the next connection on.
+//! data. Each connection sends its certificate again, so a new CA applies from the next connection on.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use outpost_actors::ports::Certificate;
 use outpost_cluster::files::{self, FileError, Pair};
 use outpost_security::subject;
 use parking_lot::Mutex;
@@ -168,7 +169,7 @@ impl Files {
 /// Modification time, length and inode of each file. `None` for a missing file.
 type Stamp = Vec<Option<(SystemTime, u64, u64)>>;
 
-fn stamp_of(path: &Path) -> Option<(SystemTime, u64, u64)> {
+pub(crate) fn stamp_of(path: &Path) -> Option<(SystemTime, u64, u64)> {
     use std::os::unix::fs::MetadataExt;
     let file = std::fs::metadata(path).ok()?;
     Some((file.modified().ok()?, file.len(), file.ino()))
@@ -241,20 +242,25 @@ impl Tls {
         changed.then(|| self.reload())
     }
 
-    /// The user name in a client's certificate.
+    /// The user name and the id of a client's certificate.
     ///
     /// # Errors
     /// The certificate has no such name.
-    pub fn user(&self, chain: Option<&[CertificateDer<'_>]>) -> Result<Option<Arc<str>>, Refused> {
+    pub fn user(
+        &self,
+        chain: Option<&[CertificateDer<'_>]>,
+    ) -> Result<Option<Arc<Certificate>>, Refused> {
         let Some(leaf) = chain.and_then(<[_]>::first) else { return Ok(None) };
+        let certificate =
+            |user| Arc::new(Certificate { user, id: subject::id(leaf).unwrap_or_default() });
         let (name, what) = match self.user_from {
-            UserFrom::None => return Ok(None),
+            UserFrom::None => return Ok(Some(certificate(None))),
             UserFrom::Cn => (subject::common_name(leaf), "common name"),
             UserFrom::Uri => (subject::uri_name(leaf), "URI"),
         };
         let missing =
             || Refused::new(Refusal::Certificate, format!("its certificate has no usable {what}"));
-        Ok(Some(Arc::from(name.ok_or_else(missing)?)))
+        Ok(Some(certificate(Some(name.ok_or_else(missing)?.into()))))
     }
 }
 
@@ -265,7 +271,7 @@ impl Tls {
 pub async fn accept<S: ByteStream>(
     tls: &Tls,
     stream: S,
-) -> Result<(Session<TlsStream<S>>, Option<Arc<str>>), Refused> {
+) -> Result<(Session<TlsStream<S>>, Option<Arc<Certificate>>), Refused> {
     let accepting = tls_session::accept(tls.current().config, stream);
     let stream = accepting
         .await

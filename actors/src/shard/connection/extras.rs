@@ -7,6 +7,7 @@ use outpost_flow::Pace;
 use outpost_mqtt::alias::SentAliases;
 use outpost_mqtt::packet::{Connect, Publish};
 
+use crate::ports::Certificate;
 use crate::shard::connection::auth::Authentication;
 use crate::shard::connection::held_publishes::HeldPublishes;
 
@@ -41,8 +42,7 @@ pub(super) struct Extras(Option<Box<Parts>>);
 
 #[derive(Debug, Default)]
 struct Parts {
-    /// Name from a verified client certificate.
-    certificate: Option<Arc<str>>,
+    certificate: Option<Arc<Certificate>>,
     /// While its credentials are checked, or its session comes from another node.
     connect: Option<Box<Connect>>,
     held: HeldPublishes,
@@ -57,12 +57,11 @@ struct Parts {
 }
 
 impl Extras {
-    pub(super) fn new(certificate: Option<Arc<str>>) -> Self {
-        let with_name = |name| Box::new(Parts { certificate: Some(name), ..Parts::default() });
-        Self(certificate.map(with_name))
+    pub(super) fn new(certificate: Option<Arc<Certificate>>) -> Self {
+        Self(certificate.is_some().then(|| Box::new(Parts { certificate, ..Parts::default() })))
     }
 
-    pub(super) fn certificate(&self) -> Option<&Arc<str>> {
+    pub(super) fn certificate(&self) -> Option<&Arc<Certificate>> {
         self.0.as_ref()?.certificate.as_ref()
     }
 
@@ -179,8 +178,12 @@ mod tests {
         extras.0.as_mut().expect("it has aliases").aliases = None;
         assert!(extras.take_connect().is_none());
         assert!(extras.0.is_none(), "nothing is kept for it");
-        let mut named = Extras::new(Some("meter".into()));
+        let mut named =
+            Extras::new(Some(Arc::new(Certificate { user: Some("meter".into()), id: [0; 16] })));
         assert!(named.take_connect().is_none());
-        assert_eq!(named.certificate().map(|name| &**name), Some("meter"));
+        assert_eq!(
+            named.certificate().and_then(|certificate| certificate.user.as_deref()),
+            Some("meter")
+        );
     }
 }

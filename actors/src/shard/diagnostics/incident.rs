@@ -146,7 +146,7 @@ impl Shard {
             (None, Some(connect)) => (&*connect.client_id, connect.username.as_deref()),
             (None, None) => ("", None),
         };
-        let certificate = origin.as_ref().and_then(|origin| origin.certificate.as_deref());
+        let certificate = origin.as_ref().and_then(|origin| origin.certified_user());
         Incident {
             kind,
             address: origin.as_ref().map(|origin| origin.remote),

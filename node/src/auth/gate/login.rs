@@ -23,12 +23,12 @@ impl NodeGate {
             return Admission::user(Some(BRIDGE_LISTENER.into()));
         }
         // Other clients must not get the sessions and rights of this node's bridges.
-        let names = [origin.certificate.as_deref(), credentials.username.as_deref()];
+        let names = [origin.certified_user(), credentials.username.as_deref()];
         let is_bridge = |name: &str| without_query(name) == BRIDGE_LISTENER;
         if client_id.starts_with(BRIDGE_CLIENTS) || names.into_iter().flatten().any(is_bridge) {
             return Admission::NotAuthorized;
         }
-        if let Some(name) = &origin.certificate {
+        if let Some(name) = origin.certified_user() {
             return admit(name, self.account(policy, name).as_ref(), client_id, Proof::None);
         }
         if self.token_in(policy, credentials).is_some() {
@@ -86,6 +86,9 @@ impl NodeGate {
         who: &Identity,
         proof: Proof,
     ) -> Result<Standing, &'static str> {
+        if self.is_revoked(origin) {
+            return Err("the certificate is revoked");
+        }
         if who.user.is_none() && !policy.settings.anonymous.contains(&*origin.listener) {
             return Err("the listener no longer admits anonymous clients");
         }

@@ -9,6 +9,7 @@ mod settings;
 mod tests;
 mod token;
 
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -35,6 +36,8 @@ pub struct NodeGate {
     devices: Devices,
     tokens: Tokens,
     passwords: PasswordCache,
+    /// Ids of revoked certificates, by listener.
+    revoked: RwLock<HashMap<String, HashSet<[u8; 16]>>>,
     version: AtomicU64,
 }
 
@@ -60,6 +63,7 @@ impl NodeGate {
             devices,
             tokens,
             passwords: PasswordCache::new(),
+            revoked: RwLock::default(),
             version: 1.into(),
         })
     }
@@ -84,6 +88,11 @@ impl NodeGate {
         self.changed();
     }
 
+    pub(super) fn set_revoked(&self, listener: &str, ids: HashSet<[u8; 16]>) {
+        self.revoked.write().insert(listener.to_owned(), ids);
+        self.changed();
+    }
+
     pub(super) fn devices(&self) -> &Devices {
         &self.devices
     }
@@ -103,6 +112,15 @@ impl NodeGate {
             self.account(&self.policy.read(), name),
             Some(Account::User(_) | Account::Device(_))
         )
+    }
+
+    fn is_revoked(&self, origin: &Origin) -> bool {
+        origin.certificate.as_ref().is_some_and(|certificate| {
+            self.revoked
+                .read()
+                .get(&*origin.listener)
+                .is_some_and(|ids| ids.contains(&certificate.id))
+        })
     }
 
     fn account<'a>(&self, policy: &'a Policy, name: &str) -> Option<Account<'a>> {

@@ -1,6 +1,6 @@
 //! Logins at the gate. The stories have the access rules and their changes.
 
-use outpost_actors::ports::BRIDGE_LISTENER;
+use outpost_actors::ports::{BRIDGE_LISTENER, Certificate};
 
 use super::*;
 use crate::config::User;
@@ -14,6 +14,10 @@ fn gate(anonymous: bool, users: &[&str]) -> NodeGate {
     config.listen.mqtt.anonymous = Some(anonymous);
     config.security.user = users.iter().map(user).collect();
     NodeGate::new(&config, Devices::new(&Registry::in_memory()), Tokens::default()).expect("valid")
+}
+
+fn certified(user: &str) -> Arc<Certificate> {
+    Arc::new(Certificate { user: Some(user.into()), id: [0; 16] })
 }
 
 /// The answer without its proof.
@@ -63,7 +67,7 @@ fn a_certificate_is_the_name_whatever_connect_says() {
     let origin = Origin {
         listener: Arc::from("tls"),
         remote: ([127, 0, 0, 1], 1).into(),
-        certificate: Some(Arc::from("lamp-1")),
+        certificate: Some(certified("lamp-1")),
     };
     // The SDKs of AWS IoT connect with a description of themselves and no password.
     let username = Some("?SDK=CPPv2&Version=1".into());
@@ -107,7 +111,7 @@ fn nobody_passes_for_a_bridge_of_this_node() {
     let origin = |listener: &str, certificate: Option<&str>| Origin {
         listener: Arc::from(listener),
         remote: ([127, 0, 0, 1], 1).into(),
-        certificate: certificate.map(Arc::from),
+        certificate: certificate.map(certified),
     };
     let nobody = Credentials { username: None, password: None };
     let named = Credentials { username: Some(BRIDGE_LISTENER.into()), password: None };
