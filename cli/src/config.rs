@@ -1,15 +1,17 @@
-//! `outpost config check FILE`, `config show` and `config reload`.
+//! `outpost config check FILE`, `config show`, and the verbs for running nodes.
+
+mod push;
+mod reload;
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::api::{Api, Method, accepted};
 use super::failure::Failure;
 use super::output;
 use outpost_node::config::{Config, Issue, Sources};
 
-/// Check a configuration, or show the values in force
+/// Check, show or reload a configuration, or push it to the cluster
 #[derive(Debug, Args)]
 pub struct ConfigVerb {
     #[command(subcommand)]
@@ -20,7 +22,9 @@ pub struct ConfigVerb {
 enum Verb {
     Check(Check),
     Show(Show),
-    Reload(Reload),
+    Reload(reload::Reload),
+    Push(push::Push),
+    Status(push::Status),
 }
 
 /// List every mistake in a file with line and column; exit code 3 when there is one
@@ -51,38 +55,6 @@ struct Show {
     set: Vec<String>,
 }
 
-/// Load the current certificates of a running node's listeners
-///
-/// Open connections stay open. Changes of other keys need a restart. SIGHUP has the same effect.
-#[derive(Debug, Args)]
-#[command(after_help = "Example:\n  outpost config reload")]
-struct Reload {
-    #[command(flatten)]
-    api: Api,
-}
-
-impl Reload {
-    fn run(&self) -> Result<(), Failure> {
-        let answer = accepted(self.api.ask(Method::Post(b""), "/api/v1/reload")?)?;
-        let listeners = answer["listeners"].as_array().map(Vec::as_slice).unwrap_or_default();
-        if listeners.is_empty() {
-            return output::print("no listener has certificates\n");
-        }
-        let mut kept = String::new();
-        for listener in listeners {
-            let name = listener["name"].as_str().unwrap_or_default();
-            match listener["why"].as_str() {
-                None => output::print(&format!("listener {name}: new certificates are in use\n"))?,
-                Some(why) => kept = format!("{kept}\n  listener {name}: {why}"),
-            }
-        }
-        if kept.is_empty() {
-            return Ok(());
-        }
-        Err(Failure::new(format!("the old certificates are still in use:{kept}")))
-    }
-}
-
 impl ConfigVerb {
     /// Fails with exit code 3 and every issue.
     pub fn run(self) -> Result<(), Failure> {
@@ -110,6 +82,8 @@ impl ConfigVerb {
             }
             Verb::Reload(reload) => reload.run(),
             Verb::Show(show) => output::print(&extensible_toml(&load(show.config, show.set)?)),
+            Verb::Push(push) => push.run(),
+            Verb::Status(status) => status.run(),
         }
     }
 }

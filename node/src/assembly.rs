@@ -274,6 +274,7 @@ impl Node {
             shadows: shadows.clone(),
             listeners: listeners.clone(),
             problems: problems.clone(),
+            registry: registry.clone(),
         };
         let (reloader, reloading) = Reloader::start(reloads, reloaded_parts);
         let mut node = Self {

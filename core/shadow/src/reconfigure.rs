@@ -7,6 +7,9 @@ use outpost_model::Now;
 use crate::hub::{Hub, HubConfig};
 use crate::key::ShadowKey;
 
+/// Shadows that one tick compares with new policies. Higher: requests wait for more reads from the disk.
+const REVIEWED_AT_ONCE: usize = 64;
+
 impl Hub {
     /// Replaces limits and rules, except the number of shadows in memory. The following ticks apply changed policies to
     /// the deltas of stored shadows.
@@ -21,7 +24,7 @@ impl Hub {
         let Some(from) = self.review_from.take() else { return };
         let range = self.shadows.range((from.as_ref(), Unbounded));
         let keys: Vec<ShadowKey> =
-            range.take(self.config.limits.sweep_shadows).map(|(key, _)| key.clone()).collect();
+            range.take(REVIEWED_AT_ONCE).map(|(key, _)| key.clone()).collect();
         self.review_from = keys.last().cloned().map(Excluded);
         keys.into_iter().for_each(|key| self.review_marks(key, now));
     }

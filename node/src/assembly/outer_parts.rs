@@ -34,6 +34,7 @@ impl Node {
         clock: CertificateClock,
     ) -> Result<(), StartError> {
         all_running(&self.tree, |child| VITAL.contains(&child.role)).await?;
+        self.reloader.follow_push().await;
         for feature in &*self.features {
             feature.prepare().await;
         }

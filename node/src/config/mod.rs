@@ -1,7 +1,7 @@
 //! The configuration: one TOML snapshot, checked as a whole before use.
 //!
 //! ```text
-//! default  <  file  <  conf.d/*.toml beside it  <  OUTPOST_LISTEN__MQTT__BIND=…  <  --set listen.mqtt.bind=…
+//! default  <  file  <  conf.d/*.toml beside it  <  push  <  OUTPOST_LISTEN__MQTT__BIND=…  <  --set listen.mqtt.bind=…
 //! ```
 //! Each key is declared once, in `keys.rs` or by its feature. The struct, the check with line and column, and
 //! `docs/reference/config.md` come from that declaration.
@@ -17,6 +17,7 @@ mod keys;
 mod limit_keys;
 mod listener_checks;
 mod paths;
+mod pushed;
 mod reference;
 pub(crate) mod schema;
 mod security;
@@ -43,6 +44,7 @@ pub use keys::{
 };
 pub use listener_checks::{LISTENERS_MAX, MQTT_LISTENER};
 pub use paths::has_store;
+pub use pushed::{PUSHED_SECTIONS, Pushable};
 pub use reference::reference;
 pub use schema::{Applies, Field, Kind};
 pub use source::{ENV_PREFIX, FILE_BYTES_MAX};
@@ -76,9 +78,6 @@ impl Sources {
         self
     }
 }
-
-/// The sections that `outpost config push` gives to a cluster.
-pub const PUSHED_SECTIONS: [&str; 3] = ["limits", "shadows", "security"];
 
 /// A checked configuration with the places of its values.
 pub(crate) struct Loaded {

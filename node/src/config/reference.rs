@@ -13,6 +13,9 @@ Later sources win: default < FILE < `conf.d/*.toml` beside it (in the order of t
 (`OUTPOST_LISTEN__MQTT__BIND`: two underscores between sections) < `--set listen.mqtt.bind=…`. Tables are merged key by
 key, lists are replaced, and `[[lists.of.tables]]` grow. Unknown keys are errors.
 
+A running node follows its files, and `outpost config push` replaces whole sections of them: see
+[changing the configuration](../guides/configuration.md).
+
 This page is written from the declarations in `node/src/config/keys.rs`; a test keeps the two equal.
 ";
 

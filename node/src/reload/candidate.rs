@@ -1,5 +1,6 @@
 //! From the contents of files to a checked configuration that can replace the running one.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use crate::config::{Changes, Config, ConfigError, File, Issue, Origin, Sources};
@@ -107,10 +108,8 @@ impl Snapshot {
 /// The password, dynsec and token files of a configuration.
 pub(super) fn secret_paths(config: &Config) -> Vec<PathBuf> {
     let passwords = config.security.user.iter().filter_map(|user| user.password_file.clone());
-    passwords
-        .chain(config.security.dynsec_file.clone())
-        .chain(config.listen.http.token_file.clone())
-        .collect()
+    let paths: BTreeSet<_> = passwords.chain(config.security.dynsec_file.clone()).chain(config.listen.http.token_file.clone()).collect();
+    paths.into_iter().collect()
 }
 
 /// Pipes and devices are left out, because a second read of them may never return.

@@ -35,7 +35,7 @@ pub(super) fn needed(running: &Snapshot, next: &Snapshot) -> Option<Issue> {
 }
 
 /// Changes that turn a whole check off.
-fn opened(old: &Config, new: &Config) -> Option<String> {
+pub(super) fn opened(old: &Config, new: &Config) -> Option<String> {
     let mut listeners = old.listeners().into_iter().zip(new.listeners());
     let opens = |(old, new): (Listener, Listener)| {
         !old.is_anonymous() && new.is_anonymous() && new.anonymous.is_none()
@@ -46,6 +46,8 @@ fn opened(old: &Config, new: &Config) -> Option<String> {
         "listen.http.token_file is gone, so the API would need no token"
     } else if old.security.dynsec_file.is_some() && new.security.dynsec_file.is_none() {
         "security.dynsec_file is gone, and with it its rules"
+    } else if old.security.devices_file.is_some() && new.security.devices_file.is_none() {
+        "security.devices_file is gone, so the stored keys that it overrides would work again"
     } else if listeners.any(opens) {
         "`anonymous = false` is gone, so clients would need no name"
     } else if !old.security.user.is_empty() && new.security.user.is_empty() && new.anonymous() {
@@ -79,13 +81,13 @@ fn lost_restriction(old: &Config, new: &Config) -> Option<String> {
     shortened_list(old, new).map(|key| format!("an entry of {key} is gone"))
 }
 
-/// A list of policies that has lost an entry. A lost user or allowing rule only takes rights away.
+/// A list of policies that has lost an entry. A lost user, issuer or allowing rule only takes rights away.
 fn shortened_list(old: &Config, new: &Config) -> Option<String> {
     let (old, new) = (old.to_table(), new.to_table());
     let count = |list: Option<&Value>| list.and_then(Value::as_array).map_or(0, Vec::len);
     ["security", "limits", "shadows"].into_iter().find_map(|section| {
         let lists = old.get(section)?.as_table()?.iter();
-        let mut lists = lists.filter(|(key, _)| !["user", "acl"].contains(&key.as_str()));
+        let mut lists = lists.filter(|(key, _)| !["user", "jwt", "acl"].contains(&key.as_str()));
         let new = new.get(section)?;
         let (key, _) = lists.find(|(key, list)| count(new.get(key)) < count(Some(list)))?;
         Some(format!("{section}.{key}"))
@@ -107,7 +109,6 @@ fn cut_text(old: &str, new: &str) -> Option<String> {
         None => old.ends_with('\n') && new.ends_with(|last: char| last.is_ascii_digit()),
     };
     let is_new = !old_tables.contains(last);
-    let has = |key: &str| last.iter().any(|line| line.starts_with(key));
     let reason = if is_within_line {
         "the file ends within a line"
     } else if rest.is_some() && old_tables.len() > new_tables.len() + TABLES_DELETED_MAX {
@@ -117,16 +118,30 @@ fn cut_text(old: &str, new: &str) -> Option<String> {
         && old_tables.iter().any(|table| table.starts_with(last))
     {
         "the last table has lost its last keys"
-    } else if is_new
-        && last[0].contains("security.acl")
-        && last.iter().any(|line| line.starts_with("effect") && line.contains("allow"))
-        && !has("who")
-    {
-        "the last rule has no `who`, so it would allow everyone"
     } else {
-        return None;
+        let key = missing_key(last, &old_tables).filter(|_| is_new)?;
+        return Some(format!("the last rule has no `{key}`, unlike other rules"));
     };
     Some(reason.into())
+}
+
+/// A key that would narrow the allowing `rule`, and that the way in which other rules are written suggests.
+fn missing_key(rule: &[&str], tables: &[Vec<&str>]) -> Option<&'static str> {
+    rule.iter().find(|line| line.starts_with("effect") && line.contains("allow"))?;
+    let own = keys(rule);
+    let others = tables.iter().filter(|table| table[0] == rule[0]);
+    let others: Vec<_> = others.map(|table| keys(table)).collect();
+    let follows = |key: &&str, other: &[&str]| {
+        other.iter().skip_while(|one| Some(*one) != own.last()).any(|one| one == key)
+    };
+    let all_have_who = !others.is_empty() && others.iter().all(|other| other.contains(&"who"));
+    let mut missing = ["who", "access"].into_iter().filter(|key| !own.contains(key));
+    missing
+        .find(|key| (*key == "who" && all_have_who) || others.iter().any(|one| follows(key, one)))
+}
+
+fn keys<'a>(table: &[&'a str]) -> Vec<&'a str> {
+    table.iter().filter_map(|line| Some(line.split_once('=')?.0.trim())).collect()
 }
 
 fn cut_secret(old: &str, new: &str) -> Option<String> {

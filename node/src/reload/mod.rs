@@ -1,16 +1,20 @@
 //! Changes of the configuration while the node runs.
 //!
 //! ```text
-//!  SIGHUP, HTTP, changed files ─▶ candidate ─▶ confirmation ─▶ gate ─▶ LiveConfig ─▶ shard, hub, listeners, log
+//!  SIGHUP, HTTP, files, pushes ─▶ candidate ─▶ confirmation ─▶ gate ─▶ LiveConfig ─▶ shard, hub, listeners, log
 //!                                 (parse, check, keep the keys that need a restart)
 //! ```
 //! One task carries out all reloads, one after the other. A rejected reload changes nothing.
 
 mod candidate;
 mod confirmation;
+mod overview;
 mod parts;
+mod push;
 mod state;
 mod task;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 
@@ -19,9 +23,12 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::config::{Changes, Config};
+use crate::registry::{Registry, RegistryError};
+pub use overview::{NodeReport, Overview, PushState};
 pub(crate) use parts::Parts;
 pub(crate) use state::State;
 use state::Trigger;
+use task::Request;
 
 /// The checked configuration in force. Keys that need a restart have their running values, and users have the contents
 /// of their password files. A changed token file sends the snapshot again.
@@ -30,7 +37,8 @@ pub type LiveConfig = watch::Receiver<Arc<Config>>;
 /// Sends requests to the task that reloads. Clones share it.
 #[derive(Clone)]
 pub struct Reloader {
-    requests: mpsc::Sender<(Trigger, oneshot::Sender<Outcome>)>,
+    requests: mpsc::Sender<Request>,
+    registry: Registry,
     live: LiveConfig,
     status: watch::Receiver<Status>,
 }
@@ -46,6 +54,21 @@ pub struct Outcome {
     pub files: Vec<String>,
     /// Mistakes with file and line. When there is one, nothing has changed.
     pub errors: Vec<String>,
+    /// Sections that come from a push instead of the files.
+    pub pushed: Vec<String>,
+    /// The shard or the hub has not confirmed the new settings. It gets them as soon as it runs.
+    #[serde(rename = "delayed")]
+    pub is_delayed: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum PushError {
+    #[error("nothing was pushed:\n{}", .0.join("\n"))]
+    Invalid(Vec<String>),
+    #[error(transparent)]
+    Registry(#[from] RegistryError),
+    #[error("the check of the push was interrupted; nothing was pushed")]
+    Interrupted,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -55,7 +78,8 @@ pub struct Status {
     pub disk: DiskStatus,
     reloads: u64,
     rejections: u64,
-    is_rejected: bool,
+    /// The reason why the files are not in force.
+    error: Option<String>,
 }
 
 /// The files in comparison with the configuration in force, for `/healthz`.
@@ -71,6 +95,9 @@ pub struct DiskStatus {
     /// Changed keys that wait for a restart.
     #[serde(rename = "config_restart", skip_serializing_if = "Vec::is_empty")]
     pub restart: Vec<String>,
+    /// Sections that come from a push.
+    #[serde(rename = "config_pushed", skip_serializing_if = "Vec::is_empty")]
+    pub pushed: Vec<String>,
 }
 
 impl Reloader {
@@ -84,6 +111,23 @@ impl Reloader {
         self.request(Trigger::Text(config.to_toml())).await
     }
 
+    /// Gives the sections in `text` to the cluster; `None` withdraws them. Returns the id of the push once it is durable
+    /// and this node has answered it. `force` accepts a push that drops a section or turns a check off.
+    pub async fn push(&self, text: Option<String>, force: bool) -> Result<String, PushError> {
+        let checked =
+            self.ask(|reply| Request::CheckPush { text: text.clone(), force, reply }).await;
+        checked.ok_or(PushError::Interrupted)?.map_err(PushError::Invalid)?;
+        let push = push::Push { id: format!("{:016x}", crate::system::random::random_u64()), text };
+        push::put(&self.registry, push::PUSH_KEY, &push).await?;
+        self.follow_push().await;
+        Ok(push.id)
+    }
+
+    /// Waits until this node has applied or rejected the push in its registry.
+    pub(crate) async fn follow_push(&self) {
+        self.ask(Request::FollowPush).await;
+    }
+
     pub fn live(&self) -> LiveConfig {
         self.live.clone()
     }
@@ -92,11 +136,14 @@ impl Reloader {
         self.status.borrow().clone()
     }
 
+    async fn ask<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Option<T> {
+        let (reply, answer) = oneshot::channel();
+        self.requests.send(request(reply)).await.ok()?;
+        answer.await.ok()
+    }
+
     async fn request(&self, trigger: Trigger) -> Outcome {
-        let (reply, outcome) = oneshot::channel();
-        // A failed send drops `reply`.
-        let _ = self.requests.send((trigger, reply)).await;
-        outcome.await.unwrap_or_else(|_| Outcome {
+        self.ask(|reply| Request::Reload(trigger, reply)).await.unwrap_or_else(|| Outcome {
             sha256: self.status().sha256,
             errors: vec!["the reload was interrupted; see the node's log".into()],
             ..Outcome::default()
@@ -109,7 +156,7 @@ impl Observe for Reloader {
         let status = self.status();
         meter.set("config.reloads_total", status.reloads);
         meter.set("config.reloads_rejected_total", status.rejections);
-        meter.set("config.rejected", status.is_rejected);
+        meter.set("config.rejected", status.error.is_some());
         meter.set("config.restart_keys", status.disk.restart.len());
     }
 }

@@ -11,6 +11,7 @@ use crate::config::Config;
 use crate::data_thread::DataThreadHandle;
 use crate::health::problems::Problems;
 use crate::listen::listeners::Listeners;
+use crate::registry::Registry;
 use crate::shadow::{ShadowCommand, ShadowHandle};
 use crate::telemetry::log;
 
@@ -24,6 +25,7 @@ pub(crate) struct Parts {
     pub shadows: ShadowHandle,
     pub listeners: Listeners,
     pub problems: Problems,
+    pub registry: Registry,
 }
 
 impl Parts {

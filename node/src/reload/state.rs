@@ -1,5 +1,7 @@
 //! The snapshot in force, and the steps of one reload. All of them may block.
 
+mod pushed;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -40,18 +42,22 @@ impl State {
     /// `config` was loaded from `sources`. A pipe in place of the file is not read again.
     pub fn new(config: Config, mut sources: Sources) -> Self {
         sources.file.take_if(|file| !file.is_file());
-        let watched = secret_paths(&config);
         let config_files = match &sources.file {
             Some(file) => File::read_with_drop_ins(file),
             None => vec![File::of_text(NAME, &config.to_toml())],
         };
+        let (config, pushed) = match pushed::restore(&config, &config_files, &sources) {
+            Some((config, pushed)) => (config, Some(pushed)),
+            None => (config, None),
+        };
+        let watched = secret_paths(&config);
         let files = Files { config: config_files, secrets: read_secrets(&watched) };
         // The file may have changed since it was loaded, so the first poll checks it.
         let tried = if sources.file.is_some() { Files::default() } else { files.clone() };
-        let running = Snapshot { config, files, pushed: None };
+        let running = Snapshot { config, files, pushed };
         let live = watch::Sender::new(Arc::new(running.resolved()));
         let mut state = Self { sources, running, tried, watched, live, status: Status::default() };
-        state.set_digests(state.running.config.sha256());
+        state.update_status(state.running.config.sha256());
         state
     }
 
@@ -83,7 +89,7 @@ impl State {
         let wanted_sha256 = candidate.as_ref().ok().map(|next| next.wanted_sha256.clone());
         let result = candidate.and_then(|next| self.accept(next, is_explicit, parts));
         self.status.disk.sha256 = wanted_sha256;
-        self.status.is_rejected = result.is_err();
+        self.status.error = result.as_ref().err().map(|errors| summary(errors));
         self.status.rejections += u64::from(result.is_err());
         match result {
             Ok(outcome) => {
@@ -114,7 +120,7 @@ impl State {
         let next = self.running.successor(files, pushed, &self.sources, &mut self.watched);
         self.watched.sort();
         self.watched.dedup();
-        next.map_err(|ConfigError(issues)| issues.iter().map(ToString::to_string).collect())
+        next.map_err(|error| lines(&error))
     }
 
     fn accept(
@@ -141,18 +147,28 @@ impl State {
         if !changes.restart.is_empty() && changes.restart != self.status.disk.restart {
             warn!("config.restart: changes of {} need a restart", changes.restart.join(", "));
         }
+        if snapshot.pushed.is_some() && snapshot.files.config != self.running.files.config {
+            let pushed = self.status.disk.pushed.join(", ");
+            warn!("config.pushed: the last push overrides these sections of the files: {pushed}");
+        }
         self.running = snapshot;
         self.status.disk.restart.clone_from(&changes.restart);
-        self.set_digests(wanted_sha256);
-        Ok(Outcome { sha256: self.running.config.sha256(), changes, files, errors: Vec::new() })
+        self.update_status(wanted_sha256);
+        let (sha256, pushed) = (self.status.sha256.clone(), self.status.disk.pushed.clone());
+        Ok(Outcome { sha256, changes, files, pushed, ..Outcome::default() })
     }
 
-    fn set_digests(&mut self, wanted_sha256: String) {
+    fn update_status(&mut self, wanted_sha256: String) {
         let main = self.running.files.config.first().filter(|_| self.sources.file.is_some());
         self.status.sha256 = self.running.config.sha256();
+        self.status.disk.pushed = self.running.pushed.iter().flat_map(File::sections).collect();
         self.status.disk.sha256 = Some(wanted_sha256);
         self.status.disk.file_sha256 = main.and_then(|file| file.bytes.as_deref().ok()).map(sha256);
     }
+}
+
+fn lines(error: &ConfigError) -> Vec<String> {
+    error.0.iter().map(ToString::to_string).collect()
 }
 
 /// The first errors on one line.

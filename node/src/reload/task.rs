@@ -11,6 +11,7 @@ use tokio::task::JoinHandle;
 use tracing::error;
 
 use super::candidate::Files;
+use super::push::{self, PUSH_KEY};
 use super::{LiveConfig, Outcome, Parts, Reloader, State, Status, Trigger};
 
 /// Interval between reads of the files. Shorter: an idle node wakes more often; longer: changes take more than a second.
@@ -21,6 +22,12 @@ const SETTLE: Duration = Duration::from_millis(200);
 
 /// Requests for a reload that wait in its queue. Further senders wait for room.
 pub const RELOADS_QUEUED_MAX: usize = 8;
+
+pub(super) enum Request {
+    Reload(Trigger, oneshot::Sender<Outcome>),
+    CheckPush { text: Option<String>, force: bool, reply: oneshot::Sender<Result<(), Vec<String>>> },
+    FollowPush(oneshot::Sender<()>),
+}
 
 struct Task {
     state: Arc<Mutex<State>>,
@@ -34,11 +41,12 @@ struct Task {
 }
 
 impl Reloader {
-    /// Starts the task. It holds the store open until it is aborted.
+    /// Starts the task. It runs until it is aborted.
     pub(crate) fn start(state: State, parts: Parts) -> (Self, JoinHandle<()>) {
         let (requests, queue) = mpsc::channel(RELOADS_QUEUED_MAX);
         let (live, status) = (state.live(), watch::Sender::new(state.status.clone()));
-        let reloader = Self { requests, live: live.clone(), status: status.subscribe() };
+        let registry = parts.registry.clone();
+        let reloader = Self { requests, registry, live: live.clone(), status: status.subscribe() };
         let (state, parts) = (Arc::new(Mutex::new(state)), Arc::new(parts));
         let task = Task { state, parts, live, status, settling: None };
         (reloader, tokio::spawn(task.run(queue)))
@@ -46,19 +54,46 @@ impl Reloader {
 }
 
 impl Task {
-    async fn run(mut self, mut queue: mpsc::Receiver<(Trigger, oneshot::Sender<Outcome>)>) {
+    async fn run(mut self, mut queue: mpsc::Receiver<Request>) {
+        let mut pushes = self.parts.registry.watch(PUSH_KEY);
         loop {
             let pause = if self.settling.is_some() { SETTLE } else { POLL_EVERY };
             let polls = self.state.lock().has_files() || self.is_behind();
             tokio::select! {
                 request = queue.recv() => {
-                    let Some((trigger, reply)) = request else { return };
-                    if let Some(outcome) = self.reload(trigger).await {
-                        let _ = reply.send(outcome);
-                    }
+                    let Some(request) = request else { return };
+                    self.handle(request).await;
                 }
+                Ok(()) = pushes.changed() => self.follow_push().await,
                 () = tokio::time::sleep(pause), if polls => self.poll().await,
             }
+        }
+    }
+
+    async fn handle(&mut self, request: Request) -> Option<()> {
+        match request {
+            Request::Reload(trigger, reply) => reply.send(self.reload(trigger).await?).ok(),
+            Request::CheckPush { text, force, reply } => {
+                let checked =
+                    self.blocking(move |state, _| state.check_push(text.as_deref(), force));
+                reply.send(checked.await?).ok()
+            }
+            Request::FollowPush(reply) => {
+                self.follow_push().await;
+                reply.send(()).ok()
+            }
+        }
+    }
+
+    async fn follow_push(&mut self) {
+        let registry = self.parts.registry.clone();
+        let Some(push) = push::get(&registry, PUSH_KEY) else { return };
+        let report = self.blocking(|state, parts| state.follow_push(push, parts)).await;
+        self.update_parts().await;
+        let key = push::report_key(&self.live.borrow().node.name);
+        if report.is_some() && report != push::get(&registry, &key) {
+            // The registry logs a failure. The next reload or start writes the report again.
+            let _ = tokio::time::timeout(POLL_EVERY, push::put(&registry, &key, report)).await;
         }
     }
 
@@ -79,7 +114,9 @@ impl Task {
         self.settling = None;
         let outcome = self.blocking(|state, parts| state.reload(trigger, parts)).await;
         self.update_parts().await;
-        outcome
+        // A rejected push may be valid with the new files.
+        self.follow_push().await;
+        Some(Outcome { is_delayed: self.is_behind(), ..outcome? })
     }
 
     fn is_behind(&self) -> bool {

@@ -101,6 +101,7 @@ impl Backend for NodeBackend {
     }
 
     fn routes(&self, api: &mut ServiceConfig) {
+        super::routes::config::routes(api, &self.reloader);
         self.features.iter().for_each(|feature| feature.routes(api));
     }
 

@@ -4,6 +4,7 @@ mod admin;
 mod audit;
 mod aws_iot;
 mod keys;
+pub(super) mod config;
 mod ledger;
 mod publish;
 mod session;

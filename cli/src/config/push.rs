@@ -1,0 +1,140 @@
+//! `outpost config push` and `config status`.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use outpost_node::config::Pushable;
+use outpost_node::reload::{NodeReport, Overview, PushState};
+
+use crate::api::{Api, Method, accepted};
+use crate::failure::Failure;
+use crate::output::{self, Paint};
+
+const STATUS: &str = "/api/v1/config";
+const ASK_EVERY: Duration = Duration::from_millis(50);
+
+/// Give all nodes of the cluster the same security, limits and shadow policies
+///
+/// Each pushed section replaces that section of every node's files. Nodes that are away follow when they are back. The
+/// exit code is 3 when nothing was pushed because of a mistake, and 1 when a reachable node has not applied the push.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  outpost config push shared.toml\n  outpost config push --withdraw"
+)]
+pub struct Push {
+    /// The file; sections that belong to one node are left out
+    #[arg(required_unless_present = "withdraw", conflicts_with = "withdraw")]
+    file: Option<PathBuf>,
+    /// Return all nodes to their own files
+    #[arg(long)]
+    withdraw: bool,
+    /// Accept that a pushed section, the last access rule or the last user goes away
+    #[arg(long)]
+    force: bool,
+    /// Longest wait for the answers of reachable nodes
+    #[arg(long, value_name = "SECONDS", default_value_t = 20)]
+    wait: u32,
+    #[command(flatten)]
+    api: Api,
+}
+
+/// Show whether a running node's files are in force, and which nodes have the last push
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  outpost config status")]
+pub struct Status {
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    api: Api,
+}
+
+impl Push {
+    pub fn run(&self) -> Result<(), Failure> {
+        let nodes = self.answers(&self.send()?)?;
+        print_nodes(&nodes)?;
+        if nodes.iter().all(|node| matches!(node.state, PushState::Applied | PushState::Away)) {
+            return Ok(());
+        }
+        Err(Failure::new("the push is not in force on every node; see `outpost config status`"))
+    }
+
+    /// Returns the id of the push.
+    fn send(&self) -> Result<String, Failure> {
+        let pushable = self.file.as_deref().map(Pushable::read).transpose();
+        let pushable = pushable.map_err(|error| Failure::config(error.to_string()))?;
+        if let Some(pushable) = pushable.as_ref().filter(|one| !one.left_out.is_empty()) {
+            eprintln!("left out, as each node has its own: {}", pushable.left_out.join(", "));
+        }
+        let method =
+            pushable.as_ref().map_or(Method::Delete, |one| Method::Post(one.text.as_bytes()));
+        match self.api.ask(method, &format!("/api/v1/config/push?force={}", self.force))? {
+            (400, body) => Err(Failure::config(body["message"].as_str().unwrap_or_default())),
+            answer => Ok(accepted(answer)?["push"].as_str().unwrap_or_default().to_owned()),
+        }
+    }
+
+    fn answers(&self, id: &str) -> Result<Vec<NodeReport>, Failure> {
+        let (began, runtime) = (Instant::now(), output::runtime()?);
+        loop {
+            let Overview { push, nodes, .. } = overview(&self.api)?;
+            if push.as_deref() != Some(id) {
+                return Err(Failure::new("another push has replaced this one"));
+            }
+            let is_late = began.elapsed().as_secs() >= self.wait.into();
+            if is_late || nodes.iter().all(|node| node.state != PushState::Pending) {
+                return Ok(nodes);
+            }
+            runtime.block_on(async { tokio::time::sleep(ASK_EVERY).await });
+        }
+    }
+}
+
+impl Status {
+    pub fn run(&self) -> Result<(), Failure> {
+        if self.json {
+            return output::print(&format!("{:#}\n", self.api.get(STATUS)?));
+        }
+        let Overview { config_sha256, disk, error, nodes, .. } = overview(&self.api)?;
+        for (title, value) in [
+            ("in force", config_sha256),
+            ("on disk", disk.sha256.unwrap_or_else(|| "not valid".into())),
+            ("rejected", error.unwrap_or_default()),
+            ("at restart", disk.restart.join(", ")),
+            ("pushed", disk.pushed.join(", ")),
+        ] {
+            if !value.is_empty() {
+                output::print(&format!("{title:<12}{value}\n"))?;
+            }
+        }
+        if nodes.is_empty() {
+            return Ok(());
+        }
+        output::print("\n")?;
+        print_nodes(&nodes)
+    }
+}
+
+fn overview(api: &Api) -> Result<Overview, Failure> {
+    serde_json::from_value(api.get(STATUS)?)
+        .map_err(|why| Failure::new(format!("the node's answer has an unknown form: {why}")))
+}
+
+fn print_nodes(nodes: &[NodeReport]) -> Result<(), Failure> {
+    let row = |node: &NodeReport| {
+        let state = match node.state {
+            PushState::Applied if node.restart.is_empty() => "applied".into(),
+            PushState::Applied => format!("applied; at restart: {}", node.restart.join(", ")),
+            PushState::Rejected => {
+                format!("rejected: {}", node.error.as_deref().unwrap_or_default())
+            }
+            PushState::Pending => "no answer yet; version 0.1 takes no pushes".into(),
+            PushState::Away => "away; follows when it is back".into(),
+        };
+        [node.name.clone(), state.replace(char::is_control, " ")]
+    };
+    let head = ["NODE", "LAST PUSH"].map(String::from);
+    let rows: Vec<_> = std::iter::once(head).chain(nodes.iter().map(row)).collect();
+    output::print(&output::columns(&rows, Paint::for_stdout()))
+}

@@ -1,0 +1,43 @@
+//! The part of a configuration that a whole cluster can share.
+
+use std::path::Path;
+
+use super::source::Tree;
+use super::{Config, ConfigError, File};
+
+/// The sections that `outpost config push` gives to a cluster.
+pub const PUSHED_SECTIONS: [&str; 3] = ["limits", "shadows", "security"];
+
+/// The text of a push.
+pub struct Pushable {
+    pub text: String,
+    /// Sections of the file that belong to one node.
+    pub left_out: Vec<String>,
+}
+
+impl Pushable {
+    /// A file with shared sections only is taken as it is. Any other file is a node's configuration, with its `conf.d`.
+    pub fn read(path: &Path) -> Result<Self, ConfigError> {
+        let is_own = |section: &str| !PUSHED_SECTIONS.contains(&section);
+        let (fields, files) = (Config::fields(), File::read_with_drop_ins(path));
+        let mut tree = Tree::default();
+        tree.read_file(&files[0], &fields);
+        let mut pushable = Self { text: files[0].text().unwrap_or_default(), left_out: Vec::new() };
+        if tree.values.keys().any(|section| is_own(section)) {
+            files[1..].iter().for_each(|file| tree.read_file(file, &fields));
+            pushable.left_out = tree.values.keys().filter(|key| is_own(key)).cloned().collect();
+            tree.values.retain(|section, _| !is_own(section));
+            pushable.text = tree.values.to_string();
+        }
+        if tree.issues.is_empty() { Ok(pushable) } else { Err(ConfigError(tree.issues)) }
+    }
+}
+
+impl File {
+    /// The known outermost sections in this file.
+    pub fn sections(&self) -> Vec<String> {
+        let mut tree = Tree::default();
+        tree.read_file(self, &Config::fields());
+        tree.values.keys().cloned().collect()
+    }
+}

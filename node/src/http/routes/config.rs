@@ -1,0 +1,62 @@
+//! `/api/v1/config`: the state of the configuration, and pushes to the cluster.
+
+use actix_web::HttpResponse;
+use actix_web::web::{self, Data, Query, ServiceConfig};
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::http::error::{self, ApiError, Body, BodyMax, method_not_allowed, within};
+use crate::http::server::Shared;
+use crate::reload::{PushError, Reloader};
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct PushQuery {
+    force: bool,
+}
+
+pub(in crate::http) fn routes(api: &mut ServiceConfig, reloader: &Reloader) {
+    api.app_data(Data::new(reloader.clone()))
+        .service(
+            web::resource("/api/v1/config").get(status).default_service(method_not_allowed("GET")),
+        )
+        .service(
+            web::resource("/api/v1/config/push")
+                .post(push)
+                .delete(withdraw)
+                .default_service(method_not_allowed("POST, DELETE")),
+        );
+}
+
+async fn status(reloader: Data<Reloader>, backend: Data<Shared>) -> Result<HttpResponse, ApiError> {
+    let cluster = within(backend.cluster()).await?.unwrap_or_default();
+    let members = cluster["members"].as_array().into_iter().flatten();
+    let peers = members.filter_map(|one| Some((one["name"].as_str()?, one["reachable"] == true)));
+    Ok(HttpResponse::Ok().json(reloader.overview(peers)))
+}
+
+async fn push(
+    reloader: Data<Reloader>,
+    query: Query<PushQuery>,
+    bytes_max: Data<BodyMax>,
+    body: Body,
+) -> Result<HttpResponse, ApiError> {
+    let body = error::body(body, **bytes_max)?;
+    let text = outpost_security::text::decode(&body)
+        .map_err(|why| ApiError::bad_request(format!("cannot read the body: {why}")))?;
+    answer(within(reloader.push(Some(text.into()), query.force)).await?)
+}
+
+async fn withdraw(
+    reloader: Data<Reloader>,
+    query: Query<PushQuery>,
+) -> Result<HttpResponse, ApiError> {
+    answer(within(reloader.push(None, query.force)).await?)
+}
+
+fn answer(result: Result<String, PushError>) -> Result<HttpResponse, ApiError> {
+    result.map(|id| HttpResponse::Ok().json(json!({ "push": id }))).map_err(|why| {
+        let code = if matches!(why, PushError::Invalid(_)) { 400 } else { 503 };
+        ApiError::new(code, why.to_string())
+    })
+}

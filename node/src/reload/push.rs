@@ -1,0 +1,72 @@
+//! The pushed configuration: one row in the registry, a report of each node, and each node's copy on disk.
+//!
+//! The copy is the last push that the node has accepted. A start reads it before the store opens.
+
+use std::fs;
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::config::Config;
+use crate::registry::{Registry, RegistryError};
+
+pub(super) const PUSH_KEY: &str = "config/push";
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Push {
+    /// Random, so that the reports of an earlier push of the same text do not count.
+    pub id: String,
+    /// `None`: the push is withdrawn.
+    pub text: Option<String>,
+}
+
+/// A node's answer to a push.
+#[derive(Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Report {
+    pub id: String,
+    pub error: Option<String>,
+    pub restart: Vec<String>,
+}
+
+pub(super) fn report_key(node: &str) -> String {
+    format!("config/node/{node}")
+}
+
+pub(super) fn get<T: DeserializeOwned>(registry: &Registry, key: &str) -> Option<T> {
+    serde_json::from_slice(&registry.get(key)?).ok()
+}
+
+pub(super) async fn put(
+    registry: &Registry,
+    key: &str,
+    value: impl Serialize,
+) -> Result<(), RegistryError> {
+    let value = serde_json::to_vec(&value).expect("the value consists of texts");
+    registry.replace(vec![(key.to_owned(), Some(value.into()))]).await
+}
+
+pub(super) fn copy_path(config: &Config) -> PathBuf {
+    config.node.data_dir.join("pushed.toml")
+}
+
+/// Replaces or removes the copy atomically. It holds password hashes.
+pub(super) fn save_copy(path: &Path, text: Option<&str>) -> io::Result<()> {
+    match text {
+        Some(text) => {
+            let new = path.with_extension("new");
+            let mut options = fs::File::options();
+            let mut file =
+                options.write(true).create(true).truncate(true).mode(0o600).open(&new)?;
+            file.write_all(text.as_bytes())?;
+            file.sync_all()?;
+            fs::rename(new, path)?;
+        }
+        None if path.exists() => fs::remove_file(path)?,
+        None => return Ok(()),
+    }
+    fs::File::open(path.with_file_name("."))?.sync_all()
+}
