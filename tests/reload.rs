@@ -10,6 +10,7 @@ use outpost_node::config::sha256;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::support::api::{Caller, run};
 use crate::support::client::{Client, Options};
 use crate::support::outpost::{Finished, Running, command, outpost, user};
 use crate::support::{http, until};
@@ -103,6 +104,8 @@ async fn a_missing_empty_or_cut_file_opens_nothing() {
     assert!(confirmed.stdout.contains("in force now: security.acl"), "{confirmed:?}");
     client.publish("never", "", 1).await;
     assert_eq!(node.health().await["status"], "ok");
+    let acts = run(node.http, "audit ls").await.stdout;
+    assert!(acts.contains("security.acl") && acts.contains("rejected"), "{acts}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -124,7 +127,7 @@ async fn a_password_file_changes_the_password_only_when_it_is_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_token_changes_only_with_the_snapshot() {
+async fn a_cut_file_neither_shortens_nor_removes_the_token() {
     let (old, new) = ("0123456789abcdef0123456789\n", "fedcba9876543210fedcba9876\n");
     let config = "[listen.http]\ntoken_file = 'token'\n";
     let files = [(FILE, config), ("token", old), ("old", old), ("new", new), ("cut", &new[..20])];
@@ -137,9 +140,9 @@ async fn a_token_changes_only_with_the_snapshot() {
     assert!(node.accepts("status", "new").await && !node.accepts("status", "old").await);
     node.replace(FILE, "[listen.http]\n");
     node.running.logs("token_file is gone").await;
-    assert_eq!(http::get(node.http, "/api/v1/stats").await.0, 401);
+    assert_eq!(Caller::anonymous(node.http).status("GET", "/metrics").await, 401);
     assert!(node.accepts("reload", "new").await);
-    assert_eq!(http::get(node.http, "/api/v1/stats").await.0, 200);
+    assert_eq!(Caller::anonymous(node.http).status("GET", "/metrics").await, 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]

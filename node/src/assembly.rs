@@ -269,6 +269,7 @@ impl Node {
         })?;
         let reloaded_parts = reload::Parts {
             access: access.clone(),
+            audit: audit.clone(),
             store_id: store.store_id(),
             data_thread: data_thread.clone(),
             shadows: shadows.clone(),

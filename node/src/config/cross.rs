@@ -395,9 +395,13 @@ pub fn first_line(file: &Path) -> std::io::Result<String> {
 
 /// A line of a small file, counted from 0 and without blank lines. Empty when the file is shorter.
 pub fn line(file: &Path, number: usize) -> std::io::Result<String> {
-    let text = outpost_cluster::files::read_text(file)?;
+    Ok(line_of(&outpost_cluster::files::read_text(file)?, number).to_owned())
+}
+
+/// Like [`line`], for the text of a file.
+pub fn line_of(text: &str, number: usize) -> &str {
     let mut lines = text.split(['\r', '\n']).map(str::trim_end).filter(|line| !line.is_empty());
-    Ok(lines.nth(number).unwrap_or_default().to_owned())
+    lines.nth(number).unwrap_or_default()
 }
 
 pub(super) fn collide(a: SocketAddr, b: SocketAddr) -> bool {

@@ -41,6 +41,18 @@ impl File {
     }
 }
 
+/// Rejects the text of a password or token file that seems to be half-written, given the `previous` text.
+pub fn check_whole(previous: &str, text: &str) -> Result<(), &'static str> {
+    let is_shorter = text.len() < previous.lines().next().unwrap_or_default().len();
+    if is_shorter && !text.contains('\n') && (previous.contains('\n') || previous.starts_with(text))
+    {
+        return Err(
+            "the line is shorter than before and has no end; if it is complete, add a line break",
+        );
+    }
+    Ok(())
+}
+
 /// The SHA-256 as `sha256sum` prints it.
 pub fn sha256(bytes: &[u8]) -> String {
     Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()

@@ -33,8 +33,8 @@ pub use crate::bridge::config::{Bridge, BridgeDirection, BridgeProtocol, BridgeS
 pub use crate::hardware::config::{Bias, Board, Device, Hardware};
 pub use api_access::Jwt;
 pub use changes::Changes;
-pub use cross::{Checks, TOKEN_CHARS_MIN, first_line, line};
-pub use files::{File, sha256};
+pub use cross::{Checks, TOKEN_CHARS_MIN, first_line, line, line_of};
+pub use files::{File, check_whole, sha256};
 pub use issue::{ConfigError, Issue, Origin, closest};
 pub use keys::{
     Access, Acl, ClientCertificate, Cluster, Config, Durability, Effect, Limits, Listen,

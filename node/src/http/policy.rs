@@ -12,6 +12,9 @@ pub const POLICIES: &[Policy] = &[
     viewer("GET", "/api/v1/actors").loopback(),
     viewer("GET", "/api/v1/bridges").loopback(),
     admin("POST", "/api/v1/reload").loopback(),
+    viewer("GET", "/api/v1/config"),
+    admin("POST", "/api/v1/config/push"),
+    admin("DELETE", "/api/v1/config/push"),
     // Cluster
     viewer("GET", "/api/v1/cluster").loopback(),
     admin("DELETE", "/api/v1/cluster/member").loopback(),

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use crate::config::{Changes, Config, ConfigError, File, Issue, Origin, Sources};
+use crate::config::{
+    Changes, Config, ConfigError, File, Issue, Origin, Sources, check_whole, line_of,
+};
 
 /// Characters of an Argon2 digest of 16, 32 and 64 bytes, and of a PBKDF2 digest.
 const DIGEST_CHARS: [usize; 4] = [22, 43, 86, 88];
@@ -18,7 +20,7 @@ pub(super) struct Files {
 }
 
 impl Files {
-    pub fn all(&self) -> impl Iterator<Item = &File> {
+    fn all(&self) -> impl Iterator<Item = &File> {
         self.config.iter().chain(&self.secrets)
     }
 
@@ -71,7 +73,10 @@ impl Snapshot {
         // A file that was unusable at the start must not block other changes.
         let is_new = |file: &&File| self.files.version_of(file) != Some(file);
         let new_secrets = snapshot.files.secrets.iter().filter(is_new);
-        reject(new_secrets.filter_map(|file| snapshot.check_secret(file).err()))?;
+        reject(
+            new_secrets
+                .filter_map(|file| snapshot.check_secret(file, &self.files.text_of(file)).err()),
+        )?;
         Ok(Candidate { snapshot, changes, wanted_sha256: loaded.config.sha256() })
     }
 
@@ -96,19 +101,22 @@ impl Snapshot {
         is_emptied.then(|| issue(file, 1, message))
     }
 
-    fn check_secret(&self, file: &File) -> Result<(), Issue> {
-        let mut users = self.config.security.user.iter();
-        if users.any(|user| user.password_file.as_ref() == Some(&file.path)) {
-            return password_lines(file).map(drop);
+    fn check_secret(&self, file: &File, previous: &str) -> Result<(), Issue> {
+        let (path, text) = (Some(&file.path), text(file)?);
+        if self.config.security.user.iter().any(|user| user.password_file.as_ref() == path) {
+            password_lines(file)?;
         }
-        text(file).map(drop)
+        check_whole(previous, &text).map_err(|why| issue(file, 1, why))
     }
 }
 
 /// The password, dynsec and token files of a configuration.
 pub(super) fn secret_paths(config: &Config) -> Vec<PathBuf> {
     let passwords = config.security.user.iter().filter_map(|user| user.password_file.clone());
-    let paths: BTreeSet<_> = passwords.chain(config.security.dynsec_file.clone()).chain(config.listen.http.token_file.clone()).collect();
+    let paths: BTreeSet<_> = passwords
+        .chain(config.security.dynsec_file.clone())
+        .chain(config.listen.http.token_file.clone())
+        .collect();
     paths.into_iter().collect()
 }
 
@@ -139,8 +147,7 @@ fn password_lines(file: &File) -> Result<(String, String), Issue> {
         Err(issue(file, line, format!("this line is no complete {what}; {help}")))
     };
     let text = text(file)?;
-    let mut lines = text.lines().map(str::trim_end);
-    let (hash, verifier) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default());
+    let (hash, verifier) = (line_of(&text, 0), line_of(&text, 1));
     let digest = hash.rsplit('$').next().unwrap_or_default();
     // The beginning of a hash can be a valid hash with a shorter digest.
     let is_whole = text.contains('\n') || DIGEST_CHARS.contains(&digest.len());

@@ -16,19 +16,15 @@ pub const TABLES_DELETED_MAX: usize = 2;
 pub(super) fn needed(running: &Snapshot, next: &Snapshot) -> Option<Issue> {
     let deleted = running.files.config.iter().filter(|file| next.files.version_of(file).is_none());
     let deleted: Vec<_> = deleted.map(|file| File::of_text(&file.path, "")).collect();
-    next.files.all().chain(&deleted).find_map(|file| {
+    next.files.config.iter().chain(&deleted).find_map(|file| {
         let (old, new) = (running.files.text_of(file), file.text().ok()?);
         if old == new {
             return None;
         }
-        let reason = if next.files.secrets.contains(file) {
-            cut_secret(&old, &new)
-        } else {
-            opened(&running.config, &next.config).or_else(|| {
-                let lost = || lost_restriction(&running.config, &next.config);
-                (!has_same_end(&old, &new)).then(|| cut_text(&old, &new).or_else(lost))?
-            })
-        }?;
+        let reason = opened(&running.config, &next.config).or_else(|| {
+            let lost = || lost_restriction(&running.config, &next.config);
+            (!has_same_end(&old, &new)).then(|| cut_text(&old, &new).or_else(lost))?
+        })?;
         let help = "if the file is complete, confirm it with `outpost config reload` or SIGHUP";
         Some(issue(file, new.lines().count().max(1), format!("{reason}; {help}")))
     })
@@ -46,6 +42,8 @@ pub(super) fn opened(old: &Config, new: &Config) -> Option<String> {
         "listen.http.token_file is gone, so the API would need no token"
     } else if old.security.dynsec_file.is_some() && new.security.dynsec_file.is_none() {
         "security.dynsec_file is gone, and with it its rules"
+    } else if old.listen.http.public_url.is_some() && new.listen.http.public_url.is_none() {
+        "listen.http.public_url is gone, so visitors of a proxy would count as local"
     } else if old.security.devices_file.is_some() && new.security.devices_file.is_none() {
         "security.devices_file is gone, so the stored keys that it overrides would work again"
     } else if listeners.any(opens) {
@@ -69,11 +67,11 @@ fn lost_restriction(old: &Config, new: &Config) -> Option<String> {
     if let Some(rule) = denials().find(|rule| !is_kept(rule)) {
         return Some(format!("the rule that denies {:?} is gone", rule.filter));
     }
-    // A client with a certificate stays admitted without its entry, and escapes the rules for its roles.
+    // A client with a certificate stays admitted without its entry, and escapes the restrictions of its roles.
     let has_certificates = old.listener.iter().any(Listener::has_names);
     let mut users = old.security.user.iter().filter(|user| !user.roles.is_empty());
     if has_certificates
-        && denials().any(|rule| rule.who.starts_with("role:"))
+        && (!old.security.role.is_empty() || denials().any(|rule| rule.who.starts_with("role:")))
         && let Some(user) = users.find(|user| new.security.user.iter().all(|u| u.name != user.name))
     {
         return Some(format!("the roles of user {:?} are gone", user.name));
@@ -142,11 +140,6 @@ fn missing_key(rule: &[&str], tables: &[Vec<&str>]) -> Option<&'static str> {
 
 fn keys<'a>(table: &[&'a str]) -> Vec<&'a str> {
     table.iter().filter_map(|line| Some(line.split_once('=')?.0.trim())).collect()
-}
-
-fn cut_secret(old: &str, new: &str) -> Option<String> {
-    let is_cut = !new.contains('\n') && new.len() < old.lines().next()?.len();
-    is_cut.then(|| "the line is shorter than before and has no line end".into())
 }
 
 /// The lines of each table, without comments and empty lines.

@@ -100,6 +100,14 @@ pub struct DiskStatus {
     pub pushed: Vec<String>,
 }
 
+impl Outcome {
+    /// The keys and files whose new values are in force.
+    fn changed(&self) -> String {
+        let files = self.files.iter().map(String::as_str);
+        self.changes.applied().chain(files).collect::<Vec<_>>().join(", ")
+    }
+}
+
 impl Reloader {
     /// Reads the files again. Accepted changes are in force when this returns.
     pub async fn reload(&self) -> Outcome {

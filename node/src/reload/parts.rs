@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use outpost_model::NodeId;
 
+use super::Outcome;
 use crate::assembly::core_settings::{hub_config, shard_config};
+use crate::audit::{Act, Audit};
 use crate::auth::access::Access;
 use crate::config::Config;
 use crate::data_thread::DataThreadHandle;
@@ -26,6 +28,7 @@ pub(crate) struct Parts {
     pub listeners: Listeners,
     pub problems: Problems,
     pub registry: Registry,
+    pub audit: Audit,
 }
 
 impl Parts {
@@ -35,6 +38,17 @@ impl Parts {
         self.listeners.set_limits(config);
         log::set_level(&config.log);
         Ok(())
+    }
+
+    /// Records changed keys, or a rejection. Error messages stay out, because they quote values.
+    pub(super) fn record(&self, how: &str, outcome: Option<&Outcome>) {
+        let changed = outcome.map(Outcome::changed);
+        if changed.as_ref().is_some_and(String::is_empty) {
+            return;
+        }
+        let outcome = if changed.is_some() { "ok" } else { "rejected" }.into();
+        let act = Act::of_node("config.reload", changed.unwrap_or_default());
+        self.audit.note(Act { how: how.into(), outcome, ..act });
     }
 
     /// Sends the snapshot to the shard and the hub. `None`: one of them is restarting.

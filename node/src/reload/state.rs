@@ -89,7 +89,11 @@ impl State {
         let wanted_sha256 = candidate.as_ref().ok().map(|next| next.wanted_sha256.clone());
         let result = candidate.and_then(|next| self.accept(next, is_explicit, parts));
         self.status.disk.sha256 = wanted_sha256;
-        self.status.error = result.as_ref().err().map(|errors| summary(errors));
+        let error = result.as_ref().err().map(|errors| summary(errors));
+        if error.is_none() || error != self.status.error {
+            parts.record(if is_explicit { "explicit" } else { "files" }, result.as_ref().ok());
+        }
+        self.status.error = error;
         self.status.rejections += u64::from(result.is_err());
         match result {
             Ok(outcome) => {

@@ -102,10 +102,7 @@ fn a_cut_password_file_never_replaces_the_hash() {
     let running = start(&text);
     for end in 0..HASH.len() {
         write(file.path(), &HASH[..end]);
-        let error = match next(&running, &text) {
-            Ok(next) => confirmation::needed(&running, &next.snapshot).unwrap().to_string(),
-            Err(error) => error,
-        };
+        let error = next(&running, &text).err().unwrap();
         assert!(error.contains(&format!("{path}:1:1")), "{error}");
     }
     write(file.path(), &format!("{HASH}\nSCRAM-SHA-256$15"));

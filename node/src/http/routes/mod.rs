@@ -3,8 +3,8 @@
 mod admin;
 mod audit;
 mod aws_iot;
-mod keys;
 pub(super) mod config;
+mod keys;
 mod ledger;
 mod publish;
 mod session;

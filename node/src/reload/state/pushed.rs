@@ -60,6 +60,7 @@ impl State {
         if pushed != self.running.pushed {
             let next = self.candidate(self.running.files.config.clone(), pushed);
             let result = next.and_then(|next| self.accept(next, true, parts));
+            parts.record("push", result.as_ref().ok());
             error = result.err().map(|errors| summary(&errors));
             if error.is_none() && self.status.error.is_some() {
                 // Rejected files may be valid with this push.
