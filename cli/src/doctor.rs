@@ -125,7 +125,12 @@ fn configuration(installation: &Installation) -> Vec<Finding> {
         Some(file) => format!("{} is valid, except for its certificates", file.display()),
         None => "no file was found, so the defaults apply; -c names one".to_owned(),
     };
-    or_ok(installation.issues_of("config"), "config", state)
+    let mut findings = installation.issues_of("config");
+    let devices_file = installation.config.security.devices_file.as_deref();
+    if let Some(Err(why)) = devices_file.map(crate::device::check_file) {
+        findings.push(Finding::error("config", why.to_string(), "mend that line"));
+    }
+    or_ok(findings, "config", state)
 }
 
 fn node(installation: &Installation) -> Vec<Finding> {

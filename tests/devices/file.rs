@@ -106,6 +106,8 @@ async fn a_bad_file_changes_nothing_and_a_swapped_one_is_read() {
         gw.fails("add pump", cause).await;
         let checked = outpost(&["config", "check", &gw.config_file]).await;
         assert!(checked.code == Some(3) && checked.stderr.contains(cause), "{checked:?}");
+        let examined = outpost(&["doctor", "config", "-c", &gw.config_file]).await;
+        assert!(examined.stdout.contains(cause), "{examined:?}");
         assert!(gw.admits("lamp", "one").await && !gw.admits("fan", "two").await);
     }
     for key in ["two", "six"] {

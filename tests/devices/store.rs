@@ -8,6 +8,18 @@ use crate::support::http;
 use crate::support::node::TestNode;
 use crate::support::outpost::{Dev, outpost};
 
+#[tokio::test]
+async fn a_configuration_with_stored_devices_needs_no_user() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for (role, code) in [("device", 0), ("devcie", 3)] {
+        let rule =
+            format!("[[security.acl]]\neffect = 'allow'\nwho = 'role:{role}'\nfilter = 'a'\n");
+        fs::write(&file, format!("listen.mqtt.bind = '0.0.0.0:1883'\n{rule}")).unwrap();
+        let checked = outpost(&["config", "check", file.path().to_str().unwrap()]).await;
+        assert_eq!(checked.code, Some(code), "{checked:?}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn answered_changes_survive_a_kill() {
     let data = tempfile::tempdir().unwrap();
