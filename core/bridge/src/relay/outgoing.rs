@@ -179,6 +179,13 @@ impl Relay<'_> {
 
     /// Ends a message that will not be delivered, with the reason for this node.
     fn reject_delivery(&mut self, id: PacketId, qos: QoS, reason: ReasonCode) {
+        // PUBACK and PUBREC cannot carry these codes (MQTT 5, §3.4.2.1).
+        let reason = match reason {
+            ReasonCode::PacketTooLarge
+            | ReasonCode::RetainNotSupported
+            | ReasonCode::QoSNotSupported => ReasonCode::ImplementationSpecificError,
+            reason => reason,
+        };
         let ack = Ack::new(id, reason);
         self.steps.push_back(Step::ToLocal(match qos {
             QoS::ExactlyOnce => Packet::Pubrec(ack),

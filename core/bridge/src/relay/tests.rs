@@ -224,7 +224,7 @@ fn too_large_for_the_broker_is_done_and_counted() {
         panic!("it was sent")
     };
     relay.handle_too_large(&large);
-    assert_eq!(steps(&mut relay), ["local PUBREC 7 PacketTooLarge"]);
+    assert_eq!(steps(&mut relay), ["local PUBREC 7 ImplementationSpecificError"]);
     assert_eq!((relay.take_counts().too_large, relay.in_flight()), (1, 0));
 }
 
