@@ -52,7 +52,9 @@ fn filter(config: &Log) -> EnvFilter {
 /// A single level applies to Outpost's own records; libraries log warnings only. Other directives are used as they are.
 fn directives(level: &str) -> String {
     match level {
-        "info" | "debug" | "trace" => format!("warn,outpost={level}"),
+        // rustls warns at each handshake of a client that sends an IP address as the server name, as Mosquitto's do.
+        "warn" | "info" => format!("warn,rustls=error,outpost={level}"),
+        "debug" | "trace" => format!("warn,outpost={level}"),
         other => other.to_owned(),
     }
 }
