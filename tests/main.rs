@@ -27,6 +27,7 @@ mod eviction;
 mod expiry;
 mod fan_out;
 mod full_disk;
+mod guides;
 mod http_devices;
 mod https;
 mod init;

@@ -126,7 +126,7 @@ impl Endpoint {
         if let Some(failure) = https::failure(&self.url, why) {
             let Some(file) = &self.source else { return failure };
             return Failure::new(format!(
-                "{failure}\nThe URL is that of {}. A node that started before that file was written needs a restart.",
+                "{failure}\nThe URL is that of {}. A node that started before that file was written needs a restart",
                 file.display()
             ));
         }

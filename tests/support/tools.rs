@@ -21,7 +21,7 @@ pub fn program(name: &str) -> std::process::Command {
     if let Some(file) = own.map(|folder| folder.join(name)).find(|file| file.is_file()) {
         return std::process::Command::new(file);
     }
-    let fetched = ["usr/bin", "usr/sbin"].map(|folder| peers().join(folder).join(name));
+    let fetched = ["usr/bin", "usr/sbin", "bin"].map(|folder| peers().join(folder).join(name));
     let file = fetched.iter().find(|file| file.is_file());
     let file = file.unwrap_or_else(|| panic!("tests/peers does not bring {name}"));
     let mut command = std::process::Command::new(file);
@@ -31,15 +31,21 @@ pub fn program(name: &str) -> std::process::Command {
 
 /// Puts these programs on a command's `PATH`.
 pub fn with_path(command: &mut Command, names: &[&str]) {
-    for name in names {
-        drop(program(name));
-    }
+    fetched(names);
     let mut folders: Vec<PathBuf> = std::env::split_paths(&path()).collect();
     if folder().join("complete").exists() {
         folders.push(folder().join("usr/bin"));
         command.env("LD_LIBRARY_PATH", libraries());
     }
     command.env("PATH", std::env::join_paths(folders).expect("they were joined before"));
+}
+
+/// The folder that has those of these programs which are not installed.
+pub fn fetched(names: &[&str]) -> &'static Path {
+    for name in names {
+        drop(program(name));
+    }
+    folder()
 }
 
 /// A Python that has paho-mqtt, ready for a program.

@@ -91,8 +91,8 @@ section! {
         /// `outpost_messages_dropped_total`.
         pub write_buffer_bytes_max: usize = 3 << 20, if Range(16_384, 256 << 20);
         /// Longest pause in microseconds between turns of the data thread while clients send fast. The node serves all
-        /// packets of a pause with one wake-up and one write a client. It pauses only when it expects at least four
-        /// packets, for no longer than eight packets take, and never while clients wait for an answer. Lower, or 0:
+        /// packets of a pause with one wake-up and one write a client. A pause lasts as long as four to eight packets
+        /// need to arrive. There is no pause while clients wait for an answer. Lower, or 0:
         /// packets are served sooner and cost more CPU; higher: messages wait for longer. Metric:
         /// `outpost_turns_total`.
         pub gather_us_max: u32 = 200, if Range(0, 1_000), applies Restart;

@@ -1,0 +1,2 @@
+# mosquitto_ctrl exits with 0 after an error, so its output is the evidence.
+run getClient 'Roles: +device'
