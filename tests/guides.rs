@@ -17,10 +17,10 @@ macro_rules! guides {
 }
 
 guides! {
-    api_access aws_iot backup bridge cluster command_line containers devices durability
-    from_mosquitto hardware home_assistant install listeners operations overload packaging readme
-    refused_clients renewal secure_node service shadow_history shadows sites stolen_node three_nodes
-    upgrade
+    access api_access aws_iot backup bridge cluster command_line configuration containers devices
+    durability dynsec from_mosquitto hardware home_assistant install listeners operations overload
+    packaging readme refused_clients renewal secure_node service shadow_history shadows sites
+    stolen_node three_nodes upgrade
 }
 
 #[test]
