@@ -102,7 +102,7 @@ impl Endpoint {
         let body = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec();
         let body = body
             .map_err(|why| Failure::new(format!("{url} answered {status} and broke off: {why}")))?;
-        let json = outpost_shadow::json::parse(&String::from_utf8_lossy(&body));
+        let json = serde_json::from_slice(&body);
         json.map(|json| (status, json)).map_err(|_| {
             Failure::new(format!("{url} answered {status} and no JSON; is it a node?"))
         })

@@ -311,7 +311,7 @@ impl Watch {
 /// One change: `documents` has the new state, `delta` the device's pending changes.
 fn line(kind: &str, payload: &[u8], as_json: bool) -> String {
     let text = String::from_utf8_lossy(payload);
-    let document = outpost_shadow::json::parse(&text).unwrap_or_else(|_| Value::from(text));
+    let document = serde_json::from_str(&text).unwrap_or_else(|_| Value::from(text));
     if as_json {
         return format!("{}\n", json!({ "kind": kind, "document": document }));
     }

@@ -1,6 +1,6 @@
 //! JSON with unchanged numbers, and errors with line and column.
 //!
-//! serde_json alone rounds integers beyond 64 bits, and misses the last bit of some floats with 16 or 17 digits.
+//! serde_json alone rounds integers beyond 64 bits and fractions beyond 17 digits.
 
 use serde_json::{Number, Value};
 
@@ -21,37 +21,14 @@ pub enum JsonError {
 
 /// Parses a client's text, and rejects numbers that a shadow cannot keep.
 pub fn parse_exact(text: &str) -> Result<Value, JsonError> {
-    let value = parse(text)?;
+    let value = serde_json::from_str(text)?;
     for (at, token) in tokens(text).filter(|(_, token)| is_long_number(token)) {
-        if let Some(rounded) = number(token).filter(|number| !is_kept(token, number)) {
+        if let Some(rounded) = token.parse().ok().filter(|number| !is_kept(token, number)) {
             let line = text[..at].matches('\n').count() + 1;
             let column = at + 1 - text[..at].rfind('\n').map_or(0, |newline| newline + 1);
             return Err(JsonError::Inexact { line, column, rounded });
         }
     }
-    Ok(value)
-}
-
-/// Parses JSON. Each float is the one nearest to its digits.
-pub fn parse(text: &str) -> serde_json::Result<Value> {
-    let value = serde_json::from_str(text)?;
-    if !tokens(text).any(|(_, token)| is_long_number(token)) {
-        return Ok(value);
-    }
-    // Objects reorder their keys, so each number passes through serde_json as its index.
-    let (mut indexed, mut numbers) = (String::new(), Vec::new());
-    for (_, token) in tokens(text) {
-        if is_number(token) {
-            indexed += &numbers.len().to_string();
-            let out_of_range =
-                || <serde_json::Error as serde::de::Error>::custom("number out of range");
-            numbers.push(number(token).ok_or_else(out_of_range)?);
-        } else {
-            indexed += token;
-        }
-    }
-    let mut value = serde_json::from_str(&indexed)?;
-    restore_numbers(&mut value, &numbers);
     Ok(value)
 }
 
@@ -95,11 +72,6 @@ fn is_long_number(token: &str) -> bool {
     is_number(token) && (token.len() > SHORT_NUMBER_BYTES || token.contains(['e', 'E']))
 }
 
-fn number(token: &str) -> Option<Number> {
-    let integer = token.parse::<Number>().ok().filter(|number| !number.is_f64());
-    integer.or_else(|| Number::from_f64(token.parse().ok()?))
-}
-
 /// Whether `number` has the digits of `token`, or is a float that programs print so: C prints 0.1 as
 /// 0.10000000000000001.
 fn is_kept(token: &str, number: &Number) -> bool {
@@ -112,17 +84,6 @@ fn is_kept(token: &str, number: &Number) -> bool {
 fn significant_digits(number: &str) -> String {
     let mantissa = number.split(['e', 'E']).next().unwrap_or_default();
     mantissa.trim_matches(['-', '0', '.']).replace('.', "")
-}
-
-fn restore_numbers(value: &mut Value, numbers: &[Number]) {
-    match value {
-        Value::Number(index) => {
-            *index = numbers[index.as_u64().expect("every number is an index") as usize].clone();
-        }
-        Value::Array(items) => items.iter_mut().for_each(|item| restore_numbers(item, numbers)),
-        Value::Object(map) => map.values_mut().for_each(|item| restore_numbers(item, numbers)),
-        _ => {}
-    }
 }
 
 #[cfg(test)]

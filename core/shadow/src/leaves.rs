@@ -252,7 +252,10 @@ impl Leaves {
 impl Leaf {
     /// The value as JSON; a tombstone is null.
     pub fn json(&self) -> Value {
-        self.value.as_deref().and_then(|text| crate::json::parse(text).ok()).unwrap_or(Value::Null)
+        self.value
+            .as_deref()
+            .and_then(|text| serde_json::from_str(text).ok())
+            .unwrap_or(Value::Null)
     }
 
     /// Resolves two copies of one write. A copy may have become a tombstone by a later write below it; that one wins.
