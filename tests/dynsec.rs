@@ -4,12 +4,14 @@ use std::net::SocketAddr;
 
 use outpost_node::Hooks;
 use outpost_node::config::Config;
+use serde_json::json;
 
 use crate::access_matrix::{PASSWORD, allow, user};
 use crate::cluster::{Site, linked, start};
 use crate::support::client::{Client, Options};
 use crate::support::node::TestNode;
-use crate::support::outpost::finish;
+use crate::support::outpost::{Running, command, finish};
+use crate::support::port::free_port;
 use crate::support::tools::tool;
 use crate::support::until;
 
@@ -92,6 +94,38 @@ async fn a_rule_makes_an_administrator_and_no_bystander_sees_its_requests() {
     let pump = Client::connect(node.mqtt(), Options::v5("pump").login("pump", "secret")).await;
     assert!(pump.try_publish("t", "x", 1).await.is_err(), "the rule for everyone is not dynsec's");
     node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_file_is_followed_and_half_of_it_changes_nothing() {
+    let (folder, port, hash) =
+        (tempfile::tempdir().expect("a folder"), free_port(), user("", &[]).password);
+    let write =
+        |name: &str, text: &str| std::fs::write(folder.path().join(name), text).expect("written");
+    let file = |count: usize| {
+        let clients =
+            (1..=count).map(|n| json!({ "username": format!("c{n}"), "encoded_password": hash }));
+        json!({ "clients": clients.collect::<Vec<_>>() }).to_string()
+    };
+    write("d.json", &file(10_000));
+    write(
+        "o.toml",
+        &format!(
+            "listen.mqtt.bind = '{port}'\nlisten.http.bind = '127.0.0.1:0'\nsecurity.dynsec_file = 'd.json'\n"
+        ),
+    );
+    let mut command = command();
+    command.current_dir(folder.path()).args(["node", "-c", "o.toml"]);
+    let mut node = Running::start(command);
+    node.logs("the node is up").await;
+    let logs_in = async |name: &str| {
+        Client::try_connect(port, Options::v5(name).login(name, PASSWORD)).await.is_ok()
+    };
+    write("d.json", &file(10_000)[..700_000]);
+    node.logs("line 1 column 700000").await;
+    assert!(logs_in("c10000").await && !logs_in("c10001").await);
+    write("d.json", &file(10_001));
+    until("the new client logs in", async || logs_in("c10001").await).await;
 }
 
 /// The output of a command. `mosquitto_ctrl` exits with 0 after errors too.

@@ -18,8 +18,8 @@ use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use crate::audit::{self, Audit};
+use crate::auth::devices::read_text;
 use crate::auth::gate::NodeGate;
-use crate::config::File;
 use crate::data_thread::DataThreadHandle;
 use crate::health::problems::Problems;
 use crate::registry::Registry;
@@ -77,7 +77,9 @@ impl Dynsec {
     /// Reads `security.dynsec_file`. An unusable file changes nothing. Blocks.
     pub fn set_file(&self, path: Option<&Path>) {
         let read = |path: &Path| {
-            let state = File::read(path).text().and_then(|text| State::from_file(&text));
+            let state = read_text(path)
+                .map_err(|why| why.to_string())
+                .and_then(|text| State::from_file(&text));
             state.map_err(|why| format!("cannot use {}: {why}", path.display()))
         };
         let state = match path.map(read).transpose() {

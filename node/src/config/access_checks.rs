@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use outpost_model::topic::check_name;
 use outpost_security::acl::{self, Who, hidden_rules};
 
-use super::{Checks, Config, File};
+use super::{Checks, Config};
+use crate::auth::devices::read_text;
 
 impl Checks<'_> {
     pub(super) fn access(&mut self, config: &Config) {
@@ -35,7 +36,7 @@ impl Checks<'_> {
     fn dynsec_file(&mut self, config: &Config) {
         const KEY: &str = "security.dynsec_file";
         let Some(path) = &config.security.dynsec_file else { return };
-        match File::read(path).text().map(|text| outpost_dynsec::State::from_file(&text)) {
+        match read_text(path).map(|text| outpost_dynsec::State::from_file(&text)) {
             Ok(Ok(_)) => {}
             Ok(Err(why)) => self.wrong(KEY, format!("{}: {why}", path.display()), ""),
             Err(why) => self.absent(KEY, format!("cannot read {}: {why}", path.display())),

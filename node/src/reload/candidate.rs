@@ -6,6 +6,10 @@ use std::path::PathBuf;
 use crate::config::{
     Changes, Config, ConfigError, File, Issue, Origin, Sources, check_whole, line_of,
 };
+use crate::listen::tls::stamp_of;
+
+/// A larger secret file, such as that of dynsec, is compared by time, length and inode.
+const COMPARED_BYTES: u64 = 64 << 10;
 
 /// Characters of an Argon2 digest of 16, 32 and 64 bytes, and of a PBKDF2 digest.
 const DIGEST_CHARS: [usize; 4] = [22, 43, 86, 88];
@@ -123,7 +127,13 @@ pub(super) fn secret_paths(config: &Config) -> Vec<PathBuf> {
 /// Pipes and devices are left out, because a second read of them may never return.
 pub(super) fn read_secrets(paths: &[PathBuf]) -> Vec<File> {
     let paths = paths.iter().filter(|path| path.is_file() || path.is_dir() || !path.exists());
-    paths.map(|path| File::read(path)).collect()
+    let read = |path: &PathBuf| match stamp_of(path) {
+        Some(stamp @ (_, bytes, _)) if bytes > COMPARED_BYTES => {
+            File::of_text(path, &format!("{stamp:?}\n"))
+        }
+        _ => File::read(path),
+    };
+    paths.map(read).collect()
 }
 
 pub(super) fn issue(file: &File, line: usize, message: impl Into<String>) -> Issue {
