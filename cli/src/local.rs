@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 
 use outpost_cluster::ca::CA_FILE;
 use outpost_node::config::{Config, Sources};
@@ -35,7 +36,12 @@ fn in_working_folder() -> Option<PathBuf> {
         std::env::var("SUDO_UID").ok().and_then(|uid| uid.parse().ok()),
         service_user::ids().map(|(uid, _)| uid),
     ];
-    trusted.contains(&Some(owner)).then(|| CONFIG_FILE.into())
+    if !trusted.contains(&Some(owner)) {
+        static WARNED: Once = Once::new();
+        WARNED.call_once(|| eprintln!("warning: ./{CONFIG_FILE} belongs to another user and is not used; set OUTPOST_CONFIG to use it"));
+        return None;
+    }
+    Some(CONFIG_FILE.into())
 }
 
 /// A configuration file with its values.
