@@ -7,6 +7,8 @@ use outpost_node::Hooks;
 
 use crate::support::http;
 use crate::support::node::TestNode;
+use crate::support::outpost::{Running, command};
+use crate::support::port::free_port;
 
 /// Keys without a countable effect: they always apply to all clients, or set the length of a
 /// history.
@@ -78,4 +80,20 @@ fn each_limit_of_the_configuration_that_can_bite_names_its_metric() {
         .filter(|row| !is_unseen(row))
         .collect();
     assert!(silent.is_empty(), "no metric named: {silent:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn limits_that_make_connections_wait_name_their_keys() {
+    let (data, mut node) = (tempfile::tempdir().expect("a folder"), command());
+    let (mqtt, api) = (free_port(), free_port());
+    let text = format!(
+        "listen.mqtt.bind = '{mqtt}'\nlisten.http.bind = '{api}'\nlisten.http.connections_max = 3\nlimits.connect_rate_max = 1\n"
+    );
+    std::fs::write(data.path().join("o.toml"), text).expect("written");
+    node.current_dir(data.path()).args(["node", "-c", "o.toml"]);
+    let mut node = Running::start(node);
+    node.logs("the node is up").await;
+    let _open = [mqtt, mqtt, mqtt, api, api, api].map(std::net::TcpStream::connect);
+    node.logs("limits.connect_rate_max is reached").await;
+    node.logs("listen.http.connections_max is reached").await;
 }

@@ -316,7 +316,9 @@ impl Shard {
             let free = self.journal.commit();
             self.release(free);
             self.settle();
-            if was_busy && !self.journal.is_busy() {
+            if self.journal.is_busy() {
+                self.log_limit("limits.store_backlog_bytes_max", None, "clients wait for the disk");
+            } else if was_busy {
                 self.resume_all();
             }
             if self.connections.take_retry() {

@@ -5,11 +5,12 @@
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::sync::Arc;
+use std::rc::Rc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use actix_http::error::DispatchError;
-use actix_http::{HttpService, Protocol};
+use actix_http::{Extensions, HttpService, Protocol};
 use actix_service::{ServiceFactoryExt, fn_service, map_config};
 use actix_web::body::MessageBody;
 use actix_web::dev::{AppConfig, Server, ServiceFactory, ServiceRequest, ServiceResponse};
@@ -70,6 +71,7 @@ impl Transport {
                         let stopping = stopping.clone();
                         async move { stopping.notified().await }
                     })
+                    .on_connect_ext(warn_when_full(self.connections))
                     .keep_alive(KEEP_ALIVE)
                     .client_request_timeout(HEAD_TIMEOUT)
                     .client_disconnect_timeout(DISCONNECT_TIMEOUT)
@@ -78,6 +80,19 @@ impl Transport {
             })?;
         }
         Ok(server.run())
+    }
+}
+
+/// Each connection holds a reference to the counter until it closes.
+fn warn_when_full<S>(limit: usize) -> impl Fn(&S, &mut Extensions) {
+    let counter = Rc::new(Once::new());
+    move |_, extensions| {
+        extensions.insert(Rc::clone(&counter));
+        if Rc::strong_count(&counter) > limit {
+            counter.call_once(|| {
+                tracing::warn!("listen.http.connections_max is reached: further connections wait")
+            });
+        }
     }
 }
 

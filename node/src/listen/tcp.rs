@@ -67,11 +67,15 @@ pub async fn serve(
     }
     let mut reserve = Reserve::take();
     let rejections = Rejections::default();
-    let mut admission = worker.admission();
+    let (mut admission, mut has_waited) = (worker.admission(), false);
     loop {
         let wait_ms = admission.wait_ms(now().mono_ms);
         if wait_ms > 0 {
-            // Further connections wait in the kernel's queue.
+            if !std::mem::replace(&mut has_waited, true) {
+                warn!(
+                    "limits.connect_rate_max is reached: further connections wait in the kernel's queue"
+                );
+            }
             tokio::time::sleep(Duration::from_millis(wait_ms)).await;
             continue;
         }
