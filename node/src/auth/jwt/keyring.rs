@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use outpost_security::digest::sha256;
 use outpost_security::jwt::{KeySet, Refresh};
+use outpost_security::text::decode;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::warn;
 
 use super::source::{self, SourceError};
-use crate::config::Jwt;
+use crate::config::{Jwt, check_whole};
 use crate::system::clock;
 
 /// Time for a fetch that a login waits for. Other logins may wait behind that one.
@@ -135,6 +136,10 @@ impl Keyring {
     fn load(&self, bytes: Result<Vec<u8>, SourceError>) -> Result<Vec<u8>, SourceError> {
         let bytes = bytes?;
         if self.loaded.lock().bytes.as_ref() != Some(&bytes) {
+            if let (Some(_), Some(previous)) = (&self.config.secret_file, &self.loaded.lock().bytes)
+            {
+                check_whole(&decode(previous)?, &decode(&bytes)?).map_err(SourceError::Cut)?;
+            }
             let keys = Arc::new(source::parse(&self.config, &bytes)?);
             *self.loaded.lock() = Loaded { bytes: Some(bytes.clone()), keys, problem: None };
             self.counters.changes.send_modify(|count| *count += 1);
@@ -159,5 +164,25 @@ impl Keyring {
         };
         loaded.problem =
             error.map(|why| format!("cannot load the keys from {source}: {why}; {state}"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn half_of_a_secret_changes_nothing() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let file = folder.path().join("secret");
+        std::fs::write(&file, "a".repeat(64) + "\n").expect("written");
+        let config = Jwt { secret_file: Some(file.clone()), ..Jwt::default() };
+        let ring = Keyring::open(&config, folder.path(), &Arc::default());
+        let first = ring.keys();
+        for (text, is_cut) in [("b".repeat(40), true), ("b".repeat(40) + "\n", false)] {
+            std::fs::write(&file, text).expect("written");
+            ring.update();
+            assert_eq!([Arc::ptr_eq(&first, &ring.keys()), ring.problem().is_some()], [is_cut; 2]);
+        }
     }
 }

@@ -26,6 +26,8 @@ pub enum SourceError {
     Ca(String),
     #[error("it has more than {JWKS_BYTES_MAX} bytes (JWKS_BYTES_MAX)")]
     TooLarge,
+    #[error("{0}")]
+    Cut(&'static str),
     #[error(transparent)]
     Text(#[from] TextError),
     #[error(transparent)]
