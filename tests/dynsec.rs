@@ -68,6 +68,28 @@ async fn changes_reach_the_live_sessions_of_another_node_and_outlive_a_restart()
     assert!(Client::try_connect(b.mqtt(), login()).await.is_err());
     ctrl(b.mqtt(), "enableClient pump").await;
     Client::connect(b.mqtt(), login()).await.publish("dev/pump/a", "x", 1).await;
+
+    let mut own = tool("mosquitto_rr");
+    own.args([
+        "-h",
+        "127.0.0.1",
+        "-p",
+        &b.mqtt().port().to_string(),
+        "-u",
+        "admin",
+        "-P",
+        PASSWORD,
+        "-t",
+        REQUESTS,
+    ]);
+    own.args(["-e", &format!("{REQUESTS}/response"), "-m"]);
+    own.arg(
+        r#"{"commands":[{"command":"setClientPassword","username":"admin","password":"new"}]}"#,
+    );
+    assert_eq!(
+        finish(own).await.stdout.trim(),
+        r#"{"responses":[{"command":"setClientPassword"}]}"#
+    );
     b.stop().await;
 }
 

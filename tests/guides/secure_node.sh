@@ -32,6 +32,9 @@ done
 ssh lamp "$tls -u lamp-1 -P $key -t '\$aws/things/lamp-1/shadow/update' -s" <<<'{"state": {"reported": {"level": 4711}}}'
 eventually prints 4711 outpost shadow get lamp-1
 
+mosquitto_ctrl -u admin -P "$PASSWORD" dynsec createRole tried
+prints tried mosquitto_ctrl -u admin -P "$PASSWORD" dynsec listRoles
+
 run 'config reload'
 mosquitto_pub -u admin -P $NEW_PASSWORD -t a -n
 refused 'bad user name or password' mosquitto_pub -u admin -P "$PASSWORD" -t a -n

@@ -76,13 +76,7 @@ impl Dynsec {
 
     /// Reads `security.dynsec_file`. An unusable file changes nothing. Blocks.
     pub fn set_file(&self, path: Option<&Path>) {
-        let read = |path: &Path| {
-            let state = read_text(path)
-                .map_err(|why| why.to_string())
-                .and_then(|text| State::from_file(&text));
-            state.map_err(|why| format!("cannot use {}: {why}", path.display()))
-        };
-        let state = match path.map(read).transpose() {
+        let state = match path.map(read_file).transpose() {
             Ok(state) => state.unwrap_or_default(),
             Err(why) => return self.problems.set("dynsec", why),
         };
@@ -214,6 +208,12 @@ impl Dynsec {
         }
         self.gate.set_dynsec(state);
     }
+}
+
+pub fn read_file(path: &Path) -> Result<State, String> {
+    let text = read_text(path).map_err(|why| why.to_string());
+    text.and_then(|text| State::from_file(&text))
+        .map_err(|why| format!("cannot use {}: {why}", path.display()))
 }
 
 struct NodeHost {

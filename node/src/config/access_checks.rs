@@ -6,7 +6,7 @@ use outpost_model::topic::check_name;
 use outpost_security::acl::{self, Who, hidden_rules};
 
 use super::{Checks, Config};
-use crate::auth::devices::read_text;
+use crate::auth::dynsec::read_file;
 
 impl Checks<'_> {
     pub(super) fn access(&mut self, config: &Config) {
@@ -34,12 +34,9 @@ impl Checks<'_> {
     }
 
     fn dynsec_file(&mut self, config: &Config) {
-        const KEY: &str = "security.dynsec_file";
         let Some(path) = &config.security.dynsec_file else { return };
-        match read_text(path).map(|text| outpost_dynsec::State::from_file(&text)) {
-            Ok(Ok(_)) => {}
-            Ok(Err(why)) => self.wrong(KEY, format!("{}: {why}", path.display()), ""),
-            Err(why) => self.absent(KEY, format!("cannot read {}: {why}", path.display())),
+        if let Err(why) = read_file(path) {
+            self.absent("security.dynsec_file", why);
         }
     }
 

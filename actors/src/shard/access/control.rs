@@ -8,7 +8,7 @@ use outpost_model::topic::pattern_matches;
 use outpost_model::{Message, Now, QoS};
 use outpost_mqtt::packet::ReasonCode;
 
-use crate::ports::{Action, Identity};
+use crate::ports::{Action, Identity, Standing};
 use crate::reserved::{DYNSEC_REQUESTS, DYNSEC_RESPONSES};
 use crate::shard::bridge::Kind;
 use crate::shard::connection::Connection;
@@ -29,6 +29,8 @@ pub struct ControlRequest {
 pub struct ControlTicket {
     conn: ConnId,
     ack_to: AckTo,
+    /// As of the request, which may take the right away.
+    may_read_response: bool,
 }
 
 impl Shard {
@@ -38,12 +40,19 @@ impl Shard {
         let (identity, Some(conn)) = (slot.identity(), slot.conn) else { return false };
         let Some(remote) = self.connection(conn).map(Connection::remote) else { return false };
         let needs_no_rule = self.access.is_open || slot.kind == Kind::Own;
-        if needs_no_rule || !self.gate.allows(&identity, Action::Publish, DYNSEC_REQUESTS) {
+        let is_revoked = matches!(self.standing(conn, &identity), Standing::Revoked(_));
+        if needs_no_rule
+            || is_revoked
+            || !self.gate.allows(&identity, Action::Publish, DYNSEC_REQUESTS)
+        {
             return false;
         }
         self.ledger.accept(false, false, true);
         let request = Box::new(ControlRequest { identity, remote, payload: payload.clone() });
-        self.events.push_back(Event::Control(request, ControlTicket { conn, ack_to }));
+        let may_read_response = self.may_receive(session, DYNSEC_RESPONSES);
+        *self.access.requests.entry(conn).or_default() += 1;
+        self.events
+            .push_back(Event::Control(request, ControlTicket { conn, ack_to, may_read_response }));
         true
     }
 
@@ -51,13 +60,17 @@ impl Shard {
     /// A request that failed is rejected with `reason`.
     pub fn control_answered(
         &mut self,
-        ControlTicket { conn, ack_to }: ControlTicket,
+        ControlTicket { conn, ack_to, may_read_response }: ControlTicket,
         (reason, response): (ReasonCode, Bytes),
         now: Now,
     ) {
         self.set_now(now);
         self.ledger.refused += u64::from(reason.is_error());
-        if let Some(session) = self.connection(conn).and_then(Connection::session) {
+        if let Some(count @ 2..) = self.access.requests.remove(&conn) {
+            self.access.requests.insert(conn, count - 1);
+        }
+        let session = self.connection(conn).and_then(Connection::session);
+        if let Some(session) = session.filter(|_| may_read_response) {
             self.send_control_response(session, response);
         }
         match ack_to {
@@ -68,6 +81,9 @@ impl Shard {
                 self.hold_ack(ack_to, reason);
             }
             _ => self.answer(ack_to, reason),
+        }
+        if let Some(session) = session {
+            self.review_login(session);
         }
         self.settle();
         self.access_timeout();
@@ -80,9 +96,6 @@ impl Shard {
         let Some((_, id)) = subscription.and_then(|(_, cell)| self.subscription_of(*cell)) else {
             return;
         };
-        if !self.may_receive(session, DYNSEC_RESPONSES) {
-            return;
-        }
         let qos = QoS::AtMostOnce;
         let message = &Arc::new(Message {
             id: self.next_message_id(),

@@ -40,6 +40,8 @@ pub(crate) struct Access {
     device_roles: HashMap<u32, Roles>,
     /// Subscriptions without [`Coverage::Whole`].
     narrowed: HashMap<CellId, Coverage>,
+    /// Unanswered dynsec requests by connection. A client that ends its own login still gets the response.
+    requests: HashMap<ConnId, usize>,
     review: review::Review,
 }
 
@@ -51,6 +53,7 @@ impl Access {
             proofs: Vec::new(),
             device_roles: HashMap::new(),
             narrowed: HashMap::new(),
+            requests: HashMap::new(),
             review: review::Review::default(),
         }
     }

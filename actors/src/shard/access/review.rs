@@ -57,7 +57,10 @@ impl Shard {
         let (mut session, mut work) = (review.next.unwrap_or(0), 0);
         while session < self.sessions.end() && work < REVIEWED_AT_ONCE_MAX {
             work += self.sessions.get(session).map_or(0, |slot| 1 + slot.subscriptions.len());
-            self.review_login(session);
+            let conn = self.sessions.get(session).and_then(|slot| slot.conn);
+            if conn.is_some_and(|conn| !self.access.requests.contains_key(&conn)) {
+                self.review_login(session);
+            }
             self.review_rights(session);
             self.settle();
             session += 1;
@@ -99,7 +102,7 @@ impl Shard {
         }
     }
 
-    fn review_login(&mut self, session: u32) {
+    pub(super) fn review_login(&mut self, session: u32) {
         let Some(slot) = self.sessions.get(session) else { return };
         let Some(conn) = slot.conn else { return };
         let (identity, has_will) = (slot.identity(), slot.will.is_some());
