@@ -324,3 +324,16 @@ fn subscriptions_follow_a_mount_point_that_changes() {
         world.sync();
     }
 }
+
+#[test]
+fn a_will_follows_a_mount_point_that_changes() {
+    let (mut world, rules) = guarded();
+    rules.mount_tenant(Some("a/"));
+    let tenant = world.connect(Connect { will: Some(will("gone", 0)), ..v5("tenant") });
+    let watcher = world.connect(v5("watcher"));
+    world.subscribe(watcher, "b/gone", 1);
+    rules.mount_tenant(Some("b/"));
+    world.pass(100);
+    world.cut(tenant);
+    assert_eq!(world.drain(watcher).len(), 1);
+}

@@ -43,7 +43,7 @@ impl Shard {
         }
     }
 
-    /// Moves the subscriptions of a session to another mount point. A will keeps its topic.
+    /// Moves the subscriptions and the will of a session to another mount point.
     pub(super) fn remount(&mut self, session: u32, to: Option<Arc<str>>) {
         let slot = &mut self.sessions[session];
         if slot.mount() == to.as_deref() {
@@ -64,7 +64,10 @@ impl Shard {
             moved.extend(new.zip(self.subscription_of(cell)));
             self.remove_subscription(session, &filter);
         }
-        self.sessions[session].set_mount(to);
+        self.sessions[session].set_mount(to.clone());
+        self.move_will(session, |topic| {
+            mounted_name(&to.unwrap_or_default(), unmounted(&from, topic)?)
+        });
         for (filter, (options, id)) in moved {
             if self.sessions[session].subscriptions.get(filter.as_str()).is_none() {
                 self.insert_subscription(session, &filter, options, id);

@@ -285,8 +285,8 @@ impl Shard {
 
     pub(crate) fn note_publish_refused(&mut self, session: u32, topic: &str, reason: ReasonCode) {
         let subject = (self.client_id_of(session), topic);
-        let detail = why_refused(Action::Publish, topic, reason);
-        self.log_refused("a PUBLISH to", &subject, reason, detail);
+        let detail = self.refusal_detail(session, Action::Publish, topic, reason);
+        self.log_refused("a PUBLISH to", &subject, reason, &detail);
         self.note(RefusalKind::PublishRefused, subject, name(reason), detail.into(), 1);
     }
 
@@ -298,9 +298,26 @@ impl Shard {
     ) {
         self.ledger.refused_subscriptions += 1;
         let subject = (self.client_id_of(session), filter);
-        let detail = why_refused(Action::Subscribe, TopicFilter::pattern_of(filter), reason);
-        self.log_refused("a subscription to", &subject, reason, detail);
+        let pattern = TopicFilter::pattern_of(filter);
+        // A shared subscription needs the right to receive its whole filter.
+        let action = if pattern == filter { Action::Subscribe } else { Action::Receive };
+        let detail = self.refusal_detail(session, action, pattern, reason);
+        self.log_refused("a subscription to", &subject, reason, &detail);
         self.note(RefusalKind::SubscribeRefused, subject, name(reason), detail.into(), 1);
+    }
+
+    /// Names the deciding access rule, where there is one.
+    fn refusal_detail(
+        &self,
+        session: u32,
+        action: Action,
+        topic: &str,
+        reason: ReasonCode,
+    ) -> String {
+        let slot = self.sessions.get(session).filter(|_| reason == ReasonCode::NotAuthorized);
+        let verdict = slot.map(|slot| self.gate.explain(&slot.identity(), action, topic));
+        let rule = verdict.filter(|verdict| verdict.starts_with("refused by"));
+        rule.unwrap_or_else(|| why_refused(action, topic, reason).to_owned())
     }
 
     /// Logs a refused packet: MQTT 3.1.1 has no reason codes, and QoS 0 has no answer.

@@ -5,7 +5,7 @@ use bytestring::ByteString;
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 use outpost_model::{Message, MessageId, MessageProperties};
-use outpost_mqtt::packet::{Publish, Will};
+use outpost_mqtt::packet::{Publish, ReasonCode, Will};
 use outpost_store::{ReadError, Space};
 
 use crate::ledger::DropReason;
@@ -68,6 +68,19 @@ impl Shard {
         }
     }
 
+    /// Gives the will another topic. `None` keeps the old one.
+    pub(crate) fn move_will(
+        &mut self,
+        session: u32,
+        moved: impl FnOnce(&str) -> Option<ByteString>,
+    ) {
+        let Some(pending) = &mut self.sessions[session].will else { return };
+        let Some(topic) = moved(&pending.will.topic) else { return };
+        pending.will.topic = topic;
+        let left_ms = pending.due_ms.get().map(|due_ms| due_ms.saturating_sub(self.now.mono_ms));
+        self.write_will(session, left_ms.map(|left_ms| self.now.wall_ms + left_ms));
+    }
+
     pub(crate) fn forget_will(&mut self, session: u32) {
         if let Some(slot) = self.sessions.get_mut(session) {
             slot.will = None;
@@ -83,6 +96,7 @@ impl Shard {
         let identity = slot.identity();
         if !self.may_publish(&identity, &will.topic) {
             self.unwrite_will(session);
+            self.note_publish_refused(session, &will.topic, ReasonCode::NotAuthorized);
             return self.ledger.drop_unqueued(DropReason::Denied, 1);
         }
         // Subscribers get the will. The shadow service takes no wills, as in AWS IoT.
