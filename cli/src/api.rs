@@ -47,6 +47,14 @@ impl Api {
     pub fn ask(&self, method: Method<'_>, path: &str) -> Result<Answer, Failure> {
         let endpoint = self.endpoint()?;
         let (status, mut body) = endpoint.ask(method, path)?;
+        // The token of the configuration on disk may not be in force yet.
+        if status == 401
+            && self.token_file.is_none()
+            && endpoint.token_file.is_some()
+            && let Ok(answer) = endpoint.ask_locally(method, path)
+        {
+            return Ok(answer);
+        }
         // 400 is also the answer of an HTTPS port to a plain request.
         if let (400 | 401, Some(why), Some(Value::String(message))) =
             (status, &endpoint.unread, body.get_mut("message"))

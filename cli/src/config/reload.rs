@@ -63,7 +63,9 @@ fn print_certificates(listeners: &Value) -> Result<(), Failure> {
     for listener in listeners.as_array().into_iter().flatten() {
         let name = listener["name"].as_str().unwrap_or_default();
         match listener["why"].as_str() {
-            None => output::print(&format!("listener {name}: new certificates are in use\n"))?,
+            None => {
+                output::print(&format!("listener {name}: the certificates on disk are in use\n"))?
+            }
             Some(why) => kept = format!("{kept}\n  listener {name}: {why}"),
         }
     }
