@@ -10,6 +10,7 @@ use std::{
     hash::BuildHasher,
     io::{self, Read, Write},
     ops::Range,
+    os::unix::fs::DirBuilderExt,
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
 };
@@ -96,7 +97,11 @@ struct OpenContext<'a> {
 }
 
 pub(super) fn open(path: &Path, options: &Options) -> Result<Opened, OpenError> {
-    fs::create_dir_all(path).map_err(|source| io_error("make the directory", path, source))?;
+    // Messages and credentials are for the node's user only. An existing directory keeps its mode.
+    let parents = path.parent().map_or(Ok(()), fs::create_dir_all);
+    parents
+        .and_then(|()| fs::DirBuilder::new().recursive(true).mode(0o700).create(path))
+        .map_err(|source| io_error("make the directory", path, source))?;
     let lock = Lock::acquire(path)?;
     let mut report = OpenReport::default();
     let mut how = OpenContext { numbers: None, whole: options.check_tables };
