@@ -5,6 +5,9 @@ use std::net::IpAddr;
 
 use super::{Act, Entry};
 
+/// Follows the first name in a line that counts several.
+const OTHERS: &str = " and others";
+
 /// Counted audit lines a minute. Further addresses share one line for each kind of event. Higher: a flood from many
 /// addresses replaces older events sooner.
 pub const COUNTED_LINES_MAX: usize = 64;
@@ -13,19 +16,22 @@ pub const COUNTED_LINES_MAX: usize = 64;
 pub struct Tally(BTreeMap<(&'static str, Option<IpAddr>), Entry>);
 
 impl Tally {
-    /// Counts one event. `first` is called only for a new line.
+    /// Counts one event.
     pub fn count(
         &mut self,
         kind: &'static str,
         from: Option<IpAddr>,
-        first: impl FnOnce() -> Entry,
+        event: impl FnOnce() -> Entry,
     ) {
         let has_room = self.0.len() < COUNTED_LINES_MAX || self.0.contains_key(&(kind, from));
         let from = from.filter(|_| has_room);
-        let entry = self.0.entry((kind, from)).or_insert_with(|| {
-            let Entry { at, act, .. } = first();
-            Entry { at, act: Act { from, did: kind.to_owned(), ..act }, count: None }
-        });
+        let Entry { at, act, .. } = event();
+        let who = act.who.clone();
+        let first = Entry { at, act: Act { from, did: kind.to_owned(), ..act }, count: None };
+        let entry = self.0.entry((kind, from)).or_insert(first);
+        if entry.act.who != who && !entry.act.who.ends_with(OTHERS) {
+            entry.act.who += OTHERS;
+        }
         *entry.count.get_or_insert(0) += 1;
     }
 
