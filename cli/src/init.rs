@@ -3,6 +3,7 @@
 mod files;
 mod hosts;
 
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -11,11 +12,12 @@ use outpost_security::identity::is_node_name;
 
 use self::files::{DROP_INS, Folder, PASSWORD_FILE};
 use super::failure::Failure;
-use super::local::{self, CONFIG_FILE, SYSTEM_FOLDER, shell_word};
+use super::local::{self, CONFIG_FILE, SYSTEM_DATA, SYSTEM_FOLDER, shell_word};
 use super::{output, service_user};
 
+/// Relative, so that the folder can be moved or copied.
+const OWN_DATA: &str = "data";
 const TEMPLATE: &str = include_str!("init/outpost.toml");
-const SYSTEM_DATA: &str = "/var/lib/outpost";
 /// 2025-01-01. An earlier clock has not been set, and certificates from it would be expired.
 const CLOCK_MS_MIN: u64 = 1_735_689_600_000;
 
@@ -54,8 +56,11 @@ impl Init {
         check_clock(clock::now().wall_ms)?;
         let (hosts, password) = (hosts::of_this_machine(self.host), password()?);
         let is_system = is_sample || dir == Path::new(SYSTEM_FOLDER);
-        let data = if is_system { SYSTEM_DATA.into() } else { dir.join("data") };
-        let fingerprint = folder.prepare(&name, &hosts, &password, &configuration(&name, &data))?;
+        let data = Path::new(if is_system { SYSTEM_DATA } else { OWN_DATA });
+        if !is_system {
+            create_data_dir(&dir.join(data))?;
+        }
+        let fingerprint = folder.prepare(&name, &hosts, &password, &configuration(&name, data))?;
         // Printed first: after an interruption the user has the password, or a second run creates another.
         let printed = output::print(&summary(&dir, &hosts, &password, &fingerprint));
         printed.map_err(|_| Failure::new("cannot print the password; run `outpost init` again"))?;
@@ -85,6 +90,14 @@ fn check_clock(wall_ms: u64) -> Result<(), Failure> {
 fn password() -> Result<String, Failure> {
     let groups: Result<Vec<_>, _> = (0..5).map(|_| files::random_text(4)).collect();
     Ok(groups?.join("-"))
+}
+
+fn create_data_dir(path: &Path) -> Result<(), Failure> {
+    match std::fs::DirBuilder::new().mode(0o700).create(path) {
+        Ok(()) => crate::service_user::give(path),
+        Err(_) if path.is_dir() => Ok(()),
+        Err(why) => Err(Failure::new(format!("cannot create {}: {why}", path.display()))),
+    }
 }
 
 fn configuration(name: &str, data: &Path) -> String {

@@ -13,6 +13,7 @@ use super::failure::Failure;
 use super::service_user;
 
 pub const CONFIG_FILE: &str = "outpost.toml";
+pub const SYSTEM_DATA: &str = "/var/lib/outpost";
 pub const SYSTEM_FOLDER: &str = "/etc/outpost";
 
 /// The configuration file: `named` (`-c`), else `OUTPOST_CONFIG`, `./outpost.toml`, `/etc/outpost/outpost.toml`.
@@ -89,7 +90,12 @@ pub fn start_command(file: &Path) -> String {
     if has_unit && file == Path::new(SYSTEM_FOLDER).join(CONFIG_FILE) {
         return "sudo systemctl restart outpost".into();
     }
-    format!("outpost node -c {}", shell_word(file))
+    // Files that root creates in the service's store would lock the service out.
+    let owner = std::fs::metadata(SYSTEM_DATA).ok().map(|data| (data.uid(), data.gid()));
+    let is_service =
+        file.starts_with(SYSTEM_FOLDER) && owner.is_some() && owner == service_user::ids();
+    let as_user = if is_service && service_user::is_root() { "runuser -u outpost -- " } else { "" };
+    format!("{as_user}outpost node -c {}", shell_word(file))
 }
 
 /// A path as one word of a shell command.

@@ -28,7 +28,9 @@ pub(super) fn resolve(file: &Path, tree: &mut Tree) {
         node.entry("data_dir")
             .or_insert_with(|| Node::default().data_dir.display().to_string().into());
     }
-    let mut resolver = Resolver { tree, folder, working, prefers_working: false };
+    let is_from_init =
+        values.get("security").is_some_and(|keys| keys.get("devices_file").is_some());
+    let mut resolver = Resolver { tree, folder, working, is_from_init, prefers_working: false };
     resolver.section(&mut values, &Config::fields(), "");
     tree.values = values;
 }
@@ -44,6 +46,8 @@ struct Resolver<'a> {
     tree: &'a mut Tree,
     folder: PathBuf,
     working: PathBuf,
+    /// The configuration has a key that is younger than paths below the working folder.
+    is_from_init: bool,
     /// The store lies below the working folder. `node.data_dir` is the first path of the schema.
     prefers_working: bool,
 }
@@ -95,7 +99,11 @@ impl Resolver<'_> {
     /// The place of a relative path, and a warning when the working folder has that path too.
     fn choose(&mut self, key: &str, relative: &str) -> (PathBuf, Option<String>) {
         let (beside, working) = (self.folder.join(relative), self.working.join(relative));
-        if !working.exists() || working.canonicalize().ok() == beside.canonicalize().ok() {
+        let is_certain = self.is_from_init && !self.prefers_working && beside.exists();
+        if is_certain
+            || !working.exists()
+            || working.canonicalize().ok() == beside.canonicalize().ok()
+        {
             return (beside, None);
         }
         self.prefers_working |= key == DATA_DIR && has_store(&working);
