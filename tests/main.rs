@@ -39,6 +39,7 @@ mod ledger;
 mod limits;
 mod listeners;
 mod local_node;
+mod mistakes;
 mod overload;
 mod paths;
 mod pub_sub;

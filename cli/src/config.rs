@@ -69,6 +69,7 @@ impl ConfigVerb {
                 for warning in warnings {
                     eprintln!("warning: {warning}");
                 }
+                warn_of_unread_drop_ins(&file);
                 config
                     .security
                     .devices_file
@@ -121,4 +122,19 @@ pub(super) fn load_and_warn(
         };
         Failure::config(format!("the configuration is not valid, {count}:\n{}", lines.trim_end()))
     })
+}
+
+fn warn_of_unread_drop_ins(file: &std::path::Path) {
+    let entries = std::fs::read_dir(file.with_file_name("conf.d")).into_iter().flatten().flatten();
+    for path in entries.map(|entry| entry.path()) {
+        if path
+            .extension()
+            .is_some_and(|end| ["txt", "conf", "TOML"].iter().any(|known| end == *known))
+        {
+            eprintln!(
+                "warning: {} is not read, because its name does not end in .toml",
+                path.display()
+            );
+        }
+    }
 }

@@ -56,7 +56,8 @@ fn has(list: &Value) -> bool {
 fn explained(body: &Value, paint: Paint) -> String {
     let name = body["name"].as_str().unwrap_or_default();
     let (client, topic) = (&body["client"], &body["topic"]);
-    let is_client = client["session"].is_object() || has(&client["recent"]);
+    let is_client =
+        client["session"].is_object() || has(&client["recent"]) || has(&client["rules"]);
     let topic_name = topic["name"].as_str().unwrap_or_default();
     let is_topic = has(&topic["receivers"])
         || topic["retained"].is_object()

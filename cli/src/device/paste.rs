@@ -85,7 +85,9 @@ impl Paste {
                 "cat > {PASTED_CA} <<'EOF'\n{}EOF\n{command} --cafile {PASTED_CA}",
                 pem(&ca)
             ),
-            None => format!("{command} --capath /etc/ssl/certs"),
+            None => format!(
+                "# No {CA_FILE} here has issued the certificate, so this assumes a public CA.\n{command} --capath /etc/ssl/certs"
+            ),
         }
     }
 }

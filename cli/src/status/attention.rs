@@ -118,6 +118,9 @@ impl Snapshot {
 fn problem(part: &str, cause: &str) -> Finding {
     let (kind, name) = part.split_once(' ').unwrap_or((part, ""));
     let (subject, remedy) = match kind {
+        "seed" if cause.contains("certificate") => {
+            ("peers", "both nodes need a valid certificate of one CA: outpost ca issue")
+        }
         "seed" => {
             ("peers", "check cluster.seeds, and that the node there runs with its UDP port open")
         }

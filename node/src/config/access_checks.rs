@@ -60,6 +60,11 @@ impl Checks<'_> {
                 warn(index, "anonymous clients have no user name for %u");
             } else if rule.access == acl::Access::Write && rule.filter.starts_with("$SYS/") {
                 warn(index, "only the node publishes below $SYS/");
+            } else if ["%U", "%C", "${username}", "${clientid}"]
+                .iter()
+                .any(|text| rule.filter.split('/').any(|level| level == *text))
+            {
+                warn(index, "the placeholders are %u and %c");
             }
         }
     }

@@ -11,6 +11,7 @@ use outpost_security::identity;
 use outpost_shadow::{POLICIES_MAX, PolicyError};
 
 use crate::assembly::features;
+use crate::auth::devices::DEFAULT_ROLE;
 use crate::cluster::link_config;
 use crate::system::clock::CertificateClock;
 
@@ -346,6 +347,13 @@ impl Checks<'_> {
                     format!("there is no {kind} {name:?}"),
                     help.unwrap_or_default(),
                 );
+            } else if kind == "role"
+                && !known.contains(&name.as_str())
+                && name != DEFAULT_ROLE
+                && let Some(close) =
+                    super::issue::closest(name, known.into_iter().chain([DEFAULT_ROLE]))
+            {
+                self.warn(&key("who"), format!("did you mean \"role:{close}\"? If not, name {name:?} in a [[security.role]]"));
             }
         }
     }

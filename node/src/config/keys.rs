@@ -82,7 +82,7 @@ section! {
         /// `::1` only. `outpost dev` sets it.
         pub ipv6_loopback: bool = false;
         /// Largest packet in bytes, as CONNACK announces it. Lower: large messages such as firmware are refused;
-        /// higher: each connection can use that much memory.
+        /// higher: each connection can use that much memory. In a cluster at most 4,128,768.
         pub packet_max_bytes: u32 = 4_050_000, if Range(1_024, 268_435_455);
         /// The promise of an acknowledgement. `disk`: the message is synced to disk. `memory`: the node has the
         /// message, and a power cut can lose it.

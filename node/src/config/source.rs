@@ -38,7 +38,10 @@ impl Tree {
             Err(cause) => self.issue(
                 Origin::File { path: path.to_owned(), line: 1, column: 1 },
                 "",
-                format!("cannot read this file: {cause}"),
+                format!(
+                    "cannot read this file: {cause}{}",
+                    if cause.contains("Permission denied") { "; use sudo" } else { "" }
+                ),
                 None,
             ),
         }

@@ -76,6 +76,9 @@ pub fn counted_handshake(listening: &Listening, remote: SocketAddr, refused: &Re
         incident.reason = (*reason).into();
         incident.detail = format!("{cause}: {text}");
     }
+    if text.contains("InvalidContentType") {
+        incident.detail = format!("the client sends no TLS, and this listener needs it: {text}");
+    }
     if let Some(rejected) = tls.rejected().take(text) {
         incident.kind = IncidentKind::LoginRefused;
         if rejected.is_expired() {

@@ -90,6 +90,8 @@ pub(super) struct Refusals {
     logged_ms: Option<u64>,
     /// Packets refused since that line.
     unlogged: u64,
+    /// Client id and detail of the last incident that closes a connection.
+    closing: Option<(ByteString, String)>,
 }
 
 impl Refusals {
@@ -252,6 +254,11 @@ impl Shard {
     /// Notes a refused connection. [`Shard::note_disconnected`] notes closed ones.
     pub(super) fn note_incident(&mut self, incident: &Incident) {
         use IncidentKind::{CertificateExpired, ConnectionRefused, HandshakeFailed, LoginRefused};
+        let limit = incident.limit.map(|key| format!(" ({key})")).unwrap_or_default();
+        if matches!(incident.kind, IncidentKind::ConnectionClosed | IncidentKind::TakenOver) {
+            let detail = format!("{}{limit}", incident.detail);
+            self.diagnostics.refusals.closing = Some((incident.client_id.clone(), detail));
+        }
         if !matches!(
             incident.kind,
             LoginRefused | CertificateExpired | ConnectionRefused | HandshakeFailed
@@ -259,7 +266,6 @@ impl Shard {
             return;
         }
         let from = incident.address.map(|address| format!("from {address}: ")).unwrap_or_default();
-        let limit = incident.limit.map(|key| format!(" ({key})")).unwrap_or_default();
         self.keep_refusal(Refusal {
             wall_ms: self.wall_now().wall_ms,
             kind: RefusalKind::ConnectRefused,
@@ -280,7 +286,9 @@ impl Shard {
         detail: &'static str,
     ) {
         let subject = (self.client_id_of(session), "");
-        self.note(RefusalKind::Disconnected, subject, reason, detail.into(), 1);
+        let closing = self.diagnostics.refusals.closing.take().filter(|(id, _)| *id == subject.0);
+        let detail = closing.map_or(detail.into(), |(_, detail)| detail.into());
+        self.note(RefusalKind::Disconnected, subject, reason, detail, 1);
     }
 
     pub(crate) fn note_publish_refused(&mut self, session: u32, topic: &str, reason: ReasonCode) {

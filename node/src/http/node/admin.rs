@@ -6,8 +6,8 @@ use std::sync::Arc;
 use base64ct::{Base64, Encoding};
 use bytes::Bytes;
 use outpost_actors::broker::Broker;
-use outpost_actors::ports::{Action, Gate};
-use outpost_actors::reserved::refusal;
+use outpost_actors::ports::{Action, Gate, Identity};
+use outpost_actors::reserved::{DYNSEC_REQUESTS, refusal};
 use outpost_actors::shard::{Forgotten, LocalPublish, Shard, Source, TRACES_MAX, TraceTarget};
 use outpost_model::NodeId;
 use outpost_model::topic::check_name;
@@ -184,12 +184,23 @@ impl NodeBackend {
         });
         let (identity, session, recent) = of_client.await.map_err(unavailable)?;
         let mut client = json!({ "session": session, "recent": recent });
-        if let Some(who) = &identity {
+        // Without a session, the rules are asked about a user of that name.
+        let assumed =
+            if identity.is_some() { String::new() } else { format!(", for user {name:?}") };
+        let as_user = || Identity {
+            client_id: name.as_str().into(),
+            user: Some(name.as_str().into()),
+            roles: Vec::new(),
+        };
+        if let Some(who) = &identity.or_else(|| topic.is_some().then(as_user)) {
             client["rules"] = json!(self.admin.gate.rules_about(who, RULES_SHOWN_MAX));
             if let Some(topic) = &topic {
-                let explain = |action| match refusal(action, topic) {
+                let is_dynsec = |action| {
+                    topic.starts_with(DYNSEC_REQUESTS) && self.admin.gate.allows(who, action, topic)
+                };
+                let explain = |action| match refusal(action, topic).filter(|_| !is_dynsec(action)) {
                     Some(why) => format!("refused: {why}"),
-                    None => self.admin.gate.explain(who, action, topic),
+                    None => self.admin.gate.explain(who, action, topic) + &assumed,
                 };
                 client["publish"] = json!(explain(Action::Publish));
                 client["subscribe"] = json!(explain(Action::Subscribe));
