@@ -94,7 +94,7 @@ fn password() -> Result<String, Failure> {
 
 fn create_data_dir(path: &Path) -> Result<(), Failure> {
     match std::fs::DirBuilder::new().mode(0o700).create(path) {
-        Ok(()) => crate::service_user::give(path),
+        Ok(()) => service_user::give(path),
         Err(_) if path.is_dir() => Ok(()),
         Err(why) => Err(Failure::new(format!("cannot create {}: {why}", path.display()))),
     }

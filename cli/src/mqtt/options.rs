@@ -385,7 +385,10 @@ mod tests {
             (&["--psk", "00"][..], "--psk"),
             (&["--insecure"], "--insecure"),
             (&["--tls-version", "tlsv1.2"], "--tls-version"),
-            (&["--cafile", "/nowhere/ca.pem"], "--cafile /nowhere/ca.pem: No such file"),
+            (
+                &["--cafile", "/nowhere/ca.pem"],
+                "--cafile: cannot read /nowhere/ca.pem: No such file",
+            ),
         ] {
             let refused = target(flags).expect_err("refused");
             assert!(refused.to_string().contains(name), "{refused}");
