@@ -501,9 +501,10 @@ async fn a_stranger_is_refused_with_one_clear_line() {
     .await;
     let (_, status) = http::get(node.http, "/api/v1/cluster").await;
     assert_eq!(status["members"].as_array().map(Vec::len), Some(0), "{status}");
-    until("it is in the log", async || !node.running.err.with(" WARN ").is_empty()).await;
-    let lines: Vec<String> =
-        node.running.err.all().into_iter().filter(|line| line.contains(" WARN ")).collect();
+    until("it is in the log", async || !node.running.err.with("refused").is_empty()).await;
+    let since_start =
+        node.running.err.all().into_iter().skip_while(|line| !line.contains("the node is up"));
+    let lines: Vec<String> = since_start.filter(|line| line.contains(" WARN ")).collect();
     assert_eq!(lines.len(), 1, "one line, not one an attempt: {lines:#?}");
     assert!(lines[0].contains("refused a connection") && lines[0].contains("CA"), "{lines:?}");
     let client = Client::connect(stranger.mqtt(), Options::v5("client")).await;

@@ -12,7 +12,8 @@ use crate::support::port::free_port;
 
 /// Keys without a countable effect: they always apply to all clients, or set the length of a
 /// history.
-const UNSEEN: [&str; 6] = [
+const UNSEEN: [&str; 7] = [
+    "audit_bytes_max",
     "inflight_max",
     "keep_alive_s_max",
     "rate_bytes_max",

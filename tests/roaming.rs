@@ -88,6 +88,7 @@ async fn of_many_connects_at_three_nodes_at_once_one_stays_and_nothing_is_lost()
     }
     let mut attempts: Vec<Client> =
         storm.join_all().await.into_iter().filter_map(Result::ok).collect();
+    attempts.push(device); // it receives messages until the first takeover
     let mut got = BTreeSet::new();
     until("one is left", async || {
         for client in &mut attempts {
