@@ -120,6 +120,7 @@ async fn refused_certificates_are_logged_with_name_and_cause() {
     let audit: String = files.flat_map(|file| std::fs::read_to_string(file.path())).collect();
     for words in [
         ["security.cert_expired", r#""old""#, "127.0.0.1"],
+        ["security.cert_expired", r#""older""#, "127.0.0.1"],
         ["login.refused", "forged", "unknown_ca"],
     ] {
         assert!(

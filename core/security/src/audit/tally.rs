@@ -13,7 +13,7 @@ const OTHERS: &str = " and others";
 pub const COUNTED_LINES_MAX: usize = 64;
 
 #[derive(Debug, Default)]
-pub struct Tally(BTreeMap<(&'static str, Option<IpAddr>), Entry>);
+pub struct Tally(BTreeMap<(&'static str, Option<IpAddr>, Option<String>), Entry>);
 
 impl Tally {
     /// Counts one event.
@@ -23,12 +23,14 @@ impl Tally {
         from: Option<IpAddr>,
         event: impl FnOnce() -> Entry,
     ) {
-        let has_room = self.0.len() < COUNTED_LINES_MAX || self.0.contains_key(&(kind, from));
-        let from = from.filter(|_| has_room);
         let Entry { at, act, .. } = event();
         let who = act.who.clone();
+        // The names in security events are proved, and each needs attention.
+        let key = (kind, from, kind.starts_with("security.").then(|| who.clone()));
+        let has_room = self.0.len() < COUNTED_LINES_MAX || self.0.contains_key(&key);
+        let key @ (_, from, _) = if has_room { key } else { (kind, None, None) };
         let first = Entry { at, act: Act { from, did: kind.to_owned(), ..act }, count: None };
-        let entry = self.0.entry((kind, from)).or_insert(first);
+        let entry = self.0.entry(key).or_insert(first);
         if entry.act.who != who && !entry.act.who.ends_with(OTHERS) {
             entry.act.who += OTHERS;
         }
