@@ -153,7 +153,7 @@ impl Shadow {
             Verb::Rm(rm) => show(&accepted(rm.api.ask(Method::Delete, &rm.which.path())?)?),
             Verb::Set(set) => set.run(),
             Verb::Ls(ls) => ls.run(),
-            Verb::Watch(watch) => watch.run(),
+            Verb::Watch(watch) => super::tool(|| watch.run()),
             Verb::History(history) => history.run(),
             Verb::Diff(diff) => diff.run(),
             Verb::Why(why) => why.run(),
