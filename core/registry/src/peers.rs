@@ -132,7 +132,7 @@ impl Peers {
         self.links.values().filter(|link| link.has_answered && !link.is_settled()).count()
     }
 
-    /// Times that [`CHANGED_KEYS_MAX`] caused a comparison.
+    /// Times that `CHANGED_KEYS_MAX` caused a comparison.
     pub fn overflows(&self) -> u64 {
         self.overflows
     }

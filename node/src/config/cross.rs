@@ -406,7 +406,7 @@ pub fn line(file: &Path, number: usize) -> std::io::Result<String> {
     Ok(line_of(&outpost_cluster::files::read_text(file)?, number).to_owned())
 }
 
-/// Like [`line`], for the text of a file.
+/// Like [`line()`], for the text of a file.
 pub fn line_of(text: &str, number: usize) -> &str {
     let mut lines = text.split(['\r', '\n']).map(str::trim_end).filter(|line| !line.is_empty());
     lines.nth(number).unwrap_or_default()
