@@ -126,7 +126,7 @@ fn certificates(file: &Path) -> Vec<CertificateDer<'static>> {
     CertificateDer::pem_slice_iter(text.as_bytes()).map_while(Result::ok).collect()
 }
 
-/// Encoded anew, because the file may also hold a private key.
+/// Encoded again, because the file may also hold a private key.
 fn pem(der: &[u8]) -> String {
     let lines: Vec<_> = der.chunks(48).map(Base64::encode_string).collect();
     format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n"))

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use crate::system::random;
 
-/// Checked passwords that are remembered. A full cache starts anew. Lower: more logins take the slow check; higher: 20
+/// Checked passwords that are remembered. A full cache is emptied. Lower: more logins take the slow check; higher: 20
 /// bytes of memory each.
 pub const PASSWORDS_CACHED_MAX: usize = 100_000;
 

@@ -11,7 +11,7 @@ use outpost_security::subject::revoked_ids;
 
 use crate::auth::gate::NodeGate;
 use crate::data_thread::DataThreadHandle;
-use crate::listen::tls::stamp_of;
+use crate::system::file_stamp::FileStamp;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -25,7 +25,7 @@ pub(super) async fn follow(
     loop {
         let path = path.clone();
         let read = tokio::task::spawn_blocking(move || {
-            let stamp = stamp_of(&path).filter(|stamp| Some(*stamp) != seen)?;
+            let stamp = FileStamp::of(&path).filter(|stamp| Some(*stamp) != seen)?;
             let lists = revocation_lists(&path).ok()?;
             let ids: Vec<_> = lists.iter().map(|list| revoked_ids(list)).collect::<Option<_>>()?;
             Some((stamp, ids.into_iter().flatten().collect::<HashSet<_>>()))

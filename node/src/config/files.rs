@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use sha2::{Digest, Sha256};
+pub use outpost_security::digest::sha256;
 
 use super::source::{FILE_BYTES_MAX, drop_ins};
 
@@ -51,11 +51,6 @@ pub fn check_whole(previous: &str, text: &str) -> Result<(), &'static str> {
         );
     }
     Ok(())
-}
-
-/// The SHA-256 as `sha256sum` prints it.
-pub fn sha256(bytes: &[u8]) -> String {
-    Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
 }
 
 fn read(path: &Path) -> std::io::Result<Vec<u8>> {

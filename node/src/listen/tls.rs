@@ -6,7 +6,6 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use outpost_actors::ports::Certificate;
 use outpost_cluster::files::{self, FileError, Pair};
@@ -25,6 +24,7 @@ use super::tls_session::{self, Session};
 use crate::config::{ClientCertificate, Listener, Transport, UserFrom};
 use crate::io_worker::connection::ByteStream;
 use crate::system::clock::CertificateClock;
+use crate::system::file_stamp::FileStamp;
 
 /// Encrypted bytes of a connection that wait for a full socket. Other bytes wait in the out buffer, where they are
 /// counted. Lower: more and smaller TLS records; higher: more memory for each slow reader beside its own limit.
@@ -162,18 +162,12 @@ impl Files {
     fn stamp(&self) -> Stamp {
         let files = [Some(&self.cert), Some(&self.key), self.client_ca.as_ref()];
         let files = files.into_iter().chain([self.client_crl.as_ref()]).flatten();
-        files.map(|path| stamp_of(path)).collect()
+        files.map(|path| FileStamp::of(path)).collect()
     }
 }
 
-/// Modification time, length and inode of each file. `None` for a missing file.
-type Stamp = Vec<Option<(SystemTime, u64, u64)>>;
-
-pub(crate) fn stamp_of(path: &Path) -> Option<(SystemTime, u64, u64)> {
-    use std::os::unix::fs::MetadataExt;
-    let file = std::fs::metadata(path).ok()?;
-    Some((file.modified().ok()?, file.len(), file.ino()))
-}
+/// One stamp for each file.
+type Stamp = Vec<Option<FileStamp>>;
 
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(aws_lc_rs::default_provider())

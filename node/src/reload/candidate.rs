@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use crate::config::{
     Changes, Config, ConfigError, File, Issue, Origin, Sources, check_whole, line_of,
 };
-use crate::listen::tls::stamp_of;
+use crate::system::file_stamp::FileStamp;
 
 /// A larger secret file, such as that of dynsec, is compared by time, length and inode.
 const COMPARED_BYTES: u64 = 64 << 10;
@@ -127,10 +127,8 @@ pub(super) fn secret_paths(config: &Config) -> Vec<PathBuf> {
 /// Pipes and devices are left out, because a second read of them may never return.
 pub(super) fn read_secrets(paths: &[PathBuf]) -> Vec<File> {
     let paths = paths.iter().filter(|path| path.is_file() || path.is_dir() || !path.exists());
-    let read = |path: &PathBuf| match stamp_of(path) {
-        Some(stamp @ (_, bytes, _)) if bytes > COMPARED_BYTES => {
-            File::of_text(path, &format!("{stamp:?}\n"))
-        }
+    let read = |path: &PathBuf| match FileStamp::of(path) {
+        Some(stamp) if stamp.bytes > COMPARED_BYTES => File::of_text(path, &format!("{stamp:?}\n")),
         _ => File::read(path),
     };
     paths.map(read).collect()

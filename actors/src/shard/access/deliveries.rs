@@ -2,7 +2,7 @@
 
 use outpost_model::QoS;
 use outpost_mqtt::packet::{Ack, Packet, PacketId, ReasonCode};
-use outpost_mqtt::window::{Delivery, SendProgress};
+use outpost_mqtt::window::Delivery;
 
 use crate::cell::Turn;
 use crate::ledger::DropReason;
@@ -20,28 +20,10 @@ impl Shard {
             })
     }
 
-    /// Returns a delivery read from disk, or drops it when the rules forbid the client its topic.
-    pub(crate) fn still_allowed(
-        &mut self,
-        session: u32,
-        (delivery, progress): (Delivery, SendProgress),
-    ) -> Option<(Delivery, SendProgress)> {
-        if progress == SendProgress::Released || self.may_receive(session, &delivery.message.topic)
-        {
-            return Some((delivery, progress));
-        }
-        if progress != SendProgress::Unsent && delivery.qos == QoS::ExactlyOnce {
-            // QoS 2 is under way, and both sides know the packet id: the exchange goes on without the message.
-            self.write_released(session, &delivery);
-            return Some((delivery, SendProgress::Released));
-        }
-        self.drop_revoked(session, &delivery);
-        None
-    }
-
     /// Takes a forbidden delivery out of the window, in place of sending it.
     pub(crate) fn withdraw(&mut self, session: u32, delivery: &Delivery, id: PacketId, dup: bool) {
         let cell = self.sessions[session].cell;
+        // The client may hold the packet id, so the exchange goes on without the message.
         let is_under_way = dup && delivery.qos == QoS::ExactlyOnce;
         let mut is_window_empty = false;
         let turn = self.scheduler.session_turn(cell, self.now.mono_ms, |body| {

@@ -304,7 +304,7 @@ impl Shard {
                     bytes += delivery.message.payload.len();
                     let progress = sent.progress(&delivery, progress);
                     open.extend(self.is_age_open(&delivery.message).then_some(seq));
-                    loaded.extend(self.still_allowed(session, (delivery, progress)));
+                    loaded.push((delivery, progress));
                 }
                 Err(ReadFailure::Damaged(message, cost_bytes)) => {
                     self.ledger.drop(DropReason::Damaged, 1);

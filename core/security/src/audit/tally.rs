@@ -37,7 +37,7 @@ impl Tally {
         *entry.count.get_or_insert(0) += 1;
     }
 
-    /// Returns the lines in the order of their time, and starts anew.
+    /// Returns the lines in the order of their time, and empties the tally.
     pub fn take(&mut self) -> Vec<Entry> {
         let mut entries: Vec<Entry> = std::mem::take(&mut self.0).into_values().collect();
         entries.sort_by(|a, b| a.at.cmp(&b.at));

@@ -4,7 +4,6 @@
 //! read once two polls agree, so a writer that is still at work is not overtaken.
 
 use std::borrow::Cow;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
@@ -17,6 +16,7 @@ use super::Devices;
 use crate::health::problems::Problems;
 use crate::reload::LiveConfig;
 use crate::system::allocator;
+use crate::system::file_stamp::FileStamp;
 
 const POLL_EVERY: Duration = Duration::from_millis(200);
 
@@ -27,17 +27,10 @@ const PART: &str = "security.devices_file";
 pub(super) struct Watched {
     is_configured: bool,
     path: Option<PathBuf>,
-    polled: Option<Stamp>,
+    polled: Option<FileStamp>,
     /// The stamp of the content that was last accepted or rejected.
-    read: Option<Stamp>,
+    read: Option<FileStamp>,
     error: Option<String>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct Stamp {
-    inode: (u64, u64),
-    bytes: u64,
-    times: [i64; 4],
 }
 
 /// The text of a device file. Errors of the content have the kind `InvalidData`.
@@ -85,7 +78,7 @@ impl Devices {
     /// `false`: no file is configured.
     fn poll(&self, problems: &Problems) -> bool {
         let mut file = self.0.file.lock();
-        let stamp = file.path.as_deref().and_then(Stamp::of);
+        let stamp = file.path.as_deref().and_then(FileStamp::of);
         if std::mem::replace(&mut file.polled, stamp) == stamp {
             file.read_if_changed(self);
         }
@@ -113,13 +106,13 @@ impl Watched {
 
     fn read_if_changed(&mut self, devices: &Devices) {
         let Some(path) = &self.path else { return };
-        let stamp = Stamp::of(path);
+        let stamp = FileStamp::of(path);
         if stamp.is_some() && stamp == self.read {
             return;
         }
         let text = read_text(path);
         // A write in place may have torn the text. A replacement cannot.
-        if Stamp::of(path)
+        if FileStamp::of(path)
             .zip(stamp)
             .is_some_and(|(now, then)| now != then && now.inode == then.inode)
         {
@@ -148,14 +141,6 @@ impl Watched {
             None => "No device can log in until the file is readable",
         };
         Some(format!("{}. {state}", self.error.as_ref()?))
-    }
-}
-
-impl Stamp {
-    fn of(path: &Path) -> Option<Self> {
-        let found = fs::metadata(path).ok()?;
-        let times = [found.mtime(), found.mtime_nsec(), found.ctime(), found.ctime_nsec()];
-        Some(Self { inode: (found.dev(), found.ino()), bytes: found.len(), times })
     }
 }
 

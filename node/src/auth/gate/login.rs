@@ -4,8 +4,8 @@ use outpost_actors::ports::{
     Admission, Admitted, BRIDGE_CLIENTS, BRIDGE_LISTENER, Credentials, Identity, Origin, Proof,
     Standing,
 };
+use outpost_security::digest::fingerprint;
 use outpost_security::password;
-use sha2::{Digest, Sha256};
 
 use super::{Account, NodeGate, Policy, token};
 use crate::system::clock;
@@ -197,7 +197,7 @@ impl<'a> Account<'a> {
 
 /// The fingerprint of a stored hash.
 pub(in crate::auth) fn secret(hash: &[u8]) -> Proof {
-    Proof::Secret(u32::from_be_bytes(*Sha256::digest(hash).first_chunk().expect("it has 32 bytes")))
+    Proof::Secret(fingerprint(hash))
 }
 
 /// Admits a name that has been proved.
