@@ -14,8 +14,9 @@ mod walks;
 /// A longer file holds a second thing.
 const LINES_PER_FILE_MAX: usize = 600;
 
-const SOURCES: [&str; 11] = [
+const SOURCES: [&str; 12] = [
     "core",
+    "gateways",
     "store",
     "actors",
     "bench",

@@ -1,0 +1,1 @@
+//! CoAP messages, repeats, blocks and observers, without IO.

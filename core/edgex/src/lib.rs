@@ -1,0 +1,1 @@
+//! EdgeX device profiles and device lists.

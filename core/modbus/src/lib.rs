@@ -1,0 +1,1 @@
+//! A Modbus master for RTU and TCP, without IO.

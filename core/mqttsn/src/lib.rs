@@ -1,0 +1,1 @@
+//! An MQTT-SN 1.2 gateway, without IO.

@@ -1,0 +1,1 @@
+//! Sessions, UDP and DTLS for all gateways.
