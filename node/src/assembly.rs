@@ -261,6 +261,7 @@ impl Node {
             probe: hooks.probe.as_ref(),
         })
         .map_err(StartError::Part)?;
+        listeners.protocols().set(&features);
         let mut parts = children(data_thread_spec, shadow_spec, &live);
         parts.extend(features.iter().flat_map(|feature| feature.children()));
         let tree = Tree::start(parts, RestartPolicy::default(), outages.clone());
@@ -309,9 +310,13 @@ impl Node {
         Ok(node)
     }
 
-    /// The address of the first open listener. That is `[listen.mqtt]`, when it is enabled.
+    /// The address of the first open MQTT listener. That is `[listen.mqtt]`, when it is enabled.
     pub fn mqtt_addr(&self) -> Option<SocketAddr> {
-        self.listeners.all().first().map(|listening| listening.address)
+        self.listeners
+            .all()
+            .iter()
+            .find(|one| one.gateway.is_none())
+            .map(|listening| listening.address)
     }
 
     pub fn reloader(&self) -> &Reloader {

@@ -13,13 +13,14 @@ use std::sync::Arc;
 use actix_web::web::ServiceConfig;
 use outpost_actors::shard::{ActorInfo, Probe};
 use outpost_actors::tree::ChildSpec;
+use outpost_gateway::Protocol;
 use outpost_hardware::Boards;
 use outpost_model::Meter;
 use outpost_store::disk::DiskStore;
 
 use crate::audit::Audit;
 use crate::auth::devices::Devices;
-use crate::config::{Checks, Config};
+use crate::config::{Checks, Config, Listener};
 use crate::data_thread::DataThreadHandle;
 use crate::health::checks::Validity;
 use crate::http::BoxFuture;
@@ -90,6 +91,11 @@ pub trait Feature: Send + Sync + 'static {
     /// Runs when the node stops, while shard and links still serve.
     fn stop(&self) -> BoxFuture<'_, ()> {
         Box::pin(ready(()))
+    }
+
+    /// The device protocol for a listener with the feature's transport. Called on the data thread, and again after a panic.
+    fn protocol(&self, _listener: &Listener) -> Option<Box<dyn Protocol>> {
+        None
     }
 
     fn routes(&self, api: &mut ServiceConfig) {

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 
-use outpost_node::config::{Config, Transport};
+use outpost_node::config::Config;
 
 use super::Installation;
 use crate::finding::Finding;
@@ -27,7 +27,7 @@ fn ports(config: &Config) -> Vec<Port> {
     let port = |part: &str, address, is_udp| Port { part: part.to_owned(), address, is_udp };
     let mut all = Vec::new();
     for listener in config.listeners() {
-        let is_udp = listener.transport == Transport::Quic;
+        let is_udp = listener.transport.is_udp();
         all.push(port(&format!("listener {}", listener.name), listener.address(), is_udp));
     }
     all.push(port("http", config.listen.http.bind, false));

@@ -29,6 +29,9 @@ use tree::Tree;
 /// to `#` visits all denying rules in one turn of a shard, and loading takes seconds.
 pub const RULES_MAX: usize = 100_000;
 
+/// Role of a client whose protocol cannot prove its client id. Rules with `%c` do not apply to it.
+pub const UNVERIFIED_ROLE: &str = "$unverified";
+
 /// The ACL in force stays.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AclError {

@@ -98,10 +98,11 @@ section! {
     pub struct Listener {
         /// Name in the log and in metrics: a-z, 0-9, - and _. `mqtt` is reserved for `[listen.mqtt]`.
         pub name: String = String::new(), if Required;
-        /// Transport below MQTT.
+        /// Transport below MQTT, or another device protocol.
         pub transport: Transport = Transport::Tcp, if Required;
         /// Address and port. Left out: loopback and the usual port (1883 tcp, 8883 tls, 8083 ws, 8084 wss, UDP 14567
-        /// quic). Addresses other than loopback are refused until clients can authenticate and there are access rules.
+        /// quic, 5683 coap, 5684 coaps, 1884 mqtt-sn).
+        /// Addresses other than loopback are refused until clients can authenticate and there are access rules.
         pub bind: Option<SocketAddr> = None;
         /// Path of the WebSocket. Requests for other paths get 404. Left out: any path.
         pub path: Option<String> = None;
@@ -115,6 +116,9 @@ section! {
         pub cert: Option<PathBuf> = None;
         /// Key of the certificate (PEM).
         pub key: Option<PathBuf> = None;
+        /// Pre-shared keys for DTLS, a line `identity:hexadecimal key` for each device. The identity is the user name. A
+        /// changed file is loaded automatically, and clients of removed keys are disconnected.
+        pub psk_file: Option<PathBuf> = None;
         /// CA certificates (PEM) for checking client certificates. Every client with a certificate of these CAs is
         /// admitted.
         pub client_ca: Option<PathBuf> = None;
@@ -139,7 +143,7 @@ section! {
 }
 
 choice! {
-    /// The transport below MQTT.
+    /// The transport below MQTT, or another device protocol.
     pub enum Transport {
         /// TCP.
         #[default]
@@ -152,6 +156,12 @@ choice! {
         Wss = "wss",
         /// QUIC: one stream a client, ALPN `mqtt`.
         Quic = "quic",
+        /// CoAP and LwM2M over UDP.
+        Coap = "coap",
+        /// CoAP and LwM2M over DTLS 1.2, with `psk_file` or `cert`.
+        Coaps = "coaps",
+        /// MQTT-SN 1.2 over UDP. With `psk_file` or `cert`, over DTLS 1.2 only.
+        MqttSn = "mqtt-sn",
     }
 }
 

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+use outpost_security::psk::PskTable;
 
 use super::cross::{Checks, collide};
 use super::keys::{ClientCertificate, Config, Listener, Transport, UserFrom};
@@ -41,12 +43,24 @@ impl Transport {
             Self::Ws => 8083,
             Self::Wss => 8084,
             Self::Quic => 14567,
+            Self::Coap => 5683,
+            Self::Coaps => 5684,
+            Self::MqttSn => 1884,
         }
     }
 
     /// Whether the transport needs a certificate.
     pub fn has_tls(self) -> bool {
         matches!(self, Self::Tls | Self::Wss | Self::Quic)
+    }
+
+    /// Whether clients use a protocol other than MQTT.
+    pub fn is_gateway(self) -> bool {
+        matches!(self, Self::Coap | Self::Coaps | Self::MqttSn)
+    }
+
+    pub fn is_udp(self) -> bool {
+        self == Self::Quic || self.is_gateway()
     }
 
     /// Whether MQTT is in WebSocket frames.
@@ -62,6 +76,9 @@ impl Transport {
             Self::Ws => "ws",
             Self::Wss => "wss",
             Self::Quic => "quic",
+            Self::Coap => "coap",
+            Self::Coaps => "coaps",
+            Self::MqttSn => "mqtt-sn",
         }
     }
 }
@@ -94,9 +111,24 @@ impl Listener {
         self.client_certificate.unwrap_or(by_ca)
     }
 
-    /// Whether a client can authenticate by a certificate.
+    pub fn has_dtls(&self) -> bool {
+        let has_keys = self.psk_file.is_some() || self.names_certificates();
+        self.transport == Transport::Coaps || (self.transport == Transport::MqttSn && has_keys)
+    }
+
+    /// Whether the listener needs `cert` and `key`.
+    pub fn has_certificate(&self) -> bool {
+        self.transport.has_tls() || (self.has_dtls() && self.names_certificates())
+    }
+
+    fn names_certificates(&self) -> bool {
+        [&self.cert, &self.key, &self.client_ca, &self.client_crl].iter().any(|file| file.is_some())
+    }
+
+    /// Whether a client can authenticate by a certificate or a pre-shared key.
     pub fn has_names(&self) -> bool {
-        self.certificates() != ClientCertificate::Off && self.user_from != UserFrom::None
+        self.psk_file.is_some()
+            || self.certificates() != ClientCertificate::Off && self.user_from != UserFrom::None
     }
 }
 
@@ -128,7 +160,8 @@ impl Checks<'_> {
             self.keys_that_do_nothing(&key, listener);
             self.open(&format!("{key}.bind"), listener, config);
             self.web_pages(&key, listener);
-            if listener.transport.has_tls() && !self.has_issue(&key) {
+            self.gateway(&key, listener);
+            if listener.has_certificate() && !self.has_issue(&key) {
                 self.certificate(&key, listener);
             }
         }
@@ -144,7 +177,15 @@ impl Checks<'_> {
         let open = format!("{address} can be reached from other machines");
         let has_users =
             !config.security.user.is_empty() || config.expects_devices() || listener.has_names();
-        if !has_users && config.security.jwt.is_empty() && listener.anonymous != Some(true) {
+        if listener.transport == Transport::MqttSn {
+            if !listener.has_names() && listener.anonymous != Some(true) {
+                self.wrong(
+                    key,
+                    format!("{open}, and MQTT-SN has no passwords"),
+                    "add psk_file or client_ca for DTLS (or set anonymous = true)",
+                );
+            }
+        } else if !has_users && config.security.jwt.is_empty() && listener.anonymous != Some(true) {
             let anonymous =
                 if listener.name == MQTT_LISTENER { "listen.mqtt.anonymous" } else { "anonymous" };
             let certificates = if listener.transport.has_tls() { ", or client_ca" } else { "" };
@@ -162,6 +203,49 @@ impl Checks<'_> {
                 format!("{open}, and no rule says what clients may do"),
                 "add [[security.acl]], for example effect = \"allow\", filter = \"devices/%c/#\"",
             );
+        }
+    }
+
+    fn gateway(&mut self, key: &str, listener: &Listener) {
+        let (psk_key, word) = (format!("{key}.psk_file"), listener.transport.word());
+        match &listener.psk_file {
+            Some(_) if !listener.has_dtls() => self.wrong(
+                &psk_key,
+                format!("a {word} listener has no pre-shared keys"),
+                "use transport = \"coaps\" or \"mqtt-sn\"",
+            ),
+            Some(path) => self.psk_file(&psk_key, path),
+            None if listener.has_dtls() && !listener.has_certificate() => {
+                self.wrong(&psk_key, "is missing: DTLS needs keys", "add psk_file, or cert and key")
+            }
+            None => {}
+        }
+        if listener.has_dtls() && listener.certificates() == ClientCertificate::Optional {
+            self.wrong(
+                &format!("{key}.client_certificate"),
+                "DTLS has no optional certificates",
+                "use \"required\"; clients with a pre-shared key need no certificate",
+            );
+        }
+        if listener.transport.is_gateway() && listener.proxy_protocol {
+            self.wrong(
+                &format!("{key}.proxy_protocol"),
+                format!("the PROXY protocol is for TCP; {word} has none"),
+                "leave it out",
+            );
+        }
+    }
+
+    fn psk_file(&mut self, key: &str, path: &Path) {
+        match crate::gateway::psk_file::read(path).as_ref().map(PskTable::first_weak) {
+            Ok(Some(identity)) => self.warn(
+                key,
+                format!(
+                    "the key of {identity:?} is short enough to guess; use `openssl rand -hex 16`"
+                ),
+            ),
+            Ok(None) => {}
+            Err(why) => self.absent(key, why),
         }
     }
 
@@ -196,7 +280,7 @@ impl Checks<'_> {
         let mut useless = |name: &str, why: String, help: &str| {
             self.wrong(&format!("{key}.{name}"), why, help);
         };
-        if !transport.has_tls() {
+        if !listener.has_certificate() {
             let files: [(&str, &Option<PathBuf>); 4] = [
                 ("cert", &listener.cert),
                 ("key", &listener.key),
@@ -204,7 +288,11 @@ impl Checks<'_> {
                 ("client_crl", &listener.client_crl),
             ];
             for (name, _) in files.into_iter().filter(|(_, file)| file.is_some()) {
-                let help = "use transport = \"tls\", \"wss\" or \"quic\"";
+                let help = if transport == Transport::Coap {
+                    "use transport = \"coaps\""
+                } else {
+                    "use transport = \"tls\", \"wss\" or \"quic\""
+                };
                 useless(name, format!("a {word} listener has no certificates"), help);
             }
         }
@@ -213,11 +301,14 @@ impl Checks<'_> {
             let why = "client certificates cannot be checked without client_ca";
             useless("client_certificate", why.into(), "add client_ca = \"ca.pem\"");
         }
-        if !asks && listener.client_ca.is_some() && transport.has_tls() {
+        if !asks && listener.client_ca.is_some() && listener.has_certificate() {
             let why = "clients are not asked for a certificate";
             useless("client_ca", why.into(), "leave out client_certificate = \"off\"");
         }
-        if listener.client_crl.is_some() && listener.client_ca.is_none() && transport.has_tls() {
+        if listener.client_crl.is_some()
+            && listener.client_ca.is_none()
+            && listener.has_certificate()
+        {
             useless("client_crl", "stands without client_ca".into(), "");
         }
         if transport == Transport::Quic && listener.proxy_protocol {
@@ -265,7 +356,7 @@ impl Checks<'_> {
     fn ports(&mut self, config: &Config) {
         let http = config.listen.http.bind;
         let listeners = config.listeners();
-        let is_tcp = |listener: &Listener| listener.transport != Transport::Quic;
+        let is_tcp = |listener: &Listener| !listener.transport.is_udp();
         for (index, listener) in listeners.iter().enumerate() {
             let address = listener.address();
             let (key, this) = match listener.name.as_str() {

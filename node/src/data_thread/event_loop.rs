@@ -21,6 +21,7 @@ use tokio::task::LocalSet;
 use super::handle::Command;
 use super::thread::DataThread;
 use super::timer::Timer;
+use crate::gateway::Gateways;
 use crate::io_worker::IoWorker;
 use crate::io_worker::reactor::{Reactor, ThreadWaker, WorkFlag};
 use crate::listen::Listening;
@@ -45,6 +46,7 @@ pub struct EventLoop {
     for_commands: Arc<WorkFlag>,
     thread_waker: Arc<ThreadWaker>,
     timer: Timer,
+    gateways: RefCell<Gateways>,
     /// A listener that opens while this thread starts is reported twice.
     listeners: RefCell<Vec<Arc<Listening>>>,
 }
@@ -87,6 +89,7 @@ impl EventLoop {
             for_commands,
             thread_waker,
             timer,
+            gateways: RefCell::default(),
             listeners,
         }
     }
@@ -101,6 +104,16 @@ impl EventLoop {
         }
         self.listeners.borrow_mut().push(Arc::clone(listening));
         let _tasks = self.tasks.enter();
+        if let Some(gateway) = &listening.gateway {
+            let mut gateways = self.gateways.borrow_mut();
+            return gateways.add(
+                listening,
+                gateway,
+                &self.data_thread,
+                &self.worker,
+                &self.thread_waker,
+            );
+        }
         Arc::clone(listening).serve(&self.worker).map(drop)
     }
 
@@ -134,14 +147,20 @@ impl EventLoop {
                 return Next::Stop;
             }
             self.worker.serve_ready();
+            let gateways = self.gateways.get_mut();
+            gateways.serve_ready();
             now_ms = self.data_thread.end_round(&self.worker).or(now_ms);
+            if self.worker.has_signals() {
+                gateways.deliver(&self.worker);
+            }
             // Before a client gets another share of a turn, the sockets are polled.
-            if self.worker.has_waiting() || !self.has_work() {
+            if self.worker.has_waiting() || gateways.has_work() || !self.has_work() {
                 break;
             }
         }
         let now_ms = now_ms.unwrap_or_else(|| now().mono_ms);
-        let due_ms = self.data_thread.run_timers(now_ms);
+        let due_ms =
+            self.gateways.get_mut().run_timers(now_ms).min(self.data_thread.run_timers(now_ms));
         if self.has_work() {
             return Next::Poll;
         }
@@ -155,6 +174,7 @@ impl EventLoop {
     fn has_work(&self) -> bool {
         self.data_thread.is_turn_due()
             || self.worker.has_work()
+            || self.gateways.borrow().has_work()
             || self.for_tasks.is_set()
             || self.for_commands.is_set()
     }
@@ -170,6 +190,7 @@ impl EventLoop {
                 Poll::Ready(None) => return ControlFlow::Break(()),
                 Poll::Ready(Some(Command::Stop(done))) => {
                     data_thread.end_turn(&self.worker);
+                    self.gateways.borrow_mut().deliver(&self.worker);
                     // The receiver is gone when the node is.
                     let _ = done.send(());
                     return ControlFlow::Break(());

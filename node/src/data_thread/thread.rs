@@ -1,6 +1,6 @@
 //! The state of the data thread: the shard, and the turn that carries out its events.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::DerefMut;
@@ -125,6 +125,26 @@ impl DataThread {
             gate,
             control: tokio::runtime::Handle::current(),
         })
+    }
+
+    /// The shard, for a gateway. A turn follows.
+    pub(crate) fn shard(&self) -> RefMut<'_, Shard> {
+        self.schedule_turn();
+        self.shard.borrow_mut()
+    }
+
+    /// Moves a connection's out buffer to a gateway.
+    pub(crate) fn take_output(&self, id: ConnId, into: &mut Vec<u8>) {
+        let mut shard = self.shard();
+        let Some(out) = shard.out_buffer(id) else { return };
+        match out.as_one() {
+            Some(bytes) => {
+                into.extend_from_slice(bytes);
+                out.advance(bytes.len());
+            }
+            None => into.append(&mut out.take()),
+        }
+        shard.written(id);
     }
 
     /// Requests the end of the turn, after all connections that are ready now.

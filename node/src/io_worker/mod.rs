@@ -28,6 +28,7 @@ use std::task::Poll;
 
 use outpost_actors::shard::{ConnId, Incident};
 use outpost_flow::{Admission, TurnShare};
+use outpost_gateway::Signal;
 use tokio::task::JoinHandle;
 
 use crate::listen::connection_limits::{ConnectionLimits, Refusal};
@@ -62,6 +63,8 @@ pub struct IoWorker<P> {
     share: Cell<TurnShare>,
     /// Connections that have used their share of a turn. Each is in the queue at most once.
     waiting: RefCell<VecDeque<ConnId>>,
+    /// Events of one turn about connections without a stream, which belong to gateways.
+    signals: RefCell<Vec<(ConnId, Signal)>>,
     stats: Arc<TurnStats>,
     /// The panic of a task. The thread ends with it.
     panic: RefCell<Option<Box<dyn Any + Send>>>,
@@ -87,6 +90,7 @@ impl<P: ShardPort> IoWorker<P> {
             batch_writes: RefCell::new(BatchWrites::new(sends_at_once_max)),
             share: Cell::default(),
             waiting: RefCell::default(),
+            signals: RefCell::default(),
             stats,
             panic: RefCell::default(),
         })
@@ -183,17 +187,31 @@ impl<P: ShardPort> IoWorker<P> {
     }
 
     pub fn flush(&self, id: ConnId) {
-        self.with_connection(id, |connection| connection.flush(self));
+        self.signal(id, Signal::Flush, |connection| connection.flush(self));
     }
 
     /// Closes a connection after its out buffer is written.
     pub fn close(&self, id: ConnId) {
-        self.with_connection(id, Connection::close);
+        self.signal(id, Signal::Close, Connection::close);
     }
 
     /// Reads again from a connection that the shard had paused.
     pub fn resume(&self, id: ConnId) {
-        self.with_connection(id, Connection::resume);
+        self.signal(id, Signal::Resume, Connection::resume);
+    }
+
+    pub fn has_signals(&self) -> bool {
+        !self.signals.borrow().is_empty()
+    }
+
+    pub fn take_signals(&self, into: &mut Vec<(ConnId, Signal)>) {
+        into.append(&mut self.signals.borrow_mut());
+    }
+
+    fn signal(&self, id: ConnId, signal: Signal, act: impl FnOnce(&Connection)) {
+        if !self.with_connection(id, act) {
+            self.signals.borrow_mut().push((id, signal));
+        }
     }
 
     fn keep(&self, connection: Rc<Connection>) {
@@ -212,11 +230,10 @@ impl<P: ShardPort> IoWorker<P> {
         }
     }
 
-    fn with_connection(&self, id: ConnId, act: impl FnOnce(&Connection)) {
+    /// `false`: this worker has no such connection.
+    fn with_connection(&self, id: ConnId, act: impl FnOnce(&Connection)) -> bool {
         let connection = self.connections.borrow().get(id.index() as usize).cloned().flatten();
-        if let Some(connection) = connection.filter(|connection| connection.id() == id) {
-            act(&connection);
-        }
+        connection.as_deref().filter(|connection| connection.id() == id).map(act).is_some()
     }
 
     fn connection_lost(&self, id: ConnId) {

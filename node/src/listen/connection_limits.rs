@@ -43,11 +43,13 @@ pub enum Refusal {
     WebSocket,
     /// The web page's origin is not in the listener's `origins`.
     Origin,
+    /// `limits.connect_rate_max`, on a gateway. TCP connections wait instead.
+    Rate,
 }
 
 impl Refusal {
     /// All reasons, in the order of their counters.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Pending,
         Self::Connections,
         Self::Address,
@@ -59,6 +61,7 @@ impl Refusal {
         Self::Certificate,
         Self::WebSocket,
         Self::Origin,
+        Self::Rate,
     ];
 
     /// The value of the metric's label.
@@ -75,6 +78,7 @@ impl Refusal {
             Self::Certificate => "certificate_name",
             Self::WebSocket => "websocket",
             Self::Origin => "origins",
+            Self::Rate => "connect_rate_max",
         }
     }
 }

@@ -11,7 +11,9 @@ use serde_json::{Map, Value, json};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use crate::config::{Config, Listener, Transport};
+use crate::config::{Config, Listener};
+use crate::gateway::psk_file::PskFile;
+use crate::gateway::{Gateway, Protocols};
 use crate::health::checks::Validity;
 use crate::listen::connection_limits::{ConnectionLimits, PendingLimits, Refusal, Sockets};
 use crate::listen::descriptors;
@@ -45,6 +47,7 @@ struct Inner {
     /// `listen.mqtt.ipv6_loopback`.
     has_ipv6_loopback: bool,
     https: Mutex<Option<Arc<Tls>>>,
+    protocols: Protocols,
 }
 
 /// Reasons why a listener was not opened. Other listeners are not affected.
@@ -61,6 +64,9 @@ pub enum OpenError {
     /// The certificates cannot be used.
     #[error(transparent)]
     Files(Box<FilesError>),
+    /// The `psk_file` cannot be used.
+    #[error("{0}")]
+    Keys(String),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -91,6 +97,7 @@ impl Listeners {
             outages: outages.clone(),
             has_ipv6_loopback: config.listen.mqtt.ipv6_loopback,
             https: Mutex::default(),
+            protocols: Protocols::default(),
         }));
         listeners.set_limits(config);
         for name in listeners.closed() {
@@ -123,6 +130,10 @@ impl Listeners {
                 listening.limits.set_connections_max(limit);
             }
         }
+    }
+
+    pub fn protocols(&self) -> &Protocols {
+        &self.0.protocols
     }
 
     pub fn closed(&self) -> Vec<String> {
@@ -167,7 +178,7 @@ impl Listeners {
     }
 
     pub fn reload(&self) -> Vec<Reloaded> {
-        self.each_tls(|tls| Some(tls.reload()))
+        [self.each_tls(|tls| Some(tls.reload())), self.reload_psk_files()].concat()
     }
 
     pub fn reload_changed(&self) -> Vec<Reloaded> {
@@ -208,6 +219,14 @@ impl Listeners {
         all
     }
 
+    fn reload_psk_files(&self) -> Vec<Reloaded> {
+        let reload = |one: &Arc<Listening>| {
+            let outcome = one.gateway.as_ref()?.psk_file.as_ref()?.reload();
+            Some(Reloaded { listener: one.config.name.clone(), outcome })
+        };
+        self.all().iter().filter_map(reload).collect()
+    }
+
     /// Refused connections of all listeners since the node started.
     pub fn refused(&self) -> u64 {
         let all = self.all();
@@ -245,16 +264,26 @@ impl Listeners {
 impl Inner {
     fn open(&self, listener: Listener) -> Result<Listening, OpenError> {
         let (name, address) = (listener.name.clone(), listener.address());
-        let has_sockets = listener.transport != Transport::Quic;
+        let has_sockets = !listener.transport.is_udp();
         let limits = ConnectionLimits::new(
             &name,
             self.limits,
             self.connections_max.lock()[&name],
             has_sockets.then(|| Arc::clone(&self.sockets)),
         );
-        let tls =
-            listener.transport.has_tls().then(|| Tls::load(&listener, &self.clock)).transpose();
+        let tls = listener.has_certificate().then(|| Tls::load(&listener, &self.clock)).transpose();
         let tls = tls.map_err(|why| OpenError::Files(Box::new(why)))?;
+        let psk_file = listener
+            .psk_file
+            .as_deref()
+            .map(PskFile::follow)
+            .transpose()
+            .map_err(OpenError::Keys)?;
+        let gateway = listener.transport.is_gateway().then(|| Gateway {
+            protocols: self.protocols.clone(),
+            psk_file,
+            stats: Arc::default(),
+        });
         let key = if name == crate::config::MQTT_LISTENER {
             "listen.mqtt.bind (--mqtt-port)"
         } else {
@@ -263,6 +292,7 @@ impl Inner {
         let (bytes_max, is_open) = (self.message_bytes_max, self.is_open.subscribe());
         let is_dual = self.has_ipv6_loopback && name == crate::config::MQTT_LISTENER;
         Listening::open(listener, limits, tls, bytes_max, is_open, self.outages.clone())
+            .map(|open| Listening { gateway, ..open })
             .map(|open| if is_dual { open.with_ipv6_loopback() } else { open })
             .map_err(|source| OpenError::Address { address, key, source })
     }

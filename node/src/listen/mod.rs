@@ -35,6 +35,7 @@ use tokio::sync::watch;
 
 use crate::auth::origins::Origins;
 use crate::config::{Listener, Transport};
+use crate::gateway::Gateway;
 use crate::io_worker::{IoWorker, ShardPort};
 
 pub const ROLE: &str = "listener";
@@ -48,6 +49,8 @@ pub struct Listening {
     pub limits: Arc<ConnectionLimits>,
     /// Certificates, for transports with TLS.
     pub tls: Option<Arc<Tls>>,
+    /// Present for transports other than MQTT.
+    pub gateway: Option<Gateway>,
     /// Web pages that may connect by WebSocket.
     pub origins: Origins,
     /// Reports when the listener ends.
@@ -81,7 +84,7 @@ impl Listening {
         outages: Outages,
     ) -> io::Result<Self> {
         let address = config.address();
-        let (socket, address) = if config.transport == Transport::Quic {
+        let (socket, address) = if config.transport.is_udp() {
             let socket = UdpSocket::bind(address)?;
             let address = socket.local_addr()?;
             (Socket::Udp(socket), address)
@@ -96,6 +99,7 @@ impl Listening {
             address,
             limits,
             tls,
+            gateway: None,
             origins,
             outages,
             message_bytes_max,
@@ -138,15 +142,19 @@ impl Listening {
     }
 
     /// A second handle of the UDP socket.
-    fn udp(&self) -> io::Result<UdpSocket> {
+    pub(crate) fn udp(&self) -> io::Result<UdpSocket> {
         match &self.socket {
             Socket::Udp(socket) => socket.try_clone(),
             Socket::Tcp(_) => Err(io::Error::other("the listener is for TCP")),
         }
     }
 
+    pub(crate) fn is_open(&self) -> bool {
+        *self.is_open.borrow()
+    }
+
     /// Waits until clients are admitted. `false`: the node ended first.
-    async fn opened(&self) -> bool {
+    pub(crate) async fn opened(&self) -> bool {
         self.is_open.clone().wait_for(|is_open| *is_open).await.is_ok()
     }
 
@@ -158,6 +166,13 @@ impl Listening {
             Transport::Ws => "WebSocket",
             Transport::Wss => "WebSocket with TLS",
             Transport::Quic => "QUIC",
+            _ if self.config.has_dtls() => "DTLS",
+            _ => "UDP",
+        };
+        let protocol = match self.config.transport {
+            Transport::Coap | Transport::Coaps => "CoAP",
+            Transport::MqttSn => "MQTT-SN",
+            _ => "MQTT",
         };
         let path = self
             .config
@@ -165,6 +180,6 @@ impl Listening {
             .as_deref()
             .filter(|_| self.config.transport.has_websocket())
             .unwrap_or_default();
-        format!("MQTT over {over} on {}{path}", self.address)
+        format!("{protocol} over {over} on {}{path}", self.address)
     }
 }

@@ -42,6 +42,7 @@ pub fn counted(
         Refusal::Pending => Some("limits.pending_connect_max"),
         Refusal::Connections => Some("limits.connections_max,listener.connections_max"),
         Refusal::Address => Some("limits.connect_rate_per_address_max"),
+        Refusal::Rate => Some("limits.connect_rate_max"),
         Refusal::Descriptors => Some("LimitNOFILE"),
         Refusal::Timeout => Some("limits.connect_timeout_s"),
         _ => text.contains(CONNECT_BYTES_KEY).then_some(CONNECT_BYTES_KEY),

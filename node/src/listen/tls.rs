@@ -9,11 +9,14 @@ use std::sync::Arc;
 
 use outpost_actors::ports::Certificate;
 use outpost_cluster::files::{self, FileError, Pair};
+use outpost_gateway::dtls::ServerCertificate;
 use outpost_security::subject;
 use parking_lot::Mutex;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::CertificateDer;
+use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::time_provider::TimeProvider;
 use rustls::{RootCertStore, ServerConfig};
 use tokio_rustls::server::TlsStream;
 
@@ -69,6 +72,8 @@ pub struct Loaded {
     /// For TLS over TCP.
     pub config: Arc<ServerConfig>,
     pub quic: Option<Arc<quinn::ServerConfig>>,
+    pub dtls: Option<Arc<ServerCertificate>>,
+    verifier: Option<Arc<dyn ClientCertVerifier>>,
     /// First second in which the node's certificate is valid, since 1970.
     pub begins_s: i64,
     /// Last second in which it is valid.
@@ -107,11 +112,11 @@ impl Files {
         let builder = ServerConfig::builder_with_details(provider(), Arc::new(self.clock.clone()))
             .with_protocol_versions(versions)
             .expect("the provider knows both versions");
-        let builder = match (&self.client_ca, self.certificates) {
-            (None, _) | (_, ClientCertificate::Off) => builder.with_no_client_auth(),
-            (Some(ca), mode) => {
-                builder.with_client_cert_verifier(self.rejected.watch(self.verifier(ca, mode)?))
-            }
+        let ca = self.client_ca.as_ref().filter(|_| self.certificates != ClientCertificate::Off);
+        let verifier = ca.map(|ca| self.verifier(ca, self.certificates)).transpose()?;
+        let builder = match verifier.clone() {
+            None => builder.with_no_client_auth(),
+            Some(verifier) => builder.with_client_cert_verifier(self.rejected.watch(verifier)),
         };
         let mut config = builder.with_cert_resolver(pair.resolver());
         let names: &[&[u8]] = match self.transport {
@@ -127,14 +132,24 @@ impl Files {
             Transport::Quic => Some(super::quic::server_config(config.clone())),
             _ => None,
         };
-        Ok(Loaded { config: Arc::new(config), quic, begins_s, expires_s })
+        let dtls = self.transport.is_gateway().then(|| self.for_dtls(&pair)).transpose()?;
+        Ok(Loaded { config: Arc::new(config), quic, dtls, verifier, begins_s, expires_s })
+    }
+
+    fn for_dtls(&self, pair: &Pair) -> Result<Arc<ServerCertificate>, FilesError> {
+        let key =
+            files::private_key(&self.key).map_err(|cause| FilesError { key: "key", cause })?;
+        let help =
+            "DTLS needs ECDSA on P-256 or P-384; `outpost cert server HOST` makes such a key";
+        let certificate = ServerCertificate::new(pair.leaf(), key.secret_der());
+        certificate.map(Arc::new).ok_or_else(|| content("key", &self.key, "ECDSA key", help))
     }
 
     fn verifier(
         &self,
         ca: &Path,
         mode: ClientCertificate,
-    ) -> Result<Arc<dyn rustls::server::danger::ClientCertVerifier>, FilesError> {
+    ) -> Result<Arc<dyn ClientCertVerifier>, FilesError> {
         let mut roots = RootCertStore::empty();
         for certificate in
             files::certificates(ca).map_err(|cause| FilesError { key: "client_ca", cause })?
@@ -234,6 +249,17 @@ impl Tls {
     pub fn reload_if_changed(&self) -> Option<Result<(), FilesError>> {
         let changed = *self.seen.lock() != self.files.stamp();
         changed.then(|| self.reload())
+    }
+
+    /// Checks the certificate of a DTLS client, which comes without its chain. `Err`: the cause.
+    pub fn verify(&self, leaf: &[u8]) -> Result<Arc<Certificate>, String> {
+        let verifier = self.current().verifier.ok_or("the listener has no client_ca")?;
+        let now = self.files.clock.current_time().ok_or("the time is unknown")?;
+        let leaf = CertificateDer::from(leaf);
+        verifier
+            .verify_client_cert(&leaf, &[], now)
+            .map_err(|why| files::explain_version_1(&why))?;
+        self.user(Some(&[leaf])).map(Option::unwrap_or_default).map_err(|refused| refused.text)
     }
 
     /// The user name and the id of a client's certificate.

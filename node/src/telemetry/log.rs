@@ -53,8 +53,11 @@ fn filter(config: &Log) -> EnvFilter {
 fn directives(level: &str) -> String {
     match level {
         // rustls warns at each handshake of a client that sends an IP address as the server name, as Mosquitto's do.
+        // dimpl warns of single datagrams.
         // actix logs an error for each connection that sends no HTTP.
-        "warn" | "info" => format!("warn,rustls=error,actix_http::h1=off,outpost={level}"),
+        "warn" | "info" => {
+            format!("warn,rustls=error,dimpl=off,actix_http::h1=off,outpost={level}")
+        }
         "error" => "error,actix_http::h1=off".to_owned(),
         "debug" | "trace" => format!("warn,outpost={level}"),
         other => other.to_owned(),

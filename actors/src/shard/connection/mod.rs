@@ -5,6 +5,7 @@ mod before_login;
 pub(crate) mod close;
 pub(crate) mod connect;
 mod extras;
+mod gateway;
 mod held_publishes;
 pub(crate) mod io;
 mod pacing;

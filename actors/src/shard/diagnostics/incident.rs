@@ -32,6 +32,8 @@ pub enum IncidentKind {
     ConnectionRefused,
     /// The first bytes are not the listener's protocol, or did not come.
     HandshakeFailed,
+    /// A gateway has rejected a packet of a known client.
+    PacketRefused,
     ConnectionClosed,
     TakenOver,
     BreakerOpened,
@@ -46,6 +48,7 @@ impl IncidentKind {
             Self::CertificateExpired => "security.cert_expired",
             Self::ConnectionRefused => "connection refused",
             Self::HandshakeFailed => "handshake failed",
+            Self::PacketRefused => "packet refused",
             Self::ConnectionClosed => "connection closed",
             Self::TakenOver => "session taken over",
             Self::BreakerOpened => "security.breaker_open",

@@ -261,7 +261,11 @@ impl Shard {
         }
         if !matches!(
             incident.kind,
-            LoginRefused | CertificateExpired | ConnectionRefused | HandshakeFailed
+            LoginRefused
+                | CertificateExpired
+                | ConnectionRefused
+                | HandshakeFailed
+                | IncidentKind::PacketRefused
         ) {
             return;
         }

@@ -1,6 +1,6 @@
 //! A filter level with placeholders: `%c` for the client id, `%u` for the user name of the subject.
 
-use super::Subject;
+use super::{Subject, UNVERIFIED_ROLE};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Template(Vec<Part>);
@@ -48,6 +48,12 @@ impl Template {
         for (place, part) in self.0.iter().enumerate() {
             let id: &str = match part {
                 Part::Text(_) => continue,
+                Part::ClientId
+                    if who.user.is_none()
+                        && who.roles.iter().any(|role| &**role == UNVERIFIED_ROLE) =>
+                {
+                    return Filled::Nothing;
+                }
                 Part::ClientId => &who.client_id,
                 Part::User => match &who.user {
                     Some(user) => user,

@@ -1,14 +1,20 @@
 //! Logins by certificate, key and password, and their check after a change of credentials.
 
+use std::sync::{Arc, LazyLock};
+
 use outpost_actors::ports::{
     Admission, Admitted, BRIDGE_CLIENTS, BRIDGE_LISTENER, Credentials, Identity, Origin, Proof,
     Standing,
 };
+use outpost_security::acl::UNVERIFIED_ROLE;
 use outpost_security::digest::fingerprint;
 use outpost_security::password;
 
 use super::{Account, NodeGate, Policy, token};
 use crate::system::clock;
+
+/// Shared by all sessions with this role.
+static UNVERIFIED: LazyLock<Arc<str>> = LazyLock::new(|| UNVERIFIED_ROLE.into());
 
 impl NodeGate {
     /// The quick part of a login.
@@ -35,6 +41,12 @@ impl NodeGate {
             return Admission::Slow;
         }
         let anonymous = policy.settings.anonymous.contains(&*origin.listener);
+        if anonymous && policy.settings.unverified.contains(&*origin.listener) {
+            return Admission::Admit(Admitted {
+                roles: vec![Arc::clone(&UNVERIFIED)],
+                ..Admitted::default()
+            });
+        }
         let Some(name) = credentials.username.as_deref() else {
             return if anonymous { Admission::user(None) } else { Admission::NotAuthorized };
         };

@@ -25,7 +25,11 @@ pub(super) enum Verdict<'a> {
 impl NodeGate {
     pub(super) fn authority<'a>(&self, policy: &Policy, who: &'a Identity) -> Authority<'a> {
         let user = who.user.as_deref();
-        let dynsec = Authority::Dynsec(dynsec::Subject { user, client_id: &who.client_id });
+        // No topic level equals the null character, so `%c` matches nothing.
+        let is_unverified =
+            user.is_none() && who.roles.iter().any(|role| &**role == acl::UNVERIFIED_ROLE);
+        let client_id = if is_unverified { "\0" } else { &who.client_id };
+        let dynsec = Authority::Dynsec(dynsec::Subject { user, client_id });
         match self.account_of(policy, who) {
             _ if user == Some(BRIDGE_LISTENER) => Authority::Bridge,
             Some(account) if account.is_disabled() => Authority::Disabled,

@@ -10,11 +10,13 @@ use sha2::{Digest, Sha256};
 
 use super::secret;
 use crate::auth::scram::ScramUsers;
-use crate::config::{Config, Listener};
+use crate::config::{Config, Listener, Transport};
 
 pub(super) struct Settings {
     /// Listeners that admit clients without a user name.
     pub anonymous: BTreeSet<String>,
+    /// Listeners whose anonymous clients get no rights from their client id.
+    pub unverified: BTreeSet<String>,
     pub users: BTreeMap<String, UserEntry>,
     /// Users with SCRAM-SHA-256. Absent when there are none.
     pub scram: Option<Arc<ScramUsers>>,
@@ -58,6 +60,12 @@ impl Settings {
         let roles = config.security.role.iter();
         Ok(Self {
             anonymous: open.map(|listener| listener.name).collect(),
+            unverified: config
+                .listener
+                .iter()
+                .filter(|one| one.transport == Transport::MqttSn)
+                .map(|one| one.name.clone())
+                .collect(),
             scram: ScramUsers::new(verifiers),
             acl: rules.as_ref().map(Acl::compile).transpose().map_err(|error| error.to_string())?,
             mounts: roles

@@ -49,6 +49,7 @@ impl NodeBackend {
             })),
             "mqtt": { "connections_refused_total": self.listeners.refused() },
             "listener": self.listeners.stats(),
+            "gateway": crate::gateway::stats(&self.listeners.all()),
             "actors": {
                 "down": self.outages.down().len(),
                 "ended_total": { "by_role": self.outages.counts() },

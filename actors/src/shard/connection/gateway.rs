@@ -1,0 +1,113 @@
+//! Connections that a gateway holds for clients of another protocol.
+
+use std::net::SocketAddr;
+
+use outpost_model::{Message, Now};
+use outpost_mqtt::packet::{Packet, ReasonCode, Will};
+
+use crate::ports::Action;
+use crate::shard::access::mount::mounted_name;
+use crate::shard::connection::Connection;
+use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::{ConnId, Shard};
+
+impl Shard {
+    /// An eighth of the connections is reserved for MQTT, because UDP addresses can be forged.
+    pub fn has_room_for_gateway(&self) -> bool {
+        self.connections.slots.len() < self.config.connections_max - self.config.connections_max / 8
+    }
+
+    pub fn has_queued(&self, conn: ConnId) -> bool {
+        let session = self.connection(conn).and_then(Connection::session);
+        session.is_some_and(|session| self.sessions[session].waiting() > 0)
+    }
+
+    /// Replaces the will of a connected client. A PINGRESP follows when the change is durable.
+    pub fn replace_will(
+        &mut self,
+        conn: ConnId,
+        mut will: Option<Will>,
+        now: Now,
+    ) -> Result<(), ReasonCode> {
+        self.set_now(now);
+        let session =
+            self.connection(conn).and_then(Connection::session).ok_or(ReasonCode::NotAuthorized)?;
+        if !self.can_write() {
+            return Err(ReasonCode::ServerUnavailable);
+        }
+        let slot = &self.sessions[session];
+        let (number, identity) = (slot.number, slot.identity());
+        if let Some(will) = &mut will {
+            will.topic = mounted_name(slot.mount().unwrap_or_default(), &will.topic)
+                .ok_or(ReasonCode::TopicNameInvalid)?;
+            if !self.may_publish(&identity, &will.topic) {
+                return Err(ReasonCode::NotAuthorized);
+            }
+        }
+        self.set_will(session, will.as_ref());
+        self.sessions[session].held += 1;
+        self.journal.hold(AfterSync::Packet { session, number, conn, packet: Packet::Pingresp });
+        Ok(())
+    }
+
+    /// Raises the expiry interval of a connected client. A queue in memory has no rows, so it has to be empty first.
+    pub fn persist(&mut self, conn: ConnId, expiry_s: u32, now: Now) {
+        self.set_now(now);
+        let Some(session) = self.connection(conn).and_then(Connection::session) else { return };
+        let (slot, expiry_s) =
+            (&self.sessions[session], expiry_s.min(self.config.session.session_expiry_s_max));
+        if expiry_s <= slot.expiry_s || (!slot.durable && slot.queued > 0) || !self.can_write() {
+            return;
+        }
+        if !slot.durable {
+            self.claim(&slot.identity(), true, true);
+        }
+        self.sessions[session].expiry_kept = false;
+        self.set_expiry(session, expiry_s);
+        self.rewrite_session_row(session);
+        self.router.receivers_changed();
+    }
+
+    fn can_write(&self) -> bool {
+        self.journal.failed().is_none() && self.journal.stalled().is_none()
+    }
+
+    /// Leaves the keep alive to the gateway, whose clients may sleep. The end of the admission still applies.
+    pub fn stop_keep_alive(&mut self, conn: ConnId) {
+        if let Some(connection) = self.connection_mut(conn).filter(|c| c.session().is_some()) {
+            connection.keep_alive_s = 0;
+            self.connections.deadlines.cancel(conn.index);
+            self.touch(conn);
+        }
+    }
+
+    pub fn set_remote(&mut self, conn: ConnId, remote: SocketAddr) {
+        if let Some(connection) = self.connection_mut(conn) {
+            connection.remote = remote.into();
+        }
+    }
+
+    /// The retained message of a topic, as this client would receive it.
+    pub fn retained_for(
+        &mut self,
+        conn: ConnId,
+        topic: &str,
+        now: Now,
+    ) -> Result<Option<Message>, ReasonCode> {
+        self.set_now(now);
+        let session =
+            self.connection(conn).and_then(Connection::session).ok_or(ReasonCode::NotAuthorized)?;
+        let slot = &self.sessions[session];
+        let whole = mounted_name(slot.mount().unwrap_or_default(), topic)
+            .ok_or(ReasonCode::TopicNameInvalid)?;
+        // Dynamic security lets every client receive by default, and restricts subscriptions.
+        if !self.gate.allows(&slot.identity(), Action::Subscribe, &whole)
+            || !self.may_receive(session, &whole)
+        {
+            return Err(ReasonCode::NotAuthorized);
+        }
+        Ok(self
+            .retained_message(&whole, self.now)
+            .map(|message| Message { topic: topic.into(), ..message }))
+    }
+}

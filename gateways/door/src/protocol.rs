@@ -1,0 +1,116 @@
+//! The two sides of a gateway: the [`Protocol`] that a crate implements, and the [`Door`] that it gets.
+
+use std::net::SocketAddr;
+use std::task::Context;
+
+use outpost_model::{Message, Now};
+use outpost_mqtt::packet::{Connect, Packet, PublishHead, ReasonCode, Will};
+
+/// The protocol's own number for a session. It is free again after [`Door::close`] or [`Protocol::handle_closed`].
+pub type SessionId = u64;
+
+/// The other end of a datagram.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct Peer {
+    pub address: SocketAddr,
+    /// The number of the DTLS association, new with each handshake. 0: plain UDP.
+    pub association: u32,
+}
+
+impl Peer {
+    pub fn plain(address: SocketAddr) -> Self {
+        Self { address, association: 0 }
+    }
+
+    /// Whether a handshake has proved the address. The protocol sends other peers at most three times their bytes.
+    pub fn is_secure(self) -> bool {
+        self.association != 0
+    }
+}
+
+/// A limit is reached, or the session has ended. Nothing was passed on; the door has counted and logged the limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the node is busy; try again later")]
+pub struct Busy;
+
+/// A device protocol on one listener.
+///
+/// All calls run on the data thread and must not block. After a panic the listener's sessions end, and a new instance starts.
+pub trait Protocol {
+    /// A datagram has arrived. DTLS is already removed.
+    fn handle_datagram(&mut self, door: &mut dyn Door, peer: Peer, datagram: &[u8]);
+
+    /// The broker has sent a packet, CONNACK first. Only `receive_max` slows deliveries, so QoS 0 needs a limit in the protocol.
+    fn handle_packet(&mut self, door: &mut dyn Door, session: SessionId, packet: Packet);
+
+    /// The broker has closed the session, mostly after a CONNACK or DISCONNECT with the reason.
+    fn handle_closed(&mut self, door: &mut dyn Door, session: SessionId);
+
+    /// A DTLS association has ended. Its sessions stay open.
+    fn handle_peer_closed(&mut self, _door: &mut dyn Door, _peer: Peer) {}
+
+    /// The time for [`Protocol::handle_timeout`], as [`Now::mono_ms`]. Asked in every turn, so it has to be cheap.
+    fn poll_timeout(&self) -> Option<u64>;
+
+    fn handle_timeout(&mut self, door: &mut dyn Door);
+
+    /// Polls channels and futures. Called at the start, and whenever the waker of `cx` was woken. The waker never changes.
+    fn poll(&mut self, _door: &mut dyn Door, _cx: &mut Context<'_>) {}
+}
+
+/// The socket and the broker. No method calls back into the protocol.
+pub trait Door {
+    fn now(&self) -> Now;
+
+    /// An unpredictable number.
+    fn random(&mut self) -> u64;
+
+    /// Sends a datagram. One that cannot be sent is dropped and counted.
+    fn send(&mut self, peer: Peer, datagram: &[u8]);
+
+    /// The PSK identity, or the name in the certificate.
+    fn user(&self, peer: Peer) -> Option<&str>;
+
+    /// Opens a session with an MQTT 5 CONNECT. [`Door::user`] replaces its user name and password.
+    ///
+    /// Packets may follow at once; they wait for the login. The broker applies no keep alive, so the protocol has to close
+    /// idle sessions. A DTLS association does not expire while it has a session.
+    fn open(&mut self, session: SessionId, peer: Peer, connect: Connect) -> Result<(), Busy>;
+
+    /// Passes a packet to the broker. Packets wait in a bounded queue while the broker slows the session.
+    fn put(&mut self, session: SessionId, packet: &Packet) -> Result<(), Busy>;
+
+    /// [`Door::put`] for a PUBLISH, without an allocation.
+    fn publish(
+        &mut self,
+        session: SessionId,
+        head: &PublishHead<'_>,
+        payload: &[u8],
+    ) -> Result<(), Busy>;
+
+    /// The retained message of a topic name, under the access rules and the mount point of a session that has its CONNACK.
+    fn retained(&mut self, session: SessionId, topic: &str) -> Result<Option<Message>, ReasonCode>;
+
+    /// Whether the broker has further or unacknowledged messages for the session.
+    fn has_queued(&mut self, session: SessionId) -> bool;
+
+    /// Replaces the will, under the access rules. The broker sends a PINGRESP once the change is durable.
+    fn set_will(&mut self, session: SessionId, will: Option<&Will>) -> Result<(), ReasonCode>;
+
+    /// Raises the session expiry interval. A session in memory becomes durable, if its queue is empty and the disk works.
+    fn persist(&mut self, session: SessionId, expiry_s: u32);
+
+    /// The client has a new address or association. The protocol has checked that it is the same client.
+    fn moved(&mut self, session: SessionId, peer: Peer);
+
+    /// Ends a session after its waiting packets, without [`Protocol::handle_closed`]. Without a DISCONNECT, the will is published.
+    fn close(&mut self, session: SessionId);
+
+    /// Counts bad input in `outpost_gateway_dropped_total`, and reports it to the log and `outpost why`.
+    ///
+    /// `reason` is one word. `client` may be empty. The log escapes all text and limits its rate.
+    fn refuse(&mut self, peer: Peer, client: &str, reason: &'static str, detail: &str);
+
+    /// Counts a drop in `outpost_gateway_dropped_total`, and logs the key or constant of the limit once an hour.
+    fn limit_reached(&mut self, limit: &'static str, effect: &str);
+}
