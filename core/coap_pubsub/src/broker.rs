@@ -1,0 +1,38 @@
+//! The node as the resources need it.
+
+use outpost_coap::{Limit, Peer};
+use outpost_model::Message;
+use outpost_mqtt::packet::{Connect, Packet, ReasonCode};
+
+pub type SessionId = u64;
+
+/// Lower numbers are free for other users of the listener.
+pub const FIRST_SESSION: SessionId = 1 << 63;
+
+pub trait Broker {
+    /// An unpredictable number.
+    fn random(&mut self) -> u64;
+
+    /// The user that DTLS has authenticated.
+    fn user(&self, peer: Peer) -> Option<&str>;
+
+    /// False when the node has no room.
+    fn open(&mut self, session: SessionId, peer: Peer, connect: Connect) -> bool;
+
+    /// False when the session sends too fast. The packet was not passed on.
+    fn put(&mut self, session: SessionId, packet: &Packet) -> bool;
+
+    /// The verdict of the access rules, which MQTT does not report at QoS 0.
+    fn may_publish(&mut self, session: SessionId, topic: &str) -> bool;
+
+    fn retained(&mut self, session: SessionId, topic: &str) -> Result<Option<Message>, ReasonCode>;
+
+    fn moved(&mut self, session: SessionId, peer: Peer);
+
+    fn close(&mut self, session: SessionId);
+
+    /// Reports bad input. `reason` is one word.
+    fn refuse(&mut self, peer: Peer, client: &str, reason: &'static str, detail: &str);
+
+    fn limit_reached(&mut self, limit: Limit);
+}
