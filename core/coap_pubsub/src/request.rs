@@ -11,6 +11,9 @@ use outpost_mqtt::packet::{Connect, Publish, Version};
 
 use crate::shadow::{self, Call};
 
+/// Bytes of one value in a query. Lower: signed tokens are refused; higher: more memory for each login.
+const QUERY_VALUE_BYTES_MAX: usize = 8 << 10;
+
 /// Requests with the same login share a session.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Login {
@@ -82,6 +85,8 @@ impl<'a> Query<'a> {
             };
             if field.replace(value).is_some() {
                 query.fault = Some("a query parameter is repeated");
+            } else if value.len() > QUERY_VALUE_BYTES_MAX {
+                query.fault = Some("a query value exceeds QUERY_VALUE_BYTES_MAX");
             } else if value.contains(char::is_control) {
                 query.fault = Some("the query has a control character");
             }

@@ -46,6 +46,7 @@ fn each_fault_has_its_code_and_a_diagnostic() {
     ] {
         check(put(target), Code::BAD_REQUEST);
     }
+    check(put(&format!("/ps/a?p={}", "x".repeat(9_000))), Code::BAD_REQUEST);
     check(put("/ps/a?p=wrong"), Code::UNAUTHORIZED);
     check(put("/ps/denied"), Code::FORBIDDEN);
     check(put("/ps/denied?qos=0"), Code::FORBIDDEN);

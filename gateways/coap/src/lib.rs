@@ -1,1 +1,15 @@
-//! The sockets of CoAP and LwM2M.
+//! CoAP and LwM2M behind the door of the gateways.
+//!
+//! ```text
+//!  Door ◀─ datagrams ─▶ Endpoint ◀─┬─▶ Server (/ps, /things) ◀─┬─ sessions ─▶ Door
+//!                                  └─▶ Guest                 ◀─┘
+//! ```
+
+mod broker;
+mod figures;
+mod gateway;
+mod guest;
+
+pub use figures::Figures;
+pub use gateway::Gateway;
+pub use guest::{GUEST_SESSIONS_END, Guest, door_peer};

@@ -269,6 +269,10 @@ impl Door for Endpoint {
         })
     }
 
+    fn may_publish(&mut self, session: SessionId, topic: &str) -> bool {
+        self.ask(session, |shard, conn, _| shard.allows_publish(conn, topic)) == Some(true)
+    }
+
     fn retained(&mut self, session: SessionId, topic: &str) -> Result<Option<Message>, ReasonCode> {
         self.ask(session, |shard, conn, now| shard.retained_for(conn, topic, now))
             .ok_or(ReasonCode::NotAuthorized)?

@@ -88,6 +88,9 @@ pub trait Door {
         payload: &[u8],
     ) -> Result<(), Busy>;
 
+    /// Whether the access rules let a session publish on a topic. The broker does not answer a denied PUBLISH of QoS 0.
+    fn may_publish(&mut self, session: SessionId, topic: &str) -> bool;
+
     /// The retained message of a topic name, under the access rules and the mount point of a session that has its CONNACK.
     fn retained(&mut self, session: SessionId, topic: &str) -> Result<Option<Message>, ReasonCode>;
 

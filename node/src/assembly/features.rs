@@ -24,7 +24,8 @@ macro_rules! declare_functions {
     ($($(#[doc = $doc:literal])+ $key:ident: $feature:ty,)+) => {
         pub(super) fn build(node: &Context<'_>) -> Result<Features, String> {
             let fleet = FleetFeature::build(node);
-            Ok(Arc::from([$(Arc::new(<$feature>::new(node)?) as Arc<dyn Feature>,)+ fleet]))
+            let coap = crate::gateway::coap::Coap::build(node);
+            Ok(Arc::from([$(Arc::new(<$feature>::new(node)?) as Arc<dyn Feature>,)+ fleet, coap]))
         }
 
         pub(crate) fn check(config: &Config, checks: &mut Checks<'_>) {

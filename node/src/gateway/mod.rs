@@ -2,6 +2,7 @@
 //!
 //! A protocol is a [`Feature`] that implements [`Feature::protocol`], with a line in `assembly/features.rs`.
 
+pub mod coap;
 mod host;
 pub mod psk_file;
 mod served;

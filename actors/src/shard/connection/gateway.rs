@@ -87,6 +87,14 @@ impl Shard {
         }
     }
 
+    pub fn allows_publish(&self, conn: ConnId, topic: &str) -> bool {
+        self.connection(conn).and_then(Connection::session).is_some_and(|session| {
+            let slot = &self.sessions[session];
+            mounted_name(slot.mount().unwrap_or_default(), topic)
+                .is_some_and(|whole| self.may_publish(&slot.identity(), &whole))
+        })
+    }
+
     /// The retained message of a topic, as this client would receive it.
     pub fn retained_for(
         &mut self,

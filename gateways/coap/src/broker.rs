@@ -1,0 +1,53 @@
+//! The door as the broker of the resources.
+
+use outpost_coap::{Limit, Peer};
+use outpost_coap_pubsub::Broker;
+use outpost_gateway::{Door, SessionId};
+use outpost_model::Message;
+use outpost_mqtt::packet::{Connect, Packet, ReasonCode};
+
+use crate::door_peer;
+
+pub(crate) struct DoorBroker<'a>(pub &'a mut dyn Door);
+
+impl Broker for DoorBroker<'_> {
+    fn random(&mut self) -> u64 {
+        self.0.random()
+    }
+
+    fn user(&self, peer: Peer) -> Option<&str> {
+        self.0.user(door_peer(peer))
+    }
+
+    fn open(&mut self, session: SessionId, peer: Peer, connect: Connect) -> bool {
+        self.0.open(session, door_peer(peer), connect).is_ok()
+    }
+
+    fn put(&mut self, session: SessionId, packet: &Packet) -> bool {
+        self.0.put(session, packet).is_ok()
+    }
+
+    fn may_publish(&mut self, session: SessionId, topic: &str) -> bool {
+        self.0.may_publish(session, topic)
+    }
+
+    fn retained(&mut self, session: SessionId, topic: &str) -> Result<Option<Message>, ReasonCode> {
+        self.0.retained(session, topic)
+    }
+
+    fn moved(&mut self, session: SessionId, peer: Peer) {
+        self.0.moved(session, door_peer(peer));
+    }
+
+    fn close(&mut self, session: SessionId) {
+        self.0.close(session);
+    }
+
+    fn refuse(&mut self, peer: Peer, client: &str, reason: &'static str, detail: &str) {
+        self.0.refuse(door_peer(peer), client, reason, detail);
+    }
+
+    fn limit_reached(&mut self, limit: Limit) {
+        self.0.limit_reached(limit.name, limit.effect);
+    }
+}
