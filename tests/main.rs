@@ -28,6 +28,7 @@ mod expiry;
 mod fan_out;
 mod full_disk;
 mod guides;
+mod hardware;
 mod http_devices;
 mod https;
 mod init;

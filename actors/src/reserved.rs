@@ -1,5 +1,7 @@
 //! Topics that clients may not use, whatever the access rules say.
 
+use std::collections::BTreeSet;
+
 use crate::ports::Action;
 
 const SYS: &str = "$SYS/";
@@ -30,6 +32,20 @@ pub fn refusal(action: Action, topic: &str) -> Option<&'static str> {
     }
     let writes_sys = action == Action::Publish && topic.starts_with(SYS);
     writes_sys.then_some("only the node itself publishes below $SYS/")
+}
+
+/// The reason for refusing a publish on one of [`DeviceTopics`].
+pub const OF_DEVICE: &str = "only the node's hardware device publishes there; commands end in /set";
+
+/// The roots of the node's hardware devices, such as `hw/lamp`. A device owns the level below its root, except `set`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DeviceTopics(pub BTreeSet<String>);
+
+impl DeviceTopics {
+    pub fn contains(&self, topic: &str) -> bool {
+        let is_owned = |(root, level): (&str, &str)| level != "set" && self.0.contains(root);
+        !self.0.is_empty() && topic.rsplit_once('/').is_some_and(is_owned)
+    }
 }
 
 #[cfg(test)]

@@ -110,8 +110,11 @@ pub(super) fn load_and_warn(
     file: Option<PathBuf>,
     set: Vec<String>,
 ) -> Result<(Config, Vec<Issue>), Failure> {
-    let sources = sources(file, set);
-    Config::load_and_warn(&sources).map_err(|error| {
+    load_sources(&sources(file, set))
+}
+
+pub(super) fn load_sources(sources: &Sources) -> Result<(Config, Vec<Issue>), Failure> {
+    Config::load_and_warn(sources).map_err(|error| {
         let issues = &error.0;
         let lines: String =
             issues.iter().map(|issue| format!("{issue}\n")).collect::<Vec<_>>().concat();

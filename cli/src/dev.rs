@@ -4,14 +4,17 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
+use outpost_node::config::Sources;
 
 use super::failure::Failure;
 use super::{config, output, run};
 
+const SIMULATED_BOARD: &str = include_str!("../../examples/simulated_board.toml");
+
 /// Start a node on this machine to try things out: loopback only, no users, data in ./outpost-data
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  outpost dev\n  outpost dev --mqtt-port 1884 --http-port 18081 --data-dir /tmp/second"
+    after_help = "Example:\n  outpost dev\n  outpost dev --board simulated\n  outpost dev --mqtt-port 1884 --http-port 18081 --data-dir /tmp/second"
 )]
 pub struct Dev {
     /// Port for MQTT
@@ -23,6 +26,9 @@ pub struct Dev {
     /// Directory of the store
     #[arg(long, value_name = "DIR", default_value = "outpost-data")]
     data_dir: PathBuf,
+    /// Add a lamp, a button and a thermometer that need no hardware
+    #[arg(long, value_parser = ["simulated"])]
+    board: Option<String>,
     /// Set a key of the configuration
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
@@ -30,7 +36,13 @@ pub struct Dev {
 
 impl Default for Dev {
     fn default() -> Self {
-        Self { mqtt_port: 1883, http_port: 18080, data_dir: "outpost-data".into(), set: Vec::new() }
+        Self {
+            mqtt_port: 1883,
+            http_port: 18080,
+            data_dir: "outpost-data".into(),
+            board: None,
+            set: Vec::new(),
+        }
     }
 }
 
@@ -46,22 +58,29 @@ impl Dev {
             "log.level=info".to_owned(),
         ];
         set.extend(self.set);
-        let sources = config::sources(None, set.clone());
-        let config = config::load(None, set)?;
+        let preset = self.board.map(|_| SIMULATED_BOARD);
+        let sources = Sources { preset, ..config::sources(None, set) };
+        let (config, _) = config::load_sources(&sources)?;
         let data_dir = config.node.data_dir.clone();
         run::ports_are_free(&config)?;
         run::run(config, sources, |node| {
             if let (Some(mqtt), Some(http)) = (node.mqtt_addr(), node.http_addr()) {
-                let _ = output::print(&welcome(mqtt, http, &data_dir.display().to_string()));
+                let _ = output::print(&welcome(
+                    mqtt,
+                    http,
+                    &data_dir.display().to_string(),
+                    preset.is_some(),
+                ));
             }
         })
     }
 }
 
 /// The text for a started node. Every command below "Try it" works as printed.
-fn welcome(mqtt: SocketAddr, http: SocketAddr, data_dir: &str) -> String {
+fn welcome(mqtt: SocketAddr, http: SocketAddr, data_dir: &str, has_board: bool) -> String {
     let port = if mqtt.port() == 1883 { String::new() } else { format!(" -p {}", mqtt.port()) };
     let url = if http.port() == 18080 { String::new() } else { format!(" --url http://{http}") };
+    let board = if has_board { board_commands(&port, http) } else { String::new() };
     format!(
         "\
 Outpost {version} is up, for this machine only.
@@ -80,10 +99,23 @@ Try it in another terminal:
   outpost actors{url}
   curl http://{http}/healthz
   curl 'http://{http}/api/v1/publish?topic=plant/7/temp&qos=1' -d 21.5
-
+{board}
 Ctrl-C stops it.
 ",
         version = env!("CARGO_PKG_VERSION"),
+    )
+}
+
+fn board_commands(port: &str, http: SocketAddr) -> String {
+    format!(
+        "
+The simulated board has a lamp, a button and a thermometer:
+  outpost sub{port} -t 'hw/#' -v
+  outpost pub{port} -t hw/lamp/set -m 'blink 1000'
+  outpost pub{port} -t hw/button/set -m press
+  outpost pub{port} -t hw/thermometer/set -m 30
+  curl http://{http}/api/v1/hardware
+"
     )
 }
 
@@ -97,6 +129,7 @@ mod tests {
             "127.0.0.1:1883".parse().expect("valid"),
             "127.0.0.1:18080".parse().expect("valid"),
             "d",
+            false,
         );
         assert!(
             usual.contains("\n  mosquitto_pub -t plant") && usual.contains("\n  outpost actors\n"),
@@ -106,6 +139,7 @@ mod tests {
             "127.0.0.1:1884".parse().expect("valid"),
             "127.0.0.1:18081".parse().expect("valid"),
             "d",
+            false,
         );
         assert!(other.contains("\n  mosquitto_pub -p 1884 -t plant"), "{other}");
         assert!(other.contains("\n  outpost actors --url http://127.0.0.1:18081\n"), "{other}");

@@ -2,43 +2,66 @@
 
 #[cfg(target_os = "linux")]
 pub mod linux;
+pub mod pwm;
 pub mod simulated;
 
+use std::os::fd::BorrowedFd;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
-use tokio::sync::mpsc;
-
-use crate::config::{Bias, BoardKind, DeviceConfig};
+use crate::config::{Bias, DeviceConfig};
+use crate::driver::DriverError;
 use simulated::SimulatedBoard;
-
-/// Edges of an input that may wait for its device. Lower: a burst of bounces loses edges; higher: an oscillating line
-/// keeps the device busy with the past. Further edges are dropped, and the device reads the level anyway.
-pub const EDGES_WAITING_MAX: usize = 64;
 
 /// A change of an input's level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Edge {
+    pub line: u32,
     /// The new level: `true` is active ("on", "pressed"), whatever the voltage.
     pub active: bool,
+    /// Edges before this one that the board has lost.
+    pub missed: u32,
 }
 
-/// A board whose lines can be opened. Each line has one user at a time.
+/// Takes the edges of an input, on any thread. It never waits.
+pub type Edges = Arc<dyn Fn(Edge) + Send + Sync>;
+
+/// A board whose lines can be opened. Each line has one user at a time, and an error leaves the line unchanged.
 pub trait Board: Send + Sync {
-    /// An error leaves the line unchanged.
     fn open_output(
         &self,
         line: &LineRequest,
         initial: bool,
     ) -> Result<Box<dyn OutputLine>, BoardError>;
 
-    /// Edges arrive in `edges` until the line is dropped; those beyond its capacity are dropped.
-    /// Needs a tokio runtime. An error leaves the line unchanged.
+    /// Edges go to `edges` until the line is dropped.
     fn open_input(
         &self,
         line: &LineRequest,
-        edges: mpsc::Sender<Edge>,
+        edges: Edges,
     ) -> Result<Box<dyn InputLine>, BoardError>;
+
+    /// Opens an output of 50 pulses a second. No pulse is sent yet.
+    fn open_servo(&self, line: &LineRequest) -> Result<Box<dyn ServoLine>, BoardError> {
+        Err(BoardError::open(line, "this board cannot time the pulses of a servo"))
+    }
+
+    /// The descriptor that becomes readable when [`Board::poll`] has work.
+    fn fd(&self) -> Option<BorrowedFd<'_>> {
+        None
+    }
+
+    /// Passes on the edges that have arrived, at each turn of the port. Returns the longest wait until the next call.
+    /// An error closes the board.
+    fn poll(&self) -> Result<Option<Duration>, DriverError> {
+        Ok(None)
+    }
+}
+
+/// An open output of pulses. Dropping it ends the pulses and releases the line.
+pub trait ServoLine: Send {
+    fn set_pulse(&mut self, width_us: u32) -> Result<(), BoardError>;
 }
 
 /// An open output. Dropping it releases the line.
@@ -91,10 +114,12 @@ pub enum BoardError {
     Set { line: u32, cause: String },
     #[error("cannot read line {line}: {cause}")]
     Read { line: u32, cause: String },
+    #[error("the driver was cut off from its board")]
+    Revoked,
 }
 
 impl BoardError {
-    fn open(request: &LineRequest, cause: impl Into<String>) -> Self {
+    pub fn open(request: &LineRequest, cause: impl Into<String>) -> Self {
         Self::Open { chip: request.chip.clone(), line: request.line, cause: cause.into() }
     }
 }
@@ -105,49 +130,7 @@ pub struct Boards {
 }
 
 impl Boards {
-    pub(crate) fn get(&self, kind: BoardKind) -> Arc<dyn Board> {
-        match kind {
-            #[cfg(target_os = "linux")]
-            BoardKind::Linux => Arc::new(linux::LinuxBoard),
-            #[cfg(not(target_os = "linux"))]
-            BoardKind::Linux => Arc::new(NoBoard),
-            BoardKind::Simulated => Arc::new(self.simulated.clone()),
-        }
-    }
-
     pub fn simulated(&self) -> &SimulatedBoard {
         &self.simulated
-    }
-}
-
-#[cfg(target_os = "linux")]
-fn hint(chip: &std::path::Path) -> &'static str {
-    match std::fs::File::open(chip).map_err(|e| e.kind()) {
-        Err(std::io::ErrorKind::NotFound) => {
-            " (there is no such device: see `gpiodetect`; in a container, pass --device)"
-        }
-        Err(std::io::ErrorKind::PermissionDenied) => {
-            " (permission denied: is the user in the group gpio?)"
-        }
-        _ => "",
-    }
-}
-
-/// Used where there is no GPIO character device.
-#[cfg(not(target_os = "linux"))]
-struct NoBoard;
-
-#[cfg(not(target_os = "linux"))]
-impl Board for NoBoard {
-    fn open_output(&self, line: &LineRequest, _: bool) -> Result<Box<dyn OutputLine>, BoardError> {
-        Err(BoardError::open(line, "GPIO lines exist on Linux only"))
-    }
-
-    fn open_input(
-        &self,
-        line: &LineRequest,
-        _: mpsc::Sender<Edge>,
-    ) -> Result<Box<dyn InputLine>, BoardError> {
-        Err(BoardError::open(line, "GPIO lines exist on Linux only"))
     }
 }

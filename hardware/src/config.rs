@@ -1,57 +1,130 @@
 //! The section `[[hardware.device]]`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use outpost_model::topic::{TopicError, check_name};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
-use crate::driver::Drivers;
+use crate::catalogue::{DriverSpec, Drivers};
+use crate::port::address::Address;
+use crate::resource::Resource;
 
-/// Devices of a node. Lower: large panels do not fit; higher: a mistake in a generated file starts more actors (7 KB
-/// each) than a board has lines.
+/// Devices of a node. Lower: large panels do not fit; higher: a mistake in a generated file starts a thread for
+/// each of its ports.
 pub const DEVICES_MAX: usize = 1_024;
 
 /// Longest debounce. Higher: a button seems dead.
 pub const DEBOUNCE_MS_MAX: u32 = 10_000;
 
-#[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
+/// Topic levels below a device that no resource may have.
+const RESERVED: [&str; 3] = ["set", "availability", "error"];
+
+#[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct HardwareConfig {
     /// The devices, in no particular order.
     pub device: Vec<DeviceConfig>,
+    pub sysfs_dir: PathBuf,
+    /// The folder of the device files that sysfs names.
+    pub dev_dir: PathBuf,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields)]
+impl Default for HardwareConfig {
+    fn default() -> Self {
+        Self { device: Vec::new(), sysfs_dir: "/sys".into(), dev_dir: "/dev".into() }
+    }
+}
+
+/// One device. `docs/reference/config.md` describes the keys. A device restarts when any field changes.
+#[derive(Debug, Clone, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields, default)]
 pub struct DeviceConfig {
-    /// The name, one level of the device's topics. Unique on the node.
     pub name: String,
-    /// The driver: `led`, `relay` or `button`.
     pub driver: String,
-    #[serde(default)]
     pub board: BoardKind,
-    /// The GPIO chip of a Linux board.
-    #[serde(default = "first_chip")]
     pub chip: PathBuf,
-    /// The line's offset on the chip, as `gpioinfo` counts.
     pub line: u32,
-    /// A low voltage means "on".
-    #[serde(default)]
     pub active_low: bool,
-    /// The resistor of an input.
-    #[serde(default)]
     pub bias: Bias,
-    /// An input's level counts after it has been stable for this long. 0: every bounce of a contact is an event; too
-    /// high: short presses are missed.
-    #[serde(default = "usual_debounce_ms")]
     pub debounce_ms: u32,
-    /// State of an output at the start and at an orderly stop of the node.
-    #[serde(default)]
+    /// The safe state of an output.
     pub initial: bool,
-    /// Topics are `<topic_prefix>/<name>/state` and `…/set`.
-    #[serde(default = "usual_prefix")]
     pub topic_prefix: String,
+    /// See [`crate::port::PortKind`]. Empty for none.
+    pub port: String,
+    /// The I2C address or the Modbus unit.
+    pub address: Option<u8>,
+    pub serial: SerialConfig,
+    /// `None`: the default of the driver.
+    pub interval_ms: Option<u64>,
+    /// Time that the device has for an answer.
+    pub timeout_ms: u64,
+    /// Dead-bands by resource.
+    pub deadband: BTreeMap<String, f64>,
+    pub heartbeat_s: u64,
+    pub command_expiry_s: u64,
+    pub shadow: bool,
+    /// A command for each start of the driver.
+    pub on_start: Option<String>,
+    /// The keys of [`DriverSpec::settings`].
+    pub settings: serde_json::Map<String, serde_json::Value>,
+}
+
+impl Default for DeviceConfig {
+    fn default() -> Self {
+        Self {
+            name: String::new(),
+            driver: String::new(),
+            board: BoardKind::Linux,
+            chip: "/dev/gpiochip0".into(),
+            line: 0,
+            active_low: false,
+            bias: Bias::AsIs,
+            debounce_ms: 10,
+            initial: false,
+            topic_prefix: "hw".into(),
+            port: String::new(),
+            address: None,
+            serial: SerialConfig::default(),
+            interval_ms: None,
+            timeout_ms: 1_000,
+            deadband: BTreeMap::new(),
+            heartbeat_s: 60,
+            command_expiry_s: 10,
+            shadow: true,
+            on_start: None,
+            settings: serde_json::Map::new(),
+        }
+    }
+}
+
+/// The settings of a serial line. All devices of the line must agree on them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct SerialConfig {
+    pub baud: u32,
+    pub data_bits: u8,
+    pub parity: Parity,
+    pub stop_bits: u8,
+    /// The kernel switches an RS-485 transceiver with RTS.
+    pub rs485: bool,
+}
+
+impl Default for SerialConfig {
+    fn default() -> Self {
+        Self { baud: 9_600, data_bits: 8, parity: Parity::None, stop_bits: 1, rs485: false }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Parity {
+    None,
+    Even,
+    Odd,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
@@ -62,6 +135,8 @@ pub enum BoardKind {
     Linux,
     /// Memory, for experiments and tests.
     Simulated,
+    /// A microcontroller with Firmata, on the stream `port`.
+    Firmata,
 }
 
 /// The resistor of an input.
@@ -93,70 +168,119 @@ pub enum ConfigError {
         "hardware device {device}: debounce_ms is {debounce_ms}, the limit is {DEBOUNCE_MS_MAX}"
     )]
     Debounce { device: String, debounce_ms: u32 },
+    #[error("hardware device {device}: {cause}")]
+    Invalid { device: String, cause: String },
 }
 
 impl HardwareConfig {
     /// Checks everything that needs no access to a line.
     pub fn check(&self, drivers: &Drivers) -> Result<(), ConfigError> {
+        self.checked(drivers).map(drop)
+    }
+
+    pub(crate) fn checked(
+        &self,
+        drivers: &Drivers,
+    ) -> Result<Vec<(&DeviceConfig, Checked)>, ConfigError> {
         if self.device.len() > DEVICES_MAX {
             return Err(ConfigError::TooMany(self.device.len()));
         }
         let mut names = BTreeSet::new();
-        for device in &self.device {
-            device.check(drivers)?;
-            if !names.insert(&device.name) {
-                return Err(ConfigError::Twice(device.name.clone()));
-            }
+        if let Some(twice) = self.device.iter().find(|device| !names.insert(&device.name)) {
+            return Err(ConfigError::Twice(twice.name.clone()));
         }
-        Ok(())
+        self.device.iter().map(|device| Ok((device, device.check(drivers)?))).collect()
     }
+}
+
+/// The result of checking a device.
+pub struct Checked {
+    pub spec: DriverSpec,
+    pub address: Address,
+    pub resources: Vec<Resource>,
 }
 
 impl DeviceConfig {
-    /// The topic of its state; retained.
-    pub fn state_topic(&self) -> String {
-        format!("{}/{}/state", self.topic_prefix, self.name)
+    /// The topic of a resource, or of `availability` or `error`.
+    pub fn topic(&self, resource: &str) -> String {
+        format!("{}/{}/{resource}", self.topic_prefix, self.name)
     }
 
-    pub fn set_topic(&self) -> String {
-        format!("{}/{}/set", self.topic_prefix, self.name)
+    /// The topic of commands for a resource.
+    pub fn set_topic(&self, resource: &str) -> String {
+        self.topic(resource) + "/set"
     }
 
-    fn check(&self, drivers: &Drivers) -> Result<(), ConfigError> {
-        if self.name.is_empty() || self.name.contains('/') || check_name(&self.name).is_err() {
-            return Err(ConfigError::Name(self.name.clone()));
+    /// A key of `settings`; `None` when it is left out.
+    pub fn setting<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>, String> {
+        let value = self.settings.get(key).map(T::deserialize).transpose();
+        value.map_err(|error| format!("settings.{key}: {error}"))
+    }
+
+    /// Time after which a call of the driver counts as hung.
+    pub fn deadline(&self) -> Duration {
+        Duration::from_millis(self.timeout_ms.saturating_mul(5))
+    }
+
+    /// Checks everything that needs no access to the device.
+    pub fn check(&self, drivers: &Drivers) -> Result<Checked, ConfigError> {
+        let device = self.name.clone();
+        if !is_level(&self.name) {
+            return Err(ConfigError::Name(device));
         }
         check_name(&self.topic_prefix)
-            .and_then(|()| check_name(&self.state_topic()))
-            .map_err(|source| ConfigError::Prefix { device: self.name.clone(), source })?;
-        if !drivers.contains(&self.driver) {
-            let (device, driver) = (self.name.clone(), self.driver.clone());
-            return Err(ConfigError::Driver {
-                device,
-                driver,
-                known: drivers.names().collect::<Vec<_>>().join(", "),
-            });
-        }
+            .and_then(|()| check_name(&self.set_topic("state")))
+            .map_err(|source| ConfigError::Prefix { device: device.clone(), source })?;
+        let Some(spec) = drivers.get(&self.driver) else {
+            let known = drivers.iter().map(|spec| spec.name).collect::<Vec<_>>().join(", ");
+            return Err(ConfigError::Driver { device, driver: self.driver.clone(), known });
+        };
         if self.debounce_ms > DEBOUNCE_MS_MAX {
-            return Err(ConfigError::Debounce {
-                device: self.name.clone(),
-                debounce_ms: self.debounce_ms,
-            });
+            return Err(ConfigError::Debounce { device, debounce_ms: self.debounce_ms });
         }
-        Ok(())
+        self.check_with(spec).map_err(|cause| ConfigError::Invalid { device, cause })
+    }
+
+    fn check_with(&self, spec: &DriverSpec) -> Result<Checked, String> {
+        let keys: Vec<_> = spec.settings.iter().map(|setting| setting.key).collect();
+        self.settings.keys().try_for_each(|key| check_known("settings", key, &keys))?;
+        let address = Address::of(self, spec.port)?;
+        let resources = (spec.resources)(self)?;
+        check_resources(&resources)?;
+        // Without a list, the driver finds its resources on the device.
+        if !resources.is_empty() {
+            let names: Vec<_> = resources.iter().map(|resource| &*resource.name).collect();
+            self.deadband.keys().try_for_each(|key| check_known("deadband", key, &names))?;
+            if self.on_start.is_some() && resources.iter().filter(|r| r.writable).count() != 1 {
+                return Err("on_start needs a driver with exactly one writable resource".into());
+            }
+        }
+        Ok(Checked { spec: *spec, address, resources })
     }
 }
 
-fn first_chip() -> PathBuf {
-    "/dev/gpiochip0".into()
+fn check_known(table: &str, key: &str, known: &[&str]) -> Result<(), String> {
+    match known {
+        _ if known.contains(&key) => Ok(()),
+        [] => Err(format!("{table} has the unknown key {key:?}; the driver takes none")),
+        _ => Err(format!("{table} has the unknown key {key:?}; there are: {}", known.join(", "))),
+    }
 }
 
-fn usual_debounce_ms() -> u32 {
-    10
+/// Checks that each resource has a topic of its own.
+pub fn check_resources(resources: &[Resource]) -> Result<(), String> {
+    let mut taken = BTreeSet::from(RESERVED);
+    match resources.iter().find(|r| !is_level(&r.name) || !taken.insert(&r.name)) {
+        None => Ok(()),
+        Some(Resource { name, .. }) => Err(format!(
+            "rename the resource {name:?}: a name is unique, has no / + #, and is none of {}",
+            RESERVED.join(", ")
+        )),
+    }
 }
 
-fn usual_prefix() -> String {
-    "hw".into()
+fn is_level(name: &str) -> bool {
+    !name.is_empty() && !name.contains('/') && check_name(name).is_ok()
 }
 
 #[cfg(test)]
@@ -173,8 +297,8 @@ mod tests {
             (BoardKind::Linux, 10, Bias::AsIs)
         );
         assert_eq!(
-            (&*porch.state_topic(), &*porch.set_topic()),
-            ("hw/porch/state", "hw/porch/set")
+            (&*porch.topic("state"), &*porch.set_topic("state")),
+            ("hw/porch/state", "hw/porch/state/set")
         );
     }
 
@@ -213,7 +337,24 @@ mod tests {
         );
         let unknown = read("[[device]]\nname='a'\ndriver='laser'\nline=1").expect("readable");
         let error = unknown.check(&Drivers::built_in()).expect_err("there is no laser");
-        assert!(error.to_string().ends_with("there are: button, led, relay"), "{error}");
+        assert!(error.to_string().contains("button, "), "{error}");
+    }
+
+    #[test]
+    fn mistakes_in_the_keys_of_a_driver_are_named() {
+        for (keys, expected) in [
+            ("driver='led'\nsettings.colour=1", "\"colour\"; the driver takes none"),
+            ("driver='rotary_encoder'", "settings.line_b is missing"),
+            ("driver='rotary_encoder'\nsettings.line_b='x'", "settings.line_b: invalid type"),
+            ("driver='counter'\ndeadband.cuont=1", "\"cuont\"; there are: count"),
+            ("driver='button'\non_start='on'", "exactly one writable resource"),
+            ("driver='led'\nport='/dev/gpiochip1'", "takes chip instead of port"),
+            ("driver='servo'", "/sys/class/pwm/pwmchip0"),
+        ] {
+            let config = read(&format!("[[device]]\nname='a'\n{keys}")).expect("readable");
+            let error = config.check(&Drivers::built_in()).expect_err(keys).to_string();
+            assert!(error.contains(expected), "{error}");
+        }
     }
 
     fn read(text: &str) -> Result<HardwareConfig, toml::de::Error> {

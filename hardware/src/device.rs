@@ -1,268 +1,206 @@
-//! The actor of one device: it owns the driver, passes commands and edges to it, and publishes its state.
+//! One configured device: its health, its waiting commands and edges, and its published values.
 //!
-//! ```text
-//!  bus ─► (bounded) ─┐                       ┌─ DeviceMsg::Command ─┐
-//!                    ├─ pump, one at a time ─┤                      ├─► driver ─► state ─► bus
-//!  board ─► (bounded)┘    (waits for the     └─ DeviceMsg::Edge ────┘
-//!                          permit's return)
-//! ```
-//! ractor's mailbox is unbounded, so the pump sends an input only after the last one was handled.
+//! The device outlives its driver and its port. No driver runs under its lock, so a status never waits for hardware.
 
+mod inbox;
+mod topics;
+
+use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 
-use bytes::Bytes;
-use ractor::{Actor, ActorProcessingErr, ActorRef};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio::task::JoinHandle;
-use tokio::time::Instant;
-use tracing::{debug, trace};
+use outpost_flow::log_limit::LimitNotices;
+use outpost_peripherals::health::{Fault, Health};
+use parking_lot::Mutex;
+use tracing::{debug, info, warn};
 
-use crate::board::{Board, EDGES_WAITING_MAX, Edge};
-use crate::config::DeviceConfig;
-use crate::driver::{COMMAND_BYTES_MAX, Driver, DriverError, OpenDevice, OpenDriver};
-use crate::{BusMessage, SharedBus};
+use crate::board::Edge;
+use crate::config::{Checked, DeviceConfig};
+use crate::context::Context;
+use crate::owner::Waker;
+use crate::port::address::Address;
+use crate::{DeviceState, DeviceStatus, DriverSpec, Readings};
+pub use inbox::COMMANDS_WAITING_MAX;
+pub(crate) use inbox::Command;
+use topics::Topics;
 
-/// Retry delay for a state that the bus had no room for.
-const PUBLISH_RETRY_MS: u64 = 100;
+/// Threads that may hang in the driver of one device. The device then stays in quarantine until one of them returns.
+/// Lower: one stuck call ends a device; higher: more stacks stay in memory, and the neighbours wait more often.
+pub const HUNG_THREADS_MAX: usize = 3;
 
-/// Pause before an ended subscription is renewed. Shorter: more attempts while the broker is down; longer: commands are
-/// missed after its restart.
-const RESUBSCRIBE_PAUSE: Duration = Duration::from_millis(20);
+/// Each thread that hangs in a device's driver holds a clone.
+pub(crate) type HungThreads = Arc<()>;
 
-/// Everything a device needs to start and restart.
-#[derive(Clone)]
-pub(crate) struct DeviceArgs {
+pub(crate) struct Device {
     pub config: Arc<DeviceConfig>,
-    pub open: OpenDriver,
-    pub board: Arc<dyn Board>,
-    pub bus: SharedBus,
-    /// Start of the device's clock.
-    pub epoch: Instant,
+    pub spec: DriverSpec,
+    pub address: Address,
+    context: Arc<Context>,
+    inner: Mutex<Inner>,
 }
 
-pub(crate) enum DeviceMsg {
-    /// From itself, first of all: a failure or panic while opening then reaches the supervisor like any other.
-    Open,
-    /// From the pump; the permit allows the next input.
-    Command(BusMessage, OwnedSemaphorePermit),
-    /// From the pump.
-    Edge(Edge, OwnedSemaphorePermit),
-    /// From the pump: the board is gone.
-    EdgesEnded,
-    /// From the pump: the broker has restarted, and may have lost the last state.
-    Resubscribed(OwnedSemaphorePermit),
-    /// From its own timer.
-    Timeout,
+struct Inner {
+    health: Health,
+    hung: HungThreads,
+    /// Wakes the owner of the port, while the device has one.
+    owner: Option<Arc<Waker>>,
+    is_retired: bool,
+    attempts: u64,
+    failures: u64,
+    /// The state of the last warning. A device that stays down is logged once.
+    warned: Option<DeviceState>,
+    notices: LimitNotices,
+    commands: VecDeque<Command>,
+    edges: Vec<Edge>,
+    topics: Topics,
 }
 
-pub(crate) struct DeviceActor;
-
-pub(crate) struct DeviceState {
-    args: DeviceArgs,
-    driver: Option<Box<dyn Driver>>,
-    published: Option<Bytes>,
-    /// The latest state that the bus had no room for.
-    unpublished: Option<Bytes>,
-    timer: Option<(u64, JoinHandle<()>)>,
-    pump: Option<JoinHandle<()>>,
-}
-
-impl Actor for DeviceActor {
-    type Msg = DeviceMsg;
-    type State = DeviceState;
-    type Arguments = DeviceArgs;
-
-    async fn pre_start(
-        &self,
-        myself: ActorRef<DeviceMsg>,
-        args: DeviceArgs,
-    ) -> Result<DeviceState, ActorProcessingErr> {
-        myself.cast(DeviceMsg::Open)?;
-        Ok(DeviceState {
-            args,
-            driver: None,
-            published: None,
-            unpublished: None,
-            timer: None,
-            pump: None,
-        })
-    }
-
-    async fn handle(
-        &self,
-        myself: ActorRef<DeviceMsg>,
-        message: DeviceMsg,
-        state: &mut DeviceState,
-    ) -> Result<(), ActorProcessingErr> {
-        match message {
-            DeviceMsg::Open => state.open(&myself)?,
-            DeviceMsg::Command(command, _permit) => state.command(&command)?,
-            DeviceMsg::Edge(edge, _permit) => state.edge(edge)?,
-            DeviceMsg::EdgesEnded => {
-                return Err("the board no longer reports edges of the line".into());
-            }
-            DeviceMsg::Resubscribed(_permit) => state.published = None,
-            DeviceMsg::Timeout => state.timeout()?,
-        }
-        state.publish_state()?;
-        state.arm_timer(&myself);
-        Ok(())
-    }
-
-    async fn post_stop(
-        &self,
-        _: ActorRef<DeviceMsg>,
-        state: &mut DeviceState,
-    ) -> Result<(), ActorProcessingErr> {
-        if let Some(driver) = &mut state.driver {
-            driver.stop();
-        }
-        Ok(())
-    }
-}
-
-impl DeviceState {
-    fn open(&mut self, myself: &ActorRef<DeviceMsg>) -> Result<(), DriverError> {
-        let (edges, arriving) = mpsc::channel(EDGES_WAITING_MAX);
-        let device = OpenDevice { config: &self.args.config, board: &*self.args.board, edges };
-        self.driver = Some((self.args.open)(&device)?);
-        // Only an input keeps a sender, and only then does the end of the edges matter.
-        let watches = device.edges.strong_count() > 1;
-        drop(device);
-        let commands = self.args.bus.subscribe(&self.args.config.set_topic());
-        let pump = pump(myself.clone(), self.args.clone(), commands, watches.then_some(arriving));
-        self.pump = Some(tokio::spawn(pump));
-        Ok(())
-    }
-
-    fn command(&mut self, command: &BusMessage) -> Result<(), DriverError> {
-        let now_ms = self.now_ms();
-        let Some(driver) = &mut self.driver else { return Ok(()) };
-        let done = if command.payload.len() > COMMAND_BYTES_MAX {
-            Err(DriverError::Command { expected: "something shorter" })
-        } else {
-            driver.handle_command(&command.payload, now_ms)
-        };
-        match done {
-            Err(error @ DriverError::Command { .. }) => {
-                debug!(device = self.args.config.name, %error, "command refused");
-                Ok(())
-            }
-            done => done,
-        }
-    }
-
-    fn edge(&mut self, edge: Edge) -> Result<(), DriverError> {
-        let Some(driver) = &mut self.driver else { return Ok(()) };
-        if let Some(state) = driver.handle_edge(edge)? {
-            self.publish(state);
-        }
-        Ok(())
-    }
-
-    fn timeout(&mut self) -> Result<(), DriverError> {
-        let now_ms = self.now_ms();
-        self.timer = None;
-        if let Some(state) = self.unpublished.take() {
-            self.publish(state);
-        }
-        match &mut self.driver {
-            Some(driver) if driver.poll_timeout().is_some_and(|due_ms| due_ms <= now_ms) => {
-                driver.handle_timeout(now_ms)
-            }
-            _ => Ok(()),
-        }
-    }
-
-    fn publish_state(&mut self) -> Result<(), DriverError> {
-        if let Some(driver) = &mut self.driver {
-            let state = driver.state()?;
-            self.publish(state);
-        }
-        Ok(())
-    }
-
-    fn publish(&mut self, state: Bytes) {
-        if self.published.as_ref() == Some(&state) {
-            self.unpublished = None;
-            return;
-        }
-        trace!(device = self.args.config.name, ?state, "state");
-        match self.args.bus.publish(&self.args.config.state_topic(), state.clone(), true) {
-            Ok(()) => (self.published, self.unpublished) = (Some(state), None),
-            Err(_full) => self.unpublished = Some(state),
-        }
-    }
-
-    /// At most one timer is under way.
-    fn arm_timer(&mut self, myself: &ActorRef<DeviceMsg>) {
-        let now_ms = self.now_ms();
-        let retry_ms = self.unpublished.as_ref().map(|_| now_ms + PUBLISH_RETRY_MS);
-        let driver_ms = self.driver.as_ref().and_then(|driver| driver.poll_timeout());
-        let due_ms = [retry_ms, driver_ms].into_iter().flatten().min();
-        match (&self.timer, due_ms) {
-            (Some((armed_ms, _)), Some(due_ms)) if *armed_ms <= due_ms => return,
-            (Some((_, timer)), _) => timer.abort(),
-            (None, _) => {}
-        }
-        self.timer = due_ms.map(|due_ms| {
-            let (myself, at) = (myself.clone(), self.args.epoch + Duration::from_millis(due_ms));
-            let timer = tokio::spawn(async move {
-                tokio::time::sleep_until(at).await;
-                let _ = myself.cast(DeviceMsg::Timeout); // the actor has stopped
-            });
-            (due_ms, timer)
+impl Device {
+    pub fn new(config: &DeviceConfig, checked: Checked, context: &Arc<Context>) -> Self {
+        let Checked { spec, address, resources } = checked;
+        let inner = Mutex::new(Inner {
+            health: Health::new(context.policy.clone()),
+            hung: Arc::default(),
+            owner: None,
+            is_retired: false,
+            attempts: 0,
+            failures: 0,
+            warned: None,
+            notices: LimitNotices::default(),
+            commands: VecDeque::new(),
+            edges: Vec::new(),
+            topics: Topics::new(resources, config),
         });
+        Self {
+            config: Arc::new(config.clone()),
+            spec,
+            address,
+            context: Arc::clone(context),
+            inner,
+        }
     }
 
-    fn now_ms(&self) -> u64 {
-        self.args.epoch.elapsed().as_millis() as u64
+    pub fn status(&self) -> DeviceStatus {
+        self.status_of(&self.inner.lock())
     }
-}
 
-impl Drop for DeviceState {
-    /// Stops all tasks of the device, also after a panic.
-    fn drop(&mut self) {
-        self.pump.iter().for_each(JoinHandle::abort);
-        self.timer.iter().for_each(|(_, timer)| timer.abort());
+    fn status_of(&self, inner: &Inner) -> DeviceStatus {
+        DeviceStatus {
+            config: Arc::clone(&self.config),
+            port: self.address.to_string(),
+            state: inner.health.state(),
+            is_online: inner.health.is_online(),
+            restarts: inner.attempts.saturating_sub(1),
+            failures: inner.failures,
+            last_cause: inner.health.last_cause().map(str::to_owned),
+            commands_waiting: inner.commands.len(),
+            resources: inner.topics.values(),
+        }
     }
-}
 
-/// Passes inputs to the actor, one at a time; ends with the actor or with the edges.
-async fn pump(
-    actor: ActorRef<DeviceMsg>,
-    args: DeviceArgs,
-    mut commands: mpsc::Receiver<BusMessage>,
-    mut edges: Option<mpsc::Receiver<Edge>>,
-) {
-    let turn = Arc::new(Semaphore::new(1));
-    loop {
-        let Ok(permit) = Arc::clone(&turn).acquire_owned().await else { return };
-        let message = tokio::select! {
-            biased;
-            edge = next_edge(&mut edges) => match edge {
-                Some(edge) => DeviceMsg::Edge(edge, permit),
-                None => DeviceMsg::EdgesEnded,
-            },
-            command = commands.recv() => if let Some(command) = command {
-                DeviceMsg::Command(command, permit)
-            } else {
-                tokio::time::sleep(RESUBSCRIBE_PAUSE).await;
-                commands = args.bus.subscribe(&args.config.set_topic());
-                DeviceMsg::Resubscribed(permit)
-            },
-        };
-        let last = matches!(message, DeviceMsg::EdgesEnded);
-        if actor.cast(message).is_err() || last {
-            return;
+    pub fn state(&self) -> DeviceState {
+        self.inner.lock().health.state()
+    }
+
+    pub fn set_owner(&self, owner: Option<Arc<Waker>>) {
+        let mut inner = self.inner.lock();
+        inner.owner = owner;
+        inner.wake();
+    }
+
+    pub fn has_owner(&self) -> bool {
+        self.inner.lock().owner.is_some()
+    }
+
+    /// Asks the owner of the port to stop the driver for good.
+    pub fn retire(&self) {
+        let mut inner = self.inner.lock();
+        inner.is_retired = true;
+        self.reject_waiting(&mut inner);
+        inner.wake();
+    }
+
+    pub fn is_retired(&self) -> bool {
+        self.inner.lock().is_retired
+    }
+
+    /// The time of the next attempt to open the driver. `None` while too many of its threads hang.
+    pub fn due_ms(&self) -> Option<u64> {
+        let inner = self.inner.lock();
+        (inner.hung_threads() < HUNG_THREADS_MAX).then(|| inner.health.due_ms())
+    }
+
+    pub fn hung_threads(&self) -> usize {
+        self.inner.lock().hung_threads()
+    }
+
+    pub fn release(&self) -> bool {
+        let mut inner = self.inner.lock();
+        inner.wake();
+        inner.hung_threads() < HUNG_THREADS_MAX && inner.health.release(self.context.now_ms())
+    }
+
+    pub fn handle_attempt(&self) {
+        let mut inner = self.inner.lock();
+        inner.attempts += 1;
+        inner.edges.clear();
+        inner.health.handle_attempt(self.context.now_ms());
+    }
+
+    /// Publishes the result of a successful call. After an error nothing was published.
+    pub fn handle_readings(&self, readings: Readings, has_answered: bool) -> Result<(), String> {
+        let inner = &mut *self.inner.lock();
+        let values = inner.topics.check(readings)?;
+        inner.health.handle_success(has_answered || !values.is_empty());
+        self.publish_values(inner, values);
+        if inner.warned.take().is_some() {
+            info!(device = self.config.name, "device works again");
+        }
+        Ok(())
+    }
+
+    pub fn handle_fault(&self, fault: Fault, cause: &str) {
+        let inner = &mut *self.inner.lock();
+        inner.health.handle_fault(fault, cause, self.context.now_ms());
+        let state = inner.health.state();
+        if inner.hung_threads() >= HUNG_THREADS_MAX {
+            inner.health.quarantine();
+        }
+        inner.failures += u64::from(matches!(fault, Fault::Failure | Fault::Pause | Fault::Crash));
+        self.log_fault(inner, fault, cause);
+        if fault == Fault::Crash || !state.takes_commands() {
+            self.reject_waiting(inner);
+        }
+        self.announce(inner);
+    }
+
+    /// Counts a hung thread until the result is dropped.
+    pub fn handle_hang(&self, cause: &str) -> HungThreads {
+        let hung = Arc::clone(&self.inner.lock().hung);
+        let count = self.hung_threads();
+        let cause =
+            format!("{cause}; hung threads: {count} of {HUNG_THREADS_MAX} (HUNG_THREADS_MAX)");
+        self.handle_fault(Fault::Crash, &cause);
+        hung
+    }
+
+    fn log_fault(&self, inner: &mut Inner, fault: Fault, cause: &str) {
+        let (device, driver, state) = (&self.config.name, self.spec.name, inner.health.state());
+        let is_news = !state.takes_commands() && inner.warned != Some(state);
+        if is_news || fault == Fault::Crash {
+            inner.warned = Some(state);
+            warn!(device, driver, cause, "device is {}", state.name());
+        } else {
+            debug!(device, driver, cause, "device is {}", state.name());
         }
     }
 }
 
-async fn next_edge(edges: &mut Option<mpsc::Receiver<Edge>>) -> Option<Edge> {
-    match edges {
-        Some(edges) => edges.recv().await,
-        None => std::future::pending().await,
+impl Inner {
+    fn wake(&self) {
+        self.owner.iter().for_each(|owner| owner.wake());
+    }
+
+    fn hung_threads(&self) -> usize {
+        Arc::strong_count(&self.hung) - 1
     }
 }

@@ -1,34 +1,39 @@
-//! The trait of device drivers, and the list of available ones.
+//! The traits of drivers. A [`Driver`] serves one device; a [`Protocol`] serves all devices of a byte stream.
+//!
+//! All calls run on the thread of the port, one at a time, and may block. A call that panics or outlasts
+//! [`DeviceConfig::deadline`] is cut off from the port.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
 
-use bytes::Bytes;
-use tokio::sync::mpsc;
-
-use crate::board::{Board, BoardError, Edge, LineRequest};
+use crate::board::{BoardError, Edge, Edges, LineRequest};
 use crate::config::DeviceConfig;
-use crate::drivers;
+use crate::port::{Port, Stream};
+use crate::resource::{Resource, Value};
 
-/// Longest command; the longest valid one has some 20 bytes.
+/// Longest command. Lower: texts for displays do not fit; higher: waiting commands hold more memory.
 pub const COMMAND_BYTES_MAX: usize = 1_024;
 
-/// The driver of one device. Its actor makes one call at a time and publishes [`Driver::state`] when it has changed.
-///
-/// Calls should take microseconds. An error or a panic restarts the device by the node's restart policy.
+/// The driver of one device. After a failure the driver is stopped, dropped and opened again.
 pub trait Driver: Send {
-    /// The current state, as published.
-    fn state(&mut self) -> Result<Bytes, DriverError>;
+    /// Resources that were found while opening. They replace those of the catalogue.
+    fn resources(&self) -> Option<Vec<Resource>> {
+        None
+    }
 
-    /// Handles a message on the device's `set` topic.
-    ///
-    /// # Errors
-    /// [`DriverError::Command`] leaves the device unchanged; other errors restart it.
-    fn handle_command(&mut self, command: &[u8], now_ms: u64) -> Result<(), DriverError>;
+    /// Reads the device: after opening, at each interval, after each other call, and when its stream has bytes.
+    /// The driver of a stream must take those bytes.
+    fn read(&mut self, readings: &mut Readings) -> Result<(), DriverError>;
 
-    /// Handles a change of the input's level. Returns a state to publish even if it is over by now.
-    fn handle_edge(&mut self, edge: Edge) -> Result<Option<Bytes>, DriverError> {
-        let _ = edge;
-        Ok(None)
+    /// Carries out a command. The resource is writable, and the value has its type.
+    fn write(&mut self, resource: &str, value: &Value, now_ms: u64) -> Result<(), DriverError> {
+        let _ = (resource, value, now_ms);
+        Err(DriverError::Rejected("the device takes no commands".into()))
+    }
+
+    /// Handles a change of an input's level.
+    fn handle_edge(&mut self, edge: Edge, readings: &mut Readings) {
+        let _ = (edge, readings);
     }
 
     fn poll_timeout(&self) -> Option<u64> {
@@ -40,26 +45,44 @@ pub trait Driver: Send {
         Ok(())
     }
 
-    /// The node stops: leave the device in its initial state.
+    /// Leaves the device in its safe state. GPIO outputs return to their initial level without this call.
     fn stop(&mut self) {}
+}
+
+/// Values by the name of their resource, oldest first.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Readings(pub Vec<(String, Value)>);
+
+impl Readings {
+    pub fn push(&mut self, resource: &str, value: impl Into<Value>) {
+        self.0.push((resource.to_owned(), value.into()));
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DriverError {
-    #[error("the command is not one of: {expected}; the device is unchanged")]
-    Command { expected: &'static str },
-    #[error(transparent)]
-    Board(#[from] BoardError),
-    /// Any other error that needs a restart.
+    /// A wrong command. The device is unchanged and goes on.
+    #[error("{0}")]
+    Rejected(String),
+    /// No answer, or a wrong one. Five in a row pause the device for a minute.
     #[error("{0}")]
     Failed(String),
+    /// The port is gone. It is searched and opened again, and no device is blamed.
+    #[error("{0}")]
+    Disconnected(String),
+}
+
+impl From<BoardError> for DriverError {
+    fn from(error: BoardError) -> Self {
+        Self::Failed(error.to_string())
+    }
 }
 
 pub struct OpenDevice<'a> {
     pub config: &'a DeviceConfig,
-    pub board: &'a dyn Board,
-    /// Receives the edges of an input.
-    pub edges: mpsc::Sender<Edge>,
+    pub port: &'a Port,
+    /// The way from input lines to [`Driver::handle_edge`].
+    pub edges: Edges,
 }
 
 impl OpenDevice<'_> {
@@ -68,39 +91,45 @@ impl OpenDevice<'_> {
     }
 }
 
-/// Creates a driver: opens its line and sets the initial state.
+/// Creates a driver and sets the initial state of its device.
 pub type OpenDriver = fn(&OpenDevice<'_>) -> Result<Box<dyn Driver>, DriverError>;
 
-/// The available drivers, by name.
-#[derive(Clone)]
-pub struct Drivers {
-    by_name: BTreeMap<&'static str, OpenDriver>,
+/// Creates a protocol without devices. The configuration is that of the first device, for the settings of the port.
+pub type OpenProtocol = fn(Arc<dyn Stream>, &DeviceConfig) -> Box<dyn Protocol>;
+
+/// The number of a device on its port. A device gets a new number each time it is added.
+pub type DeviceId = u64;
+
+/// A protocol that schedules the devices of one stream by itself, such as Modbus. It lives as long as the stream.
+pub trait Protocol: Send {
+    /// Starts to poll a device: a new one, or one whose pause is over.
+    fn add(&mut self, id: DeviceId, config: &DeviceConfig, now: Instant)
+    -> Result<(), DriverError>;
+
+    /// Forgets a paused or deleted device, and its waiting commands.
+    fn remove(&mut self, id: DeviceId);
+
+    /// Queues a command. The resource is writable, and the value has its type.
+    fn write(&mut self, id: DeviceId, resource: &str, value: &Value) -> Result<(), DriverError>;
+
+    /// Takes the bytes that have arrived, sends the requests that are due, and returns the time of its next turn.
+    /// A turn also follows each other call and each arrival of bytes, so it need not wait. An error closes the stream.
+    fn turn(
+        &mut self,
+        now: Instant,
+        outcomes: &mut Vec<(DeviceId, Outcome)>,
+    ) -> Result<Option<Instant>, DriverError>;
 }
 
-impl Drivers {
-    pub fn built_in() -> Self {
-        let mut drivers = Self { by_name: BTreeMap::new() };
-        drivers.register("button", drivers::button::open);
-        drivers.register("led", drivers::led::open);
-        drivers.register("relay", drivers::relay::open);
-        drivers
-    }
-
-    /// Adds or replaces a driver.
-    pub fn register(&mut self, name: &'static str, open: OpenDriver) {
-        self.by_name.insert(name, open);
-    }
-
-    pub fn contains(&self, name: &str) -> bool {
-        self.by_name.contains_key(name)
-    }
-
-    /// All names, sorted.
-    pub fn names(&self) -> impl Iterator<Item = &'static str> {
-        self.by_name.keys().copied()
-    }
-
-    pub(crate) fn get(&self, name: &str) -> Option<OpenDriver> {
-        self.by_name.get(name).copied()
-    }
+/// The result of an exchange with one device of a [`Protocol`].
+#[derive(Debug, Clone, PartialEq)]
+pub enum Outcome {
+    /// A success, with any number of values.
+    Read(Readings),
+    /// A queued command was not carried out.
+    Rejected(String),
+    /// The device stays with the protocol until the fifth failure in a row.
+    Failed(String),
+    /// A failure that pauses the device at once, because each attempt delays its neighbours.
+    Pause(String),
 }

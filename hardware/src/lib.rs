@@ -1,19 +1,25 @@
-//! GPIO lines as devices of the node.
+//! Pins, buses and serial lines as devices of the node.
 //!
 //! ```text
-//!             hw/<device>/set                 hw/<device>/state (retained)
-//!    bus ───────────────────► device actor ─────────────────────────────► bus
-//!                              │  ▲ edges
-//!                       driver ▼  │            a driver that fails or panics is restarted, then quarantined,
-//!                              board           by `outpost_flow::restart`; other devices continue
+//!                       supervisor: assigns devices to ports, cuts off hung calls, sends heartbeats
+//!                            │
+//!  bus ── …/set ──► device ◄─┴─► owner of the port (a thread) ──► driver ──► lease ──► port
+//!  bus ◄─ readings ───┴──► events, for exporters
 //! ```
 //! The crate depends on neither MQTT nor the cluster, only on the trait [`Bus`].
 
 pub mod board;
+pub mod catalogue;
 pub mod config;
+mod context;
 mod device;
 pub mod driver;
 pub mod drivers;
+mod owner;
+pub mod port;
+pub mod resource;
+mod roster;
+mod status;
 mod supervisor;
 
 use std::sync::Arc;
@@ -22,9 +28,14 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 pub use board::{Board, Boards};
+pub use catalogue::{DriverSpec, Drivers, Open, Setting};
 pub use config::{ConfigError, DeviceConfig, HardwareConfig};
-pub use driver::{Driver, DriverError, Drivers};
-pub use supervisor::{DeviceStatus, Hardware, Probe, STOPPED};
+pub use device::COMMANDS_WAITING_MAX;
+pub use driver::{Driver, DriverError, OpenDevice, Readings};
+pub use port::{Port, PortKind};
+pub use resource::{Report, Resource, Value, ValueType};
+pub use status::{DeviceState, DeviceStatus, Event};
+pub use supervisor::{Hardware, Policy, Probe, STOPPED};
 
 /// The broker as hardware sees it; the node implements it with a session.
 pub trait Bus: Send + Sync + 'static {
@@ -41,6 +52,8 @@ pub trait Bus: Send + Sync + 'static {
 pub struct BusMessage {
     pub topic: String,
     pub payload: Bytes,
+    /// Time since a node accepted the message.
+    pub age_ms: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -252,6 +252,7 @@ impl Node {
             config: &config,
             live: &live,
             data_thread: &data_thread,
+            shadows: &shadows,
             store: &store,
             registry: &registry,
             audit: &audit,

@@ -26,6 +26,7 @@ use crate::health::checks::Validity;
 use crate::http::BoxFuture;
 use crate::registry::Registry;
 use crate::reload::LiveConfig;
+use crate::shadow::ShadowHandle;
 use crate::system::clock::CertificateClock;
 
 /// The node as a new feature finds it. Nothing runs yet.
@@ -36,6 +37,7 @@ pub struct Context<'a> {
     pub live: &'a LiveConfig,
     /// The shard, also as an [`outpost_actors::broker::Broker`].
     pub data_thread: &'a DataThreadHandle,
+    pub shadows: &'a ShadowHandle,
     pub store: &'a Arc<DiskStore>,
     pub registry: &'a Registry,
     pub audit: &'a Audit,
@@ -100,6 +102,12 @@ pub trait Feature: Send + Sync + 'static {
 
     fn routes(&self, api: &mut ServiceConfig) {
         let _ = api;
+    }
+
+    /// Whether only the feature publishes on this topic. The HTTP API then rejects it.
+    fn owns_topic(&self, topic: &str) -> bool {
+        let _ = topic;
+        false
     }
 
     fn observe<'a>(&'a self, meter: &'a mut (dyn Meter + Send)) -> BoxFuture<'a, ()> {

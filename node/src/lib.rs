@@ -6,7 +6,7 @@
 //!                         │        ├─ shadows (hub thread)
 //!                         │        └─ bridges (to foreign brokers)  only with [[bridge]]
 //!                         ├─ cluster (QUIC links)      only with [cluster]
-//!                         ├─ hardware (devices)        only with [[hardware.device]]
+//!                         ├─ hardware (devices)        a thread for each port
 //!                         └─ http (its own thread)
 //! ```
 

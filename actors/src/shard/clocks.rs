@@ -211,6 +211,12 @@ impl Shard {
             && message.accepted_wall_ms > self.wall_now().wall_ms.saturating_add(EQUAL_MS)
     }
 
+    /// Milliseconds since this node or a peer accepted a delivered message.
+    pub fn age_ms(&mut self, message: &Message, now: Now) -> u64 {
+        self.set_now(now);
+        self.now.wall_ms.saturating_sub(message.accepted_wall_ms)
+    }
+
     /// Converts a queued message.
     pub(crate) fn in_wall_time(&self, message: &Arc<Message>) -> Arc<Message> {
         restamped(message, self.clocks.ages.to_wall(message.accepted_wall_ms))

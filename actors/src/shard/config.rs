@@ -9,6 +9,7 @@ use outpost_mqtt::session::SessionLimits;
 
 use super::Redirect;
 use super::peers::transmit::{PEER_WINDOW_BYTES_MAX, PEER_WINDOW_BYTES_MIN};
+use crate::reserved::DeviceTopics;
 
 /// Each limit has a line in `docs/reference/limits.md`.
 #[derive(Debug, Clone)]
@@ -63,6 +64,7 @@ pub struct ShardConfig {
     pub queue_full: Vec<(TopicFilter, QueueFull)>,
     /// Refuse payloads wrongly declared as UTF-8 with 0x99 (MQTT 5, §3.3.2.3.2).
     pub payload_format_check: bool,
+    pub device_topics: DeviceTopics,
     /// Response topic prefix for clients that request it and may read there (MQTT 5, §3.2.2.3.15).
     /// `%c` is the client id, `%u` the user name.
     pub response_information: Option<String>,
@@ -106,6 +108,7 @@ impl ShardConfig {
             overload: Vec::new(),
             queue_full: Vec::new(),
             payload_format_check: false,
+            device_topics: DeviceTopics::default(),
             response_information: None,
             redirect: None,
             pace: PaceLimits::default(),

@@ -19,6 +19,9 @@ impl Shard {
         if old.sys_interval_ms != self.config.sys_interval_ms {
             self.restart_sys_timer();
         }
+        if old.device_topics != self.config.device_topics {
+            self.router.receivers_changed();
+        }
         if old.redirect != self.config.redirect {
             self.redirect(self.config.redirect.clone(), now);
         }

@@ -2,21 +2,62 @@
 //!
 //! Needs neither root, /dev/mem nor sysfs: the user must be in the group that owns `/dev/gpiochip*`.
 
-use std::sync::Arc;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use gpiocdev::Request;
 use gpiocdev::line::{EdgeDetection, EdgeKind, Value};
 use gpiocdev::request::Builder;
-use tokio::io::unix::AsyncFd;
-use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
-use tracing::debug;
+use gpiocdev::{Chip, Request};
+use parking_lot::Mutex;
+use rustix::event::{PollFd, PollFlags, Timespec, epoll, poll};
 
-use super::{Board, BoardError, Edge, InputLine, LineRequest, OutputLine, hint};
+use super::{Board, BoardError, Edge, Edges, InputLine, LineRequest, OutputLine};
 use crate::config::Bias;
+use crate::driver::DriverError;
+use crate::port::address::cannot_open;
 
-pub struct LinuxBoard;
+/// Edges that the kernel keeps for a line, and that a turn takes from it.
+const KERNEL_EDGES: u32 = 512;
+
+pub struct LinuxBoard {
+    chip: PathBuf,
+    /// Readable when any input has edges. A closed line leaves the set by itself.
+    epoll: OwnedFd,
+    inputs: Mutex<Vec<Weak<LinuxInput>>>,
+}
+
+impl LinuxBoard {
+    pub fn open(chip: &Path) -> Result<Self, String> {
+        let epoll =
+            std::fs::File::open(chip).and_then(|_| Ok(epoll::create(epoll::CreateFlags::CLOEXEC)?));
+        let epoll = epoll.map_err(|error| cannot_open(chip, &error))?;
+        Ok(Self { chip: chip.to_owned(), epoll, inputs: Mutex::default() })
+    }
+
+    fn builder(&self, line: &LineRequest) -> Builder {
+        let mut builder = Request::builder();
+        builder.on_chip(&self.chip).with_consumer("outpost").with_line(line.line);
+        if line.active_low {
+            builder.as_active_low();
+        }
+        builder
+    }
+
+    fn open_error(&self, line: &LineRequest, error: &gpiocdev::Error) -> BoardError {
+        let chip = Chip::from_path(&self.chip).ok();
+        let cause = match chip.map(|chip| (chip.line_info(line.line), chip.info())) {
+            Some((Ok(info), _)) if info.used => format!("{:?} holds the line", info.consumer),
+            Some((Err(_), Ok(info))) => {
+                format!("the chip has {} lines; see `gpioinfo`", info.num_lines)
+            }
+            _ => error.to_string(),
+        };
+        BoardError::open(line, cause)
+    }
+}
 
 impl Board for LinuxBoard {
     fn open_output(
@@ -24,18 +65,18 @@ impl Board for LinuxBoard {
         line: &LineRequest,
         initial: bool,
     ) -> Result<Box<dyn OutputLine>, BoardError> {
-        let mut builder = builder(line);
+        let mut builder = self.builder(line);
         builder.as_output(Value::from(initial));
-        let request = builder.request().map_err(|e| open_error(line, &e))?;
+        let request = builder.request().map_err(|e| self.open_error(line, &e))?;
         Ok(Box::new(LinuxOutput { request, line: line.line }))
     }
 
     fn open_input(
         &self,
         line: &LineRequest,
-        edges: mpsc::Sender<Edge>,
+        edges: Edges,
     ) -> Result<Box<dyn InputLine>, BoardError> {
-        let mut builder = builder(line);
+        let mut builder = self.builder(line);
         builder.as_input().with_edge_detection(EdgeDetection::BothEdges);
         if line.debounce_ms > 0 {
             builder.with_debounce_period(Duration::from_millis(line.debounce_ms.into()));
@@ -46,29 +87,41 @@ impl Board for LinuxBoard {
             Bias::PullDown => Some(gpiocdev::line::Bias::PullDown),
             Bias::Disabled => Some(gpiocdev::line::Bias::Disabled),
         });
-        let request = Arc::new(builder.request().map_err(|e| open_error(line, &e))?);
-        #[expect(
-            deprecated,
-            reason = "the unsafe successor asks what holds here: the request owns one descriptor for life"
-        )]
-        let readable = AsyncFd::new(Arc::clone(&request))
-            .map_err(|e| BoardError::open(line, e.to_string()))?;
-        let watcher = tokio::spawn(watch(readable, edges, line.line));
-        Ok(Box::new(LinuxInput { request, line: line.line, watcher }))
+        builder.with_kernel_event_buffer_size(KERNEL_EDGES);
+        let request = builder.request().map_err(|e| self.open_error(line, &e))?;
+        epoll::add(&self.epoll, &request, epoll::EventData::new_u64(0), epoll::EventFlags::IN)
+            .map_err(|error| BoardError::open(line, error.to_string()))?;
+        let input = Arc::new(LinuxInput { request, line: line.line, edges, seqno: 0.into() });
+        let mut inputs = self.inputs.lock();
+        inputs.retain(|input| input.strong_count() > 0);
+        inputs.push(Arc::downgrade(&input));
+        Ok(Box::new(input))
     }
-}
 
-fn builder(line: &LineRequest) -> Builder {
-    let mut builder = Request::builder();
-    builder.on_chip(&line.chip).with_consumer("outpost").with_line(line.line);
-    if line.active_low {
-        builder.as_active_low();
+    fn fd(&self) -> Option<BorrowedFd<'_>> {
+        Some(self.epoll.as_fd())
     }
-    builder
-}
 
-fn open_error(line: &LineRequest, cause: &gpiocdev::Error) -> BoardError {
-    BoardError::open(line, format!("{cause}{}", hint(&line.chip)))
+    fn poll(&self) -> Result<Option<Duration>, DriverError> {
+        let inputs: Vec<_> = self.inputs.lock().iter().filter_map(Weak::upgrade).collect();
+        let mut fds: Vec<_> =
+            inputs.iter().map(|input| PollFd::new(&input.request, PollFlags::IN)).collect();
+        let lost =
+            |error| DriverError::Disconnected(format!("lost {}: {error}", self.chip.display()));
+        let mut edges = Vec::new();
+        for _ in 0..KERNEL_EDGES {
+            if poll(&mut fds, Some(&Timespec::default())).unwrap_or(0) == 0 {
+                break;
+            }
+            for (input, _) in inputs.iter().zip(&fds).filter(|(_, fd)| !fd.revents().is_empty()) {
+                edges.push((input.next_edge().map_err(lost)?, input));
+            }
+        }
+        // The direction of an encoder is the order of edges on two lines.
+        edges.sort_by_key(|((timestamp_ns, _), _)| *timestamp_ns);
+        edges.into_iter().for_each(|((_, edge), input)| (input.edges)(edge));
+        Ok(None)
+    }
 }
 
 struct LinuxOutput {
@@ -85,12 +138,24 @@ impl OutputLine for LinuxOutput {
 }
 
 struct LinuxInput {
-    request: Arc<Request>,
+    request: Request,
     line: u32,
-    watcher: JoinHandle<()>,
+    edges: Edges,
+    /// The kernel's number of the last edge.
+    seqno: AtomicU32,
 }
 
-impl InputLine for LinuxInput {
+impl LinuxInput {
+    fn next_edge(&self) -> gpiocdev::Result<(u64, Edge)> {
+        let event = self.request.read_edge_event()?;
+        let last = self.seqno.swap(event.line_seqno, Ordering::Relaxed);
+        let missed = event.line_seqno.wrapping_sub(last).saturating_sub(1);
+        let active = event.kind == EdgeKind::Rising;
+        Ok((event.timestamp_ns, Edge { line: self.line, active, missed }))
+    }
+}
+
+impl InputLine for Arc<LinuxInput> {
     fn read(&self) -> Result<bool, BoardError> {
         let value = self.request.value(self.line);
         value
@@ -99,56 +164,13 @@ impl InputLine for LinuxInput {
     }
 }
 
-impl Drop for LinuxInput {
-    fn drop(&mut self) {
-        self.watcher.abort();
-    }
-}
-
-/// Forwards edges until reading fails; the closed channel then informs the device.
-async fn watch(readable: AsyncFd<Arc<Request>>, edges: mpsc::Sender<Edge>, line: u32) {
-    loop {
-        if let Err(error) = forward_ready(&readable, &edges).await {
-            debug!(line, %error, "watching the line ended");
-            return;
-        }
-    }
-}
-
-async fn forward_ready(
-    readable: &AsyncFd<Arc<Request>>,
-    edges: &mpsc::Sender<Edge>,
-) -> gpiocdev::Result<()> {
-    let mut ready = readable.readable().await?;
-    let request = ready.get_inner();
-    if request.has_edge_event()? {
-        let edge = Edge { active: request.read_edge_event()?.kind == EdgeKind::Rising };
-        // Full: the device reads the level when it handles the earlier edges.
-        let _ = edges.try_send(edge);
-    } else {
-        ready.clear_ready();
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    #[tokio::test]
-    async fn a_missing_chip_is_named_with_a_hint() {
-        let line = LineRequest {
-            chip: "/dev/gpiochip-none".into(),
-            line: 3,
-            active_low: false,
-            bias: Bias::AsIs,
-            debounce_ms: 0,
-        };
-        let error =
-            LinuxBoard.open_output(&line, false).err().expect("there is no such chip").to_string();
-        assert!(error.contains("line 3 of /dev/gpiochip-none"), "{error}");
-        assert!(error.contains("gpiodetect"), "{error}");
-        let (edges, _kept) = mpsc::channel(1);
-        assert!(LinuxBoard.open_input(&line, edges).is_err());
+    #[test]
+    fn a_missing_chip_is_named_with_a_hint() {
+        let error = LinuxBoard::open(Path::new("/dev/gpiochip-none")).err().expect("no such chip");
+        assert!(error.contains("/dev/gpiochip-none") && error.contains("gpiodetect"), "{error}");
     }
 }

@@ -1,17 +1,21 @@
 //! A board in memory, with a handle to set inputs, read outputs and break lines.
 
 use std::collections::BTreeMap;
+use std::os::fd::BorrowedFd;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
 
-use super::{Board, BoardError, Edge, InputLine, LineRequest, OutputLine};
+use super::{Board, BoardError, Edge, Edges, InputLine, LineRequest, OutputLine, ServoLine};
+use crate::driver::DriverError;
+use crate::port::Stream;
 
 /// A board with any number of lines, addressed by offset. Clones share the board.
 #[derive(Clone, Default)]
 pub struct SimulatedBoard {
     lines: Arc<Mutex<BTreeMap<u32, SimulatedLine>>>,
+    feed: Option<Arc<dyn Stream>>,
 }
 
 #[derive(Default)]
@@ -19,20 +23,24 @@ struct SimulatedLine {
     active: bool,
     used: bool,
     broken: bool,
-    watcher: Option<mpsc::Sender<Edge>>,
+    watcher: Option<Edges>,
     changes: u64,
 }
 
 impl SimulatedBoard {
+    /// The same board, with inputs that follow a stream. Each byte is a line from 0 to 127, plus 128 for active.
+    pub fn fed_by(&self, feed: Arc<dyn Stream>) -> Self {
+        Self { lines: Arc::clone(&self.lines), feed: Some(feed) }
+    }
+
     /// Sets the level of an input; a change is an edge.
     pub fn inject(&self, line: u32, active: bool) {
         let mut lines = self.lines.lock();
-        let line = lines.entry(line).or_default();
-        if line.change(active)
-            && let Some(watcher) = &line.watcher
+        let input = lines.entry(line).or_default();
+        if input.change(active)
+            && let Some(watcher) = &input.watcher
         {
-            // Full: the edge is lost, as on a real board.
-            let _ = watcher.try_send(Edge { active });
+            watcher(Edge { line, active, missed: 0 });
         }
     }
 
@@ -55,11 +63,7 @@ impl SimulatedBoard {
         self.lines.lock().entry(line).or_default().broken = broken;
     }
 
-    fn open(
-        &self,
-        request: &LineRequest,
-        watcher: Option<mpsc::Sender<Edge>>,
-    ) -> Result<OpenLine, BoardError> {
+    fn open(&self, request: &LineRequest, watcher: Option<Edges>) -> Result<OpenLine, BoardError> {
         let mut lines = self.lines.lock();
         let line = lines.entry(request.line).or_default();
         if line.broken {
@@ -97,9 +101,26 @@ impl Board for SimulatedBoard {
     fn open_input(
         &self,
         line: &LineRequest,
-        edges: mpsc::Sender<Edge>,
+        edges: Edges,
     ) -> Result<Box<dyn InputLine>, BoardError> {
         Ok(Box::new(self.open(line, Some(edges))?))
+    }
+
+    fn open_servo(&self, line: &LineRequest) -> Result<Box<dyn ServoLine>, BoardError> {
+        Ok(Box::new(self.open(line, None)?))
+    }
+
+    fn fd(&self) -> Option<BorrowedFd<'_>> {
+        self.feed.as_ref()?.fd()
+    }
+
+    fn poll(&self) -> Result<Option<Duration>, DriverError> {
+        if let Some(feed) = &self.feed {
+            let mut bytes = [0; 256];
+            let count = feed.read(&mut bytes, Duration::ZERO)?;
+            bytes[..count].iter().for_each(|byte| self.inject((byte % 128).into(), *byte >= 128));
+        }
+        Ok(None)
     }
 }
 
@@ -120,6 +141,12 @@ impl OutputLine for OpenLine {
         }
         line.change(active);
         Ok(())
+    }
+}
+
+impl ServoLine for OpenLine {
+    fn set_pulse(&mut self, width_us: u32) -> Result<(), BoardError> {
+        self.set(width_us > 0)
     }
 }
 
@@ -162,12 +189,13 @@ mod tests {
     #[test]
     fn an_edge_is_a_change_and_nothing_else() {
         let board = SimulatedBoard::default();
-        let (edges, mut arrived) = mpsc::channel(8);
+        let (sender, arrived) = std::sync::mpsc::sync_channel(8);
+        let edges = Arc::new(move |edge| sender.send(edge).expect("open"));
         let input = board.open_input(&request(4), edges).expect("free");
         board.inject(4, false);
         board.inject(4, true);
         board.inject(4, true);
-        assert_eq!(arrived.try_recv(), Ok(Edge { active: true }));
+        assert_eq!(arrived.try_recv(), Ok(Edge { line: 4, active: true, missed: 0 }));
         assert!(arrived.try_recv().is_err());
         assert_eq!(input.read(), Ok(true));
         board.set_broken(4, true);

@@ -1,9 +1,20 @@
 //! A lamp: `on`, `off`, `toggle`, `blink <milliseconds>`. Publishes `on` and `off`.
 
-use bytes::Bytes;
+use outpost_peripherals::sampling::next_period_ms;
 
+use super::{OFF_ON, STATE, expected, state};
 use crate::board::OutputLine;
-use crate::driver::{Driver, DriverError, OpenDevice};
+use crate::{Driver, DriverError, DriverSpec, Open, OpenDevice, PortKind, Readings, Value};
+
+pub const SPEC: DriverSpec = DriverSpec {
+    name: "led",
+    about: "A lamp on a GPIO line; takes on, off, toggle and blink MS",
+    port: PortKind::Gpio,
+    settings: &[],
+    interval_ms: 0,
+    resources: |_| Ok(vec![state(OFF_ON).writable()]),
+    open: Open::Driver(open),
+};
 
 /// Shortest blink interval. Lower: each change is a message, and a blink of 1 ms floods the node.
 pub const BLINK_MS_MIN: u64 = 20;
@@ -24,9 +35,9 @@ struct Blink {
     next_ms: u64,
 }
 
-pub fn open(device: &OpenDevice<'_>) -> Result<Box<dyn Driver>, DriverError> {
+fn open(device: &OpenDevice<'_>) -> Result<Box<dyn Driver>, DriverError> {
     let initial = device.config.initial;
-    let line = device.board.open_output(&device.line(), initial)?;
+    let line = device.port.board()?.open_output(&device.line(), initial)?;
     Ok(Box::new(Led { line, initial, on: initial, blink: None }))
 }
 
@@ -39,14 +50,16 @@ impl Led {
 }
 
 impl Driver for Led {
-    fn state(&mut self) -> Result<Bytes, DriverError> {
-        Ok(Bytes::from_static(if self.on { b"on" } else { b"off" }))
+    fn read(&mut self, readings: &mut Readings) -> Result<(), DriverError> {
+        readings.push(STATE, OFF_ON[usize::from(self.on)]);
+        Ok(())
     }
 
-    fn handle_command(&mut self, command: &[u8], now_ms: u64) -> Result<(), DriverError> {
+    fn write(&mut self, _: &str, value: &Value, now_ms: u64) -> Result<(), DriverError> {
+        let command = value.as_str().unwrap_or_default().as_bytes();
         let blink = match command {
             b"on" | b"off" | b"toggle" => None,
-            _ => Some(blink_ms(command).ok_or(DriverError::Command { expected: EXPECTED })?),
+            _ => Some(blink_ms(command).ok_or_else(|| expected(EXPECTED))?),
         };
         self.blink = blink.map(|every_ms| Blink { every_ms, next_ms: now_ms + every_ms });
         match command {
@@ -63,8 +76,7 @@ impl Driver for Led {
     fn handle_timeout(&mut self, now_ms: u64) -> Result<(), DriverError> {
         match &mut self.blink {
             Some(blink) if blink.next_ms <= now_ms => {
-                // Keeps the rhythm, unless a whole interval was missed.
-                blink.next_ms = (blink.next_ms + blink.every_ms).max(now_ms + 1);
+                blink.next_ms = next_period_ms(blink.next_ms, blink.every_ms, now_ms);
                 self.set(!self.on)
             }
             _ => Ok(()),
@@ -83,7 +95,25 @@ fn blink_ms(command: &[u8]) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
+    use crate::board::simulated::SimulatedBoard;
+    use crate::{DeviceConfig, Port};
+
+    #[test]
+    fn a_blinking_lamp_keeps_the_beat_for_a_minute_of_late_turns() {
+        let board = SimulatedBoard::default();
+        let (config, port) = (DeviceConfig::default(), Port::Gpio(Arc::new(board.clone())));
+        let mut led = open(&OpenDevice { config: &config, port: &port, edges: Arc::new(drop) })
+            .expect("free");
+        led.write(STATE, &"blink 1000".into(), 0).expect("understood");
+        for second in 1..=60 {
+            assert_eq!(led.poll_timeout(), Some(second * 1_000));
+            led.handle_timeout(second * 1_000 + 3).expect("the line is well");
+            assert_eq!(board.is_active(0), second % 2 == 0);
+        }
+    }
 
     #[test]
     fn only_sensible_blinking_is_understood() {

@@ -1,9 +1,18 @@
 //! A relay: `on`, `off`, `toggle`, `pulse <milliseconds>`. Publishes `on` and `off`; returns to its initial state.
 
-use bytes::Bytes;
-
+use super::{OFF_ON, STATE, expected, state};
 use crate::board::OutputLine;
-use crate::driver::{Driver, DriverError, OpenDevice};
+use crate::{Driver, DriverError, DriverSpec, Open, OpenDevice, PortKind, Readings, Value};
+
+pub const SPEC: DriverSpec = DriverSpec {
+    name: "relay",
+    about: "A relay on a GPIO line; takes on, off, toggle and pulse MS",
+    port: PortKind::Gpio,
+    settings: &[],
+    interval_ms: 0,
+    resources: |_| Ok(vec![state(OFF_ON).writable()]),
+    open: Open::Driver(open),
+};
 
 /// Longest pulse, an hour. Higher: a mistyped number opens a valve for days.
 pub const PULSE_MS_MAX: u64 = 3_600_000;
@@ -27,9 +36,9 @@ struct Relay {
     pulse_end_ms: Option<u64>,
 }
 
-pub fn open(device: &OpenDevice<'_>) -> Result<Box<dyn Driver>, DriverError> {
+fn open(device: &OpenDevice<'_>) -> Result<Box<dyn Driver>, DriverError> {
     let initial = device.config.initial;
-    let line = device.board.open_output(&device.line(), initial)?;
+    let line = device.port.board()?.open_output(&device.line(), initial)?;
     Ok(Box::new(Relay {
         line,
         initial,
@@ -56,18 +65,18 @@ impl Relay {
 }
 
 impl Driver for Relay {
-    fn state(&mut self) -> Result<Bytes, DriverError> {
-        Ok(Bytes::from_static(if self.on { b"on" } else { b"off" }))
+    fn read(&mut self, readings: &mut Readings) -> Result<(), DriverError> {
+        readings.push(STATE, OFF_ON[usize::from(self.on)]);
+        Ok(())
     }
 
-    fn handle_command(&mut self, command: &[u8], now_ms: u64) -> Result<(), DriverError> {
+    fn write(&mut self, _: &str, value: &Value, now_ms: u64) -> Result<(), DriverError> {
+        let command = value.as_str().unwrap_or_default().as_bytes();
         let (on, pulse_ms) = match command {
             b"on" => (true, None),
             b"off" => (false, None),
             b"toggle" => (!self.postponed.unwrap_or(self.on), None),
-            _ => {
-                (true, Some(pulse_ms(command).ok_or(DriverError::Command { expected: EXPECTED })?))
-            }
+            _ => (true, Some(pulse_ms(command).ok_or_else(|| expected(EXPECTED))?)),
         };
         self.pulse_ms = pulse_ms;
         self.pulse_end_ms = None;
@@ -92,7 +101,7 @@ impl Driver for Relay {
     }
 
     fn stop(&mut self) {
-        let _ = self.line.set(self.initial);
+        let _ = self.switch(self.initial, 0);
     }
 }
 
@@ -103,7 +112,7 @@ fn pulse_ms(command: &[u8]) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use tokio::sync::mpsc;
+    use std::sync::Arc;
 
     use super::*;
     use crate::board::simulated::SimulatedBoard;
@@ -147,9 +156,9 @@ mod tests {
     #[test]
     fn nonsense_changes_nothing() {
         let (board, mut relay) = relay();
-        for bad in [&b""[..], b"ON", b"pulse", b"pulse 0", b"pulse 3600001", b"\xff"] {
+        for bad in ["", "ON", "pulse", "pulse 0", "pulse 3600001", "\u{ff}"] {
             assert!(
-                matches!(relay.handle_command(bad, 0), Err(DriverError::Command { .. })),
+                matches!(relay.write(STATE, &bad.into(), 0), Err(DriverError::Rejected(_))),
                 "{bad:?}"
             );
         }
@@ -159,14 +168,14 @@ mod tests {
     fn relay() -> (SimulatedBoard, Box<dyn Driver>) {
         let board = SimulatedBoard::default();
         let config = toml::from_str("name='r'\ndriver='relay'\nline=1").expect("valid");
-        let (edges, _) = mpsc::channel(1);
-        let relay =
-            open(&OpenDevice { config: &config, board: &board, edges }).expect("the line is free");
+        let port = crate::Port::Gpio(Arc::new(board.clone()));
+        let relay = open(&OpenDevice { config: &config, port: &port, edges: Arc::new(drop) })
+            .expect("the line is free");
         (board, relay)
     }
 
     fn command(relay: &mut dyn Driver, text: &str, now_ms: u64) {
-        relay.handle_command(text.as_bytes(), now_ms).expect("understood");
+        relay.write(STATE, &text.into(), now_ms).expect("understood");
     }
 
     fn wake(relay: &mut dyn Driver, now_ms: u64) {

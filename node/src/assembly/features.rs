@@ -11,7 +11,7 @@ use crate::feature::{Configured, Context, Feature, Features};
 macro_rules! with_features {
     ($declare:ident) => {
         $declare! {
-            /// Lamps, relays and buttons on this machine.
+            /// Pins, buses and serial lines of this machine.
             hardware: crate::hardware::Devices,
             /// Bridges to other MQTT brokers. The names are those of mosquitto, without `bridge_`.
             bridge: crate::bridge::Bridges,

@@ -76,6 +76,11 @@ impl Checks<'_> {
         });
     }
 
+    /// Whether a source sets this key.
+    pub fn is_given(&self, key: &str) -> bool {
+        self.tree.origins.contains_key(key)
+    }
+
     /// Whether a key below this one has an issue already.
     pub fn has_issue(&self, key: &str) -> bool {
         self.tree.issues.iter().any(|issue| issue.key.starts_with(key))

@@ -30,7 +30,7 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 
 pub use crate::bridge::config::{Bridge, BridgeDirection, BridgeProtocol, BridgeSide, BridgeTopic};
-pub use crate::hardware::config::{Bias, Board, Device, Hardware};
+pub use crate::hardware::config::{Bias, Board, Device, Hardware, Parity, Serial};
 pub use api_access::Jwt;
 pub use changes::Changes;
 pub use cross::{Checks, TOKEN_CHARS_MIN, first_line, line, line_of};
@@ -51,6 +51,8 @@ pub use source::{ENV_PREFIX, FILE_BYTES_MAX};
 
 #[derive(Debug, Clone, Default)]
 pub struct Sources {
+    /// TOML that a command brings along. It is read before the file.
+    pub preset: Option<&'static str>,
     /// The file, with `conf.d/*.toml` beside it.
     pub file: Option<PathBuf>,
     /// Environment variables. [`Sources::with_env`] takes those of the process.
@@ -124,7 +126,8 @@ impl Config {
     ) -> Result<Loaded, ConfigError> {
         let fields = Self::fields();
         let mut tree = source::Tree::default();
-        files.iter().for_each(|file| tree.read_file(file, &fields));
+        let preset = sources.preset.map(|text| File::of_text("preset", text));
+        preset.iter().chain(files).for_each(|file| tree.read_file(file, &fields));
         if let Some(pushed) = pushed {
             tree.read_pushed(pushed, &fields);
         }

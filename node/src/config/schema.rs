@@ -17,6 +17,8 @@ pub enum Kind {
     Address,
     Path,
     Texts,
+    /// A table whose keys its part checks.
+    Table,
     /// A table of further keys.
     Section(fn() -> Vec<Field>),
     /// Any number of tables, `[[like.this]]`.
@@ -45,7 +47,7 @@ impl Kind {
             Self::Address => "an IP address with a port, like \"127.0.0.1:1883\"".into(),
             Self::Path => "a path".into(),
             Self::Texts => "a list of texts, like [\"a\", \"b\"]".into(),
-            Self::Section(_) => "a table".into(),
+            Self::Table | Self::Section(_) => "a table".into(),
             Self::Entries(_) => "a list of tables".into(),
         }
     }
@@ -114,6 +116,7 @@ macro_rules! simple_settings {
 }
 simple_settings! {
     bool => Kind::Bool;
+    u8 => Kind::Integer { min: 0, max: 0xff };
     u16 => Kind::Integer { min: 0, max: 0xffff };
     u32 => Kind::Integer { min: 0, max: 0xffff_ffff };
     u64 => Kind::Integer { min: 0, max: i64::MAX };
@@ -122,6 +125,7 @@ simple_settings! {
     PathBuf => Kind::Path;
     SocketAddr => Kind::Address;
     Vec<String> => Kind::Texts;
+    serde_json::Map<String, serde_json::Value> => Kind::Table;
 }
 
 impl<T: Setting> Setting for Option<T> {

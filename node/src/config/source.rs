@@ -338,10 +338,36 @@ fn from_toml(kind: &Kind, value: &DeValue<'_>) -> Result<Value, String> {
             })
             .collect::<Result<_, _>>()
             .map(Value::Array),
+        (Kind::Table, DeValue::Table(_)) => untyped(value),
         (Kind::Text | Kind::Choice(_) | Kind::Address | Kind::Path, DeValue::String(text)) => {
             checked_text(kind, text)
         }
         _ => Err(wrong()),
+    }
+}
+
+/// Any value that JSON has too.
+fn untyped(value: &DeValue<'_>) -> Result<Value, String> {
+    let wrong = || format!("{} is not allowed here", described(value));
+    match value {
+        DeValue::String(text) => Ok(Value::String(text.to_string())),
+        DeValue::Boolean(is) => Ok(Value::Boolean(*is)),
+        DeValue::Integer(_) => from_toml(&Kind::Integer { min: i64::MIN, max: i64::MAX }, value),
+        DeValue::Float(digits) => {
+            let number = digits.as_str().parse().ok().filter(|number: &f64| number.is_finite());
+            number.map(Value::Float).ok_or_else(wrong)
+        }
+        DeValue::Array(items) => items
+            .iter()
+            .map(|item| untyped(item.get_ref()))
+            .collect::<Result<_, _>>()
+            .map(Value::Array),
+        DeValue::Table(table) => table
+            .iter()
+            .map(|(key, item)| Ok((key.get_ref().to_string(), untyped(item.get_ref())?)))
+            .collect::<Result<_, _>>()
+            .map(Value::Table),
+        DeValue::Datetime(_) => Err(wrong()),
     }
 }
 

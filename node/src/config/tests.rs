@@ -338,7 +338,7 @@ fn names_levels_and_devices_are_checked() {
         &[
             "bad.toml:2:8: node.name: \"Edge 1\" is no node name; a name is 1 to 63 of a-z, 0-9 and -",
             "bad.toml:4:9: log.level: \"inof\" is no level; levels are off, error, warn, info, debug, trace; did you mean \"info\"?",
-            "bad.toml:6:1: hardware.device[0]: hardware device lamp: there is no driver \"lde\"; there are: button, led, relay",
+            "bad.toml:6:1: hardware.device[0]: hardware device lamp: there is no driver \"lde\"; did you mean \"led\"?",
             "bad.toml:10:1: hardware.device[1].line: is missing",
             "bad.toml:13:8: hardware.device[1].bias: expected \"as_is\" or \"pull_up\" or \"pull_down\" or \"disabled\", found \"pullup\"; did you mean \"pull_up\"?",
         ],

@@ -1,7 +1,5 @@
 //! The broker as the message bus of hardware devices.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use outpost_actors::broker::Broker;
 use outpost_actors::shard::LocalPublish;
@@ -10,13 +8,15 @@ use outpost_model::TopicFilter;
 use tokio::sync::mpsc;
 use tracing::warn;
 
+use crate::data_thread::DataThreadHandle;
+
 /// Messages that may wait for one device. When the queue is full, the newest message is dropped and counted in
 /// `outpost_hardware_dropped_total`. Lower: commands in quick succession are lost; higher: a slow device carries out
 /// old commands.
 pub const DEVICE_MESSAGES_MAX: usize = 64;
 
 #[derive(Clone)]
-pub struct HardwareBus(pub Arc<dyn Broker>);
+pub struct HardwareBus(pub DataThreadHandle);
 
 impl Bus for HardwareBus {
     fn publish(&self, topic: &str, payload: Bytes, retain: bool) -> Result<(), BusFull> {
@@ -32,7 +32,7 @@ impl Bus for HardwareBus {
             );
             return device;
         };
-        let broker = Arc::clone(&self.0);
+        let broker = self.0.clone();
         tokio::spawn(async move {
             let Ok(mut messages) = broker.subscribe(filter, DEVICE_MESSAGES_MAX).await else {
                 return;
@@ -44,7 +44,10 @@ impl Bus for HardwareBus {
                 };
                 let Some(message) = message else { return };
                 let (topic, payload) = (message.topic.to_string(), message.payload.clone());
-                if to_device.send(BusMessage { topic, payload }).await.is_err() {
+                // The shard's clock of ages is independent of this machine's wall clock, and of a peer's.
+                let age = broker.with(move |shard, now| shard.age_ms(&message, now));
+                let Ok(age_ms) = age.await else { return };
+                if to_device.send(BusMessage { topic, payload, age_ms }).await.is_err() {
                     return;
                 }
             }

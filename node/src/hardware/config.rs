@@ -1,36 +1,47 @@
 //! The keys of `[hardware]` and their checks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use outpost_hardware::config::{Bias as Resistor, BoardKind, DEVICES_MAX};
-use outpost_hardware::{DeviceConfig, Drivers, HardwareConfig};
+use outpost_actors::reserved::DeviceTopics;
+use outpost_hardware::config::{
+    Bias as Resistor, BoardKind, DEVICES_MAX, Parity as ParityBit, SerialConfig,
+};
+use outpost_hardware::port::address::Address;
+use outpost_hardware::{ConfigError, DeviceConfig, Drivers, HardwareConfig, PortKind};
+use serde_json::{Map, Value};
 
+use super::shadow::thing;
 use crate::config::schema::Rule::{Range, Required};
 use crate::config::schema::{choice, section};
-use crate::config::{Checks, Config};
+use crate::config::{Checks, Config, closest};
 
 section! {
-    /// Lamps, relays and buttons on this machine.
+    /// Pins, buses and serial lines of this machine.
     pub struct Hardware {
-        /// A device. Like a device on the network, it publishes its state, retained, and accepts commands.
-        pub device: Vec<Device> = Vec::new();
+        /// A device. Like a device on the network, it publishes its state, retained, and accepts commands. A change
+        /// restarts only this device.
+        pub device: Vec<Device> = Vec::new(), applies Now;
+        /// The mount point of sysfs, for USB ports and kernel drivers.
+        pub sysfs_dir: PathBuf = PathBuf::from("/sys");
+        /// The folder with the device files of `usb:` ports, for containers that mount the host's `/dev` elsewhere.
+        pub dev_dir: PathBuf = PathBuf::from("/dev");
     }
 }
 
 section! {
-    /// One device on a GPIO line.
+    /// One device.
     pub struct Device {
         /// The device's name, one topic level, unique on the node.
         pub name: String = String::new(), if Required;
-        /// The driver: `led`, `relay`, `button`.
+        /// The driver, such as `led`, `relay` or `button`.
         pub driver: String = String::new(), if Required;
         /// The owner of the line: a GPIO chip of this machine, or a simulation in memory.
         pub board: Board = Board::Linux;
-        /// The GPIO chip of a Linux board.
+        /// The GPIO chip of a Linux board, or the PWM chip of a servo.
         pub chip: PathBuf = PathBuf::from("/dev/gpiochip0");
-        /// Offset of the line on the chip, as `gpioinfo` counts. A wrong one switches another device.
-        pub line: u32 = 0, if Required;
+        /// Offset of the line on the chip, as `gpioinfo` counts. Drivers of GPIO lines need this key.
+        pub line: u32 = 0;
         /// Treats a low voltage as "on".
         pub active_low: bool = false;
         /// The input's resistor. With none, inside or outside, the input reads noise.
@@ -38,10 +49,62 @@ section! {
         /// Milliseconds for which an input must be stable. Lower: each bounce of a contact is an event; higher: short
         /// presses are missed.
         pub debounce_ms: u32 = 10, if Range(0, 10_000);
-        /// State of an output when the node starts, and when it stops in order.
+        /// The safe state of an output: at the start, at an orderly stop, and after a failure of its driver.
         pub initial: bool = false;
-        /// Prefix of the topics `<topic_prefix>/<name>/state` and `…/set`.
+        /// Prefix of the topics `<topic_prefix>/<name>/<resource>` and `…/set`.
         pub topic_prefix: String = "hw".into();
+        /// The bus or line: a device file, `usb:VENDOR:PRODUCT:SERIAL` or `tcp://HOST:PORT`.
+        pub port: String = String::new();
+        /// The I2C address or the Modbus unit.
+        pub address: Option<u8> = None;
+        /// Milliseconds between readings. Left out: the default of the driver.
+        pub interval_ms: Option<u64> = None, if Range(1, 86_400_000);
+        /// Milliseconds that the device has for an answer. A call of its driver is cut off after five times as long.
+        pub timeout_ms: u64 = 1_000, if Range(10, 60_000);
+        /// The change that a number must exceed to be published, by resource: `{ temperature = 0.2 }`.
+        pub deadband: Map<String, Value> = Map::new();
+        /// Seconds after which `availability` and unchanged values are published again; 0 turns that off.
+        pub heartbeat_s: u64 = 60, if Range(0, 86_400);
+        /// Seconds after which a command is rejected. Lower: slow links lose commands; higher: outputs switch long after
+        /// the request.
+        pub command_expiry_s: u64 = 10, if Range(1, 31_536_000);
+        /// Keeps the shadow of the thing `<node>:<name>`.
+        pub shadow: bool = true;
+        /// A command for each start of the driver, such as `blink 1000`.
+        pub on_start: Option<String> = None;
+        /// The keys of the driver.
+        pub settings: Map<String, Value> = Map::new();
+        /// The settings of a serial line. All devices of the line need the same ones.
+        pub serial: Serial = Serial::default();
+    }
+}
+
+section! {
+    /// The settings of a serial line.
+    pub struct Serial {
+        /// Bits a second.
+        pub baud: u32 = 9_600, if Range(50, 12_000_000);
+        /// Data bits of a character.
+        pub data_bits: u8 = 8, if Range(5, 8);
+        /// The parity bit.
+        pub parity: Parity = Parity::None;
+        /// Stop bits of a character.
+        pub stop_bits: u8 = 1, if Range(1, 2);
+        /// Lets the kernel switch an RS-485 transceiver with RTS. Most USB adapters switch by themselves.
+        pub rs485: bool = false;
+    }
+}
+
+choice! {
+    /// The parity bit of a serial line.
+    pub enum Parity {
+        /// No parity bit.
+        #[default]
+        None = "none",
+        /// Even parity.
+        Even = "even",
+        /// Odd parity.
+        Odd = "odd",
     }
 }
 
@@ -74,20 +137,26 @@ choice! {
 /// Checks each entry on its own, so that each issue has its place.
 pub(super) fn check(config: &Config, checks: &mut Checks<'_>) {
     let drivers = Drivers::built_in();
-    let mut names = BTreeSet::new();
+    let (mut names, mut things) = (BTreeSet::new(), BTreeMap::new());
     for (index, device) in config.hardware.device.iter().enumerate() {
         let key = format!("hardware.device[{index}]");
-        let one = HardwareConfig { device: vec![device_config(device)] };
-        // A missing key has its own issue already.
-        let missing = checks.has_issue(&key);
-        if let (false, Err(why)) = (missing, one.check(&drivers)) {
-            checks.wrong(&key, why.to_string(), "");
+        let is_gpio = drivers.get(&device.driver).is_some_and(|spec| spec.port == PortKind::Gpio);
+        if is_gpio && !checks.is_given(&format!("{key}.line")) {
+            checks.wrong(&format!("{key}.line"), "is missing", "");
         }
-        if device.board == Board::Linux && !device.chip.exists() {
-            checks.absent(&format!("{key}.chip"), format!("there is no {}", device.chip.display()));
+        let is_new = names.insert(&device.name);
+        if checks.has_issue(&key) {
+            continue;
         }
-        if !names.insert(&device.name) && !missing {
-            checks.wrong(&format!("{key}.name"), format!("{:?} is there twice", device.name), "");
+        check_device(device, &key, &drivers, checks);
+        let (key, thing) = (format!("{key}.name"), thing(&config.node.name, &device.name));
+        if !is_new {
+            checks.wrong(&key, format!("{:?} is there twice", device.name), "");
+        } else if device.shadow
+            && let Some(other) = things.insert(thing.clone(), &device.name)
+        {
+            let message = format!("{:?} and {other:?} would share the shadow {thing}", device.name);
+            checks.wrong(&key, message, "rename one, or give one shadow = false");
         }
     }
     let count = config.hardware.device.len();
@@ -98,6 +167,56 @@ pub(super) fn check(config: &Config, checks: &mut Checks<'_>) {
             "",
         );
     }
+}
+
+fn check_device(device: &Device, key: &str, drivers: &Drivers, checks: &mut Checks<'_>) {
+    for (resource, band) in &device.deadband {
+        if band.as_f64().is_none_or(|band| band < 0.0) {
+            checks.wrong(
+                &format!("{key}.deadband"),
+                format!("{resource} is {band}"),
+                "write a number of 0 or more",
+            );
+        }
+    }
+    let meant = closest(&device.driver, drivers.iter().map(|spec| spec.name));
+    match (device_config(device).check(drivers).map(|checked| checked.address), meant) {
+        (Ok(Address::File(path)), _) if !path.exists() => {
+            let place = if device.port.is_empty() { "chip" } else { "port" };
+            checks.absent(&format!("{key}.{place}"), format!("there is no {}", path.display()));
+        }
+        (Ok(_), _) => {}
+        (Err(ConfigError::Driver { device, driver, .. }), Some(meant)) => {
+            let message = format!("hardware device {device}: there is no driver {driver:?}");
+            checks.wrong(key, message, format!("did you mean {meant:?}?"));
+        }
+        (Err(why), _) => checks.wrong(key, why.to_string(), ""),
+    }
+}
+
+/// All devices of a configuration.
+pub fn hardware_config(config: &Config) -> HardwareConfig {
+    let section = &config.hardware;
+    HardwareConfig {
+        device: section.device.iter().map(device_config).collect(),
+        sysfs_dir: section.sysfs_dir.clone(),
+        dev_dir: section.dev_dir.clone(),
+    }
+}
+
+pub(crate) fn device_topics(config: &Config) -> DeviceTopics {
+    let root = |device: &DeviceConfig| format!("{}/{}", device.topic_prefix, device.name);
+    DeviceTopics(hardware_config(config).device.iter().map(root).collect())
+}
+
+fn serial_config(serial: &Serial) -> SerialConfig {
+    let Serial { baud, data_bits, parity, stop_bits, rs485 } = *serial;
+    let parity = match parity {
+        Parity::None => ParityBit::None,
+        Parity::Even => ParityBit::Even,
+        Parity::Odd => ParityBit::Odd,
+    };
+    SerialConfig { baud, data_bits, parity, stop_bits, rs485 }
 }
 
 pub(super) fn device_config(device: &Device) -> DeviceConfig {
@@ -120,5 +239,20 @@ pub(super) fn device_config(device: &Device) -> DeviceConfig {
         debounce_ms: device.debounce_ms,
         initial: device.initial,
         topic_prefix: device.topic_prefix.clone(),
+        port: device.port.clone(),
+        address: device.address,
+        serial: serial_config(&device.serial),
+        interval_ms: device.interval_ms,
+        timeout_ms: device.timeout_ms,
+        deadband: device
+            .deadband
+            .iter()
+            .filter_map(|(name, band)| Some((name.clone(), band.as_f64()?)))
+            .collect(),
+        heartbeat_s: device.heartbeat_s,
+        command_expiry_s: device.command_expiry_s,
+        shadow: device.shadow,
+        on_start: device.on_start.clone(),
+        settings: device.settings.clone(),
     }
 }

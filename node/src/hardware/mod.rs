@@ -1,26 +1,41 @@
-//! The devices of this machine as a feature of the node. [`outpost_hardware`] has boards, drivers and their supervisor.
+//! The devices of this machine as a feature of the node. [`outpost_hardware`] has ports, drivers and their supervisor.
 
+mod api;
 mod bus;
 pub(crate) mod config;
+mod shadow;
 
+use std::collections::BTreeMap;
+use std::future::ready;
 use std::sync::Arc;
 
+use actix_web::web::ServiceConfig;
 use outpost_actors::shard::ActorInfo;
 use outpost_actors::tree::ChildSpec;
-use outpost_flow::{Health, RestartPolicy};
-use outpost_hardware::{DeviceStatus, Drivers, Hardware, HardwareConfig, SharedBus};
+use outpost_hardware::{DeviceStatus, Drivers, Hardware, Policy, SharedBus};
+use outpost_model::{Meter, Observe};
+use tokio::sync::Mutex;
+use tokio::task::{JoinSet, spawn_blocking};
+use tracing::warn;
 
 use crate::config::{Checks, Config};
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
+use crate::reload::LiveConfig;
 use bus::HardwareBus;
+pub use config::hardware_config;
+use shadow::Shadows;
 
 /// Role and name of the devices' supervisor.
 const ROLE: &str = "hardware";
 const DEVICE_ROLE: &str = "device";
 
-/// Empty when no device is configured.
-pub struct Devices(Option<Hardware>);
+pub struct Devices {
+    hardware: Hardware,
+    live: LiveConfig,
+    shadows: Arc<Mutex<Shadows>>,
+    tasks: Mutex<JoinSet<()>>,
+}
 
 impl Configured for Devices {
     type Section = config::Hardware;
@@ -30,19 +45,21 @@ impl Configured for Devices {
     }
 
     fn new(node: &Context<'_>) -> Result<Self, String> {
-        let devices = &node.config.hardware.device;
-        if devices.is_empty() {
-            return Ok(Self(None));
-        }
-        let config = HardwareConfig { device: devices.iter().map(config::device_config).collect() };
-        let bus: SharedBus = Arc::new(HardwareBus(Arc::new(node.data_thread.clone())));
-        let (drivers, policy) = (Drivers::built_in(), RestartPolicy::default());
-        let hardware = Hardware::new(&config, &drivers, node.boards, &bus, policy);
+        let bus: SharedBus = Arc::new(HardwareBus(node.data_thread.clone()));
+        let (config, drivers) = (hardware_config(node.config), Drivers::built_in());
+        let hardware = Hardware::new(&config, &drivers, node.boards, &bus, Policy::default());
         let mut hardware = hardware.map_err(|why| why.to_string())?;
         if let Some(probe) = node.probe.cloned() {
             hardware.set_probe(Arc::new(move || probe(ROLE, ROLE)));
         }
-        Ok(Self(Some(hardware)))
+        let shadows = Arc::new(Mutex::new(Shadows {
+            node: node.config.node.name.clone(),
+            hardware: hardware.clone(),
+            hub: node.shadows.clone(),
+            broker: Arc::new(node.data_thread.clone()),
+            running: BTreeMap::new(),
+        }));
+        Ok(Self { hardware, live: node.live.clone(), shadows, tasks: Mutex::default() })
     }
 }
 
@@ -51,8 +68,15 @@ impl Feature for Devices {
         DEVICE_ROLE
     }
 
+    fn prepare(&self) -> BoxFuture<'_, ()> {
+        let follow = follow(self.live.clone(), self.hardware.clone(), Arc::clone(&self.shadows));
+        Box::pin(async move {
+            self.tasks.lock().await.spawn(follow);
+        })
+    }
+
     fn late_children(&self) -> Vec<ChildSpec> {
-        let Some(hardware) = self.0.clone() else { return Vec::new() };
+        let hardware = self.hardware.clone();
         let start = move |supervisor| -> BoxFuture<'static, _> {
             let hardware = hardware.clone();
             Box::pin(
@@ -63,51 +87,55 @@ impl Feature for Devices {
     }
 
     fn actors(&self) -> BoxFuture<'_, Vec<ActorInfo>> {
-        Box::pin(async { self.status().await.into_iter().map(device_info).collect() })
+        Box::pin(async {
+            let devices = self.hardware.status().await.into_iter().map(api::device_actor);
+            devices.chain(self.hardware.ports().into_iter().map(api::port_actor)).collect()
+        })
     }
 
     fn stop(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
-            if let Some(hardware) = &self.0 {
-                hardware.stop().await;
-            }
+            self.tasks.lock().await.shutdown().await;
+            self.hardware.stop().await;
+            self.shadows.lock().await.update().await;
         })
     }
 
+    fn routes(&self, api: &mut ServiceConfig) {
+        api::routes(&self.hardware, api);
+    }
+
+    fn owns_topic(&self, topic: &str) -> bool {
+        self.hardware.owns_topic(topic)
+    }
+
+    fn observe<'a>(&'a self, meter: &'a mut (dyn Meter + Send)) -> BoxFuture<'a, ()> {
+        self.hardware.observe(meter);
+        Box::pin(ready(()))
+    }
+
     fn failing(&self) -> BoxFuture<'_, Vec<(String, String)>> {
-        Box::pin(async { self.status().await.into_iter().filter_map(problem).collect() })
+        Box::pin(ready(self.hardware.devices().into_iter().filter_map(problem).collect()))
     }
 }
 
-impl Devices {
-    async fn status(&self) -> Vec<DeviceStatus> {
-        let Some(hardware) = &self.0 else { return Vec::new() };
-        hardware.status().await
+/// Keeps devices and their shadows in step with the configuration.
+async fn follow(mut live: LiveConfig, hardware: Hardware, shadows: Arc<Mutex<Shadows>>) {
+    loop {
+        shadows.lock().await.update().await;
+        if live.changed().await.is_err() {
+            return;
+        }
+        let config = Arc::clone(&live.borrow_and_update());
+        if let Ok(config) = spawn_blocking(move || hardware_config(&config)).await
+            && let Err(why) = hardware.configure(&config)
+        {
+            warn!("the hardware devices are unchanged: {why}");
+        }
     }
 }
 
 fn problem(device: DeviceStatus) -> Option<(String, String)> {
-    let cause = device.last_cause.unwrap_or_else(|| "it does not run".into());
-    (device.health != Health::Running).then(|| (format!("{DEVICE_ROLE} {}", device.name), cause))
-}
-
-fn device_info(device: DeviceStatus) -> ActorInfo {
-    let state = match device.health {
-        Health::Running => "running",
-        Health::Restarting { .. } => "restarting",
-        Health::Quarantined { .. } => "quarantined",
-    };
-    ActorInfo {
-        id: format!("device/{}", device.name),
-        parent: Some(ROLE.to_owned()),
-        weight: "ractor",
-        role: DEVICE_ROLE,
-        name: device.name,
-        state,
-        mailbox: 0,
-        mailbox_max: bus::DEVICE_MESSAGES_MAX,
-        restarts: device.restarts,
-        cause: device.last_cause,
-        detail: format!("driver {}", device.driver),
-    }
+    let cause = device.last_cause.filter(|_| !device.is_online)?;
+    Some((format!("{DEVICE_ROLE} {}", device.config.name), cause))
 }

@@ -53,6 +53,9 @@ pub const POLICIES: &[Policy] = &[
     viewer("GET", "/api/v1/shadow/history").loopback(),
     viewer("GET", "/api/v1/shadow/why").loopback(),
     operator("POST", "/api/v1/shadows/home").loopback(),
+    // Hardware
+    viewer("GET", "/api/v1/hardware").loopback(),
+    operator("POST", "/api/v1/hardware/{name}/retry").loopback(),
     // Devices
     viewer("GET", "/api/v1/devices"),
     viewer("GET", "/api/v1/devices/{name}"),

@@ -42,6 +42,8 @@ impl State {
     /// `config` was loaded from `sources`. A pipe in place of the file is not read again.
     pub fn new(config: Config, mut sources: Sources) -> Self {
         sources.file.take_if(|file| !file.is_file());
+        // The text that stands in for a file has the preset's entries already.
+        sources.preset.take_if(|_| sources.file.is_none());
         let config_files = match &sources.file {
             Some(file) => File::read_with_drop_ins(file),
             None => vec![File::of_text(NAME, &config.to_toml())],

@@ -75,7 +75,7 @@ pub(super) struct ChannelEntry {
     pub(super) cell: CellId,
     epoch: u64,
     pub(super) recipients: Arc<[Recipient]>,
-    /// There are recipients, and all of them are sessions.
+    /// There are recipients, and all of them are sessions. `false` on the topic of a hardware device.
     pub(super) only_sessions: bool,
     pub(super) used_ms: u64,
 }
@@ -130,7 +130,9 @@ impl Shard {
         }
         let recipients: Arc<[Recipient]> = self.find_recipients(topic).into();
         let is_session = |recipient| matches!(recipient, &Recipient::Session { .. });
-        let only_sessions = !recipients.is_empty() && recipients.iter().all(is_session);
+        let only_sessions = !recipients.is_empty()
+            && recipients.iter().all(is_session)
+            && !self.config.device_topics.contains(topic);
         if let Some(entry) = self.router.channels.get_mut(&**topic) {
             (entry.epoch, entry.recipients) = (self.router.epoch, Arc::clone(&recipients));
             entry.only_sessions = only_sessions;

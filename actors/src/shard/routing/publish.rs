@@ -139,6 +139,7 @@ impl Shard {
 
     pub(crate) fn may_publish(&self, identity: &Identity, topic: &str) -> bool {
         refusal(Action::Publish, topic).is_none()
+            && !self.config.device_topics.contains(topic)
             && self.gate.allows(identity, Action::Publish, topic)
     }
 

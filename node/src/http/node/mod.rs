@@ -191,6 +191,9 @@ impl Backend for NodeBackend {
                     "nodes can send each other at most {CLUSTER_MESSAGE_BYTES_MAX} bytes"
                 )));
             }
+            if self.is_device_topic(&message.topic) {
+                return Err(PublishError::Refused(outpost_actors::reserved::OF_DEVICE.into()));
+            }
             let publish = LocalPublish {
                 qos: message.qos,
                 retain: message.retain,
@@ -271,6 +274,10 @@ impl Backend for NodeBackend {
 }
 
 impl NodeBackend {
+    fn is_device_topic(&self, topic: &str) -> bool {
+        self.features.iter().any(|feature| feature.owns_topic(topic))
+    }
+
     /// All problems of this node. Actors that are down count too.
     fn all_problems(&self) -> Vec<Problem> {
         let mut ended = self.outages.down();

@@ -1,0 +1,5 @@
+//! Decisions about the wired devices of a node. Time is an argument, in milliseconds of any monotonic clock.
+
+pub mod health;
+pub mod quadrature;
+pub mod sampling;

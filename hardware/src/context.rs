@@ -1,0 +1,48 @@
+//! The parts that all devices and ports of a node share.
+
+use std::path::PathBuf;
+use std::sync::OnceLock;
+use std::sync::atomic::AtomicU64;
+use std::time::{Duration, Instant};
+
+use tokio::sync::broadcast;
+
+use crate::{Boards, Event, Policy, SharedBus};
+
+/// Events that may wait for an exporter. Lower: a burst of readings makes exporters start again; higher: 100 bytes each.
+pub const EXPORT_EVENTS_MAX: usize = 4_096;
+
+pub(crate) struct Context {
+    pub bus: SharedBus,
+    pub boards: Boards,
+    pub policy: Policy,
+    pub sysfs_dir: PathBuf,
+    pub dev_dir: PathBuf,
+    pub epoch: Instant,
+    /// Allocated for the first exporter.
+    pub events: OnceLock<broadcast::Sender<Event>>,
+    pub counters: Counters,
+}
+
+#[derive(Default)]
+pub(crate) struct Counters {
+    pub commands_rejected: AtomicU64,
+    pub edges_dropped: AtomicU64,
+    pub readings_dropped: AtomicU64,
+}
+
+impl Context {
+    pub fn now_ms(&self) -> u64 {
+        self.epoch.elapsed().as_millis() as u64
+    }
+
+    pub fn instant(&self, ms: u64) -> Option<Instant> {
+        self.epoch.checked_add(Duration::from_millis(ms))
+    }
+
+    pub fn emit(&self, event: impl FnOnce() -> Event) {
+        if let Some(events) = self.events.get() {
+            let _ = events.send(event()); // all exporters may have ended
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! Commands and edges on their way to a driver. A command is carried out soon or rejected, never kept for later.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use tracing::warn;
+
+use super::{Device, Inner};
+use crate::board::{Edge, Edges};
+use crate::driver::COMMAND_BYTES_MAX;
+use crate::{BusMessage, Value};
+
+/// Commands that may wait for one driver. A further command replaces the oldest, which counts in
+/// `outpost_hardware_commands_rejected_total`. Lower: bursts lose commands; higher: a slow device lags behind.
+pub const COMMANDS_WAITING_MAX: usize = 64;
+
+/// Edges that may wait for one driver. Further edges count in `outpost_hardware_edges_dropped_total`. Lower: a burst
+/// loses edges; higher: an oscillating line keeps the device busy with the past.
+pub const EDGES_WAITING_MAX: usize = 1_024;
+
+/// Pause before an ended subscription is renewed. Shorter: more attempts while the broker is down; longer: commands are
+/// missed after its restart.
+const RESUBSCRIBE_PAUSE: Duration = Duration::from_millis(20);
+
+const EXPIRED: &str = "the command is older than command_expiry_s";
+
+pub(crate) struct Command {
+    pub resource: String,
+    pub value: Value,
+    expires_ms: u64,
+}
+
+impl Device {
+    /// Subscribes at once. The future passes commands on, also over restarts of the broker.
+    pub fn listen(self: Arc<Self>) -> impl Future<Output = ()> {
+        let filters = [self.config.topic("set"), self.config.set_topic("+")];
+        let bus = Arc::clone(&self.context.bus);
+        let subscribe = move || filters.each_ref().map(|filter| bus.subscribe(filter));
+        let [mut unnamed, mut named] = subscribe();
+        async move {
+            loop {
+                let (message, is_named) = tokio::select! {
+                    message = unnamed.recv() => (message, false),
+                    message = named.recv() => (message, true),
+                };
+                if let Some(message) = message {
+                    self.handle_message(&message, is_named);
+                } else {
+                    tokio::time::sleep(RESUBSCRIBE_PAUSE).await;
+                    [unnamed, named] = subscribe();
+                    self.inner.lock().topics.publish_again();
+                }
+            }
+        }
+    }
+
+    fn handle_message(&self, message: &BusMessage, is_named: bool) {
+        // An empty message deletes a retained command.
+        if !message.payload.is_empty() {
+            let resource = message.topic.rsplit('/').nth(1).filter(|_| is_named);
+            let _ = self.command(resource, &message.payload, message.age_ms); // published on `error`
+        }
+    }
+
+    /// Queues a command. Without a name, it goes to the only writable resource.
+    pub fn command(
+        &self,
+        resource: Option<&str>,
+        payload: &[u8],
+        age_ms: u64,
+    ) -> Result<(), String> {
+        let inner = &mut *self.inner.lock();
+        let command = self.admit(inner, resource, payload, age_ms);
+        let command = command.inspect_err(|why| self.reject_in(inner, why))?;
+        if inner.commands.len() >= COMMANDS_WAITING_MAX {
+            inner.commands.pop_front();
+            self.reject_in(inner, "newer commands have replaced it (COMMANDS_WAITING_MAX)");
+        }
+        inner.commands.push_back(command);
+        inner.wake();
+        Ok(())
+    }
+
+    /// Puts the command `on_start` before all others.
+    pub fn queue_on_start(&self) {
+        let Some(payload) = &self.config.on_start else { return };
+        let inner = &mut *self.inner.lock();
+        match self.admit(inner, None, payload.as_bytes(), 0) {
+            Ok(command) => inner.commands.push_front(command),
+            Err(why) => self.reject_in(inner, &format!("on_start: {why}")),
+        }
+    }
+
+    fn admit(
+        &self,
+        inner: &Inner,
+        resource: Option<&str>,
+        payload: &[u8],
+        age_ms: u64,
+    ) -> Result<Command, String> {
+        if inner.is_retired || !inner.health.state().takes_commands() {
+            return Err(inner.unavailable());
+        }
+        if payload.len() > COMMAND_BYTES_MAX {
+            return Err(format!("the command has more than {COMMAND_BYTES_MAX} bytes"));
+        }
+        let expiry_ms = self.config.command_expiry_s.saturating_mul(1_000);
+        let left_ms = expiry_ms.checked_sub(age_ms).ok_or(EXPIRED)?;
+        let resource = inner.topics.writable(resource)?;
+        let value =
+            resource.parse(payload).map_err(|form| format!("{} takes {form}", resource.name))?;
+        let expires_ms = self.context.now_ms().saturating_add(left_ms);
+        Ok(Command { resource: resource.name.clone(), value, expires_ms })
+    }
+
+    /// The next command. A further command gets a turn of its own, after the neighbours.
+    pub fn take_command(&self) -> Option<Command> {
+        let inner = &mut *self.inner.lock();
+        let command = inner.commands.pop_front()?;
+        if !inner.commands.is_empty() {
+            inner.wake();
+        }
+        if command.expires_ms < self.context.now_ms() {
+            self.reject_in(inner, EXPIRED);
+            return None;
+        }
+        Some(command)
+    }
+
+    /// Counts and publishes a command that was not carried out.
+    pub fn reject(&self, why: &str) {
+        self.reject_in(&mut self.inner.lock(), why);
+    }
+
+    pub(super) fn reject_waiting(&self, inner: &mut Inner) {
+        while inner.commands.pop_front().is_some() {
+            self.reject_in(inner, &inner.unavailable());
+        }
+    }
+
+    fn reject_in(&self, inner: &mut Inner, why: &str) {
+        self.context.counters.commands_rejected.fetch_add(1, Relaxed);
+        let topic = self.config.topic("error");
+        if inner.notices.admit("command", self.context.now_ms()) {
+            warn!(device = self.config.name, why, "rejected a command; {topic} has further ones");
+        }
+        let _ = self.context.bus.publish(&topic, why.to_owned().into(), false); // counted above
+    }
+
+    pub fn edges(self: &Arc<Self>) -> Edges {
+        let device = Arc::clone(self);
+        Arc::new(move |edge| device.queue_edge(edge))
+    }
+
+    fn queue_edge(&self, edge: Edge) {
+        let inner = &mut *self.inner.lock();
+        let is_full = inner.edges.len() >= EDGES_WAITING_MAX;
+        let dropped = u64::from(edge.missed) + u64::from(is_full);
+        if dropped > 0 {
+            self.context.counters.edges_dropped.fetch_add(dropped, Relaxed);
+            if inner.notices.admit("edges", self.context.now_ms()) {
+                warn!(
+                    device = self.config.name,
+                    "dropped edges (EDGES_WAITING_MAX); raise debounce_ms"
+                );
+            }
+        }
+        let replaced =
+            inner.edges.pop_if(|_| is_full).map_or(0, |last| last.missed.saturating_add(1));
+        inner.edges.push(Edge { missed: edge.missed.saturating_add(replaced), ..edge });
+        inner.wake();
+    }
+
+    pub fn take_edges(&self) -> Vec<Edge> {
+        std::mem::take(&mut self.inner.lock().edges)
+    }
+}
+
+impl Inner {
+    fn unavailable(&self) -> String {
+        let state = if self.is_retired { "stopped" } else { self.health.state().name() };
+        format!("the device is {state}")
+    }
+}

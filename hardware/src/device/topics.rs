@@ -1,0 +1,244 @@
+//! The topics of a device: values by exception, `availability`, and the heartbeat that repeats both.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use outpost_peripherals::sampling::{exceeds_deadband, next_period_ms};
+use tracing::warn;
+
+use super::{Device, Inner};
+use crate::config::check_resources;
+use crate::{DeviceConfig, DeviceState, Event, Readings, Report, Resource, Value};
+
+const AVAILABILITY: &str = "availability";
+
+pub(super) struct Topics {
+    slots: Vec<Slot>,
+    by_name: BTreeMap<String, usize>,
+    /// The availability that exporters have.
+    announced: Option<bool>,
+    /// The availability that the bus has.
+    published: Option<bool>,
+    heartbeat_ms: Option<u64>,
+}
+
+struct Slot {
+    resource: Resource,
+    reported: Option<Value>,
+    /// The last reading since the device went online.
+    latest: Option<Value>,
+    /// The bus does not have `reported` yet.
+    is_pending: bool,
+}
+
+impl Topics {
+    pub fn new(resources: Vec<Resource>, config: &DeviceConfig) -> Self {
+        let by_name = resources.iter().map(|resource| resource.name.clone()).zip(0..).collect();
+        let slot = |mut resource: Resource| {
+            if let Some(deadband) = config.deadband.get(&resource.name) {
+                resource.deadband = *deadband;
+            }
+            Slot { resource, reported: None, latest: None, is_pending: false }
+        };
+        let slots = resources.into_iter().map(slot).collect();
+        Self { slots, by_name, announced: None, published: None, heartbeat_ms: None }
+    }
+
+    pub fn values(&self) -> Vec<(Resource, Option<Value>)> {
+        self.slots.iter().map(|slot| (slot.resource.clone(), slot.reported.clone())).collect()
+    }
+
+    fn resources(&self) -> impl Iterator<Item = &Resource> {
+        self.slots.iter().map(|slot| &slot.resource)
+    }
+
+    pub fn writable(&self, name: Option<&str>) -> Result<&Resource, String> {
+        let writable = || self.resources().filter(|resource| resource.writable);
+        let mut found = writable().filter(|resource| name.is_none_or(|name| resource.name == name));
+        if let (Some(resource), None) = (found.next(), found.next()) {
+            return Ok(resource);
+        }
+        let topics: Vec<_> = writable().map(|resource| format!("{}/set", resource.name)).collect();
+        if topics.is_empty() {
+            return Err("the device takes no commands".into());
+        }
+        Err(format!("the device takes commands on: {}", topics.join(", ")))
+    }
+
+    /// Finds the slot of each reading.
+    pub fn check(&self, readings: Readings) -> Result<Vec<(usize, Value)>, String> {
+        let check = |(name, value): (String, Value)| match (self.by_name.get(&name), value) {
+            (None, _) => Err(format!("the driver has read {name:?}, which it does not declare")),
+            (_, Value::Float(number)) if !number.is_finite() => Err(format!("{name} is {number}")),
+            (Some(index), value) => Ok((*index, value)),
+        };
+        readings.0.into_iter().map(check).collect()
+    }
+
+    /// A restarted broker may have lost the last messages.
+    pub fn publish_again(&mut self) {
+        self.published = None;
+        self.slots.iter_mut().for_each(|slot| slot.is_pending |= slot.latest.is_some());
+    }
+}
+
+impl Slot {
+    fn is_retained(&self) -> bool {
+        self.resource.report != Report::Event
+    }
+
+    fn is_news(&self, value: &Value) -> bool {
+        let Resource { report, deadband, .. } = self.resource;
+        let (Report::OnChange, Some(reported), Some(_)) = (report, &self.reported, &self.latest)
+        else {
+            return true;
+        };
+        match reported.as_f64().zip(value.as_f64()) {
+            Some((old, new)) if deadband > 0.0 => exceeds_deadband(old, new, deadband),
+            _ => reported != value,
+        }
+    }
+
+    /// The state of a button is not repeated, because subscribers take each message for a press.
+    fn has_heartbeat(&self) -> bool {
+        self.resource.states.is_none() || self.resource.writable
+    }
+}
+
+impl Device {
+    /// Takes the resources that a driver has found on its device.
+    pub fn set_resources(&self, resources: Vec<Resource>) -> Result<(), String> {
+        check_resources(&resources)?;
+        let topics = Topics::new(resources, &self.config);
+        let inner = &mut *self.inner.lock();
+        if !topics.resources().eq(inner.topics.resources()) {
+            self.clear_except(&inner.topics, &topics.by_name);
+            inner.topics = topics;
+        }
+        Ok(())
+    }
+
+    pub(super) fn publish_values(&self, inner: &mut Inner, values: Vec<(usize, Value)>) {
+        for (index, value) in values {
+            let slot = &mut inner.topics.slots[index];
+            let is_news = slot.is_news(&value);
+            slot.latest = slot.is_retained().then(|| value.clone());
+            if is_news {
+                self.report(inner, index, value);
+            }
+        }
+        self.announce(inner);
+    }
+
+    /// Publishes the state that a stopped driver has left behind.
+    pub fn publish_last(&self, readings: Readings) {
+        let inner = &mut *self.inner.lock();
+        let values = inner.topics.check(readings).unwrap_or_default();
+        self.publish_values(inner, values);
+    }
+
+    fn report(&self, inner: &mut Inner, index: usize, value: Value) {
+        let slot = &mut inner.topics.slots[index];
+        let is_sent = self.publish(&slot.resource.name, value.to_string(), slot.is_retained());
+        let is_lost = if slot.is_retained() { slot.is_pending } else { !is_sent };
+        slot.is_pending = !is_sent && slot.is_retained();
+        if inner.topics.announced == Some(true) {
+            self.context.emit(|| Event::Reading {
+                device: Arc::clone(&self.config),
+                resource: slot.resource.name.clone(),
+                value: value.clone(),
+            });
+        }
+        slot.reported = Some(value);
+        if is_lost {
+            self.context.counters.readings_dropped.fetch_add(1, Relaxed);
+            if inner.notices.admit("readings", self.context.now_ms()) {
+                warn!(
+                    device = self.config.name,
+                    "dropped a reading: the data thread is busy or down"
+                );
+            }
+        }
+    }
+
+    /// Passes a changed availability to the bus and to exporters.
+    pub(super) fn announce(&self, inner: &mut Inner) {
+        let is_online = inner.health.is_online();
+        let word = if is_online { "online" } else { "offline" };
+        if inner.topics.published != Some(is_online)
+            && self.publish(AVAILABILITY, word.into(), true)
+        {
+            inner.topics.published = Some(is_online);
+        }
+        if inner.topics.announced.replace(is_online) != Some(is_online) {
+            if !is_online {
+                inner.topics.slots.iter_mut().for_each(|slot| slot.latest = None);
+            }
+            self.context.emit(|| Event::Device(Arc::new(self.status_of(inner))));
+        }
+    }
+
+    /// Sends the heartbeat when it is due, and the messages that the bus had no room for.
+    pub fn flush(&self) {
+        let inner = &mut *self.inner.lock();
+        for slot in inner.topics.slots.iter_mut().filter(|slot| slot.is_pending) {
+            let payload = slot.reported.as_ref().map(Value::to_string).unwrap_or_default();
+            slot.is_pending = !self.publish(&slot.resource.name, payload, true);
+        }
+        let (now_ms, period_ms) =
+            (self.context.now_ms(), self.config.heartbeat_s.saturating_mul(1_000));
+        let due_ms = inner.topics.heartbeat_ms.get_or_insert(now_ms.saturating_add(period_ms));
+        if period_ms > 0 && *due_ms <= now_ms {
+            *due_ms = next_period_ms(*due_ms, period_ms, now_ms);
+            self.heartbeat(inner);
+        }
+        self.announce(inner);
+    }
+
+    fn heartbeat(&self, inner: &mut Inner) {
+        inner.topics.published = None;
+        if inner.health.state() != DeviceState::Running {
+            return;
+        }
+        for index in 0..inner.topics.slots.len() {
+            let slot = &inner.topics.slots[index];
+            if let Some(value) = slot.latest.clone().filter(|_| slot.has_heartbeat()) {
+                self.report(inner, index, value);
+            }
+        }
+    }
+
+    /// Announces the end of a retired device.
+    pub fn finish(&self) {
+        let inner = &mut *self.inner.lock();
+        inner.health.stop();
+        self.announce(inner);
+    }
+
+    /// Deletes the retained messages that the next device of this name will not replace.
+    pub fn hand_over(&self, successor: Option<&Self>) {
+        let inner = &mut *self.inner.lock();
+        let mut kept = BTreeMap::new();
+        match successor.filter(|next| next.config.topic_prefix == self.config.topic_prefix) {
+            Some(next) => kept.clone_from(&next.inner.lock().topics.by_name),
+            None => _ = self.publish(AVAILABILITY, String::new(), true),
+        }
+        self.clear_except(&inner.topics, &kept);
+        if successor.is_none() {
+            self.context.emit(|| Event::Removed(Arc::clone(&self.config)));
+        }
+    }
+
+    fn clear_except(&self, topics: &Topics, kept: &BTreeMap<String, usize>) {
+        for slot in &topics.slots {
+            if slot.is_retained() && !kept.contains_key(&slot.resource.name) {
+                self.publish(&slot.resource.name, String::new(), true);
+            }
+        }
+    }
+
+    fn publish(&self, level: &str, payload: String, retain: bool) -> bool {
+        self.context.bus.publish(&self.config.topic(level), payload.into(), retain).is_ok()
+    }
+}

@@ -1,0 +1,110 @@
+//! The turn of a port whose protocol schedules the devices. A panic or a hung call closes the whole port.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use outpost_peripherals::health::Fault;
+
+use super::Seat;
+use super::turn::settle;
+use super::worker::{Next, Worker, earliest};
+use crate::device::Device;
+use crate::driver::{DeviceId, OpenProtocol, Outcome, Protocol};
+
+impl Worker {
+    pub(super) fn turn_of_protocol(&self, open: OpenProtocol, last_id: &mut DeviceId) -> Next {
+        let owner = &self.owner;
+        let mut protocol = owner.protocol.lock().take();
+        if protocol.is_none() {
+            let stream = owner.protocol_lease.lend(&self.port()).stream();
+            let open = || stream.map(|stream| open(stream, &owner.first.config));
+            protocol = self.call_port(self.deadline(), open)?;
+        }
+        let Some(mut protocol) = protocol else { return Ok(None) };
+        let next = self.exchange(&mut *protocol, last_id)?;
+        *owner.protocol.lock() = Some(protocol);
+        Ok(next)
+    }
+
+    fn exchange(&self, protocol: &mut dyn Protocol, last_id: &mut DeviceId) -> Next {
+        let (seats, mut next) = (self.owner.seats(), None);
+        for seat in &seats {
+            next = earliest(next, self.attend(protocol, seat, last_id)?);
+            if self.owner.is_closing() {
+                return Ok(None);
+            }
+        }
+        let mut outcomes = Vec::new();
+        let turn = || protocol.turn(Instant::now(), &mut outcomes);
+        let Some(result) = self.call(None, self.deadline(), turn)? else { return Ok(None) };
+        for (id, outcome) in outcomes {
+            if let Some(seat) = seats.iter().find(|seat| *seat.id.lock() == Some(id)) {
+                self.handle_outcome(&seat.device, outcome);
+            }
+        }
+        let due = result.map_err(|error| self.owner.disconnect(&error.to_string()));
+        Ok(earliest(next, due.ok().flatten()))
+    }
+
+    /// Adds or removes a device, or passes a command on.
+    fn attend(
+        &self,
+        protocol: &mut dyn Protocol,
+        seat: &Arc<Seat>,
+        last_id: &mut DeviceId,
+    ) -> Next {
+        let device = &seat.device;
+        let is_retired = device.is_retired();
+        let leaves = is_retired || !device.state().takes_commands();
+        let leaving = seat.id.lock().take_if(|_| leaves);
+        if let Some(id) = leaving {
+            self.call(None, self.deadline(), || protocol.remove(id))?;
+        }
+        if is_retired {
+            self.owner.dismiss(seat);
+            return Ok(None);
+        }
+        let Some(id) = *seat.id.lock() else { return self.add(protocol, seat, last_id) };
+        if let Some(command) = device.take_command() {
+            let write = || settle(device, protocol.write(id, &command.resource, &command.value));
+            if let Some(Err(error)) = self.call(None, self.deadline(), write)? {
+                self.handle_error(device, &error);
+            }
+        }
+        Ok(None)
+    }
+
+    fn add(&self, protocol: &mut dyn Protocol, seat: &Seat, last_id: &mut DeviceId) -> Next {
+        let (device, now) = (&seat.device, Instant::now());
+        let due = device.due_ms().and_then(|due_ms| self.owner.context.instant(due_ms));
+        if due.is_none_or(|due| due > now) {
+            return Ok(due);
+        }
+        device.handle_attempt();
+        *last_id += 1;
+        match self.call(None, self.deadline(), || protocol.add(*last_id, &device.config, now))? {
+            Some(Ok(())) => {
+                *seat.id.lock() = Some(*last_id);
+                device.queue_on_start();
+            }
+            Some(Err(error)) => self.handle_error(device, &error),
+            None => {}
+        }
+        Ok(Some(now))
+    }
+
+    fn handle_outcome(&self, device: &Device, outcome: Outcome) {
+        let (fault, cause) = match outcome {
+            Outcome::Rejected(why) => return device.reject(&why),
+            _ if !device.state().takes_commands() => return,
+            Outcome::Read(readings) => match device.handle_readings(readings, true) {
+                Ok(()) => return,
+                Err(cause) => (Fault::Failure, cause),
+            },
+            Outcome::Failed(cause) => (Fault::Failure, cause),
+            Outcome::Pause(cause) => (Fault::Pause, cause),
+        };
+        device.handle_fault(fault, &cause);
+        self.owner.waker.wake(); // the next turn removes a paused device
+    }
+}

@@ -1,0 +1,36 @@
+//! Devices as the HTTP API, shadows and exporters see them.
+
+use std::sync::Arc;
+
+pub use outpost_peripherals::health::DeviceState;
+
+use crate::config::DeviceConfig;
+use crate::resource::{Resource, Value};
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct DeviceStatus {
+    /// Name, driver and topics.
+    pub config: Arc<DeviceConfig>,
+    /// The port as configured.
+    pub port: String,
+    pub state: DeviceState,
+    /// The value of the topic `availability`. It stays `true` while a device is retried after a failure.
+    pub is_online: bool,
+    pub restarts: u64,
+    pub failures: u64,
+    pub last_cause: Option<String>,
+    pub commands_waiting: usize,
+    /// Each resource with its last published value.
+    pub resources: Vec<(Resource, Option<Value>)>,
+}
+
+/// A change, from [`crate::Hardware::events`]. A receiver that lags starts again from [`crate::Hardware::devices`].
+#[derive(Debug, Clone, PartialEq)]
+pub enum Event {
+    /// A device is new, went online or offline, or has other resources. Going online includes the first values.
+    Device(Arc<DeviceStatus>),
+    /// A value of an online device has passed the dead-band.
+    Reading { device: Arc<DeviceConfig>, resource: String, value: Value },
+    /// A device was deleted from the configuration.
+    Removed(Arc<DeviceConfig>),
+}

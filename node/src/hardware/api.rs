@@ -1,0 +1,91 @@
+//! Devices and ports in the HTTP API.
+
+use actix_web::HttpResponse;
+use actix_web::web::{self, Data, ServiceConfig};
+use outpost_actors::shard::ActorInfo;
+use outpost_hardware::{COMMANDS_WAITING_MAX, DeviceState, DeviceStatus, Hardware};
+use serde_json::{Value, json};
+
+use super::{DEVICE_ROLE, ROLE};
+use crate::http::error::{ApiError, method_not_allowed};
+
+pub(super) fn routes(hardware: &Hardware, api: &mut ServiceConfig) {
+    let data = Data::new(hardware.clone());
+    let all = web::resource("/api/v1/hardware").app_data(data.clone());
+    api.service(all.get(list).default_service(method_not_allowed("GET")));
+    let one = web::resource("/api/v1/hardware/{name}/retry").app_data(data);
+    api.service(one.post(retry).default_service(method_not_allowed("POST")));
+}
+
+async fn list(hardware: Data<Hardware>) -> HttpResponse {
+    let devices: Vec<_> = hardware.devices().iter().map(device_json).collect();
+    HttpResponse::Ok().json(json!({ "devices": devices }))
+}
+
+async fn retry(
+    hardware: Data<Hardware>,
+    name: web::Path<String>,
+) -> Result<HttpResponse, ApiError> {
+    if hardware.device(&name).is_none() {
+        return Err(ApiError::new(404, format!("there is no hardware device {:?}", *name)));
+    }
+    Ok(HttpResponse::Ok().json(json!({ "retried": hardware.release(&name) })))
+}
+
+fn device_json(device: &DeviceStatus) -> Value {
+    let resources = device.resources.iter().map(|(resource, value)| {
+        json!({
+            "name": resource.name,
+            "type": resource.value_type.name(),
+            "value": value.as_ref().map(outpost_hardware::Value::to_json),
+            "unit": resource.unit,
+            "writable": resource.writable,
+            "topic": device.config.topic(&resource.name),
+        })
+    });
+    json!({
+        "name": device.config.name,
+        "driver": device.config.driver,
+        "port": device.port,
+        "state": device.state.name(),
+        "cause": device.last_cause.as_ref().filter(|_| device.state != DeviceState::Running),
+        "restarts": device.restarts,
+        "resources": resources.collect::<Value>(),
+    })
+}
+
+pub(super) fn device_actor(device: DeviceStatus) -> ActorInfo {
+    let state = match device.state {
+        DeviceState::Starting | DeviceState::Running => "running",
+        DeviceState::Paused | DeviceState::Quarantined => "quarantined",
+        _ => "restarting",
+    };
+    ActorInfo {
+        state,
+        mailbox: device.commands_waiting,
+        mailbox_max: COMMANDS_WAITING_MAX,
+        restarts: device.restarts,
+        cause: device.last_cause,
+        ..actor(DEVICE_ROLE, device.config.name.clone(), format!("driver {}", device.config.driver))
+    }
+}
+
+pub(super) fn port_actor((name, devices): (String, Vec<String>)) -> ActorInfo {
+    actor("port", name, format!("devices {}", devices.join(", ")))
+}
+
+fn actor(role: &'static str, name: String, detail: String) -> ActorInfo {
+    ActorInfo {
+        id: format!("{role}/{name}"),
+        parent: Some(ROLE.to_owned()),
+        weight: "ractor",
+        role,
+        name,
+        state: "running",
+        mailbox: 0,
+        mailbox_max: 0,
+        restarts: 0,
+        cause: None,
+        detail,
+    }
+}
