@@ -8,6 +8,7 @@ use outpost_node::config::{Board, Device};
 use serde_json::{Value, json};
 
 use crate::cluster::{Site, interest_is_known, linked};
+use crate::support::api::run;
 use crate::support::client::{Client, Options, Will};
 use crate::support::node::TestNode;
 use crate::support::outpost::{Dev, outpost};
@@ -130,8 +131,9 @@ async fn the_simulated_board_has_a_lamp_a_button_and_a_thermometer() {
         while people.next().await.payload != result {}
     }
     assert!(value(dev.http, 2).await.as_f64() > Some(28.0));
-    assert_eq!(http::post(dev.http, "/api/v1/hardware/lamp/retry", "").await.1["retried"], false);
-    assert_eq!(http::post(dev.http, "/api/v1/hardware/none/retry", "").await.0, 404);
+    assert!(run(dev.http, "hardware ls").await.stdout.contains(" °C"));
+    assert!(run(dev.http, "hardware retry lamp").await.stdout.contains("has no pause"));
+    assert!(run(dev.http, "hardware retry none").await.stderr.contains("no hardware device"));
     assert!(dev.process.terminate().await.success());
 }
 
@@ -167,7 +169,8 @@ fn relay(name: &str) -> Device {
 
 /// The first resource of a device.
 async fn value(node: SocketAddr, device: usize) -> Value {
-    http::get(node, "/api/v1/hardware").await.1["devices"][device]["resources"][0]["value"].clone()
+    let all: Value = run(node, "hardware ls --json").await.stdout.parse().expect("JSON");
+    all["devices"][device]["resources"][0]["value"].clone()
 }
 
 async fn switch(client: &Client, node: SocketAddr, state: &str) {

@@ -80,7 +80,7 @@ impl Dev {
 fn welcome(mqtt: SocketAddr, http: SocketAddr, data_dir: &str, has_board: bool) -> String {
     let port = if mqtt.port() == 1883 { String::new() } else { format!(" -p {}", mqtt.port()) };
     let url = if http.port() == 18080 { String::new() } else { format!(" --url http://{http}") };
-    let board = if has_board { board_commands(&port, http) } else { String::new() };
+    let board = if has_board { board_commands(&port, &url) } else { String::new() };
     format!(
         "\
 Outpost {version} is up, for this machine only.
@@ -106,7 +106,7 @@ Ctrl-C stops it.
     )
 }
 
-fn board_commands(port: &str, http: SocketAddr) -> String {
+fn board_commands(port: &str, url: &str) -> String {
     format!(
         "
 The simulated board has a lamp, a button and a thermometer:
@@ -114,7 +114,7 @@ The simulated board has a lamp, a button and a thermometer:
   outpost pub{port} -t hw/lamp/set -m 'blink 1000'
   outpost pub{port} -t hw/button/set -m press
   outpost pub{port} -t hw/thermometer/set -m 30
-  curl http://{http}/api/v1/hardware
+  outpost hardware ls{url}
 "
     )
 }

@@ -23,6 +23,7 @@ mod drain;
 mod endpoint;
 mod failure;
 mod finding;
+mod hardware;
 mod https;
 mod init;
 mod input;
@@ -107,6 +108,7 @@ enum Verb {
     Retained(retained::Retained),
     Trace(trace::Trace),
     Why(why::Why),
+    Hardware(hardware::Hardware),
     Key(key::Key),
     Audit(audit::Audit),
     Actors(actors::Actors),
@@ -156,6 +158,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Verb::Retained(verb)) => verb.run(),
         Some(Verb::Trace(verb)) => verb.run(),
         Some(Verb::Why(verb)) => verb.run(),
+        Some(Verb::Hardware(verb)) => verb.run(),
         Some(Verb::Key(verb)) => verb.run(),
         Some(Verb::Audit(verb)) => verb.run(),
         Some(Verb::Actors(verb)) => verb.run(),

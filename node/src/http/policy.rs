@@ -54,8 +54,8 @@ pub const POLICIES: &[Policy] = &[
     viewer("GET", "/api/v1/shadow/why").loopback(),
     operator("POST", "/api/v1/shadows/home").loopback(),
     // Hardware
-    viewer("GET", "/api/v1/hardware").loopback(),
-    operator("POST", "/api/v1/hardware/{name}/retry").loopback(),
+    viewer("GET", "/api/v1/hardware"),
+    operator("POST", "/api/v1/hardware/{name}/retry"),
     // Devices
     viewer("GET", "/api/v1/devices"),
     viewer("GET", "/api/v1/devices/{name}"),
