@@ -4,12 +4,14 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use outpost_node::Hooks;
-use outpost_node::config::{Board, Device};
+use outpost_node::config::{Board, Bridge, BridgeDirection, Config, Device};
 use serde_json::{Value, json};
 
+use crate::bridge::{bridge, topic, up};
 use crate::cluster::{Site, interest_is_known, linked};
 use crate::support::api::run;
 use crate::support::client::{Client, Options, Will};
+use crate::support::mosquitto::{Mosquitto, OPEN};
 use crate::support::node::TestNode;
 use crate::support::outpost::{Dev, outpost};
 use crate::support::{http, until};
@@ -47,7 +49,7 @@ async fn a_device_that_a_reload_adds_owns_its_topics() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restart_repeats_neither_a_retained_command_nor_a_desired_one() {
-    let with_pump = |config: &mut outpost_node::config::Config| {
+    let with_pump = |config: &mut Config| {
         config.node.name = "edge".into();
         config.hardware.device.push(relay("pump.1"));
     };
@@ -79,6 +81,36 @@ async fn a_restart_repeats_neither_a_retained_command_nor_a_desired_one() {
     );
     let node = node.restart_with(with_pump).await;
     until("the next report", async || state(&node).await == first).await;
+    assert_eq!(value(node.http(), 0).await, "off");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bridge_does_not_repeat_a_retained_command_after_a_restart() {
+    let mosquitto = Mosquitto::start(OPEN).await;
+    let people = Client::connect(mosquitto.addr, Options::v5("people")).await;
+    let bridged = |config: &mut Config| {
+        let to = bridge("cloud", mosquitto.addr, topic("hw/+/set", BridgeDirection::In, 1));
+        config.bridge.push(Bridge { cleansession: true, ..to });
+        config.hardware.device.push(relay("pump"));
+    };
+    let node = TestNode::start_with(bridged, Hooks::default()).await;
+    // Commands keep their order, so the error for this one comes after the effect of all earlier ones.
+    let settled = async |node: &TestNode| {
+        let mut reader = Client::connect(node.mqtt(), Options::v5("reader")).await;
+        reader.subscribe("hw/pump/error", 1).await;
+        up(node.http(), "cloud").await;
+        until("a command crosses", async || {
+            people.publish("hw/pump/set", "nonsense", 1).await;
+            reader.next_soon().await.is_some()
+        })
+        .await;
+    };
+    settled(&node).await;
+    people.retain("hw/pump/set", "on", 1).await;
+    until("the pump is on", async || value(node.http(), 0).await == "on").await;
+    let node = node.restart_with(bridged).await;
+    settled(&node).await;
     assert_eq!(value(node.http(), 0).await, "off");
     node.stop().await;
 }

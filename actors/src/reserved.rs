@@ -46,6 +46,10 @@ impl DeviceTopics {
         let is_owned = |(root, level): (&str, &str)| level != "set" && self.0.contains(root);
         !self.0.is_empty() && topic.rsplit_once('/').is_some_and(is_owned)
     }
+
+    pub fn is_command(&self, topic: &str) -> bool {
+        topic.strip_suffix("/set").is_some_and(|to| self.0.contains(to) || self.contains(to))
+    }
 }
 
 #[cfg(test)]

@@ -59,7 +59,7 @@ impl Shadows {
         let is_over = |shadow: &Shadow| !shadow.status().is_some_and(|device| has_shadow(&device));
         let mut last_reports = JoinSet::new();
         for (_, (shadow, _)) in self.running.extract_if(.., |_, (shadow, _)| is_over(shadow)) {
-            last_reports.spawn(async move { shadow.report(&shadow.reported()).await });
+            last_reports.spawn(shadow.report_last());
         }
         let _ = timeout(LAST_REPORT_WAIT, last_reports.join_all()).await;
         for device in self.hardware.devices().into_iter().filter(has_shadow) {
@@ -113,6 +113,12 @@ impl Shadow {
             }
             sleep(REPORT_INTERVAL_MIN.saturating_sub(POLL)).await;
         }
+    }
+
+    async fn report_last(self) {
+        let _ = self.report(&self.reported()).await;
+        // The hub publishes the update after its answer. A further question holds the node's stop until then.
+        self.hub.ask(ShadowCommand::Time).await;
     }
 
     fn reported(&self) -> Map<String, Value> {

@@ -111,7 +111,7 @@ impl Shard {
             return self.refuse_format(session, conn, &publish, ack_to);
         }
         let taken = self.judge_path(session, &mut publish, again);
-        if matches!(taken, Taken::Not) {
+        if matches!(taken, Taken::Not) || self.is_replayed_command(session, &publish) {
             return self.drop_copy(ack_to);
         }
         match self.route(publish, Some(session), ack_to) {
@@ -135,6 +135,14 @@ impl Shard {
                 self.answer(ack_to, reason);
             }
         }
+    }
+
+    /// A bridge brings retained messages again with each new link. A hardware device must not repeat such a command.
+    fn is_replayed_command(&self, session: u32, publish: &Publish) -> bool {
+        publish.retain
+            && self.config.device_topics.is_command(&publish.topic)
+            && self.sessions.get(session).is_some_and(|slot| slot.kind != Kind::Client)
+            && self.retained.get(&publish.topic).is_some_and(|kept| kept.payload == publish.payload)
     }
 
     pub(crate) fn may_publish(&self, identity: &Identity, topic: &str) -> bool {
