@@ -15,6 +15,7 @@ mod bridge_retained;
 mod clients;
 mod cluster;
 mod cluster_setup;
+mod coap;
 mod command_line;
 mod conformance;
 mod damage;

@@ -37,6 +37,7 @@ impl Remote {
 
     fn handle_request(&mut self, shared: &mut Shared, exchange: Exchange, request: Message) {
         shared.counters.requests += 1;
+        self.ignores_echo &= request.option(ECHO).is_none();
         let is_fresh = |echo| shared.secret.is_fresh_echo(echo, self.peer, shared.now_ms);
         if request.option(ECHO).is_some_and(is_fresh) {
             self.credit.handle_echo(shared.now_ms);

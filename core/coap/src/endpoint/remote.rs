@@ -18,6 +18,8 @@ pub(super) struct Remote {
     /// Only the first is under way (NSTART of RFC 7252, §4.7).
     pub transfers: VecDeque<Transfer>,
     pub holds: u32,
+    /// The peer has got an Echo, and has sent none since.
+    pub ignores_echo: bool,
     ids: Ids,
     seen_ms: u64,
     timer_ms: Option<u64>,
@@ -43,6 +45,7 @@ impl Remote {
             probes: Vec::new(),
             transfers: VecDeque::new(),
             holds: 0,
+            ignores_echo: false,
             ids: Ids { salt: shared.secret.random(), ..Ids::default() },
             seen_ms: shared.now_ms,
             timer_ms: None,

@@ -39,6 +39,10 @@ impl Repeats {
         while self.bytes > REPEATS_BYTES_MAX && recent.len() >= 2 {
             self.remove_oldest(recent);
         }
+        if recent.is_empty() {
+            // Observers and sleeping devices send one request at a time.
+            recent.reserve_exact(1);
+        }
         recent.push_back((key, now_ms));
         self.answers.insert(key, Box::default());
         self.bytes += ENTRY_BYTES;

@@ -7,8 +7,11 @@ use crate::option::{BLOCK1, BLOCK2, CONTENT_FORMAT, ECHO, ETAG, OBSERVE, SIZE2};
 use crate::{Block, Code, Kind, Message, Token};
 
 /// Bytes of a body that an unproven address can read in small blocks. A larger body gets 4.01 with Echo. Lower: clients
-/// without Echo read less; higher: more round trips for clients with Echo.
+/// without Echo have to ask twice; higher: more round trips for clients with Echo.
 const SMALL_BLOCKS_BODY_BYTES_MAX: usize = 8 << 10;
+
+/// The reader of a longer body gets credit in advance, so that a grown body needs no small blocks.
+const SHORT_BODY_BYTES: usize = 64;
 
 /// Confirmable responses of one peer whose acknowledgements earn credit. Higher: guessing a message id gets easier.
 const PROBES_MAX: usize = 4;
@@ -32,21 +35,15 @@ impl Remote {
         if let Some(block) = exchange.block1.filter(|_| whole.code.is_success()) {
             whole = whole.with_uint(BLOCK1, block.value());
         }
-        let (whole_bytes, begins_observation) =
-            (whole.encoded_len(), whole.option(OBSERVE).is_some());
+        let begins_observation = whole.option(OBSERVE).is_some();
         let room = self.credit.response_room(exchange.allowance, shared.now_ms);
-        let is_large = whole.code.is_success() && whole_bytes > exchange.allowance;
-        let mut response =
-            shorten(shared.fit(exchange, whole, room).with_token(exchange.token), room);
+        let fitting = shared.fit(exchange, whole, room, self.ignores_echo);
+        let mut response = shorten(fitting.with_token(exchange.token), room);
+        self.ignores_echo |= response.option(ECHO).is_some();
         if begins_observation && !response.code.is_success() {
             self.end_observation(shared, exchange.token);
         }
-        let waiting_bytes = self.transfers.front().map_or(0, Transfer::unsent_bytes);
-        let is_blocked =
-            response.encoded_len() + waiting_bytes > self.credit.available(shared.now_ms);
-        (response.kind, response.id) = if (begins_observation || is_large || is_blocked)
-            && self.credit.is_low(shared.now_ms)
-        {
+        (response.kind, response.id) = if self.needs_probe(exchange, &response, shared.now_ms) {
             (Kind::Confirmable, self.probe(shared, exchange, begins_observation))
         } else if exchange.is_confirmable {
             (Kind::Acknowledgement, exchange.id)
@@ -85,6 +82,22 @@ impl Remote {
         } else if let Some(token) = probe.observation {
             self.end_observation(shared, token);
         }
+    }
+
+    fn needs_probe(&self, exchange: &Exchange, response: &Message, now_ms: u64) -> bool {
+        let (bytes, block) = (response.encoded_len(), Block::of(response, BLOCK2));
+        let waiting_bytes = self.transfers.front().map_or(0, Transfer::unsent_bytes);
+        let is_blocked = bytes + waiting_bytes > self.credit.available(now_ms);
+        let may_outgrow = exchange.is_get
+            && response.code.is_success()
+            && block.is_none()
+            && response.payload.len() > SHORT_BODY_BYTES;
+        // libcoap 4.3.1 follows up neither an Echo nor a first block in a separate response, except for observations.
+        let has_sequel =
+            response.option(ECHO).is_some() || block.is_some_and(|block| block.number == 0);
+        let wants_credit = bytes > exchange.allowance || is_blocked || may_outgrow;
+        self.credit.is_low(now_ms)
+            && (response.option(OBSERVE).is_some() || (wants_credit && !has_sequel))
     }
 
     fn probe(&mut self, shared: &Shared, exchange: &Exchange, begins_observation: bool) -> u16 {
@@ -136,7 +149,13 @@ impl Shared {
     }
 
     /// The whole response, the largest block that fits into `room`, or a challenge.
-    fn fit(&mut self, exchange: &Exchange, whole: Message, room: usize) -> Message {
+    fn fit(
+        &mut self,
+        exchange: &Exchange,
+        whole: Message,
+        room: usize,
+        ignores_echo: bool,
+    ) -> Message {
         let (wanted, length) = (exchange.block2.unwrap_or(Block::FIRST), whole.payload.len());
         let fits = wanted.number == 0 && length <= wanted.size() && whole.encoded_len() <= room;
         if fits || !whole.code.is_success() {
@@ -146,8 +165,10 @@ impl Shared {
             return Message::error(Code::BAD_REQUEST, format!("the body ends at byte {length}"));
         }
         let whole = self.tagged(whole);
-        let may_shrink =
-            length <= SMALL_BLOCKS_BODY_BYTES_MAX || !exchange.is_get || wanted.number > 0;
+        let may_shrink = length <= SMALL_BLOCKS_BODY_BYTES_MAX
+            || ignores_echo
+            || !exchange.is_get
+            || wanted.number > 0;
         let smallest = if may_shrink { 0 } else { wanted.exponent };
         let mut blocks = (smallest..=wanted.exponent)
             .rev()

@@ -42,9 +42,12 @@ fn an_unproven_address_gets_three_times_its_bytes_until_it_returns_the_echo() {
     let mut rig = Rig::new(plain(1));
     let (small, large) =
         (Message::request(Code::GET, "/ps/small"), Message::request(Code::GET, "/ps/large"));
-    assert_eq!(rig.serve(&small, content(500)).payload.len(), 16);
+    let first = rig.serve(&small, content(500));
+    assert_eq!((first.kind, first.payload.len()), (Kind::Acknowledgement, 16));
     let challenge = rig.serve(&large, content(9_000));
-    assert_eq!(challenge.code, Code::UNAUTHORIZED);
+    assert_eq!((challenge.kind, challenge.code), (Kind::Acknowledgement, Code::UNAUTHORIZED));
+    let without_echo = Message::request(Code::GET, "/ps/again");
+    assert_eq!(rig.serve(&without_echo, content(9_000)).payload.len(), 16);
     assert!(challenge.encoded_len() <= 3 * large.encoded_len());
     let echoed = large.with_option(ECHO, challenge.option(ECHO).unwrap());
     assert_eq!(rig.serve(&echoed, content(9_000)).payload.len(), 1_024);
