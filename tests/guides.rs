@@ -20,7 +20,7 @@ guides! {
     access api_access aws_iot backup bridge cluster coap command_line configuration containers devices
     durability dynsec from_mosquitto hardware home_assistant install listeners operations overload
     packaging readme refused_clients renewal secure_node service shadow_history shadows sites
-    stolen_node three_nodes upgrade
+    stolen_node three_nodes tracing upgrade
 }
 
 #[test]

@@ -90,14 +90,14 @@ async fn a_forgotten_node_is_not_listed_until_it_returns() {
 }
 
 /// The nodes `cloud`, `a` and `b`. A kept session at `b` subscribes to `valve`.
-async fn star(site: &Site) -> [Member; 3] {
+pub async fn star(site: &Site) -> [Member; 3] {
     let cloud = site.start("cloud", &[]).await;
     let (a, b) = (behind_nat(site, "a", &cloud).await, behind_nat(site, "b", &cloud).await);
     subscribe(&a, &b).await;
     [cloud, a, b]
 }
 
-async fn behind_nat(site: &Site, name: &str, cloud: &Member) -> Member {
+pub async fn behind_nat(site: &Site, name: &str, cloud: &Member) -> Member {
     let mut config = site.config(name, &[cloud]);
     config.cluster.as_mut().expect("a member").advertise = Some(free_port());
     start(config).await

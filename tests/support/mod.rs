@@ -4,6 +4,7 @@ pub mod api;
 pub mod burst;
 pub mod client;
 pub mod coap;
+pub mod collector;
 pub mod flood;
 pub mod group;
 pub mod http;

@@ -7,8 +7,8 @@ use outpost_flow::{AdmissionLimits, Overload, PaceLimits, QueueFull, RestartPoli
 use outpost_model::{NodeId, TopicFilter};
 use outpost_mqtt::session::SessionLimits;
 
-use super::Redirect;
 use super::peers::transmit::{PEER_WINDOW_BYTES_MAX, PEER_WINDOW_BYTES_MIN};
+use super::{Redirect, SpanConfig};
 use crate::reserved::DeviceTopics;
 
 /// Each limit has a line in `docs/reference/limits.md`.
@@ -54,6 +54,7 @@ pub struct ShardConfig {
     pub backlog_after_ms: u64,
     /// Milliseconds between two updates of the `$SYS` tree; 0: there is none.
     pub sys_interval_ms: u64,
+    pub spans: SpanConfig,
     /// 0 is no limit. See [`outpost_flow::budget`].
     pub memory_bytes_max: u64,
     /// Per listener; enforced by the driver.
@@ -103,6 +104,7 @@ impl ShardConfig {
             peer_window_bytes: PEER_WINDOW_BYTES_MIN..=PEER_WINDOW_BYTES_MAX,
             backlog_after_ms: 1_000,
             sys_interval_ms: 0,
+            spans: SpanConfig::default(),
             memory_bytes_max: 0,
             admission: AdmissionLimits::default(),
             overload: Vec::new(),

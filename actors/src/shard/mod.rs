@@ -19,6 +19,7 @@ use outpost_flow::{AdmissionLimits, Budget};
 use outpost_model::Now;
 use outpost_mqtt::packet::{Publish, ReasonCode};
 use outpost_store::{Lsn, Store};
+use outpost_telemetry::{Step, Subject};
 
 use crate::ledger::Ledger;
 use crate::ports::Gate;
@@ -49,6 +50,7 @@ pub use connection::auth::LATE_CHECK;
 pub use connection::io::Received;
 pub use connection::redirect::{MOVED_AT_ONCE_MAX, REFERENCE_BYTES_MAX, Redirect, RedirectInfo};
 pub use connection::traffic::{ListenerStats, Messages, Totals};
+pub use diagnostics::actor_groups::ActorGroup;
 pub use diagnostics::clients::{
     CLIENTS_PAGE_MAX, ClientDetail, ClientFilter, ClientInfo, ClientPage, Kicked, LinkInfo,
     REFUSALS_SHOWN_MAX, SUBSCRIPTIONS_SHOWN_MAX, SubscriptionInfo,
@@ -59,7 +61,9 @@ pub use diagnostics::queues::{
 };
 pub use diagnostics::refusals::{REFUSALS_MAX, Refusal, RefusalKind};
 pub use diagnostics::retained::{RETAINED_PAGE_MAX, RetainedInfo, RetainedPage};
+pub use diagnostics::spans::SpanConfig;
 pub use diagnostics::stats::{ActorInfo, ShardStats};
+pub use diagnostics::top_clients::{ClientMeasures, ClientOrder, TopClients};
 pub use diagnostics::trace::{TRACE_MS_MAX, TRACES_MAX, TraceInfo, TraceRecord, TraceTarget};
 pub use diagnostics::why::{Receiver, Source, SourceWhy, TopicWhy};
 pub use durability::salvage::{SalvageError, Salvaged, salvage, salvage_spaces};
@@ -200,10 +204,11 @@ impl Shard {
             budget: Budget::new(config.memory_bytes_max),
             redirecting: None,
             ledger: Ledger::default(),
-            diagnostics: Diagnostics::new(now.mono_ms, config.sys_interval_ms),
+            diagnostics: Diagnostics::new(now.mono_ms, config.sys_interval_ms, config.life),
             events: VecDeque::new(),
             config,
         };
+        shard.configure_spans();
         shard.recover()?;
         if let Some(to) = shard.config.redirect.clone() {
             shard.redirect(Some(to), now);
@@ -237,7 +242,8 @@ impl Shard {
         } else {
             routing::publish::Audience::All
         };
-        if let Err((_, reason)) = self.route_within(publish, None, ack_to, audience) {
+        if let Err((publish, reason)) = self.route_within(publish, None, ack_to, audience) {
+            self.span_refused(None, &publish, reason);
             self.ledger.refused += 1;
             self.settle_ack(ack_to, reason);
         }
@@ -427,6 +433,7 @@ impl Shard {
     /// Counts a QoS 0 message that the driver had to drop ([`Event::Peer`], [`Event::Local`]).
     pub fn not_taken(&mut self, why: crate::ledger::DropReason) {
         self.ledger.not_taken(why);
+        self.span_dropped(Step::Deliver(None), Subject::default(), why);
         if why == crate::ledger::DropReason::SlowPeer {
             self.log_limit(
                 "events_queue_bytes_max",

@@ -12,6 +12,7 @@ impl Shard {
         let config = ShardConfig { node, store_id, life, ..config };
         let old = std::mem::replace(&mut self.config, config);
         self.budget.set_limit(self.config.memory_bytes_max);
+        self.configure_spans();
         self.raise_limits();
         self.review_queues();
         self.review_outboxes();

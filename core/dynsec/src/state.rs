@@ -1,7 +1,7 @@
 //! Clients, groups and roles, each stored as one row of JSON. The row `null` deletes an entry, also one from the file.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
@@ -130,6 +130,27 @@ impl Role {
 impl State {
     pub fn client(&self, name: &str) -> Option<&Client> {
         self.clients.get(name).map(|client| &**client)
+    }
+
+    /// The roles of each client, with those of its groups.
+    pub fn roles_by_client(&self) -> impl Iterator<Item = (&str, BTreeSet<&str>)> {
+        self.clients.iter().map(|(name, client)| {
+            let groups = client.groups.names().filter_map(|group| self.groups.get(group));
+            (
+                &**name,
+                groups.flat_map(|group| group.roles.names()).chain(client.roles.names()).collect(),
+            )
+        })
+    }
+
+    pub fn role_names(&self) -> impl Iterator<Item = &str> {
+        self.roles.keys().map(AsRef::as_ref)
+    }
+
+    /// Each rule in mosquitto's form, with the name of its role.
+    pub fn acls(&self) -> impl Iterator<Item = (&str, serde_json::Value)> {
+        let roles = self.roles.iter();
+        roles.flat_map(|(name, role)| role.acls.iter().map(|acl| (&**name, serde_json::json!(acl))))
     }
 
     pub fn clients(&self) -> impl ExactSizeIterator<Item = &Client> {

@@ -7,6 +7,9 @@ use outpost_model::{Hlc, Message, NodeId, QoS};
 
 use crate::topic_cursors::TopicId;
 
+/// A larger query or answer would delay acknowledgements. Both ends must agree on this number.
+const URGENT_QUERY_BYTES: usize = 1_024;
+
 /// A frame from a node to a peer. The link keeps the order of frames within one [`Lane`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PeerFrame {
@@ -95,6 +98,8 @@ pub enum PeerFrame {
     Shadow(Bytes),
     /// A frame of the registry, in the registry's own format.
     Registry(Bytes),
+    /// A query of the HTTP API to a peer, or its answer, as JSON.
+    Query(Bytes),
 }
 
 /// The stream of a link on which a frame travels. Lanes do not wait for one another.
@@ -177,7 +182,8 @@ impl PeerFrame {
             | Self::BarrierPassed { .. }
             | Self::EventAck { .. } => Lane::Control,
             Self::Event { seq: 0, message, .. } if message.qos == QoS::AtMostOnce => Lane::Express,
-            Self::EventAhead { .. } => Lane::Express,
+            Self::Query(bytes) if bytes.len() <= URGENT_QUERY_BYTES => Lane::Control,
+            Self::EventAhead { .. } | Self::Query(_) => Lane::Express,
             Self::Event { .. } => Lane::Events,
             // A confirmation stays behind the changes sent before it (`outpost_model::lww`).
             Self::Retained { .. }

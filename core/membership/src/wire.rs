@@ -103,6 +103,7 @@ const TOPIC_CURSORS: u8 = 24;
 const EVENT_AHEAD: u8 = 25;
 const AHEAD_ACK: u8 = 26;
 const REGISTRY: u8 = 40;
+const QUERY: u8 = 41;
 
 #[derive(SchemaWrite, SchemaRead)]
 struct HelloBody {
@@ -242,6 +243,7 @@ pub fn encode(frame: &PeerFrame) -> Result<Bytes, FrameError> {
         PeerFrame::BarrierPassed { number } => written(BARRIER_PASSED, number),
         PeerFrame::Shadow(bytes) => raw(SHADOW, bytes),
         PeerFrame::Registry(bytes) => raw(REGISTRY, bytes),
+        PeerFrame::Query(bytes) => raw(QUERY, bytes),
     }
 }
 
@@ -327,6 +329,7 @@ pub fn decode_body(header: Header, body: &Bytes) -> Result<Option<PeerFrame>, Fr
         BARRIER_PASSED => PeerFrame::BarrierPassed { number: read(kind, body)? },
         SHADOW => PeerFrame::Shadow(body.clone()),
         REGISTRY => PeerFrame::Registry(body.clone()),
+        QUERY => PeerFrame::Query(body.clone()),
         _ => return Ok(None),
     }))
 }

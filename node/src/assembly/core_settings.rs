@@ -1,6 +1,6 @@
 //! The settings of the shard and the shadow hub, from the configuration.
 
-use outpost_actors::shard::{Redirect, ShardConfig};
+use outpost_actors::shard::{Redirect, ShardConfig, SpanConfig};
 use outpost_flow::breaker::BreakerPolicy;
 use outpost_flow::{AdmissionLimits, Overload, PaceLimits, QueueFull};
 use outpost_model::{NodeId, TopicFilter};
@@ -11,7 +11,7 @@ use super::quotas::Quotas;
 use crate::config::{
     Config, Durability, OverloadPolicy, OverloadRule, QueueFullPolicy, QueueFullRule,
 };
-use crate::system::memory;
+use crate::system::{clock, memory};
 
 /// A peer's shadow stamp is refused when it is further in the future.
 const CLOCK_AHEAD_MS_MAX: u64 = 60_000;
@@ -48,6 +48,11 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
         directory_max: limits.directory_max,
         memory_bytes_max,
         overload: limits.overload.iter().filter_map(overload_rule).collect(),
+        spans: SpanConfig {
+            sample_one_in: config.telemetry.sample_one_in,
+            is_exporting: config.telemetry.otlp_endpoint.is_some(),
+            clock_us: Some(clock::wall_us),
+        },
         admission: AdmissionLimits {
             all: limits.connect_rate_max as u64,
             address: limits.connect_rate_per_address_max as u64,

@@ -15,6 +15,8 @@ macro_rules! with_features {
             hardware: crate::hardware::Devices,
             /// Bridges to other MQTT brokers. The names are those of mosquitto, without `bridge_`.
             bridge: crate::bridge::Bridges,
+            /// OpenTelemetry traces of messages.
+            telemetry: crate::telemetry::export::Exporter,
         }
     };
 }

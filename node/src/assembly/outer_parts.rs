@@ -18,6 +18,7 @@ use crate::data_thread::Command;
 use crate::health::clock_step;
 use crate::health::retry::Starting;
 use crate::http::node::NodeBackend;
+use crate::http::node::views::LastSeen;
 use crate::http::{Backend, Guard, GuardParts, HttpServer};
 use crate::listen::listeners::OpenError;
 use crate::system::clock::CertificateClock;
@@ -97,11 +98,14 @@ impl Node {
             cluster: self.cluster.clone(),
             problems: self.problems.clone(),
             certificates,
+            last_seen: LastSeen::default(),
             clock,
             listeners: self.listeners.clone(),
             admin: self.admin.clone(),
         };
-        self.start_http(config, Arc::new(backend), guard).await;
+        let backend = Arc::new(backend);
+        backend.links.queries().set_responder(Arc::<NodeBackend>::downgrade(&backend));
+        self.start_http(config, backend, guard).await;
         Ok(())
     }
 

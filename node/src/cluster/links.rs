@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tracing::{info, warn};
 
+use super::queries::Queries;
 use crate::data_thread::{Command, DataThreadHandle};
 use crate::registry::Registry;
 use crate::shadow::{ShadowCommand, ShadowHandle};
@@ -30,6 +31,7 @@ struct Inner {
     ended: Mutex<VecDeque<(NodeId, String)>>,
     /// QoS 0 events that no link took.
     dropped: AtomicU64,
+    queries: Arc<Queries>,
 }
 
 /// The senders of frames. Each starts to use a new link when it handles the command about that link.
@@ -98,6 +100,10 @@ impl<L> Table<L> {
 }
 
 impl Links {
+    pub(crate) fn queries(&self) -> &Arc<Queries> {
+        &self.0.queries
+    }
+
     /// Lets a sender use this link from now on.
     pub fn attach(&self, user: LinkUser, peer: NodeId, number: u64) {
         self.0.up.lock().attach(user, peer, number);
@@ -232,6 +238,7 @@ impl PeerSink for NodeSink {
         }
         let (sender, known) = watch::channel(false);
         let number = self.links.0.up.lock().begin(peer.id, link.clone(), known);
+        self.links.queries().peer_up(&link);
         self.registry.peer_up(&link);
         let new = NewLink { number, relayed: peer.relay.is_some() };
         if self.changes.try_send(Change::Up(peer.id, peer.name, new, sender)).is_err() {
@@ -242,6 +249,7 @@ impl PeerSink for NodeSink {
     fn peer_down(&self, peer: NodeId) {
         let name = self.links.name(peer);
         self.links.end(peer, name.clone());
+        self.links.queries().peer_down(peer);
         self.registry.peer_down(peer);
         info!("link to {name} is down; messages for it wait on disk");
         if self.changes.try_send(Change::Down(peer)).is_err() {
@@ -267,6 +275,7 @@ impl PeerSink for NodeSink {
                 PeerFrame::Shadow(bytes) => {
                     self.shadows.send(ShadowCommand::PeerFrame(peer, bytes)).await
                 }
+                PeerFrame::Query(bytes) => return self.links.queries().peer_frame(peer, &bytes),
                 PeerFrame::Registry(bytes) => self.registry.peer_frame(peer, bytes),
                 frame => self.data_thread.send(Command::PeerFrame(peer, frame)).await.is_ok(),
             };

@@ -2,6 +2,7 @@
 
 pub mod eviction;
 pub mod links;
+pub(crate) mod queries;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -12,6 +12,7 @@ mod certificate_checks;
 mod changes;
 mod cross;
 mod files;
+mod in_force;
 mod issue;
 mod keys;
 mod limit_keys;
@@ -35,6 +36,7 @@ pub use api_access::Jwt;
 pub use changes::Changes;
 pub use cross::{Checks, TOKEN_CHARS_MIN, first_line, line, line_of};
 pub use files::{File, check_whole, sha256};
+pub(crate) use in_force::{Layers, without_credentials};
 pub use issue::{ConfigError, Issue, Origin, closest};
 pub use keys::{
     Access, Acl, ClientCertificate, Cluster, Config, Durability, Effect, Limits, Listen,
@@ -124,15 +126,7 @@ impl Config {
         pushed: Option<&File>,
         sources: &Sources,
     ) -> Result<Loaded, ConfigError> {
-        let fields = Self::fields();
-        let mut tree = source::Tree::default();
-        let preset = sources.preset.map(|text| File::of_text("preset", text));
-        preset.iter().chain(files).for_each(|file| tree.read_file(file, &fields));
-        if let Some(pushed) = pushed {
-            tree.read_pushed(pushed, &fields);
-        }
-        tree.read_env(sources.env.iter().cloned(), &fields);
-        sources.set.iter().for_each(|assignment| tree.read_set(assignment, &fields));
+        let mut tree = source::Tree::read(files, pushed, sources);
         if let Some(file) = &sources.file {
             paths::resolve(file, &mut tree);
         }

@@ -8,10 +8,10 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 use toml::{Table, Value};
 
-use super::PUSHED_SECTIONS;
 use super::files::File;
 use super::issue::{Issue, Origin, closest};
 use super::schema::{Field, Kind};
+use super::{Config, PUSHED_SECTIONS, Sources};
 
 /// Largest configuration file. Lower: long lists do not fit; higher: a wrong path makes the node read a huge file.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -30,6 +30,19 @@ pub(super) struct Tree {
 }
 
 impl Tree {
+    /// Merges all layers, the weakest first.
+    pub fn read(files: &[File], pushed: Option<&File>, sources: &Sources) -> Self {
+        let (mut tree, fields) = (Self::default(), Config::fields());
+        let preset = sources.preset.map(|text| File::of_text("preset", text));
+        preset.iter().chain(files).for_each(|file| tree.read_file(file, &fields));
+        if let Some(pushed) = pushed {
+            tree.read_pushed(pushed, &fields);
+        }
+        tree.read_env(sources.env.iter().cloned(), &fields);
+        sources.set.iter().for_each(|assignment| tree.read_set(assignment, &fields));
+        tree
+    }
+
     /// Merges one file into the tree. Later values win, and lists of tables grow.
     pub fn read_file(&mut self, file: &File, fields: &[Field]) {
         let path = file.path.as_path();

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::health::problems::Problem;
 use crate::reload::DiskStatus;
 
+pub use super::node::views::{ClientSearch, View};
 use super::routes::LedgerPage;
 
 /// A future that may move between threads. Handlers run on the HTTP thread, the work runs elsewhere.
@@ -27,6 +28,20 @@ pub trait Backend: Send + Sync + 'static {
 
     /// The status of the cluster. `None` on a node without one.
     fn cluster(&self) -> BoxFuture<'_, Option<serde_json::Value>>;
+
+    /// Figures and links of all nodes. Each call may send queries to the peers.
+    fn nodes(&self) -> BoxFuture<'_, serde_json::Value> {
+        Box::pin(async { serde_json::Value::Null })
+    }
+
+    /// The actors, with cells summed by role.
+    fn actor_groups(&self) -> BoxFuture<'_, serde_json::Value> {
+        Box::pin(async { serde_json::Value::Null })
+    }
+
+    fn view(&self, _view: View) -> BoxFuture<'_, Result<serde_json::Value, AdminError>> {
+        Box::pin(async { Err(AdminError::NotFound("this node has no such view".into())) })
+    }
 
     /// Adds the paths of the node's features to the API.
     fn routes(&self, api: &mut ServiceConfig) {

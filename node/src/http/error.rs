@@ -10,7 +10,7 @@ use actix_web::{HttpRequest, HttpResponse, ResponseError};
 use serde_json::json;
 
 use super::REQUEST_TIMEOUT;
-use super::backend::ShadowsDown;
+use super::backend::{AdminError, ShadowsDown};
 
 /// An answer that is not 2xx.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,6 +43,17 @@ impl ApiError {
 impl From<ShadowsDown> for ApiError {
     fn from(down: ShadowsDown) -> Self {
         Self::new(503, down.to_string())
+    }
+}
+
+impl From<AdminError> for ApiError {
+    fn from(error: AdminError) -> Self {
+        let code = match error {
+            AdminError::NotFound(_) => 404,
+            AdminError::Refused(_) => 400,
+            AdminError::Unavailable(_) => 503,
+        };
+        Self::new(code, error.to_string())
     }
 }
 

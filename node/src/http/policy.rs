@@ -19,6 +19,16 @@ pub const POLICIES: &[Policy] = &[
     viewer("GET", "/api/v1/cluster").loopback(),
     admin("DELETE", "/api/v1/cluster/member").loopback(),
     admin("POST", "/api/v1/cluster/evict"),
+    // Views
+    viewer("GET", "/api/v1/cluster/nodes"),
+    viewer("GET", "/api/v1/cluster/clients"),
+    viewer("GET", "/api/v1/cluster/client"),
+    viewer("GET", "/api/v1/cluster/shadow/history"),
+    viewer("GET", "/api/v1/ways"),
+    operator("POST", "/api/v1/ways/watch"),
+    viewer("GET", "/api/v1/actors/groups"),
+    admin("GET", "/api/v1/config/keys"),
+    admin("GET", "/api/v1/access"),
     // Messages
     operator("POST", "/api/v1/publish").devices().loopback(),
     operator("POST", "/topics/{topic:.*}").devices().loopback(),

@@ -22,7 +22,7 @@ use outpost_model::{Meter, Observe};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::config::{Changes, Config};
+use crate::config::{Changes, Config, Layers};
 use crate::registry::{Registry, RegistryError};
 pub use overview::{NodeReport, Overview, PushState};
 pub(crate) use parts::Parts;
@@ -78,6 +78,8 @@ pub struct Status {
     pub disk: DiskStatus,
     reloads: u64,
     rejections: u64,
+    layers: Arc<Layers>,
+    layers_at_start: Arc<Layers>,
     /// The reason why the files are not in force.
     error: Option<String>,
 }
@@ -142,6 +144,12 @@ impl Reloader {
 
     pub fn status(&self) -> Status {
         self.status.borrow().clone()
+    }
+
+    /// Each key with its value in force and its source. Parses the accepted files again.
+    pub(crate) fn keys(&self) -> Vec<serde_json::Value> {
+        let (status, config) = (self.status(), Arc::clone(&self.live.borrow()));
+        config.keys(&status.layers_at_start, &status.layers, &status.disk.restart)
     }
 
     async fn ask<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Option<T> {

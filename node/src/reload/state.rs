@@ -10,7 +10,7 @@ use tracing::{info, warn};
 
 use super::candidate::{Candidate, Files, Snapshot, read_secrets, secret_paths};
 use super::{LiveConfig, Outcome, Parts, Status, confirmation};
-use crate::config::{Config, ConfigError, File, Sources, sha256};
+use crate::config::{Config, ConfigError, File, Layers, Sources, sha256};
 
 /// The part in the list of problems, and the place of issues in a configuration without a file.
 const NAME: &str = "configuration";
@@ -60,6 +60,7 @@ impl State {
         let live = watch::Sender::new(Arc::new(running.resolved()));
         let mut state = Self { sources, running, tried, watched, live, status: Status::default() };
         state.update_status(state.running.config.sha256());
+        state.status.layers_at_start = Arc::clone(&state.status.layers);
         state
     }
 
@@ -166,6 +167,11 @@ impl State {
 
     fn update_status(&mut self, wanted_sha256: String) {
         let main = self.running.files.config.first().filter(|_| self.sources.file.is_some());
+        self.status.layers = Arc::new(Layers {
+            files: self.running.files.config.clone(),
+            pushed: self.running.pushed.clone(),
+            sources: self.sources.clone(),
+        });
         self.status.sha256 = self.running.config.sha256();
         self.status.disk.pushed = self.running.pushed.iter().flat_map(File::sections).collect();
         self.status.disk.sha256 = Some(wanted_sha256);

@@ -44,6 +44,11 @@ fn wall_ms(mono_ms: u64) -> u64 {
     wall_ms
 }
 
+/// Microseconds since 1970.
+pub fn wall_us() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as u64
+}
+
 /// The monotonic clock in microseconds.
 pub fn now_us() -> u64 {
     START.get_or_init(Instant::now).elapsed().as_micros() as u64

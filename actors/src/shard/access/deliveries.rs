@@ -50,7 +50,7 @@ impl Shard {
     }
 
     fn drop_revoked(&mut self, session: u32, delivery: &Delivery) {
-        self.drop_for(session, DropReason::Revoked, 1, &delivery.message.topic);
+        self.drop_message(session, DropReason::Revoked, &delivery.message);
         self.reroute(delivery, false);
         let cost_bytes = delivery.message.cost_bytes() as u64;
         self.forget_delivery(session, delivery.seq, delivery.message.id, cost_bytes);

@@ -148,7 +148,7 @@ impl Shard {
         page
     }
 
-    fn fits(&self, filter: &ClientFilter, slot: &SessionSlot) -> bool {
+    pub(super) fn fits(&self, filter: &ClientFilter, slot: &SessionSlot) -> bool {
         let connection = || slot.conn.and_then(|conn| self.connection(conn));
         let listener =
             || connection().and_then(|connection| self.connections.listener_of(connection));

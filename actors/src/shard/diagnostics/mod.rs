@@ -1,13 +1,16 @@
 //! The operators' view of a shard: clients, queues, refusals, traces, `$SYS` topics and figures.
 
+pub(crate) mod actor_groups;
 pub(crate) mod clients;
 mod figures;
 pub(crate) mod incident;
 pub(crate) mod queues;
 pub(crate) mod refusals;
 pub(crate) mod retained;
+pub(crate) mod spans;
 pub(crate) mod stats;
 pub(crate) mod sys_topics;
+pub(crate) mod top_clients;
 pub(crate) mod trace;
 pub(crate) mod why;
 
@@ -16,6 +19,7 @@ use std::sync::Arc;
 
 use outpost_flow::log_limit::{LimitNotices, LogLimiter};
 use outpost_model::{Message, TopicFilter};
+use outpost_telemetry::{Recorder, Sampler};
 
 use crate::shard::diagnostics::refusals::Refusals;
 use crate::shard::diagnostics::sys_topics::Sys;
@@ -24,6 +28,8 @@ use crate::shard::diagnostics::trace::Traces;
 use crate::shard::session::Sessions;
 
 pub(crate) struct Diagnostics {
+    sampler: Sampler,
+    recorder: Recorder,
     sys: Sys,
     refusals: Refusals,
     incident_lines: BTreeMap<incident::IncidentKind, LogLimiter>,
@@ -32,8 +38,10 @@ pub(crate) struct Diagnostics {
 }
 
 impl Diagnostics {
-    pub(crate) fn new(now_ms: u64, sys_interval_ms: u64) -> Self {
+    pub(crate) fn new(now_ms: u64, sys_interval_ms: u64, seed: u64) -> Self {
         Self {
+            sampler: Sampler::new(seed),
+            recorder: Recorder::default(),
             sys: Sys::new(now_ms, sys_interval_ms),
             refusals: Refusals::default(),
             incident_lines: BTreeMap::new(),

@@ -168,7 +168,7 @@ impl Shard {
         }
         let drained = gone.len();
         for delivery in gone {
-            self.drop_for(session, DropReason::Drained, 1, &delivery.message.topic);
+            self.drop_message(session, DropReason::Drained, &delivery.message);
             let cost_bytes = delivery.message.cost_bytes() as u64;
             self.forget_delivery(session, delivery.seq, delivery.message.id, cost_bytes);
         }

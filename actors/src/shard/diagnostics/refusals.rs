@@ -2,12 +2,13 @@
 //! nothing here.
 
 use std::borrow::Cow;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 
 use bytestring::ByteString;
-use outpost_model::TopicFilter;
-use outpost_mqtt::packet::ReasonCode;
+use outpost_model::{Message, TopicFilter};
+use outpost_mqtt::packet::{Publish, ReasonCode};
+use outpost_telemetry::{Step, Subject};
 use serde::Serialize;
 
 use crate::ledger::DropReason;
@@ -137,6 +138,17 @@ impl Refusals {
         found
     }
 
+    /// Refused publishes and subscriptions, by client id.
+    pub(super) fn by_client(&self) -> BTreeMap<&str, u64> {
+        let mut counts = BTreeMap::new();
+        for refusal in self.rings.iter().flatten() {
+            if matches!(refusal.kind, RefusalKind::PublishRefused | RefusalKind::SubscribeRefused) {
+                *counts.entry(&*refusal.client_id).or_default() += refusal.count;
+            }
+        }
+        counts
+    }
+
     #[cfg(debug_assertions)]
     pub(super) fn check(&self) {
         for ring in &self.rings {
@@ -223,10 +235,16 @@ impl Shard {
         self.sessions.get(session).map(SessionSlot::client_id).unwrap_or_default()
     }
 
-    /// Drops deliveries to a session that the ledger already counts as owed.
-    pub(crate) fn drop_for(&mut self, session: u32, why: DropReason, count: u64, topic: &str) {
-        self.ledger.drop(why, count);
-        self.note_drop(session, why, count, topic);
+    /// Drops a delivery to a session that the ledger already counts as owed.
+    pub(crate) fn drop_message(&mut self, session: u32, why: DropReason, message: &Message) {
+        self.drop_for(session, why, Subject::of(message));
+    }
+
+    /// Like [`Shard::drop_message`], for a message that may be on disk only.
+    pub(crate) fn drop_for(&mut self, session: u32, why: DropReason, subject: Subject<'_>) {
+        self.ledger.drop(why, 1);
+        self.note_drop(session, why, 1, subject.topic);
+        self.span_dropped(Step::Deliver(Some(session)), subject, why);
     }
 
     /// Notes dropped deliveries that the ledger already counts as dropped.
@@ -295,7 +313,14 @@ impl Shard {
         self.note(RefusalKind::Disconnected, subject, reason, detail, 1);
     }
 
-    pub(crate) fn note_publish_refused(&mut self, session: u32, topic: &str, reason: ReasonCode) {
+    pub(crate) fn note_publish_refused(
+        &mut self,
+        session: u32,
+        publish: &Publish,
+        reason: ReasonCode,
+    ) {
+        self.span_refused(Some(session), publish, reason);
+        let topic = &*publish.topic;
         let subject = (self.client_id_of(session), topic);
         let detail = self.refusal_detail(session, Action::Publish, topic, reason);
         self.log_refused("a PUBLISH to", &subject, reason, &detail);
@@ -319,7 +344,7 @@ impl Shard {
     }
 
     /// Names the deciding access rule, where there is one.
-    fn refusal_detail(
+    pub(super) fn refusal_detail(
         &self,
         session: u32,
         action: Action,

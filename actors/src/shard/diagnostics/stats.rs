@@ -132,7 +132,7 @@ impl Shard {
         all
     }
 
-    fn actor(&self, parent: &str, id: CellId) -> ActorInfo {
+    pub(super) fn actor(&self, parent: &str, id: CellId) -> ActorInfo {
         let (role, name) = self.name_of(id);
         let (health, restarts, waiting) = self.scheduler.inspect(id);
         let state = match health {
@@ -166,7 +166,7 @@ impl Shard {
         }
     }
 
-    fn is_hibernated(&self, id: CellId) -> bool {
+    pub(super) fn is_hibernated(&self, id: CellId) -> bool {
         matches!(self.scheduler.owner(id), Some(Owner::Session(session))
             if self.sessions.get(*session).is_some_and(|s| s.conn.is_none()))
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use outpost_membership::{Hello, PeerFrame};
-use outpost_model::{Message, NodeId, QoS};
+use outpost_model::{Message, MessageId, NodeId, QoS};
 use outpost_mqtt::packet::{Connack, Connect, Packet, PacketId, ReasonCode};
 use outpost_mqtt::window::SentMark;
 
@@ -50,6 +50,8 @@ pub(crate) enum AfterSync {
     },
     Settle(AckTo, ReasonCode),
     Peer(NodeId, PeerFrame),
+    /// Ends the spans of a sampled message that wait for the disk.
+    Stored(MessageId),
     /// Sends a QoS 2 message that only connected clients of the peer get.
     Transient {
         peer: NodeId,
@@ -187,6 +189,7 @@ impl Shard {
                 self.settle_ack(ack_to, reason);
             }
             AfterSync::Peer(peer, frame) => self.send_to_peer(peer, frame),
+            AfterSync::Stored(id) => self.span_stored(id),
             AfterSync::Outbox { peer, seq } => self.outbox_durable(peer, seq),
             AfterSync::Transient { peer, message } => self.send_transient(peer, message, None),
             AfterSync::Retained { peer, feed_seq } => self.retained_durable(peer, feed_seq),

@@ -21,6 +21,10 @@ impl Shard {
         self.peers.name(id)
     }
 
+    pub fn peer_names(&self) -> Vec<String> {
+        self.peers.names.values().cloned().collect()
+    }
+
     /// Whether a node is a peer, or was one until it was forgotten.
     pub fn was_peer(&self, id: NodeId) -> bool {
         self.peers.contains(id) || self.peers.gone.contains_key(&id)

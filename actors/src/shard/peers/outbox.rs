@@ -6,6 +6,7 @@ use outpost_flow::{Class, Level, QueueFull, QuotaLimits};
 use outpost_membership::{EventTarget, PeerFrame, TopicId};
 use outpost_model::{Message, NodeId, QoS};
 use outpost_store::Space;
+use outpost_telemetry::{Step, Subject};
 
 use crate::ledger::DropReason;
 use crate::record::{self, OutboxRecord};
@@ -72,6 +73,10 @@ impl Shard {
         waits: bool,
         message: Arc<Message>,
     ) {
+        let is_part = target.as_ref().is_some_and(|target| target.session.is_some());
+        if !is_part {
+            self.span_begin(Step::Forward(id), &message);
+        }
         let limits = self.outbox_limits();
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
         // A message that need not be kept may not overtake one that is.
@@ -89,8 +94,8 @@ impl Shard {
         }
         self.ledger.owed += 1;
         let seq = message.id.seq;
-        let is_part = target.as_ref().is_some_and(|target| target.session.is_some());
         if !is_part && !self.make_outbox_room(id, &message.topic) {
+            self.span_dropped(Step::Forward(id), Subject::of(&message), DropReason::OutboxFull);
             return self.ledger.drop(DropReason::OutboxFull, 1);
         }
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
@@ -132,12 +137,14 @@ impl Shard {
     ) {
         let Some(peer) = self.peers.all.get_mut(&id).filter(|peer| peer.up) else {
             // Only clients that are connected to the peer wanted the message.
+            self.span_dropped(Step::Forward(id), Subject::of(&message), DropReason::Offline);
             return self.ledger.drop_unqueued(DropReason::Offline, 1);
         };
         peer.traffic.events_out += 1;
         peer.has_transient_in_flight |= message.qos > QoS::AtMostOnce;
         (self.ledger.owed, self.ledger.delivered) =
             (self.ledger.owed + 1, self.ledger.delivered + 1);
+        self.span_end(Step::Forward(id), message.id);
         let message = self.for_peer(id, message);
         self.events.push_back(Event::Peer(id, PeerFrame::Event { seq: 0, message, target }));
     }
@@ -219,7 +226,14 @@ impl Shard {
         let Some(owed) = peer.remove_owed(index, self.now.mono_ms) else { return };
         if peer.overtaking.is_stored(owed.topic, seq) {
             self.ledger.delivered += 1;
+            self.span_end(Step::Forward(id), self.own_message(seq));
         } else {
+            let stored = Subject::stored(self.own_message(seq));
+            self.span_dropped(
+                Step::Forward(id),
+                owed.message.as_deref().map_or(stored, Subject::of),
+                why,
+            );
             self.ledger.drop(why, 1);
         }
         let cost = owed.message.map_or(0, |message| message.cost_bytes());
@@ -281,6 +295,7 @@ impl Shard {
         }
         self.release_outbox_quota(id, done.len() as u64, bytes);
         for seq in done {
+            self.span_end(Step::Forward(id), self.own_message(seq));
             self.ledger.delivered += 1;
             self.journal.delete(Space::Outbox, outbox_key(id, seq));
             self.journal.release_body(self.own_message(seq));
@@ -306,6 +321,7 @@ impl Shard {
             self.journal.release_body(self.own_message(owed.seq));
         }
         self.ledger.drop(DropReason::Drained, owed.len() as u64);
+        self.span_queue_ended(Step::Forward(id), owed.len(), DropReason::Drained);
         owed.len()
     }
 

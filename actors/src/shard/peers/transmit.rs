@@ -2,6 +2,7 @@
 
 use outpost_membership::{PeerFrame, TOPIC_CURSORS_MAX};
 use outpost_model::NodeId;
+use outpost_telemetry::Step;
 
 use crate::ledger::DropReason;
 use crate::shard::peers::links::{PEER_WINDOW, PEER_WINDOW_BYTES};
@@ -137,13 +138,16 @@ impl Shard {
             let size = peer.window.size(&self.config.peer_window_bytes, self.now.mono_ms);
             let index = choose(peer, size)?;
             let owed = &peer.outbox[index];
-            let (seq, has_target) = (owed.seq, owed.has_target);
+            let (seq, has_target, is_part) = (owed.seq, owed.has_target, owed.is_part);
             let body = match owed.message.clone() {
                 Some(message) => Ok(Some((message, owed.target.clone()))),
                 None => self.read_owed(id, seq, has_target),
             };
             match body {
                 Ok(Some((message, target))) => {
+                    if !is_part {
+                        self.span_resume(Step::Forward(id), &message);
+                    }
                     return Some((index, (self.for_peer(id, message), target)));
                 }
                 Ok(None) => self.drop_owed(id, seq, DropReason::Damaged),

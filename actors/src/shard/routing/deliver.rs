@@ -10,6 +10,8 @@ use outpost_mqtt::codec::PACKET_BYTES_MAX;
 use outpost_mqtt::packet::{PacketId, PublishHead, Version};
 use outpost_mqtt::session::End;
 use outpost_mqtt::window::Delivery;
+use outpost_telemetry::context::{TRACEPARENT, WATCHED, is_sampled, without};
+use outpost_telemetry::{Sampler, Step};
 
 use crate::cell::{CellId, Turn};
 use crate::ledger::DropReason;
@@ -129,7 +131,7 @@ impl Shard {
         if message.id.node != self.config.node {
             return self.deliver_to_all(message, None, waits, recipients);
         }
-        self.ledger.drop_unqueued(why, recipients.len() as u64);
+        self.drop_unrouted(message, why, recipients.len() as u64);
         self.acks.note_crashed(message.id);
     }
 
@@ -172,7 +174,8 @@ impl Shard {
     /// not like that, and nothing was done.
     fn deliver_plain(&mut self, subscriber: CellId, session: u32, outgoing: Outgoing<'_>) -> bool {
         let Outgoing { message, qos, retain, ids, .. } = outgoing;
-        let is_plain = qos == QoS::AtMostOnce && ids.is_empty();
+        let is_plain =
+            qos == QoS::AtMostOnce && ids.is_empty() && !is_sampled(message.properties.as_deref());
         if !is_plain || self.scheduler.is_probed() || self.diagnostics.is_tracing() {
             return false;
         }
@@ -224,7 +227,7 @@ impl Shard {
     pub(crate) fn deliver_at_once(&mut self, session: u32, outgoing: Outgoing<'_>) {
         let conn = self.sessions.get(session).and_then(|s| s.conn);
         match conn.filter(|conn| self.connection(*conn).is_some_and(Connection::is_welcomed)) {
-            None => self.drop_for(session, DropReason::Offline, 1, &outgoing.message.topic),
+            None => self.drop_message(session, DropReason::Offline, outgoing.message),
             Some(conn) => self.enqueue_qos0(session, conn, outgoing),
         }
     }
@@ -232,9 +235,10 @@ impl Shard {
     /// Writes a QoS 0 message for a client.
     pub(crate) fn write_qos0(&mut self, session: u32, conn: ConnId, outgoing: Outgoing<'_>) {
         if self.write_publish(session, conn, outgoing, None, false) {
+            self.span_end(Step::Deliver(Some(session)), outgoing.message.id);
             self.ledger.delivered += 1;
         } else {
-            self.drop_for(session, DropReason::TooLarge, 1, &outgoing.message.topic);
+            self.drop_message(session, DropReason::TooLarge, outgoing.message);
         }
     }
 
@@ -251,6 +255,9 @@ impl Shard {
         };
         if let Some(id) = id.filter(|_| !self.may_receive(session, &delivery.message.topic)) {
             return self.withdraw(session, delivery, id, dup);
+        }
+        if !delivery.retain {
+            self.span_resume(Step::Deliver(Some(session)), &delivery.message);
         }
         let outgoing = Outgoing::of(delivery);
         if self.connection(conn).is_some_and(Connection::is_welcomed)
@@ -281,6 +288,8 @@ impl Shard {
         }
         let Some(writer) = self.connections.writer(conn) else { return false };
         let mount = self.sessions.get(session).and_then(|slot| slot.mount());
+        let properties = with_path.as_ref().or(message.properties.as_deref());
+        let unwatched = without(properties, WATCHED);
         let head = PublishHead {
             dup,
             qos,
@@ -292,10 +301,17 @@ impl Shard {
             topic_alias: None,
             expiry_s: message.expiry_left_s(self.now.wall_ms),
             subscription_ids: ids,
-            properties: with_path.as_ref().or(message.properties.as_deref()),
+            properties: unwatched.as_ref().or(properties),
             payload_len: message.payload.len(),
         };
-        writer.publish(head, &message.payload)
+        if writer.publish(head, &message.payload) {
+            return true;
+        }
+        // A context that a node has added must not make the message too large.
+        let unmarked = without(properties, TRACEPARENT).filter(|_| Sampler::has_marked(message));
+        unmarked.zip(self.connections.writer(conn)).is_some_and(|(unmarked, writer)| {
+            writer.publish(PublishHead { properties: Some(&unmarked), ..head }, &message.payload)
+        })
     }
 
     fn skip_too_large(&mut self, session: u32, id: PacketId, qos: QoS) {

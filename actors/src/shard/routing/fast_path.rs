@@ -59,6 +59,7 @@ impl Shard {
     ) -> Option<(usize, usize)> {
         let mark = self.mark();
         let (bytes, count) = match *input.first()? {
+            FIRST_BYTE | FIRST_BYTE_ACKED if self.is_sample_due() => return None,
             FIRST_BYTE => self.publish_qos0_fast(conn, input, count_max)?,
             FIRST_BYTE_ACKED => {
                 let bytes = self.publish_qos1_fast(conn, input)?;
@@ -97,6 +98,7 @@ impl Shard {
         }
         let mut incoming = Incoming { from, version, run };
         if run.frames.len() < input.len() {
+            let count_max = count_max.min(self.messages_until_sample());
             incoming.run = run.with_followers(version, input, count_max, bytes_max);
         }
         if incoming.run.count > 1 && !recipients.iter().all(|to| self.takes_run(to, &incoming)) {

@@ -195,7 +195,7 @@ impl Shard {
         let group = self.router.groups.all.get(&id);
         let chosen = group.and_then(|group| self.next_member(group, message));
         let (Some(index), Some(group)) = (chosen, self.router.groups.all.get_mut(&id)) else {
-            return self.ledger.drop_unqueued(DropReason::Offline, 1);
+            return self.drop_unrouted(message, DropReason::Offline, 1);
         };
         group.next = (index + 1) % group.members.len();
         let (member, share) = (group.members[index].clone(), group.filter());

@@ -95,7 +95,7 @@ impl Shard {
         }
         if publish.topic.is_empty() {
             self.ledger.refused += 1;
-            self.note_publish_refused(session, "", ReasonCode::TopicNameInvalid);
+            self.note_publish_refused(session, &publish, ReasonCode::TopicNameInvalid);
             return self.answer(ack_to, ReasonCode::TopicNameInvalid);
         }
         if publish.topic == DYNSEC_REQUESTS && self.take_control(session, &publish.payload, ack_to)
@@ -104,7 +104,7 @@ impl Shard {
         }
         if !self.may_publish_now(session, conn, &publish.topic) {
             self.ledger.drop_unqueued(DropReason::Denied, 1);
-            self.note_publish_refused(session, &publish.topic, ReasonCode::NotAuthorized);
+            self.note_publish_refused(session, &publish, ReasonCode::NotAuthorized);
             return self.answer(ack_to, ReasonCode::NotAuthorized);
         }
         if !self.fits_format(publish.properties.as_deref(), &publish.payload) {
@@ -131,7 +131,7 @@ impl Shard {
             }
             Err((publish, reason)) => {
                 self.ledger.refused += 1;
-                self.note_publish_refused(session, &publish.topic, reason);
+                self.note_publish_refused(session, &publish, reason);
                 self.answer(ack_to, reason);
             }
         }
@@ -167,7 +167,7 @@ impl Shard {
     fn refuse_format(&mut self, session: u32, conn: ConnId, publish: &Publish, ack_to: AckTo) {
         let reason = ReasonCode::PayloadFormatInvalid;
         self.ledger.refused += 1;
-        self.note_publish_refused(session, &publish.topic, reason);
+        self.note_publish_refused(session, publish, reason);
         match ack_to {
             AckTo::None => {
                 let text = "a payload that is said to be UTF-8 and is not";
@@ -224,7 +224,7 @@ impl Shard {
         if service.is_some_and(|service| self.acks.requests(service) >= SERVICE_REQUESTS_MAX) {
             return Err((Box::new(publish), ReasonCode::QuotaExceeded));
         }
-        let message = Arc::new(Message {
+        let mut message = Message {
             id: self.next_message_id(),
             topic: publish.topic,
             payload: publish.payload,
@@ -233,7 +233,10 @@ impl Shard {
             properties: publish.properties,
             accepted_wall_ms: self.now.wall_ms,
             expiry_s: publish.expiry_s,
-        });
+        };
+        self.span_accept(&mut message, from);
+        let message = Arc::new(message);
+        let has_receivers = !recipients.is_empty() || service.is_some();
         self.ledger.accept(!recipients.is_empty(), message.retain, service.is_some());
         if self.diagnostics.is_tracing() {
             self.trace_accepted(from, &message);
@@ -261,6 +264,7 @@ impl Shard {
             let waits = message.qos == QoS::ExactlyOnce && from.is_some_and(|s| self.is_noted(s));
             self.publish_on(cell, &message, from, waits, &recipients);
         }
+        self.span_routed(&message, has_receivers);
         Ok(())
     }
 

@@ -116,7 +116,7 @@ impl Shard {
                 Some(Destination::Peer(peer)) => {
                     served.entry(peer).or_default().push(shared.name.to_string());
                 }
-                None => self.ledger.drop_unqueued(DropReason::Offline, 1),
+                None => self.drop_unrouted(message, DropReason::Offline, 1),
             }
         }
         for (peer, mut groups) in served {
@@ -261,7 +261,9 @@ impl Shard {
             self.trace_accepted(None, message);
         }
         let (cell, recipients, away) = self.receivers_of_event(message, target);
-        self.ledger.accept(!recipients.is_empty() || !away.is_empty(), false, false);
+        let has_receivers = !recipients.is_empty() || !away.is_empty();
+        self.span_accept_from_peer(message);
+        self.ledger.accept(has_receivers, false, false);
         let hops = target.map_or(0, |target| target.hops) + 1;
         for shared in away {
             let to = match self.choose(&shared, message.qos, message.id.seq) {
@@ -272,13 +274,14 @@ impl Shard {
             };
             match to.filter(|_| hops <= SHARE_HOPS_MAX) {
                 Some(peer) => self.pass_on(peer, vec![shared.name.to_string()], hops, message),
-                None => self.ledger.drop_unqueued(DropReason::Offline, 1),
+                None => self.drop_unrouted(message, DropReason::Offline, 1),
             }
         }
         if !recipients.is_empty() {
             let waits = numbered && message.qos == QoS::ExactlyOnce;
             self.publish_on(cell, message, None, waits, &recipients);
         }
+        self.span_routed(message, has_receivers);
     }
 }
 

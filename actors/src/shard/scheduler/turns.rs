@@ -6,6 +6,7 @@ use outpost_model::Now;
 use outpost_mqtt::packet::Packet;
 use outpost_mqtt::session::{Effect, End, Session, SessionLimits};
 use outpost_mqtt::window::Delivery;
+use outpost_telemetry::Step;
 
 use crate::cell::{CellId, Turn};
 use crate::ledger::DropReason;
@@ -184,13 +185,14 @@ impl Shard {
     }
 
     pub(crate) fn delivery_ended(&mut self, session: u32, delivery: &Delivery, end: End) {
-        let topic = &delivery.message.topic;
+        let message = &delivery.message;
         match end {
             End::Delivered => self.ledger.delivered += 1,
-            End::Expired => self.drop_for(session, DropReason::Expired, 1, topic),
-            End::Refused => self.drop_for(session, DropReason::Refused, 1, topic),
-            End::TooLarge => self.drop_for(session, DropReason::TooLarge, 1, topic),
+            End::Expired => self.drop_message(session, DropReason::Expired, message),
+            End::Refused => self.drop_message(session, DropReason::Refused, message),
+            End::TooLarge => self.drop_message(session, DropReason::TooLarge, message),
         }
+        self.span_end(Step::Deliver(Some(session)), message.id);
     }
 
     pub(crate) fn send_to_client(&mut self, session: u32, packet: &Packet) {

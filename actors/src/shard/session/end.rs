@@ -4,6 +4,7 @@
 use outpost_model::{MessageId, NodeId, QoS};
 use outpost_mqtt::window::{Delivery, SendProgress};
 use outpost_store::Space;
+use outpost_telemetry::Step;
 
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord};
@@ -21,6 +22,11 @@ impl Shard {
         self.publish_will(session);
         let Some(slot) = self.sessions.get(session) else { return };
         let filters: Vec<_> = slot.subscriptions.iter().cloned().collect();
+        self.span_queue_ended(
+            Step::Deliver(Some(session)),
+            slot.queued as usize,
+            DropReason::SessionEnded,
+        );
         for (filter, _) in filters {
             self.remove_subscription(session, &filter);
         }

@@ -11,6 +11,7 @@ use outpost_flow::{Class, Pressure, QueueFull, Quota, QuotaLimits};
 use outpost_model::{MessageId, NodeId};
 use outpost_mqtt::packet::ReasonCode;
 use outpost_mqtt::window::Delivery;
+use outpost_telemetry::Subject;
 
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord};
@@ -260,7 +261,7 @@ impl Shard {
             return self.evict_from_disk(session);
         };
         let (message, cost_bytes) = (&delivery.message, delivery.message.cost_bytes() as u64);
-        self.drop_for(session, DropReason::QueueFull, 1, &message.topic);
+        self.drop_message(session, DropReason::QueueFull, message);
         self.forget_delivery(session, delivery.seq, message.id, cost_bytes);
         Eviction::One
     }
@@ -289,7 +290,11 @@ impl Shard {
         if let Some(body) = self.scheduler.session_mut(cell) {
             body.outbound.skip_cold(seq + 1);
         }
-        self.drop_for(session, DropReason::QueueFull, 1, &topic);
+        self.drop_for(
+            session,
+            DropReason::QueueFull,
+            Subject { topic: &topic, ..Subject::stored(message) },
+        );
         self.forget_delivery(session, seq, message, cost_bytes);
         Eviction::One
     }

@@ -7,6 +7,7 @@ use outpost_flow::overload::{RING_MAX, buffer_bytes, share_permille};
 use outpost_flow::{Class, Overload, Pressure};
 use outpost_mqtt::packet::ReasonCode;
 use outpost_mqtt::window::Delivery;
+use outpost_telemetry::{Step, Subject};
 
 use crate::ledger::DropReason;
 use crate::shard::connection::Connection;
@@ -25,7 +26,7 @@ impl Shard {
         let Some(slot) = self.sessions.get_mut(session) else { return };
         let waiting = slot.qos0_buffer.as_ref().map_or(0, |ring| ring.len());
         if short && (out > limit / SHED_DIVISOR || waiting > 0) {
-            return self.drop_for(session, DropReason::Memory, 1, &outgoing.message.topic);
+            return self.drop_message(session, DropReason::Memory, outgoing.message);
         }
         if out <= limit && waiting == 0 {
             return self.write_qos0(session, conn, outgoing);
@@ -37,10 +38,10 @@ impl Shard {
                 self.write_qos0(session, conn, outgoing);
             }
             Overload::DropNew => {
-                self.drop_for(session, DropReason::SlowClient, 1, &outgoing.message.topic);
+                self.drop_message(session, DropReason::SlowClient, outgoing.message);
             }
             Overload::Disconnect => {
-                self.drop_for(session, DropReason::SlowClient, 1, &outgoing.message.topic);
+                self.drop_message(session, DropReason::SlowClient, outgoing.message);
                 let text = "it does not read what it asked for";
                 self.connections.cut_off(conn, ReasonCode::QuotaExceeded, text);
             }
@@ -62,12 +63,11 @@ impl Shard {
         }
         if ring.len() < RING_MAX {
             ring.push_back(outgoing.to_delivery(0, None));
+        } else if let Some(oldest) = ring.pop_front_if(|_| policy == Overload::DropOld) {
+            ring.push_back(outgoing.to_delivery(0, None));
+            self.drop_message(session, DropReason::SlowClient, &oldest.message);
         } else {
-            if policy == Overload::DropOld {
-                ring.pop_front();
-                ring.push_back(outgoing.to_delivery(0, None));
-            }
-            self.drop_for(session, DropReason::SlowClient, 1, &outgoing.message.topic);
+            self.drop_message(session, DropReason::SlowClient, outgoing.message);
         }
         self.charge_buffers(conn);
     }
@@ -88,14 +88,18 @@ impl Shard {
             if self.may_receive(session, &delivery.message.topic) {
                 self.write_qos0(session, conn, Outgoing::of(&delivery));
             } else {
-                self.drop_for(session, DropReason::Revoked, 1, &delivery.message.topic);
+                self.drop_message(session, DropReason::Revoked, &delivery.message);
             }
         }
     }
 
     pub(crate) fn drop_qos0_buffer(&mut self, session: u32) {
         let ring = self.sessions.get_mut(session).and_then(|slot| slot.qos0_buffer.take());
-        self.ledger.drop(DropReason::Offline, ring.map_or(0, |ring| ring.len() as u64));
+        for delivery in ring.iter().flat_map(|ring| ring.iter()) {
+            self.ledger.drop(DropReason::Offline, 1);
+            let subject = Subject::of(&delivery.message);
+            self.span_dropped(Step::Deliver(Some(session)), subject, DropReason::Offline);
+        }
     }
 
     /// Use and size of a client's write buffer, above which QoS 0 is dropped. The longer the client is behind, the larger the

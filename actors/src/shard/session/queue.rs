@@ -8,6 +8,7 @@ use outpost_mqtt::packet::PacketId;
 use outpost_mqtt::session::End;
 use outpost_mqtt::window::{Delivery, HOT_BYTES_MAX, HOT_MAX, SendProgress, SentMark};
 use outpost_store::Space;
+use outpost_telemetry::Subject;
 
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord};
@@ -94,17 +95,18 @@ impl Shard {
         let Some(slot) = self.sessions.get(session) else {
             return self.ledger.drop(DropReason::SessionEnded, 1);
         };
+        let cell = slot.cell;
+        self.span_deliver(session, outgoing);
         if outgoing.qos == QoS::AtMostOnce {
             return self.deliver_at_once(session, outgoing);
         }
-        let cell = slot.cell;
         if !self.scheduler.has_room(cell) {
             // Before the delivery has a sequence number, so that the publisher gets an error.
             self.acks.note_crashed(outgoing.message.id);
-            return self.drop_for(session, DropReason::Crashed, 1, &outgoing.message.topic);
+            return self.drop_message(session, DropReason::Crashed, outgoing.message);
         }
         if !self.make_room(session, &outgoing.message.topic) {
-            return self.drop_for(session, DropReason::QueueFull, 1, &outgoing.message.topic);
+            return self.drop_message(session, DropReason::QueueFull, outgoing.message);
         }
         let seq = self.next_seq(session);
         let slot = &mut self.sessions[session];
@@ -307,7 +309,7 @@ impl Shard {
                     loaded.push((delivery, progress));
                 }
                 Err(ReadFailure::Damaged(message, cost_bytes)) => {
-                    self.ledger.drop(DropReason::Damaged, 1);
+                    self.drop_for(session, DropReason::Damaged, Subject::stored(message));
                     self.forget_delivery(session, seq, message, cost_bytes);
                 }
                 Err(ReadFailure::Later) => {

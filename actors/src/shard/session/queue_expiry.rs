@@ -3,6 +3,7 @@
 use outpost_model::{MessageId, NodeId, QoS};
 use outpost_mqtt::window::SendProgress;
 use outpost_store::Space;
+use outpost_telemetry::Subject;
 
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord};
@@ -118,7 +119,7 @@ impl Shard {
                 && self.has_expired(seq, &value)
             {
                 let id = MessageId { node: NodeId(record.node), seq: record.seq };
-                self.ledger.drop(DropReason::Expired, 1);
+                self.drop_for(session, DropReason::Expired, Subject::stored(id));
                 self.sessions.queue_expiry.gone = self.journal.mark();
                 self.forget_delivery(session, seq, id, record.bytes.unwrap_or(0).into());
             }

@@ -96,7 +96,7 @@ impl Shard {
         let identity = slot.identity();
         if !self.may_publish(&identity, &will.topic) {
             self.unwrite_will(session);
-            self.note_publish_refused(session, &will.topic, ReasonCode::NotAuthorized);
+            self.note_publish_refused(session, &publish_of(will), ReasonCode::NotAuthorized);
             return self.ledger.drop_unqueued(DropReason::Denied, 1);
         }
         // Subscribers get the will. The shadow service takes no wills, as in AWS IoT.
@@ -113,6 +113,7 @@ impl Shard {
         }
         self.unwrite_will(session);
         self.ledger.refused += 1;
+        self.span_refused(Some(session), &publish_of(will), ReasonCode::QuotaExceeded);
         self.ledger.drop_unqueued(DropReason::WillRefused, 1);
         let text = format!(
             "the will of client {:?} was not taken: a receiver's queue is full",

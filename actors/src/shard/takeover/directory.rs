@@ -62,6 +62,21 @@ impl Shard {
         Some((entry.stamp.node, SessionClaim { user, discards, from, replaces, seq_below }))
     }
 
+    /// The first kept sessions of another node whose client ids begin with `prefix`, with their users.
+    pub fn sessions_at(
+        &self,
+        node: NodeId,
+        prefix: &str,
+        limit: usize,
+    ) -> Vec<(String, Option<String>)> {
+        let prefix = session_key(prefix);
+        let theirs =
+            self.cluster_state.entries(&prefix).filter(|(_, entry)| entry.stamp.node == node);
+        let client_ids = theirs.filter_map(|(key, _)| key.strip_prefix(SESSION));
+        let with_user = |id: &str| Some((id.to_owned(), self.session_claim(id)?.1.user));
+        client_ids.filter_map(with_user).take(limit).collect()
+    }
+
     /// Stamp of the owner's claim.
     pub(crate) fn claimed_at(&self, client_id: &str) -> Option<Hlc> {
         self.cluster_state.entry(&session_key(client_id)).map(|entry| entry.stamp.hlc)

@@ -315,7 +315,7 @@ impl Shard {
         };
         if !self.may_receive(session, &message.topic) {
             self.ledger.owed += 1; // this node has other access rules
-            return self.drop_for(session, DropReason::Revoked, 1, &message.topic);
+            return self.drop_message(session, DropReason::Revoked, message);
         }
         self.reserve_next_seq(session);
         let outgoing = Outgoing { waits: true, ..Outgoing::of(&delivery) };

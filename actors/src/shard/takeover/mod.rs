@@ -164,7 +164,7 @@ impl Shard {
         let refuses = self.config.when_full(&outgoing.message.topic) == QueueFull::Refuse;
         if all_sent && !refuses && self.is_peer_full(to, true) {
             self.ledger.owed += 1; // parts already in the outbox are never dropped
-            self.drop_for(session, DropReason::QueueFull, 1, &outgoing.message.topic);
+            self.drop_message(session, DropReason::QueueFull, outgoing.message);
         } else if all_sent {
             let slot = &self.sessions[session];
             let (client_id, user) = (slot.client_id(), slot.user.clone());

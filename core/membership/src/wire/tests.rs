@@ -96,6 +96,7 @@ fn every_frame() -> Vec<PeerFrame> {
         PeerFrame::Barrier { number: 3 },
         PeerFrame::BarrierPassed { number: 3 },
         PeerFrame::Shadow(Bytes::from_static(b"opaque")),
+        PeerFrame::Query(Bytes::from_static(b"{}")),
         PeerFrame::Registry(Bytes::from_static(b"opaque")),
     ]
 }

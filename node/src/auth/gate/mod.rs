@@ -79,7 +79,7 @@ impl NodeGate {
         Ok(())
     }
 
-    pub(super) fn dynsec(&self) -> Arc<outpost_dynsec::State> {
+    pub(crate) fn dynsec(&self) -> Arc<outpost_dynsec::State> {
         Arc::clone(&self.policy.read().dynsec)
     }
 

@@ -80,7 +80,7 @@ pub(super) fn store(file: &Path, bytes: &[u8]) -> io::Result<()> {
     File::open(file.with_file_name("."))?.sync_all()
 }
 
-fn tls(cafile: Option<&Path>) -> Result<TlsConfig, SourceError> {
+pub(crate) fn tls(cafile: Option<&Path>) -> Result<TlsConfig, SourceError> {
     let roots = files::certificates(cafile.unwrap_or(Path::new(files::SYSTEM_CAS)));
     let roots = roots.map_err(|why| SourceError::Ca(why.to_string()))?;
     let roots: Vec<_> = roots.iter().map(|der| Certificate::from_der(der).to_owned()).collect();

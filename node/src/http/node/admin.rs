@@ -15,6 +15,7 @@ use outpost_mqtt::packet::ReasonCode;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use crate::auth::gate::NodeGate;
 use crate::data_thread::Unavailable;
 use crate::http::node::NodeBackend;
 use crate::http::{AdminError, AdminRequest};
@@ -27,7 +28,7 @@ const RULES_SHOWN_MAX: usize = 100;
 /// Parts of the node for administrators' requests, beside the data thread.
 #[derive(Clone)]
 pub(crate) struct AdminAccess {
-    pub(crate) gate: Arc<dyn Gate>,
+    pub(crate) gate: Arc<NodeGate>,
     pub(crate) traces: Traces,
 }
 

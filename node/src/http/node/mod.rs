@@ -5,6 +5,7 @@ mod eviction;
 mod paths;
 mod shadow_history;
 mod stats;
+pub(crate) mod views;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -64,6 +65,7 @@ pub struct NodeBackend {
     pub(crate) listeners: Listeners,
     pub(crate) admin: AdminAccess,
     pub(crate) problems: Problems,
+    pub(crate) last_seen: views::LastSeen,
     pub(crate) certificates: Certificates,
     pub(crate) clock: CertificateClock,
 }
@@ -71,32 +73,8 @@ pub struct NodeBackend {
 impl Backend for NodeBackend {
     fn actors(&self) -> BoxFuture<'_, Vec<ActorInfo>> {
         Box::pin(async move {
-            let root = ActorInfo {
-                id: "node".to_owned(),
-                parent: None,
-                weight: "ractor",
-                role: "node",
-                name: self.name.clone(),
-                state: "running",
-                mailbox: 0,
-                mailbox_max: 0,
-                restarts: 0,
-                cause: None,
-                detail: String::new(),
-            };
-            let heavy = ractor::call!(self.tree, TreeMsg::List).unwrap_or_default();
-            let cells = self
-                .data_thread
-                .ask(|reply| Command::Actors(ACTORS_MAX, reply))
-                .await
-                .unwrap_or_default();
-            let mut of_features = Vec::new();
-            for feature in &*self.features {
-                of_features.extend(feature.actors().await);
-            }
-            let listeners = self.listeners.actors(SHARD);
-            let heavy = std::iter::once(root).chain(heavy).chain(listeners).chain(of_features);
-            heavy.chain(cells).collect()
+            let cells = self.data_thread.ask(|reply| Command::Actors(ACTORS_MAX, reply)).await;
+            self.actors_with(cells.unwrap_or_default()).await
         })
     }
 
@@ -125,6 +103,18 @@ impl Backend for NodeBackend {
             }
             Some(status)
         })
+    }
+
+    fn nodes(&self) -> BoxFuture<'_, serde_json::Value> {
+        Box::pin(self.all_nodes())
+    }
+
+    fn actor_groups(&self) -> BoxFuture<'_, serde_json::Value> {
+        Box::pin(self.grouped_actors())
+    }
+
+    fn view(&self, view: views::View) -> BoxFuture<'_, Result<serde_json::Value, AdminError>> {
+        Box::pin(self.show(view))
     }
 
     fn shadow(&self, request: ShadowRequest) -> BoxFuture<'_, ShadowResponse> {
@@ -276,6 +266,31 @@ impl Backend for NodeBackend {
 impl NodeBackend {
     fn is_device_topic(&self, topic: &str) -> bool {
         self.features.iter().any(|feature| feature.owns_topic(topic))
+    }
+
+    /// The actors that are no cells, followed by `cells`.
+    async fn actors_with(&self, cells: Vec<ActorInfo>) -> Vec<ActorInfo> {
+        let root = ActorInfo {
+            id: "node".to_owned(),
+            parent: None,
+            weight: "ractor",
+            role: "node",
+            name: self.name.clone(),
+            state: "running",
+            mailbox: 0,
+            mailbox_max: 0,
+            restarts: 0,
+            cause: None,
+            detail: String::new(),
+        };
+        let heavy = ractor::call!(self.tree, TreeMsg::List).unwrap_or_default();
+        let mut of_features = Vec::new();
+        for feature in &*self.features {
+            of_features.extend(feature.actors().await);
+        }
+        let listeners = self.listeners.actors(SHARD);
+        let heavy = std::iter::once(root).chain(heavy).chain(listeners).chain(of_features);
+        heavy.chain(cells).collect()
     }
 
     /// All problems of this node. Actors that are down count too.

@@ -18,6 +18,7 @@ impl NodeBackend {
         shard.observe(&mut tree);
         hub.observe(&mut tree);
         self.reloader.observe(&mut tree);
+        self.links.queries().observe(&mut tree);
         self.data_thread.observe(&mut tree);
         if let Some(cluster) = self.cluster.running() {
             cluster.status().observe(&mut tree);

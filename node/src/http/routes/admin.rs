@@ -10,7 +10,7 @@ use outpost_model::topic::check_name;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::http::backend::{AdminError, AdminRequest};
+use crate::http::backend::AdminRequest;
 use crate::http::error::{self, ApiError, Body, BodyMax, within};
 use crate::http::server::Shared;
 
@@ -322,14 +322,7 @@ pub(super) async fn answer(
 }
 
 pub(super) async fn ask(backend: &Shared, request: AdminRequest) -> Result<Value, ApiError> {
-    within(backend.admin(request)).await?.map_err(|error| {
-        let code = match error {
-            AdminError::NotFound(_) => 404,
-            AdminError::Refused(_) => 400,
-            AdminError::Unavailable(_) => 503,
-        };
-        ApiError::new(code, error.to_string())
-    })
+    within(backend.admin(request)).await?.map_err(ApiError::from)
 }
 
 pub(super) fn checked_limit(limit: Option<usize>, limit_max: usize) -> Result<usize, ApiError> {

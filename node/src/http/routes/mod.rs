@@ -10,16 +10,19 @@ mod publish;
 mod session;
 mod shadows;
 mod status;
+mod views;
 
 use actix_web::web;
 
 use super::error;
 pub use ledger::LedgerPage;
+pub(super) use status::actor_json;
 
 pub(super) fn all(app: &mut web::ServiceConfig) {
     let only_get = || error::method_not_allowed("GET");
     access_routes(app);
     admin_routes(app);
+    views::routes(app);
     aws_iot_routes(app);
     app.service(
         web::resource("/healthz")

@@ -47,7 +47,7 @@ pub(super) async fn actors(
 }
 
 /// An actor in the fields of the API. `cause` and `detail` are left out when there is none.
-fn actor_json(actor: &ActorInfo) -> Value {
+pub(in crate::http) fn actor_json(actor: &ActorInfo) -> Value {
     let mut json = json!({
         "id": actor.id,
         "parent": actor.parent,

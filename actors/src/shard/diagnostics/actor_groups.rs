@@ -1,0 +1,66 @@
+//! Cells summed by role, because a list of all has megabytes.
+
+use outpost_flow::Health;
+use serde::Serialize;
+
+use crate::shard::routing::channel::Owner;
+use crate::shard::{ActorInfo, Shard};
+
+/// Failed cells that are listed beside their groups, stopped ones first. Higher: a larger answer every second.
+pub const FAILED_CELLS_MAX: usize = 100;
+
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct ActorGroup {
+    id: String,
+    parent: String,
+    role: &'static str,
+    count: u64,
+    running: u64,
+    hibernated: u64,
+    restarting: u64,
+    quarantined: u64,
+    mailbox: u64,
+    restarts: u64,
+}
+
+impl Shard {
+    /// The groups below the actor `shard`, and the cells that have failed.
+    pub fn actor_groups(&self, shard: &str) -> (Vec<ActorGroup>, Vec<ActorInfo>) {
+        let roles = [("session", ""), ("channel", ""), ("subscriber", "/session")];
+        let mut groups = roles.map(|(role, below)| ActorGroup {
+            id: format!("{shard}/{role}"),
+            parent: format!("{shard}{below}"),
+            role,
+            ..ActorGroup::default()
+        });
+        let (mut stopped, mut restarted) = (Vec::new(), Vec::new());
+        for id in self.scheduler.iter() {
+            let group = match self.scheduler.owner(id) {
+                Some(Owner::Session(_)) => &mut groups[0],
+                Some(Owner::Channel(_)) => &mut groups[1],
+                Some(Owner::Subscriber { .. }) => &mut groups[2],
+                None => continue,
+            };
+            let (health, restarts, waiting) = self.scheduler.inspect(id);
+            group.count += 1;
+            group.mailbox += u64::from(waiting);
+            group.restarts += restarts;
+            match health {
+                Health::Running if self.is_hibernated(id) => group.hibernated += 1,
+                Health::Running => group.running += 1,
+                Health::Restarting { .. } => group.restarting += 1,
+                Health::Quarantined { .. } => group.quarantined += 1,
+            }
+            if health != Health::Running {
+                stopped.push(id);
+            } else if restarts > 0 {
+                restarted.push(id);
+            }
+        }
+        let failed = stopped.into_iter().chain(restarted).take(FAILED_CELLS_MAX).map(|id| {
+            let actor = self.actor(shard, id);
+            ActorInfo { parent: Some(format!("{shard}/{}", actor.role)), ..actor }
+        });
+        (groups.into(), failed.collect())
+    }
+}

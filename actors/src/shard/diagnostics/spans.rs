@@ -1,0 +1,233 @@
+//! Records the steps of sampled, refused and dropped messages. A message without properties costs one comparison a step.
+
+use outpost_model::{Message, MessageId, TopicFilter};
+use outpost_mqtt::packet::{Publish, ReasonCode};
+use outpost_telemetry::context::is_sampled;
+use outpost_telemetry::{Ending, Outcome, Recorder, Span, Step, Subject};
+
+use crate::ledger::DropReason;
+use crate::ports::Action;
+use crate::shard::Shard;
+use crate::shard::diagnostics::refusals::name;
+use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::routing::deliver::Outgoing;
+
+/// An older message has waited in a queue, or is a retained one for a new subscription.
+const FRESH_MS: u64 = 1_000;
+
+#[derive(Debug, Clone, Copy, Default)]
+pub struct SpanConfig {
+    /// 0 samples no message by ratio.
+    pub sample_one_in: u32,
+    /// Finished spans wait for a collector.
+    pub is_exporting: bool,
+    /// The driver's clock, microseconds since 1970. No decision depends on it. `None`: the time of the turn.
+    pub clock_us: Option<fn() -> u64>,
+}
+
+impl Shard {
+    pub fn recorder(&mut self) -> &mut Recorder {
+        &mut self.diagnostics.recorder
+    }
+
+    /// Samples messages of matching topics until this time of the monotonic clock.
+    pub fn set_watch(&mut self, filter: TopicFilter, until_ms: u64) {
+        self.diagnostics.sampler.set_watch(filter, until_ms);
+    }
+
+    /// The watched filter and its remaining milliseconds.
+    pub fn watch(&self, now_ms: u64) -> Option<(&TopicFilter, u64)> {
+        self.diagnostics.sampler.watch(now_ms)
+    }
+
+    pub(crate) fn configure_spans(&mut self) {
+        self.diagnostics.sampler.set_ratio(self.config.spans.sample_one_in, self.ledger.accepted);
+        self.diagnostics.recorder.set_exporting(self.config.spans.is_exporting);
+    }
+
+    pub(crate) fn is_sample_due(&self) -> bool {
+        self.diagnostics.sampler.is_due(self.ledger.accepted)
+    }
+
+    pub(crate) fn messages_until_sample(&self) -> usize {
+        self.diagnostics.sampler.unsampled(self.ledger.accepted)
+    }
+
+    /// Samples a new message of this node, and begins its `accept`.
+    pub(crate) fn span_accept(&mut self, message: &mut Message, from: Option<u32>) {
+        if self.is_sample_due() {
+            self.diagnostics.sampler.mark(message, self.ledger.accepted, self.now.mono_ms);
+        }
+        if is_sampled(message.properties.as_deref()) {
+            self.begin_sampled(Step::Accept, message, from, 0);
+        }
+    }
+
+    pub(crate) fn span_accept_from_peer(&mut self, message: &Message) {
+        self.diagnostics.sampler.skip();
+        self.span_begin(Step::Accept, message);
+    }
+
+    /// Ends `accept` now, or after the sync that the message waits for.
+    pub(crate) fn span_routed(&mut self, message: &Message, has_receivers: bool) {
+        let id = message.id;
+        if !self.diagnostics.recorder.is_pending(Step::Accept, id) {
+            return;
+        }
+        if self.config.durable && (self.journal.is_needed(id) || self.retained.was_written(id)) {
+            self.span_begin(Step::Store, message);
+            self.journal.hold(AfterSync::Stored(id));
+        } else {
+            let reason = if has_receivers { "" } else { "NoMatchingSubscribers" };
+            self.end_pending(Step::Accept, id, Ending::new(Outcome::Ok, reason, ""));
+        }
+    }
+
+    pub(crate) fn span_stored(&mut self, id: MessageId) {
+        self.span_end(Step::Store, id);
+        self.span_end(Step::Accept, id);
+    }
+
+    /// Begins `deliver`, except for an old retained message, whose trace would never end.
+    pub(crate) fn span_deliver(&mut self, session: u32, outgoing: Outgoing<'_>) {
+        if !outgoing.retain || self.message_age_ms(outgoing.message) < FRESH_MS {
+            self.span_begin(Step::Deliver(Some(session)), outgoing.message);
+        }
+    }
+
+    pub(crate) fn span_begin(&mut self, step: Step, message: &Message) {
+        if is_sampled(message.properties.as_deref()) {
+            self.begin_sampled(step, message, None, 0);
+        }
+    }
+
+    /// Begins the span of a queued message again, after a restart or an eviction.
+    pub(crate) fn span_resume(&mut self, step: Step, message: &Message) {
+        if is_sampled(message.properties.as_deref()) {
+            self.begin_sampled(step, message, None, self.message_age_ms(message));
+        }
+    }
+
+    pub(crate) fn span_end(&mut self, step: Step, id: MessageId) {
+        if self.diagnostics.recorder.is_pending(step, id) {
+            self.end_pending(step, id, Ending::OK);
+        }
+    }
+
+    pub(crate) fn span_dropped(&mut self, step: Step, subject: Subject<'_>, why: DropReason) {
+        if let Some(id) = subject.id.filter(|id| self.diagnostics.recorder.is_pending(step, *id)) {
+            self.end_pending(step, id, dropped(why));
+        } else if self.admit_failure(subject, Outcome::Dropped) {
+            let span = self.new_span(step, subject, None);
+            self.diagnostics.recorder.finish(span, dropped(why));
+        }
+    }
+
+    /// Ends the spans of a whole queue with `count` messages. A session that has moved to another node has none.
+    pub(crate) fn span_queue_ended(&mut self, step: Step, count: usize, why: DropReason) {
+        let mut unsampled = count;
+        while let Some(id) = self.diagnostics.recorder.first_pending(step) {
+            let moved = Ending::new(Outcome::Ok, "session_moved", "");
+            self.end_pending(step, id, if count == 0 { moved } else { dropped(why) });
+            unsampled = unsampled.saturating_sub(1);
+        }
+        if unsampled > 0 {
+            self.span_dropped(step, Subject::default(), why);
+        }
+    }
+
+    /// Counts a message that is dropped before it has a receiver.
+    pub(crate) fn drop_unrouted(&mut self, message: &Message, why: DropReason, count: u64) {
+        self.ledger.drop_unqueued(why, count);
+        self.span_dropped(Step::Deliver(None), Subject::of(message), why);
+    }
+
+    #[cold]
+    pub(crate) fn span_refused(
+        &mut self,
+        from: Option<u32>,
+        publish: &Publish,
+        reason: ReasonCode,
+    ) {
+        let subject = Subject {
+            id: None,
+            topic: &publish.topic,
+            qos: Some(publish.qos),
+            payload_bytes: Some(publish.payload.len()),
+            properties: publish.properties.as_deref(),
+        };
+        if self.diagnostics.sampler.admit_watched(subject.topic, self.now.mono_ms)
+            || self.admit_failure(subject, Outcome::Refused)
+        {
+            let rule =
+                from.map(|from| self.refusal_detail(from, Action::Publish, subject.topic, reason));
+            let ending = Ending::refused(name(reason), &rule.unwrap_or_default());
+            let span = self.new_span(Step::Accept, subject, from);
+            self.diagnostics.recorder.finish(span, ending);
+        }
+    }
+
+    /// A refused client cannot lift the bound by marking its messages.
+    fn admit_failure(&mut self, subject: Subject<'_>, outcome: Outcome) -> bool {
+        if outcome == Outcome::Dropped && is_sampled(subject.properties) {
+            self.diagnostics.recorder.admit(self.now.mono_ms)
+        } else {
+            self.diagnostics.recorder.admit_failure(outcome, self.now.mono_ms)
+        }
+    }
+
+    #[cold]
+    fn begin_sampled(&mut self, step: Step, message: &Message, from: Option<u32>, ago_ms: u64) {
+        let recorder = &mut self.diagnostics.recorder;
+        if !recorder.is_pending(step, message.id) && recorder.admit(self.now.mono_ms) {
+            let mut span = self.new_span(step, Subject::of(message), from);
+            span.start_us = span.start_us.saturating_sub(ago_ms.saturating_mul(1_000));
+            self.diagnostics.recorder.begin(span);
+        }
+    }
+
+    #[cold]
+    fn end_pending(&mut self, step: Step, id: MessageId, ending: Ending) {
+        let now_us = self.span_time_us();
+        self.diagnostics.recorder.end(step, id, ending, now_us);
+    }
+
+    #[cold]
+    fn new_span(&mut self, step: Step, subject: Subject<'_>, from: Option<u32>) -> Span {
+        let (node, random) = (self.config.node, self.diagnostics.sampler.random());
+        let (session, peer) = match step {
+            Step::Accept => (from, subject.id.map(|id| id.node).filter(|origin| *origin != node)),
+            Step::Store => (None, None),
+            Step::Deliver(session) => (session, None),
+            Step::Forward(peer) => (None, Some(peer)),
+        };
+        let slot = session.and_then(|session| self.sessions.get(session));
+        let peer = peer.map(|peer| self.peer_name(peer)).unwrap_or_default();
+        Span::new(node, step, subject, self.span_time_us(), random)
+            .with_names(slot.map_or("", |slot| &slot.client_id), &peer)
+    }
+
+    fn span_time_us(&self) -> u64 {
+        let of_turn = || self.wall_now().wall_ms.saturating_mul(1_000);
+        self.config.spans.clock_us.map_or_else(of_turn, |clock| clock())
+    }
+
+    fn message_age_ms(&self, message: &Message) -> u64 {
+        self.now.wall_ms.saturating_sub(message.accepted_wall_ms)
+    }
+}
+
+fn dropped(why: DropReason) -> Ending {
+    let rule = match why {
+        DropReason::QueueFull => "limits.queue_messages_max, queue_bytes_max or their node_ forms",
+        DropReason::OutboxFull => "limits.outbox_messages_max or outbox_bytes_max",
+        DropReason::SlowClient => "limits.write_buffer_bytes_max",
+        DropReason::Memory => "limits.memory_bytes_max",
+        DropReason::Expired => "the message's expiry interval",
+        DropReason::TooLarge => "the client's maximum packet size",
+        DropReason::Offline => "only QoS 1 and 2 wait, and only for a kept session",
+        DropReason::Revoked => "the access rules have changed",
+        _ => "",
+    };
+    Ending::new(Outcome::Dropped, why.name(), rule)
+}

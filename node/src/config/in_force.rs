@@ -1,0 +1,150 @@
+//! Each key with its value in force and the source of that value. Secrets are left out.
+
+use std::fmt;
+
+use serde_json::json;
+use toml::Value;
+
+use super::source::Tree;
+use super::{Applies, Config, Field, File, Kind, Origin, Sources};
+
+/// A text is secret when its key ends with one of these words. Paths of secret files are not.
+const SECRET_KEYS: [&str; 6] = ["password", "scram", "secret", "token", "psk", "key"];
+
+/// The inputs of an accepted configuration.
+#[derive(Default)]
+pub(crate) struct Layers {
+    pub files: Vec<File>,
+    pub pushed: Option<File>,
+    pub sources: Sources,
+}
+
+impl fmt::Debug for Layers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Layers").finish_non_exhaustive()
+    }
+}
+
+impl Config {
+    /// Keys that need a restart have their source in `started`. `restart` lists those that have changed since.
+    pub(crate) fn keys(
+        &self,
+        started: &Layers,
+        present: &Layers,
+        restart: &[String],
+    ) -> Vec<serde_json::Value> {
+        let [started, present] = [started, present].map(|layers| Origins {
+            tree: Tree::read(&layers.files, layers.pushed.as_ref(), &layers.sources),
+            layers,
+        });
+        let mut walk = Walk { started, present, restart, keys: Vec::new() };
+        walk.section(&self.to_table().into(), &Self::fields(), "", Applies::Restart);
+        walk.keys
+    }
+}
+
+struct Origins<'a> {
+    tree: Tree,
+    layers: &'a Layers,
+}
+
+impl Origins<'_> {
+    /// The source and the place in it. The text of `--set` stays out, because it has the value.
+    fn of(&self, key: &str, is_default: bool) -> (&'static str, Option<String>) {
+        let pushed = self.layers.pushed.as_ref().map(|file| &file.path);
+        let origin = self.tree.origins.get(key).unwrap_or(&Origin::Default);
+        match origin {
+            Origin::Env(name) => ("env", Some(name.clone())),
+            Origin::Set(_) => ("set", None),
+            Origin::File { path, .. } if Some(path) == pushed => ("push", Some(origin.to_string())),
+            Origin::File { .. } if self.layers.sources.file.is_some() => {
+                ("file", Some(origin.to_string()))
+            }
+            Origin::File { .. } if !is_default => ("program", None),
+            Origin::File { .. } | Origin::Default => ("default", None),
+        }
+    }
+}
+
+struct Walk<'a> {
+    started: Origins<'a>,
+    present: Origins<'a>,
+    restart: &'a [String],
+    keys: Vec<serde_json::Value>,
+}
+
+impl Walk<'_> {
+    fn section(&mut self, table: &Value, fields: &[Field], prefix: &str, inherited: Applies) {
+        for field in fields {
+            let (key, applies) =
+                (format!("{prefix}{}", field.key), field.applies.unwrap_or(inherited));
+            match (field.kind, table.get(field.key)) {
+                (Kind::Section(inner), Some(table)) => {
+                    self.section(table, &inner(), &format!("{key}."), applies)
+                }
+                (Kind::Entries(inner), Some(Value::Array(entries))) if !entries.is_empty() => {
+                    for (index, entry) in entries.iter().enumerate() {
+                        self.section(entry, &inner(), &format!("{key}[{index}]."), applies);
+                    }
+                }
+                (_, value) => self.keys.push(self.row(&key, field, value, applies)),
+            }
+        }
+    }
+
+    fn row(
+        &self,
+        key: &str,
+        field: &Field,
+        value: Option<&Value>,
+        applies: Applies,
+    ) -> serde_json::Value {
+        let (origins, when) = match applies {
+            Applies::Now => (&self.present, "now"),
+            Applies::NewConnections => (&self.present, "new_connections"),
+            Applies::Restart => (&self.started, "restart"),
+        };
+        let default = (field.default)();
+        let (source, place) = origins.of(key, value == default.as_ref());
+        let is_text = matches!(field.kind, Kind::Text | Kind::Texts);
+        let is_secret = value.is_some() && is_text && is_secret_key(key);
+        let covers = |changed: &String| {
+            key.strip_prefix(changed)
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+        };
+        json!({
+            "key": key,
+            "value": value.filter(|_| !is_secret).map(shown),
+            "default": default,
+            "secret": is_secret,
+            "source": source,
+            "place": place,
+            "applies": when,
+            "restart_pending": self.restart.iter().any(covers),
+            "doc": field.doc.concat().trim(),
+        })
+    }
+}
+
+fn is_secret_key(key: &str) -> bool {
+    SECRET_KEYS.iter().any(|word| key.ends_with(word))
+}
+
+fn shown(value: &Value) -> Value {
+    match value {
+        Value::String(text) => Value::String(without_credentials(text)),
+        Value::Table(table) => {
+            let public = table.iter().filter(|(key, _)| !is_secret_key(key));
+            Value::Table(public.map(|(key, value)| (key.clone(), shown(value))).collect())
+        }
+        other => other.clone(),
+    }
+}
+
+/// A URL without its user, password and query. Other texts stay as they are.
+pub(crate) fn without_credentials(text: &str) -> String {
+    let Some((scheme, rest)) = text.split_once("://") else { return text.to_owned() };
+    let (rest, query) = rest.split_once('?').map_or((rest, ""), |(rest, _)| (rest, "?…"));
+    let (user, rest) = rest.rsplit_once('@').map_or(("", rest), |(_, rest)| ("…@", rest));
+    format!("{scheme}://{user}{rest}{query}")
+}

@@ -1,0 +1,165 @@
+//! Views of the whole cluster through one node. A node answers its own queries like those of its peers.
+
+mod access;
+mod clients;
+mod nodes;
+mod ways;
+
+use std::collections::BTreeSet;
+
+use futures_util::future::join_all;
+use outpost_actors::shard::Shard;
+use outpost_model::{MessageId, NodeId};
+use outpost_shadow::ShadowKey;
+use outpost_telemetry::ways::Search;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+pub use clients::{ClientSearch, TOP_CLIENTS_MAX};
+pub use ways::WATCH_S_MAX;
+
+use super::NodeBackend;
+use crate::assembly::SHARD;
+use crate::cluster::queries::Responder;
+use crate::http::routes::actor_json;
+use crate::http::{AdminError, BoxFuture};
+use crate::system::clock;
+
+/// Entries of a shadow's history from each node. Higher: more bytes on the links.
+pub const PEER_HISTORY_MAX: usize = 200;
+
+#[derive(Debug)]
+pub enum View {
+    Clients(ClientSearch),
+    Client { node: String, id: String },
+    History(ShadowKey, usize),
+    Ways(Search),
+    Watch { topic: String, for_s: u64 },
+    ConfigKeys,
+    Access,
+}
+
+/// The last answers of peers, which are shown during a cut.
+#[derive(Default)]
+pub(crate) struct LastSeen {
+    figures: nodes::LastFigures,
+    clients: clients::LastClients,
+}
+
+/// Its JSON form is part of the wire between nodes.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Query {
+    Figures,
+    Clients(ClientSearch),
+    Client(String),
+    History { thing: String, name: Option<String>, limit: usize },
+    Search(Search),
+    Spans(Vec<MessageId>),
+    Watch { topic: String, for_s: u64 },
+}
+
+/// Answers by the names of their nodes, and the nodes without one.
+type Answers = (Vec<(String, Value)>, Vec<String>);
+
+impl NodeBackend {
+    pub(super) async fn show(&self, view: View) -> Result<Value, AdminError> {
+        Ok(match view {
+            View::Clients(search) => self.all_clients(search).await,
+            View::Client { node, id } => self.client_at(&node, &id).await?,
+            View::History(key, limit) => self.all_histories(key, limit).await,
+            View::Ways(search) => self.ways(search).await,
+            View::Watch { topic, for_s } => {
+                json!({ "unanswered": self.ask_all(&Query::Watch { topic, for_s }).await.1 })
+            }
+            View::ConfigKeys => {
+                let reloader = self.reloader.clone();
+                let keys = tokio::task::spawn_blocking(move || reloader.keys()).await;
+                json!({ "keys": keys.map_err(|why| AdminError::Unavailable(why.to_string()))? })
+            }
+            View::Access => {
+                let config = self.reloader.live().borrow().clone();
+                access::overview(&config, &self.admin.gate.dynsec())
+            }
+        })
+    }
+
+    pub(super) async fn grouped_actors(&self) -> Value {
+        let cells = self.data_thread.with(|shard, _| shard.actor_groups(SHARD)).await;
+        let (groups, failed) = cells.unwrap_or_default();
+        let actors: Value = self.actors_with(failed).await.iter().map(actor_json).collect();
+        json!({ "actors": actors, "groups": groups })
+    }
+
+    async fn all_histories(&self, ShadowKey { thing, name }: ShadowKey, limit: usize) -> Value {
+        let (answers, unanswered) = self.ask_all(&Query::History { thing, name, limit }).await;
+        let nodes =
+            answers.iter().map(|(name, history)| json!({ "name": name, "history": history }));
+        json!({ "nodes": nodes.collect::<Value>(), "unanswered": unanswered })
+    }
+
+    /// This node and its peers, also those that have been away since the start.
+    async fn node_names(&self) -> BTreeSet<String> {
+        let members = self.cluster.running().map(|cluster| cluster.status().members);
+        let stored = |shard: &mut Shard, _| shard.peer_names();
+        let stored = self.data_thread.with(stored).await.unwrap_or_default();
+        let names = members.into_iter().flatten().map(|member| member.name);
+        names.chain(stored).chain([self.name.clone()]).collect()
+    }
+
+    async fn ask_all(&self, query: &Query) -> Answers {
+        self.ask_each(self.node_names().await, query).await
+    }
+
+    async fn ask_each(&self, names: BTreeSet<String>, query: &Query) -> Answers {
+        let asked: Vec<_> = names.iter().map(|name| self.ask(name, query)).collect();
+        let answers = join_all(asked).await;
+        let (missing, found): (Vec<_>, _) =
+            names.into_iter().zip(answers).partition(|(_, answer)| answer.is_null());
+        (found, missing.into_iter().map(|(name, _)| name).collect())
+    }
+
+    fn ask(&self, name: &str, query: &Query) -> BoxFuture<'_, Value> {
+        let (node, query) = (NodeId::from_name(name), json!(query));
+        if name == self.name {
+            self.respond(node, query)
+        } else {
+            Box::pin(self.links.queries().ask(node, query))
+        }
+    }
+
+    async fn answer(&self, from: NodeId, query: Value) -> Option<Value> {
+        let thread = &self.data_thread;
+        Some(match serde_json::from_value(query).ok()? {
+            Query::Figures => {
+                self.links.queries().ping_neighbours(from);
+                json!(self.own_figures().await?)
+            }
+            Query::Clients(search) => json!(self.own_clients(&search).await?),
+            Query::Client(id) => {
+                let client = thread.with(move |shard, now| shard.client(&id, now)).await.ok()?;
+                json!({ "client": client })
+            }
+            Query::History { thing, name, limit } => {
+                let key =
+                    Some(ShadowKey { thing, name }).filter(|key| key.wrong_name().is_none())?;
+                json!(self.past(key, limit.min(PEER_HISTORY_MAX)).await.ok()?)
+            }
+            Query::Search(search) => {
+                json!(thread.with(move |shard, _| shard.recorder().search(&search)).await.ok()?)
+            }
+            Query::Spans(ids) => {
+                let spans =
+                    thread.with(move |shard, _| shard.recorder().spans_of(&ids, clock::wall_us()));
+                json!(spans.await.ok()?)
+            }
+            Query::Watch { topic, for_s } => self.start_watch(topic, for_s).await?,
+        })
+    }
+}
+
+impl Responder for NodeBackend {
+    fn respond(&self, from: NodeId, query: Value) -> BoxFuture<'_, Value> {
+        Box::pin(async move { self.answer(from, query).await.unwrap_or_default() })
+    }
+}

@@ -1,0 +1,225 @@
+//! The figures and links of all nodes. Viewers share the queries, and a slow peer delays no answer.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use outpost_actors::shard::Shard;
+use outpost_cluster::MemberStatus;
+use outpost_model::NodeId;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::task::JoinHandle;
+
+use super::{NodeBackend, Query};
+use crate::health::problems::Problem;
+use crate::http::Backend;
+use crate::system::{clock, memory};
+
+/// Problems in the figures of a node. Higher: more bytes on a watched link.
+pub const PROBLEMS_SENT_MAX: usize = 8;
+/// Least time between two queries to one node.
+const QUERY_INTERVAL_MS: u64 = 700;
+/// A later answer is shown by the next request.
+const ANSWER_WAIT: Duration = Duration::from_millis(200);
+
+pub(super) type LastFigures = Arc<Mutex<BTreeMap<String, Seen>>>;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Figures {
+    status: String,
+    version: String,
+    uptime_s: u64,
+    /// The node's monotonic clock, so that delays on the link do not change rates.
+    mono_ms: u64,
+    connections: usize,
+    sessions: usize,
+    received: u64,
+    sent: u64,
+    dropped: u64,
+    queued: u64,
+    outbox: usize,
+    missing: i64,
+    resident_bytes: Option<u64>,
+    owed: BTreeMap<String, Owed>,
+    /// Peers that leave its pings unanswered.
+    silent: Vec<String>,
+    problems: Vec<Problem>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Owed {
+    messages: u64,
+    bytes: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Seen {
+    next_query_ms: u64,
+    is_asking: bool,
+    arrived_ms: Option<u64>,
+    figures: Option<Figures>,
+    rates: Option<Value>,
+}
+
+impl NodeBackend {
+    pub(in crate::http) async fn all_nodes(&self) -> Value {
+        let names = self.node_names().await;
+        self.refresh_figures(&names).await;
+        let status = self.cluster.running().map(|cluster| cluster.status());
+        let (cluster, members, mut links) =
+            status.map(|all| (Some(all.cluster), all.members, all.links)).unwrap_or_default();
+        let silent = self.links.queries().silent();
+        let last = self.last_seen.figures.lock();
+        let node = |(name, seen): (&String, &Seen)| {
+            self.node_row(name, members.iter().find(|member| member.name == *name), &silent, seen)
+        };
+        let misses = |node: &String, peer: &String| {
+            let reported = last.get(node).and_then(|seen| seen.figures.as_ref());
+            if *node == self.name {
+                silent.contains(peer)
+            } else {
+                reported.is_some_and(|figures| figures.silent.contains(peer))
+            }
+        };
+        links.retain(|[a, b]| !misses(a, b) && !misses(b, a));
+        json!({
+            "cluster": cluster,
+            "node": self.name,
+            "wall_ms": clock::now().wall_ms,
+            "nodes": last.iter().map(node).collect::<Value>(),
+            "links": links,
+            "changes": self.links.queries().changes(),
+        })
+    }
+
+    pub(super) async fn own_figures(&self) -> Option<Figures> {
+        let of_shard =
+            self.data_thread.with(|shard, now| Figures::of(shard, now.mono_ms)).await.ok()?;
+        let mut health = self.health();
+        health.problems.truncate(PROBLEMS_SENT_MAX);
+        Some(Figures {
+            status: health.status,
+            version: health.version,
+            uptime_s: health.uptime_s,
+            problems: health.problems,
+            resident_bytes: memory::resident().map(|memory| memory.bytes),
+            silent: self.links.queries().silent(),
+            ..of_shard
+        })
+    }
+
+    async fn refresh_figures(&self, names: &BTreeSet<String>) {
+        let last = &self.last_seen.figures;
+        last.lock().retain(|name, _| names.contains(name));
+        let peers = names.iter().filter(|name| **name != self.name);
+        let asked: Vec<_> = peers.filter_map(|name| self.ask_figures(name)).collect();
+        let is_due = last.lock().entry(self.name.clone()).or_default().poll_due();
+        if is_due {
+            let figures = self.own_figures().await;
+            last.lock().entry(self.name.clone()).or_default().update(figures);
+        }
+        let _ = tokio::time::timeout(ANSWER_WAIT, join_all(asked)).await;
+    }
+
+    fn ask_figures(&self, name: &str) -> Option<JoinHandle<()>> {
+        let mut all = self.last_seen.figures.lock();
+        let seen = all.entry(name.to_owned()).or_default();
+        seen.poll_due().then(|| {
+            seen.is_asking = true;
+            let (last, links, name) =
+                (Arc::clone(&self.last_seen.figures), self.links.clone(), name.to_owned());
+            tokio::spawn(async move {
+                let answer =
+                    links.queries().ask(NodeId::from_name(&name), json!(Query::Figures)).await;
+                last.lock().entry(name).or_default().update(serde_json::from_value(answer).ok());
+            })
+        })
+    }
+
+    fn node_row(
+        &self,
+        name: &String,
+        member: Option<&MemberStatus>,
+        silent: &[String],
+        seen: &Seen,
+    ) -> Value {
+        let (now, own) = (clock::now(), *name == self.name);
+        let started_ms = now.wall_ms.saturating_sub(self.started.elapsed().as_millis() as u64);
+        let away = MemberStatus::away(name.clone(), String::new(), started_ms);
+        let member = member.unwrap_or(&away);
+        let state = match (own || member.reachable, silent.contains(name)) {
+            (true, false) => "up",
+            (true, true) => "silent",
+            (false, _) => "down",
+        };
+        json!({
+            "name": name,
+            "own": own,
+            "state": state,
+            "since_wall_ms": member.since_wall_ms,
+            "linked": member.linked,
+            "via": member.via,
+            "legacy": member.legacy,
+            "transport": member.transport,
+            "rtt_ms": member.rtt_ms,
+            "age_ms": seen.arrived_ms.map(|ms| now.mono_ms.saturating_sub(ms)),
+            "figures": seen.figures,
+            "rates": seen.rates,
+        })
+    }
+}
+
+impl Seen {
+    fn poll_due(&mut self) -> bool {
+        let now_ms = clock::now().mono_ms;
+        let is_due = !self.is_asking && now_ms >= self.next_query_ms;
+        if is_due {
+            self.next_query_ms = now_ms + QUERY_INTERVAL_MS;
+        }
+        is_due
+    }
+
+    fn update(&mut self, figures: Option<Figures>) {
+        self.is_asking = false;
+        let Some(figures) = figures else { return };
+        self.rates = self.figures.as_ref().and_then(|before| figures.rates_since(before));
+        (self.figures, self.arrived_ms) = (Some(figures), Some(clock::now().mono_ms));
+    }
+}
+
+impl Figures {
+    fn of(shard: &Shard, mono_ms: u64) -> Self {
+        let stats = shard.stats();
+        let backlogs = stats.backlogs.iter().filter(|backlog| backlog.messages > 0);
+        let owed = backlogs
+            .map(|to| (shard.peer_name(to.peer), Owed { messages: to.messages, bytes: to.bytes }));
+        Self {
+            mono_ms,
+            connections: stats.connections,
+            sessions: stats.sessions,
+            received: stats.totals.messages.received.iter().sum(),
+            sent: stats.totals.messages.sent.iter().sum(),
+            dropped: stats.ledger.dropped_all(),
+            queued: stats.queued,
+            outbox: stats.outbox,
+            missing: stats.missing(),
+            owed: owed.collect(),
+            ..Self::default()
+        }
+    }
+
+    /// `None` across a restart.
+    fn rates_since(&self, before: &Self) -> Option<Value> {
+        let ms = self.mono_ms.checked_sub(before.mono_ms).filter(|ms| *ms > 0)?;
+        let rate = |count: u64| (count as f64 * 10_000.0 / ms as f64).round() / 10.0;
+        Some(json!({
+            "received": rate(self.received.checked_sub(before.received)?),
+            "sent": rate(self.sent.checked_sub(before.sent)?),
+            "dropped": rate(self.dropped.saturating_sub(before.dropped)),
+        }))
+    }
+}

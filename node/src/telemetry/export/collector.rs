@@ -1,0 +1,102 @@
+//! One request to the collector. It blocks.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use outpost_telemetry::Span;
+use outpost_telemetry::otlp::{self, Verdict};
+use ureq::Agent;
+
+use super::Telemetry;
+use crate::auth::jwt::source::{self, SourceError};
+use crate::config::Config;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Bytes read of a collector's answer. Lower: a partial success goes unnoticed.
+const REPLY_BYTES_MAX: u64 = 64 << 10;
+
+pub(super) struct Reply {
+    pub verdict: Verdict,
+    /// For the log, unless all spans were accepted.
+    pub cause: String,
+    pub retry_after_s: u64,
+    /// The open connection, after a success. A new agent reads the CA file again.
+    pub agent: Option<Agent>,
+}
+
+impl Reply {
+    pub fn failed(cause: String) -> Self {
+        Self { verdict: Verdict::Retry, cause, retry_after_s: 0, agent: None }
+    }
+}
+
+pub(super) fn post(
+    config: &Config,
+    agent: Option<Agent>,
+    spans: &[Arc<Span>],
+) -> Result<Reply, String> {
+    let settings = &config.telemetry;
+    let url = otlp::traces_url(settings.otlp_endpoint.as_deref().unwrap_or_default());
+    let agent = agent.map_or_else(|| new_agent(settings, &url), Ok)?;
+    let mut request = agent.post(&url).content_type("application/json");
+    for (name, value) in
+        settings.headers_file.as_deref().map(read_headers).transpose()?.unwrap_or_default()
+    {
+        request = request.header(name, value);
+    }
+    let resource = [
+        ("service.name", &*settings.service_name),
+        ("service.namespace", config.cluster.as_ref().map_or("", |cluster| &cluster.name)),
+        ("service.instance.id", &config.node.name),
+        ("service.version", env!("CARGO_PKG_VERSION")),
+    ];
+    let mut response =
+        request.send(otlp::request(&resource, spans)).map_err(|why| why.to_string())?;
+    let (status, retry_after) = (response.status(), response.headers().get("retry-after"));
+    let retry_after_s =
+        retry_after.and_then(|value| value.to_str().ok()?.parse().ok()).unwrap_or(0);
+    let body = response.body_mut().with_config().limit(REPLY_BYTES_MAX).read_to_vec();
+    let advice = match status.as_u16() {
+        200..300 => " and rejects some spans; see its log",
+        401 | 403 => "; check telemetry.headers_file",
+        300..=399 | 404 | 405 => "; check telemetry.otlp_endpoint",
+        415 => "; it must accept OTLP as JSON",
+        _ => "",
+    };
+    Ok(Reply {
+        verdict: otlp::verdict(status.as_u16(), &body.unwrap_or_default()),
+        cause: format!("it answers {status}{advice}"),
+        retry_after_s,
+        agent: status.is_success().then_some(agent),
+    })
+}
+
+pub(super) fn read_headers(file: &Path) -> Result<Vec<(String, String)>, String> {
+    let text = outpost_cluster::files::read_text(file)
+        .map_err(|why| format!("cannot read {}: {why}", file.display()))?;
+    let headers = otlp::headers(&text)
+        .map_err(|line| format!("{}:{line}: expected `Name: value` in ASCII", file.display()))?;
+    Ok(headers.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
+}
+
+/// A redirect is not followed, because it would take the headers to another host.
+fn new_agent(settings: &Telemetry, url: &str) -> Result<Agent, String> {
+    let mut config = Agent::config_builder()
+        .timeout_global(Some(TIMEOUT))
+        .proxy(None)
+        .max_redirects(0)
+        .http_status_as_error(false)
+        .input_buffer_size(16 << 10)
+        .output_buffer_size(16 << 10)
+        .user_agent(concat!("outpost/", env!("CARGO_PKG_VERSION")));
+    if url.to_ascii_lowercase().starts_with("https:") {
+        config = config.tls_config(source::tls(settings.cafile.as_deref()).map_err(
+            |why| match why {
+                SourceError::Ca(why) => format!("{why}; set telemetry.cafile"),
+                other => other.to_string(),
+            },
+        )?);
+    }
+    Ok(config.build().new_agent())
+}
