@@ -2,9 +2,10 @@
 
 #![no_main]
 
-use outpost_security::{client_hello, pem, proxy_line, text};
+use outpost_security::{client_hello, dtls_record, pem, proxy_line, psk, text};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let _ = (pem::parse(bytes), text::decode(bytes), proxy_line::parse(bytes));
+    let _ = (dtls_record::classify(bytes), psk::PskTable::parse(&String::from_utf8_lossy(bytes)));
     assert!(client_hello::record_limit(bytes).is_none_or(|limit| (63..1 << 14).contains(&limit)));
 });

@@ -15,6 +15,7 @@ pub mod outpost;
 pub mod port;
 pub mod relay;
 pub mod scratch;
+pub mod sn;
 pub mod stall;
 pub mod steady;
 pub mod tls;

@@ -17,6 +17,8 @@ macro_rules! with_features {
             bridge: crate::bridge::Bridges,
             /// OpenTelemetry traces of messages.
             telemetry: crate::telemetry::export::Exporter,
+            /// Settings of all listeners with `transport = "mqtt-sn"`.
+            mqtt_sn: crate::gateway::mqtt_sn::MqttSn,
         }
     };
 }

@@ -4,6 +4,7 @@
 
 pub mod coap;
 mod host;
+pub mod mqtt_sn;
 pub mod psk_file;
 mod served;
 

@@ -1,0 +1,124 @@
+//! DTLS with OpenSSL as the client: pre-shared keys, their revocation, certificates and floods of hellos.
+
+use outpost_node::Hooks;
+use outpost_node::config::{Acl, Config, Effect, Listener};
+use serde_json::Value;
+use tokio::net::UdpSocket;
+
+use crate::support::node::TestNode;
+use crate::support::sn::{CLEAN, CONNACK, DISCONNECT, PINGRESP, Sensor, listener};
+use crate::support::tls::Pki;
+use crate::support::{http, until, within};
+
+const KEY: &str = "000102030405060708090a0b0c0d0e0f";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_identity_is_a_user_until_its_key_is_removed() {
+    let (node, pki) = start().await;
+    assert_eq!(psk(&node, "ann", "ff").connect("a", CLEAN).await, b"");
+    assert_eq!(psk(&node, "eve", KEY).connect("a", CLEAN).await, b"");
+    assert_eq!(
+        [dropped(&node, "wrong_psk").await, dropped(&node, "unknown_psk_identity").await],
+        [1, 1]
+    );
+    let (mut ann, mut bob) = (psk(&node, "ann", KEY), psk(&node, "bob", KEY));
+    assert_eq!(ann.connect("a", CLEAN).await, CONNACK);
+    assert_eq!((ann.publish("ann/a", "").await, ann.publish("bob/a", "").await), (0, 3));
+    assert_eq!(ann.subscribe("open/a").await, 0);
+    ann.sleep().await;
+    assert_eq!(bob.ask(b"\x16a").await, DISCONNECT);
+    assert_eq!(bob.connect("a", 0).await, b"\x05\x03");
+    assert_eq!(bob.connect("b", CLEAN).await, CONNACK);
+    assert_eq!(bob.publish("open/a", "hello").await, 0);
+    let mut ann = psk(&node, "ann", KEY);
+    assert_eq!(ann.wake("a").await.0, ["hello"]);
+
+    std::fs::write(pki.path("new"), format!("bob:{KEY}\neve:{KEY}\n")).expect("writable");
+    std::fs::rename(pki.path("new"), pki.path("keys")).expect("writable");
+    assert_eq!(ann.next().await, b"");
+    assert_eq!(bob.ask(b"\x16").await, PINGRESP);
+    assert_eq!(node.listeners().named("sn").expect("open").limits.open(), 1);
+    std::fs::write(pki.path("keys"), "broken").expect("writable");
+    assert!(node.listeners().reload().iter().any(|one| one.outcome.is_err()));
+    assert_eq!(psk(&node, "eve", KEY).connect("e", CLEAN).await, CONNACK);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_valid_certificate_of_the_ca_is_a_user() {
+    let ((node, pki), foreign) = (start().await, Pki::new());
+    pki.issue_client("ann");
+    pki.issue_expired_client("old");
+    foreign.issue_client("ann");
+    let trust = format!("-verify_return_error -CAfile {}", pki.path("ca.pem").display());
+    let with = |of: &Pki, name| {
+        Sensor::dtls(
+            node.listener("sn"),
+            &format!("{trust} -cert {0}.pem -key {0}.key", of.path(name).display()),
+        )
+    };
+    for mut refused in
+        [with(&foreign, "ann"), with(&pki, "old"), Sensor::dtls(node.listener("sn"), &trust)]
+    {
+        assert_eq!(refused.connect("a", CLEAN).await, b"");
+    }
+    assert_eq!(dropped(&node, "bad_certificate").await, 2);
+    let mut ann = with(&pki, "ann");
+    assert_eq!(ann.connect("a", CLEAN).await, CONNACK);
+    assert_eq!((ann.publish("ann/a", "").await, ann.publish("bob/a", "").await), (0, 3));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unfinished_handshakes_are_bounded_and_get_fewer_bytes_than_they_send() {
+    let (node, _pki) = start().await;
+    let head = b"\x16\xfe\xfd\0\0\0\0\0\0\0\0\0\x36\x01\0\0\x2a\0\0\0\0\0\0\0\x2a\xfe\xfd";
+    let hello = [&head[..], &[7; 32], b"\0\0\0\x02\xc0\xa8\x01\0"].concat();
+    for number in 0..800 {
+        let forger = UdpSocket::bind(format!("127.1.{}.{}:0", number % 200, 1 + number / 200))
+            .await
+            .expect("loopback");
+        forger.send_to(&hello, node.listener("sn")).await.expect("it is sent");
+        assert!(
+            within("a cookie", forger.recv(&mut [0; 999])).await.expect("it arrives")
+                <= hello.len()
+        );
+    }
+    assert!(
+        (1..=640).contains(&figure(&node, "dtls_handshakes").await.as_u64().expect("a number"))
+    );
+    assert_eq!(psk(&node, "ann", KEY).connect("a", CLEAN).await, CONNACK);
+    Sensor::udp(node.listener("sn")).await.send(b"\x04\x04\x01\0\0a").await;
+    until("plain UDP is refused", async || dropped(&node, "not_dtls").await == 1).await;
+    node.stop().await;
+}
+
+async fn start() -> (TestNode, Pki) {
+    let pki = Pki::new();
+    std::fs::write(pki.path("keys"), format!("\u{feff}ann:{KEY}\r\nbob:{KEY}\r\n"))
+        .expect("writable");
+    let [psk_file, cert, key, client_ca] =
+        ["keys", "server.pem", "server.key", "ca.pem"].map(|name| Some(pki.path(name)));
+    let change = |config: &mut Config| {
+        config.listener.push(Listener { cert, key, psk_file, client_ca, ..listener() });
+        let allow =
+            |filter: &str| Acl { effect: Effect::Allow, filter: filter.into(), ..Acl::default() };
+        config.security.acl = vec![allow("open/#"), allow("%u/%c")];
+    };
+    (TestNode::start_with(change, Hooks::default()).await, pki)
+}
+
+fn psk(node: &TestNode, identity: &str, key: &str) -> Sensor {
+    Sensor::dtls(
+        node.listener("sn"),
+        &format!("-cipher PSK-AES128-CCM8:@SECLEVEL=0 -psk_identity {identity} -psk {key}"),
+    )
+}
+
+async fn figure(node: &TestNode, name: &str) -> Value {
+    http::get(node.http(), "/api/v1/stats").await.1["gateway"][name]["by_listener"]["sn"].take()
+}
+
+async fn dropped(node: &TestNode, reason: &str) -> u64 {
+    figure(node, "dropped_total").await["by_reason"][reason].as_u64().unwrap_or(0)
+}
