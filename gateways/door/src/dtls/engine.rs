@@ -138,6 +138,10 @@ impl Dimpl {
         // Always first: a server that gets its ClientHello before any time panics.
         self.dtls.handle_timeout(self.epoch + Duration::from_millis(now_ms))?;
         match input {
+            // Anjay on Mbed TLS 2 sends its hellos in records of version 254.0, which the library drops. No hash covers that field.
+            Input::Datagram([22, 0xfe, 0, rest @ ..]) => {
+                self.dtls.handle_packet(&[&[22, 0xfe, 0xff], rest].concat())
+            }
             Input::Datagram(datagram) => self.dtls.handle_packet(datagram),
             Input::Data(data) => self.dtls.send_application_data(data).map(drop),
             Input::Timeout => Ok(()),
