@@ -73,8 +73,9 @@ async fn only_a_valid_certificate_of_the_ca_is_a_user() {
 async fn unfinished_handshakes_are_bounded_and_get_fewer_bytes_than_they_send() {
     let (node, _pki) = start().await;
     let head = b"\x16\xfe\xfd\0\0\0\0\0\0\0\0\0\x36\x01\0\0\x2a\0\0\0\0\0\0\0\x2a\xfe\xfd";
-    let hello = [&head[..], &[7; 32], b"\0\0\0\x02\xc0\xa8\x01\0"].concat();
+    let mut hello = [&head[..], &[7; 32], b"\0\0\0\x02\xc0\xa8\x01\0"].concat();
     for number in 0..800 {
+        hello[2] = [0xfd, 0xff, 0][number % 3]; // record versions that clients use
         let forger = UdpSocket::bind(format!("127.1.{}.{}:0", number % 200, 1 + number / 200))
             .await
             .expect("loopback");
