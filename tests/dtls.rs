@@ -86,7 +86,7 @@ async fn unfinished_handshakes_are_bounded_and_get_fewer_bytes_than_they_send() 
         );
     }
     assert!(
-        (1..=640).contains(&figure(&node, "dtls_handshakes").await.as_u64().expect("a number"))
+        (1..=512).contains(&figure(&node, "dtls_handshakes").await.as_u64().expect("a number"))
     );
     assert_eq!(psk(&node, "ann", KEY).connect("a", CLEAN).await, CONNACK);
     Sensor::udp(node.listener("sn")).await.send(b"\x04\x04\x01\0\0a").await;

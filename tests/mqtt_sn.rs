@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use outpost_node::Hooks;
-use outpost_node::config::{Acl, Config, Effect};
+use outpost_node::config::{Acl, Config};
 use outpost_node::gateway::mqtt_sn::Topic;
 
 use crate::support::client::{Client, Options};
@@ -102,7 +102,7 @@ async fn a_message_for_a_sleeper_survives_kill_9() {
 async fn rules_apply_to_wills_and_qos_minus_1_and_a_client_id_earns_no_rights() {
     let node = start(|config| {
         let allow =
-            |filter: &str| Acl { effect: Effect::Allow, filter: filter.into(), ..Acl::default() };
+            |filter: &str| Acl { who: "anonymous".into(), filter: filter.into(), ..Acl::default() };
         config.security.acl = vec![allow("open/#"), allow("own/%c/#")];
         config.mqtt_sn.topic = vec![topic(1, "own/watcher/x"), topic(2, "open/x")];
     })

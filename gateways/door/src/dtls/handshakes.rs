@@ -7,7 +7,7 @@ use super::engine::{Claim, Engine};
 
 /// DTLS handshakes in progress on a listener, some 5 KB each. Lower: a flood displaces clients on slow links; higher:
 /// strangers can hold more memory.
-pub(super) const DTLS_HANDSHAKES_MAX: usize = 640;
+pub(super) const DTLS_HANDSHAKES_MAX: usize = 512;
 
 /// A network with this many handshakes displaces only its own.
 const NETWORK_SHARE: usize = DTLS_HANDSHAKES_MAX / 4;
