@@ -131,6 +131,7 @@ fn payload(packet: &[u8]) -> Option<String> {
 }
 
 fn ack(packet: &[u8]) -> Vec<u8> {
+    assert!(packet[0] != 0x0a || (packet[1] | packet[3]) < 0x80, "some clients have signed ids");
     match packet[0] {
         0x0a => [b"\x0b", &packet[1..5], b"\0"].concat(),
         0x0c if packet[1] & 0x40 != 0 => [b"\x0f", &packet[4..6]].concat(),

@@ -338,7 +338,8 @@ impl Turn<'_> {
         if let Some((_, id)) = self.outbox().awaited.filter(|(kind, _)| *kind == awaited) {
             return id;
         }
-        let id = 1 + (self.port.random() % u64::from(u16::MAX - 1)) as u16;
+        // Some clients fail on ids that do not fit into a signed number.
+        let id = 1 + (self.port.random() % 0x7ffe) as u16;
         self.client.last_id = id + u16::from(id == self.client.last_id);
         self.client.last_id
     }
