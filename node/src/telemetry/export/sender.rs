@@ -150,6 +150,11 @@ impl Sender {
         let problem = has_failed.then(|| {
             format!("cannot export spans to {}: {}", without_credentials(endpoint), reply.cause)
         });
+        if let Some(problem) = &problem
+            && self.notices.admit("collector", clock::now().mono_ms)
+        {
+            warn!("telemetry collector: {problem}");
+        }
         let mut progress = self.progress.lock();
         progress.exported += settled - rejected;
         progress.rejected += rejected;
