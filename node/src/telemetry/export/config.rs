@@ -32,10 +32,6 @@ section! {
 impl Telemetry {
     pub(super) fn check(&self, checks: &mut Checks<'_>) {
         let Some(endpoint) = &self.otlp_endpoint else { return };
-        let is_http = |url: &Uri| {
-            matches!(url.scheme_str(), Some("http" | "https"))
-                && url.host().is_some_and(|host| !host.is_empty())
-        };
         let Some(url) = endpoint.parse().ok().filter(is_http) else {
             return checks.wrong(
                 ENDPOINT,
@@ -56,4 +52,14 @@ impl Telemetry {
             checks.absent("telemetry.cafile", why);
         }
     }
+}
+
+/// The parser takes an invalid port for a missing one.
+fn is_http(url: &Uri) -> bool {
+    let Some(authority) = url.authority() else { return false };
+    let is_port_valid =
+        authority.port().is_some() || authority.as_str().ends_with(authority.host());
+    matches!(url.scheme_str(), Some("http" | "https"))
+        && !authority.host().is_empty()
+        && is_port_valid
 }
