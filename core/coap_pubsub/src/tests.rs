@@ -64,7 +64,7 @@ fn each_fault_has_its_code_and_a_diagnostic() {
 fn etags_validate_and_guard_a_retained_message() {
     let mut net = Net::new();
     let create = put("/ps/a").with_option(IF_NONE_MATCH, []).with_uint(CONTENT_FORMAT, 50);
-    assert_eq!(net.ask(1, create.clone()).code, Code::CHANGED);
+    assert_eq!(net.ask(1, create.clone()).code, Code::CREATED);
     assert_eq!(net.ask(1, create).code, Code::PRECONDITION_FAILED);
     assert_eq!(net.ask(1, get("/ps/a").with_uint(ACCEPT, 60)).code, Code::NOT_ACCEPTABLE);
     let tag = net.ask(1, get("/ps/a")).option(ETAG).unwrap().to_vec();

@@ -1,6 +1,6 @@
 //! Requests that publish a message or read a retained one.
 
-use outpost_coap::option::SIZE1;
+use outpost_coap::option::{IF_NONE_MATCH, SIZE1};
 use outpost_coap::{Code, Exchange, Message};
 use outpost_model::{QoS, TopicFilter};
 use outpost_mqtt::packet::{Ack, Packet, Publish, ReasonCode};
@@ -31,7 +31,11 @@ impl Client {
         if !cx.put(&Packet::Publish(publish)) {
             return Err(too_fast());
         }
-        let success = if request.code == Code::DELETE { Code::DELETED } else { Code::CHANGED };
+        let success = match request.code {
+            Code::DELETE => Code::DELETED,
+            Code::PUT if request.option(IF_NONE_MATCH).is_some() => Code::CREATED,
+            _ => Code::CHANGED,
+        };
         match packet_id {
             Some(packet_id) => self.publishing.push_back((packet_id, exchange, success)),
             None if is_denied => return Err(of_reason(ReasonCode::NotAuthorized)),
