@@ -46,6 +46,7 @@ mod mistakes;
 mod mqtt_sn;
 mod overload;
 mod paths;
+mod protocols;
 mod pub_sub;
 mod publish;
 mod qos;
