@@ -35,6 +35,9 @@ const JOURNAL_BYTES_MIN: u64 = 512 * 1024;
 /// Above this the engine's own limit applies.
 const JOURNAL_BYTES_ENGINE: u64 = 64_000_000;
 
+/// A longer journal is emptied when the store closes.
+const CHECKPOINT_FROM_BYTES: u64 = 4 * 1024 * 1024;
+
 /// Free bytes that a compaction leaves for the journal.
 const MERGE_MARGIN_BYTES: u64 = 1024 * 1024;
 
@@ -79,6 +82,10 @@ impl DiskUsage {
         self.moving = None;
     }
 
+    pub(super) fn is_slow_to_replay(&self) -> bool {
+        self.journal_bytes > CHECKPOINT_FROM_BYTES
+    }
+
     /// Checks the journal. Returns a batch number when all earlier batches are in tables and the journal may start
     /// there.
     pub(super) fn tend_journal(&mut self, engine: &Engine) -> fjall::Result<Option<u64>> {
@@ -121,15 +128,20 @@ impl Engine {
         self.spaces.0.iter().all(|space| space.tree.sealed_memtable_count() == 0)
     }
 
-    /// Writes all rows to tables and compacts each key space if there is space for it. There must be no other writes.
-    /// The journal may start at the returned number.
+    /// Writes all rows to tables. There must be no other writes. The journal may start at the returned number.
     #[expect(clippy::disallowed_methods, reason = "the engine tells nobody when a flush is done")]
-    pub(super) fn merge_all(&self, free: impl Fn() -> u64) -> fjall::Result<u64> {
+    pub(super) fn flush(&self) -> fjall::Result<u64> {
         let number = self.move_to_tables()?;
         while !self.is_moved() {
             self.database.persist(PersistMode::Buffer)?; // fails if the engine has failed
             std::thread::sleep(FLUSH_POLL);
         }
+        Ok(number)
+    }
+
+    /// Like [`Engine::flush`], and compacts each key space if there is room for it.
+    pub(super) fn merge_all(&self, free: impl Fn() -> u64) -> fjall::Result<u64> {
+        let number = self.flush()?;
         let mut spaces: Vec<&Keyspace> = self.spaces.0.iter().collect();
         spaces.sort_by_key(|space| space.tree.disk_space());
         for space in spaces {

@@ -151,6 +151,17 @@ impl<'a> Recovery<'a> {
         }
     }
 
+    /// Empties a long journal at closing. The engine would replay all of it at every start, also the rows that are in
+    /// tables already.
+    pub(super) fn checkpoint(&mut self) {
+        if self.low || self.broken || !self.disk_usage.is_slow_to_replay() {
+            return;
+        }
+        if let Some(Ok(number)) = self.with_engine(|_, engine| engine.flush()) {
+            self.begin_journal_at(number);
+        }
+    }
+
     /// Starts a new journal when it is too long for the disk.
     fn tend_journal(&mut self) {
         let ready = self.with_engine(DiskUsage::tend_journal);

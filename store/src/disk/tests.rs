@@ -334,3 +334,27 @@ impl Bed for DiskBed {
         ));
     }
 }
+
+#[test]
+fn closing_empties_a_long_journal_and_keeps_rows_and_deletions() {
+    let folder = tempfile::TempDir::new().expect("a temporary directory");
+    let open = || DiskStore::open(folder.path(), Options::default()).expect("it opens");
+    let key = |n: u16| Bytes::copy_from_slice(&n.to_be_bytes());
+    let put = |n, byte| crate::Op::Put(Space::Meta, key(n), vec![byte; 10_000].into());
+    let store = open();
+    let id = store.store_id();
+    store.submit((0..500).map(|n| put(n, 1)).collect()).expect("accepted");
+    store.sync_all().expect("synced");
+    store.submit(vec![crate::Op::Delete(Space::Meta, key(0))]).expect("accepted");
+    drop(store);
+
+    let store = open();
+    assert_eq!(store.engine.read().as_ref().expect("open").journal_bytes, 0);
+    store.submit(vec![put(1, 2)]).expect("accepted");
+    drop(store);
+
+    let store = open();
+    let first_byte = |n| store.get(Space::Meta, &key(n)).expect("readable").map(|row| row[0]);
+    assert_eq!([0, 1, 499].map(first_byte), [None, Some(2), Some(1)]);
+    assert_eq!((store.store_id(), store.losses()), (id, Vec::new()));
+}

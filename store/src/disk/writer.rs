@@ -213,6 +213,7 @@ impl Writer {
             self.publish(&group);
             recovery.written(group.bytes);
         }
+        recovery.checkpoint();
         self.leave(None);
     }
 
