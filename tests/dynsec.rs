@@ -150,6 +150,33 @@ async fn a_large_file_is_followed_and_half_of_it_changes_nothing() {
     until("the new client logs in", async || logs_in("c10001").await).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_file_is_created_and_a_lost_one_is_not() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (file, password) = (folder.path().join("d.json"), folder.path().join("password"));
+    let with_file = |config: &mut Config| config.security.dynsec_file = Some(file.clone());
+    let node = TestNode::start_with(with_file, Hooks::default()).await;
+    let generated = std::fs::read_to_string(folder.path().join("d.json.pw")).expect("passwords");
+    let words: Vec<_> = generated.split_whitespace().collect();
+    let demo = Client::connect(node.mqtt(), Options::v5("d").login("democlient", words[3])).await;
+    demo.publish("demo/a", "x", 1).await;
+    assert!(demo.try_publish(REQUESTS, "{}", 1).await.is_err());
+
+    std::fs::write(&password, format!("{PASSWORD}\r\n")).expect("written");
+    let without_file = |config: &mut Config| {
+        let _ = std::fs::remove_file(&file);
+        with_file(config);
+        config.security.dynsec_password_init_file = Some(password.clone());
+    };
+    let node = node.restart_with(without_file).await;
+    ctrl(node.mqtt(), "createClient pump -p secret").await;
+    let pump = || Options::v5("pump").login("pump", "secret");
+    Client::connect(node.mqtt(), pump()).await;
+
+    let node = node.restart_with(without_file).await;
+    assert!(Client::try_connect(node.mqtt(), pump()).await.is_err() && !file.exists());
+}
+
 /// The output of a command. `mosquitto_ctrl` exits with 0 after errors too.
 async fn ctrl(node: SocketAddr, words: &str) -> String {
     let mut command = tool("mosquitto_ctrl");

@@ -36,6 +36,7 @@ impl Access {
     ) -> Result<Self, String> {
         let gate = Arc::new(NodeGate::new(config, devices.clone(), tokens.clone())?);
         let dynsec = Arc::new(Dynsec::new(&gate, registry, problems, audit));
+        super::dynsec_init::create_if_new(config, registry);
         dynsec.set_file(config.security.dynsec_file.as_deref());
         let lists =
             config.listener.iter().filter_map(|l| Some((l.name.clone(), l.client_crl.clone()?)));

@@ -1,4 +1,4 @@
-//! Serves mosquitto's dynamic security. The rows of the registry lie over `security.dynsec_file`, which is never written.
+//! Serves mosquitto's dynamic security. The rows of the registry lie over `security.dynsec_file`, which is never changed.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -25,7 +25,7 @@ use crate::health::problems::Problems;
 use crate::registry::Registry;
 use crate::system::random;
 
-const PREFIX: &str = "dynsec/";
+pub(super) const PREFIX: &str = "dynsec/";
 
 /// Bytes of dynsec requests that wait for their turn, at least 1 KiB each. More are answered with an error. Higher: memory.
 pub const DYNSEC_WAITING_BYTES_MAX: usize = 16 << 20;

@@ -4,6 +4,7 @@ pub mod access;
 pub(crate) mod api_keys;
 pub mod devices;
 pub mod dynsec;
+mod dynsec_init;
 pub mod gate;
 pub mod jwt;
 pub mod origins;

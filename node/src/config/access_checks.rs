@@ -35,7 +35,10 @@ impl Checks<'_> {
 
     fn dynsec_file(&mut self, config: &Config) {
         let Some(path) = &config.security.dynsec_file else { return };
-        if let Err(why) = read_file(path) {
+        if !path.exists() {
+            let message = "is missing; a start creates it, unless the store has dynsec changes";
+            self.warn("security.dynsec_file", format!("{} {message}", path.display()));
+        } else if let Err(why) = read_file(path) {
             self.absent("security.dynsec_file", why);
         }
     }

@@ -324,9 +324,12 @@ section! {
         /// File of devices with keys, one a line, as `outpost device add` writes it. The node reads it again within a
         /// second of a change. Its lines win over stored devices. Left out: all devices are in the store.
         pub devices_file: Option<PathBuf> = None;
-        /// mosquitto's `dynamic-security.json`, as `mosquitto_ctrl dynsec init` writes it. The node only reads it:
+        /// mosquitto's `dynamic-security.json`, as `mosquitto_ctrl dynsec init` writes it. A first start creates a missing one. Later
         /// changes by `mosquitto_ctrl` go to the store and win over the file. With this key, loopback needs rules too.
         pub dynsec_file: Option<PathBuf> = None;
+        /// The password of `admin`, for a start that creates `dynsec_file`. Left out: `MOSQUITTO_DYNSEC_PASSWORD`, or a
+        /// random password.
+        pub dynsec_password_init_file: Option<PathBuf> = None;
         /// Settings of roles. A role without settings needs no entry.
         pub role: Vec<Role> = Vec::new();
         /// Access rules. Of the matching rules the one with the most specific filter applies, and deny goes before
