@@ -78,6 +78,8 @@ impl Observe for ClusterStatus {
             "peer",
             by_peer(|peer| (peer.transport == Some(Transport::Tls)).into()),
         );
+        let reachable = self.members.iter().map(|peer| (peer.name.as_str(), peer.reachable));
+        meter.set_by("cluster.reachable", "peer", reachable);
         meter.set("cluster.links_timed_out_total", self.counters.links_timed_out);
         meter.set("cluster.handshakes_refused_total", self.counters.refused_handshakes);
     }

@@ -57,6 +57,7 @@ use std::{
 
 use bytes::Bytes;
 use fjall::{Database, Guard, Keyspace, LsmError, Readable};
+use outpost_flow::Histogram;
 use parking_lot::RwLock;
 
 pub use self::disk_usage::{JOURNAL_SHARE, RESERVE_SHARE_MAX, own_bytes};
@@ -211,6 +212,11 @@ impl DiskStore {
     /// The current stall, if any. Listeners get later changes.
     pub fn stall(&self) -> Option<Stall> {
         self.writer.stalled()
+    }
+
+    /// The time that each group commit took, retries included.
+    pub fn sync_times(&self) -> Histogram {
+        self.writer.sync_times.lock().clone()
     }
 
     /// Stalls since the store was opened.

@@ -23,6 +23,7 @@ use outpost_telemetry::{Step, Subject};
 
 use crate::ledger::Ledger;
 use crate::ports::Gate;
+use crate::shard::diagnostics::latency::Latency;
 
 mod access;
 mod bridge;
@@ -162,6 +163,8 @@ pub struct Shard {
     budget: Budget,
     redirecting: Option<Redirecting>,
     ledger: Ledger,
+    ack_latency: Latency,
+    delivery_latency: Latency,
     diagnostics: Diagnostics,
     events: VecDeque<Event>,
 }
@@ -204,6 +207,8 @@ impl Shard {
             budget: Budget::new(config.memory_bytes_max),
             redirecting: None,
             ledger: Ledger::default(),
+            ack_latency: Latency::default(),
+            delivery_latency: Latency::default(),
             diagnostics: Diagnostics::new(now.mono_ms, config.sys_interval_ms, config.life),
             events: VecDeque::new(),
             config,

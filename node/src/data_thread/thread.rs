@@ -171,9 +171,12 @@ impl DataThread {
     /// Pauses to gather more packets when that pays. Returns the time after the pause, milliseconds.
     fn pause(&self, has_waiting: bool) -> u64 {
         let (now_us, reads) = (now_us(), self.reads.take());
+        let mut length_us = 0;
         if reads > 0 {
-            self.handle.turns().count(now_us.saturating_sub(self.began_us.get()));
+            length_us = now_us.saturating_sub(self.began_us.get());
+            self.handle.turns().count(length_us);
         }
+        self.shard.borrow_mut().turn_took(length_us);
         let pause_us = self.gather.borrow_mut().handle_turn(now_us / 1_000, reads);
         let pause_us = if has_waiting { 0 } else { pause_us };
         if pause_us > 0 {

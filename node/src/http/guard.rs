@@ -8,6 +8,7 @@ mod caller;
 mod credentials;
 mod passwords;
 mod recording;
+mod request_counts;
 mod site;
 mod token_file;
 mod topic_rules;
@@ -59,6 +60,7 @@ pub struct GuardParts {
 pub struct Guard {
     pub(super) node: GuardParts,
     pub(super) sessions: Mutex<Sessions>,
+    pub(super) requests: request_counts::RequestCounts,
     token_file: Mutex<token_file::TokenFile>,
     local_token: OnceLock<LocalToken>,
     passwords: passwords::Passwords,
@@ -77,6 +79,7 @@ impl Guard {
         Self {
             node,
             sessions: Mutex::default(),
+            requests: request_counts::RequestCounts::default(),
             token_file: Mutex::default(),
             local_token: OnceLock::new(),
             passwords: passwords::Passwords::default(),
@@ -113,14 +116,17 @@ impl Guard {
         Arc::clone(&self.node.live.borrow())
     }
 
-    async fn admit(&self, request: &HttpRequest) -> Result<(Caller, &'static Policy), ApiError> {
+    async fn admit(
+        &self,
+        request: &HttpRequest,
+        policy: Result<&'static Policy, ApiError>,
+    ) -> Result<(Caller, &'static Policy), ApiError> {
         let config = self.config();
         let is_open =
             site::is_local(&config.listen.http) && config.listen.http.token_file.is_none();
         if is_open {
             site::check_loopback(request)?;
         }
-        let policy = policy_of(request);
         let is_open = is_open && policy.as_ref().map_or(true, |policy| policy.loopback);
         let caller = match &policy {
             // Signing in and out must work beside a stale token, or the password of a proxy.
@@ -192,7 +198,20 @@ pub(super) async fn check(
     request: ServiceRequest,
     next: Next<impl MessageBody>,
 ) -> Result<ServiceResponse<impl MessageBody>, actix_web::Error> {
-    let (caller, policy) = guard.admit(request.request()).await?;
+    let policy = policy_of(request.request());
+    let route = policy.as_ref().ok().copied();
+    let response = serve(&guard, policy, request, next).await;
+    guard.requests.count(route, response.as_ref().is_ok_and(|it| it.status().as_u16() < 400));
+    response
+}
+
+async fn serve<B>(
+    guard: &Guard,
+    policy: Result<&'static Policy, ApiError>,
+    request: ServiceRequest,
+    next: Next<B>,
+) -> Result<ServiceResponse<B>, actix_web::Error> {
+    let (caller, policy) = guard.admit(request.request(), policy).await?;
     let recording = policy
         .is_audited()
         .then(|| Recording::begin(&guard.node.audit, &caller, request.request()));

@@ -1,7 +1,8 @@
 //! Converts a node's stats to Prometheus metrics (text format 0.0.4).
 //!
 //! The path of a value is the name of its metric: `{"messages": {"received_total": 7}}` becomes
-//! `outpost_messages_received_total 7`. Names that end in `_total` are counters, all others gauges; `true` is 1.
+//! `outpost_messages_received_total 7`. Names that end in `_total` are counters, objects with `buckets` are histograms,
+//! and all others are gauges; `true` is 1.
 //!
 //! An object under a key `by_<label>` becomes one line an entry with that label: `{"dropped_total": {"by_reason":
 //! {"queue_full": 2}}}` is `outpost_dropped_total{reason="queue_full"} 2`. Such objects can be nested for a second
@@ -11,56 +12,62 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use serde_json::Value;
+use outpost_flow::Histogram;
+use serde_json::{Value, json};
 
 use super::backend::Health;
 
-/// Values of one label. Further ones are left out. Lower: listeners or bridges are missing; higher: a mistake can flood
-/// the scraper.
-pub const LABEL_VALUES_MAX: usize = 64;
+/// Values of one label. Further ones are left out. Lower: routes, devices or bridges are missing; higher: a mistake can
+/// flood the scraper.
+pub const LABEL_VALUES_MAX: usize = 1_024;
+
+/// Its tables are the HELP texts.
+const REFERENCE: &str = include_str!("../../../docs/reference/metrics.md");
+
+/// The lines of each metric, by its name and type.
+type Families = BTreeMap<(String, &'static str), String>;
 
 pub fn render(health: &Health, stats: &Value) -> String {
-    let mut samples: BTreeMap<String, Vec<(String, String)>> = BTreeMap::new();
-    collect("outpost", "", stats, &mut samples);
-    let up = if health.is_ok() { "1" } else { "0" };
-    samples.insert("outpost_healthy".into(), vec![(String::new(), up.into())]);
-    samples.insert(
-        "outpost_uptime_seconds".into(),
-        vec![(String::new(), health.uptime_s.to_string())],
-    );
-    let build = format!("{{version={}}}", quoted(&health.version));
-    samples.insert("outpost_build_info".into(), vec![(build, "1".into())]);
+    let of_process = json!({
+        "healthy": health.is_ok(),
+        "uptime_seconds": health.uptime_s,
+        "build_info": { "by_version": { health.version.as_str(): 1 } },
+    });
+    let mut families = Families::new();
+    collect("outpost", "", stats, &mut families);
+    collect("outpost", "", &of_process, &mut families);
+    let helps: BTreeMap<_, _> = REFERENCE.lines().filter_map(name_and_help).collect();
     let mut page = String::new();
-    for (name, lines) in samples {
-        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
-        let _ = writeln!(page, "# HELP {name} {}", help(&name));
-        let _ = writeln!(page, "# TYPE {name} {kind}");
-        for (labels, value) in lines {
-            let _ = writeln!(page, "{name}{labels} {value}");
+    for ((name, kind), lines) in families {
+        if let Some(help) = helps.get(name.as_str()) {
+            let _ = writeln!(page, "# HELP {name} {}", help.replace('`', ""));
         }
+        let _ = write!(page, "# TYPE {name} {kind}\n{lines}");
     }
     page
 }
 
-/// The help text, from the words of the name.
-fn help(name: &str) -> String {
-    let words = |name: &str| name.trim_start_matches("outpost_").replace('_', " ");
-    match name.strip_suffix("_total") {
-        Some(name) => format!("{}, counted since the start.", words(name)),
-        None => format!("{}, at this moment.", words(name)),
-    }
+/// The form of a histogram in the stats. It cannot stand under a label.
+pub fn histogram(histogram: &Histogram) -> Value {
+    let buckets: Vec<_> = histogram.cumulative().collect();
+    json!({ "buckets": buckets, "sum": histogram.sum_seconds(), "count": histogram.count() })
+}
+
+fn name_and_help(row: &str) -> Option<(&str, &str)> {
+    row.strip_prefix("| `")?.strip_suffix(" |")?.split_once("` | ")
 }
 
 /// `labels` are the labels of the enclosing objects, in their written form.
-fn collect(
-    name: &str,
-    labels: &str,
-    value: &Value,
-    samples: &mut BTreeMap<String, Vec<(String, String)>>,
-) {
+fn collect(name: &str, labels: &str, value: &Value, families: &mut Families) {
     if let Some(number) = number(value) {
+        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
         let labels = if labels.is_empty() { String::new() } else { format!("{{{labels}}}") };
-        samples.entry(name.to_owned()).or_default().push((labels, number));
+        let lines = families.entry((name.to_owned(), kind)).or_default();
+        let _ = writeln!(lines, "{name}{labels} {number}");
+        return;
+    }
+    if let Some(lines) = histogram_lines(name, value) {
+        families.insert((name.to_owned(), "histogram"), lines);
         return;
     }
     let Value::Object(entries) = value else { return };
@@ -70,12 +77,23 @@ fn collect(
                 let comma = if labels.is_empty() { "" } else { "," };
                 for (at, value) in entries.iter().take(LABEL_VALUES_MAX) {
                     let labels = format!("{labels}{comma}{}={}", word(label), quoted(at));
-                    collect(name, &labels, value, samples);
+                    collect(name, &labels, value, families);
                 }
             }
-            _ => collect(&format!("{name}_{}", word(key)), labels, value, samples),
+            _ => collect(&format!("{name}_{}", word(key)), labels, value, families),
         }
     }
+}
+
+fn histogram_lines(name: &str, value: &Value) -> Option<String> {
+    let mut lines = String::new();
+    for bucket in value["buckets"].as_array()? {
+        let _ = writeln!(lines, "{name}_bucket{{le=\"{}\"}} {}", bucket[0], bucket[1]);
+    }
+    let (sum, count) = (&value["sum"], &value["count"]);
+    let _ = writeln!(lines, "{name}_bucket{{le=\"+Inf\"}} {count}");
+    let _ = writeln!(lines, "{name}_sum {sum}\n{name}_count {count}");
+    Some(lines)
 }
 
 fn number(value: &Value) -> Option<String> {
@@ -98,7 +116,6 @@ fn quoted(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     #[test]
     fn the_path_is_the_name_and_by_is_a_label() {
@@ -120,32 +137,28 @@ mod tests {
             "text": "left out", "list": [1],
         });
         let expected = "\
-# HELP outpost_build_info build info, at this moment.
 # TYPE outpost_build_info gauge
 outpost_build_info{version=\"0.1.0\"} 1
-# HELP outpost_connections connections, at this moment.
 # TYPE outpost_connections gauge
 outpost_connections 2
-# HELP outpost_healthy healthy, at this moment.
 # TYPE outpost_healthy gauge
 outpost_healthy 1
-# HELP outpost_messages_dropped_total messages dropped, counted since the start.
 # TYPE outpost_messages_dropped_total counter
 outpost_messages_dropped_total{reason=\"a\\\"b\"} 1
 outpost_messages_dropped_total{reason=\"queue_full\"} 2
-# HELP outpost_messages_received_total messages received, counted since the start.
 # TYPE outpost_messages_received_total counter
 outpost_messages_received_total 7
-# HELP outpost_refused_total refused, counted since the start.
 # TYPE outpost_refused_total counter
 outpost_refused_total{listener=\"tls\",reason=\"tls\"} 4
-# HELP outpost_shard_0_busy shard 0 busy, at this moment.
 # TYPE outpost_shard_0_busy gauge
 outpost_shard_0_busy 1
-# HELP outpost_uptime_seconds uptime seconds, at this moment.
 # TYPE outpost_uptime_seconds gauge
 outpost_uptime_seconds 9
 ";
-        assert_eq!(render(&health, &stats), expected);
+        let page = render(&health, &stats);
+        let (helps, samples): (Vec<_>, Vec<_>) =
+            page.lines().partition(|line| line.starts_with("# HELP"));
+        assert_eq!(samples.join("\n"), expected.trim_end());
+        assert!(helps.contains(&"# HELP outpost_uptime_seconds Time since the node started."));
     }
 }

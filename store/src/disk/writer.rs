@@ -9,6 +9,7 @@ use std::{
 };
 
 use fjall::{AbstractTree, PersistMode};
+use outpost_flow::Histogram;
 use parking_lot::{Condvar, Mutex};
 
 use super::recovery::{Recovery, SPACE_POLL};
@@ -42,6 +43,7 @@ pub(super) struct Writer {
     /// The engine's number for the next batch: all earlier ones are synced.
     pub(super) next_number: AtomicU64,
     stalls: AtomicU64,
+    pub(super) sync_times: Mutex<Histogram>,
     /// A row was unreadable although the disk returned data.
     suspect: AtomicBool,
     /// Losses found since the store was opened.
@@ -81,6 +83,7 @@ impl Writer {
             path,
             next_number: AtomicU64::new(engine.database.seqno()),
             stalls: AtomicU64::new(0),
+            sync_times: Mutex::default(),
             suspect: AtomicBool::new(false),
             losses: Mutex::default(),
             backlog: Mutex::default(),
@@ -205,11 +208,13 @@ impl Writer {
                 }
                 Next::Closed => break,
             };
+            let began = Instant::now();
             while let Err(cause) = self.commit(slot, &group.batches) {
                 if let Err(why) = recovery.after(&cause) {
                     return self.fail(&why);
                 }
             }
+            self.sync_times.lock().record(began.elapsed().as_micros() as u64, 1);
             self.publish(&group);
             recovery.written(group.bytes);
         }

@@ -4,6 +4,7 @@ pub(crate) mod actor_groups;
 pub(crate) mod clients;
 mod figures;
 pub(crate) mod incident;
+pub(crate) mod latency;
 pub(crate) mod queues;
 pub(crate) mod refusals;
 pub(crate) mod retained;

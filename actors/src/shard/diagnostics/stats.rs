@@ -1,6 +1,6 @@
 //! Actors and figures of a shard for HTTP and the command line.
 
-use outpost_flow::{Class, Health, Level, Pressure};
+use outpost_flow::{Class, Health, Histogram, Level, Pressure};
 use outpost_model::NodeId;
 
 use crate::cell::{CellId, MAILBOX_MAX};
@@ -37,6 +37,8 @@ pub struct ActorInfo {
 pub struct ShardStats {
     /// Counters since the start.
     pub ledger: Ledger,
+    pub ack_latency: Histogram,
+    pub delivery_latency: Histogram,
     /// Traffic of all connections.
     pub totals: Totals,
     pub listeners: Vec<ListenerStats>,
@@ -194,6 +196,8 @@ impl Shard {
         let peers = self.peers.iter().map(|(_, peer)| peer);
         ShardStats {
             ledger: self.ledger.clone(),
+            ack_latency: self.ack_latency.histogram.clone(),
+            delivery_latency: self.delivery_latency.histogram.clone(),
             totals: self.connections.totals().clone(),
             listeners: self.listener_stats(),
             connections: self.connections.len(),

@@ -140,7 +140,7 @@ impl Shard {
         match ack_to {
             AckTo::None => {}
             AckTo::Node(job) => self.events.push_back(Event::Published(job, reason)),
-            AckTo::Client { session, number, conn, id, qos } => {
+            AckTo::Client { session, number, conn, id, qos, received_ms } => {
                 let Some(slot) = self.sessions.get(session).filter(|s| s.number == number) else {
                     return;
                 };
@@ -148,6 +148,8 @@ impl Shard {
                 let is_v5 = self.connection(conn).is_some_and(|c| c.version() == Version::V5);
                 if reason.is_error() {
                     self.forget_received(ack_to);
+                } else {
+                    self.ack_latency.record(self.now.mono_ms.saturating_sub(received_ms));
                 }
                 let close = reason.is_error() && same_link && !is_v5;
                 // The session needs the outcome in any case, as a refused QoS 2 packet id is free again.

@@ -137,6 +137,8 @@ pub(crate) enum AckTo {
         conn: ConnId,
         id: PacketId,
         qos: QoS,
+        /// By the monotonic clock.
+        received_ms: u64,
     },
     /// The node itself, by the number of its job.
     Node(u64),

@@ -201,6 +201,7 @@ impl Shard {
         subscriber.forwarded += 1;
         self.ledger.owed += 1;
         self.ledger.delivered += 1;
+        self.delivery_latency.record_delivery(message, retain, self.now);
         writer.messages(qos, 1, bytes, |out| out.put_message(head, &message.payload));
         true
     }
@@ -237,6 +238,7 @@ impl Shard {
         if self.write_publish(session, conn, outgoing, None, false) {
             self.span_end(Step::Deliver(Some(session)), outgoing.message.id);
             self.ledger.delivered += 1;
+            self.delivery_latency.record_delivery(outgoing.message, outgoing.retain, self.now);
         } else {
             self.drop_message(session, DropReason::TooLarge, outgoing.message);
         }

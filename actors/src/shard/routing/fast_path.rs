@@ -187,6 +187,7 @@ impl Shard {
         subscriber.forwarded += count;
         self.ledger.owed += count;
         self.ledger.delivered += count;
+        self.delivery_latency.record_in_turn(count);
         writer.messages(QoS::AtMostOnce, count, payload_bytes, |out| out.put(frames));
         true
     }

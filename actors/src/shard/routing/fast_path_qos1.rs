@@ -66,6 +66,7 @@ impl Shard {
         self.ledger.accept_wanted(1);
         self.deliver_qos1(&recipients, &message, incoming);
         self.send_plain_ack(conn, plain.id);
+        self.ack_latency.record_in_turn(1);
         self.settle_failed();
         Some(plain.frame.len())
     }

@@ -84,7 +84,14 @@ impl Shard {
         let Some(slot) = self.sessions.get(session) else { return };
         let own_bridge = slot.kind == Kind::Own;
         let ack_to = match publish.packet_id {
-            Some(id) => AckTo::Client { session, number: slot.number, conn, id, qos: publish.qos },
+            Some(id) => AckTo::Client {
+                session,
+                number: slot.number,
+                conn,
+                id,
+                qos: publish.qos,
+                received_ms: self.now.mono_ms,
+            },
             None => AckTo::None,
         };
         if is_sys(&publish.topic) && self.take_notice(session, &publish, ack_to) {

@@ -187,7 +187,10 @@ impl Shard {
     pub(crate) fn delivery_ended(&mut self, session: u32, delivery: &Delivery, end: End) {
         let message = &delivery.message;
         match end {
-            End::Delivered => self.ledger.delivered += 1,
+            End::Delivered => {
+                self.ledger.delivered += 1;
+                self.delivery_latency.record_delivery(message, delivery.retain, self.now);
+            }
             End::Expired => self.drop_message(session, DropReason::Expired, message),
             End::Refused => self.drop_message(session, DropReason::Refused, message),
             End::TooLarge => self.drop_message(session, DropReason::TooLarge, message),

@@ -5,6 +5,7 @@ use serde_json::{Map, Value, json};
 
 use super::NodeBackend;
 use crate::data_thread::Command;
+use crate::http::metrics::histogram;
 use crate::shadow::ShadowCommand;
 
 impl NodeBackend {
@@ -16,6 +17,8 @@ impl NodeBackend {
         let mut tree = Tree(self.figures_of_parts());
         self.guard.observe(&mut tree);
         shard.observe(&mut tree);
+        tree.put("messages.ack_seconds", histogram(&shard.ack_latency));
+        tree.put("messages.delivery_seconds", histogram(&shard.delivery_latency));
         hub.observe(&mut tree);
         self.reloader.observe(&mut tree);
         self.links.queries().observe(&mut tree);
@@ -49,6 +52,7 @@ impl NodeBackend {
                 "resident_bytes_max": memory.peak_bytes,
             })),
             "mqtt": { "connections_refused_total": self.listeners.refused() },
+            "http": { "requests_total": self.guard.requests.to_json() },
             "listener": self.listeners.stats(),
             "gateway": crate::gateway::stats(&self.listeners.all()),
             "actors": {
@@ -70,6 +74,7 @@ impl NodeBackend {
             "store": {
                 "disk_bytes": self.store.disk_bytes().unwrap_or_default(),
                 "backlog_bytes": self.store.backlog_bytes(),
+                "sync_seconds": histogram(&self.store.sync_times()),
                 "stalled": u8::from(self.store.stall().is_some()),
                 "stalls_total": self.store.stalls(),
                 "free_bytes": self.store.free_bytes(),
