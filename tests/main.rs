@@ -44,6 +44,7 @@ mod listeners;
 mod local_node;
 mod mistakes;
 mod mqtt_sn;
+mod monitoring;
 mod overload;
 mod paths;
 mod protocols;
