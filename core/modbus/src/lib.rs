@@ -1,1 +1,25 @@
 //! A Modbus master for RTU and TCP, without IO.
+//!
+//! ```text
+//!  values ◀─▶ Poller ◀─ requests, outcomes ─▶ Master ◀─▶ bytes
+//!             turns, joined reads, writes     frames, time-outs, late and doubled responses
+//! ```
+//!
+//! Every `now` is the time since an instant of the caller's choice.
+
+mod copies;
+mod device;
+mod master;
+mod pdu;
+mod plan;
+mod poller;
+mod register;
+mod rtu;
+mod tcp;
+
+pub use device::{Device, Event, WRITES_MAX};
+pub use master::{Counts, Failure, Framing, Master, Outcome, Unit};
+pub use pdu::{BITS_MAX, Exception, REGISTERS_MAX, Request, Table};
+pub use plan::Joining;
+pub use poller::Poller;
+pub use register::{Format, Kind, Register, Value};
