@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::support::outpost::binary;
-use crate::support::tools::fetched;
+use crate::support::tools::{fetched, python_with_field_peers};
 
 const NO_NAMESPACES: i32 = 77;
 
@@ -22,6 +22,7 @@ guides! {
     monitoring packaging readme refused_clients renewal secure_node service shadow_history shadows sites
     stolen_node three_nodes tracing upgrade
     dtls mqtt_sn
+    edgex exporters modbus
 }
 
 #[test]
@@ -35,6 +36,9 @@ fn every_guide_is_listed() {
 }
 
 fn run(name: &str) {
+    if name == "modbus" {
+        drop(python_with_field_peers());
+    }
     let mut runner = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/guides/run"));
     let peers = fetched(&["mosquitto", "mosquitto_pub", "curl", "python3", "openssl", "ip"]);
     runner.arg(name).env("OUTPOST_BIN", binary()).env("OUTPOST_PEERS", peers);

@@ -28,6 +28,7 @@ mod dynsec;
 mod eviction;
 mod expiry;
 mod fan_out;
+mod field;
 mod full_disk;
 mod guides;
 mod hardware;

@@ -97,6 +97,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         self
     }
 
+    /// The stream of a wire that has not been used.
+    pub fn into_stream(self) -> S {
+        self.stream
+    }
+
     /// Approximate number of bytes that have arrived at the other end. Only its growth is meaningful.
     pub fn arrived(&self) -> Option<u64> {
         let waiting = self.gauge.as_ref()?()?;

@@ -48,6 +48,7 @@ impl Drivers {
     pub fn built_in() -> Self {
         let mut all = Self { by_name: BTreeMap::new() };
         drivers::GPIO.into_iter().for_each(|spec| all.register(spec));
+        all.register(crate::modbus::DRIVER);
         all
     }
 

@@ -20,7 +20,7 @@ pub const DEVICES_MAX: usize = 1_024;
 pub const DEBOUNCE_MS_MAX: u32 = 10_000;
 
 /// Topic levels below a device that no resource may have.
-const RESERVED: [&str; 3] = ["set", "availability", "error"];
+pub(crate) const RESERVED: [&str; 3] = ["set", "availability", "error"];
 
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -71,6 +71,9 @@ pub struct DeviceConfig {
     pub on_start: Option<String>,
     /// The keys of [`DriverSpec::settings`].
     pub settings: serde_json::Map<String, serde_json::Value>,
+    /// The registers of a Modbus device from an EdgeX profile.
+    #[serde(skip)]
+    pub profile: Option<std::sync::Arc<crate::modbus::Profile>>,
 }
 
 impl Default for DeviceConfig {
@@ -92,6 +95,7 @@ impl Default for DeviceConfig {
             interval_ms: None,
             timeout_ms: 1_000,
             deadband: BTreeMap::new(),
+            profile: None,
             heartbeat_s: 60,
             command_expiry_s: 10,
             shadow: true,

@@ -92,6 +92,7 @@ impl Device {
             restarts: inner.attempts.saturating_sub(1),
             failures: inner.failures,
             last_cause: inner.health.last_cause().map(str::to_owned),
+            withdrawn: inner.topics.withdrawn(),
             commands_waiting: inner.commands.len(),
             resources: inner.topics.values(),
         }

@@ -112,6 +112,16 @@ pub trait Protocol: Send {
     /// Queues a command. The resource is writable, and the value has its type.
     fn write(&mut self, id: DeviceId, resource: &str, value: &Value) -> Result<(), DriverError>;
 
+    /// The commands of a device that have no outcome yet.
+    fn commands_waiting(&self, _id: DeviceId) -> usize {
+        0
+    }
+
+    /// The traffic since the last call.
+    fn take_counts(&mut self) -> outpost_modbus::Counts {
+        outpost_modbus::Counts::default()
+    }
+
     /// Takes the bytes that have arrived, sends the requests that are due, and returns the time of its next turn.
     /// A turn also follows each other call and each arrival of bytes, so it need not wait. An error closes the stream.
     fn turn(
@@ -126,6 +136,8 @@ pub trait Protocol: Send {
 pub enum Outcome {
     /// A success, with any number of values.
     Read(Readings),
+    /// One resource has no value until its next reading. The device goes on.
+    Invalid { resource: String, cause: String },
     /// A queued command was not carried out.
     Rejected(String),
     /// The device stays with the protocol until the fifth failure in a row.

@@ -19,6 +19,8 @@ pub struct DeviceStatus {
     pub restarts: u64,
     pub failures: u64,
     pub last_cause: Option<String>,
+    /// The first resources that have lost their values, with the causes.
+    pub withdrawn: Option<String>,
     pub commands_waiting: usize,
     /// Each resource with its last published value.
     pub resources: Vec<(Resource, Option<Value>)>,
@@ -27,7 +29,7 @@ pub struct DeviceStatus {
 /// A change, from [`crate::Hardware::events`]. A receiver that lags starts again from [`crate::Hardware::devices`].
 #[derive(Debug, Clone, PartialEq)]
 pub enum Event {
-    /// A device is new, went online or offline, or has other resources. Going online includes the first values.
+    /// A device is new, went online or offline, has other resources, or has lost a value. Going online includes the first values.
     Device(Arc<DeviceStatus>),
     /// A value of an online device has passed the dead-band.
     Reading { device: Arc<DeviceConfig>, resource: String, value: Value },

@@ -163,11 +163,12 @@ impl Hardware {
 
 impl Observe for Hardware {
     fn observe(&self, meter: &mut dyn Meter) {
-        let Counters { commands_rejected, edges_dropped, readings_dropped } =
+        let Counters { commands_rejected, edges_dropped, readings_dropped, modbus } =
             &self.context.counters;
         meter.set("hardware.commands_rejected_total", commands_rejected.load(Relaxed));
         meter.set("hardware.edges_dropped_total", edges_dropped.load(Relaxed));
         meter.set("hardware.readings_dropped_total", readings_dropped.load(Relaxed));
+        crate::modbus::observe(*modbus.lock(), meter);
         let hung: usize = self.roster.lock().devices().map(|device| device.hung_threads()).sum();
         meter.set("hardware.hung_calls", hung);
         let devices = self.devices();

@@ -29,6 +29,7 @@ pub mod registry;
 pub mod reload;
 pub mod shadow;
 pub mod system;
+mod task_actor;
 pub mod telemetry;
 
 pub use assembly::{Hooks, Node, StartError};

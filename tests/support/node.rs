@@ -34,8 +34,9 @@ impl TestNode {
         let data = tempfile::tempdir().expect("a folder");
         let mut config = config(data.path());
         change(&mut config);
-        let node =
-            Node::start_with(config.clone(), hooks).await.unwrap_or_else(|why| panic!("{why}"));
+        let node = Box::pin(Node::start_with(config.clone(), hooks))
+            .await
+            .unwrap_or_else(|why| panic!("{why}"));
         Self { node, config: config.into(), data }
     }
 
@@ -96,7 +97,8 @@ impl Stopped {
     pub async fn start_with(self, change: impl FnOnce(&mut Config)) -> TestNode {
         let mut config = config(self.0.path());
         change(&mut config);
-        let node = Node::start(config.clone()).await.unwrap_or_else(|why| panic!("{why}"));
+        let node =
+            Box::pin(Node::start(config.clone())).await.unwrap_or_else(|why| panic!("{why}"));
         TestNode { node, config: config.into(), data: self.0 }
     }
 }

@@ -58,6 +58,13 @@ pub fn python_with_paho() -> Command {
     python
 }
 
+/// A Python that has pymodbus, pysparkplug and paho-mqtt.
+pub fn python_with_field_peers() -> Command {
+    let mut python = tool("python3");
+    python.env("PYTHONPATH", peers().join("python"));
+    python
+}
+
 /// fail2ban's tester of filters, with the Python modules of a fetched one.
 pub fn fail2ban_regex() -> Command {
     let mut command = tool("fail2ban-regex");

@@ -37,7 +37,8 @@ impl Node {
     pub fn parse(file: &str, text: &str) -> Result<Self, Fault> {
         let is_toml = file.rsplit('.').next().is_some_and(|end| end.eq_ignore_ascii_case("toml"));
         let content = if is_toml { parse_toml(text) } else { parse_yaml(text) };
-        let fault = |(line, cause)| Fault::at(line, ROOT, format!("{cause}; correct the syntax"));
+        let fault =
+            |(line, cause)| Fault::at(line, ROOT, format!("{cause}; {}", remedy(text, line)));
         Ok(Self::new(ROOT, 1, content.map_err(fault)?))
     }
 
@@ -81,8 +82,13 @@ impl Node {
         }
     }
 
+    /// A map counts as a list of one, as in the tutorial of EdgeX.
     pub fn list(&self, key: &str) -> Result<&[Self], Fault> {
-        self.get(key).map_or(Ok(&[]), Self::items)
+        match self.get(key) {
+            None => Ok(&[]),
+            Some(one) if !one.entries().is_empty() => Ok(std::slice::from_ref(one)),
+            Some(list) => list.items(),
+        }
     }
 
     pub fn text(&self) -> Result<String, Fault> {
@@ -150,6 +156,15 @@ impl Node {
             _ => {}
         }
         Self { key: key.to_owned(), line, content }
+    }
+}
+
+/// A no-break space from a web page is invisible, and YAML reports it in the next line.
+fn remedy(text: &str, line: usize) -> String {
+    let mut near = text.lines().zip(1..=line).skip(line.saturating_sub(2));
+    match near.find(|(text, _)| text.contains('\u{a0}')) {
+        Some((_, line)) => format!("replace the no-break space in line {line} with a plain one"),
+        None => "correct the syntax".to_owned(),
     }
 }
 

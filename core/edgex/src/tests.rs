@@ -36,6 +36,11 @@ fn a_list_may_be_a_json_array() {
 }
 
 #[test]
+fn a_single_device_needs_no_dash() {
+    assert_eq!(edited("- name: boiler", "  name: boiler").devices[0].name, "boiler");
+}
+
+#[test]
 fn a_fault_names_its_place_and_remedy_while_the_rest_loads() {
     for (old, new, place, remedy, resources) in [
         ("INPUT_REGISTERS", "INPUT", "boiler.yaml:6: primaryTable", "HOLDING_REGISTERS", 4),
@@ -63,6 +68,7 @@ fn a_fault_names_its_place_and_remedy_while_the_rest_loads() {
         ),
         ("Name: Boiler", "Name: Kettle", "devices.yaml:3: profileName", "[\"Boiler\"]", 3),
         ("modbus-tcp", "modbus-ascii", "devices.yaml:5: protocols", "modbus-rtu", 3),
+        ("name: boiler", "name:\u{a0}boiler", "devices.yaml:3: file", "space in line 2", 3),
         ("500ms", "500", "devices.yaml:8: interval", "500ms", 6),
         ("Port: 1502", "Port: 1, Port: 2", "devices.yaml:5: file", "syntax", 3),
         ("\"7\"", "\"0\"", "devices.toml:11: UnitID", "1 to 255", 3),

@@ -12,6 +12,7 @@ use crate::config::check_resources;
 use crate::{DeviceConfig, DeviceState, Event, Readings, Report, Resource, Value};
 
 const AVAILABILITY: &str = "availability";
+const CAUSES_SHOWN: usize = 5;
 
 pub(super) struct Topics {
     slots: Vec<Slot>,
@@ -30,6 +31,8 @@ struct Slot {
     latest: Option<Value>,
     /// The bus does not have `reported` yet.
     is_pending: bool,
+    /// The name and the cause, while the resource has lost its value.
+    withdrawn: Option<String>,
 }
 
 impl Topics {
@@ -39,7 +42,7 @@ impl Topics {
             if let Some(deadband) = config.deadband.get(&resource.name) {
                 resource.deadband = *deadband;
             }
-            Slot { resource, reported: None, latest: None, is_pending: false }
+            Slot { resource, reported: None, latest: None, is_pending: false, withdrawn: None }
         };
         let slots = resources.into_iter().map(slot).collect();
         Self { slots, by_name, announced: None, published: None, heartbeat_ms: None }
@@ -47,6 +50,16 @@ impl Topics {
 
     pub fn values(&self) -> Vec<(Resource, Option<Value>)> {
         self.slots.iter().map(|slot| (slot.resource.clone(), slot.reported.clone())).collect()
+    }
+
+    pub fn withdrawn(&self) -> Option<String> {
+        let causes: Vec<_> = self
+            .slots
+            .iter()
+            .filter_map(|slot| slot.withdrawn.as_deref())
+            .take(CAUSES_SHOWN)
+            .collect();
+        (!causes.is_empty()).then(|| causes.join(" | "))
     }
 
     fn resources(&self) -> impl Iterator<Item = &Resource> {
@@ -122,6 +135,7 @@ impl Device {
     pub(super) fn publish_values(&self, inner: &mut Inner, values: Vec<(usize, Value)>) {
         for (index, value) in values {
             let slot = &mut inner.topics.slots[index];
+            slot.withdrawn = None;
             let is_news = slot.is_news(&value);
             slot.latest = slot.is_retained().then(|| value.clone());
             if is_news {
@@ -129,6 +143,22 @@ impl Device {
             }
         }
         self.announce(inner);
+    }
+
+    /// Deletes the value of one resource, so that no heartbeat repeats it.
+    pub fn withdraw(&self, resource: &str, cause: &str) {
+        let inner = &mut *self.inner.lock();
+        let Some(&index) = inner.topics.by_name.get(resource) else { return };
+        let (slot, text) = (&mut inner.topics.slots[index], format!("{resource}: {cause}"));
+        slot.is_pending = !self.publish(resource, String::new(), true);
+        self.publish("error", text.clone(), false);
+        (slot.latest, slot.withdrawn) = (None, Some(text));
+        if slot.reported.take().is_some() {
+            self.context.emit(|| Event::Device(Arc::new(self.status_of(inner))));
+        }
+        if inner.notices.admit("withdrawn", self.context.now_ms()) {
+            warn!(device = self.config.name, resource, cause, "a resource has no value");
+        }
     }
 
     /// Publishes the state that a stopped driver has left behind.

@@ -35,8 +35,11 @@ impl Worker {
             }
         }
         let mut outcomes = Vec::new();
-        let turn = || protocol.turn(Instant::now(), &mut outcomes);
-        let Some(result) = self.call(None, self.deadline(), turn)? else { return Ok(None) };
+        let turn = || (protocol.turn(Instant::now(), &mut outcomes), protocol.take_counts());
+        let Some((result, counts)) = self.call(None, self.deadline(), turn)? else {
+            return Ok(None);
+        };
+        *self.owner.context.counters.modbus.lock() += counts;
         for (id, outcome) in outcomes {
             if let Some(seat) = seats.iter().find(|seat| *seat.id.lock() == Some(id)) {
                 self.handle_outcome(&seat.device, outcome);
@@ -44,6 +47,13 @@ impl Worker {
         }
         let due = result.map_err(|error| self.owner.disconnect(&error.to_string()));
         Ok(earliest(next, due.ok().flatten()))
+    }
+
+    pub(super) fn close_protocol(&self, mut protocol: Box<dyn Protocol>) {
+        for seat in self.owner.seats() {
+            let id = seat.id.lock().take();
+            id.into_iter().for_each(|id| remove(&mut *protocol, id, &seat.device));
+        }
     }
 
     /// Adds or removes a device, or passes a command on.
@@ -58,7 +68,7 @@ impl Worker {
         let leaves = is_retired || !device.state().takes_commands();
         let leaving = seat.id.lock().take_if(|_| leaves);
         if let Some(id) = leaving {
-            self.call(None, self.deadline(), || protocol.remove(id))?;
+            self.call(None, self.deadline(), || remove(protocol, id, device))?;
         }
         if is_retired {
             self.owner.dismiss(seat);
@@ -101,10 +111,18 @@ impl Worker {
                 Ok(()) => return,
                 Err(cause) => (Fault::Failure, cause),
             },
+            Outcome::Invalid { resource, cause } => return device.withdraw(&resource, &cause),
             Outcome::Failed(cause) => (Fault::Failure, cause),
             Outcome::Pause(cause) => (Fault::Pause, cause),
         };
         device.handle_fault(fault, &cause);
         self.owner.waker.wake(); // the next turn removes a paused device
     }
+}
+
+fn remove(protocol: &mut dyn Protocol, id: DeviceId, device: &Device) {
+    for _ in 0..protocol.commands_waiting(id) {
+        device.reject("the write was not confirmed before the device or its port stopped");
+    }
+    protocol.remove(id);
 }

@@ -171,7 +171,9 @@ impl Worker {
         let owner = &self.owner;
         owner.seats().iter().try_for_each(|seat| self.stop(seat))?;
         let protocol = owner.protocol.lock().take();
-        self.call(None, self.deadline(), || drop(protocol))?;
+        self.call(None, self.deadline(), || {
+            protocol.map(|protocol| self.close_protocol(protocol))
+        })?;
         let port = owner.port.lock().take();
         self.call(None, OPEN_DEADLINE, || {
             owner.protocol_lease.revoke();

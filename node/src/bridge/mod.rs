@@ -6,7 +6,6 @@
 //! Messages for the other broker wait in the durable session `$bridge/<name>` on this node. Messages for this node wait
 //! in a session at the other broker.
 
-mod actor;
 mod agreed;
 mod catching_up;
 pub(crate) mod config;
@@ -41,7 +40,9 @@ use crate::feature::{Configured, Context, Feature};
 use crate::health::checks::Validity;
 use crate::http::BoxFuture;
 use crate::http::error::{ApiError, method_not_allowed, within};
-use actor::BridgeActor;
+use crate::task_actor::TaskActor;
+pub(crate) use link::LinkError;
+pub(crate) use remote::{RemoteWire, mqtt_handshake};
 pub use settings::{Settings, SettingsError};
 pub use status::{BridgeInfo, Status};
 
@@ -158,7 +159,7 @@ impl Feature for Bridges {
             let name = spec.settings.name.clone();
             let start = move |supervisor| {
                 let spec = spec.clone();
-                Box::pin(BridgeActor::start(spec, supervisor))
+                Box::pin(TaskActor::start(ROLE, Box::pin(run::run(spec)), supervisor))
                     as std::pin::Pin<Box<dyn Future<Output = _> + Send>>
             };
             ChildSpec { role: ROLE, name, start: Arc::new(start) }

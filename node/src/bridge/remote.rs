@@ -29,10 +29,10 @@ const STEP_MAX: Duration = Duration::from_secs(10);
 /// The broker's name in the log.
 pub(super) const SIDE: &str = "the broker";
 
-pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 
-pub(super) type RemoteWire = Wire<Box<dyn Stream>>;
+pub(crate) type RemoteWire = Wire<Box<dyn Stream>>;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ConnectOptions {
@@ -86,7 +86,7 @@ pub(super) async fn leave(mut far: RemoteWire) -> Result<(), LinkError> {
 ///
 /// # Errors
 /// [`LinkError`].
-pub(super) async fn mqtt_handshake(
+pub(crate) async fn mqtt_handshake(
     settings: &Settings,
     mut connect: Connect,
 ) -> Result<(RemoteWire, SocketAddr, Connack), LinkError> {

@@ -178,6 +178,19 @@ impl Settings {
         })
     }
 
+    /// Address, TLS and login for a plain client, which has no topics to forward.
+    pub(crate) fn of_client(
+        broker: &config::Bridge,
+        node: &str,
+        packet_max_bytes: u32,
+    ) -> Result<Self, Vec<SettingsError>> {
+        let topic = vec![config::BridgeTopic {
+            pattern: "unused".into(),
+            ..config::BridgeTopic::default()
+        }];
+        Self::new(&config::Bridge { topic, ..broker.clone() }, node, packet_max_bytes)
+    }
+
     /// Uses a client id that belongs to this store. For bridges without `remote_clientid`.
     pub(crate) fn with_own_id(mut self, store: &DiskStore) -> Self {
         let plain = self.remote_client_id;

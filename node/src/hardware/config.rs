@@ -7,10 +7,13 @@ use outpost_actors::reserved::DeviceTopics;
 use outpost_hardware::config::{
     Bias as Resistor, BoardKind, DEVICES_MAX, Parity as ParityBit, SerialConfig,
 };
+use outpost_hardware::edgex::Fault;
 use outpost_hardware::port::address::Address;
 use outpost_hardware::{ConfigError, DeviceConfig, Drivers, HardwareConfig, PortKind};
 use serde_json::{Map, Value};
 
+use super::edgex::{self, Edgex};
+use super::export::config::{HomeAssistant, Sparkplug};
 use super::shadow::thing;
 use crate::config::schema::Rule::{Range, Required};
 use crate::config::schema::{choice, section};
@@ -22,6 +25,12 @@ section! {
         /// A device. Like a device on the network, it publishes its state, retained, and accepts commands. A change
         /// restarts only this device.
         pub device: Vec<Device> = Vec::new(), applies Now;
+        /// Modbus devices from the profiles and device lists of EdgeX.
+        pub edgex: Edgex = Edgex::default(), applies Now;
+        /// MQTT discovery of Home Assistant.
+        pub home_assistant: HomeAssistant = HomeAssistant::default();
+        /// A Sparkplug B edge node with all hardware devices.
+        pub sparkplug: Sparkplug = Sparkplug::default();
         /// The mount point of sysfs, for USB ports and kernel drivers.
         pub sysfs_dir: PathBuf = PathBuf::from("/sys");
         /// The folder with the device files of `usb:` ports, for containers that mount the host's `/dev` elsewhere.
@@ -196,12 +205,16 @@ fn check_device(device: &Device, key: &str, drivers: &Drivers, checks: &mut Chec
 
 /// All devices of a configuration.
 pub fn hardware_config(config: &Config) -> HardwareConfig {
+    with_faults(config).0
+}
+
+/// All devices, and the faults of the EdgeX files.
+pub(super) fn with_faults(config: &Config) -> (HardwareConfig, Vec<Fault>) {
     let section = &config.hardware;
-    HardwareConfig {
-        device: section.device.iter().map(device_config).collect(),
-        sysfs_dir: section.sysfs_dir.clone(),
-        dev_dir: section.dev_dir.clone(),
-    }
+    let mut device = section.device.iter().map(device_config).collect();
+    let faults = edgex::add_devices(config, &mut device);
+    let (sysfs_dir, dev_dir) = (section.sysfs_dir.clone(), section.dev_dir.clone());
+    (HardwareConfig { device, sysfs_dir, dev_dir }, faults)
 }
 
 pub(crate) fn device_topics(config: &Config) -> DeviceTopics {
@@ -254,5 +267,6 @@ pub(super) fn device_config(device: &Device) -> DeviceConfig {
         shadow: device.shadow,
         on_start: device.on_start.clone(),
         settings: device.settings.clone(),
+        profile: None,
     }
 }

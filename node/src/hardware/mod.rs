@@ -3,6 +3,8 @@
 mod api;
 mod bus;
 pub(crate) mod config;
+pub(crate) mod edgex;
+mod export;
 mod shadow;
 
 use std::collections::BTreeMap;
@@ -24,6 +26,7 @@ use crate::http::BoxFuture;
 use crate::reload::LiveConfig;
 use bus::HardwareBus;
 pub use config::hardware_config;
+use export::Exports;
 use shadow::Shadows;
 
 /// Role and name of the devices' supervisor.
@@ -32,6 +35,8 @@ const DEVICE_ROLE: &str = "device";
 
 pub struct Devices {
     hardware: Hardware,
+    exports: Exports,
+    faults: edgex::Faults,
     live: LiveConfig,
     shadows: Arc<Mutex<Shadows>>,
     tasks: Mutex<JoinSet<()>>,
@@ -42,11 +47,13 @@ impl Configured for Devices {
 
     fn check(config: &Config, checks: &mut Checks<'_>) {
         config::check(config, checks);
+        edgex::check(&config::with_faults(config).1, checks);
+        export::config::check(config, checks);
     }
 
     fn new(node: &Context<'_>) -> Result<Self, String> {
         let bus: SharedBus = Arc::new(HardwareBus(node.data_thread.clone()));
-        let (config, drivers) = (hardware_config(node.config), Drivers::built_in());
+        let ((config, faults), drivers) = (config::with_faults(node.config), Drivers::built_in());
         let hardware = Hardware::new(&config, &drivers, node.boards, &bus, Policy::default());
         let mut hardware = hardware.map_err(|why| why.to_string())?;
         if let Some(probe) = node.probe.cloned() {
@@ -59,7 +66,15 @@ impl Configured for Devices {
             broker: Arc::new(node.data_thread.clone()),
             running: BTreeMap::new(),
         }));
-        Ok(Self { hardware, live: node.live.clone(), shadows, tasks: Mutex::default() })
+        let (exports, faults) = (Exports::new(node, &hardware)?, Arc::new(faults.into()));
+        Ok(Self {
+            hardware,
+            exports,
+            faults,
+            live: node.live.clone(),
+            shadows,
+            tasks: Mutex::default(),
+        })
     }
 }
 
@@ -69,7 +84,12 @@ impl Feature for Devices {
     }
 
     fn prepare(&self) -> BoxFuture<'_, ()> {
-        let follow = follow(self.live.clone(), self.hardware.clone(), Arc::clone(&self.shadows));
+        let follow = follow(
+            self.live.clone(),
+            self.hardware.clone(),
+            Arc::clone(&self.shadows),
+            Arc::clone(&self.faults),
+        );
         Box::pin(async move {
             self.tasks.lock().await.spawn(follow);
         })
@@ -83,7 +103,8 @@ impl Feature for Devices {
                 async move { hardware.start(Some(supervisor)).await.map_err(|e| e.to_string()) },
             )
         };
-        vec![ChildSpec { role: ROLE, name: ROLE.to_owned(), start: Arc::new(start) }]
+        let supervisor = ChildSpec { role: ROLE, name: ROLE.to_owned(), start: Arc::new(start) };
+        [supervisor].into_iter().chain(self.exports.children()).collect()
     }
 
     fn actors(&self) -> BoxFuture<'_, Vec<ActorInfo>> {
@@ -97,6 +118,7 @@ impl Feature for Devices {
         Box::pin(async {
             self.tasks.lock().await.shutdown().await;
             self.hardware.stop().await;
+            self.exports.stop().await;
             self.shadows.lock().await.update().await;
         })
     }
@@ -111,31 +133,41 @@ impl Feature for Devices {
 
     fn observe<'a>(&'a self, meter: &'a mut (dyn Meter + Send)) -> BoxFuture<'a, ()> {
         self.hardware.observe(meter);
+        self.exports.observe(meter);
         Box::pin(ready(()))
     }
 
     fn failing(&self) -> BoxFuture<'_, Vec<(String, String)>> {
-        Box::pin(ready(self.hardware.devices().into_iter().filter_map(problem).collect()))
+        let devices = self.hardware.devices().into_iter().filter_map(problem);
+        let others = self.exports.failing().chain(edgex::problem(&self.faults.lock()));
+        Box::pin(ready(devices.chain(others).collect()))
     }
 }
 
 /// Keeps devices and their shadows in step with the configuration.
-async fn follow(mut live: LiveConfig, hardware: Hardware, shadows: Arc<Mutex<Shadows>>) {
+async fn follow(
+    mut live: LiveConfig,
+    hardware: Hardware,
+    shadows: Arc<Mutex<Shadows>>,
+    faults: edgex::Faults,
+) {
     loop {
         shadows.lock().await.update().await;
         if live.changed().await.is_err() {
             return;
         }
         let config = Arc::clone(&live.borrow_and_update());
-        if let Ok(config) = spawn_blocking(move || hardware_config(&config)).await
-            && let Err(why) = hardware.configure(&config)
-        {
+        let Ok((config, new)) = spawn_blocking(move || config::with_faults(&config)).await else {
+            continue;
+        };
+        edgex::replace_faults(&mut faults.lock(), new);
+        if let Err(why) = hardware.configure(&config) {
             warn!("the hardware devices are unchanged: {why}");
         }
     }
 }
 
 fn problem(device: DeviceStatus) -> Option<(String, String)> {
-    let cause = device.last_cause.filter(|_| !device.is_online)?;
+    let cause = device.last_cause.filter(|_| !device.is_online).or(device.withdrawn)?;
     Some((format!("{DEVICE_ROLE} {}", device.config.name), cause))
 }

@@ -124,12 +124,14 @@ impl Shadow {
     fn reported(&self) -> Map<String, Value> {
         let device = self.status().filter(|device| device.config.shadow);
         let is_online = device.as_ref().is_some_and(|device| device.is_online);
+        let has_lost_values = device.as_ref().is_some_and(|device| device.withdrawn.is_some());
         let availability = json!(if is_online { "online" } else { "offline" });
         device
             .into_iter()
             .flat_map(|device| device.resources)
             .filter(|(resource, _)| resource.report != Report::Event)
-            .filter_map(|(resource, value)| Some((resource.name, value?.to_json())))
+            .filter(|(_, value)| value.is_some() || has_lost_values)
+            .map(|(resource, value)| (resource.name, value.map(|value| value.to_json()).into()))
             .chain([("availability".to_owned(), availability)])
             .collect()
     }

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use crate::config::{
     Changes, Config, ConfigError, File, Issue, Origin, Sources, check_whole, line_of,
 };
+use crate::hardware::edgex;
 use crate::system::file_stamp::FileStamp;
 
 /// A larger secret file, such as that of dynsec, is compared by time, length and inode.
@@ -13,6 +14,9 @@ const COMPARED_BYTES: u64 = 64 << 10;
 
 /// Characters of an Argon2 digest of 16, 32 and 64 bytes, and of a PBKDF2 digest.
 const DIGEST_CHARS: [usize; 4] = [22, 43, 86, 88];
+
+/// The last part of a watched path that stands for the files of a folder.
+const WHOLE_FOLDER: &str = "*";
 
 /// The files behind a configuration.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -114,12 +118,13 @@ impl Snapshot {
     }
 }
 
-/// The password, dynsec and token files of a configuration.
+/// The password, dynsec and token files of a configuration, and its EdgeX folder.
 pub(super) fn secret_paths(config: &Config) -> Vec<PathBuf> {
     let passwords = config.security.user.iter().filter_map(|user| user.password_file.clone());
     let paths: BTreeSet<_> = passwords
         .chain(config.security.dynsec_file.clone())
         .chain(config.listen.http.token_file.clone())
+        .chain(config.hardware.edgex.dir.as_ref().map(|dir| dir.join(WHOLE_FOLDER)))
         .collect();
     paths.into_iter().collect()
 }
@@ -128,6 +133,9 @@ pub(super) fn secret_paths(config: &Config) -> Vec<PathBuf> {
 pub(super) fn read_secrets(paths: &[PathBuf]) -> Vec<File> {
     let paths = paths.iter().filter(|path| path.is_file() || path.is_dir() || !path.exists());
     let read = |path: &PathBuf| match FileStamp::of(path) {
+        None if path.ends_with(WHOLE_FOLDER) => {
+            File::of_text(path, &edgex::stamps(&path.with_file_name("")))
+        }
         Some(stamp) if stamp.bytes > COMPARED_BYTES => File::of_text(path, &format!("{stamp:?}\n")),
         _ => File::read(path),
     };

@@ -95,7 +95,7 @@ fn seeds() -> std::ops::Range<u64> {
 
 fn endure(framing: Framing, seed: u64) {
     let mut wire = Wire::new(framing, (1..=4).map(|unit| device(unit, &[10, 20, 30, 40, 41, 50])));
-    let mut dice = Dice(seed);
+    let mut dice = Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
     while wire.asked.len() < 100_000 {
         wire.run(1_000, |asked| {
             let response = asked.words(|at| content(asked.unit.into(), at, asked.at.as_secs()));

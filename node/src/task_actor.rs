@@ -1,21 +1,23 @@
-//! The supervised actor of one bridge. It fails when its task ends, and the supervisor starts both again.
+//! The supervised actor of a bridge or exporter. It fails when its task ends, and the supervisor starts both again.
 
 use outpost_actors::cell::panic_text;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
 use tokio::task::AbortHandle;
 
-use super::{Spec, run};
+use crate::http::BoxFuture;
+
+type Task = BoxFuture<'static, ()>;
 
 #[derive(Debug)]
-pub(super) enum BridgeMsg {
+pub(crate) enum TaskMsg {
     /// From the task: it ended, with this cause.
     Ended(String),
 }
 
-pub(super) struct BridgeActor;
+pub(crate) struct TaskActor;
 
 /// Ends the task together with the actor.
-pub(super) struct Running(AbortHandle);
+pub(crate) struct Running(AbortHandle);
 
 impl Drop for Running {
     fn drop(&mut self) {
@@ -23,49 +25,53 @@ impl Drop for Running {
     }
 }
 
-impl BridgeActor {
+impl TaskActor {
     /// Starts the actor below a supervisor.
     ///
     /// # Errors
     /// The cause, when the actor did not start.
-    pub(super) async fn start(spec: Spec, supervisor: ActorCell) -> Result<ActorCell, String> {
-        let started = Actor::spawn_linked(None, Self, spec, supervisor).await;
+    pub(crate) async fn start(
+        role: &'static str,
+        task: Task,
+        supervisor: ActorCell,
+    ) -> Result<ActorCell, String> {
+        let started = Actor::spawn_linked(None, Self, (role, task), supervisor).await;
         started.map(|(actor, _)| actor.get_cell()).map_err(|error| error.to_string())
     }
 }
 
-impl Actor for BridgeActor {
-    type Msg = BridgeMsg;
+impl Actor for TaskActor {
+    type Msg = TaskMsg;
     type State = Running;
-    type Arguments = Spec;
+    type Arguments = (&'static str, Task);
 
     async fn pre_start(
         &self,
-        myself: ActorRef<BridgeMsg>,
-        spec: Spec,
+        myself: ActorRef<TaskMsg>,
+        (role, task): Self::Arguments,
     ) -> Result<Running, ActorProcessingErr> {
-        let task = tokio::spawn(run::run(spec));
+        let task = tokio::spawn(task);
         let running = Running(task.abort_handle());
         tokio::spawn(async move {
             let cause = match task.await {
                 Err(error) if error.is_panic() => {
-                    format!("the bridge panicked: {}", panic_text(&*error.into_panic()))
+                    format!("the {role} panicked: {}", panic_text(&*error.into_panic()))
                 }
-                _ => "the bridge's task ended".to_owned(),
+                _ => format!("the {role}'s task ended"),
             };
             // The actor may have been stopped.
-            let _ = myself.cast(BridgeMsg::Ended(cause));
+            let _ = myself.cast(TaskMsg::Ended(cause));
         });
         Ok(running)
     }
 
     async fn handle(
         &self,
-        _: ActorRef<BridgeMsg>,
-        message: BridgeMsg,
+        _: ActorRef<TaskMsg>,
+        message: TaskMsg,
         _: &mut Running,
     ) -> Result<(), ActorProcessingErr> {
-        let BridgeMsg::Ended(cause) = message;
+        let TaskMsg::Ended(cause) = message;
         Err(cause.into())
     }
 }

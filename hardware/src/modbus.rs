@@ -1,0 +1,161 @@
+//! The driver `modbus`: a [`Poller`] on a serial line or a TCP connection.
+
+mod settings;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use outpost_modbus::{Counts, Event, Failure, Kind, Poller};
+use outpost_model::Meter;
+
+use crate::catalogue::{DriverSpec, Open};
+use crate::config::DeviceConfig;
+use crate::driver::{DeviceId, DriverError, Outcome, Protocol, Readings};
+use crate::port::{PortKind, Stream};
+use crate::resource::{Report, Resource, Value, ValueType};
+pub use settings::Profile;
+
+pub const DRIVER: DriverSpec = DriverSpec {
+    name: "modbus",
+    about: "A Modbus unit over RTU or TCP; `address` is its unit id",
+    port: PortKind::Stream,
+    settings: settings::SETTINGS,
+    interval_ms: 1_000,
+    resources,
+    open: Open::Protocol(open),
+};
+
+/// Bytes that a Modbus port reads in one turn. Lower: responses are cut in two; higher: noise delays commands.
+const TURN_BYTES_MAX: usize = 16_384;
+
+struct Modbus {
+    stream: Arc<dyn Stream>,
+    is_connection: bool,
+    poller: Poller,
+    epoch: Instant,
+    buffer: Vec<u8>,
+}
+
+pub(crate) fn observe(counts: Counts, meter: &mut dyn Meter) {
+    meter.set("modbus.requests_total", counts.requests);
+    meter.set("modbus.timeouts_total", counts.timeouts);
+    meter.set("modbus.exceptions_total", counts.exceptions);
+    meter.set("modbus.discarded_frames_total", counts.discarded_frames);
+    meter.set("modbus.discarded_bytes_total", counts.discarded_bytes);
+}
+
+fn resources(config: &DeviceConfig) -> Result<Vec<Resource>, String> {
+    settings::framing(config)?;
+    let profile = Profile::of(config)?;
+    settings::device(config, &profile)?;
+    Ok(profile.resources.iter().map(resource).collect())
+}
+
+fn resource(declared: &outpost_edgex::Resource) -> Resource {
+    let value_type = match declared.register.kind() {
+        Kind::Bool => ValueType::Bool,
+        Kind::Integer => ValueType::Integer,
+        Kind::Float => ValueType::Float,
+        Kind::Text => ValueType::Text,
+    };
+    Resource {
+        writable: declared.register.writable,
+        report: declared.threshold.map_or(Report::Always, |_| Report::OnChange),
+        deadband: declared.threshold.unwrap_or(0.0),
+        ..Resource::new(&declared.register.name, value_type, &declared.unit)
+    }
+}
+
+fn open(stream: Arc<dyn Stream>, config: &DeviceConfig) -> Box<dyn Protocol> {
+    let framing = settings::framing(config).expect("the configuration was checked");
+    Box::new(Modbus {
+        stream,
+        is_connection: settings::is_connection(config),
+        poller: Poller::new(framing, Duration::ZERO),
+        epoch: Instant::now(),
+        buffer: vec![0; TURN_BYTES_MAX],
+    })
+}
+
+impl Protocol for Modbus {
+    fn add(
+        &mut self,
+        id: DeviceId,
+        config: &DeviceConfig,
+        now: Instant,
+    ) -> Result<(), DriverError> {
+        let now = now.duration_since(self.epoch);
+        let framing = settings::framing(config).map_err(DriverError::Failed)?;
+        if framing != self.poller.framing() {
+            if !self.poller.is_empty() {
+                let cause = "all devices of a port need the same framing, silence_us and overtake";
+                return Err(DriverError::Failed(cause.into()));
+            }
+            self.poller = Poller::new(framing, now);
+        }
+        let device = Profile::of(config).and_then(|profile| settings::device(config, &profile));
+        self.poller.add(id, device.map_err(DriverError::Failed)?, now);
+        Ok(())
+    }
+
+    fn remove(&mut self, id: DeviceId) {
+        self.poller.remove(id);
+    }
+
+    fn write(&mut self, id: DeviceId, resource: &str, value: &Value) -> Result<(), DriverError> {
+        self.poller.write(id, resource, &value.to_string()).map_err(DriverError::Rejected)
+    }
+
+    fn commands_waiting(&self, id: DeviceId) -> usize {
+        self.poller.writes_waiting(id)
+    }
+
+    fn take_counts(&mut self) -> Counts {
+        self.poller.take_counts()
+    }
+
+    fn turn(
+        &mut self,
+        _: Instant,
+        outcomes: &mut Vec<(DeviceId, Outcome)>,
+    ) -> Result<Option<Instant>, DriverError> {
+        if self.is_connection && self.poller.has_fallen_silent() {
+            return Err(DriverError::Disconnected("no unit answers any more".into()));
+        }
+        // The clock is read first: a late window may end only when all of its bytes have been taken.
+        let now = self.epoch.elapsed();
+        let len = self.stream.read(&mut self.buffer, Duration::ZERO)?;
+        if len > 0 {
+            self.poller.handle_input(&self.buffer[..len], now);
+        }
+        while let Some(frame) = self.poller.poll_transmit(now) {
+            self.stream.write_all(&frame)?;
+            self.poller.handle_written(self.epoch.elapsed());
+        }
+        while let Some((id, event)) = self.poller.poll_event() {
+            outcomes.push((id, outcome(event)));
+        }
+        Ok(self.poller.poll_timeout().map(|wake| self.epoch + wake))
+    }
+}
+
+fn outcome(event: Event) -> Outcome {
+    match event {
+        Event::Values(values) => Outcome::Read(Readings(
+            values.into_iter().map(|(name, one)| (name, value(one))).collect(),
+        )),
+        Event::Invalid { register, cause } => Outcome::Invalid { resource: register, cause },
+        Event::WriteFailed { register, cause } => Outcome::Rejected(format!("{register}: {cause}")),
+        Event::Failed(failure) => Outcome::Failed(failure.to_string()),
+        Event::Absent => Outcome::Pause(Failure::Timeout.to_string()),
+    }
+}
+
+fn value(value: outpost_modbus::Value) -> Value {
+    match value {
+        outpost_modbus::Value::Bool(is) => Value::Bool(is),
+        outpost_modbus::Value::Integer(number) => Value::Integer(number),
+        outpost_modbus::Value::Float(number) => Value::Float(number),
+        outpost_modbus::Value::Text(text) => Value::Text(text),
+    }
+}
