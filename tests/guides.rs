@@ -21,7 +21,7 @@ guides! {
     durability dynsec from_mosquitto hardware home_assistant install listeners operations overload
     monitoring packaging readme refused_clients renewal secure_node service shadow_history shadows sites
     stolen_node three_nodes tracing upgrade
-    dtls mqtt_sn
+    dtls mqtt_sn heartbeats lwm2m
     edgex exporters modbus
 }
 

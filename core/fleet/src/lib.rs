@@ -5,6 +5,7 @@
 
 mod changes;
 mod keys;
+pub mod presence;
 mod sharing;
 
 use std::collections::BTreeSet;

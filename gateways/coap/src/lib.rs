@@ -9,6 +9,7 @@ mod broker;
 mod figures;
 mod gateway;
 mod guest;
+pub mod lwm2m;
 
 pub use figures::Figures;
 pub use gateway::Gateway;

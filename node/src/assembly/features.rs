@@ -19,6 +19,10 @@ macro_rules! with_features {
             telemetry: crate::telemetry::export::Exporter,
             /// Settings of all listeners with `transport = "mqtt-sn"`.
             mqtt_sn: crate::gateway::mqtt_sn::MqttSn,
+            /// Heartbeats of devices over HTTP.
+            heartbeat: crate::heartbeat::Heartbeats,
+            /// The LwM2M server on the `coap` and `coaps` listeners.
+            lwm2m: crate::gateway::coap::Coap,
         }
     };
 }
@@ -28,8 +32,7 @@ macro_rules! declare_functions {
     ($($(#[doc = $doc:literal])+ $key:ident: $feature:ty,)+) => {
         pub(super) fn build(node: &Context<'_>) -> Result<Features, String> {
             let fleet = FleetFeature::build(node);
-            let coap = crate::gateway::coap::Coap::build(node);
-            Ok(Arc::from([$(Arc::new(<$feature>::new(node)?) as Arc<dyn Feature>,)+ fleet, coap]))
+            Ok(Arc::from([$(Arc::new(<$feature>::new(node)?) as Arc<dyn Feature>,)+ fleet]))
         }
 
         pub(crate) fn check(config: &Config, checks: &mut Checks<'_>) {

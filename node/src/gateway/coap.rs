@@ -3,24 +3,34 @@
 use std::future::ready;
 use std::sync::Arc;
 
+use actix_web::web::ServiceConfig;
 use outpost_gateway::Protocol;
 use outpost_gateway_coap::{Figures, Gateway};
 use outpost_model::{Meter, Observe};
 
-use crate::config::{Listener, Transport};
-use crate::feature::{Context, Feature};
+use crate::config::{Checks, Config, Listener, Transport};
+use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
+use crate::lwm2m::Lwm2mServers;
+use crate::lwm2m::config::Lwm2m;
 use crate::system::random::random_u64;
 
 pub struct Coap {
     body_limit: usize,
     figures: Arc<Figures>,
+    lwm2m: Lwm2mServers,
 }
 
-impl Coap {
-    pub fn build(node: &Context<'_>) -> Arc<dyn Feature> {
+impl Configured for Coap {
+    type Section = Lwm2m;
+
+    fn check(config: &Config, checks: &mut Checks<'_>) {
+        config.lwm2m.check(checks);
+    }
+
+    fn new(node: &Context<'_>) -> Result<Self, String> {
         let body_limit = node.config.listen.mqtt.packet_max_bytes as usize;
-        Arc::new(Self { body_limit, figures: Arc::default() })
+        Ok(Self { lwm2m: Lwm2mServers::new(node), body_limit, figures: Arc::default() })
     }
 }
 
@@ -34,11 +44,27 @@ impl Feature for Coap {
             return None;
         }
         let secret = [random_u64(), random_u64()];
-        Some(Box::new(Gateway::new(secret, self.body_limit, None, Arc::clone(&self.figures))))
+        Some(Box::new(Gateway::new(
+            secret,
+            self.body_limit,
+            Some(self.lwm2m.guest(listener)),
+            Arc::clone(&self.figures),
+        )))
+    }
+
+    fn routes(&self, api: &mut ServiceConfig) {
+        self.lwm2m.routes(api);
+    }
+
+    fn failing(&self) -> BoxFuture<'_, Vec<(String, String)>> {
+        let problem =
+            self.lwm2m.fault.clone().map(|why| ("coap lwm2m.objects_dir".to_owned(), why));
+        Box::pin(ready(problem.into_iter().collect()))
     }
 
     fn observe<'a>(&'a self, meter: &'a mut (dyn Meter + Send)) -> BoxFuture<'a, ()> {
         self.figures.observe(meter);
+        self.lwm2m.observe(meter);
         Box::pin(ready(()))
     }
 }

@@ -44,7 +44,7 @@ pub use caller::Caller;
 pub(super) use credentials::{COOKIE_NAME, session_cookie};
 pub use recording::AuditDetail;
 use recording::Recording;
-pub(super) use topic_rules::TopicRules;
+pub(crate) use topic_rules::TopicRules;
 
 /// The parts of the node that hold credentials and rules.
 pub struct GuardParts {
@@ -142,6 +142,11 @@ impl Guard {
             Ok(policy) => Err(self.forbid(&caller, missing_role(&caller, policy))),
             Err(error) => Err(error),
         }
+    }
+
+    /// Checks the credentials of a long-lived request again.
+    pub(crate) async fn admits(&self, request: &HttpRequest) -> bool {
+        self.admit(request, policy_of(request)).await.is_ok()
     }
 
     fn credentials_needed(&self, from: IpAddr) -> ApiError {

@@ -22,9 +22,11 @@ pub use backend::{
     AdminError, AdminRequest, Backend, BoxFuture, Health, PublishError, PublishRequest,
     ShadowRequest, ShadowResponse, ShadowsDown,
 };
+pub(crate) use guard::TopicRules;
 pub use guard::{AuditDetail, Caller, Guard, GuardParts};
 pub use routes::LedgerPage;
 pub use server::{HttpError, HttpServer};
+pub(crate) use transport::is_crowded;
 
 /// After this time a request gets 504. Shorter: a slow SD card's sync causes errors; longer: clients give up first.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

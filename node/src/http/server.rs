@@ -135,8 +135,9 @@ fn serve(
             .app_data(Data::new(BodyMax(body_max)))
             .app_data(QueryConfig::default().error_handler(error::query))
             .wrap(from_fn(guard::check))
-            .configure(routes::all)
+            // Routes are tried in order, and heartbeats are the most frequent requests.
             .configure(|api| backend.routes(api))
+            .configure(routes::all)
     });
     let ended = match server {
         Ok(server) => rt::System::new().block_on(async move {

@@ -14,7 +14,7 @@ use actix_http::{Extensions, HttpService, Protocol};
 use actix_service::{ServiceFactoryExt, fn_service, map_config};
 use actix_web::body::MessageBody;
 use actix_web::dev::{AppConfig, Server, ServiceFactory, ServiceRequest, ServiceResponse};
-use actix_web::{App, Error};
+use actix_web::{App, Error, HttpRequest};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -81,6 +81,12 @@ impl Transport {
         }
         Ok(server.run())
     }
+}
+
+/// Whether three quarters of the connections are taken. Callers that would keep theirs leave the rest to others.
+pub(crate) fn is_crowded(request: &HttpRequest, limit: usize) -> bool {
+    let open = request.conn_data::<Rc<Once>>().map_or(0, |counter| Rc::strong_count(counter) - 1);
+    open > limit - limit / 4
 }
 
 /// Each connection holds a reference to the counter until it closes.

@@ -157,6 +157,11 @@ impl Endpoint {
         self.with(peer, self.shared.now_ms, |remote, _| remote.holds += 1);
     }
 
+    /// Lets messages go to a peer that has acknowledged one before a restart.
+    pub fn trust(&mut self, peer: Peer) {
+        self.with(peer, self.shared.now_ms, |remote, _| remote.credit.handle_acknowledgement());
+    }
+
     pub fn release(&mut self, peer: Peer) {
         self.with_known(peer, self.shared.now_ms, |remote, _| {
             remote.holds = remote.holds.saturating_sub(1)

@@ -5,7 +5,7 @@ use std::future::{Ready, ready};
 use actix_web::dev::Payload;
 use actix_web::web::Data;
 use actix_web::{FromRequest, HttpMessage, HttpRequest};
-use outpost_actors::ports::Action;
+use outpost_actors::ports::{Action, Identity};
 use outpost_actors::shard::mounted_name;
 
 use super::{Caller, Guard, site};
@@ -24,6 +24,15 @@ impl TopicRules {
 
     pub fn read(&self, topic: &str) -> Result<String, ApiError> {
         self.check(Action::Receive, "read", topic)
+    }
+
+    /// Refuses a device of another name. A caller with an API role has no identity, and acts for all devices.
+    pub fn own_identity(&self, name: &str) -> Result<Option<&Identity>, ApiError> {
+        let Self { guard, caller } = self;
+        if caller.device.is_some() && caller.name != name {
+            return Err(guard.forbid(caller, format!("{:?} may not act for {name:?}", caller.name)));
+        }
+        Ok(caller.device.as_ref())
     }
 
     fn check(&self, action: Action, verb: &str, topic: &str) -> Result<String, ApiError> {

@@ -3,11 +3,13 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use actix_web::HttpResponse;
+use actix_web::body::MessageBody;
 use actix_web::http::StatusCode;
 use actix_web::web::{Bytes, Data, Path, Query};
+use outpost_lwm2m::nordic_form;
 use outpost_shadow::{RequestKind, ShadowKey};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::http::backend::ShadowRequest;
 use crate::http::error::{self, ApiError, Body, BodyMax, ERROR_TYPE, exception, within};
@@ -24,14 +26,41 @@ pub(super) struct NameQuery {
     name: Option<String>,
 }
 
-/// `GET /things/{thing}/shadow?name=`.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct GetQuery {
+    name: Option<String>,
+    form: Option<String>,
+}
+
+/// `GET /things/{thing}/shadow?name=&form=`.
 pub(super) async fn get(
     backend: Data<Shared>,
     rules: TopicRules,
     thing: Path<String>,
-    query: Query<NameQuery>,
+    query: Query<GetQuery>,
 ) -> Result<HttpResponse, ApiError> {
-    request(&backend, &rules, thing, query, RequestKind::Get, Bytes::new()).await
+    let GetQuery { name, form } = query.into_inner();
+    if !matches!((form.as_deref(), name.as_deref()), (None, _) | (Some("nordic"), Some("lwm2m"))) {
+        return Err(ApiError::bad_request("the only form is name=lwm2m&form=nordic"));
+    }
+    let query = Query(NameQuery { name });
+    let response = request(&backend, &rules, thing, query, RequestKind::Get, Bytes::new()).await?;
+    Ok(if form.is_some() && response.status().is_success() {
+        in_nordic_form(response)
+    } else {
+        response
+    })
+}
+
+fn in_nordic_form(response: HttpResponse) -> HttpResponse {
+    let body = response.into_body().try_into_bytes().unwrap_or_default();
+    let shadow: Value = serde_json::from_slice(&body).unwrap_or_default();
+    let sections = shadow["state"].as_object().into_iter().flatten();
+    let state: Value = sections.map(|(name, section)| (name, nordic_form(section))).collect();
+    HttpResponse::Ok().json(
+        json!({ "state": state, "version": shadow["version"], "timestamp": shadow["timestamp"] }),
+    )
 }
 
 /// `POST /things/{thing}/shadow?name=`; the body is the document, `{"state": {"desired": …}}`.

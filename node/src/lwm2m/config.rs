@@ -1,0 +1,95 @@
+//! The section `[lwm2m]`.
+
+use std::path::{Path, PathBuf};
+
+use outpost_cluster::files::read_text;
+use outpost_lwm2m::{Objects, Pattern, Settings};
+
+use crate::config::Checks;
+use crate::config::schema::Rule::{Range, Required};
+use crate::config::schema::section;
+
+section! {
+    /// The LwM2M server on the `coap` and `coaps` listeners.
+    pub struct Lwm2m {
+        /// Paths that are read after a registration, such as `/3`, `/3/0/9` or `/3303/+/5700`. Left out: all objects
+        /// but those with keys or rights (2, 11, 12, 21, 23). Too many values exceed `limits.shadow_bytes_max`.
+        pub read: Option<Vec<String>> = None;
+        /// Paths that are observed. Left out: the battery level, the objects 6 and 19, and all objects from 2048 on.
+        /// Each change of an observed value costs the device a message.
+        pub observe: Option<Vec<String>> = None;
+        /// Folder with object definitions in OMA's XML form. Without a definition, a value that a device offers only
+        /// as TLV appears in base64.
+        pub objects_dir: Option<PathBuf> = None;
+        /// Seconds for which a device in queue mode listens after each of its messages. Lower: requests wait for its
+        /// next message; higher: requests go to a sleeping device.
+        pub awake_s: u32 = 93, if Range(1, 86_400);
+        /// Registrations of each listener. Further devices get 5.03 (`outpost_lwm2m_registrations`).
+        pub registrations_max: usize = 50_000, if Range(1, 10_000_000), applies Now;
+        /// Devices with settings of their own.
+        pub device: Vec<Lwm2mDevice> = Vec::new();
+    }
+}
+
+section! {
+    /// An LwM2M device with settings of its own.
+    pub struct Lwm2mDevice {
+        /// Its endpoint name.
+        pub endpoint: String = String::new(), if Required;
+        /// Replaces `lwm2m.awake_s`.
+        pub awake_s: u32 = 93, if Range(1, 86_400), if Required;
+    }
+}
+
+impl Lwm2m {
+    pub(crate) fn check(&self, checks: &mut Checks<'_>) {
+        for (key, texts) in [("lwm2m.read", &self.read), ("lwm2m.observe", &self.observe)] {
+            for why in texts.iter().flatten().filter_map(|text| text.parse::<Pattern>().err()) {
+                checks.wrong(key, why, "");
+            }
+        }
+        for why in self.settings().1 {
+            checks.absent("lwm2m.objects_dir", why);
+        }
+    }
+
+    /// Also returns the faults of the object definitions, whose files are left out.
+    pub(super) fn settings(&self) -> (Settings, Vec<String>) {
+        let patterns =
+            |texts: &Vec<String>| texts.iter().flat_map(|text| text.parse::<Pattern>()).collect();
+        let mut settings = Settings {
+            objects: Objects::default(),
+            read: self.read.as_ref().map(patterns),
+            observe: self.observe.as_ref().map(patterns),
+            awake_s: self.awake_s,
+            awake_s_by_endpoint: self
+                .device
+                .iter()
+                .map(|one| (one.endpoint.clone(), one.awake_s))
+                .collect(),
+        };
+        let faults = self.objects_dir.as_ref().map(|folder| load(folder, &mut settings.objects));
+        (settings, faults.unwrap_or_default())
+    }
+}
+
+fn load(folder: &Path, objects: &mut Objects) -> Vec<String> {
+    let mut files: Vec<_> = match std::fs::read_dir(folder) {
+        Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),
+        Err(why) => return vec![format!("cannot read {}: {why}", folder.display())],
+    };
+    files.retain(|file| file.extension().is_some_and(|end| end.eq_ignore_ascii_case("xml")));
+    files.sort();
+    let (mut faults, mut count) = (Vec::new(), 0);
+    for file in files {
+        match read_text(&file).map_err(|why| why.to_string()).and_then(|xml| objects.add_xml(&xml))
+        {
+            Ok(added) => count += added,
+            Err(why) => faults.push(format!("{}: {why}", file.display())),
+        }
+    }
+    if count == 0 && faults.is_empty() {
+        faults.push(format!("{} has no .xml file with an object definition", folder.display()));
+    }
+    faults
+}

@@ -1,0 +1,9 @@
+shown 'name = "coap"' >outpost.toml
+run 'outpost node'
+job python3 "$REPO/bench/lwm2m" device lamp
+run mosquitto_sub '^online$'
+run desired
+retry curl '"reported":.*"14":"\+02:00","16":"U"'
+keep answers lwm2m/lamp/up/resp
+run mosquitto_pub
+gets answers '"value":80'
