@@ -53,11 +53,14 @@ async fn each_route_serves_its_role_and_the_higher_ones() {
     policies.sort_by_key(|policy| policy.role.is_none()); // signing out comes last
     for policy in &policies {
         assert!(
-            policy.method == "GET" || policy.role != Some(ApiRole::Viewer),
+            policy.method == "GET"
+                || policy.path == "/api/v1/session/link"
+                || policy.role != Some(ApiRole::Viewer),
             "viewers only read: {policy:?}"
         );
         assert!(
-            policy.role.is_some() || ["/healthz", SESSION].contains(&policy.path),
+            policy.role.is_some()
+                || ["/healthz", SESSION, "/", "/console/{file:.*}"].contains(&policy.path),
             "{policy:?}"
         );
         for (role, caller) in &callers {

@@ -20,7 +20,7 @@ guides! {
     access api_access aws_iot backup bridge cluster coap command_line configuration containers devices
     durability dynsec from_mosquitto hardware home_assistant install listeners operations overload
     monitoring packaging readme refused_clients renewal secure_node service shadow_history shadows sites
-    stolen_node three_nodes tracing upgrade
+    console stolen_node three_nodes tracing upgrade
     dtls mqtt_sn heartbeats lwm2m
     edgex exporters modbus
 }

@@ -18,6 +18,7 @@ mod cluster_setup;
 mod coap;
 mod command_line;
 mod conformance;
+mod console;
 mod damage;
 mod defaults;
 mod dev;

@@ -87,6 +87,7 @@ Outpost {version} is up, for this machine only.
   MQTT 3.1.1 and 5   {mqtt}
   HTTP               http://{http}
   data               {data_dir} (acknowledged means on disk)
+  console            `outpost console{url}` opens it in a browser
 
 Try it in another terminal:
   outpost sub{port} -t 'plant/#' -v

@@ -16,6 +16,7 @@ mod client;
 mod cluster;
 mod completions;
 mod config;
+mod console;
 mod dev;
 mod device;
 mod doctor;
@@ -75,6 +76,7 @@ pub use failure::Failure;
   outpost pub -t plant/7/temp -m 21.5 -q 1     publish a message
   outpost node -c /etc/outpost/outpost.toml    run a node
   outpost status                               see whether a node needs attention
+  outpost console                              open the console in a browser
   outpost lab cut                              watch a cluster survive a cut link
 
 Exit codes: 0 success, 1 failure, 2 wrong usage, 3 wrong configuration, 27 timeout (sub -W).
@@ -91,6 +93,7 @@ enum Verb {
     Init(init::Init),
     Node(node::Node),
     Status(status::Status),
+    Console(console::Console),
     Doctor(doctor::Doctor),
     #[command(name = "config")]
     Config(config::ConfigVerb),
@@ -144,6 +147,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Verb::Init(verb)) => verb.run(),
         Some(Verb::Node(verb)) => verb.run(),
         Some(Verb::Status(verb)) => verb.run(),
+        Some(Verb::Console(verb)) => verb.run(),
         Some(Verb::Doctor(verb)) => verb.run(),
         Some(Verb::Config(verb)) => verb.run(),
         Some(Verb::Ca(verb)) => verb.run(),

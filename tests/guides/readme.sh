@@ -1,5 +1,6 @@
 page README.md
 skip_block 'cargo run' 'builds the program and runs this test'
+export BROWSER=true
 start_node outpost
 start 'outpost sub'
 subscribed plant/7/temp

@@ -64,7 +64,7 @@ pub async fn exchange(
         let mut stream = TcpStream::connect(server).await?;
         stream.write_all(request.as_bytes()).await?;
         let mut answer = Vec::new();
-        stream.read_to_end(&mut answer).await?;
+        while stream.read_buf(&mut answer).await? > 0 && !is_event_stream(&answer) {}
         std::io::Result::Ok(answer)
     };
     let answer =
@@ -73,9 +73,16 @@ pub async fn exchange(
     let (head, body) = answer.split_once("\r\n\r\n").expect("a head and a body");
     let status = head.split(' ').nth(1).and_then(|code| code.parse().ok()).expect("a status line");
     assert!(
-        !head.to_lowercase().contains("transfer-encoding: chunked"),
+        !head.to_lowercase().contains("transfer-encoding: chunked")
+            || is_event_stream(answer.as_bytes()),
         "chunks are not understood here"
     );
     let body = serde_json::from_str(body).unwrap_or_else(|_| Value::String(body.to_owned()));
     Answer { status, head: head.to_owned(), body }
+}
+
+/// Such an answer never ends, so only its head counts.
+fn is_event_stream(answer: &[u8]) -> bool {
+    let start = String::from_utf8_lossy(&answer[..answer.len().min(1_024)]);
+    start.split_once("\r\n\r\n").is_some_and(|(head, _)| head.contains("text/event-stream"))
 }

@@ -1,6 +1,7 @@
 //! Helpers of the stories: nodes, clients, processes, and waiting for conditions.
 
 pub mod api;
+pub mod browser;
 pub mod burst;
 pub mod client;
 pub mod coap;

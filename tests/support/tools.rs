@@ -72,6 +72,11 @@ pub fn fail2ban_regex() -> Command {
     command
 }
 
+/// The source of axe-core, the checker of accessibility.
+pub fn axe_core() -> String {
+    std::fs::read_to_string(peers().join("axe.js")).expect("tests/peers brings it")
+}
+
 /// The folder of programs fetched by `tests/peers`.
 fn peers() -> &'static Path {
     static FETCHED: OnceLock<()> = OnceLock::new();
@@ -99,9 +104,11 @@ fn folder() -> &'static Path {
     Path::new(concat!(env!("CARGO_TARGET_TMPDIR"), "/peers"))
 }
 
-fn libraries() -> PathBuf {
-    let triple = format!("{}-linux-gnu", std::env::consts::ARCH);
-    folder().join("usr/lib").join(triple)
+fn libraries() -> std::ffi::OsString {
+    let own = format!("lib/{}-linux-gnu", std::env::consts::ARCH);
+    // Chromium needs the last two.
+    let all = [format!("usr/{own}"), format!("usr/{own}/pulseaudio"), own];
+    std::env::join_paths(all.map(|path| folder().join(path))).expect("the path has no colon")
 }
 
 fn path() -> std::ffi::OsString {

@@ -64,6 +64,7 @@ pub use diagnostics::refusals::{REFUSALS_MAX, Refusal, RefusalKind};
 pub use diagnostics::retained::{RETAINED_PAGE_MAX, RetainedInfo, RetainedPage};
 pub use diagnostics::spans::SpanConfig;
 pub use diagnostics::stats::{ActorInfo, ShardStats};
+pub use diagnostics::throughput::Throughput;
 pub use diagnostics::top_clients::{ClientMeasures, ClientOrder, TopClients};
 pub use diagnostics::trace::{TRACE_MS_MAX, TRACES_MAX, TraceInfo, TraceRecord, TraceTarget};
 pub use diagnostics::why::{Receiver, Source, SourceWhy, TopicWhy};

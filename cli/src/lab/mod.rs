@@ -1,8 +1,10 @@
 //! `outpost lab cut`: cuts the link between two nodes, and checks that acknowledged data is there afterwards.
 
+mod audience;
 mod cable;
 mod cast;
 mod device;
+mod front;
 mod progress;
 mod report;
 mod shadow;
@@ -37,6 +39,7 @@ enum Verb {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
   outpost lab cut
+  outpost lab cut --console                   watch it in a browser
   outpost lab cut --kill                      kill -9 the edge during the cut
   outpost lab cut --messages 2000 --json | jq .wire
 
@@ -49,12 +52,15 @@ struct Cut {
     /// Shadows; the first three are written while the link is cut
     #[arg(long, value_name = "COUNT", default_value_t = 200, value_parser = clap::value_parser!(u16).range(1..=1_000))]
     things: u16,
-    /// Seconds for which the link stays cut, at least
-    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u64).range(0..=3_600))]
+    /// Seconds for which the link stays cut, at least; 20 with --console
+    #[arg(long, value_name = "SECONDS", default_value_t = 5, default_value_if("console", "true", "20"), value_parser = clap::value_parser!(u64).range(0..=3_600))]
     seconds: u64,
     /// Kill the edge node with SIGKILL while the link is cut, and restart it
     #[arg(long)]
     kill: bool,
+    /// Open the console, cut the link once a browser shows it, and keep both nodes running until Ctrl-C
+    #[arg(long)]
+    console: bool,
     /// Print the result as JSON; progress goes to standard error
     #[arg(long)]
     json: bool,
@@ -96,21 +102,30 @@ impl Cut {
             things: usize::from(self.things),
             cut_at_least: Duration::from_secs(self.seconds),
             kill: self.kill,
+            console: self.console,
         };
         let progress = Progress::new(self.json);
+        let mut stop = Box::pin(told_to_stop());
         let ended = runtime.block_on(async {
             tokio::select! {
                 report = story.tell(&progress) => report,
-                why = told_to_stop() => Err(why),
+                why = &mut stop => Err(why),
             }
         });
-        let report = ended.map_err(|why| self.kept(&why, folder.path()))?;
+        let (report, _stage) = ended.map_err(|why| self.kept(&why, folder.path()))?;
         if self.json {
             let text = serde_json::to_string_pretty(&report)
                 .map_err(|why| Failure::new(format!("cannot write the result: {why}")))?;
             output::print(&format!("{text}\n"))?;
         } else {
             output::print(&report.text(Paint::for_stdout()))?;
+        }
+        if self.console {
+            eprintln!(
+                "The view Shadows shows the merge of {}. Ctrl-C stops both nodes.",
+                shadow::thing(1)
+            );
+            runtime.block_on(stop);
         }
         if self.keep {
             eprintln!("kept {}", folder.path().display());

@@ -165,7 +165,7 @@ impl Report {
             if count == 0 { paint.good(&cell) } else { paint.fair(&cell) }
         });
         let _ = writeln!(out, "{:<32}{}", "shadows that differ", cells.join(" "));
-        if self.moments[1].cloud.outbox > self.messages {
+        if self.moments[1].cloud.outbox == self.messages + 1 {
             let why = "The cloud owes one more: the answer to the operator, which pump-001 subscribes to.";
             let _ = writeln!(out, "{}", paint.faint(why));
         }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use outpost_cluster::ca::Ca;
 use serde_json::json;
 
+use super::audience::{self, Audience};
 use super::cable::{Cable, Doors};
 use super::cast::{Cast, Crowd, DEVICES};
 use super::progress::Progress;
@@ -33,22 +34,29 @@ pub struct Story {
     pub things: usize,
     pub cut_at_least: Duration,
     pub kill: bool,
+    pub console: bool,
 }
 
-struct Stage<'a> {
+/// The nodes run until it is dropped.
+pub struct Stage<'a> {
     story: &'a Story,
     progress: &'a Progress,
     edge: Site,
     cloud: Site,
     cable: Cable,
+    audience: Audience,
 }
 
 impl Story {
     /// Runs the story. Missing data is no error; it is in the report.
-    pub async fn tell(&self, progress: &Progress) -> Result<Report, Failure> {
+    pub async fn tell<'a>(
+        &'a self,
+        progress: &'a Progress,
+    ) -> Result<(Report, Stage<'a>), Failure> {
         let mut stage = self.set(progress).await?;
         let told = stage.tell().await;
-        told.map_err(|why| stage.cloud.with_log(&stage.edge.with_log(&why)))
+        let report = told.map_err(|why| stage.cloud.with_log(&stage.edge.with_log(&why)))?;
+        Ok((report, stage))
     }
 
     async fn set<'a>(&'a self, progress: &'a Progress) -> Result<Stage<'a>, Failure> {
@@ -63,7 +71,8 @@ impl Story {
         let edge = start(plan("edge", edge, edge_door, cloud_door))?;
         let cloud = start(plan("cloud", cloud, cloud_door, edge_door))?;
         progress.done(&format!("a CA of their own ({}), a certificate for each", short(&ca)));
-        let mut stage = Stage { story: self, progress, edge, cloud, cable };
+        let mut stage =
+            Stage { story: self, progress, edge, cloud, cable, audience: Audience::default() };
         for site in [&mut stage.edge, &mut stage.cloud] {
             site.up(progress).await.map_err(|why| site.with_log(&why))?;
             let (name, pid, ports) = (site.name, site.pid(), site.ports);
@@ -103,6 +112,11 @@ impl Stage<'_> {
         ));
         let (edge_documents, _) = self.documents(self.story.things).await?;
         let before = self.moment("before", &cast).await?;
+        if self.story.console {
+            self.audience = Audience::gather(&self.edge, &self.cloud, self.progress).await?;
+            audience::announce_cut(self.story.cut_at_least.min(NOTICE_MAX) / 2, self.progress)
+                .await;
+        }
         let lanes_before = self.lanes().await?;
 
         self.progress.chapter("CUT", "every packet is thrown away, in both directions");

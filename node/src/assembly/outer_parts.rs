@@ -17,6 +17,7 @@ use crate::config::Config;
 use crate::data_thread::Command;
 use crate::health::clock_step;
 use crate::health::retry::Starting;
+use crate::http::live::Live;
 use crate::http::node::NodeBackend;
 use crate::http::node::views::LastSeen;
 use crate::http::{Backend, Guard, GuardParts, HttpServer};
@@ -82,7 +83,9 @@ impl Node {
         self.watching.push(tokio::spawn(self.audit_upkeep.clone().run(self.problems.clone())));
         self.watching.push(tokio::spawn(self.tokens.clone().follow(self.problems.clone())));
         let guard = self.guard(&clock);
+        let (live, sampler) = Live::new(self.data_thread.clone());
         let backend = NodeBackend {
+            live,
             guard: Arc::clone(&guard),
             features: Arc::clone(&self.features),
             name: config.node.name.clone(),
@@ -105,6 +108,7 @@ impl Node {
         };
         let backend = Arc::new(backend);
         backend.links.queries().set_responder(Arc::<NodeBackend>::downgrade(&backend));
+        self.watching.push(tokio::spawn(sampler.run(backend.clone())));
         self.start_http(config, backend, guard).await;
         Ok(())
     }

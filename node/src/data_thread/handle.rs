@@ -53,6 +53,8 @@ pub enum Command {
     PeerFrame(NodeId, PeerFrame),
     /// From the node itself: deliver matching messages to this channel.
     Subscribe(TopicFilter, mpsc::Sender<Arc<Message>>),
+    /// From the HTTP API: copy matching messages while the tail exists.
+    Tail(std::sync::Weak<super::tail::Tail>),
     /// From the node itself: a listener opened after the start.
     Listen(Arc<Listening>),
     /// From a client in this process: accept it, through memory.

@@ -11,6 +11,7 @@ mod credential_checks;
 mod event_loop;
 mod handle;
 mod local_subscriptions;
+pub mod tail;
 #[cfg(test)]
 pub(crate) mod tests;
 mod thread;

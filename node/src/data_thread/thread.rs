@@ -378,6 +378,9 @@ impl DataThread {
             Command::Subscribe(filter, channel) => {
                 self.local.borrow_mut().add(filter, channel, &mut self.shard.borrow_mut());
             }
+            Command::Tail(tail) => {
+                self.local.borrow_mut().add_tail(tail, &mut self.shard.borrow_mut())
+            }
             Command::Actors(limit, reply) => {
                 let _ = reply.send(self.shard.borrow().actors("shard-0", limit));
             }

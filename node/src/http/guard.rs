@@ -32,7 +32,7 @@ use tracing::warn;
 use super::HttpError;
 use super::error::{self, ApiError};
 use super::local_token::{self, LocalToken};
-use super::policy::POLICIES;
+use super::policy::{CONSOLE_FILES, POLICIES};
 use crate::audit::Audit;
 use crate::auth::devices::Devices;
 use crate::auth::jwt::Tokens;
@@ -41,7 +41,7 @@ use crate::registry::Registry;
 use crate::reload::LiveConfig;
 use crate::system::clock::{self, CertificateClock};
 pub use caller::Caller;
-pub(super) use credentials::{COOKIE_NAME, session_cookie};
+pub(super) use credentials::{COOKIE_NAME, bearer, session_cookie};
 pub use recording::AuditDetail;
 use recording::Recording;
 pub(crate) use topic_rules::TopicRules;
@@ -116,11 +116,21 @@ impl Guard {
         Arc::clone(&self.node.live.borrow())
     }
 
+    /// Whether the credentials of an open stream are still valid.
+    pub(super) async fn still_admits(&self, request: &HttpRequest) -> bool {
+        self.admit(request, policy_of(request)).await.is_ok()
+    }
+
     async fn admit(
         &self,
         request: &HttpRequest,
         policy: Result<&'static Policy, ApiError>,
     ) -> Result<(Caller, &'static Policy), ApiError> {
+        if let Ok(policy) = policy
+            && CONSOLE_FILES.contains(&policy.path)
+        {
+            return Ok((Caller::anonymous(address(request)), policy));
+        }
         let config = self.config();
         let is_open =
             site::is_local(&config.listen.http) && config.listen.http.token_file.is_none();
@@ -161,7 +171,7 @@ impl Guard {
         }
     }
 
-    fn refuse_login(&self, from: IpAddr, who: &str, reason: &str) -> ApiError {
+    pub(super) fn refuse_login(&self, from: IpAddr, who: &str, reason: &str) -> ApiError {
         self.count(Refusal::Credentials);
         self.node.audit.refused_login(from, "http", who, reason);
         ApiError::new(401, reason)

@@ -8,6 +8,7 @@
 pub mod backend;
 pub(crate) mod error;
 mod guard;
+pub(crate) mod live;
 pub mod local_token;
 pub mod metrics;
 pub(crate) mod node;

@@ -2,6 +2,9 @@
 
 pub use outpost_security::api::{ApiRole, Policy};
 
+/// Paths that are equal for every caller. The guard ignores host, origin and credentials there.
+pub const CONSOLE_FILES: [&str; 2] = ["/", "/console/{file:.*}"];
+
 /// `.loopback()` is for the routes of version 0.1 only, because a reverse proxy makes every visitor local.
 pub const POLICIES: &[Policy] = &[
     Policy::public("GET", "/healthz").loopback(),
@@ -82,6 +85,12 @@ pub const POLICIES: &[Policy] = &[
     admin("POST", "/api/v1/fleet/reload"),
     admin("GET", "/api/v1/fleet/export"),
     admin("POST", "/api/v1/fleet/import"),
+    // Console
+    Policy::public("GET", CONSOLE_FILES[0]),
+    Policy::public("GET", CONSOLE_FILES[1]),
+    viewer("GET", "/api/v1/events"),
+    operator("GET", "/api/v1/tail"),
+    viewer("POST", "/api/v1/session/link"),
     // Sessions, API keys, audit log
     viewer("GET", "/api/v1/session").devices(),
     Policy::public("POST", "/api/v1/session"),

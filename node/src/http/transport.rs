@@ -27,6 +27,11 @@ const SHUTDOWN_S: u64 = 3;
 /// Time for a client to close its end after the last answer.
 const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// An HTTP client that takes no byte of its answer for this time loses its connection. Lower: a short outage ends
+/// downloads; higher: a stalled reader of events keeps its place longer.
+#[cfg(target_os = "linux")]
+pub const SEND_STALL_MAX: Duration = Duration::from_secs(30);
+
 const USE_HTTPS: &str =
     r#"{"code":400,"message":"this port serves HTTPS; begin the URL with https://"}"#;
 
@@ -107,6 +112,8 @@ async fn establish(
     tls: Option<Arc<Tls>>,
 ) -> Result<(Box<dyn Stream>, Protocol, Option<SocketAddr>), DispatchError> {
     let remote = stream.peer_addr().ok();
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(SEND_STALL_MAX));
     let Some(tls) = tls else { return Ok((Box::new(stream), Protocol::Http1, remote)) };
     let outcome = tokio::time::timeout(HEAD_TIMEOUT, handshake(stream, &tls)).await;
     let outcome = outcome.unwrap_or_else(|elapsed| Err(elapsed.into()));

@@ -11,6 +11,7 @@ pub(crate) mod retained;
 pub(crate) mod spans;
 pub(crate) mod stats;
 pub(crate) mod sys_topics;
+pub(crate) mod throughput;
 pub(crate) mod top_clients;
 pub(crate) mod trace;
 pub(crate) mod why;

@@ -7,6 +7,7 @@ use actix_web::HttpRequest;
 use actix_web::http::header::{AUTHORIZATION, COOKIE};
 use base64ct::{Base64, Encoding};
 use outpost_actors::ports::{Admission, Credentials, Identity, Origin, Proof, Standing};
+use outpost_security::api::sessions::{Basis, Session};
 use outpost_security::api::{ApiRole, keys};
 use outpost_security::digest;
 
@@ -39,7 +40,7 @@ impl Guard {
                 None => return Err(self.refuse_login(from, "", "the token is wrong")),
             }
         }
-        if let Some(caller) = self.by_session(request, config) {
+        if let Some(caller) = self.by_cookie(request, config).await {
             site::check_same_origin(request, &config.listen.http)?;
             return Ok(caller);
         }
@@ -114,13 +115,32 @@ impl Guard {
         }
     }
 
-    /// Role and password are those of the configuration in force.
-    fn by_session(&self, request: &HttpRequest, config: &Config) -> Option<Caller> {
+    async fn by_cookie(&self, request: &HttpRequest, config: &Config) -> Option<Caller> {
         let cookie = session_cookie(request)?;
         let session = self.sessions.lock().get(cookie, clock::now().mono_ms)?.clone();
-        let (user, role) = config.api_user(&session.user)?;
-        let is_current = user.password_hash().is_ok_and(|hash| hash == session.password_hash);
-        is_current.then(|| Caller::with_role(&user.name, "session", address(request), role))
+        let caller = self.by_session(&session, address(request), config).await;
+        if caller.is_none() && matches!(session.basis, Basis::Token(_)) {
+            // Each further request of an open page would count as a failed login.
+            self.sessions.lock().close(cookie);
+        }
+        caller
+    }
+
+    /// Role, password and token are those in force.
+    pub(in crate::http) async fn by_session(
+        &self,
+        session: &Session,
+        from: IpAddr,
+        config: &Config,
+    ) -> Option<Caller> {
+        let role = match &session.basis {
+            Basis::PasswordHash(hash) => {
+                let (user, role) = config.api_user(&session.user)?;
+                user.password_hash().is_ok_and(|current| current == *hash).then_some(role)?
+            }
+            Basis::Token(token) => self.by_token(token, from, config).await.ok()??.role()?,
+        };
+        Some(Caller::with_role(&session.user, "session", from, role))
     }
 
     /// The gate decides as for a CONNECT with the device's name, or its bound id, as client id.
@@ -159,7 +179,7 @@ fn origin(from: IpAddr) -> Origin {
     Origin { listener: Arc::from("$http"), remote: (from, 0).into(), certificate: None }
 }
 
-fn bearer(request: &HttpRequest) -> Option<&str> {
+pub fn bearer(request: &HttpRequest) -> Option<&str> {
     authorization(request, "Bearer")
         .or_else(|| request.headers().get(SESSION_TOKEN)?.to_str().ok().map(str::trim))
 }

@@ -50,6 +50,7 @@ const CLUSTER_MESSAGE_BYTES_MAX: usize = (4 << 20) - (128 << 10);
 
 pub struct NodeBackend {
     pub(crate) guard: Arc<Guard>,
+    pub(crate) live: Arc<super::live::Live>,
     pub(crate) features: Features,
     pub(crate) name: String,
     pub(crate) reloader: Reloader,
@@ -81,6 +82,7 @@ impl Backend for NodeBackend {
     fn routes(&self, api: &mut ServiceConfig) {
         super::routes::config::routes(api, &self.reloader);
         self.features.iter().for_each(|feature| feature.routes(api));
+        super::live::routes(api, &self.live);
     }
 
     fn cluster(&self) -> BoxFuture<'_, Option<serde_json::Value>> {

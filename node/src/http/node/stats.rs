@@ -19,6 +19,7 @@ impl NodeBackend {
         shard.observe(&mut tree);
         tree.put("messages.ack_seconds", histogram(&shard.ack_latency));
         tree.put("messages.delivery_seconds", histogram(&shard.delivery_latency));
+        self.live.observe(&mut tree);
         hub.observe(&mut tree);
         self.reloader.observe(&mut tree);
         self.links.queries().observe(&mut tree);

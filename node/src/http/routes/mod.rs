@@ -4,6 +4,7 @@ mod admin;
 mod audit;
 mod aws_iot;
 pub(super) mod config;
+mod console;
 mod keys;
 mod ledger;
 mod publish;
@@ -24,6 +25,7 @@ pub(super) fn all(app: &mut web::ServiceConfig) {
     admin_routes(app);
     views::routes(app);
     aws_iot_routes(app);
+    console::routes(app);
     app.service(
         web::resource("/healthz")
             .get(status::healthz)
@@ -65,6 +67,9 @@ fn access_routes(app: &mut web::ServiceConfig) {
             .post(session::sign_in)
             .delete(session::sign_out)
             .default_service(only("GET, POST, DELETE")),
+    )
+    .service(
+        web::resource("/api/v1/session/link").post(session::link).default_service(only("POST")),
     )
     .service(
         web::resource("/api/v1/keys")

@@ -1,23 +1,29 @@
-//! `/api/v1/session`: signs in, shows the caller, signs out.
+//! `/api/v1/session`: signs in, shows the caller, signs out, makes one-time links.
 
 use actix_web::http::header::{CACHE_CONTROL, SET_COOKIE};
 use actix_web::web::{Data, ReqData};
 use actix_web::{HttpRequest, HttpResponse};
-use outpost_security::api::sessions::{SIGN_IN_MS_MAX, Session};
+use outpost_security::api::sessions::{Basis, LINK_MS_MAX, SIGN_IN_MS_MAX, Session};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::audit::Chain;
 use crate::http::error::{self, ApiError, Body, BodyMax};
-use crate::http::guard::{COOKIE_NAME, session_cookie};
+use crate::http::guard::{COOKIE_NAME, bearer, session_cookie};
 use crate::http::{Caller, Guard};
 use crate::system::{clock, random};
 
 #[derive(Deserialize)]
-struct SignIn {
-    #[serde(alias = "username")]
-    name: String,
-    password: String,
+#[serde(untagged)]
+enum SignIn {
+    Password {
+        #[serde(alias = "username")]
+        name: String,
+        password: String,
+    },
+    Link {
+        code: String,
+    },
 }
 
 pub(super) async fn show(caller: ReqData<Caller>) -> HttpResponse {
@@ -31,21 +37,58 @@ pub(super) async fn sign_in(
     body: Body,
 ) -> Result<HttpResponse, ApiError> {
     // The parser's message could quote the password.
-    let SignIn { name, password } = serde_json::from_slice(&error::body(body, **max)?)
+    let given = serde_json::from_slice(&error::body(body, **max)?)
         .map_err(|_| ApiError::bad_request(r#"the body is not {"name": "…", "password": "…"}"#))?;
-    let (role, password_hash) = guard.check_password(&name, password, visitor.from).await?;
-    let caller = Caller::with_role(&name, "session", visitor.from, role);
+    let (caller, basis) = match given {
+        SignIn::Password { name, password } => {
+            let (role, hash) = guard.check_password(&name, password, visitor.from).await?;
+            (Caller::with_role(&name, "session", visitor.from, role), Basis::PasswordHash(hash))
+        }
+        SignIn::Link { code } => redeem(&guard, &code, &visitor).await?,
+    };
     // A node with a failing disk needs its administrator. The line then waits in memory.
     let _ = guard.node.audit.record_in(Chain::Events, caller.act("session.open", "")).await;
     let cookie = random::secret();
-    let session = Session { user: name, password_hash, since_mono_ms: clock::now().mono_ms };
-    guard.sessions.lock().open(&cookie, session);
+    guard.sessions.lock().open(&cookie, session(&caller, basis));
     Ok(with_cookie(&cookie, SIGN_IN_MS_MAX / 1_000, &shown(&caller)))
+}
+
+/// A session gets no link, or it could renew itself for ever.
+pub(super) async fn link(
+    guard: Data<Guard>,
+    caller: ReqData<Caller>,
+    request: HttpRequest,
+) -> Result<HttpResponse, ApiError> {
+    let token = bearer(&request).ok_or_else(|| {
+        ApiError::bad_request(
+            "a link needs a token or an API key; users sign in with their password",
+        )
+    })?;
+    let code = random::secret();
+    guard.sessions.lock().offer(&code, session(&caller, Basis::Token(token.to_owned())));
+    Ok(HttpResponse::Ok().insert_header((CACHE_CONTROL, "no-store")).json(json!({
+        "code": code,
+        "expires_in_s": LINK_MS_MAX / 1_000,
+        "public_url": guard.config().listen.http.public_url,
+    })))
 }
 
 pub(super) async fn sign_out(guard: Data<Guard>, request: HttpRequest) -> HttpResponse {
     let closed = session_cookie(&request).and_then(|cookie| guard.sessions.lock().close(cookie));
     with_cookie("", 0, &json!({ "signed_out": closed.is_some() }))
+}
+
+async fn redeem(guard: &Guard, code: &str, visitor: &Caller) -> Result<(Caller, Basis), ApiError> {
+    let reason = "the link was used already or has expired; `outpost console` makes a new one";
+    let refuse = || guard.refuse_login(visitor.from, "", reason);
+    let offered = guard.sessions.lock().redeem(code, clock::now().mono_ms);
+    let offered = offered.ok_or_else(refuse)?;
+    let caller = guard.by_session(&offered, visitor.from, &guard.config()).await;
+    Ok((caller.ok_or_else(refuse)?, offered.basis))
+}
+
+fn session(caller: &Caller, basis: Basis) -> Session {
+    Session { user: caller.name.clone(), basis, since_mono_ms: clock::now().mono_ms }
 }
 
 fn shown(caller: &Caller) -> Value {

@@ -1,0 +1,26 @@
+//! The few figures that are sampled all the time. Reading them visits no session.
+
+use crate::shard::Shard;
+
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Throughput {
+    /// PUBLISH packets from clients.
+    pub received: u64,
+    /// PUBLISH packets to clients.
+    pub sent: u64,
+    /// Messages that wait for peers.
+    pub outbox: usize,
+    pub connections: usize,
+}
+
+impl Shard {
+    pub fn throughput(&self) -> Throughput {
+        let messages = &self.connections.totals().messages;
+        Throughput {
+            received: messages.received.iter().sum(),
+            sent: messages.sent.iter().sum(),
+            outbox: self.peers.iter().map(|(_, peer)| peer.owed()).sum(),
+            connections: self.connections.len(),
+        }
+    }
+}

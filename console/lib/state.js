@@ -1,0 +1,37 @@
+// The state that all views share.
+
+const ROLES = ["viewer", "operator", "admin"];
+
+export const state = {
+  /** The answer of `/api/v1/session`; null while signed out. */
+  session: null,
+  /** The newest `state` event. */
+  cluster: null,
+  /** The last 15 minutes: `[wall_ms, received, sent, outbox, connections]`. */
+  points: [],
+  isLive: true,
+  isPaused: false,
+  /** The outcome of the last action: `{ text, tone }`. */
+  notice: null,
+};
+
+const signals = new EventTarget();
+
+/** The signals are `change`, `reload` (the data of the view) and `unauthorized`. */
+export function signal(name) {
+  signals.dispatchEvent(new Event(name));
+}
+
+export function on(name, listener) {
+  signals.addEventListener(name, () => listener());
+}
+
+export function update(changes = {}) {
+  Object.assign(state, changes);
+  signal("change");
+}
+
+/** Only hides controls. The node checks the role of each request. */
+export function hasRole(role) {
+  return ROLES.indexOf(state.session?.role) >= ROLES.indexOf(role);
+}

@@ -1,0 +1,99 @@
+// Cluster: the map, the rates, and the messages that wait for a link.
+
+import { chart } from "../drawings/chart.js";
+import { map } from "../drawings/map.js";
+import { bytes, duration, moment, number, rate, seconds, sum } from "../lib/format.js";
+import { state } from "../lib/state.js";
+import { badge, card, columns, hint, numeric, stack, table, tiles } from "../lib/widgets.js";
+
+const RATES = [
+  { label: "received", column: 1, tone: "accent" },
+  { label: "sent", column: 2, tone: "second" },
+];
+const OUTBOX = [{ label: "messages", column: 3, tone: "warn" }];
+const CONNECTIONS = [{ label: "connected", column: 4, tone: "good" }];
+
+export function render() {
+  const { cluster } = state;
+  return [
+    totals(cluster.nodes.filter((node) => node.state === "up" || node.from_lab)),
+    columns("wide-left", card("Map", map(cluster), hint(caption(cluster))), charts(cluster)),
+    card("Nodes", nodeTable(cluster.nodes)),
+    columns("even", card("Alarms", alarms(cluster)), card("Links", linkChanges(cluster))),
+  ];
+}
+
+function totals(nodes) {
+  const total = (name) => sum(nodes.map((node) => node.figures?.[name]));
+  const totalRate = (name) => rate(sum(nodes.map((node) => node.rates?.[name])));
+  return tiles(
+    ["Clients", number(total("connections"))],
+    ["Received", totalRate("received")],
+    ["Sent", totalRate("sent")],
+    ["Waiting for peers", number(total("outbox")), total("outbox") > 0 && "warn"],
+    ["Dropped", number(total("dropped")), total("dropped") > 0 && "warn"],
+    ["Unexplained", number(total("missing")), total("missing") === 0 ? "good" : "bad"],
+  );
+}
+
+function caption({ node, nodes }) {
+  if (nodes.length === 1) return "This node has no peers.";
+  if (nodes.some((peer) => peer.from_lab)) {
+    return "Both sides keep serving their devices. The lab carries the far side’s figures around the cut.";
+  }
+  if (nodes.every(({ state }) => state === "up"))
+    return "Rates are messages from each node’s own clients.";
+  return `${node} keeps serving its devices. Stored messages cross when the link is back.`;
+}
+
+function charts({ node, nodes, wall_ms }) {
+  const titled = (title, series) => card(title, chart(state.points, wall_ms, series));
+  return stack(
+    titled(`Messages a second at ${node}`, RATES),
+    nodes.length > 1
+      ? titled(`Waiting on disk at ${node}`, OUTBOX)
+      : titled("Clients", CONNECTIONS),
+  );
+}
+
+function nodeTable(nodes) {
+  const owedTo = ({ name }) => sum(nodes.map((node) => node.figures?.owed?.[name]?.messages));
+  return table("nodes", nodes, {
+    Node: (node) => node.name,
+    State: (node) => badge(node.state === "up" ? (node.figures?.status ?? "up") : "unreachable"),
+    Path: path,
+    Clients: numeric((node) => number(node.figures?.connections)),
+    Received: numeric((node) => rate(node.rates?.received)),
+    Sent: numeric((node) => rate(node.rates?.sent)),
+    Queued: numeric((node) => number(node.figures?.queued)),
+    "Waiting for it": numeric((node) => number(owedTo(node))),
+    Memory: numeric((node) => bytes(node.figures?.resident_bytes)),
+    Uptime: numeric((node) => seconds(node.figures?.uptime_s)),
+    Version: (node) => node.figures?.version,
+  });
+}
+
+function path(node) {
+  if (node.own) return "this node";
+  if (node.state !== "up") return node.figures && `last answer ${seconds(node.age_ms / 1e3)} ago`;
+  return node.via.length > 0
+    ? `via ${node.via.join(", ")}`
+    : `${node.transport}, ${duration(node.rtt_ms)}`;
+}
+
+function alarms({ nodes }) {
+  const of = ({ name, figures }) => (figures?.problems ?? []).map((alarm) => ({ ...alarm, name }));
+  return table("alarms", nodes.flatMap(of), {
+    Since: (alarm) => moment(alarm.since_wall_ms),
+    Node: (alarm) => alarm.name,
+    Cause: (alarm) => `${alarm.part}: ${alarm.cause}`,
+  });
+}
+
+function linkChanges({ changes }) {
+  return table("changes of links", changes, {
+    Time: (change) => moment(change.wall_ms),
+    Peer: (change) => change.node,
+    Link: (change) => [badge(change.up ? "up" : "down"), change.via && ` via ${change.via}`],
+  });
+}

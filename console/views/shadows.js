@@ -1,0 +1,117 @@
+// Shadows: a document, and the writes and merges behind it on all nodes.
+
+import { lanes, outcome } from "../drawings/lanes.js";
+import { absent, get, request } from "../lib/api.js";
+import { moment } from "../lib/format.js";
+import { form, input } from "../lib/forms.js";
+import { go } from "../lib/route.js";
+import { hasRole } from "../lib/state.js";
+import * as ui from "../lib/widgets.js";
+
+export const RELOAD_S = 2;
+
+export async function load({ thing, name, prefix, after_thing, after_name }, previous) {
+  const list = await get("shadows", { prefix, after_thing, after_name, limit: 50 });
+  const chosen = thing ? { thing, name } : (previous?.key ?? list.shadows[0]);
+  if (!chosen) return { list };
+  const key = { thing: chosen.thing, name: chosen.name ?? null };
+  const [shadow, { nodes, unanswered }] = await Promise.all([
+    shadowRequest("GET", key).catch(absent),
+    get("cluster/shadow/history", { ...key, limit: 30 }),
+  ]);
+  const lastSeen = (name) => previous?.nodes?.find((node) => node.name === name);
+  nodes.push(...unanswered.map((name) => lastSeen(name) ?? { name, history: [] }));
+  nodes.sort((a, b) => a.name.localeCompare(b.name));
+  return { list, key, shadow, nodes, unanswered };
+}
+
+export function render({ list, key, shadow, nodes, unanswered = [] }, params) {
+  const details = key
+    ? ui.stack(documentCard(key, shadow), conflicts(nodes))
+    : ui.card(
+        "Document",
+        ui.empty("Create one: ", ui.code("outpost shadow set lamp desired.on=true")),
+      );
+  return [
+    ui.unanswered(unanswered),
+    key && ui.card(`Writes and merges of ${title(key)}`, lanes(nodes)),
+    ui.columns("wide-right", chooser(list, key, params), details),
+  ];
+}
+
+function shadowRequest(method, { thing, name }, body) {
+  return request(method, `things/${encodeURIComponent(thing)}/shadow`, { name }, body);
+}
+
+function title({ thing, name }) {
+  return name ? `${thing} / ${name}` : thing;
+}
+
+function chooser({ shadows, next }, key, params) {
+  const isOpen = (shadow) => title(shadow) === title(key);
+  const target = ({ thing, name }) => ({ ...params, thing, name });
+  const last = shadows.at(-1);
+  const nextPage = { prefix: params.prefix, after_thing: last?.thing, after_name: last?.name };
+  const prefix = input("Name begins with", "prefix", { value: params.prefix });
+  return ui.card(
+    "Things",
+    form("Find", (values) => go("shadows", values), prefix),
+    ui.table("shadows", shadows, {
+      Shadow: (shadow) => ui.link(title(shadow), "shadows", target(shadow), isOpen(shadow)),
+      Version: ui.numeric((shadow) => shadow.version),
+    }),
+    next && ui.link("Next page", "shadows", nextPage),
+  );
+}
+
+function documentCard(key, shadow) {
+  if (!shadow) return ui.card("Document", ui.empty("This node has no such shadow."));
+  const section = (name) => new Map(leaves(shadow.state[name] ?? {}));
+  const [desired, reported, delta] = ["desired", "reported", "delta"].map(section);
+  const paths = [...new Set([...desired.keys(), ...reported.keys()])].sort();
+  return ui.card(
+    `Document, version ${shadow.version}`,
+    ui.table("values", paths, {
+      Key: (path) => JSON.parse(path).join("."),
+      Desired: (path) => ui.code(desired.get(path)),
+      Reported: (path) => ui.code(reported.get(path)),
+      Delta: (path) => delta.has(path) && ui.badge("differs", "warn"),
+    }),
+    hasRole("operator") && desiredForm(key),
+  );
+}
+
+/** Pairs of path and value, both as JSON, because a key may contain a dot. */
+function leaves(object, parents = []) {
+  return Object.entries(object).flatMap(([key, value]) => {
+    const path = [...parents, key];
+    const isBranch = value instanceof Object && !Array.isArray(value);
+    return isBranch ? leaves(value, path) : [[JSON.stringify(path), JSON.stringify(value)]];
+  });
+}
+
+function desiredForm(key) {
+  const write = async ({ desired }) => {
+    const { version } = await shadowRequest("POST", key, `{"state":{"desired":${desired}}}`);
+    return `Version ${version} of ${title(key)} is on disk.`;
+  };
+  const attributes = { placeholder: '{"mode": "eco"}', required: true };
+  return form("Update", write, input("Desired values as JSON", "desired", attributes));
+}
+
+function conflicts(nodes) {
+  const found = nodes.flatMap(({ name, history }) =>
+    history.flatMap(({ at_ms, changes }) => changes.map((change) => ({ ...change, name, at_ms }))),
+  );
+  const table = ui.table(
+    "concurrent writes to one key",
+    found.filter(({ conflict }) => conflict),
+    {
+      Time: (change) => moment(change.at_ms),
+      "Merged at": (change) => change.name,
+      Key: (change) => change.path.join("."),
+      "The later write wins": outcome,
+    },
+  );
+  return ui.card("Conflicts", table);
+}

@@ -1,0 +1,56 @@
+//! Compresses the files of `console/` and lists them for `src/http/routes/console.rs`.
+
+use std::fmt::Write as _;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use flate2::write::GzEncoder;
+use flate2::{Compression, Crc};
+
+const CONSOLE: &str = "../console";
+
+fn main() -> Result<(), Box<dyn std::error::Error>> {
+    println!("cargo::rerun-if-changed={CONSOLE}");
+    let mut table = String::new();
+    for file in files(Path::new(CONSOLE))? {
+        let Some(media_type) = media_type(&file) else { continue };
+        let path = file.strip_prefix(CONSOLE)?.display();
+        let gzip = compress(&std::fs::read(&file)?)?;
+        let mut crc = Crc::new();
+        crc.update(&gzip);
+        let (etag, gzip) = (format!("W/\"{:08x}\"", crc.sum()), gzip.escape_ascii());
+        writeln!(
+            table,
+            r#"File {{ path: "{path}", media_type: {media_type:?}, etag: {etag:?}, gzip: b"{gzip}" }},"#
+        )?;
+    }
+    let out = PathBuf::from(std::env::var("OUT_DIR")?);
+    Ok(std::fs::write(out.join("console.rs"), format!("&[{table}]"))?)
+}
+
+/// Sorted, so that builds are reproducible.
+fn files(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(folder)? {
+        let path = entry?.path();
+        found.extend(if path.is_dir() { files(&path)? } else { vec![path] });
+    }
+    found.sort();
+    Ok(found)
+}
+
+fn media_type(file: &Path) -> Option<&'static str> {
+    match file.extension()?.to_str()? {
+        "html" => Some("text/html; charset=utf-8"),
+        "css" => Some("text/css; charset=utf-8"),
+        "js" => Some("text/javascript; charset=utf-8"),
+        "svg" => Some("image/svg+xml"),
+        _ => None,
+    }
+}
+
+fn compress(bytes: &[u8]) -> io::Result<Vec<u8>> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
+    encoder.write_all(bytes)?;
+    encoder.finish()
+}

@@ -1,0 +1,96 @@
+//! Live data as server-sent events.
+//!
+//! ```text
+//!  shard, peers ─▶ sampler ─┬─ history ──────────────▶ first event of each reader
+//!                           └─ state, encoded once ──▶ /api/v1/events
+//!  shard ─▶ a buffer for each reader ────────────────▶ /api/v1/tail
+//! ```
+//! Nothing queues for a reader. A slow one gets the newest state when its socket has room again.
+
+mod history;
+mod readers;
+mod streams;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use outpost_model::{Meter, Observe};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+
+use super::Backend;
+use crate::data_thread::DataThreadHandle;
+use history::{History, Point};
+use readers::Readers;
+pub(super) use streams::routes;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// Interval of the history's points while no stream is open.
+const IDLE_INTERVAL: Duration = Duration::from_secs(10);
+
+pub(crate) struct Live {
+    data_thread: DataThreadHandle,
+    history: Mutex<History>,
+    /// The newest event; empty without readers. The channel closes when the node stops.
+    state: watch::Receiver<Bytes>,
+    reader_came: Notify,
+    readers: Arc<Readers>,
+}
+
+pub(crate) struct Sampler {
+    live: Arc<Live>,
+    state: watch::Sender<Bytes>,
+}
+
+impl Live {
+    pub fn new(data_thread: DataThreadHandle) -> (Arc<Self>, Sampler) {
+        let (sender, state) = watch::channel(Bytes::new());
+        let live = Arc::new(Self {
+            data_thread,
+            history: Mutex::default(),
+            state,
+            reader_came: Notify::new(),
+            readers: Arc::default(),
+        });
+        (Arc::clone(&live), Sampler { live, state: sender })
+    }
+
+    async fn add_point(&self) -> Option<Point> {
+        let counted = self.data_thread.with(|shard, now| (shard.throughput(), now));
+        let (throughput, now) = timeout(INTERVAL, counted).await.ok()?.ok()?;
+        self.history.lock().add(throughput, now)
+    }
+}
+
+impl Observe for Live {
+    fn observe(&self, meter: &mut dyn Meter) {
+        self.readers.observe(meter);
+    }
+}
+
+impl Sampler {
+    /// Queries peers only while a stream is open.
+    pub async fn run(self, backend: Arc<dyn Backend>) {
+        loop {
+            let began = Instant::now();
+            let point = self.live.add_point().await;
+            if self.live.readers.count() == 0 {
+                self.state.send_replace(Bytes::new());
+                let _ = timeout_at(began + IDLE_INTERVAL, self.live.reader_came.notified()).await;
+            } else {
+                let mut state = backend.nodes().await;
+                state["point"] = json!(point);
+                self.state.send_replace(event("state", &state));
+                sleep_until(began + INTERVAL).await;
+            }
+        }
+    }
+}
+
+/// Compact JSON has no line breaks, so a text in it cannot end the event.
+fn event(name: &str, data: &Value) -> Bytes {
+    format!("event: {name}\ndata: {data}\n\n").into()
+}

@@ -1,0 +1,69 @@
+//! Cuts and merges, in `outpost lab cut --console` and in an ordinary cluster.
+
+use super::{assert_accessible, signed_in, visit};
+use crate::cluster::{Site, linked};
+use crate::support::browser::Browser;
+use crate::support::client::{Client, Options};
+use crate::support::outpost::{Running, command};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_map_shows_the_cut_and_the_lanes_show_the_lost_value() {
+    let mut lab = command();
+    lab.args("lab cut --console --seconds 7 --things 3 --messages 20".split(' '));
+    lab.env("BROWSER", "true").kill_on_drop(false);
+    let mut lab = Running::start(lab);
+    let interrupt = Interrupt(lab.id());
+    let browser = Browser::start().await;
+    let line = lab.says("console of the cloud").await;
+    browser.open(line.rsplit(' ').next().expect("a link"));
+
+    browser.shows(".map", "✕ cut").await;
+    // Messages wait on both disks.
+    browser.until("document.querySelectorAll('.disc:not(.stale) .badge.warn').length == 2").await;
+    browser.press("Pause").await;
+    assert_accessible(&browser);
+    lab.logs("Ctrl-C stops both nodes").await;
+    browser.press("Resume").await;
+    browser.shows(".condition", "2 nodes up").await;
+
+    visit(&browser, "shadows").await;
+    browser.shows(".lanes:has(.curve) del", "\"manual\"").await;
+    browser.shows(".lanes del + b", "\"eco\"").await;
+    assert_accessible(&browser);
+
+    visit(&browser, "clients").await;
+    browser.press("edge-panel").await;
+    browser.shows("td", "plant/#").await;
+
+    drop(interrupt);
+    assert!(lab.wait().await.success());
+    browser.shows("[role=alert]", "The node sends no live data").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_node_keeps_its_last_figures_and_its_clients() {
+    let site = Site::new();
+    let near = site.start_behind_a_relay("near", &[]).await;
+    let far = site.start_behind_a_relay("far", &[&near]).await;
+    linked(&[&near, &far]).await;
+    let _pump = Client::connect(far.mqtt(), Options::v5("pump").kept(60)).await;
+    let browser = signed_in(near.http()).await;
+    browser.shows(".disc", "1 client").await;
+    near.set_cut(true);
+    far.set_cut(true);
+    browser.shows(".map:has(.cut) .stale", "1 client").await;
+    browser.shows(".stale", "as of").await;
+    visit(&browser, "clients").await;
+    browser.shows("tr:has(.warn, .bad)", "pump").await;
+    near.stop().await;
+    far.stop().await;
+}
+
+/// Sends Ctrl-C when it is dropped. A killed lab would leave its nodes running.
+struct Interrupt(u32);
+
+impl Drop for Interrupt {
+    fn drop(&mut self) {
+        let _ = std::process::Command::new("kill").args(["-INT", &self.0.to_string()]).status();
+    }
+}

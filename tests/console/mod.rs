@@ -1,0 +1,53 @@
+//! The console in a real Chromium, and its streams over plain sockets.
+
+mod hostile;
+mod lab;
+mod sessions;
+mod streams;
+mod views;
+
+use std::net::SocketAddr;
+
+use serde_json::{Value, json};
+
+use crate::support::api::run;
+use crate::support::browser::Browser;
+use crate::support::http;
+use crate::support::tools::axe_core;
+
+async fn link(api: SocketAddr) -> String {
+    let done = run(api, "console --print").await;
+    assert_eq!(done.code, Some(0), "{done:?}");
+    done.stdout.trim_end().to_owned()
+}
+
+async fn signed_in(api: SocketAddr) -> Browser {
+    let browser = Browser::start().await;
+    browser.open(&link(api).await);
+    browser.shows("[data-view=cluster]", "Map").await;
+    browser
+}
+
+/// Opens a route such as `clients?top=500`.
+async fn visit(browser: &Browser, route: &str) {
+    browser.run(&format!("location.hash = {}", json!(route)));
+    let view = route.split('?').next().expect("a name");
+    browser.shows(&format!("[data-view={view}]"), "").await;
+}
+
+async fn stats(api: SocketAddr) -> Value {
+    http::get(api, "/api/v1/stats").await.1
+}
+
+/// Checks the open page against WCAG 2.2 AA, dark on a phone and light on a desktop.
+fn assert_accessible(browser: &Browser) {
+    if browser.run("return 'axe' in window") == false {
+        browser.run(&axe_core());
+    }
+    for (scheme, width) in [("dark", 320), ("light", 1400)] {
+        browser.emulate(scheme, width);
+        let found = browser.run(include_str!("violations.js"));
+        assert_eq!(found, json!([]), "{scheme}: {}", browser.run("return location.hash"));
+    }
+    assert_eq!(browser.errors(), [""; 0]);
+}
