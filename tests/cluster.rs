@@ -147,7 +147,7 @@ pub struct Process {
 }
 
 pub async fn start(config: Config) -> Member {
-    let node = Node::start(config.clone()).await.unwrap_or_else(|why| panic!("{why}"));
+    let node = Box::pin(Node::start(config.clone())).await.unwrap_or_else(|why| panic!("{why}"));
     Member { node: Box::new(node), config, relay: None }
 }
 
