@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::support::outpost::binary;
-use crate::support::tools::{fetched, python_with_field_peers};
+use crate::support::tools::{fetch_dbusmock, fetched, python_with_field_peers};
 
 const NO_NAMESPACES: i32 = 77;
 
@@ -21,7 +21,7 @@ guides! {
     durability dynsec from_mosquitto hardware home_assistant install listeners operations overload
     monitoring packaging readme refused_clients renewal secure_node service shadow_history shadows sites
     console stolen_node three_nodes tracing upgrade
-    dtls mqtt_sn heartbeats lwm2m
+    drivers dtls mqtt_sn heartbeats lwm2m
     edgex exporters modbus
 }
 
@@ -41,6 +41,10 @@ fn run(name: &str) {
     }
     let mut runner = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/guides/run"));
     let peers = fetched(&["mosquitto", "mosquitto_pub", "curl", "python3", "openssl", "ip"]);
+    if name == "drivers" {
+        fetched(&["dbus-daemon", "socat"]);
+        fetch_dbusmock();
+    }
     runner.arg(name).env("OUTPOST_BIN", binary()).env("OUTPOST_PEERS", peers);
     let done = runner.stdin(Stdio::null()).output().expect("bash is there");
     let text = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();

@@ -1,6 +1,7 @@
 //! `outpost doctor`: checks of the configuration and of this machine, with or without a running node.
 
 mod files;
+mod hardware;
 mod machine;
 mod ports;
 
@@ -21,20 +22,21 @@ use crate::status::Snapshot;
 type Check = fn(&Installation) -> Vec<Finding>;
 
 /// Each row is a word after `outpost doctor`.
-const CHECKS: [(&str, Check); 7] = [
+const CHECKS: [(&str, Check); 8] = [
     ("config", configuration),
     ("clock", machine::clock),
     ("disk", machine::disk),
     ("permissions", files::permissions),
     ("ports", ports::check),
     ("certificates", files::certificates),
+    ("hardware", hardware::check),
     ("node", node),
 ];
 
 /// The data directory that the systemd unit sets.
 const SERVICE_DATA_DIR: &str = "/var/lib/outpost";
 
-/// Check configuration, clock, disk, permissions, ports and certificates
+/// Check configuration, clock, disk, permissions, ports, certificates and hardware
 ///
 /// The node may be running or stopped. Nothing is changed.
 #[derive(Debug, Args)]

@@ -21,6 +21,7 @@ mod dev;
 mod device;
 mod doctor;
 mod drain;
+mod driver;
 mod endpoint;
 mod failure;
 mod finding;
@@ -101,6 +102,7 @@ enum Verb {
     Cert(cert::Cert),
     Passwd(passwd::Passwd),
     Device(device::Device),
+    Driver(driver::Driver),
     #[command(name = "pub")]
     Publish(Box<publish::Publish>),
     #[command(name = "sub")]
@@ -156,6 +158,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Verb::Publish(verb)) => tool(|| verb.run()),
         Some(Verb::Subscribe(verb)) => tool(|| verb.run()),
         Some(Verb::Device(verb)) => verb.run(),
+        Some(Verb::Driver(verb)) => verb.run(),
         Some(Verb::Shadow(verb)) => verb.run(),
         Some(Verb::Client(verb)) => verb.run(),
         Some(Verb::Drain(verb)) => verb.run(),

@@ -10,6 +10,7 @@ stage_files() {
     install -D "$binary" "$usr/bin/outpost"
     put "$usr/lib/systemd/system/outpost.service" <deploy/systemd/outpost.service
     put "$usr/lib/sysusers.d/outpost.conf" <deploy/systemd/sysusers.conf
+    put "$usr/lib/udev/rules.d/60-outpost.rules" <deploy/udev/60-outpost.rules
     put "$usr/share/outpost/outpost.toml" <deploy/outpost.toml
     python3 deploy/lib/licences.py "$rust_target" | put "$doc/copyright"
     cp -r --no-preserve=mode README.md CHANGELOG.md docs "$doc"
@@ -32,8 +33,8 @@ make_deb() {
     local root=$work/deb depends
     mkdir -p "$root/DEBIAN" "$root/lib"
     cp -r "$work/usr" "$root"
-    # The tools of Debian 12 and older look for units in /lib.
-    mv "$root/usr/lib/systemd" "$root/lib"
+    # The tools of Debian 12 and older look for units and rules in /lib.
+    mv "$root/usr/lib/systemd" "$root/usr/lib/udev" "$root/lib"
     install deploy/debian/{postinst,prerm,postrm} "$root/DEBIAN"
     depends="libc6 (>= $(glibc_needed)), adduser, init-system-helpers (>= 1.48)"
     [[ $(libraries_needed) != *libgcc_s* ]] || depends+=", libgcc-s1"

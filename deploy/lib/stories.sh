@@ -7,7 +7,8 @@ trap 'tail -30 /tmp/log >&3; echo "check: line $LINENO of stories.sh failed: $BA
 
 the_package_installs_user_unit_and_manuals() {
     install_deb
-    [ "$(id -Gn outpost | xargs -n1 | sort | xargs)" = "dialout gpio i2c outpost" ]
+    [ "$(id -Gn outpost | xargs -n1 | sort | xargs)" = "dialout gpio i2c outpost spi" ]
+    [ -f /lib/udev/rules.d/60-outpost.rules ] || [ -f /usr/lib/udev/rules.d/60-outpost.rules ]
     [ -L /etc/systemd/system/multi-user.target.wants/outpost.service ]
     [ -z "$(dpkg --verify outpost)" ]
     zgrep -q '^.TH outpost 1' /usr/share/man/man1/outpost.1.gz

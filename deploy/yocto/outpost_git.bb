@@ -30,13 +30,14 @@ PACKAGECONFIG ??= "tools"
 PACKAGECONFIG[tools] = ""
 
 USERADD_PACKAGES = "${PN}"
-GROUPADD_PARAM:${PN} = "--system gpio; --system i2c"
-USERADD_PARAM:${PN} = "--system --user-group --groups gpio,i2c,dialout --home-dir ${localstatedir}/lib/outpost --no-create-home --shell /sbin/nologin outpost"
+GROUPADD_PARAM:${PN} = "--system gpio; --system i2c; --system spi"
+USERADD_PARAM:${PN} = "--system --user-group --groups gpio,i2c,spi,dialout --home-dir ${localstatedir}/lib/outpost --no-create-home --shell /sbin/nologin outpost"
 SYSTEMD_SERVICE:${PN} = "outpost.service"
 
 do_install:append() {
     install -D -m 0644 ${S}/deploy/systemd/outpost.service ${D}${systemd_system_unitdir}/outpost.service
     install -D -m 0644 ${S}/deploy/outpost.toml ${D}${sysconfdir}/outpost/outpost.toml
+    install -D -m 0644 ${S}/deploy/udev/60-outpost.rules ${D}${nonarch_base_libdir}/udev/rules.d/60-outpost.rules
     install -d ${D}${docdir}/outpost
     cp -R ${S}/docs ${D}${docdir}/outpost/
 }

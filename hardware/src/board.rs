@@ -1,5 +1,6 @@
 //! Boards with GPIO lines: a chip of this machine, or a simulation in memory.
 
+pub mod firmata;
 #[cfg(target_os = "linux")]
 pub mod linux;
 pub mod pwm;
@@ -47,6 +48,10 @@ pub trait Board: Send + Sync {
         Err(BoardError::open(line, "this board cannot time the pulses of a servo"))
     }
 
+    fn open_analog(&self, line: &LineRequest) -> Result<Box<dyn AnalogLine>, BoardError> {
+        Err(BoardError::open(line, "this board has no analog inputs"))
+    }
+
     /// The descriptor that becomes readable when [`Board::poll`] has work.
     fn fd(&self) -> Option<BorrowedFd<'_>> {
         None
@@ -57,6 +62,12 @@ pub trait Board: Send + Sync {
     fn poll(&self) -> Result<Option<Duration>, DriverError> {
         Ok(None)
     }
+}
+
+/// An open analog input. Dropping it releases the line.
+pub trait AnalogLine: Send {
+    /// The fraction of the full scale.
+    fn sample(&self) -> Result<f64, BoardError>;
 }
 
 /// An open output of pulses. Dropping it ends the pulses and releases the line.

@@ -47,6 +47,7 @@ pub struct Drivers {
 impl Drivers {
     pub fn built_in() -> Self {
         let mut all = Self { by_name: BTreeMap::new() };
+        drivers::peripherals().into_iter().for_each(|spec| all.register(spec));
         drivers::GPIO.into_iter().for_each(|spec| all.register(spec));
         all.register(crate::modbus::DRIVER);
         all

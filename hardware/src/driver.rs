@@ -25,6 +25,11 @@ pub trait Driver: Send {
     /// The driver of a stream must take those bytes.
     fn read(&mut self, readings: &mut Readings) -> Result<(), DriverError>;
 
+    /// The cause, while a device that sends unasked is overdue. The device is offline, and the driver goes on reading.
+    fn silence(&self) -> Option<String> {
+        None
+    }
+
     /// Carries out a command. The resource is writable, and the value has its type.
     fn write(&mut self, resource: &str, value: &Value, now_ms: u64) -> Result<(), DriverError> {
         let _ = (resource, value, now_ms);

@@ -1,9 +1,13 @@
 //! The drivers that come with the node, one file each. Add new ones to [`crate::Drivers::built_in`].
 
+pub mod analog;
 pub mod button;
 pub mod counter;
 pub mod led;
+#[cfg(feature = "chips")]
+pub mod nmea;
 pub mod relay;
+pub mod serial;
 pub mod servo;
 pub mod simulated;
 
@@ -20,6 +24,17 @@ pub const GPIO: [DriverSpec; 8] = [
     simulated::BUTTON,
     simulated::THERMOMETER,
 ];
+
+/// The drivers of chips, kernel devices, serial devices and Bluetooth sensors.
+pub(crate) fn peripherals() -> Vec<DriverSpec> {
+    let mut all = vec![analog::DRIVER, serial::LINES, serial::BYTES];
+    all.extend(crate::kernel::DRIVERS);
+    #[cfg(feature = "chips")]
+    all.extend(crate::chips::drivers().into_iter().chain([nmea::DRIVER]));
+    #[cfg(feature = "bluetooth")]
+    all.extend(crate::ble::DRIVERS);
+    all
+}
 
 const STATE: &str = "state";
 const OFF_ON: [&str; 2] = ["off", "on"];

@@ -8,22 +8,31 @@
 //! ```
 //! The crate depends on neither MQTT nor the cluster, only on the trait [`Bus`].
 
+#[cfg(feature = "bluetooth")]
+mod ble;
 pub mod board;
+mod buses;
 pub mod catalogue;
+pub mod chips;
 pub mod config;
 mod context;
 mod device;
+pub mod diagnosis;
 pub mod driver;
 pub mod drivers;
 pub mod edgex;
 pub mod export;
+mod kernel;
+mod listen;
 pub mod modbus;
 mod owner;
 pub mod port;
+pub mod reference;
 pub mod resource;
 mod roster;
 mod status;
 mod supervisor;
+pub mod trial;
 
 use std::sync::Arc;
 

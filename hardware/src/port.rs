@@ -47,6 +47,11 @@ pub enum Port {
 
 pub trait I2cBus: Send + Sync {
     fn transaction(&self, address: u8, operations: &mut [i2c::Operation<'_>]) -> io::Result<()>;
+
+    /// Gives a chip time. A simulated bus returns at once.
+    fn wait(&self, time: Duration) {
+        sleep(time);
+    }
 }
 
 /// One chip select of an SPI bus.
@@ -57,6 +62,11 @@ pub trait SpiBus: Send + Sync {
         speed_hz: u32,
         operations: &mut [spi::Operation<'_, u8>],
     ) -> io::Result<()>;
+
+    /// Gives a chip time. A simulated bus returns at once.
+    fn wait(&self, time: Duration) {
+        sleep(time);
+    }
 }
 
 /// A serial line or a TCP connection. Its end and its errors are [`DriverError::Disconnected`].
@@ -113,6 +123,14 @@ impl Port {
             _ => None,
         }
     }
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "a chip signals nothing, and a port has its own thread"
+)]
+pub(crate) fn sleep(time: Duration) {
+    std::thread::sleep(time);
 }
 
 fn needs(port: &str) -> DriverError {

@@ -65,6 +65,13 @@ pub fn python_with_field_peers() -> Command {
     python
 }
 
+/// Fetches python-dbusmock, unless the distribution's is installed.
+pub fn fetch_dbusmock() {
+    if !Path::new("/usr/lib/python3/dist-packages/dbusmock").exists() {
+        peers();
+    }
+}
+
 /// fail2ban's tester of filters, with the Python modules of a fetched one.
 pub fn fail2ban_regex() -> Command {
     let mut command = tool("fail2ban-regex");

@@ -18,6 +18,11 @@ fn the_configuration_page_has_every_key() {
 }
 
 #[test]
+fn the_page_of_drivers_has_every_driver() {
+    golden("docs/reference/drivers.md", &outpost_hardware::reference::page());
+}
+
+#[test]
 fn every_verb_has_help_with_an_example_and_stands_in_the_manual() {
     let mut page = CLI_HEAD.to_owned();
     let mut root = Cli::command();

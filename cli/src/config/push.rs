@@ -82,7 +82,7 @@ impl Push {
             if push.as_deref() != Some(id) {
                 return Err(Failure::new("another push has replaced this one"));
             }
-            let is_late = began.elapsed().as_secs() >= self.wait.into();
+            let is_late = began.elapsed().as_secs() >= u64::from(self.wait);
             if is_late || nodes.iter().all(|node| node.state != PushState::Pending) {
                 return Ok(nodes);
             }

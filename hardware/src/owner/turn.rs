@@ -13,6 +13,7 @@ use crate::port::lease::Lease;
 use crate::{Driver, DriverError, Open, OpenDevice, PortKind, Readings};
 
 pub(super) struct Running {
+    silence: Option<String>,
     driver: Box<dyn Driver>,
     read_ms: Option<u64>,
     timeout_ms: Option<u64>,
@@ -54,7 +55,8 @@ impl Worker {
         })?;
         if let Some(driver) = driver {
             let read_ms = Some(self.owner.context.now_ms());
-            *seat.running.lock() = Some(Running { driver, read_ms, timeout_ms: None });
+            *seat.running.lock() =
+                Some(Running { silence: None, driver, read_ms, timeout_ms: None });
             device.queue_on_start();
         }
         Ok(())
@@ -71,6 +73,10 @@ impl Worker {
             let result =
                 self.call_driver(device, || running.step(device, &edges, command, now_ms))?;
             works = result.is_some_and(|(readings, has_written)| {
+                if let Some(cause) = &running.silence {
+                    device.handle_fault(Fault::Unreachable, cause);
+                    return true;
+                }
                 let published = device.handle_readings(readings, has_written);
                 published.map_err(|cause| device.handle_fault(Fault::Failure, &cause)).is_ok()
             });
@@ -141,6 +147,7 @@ impl Running {
             self.driver.handle_timeout(now_ms)?;
         }
         self.driver.read(&mut readings)?;
+        self.silence = self.driver.silence();
         self.timeout_ms = self.driver.poll_timeout();
         if let Some(due_ms) = self.read_ms.filter(|due_ms| *due_ms <= now_ms) {
             let interval_ms = device.config.interval_ms.unwrap_or(device.spec.interval_ms);

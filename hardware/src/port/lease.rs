@@ -13,7 +13,9 @@ use parking_lot::Mutex;
 use tracing::warn;
 
 use super::{I2cBus, Port, SpiBus, Stream};
-use crate::board::{Board, BoardError, Edges, InputLine, LineRequest, OutputLine, ServoLine};
+use crate::board::{
+    AnalogLine, Board, BoardError, Edges, InputLine, LineRequest, OutputLine, ServoLine,
+};
 use crate::driver::DriverError;
 
 const REVOKED: &str = "the driver was cut off from its port";
@@ -124,6 +126,10 @@ impl Board for Leased<Arc<dyn Board>> {
         Ok(Box::new(self.lease.hold(self.with(|board| board.open_input(line, edges))?)))
     }
 
+    fn open_analog(&self, line: &LineRequest) -> Result<Box<dyn AnalogLine>, BoardError> {
+        Ok(Box::new(self.lease.hold(self.with(|board| board.open_analog(line))?)))
+    }
+
     fn open_servo(&self, line: &LineRequest) -> Result<Box<dyn ServoLine>, BoardError> {
         Ok(Box::new(self.lease.hold(self.with(|board| board.open_servo(line))?)))
     }
@@ -151,6 +157,12 @@ impl OutputLine for Leased<SafeOutput> {
 impl InputLine for Leased<Box<dyn InputLine>> {
     fn read(&self) -> Result<bool, BoardError> {
         self.with(|line| line.read())
+    }
+}
+
+impl AnalogLine for Leased<Box<dyn AnalogLine>> {
+    fn sample(&self) -> Result<f64, BoardError> {
+        self.with(|line| line.sample())
     }
 }
 

@@ -3,8 +3,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::address::Address;
+use super::address::{Address, cannot_open};
 use super::{Port, PortKind, stream};
+use crate::board::firmata::FirmataBoard;
 use crate::board::pwm::PwmBoard;
 use crate::board::{Board, Boards};
 use crate::config::{BoardKind, DeviceConfig};
@@ -20,6 +21,9 @@ pub fn open(
     match (kind, address) {
         (PortKind::Gpio, _) => open_board(address, device, boards).map(Port::Gpio),
         (PortKind::Stream, _) => stream::open(address, device).map(Port::Stream),
+        (PortKind::I2c | PortKind::Spi, Address::File(path)) => {
+            crate::buses::open(kind, path).map_err(|error| cannot_open(path, &error))
+        }
         (PortKind::Files, _) => Ok(Port::Files(sysfs_dir.to_owned())),
         (PortKind::None, _) => Ok(Port::None),
         _ => Err(format!("this program cannot open {address} as {}", kind.name())),
@@ -33,6 +37,10 @@ fn open_board(
 ) -> Result<Arc<dyn Board>, String> {
     Ok(match (device.board, address) {
         (_, Address::Simulated) => Arc::new(boards.simulated().clone()),
+        (BoardKind::Firmata, _) => Arc::new(
+            FirmataBoard::open(stream::open(address, device)?)
+                .map_err(|error| error.to_string())?,
+        ),
         (BoardKind::Simulated, _) => {
             Arc::new(boards.simulated().fed_by(stream::open(address, device)?))
         }

@@ -1,8 +1,11 @@
 //! Devices on simulated boards, pseudo-terminals and sockets, seen from the bus.
 
 mod faults;
+mod firmata;
 mod gpio;
 mod hot_plug;
+mod own_driver;
 mod protocols;
 mod site;
 mod topics;
+mod trials;

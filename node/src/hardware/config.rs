@@ -125,6 +125,8 @@ choice! {
         Linux = "linux",
         /// A simulation in memory.
         Simulated = "simulated",
+        /// An Arduino with Firmata, on `port`.
+        Firmata = "firmata",
     }
 }
 
@@ -239,6 +241,7 @@ pub(super) fn device_config(device: &Device) -> DeviceConfig {
         board: match device.board {
             Board::Linux => BoardKind::Linux,
             Board::Simulated => BoardKind::Simulated,
+            Board::Firmata => BoardKind::Firmata,
         },
         chip: device.chip.clone(),
         line: device.line,

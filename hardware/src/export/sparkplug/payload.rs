@@ -75,7 +75,9 @@ impl Metric {
     pub fn new(name: &str, value_type: ValueType, value: Option<&Value>, now_ms: u64) -> Self {
         let datatype = match (value_type, value) {
             (ValueType::Bool, _) => BOOLEAN,
-            (ValueType::Integer, Some(Value::Integer(number))) if *number > i64::MAX.into() => {
+            (ValueType::Integer, Some(Value::Integer(number)))
+                if *number > i128::from(i64::MAX) =>
+            {
                 UINT64
             }
             (ValueType::Integer, _) => INT64,

@@ -1,0 +1,103 @@
+//! A raw serial line, as lines of text or as bytes in hexadecimal.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use outpost_formats::hex;
+
+use crate::listen::{self, Listener};
+use crate::port::Stream;
+use crate::{
+    Driver, DriverError, DriverSpec, Open, OpenDevice, PortKind, Readings, Report, Resource,
+    Setting, Value, ValueType,
+};
+
+pub const LINES: DriverSpec = DriverSpec {
+    name: "serial",
+    about: "Lines of text on a serial line: scanners, scales, sketches",
+    port: PortKind::Stream,
+    settings: &[
+        Setting {
+            key: "newline",
+            default: r#""\n""#,
+            about: "The end of each sent line. Received lines end in CR, LF or both.",
+        },
+        SILENCE,
+    ],
+    interval_ms: 1_000,
+    resources: |config| {
+        config.setting::<String>("newline").and(listen::resources(config, vec![event("line")]))
+    },
+    open: Open::Driver(open),
+};
+
+pub const BYTES: DriverSpec = DriverSpec {
+    name: "serial_bytes",
+    about: "Bytes on a serial line, in hexadecimal",
+    port: PortKind::Stream,
+    settings: &[],
+    interval_ms: 0,
+    resources: |_| Ok(vec![event("bytes")]),
+    open: Open::Driver(|device| Ok(Box::new(Bytes(device.port.stream()?)))),
+};
+
+const SILENCE: Setting = listen::silence("0");
+
+fn event(name: &str) -> Resource {
+    Resource { report: Report::Event, ..Resource::new(name, ValueType::Text, "").writable() }
+}
+
+fn open(device: &OpenDevice<'_>) -> Result<Box<dyn Driver>, DriverError> {
+    let newline = device
+        .config
+        .setting("newline")
+        .map_err(DriverError::Failed)?
+        .unwrap_or_else(|| "\n".into());
+    let listener = Listener::new(device.config, SILENCE, device.port.stream()?, Box::new(decode));
+    Ok(Box::new(Text { listener, newline }))
+}
+
+fn decode(line: &[u8], readings: &mut Readings) -> Result<(), String> {
+    let text = str::from_utf8(line).map_err(
+        |_| "the line is not UTF-8; check the baud rate, or use the driver serial_bytes",
+    )?;
+    readings.push("line", text);
+    Ok(())
+}
+
+struct Text {
+    listener: Listener,
+    newline: String,
+}
+
+impl Driver for Text {
+    fn read(&mut self, readings: &mut Readings) -> Result<(), DriverError> {
+        self.listener.read(readings)
+    }
+
+    fn silence(&self) -> Option<String> {
+        self.listener.silence()
+    }
+
+    fn write(&mut self, _: &str, value: &Value, _: u64) -> Result<(), DriverError> {
+        self.listener.stream.write_all(format!("{value}{}", self.newline).as_bytes())
+    }
+}
+
+struct Bytes(Arc<dyn Stream>);
+
+impl Driver for Bytes {
+    fn read(&mut self, readings: &mut Readings) -> Result<(), DriverError> {
+        let mut buffer = [0; 512];
+        if let length @ 1.. = self.0.read(&mut buffer, Duration::ZERO)? {
+            readings.push("bytes", hex::encode(&buffer[..length]));
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, _: &str, value: &Value, _: u64) -> Result<(), DriverError> {
+        let rejected =
+            || DriverError::Rejected("the command must be hexadecimal, such as 01 a0 ff".into());
+        self.0.write_all(&value.as_str().and_then(hex::decode).ok_or_else(rejected)?)
+    }
+}
