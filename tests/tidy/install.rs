@@ -26,7 +26,8 @@ fn messages_point_to_existing_pages_through_one_address() {
         for line in code.lines().filter(|line| !line.trim_start().starts_with("//")) {
             let page = line.split("docs::url(\"").nth(1).and_then(|at| at.split(['"', '#']).next());
             let is_missing = page.is_some_and(|page| !root().join("docs").join(page).exists());
-            if is_missing || line.contains("docs/") && line.contains(".md") {
+            let is_path = line.contains("docs/") && line.contains(".md");
+            if is_missing || is_path && !line.contains("include_str!") {
                 broken.add(format!("{shown}: {}", line.trim()));
             }
         }
