@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::block_in_place;
 use tokio_tungstenite::tungstenite::{self, ClientRequestBuilder, WebSocket};
 
-use crate::cluster::{Site, linked, start};
+use crate::cluster::{Site, interest_is_known, linked, start};
 use crate::support::api::{Caller, add_key};
 use crate::support::client::{Client, Options};
 use crate::support::node::TestNode;
@@ -196,7 +196,9 @@ async fn a_node_gives_up_a_device_that_beats_elsewhere() {
     let a = with_beats(site.config("a", &[])).await;
     let b = with_beats(site.config("b", &[&a])).await;
     linked(&[&a, &b]).await;
-    let mut client = watcher(b.mqtt()).await;
+    let mut client = watcher(a.mqtt()).await;
+    let publisher = Client::connect(b.mqtt(), Options::v5("publisher")).await;
+    interest_is_known(&publisher, &mut client, "dev/probe").await;
     beat(a.http(), "van").await;
     assert_eq!(client.next().await.payload, "online");
     beat(b.http(), "van").await;
