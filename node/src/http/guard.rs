@@ -116,11 +116,6 @@ impl Guard {
         Arc::clone(&self.node.live.borrow())
     }
 
-    /// Whether the credentials of an open stream are still valid.
-    pub(super) async fn still_admits(&self, request: &HttpRequest) -> bool {
-        self.admit(request, policy_of(request)).await.is_ok()
-    }
-
     async fn admit(
         &self,
         request: &HttpRequest,

@@ -81,7 +81,7 @@ impl Reader {
             return true;
         }
         self.checked = Instant::now();
-        self.guard.still_admits(&self.request).await
+        self.guard.admits(&self.request).await
     }
 }
 
