@@ -59,7 +59,7 @@ bluez forged '40 020000'
 for _ in 1 2; do bluez bthome '40 0007 3a01'; done
 eventually advertised bthome '40 2d01' 'window/window true'
 eventually advertised bthome '41 fe0177 07000000 708c5745' 'safe/temperature 25.06'
-[ "$(grep -c 'button press' "$MESSAGES")" = 1 ]
+[ "$(grep -c 'window/button press' "$MESSAGES")" = 1 ]
 refused '' grep -E 'temperature 0|safe/window|other/temperature' "$MESSAGES"
 eventually grep -qz 'flat/availability offline.*flat/availability online' "$MESSAGES"
 

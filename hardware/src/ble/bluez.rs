@@ -176,14 +176,11 @@ impl Target {
     }
 
     fn explain(&self, error: &zbus::Error) -> String {
+        let has = |name| error.to_string().contains(name);
         let remedy = match error {
-            zbus::Error::MethodError(name, ..) if name.ends_with("AccessDenied") => {
-                "sudo usermod -aG bluetooth outpost"
-            }
-            zbus::Error::MethodError(name, ..) if name.contains(".Unknown") => {
-                "`bluetoothctl list` shows the adapters"
-            }
-            zbus::Error::MethodError(..) => "sudo systemctl restart bluetooth",
+            _ if has(".Error.AccessDenied") => "sudo usermod -aG bluetooth outpost",
+            _ if has(".Error.Unknown") => "`bluetoothctl list` shows the adapters",
+            _ if has(".Error.") => "sudo systemctl restart bluetooth",
             zbus::Error::Failure(_) => "sudo rfkill unblock bluetooth && bluetoothctl power on",
             _ => "start dbus, or give a container -v /run/dbus:/run/dbus:ro",
         };
