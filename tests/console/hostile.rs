@@ -1,6 +1,7 @@
 //! Hostile client ids, topics, payloads and shadow values stay text.
 
 use serde_json::{Map, json};
+use tokio::task::JoinSet;
 
 use super::{signed_in, visit};
 use crate::support::browser::Browser;
@@ -45,12 +46,16 @@ async fn two_hundred_hostile_texts_stay_text() {
     http::post(node.http(), "/api/v1/traces?topic=t/%23&payload=true", "").await;
     visit(&browser, "topics?filter=t/%23").await;
     browser.shows("p", "No messages so far").await;
-    let mut clients = Vec::new();
-    for text in &texts {
-        let client = Client::connect(node.mqtt(), Options::v5(text)).await;
-        client.publish(&format!("t/{text}"), text, 1).await;
-        clients.push(client);
+    let mut clients = JoinSet::new();
+    for text in texts.clone() {
+        let mqtt = node.mqtt();
+        clients.spawn(async move {
+            let client = Client::connect(mqtt, Options::v5(&text)).await;
+            client.publish(&format!("t/{text}"), &text, 1).await;
+            client
+        });
     }
+    let _clients = clients.join_all().await;
     shows_all(&browser, "td:nth-child(2)", &texts).await;
     shows_all(&browser, "td code", &texts).await;
 
