@@ -74,7 +74,8 @@ fn example(spec: &DriverSpec, model: &Model) -> Vec<String> {
             .then(|| format!("interval_ms = {}  # the default", spec.interval_ms)),
     ];
     lines.extend(optional.into_iter().flatten());
-    for (key, value) in &config.settings {
+    // A short `late_ms` speeds up the trial. On a real line it allows wrong values.
+    for (key, value) in config.settings.iter().filter(|(key, _)| key.as_str() != "late_ms") {
         lines.extend(toml::Value::try_from(value).map(|value| format!("settings.{key} = {value}")));
     }
     lines
@@ -88,4 +89,16 @@ fn resource(resource: &Resource) -> String {
     ];
     facts.retain(|fact| !fact.is_empty());
     format!("{:<16} {}", resource.name, facts.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_modbus_example_keeps_the_default_wait_for_late_responses() {
+        let text = describe(&crate::modbus::DRIVER, Model::built_in().get("modbus"));
+        assert!(text.contains("settings.registers = "), "{text}");
+        assert!(!text.contains("settings.late_ms"), "{text}");
+    }
 }

@@ -340,12 +340,23 @@ impl Register {
             Format::F64 => Some(number.to_bits()),
             _ => {
                 let exact = text.parse().ok().filter(|_| !self.is_scaled());
-                let field = exact.unwrap_or(number.round() as i128);
+                let field = exact.or_else(|| self.round_within_limits(number));
+                let field =
+                    field.ok_or_else(|| format!("no value near {text} is within the limits"))?;
                 let raw = shift_right(field, -self.shift) as u64 & self.mask.unwrap_or(u64::MAX);
                 (self.field(raw) == field).then_some(raw)
             }
         };
         raw.ok_or_else(|| format!("{text} does not fit the register"))
+    }
+
+    /// The nearest field, or the other neighbour when the nearest one's value crosses a limit.
+    fn round_within_limits(&self, number: f64) -> Option<i128> {
+        let limits = self.minimum.unwrap_or(f64::MIN)..=self.maximum.unwrap_or(f64::MAX);
+        [number.round(), number.floor(), number.ceil()]
+            .into_iter()
+            .find(|field| matches!(self.scaled(*field), Ok(Value::Float(value)) if limits.contains(&value)))
+            .map(|field| field as i128)
     }
 
     fn encode_text(&self, text: &str, words: usize) -> Result<Patch, String> {

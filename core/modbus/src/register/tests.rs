@@ -65,6 +65,14 @@ fn impossible_values_are_rejected() {
     );
 }
 
+#[test]
+fn rounding_never_crosses_a_limit() {
+    let coarse = Register { scale: 10.0, minimum: Some(14.0), maximum: Some(85.0), ..plain(U16) };
+    assert_eq!(["14", "46", "85"].map(|text| coarse.encode(text).unwrap().words[0]), [2, 5, 8]);
+    assert!(Register { maximum: Some(16.0), ..coarse }.encode("15").is_err());
+    check(&Register { scale: 0.1, maximum: Some(0.3), ..plain(U16) }, &[3], "0.3");
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 2_000, ..ProptestConfig::default() })]
 
