@@ -128,6 +128,22 @@ async fn doctor_finds_planted_faults() {
     expect(&both, 1, &["log.levle", "ca.pem is not a usable folder"]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_finds_readable_pre_shared_keys_and_collector_headers() {
+    let (pki, mut config) = installation();
+    let secrets =
+        [("keys", "lamp:73656372657450534b73656372657450"), ("headers", "Authorization: x")];
+    for (name, text) in secrets {
+        std::fs::write(pki.path(name), text).expect("writable");
+        std::fs::set_permissions(pki.path(name), Permissions::from_mode(0o644)).expect("ours");
+    }
+    config.listener[0].transport = Transport::Coaps;
+    config.listener[0].psk_file = Some(pki.path("keys"));
+    config.telemetry.headers_file = Some(pki.path("headers"));
+    let words = ["every user can read", "(listener[0].psk_file)", "(telemetry.headers_file)"];
+    expect(&doctor(&pki, &config, &["permissions"]).await, 0, &words);
+}
+
 async fn until_shown(http: SocketAddr, words: &str) {
     until(words, async || at(http, &["cluster", "status"]).await.stdout.contains(words)).await;
 }

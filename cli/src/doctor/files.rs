@@ -21,7 +21,14 @@ use crate::service_user;
 const SUBJECT: &str = "permissions";
 const CERTIFICATE_KEYS: [&str; 5] = [".cert", ".certfile", ".ca", ".cafile", ".client_ca"];
 const PRIVATE_KEYS: [&str; 3] = [".key", ".keyfile", ".ca_key"];
-const SECRET_KEYS: [&str; 3] = ["password_file", "token_file", "secret_file"];
+const SECRET_KEYS: [&str; 6] = [
+    "password_file",
+    "password_init_file",
+    "token_file",
+    "secret_file",
+    "psk_file",
+    "headers_file",
+];
 const READ: u32 = 0o4;
 const WRITE: u32 = 0o2;
 const ENTER: u32 = 0o1;
