@@ -378,14 +378,18 @@ impl Node {
 
 /// Waits until all threads have released the store, and closes it. A node that starts on the same directory afterwards
 /// finds it free.
-async fn close(store: Arc<DiskStore>) {
+async fn close(mut store: Arc<DiskStore>) {
     let began = Instant::now();
-    while Arc::strong_count(&store) > 1 {
+    let store = loop {
+        match Arc::try_unwrap(store) {
+            Ok(only) => break only,
+            Err(shared) => store = shared,
+        }
         if began.elapsed() > CLOSE_TIMEOUT {
             return error!("a part of this node has not stopped and keeps the store open");
         }
         tokio::time::sleep(Duration::from_millis(2)).await;
-    }
+    };
     if let Err(error) = tokio::task::spawn_blocking(move || drop(store)).await {
         error!("closing the store failed: {error}");
     }

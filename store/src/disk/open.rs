@@ -45,8 +45,13 @@ pub enum OpenError {
 }
 
 /// Locks the directory as long as it exists.
-pub(super) struct Lock {
-    _file: File,
+pub(super) struct Lock(pub(super) File);
+
+impl Drop for Lock {
+    /// Closing is not enough: a child process has a copy of the descriptor between its fork and its exec.
+    fn drop(&mut self) {
+        let _ = self.0.unlock();
+    }
 }
 
 pub(super) struct Opened {
@@ -188,7 +193,7 @@ impl Lock {
         // For operators only; unnecessary on a full disk.
         let pid = format!("{}\n", std::process::id());
         let _ = file.set_len(0).and_then(|()| file.write_all(pid.as_bytes()));
-        Ok(Self { _file: file })
+        Ok(Self(file))
     }
 }
 

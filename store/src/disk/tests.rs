@@ -358,3 +358,13 @@ fn closing_empties_a_long_journal_and_keeps_rows_and_deletions() {
     assert_eq!([0, 1, 499].map(first_byte), [None, Some(2), Some(1)]);
     assert_eq!((store.store_id(), store.losses()), (id, Vec::new()));
 }
+
+#[test]
+#[expect(clippy::used_underscore_binding, reason = "only this test reads the lock")]
+fn a_copied_descriptor_does_not_keep_a_closed_store_locked() {
+    let folder = TempDir::new().expect("a temporary directory");
+    let store = DiskStore::open(folder.path(), Options::default()).expect("it opens");
+    let _of_a_child = store._lock.0.try_clone().expect("a descriptor");
+    drop(store);
+    assert!(DiskStore::open(folder.path(), Options::default()).is_ok());
+}
