@@ -2,6 +2,7 @@
 
 use outpost_fleet::{FleetError, Source};
 use outpost_node::auth::devices::{check_no_user, describe, new_key};
+use outpost_node::gateway::psk_file;
 use outpost_security::devices::{Device, KeyHash};
 use serde_json::{Value, json};
 
@@ -73,7 +74,18 @@ impl Target {
             }
             (Err(why), Ok(None)) | (Err(_), Err(why)) => return Err(why),
         }
+        self.warn_of_pre_shared_keys(name);
         output::print(&format!("{name} is removed, and its key is revoked\n"))
+    }
+
+    fn warn_of_pre_shared_keys(&self, name: &str) {
+        let listeners = self.local.iter().flat_map(|local| &local.config.listener);
+        for file in listeners.filter_map(|listener| listener.psk_file.as_deref()) {
+            if psk_file::read(file).is_ok_and(|keys| keys.get(name).is_some()) {
+                let file = file.display();
+                warn(&format!("{name} can still log in over DTLS; delete its line from {file}"));
+            }
+        }
     }
 
     pub(super) fn disable(&self, name: &str) -> Result<(), Failure> {
