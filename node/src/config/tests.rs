@@ -192,7 +192,7 @@ fn a_listener_is_checked_key_by_key() {
             "bad.toml:8:8: listener[1].path: \"mqtt\" is no path; a path is like \"/mqtt\"",
             "bad.toml:9:8: listener[1].cert: a ws listener has no certificates; use transport = \"tls\", \"wss\" or \"quic\"",
             "bad.toml:13:18: listener[2].proxy_protocol: the PROXY protocol is for TCP; QUIC has none; leave it out",
-            "bad.toml:16:13: listener[3].transport: expected \"tcp\" or \"tls\" or \"ws\" or \"wss\" or \"quic\", found \"tsl\"; did you mean \"tls\"?",
+            "bad.toml:16:13: listener[3].transport: expected \"tcp\" or \"tls\" or \"ws\" or \"wss\" or \"quic\" or \"coap\" or \"coaps\" or \"mqtt-sn\", found \"tsl\"; did you mean \"tls\"?",
             "bad.toml:17:1: listener[4].name: is missing",
         ],
     );
