@@ -3,6 +3,7 @@
 //! A name belongs to the first of these that has it. Each decision reads one version of the rules.
 
 mod login;
+mod role_lists;
 mod rules;
 mod settings;
 #[cfg(test)]
@@ -27,6 +28,7 @@ use crate::auth::password_cache::PasswordCache;
 use crate::auth::scram::Scram;
 use crate::config::Config;
 use crate::system::random;
+use role_lists::RoleLists;
 use settings::{Settings, UserEntry};
 
 pub(super) use login::secret;
@@ -36,6 +38,7 @@ pub struct NodeGate {
     devices: Devices,
     tokens: Tokens,
     passwords: PasswordCache,
+    role_lists: RoleLists,
     /// Ids of revoked certificates, by listener.
     revoked: RwLock<HashMap<String, HashSet<[u8; 16]>>>,
     version: AtomicU64,
@@ -63,6 +66,7 @@ impl NodeGate {
             devices,
             tokens,
             passwords: PasswordCache::new(),
+            role_lists: RoleLists::default(),
             revoked: RwLock::default(),
             version: 1.into(),
         })
@@ -198,7 +202,7 @@ impl Gate for NodeGate {
 
     fn device_roles(&self, who: &Identity) -> Option<Roles> {
         match self.account_of(&self.policy.read(), who)? {
-            Account::Device(device) if !device.off => Some(device.roles),
+            Account::Device(device) if !device.off => Some(self.role_lists.intern(device.roles)),
             _ => None,
         }
     }
