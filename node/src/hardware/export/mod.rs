@@ -121,11 +121,11 @@ impl Exports {
     }
 
     pub fn observe(&self, meter: &mut dyn Meter) {
-        let each = |figure: fn(&Status) -> u64| {
-            self.0.iter().map(move |export| (export.name, figure(&export.status.lock())))
+        let sum = |figure: fn(&Status) -> u64| -> u64 {
+            self.0.iter().map(|export| figure(&export.status.lock())).sum()
         };
-        meter.set_by("exporters.rejected_total", ROLE, each(|status| status.rejected));
-        meter.set_by("exporters.events_dropped_total", ROLE, each(|status| status.events_dropped));
+        meter.set("exporters.rejected_total", sum(|status| status.rejected));
+        meter.set("exporters.events_dropped_total", sum(|status| status.events_dropped));
     }
 
     pub fn failing(&self) -> impl Iterator<Item = (String, String)> {
