@@ -1,6 +1,6 @@
 //! One registered device. It has one request under way, chosen from `desired`, commands, observations and reads.
 //!
-//! Work stays in its list until the device has answered, so an interrupted request is planned anew with the newest values.
+//! Work stays in its list until the device has answered, so an interrupted request is planned again with the newest values.
 
 mod commands;
 mod desired;

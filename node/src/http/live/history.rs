@@ -27,7 +27,7 @@ impl History {
         let (before, before_ms) = *self.last.get_or_insert((counts, now.mono_ms));
         let step_ms = now.mono_ms.checked_sub(before_ms).filter(|ms| *ms >= STEP_MS_MIN)?;
         self.last = Some((counts, now.mono_ms));
-        // Counters begin anew when the shard restarts.
+        // Counters are reset when the shard restarts.
         let rate =
             |new: u64, old| (new.saturating_sub(old) as f64 * 1e4 / step_ms as f64).round() / 10.0;
         let (received, sent) =
