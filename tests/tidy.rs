@@ -14,8 +14,10 @@ mod walks;
 /// A longer file holds a second thing.
 const LINES_PER_FILE_MAX: usize = 600;
 
-const SOURCES: [&str; 12] = [
+const SOURCES: [&str; 14] = [
     "core",
+    "firmware",
+    "rules",
     "gateways",
     "store",
     "actors",

@@ -1,0 +1,1 @@
+//! Signed firmware releases, their pieces and byte ranges.

@@ -1,0 +1,1 @@
+//! Rule SQL: plans, their evaluation and their state.

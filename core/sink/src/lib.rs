@@ -1,0 +1,1 @@
+//! Batches, retries and formats of sinks.

@@ -1,0 +1,1 @@
+//! The messages of hawkBit's device API and of AWS IoT Jobs.

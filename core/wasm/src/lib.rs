@@ -1,0 +1,1 @@
+//! Signed WebAssembly modules as bounded steps of rules.

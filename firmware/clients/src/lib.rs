@@ -1,0 +1,1 @@
+//! Serves update clients over HTTP and MQTT.

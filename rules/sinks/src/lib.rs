@@ -1,0 +1,1 @@
+//! Connections to webhooks, InfluxDB, PostgreSQL and NATS JetStream.
