@@ -29,6 +29,7 @@ pub(crate) struct Counters {
     pub commands_rejected: AtomicU64,
     pub edges_dropped: AtomicU64,
     pub readings_dropped: AtomicU64,
+    pub unsafe_stops: AtomicU64,
     pub modbus: parking_lot::Mutex<outpost_modbus::Counts>,
 }
 

@@ -51,7 +51,9 @@ pub trait Driver: Send {
     }
 
     /// Leaves the device in its safe state. GPIO outputs return to their initial level without this call.
-    fn stop(&mut self) {}
+    fn stop(&mut self) -> Result<(), DriverError> {
+        Ok(())
+    }
 }
 
 /// Values by the name of their resource, oldest first.

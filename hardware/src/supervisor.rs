@@ -163,11 +163,12 @@ impl Hardware {
 
 impl Observe for Hardware {
     fn observe(&self, meter: &mut dyn Meter) {
-        let Counters { commands_rejected, edges_dropped, readings_dropped, modbus } =
+        let Counters { commands_rejected, edges_dropped, readings_dropped, unsafe_stops, modbus } =
             &self.context.counters;
         meter.set("hardware.commands_rejected_total", commands_rejected.load(Relaxed));
         meter.set("hardware.edges_dropped_total", edges_dropped.load(Relaxed));
         meter.set("hardware.readings_dropped_total", readings_dropped.load(Relaxed));
+        meter.set("hardware.unsafe_stops_total", unsafe_stops.load(Relaxed));
         crate::modbus::observe(*modbus.lock(), meter);
         let hung: usize = self.roster.lock().devices().map(|device| device.hung_threads()).sum();
         meter.set("hardware.hung_calls", hung);

@@ -141,11 +141,12 @@ impl ServoLine for Pin {
 impl Drop for Pin {
     fn drop(&mut self) {
         let pin = self.number;
-        if self.is_pulsing {
-            let _ = self.send(&[
-                Request::Mode { pin, mode: Mode::Output },
-                Request::Digital { pin, is_high: false },
-            ]);
+        let low =
+            [Request::Mode { pin, mode: Mode::Output }, Request::Digital { pin, is_high: false }];
+        if self.is_pulsing
+            && let Err(error) = self.send(&low)
+        {
+            tracing::warn!("the pulses of Firmata pin {pin} did not stop: {error}");
         }
         self.link.lock().release(pin);
     }

@@ -65,6 +65,8 @@ impl ServoLine for Channel {
 
 impl Drop for Channel {
     fn drop(&mut self) {
-        let _ = self.write("enable", 0); // the chip may be gone
+        if let Err(error) = self.write("enable", 0) {
+            tracing::warn!("the pulses of PWM channel {} did not stop: {error}", self.line);
+        }
     }
 }

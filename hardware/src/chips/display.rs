@@ -132,7 +132,7 @@ impl Driver for Display {
     }
 
     /// A text that stayed would look current.
-    fn stop(&mut self) {
-        let _ = self.write("text", &"".into(), 0);
+    fn stop(&mut self) -> Result<(), DriverError> {
+        self.write("text", &"".into(), 0)
     }
 }

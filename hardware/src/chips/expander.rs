@@ -187,7 +187,7 @@ impl Driver for Expander {
         self.chip.call(|| self.put(self.layout.output, self.levels))
     }
 
-    fn stop(&mut self) {
-        let _ = self.chip.call(|| self.put(self.layout.output, self.safe));
+    fn stop(&mut self) -> Result<(), DriverError> {
+        self.chip.call(|| self.put(self.layout.output, self.safe))
     }
 }

@@ -107,7 +107,7 @@ impl Driver for Outputs {
         self.chip.call(|| set(&mut self.pwm, channel.try_into()?, duty, self.active_low))
     }
 
-    fn stop(&mut self) {
-        let _ = self.chip.call(|| set(&mut self.pwm, Channel::All, 0.0, self.active_low));
+    fn stop(&mut self) -> Result<(), DriverError> {
+        self.chip.call(|| set(&mut self.pwm, Channel::All, 0.0, self.active_low))
     }
 }

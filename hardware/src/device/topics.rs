@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use outpost_peripherals::sampling::{exceeds_deadband, next_period_ms};
-use tracing::warn;
+use tracing::{error, warn};
 
 use super::{Device, Inner};
 use crate::config::check_resources;
@@ -158,6 +158,16 @@ impl Device {
         }
         if inner.notices.admit("withdrawn", self.context.now_ms()) {
             warn!(device = self.config.name, resource, cause, "a resource has no value");
+        }
+    }
+
+    /// Reports a driver that has stopped without reaching the safe state.
+    pub fn report_unsafe(&self, cause: &str) {
+        const UNSAFE: &str = "the outputs did not return to their safe state";
+        self.context.counters.unsafe_stops.fetch_add(1, Relaxed);
+        self.publish("error", format!("{UNSAFE}: {cause}"), false);
+        if self.inner.lock().notices.admit("unsafe", self.context.now_ms()) {
+            error!(device = self.config.name, cause, "{UNSAFE}");
         }
     }
 

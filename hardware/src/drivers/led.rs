@@ -83,8 +83,8 @@ impl Driver for Led {
         }
     }
 
-    fn stop(&mut self) {
-        let _ = self.set(self.initial);
+    fn stop(&mut self) -> Result<(), DriverError> {
+        self.set(self.initial)
     }
 }
 

@@ -100,8 +100,8 @@ impl Driver for Relay {
         }
     }
 
-    fn stop(&mut self) {
-        let _ = self.switch(self.initial, 0);
+    fn stop(&mut self) -> Result<(), DriverError> {
+        self.switch(self.initial, 0)
     }
 }
 

@@ -130,7 +130,7 @@ impl Driver for Output {
         self.set(percent(value)?)
     }
 
-    fn stop(&mut self) {
-        let _ = self.set(self.initial);
+    fn stop(&mut self) -> Result<(), DriverError> {
+        self.set(self.initial)
     }
 }

@@ -109,7 +109,9 @@ impl Worker {
         let running = seat.running.lock().take();
         if let Some(Running { mut driver, .. }) = running {
             let last = self.call(Some(device), limit, || {
-                driver.stop();
+                // One disturbed transfer must not leave a valve open.
+                let stopped = driver.stop().or_else(|_| driver.stop());
+                stopped.map_err(|error| device.report_unsafe(&error.to_string())).ok()?;
                 let mut readings = Readings::default();
                 let is_read = device.is_retired() && device.spec.port == PortKind::Gpio;
                 (is_read && driver.read(&mut readings).is_ok()).then_some(readings)

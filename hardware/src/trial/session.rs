@@ -78,7 +78,7 @@ impl<'a> Session<'a> {
     pub fn stop(&mut self) {
         self.device.begin_call();
         if let Some(mut driver) = self.driver.take() {
-            driver.stop();
+            let _fails_in_an_outage = driver.stop();
         }
     }
 

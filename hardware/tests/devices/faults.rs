@@ -101,6 +101,17 @@ async fn an_unplugged_line_is_waited_for_and_comes_back_by_itself() {
 }
 
 #[tokio::test]
+async fn an_output_that_stays_on_at_a_stop_is_reported() {
+    let site = Site::start(&(on_line("valve", "relay", 9) + "on_start='on'")).await;
+    site.retains("hw/valve/state", "on").await;
+    site.board.set_broken(9, true);
+    site.hardware.stop().await;
+    let error = "the outputs did not return to their safe state: cannot set line 9: the simulated line is broken; its level is not known";
+    site.expect("hw/valve/error", error).await;
+    site.retains("hw/valve/state", "on").await;
+}
+
+#[tokio::test]
 async fn a_reading_that_is_no_number_is_a_failure() {
     let site = site(1, "", HOUR_MS).await;
     site.command("hw/bad/set", "nan");
