@@ -2,15 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use outpost_model::topic::{TopicError, check_name};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use crate::board::simulated::SimulatedBoard;
 use crate::catalogue::{DriverSpec, Drivers};
 use crate::port::address::Address;
 use crate::resource::Resource;
+use crate::{DriverError, Open, OpenDevice, Port, PortKind};
 
 /// Devices of a node. Lower: large panels do not fit; higher: a mistake in a generated file starts a thread for
 /// each of its ports.
@@ -255,11 +258,27 @@ impl DeviceConfig {
         if !resources.is_empty() {
             let names: Vec<_> = resources.iter().map(|resource| &*resource.name).collect();
             self.deadband.keys().try_for_each(|key| check_known("deadband", key, &names))?;
-            if self.on_start.is_some() && resources.iter().filter(|r| r.writable).count() != 1 {
-                return Err("on_start needs a driver with exactly one writable resource".into());
-            }
+            self.check_on_start(spec, &resources).map_err(|why| format!("on_start: {why}"))?;
         }
         Ok(Checked { spec: *spec, address, resources })
+    }
+
+    /// Drivers of GPIO lines parse their own commands, so they get the command on a simulated board.
+    fn check_on_start(&self, spec: &DriverSpec, resources: &[Resource]) -> Result<(), String> {
+        let Some(command) = &self.on_start else { return Ok(()) };
+        let writable: Vec<_> = resources.iter().filter(|resource| resource.writable).collect();
+        let [resource] = writable[..] else {
+            return Err("the driver needs exactly one writable resource".into());
+        };
+        let value =
+            resource.parse(command.as_bytes()).map_err(|form| format!("expected {form}"))?;
+        let (PortKind::Gpio, Open::Driver(open)) = (spec.port, spec.open) else { return Ok(()) };
+        let port = Port::Gpio(Arc::new(SimulatedBoard::default()));
+        let driver = open(&OpenDevice { config: self, port: &port, edges: Arc::new(drop) });
+        match driver.and_then(|mut driver| driver.write(&resource.name, &value, 0)) {
+            Err(DriverError::Rejected(why)) => Err(why),
+            _ => Ok(()),
+        }
     }
 }
 
@@ -352,6 +371,8 @@ mod tests {
             ("driver='rotary_encoder'\nsettings.line_b='x'", "settings.line_b: invalid type"),
             ("driver='counter'\ndeadband.cuont=1", "\"cuont\"; there are: count"),
             ("driver='button'\non_start='on'", "exactly one writable resource"),
+            ("driver='led'\non_start='blnk 1000'", "blink <20 to"),
+            ("driver='servo'\nboard='simulated'\non_start='left'", "on_start: expected a"),
             ("driver='led'\nport='/dev/gpiochip1'", "takes chip instead of port"),
             ("driver='servo'", "/sys/class/pwm/pwmchip0"),
         ] {
