@@ -125,6 +125,7 @@ impl Device {
             self.reject_in(inner, EXPIRED);
             return None;
         }
+        inner.topics.handle_command(&command.resource);
         Some(command)
     }
 

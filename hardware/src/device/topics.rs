@@ -31,6 +31,8 @@ struct Slot {
     latest: Option<Value>,
     /// The bus does not have `reported` yet.
     is_pending: bool,
+    /// The next change confirms a command, so the dead-band does not apply to it.
+    is_commanded: bool,
     /// The name and the cause, while the resource has lost its value.
     withdrawn: Option<String>,
 }
@@ -42,7 +44,14 @@ impl Topics {
             if let Some(deadband) = config.deadband.get(&resource.name) {
                 resource.deadband = *deadband;
             }
-            Slot { resource, reported: None, latest: None, is_pending: false, withdrawn: None }
+            Slot {
+                resource,
+                reported: None,
+                latest: None,
+                is_pending: false,
+                is_commanded: false,
+                withdrawn: None,
+            }
         };
         let slots = resources.into_iter().map(slot).collect();
         Self { slots, by_name, announced: None, published: None, heartbeat_ms: None }
@@ -79,6 +88,12 @@ impl Topics {
         Err(format!("the device takes commands on: {}", topics.join(", ")))
     }
 
+    pub fn handle_command(&mut self, resource: &str) {
+        if let Some(index) = self.by_name.get(resource) {
+            self.slots[*index].is_commanded = true;
+        }
+    }
+
     /// Finds the slot of each reading.
     pub fn check(&self, readings: Readings) -> Result<Vec<(usize, Value)>, String> {
         let check = |(name, value): (String, Value)| match (self.by_name.get(&name), value) {
@@ -108,7 +123,9 @@ impl Slot {
             return true;
         };
         match reported.as_f64().zip(value.as_f64()) {
-            Some((old, new)) if deadband > 0.0 => exceeds_deadband(old, new, deadband),
+            Some((old, new)) if deadband > 0.0 && !self.is_commanded => {
+                exceeds_deadband(old, new, deadband)
+            }
             _ => reported != value,
         }
     }
@@ -139,6 +156,7 @@ impl Device {
             let is_news = slot.is_news(&value);
             slot.latest = slot.is_retained().then(|| value.clone());
             if is_news {
+                slot.is_commanded = false;
                 self.report(inner, index, value);
             }
         }

@@ -119,3 +119,12 @@ async fn a_changed_configuration_restarts_only_the_changed_devices() {
     site.retains("hw/gone/state", "").await;
     site.retains("hw/gone/availability", "").await;
 }
+
+#[tokio::test]
+async fn a_command_within_the_deadband_is_confirmed() {
+    let site = Site::start(&(on_line("flap", "servo", 3) + "deadband.angle=10")).await;
+    for angle in ["40", "41"] {
+        site.command("hw/flap/set", angle);
+        site.retains("hw/flap/angle", angle).await;
+    }
+}
