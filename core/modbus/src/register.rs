@@ -205,6 +205,21 @@ impl Register {
         }
     }
 
+    /// The lowest and the highest value of an integer register, after mask and scaling.
+    pub fn range(&self) -> Option<(f64, f64)> {
+        let ends = match self.format {
+            _ if !self.format.is_integer() || self.shift < 0 => return None,
+            format if format.is_signed() => {
+                [1 << (format.bits() - 1), u64::MAX >> (65 - format.bits())]
+            }
+            _ => [0, u64::MAX],
+        };
+        match ends.map(|raw| self.scaled(self.field(raw) as f64)) {
+            [Ok(Value::Float(a)), Ok(Value::Float(b))] => Some((a.min(b), a.max(b))),
+            _ => None,
+        }
+    }
+
     /// The number of addresses that the value takes.
     pub fn count(&self) -> u16 {
         let is_packed = self.table.holds_bits() && self.format.is_number();

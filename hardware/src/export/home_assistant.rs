@@ -225,8 +225,9 @@ fn number(resource: &Resource, register: Option<&Register>) -> Json {
     let step =
         register.filter(|one| one.format.is_integer()).map_or(usual_step, |one| one.scale.abs());
     let mut keys = quantity(resource);
-    keys["min"] = register.and_then(|one| one.minimum).unwrap_or(-UNLIMITED).into();
-    keys["max"] = register.and_then(|one| one.maximum).unwrap_or(UNLIMITED).into();
+    let (low, high) = register.and_then(Register::range).unwrap_or((-UNLIMITED, UNLIMITED));
+    keys["min"] = register.and_then(|one| one.minimum).unwrap_or(low).into();
+    keys["max"] = register.and_then(|one| one.maximum).unwrap_or(high).into();
     keys["step"] = step.max(0.001).into();
     keys
 }

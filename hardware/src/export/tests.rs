@@ -34,6 +34,21 @@ fn resources_become_entities() {
 }
 
 #[test]
+fn a_number_has_the_range_of_its_register() {
+    for (keys, range) in [
+        ("type = 'u16'", [0.0, 65_535.0]),
+        ("type = 'i16', scale = -0.1", [-3_276.7, 3_276.8]),
+        ("mask = 0xf0, shift = 4, offset = 1", [1.0, 16.0]),
+    ] {
+        let mut discovery = Discovery::new("ha", "gw");
+        let register = format!("a = {{ address = 0, writable = true, {keys} }}");
+        discovery.handle_devices(vec![device("d", &register)], 0);
+        let number = &components(&messages(&mut discovery)[0])["number-a"];
+        assert_eq!(json!([number["min"], number["max"]]), json!(range));
+    }
+}
+
+#[test]
 fn entities_of_an_earlier_run_are_removed() {
     let [mut earlier, mut later] = [(); 2].map(|()| Discovery::new("ha", "gw"));
     earlier.handle_devices(vec![device("a", REGISTERS), device("b", REGISTERS)], 0);
