@@ -46,6 +46,8 @@ pub struct Resource {
 pub(crate) fn read(entry: &Node, faults: &mut Faults<'_>) -> Result<Resource, Fault> {
     let (attributes, properties) = (entry.need("attributes")?, entry.need("properties")?);
     reject_version_1(attributes, properties)?;
+    reject_typos(attributes, &["rawType", "isByteSwap", "isWordSwap"])?;
+    reject_typos(properties, &["scale", "offset", "base", "mask", "shift", "minimum", "maximum"])?;
     faults.unknown_keys(entry, "name description isHidden tag tags attributes properties");
     faults.unknown_keys(
         attributes,
@@ -68,6 +70,18 @@ pub(crate) fn read(entry: &Node, faults: &mut Faults<'_>) -> Result<Resource, Fa
     register.check().map_err(|(field, reason)| reader.node_of(field).fault(reason))?;
     let unit = properties.optional("units", Node::text)?.unwrap_or_default();
     Ok(Resource { register, unit, threshold: Some(0.0) })
+}
+
+/// Other unknown keys are ignored. Without one of these, the resource would have wrong values.
+fn reject_typos(map: &Node, keys: &[&str]) -> Result<(), Fault> {
+    for entry in map.entries() {
+        let given = entry.key.to_lowercase();
+        let is_meant = |key: &&&str| strsim::osa_distance(&given, &key.to_lowercase()) == 1;
+        if let Some(meant) = keys.iter().find(is_meant) {
+            return Err(entry.fault(format!("is unknown; write {meant}, or remove the key")));
+        }
+    }
+    Ok(())
 }
 
 /// Version 1 counts addresses from 1. Read as a later version, each value would come from its neighbour.

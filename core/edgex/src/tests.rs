@@ -58,6 +58,13 @@ fn a_fault_names_its_place_and_remedy_while_the_rest_loads() {
             "from 90 to 89",
             6,
         ),
+        (
+            "valueType: Uint16",
+            "valueType: Uint16, sacle: 2",
+            "boiler.yaml:18: sacle",
+            "write scale",
+            6,
+        ),
         ("name: Service", "name: Flow", "boiler.yaml:15: name", "no earlier", 6),
         (
             "Resource: Flow",
