@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::{Bias, DeviceConfig};
+use crate::config::{Bias, BoardKind, DeviceConfig};
 use crate::driver::DriverError;
 use simulated::SimulatedBoard;
 
@@ -88,7 +88,7 @@ pub trait InputLine: Send {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LineRequest {
-    /// The chip's device file; a simulated board ignores it.
+    /// The chip's device file, or the name of another board for errors.
     pub chip: PathBuf,
     /// The offset on the chip.
     pub line: u32,
@@ -103,7 +103,11 @@ pub struct LineRequest {
 impl From<&DeviceConfig> for LineRequest {
     fn from(device: &DeviceConfig) -> Self {
         Self {
-            chip: device.chip.clone(),
+            chip: match device.board {
+                BoardKind::Linux => device.chip.clone(),
+                BoardKind::Firmata => device.port.as_str().into(),
+                BoardKind::Simulated => "the simulated board".into(),
+            },
             line: device.line,
             active_low: device.active_low,
             bias: device.bias,
