@@ -9,6 +9,7 @@ use std::path::Path;
 use crate::config::{BoardKind, Checked};
 use crate::kernel::{Class, file_name};
 use crate::port::address::Address;
+use crate::port::stream;
 use crate::trial::Model;
 use crate::{DeviceConfig, HardwareConfig, PortKind};
 pub use machine::{Machine, User};
@@ -54,6 +55,12 @@ pub fn examine(
             id.find(sysfs)
                 .map_err(|cause| obstacle(cause, "plug the adapter in, or correct `port`"))?,
         ),
+        // Many gateways take one connection, so a second one could displace the node's.
+        Address::Tcp(_) if !machine.is_running => {
+            let remedy = "check the gateway's power and address, or correct `port`";
+            let stream = stream::open(&checked.address, device);
+            return stream.map(|_| Some(device.port.clone())).map_err(|why| obstacle(why, remedy));
+        }
         _ => return Ok(None),
     };
     let file = named.canonicalize().map_err(|error| {

@@ -68,6 +68,22 @@ fn two_kernel_devices_of_one_name_are_told_apart_by_their_place() {
     site.check("driver='hwmon'\nport='1-0049'", "Ok(Some(\"@/sys/class/hwmon/hwmon1");
 }
 
+#[test]
+fn a_gateway_is_dialled_while_the_node_is_stopped() {
+    let gateway = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let keys = format!("name='a'\ndriver='serial'\nport='tcp://{}'", gateway.local_addr().unwrap());
+    let device: DeviceConfig = toml::from_str(&keys).unwrap();
+    let checked = device.check(&Drivers::built_in()).unwrap();
+    let finding = |is_running| {
+        let machine = Machine { root: "/".into(), user: User::Caller, is_running };
+        examine(&machine, &HardwareConfig::default(), &device, &checked)
+    };
+    assert_eq!(finding(false), Ok(Some(device.port.clone())));
+    drop(gateway);
+    assert!(finding(false).unwrap_err().cause.contains("Connection refused"));
+    assert_eq!(finding(true), Ok(None));
+}
+
 struct Site(tempfile::TempDir);
 
 impl Site {
