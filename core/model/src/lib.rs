@@ -4,6 +4,7 @@
 
 pub mod age_clock;
 pub mod clock_discipline;
+pub mod datagram;
 pub mod ids;
 pub mod lww;
 pub mod message;

@@ -1,21 +1,7 @@
 //! The effects of the gateway, and its questions to the broker.
 
-use std::net::SocketAddr;
-
+pub use outpost_model::datagram::Peer;
 use outpost_mqtt::packet::{Connect, Packet, PublishHead, ReasonCode, Will};
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Peer {
-    pub address: SocketAddr,
-    /// The number of the DTLS association. 0: plain UDP.
-    pub association: u32,
-}
-
-impl Peer {
-    pub fn is_secure(self) -> bool {
-        self.association != 0
-    }
-}
 
 /// The gateway numbers the sessions. `false` from `open`, `put` or `publish` means that the broker is busy.
 pub trait Port {

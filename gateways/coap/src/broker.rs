@@ -6,8 +6,6 @@ use outpost_gateway::{Door, SessionId};
 use outpost_model::Message;
 use outpost_mqtt::packet::{Connect, Packet, ReasonCode};
 
-use crate::door_peer;
-
 pub(crate) struct DoorBroker<'a>(pub &'a mut dyn Door);
 
 impl Broker for DoorBroker<'_> {
@@ -16,11 +14,11 @@ impl Broker for DoorBroker<'_> {
     }
 
     fn user(&self, peer: Peer) -> Option<&str> {
-        self.0.user(door_peer(peer))
+        self.0.user(peer)
     }
 
     fn open(&mut self, session: SessionId, peer: Peer, connect: Connect) -> bool {
-        self.0.open(session, door_peer(peer), connect).is_ok()
+        self.0.open(session, peer, connect).is_ok()
     }
 
     fn put(&mut self, session: SessionId, packet: &Packet) -> bool {
@@ -36,7 +34,7 @@ impl Broker for DoorBroker<'_> {
     }
 
     fn moved(&mut self, session: SessionId, peer: Peer) {
-        self.0.moved(session, door_peer(peer));
+        self.0.moved(session, peer);
     }
 
     fn close(&mut self, session: SessionId) {
@@ -44,7 +42,7 @@ impl Broker for DoorBroker<'_> {
     }
 
     fn refuse(&mut self, peer: Peer, client: &str, reason: &'static str, detail: &str) {
-        self.0.refuse(door_peer(peer), client, reason, detail);
+        self.0.refuse(peer, client, reason, detail);
     }
 
     fn limit_reached(&mut self, limit: Limit) {

@@ -9,7 +9,7 @@ use outpost_gateway::{Door, Peer, Protocol, SessionId};
 use outpost_mqtt::packet::Packet;
 
 use crate::broker::DoorBroker;
-use crate::{Figures, GUEST_SESSIONS_END, Guest, door_peer};
+use crate::{Figures, GUEST_SESSIONS_END, Guest};
 
 pub struct Gateway {
     endpoint: Endpoint,
@@ -43,7 +43,7 @@ impl Gateway {
         }
         self.figures.update(self.slot, &self.endpoint, &self.server);
         while let Some((peer, datagram)) = self.endpoint.poll_transmit() {
-            door.send(door_peer(peer), &datagram);
+            door.send(peer, &datagram);
         }
     }
 
@@ -74,7 +74,7 @@ impl Gateway {
 
 impl Protocol for Gateway {
     fn handle_datagram(&mut self, door: &mut dyn Door, peer: Peer, datagram: &[u8]) {
-        self.endpoint.handle_datagram(endpoint_peer(peer), datagram, door.now().mono_ms);
+        self.endpoint.handle_datagram(peer, datagram, door.now().mono_ms);
         self.settle(door);
     }
 
@@ -97,7 +97,7 @@ impl Protocol for Gateway {
     }
 
     fn handle_peer_closed(&mut self, door: &mut dyn Door, peer: Peer) {
-        self.endpoint.forget(endpoint_peer(peer));
+        self.endpoint.forget(peer);
         self.settle(door);
     }
 
@@ -134,8 +134,4 @@ impl Drop for Gateway {
     fn drop(&mut self) {
         self.figures.end(self.slot);
     }
-}
-
-fn endpoint_peer(peer: Peer) -> outpost_coap::Peer {
-    outpost_coap::Peer { address: peer.address, association: peer.association }
 }

@@ -37,8 +37,3 @@ pub trait Guest {
 
     fn poll(&mut self, _door: &mut dyn Door, _endpoint: &mut Endpoint, _cx: &mut Context<'_>) {}
 }
-
-/// A peer of the endpoint as the door names it.
-pub fn door_peer(peer: outpost_coap::Peer) -> outpost_gateway::Peer {
-    outpost_gateway::Peer { address: peer.address, association: peer.association }
-}

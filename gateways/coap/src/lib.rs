@@ -13,4 +13,4 @@ pub mod lwm2m;
 
 pub use figures::Figures;
 pub use gateway::Gateway;
-pub use guest::{GUEST_SESSIONS_END, Guest, door_peer};
+pub use guest::{GUEST_SESSIONS_END, Guest};

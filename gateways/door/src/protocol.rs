@@ -1,32 +1,13 @@
 //! The two sides of a gateway: the [`Protocol`] that a crate implements, and the [`Door`] that it gets.
 
-use std::net::SocketAddr;
 use std::task::Context;
 
+pub use outpost_model::datagram::Peer;
 use outpost_model::{Message, Now};
 use outpost_mqtt::packet::{Connect, Packet, PublishHead, ReasonCode, Will};
 
 /// The protocol's own number for a session. It is free again after [`Door::close`] or [`Protocol::handle_closed`].
 pub type SessionId = u64;
-
-/// The other end of a datagram.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Peer {
-    pub address: SocketAddr,
-    /// The number of the DTLS association, new with each handshake. 0: plain UDP.
-    pub association: u32,
-}
-
-impl Peer {
-    pub fn plain(address: SocketAddr) -> Self {
-        Self { address, association: 0 }
-    }
-
-    /// Whether a handshake has proved the address. The protocol sends other peers at most three times their bytes.
-    pub fn is_secure(self) -> bool {
-        self.association != 0
-    }
-}
 
 /// A limit is reached, or the session has ended. Nothing was passed on; the door has counted and logged the limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

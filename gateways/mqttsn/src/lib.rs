@@ -2,7 +2,7 @@
 
 use outpost_gateway::{Door, Peer, Protocol, SessionId};
 use outpost_mqtt::packet::{Connect, Packet, PublishHead, ReasonCode, Will};
-use outpost_mqttsn::{self as sn, Gateway, Port};
+use outpost_mqttsn::{Gateway, Port};
 
 pub use outpost_mqttsn::{Predefined, Settings, WakeFrom};
 
@@ -29,7 +29,6 @@ impl MqttSn {
 
 impl Protocol for MqttSn {
     fn handle_datagram(&mut self, door: &mut dyn Door, peer: Peer, datagram: &[u8]) {
-        let peer = sn::Peer { address: peer.address, association: peer.association };
         self.configured().handle_datagram(&mut DoorPort(door), peer, datagram);
     }
 
@@ -61,16 +60,16 @@ impl Port for DoorPort<'_> {
         self.0.random()
     }
 
-    fn send(&mut self, peer: sn::Peer, datagram: &[u8]) {
-        self.0.send(outer(peer), datagram);
+    fn send(&mut self, peer: Peer, datagram: &[u8]) {
+        self.0.send(peer, datagram);
     }
 
-    fn user(&self, peer: sn::Peer) -> Option<&str> {
-        self.0.user(outer(peer))
+    fn user(&self, peer: Peer) -> Option<&str> {
+        self.0.user(peer)
     }
 
-    fn open(&mut self, session: u32, peer: sn::Peer, connect: Connect) -> bool {
-        self.0.open(session.into(), outer(peer), connect).is_ok()
+    fn open(&mut self, session: u32, peer: Peer, connect: Connect) -> bool {
+        self.0.open(session.into(), peer, connect).is_ok()
     }
 
     fn put(&mut self, session: u32, packet: &Packet) -> bool {
@@ -93,23 +92,19 @@ impl Port for DoorPort<'_> {
         self.0.persist(session.into(), expiry_s);
     }
 
-    fn moved(&mut self, session: u32, peer: sn::Peer) {
-        self.0.moved(session.into(), outer(peer));
+    fn moved(&mut self, session: u32, peer: Peer) {
+        self.0.moved(session.into(), peer);
     }
 
     fn close(&mut self, session: u32) {
         self.0.close(session.into());
     }
 
-    fn refuse(&mut self, peer: sn::Peer, client: &str, reason: &'static str, detail: &str) {
-        self.0.refuse(outer(peer), client, reason, detail);
+    fn refuse(&mut self, peer: Peer, client: &str, reason: &'static str, detail: &str) {
+        self.0.refuse(peer, client, reason, detail);
     }
 
     fn limit_reached(&mut self, limit: &'static str, effect: &str) {
         self.0.limit_reached(limit, effect);
     }
-}
-
-fn outer(peer: sn::Peer) -> Peer {
-    Peer { address: peer.address, association: peer.association }
 }

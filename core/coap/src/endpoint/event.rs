@@ -1,25 +1,8 @@
 //! The values that an endpoint exchanges with its users.
 
-use std::net::SocketAddr;
+pub use outpost_model::datagram::Peer;
 
 use crate::{Block, Message, Token};
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Peer {
-    pub address: SocketAddr,
-    /// The number of the DTLS association. 0: plain UDP.
-    pub association: u32,
-}
-
-impl Peer {
-    pub fn plain(address: SocketAddr) -> Self {
-        Self { address, association: 0 }
-    }
-
-    pub fn is_secure(self) -> bool {
-        self.association != 0
-    }
-}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {

@@ -12,7 +12,6 @@ use serde_json::{Value as Json, json};
 
 use super::Io;
 use super::session::Session;
-use crate::guest::door_peer;
 
 /// Messages of one LwM2M device during its login, or while its registration is being stored. Further requests get 5.03.
 const EARLY_MESSAGES_MAX: usize = 64;
@@ -255,7 +254,7 @@ impl Client {
     }
 
     pub fn fault(&self, io: &mut Io<'_>, detail: &str) {
-        io.door.refuse(door_peer(self.peer), self.name(), "lwm2m", detail);
+        io.door.refuse(self.peer, self.name(), "lwm2m", detail);
     }
 
     pub fn describe(&self, now_ms: u64) -> Json {

@@ -9,7 +9,6 @@ use outpost_lwm2m::{Device, Registration};
 use super::Io;
 use super::client::{Client, Phase, Waiter, busy};
 use super::server::Server;
-use crate::guest::door_peer;
 
 /// LwM2M registrations from one address and port. More get 5.03. Higher: each Register from there takes longer.
 const PEER_REGISTRATIONS_MAX: usize = 256;
@@ -56,7 +55,7 @@ impl Server {
                 id.and_then(|id| self.clients.get(&id)).map_or(claimed, |client| client.name());
             let detail =
                 format!("{} {}", response.code, String::from_utf8_lossy(&response.payload));
-            io.door.refuse(door_peer(exchange.peer), &format!("{name:.128}"), "lwm2m", &detail);
+            io.door.refuse(exchange.peer, &format!("{name:.128}"), "lwm2m", &detail);
             io.endpoint.respond(exchange, response, io.now_ms);
         }
         id.into_iter().for_each(|id| self.drive(io, id));
@@ -69,7 +68,7 @@ impl Server {
         request: &Message,
     ) -> Result<u64, Message> {
         let (peer, token) = (exchange.peer, Some(exchange.token));
-        let user = io.door.user(door_peer(peer)).map(str::to_owned);
+        let user = io.door.user(peer).map(str::to_owned);
         let bound = user.as_deref().map(|user| io.directory.endpoint_of(user));
         let registration = Registration::parse(request, bound.as_deref())?;
         let is_repeat = |client: &Client| {
@@ -159,7 +158,7 @@ impl Server {
 
     /// A Send names no registration. Without DTLS, the address has to be that of exactly one.
     fn sender(&self, io: &Io<'_>, peer: Peer) -> Option<u64> {
-        if let Some(user) = io.door.user(door_peer(peer)) {
+        if let Some(user) = io.door.user(peer) {
             return self.by_name.get(&io.directory.endpoint_of(user)).copied();
         }
         let mut ids = self.at(peer);
@@ -225,7 +224,7 @@ impl Server {
     ) -> Result<&mut Client, Message> {
         let client = id.and_then(|id| self.clients.get_mut(&id)).ok_or_else(unknown)?;
         if client.peer != peer {
-            let user = io.door.user(door_peer(peer));
+            let user = io.door.user(peer);
             if client.user.as_deref() != user
                 || user.is_some_and(|user| io.directory.endpoint_of(user) != client.name())
             {
@@ -234,7 +233,7 @@ impl Server {
             client.release(io);
             self.by_peer.remove(&(std::mem::replace(&mut client.peer, peer), client.id()));
             self.by_peer.insert((peer, client.id()));
-            io.door.moved(client.id(), door_peer(peer));
+            io.door.moved(client.id(), peer);
             client.device.handle_moved();
         }
         client.admit(io, message).map_err(|_| busy())?;

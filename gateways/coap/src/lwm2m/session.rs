@@ -12,8 +12,6 @@ use outpost_mqtt::packet::{
 };
 use serde_json::Value as Json;
 
-use crate::guest::door_peer;
-
 /// Commands of QoS 1 that the broker hands over at a time.
 const COMMAND_WINDOW: u16 = 8;
 /// Commands wait at least this long for a device that has de-registered, for example to reboot.
@@ -71,7 +69,7 @@ impl Session {
             receive_max: Some(COMMAND_WINDOW),
             ..Connect::new(Version::V5, &session.endpoint)
         };
-        door.open(id, door_peer(peer), connect)?;
+        door.open(id, peer, connect)?;
         door.put(id, &session.subscription()).inspect_err(|_| door.close(id))?;
         Ok(session)
     }
