@@ -45,6 +45,21 @@ async fn an_identity_is_a_user_until_its_key_is_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_removed_device_loses_its_pre_shared_key_until_it_is_added_again() {
+    let (node, _pki) = start().await;
+    let change = async |method| http::ask(node.http(), method, "/api/v1/devices/ann", "").await.0;
+    assert_eq!(change("POST").await, 200);
+    let mut ann = psk(&node, "ann", KEY);
+    assert_eq!(ann.connect("a", CLEAN).await, CONNACK);
+    assert_eq!(change("DELETE").await, 200);
+    assert_eq!(ann.next().await, DISCONNECT);
+    assert_eq!(psk(&node, "ann", KEY).connect("a", CLEAN).await, b"\x05\x03");
+    assert_eq!(change("POST").await, 200);
+    assert_eq!(psk(&node, "ann", KEY).connect("a", CLEAN).await, CONNACK);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_a_valid_certificate_of_the_ca_is_a_user() {
     let ((node, pki), foreign) = (start().await, Pki::new());
     pki.issue_client("ann");

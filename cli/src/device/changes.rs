@@ -74,16 +74,17 @@ impl Target {
             }
             (Err(why), Ok(None)) | (Err(_), Err(why)) => return Err(why),
         }
-        self.warn_of_pre_shared_keys(name);
+        self.warn_of_pre_shared_keys(name, is_unknown);
         output::print(&format!("{name} is removed, and its key is revoked\n"))
     }
 
-    fn warn_of_pre_shared_keys(&self, name: &str) {
+    fn warn_of_pre_shared_keys(&self, name: &str, is_valid: bool) {
+        let when = if is_valid { "still works" } else { "works again if the name is added again" };
         let listeners = self.local.iter().flat_map(|local| &local.config.listener);
         for file in listeners.filter_map(|listener| listener.psk_file.as_deref()) {
             if psk_file::read(file).is_ok_and(|keys| keys.get(name).is_some()) {
                 let file = file.display();
-                warn(&format!("{name} can still log in over DTLS; delete its line from {file}"));
+                warn(&format!("the DTLS key of {name} {when}; delete its line from {file}"));
             }
         }
     }

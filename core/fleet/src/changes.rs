@@ -2,7 +2,7 @@
 
 use outpost_security::devices::{Device, KeyHash, KeyId};
 
-use crate::keys::{CONFLICT, DISABLED, REVOKED, SHARED, STORED, key, mark};
+use crate::keys::{CONFLICT, DISABLED, REMOVED, REVOKED, SHARED, STORED, key, mark};
 use crate::{Change, Fleet, Source, key_id};
 
 /// A refused act. Nothing is changed.
@@ -42,7 +42,7 @@ impl Fleet<'_> {
     pub fn remove(self, name: &str) -> Result<Vec<Change>, FleetError> {
         self.entry(name).ok_or_else(|| unknown(name))?;
         let mut changes = self.revoke_all(name);
-        changes.push((key(STORED, name), None));
+        changes.extend([mark(REMOVED, name), (key(STORED, name), None)]);
         // The mark of a disabled name stays: its removal could reach a peer before the revocation.
         Ok(changes)
     }

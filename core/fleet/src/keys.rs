@@ -11,6 +11,8 @@ pub const PREFIX: &str = "device/";
 pub(crate) const CONFLICT: &str = "device/conflict/";
 /// Before a name.
 pub(crate) const DISABLED: &str = "device/disabled/";
+/// Before a name that a device has had. It counts while no device has the name.
+pub(crate) const REMOVED: &str = "device/removed/";
 /// Before the id of a key.
 pub(crate) const REVOKED: &str = "device/revoked/";
 /// Before a name. The value is the device's record.

@@ -15,7 +15,7 @@ use outpost_security::devices::{Device, DeviceFile, KeyHash, KeyId};
 
 pub use changes::{FleetError, Imported};
 pub use keys::PREFIX;
-use keys::{DISABLED, REVOKED, SHARED, STORED, key};
+use keys::{DISABLED, REMOVED, REVOKED, SHARED, STORED, key};
 pub use sharing::Before;
 use sharing::SharedLine;
 
@@ -43,6 +43,11 @@ impl<'a> Fleet<'a> {
         let (mut device, source) = self.entry(name)?;
         device.off |= self.table.get(&key(DISABLED, name)).is_some();
         Some((device, source))
+    }
+
+    /// Whether a device of this name was removed, and none was added since.
+    pub fn is_removed(self, name: &str) -> bool {
+        self.table.get(&key(REMOVED, name)).is_some() && self.entry(name).is_none()
     }
 
     /// The first `limit` names greater than `after`, including those whose key is revoked.

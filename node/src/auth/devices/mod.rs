@@ -65,6 +65,10 @@ impl Devices {
         self.with_file(&*self.content()?, |fleet| Some(fleet.find(name)?.0))
     }
 
+    pub fn is_removed(&self, name: &str) -> bool {
+        self.with_file(&self.content().unwrap_or_default(), |fleet| fleet.is_removed(name))
+    }
+
     /// Whether this node certainly has no device.
     pub fn is_empty(&self) -> bool {
         self.content()

@@ -16,6 +16,9 @@ use crate::system::clock;
 /// Shared by all sessions with this role.
 static UNVERIFIED: LazyLock<Arc<str>> = LazyLock::new(|| UNVERIFIED_ROLE.into());
 
+/// Certificates and pre-shared keys need no account, but must not outlive their device.
+const DEVICE_REMOVED: &str = "the device was removed";
+
 impl NodeGate {
     /// The quick part of a login.
     pub(super) fn log_in(
@@ -35,7 +38,10 @@ impl NodeGate {
             return Admission::NotAuthorized;
         }
         if let Some(name) = origin.certified_user() {
-            return admit(name, self.account(policy, name).as_ref(), client_id, Proof::None);
+            return match self.account(policy, name) {
+                None if self.devices.is_removed(name) => Admission::Refused(DEVICE_REMOVED),
+                account => admit(name, account.as_ref(), client_id, Proof::None),
+            };
         }
         if self.token_in(policy, credentials).is_some() {
             return Admission::Slow;
@@ -107,7 +113,11 @@ impl NodeGate {
         let account = self.account_of(policy, who);
         let until_ms =
             account.as_ref().map_or(Ok(None), |account| account.terms(&who.client_id))?;
+        let is_removed = |name| self.devices.is_removed(name);
         match (proof, account) {
+            (Proof::None, None) if origin.certified_user().is_some_and(is_removed) => {
+                Err(DEVICE_REMOVED)
+            }
             (Proof::Secret(_), None) => Err("the account was removed"),
             (Proof::Secret(_), Some(account)) if !account.accepts(proof) => {
                 Err("the password or key has changed")
