@@ -1,6 +1,7 @@
 //! LwM2M devices at a whole node: shadow, commands, access rules and restarts.
 
 mod device;
+mod slow_disk;
 
 use outpost_coap::{Code, Kind, Message, Token};
 use outpost_node::Hooks;

@@ -218,9 +218,17 @@ impl Client {
             user: self.user.clone(),
             restored_ms: self.restored_ms,
         };
-        let write = io
-            .directory
-            .write(self.name(), Some(serde_json::to_vec(&row).expect("all keys are texts")));
+        self.write(io, Some(serde_json::to_vec(&row).expect("all keys are texts")));
+    }
+
+    /// The number of the last write, unless the store has refused it.
+    pub fn last_write(&self) -> Option<u64> {
+        (!self.is_unsaved).then_some(self.last_write)
+    }
+
+    /// Stores or deletes the row.
+    pub fn write(&mut self, io: &Io<'_>, row: Option<Vec<u8>>) {
+        let write = io.directory.write(self.name(), row);
         (self.is_unsaved, self.last_write) = (write.is_none(), write.unwrap_or(self.last_write));
     }
 

@@ -6,6 +6,7 @@
 //! ```
 
 mod client;
+mod deletions;
 mod packets;
 mod requests;
 mod server;

@@ -138,8 +138,8 @@ impl Server {
         request: &Message,
     ) -> Result<(), Message> {
         let id = self.admit(io, id, exchange.peer, request)?.id();
-        self.end(io, id, "deregistered");
-        io.endpoint.respond(exchange, Message::new(Code::DELETED), io.now_ms);
+        let write = self.end(io, id, "deregistered").ok_or_else(busy)?;
+        self.deletions.push(exchange, write);
         Ok(())
     }
 

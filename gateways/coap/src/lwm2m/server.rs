@@ -9,6 +9,7 @@ use tracing::warn;
 
 use super::Io;
 use super::client::{Client, NO_ASSOCIATION, Phase, Row, busy};
+use super::deletions::Deletions;
 
 /// LwM2M devices whose timers one turn handles. Higher: other clients wait longer.
 const DEVICE_TIMERS_MAX: usize = 256;
@@ -19,6 +20,7 @@ pub(super) struct Server {
     /// A new registration gets its name only when the broker has admitted it.
     pub by_name: BTreeMap<String, u64>,
     pub by_peer: BTreeSet<(Peer, u64)>,
+    pub deletions: Deletions,
     timers: BTreeSet<(u64, u64)>,
 }
 
@@ -29,6 +31,7 @@ impl Server {
             clients: BTreeMap::new(),
             by_name: BTreeMap::new(),
             by_peer: BTreeSet::new(),
+            deletions: Deletions::default(),
             timers: BTreeSet::new(),
         }
     }
@@ -60,17 +63,19 @@ impl Server {
         self.timers.remove(&(client.timer_ms, id));
         if self.by_name.get(client.name()) == Some(&id) {
             self.by_name.remove(client.name());
-            io.directory.write(client.name(), None);
+            client.write(io, None);
         }
         client.refuse_waiting(io, &busy());
         client.release(io);
         Some(client)
     }
 
-    pub fn end(&mut self, io: &mut Io<'_>, id: u64, reason: &str) {
-        if let Some(mut client) = self.remove(io, id) {
-            client.end(io, reason);
-        }
+    /// Returns the number of the write that deletes the row.
+    pub fn end(&mut self, io: &mut Io<'_>, id: u64, reason: &str) -> Option<u64> {
+        let mut client = self.remove(io, id)?;
+        let write = client.last_write();
+        client.end(io, reason);
+        write
     }
 
     pub fn at(&self, peer: Peer) -> impl Iterator<Item = u64> {
@@ -85,10 +90,12 @@ impl Server {
     }
 
     pub fn poll_timeout(&self) -> Option<u64> {
-        self.timers.first().map(|(due_ms, _)| *due_ms)
+        let of_devices = self.timers.first().map(|(due_ms, _)| *due_ms);
+        of_devices.into_iter().chain(self.deletions.poll_timeout()).min()
     }
 
     pub fn handle_timeout(&mut self, io: &mut Io<'_>) {
+        self.deletions.handle_timeout(io);
         for _ in 0..DEVICE_TIMERS_MAX {
             let Some(&(_, id)) = self.timers.first().filter(|(due_ms, _)| *due_ms <= io.now_ms)
             else {
