@@ -69,6 +69,27 @@ async fn a_sleeper_gets_everything_before_its_pingresp_also_on_a_new_port() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn messages_that_a_sleeper_loses_are_in_the_ledger() {
+    let node = start(|_| {}).await;
+    let (sender, mut sensor) = (watch(&node).await, connect(&node, "sleepy").await);
+    assert_eq!(sensor.subscribe("down/z").await, 0);
+    sensor.sleep().await;
+    for number in 0..103 {
+        sender.publish("down/z", &number.to_string(), 0).await;
+    }
+    let get = async |path| http::get(node.http(), path).await.1;
+    until("three drops", async || get("/api/v1/client?id=sleepy").await["dropped"]["gateway"] == 3)
+        .await;
+    let ledger = get("/api/v1/ledger").await;
+    assert!(
+        ledger["adds_up"] == true && ledger["deliveries"]["dropped"]["gateway"] == 3,
+        "{ledger}"
+    );
+    assert_eq!(sensor.wake("sleepy").await.0[0], "3");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_message_for_a_sleeper_survives_kill_9() {
     let (folder, address) = (tempfile::tempdir().expect("a folder"), free_port());
     let config = format!(

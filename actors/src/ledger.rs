@@ -39,11 +39,13 @@ pub enum DropReason {
     Revoked,
     QueueFull,
     OutboxFull,
+    /// QoS 0, and a CoAP or MQTT-SN client sleeps, is too slow or rejects the message.
+    Gateway,
 }
 
 impl DropReason {
     /// All reasons, in the order of the counters.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::Expired,
         Self::Refused,
         Self::SlowClient,
@@ -63,6 +65,7 @@ impl DropReason {
         Self::Revoked,
         Self::QueueFull,
         Self::OutboxFull,
+        Self::Gateway,
     ];
 
     /// The value of the metric's `reason` label.
@@ -87,6 +90,7 @@ impl DropReason {
             Self::Revoked => "revoked",
             Self::QueueFull => "queue_full",
             Self::OutboxFull => "outbox_full",
+            Self::Gateway => "gateway",
         }
     }
 }

@@ -163,7 +163,13 @@ fn table(clients: &[Value], paint: Paint) -> String {
         rows.push([
             client["client_id"].as_str().unwrap_or_default().to_owned(),
             if here { "connected" } else { "away" }.to_owned(),
-            or_dash(link["version"].as_str().unwrap_or_default().to_owned()),
+            or_dash(
+                link["gateway"]
+                    .as_str()
+                    .or(link["version"].as_str())
+                    .unwrap_or_default()
+                    .to_owned(),
+            ),
             or_dash(link["address"].as_str().unwrap_or_default().to_owned()),
             client["subscriptions"].to_string(),
             format!("{}{}", client["queued"], if client["full"] == true { " full" } else { "" }),
@@ -200,11 +206,13 @@ pub(super) fn shown(client: &Value, paint: Paint) -> String {
         line(
             "connected",
             format!(
-                "for {} s from {} by listener {}, MQTT {}, keep alive {} s, last packet {} s ago",
+                "for {} s from {} by listener {}, {}, keep alive {} s, last packet {} s ago",
                 link["connected_s"],
                 text(&link["address"]),
                 text(&link["listener"]),
-                text(&link["version"]),
+                link["gateway"]
+                    .as_str()
+                    .map_or(format!("MQTT {}", text(&link["version"])), str::to_owned),
                 link["keep_alive_s"],
                 link["idle_s"]
             ),

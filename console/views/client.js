@@ -25,7 +25,7 @@ function session({ connection, ...client }, node) {
     User: client.user,
     Address: connection?.address,
     Listener: connection?.listener,
-    "MQTT version": connection?.version,
+    Protocol: connection && (connection.gateway ?? `MQTT ${connection.version}`),
     "Connected for": seconds(connection?.connected_s),
     "Keep alive": seconds(connection?.keep_alive_s),
     "Session ends in": seconds(client.session_ends_in_s),

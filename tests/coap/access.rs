@@ -33,7 +33,10 @@ async fn every_request_needs_a_login_and_a_rule() {
         assert_eq!(codes(&mut device, "lamp", query).await, [Code::UNAUTHORIZED; 7], "{query}");
     }
 
-    assert!(run(node.http(), "client ls").await.stdout.contains("lamp-1"));
+    let list = run(node.http(), "client ls").await.stdout;
+    assert!(list.lines().any(|line| line.contains("lamp-1") && line.contains(" coap ")), "{list}");
+    device.call(Code::GET, &format!("/ps/dev/pump/secret?{login}"), "").await;
+    assert!(run(node.http(), "why lamp-1").await.stdout.contains("dev/pump/secret"));
     assert_eq!(run(node.http(), "client kick lamp-1").await.code, Some(0));
     assert_eq!(device.next().await.code, Code::UNAVAILABLE, "the end of its observation");
     node.stop().await;

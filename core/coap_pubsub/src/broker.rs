@@ -34,5 +34,8 @@ pub trait Broker {
     /// Reports bad input. `reason` is one word.
     fn refuse(&mut self, peer: Peer, client: &str, reason: &'static str, detail: &str);
 
+    /// Counts a QoS 0 message that does not reach its client in the ledger.
+    fn dropped(&mut self, session: SessionId, topic: &str);
+
     fn limit_reached(&mut self, limit: Limit);
 }

@@ -85,6 +85,7 @@ impl Turn<'_> {
             && let Some(at) = outbox.queue.iter().position(|one| one.publish.qos == QoS::AtMostOnce)
         {
             let limit = if outbox.bytes > room { bytes_limit } else { "SLEEP_MESSAGES_MAX" };
+            self.port.dropped(self.session, &outbox.queue[at].publish.topic);
             outbox.remove(at);
             self.port.limit_reached(
                 limit,
@@ -325,6 +326,9 @@ impl Turn<'_> {
                 Packet::Puback(ack)
             })
         });
+        if let Some(first) = outbox.queue.front().filter(|_| ack.is_none() && reason.is_error()) {
+            self.port.dropped(self.session, &first.publish.topic);
+        }
         if ack.is_none_or(|ack| self.port.put(self.session, &ack)) {
             outbox.remove(0);
             outbox.end_exchange();

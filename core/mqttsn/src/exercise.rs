@@ -222,6 +222,8 @@ impl Port for Model {
         self.dropped.push(reason);
     }
 
+    fn dropped(&mut self, _: u32, _: &str) {}
+
     fn limit_reached(&mut self, limit: &'static str, _: &str) {
         self.dropped.push(limit);
     }

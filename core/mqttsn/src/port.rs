@@ -22,5 +22,7 @@ pub trait Port {
     fn close(&mut self, session: u32);
     /// Counts and logs a rejected packet or a dropped message.
     fn refuse(&mut self, peer: Peer, client: &str, reason: &'static str, detail: &str);
+    /// Counts a QoS 0 message that does not reach its client in the ledger.
+    fn dropped(&mut self, session: u32, topic: &str);
     fn limit_reached(&mut self, limit: &'static str, effect: &str);
 }

@@ -45,6 +45,10 @@ impl Broker for DoorBroker<'_> {
         self.0.refuse(peer, client, reason, detail);
     }
 
+    fn dropped(&mut self, session: SessionId, topic: &str) {
+        self.0.dropped(session, topic);
+    }
+
     fn limit_reached(&mut self, limit: Limit) {
         self.0.limit_reached(limit.name, limit.effect);
     }

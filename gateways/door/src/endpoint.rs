@@ -310,6 +310,10 @@ impl Door for Endpoint {
         self.link.refuse(Refused { kind, address: peer.address, client, user, reason, detail });
     }
 
+    fn dropped(&mut self, session: SessionId, topic: &str) {
+        self.ask(session, |shard, conn, _| shard.drop_in_gateway(conn, topic));
+    }
+
     fn limit_reached(&mut self, limit: &'static str, effect: &str) {
         self.link.limit_reached(limit, effect);
     }

@@ -90,6 +90,9 @@ pub trait Door {
     /// Ends a session after its waiting packets, without [`Protocol::handle_closed`]. Without a DISCONNECT, the will is published.
     fn close(&mut self, session: SessionId);
 
+    /// Counts a QoS 0 message that does not reach its client in the ledger.
+    fn dropped(&mut self, session: SessionId, topic: &str);
+
     /// Counts bad input in `outpost_gateway_dropped_total`, and reports it to the log and `outpost why`.
     ///
     /// `reason` is one word. `client` may be empty. The log escapes all text and limits its rate.

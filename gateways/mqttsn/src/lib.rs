@@ -104,6 +104,10 @@ impl Port for DoorPort<'_> {
         self.0.refuse(peer, client, reason, detail);
     }
 
+    fn dropped(&mut self, session: u32, topic: &str) {
+        self.0.dropped(session.into(), topic);
+    }
+
     fn limit_reached(&mut self, limit: &'static str, effect: &str) {
         self.0.limit_reached(limit, effect);
     }

@@ -72,6 +72,7 @@ impl NodeHost {
         }
         let mut permit = self.listening.limits.admit()?;
         let conn = self.call(|thread| thread.accept(origin, now_ms)).ok_or(Refusal::Connections)?;
+        self.thread.shard().set_gateway(conn, self.listening.config.transport.word());
         permit.opened();
         self.permits.push(permit);
         Ok(conn)

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use outpost_model::{Message, Now};
 use outpost_mqtt::packet::{Packet, ReasonCode, Will};
 
+use crate::ledger::DropReason;
 use crate::ports::Action;
 use crate::shard::access::mount::mounted_name;
 use crate::shard::connection::Connection;
@@ -15,6 +16,21 @@ impl Shard {
     /// An eighth of the connections is reserved for MQTT, because UDP addresses can be forged.
     pub fn has_room_for_gateway(&self) -> bool {
         self.connections.slots.len() < self.config.connections_max - self.config.connections_max / 8
+    }
+
+    /// Names the transport of a connection's listener, for the list of clients.
+    pub fn set_gateway(&mut self, conn: ConnId, transport: &'static str) {
+        if let Some(listener) = self.connection(conn).map(|connection| connection.listener) {
+            self.connections.listeners[usize::from(listener)].gateway = Some(transport);
+        }
+    }
+
+    /// Counts a QoS 0 message that the gateway has taken and cannot pass on. The last hop is a delivery of its own.
+    pub fn drop_in_gateway(&mut self, conn: ConnId, topic: &str) {
+        self.ledger.drop_unqueued(DropReason::Gateway, 1);
+        if let Some(session) = self.connection(conn).and_then(Connection::session) {
+            self.note_drop(session, DropReason::Gateway, 1, topic);
+        }
     }
 
     pub fn has_queued(&self, conn: ConnId) -> bool {
@@ -112,6 +128,7 @@ impl Shard {
         if !self.gate.allows(&slot.identity(), Action::Subscribe, &whole)
             || !self.may_receive(session, &whole)
         {
+            self.note_subscribe_refused(session, &whole, ReasonCode::NotAuthorized);
             return Err(ReasonCode::NotAuthorized);
         }
         Ok(self

@@ -106,6 +106,8 @@ pub struct Totals {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListenerStats {
     pub name: Arc<str>,
+    /// The transport of a listener that serves another protocol than MQTT.
+    pub gateway: Option<&'static str>,
     pub connections: usize,
     /// Connections accepted since the start.
     pub accepted: u64,
@@ -129,6 +131,7 @@ impl Connections {
         let index = known.unwrap_or_else(|| {
             self.listeners.push(ListenerStats {
                 name: Arc::clone(name),
+                gateway: None,
                 connections: 0,
                 accepted: 0,
                 bytes_received: 0,

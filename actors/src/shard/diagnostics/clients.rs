@@ -54,6 +54,8 @@ pub struct ClientPage {
 pub struct LinkInfo {
     pub address: String,
     pub listener: String,
+    /// The listener's transport, for a client of CoAP, LwM2M or MQTT-SN.
+    pub gateway: Option<&'static str>,
     /// MQTT version: `3.1`, `3.1.1` or `5`.
     pub version: &'static str,
     /// 0 is none.
@@ -230,9 +232,11 @@ impl Shard {
         let messages = connection.traffic().messages();
         let (opened_ms, last_received_ms) = connection.traffic().moments_ms();
         let ago_s = |ms: u64| now.mono_ms.saturating_sub(ms) / 1000;
+        let listener = self.connections.listener_of(connection)?;
         Some(LinkInfo {
             address: connection.remote().to_string(),
-            listener: self.connections.listener_of(connection)?.name.to_string(),
+            listener: listener.name.to_string(),
+            gateway: listener.gateway,
             version: match connection.version() {
                 Version::V3 => "3.1",
                 Version::V4 => "3.1.1",

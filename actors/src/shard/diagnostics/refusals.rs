@@ -248,7 +248,7 @@ impl Shard {
     }
 
     /// Notes dropped deliveries that the ledger already counts as dropped.
-    fn note_drop(&mut self, session: u32, why: DropReason, count: u64, topic: &str) {
+    pub(crate) fn note_drop(&mut self, session: u32, why: DropReason, count: u64, topic: &str) {
         let wall_ms = self.wall_now().wall_ms;
         let Some(slot) = self.sessions.get_mut(session) else { return };
         let drops = slot.drops_mut();

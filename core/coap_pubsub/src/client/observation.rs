@@ -157,11 +157,12 @@ impl Observation {
     }
 
     pub fn push(&mut self, cx: &mut Context<'_>, delivery: Rc<Delivery>) {
-        if delivery.packet_id.is_none() && self.drop_qos0(|older| older.topic == delivery.topic) {
+        if delivery.packet_id.is_none() && self.drop_qos0(cx, |older| older.topic == delivery.topic)
+        {
             cx.shared.counters.superseded += 1;
         }
         while let Some(name) = self.reached_limit()
-            && self.drop_qos0(|_| true)
+            && self.drop_qos0(cx, |_| true)
         {
             cx.shared.counters.overflowed += 1;
             cx.broker.limit_reached(Limit {
@@ -280,10 +281,11 @@ impl Observation {
     }
 
     /// Drops the oldest chosen QoS 0 message that is not under way.
-    fn drop_qos0(&mut self, is_chosen: impl Fn(&Delivery) -> bool) -> bool {
+    fn drop_qos0(&mut self, cx: &mut Context<'_>, is_chosen: impl Fn(&Delivery) -> bool) -> bool {
         let mut waiting = usize::from(self.has(State::Sending))..self.queue.len();
         let index = waiting
             .find(|index| self.queue[*index].packet_id.is_none() && is_chosen(&self.queue[*index]));
-        index.and_then(|index| self.queue.remove(index)).is_some()
+        let dropped = index.and_then(|index| self.queue.remove(index));
+        dropped.inspect(|delivery| cx.broker.dropped(cx.session, &delivery.topic)).is_some()
     }
 }

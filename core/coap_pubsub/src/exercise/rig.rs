@@ -183,6 +183,8 @@ impl Broker for SmallBroker {
         assert!(!detail.contains("secret"), "the query reaches the log: {detail}");
     }
 
+    fn dropped(&mut self, _: SessionId, _: &str) {}
+
     fn limit_reached(&mut self, limit: Limit) {
         self.limits.insert(limit.name);
     }
