@@ -1,0 +1,54 @@
+//! The order of versions.
+
+use std::cmp::Ordering;
+
+/// Compares runs of digits as numbers, so 1.9 < 1.10, and ignores a leading `v`.
+///
+/// A word after `-` or `~` marks a pre-release: 2.0-rc1 < 2.0. Any other suffix is later: 2.0 < 2.0-1 and 2.0 < 2.0a.
+pub fn compare_versions(a: &str, b: &str) -> Ordering {
+    parts(a).cmp(&parts(b))
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Part<'a> {
+    PreRelease(&'a str),
+    End,
+    Word(&'a str),
+    /// Length and digits without leading zeros, which no number overflows.
+    Number(usize, &'a str),
+}
+
+fn parts(version: &str) -> Vec<Part<'_>> {
+    let (mut parts, mut rest) = (Vec::new(), version.strip_prefix(['v', 'V']).unwrap_or(version));
+    while let Some(start) = rest.find(|c: char| c.is_ascii_alphanumeric()) {
+        let (separator, text) = rest.split_at(start);
+        let is_number = text.as_bytes()[0].is_ascii_digit();
+        let end =
+            text.find(|c: char| !c.is_ascii_alphanumeric() || c.is_ascii_digit() != is_number);
+        let run;
+        (run, rest) = text.split_at(end.unwrap_or(text.len()));
+        if !is_number || matches!(separator, "-" | "+") {
+            drop_zeros(&mut parts);
+        }
+        let digits = run.trim_start_matches('0');
+        parts.push(match separator {
+            _ if is_number => Part::Number(digits.len(), digits),
+            "-" | "~" => Part::PreRelease(run),
+            _ => Part::Word(run),
+        });
+        // A revision or build number counts less than a further component: 2.1-5 < 2.1.1.
+        if is_number && matches!(separator, "-" | "+") {
+            parts.insert(parts.len() - 1, Part::Word(""));
+        }
+    }
+    drop_zeros(&mut parts);
+    parts.push(Part::End);
+    parts
+}
+
+/// 2.0.0 equals 2.
+fn drop_zeros(parts: &mut Vec<Part<'_>>) {
+    while matches!(parts[..], [.., Part::Number(..), Part::Number(0, _)]) {
+        parts.pop();
+    }
+}
