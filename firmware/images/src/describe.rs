@@ -1,0 +1,39 @@
+//! Computes the digests of a file for its release.
+
+use std::fmt::Write as _;
+use std::io::{self, Read};
+
+use aws_lc_rs::digest::{Context, SHA1_FOR_LEGACY_USE_ONLY, SHA256};
+use md5::{Digest as _, Md5};
+use outpost_release::{Digest, File, PIECE_BYTES};
+
+/// Reads `content` to its end.
+pub fn describe(name: &str, content: &mut dyn Read) -> io::Result<File> {
+    let (mut sha256, mut sha1, mut md5) =
+        (Context::new(&SHA256), Context::new(&SHA1_FOR_LEGACY_USE_ONLY), Md5::new());
+    let (mut size, mut pieces, mut piece) = (0, Vec::new(), Vec::new());
+    while content.take(PIECE_BYTES).read_to_end(&mut piece)? > 0 {
+        sha256.update(&piece);
+        sha1.update(&piece);
+        md5.update(&piece);
+        pieces.push(Digest::of(&piece));
+        size += piece.len() as u64;
+        piece.clear();
+    }
+    Ok(File {
+        name: name.to_owned(),
+        size,
+        sha256: Digest(sha256.finish().as_ref().try_into().expect("SHA-256 has 32 bytes")),
+        sha1: hex(sha1.finish().as_ref()),
+        md5: hex(&md5.finalize()),
+        public: false,
+        pieces,
+    })
+}
+
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().fold(String::new(), |mut text, byte| {
+        let _ = write!(text, "{byte:02x}");
+        text
+    })
+}
