@@ -53,7 +53,7 @@ async fn each_route_serves_its_role_and_the_higher_ones() {
     policies.sort_by_key(|policy| policy.role.is_none()); // signing out comes last
     for policy in &policies {
         assert!(
-            policy.method == "GET"
+            matches!(policy.method, "GET" | "HEAD")
                 || policy.path == "/api/v1/session/link"
                 || policy.role != Some(ApiRole::Viewer),
             "viewers only read: {policy:?}"

@@ -78,7 +78,14 @@ async fn a_device_reaches_its_own_topics_until_they_are_revoked() {
         assert_eq!(statuses(&device, name).await, [200; 7], "{name}");
         assert_eq!(statuses(&device, "other").await, [403; 7], "{name}");
         // The publish route needs a query, and is among the ways above.
-        let open = ["/", "/console/{file:.*}", "/healthz", SESSION, "/api/v1/publish"];
+        let open = [
+            "/firmware/{sha256}/{name}",
+            "/",
+            "/console/{file:.*}",
+            "/healthz",
+            SESSION,
+            "/api/v1/publish",
+        ];
         for policy in POLICIES.iter().filter(|policy| !open.contains(&policy.path)) {
             assert_eq!(refusal(&device, policy).await, Some(403), "{name} at {policy:?}");
         }

@@ -13,6 +13,8 @@ use super::https;
 
 /// Longer than the node's own time limit, so that its error message arrives.
 const TIMEOUT: Duration = Duration::from_secs(15);
+/// For requests that carry firmware, or make the node read a whole image.
+const FIRMWARE_TIMEOUT: Duration = Duration::from_mins(5);
 /// Larger answers are refused.
 const ANSWER_BYTES_MAX: u64 = 256 << 20;
 
@@ -38,6 +40,7 @@ pub enum Method<'a> {
     Get,
     Delete,
     Post(&'a [u8]),
+    Put(&'a [u8]),
 }
 
 pub type Answer = (u16, Value);
@@ -85,8 +88,11 @@ impl Endpoint {
         token: Option<String>,
     ) -> Result<Answer, Failure> {
         let url = format!("{}{path}", self.url);
+        let timeout =
+            if path.starts_with("/api/v1/firmware/") { FIRMWARE_TIMEOUT } else { TIMEOUT };
         let agent: ureq::Agent = ureq::Agent::config_builder()
-            .timeout_global(Some(TIMEOUT))
+            .timeout_connect(Some(TIMEOUT))
+            .timeout_global(Some(timeout))
             .http_status_as_error(false)
             .proxy(None)
             .tls_config(https::config(&self.url, self.cafile.as_deref())?)
@@ -99,6 +105,10 @@ impl Endpoint {
             (Method::Delete, None) => agent.delete(&url).call(),
             (Method::Delete, Some(token)) => {
                 agent.delete(&url).header("Authorization", token).call()
+            }
+            (Method::Put(body), None) => agent.put(&url).send(body),
+            (Method::Put(body), Some(token)) => {
+                agent.put(&url).header("Authorization", token).send(body)
             }
             (Method::Post(body), None) => agent.post(&url).send(body),
             (Method::Post(body), Some(token)) => {

@@ -124,7 +124,7 @@ impl Rm {
 }
 
 /// 0 stands for `never`.
-fn lifetime_s(text: &str) -> Result<u32, &'static str> {
+pub fn lifetime_s(text: &str) -> Result<u32, &'static str> {
     if text == "never" {
         return Ok(0);
     }

@@ -25,6 +25,7 @@ mod driver;
 mod endpoint;
 mod failure;
 mod finding;
+mod firmware;
 mod hardware;
 mod https;
 mod init;
@@ -103,6 +104,7 @@ enum Verb {
     Passwd(passwd::Passwd),
     Device(device::Device),
     Driver(driver::Driver),
+    Firmware(firmware::Firmware),
     #[command(name = "pub")]
     Publish(Box<publish::Publish>),
     #[command(name = "sub")]
@@ -159,6 +161,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Verb::Subscribe(verb)) => tool(|| verb.run()),
         Some(Verb::Device(verb)) => verb.run(),
         Some(Verb::Driver(verb)) => verb.run(),
+        Some(Verb::Firmware(verb)) => verb.run(),
         Some(Verb::Shadow(verb)) => verb.run(),
         Some(Verb::Client(verb)) => verb.run(),
         Some(Verb::Drain(verb)) => verb.run(),

@@ -13,7 +13,8 @@ use super::failure::Failure;
 impl Endpoint {
     pub fn ask_locally(&self, method: Method<'_>, path: &str) -> Result<Answer, Failure> {
         // A node refuses before it has read the body, and the reset of the connection could hide that answer.
-        let is_large = matches!(method, Method::Post(body) if body.len() > 8 << 10);
+        let is_large =
+            matches!(method, Method::Post(body) | Method::Put(body) if body.len() > 8 << 10);
         let answer = if is_large {
             self.send(Method::Get, "/api/v1/session", None)?
         } else {

@@ -10,6 +10,7 @@ use outpost_actors::shard::{ActorInfo, Incident, IncidentKind, Probe, Service, T
 use outpost_actors::tree::{ChildSpec, Tree, TreeMsg};
 use outpost_flow::{Class, RestartPolicy};
 use outpost_hardware::Boards;
+use outpost_images::Images;
 use outpost_membership::PeerFrame;
 use outpost_model::NodeId;
 use outpost_store::disk::{DiskStore, Options, whole_stores};
@@ -94,6 +95,7 @@ pub struct Node {
     admin: AdminAccess,
     registry: Registry,
     devices: Devices,
+    images: Images,
     tokens: Tokens,
     audit: Audit,
     audit_upkeep: Box<Upkeep>,
@@ -210,6 +212,7 @@ impl Node {
         let store = open_store(&config).await?;
         let (registry, devices) = open_registry(&config, &store).await?;
         let audit = Audit::new(&config.node.data_dir, config.log.audit_bytes_max as u64);
+        let images = Images::new(config.node.data_dir.join("firmware"));
         let tokens = Tokens::new(&config, &clock);
         let problems = Problems::default();
         let access = Access::new(&config, &devices, &tokens, &registry, &problems, &audit)
@@ -258,6 +261,7 @@ impl Node {
             audit: &audit,
             clock: &clock,
             devices: &devices,
+            images: &images,
             boards: &hooks.boards,
             probe: hooks.probe.as_ref(),
         })
@@ -299,6 +303,7 @@ impl Node {
             tokens,
             registry,
             devices,
+            images,
             store,
         };
         if let Err(error) = node.start_outer_parts(&config, links, store_failed, clock).await {

@@ -15,6 +15,7 @@ use outpost_actors::shard::{ActorInfo, Probe};
 use outpost_actors::tree::ChildSpec;
 use outpost_gateway::Protocol;
 use outpost_hardware::Boards;
+use outpost_images::Images;
 use outpost_model::Meter;
 use outpost_store::disk::DiskStore;
 
@@ -43,6 +44,7 @@ pub struct Context<'a> {
     pub audit: &'a Audit,
     pub clock: &'a CertificateClock,
     pub devices: &'a Devices,
+    pub images: &'a Images,
     pub boards: &'a Boards,
     /// Called at each turn of a feature's actor. It may panic. For tests only.
     pub probe: Option<&'a Probe>,

@@ -19,6 +19,7 @@ pub mod config;
 pub mod data_thread;
 pub mod docs;
 pub mod feature;
+pub mod firmware;
 pub mod gateway;
 pub mod hardware;
 pub mod health;

@@ -111,6 +111,11 @@ pub fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, FileError> {
     der.try_into().map_err(|why| FileError::content(path, "private key", why))
 }
 
+/// At least one key, as DER.
+pub fn public_keys(path: &Path) -> Result<Vec<Vec<u8>>, FileError> {
+    objects(path, Kind::PublicKey, "public key")
+}
+
 /// At least one list.
 pub fn revocation_lists(
     path: &Path,

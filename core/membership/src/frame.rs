@@ -100,6 +100,8 @@ pub enum PeerFrame {
     Registry(Bytes),
     /// A query of the HTTP API to a peer, or its answer, as JSON.
     Query(Bytes),
+    /// A frame of the exchange of firmware files, in its own format.
+    Firmware(Bytes),
 }
 
 /// The stream of a link on which a frame travels. Lanes do not wait for one another.
@@ -109,7 +111,7 @@ pub enum Lane {
     Control,
     /// Messages of QoS 1 and 2, in the order of the outbox.
     Events,
-    /// Shadow sync, retained messages, cluster state and the registry.
+    /// Shadow sync, retained messages, cluster state, the registry and firmware.
     Sync,
     /// Messages that do not wait for a backlog.
     Express,
@@ -191,6 +193,7 @@ impl PeerFrame {
             | Self::State { .. }
             | Self::StateSeen { .. }
             | Self::Registry(_)
+            | Self::Firmware(_)
             | Self::Shadow(_) => Lane::Sync,
         }
     }

@@ -104,6 +104,7 @@ const EVENT_AHEAD: u8 = 25;
 const AHEAD_ACK: u8 = 26;
 const REGISTRY: u8 = 40;
 const QUERY: u8 = 41;
+const FIRMWARE: u8 = 42;
 
 #[derive(SchemaWrite, SchemaRead)]
 struct HelloBody {
@@ -244,6 +245,7 @@ pub fn encode(frame: &PeerFrame) -> Result<Bytes, FrameError> {
         PeerFrame::Shadow(bytes) => raw(SHADOW, bytes),
         PeerFrame::Registry(bytes) => raw(REGISTRY, bytes),
         PeerFrame::Query(bytes) => raw(QUERY, bytes),
+        PeerFrame::Firmware(bytes) => raw(FIRMWARE, bytes),
     }
 }
 
@@ -330,6 +332,7 @@ pub fn decode_body(header: Header, body: &Bytes) -> Result<Option<PeerFrame>, Fr
         SHADOW => PeerFrame::Shadow(body.clone()),
         REGISTRY => PeerFrame::Registry(body.clone()),
         QUERY => PeerFrame::Query(body.clone()),
+        FIRMWARE => PeerFrame::Firmware(body.clone()),
         _ => return Ok(None),
     }))
 }

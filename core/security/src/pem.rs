@@ -34,7 +34,7 @@ pub enum Kind {
 /// One object of a file. Without `Debug`, because it may be a key.
 pub struct Item {
     pub kind: Kind,
-    /// Filled for certificates, revocation lists and private keys.
+    /// Filled for certificates, revocation lists, and private and public keys.
     pub der: Vec<u8>,
 }
 
@@ -97,7 +97,10 @@ fn blocks(text: &str) -> Result<Vec<Item>, PemError> {
 fn block(inner: &str) -> Option<Item> {
     let (label, body) = inner.split_once(DASHES)?;
     let kind = if body.contains("Proc-Type:") { Kind::EncryptedKey } else { labelled(label) };
-    if !matches!(kind, Kind::Certificate | Kind::RevocationList | Kind::PrivateKey) {
+    if !matches!(
+        kind,
+        Kind::Certificate | Kind::RevocationList | Kind::PrivateKey | Kind::PublicKey
+    ) {
         return Some(Item { kind, der: Vec::new() });
     }
     // A block copied from JSON has escaped line ends.

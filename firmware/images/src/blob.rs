@@ -15,7 +15,7 @@ use crate::Error;
 use crate::folder::{Folder, unless_absent};
 
 /// A verified piece of an unchanged file is sent for this time without hashing it again.
-const VERIFIED_FOR: Duration = Duration::from_secs(60);
+const VERIFIED_FOR: Duration = Duration::from_mins(1);
 /// Each file is read again after this time, which finds decayed flash before a device does.
 const SCRUB_EVERY: Duration = Duration::from_hours(24);
 /// A sync of more bytes would hold up the syncs of the broker's store.

@@ -45,6 +45,7 @@ impl Images {
         json!({
             "releases": entries.iter().map(|(id, entry)| self.show(id, entry, wall_ms)).collect::<Value>(),
             "keys": catalog.trust.keys.iter().map(ToString::to_string).collect::<Value>(),
+            "url": self.base_url(),
             "signatures_min": catalog.trust.signatures_min,
             "stored_bytes": self.0.counters.stored_bytes.load(Relaxed),
             "store_bytes_max": self.0.settings.read().store_bytes_max,

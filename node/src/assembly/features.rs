@@ -23,6 +23,8 @@ macro_rules! with_features {
             heartbeat: crate::heartbeat::Heartbeats,
             /// The LwM2M server on the `coap` and `coaps` listeners.
             lwm2m: crate::gateway::coap::Coap,
+            /// Signed firmware releases and their files.
+            firmware: crate::firmware::FirmwareFeature,
         }
     };
 }

@@ -46,6 +46,7 @@ impl Node {
                 self.data_thread.clone(),
                 self.shadows.clone(),
                 self.registry.clone(),
+                self.images.clone(),
             )
         };
         clock.set_floor(known_ms(&self.data_thread, &self.shadows).await);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use outpost_cluster::{BoxFuture, LinkFull, LinkHandle, LinkQuality, PeerInfo, PeerSink};
+use outpost_images::Images;
 use outpost_membership::PeerFrame;
 use outpost_model::NodeId;
 use parking_lot::Mutex;
@@ -191,6 +192,7 @@ pub struct NodeSink {
     data_thread: DataThreadHandle,
     shadows: ShadowHandle,
     registry: Registry,
+    images: Images,
     changes: mpsc::Sender<Change>,
 }
 
@@ -201,6 +203,7 @@ impl NodeSink {
         data_thread: DataThreadHandle,
         shadows: ShadowHandle,
         registry: Registry,
+        images: Images,
     ) -> Arc<Self> {
         let (changes, mut waiting) = mpsc::channel(CHANGES_MAX);
         let (to_data_thread, to_shadows) = (data_thread.clone(), shadows.clone());
@@ -225,7 +228,7 @@ impl NodeSink {
                 }
             }
         });
-        Arc::new(Self { links, data_thread, shadows, registry, changes })
+        Arc::new(Self { links, data_thread, shadows, registry, images, changes })
     }
 }
 
@@ -240,6 +243,7 @@ impl PeerSink for NodeSink {
         let number = self.links.0.up.lock().begin(peer.id, link.clone(), known);
         self.links.queries().peer_up(&link);
         self.registry.peer_up(&link);
+        crate::firmware::peer_up(&self.images, &link);
         let new = NewLink { number, relayed: peer.relay.is_some() };
         if self.changes.try_send(Change::Up(peer.id, peer.name, new, sender)).is_err() {
             link.close("too many links changed at once");
@@ -251,6 +255,7 @@ impl PeerSink for NodeSink {
         self.links.end(peer, name.clone());
         self.links.queries().peer_down(peer);
         self.registry.peer_down(peer);
+        self.images.peer_down(peer);
         info!("link to {name} is down; messages for it wait on disk");
         if self.changes.try_send(Change::Down(peer)).is_err() {
             warn!(
@@ -276,6 +281,7 @@ impl PeerSink for NodeSink {
                     self.shadows.send(ShadowCommand::PeerFrame(peer, bytes)).await
                 }
                 PeerFrame::Query(bytes) => return self.links.queries().peer_frame(peer, &bytes),
+                PeerFrame::Firmware(bytes) => return self.images.peer_frame(peer, &bytes),
                 PeerFrame::Registry(bytes) => self.registry.peer_frame(peer, bytes),
                 frame => self.data_thread.send(Command::PeerFrame(peer, frame)).await.is_ok(),
             };

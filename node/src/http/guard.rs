@@ -32,7 +32,7 @@ use tracing::warn;
 use super::HttpError;
 use super::error::{self, ApiError};
 use super::local_token::{self, LocalToken};
-use super::policy::{CONSOLE_FILES, POLICIES};
+use super::policy::{CONSOLE_FILES, FIRMWARE_FILES, POLICIES};
 use crate::audit::Audit;
 use crate::auth::devices::Devices;
 use crate::auth::jwt::Tokens;
@@ -122,7 +122,8 @@ impl Guard {
         policy: Result<&'static Policy, ApiError>,
     ) -> Result<(Caller, &'static Policy), ApiError> {
         if let Ok(policy) = policy
-            && CONSOLE_FILES.contains(&policy.path)
+            && (CONSOLE_FILES.contains(&policy.path)
+                || policy.path == FIRMWARE_FILES && crate::firmware::has_ticket(request))
         {
             return Ok((Caller::anonymous(address(request)), policy));
         }

@@ -5,6 +5,9 @@ pub use outpost_security::api::{ApiRole, Policy};
 /// Paths that are equal for every caller. The guard ignores host, origin and credentials there.
 pub const CONSOLE_FILES: [&str; 2] = ["/", "/console/{file:.*}"];
 
+/// The guard also admits a request without credentials here, if the file is public or the URL has its ticket.
+pub const FIRMWARE_FILES: &str = "/firmware/{sha256}/{name}";
+
 /// `.loopback()` is for the routes of version 0.1 only, because a reverse proxy makes every visitor local.
 pub const POLICIES: &[Policy] = &[
     Policy::public("GET", "/healthz").loopback(),
@@ -69,6 +72,13 @@ pub const POLICIES: &[Policy] = &[
     // Hardware
     viewer("GET", "/api/v1/hardware"),
     operator("POST", "/api/v1/hardware/{name}/retry"),
+    // Firmware
+    viewer("GET", FIRMWARE_FILES).devices(),
+    viewer("HEAD", FIRMWARE_FILES).devices(),
+    viewer("GET", "/api/v1/firmware"),
+    operator("POST", "/api/v1/firmware/releases"),
+    operator("DELETE", "/api/v1/firmware/releases/{id}"),
+    operator("PUT", "/api/v1/firmware/files/{sha256}"),
     // Devices
     viewer("GET", "/api/v1/devices"),
     viewer("GET", "/api/v1/devices/{name}"),

@@ -112,6 +112,8 @@ async fn establish(
     tls: Option<Arc<Tls>>,
 ) -> Result<(Box<dyn Stream>, Protocol, Option<SocketAddr>), DispatchError> {
     let remote = stream.peer_addr().ok();
+    // A streamed body would otherwise wait for the acknowledgement of its head.
+    stream.set_nodelay(true)?;
     #[cfg(target_os = "linux")]
     let _ = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(SEND_STALL_MAX));
     let Some(tls) = tls else { return Ok((Box::new(stream), Protocol::Http1, remote)) };
@@ -123,7 +125,6 @@ async fn establish(
 }
 
 async fn handshake(mut stream: TcpStream, tls: &Tls) -> io::Result<Box<dyn Stream>> {
-    stream.set_nodelay(true)?;
     let mut first = [0];
     stream.peek(&mut first).await?;
     if first[0].is_ascii_uppercase() {

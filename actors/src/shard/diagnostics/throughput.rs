@@ -8,6 +8,8 @@ pub struct Throughput {
     pub received: u64,
     /// PUBLISH packets to clients.
     pub sent: u64,
+    /// Bytes of all packets to clients.
+    pub bytes_sent: u64,
     /// Messages that wait for peers.
     pub outbox: usize,
     pub connections: usize,
@@ -19,6 +21,7 @@ impl Shard {
         Throughput {
             received: messages.received.iter().sum(),
             sent: messages.sent.iter().sum(),
+            bytes_sent: self.connections.totals().bytes_sent,
             outbox: self.peers.iter().map(|(_, peer)| peer.owed()).sum(),
             connections: self.connections.len(),
         }

@@ -285,7 +285,10 @@ impl Shard {
             PeerFrame::StateSeen { feed_seq } => self.state_confirmed(id, feed_seq),
             PeerFrame::Barrier { number } => self.peer_barrier(id, number),
             PeerFrame::BarrierPassed { number } => self.barrier_passed(id, number),
-            PeerFrame::Shadow(_) | PeerFrame::Registry(_) | PeerFrame::Query(_) => {
+            PeerFrame::Shadow(_)
+            | PeerFrame::Registry(_)
+            | PeerFrame::Query(_)
+            | PeerFrame::Firmware(_) => {
                 return Err("the frame is not for the shard".to_owned());
             }
         }

@@ -97,6 +97,7 @@ fn every_frame() -> Vec<PeerFrame> {
         PeerFrame::BarrierPassed { number: 3 },
         PeerFrame::Shadow(Bytes::from_static(b"opaque")),
         PeerFrame::Query(Bytes::from_static(b"{}")),
+        PeerFrame::Firmware(Bytes::from_static(b"chunk")),
         PeerFrame::Registry(Bytes::from_static(b"opaque")),
     ]
 }

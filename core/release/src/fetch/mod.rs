@@ -299,10 +299,10 @@ impl Fetcher {
     /// The peers that hold the next piece.
     fn sources(&self, want: &Want) -> impl Iterator<Item = (Distance, NodeId)> {
         let needed = want.size.min(want.held + PIECE_BYTES);
-        self.peers.iter().filter_map(move |(id, peer)| {
-            (self.holding(*id, want.file)?.held >= needed)
-                .then(|| (peer.distance(self.site.as_deref()), *id))
-        })
+        let is_ahead =
+            move |id| self.holding(id, want.file).is_some_and(|holding| holding.held >= needed);
+        let ahead = self.peers.iter().filter(move |(id, _)| is_ahead(**id));
+        ahead.map(|(id, peer)| (peer.distance(self.site.as_deref()), *id))
     }
 
     fn holding(&self, peer: NodeId, file: Digest) -> Option<&Holding> {

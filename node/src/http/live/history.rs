@@ -60,8 +60,13 @@ mod tests {
     fn an_hour_leaves_15_minutes_which_follow_a_step_of_the_clock() {
         let mut history = History::default();
         for half_s in 0..=7_200 {
-            let counts =
-                Throughput { received: half_s * 2, sent: half_s, outbox: 7, connections: 1 };
+            let counts = Throughput {
+                received: half_s * 2,
+                sent: half_s,
+                bytes_sent: 0,
+                outbox: 7,
+                connections: 1,
+            };
             history.add(counts, Now { mono_ms: half_s * 500, wall_ms: 0 });
         }
         let points = history.points(Now { mono_ms: 3_600_000, wall_ms: 9_000_000 });

@@ -1,0 +1,42 @@
+//! Carries frames of firmware on the bulk lane of a link or circuit.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use outpost_cluster::{LinkFull, LinkHandle};
+use outpost_images::{Images, Link};
+use outpost_membership::{Lane, PeerFrame};
+use outpost_model::NodeId;
+
+/// Waiting bytes of the bulk lane above which frames of firmware are dropped, and requested again later
+/// (`outpost_firmware_frames_dropped_total`). Higher: shadows and the registry find the lane full.
+const FIRMWARE_LANE_BYTES_MAX: usize = 4 << 20;
+
+struct BulkLane(LinkHandle);
+
+pub(crate) fn peer_up(images: &Images, link: &LinkHandle) {
+    let peer = link.peer();
+    if !peer.legacy {
+        images.peer_up(
+            peer.id,
+            peer.relay.as_deref().map(NodeId::from_name),
+            Arc::new(BulkLane(link.clone())),
+        );
+    }
+}
+
+impl Link for BulkLane {
+    fn name(&self) -> &str {
+        &self.0.peer().name
+    }
+
+    fn rtt(&self) -> Duration {
+        self.0.quality().rtt
+    }
+
+    fn send(&self, frame: Bytes) -> bool {
+        self.0.queued_bytes(Lane::Sync) < FIRMWARE_LANE_BYTES_MAX
+            && matches!(self.0.try_send(PeerFrame::Firmware(frame)), Ok(()) | Err(LinkFull::Closed))
+    }
+}
