@@ -39,6 +39,7 @@ mod takeover;
 mod takeover_chains;
 mod takeover_moments;
 mod takeover_random;
+mod takeover_storm;
 mod topic_aliases;
 mod trace;
 mod unreadable_disk;

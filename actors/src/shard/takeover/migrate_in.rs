@@ -1,6 +1,5 @@
 //! Migration of sessions from other nodes. See [`crate::shard::takeover`].
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use outpost_membership::takeover::may_take_over;
@@ -11,21 +10,20 @@ use outpost_mqtt::window::{Delivery, Outbound, SendProgress, packet_id_of};
 use outpost_store::Space;
 
 use crate::ledger::DropReason;
-use crate::ports::{BRIDGE_CLIENTS, Identity};
+use crate::ports::BRIDGE_CLIENTS;
 use crate::record::{self, DeliveryRecord, PartKind, SessionPart, SubscriptionRecord};
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::routing::subscribe::options_of;
 use crate::shard::scheduler::CellMsg;
 use crate::shard::session::queue::queue_key;
-use crate::shard::session::slot::Deadline;
 use crate::shard::takeover::given::{Given, given_of};
 use crate::shard::takeover::migrations::{Arrived, Arriving, Asked, Leaving, MigrationState};
 use crate::shard::{LogLevel, NAME_BYTES_MAX, Shard};
 
 /// Highest sequence number accepted from a peer. No session has had so many deliveries, and this node's own numbers must fit
 /// above.
-const SEQ_MAX: u64 = 1 << 62;
+pub(super) const SEQ_MAX: u64 = 1 << 62;
 
 impl Shard {
     /// Handles a part of a session from another node.
@@ -50,6 +48,9 @@ impl Shard {
                 self.peers.name(from)
             );
             return self.log(LogLevel::Warn, text);
+        }
+        if is_delivery {
+            self.open_without_begin(&part);
         }
         match (self.session_of(&part.client_id), part.kind) {
             (_, PartKind::Absent) => self.handle_absent(&part.client_id, from),
@@ -89,27 +90,8 @@ impl Shard {
         }
     }
 
-    /// Handles a part of a session that is not here: it begins, went to another node, or has ended.
-    fn receive_without_session(&mut self, via: NodeId, part: SessionPart, message: &Arc<Message>) {
-        let owner = self.session_claim(&part.client_id).map(|(owner, _)| owner);
-        match (owner, &part.kind) {
-            (_, PartKind::Unsubscribed { .. }) => {}
-            (Some(owner), kind) if owner != self.config.node => {
-                let of = matches!(kind, PartKind::Delivery { .. }).then_some(&**message);
-                self.send_whole_part(owner, &part, of);
-            }
-            (Some(_), PartKind::Begin { .. }) => self.begin_arrival(part),
-            (_, PartKind::Delivery { .. }) => self.reject_part(&part.kind, message),
-            (_, PartKind::End { .. }) => {
-                self.stop_waiting_for_nodes(&part.client_id, [via, NodeId(part.node)]);
-                self.admit_waiting(&part.client_id);
-            }
-            _ => {}
-        }
-    }
-
     /// Drops a part. A delivery that came through a share group goes to another member of the group.
-    fn reject_part(&mut self, kind: &PartKind, message: &Arc<Message>) {
+    pub(super) fn reject_part(&mut self, kind: &PartKind, message: &Arc<Message>) {
         let PartKind::Delivery { seq, record } = kind else { return };
         self.ledger.drop_unqueued(DropReason::SessionEnded, 1);
         // With a sequence number it may have been sent, and a QoS 2 message must not reach a second client.
@@ -119,25 +101,6 @@ impl Shard {
             self.reroute(&delivery, true);
             self.run_cells();
         }
-    }
-
-    fn begin_arrival(&mut self, part: SessionPart) {
-        let SessionPart { client_id, user, kind, node, .. } = part;
-        let PartKind::Begin { expiry_s, next_seq, received, rights } = kind else { return };
-        let (client_id, user) = (client_id.into(), user.map(Into::into));
-        let session = self.new_session(&Identity { client_id, user, roles: Vec::new() });
-        self.sessions[session].restore_rights(rights);
-        let stay = self.takeover.migrations.next_step();
-        let arriving = Arriving { from: NodeId(node), taken: BTreeSet::new(), stay };
-        self.takeover.migrations.all.insert(session, MigrationState::Arriving(arriving));
-        self.set_expiry(session, expiry_s.max(1));
-        let expires_ms = self.now.mono_ms + u64::from(expiry_s) * 1000;
-        let slot = &mut self.sessions[session];
-        slot.next_seq = next_seq.clamp(1, SEQ_MAX);
-        slot.expires_ms = Deadline::at(expires_ms);
-        self.write_session(session, Some(self.now.wall_ms));
-        self.arm_session(session);
-        self.write_all_received(session, &received);
     }
 
     fn receive_for(
@@ -190,7 +153,7 @@ impl Shard {
         self.journal.hold_for_reading(AfterSync::Arrive { session, step });
     }
 
-    fn write_all_received(&mut self, session: u32, received: &[u16]) {
+    pub(super) fn write_all_received(&mut self, session: u32, received: &[u16]) {
         for id in received.iter().filter_map(|id| PacketId::new(*id)) {
             self.write_received(session, id, true);
         }

@@ -2,6 +2,7 @@
 //! See [`outpost_membership::takeover`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytestring::ByteString;
 use outpost_membership::PeerFrame;
@@ -78,6 +79,11 @@ impl Shard {
     pub(crate) fn nodes_waited_for(&self, client_id: &str) -> BTreeSet<NodeId> {
         let waiting = self.takeover.pending.waiting.get(client_id);
         waiting.map(|waiting| waiting.from.clone()).unwrap_or_default()
+    }
+
+    pub(super) fn roles_of_waiting(&self, client_id: &str) -> Vec<Arc<str>> {
+        let waiting = self.takeover.pending.waiting.get(client_id);
+        waiting.map(|waiting| waiting.identity.roles.clone()).unwrap_or_default()
     }
 
     pub(crate) fn is_waiting(&self, client_id: &str) -> bool {
@@ -193,7 +199,10 @@ impl Shard {
         };
         let due = self.takeover.pending.answers.extract_if(.., |_, answer| is_due(answer));
         for (client_id, Answer { to, .. }) in due.collect::<Vec<_>>() {
-            self.send_part(to, &client_id, None, PartKind::Absent, None);
+            // A session that has come here meanwhile answers with its own parts.
+            if !self.session_of(&client_id).is_some_and(|session| self.is_leaving(session)) {
+                self.send_part(to, &client_id, None, PartKind::Absent, None);
+            }
         }
     }
 

@@ -10,6 +10,7 @@ use super::World;
 /// Linked nodes, and those that requested new links.
 #[derive(Debug, Default)]
 pub(super) struct Links {
+    pub(super) delayed: Option<Vec<(usize, usize, outpost_membership::PeerFrame)>>,
     pub(super) up: BTreeSet<(usize, usize)>,
     pub(super) ends: BTreeSet<usize>,
     pub(super) held: Option<super::held_lane::HeldLane>,

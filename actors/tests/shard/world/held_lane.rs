@@ -1,8 +1,9 @@
-//! An events lane that does not move, while the other lanes of its link do.
+//! Lanes that move at different speeds.
 
 use outpost_membership::{Lane, PeerFrame};
 
 use super::World;
+use crate::rng::Rng;
 
 #[derive(Debug)]
 pub(super) struct HeldLane {
@@ -21,7 +22,32 @@ impl World {
         self.sync();
     }
 
+    /// From now on each frame waits for [`World::pass_frame`].
+    pub fn hold_all_frames(&mut self) {
+        self.links.delayed = Some(Vec::new());
+    }
+
+    /// Delivers the oldest frame of a random lane.
+    pub fn pass_frame(&mut self, rng: &mut Rng) {
+        let Some(frames) = self.links.delayed.as_mut().filter(|all| !all.is_empty()) else {
+            return;
+        };
+        let lane = |(from, to, frame): &(usize, usize, PeerFrame)| (*from, *to, frame.lane());
+        let chosen = lane(&frames[rng.below(frames.len() as u64) as usize]);
+        let oldest = frames.iter().position(|one| lane(one) == chosen).expect("it is there");
+        self.in_flight.push_back(frames.remove(oldest));
+        self.pump();
+    }
+
+    pub fn release_all_frames(&mut self) {
+        self.in_flight.extend(self.links.delayed.take().expect("held frames"));
+        self.sync();
+    }
+
     pub(super) fn transmit(&mut self, from: usize, to: usize, frame: PeerFrame) {
+        if let Some(delayed) = &mut self.links.delayed {
+            return delayed.push((from, to, frame));
+        }
         match &mut self.links.held {
             Some(held) if held.way == (from, to) && frame.lane() == Lane::Events => {
                 held.frames.push(frame)
