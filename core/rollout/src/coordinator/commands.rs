@@ -1,0 +1,189 @@
+//! Commands of operators.
+
+use super::Coordinator;
+use crate::control::End;
+use crate::rollout::Rollout;
+use crate::wave::{self, SLOTS};
+use crate::{ActionKey, Class, Firmware, Phase, Plan, Targets};
+
+/// Rollouts and jobs in a cluster, including ended ones. More are refused (`outpost_rollout_refused_total`). Higher:
+/// each report takes longer.
+const ROLLOUTS_MAX: usize = 1_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Command {
+    Pause,
+    /// After a stop, the failures so far no longer count as evidence.
+    Resume,
+    NextWave,
+    /// With `force`, devices that have started are asked to give up.
+    Cancel {
+        force: bool,
+    },
+}
+
+/// Only after `Unavailable` may the command have had an effect.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CommandError {
+    #[error("{0}")]
+    Unknown(String),
+    #[error("{0}")]
+    Exists(String),
+    #[error("{0}")]
+    Invalid(String),
+    /// The state of the rollout or release forbids the command.
+    #[error("{0}")]
+    Conflict(String),
+    #[error("{0}")]
+    Full(String),
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+impl CommandError {
+    pub fn unknown(name: &str) -> Self {
+        Self::Unknown(format!("there is no rollout {name:?}; `outpost rollout ls` lists them"))
+    }
+}
+
+impl Coordinator {
+    pub fn start(&mut self, plan: Plan) -> Result<(), CommandError> {
+        plan.check().map_err(CommandError::Invalid)?;
+        if self.find(&plan.name).is_ok() {
+            return Err(CommandError::Exists(format!(
+                "the rollout {} exists; choose another name",
+                plan.name
+            )));
+        }
+        if self.rollouts.len() >= ROLLOUTS_MAX {
+            return Err(CommandError::Full(format!(
+                "there are {ROLLOUTS_MAX} rollouts (ROLLOUTS_MAX); remove ended ones with `outpost rollout rm`"
+            )));
+        }
+        // The upper 44 bits order rollouts whatever the clock shows, and the lower ones tell nodes apart.
+        let last =
+            self.rollouts.keys().next_back().max(self.removed.last()).map_or(0, |last| last >> 20);
+        let number = ((last + 1).max(self.now.wall_ms) << 20) | (self.node >> 44);
+        let mut rollout =
+            Rollout::new(plan, self.free_action_id(number), self.now.wall_ms, self.now.mono_ms);
+        rollout.control.updated_ms = self.now.wall_ms;
+        self.unstored.add_rollout(number);
+        self.add_rollout(number, rollout);
+        Ok(())
+    }
+
+    /// A valid and unused name that resembles `text`.
+    pub fn free_name(&self, text: &str) -> String {
+        let stem: String = text
+            .chars()
+            .take(58)
+            .map(|c| if c.is_ascii_alphanumeric() || c == '_' { c } else { '-' })
+            .collect();
+        let (mut name, mut count) = (stem.clone(), 1);
+        while self.find(&name).is_ok() {
+            count += 1;
+            name = format!("{stem}_{count}");
+        }
+        name
+    }
+
+    pub fn command(&mut self, name: &str, command: Command) -> Result<(), CommandError> {
+        let (number, node, now) = (self.find(name)?, self.node, self.now);
+        let rollout = self.rollout(number);
+        let (tally, next_wave, state) =
+            (rollout.tally(), rollout.open_wave() + 1, rollout.state().name());
+        let conflict = |why: &str| {
+            Err(CommandError::Conflict(format!("the rollout {name} is {state}; {why}")))
+        };
+        let control = &mut rollout.control;
+        match command {
+            Command::Cancel { force } if control.end != Some(End::Completed) => {
+                control.cancel(force, "Canceled by an operator.".to_owned());
+            }
+            Command::Cancel { .. } => return conflict("nothing is left to cancel"),
+            _ if control.end.is_some() => return conflict("start a new one"),
+            Command::Pause if control.is_stopped() => {}
+            Command::Pause => control.add_halt(node, None, now.wall_ms),
+            Command::Resume => {
+                if control.is_stopped() {
+                    control.accept(tally.results(), tally.with_class(Class::Failed));
+                }
+                control.lift_halts();
+            }
+            Command::NextWave if !control.is_open() => return conflict("resume it first"),
+            Command::NextWave if next_wave == rollout.tallies.len() => {
+                return conflict("its last wave is open");
+            }
+            Command::NextWave => control.waves_passed = next_wave,
+        }
+        self.store_control(number);
+        Ok(())
+    }
+
+    /// Cancels a rollout, and starts one without waves for the devices that it has touched. Returns the new name.
+    pub fn undo(&mut self, name: &str, firmware: Firmware) -> Result<String, CommandError> {
+        let (number, undo) = (self.find(name)?, self.free_name(&format!("undo-{name}")));
+        let Rollout { plan, control, .. } = &self.rollouts[&number];
+        let stop = control.halt().and_then(|halt| halt.reason.as_deref()).unwrap_or_default();
+        let reason = format!("Undone by the rollout {undo}. {stop}").trim_end().to_owned();
+        self.start(Plan {
+            waves: vec![SLOTS],
+            soak_s: plan.soak_s,
+            return_s: plan.return_s,
+            timeout_s: plan.timeout_s,
+            ..Plan::staged(undo.clone(), firmware, Targets::Undo(number))
+        })?;
+        self.rollout(number).control.cancel(true, reason);
+        self.store_control(number);
+        Ok(undo)
+    }
+
+    /// Removes a rollout with its results. Without `force` it must have ended.
+    pub fn remove(&mut self, name: &str, force: bool) -> Result<(), CommandError> {
+        let number = self.find(name)?;
+        let rollout = &self.rollouts[&number];
+        if !force && !rollout.state().has_ended() {
+            return Err(CommandError::Conflict(format!(
+                "the rollout {name} is {}; cancel it first",
+                rollout.state().name()
+            )));
+        }
+        for (other_number, other) in
+            self.rollouts.iter().filter(|(_, other)| other.control.end.is_none())
+        {
+            let may_revive = *other_number < number
+                && rollout.plan.firmware.is_some()
+                && other.tally().of(Phase::Superseded) > 0;
+            if may_revive || other.plan.targets == Targets::Undo(number) {
+                let other = &other.plan.name;
+                return Err(CommandError::Conflict(format!(
+                    "removing {name} could change the targets of {other}; cancel or remove {other} first"
+                )));
+            }
+        }
+        self.drop_rollout(number);
+        Ok(())
+    }
+
+    /// Removes a retired device from all counts. It registers again with its next request.
+    pub fn forget(&mut self, device: &str) -> Result<(), CommandError> {
+        let unknown =
+            || CommandError::Unknown(format!("no device {device:?} has asked for updates"));
+        self.drop_device(self.index(device).ok_or_else(unknown)?);
+        self.unstored.add_forgotten(device);
+        Ok(())
+    }
+
+    fn find(&self, name: &str) -> Result<u64, CommandError> {
+        self.number(ActionKey::Name(name)).ok_or_else(|| CommandError::unknown(name))
+    }
+
+    fn free_action_id(&self, number: u64) -> u32 {
+        const IDS: u32 = i32::MAX as u32;
+        let mut id = wave::hash(&number.to_be_bytes()) as u32 % IDS;
+        while id.is_multiple_of(10) || self.number(ActionKey::Id(id)).is_some() {
+            id = (id + 1) % IDS;
+        }
+        id
+    }
+}

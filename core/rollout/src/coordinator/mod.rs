@@ -1,0 +1,322 @@
+//! All rollouts and devices as one node sees them.
+//!
+//! The driver sets the time, makes one change, and stores the rows before it answers. A change of a rollout starts a
+//! *sweep*, which visits all devices in small steps.
+
+mod commands;
+mod count;
+mod offers;
+mod requests;
+mod review;
+mod rows;
+mod views;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use hashbrown::HashMap;
+use outpost_model::Now;
+
+pub use commands::{Command, CommandError};
+pub use rows::{BadRow, PREFIX, Row};
+
+use crate::device::Device;
+use crate::plan::DEVICE_NAME_BYTES;
+use crate::rollout::Rollout;
+use crate::{Attributes, DeviceError, Firmware, Plan, Summary, Targets, wave};
+
+/// Devices in one step of a sweep. Lower: more steps; higher: polls wait longer while a rollout changes.
+const SWEEP_DEVICES_MAX: u64 = 1_000;
+
+/// The longest step of the rollouts' clock. A longer gap is downtime of the node, which must fail no device.
+const CLOCK_STEP_MS_MAX: u64 = 10_000;
+
+/// Answers from the memory of other parts of the node.
+pub trait Facts: Send + Sync {
+    fn is_member(&self, device: &str, groups: &BTreeSet<String>) -> bool;
+    fn is_connected(&self, device: &str) -> bool;
+    /// Whether a device may run the release, even if it does already. `true` while the release is unknown to this node.
+    fn suits(&self, firmware: &Firmware, device: &Attributes, is_undo: bool) -> bool;
+    fn is_same_version(&self, a: &str, b: &str) -> bool;
+    /// The reason why this node may not offer the release now.
+    fn withheld(&self, firmware: &Firmware) -> Option<String>;
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Limits {
+    pub devices: usize,
+    /// Devices that download from this node at a time.
+    pub downloads: usize,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Counters {
+    pub downloads: usize,
+    pub offers: u64,
+    pub held_back: u64,
+    pub reports: u64,
+    pub devices_refused: u64,
+    pub details_dropped: u64,
+}
+
+/// A decision that this node has made by itself: a new wave, a stop, an abort or the completion.
+pub type Notice = Summary;
+
+pub struct Coordinator {
+    node: u64,
+    facts: Arc<dyn Facts>,
+    limits: Limits,
+    /// The monotonic part begins at 1 and leaves out downtime.
+    now: Now,
+    last_mono_ms: u64,
+    contact_ms: u64,
+    connected: usize,
+    /// By number. A later rollout has a greater one.
+    rollouts: BTreeMap<u64, Rollout>,
+    removed: BTreeSet<u64>,
+    devices: Vec<Device>,
+    by_name: HashMap<Arc<str>, usize>,
+    /// Places of forgotten devices.
+    vacant: Vec<usize>,
+    reviews: BTreeSet<(u64, usize)>,
+    sweep: Sweep,
+    unstored: rows::Unstored,
+    changed_devices: BTreeSet<usize>,
+    unread_shadows: BTreeSet<usize>,
+    notices: Vec<Notice>,
+    counters: Counters,
+}
+
+#[derive(Default)]
+struct Sweep {
+    /// Runs downwards, so that devices added meanwhile do not lengthen a round.
+    position: usize,
+    visits: u64,
+    until: u64,
+    /// The number of devices at the last request for a round.
+    round: usize,
+}
+
+impl Coordinator {
+    /// `node` is unique in the cluster.
+    pub fn new(node: &str, facts: Arc<dyn Facts>, limits: Limits, now: Now) -> Self {
+        Self {
+            node: wave::hash(node.as_bytes()),
+            facts,
+            limits,
+            now: Now { mono_ms: 1, ..now },
+            last_mono_ms: now.mono_ms,
+            contact_ms: 0,
+            connected: 0,
+            rollouts: BTreeMap::new(),
+            removed: BTreeSet::new(),
+            devices: Vec::new(),
+            by_name: HashMap::new(),
+            vacant: Vec::new(),
+            reviews: BTreeSet::new(),
+            sweep: Sweep::default(),
+            unstored: rows::Unstored::default(),
+            changed_devices: BTreeSet::new(),
+            unread_shadows: BTreeSet::new(),
+            notices: Vec::new(),
+            counters: Counters::default(),
+        }
+    }
+
+    pub fn set_limits(&mut self, limits: Limits) {
+        self.limits = limits;
+    }
+
+    pub fn set_time(&mut self, now: Now) {
+        let step_ms = now.mono_ms.saturating_sub(self.last_mono_ms);
+        self.last_mono_ms += step_ms;
+        self.now.mono_ms +=
+            if self.needs_ticks() { step_ms.min(CLOCK_STEP_MS_MAX) } else { step_ms };
+        self.now.wall_ms = now.wall_ms;
+    }
+
+    /// Whether [`Coordinator::tick`] is due about once a second.
+    pub fn needs_ticks(&self) -> bool {
+        !self.reviews.is_empty()
+            || self.rollouts.values().rev().any(|rollout| rollout.control.end.is_none())
+    }
+
+    /// Decides about stops and waves, and makes the offers that were held back.
+    pub fn tick(&mut self) {
+        if self.connected > 0 {
+            self.contact_ms = self.now.mono_ms;
+        }
+        let open = self.rollouts.iter().filter(|(_, rollout)| rollout.control.end.is_none());
+        for number in open.map(|(number, _)| *number).collect::<Vec<_>>() {
+            self.decide(number);
+            self.release_held_back(number);
+        }
+    }
+
+    /// Makes one step through the sweep and the due timers. Returns whether more work may be left.
+    pub fn work(&mut self) -> bool {
+        for _ in 0..SWEEP_DEVICES_MAX {
+            if self.sweep.visits < self.sweep.until {
+                self.sweep.position =
+                    self.sweep.position.checked_sub(1).unwrap_or(self.sweep.round - 1);
+                self.revisit(self.sweep.position);
+                self.sweep.visits += 1;
+            } else if !self.review_next() {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Counts all devices again, because groups or releases have changed.
+    pub fn handle_new_facts(&mut self) {
+        self.sweep.round = self.devices.len();
+        self.sweep.until = self.sweep.visits + self.sweep.round as u64;
+    }
+
+    /// Adds a member of a targeted group, which may not have asked for updates yet.
+    pub fn enrol(&mut self, device: &str) -> Result<(), DeviceError> {
+        self.admit(device).map(drop)
+    }
+
+    /// Devices whose pending actions have changed.
+    pub fn take_changed_devices(&mut self) -> Vec<String> {
+        let changed = std::mem::take(&mut self.changed_devices);
+        changed.into_iter().map(|index| self.devices[index].name.to_string()).collect()
+    }
+
+    pub fn take_notices(&mut self) -> Vec<Notice> {
+        std::mem::take(&mut self.notices)
+    }
+
+    /// Whether rows, changed devices, shadows to read or a sweep wait for the driver.
+    pub fn has_output(&self) -> bool {
+        let is_idle = self.changed_devices.is_empty()
+            && self.unread_shadows.is_empty()
+            && self.unstored.is_empty();
+        !is_idle || self.sweep.visits < self.sweep.until
+    }
+
+    fn decide(&mut self, number: u64) {
+        let (node, now, contact_ms, visits) =
+            (self.node, self.now, self.contact_ms, self.sweep.visits);
+        let withheld = self.withheld(&self.rollouts[&number].plan);
+        let rollout = self.rollout(number);
+        if visits < rollout.counted_at {
+            return;
+        }
+        let is_new_wave = rollout.open_wave() != rollout.timed_wave;
+        if is_new_wave {
+            (rollout.timed_wave, rollout.opened_ms, rollout.progress_ms) =
+                (rollout.open_wave(), now.mono_ms, now.mono_ms);
+        }
+        let has_changed = is_new_wave || rollout.withheld.is_some() != withheld.is_some();
+        rollout.withheld = withheld;
+        if rollout.check_failures(node, now) || rollout.check_wave(node, contact_ms, now) {
+            self.announce(number);
+        } else if has_changed {
+            self.revisit_targets(number);
+        }
+    }
+
+    fn announce(&mut self, number: u64) {
+        self.notices.push(self.rollouts[&number].summary());
+        self.store_control(number);
+    }
+
+    fn store_control(&mut self, number: u64) {
+        self.rollout(number).control.updated_ms = self.now.wall_ms;
+        self.unstored.add_rollout(number);
+        self.revisit_targets(number);
+    }
+
+    fn add_rollout(&mut self, number: u64, mut rollout: Rollout) {
+        if let Targets::Named { devices, .. } = &rollout.plan.targets {
+            for name in devices {
+                self.insert(name);
+            }
+        }
+        rollout.withheld = self.withheld(&rollout.plan);
+        rollout.counted_at = u64::MAX;
+        self.rollouts.insert(number, rollout);
+        self.rollout(number).counted_at = self.revisit_targets(number);
+    }
+
+    /// Returns the number of visits at which all targets are up to date.
+    fn revisit_targets(&mut self, number: u64) -> u64 {
+        match &Arc::clone(&self.rollouts[&number].plan).targets {
+            Targets::Named { devices, groups } if groups.is_empty() => {
+                for name in devices {
+                    if let Some(index) = self.index(name) {
+                        self.count(index);
+                        self.schedule(index, self.now.mono_ms);
+                    }
+                }
+                0
+            }
+            _ => {
+                self.handle_new_facts();
+                self.sweep.until
+            }
+        }
+    }
+
+    fn revisit(&mut self, index: usize) {
+        self.count(index);
+        self.advance(index, false);
+    }
+
+    fn withheld(&self, plan: &Plan) -> Option<String> {
+        self.facts.withheld(plan.firmware.as_ref()?)
+    }
+
+    fn rollout(&mut self, number: u64) -> &mut Rollout {
+        self.rollouts.get_mut(&number).expect("the number is from the table")
+    }
+
+    fn index(&self, device: &str) -> Option<usize> {
+        self.by_name.get(device).copied()
+    }
+
+    fn admit(&mut self, device: &str) -> Result<usize, DeviceError> {
+        if let Some(index) = self.index(device) {
+            return Ok(index);
+        }
+        if !(1..=DEVICE_NAME_BYTES).contains(&device.len()) {
+            return Err(DeviceError::TooLarge(format!(
+                "the name of a device has 1 to {DEVICE_NAME_BYTES} bytes"
+            )));
+        }
+        if self.by_name.len() >= self.limits.devices {
+            self.counters.devices_refused += 1;
+            return Err(DeviceError::Unavailable(
+                "rollout.devices_max is reached; new devices get no updates".into(),
+            ));
+        }
+        let index = self.insert(device);
+        self.revisit(index);
+        Ok(index)
+    }
+
+    fn insert(&mut self, name: &str) -> usize {
+        self.index(name).unwrap_or_else(|| {
+            let index = self.vacant.pop().unwrap_or_else(|| {
+                self.devices.push(Device::default());
+                self.devices.len() - 1
+            });
+            self.devices[index] = Device::new(name.into());
+            self.by_name.insert(Arc::clone(&self.devices[index].name), index);
+            self.set_connected(index, self.facts.is_connected(name));
+            index
+        })
+    }
+
+    fn set_connected(&mut self, index: usize, is_connected: bool) {
+        let was_connected =
+            std::mem::replace(&mut self.devices[index].presence.is_connected, is_connected);
+        self.connected = self.connected + usize::from(is_connected) - usize::from(was_connected);
+        if is_connected || was_connected {
+            self.mark_seen(index);
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Offers and their pace. Clients count a refused download as a failure, so the node holds back the offer instead.
+
+use super::Coordinator;
+use crate::execution::{Execution, ms};
+use crate::{Class, Phase};
+
+impl Coordinator {
+    /// Makes the offers that are due to a present device. Returns whether there were any.
+    pub(super) fn make_offers(&mut self, index: usize) -> bool {
+        let before = self.counters.offers;
+        let mut at = 0;
+        while let Some(entry) = self.devices[index].entries.get(at) {
+            let number = entry.rollout;
+            if entry.phase.map(Phase::class) == Some(Class::Waiting) && self.is_due(index, number) {
+                self.try_offer(index, number);
+            }
+            at += 1;
+        }
+        self.counters.offers > before
+    }
+
+    pub(super) fn release_held_back(&mut self, number: u64) {
+        while self.has_room(number)
+            && let Some(index) = self.rollout(number).held_back.pop_first()
+        {
+            self.advance(index, false);
+        }
+        if !self.rollouts[&number].held_back.is_empty() {
+            self.rollout(number).progress_ms = self.now.mono_ms;
+        }
+    }
+
+    pub(super) fn offer(&mut self, index: usize, number: u64) {
+        let (node, now, soak_s) = (self.node, self.now, self.rollouts[&number].plan.soak_s);
+        let device = &mut self.devices[index];
+        let was_unsteady =
+            device.presence.loop_start_ms() > now.mono_ms.saturating_sub(2 * ms(soak_s));
+        let offered = Execution::offered(node, device.attributes.version(), was_unsteady, now);
+        device.entry_mut(number).execution.get_or_insert_with(|| Box::new(offered)).enter(
+            Phase::Offered,
+            node,
+            now,
+        );
+    }
+
+    /// A device gives up its place among the downloads when it makes no progress.
+    pub(super) fn count_download(&mut self, index: usize) {
+        let device = &mut self.devices[index];
+        let is_downloading = device.entries.iter().any(|entry| {
+            let (Some(Phase::Offered | Phase::Running), Some(execution)) =
+                (entry.phase, &entry.execution)
+            else {
+                return false;
+            };
+            self.rollouts.get(&entry.rollout).is_some_and(|rollout| {
+                let is_stalled =
+                    self.now.mono_ms - execution.progress_ms >= 2 * ms(rollout.plan.return_s);
+                rollout.plan.firmware.is_some()
+                    && execution.record.owner == self.node
+                    && !is_stalled
+            })
+        });
+        self.counters.downloads = self.counters.downloads + usize::from(is_downloading)
+            - usize::from(device.is_downloading);
+        device.is_downloading = is_downloading;
+    }
+
+    fn is_due(&self, index: usize, number: u64) -> bool {
+        let device = &self.devices[index];
+        self.rollouts.get(&number).is_some_and(|rollout| {
+            rollout.control.is_open()
+                && rollout.wave_of(device.slot) <= rollout.open_wave()
+                && (rollout.plan.firmware.is_none()
+                    || (device.is_registered && !self.lacks_shadow(device)))
+                && self.withheld(&rollout.plan).is_none()
+        })
+    }
+
+    fn try_offer(&mut self, index: usize, number: u64) {
+        // A device that changes to a newer rollout keeps its place.
+        if self.has_room(number) || (self.devices[index].is_downloading && self.is_ready(number)) {
+            self.offer(index, number);
+            self.counters.offers += 1;
+            return self.commit(index, number);
+        }
+        self.counters.held_back +=
+            u64::from(self.sweep.visits >= self.rollouts[&number].counted_at);
+        self.rollout(number).progress_ms = self.now.mono_ms;
+        if self.devices[index].presence.is_connected {
+            self.rollout(number).held_back.insert(index);
+        }
+    }
+
+    fn has_room(&mut self, number: u64) -> bool {
+        let is_plain = self.rollouts[&number].plan.firmware.is_none();
+        (is_plain || self.counters.downloads < self.limits.downloads) && self.is_ready(number)
+    }
+
+    fn is_ready(&mut self, number: u64) -> bool {
+        let (visits, now_ms) = (self.sweep.visits, self.now.mono_ms);
+        let rollout = self.rollout(number);
+        visits >= rollout.counted_at && rollout.is_within_rate(now_ms)
+    }
+}

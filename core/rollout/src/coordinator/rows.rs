@@ -1,0 +1,287 @@
+//! The rows that store rollouts and carry them between nodes.
+//!
+//! | key after [`PREFIX`] | value |
+//! |---|---|
+//! | `control/NODE/NUMBER` | a rollout's plan and control, so that no plan arrives without its node's stop |
+//! | `device/NODE/NAME` | attributes and executions; one row for all rollouts leaves no tombstones behind |
+//! | `removed/0/NUMBER` | nothing |
+
+use std::collections::BTreeSet;
+
+use minicbor::{Decode, Encode};
+
+use super::Coordinator;
+use crate::control::Control;
+use crate::execution::{Execution, Record};
+use crate::rollout::Rollout;
+use crate::{Attributes, Plan};
+
+pub const PREFIX: &str = "rollout/";
+
+/// Bytes of device rows after which a write is closed. Lower: more syncs; higher: logins wait longer for the registry.
+const WRITE_BYTES_MAX: usize = 256 << 10;
+
+/// A key with its new value. `None` removes the key.
+pub type Row = (String, Option<Vec<u8>>);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the row is damaged or comes from a later release")]
+pub struct BadRow;
+
+#[derive(Encode, Decode)]
+struct ControlRow {
+    #[n(0)]
+    plan: Plan,
+    #[n(1)]
+    action_id: u32,
+    #[n(2)]
+    created_ms: u64,
+    #[n(3)]
+    control: Control,
+}
+
+#[derive(Encode, Decode)]
+struct DeviceRow {
+    #[n(0)]
+    attributes: Attributes,
+    #[n(1)]
+    interval_s: u32,
+    #[n(2)]
+    records: Vec<(u64, Record)>,
+}
+
+#[derive(Default)]
+pub(super) struct Unstored {
+    change: u64,
+    rollouts: BTreeSet<u64>,
+    devices: BTreeSet<usize>,
+    forgotten: BTreeSet<String>,
+    /// Devices that go out before newer changes, and the change that is complete with them.
+    round: (BTreeSet<usize>, u64),
+    complete: u64,
+    /// The other nodes that have rows.
+    writers: BTreeSet<u64>,
+}
+
+impl Unstored {
+    pub fn add_rollout(&mut self, number: u64) {
+        self.rollouts.insert(number);
+        self.change += 1;
+    }
+
+    pub fn add_device(&mut self, index: usize) -> u64 {
+        self.devices.insert(index);
+        self.change += 1;
+        self.change
+    }
+
+    pub fn add_forgotten(&mut self, device: &str) {
+        self.forgotten.insert(device.to_owned());
+        self.change += 1;
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.complete == self.change
+    }
+}
+
+impl Coordinator {
+    /// The number of this node's last change.
+    pub fn change(&self) -> u64 {
+        self.unstored.change
+    }
+
+    /// The change that must be durable before the device gets an answer.
+    pub fn change_of(&self, device: &str) -> u64 {
+        self.index(device).map_or(0, |index| self.devices[index].change)
+    }
+
+    /// The next rows to store, in order, and the change up to which everything is stored with them.
+    pub fn take_rows(&mut self) -> Option<(Vec<Row>, u64)> {
+        if self.unstored.is_empty() {
+            return None;
+        }
+        let mut rows = Vec::new();
+        for name in std::mem::take(&mut self.unstored.forgotten) {
+            rows.extend(self.writers().map(|node| (key("device", node, &name), None)));
+        }
+        for number in std::mem::take(&mut self.unstored.rollouts) {
+            self.add_rollout_rows(number, &mut rows);
+        }
+        if self.unstored.round.0.is_empty() {
+            self.unstored.round =
+                (std::mem::take(&mut self.unstored.devices), self.unstored.change);
+        }
+        let mut bytes = 0;
+        while bytes < WRITE_BYTES_MAX
+            && let Some(index) = self.unstored.round.0.pop_first()
+        {
+            let value = encode(&self.device_row(index));
+            bytes += value.len();
+            rows.push((key("device", self.node, &self.devices[index].name), Some(value)));
+        }
+        if self.unstored.round.0.is_empty() {
+            self.unstored.complete = self.unstored.round.1;
+        }
+        Some((rows, self.unstored.complete))
+    }
+
+    /// Merges a row from the store or from a peer.
+    pub fn handle_row(&mut self, key: &str, value: Option<&[u8]>) -> Result<(), BadRow> {
+        let (kind, rest) =
+            key.strip_prefix(PREFIX).and_then(|key| key.split_once('/')).ok_or(BadRow)?;
+        let (node, name) =
+            rest.split_once('/').filter(|(_, name)| !name.is_empty()).ok_or(BadRow)?;
+        let node = u64::from_str_radix(node, 16).map_err(|_| BadRow)?;
+        let number = || name.parse::<u64>().map_err(|_| BadRow);
+        match (kind, value) {
+            ("control", Some(value)) => self.merge_control(number()?, decode(value)?)?,
+            ("device", Some(value)) => self.merge_device(name, node, decode(value)?),
+            ("device", None) => {
+                self.index(name).into_iter().for_each(|index| self.drop_device(index))
+            }
+            ("removed", Some(_)) => self.drop_rollout(number()?),
+            (_, None) => {}
+            _ => return Err(BadRow),
+        }
+        if ![0, self.node].contains(&node) {
+            self.unstored.writers.insert(node);
+        }
+        Ok(())
+    }
+
+    /// The keys to merge again after this one was removed: a forgotten device may have registered at another node.
+    pub fn sibling_keys(&self, removed: &str) -> Vec<String> {
+        let rest = removed.strip_prefix(PREFIX).and_then(|rest| rest.strip_prefix("device/"));
+        let Some((_, name)) = rest.and_then(|rest| rest.split_once('/')) else { return Vec::new() };
+        self.writers().map(|node| key("device", node, name)).collect()
+    }
+
+    pub(super) fn drop_rollout(&mut self, number: u64) {
+        if self.rollouts.remove(&number).is_some() {
+            self.unstored.add_rollout(number);
+        }
+        if self.removed.insert(number) {
+            self.handle_new_facts();
+        }
+    }
+
+    pub(super) fn drop_device(&mut self, index: usize) {
+        self.set_connected(index, false);
+        let device = std::mem::take(&mut self.devices[index]);
+        for entry in &device.entries {
+            if let Some(rollout) = self.rollouts.get_mut(&entry.rollout) {
+                let wave = rollout.wave_of(device.slot);
+                rollout.tallies[wave].shift(entry.phase, None);
+            }
+        }
+        self.counters.downloads -= usize::from(device.is_downloading);
+        for queue in [
+            &mut self.unstored.devices,
+            &mut self.unstored.round.0,
+            &mut self.changed_devices,
+            &mut self.unread_shadows,
+        ] {
+            queue.remove(&index);
+        }
+        self.by_name.remove(&device.name);
+        self.vacant.push(index);
+    }
+
+    fn writers(&self) -> impl Iterator<Item = u64> {
+        self.unstored.writers.iter().copied().chain([self.node])
+    }
+
+    fn add_rollout_rows(&self, number: u64, rows: &mut Vec<Row>) {
+        let name = number.to_string();
+        let Some(Rollout { plan, action_id, created_ms, control, .. }) = self.rollouts.get(&number)
+        else {
+            rows.push((key("removed", 0, &name), Some(Vec::new())));
+            return rows.extend(self.writers().map(|node| (key("control", node, &name), None)));
+        };
+        let row = ControlRow {
+            plan: Plan::clone(plan),
+            action_id: *action_id,
+            created_ms: *created_ms,
+            control: control.clone(),
+        };
+        rows.push((key("control", self.node, &name), Some(encode(&row))));
+    }
+
+    fn device_row(&self, index: usize) -> DeviceRow {
+        let device = &self.devices[index];
+        let records = device
+            .entries
+            .iter()
+            .filter_map(|entry| Some((entry.rollout, entry.execution.as_ref()?.record.clone())));
+        DeviceRow {
+            attributes: device.attributes.clone(),
+            interval_s: device.presence.interval_s,
+            records: records.collect(),
+        }
+    }
+
+    fn merge_control(&mut self, number: u64, row: ControlRow) -> Result<(), BadRow> {
+        row.plan.check().map_err(|_| BadRow)?;
+        if let Some(rollout) = self.rollouts.get_mut(&number) {
+            let (before, was_open) = (rollout.control.clone(), rollout.control.is_open());
+            rollout.control.merge(row.control);
+            // Each node repeats a halt in its own row, so that a node that catches up gets it with any row.
+            if was_open && !rollout.control.is_open() {
+                self.unstored.add_rollout(number);
+            }
+            if rollout.control != before {
+                self.revisit_targets(number);
+            }
+        } else if !self.removed.contains(&number) {
+            let mut rollout =
+                Rollout::new(row.plan, row.action_id, row.created_ms, self.now.mono_ms);
+            rollout.control = row.control;
+            self.add_rollout(number, rollout);
+        }
+        Ok(())
+    }
+
+    fn merge_device(&mut self, name: &str, node: u64, row: DeviceRow) {
+        let (index, now_ms) = (self.insert(name), self.now.mono_ms);
+        let device = &mut self.devices[index];
+        device.is_registered = true;
+        device.has_own_row |= node == self.node;
+        if row.attributes > device.attributes {
+            device.attributes = row.attributes;
+            device
+                .attributes
+                .stated
+                .iter_mut()
+                .chain([&mut device.attributes.shadow])
+                .for_each(Vec::shrink_to_fit);
+        }
+        if device.presence.interval_s == 0 {
+            device.presence.interval_s = row.interval_s;
+        }
+        for (number, record) in row.records {
+            match &mut device.entry_mut(number).execution {
+                Some(execution) => execution.merge(record, now_ms),
+                vacant => *vacant = Some(Box::new(Execution::new(record, now_ms))),
+            }
+        }
+        // Not at once: two nodes with a connection each would take the device from each other without a pause.
+        if device.presence.is_connected {
+            self.schedule(index, now_ms + 1_000);
+        }
+        self.count(index);
+        self.follow_up(index);
+    }
+}
+
+fn key(kind: &str, node: u64, name: &str) -> String {
+    format!("{PREFIX}{kind}/{node:x}/{name}")
+}
+
+fn encode(row: &impl Encode<()>) -> Vec<u8> {
+    minicbor::to_vec(row).expect("a vector takes all bytes")
+}
+
+fn decode<'a, T: Decode<'a, ()>>(bytes: &'a [u8]) -> Result<T, BadRow> {
+    minicbor::decode(bytes).map_err(|_| BadRow)
+}

@@ -1,0 +1,152 @@
+//! A device: its attributes, its signs of life at this node, and its place in each rollout.
+
+use std::sync::Arc;
+
+use minicbor::{Decode, Encode};
+
+use crate::execution::{Execution, ms};
+use crate::{Pairs, Phase, wave};
+
+/// The attributes that may hold a device's version. The first one present counts.
+pub const VERSION_ATTRIBUTES: [&str; 5] =
+    ["firmware_version", "firmwareVersion", "fw_version", "sw_version", "version"];
+
+/// Connects within the soak time that make a reconnect loop.
+const LOOP_CONNECTS: usize = 4;
+
+/// Smaller than a map, for a million devices with few attributes each.
+pub(crate) type List = Vec<(String, String)>;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct Attributes {
+    #[n(0)]
+    pub(crate) stamp: u64,
+    /// From the update protocol. These win over the shadow's.
+    #[n(1)]
+    pub(crate) stated: Option<List>,
+    #[n(2)]
+    pub(crate) shadow: List,
+}
+
+impl Attributes {
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.lists().find_map(|list| find(list, name))
+    }
+
+    pub fn version(&self) -> Option<&str> {
+        self.lists().find_map(|list| VERSION_ATTRIBUTES.iter().find_map(|name| find(list, name)))
+    }
+
+    pub(crate) fn states_version(&self) -> bool {
+        self.stated.iter().flatten().any(|(name, _)| VERSION_ATTRIBUTES.contains(&&**name))
+    }
+
+    fn lists(&self) -> impl Iterator<Item = &List> {
+        self.stated.iter().chain([&self.shadow])
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Device {
+    pub name: Arc<str>,
+    pub slot: u16,
+    pub attributes: Attributes,
+    pub presence: Presence,
+    /// Sorted by rollout.
+    pub entries: Vec<Entry>,
+    /// Some node has a row of the device. Without one, it is only a name among the targets.
+    pub is_registered: bool,
+    pub has_own_row: bool,
+    /// Offers of firmware wait until the shadow has been read.
+    pub is_shadow_read: bool,
+    pub is_downloading: bool,
+    /// The number of the last change that this node made.
+    pub change: u64,
+    pub review_ms: Option<u64>,
+    /// A hash of the pending actions at the last notice.
+    pub pending_hash: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct Entry {
+    pub rollout: u64,
+    /// The phase in the rollout's tally. `None` until the rollout's own row has arrived.
+    pub phase: Option<Phase>,
+    pub execution: Option<Box<Execution>>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Presence {
+    /// 0 if the device has had no contact with this process.
+    pub seen_ms: u64,
+    /// 0 if the device does not poll.
+    pub interval_s: u32,
+    pub is_connected: bool,
+    /// The latest connects, oldest first.
+    connects_ms: [u64; LOOP_CONNECTS],
+}
+
+impl Device {
+    pub fn new(name: Arc<str>) -> Self {
+        Self { slot: wave::slot(&name), name, ..Self::default() }
+    }
+
+    pub fn entry(&self, rollout: u64) -> Option<&Entry> {
+        self.position(rollout).ok().map(|at| &self.entries[at])
+    }
+
+    pub fn entry_mut(&mut self, rollout: u64) -> &mut Entry {
+        let at = self.position(rollout).unwrap_or_else(|at| {
+            self.entries.reserve_exact(1);
+            self.entries.insert(at, Entry { rollout, phase: None, execution: None });
+            at
+        });
+        &mut self.entries[at]
+    }
+
+    pub fn started(&self, rollout: u64) -> Option<&Execution> {
+        self.entry(rollout)?.execution.as_deref().filter(|one| one.record.started_ms.is_some())
+    }
+
+    /// Whether a verdict depends on the version that the device runs now.
+    pub fn awaits_version(&self) -> bool {
+        self.is_in(&[Phase::Installed, Phase::Soaking, Phase::WrongVersion])
+    }
+
+    pub fn is_in(&self, phases: &[Phase]) -> bool {
+        self.entries.iter().filter_map(|entry| entry.phase).any(|phase| phases.contains(&phase))
+    }
+
+    fn position(&self, rollout: u64) -> Result<usize, usize> {
+        self.entries.binary_search_by_key(&rollout, |entry| entry.rollout)
+    }
+}
+
+impl Presence {
+    pub fn add_connect(&mut self, now_ms: u64) {
+        self.connects_ms.rotate_left(1);
+        self.connects_ms[LOOP_CONNECTS - 1] = now_ms;
+    }
+
+    pub fn uses_sessions(&self) -> bool {
+        self.is_connected || self.connects_ms[LOOP_CONNECTS - 1] > 0
+    }
+
+    /// The device has been in a reconnect loop in any period that began before this time.
+    pub fn loop_start_ms(&self) -> u64 {
+        self.connects_ms[0]
+    }
+
+    pub fn is_absent(&self, now_ms: u64) -> bool {
+        !self.is_connected && (self.seen_ms == 0 || now_ms - self.seen_ms > 2 * ms(self.interval_s))
+    }
+}
+
+/// The size of names and values, with 8 bytes for each pair.
+pub(crate) fn bytes(pairs: &Pairs) -> usize {
+    pairs.iter().map(|(name, value)| name.len() + value.len() + 8).sum()
+}
+
+fn find<'a>(list: &'a List, name: &str) -> Option<&'a str> {
+    list.iter().find(|(key, value)| key == name && !value.is_empty()).map(|(_, value)| &**value)
+}

@@ -1,0 +1,155 @@
+//! The progress of one device in one rollout: the record that nodes share, and the timers of this node.
+
+use minicbor::{Decode, Encode};
+use outpost_model::Now;
+
+use crate::{Pairs, Phase, Plan, Progress, Report};
+
+/// The greater of two records wins, so the order of the fields matters.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub(crate) struct Record {
+    /// The furthest step of the device itself. It outranks a timeout on a node that missed the step.
+    #[n(0)]
+    stage: u8,
+    #[n(1)]
+    revision: u32,
+    #[n(2)]
+    pub phase: Phase,
+    /// The node of the device's last contact. Only that node may find the device silent.
+    #[n(3)]
+    pub owner: u64,
+    #[n(4)]
+    pub reports: u32,
+    #[n(5)]
+    pub started_ms: Option<u64>,
+    #[n(6)]
+    pub updated_ms: u64,
+    #[n(7)]
+    pub step_timeout_s: Option<u32>,
+    /// The version before the update.
+    #[n(8)]
+    pub previous: Option<Box<str>>,
+    /// The device reconnected often before the update, so its reconnects are no evidence.
+    #[n(9)]
+    pub was_unsteady: bool,
+    #[n(10)]
+    pub details: Pairs,
+}
+
+/// Timers are never stored, so each one begins anew with the process.
+#[derive(Debug)]
+pub(crate) struct Execution {
+    pub record: Record,
+    /// The start of the phase.
+    pub since_ms: u64,
+    /// The last report or downloaded byte.
+    pub progress_ms: u64,
+    step_since_ms: u64,
+    /// The time from which a verdict has waited for the comparison with other devices.
+    pub suspected_ms: Option<u64>,
+    pub has_reconnected: bool,
+}
+
+impl Execution {
+    pub fn offered(owner: u64, previous: Option<&str>, was_unsteady: bool, now: Now) -> Self {
+        let record = Record {
+            stage: 0,
+            revision: 0,
+            phase: Phase::Offered,
+            owner,
+            reports: 0,
+            started_ms: None,
+            updated_ms: now.wall_ms,
+            step_timeout_s: None,
+            previous: previous.map(Into::into),
+            was_unsteady,
+            details: Pairs::new(),
+        };
+        Self::new(record, now.mono_ms)
+    }
+
+    pub fn new(record: Record, now_ms: u64) -> Self {
+        Self {
+            record,
+            since_ms: now_ms,
+            progress_ms: now_ms,
+            step_since_ms: now_ms,
+            suspected_ms: None,
+            has_reconnected: false,
+        }
+    }
+
+    pub fn merge(&mut self, record: Record, now_ms: u64) {
+        if record <= self.record {
+            return;
+        }
+        if record.reports != self.record.reports {
+            (self.progress_ms, self.step_since_ms) = (now_ms, now_ms);
+        }
+        self.begin(record.phase, now_ms);
+        self.record = record;
+    }
+
+    pub fn enter(&mut self, phase: Phase, node: u64, now: Now) {
+        self.begin(phase, now.mono_ms);
+        let record = &mut self.record;
+        // Giving up on a device loses to any concurrent change.
+        let step = if matches!(phase, Phase::Interrupted | Phase::Unverified) { 1 } else { 2 };
+        record.revision = record.revision.saturating_add(step);
+        record.stage = record.stage.max(stage(phase));
+        (record.phase, record.owner, record.updated_ms) = (phase, node, now.wall_ms);
+    }
+
+    pub fn handle_report(&mut self, report: Report, plan: &Plan, node: u64, now: Now) {
+        let phase = match (report.progress, self.record.phase) {
+            (Progress::Succeeded, _) if plan.firmware.is_some() => Phase::Installed,
+            (Progress::Succeeded, _) => Phase::Succeeded,
+            // Some clients report an aborted download as a failure.
+            (Progress::Canceled, _) | (Progress::Failed, Phase::Canceling) => Phase::Canceled,
+            (Progress::Failed, _) => Phase::Failed,
+            (Progress::Rejected, _) => Phase::Rejected,
+            (Progress::Installed | Progress::CancelRejected, _) => Phase::Rebooting,
+            (Progress::InProgress, phase @ (Phase::Canceling | Phase::Rebooting)) => phase,
+            (Progress::InProgress, _) => Phase::Running,
+        };
+        self.enter(phase, node, now);
+        self.progress_ms = now.mono_ms;
+        self.record.reports = self.record.reports.saturating_add(1);
+        self.record.started_ms.get_or_insert(now.wall_ms);
+        if let Some(details) = report.details {
+            self.record.details = details;
+        }
+        if report.step_timeout_s.is_some() {
+            (self.record.step_timeout_s, self.step_since_ms) = (report.step_timeout_s, now.mono_ms);
+        }
+    }
+
+    /// The time at which a running execution times out.
+    pub fn deadline_ms(&self, plan: &Plan) -> Option<u64> {
+        let step =
+            self.record.step_timeout_s.map_or(u64::MAX, |step_s| self.step_since_ms + ms(step_s));
+        matches!(self.record.phase, Phase::Running | Phase::Rebooting)
+            .then(|| step.min(self.since_ms + ms(plan.timeout_s)))
+    }
+
+    fn begin(&mut self, phase: Phase, now_ms: u64) {
+        if phase != self.record.phase {
+            (self.since_ms, self.progress_ms, self.suspected_ms) = (now_ms, now_ms, None);
+        }
+    }
+}
+
+pub(crate) fn ms(seconds: u32) -> u64 {
+    u64::from(seconds) * 1_000
+}
+
+fn stage(phase: Phase) -> u8 {
+    match phase {
+        Phase::Running | Phase::Rebooting => 1,
+        Phase::Installed => 2,
+        Phase::Soaking => 3,
+        Phase::Succeeded | Phase::Unconfirmed | Phase::Unsteady => 4,
+        Phase::Failed | Phase::Rejected | Phase::RolledBack | Phase::Looping => 5,
+        _ => 0,
+    }
+}

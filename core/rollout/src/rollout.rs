@@ -1,0 +1,219 @@
+//! One rollout: its counts decide about the next wave and about the stop.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use outpost_model::Now;
+
+use crate::census::Census;
+use crate::control::{Control, End};
+use crate::evidence::{CHANCE, CHANCE_AT_WAVE_END, exceeds};
+use crate::execution::ms;
+use crate::summary::{causes, share};
+use crate::{AbortKind, Class, Phase, Plan, Tally, wave};
+
+const MINUTE_MS: u64 = 60_000;
+
+#[derive(Debug)]
+pub(crate) struct Rollout {
+    pub plan: Arc<Plan>,
+    pub action_id: u32,
+    pub created_ms: u64,
+    pub control: Control,
+    /// One for each wave.
+    pub tallies: Vec<Tally>,
+    /// The tallies are complete once the sweep has made this many visits.
+    pub counted_at: u64,
+    /// The reason why this node cannot offer the release.
+    pub withheld: Option<String>,
+    /// Connected devices whose offer waits for the pace.
+    pub held_back: BTreeSet<usize>,
+    pub census: Option<Census>,
+    /// The wave that `opened_ms` belongs to.
+    pub timed_wave: usize,
+    pub opened_ms: u64,
+    /// The last time at which a device moved on, or was held back by this node.
+    pub progress_ms: u64,
+    /// The end of the rate's minute, and the devices notified before it began.
+    minute: (u64, u32),
+}
+
+impl Rollout {
+    pub fn new(plan: Plan, action_id: u32, created_ms: u64, now_ms: u64) -> Self {
+        Self {
+            tallies: vec![Tally::default(); plan.waves.len()],
+            plan: Arc::new(plan),
+            action_id,
+            created_ms,
+            control: Control::default(),
+            counted_at: 0,
+            withheld: None,
+            held_back: BTreeSet::new(),
+            census: None,
+            timed_wave: 0,
+            opened_ms: now_ms,
+            progress_ms: now_ms,
+            minute: (0, 0),
+        }
+    }
+
+    pub fn tally(&self) -> Tally {
+        Tally::sum(&self.tallies)
+    }
+
+    /// The first wave that has devices and has not passed. Skipping is never stored, so a fleet that registers only
+    /// after the start is still updated in waves.
+    pub fn open_wave(&self) -> usize {
+        let last = self.tallies.len() - 1;
+        (self.control.waves_passed..last)
+            .find(|wave| self.tallies[*wave].eligible() > 0)
+            .unwrap_or(last)
+    }
+
+    pub fn wave_of(&self, slot: u16) -> usize {
+        wave::of_slot(&self.plan.waves, slot)
+    }
+
+    /// The interval at which the timers of an active device are checked.
+    pub fn review_interval_ms(&self) -> u64 {
+        (ms(self.plan.soak_s.min(self.plan.return_s)) / 10).clamp(500, MINUTE_MS)
+    }
+
+    pub fn is_within_rate(&mut self, now_ms: u64) -> bool {
+        let Some(rate) = self.plan.rate else { return true };
+        let tally = self.tally();
+        if now_ms >= self.minute.0 {
+            self.minute = (now_ms + MINUTE_MS, tally.notified());
+        }
+        tally.notified().saturating_sub(self.minute.1)
+            < rate.per_minute(self.minute.1, tally.with_class(Class::Succeeded))
+    }
+
+    /// Stops or aborts the rollout if its failures demand it. Returns whether the control has changed.
+    pub fn check_failures(&mut self, node: u64, now: Now) -> bool {
+        if self.control.end.is_some() || self.control.is_stopped() {
+            return false;
+        }
+        if let Some(reason) = self.abort_reason() {
+            self.control.cancel(false, reason);
+        } else if let Some(reason) = self.stop_reason(false) {
+            self.control.add_halt(node, Some(reason), now.wall_ms);
+        } else {
+            return false;
+        }
+        true
+    }
+
+    /// Ends the open wave if it is over. `contact_ms` is the last sign of life of any device.
+    pub fn check_wave(&mut self, node: u64, contact_ms: u64, now: Now) -> bool {
+        let (tally, accepted) = (self.tally(), self.control.accepted);
+        // Accepted failures that have recovered must not hide new ones.
+        if let Some(recovered @ 1..) =
+            accepted.failures.checked_sub(tally.with_class(Class::Failed))
+            && tally.started() >= accepted.results
+        {
+            self.control.accepted.failures -= recovered;
+        }
+        if !self.control.is_open() || self.withheld.is_some() {
+            self.progress_ms = now.mono_ms;
+            return false;
+        }
+        let is_done = tally.devices() > 0 && tally.eligible() == tally.results();
+        if !self.plan.is_continuous && is_done {
+            self.control.end = Some(End::Completed);
+            return true;
+        }
+        if !self.is_wave_over(contact_ms, now.mono_ms) {
+            return false;
+        }
+        match self.stop_reason(true) {
+            Some(reason) => self.control.add_halt(node, Some(reason), now.wall_ms),
+            None => self.control.waves_passed = self.open_wave() + 1,
+        }
+        true
+    }
+
+    /// Whether the failures would exceed the limit if all running devices failed.
+    fn is_in_doubt(&self) -> bool {
+        let (tally, (failures, trials)) = (self.tally(), self.evidence());
+        let possible = f64::from(failures + tally.started() - tally.results());
+        self.plan
+            .failure_percent
+            .is_some_and(|percent| possible * 100.0 > percent * f64::from(trials))
+    }
+
+    fn is_wave_over(&self, contact_ms: u64, now_ms: u64) -> bool {
+        let wave = &self.tallies[self.open_wave()];
+        let (results, devices) = (u64::from(wave.results()), u64::from(wave.eligible()));
+        let has_soaked = now_ms - self.opened_ms >= ms(self.plan.soak_s);
+        if self.control.waves_passed >= self.tallies.len() || devices == 0 || !has_soaked {
+            return false;
+        }
+        let quiet_ms = now_ms - self.progress_ms;
+        let has_most = results * 10 >= devices * 9;
+        let has_all_in_reach = results * 4 >= devices && quiet_ms >= ms(self.plan.return_s);
+        let patience_ms = ms(self.plan.timeout_s + self.plan.soak_s);
+        let has_timed_out = quiet_ms >= patience_ms && now_ms - contact_ms < patience_ms / 2;
+        results == devices
+            || has_timed_out
+            || ((has_most || has_all_in_reach) && !self.is_in_doubt())
+    }
+
+    /// Failures and trials. Running devices count as trials, because a failure shows sooner than a success.
+    fn evidence(&self) -> (u32, u32) {
+        let (tally, accepted) = (self.tally(), self.control.accepted);
+        let failures = tally.with_class(Class::Failed).saturating_sub(accepted.failures);
+        (failures, tally.started().saturating_sub(accepted.results).max(failures))
+    }
+
+    fn stop_reason(&self, is_wave_end: bool) -> Option<String> {
+        let (failures, trials) = self.evidence();
+        let chance = if is_wave_end { CHANCE_AT_WAVE_END } else { CHANCE };
+        let rule = match (self.plan.stop_after, self.plan.failure_percent) {
+            (Some(limit), _) if failures >= limit => {
+                format!("The rollout was set to stop after {limit}")
+            }
+            (_, Some(percent)) if exceeds(failures, trials, percent / 100.0, chance) => {
+                format!(
+                    "At the tolerated rate of {percent} % the chance of that is below 1 in {:.0}",
+                    chance.recip()
+                )
+            }
+            (_, Some(..50.0)) if is_wave_end && failures * 2 > trials => {
+                "That is more than half".to_owned()
+            }
+            _ => return None,
+        };
+        let (share, causes) = (share(failures, trials), causes(&self.tally()));
+        let since =
+            if self.control.accepted.results > 0 { " since the resume; in all" } else { ":" };
+        Some(format!(
+            "Stopped in wave {} because {share} failed{since} {causes}. {rule}.",
+            self.open_wave() + 1
+        ))
+    }
+
+    fn abort_reason(&self) -> Option<String> {
+        self.plan.abort.iter().find_map(|abort| {
+            let tally = self.tally();
+            let (all, notified) = (tally.with_class(Class::Failed), tally.notified());
+            let (rejected, timed_out) = (tally.of(Phase::Rejected), tally.of(Phase::TimedOut));
+            let (count, verb) = match abort.kind {
+                AbortKind::Failed => (all - rejected - timed_out, "failed"),
+                AbortKind::Rejected => (rejected, "rejected the job"),
+                AbortKind::TimedOut => (timed_out, "timed out"),
+                AbortKind::All => (all, "failed, rejected the job or timed out"),
+            };
+            let is_met = count > 0
+                && notified >= abort.executed_min
+                && f64::from(count) * 100.0 >= abort.percent * f64::from(notified);
+            is_met.then(|| {
+                format!(
+                    "Aborted because {} {verb}; the threshold is {} %.",
+                    share(count, notified),
+                    abort.percent
+                )
+            })
+        })
+    }
+}
