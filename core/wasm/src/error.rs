@@ -1,0 +1,62 @@
+//! Failures of loading and of calls.
+
+use outpost_release::Digest;
+
+use crate::MODULE_BYTES_MAX;
+
+/// Why a module was not loaded. In every case the version that ran before keeps running.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LoadError {
+    #[error(
+        "the file is not a signed module; make one with `outpost module add FILE.wasm --sign KEY`"
+    )]
+    NotSigned,
+    #[error("the file is not binary WebAssembly; compile it first (text with `wat2wasm`)")]
+    NotWasm,
+    #[error(
+        "the signed module has more than {MODULE_BYTES_MAX} bytes (MODULE_BYTES_MAX); strip its debug information"
+    )]
+    TooLarge,
+    #[error("{0:?} is not a module name; use 1 to 64 letters, digits, `-` and `_`")]
+    Name(String),
+    #[error("the module is signed as {signed}, not as {wanted:?}")]
+    OtherName { signed: String, wanted: String },
+    #[error("this node trusts no key for modules; set modules.keys_file")]
+    NoKeys,
+    #[error("no key in modules.keys_file has signed this module")]
+    Signature,
+    #[error("the code has SHA-256 {found}, but {signed} was signed")]
+    Digest { signed: Digest, found: Digest },
+    #[error(
+        "version {offered} is not above the stored version {stored}; sign the module with a higher version"
+    )]
+    Downgrade { offered: u64, stored: u64 },
+    #[error("the code is not accepted: {0}")]
+    Code(String),
+    #[error(
+        "the module imports {0:?}; only the functions emit, log, state_get and state_set of `env` exist"
+    )]
+    Import(String),
+    #[error("the module must export {0}")]
+    Export(String),
+    #[error("the module does not start: {0}")]
+    Start(String),
+}
+
+/// Why a call has no result. The call has not changed the module's state.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum CallError {
+    #[error("module {module:?} cannot run: {cause}")]
+    Unavailable { module: String, cause: String },
+    /// The input is at fault.
+    #[error("module {module} rejected its input: {cause}")]
+    Rejected { module: String, cause: String },
+    /// A trap or a limit. The next call gets a new instance.
+    #[error("module {module} was stopped: {cause}")]
+    Stopped { module: String, cause: String },
+}
+
+/// A message of the interpreter as one short line. It may quote names from the module.
+pub(crate) fn one_line(error: &wasmi::Error) -> String {
+    error.to_string().chars().take(300).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
