@@ -1,1 +1,20 @@
 //! Runs rollouts on a node.
+//!
+//! ```text
+//!  update protocols, operators ─▶ Rollouts ─▶ Coordinator ◀─▶ upkeep ◀─▶ Host (registry, shadows, groups)
+//! ```
+//! Callers change the coordinator under its lock, and then wait until the upkeep has stored the change.
+
+mod changes;
+mod devices;
+mod facts;
+mod figures;
+mod handle;
+mod host;
+mod operators;
+mod shadow;
+mod upkeep;
+
+pub use changes::Changes;
+pub use handle::Rollouts;
+pub use host::{Answer, Host, MemoryHost};

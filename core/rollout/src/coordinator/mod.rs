@@ -55,12 +55,9 @@ pub struct Counters {
     pub offers: u64,
     pub held_back: u64,
     pub reports: u64,
-    pub devices_refused: u64,
+
     pub details_dropped: u64,
 }
-
-/// A decision that this node has made by itself: a new wave, a stop, an abort or the completion.
-pub type Notice = Summary;
 
 pub struct Coordinator {
     node: u64,
@@ -83,7 +80,7 @@ pub struct Coordinator {
     unstored: rows::Unstored,
     changed_devices: BTreeSet<usize>,
     unread_shadows: BTreeSet<usize>,
-    notices: Vec<Notice>,
+    decisions: Vec<Summary>,
     counters: Counters,
 }
 
@@ -118,7 +115,7 @@ impl Coordinator {
             unstored: rows::Unstored::default(),
             changed_devices: BTreeSet::new(),
             unread_shadows: BTreeSet::new(),
-            notices: Vec::new(),
+            decisions: Vec::new(),
             counters: Counters::default(),
         }
     }
@@ -138,6 +135,7 @@ impl Coordinator {
     /// Whether [`Coordinator::tick`] is due about once a second.
     pub fn needs_ticks(&self) -> bool {
         !self.reviews.is_empty()
+            || self.sweep.visits < self.sweep.until
             || self.rollouts.values().rev().any(|rollout| rollout.control.end.is_none())
     }
 
@@ -185,8 +183,9 @@ impl Coordinator {
         changed.into_iter().map(|index| self.devices[index].name.to_string()).collect()
     }
 
-    pub fn take_notices(&mut self) -> Vec<Notice> {
-        std::mem::take(&mut self.notices)
+    /// The rollouts after each decision of this node: a new wave, a stop, an abort or the completion.
+    pub fn take_decisions(&mut self) -> Vec<Summary> {
+        std::mem::take(&mut self.decisions)
     }
 
     /// Whether rows, changed devices, shadows to read or a sweep wait for the driver.
@@ -220,7 +219,7 @@ impl Coordinator {
     }
 
     fn announce(&mut self, number: u64) {
-        self.notices.push(self.rollouts[&number].summary());
+        self.decisions.push(self.rollouts[&number].summary());
         self.store_control(number);
     }
 
@@ -288,7 +287,6 @@ impl Coordinator {
             )));
         }
         if self.by_name.len() >= self.limits.devices {
-            self.counters.devices_refused += 1;
             return Err(DeviceError::Unavailable(
                 "rollout.devices_max is reached; new devices get no updates".into(),
             ));

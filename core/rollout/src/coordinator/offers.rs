@@ -77,6 +77,13 @@ impl Coordinator {
     }
 
     fn try_offer(&mut self, index: usize, number: u64) {
+        // The release may have arrived or changed since the device was counted.
+        self.count(index);
+        if self.devices[index].entry(number).and_then(|entry| entry.phase).map(Phase::class)
+            != Some(Class::Waiting)
+        {
+            return;
+        }
         // A device that changes to a newer rollout keeps its place.
         if self.has_room(number) || (self.devices[index].is_downloading && self.is_ready(number)) {
             self.offer(index, number);

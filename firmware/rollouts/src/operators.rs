@@ -1,0 +1,161 @@
+//! The side of the handle that operators use.
+
+use outpost_images::Withheld;
+use outpost_rollout::{
+    Action, Class, Command, CommandError, Coordinator, Firmware, Phase, Plan, Summary, Targets,
+};
+
+use crate::Rollouts;
+use crate::figures::Refusal;
+
+impl Rollouts {
+    /// The release `NAME@VERSION`, if a rollout may start with it. Its files may still be on their way to this node.
+    pub fn firmware(&self, id: &str) -> Result<Firmware, CommandError> {
+        let release = match self.images().offerable(id, self.host().now().wall_ms) {
+            Err(Withheld::Incomplete) => self.images().release(id).ok_or(Withheld::Unknown),
+            other => other,
+        };
+        let release = release.map_err(|why| {
+            let error = if matches!(why, Withheld::Unknown) {
+                CommandError::Invalid
+            } else {
+                CommandError::Conflict
+            };
+            error(format!("cannot roll out {id:?}: {why}"))
+        })?;
+        Ok(Firmware {
+            release: release.id(),
+            version: release.version.clone(),
+            content: release.content().0,
+        })
+    }
+
+    pub async fn start(&self, plan: Plan) -> Result<Summary, CommandError> {
+        plan.check().map_err(CommandError::Invalid)?;
+        if let Targets::Named { groups, .. } = &plan.targets {
+            self.enrol(groups).await;
+        }
+        let name = plan.name.clone();
+        self.execute(|coordinator| coordinator.start(plan)).await?;
+        self.find(&name)
+    }
+
+    pub async fn command(&self, name: &str, command: Command) -> Result<Summary, CommandError> {
+        self.execute(|coordinator| coordinator.command(name, command)).await?;
+        self.find(name)
+    }
+
+    /// Returns the touched devices to the release `to`, or else to the one that they ran before.
+    pub async fn undo(&self, name: &str, to: Option<&str>) -> Result<Summary, CommandError> {
+        let plan = self.find(name)?.plan;
+        let Some(Firmware { release, .. }) = &plan.firmware else {
+            return Err(CommandError::Conflict(format!(
+                "{name} is a job without a release; cancel it instead"
+            )));
+        };
+        let firmware = match to {
+            Some(to) if to == release => {
+                return Err(CommandError::Invalid(format!(
+                    "{name} installs {to}; name an earlier release"
+                )));
+            }
+            Some(to) => self.firmware(to)?,
+            None => self.firmware(&self.previous_release(name, release)?)?,
+        };
+        let undo = self.execute(|coordinator| coordinator.undo(name, firmware)).await?;
+        self.find(&undo)
+    }
+
+    pub async fn remove(&self, name: &str, force: bool) -> Result<(), CommandError> {
+        self.execute(|coordinator| coordinator.remove(name, force)).await
+    }
+
+    pub async fn forget(&self, device: &str) -> Result<(), CommandError> {
+        self.execute(|coordinator| coordinator.forget(device)).await
+    }
+
+    pub fn get(&self, name: &str) -> Option<Summary> {
+        self.read(|coordinator| coordinator.summary(name))
+    }
+
+    pub fn find(&self, name: &str) -> Result<Summary, CommandError> {
+        self.get(name).ok_or_else(|| CommandError::unknown(name))
+    }
+
+    /// Newest first.
+    pub fn list(&self) -> Vec<Summary> {
+        self.read(Coordinator::summaries)
+    }
+
+    pub fn free_name(&self, text: &str) -> String {
+        self.read(|coordinator| coordinator.free_name(text))
+    }
+
+    pub fn version_of(&self, device: &str) -> Option<String> {
+        self.read(|coordinator| coordinator.attributes(device)?.version().map(str::to_owned))
+    }
+
+    /// The device's place in each rollout that targets it, with or without an offer.
+    pub fn actions_of(&self, device: &str) -> Vec<Action> {
+        self.read(|coordinator| coordinator.actions_of(device))
+    }
+
+    /// The first `limit` targets of a rollout with a name greater than `after`.
+    pub fn actions_in(&self, name: &str, after: &str, limit: usize) -> Vec<(String, Action)> {
+        self.actions_in_class(name, None, after, limit)
+    }
+
+    pub fn actions_in_class(
+        &self,
+        name: &str,
+        class: Option<Class>,
+        after: &str,
+        limit: usize,
+    ) -> Vec<(String, Action)> {
+        self.read(|coordinator| coordinator.actions_in(name, class, after, limit))
+    }
+
+    /// A rollout that still needs the files of this release.
+    pub(crate) fn user_of(&self, release: &str) -> Option<String> {
+        let is_user = |one: &Summary| {
+            one.plan.firmware.as_ref().is_some_and(|firmware| firmware.release == release)
+                && (!one.state.has_ended() || one.tally.of(Phase::Running) > 0)
+        };
+        self.list().into_iter().find(is_user).map(|one| one.plan.name.clone())
+    }
+
+    fn previous_release(&self, name: &str, release: &str) -> Result<String, CommandError> {
+        let product = release.split_once('@').map_or(release, |(product, _)| product);
+        self.read(|coordinator| {
+            let why = match Vec::from_iter(coordinator.previous_versions(name))[..] {
+                [version] => return Ok(format!("{product}@{version}")),
+                [] => format!("no device has reported a version before it started {name}"),
+                [first, .., last] => format!(
+                    "the devices ran several versions before, such as {first:?} and {last:?}"
+                ),
+            };
+            Err(CommandError::Conflict(format!(
+                "{why}; name the release with `--to {product}@VERSION`, or cancel the rollout"
+            )))
+        })
+    }
+
+    /// Returns when the change is durable and counted.
+    async fn execute<T>(
+        &self,
+        command: impl FnOnce(&mut Coordinator) -> Result<T, CommandError>,
+    ) -> Result<T, CommandError> {
+        let (result, change) =
+            self.change(|coordinator| (command(coordinator), coordinator.change()));
+        if let Err(CommandError::Full(why)) = &result {
+            self.refuse(Refusal::Rollouts, why);
+        }
+        let result = result?;
+        self.durable(change)
+            .await
+            .inspect_err(|why| self.refuse(Refusal::Store, why))
+            .map_err(CommandError::Unavailable)?;
+        self.work().await;
+        Ok(result)
+    }
+}
