@@ -30,6 +30,7 @@ mod eviction;
 mod expiry;
 mod fan_out;
 mod field;
+mod firmware;
 mod full_disk;
 mod guides;
 mod hardware;

@@ -18,3 +18,6 @@ pub use envelope::{Envelope, Trust, TrustError};
 pub use keys::{PublicKey, SigningKey};
 pub use release::{File, PIECE_BYTES, Release, Unsuited};
 pub use version::compare_versions;
+
+#[cfg(test)]
+mod tests;

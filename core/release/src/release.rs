@@ -16,7 +16,7 @@ pub const RELEASE_BYTES_MAX: u64 = 8 << 30;
 /// Files of a release. Higher: their list does not fit the buffers of update clients.
 pub const RELEASE_FILES_MAX: usize = 32;
 /// Characters of a release's name, version or file name. Higher: URLs do not fit the buffers of Zephyr and LwM2M.
-pub const RELEASE_NAME_CHARS_MAX: usize = 64;
+pub const RELEASE_NAME_CHARS_MAX: usize = 80;
 
 /// Unknown fields are errors, because a later field may restrict the release.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

@@ -324,3 +324,6 @@ impl Peer {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -20,8 +20,8 @@ pub(super) struct Transfer {
     /// `held` is the offset of `buffer`.
     pub want: Want,
     buffer: Vec<u8>,
-    /// The times of the open requests, which continue `buffer`.
-    requested_ms: VecDeque<u64>,
+    /// The open requests, which continue `buffer`, each with its time and the window of that time.
+    requests: VecDeque<(u64, u64)>,
     window: usize,
     fastest_ms: u64,
     arrived_ms: u64,
@@ -29,8 +29,8 @@ pub(super) struct Transfer {
 
 impl Transfer {
     pub fn new(source: NodeId, want: Want) -> Self {
-        let (buffer, requested_ms) = Default::default();
-        Self { source, want, buffer, requested_ms, window: 2, fastest_ms: u64::MAX, arrived_ms: 0 }
+        let (buffer, requests) = Default::default();
+        Self { source, want, buffer, requests, window: 2, fastest_ms: u64::MAX, arrived_ms: 0 }
     }
 
     pub fn arriving(&self) -> u64 {
@@ -38,18 +38,18 @@ impl Transfer {
     }
 
     pub fn is_idle(&self) -> bool {
-        self.requested_ms.is_empty() && self.arriving() < self.piece_len()
+        self.requests.is_empty() && self.arriving() < self.piece_len()
     }
 
     pub fn is_stalled(&self, now_ms: u64) -> bool {
-        self.requested_ms
+        self.requests
             .front()
-            .is_some_and(|oldest| now_ms >= self.arrived_ms.max(*oldest) + CHUNK_TIMEOUT_MS)
+            .is_some_and(|(oldest, _)| now_ms >= self.arrived_ms.max(*oldest) + CHUNK_TIMEOUT_MS)
     }
 
     /// The offset of the next request.
     pub fn next(&self) -> u64 {
-        self.want.held + self.arriving() + self.requested_ms.len() as u64 * CHUNK_BYTES
+        self.want.held + self.arriving() + self.requests.len() as u64 * CHUNK_BYTES
     }
 
     /// Forgets the open requests, and keeps the bytes that have arrived.
@@ -62,17 +62,17 @@ impl Transfer {
     pub fn seek(&mut self, held: u64) {
         let skipped = held.checked_sub(self.want.held).unwrap_or(u64::MAX);
         let bytes = skipped.min(self.arriving());
-        let requests = ((skipped - bytes) / CHUNK_BYTES).min(self.requested_ms.len() as u64);
+        let requests = ((skipped - bytes) / CHUNK_BYTES).min(self.requests.len() as u64);
         self.buffer.drain(..bytes as usize);
-        self.requested_ms.drain(..requests as usize);
+        self.requests.drain(..requests as usize);
         self.want.held = held;
     }
 
     pub fn poll_request(&mut self, end: u64, now_ms: u64) -> Option<Frame> {
         let offset = self.next();
-        let has_room = self.requested_ms.len() < self.window && self.arriving() < 2 * PIECE_BYTES;
+        let has_room = self.requests.len() < self.window && self.arriving() < 2 * PIECE_BYTES;
         (has_room && offset < end.min(self.want.size)).then(|| {
-            self.requested_ms.push_back(now_ms);
+            self.requests.push_back((now_ms, self.window as u64));
             Frame::Get(self.want.file, offset)
         })
     }
@@ -80,16 +80,17 @@ impl Transfer {
     /// Ignores a chunk that is not due. `false`: the due chunk has a wrong length.
     pub fn handle_chunk(&mut self, offset: u64, bytes: &[u8], now_ms: u64) -> bool {
         let is_due = offset == self.want.held + self.arriving();
-        let Some(requested_ms) = self.requested_ms.pop_front_if(|_| is_due) else { return true };
+        let Some((requested_ms, window)) = self.requests.pop_front_if(|_| is_due) else {
+            return true;
+        };
         if bytes.len() as u64 != CHUNK_BYTES.min(self.want.size - offset) {
             return false;
         }
         self.buffer.extend_from_slice(bytes);
         let took_ms = now_ms.saturating_sub(requested_ms);
         (self.arrived_ms, self.fastest_ms) = (now_ms, self.fastest_ms.min(took_ms));
-        let is_queueing = took_ms > self.fastest_ms * 3 / 2 + QUEUE_DELAY_MS;
-        let window = if is_queueing { self.window - 1 } else { self.window + 1 };
-        self.window = window.clamp(2, WINDOW_CHUNKS_MAX);
+        let fitting = window * (self.fastest_ms * 3 / 2 + QUEUE_DELAY_MS) / took_ms.max(1);
+        self.window = (fitting as usize).min(self.window + 1).clamp(2, WINDOW_CHUNKS_MAX);
         true
     }
 

@@ -1,0 +1,5 @@
+//! Handles with real folders, a map for the registry, and channels for links.
+
+mod attacks;
+mod storage;
+mod support;
