@@ -18,7 +18,7 @@ macro_rules! guides {
 
 guides! {
     access api_access aws_iot backup bridge cluster coap command_line configuration containers devices
-    durability dynsec from_mosquitto hardware home_assistant install listeners operations overload
+    durability dynsec firmware from_mosquitto hardware home_assistant install listeners operations overload
     monitoring packaging readme refused_clients renewal secure_node service shadow_history shadows sites
     console stolen_node three_nodes tracing upgrade
     drivers dtls mqtt_sn heartbeats lwm2m
