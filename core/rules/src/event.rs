@@ -1,0 +1,137 @@
+//! The input of a plan: an event, and the host that provides everything else.
+
+use outpost_model::{Message, MessageId, MessageProperties};
+
+use crate::json::{self, Object};
+use crate::{EvalError, Value};
+
+/// A message, or another trigger in the shape of one.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Event<'a> {
+    pub topic: &'a str,
+    pub payload: &'a [u8],
+    pub client_id: &'a str,
+    pub username: Option<&'a str>,
+    pub qos: u8,
+    pub retain: bool,
+    /// The time of arrival. All functions of time read it, so a replay gives the same result.
+    pub wall_ms: u64,
+    pub id: Option<MessageId>,
+    pub properties: Option<&'a MessageProperties>,
+}
+
+/// The surroundings of a plan.
+pub trait Host {
+    /// The local replica of a shadow, as the JSON of `get/accepted`.
+    fn shadow(&mut self, thing: &str, name: Option<&str>) -> Result<Option<Vec<u8>>, EvalError>;
+
+    /// The output of a module, or `None` if the module drops the input.
+    fn wasm(&mut self, module: &str, input: &[u8]) -> Result<Option<Vec<u8>>, EvalError>;
+
+    fn random(&mut self) -> u64;
+
+    /// The name of this node.
+    #[allow(clippy::unnecessary_literal_bound, reason = "other hosts borrow the name")]
+    fn node(&self) -> &str {
+        ""
+    }
+}
+
+/// A host without shadows, modules or randomness.
+#[derive(Debug)]
+pub struct NoHost;
+
+impl Host for NoHost {
+    fn shadow(&mut self, _: &str, _: Option<&str>) -> Result<Option<Vec<u8>>, EvalError> {
+        Ok(None)
+    }
+
+    fn wasm(&mut self, module: &str, _: &[u8]) -> Result<Option<Vec<u8>>, EvalError> {
+        Err(EvalError::Rule(format!("module {module} is not loaded")))
+    }
+
+    fn random(&mut self) -> u64 {
+        0
+    }
+}
+
+/// The prefix of topics whose payload holds the columns of an event.
+pub(crate) const EVENTS: &str = "$events/";
+
+/// The fields of a message in EMQX's dialect.
+pub(crate) const COLUMNS: [&str; 12] = [
+    "id",
+    "clientid",
+    "username",
+    "topic",
+    "qos",
+    "payload",
+    "flags",
+    "pub_props",
+    "timestamp",
+    "publish_received_at",
+    "node",
+    "event",
+];
+
+/// Fields of a message that EMQX has and an [`Event`] lacks.
+pub(crate) const ABSENT_COLUMNS: [&str; 5] =
+    ["peerhost", "peername", "headers", "client_attrs", "metadata"];
+
+impl<'a> Event<'a> {
+    pub fn of(message: &'a Message, client_id: &'a str, username: Option<&'a str>) -> Self {
+        Self {
+            topic: &message.topic,
+            payload: &message.payload,
+            client_id,
+            username,
+            qos: message.qos as u8,
+            retain: message.retain,
+            wall_ms: message.accepted_wall_ms,
+            id: Some(message.id),
+            properties: message.properties.as_deref(),
+        }
+    }
+
+    pub(crate) fn column(&self, name: &str, host: &dyn Host) -> Value<'a> {
+        match name {
+            "id" => self.id_bits().map(|bits| format!("{bits:032X}")).into(),
+            "clientid" => self.client_id.into(),
+            "username" => self.username.into(),
+            "topic" => self.topic.into(),
+            "qos" => Value::Int(self.qos.into()),
+            "payload" => Value::bytes(self.payload),
+            "flags" => json::object([("dup", false.into()), ("retain", self.retain.into())]),
+            "pub_props" => self.publish_properties(),
+            "timestamp" | "publish_received_at" => Value::Int(self.wall_ms.into()),
+            "node" => host.node().to_owned().into(),
+            "event" => "message.publish".into(),
+            _ => Value::Undefined,
+        }
+    }
+
+    pub(crate) fn id_bits(&self) -> Option<u128> {
+        self.id.map(|id| u128::from_be_bytes(id.to_bytes()))
+    }
+
+    pub(crate) fn user_properties(&self) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
+        let pairs = self.properties.into_iter().flat_map(|properties| &properties.user);
+        pairs.map(|(key, value)| (&**key, &**value))
+    }
+
+    fn publish_properties(&self) -> Value<'a> {
+        let mut user = Object::default();
+        self.user_properties().for_each(|(key, value)| user.insert(key.into(), value.into()));
+        let user = ("User-Property", user.finish());
+        let Some(all) = self.properties else { return json::object([user]) };
+        let pair = |(key, value): (&str, &str)| json::entry(key.into(), value.into());
+        json::object([
+            user,
+            ("User-Property-Pairs", json::array(self.user_properties().map(pair))),
+            ("Content-Type", all.content_type.as_deref().into()),
+            ("Response-Topic", all.response_topic.as_deref().into()),
+            ("Correlation-Data", all.correlation_data.as_deref().map(Value::bytes).into()),
+            ("Payload-Format-Indicator", all.payload_is_utf8.map(usize::from).into()),
+        ])
+    }
+}

@@ -1,0 +1,9 @@
+//! JSON that stays text: one pass validates it, and only the values that a rule reads are decoded.
+
+mod read;
+mod validate;
+mod write;
+
+pub(crate) use read::{elements, member, members, value};
+pub(crate) use validate::validate;
+pub(crate) use write::{Object, Writer, array, entry, into_text, object, write, write_compact};

@@ -1,0 +1,34 @@
+//! Limits of a rule's text, and of its work on one message.
+
+/// Bytes of a rule's SQL. A longer text is refused at load.
+pub const SQL_BYTES_MAX: usize = 16_384;
+
+/// Levels of nesting in an expression, with aliases expanded. A deeper rule is refused at load.
+pub const SQL_DEPTH_MAX: usize = 40;
+
+/// Operators in one expression. A rule with more is refused at load.
+pub const SQL_OPERATORS_MAX: usize = 256;
+
+/// Terms that the uses of aliases add to a plan. A rule with more is refused at load.
+pub const ALIAS_TERMS_MAX: usize = 4_096;
+
+/// Regular expressions in a rule. A rule with more is refused at load.
+pub const REGEXES_MAX: usize = 16;
+
+/// Bytes of a compiled regular expression. A larger one is refused at load.
+pub const REGEX_BYTES_MAX: usize = 32_768;
+
+/// Capture groups of a regular expression. One with more is refused at load.
+pub const REGEX_GROUPS_MAX: usize = 16;
+
+/// Levels of nesting in a payload. A rule treats a deeper payload as not JSON.
+pub const JSON_DEPTH_MAX: usize = 64;
+
+/// Results of one rule for one message. With more, the rule fails for that message.
+pub const RESULTS_MAX: usize = 1_024;
+
+/// Bytes of all results of one rule for one message. With more, the rule fails for that message.
+pub const RESULT_BYTES_MAX: usize = 4_194_304;
+
+/// Work of one rule on one message, in bytes read or written. With more, the rule fails for that message.
+pub const WORK_MAX: usize = 16_777_216;
