@@ -13,6 +13,14 @@ pub const BRIDGE_LISTENER: &str = "$bridge";
 /// Prefix of the client ids of this node's own bridges. Other clients may not use it.
 pub const BRIDGE_CLIENTS: &str = "$bridge/";
 
+/// Prefix of the client ids of feeds. No connection may use it.
+pub const FEED_CLIENTS: &str = "$feed/";
+
+/// Whether a client id belongs to a bridge or a feed, whose sessions stay on their node.
+pub fn is_bound_to_node(client_id: &str) -> bool {
+    client_id.starts_with(BRIDGE_CLIENTS) || client_id.starts_with(FEED_CLIENTS)
+}
+
 /// Origin of a connection, known before its first byte.
 #[derive(Debug, Clone)]
 pub struct Origin {

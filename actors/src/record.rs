@@ -8,6 +8,10 @@ use outpost_model::age_clock::{AgeCorrection, SavedAges};
 use outpost_model::{Hlc, Message, MessageId, MessageProperties, NodeId, QoS};
 use outpost_mqtt::window::SendProgress;
 
+mod feed;
+
+pub use feed::{EntryRecord, FeedRecord};
+
 /// A row cannot be decoded. Another program wrote it, or the disk has damaged it.
 #[derive(Debug, thiserror::Error)]
 #[error("a {what} record cannot be read: {cause}; it is left out")]
@@ -49,6 +53,8 @@ pub struct SessionRecord {
     pub next_seq: Option<u64>,
     #[n(10)]
     pub rights: Option<RightsRecord>,
+    #[n(11)]
+    pub feed: Option<FeedRecord>,
 }
 
 /// The roles from a client's token, and the mount point within its stored filters.
@@ -196,7 +202,7 @@ pub struct SubscriptionRecord {
 }
 
 /// A queued delivery (`Space::Queues`, key: session number, 0, sequence number).
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
 pub struct DeliveryRecord {
     /// Node of the message id.
     #[n(0)]
@@ -226,6 +232,8 @@ pub struct DeliveryRecord {
     /// sequence number.
     #[n(9)]
     pub sent: Option<bool>,
+    #[n(10)]
+    pub entry: Option<Box<EntryRecord>>,
 }
 
 impl DeliveryRecord {

@@ -394,6 +394,7 @@ impl Process {
             | Event::Control(..)
             | Event::Published(..)
             | Event::Local(..)
+            | Event::Feed(_)
             | Event::Traced(..)
             | Event::TraceEnded(_) => {}
             Event::Log(LogLevel::Info | LogLevel::Warn, text) => {

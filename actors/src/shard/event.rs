@@ -54,6 +54,8 @@ pub enum Event {
     Published(u64, ReasonCode),
     /// A message for a subscription of the node itself, by its number.
     Local(u32, Arc<Message>),
+    /// The feed of this name may have new entries for [`super::Shard::read_feed`].
+    Feed(Arc<str>),
     /// A record for the trace of this number.
     Traced(u64, Box<TraceRecord>),
     TraceEnded(u64),

@@ -138,6 +138,7 @@ impl Shard {
             Recipient::Session { session, qos, .. } => {
                 *qos > outpost_model::QoS::AtMostOnce && self.is_behind(*session)
             }
+            Recipient::Feed(session) => self.is_behind(*session),
             Recipient::Group(group) => self.is_group_behind(*group),
             Recipient::ClusterGroup(_) | Recipient::Peer { .. } | Recipient::Local(_) => false,
         }

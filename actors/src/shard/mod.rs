@@ -33,6 +33,7 @@ mod connection;
 mod diagnostics;
 mod durability;
 mod event;
+mod feed;
 mod memory;
 mod peers;
 mod reconfigure;
@@ -70,6 +71,7 @@ pub use diagnostics::trace::{TRACE_MS_MAX, TRACES_MAX, TraceInfo, TraceRecord, T
 pub use diagnostics::why::{Receiver, Source, SourceWhy, TopicWhy};
 pub use durability::salvage::{SalvageError, Salvaged, salvage, salvage_spaces};
 pub use event::{Event, LogLevel};
+pub use feed::{FeedEntry, FeedError, FeedSpec, FeedView};
 pub use peers::backlog::PeerBacklog;
 pub use peers::barriers::PEER_BARRIERS_MAX;
 pub use peers::cluster_state::STATE_BYTES_MAX;
@@ -93,6 +95,7 @@ use durability::acks::Acks;
 use durability::after_sync::{AckTo, AfterSync};
 use durability::journal::Journal;
 use durability::message_ids::MessageIds;
+use feed::Feeds;
 use peers::Peers;
 use peers::cluster_state::ClusterState;
 use retained::Retained;
@@ -157,6 +160,7 @@ pub struct Shard {
     cluster_state: ClusterState,
     takeover: Takeover,
     bridges: Bridges,
+    feeds: Feeds,
     scheduler: Scheduler,
     journal: Journal<AfterSync>,
     acks: Acks,
@@ -201,6 +205,7 @@ impl Shard {
             cluster_state: ClusterState::default(),
             takeover: Takeover::default(),
             bridges: Bridges::default(),
+            feeds: Feeds::default(),
             scheduler: Scheduler::new(config.restart.clone(), now.mono_ms),
             journal: Journal::new(store, !config.durable),
             acks: Acks::default(),
@@ -271,6 +276,7 @@ impl Shard {
         self.end_retained_turn();
         self.end_state_turn();
         self.end_acked_turn();
+        self.announce_feeds();
         self.update_memory_use();
         self.acknowledge_events();
         if !self.journal.is_idle() {
@@ -338,6 +344,7 @@ impl Shard {
                 self.publish_held();
                 self.settle();
             }
+            self.announce_feeds();
             if !self.journal.has_work() {
                 break;
             }

@@ -13,6 +13,7 @@ mod disk_outage;
 mod driver;
 mod expiry_and_dup;
 mod fast_path;
+mod feeds;
 mod full_queues;
 mod large_messages;
 mod memory;

@@ -441,6 +441,7 @@ fn what_no_client_can_have_is_left_out_when_a_peer_passes_it_on() {
         bytes: None,
         expires_wall_ms: None,
         sent: None,
+        entry: None,
     };
     let client = world.connect_to(0, v5("known"));
     world.subscribe(client, "t", 1);

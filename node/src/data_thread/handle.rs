@@ -1,7 +1,8 @@
 //! The data thread's connections to other threads: commands into it, ports out of it.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use bytestring::ByteString;
@@ -17,7 +18,7 @@ use outpost_mqtt::packet::ReasonCode;
 use outpost_store::{Lsn, StoreEvent};
 use parking_lot::Mutex;
 use tokio::io::DuplexStream;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::auth::dynsec::Dynsec;
 use crate::cluster::links::NewLink;
@@ -54,7 +55,7 @@ pub enum Command {
     /// From the node itself: deliver matching messages to this channel.
     Subscribe(TopicFilter, mpsc::Sender<Arc<Message>>),
     /// From the HTTP API: copy matching messages while the tail exists.
-    Tail(std::sync::Weak<super::tail::Tail>),
+    Tail(Weak<super::tail::Tail>),
     /// From the node itself: a listener opened after the start.
     Listen(Arc<Listening>),
     /// From a client in this process: accept it, through memory.
@@ -141,6 +142,7 @@ struct Inner {
     last_request_id: AtomicU64,
     drops: Drops,
     turns: Arc<TurnStats>,
+    feed_signals: Mutex<BTreeMap<String, Weak<Notify>>>,
 }
 
 /// Drops outside of the shard's ledger.
@@ -177,6 +179,21 @@ impl DataThreadHandle {
 
     pub fn turns(&self) -> &Arc<TurnStats> {
         &self.0.turns
+    }
+
+    /// Wakes the one reader of a feed when there may be new entries. The reader keeps it from before its first read.
+    pub fn feed_signal(&self, name: &str) -> Arc<Notify> {
+        let mut signals = self.0.feed_signals.lock();
+        signals.retain(|_, signal| signal.strong_count() > 0);
+        let signal = signals.get(name).and_then(Weak::upgrade).unwrap_or_default();
+        signals.insert(name.to_owned(), Arc::downgrade(&signal));
+        signal
+    }
+
+    pub(super) fn signal_feed(&self, name: &str) {
+        if let Some(signal) = self.0.feed_signals.lock().get(name).and_then(Weak::upgrade) {
+            signal.notify_one();
+        }
     }
 
     pub(super) fn connect(&self, sender: mpsc::Sender<Command>) {

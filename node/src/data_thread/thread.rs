@@ -295,6 +295,7 @@ impl DataThread {
                     self.shard.borrow_mut().not_taken(DropReason::SlowDevice);
                 }
             }
+            Event::Feed(name) => self.handle.signal_feed(&name),
             Event::Traced(trace, record) => self.ports.traced(trace, Some(&record)),
             Event::TraceEnded(trace) => self.ports.traced(trace, None),
             Event::Audit(incident) => self.ports.audit(&incident),

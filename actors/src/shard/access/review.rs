@@ -74,7 +74,10 @@ impl Shard {
     /// Moves stored sessions to their mount points. Their subscriptions were checked as they were read.
     pub(crate) fn review_at_start(&mut self) {
         for session in 0..self.sessions.end() {
-            let Some(slot) = self.sessions.get(session) else { continue };
+            let Some(slot) = self.sessions.get(session).filter(|_| !self.feeds.contains(session))
+            else {
+                continue;
+            };
             let mount =
                 if self.access.is_open { None } else { self.gate.mount_point(&slot.identity()) };
             self.remount(session, mount);
@@ -122,7 +125,10 @@ impl Shard {
 
     /// Brings the mount point and the subscriptions of a session in line with the rules.
     pub(crate) fn review_rights(&mut self, session: u32) {
-        let Some(slot) = self.sessions.get(session) else { return };
+        let Some(slot) = self.sessions.get(session).filter(|_| !self.feeds.contains(session))
+        else {
+            return;
+        };
         if self.access.is_open && self.access.narrowed.is_empty() && slot.mount().is_none() {
             return;
         }

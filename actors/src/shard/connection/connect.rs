@@ -6,7 +6,9 @@ use outpost_mqtt::alias::SentAliases;
 use outpost_mqtt::packet::{Connack, Connect, ReasonCode, Version};
 use outpost_mqtt::session::keep_alive_override;
 
-use crate::ports::{Action, Admission, BRIDGE_CLIENTS, Credentials, Identity, Standing};
+use crate::ports::{
+    Action, Admission, BRIDGE_CLIENTS, Credentials, FEED_CLIENTS, Identity, Standing,
+};
 use crate::shard::access::mount::mounted_name;
 use crate::shard::bridge::Kind;
 use crate::shard::connection::reject::Cause;
@@ -46,7 +48,9 @@ impl Shard {
             // Copied, as the id would keep its whole packet in memory.
             connect.client_id = ByteString::from(&*connect.client_id);
         }
-        if connect.client_id.starts_with(BRIDGE_CLIENTS) && !self.is_own(conn) {
+        if connect.client_id.starts_with(FEED_CLIENTS)
+            || (connect.client_id.starts_with(BRIDGE_CLIENTS) && !self.is_own(conn))
+        {
             return self.reject(conn, &connect, Cause::NotAuthorized);
         }
         if let Some(method) = connect.auth_method.clone() {

@@ -264,7 +264,7 @@ impl Shard {
             self.close(conn, ReasonCode::AdministrativeAction, "cut off by an administrator");
             self.settle();
         }
-        let left = self.session_of(client_id);
+        let left = self.session_of(client_id).filter(|left| !self.feeds.contains(*left));
         if let (true, Some(session)) = (end_session, left) {
             self.end_session(session);
             self.settle();

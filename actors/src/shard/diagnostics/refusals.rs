@@ -178,7 +178,7 @@ pub(crate) struct SessionDrops {
 }
 
 impl SessionDrops {
-    pub(super) fn count_of(&self, why: DropReason) -> u64 {
+    pub(crate) fn count_of(&self, why: DropReason) -> u64 {
         self.counts[why as usize]
     }
 

@@ -215,7 +215,8 @@ impl Shard {
             sessions_arrived: self.takeover.arrived(),
             sessions_left: self.takeover.left(),
             sessions_moving: self.takeover.migrating(),
-            queued: self.sessions.iter().map(|(_, s)| s.waiting()).sum(),
+            queued: self.sessions.iter().map(|(_, s)| s.waiting()).sum::<u64>()
+                + self.feeds.buffered(),
             held_back: self.connections.all_held_publishes(),
             queues_full: self.sessions.full_queues_count(),
             queues_high: self.sessions.watermarks().high,

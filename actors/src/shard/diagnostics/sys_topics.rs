@@ -226,6 +226,10 @@ impl Shard {
                         self.enqueue(session, outgoing, None);
                     }
                 }
+                Recipient::Feed(session) => {
+                    let message = Message { id: self.next_message_id(), ..Message::clone(message) };
+                    self.enqueue_feed(session, &Arc::new(message), None);
+                }
                 Recipient::Group(group) => self.enqueue_group(group, message, false),
                 Recipient::ClusterGroup(shared) => {
                     if let Some(group) = shared.here {

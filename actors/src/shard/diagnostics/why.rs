@@ -155,6 +155,16 @@ impl Shard {
                     false => "sent if its link is up",
                 },
             },
+            Recipient::Feed(session) => Receiver {
+                kind: "node",
+                name: self.sessions[*session].client_id.to_string(),
+                qos: None,
+                fate: if self.is_full(recipient) {
+                    "its queue is full: see limits.queue_full"
+                } else {
+                    "queued"
+                },
+            },
             Recipient::Local(number) => {
                 Receiver { kind: "node", name: number.to_string(), qos: Some(0), fate: "delivered" }
             }

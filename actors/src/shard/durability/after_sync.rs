@@ -29,6 +29,12 @@ pub(crate) enum AfterSync {
         number: u64,
         upto: u64,
     },
+    /// Lets the reader of a feed have the entries below `upto`.
+    Feed {
+        session: u32,
+        number: u64,
+        upto: u64,
+    },
     /// Restarts the cell of a session from disk.
     Revive {
         session: u32,
@@ -169,6 +175,7 @@ impl Shard {
                     self.send(cell, CellMsg::RowsSynced(upto));
                 }
             }
+            AfterSync::Feed { session, number, upto } => self.feed_synced(session, number, upto),
             AfterSync::Revive { session, number } => {
                 if self.slot_of(session, number).is_some() {
                     self.revive_session(session);

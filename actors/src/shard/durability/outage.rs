@@ -92,7 +92,8 @@ impl Shard {
         };
         let recipient = |recipient: &Recipient| match recipient {
             Recipient::Session { session, qos, .. } => *qos > QoS::AtMostOnce && keeps(*session),
-            Recipient::Group(_)
+            Recipient::Feed(_)
+            | Recipient::Group(_)
             | Recipient::ClusterGroup(_)
             | Recipient::Peer { durable: true, .. }
             | Recipient::Peer { target: Some(_), .. } => true,

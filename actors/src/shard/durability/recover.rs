@@ -154,6 +154,9 @@ impl Shard {
             None => SentMark::unknown(0),
         });
         self.sessions.wake_at(session, self.now.mono_ms + left_s * 1000);
+        if let Some(feed) = record.feed {
+            self.make_feed(session, feed);
+        }
         if let Some(to) = record.leaves_to {
             self.recover_leaving(session, NodeId(to), record.all_parts_sent == Some(true));
         }
@@ -177,7 +180,9 @@ impl Shard {
     fn recover_subscription(&mut self, session: u32, filter: &[u8], value: &[u8]) -> Option<()> {
         let filter = TopicFilter::new(std::str::from_utf8(filter).ok()?).ok()?;
         let record: SubscriptionRecord = record::decode("subscription", value).ok()?;
-        if self.sessions[session].subscriptions.len() < self.config.subscriptions_max {
+        if self.sessions[session].subscriptions.len() < self.config.subscriptions_max
+            || self.feeds.contains(session)
+        {
             self.insert_subscription(session, &filter, options_of(record.options), record.id);
         }
         Some(())

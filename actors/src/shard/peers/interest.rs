@@ -51,7 +51,8 @@ impl Shard {
         for filter in self.router.node_filters() {
             interest.add(filter, false);
         }
-        for (_, slot) in self.sessions.iter() {
+        for (_, slot) in self.sessions.iter().filter(|(session, _)| !self.feeds.is_local(*session))
+        {
             for (filter, cell) in slot.subscriptions.iter() {
                 let Some((options, _)) = self.subscription_of(*cell) else { continue };
                 let durable = slot.durable && options.qos > QoS::AtMostOnce;

@@ -35,6 +35,8 @@ pub(crate) enum Recipient {
         retain_as_published: bool,
         ids: Vec<u32>,
     },
+    /// A feed, by its session.
+    Feed(u32),
     /// One member of a share group.
     Group(u32),
     /// A share group that has members on other nodes: one node is chosen for each message.
@@ -209,6 +211,9 @@ impl Shard {
             return;
         }
         of_session.insert(*owner, found.len());
+        if self.feeds.contains(*owner) {
+            return found.push(Recipient::Feed(*owner));
+        }
         found.push(Recipient::Session {
             subscriber: cell,
             session: *owner,

@@ -41,6 +41,7 @@ impl Router {
                     matches!(owner, Some(Owner::Subscriber { session: of, .. }) if of == session);
                 assert!(is_its && sessions.contains(*session), "{recipient:?}: {owner:?}");
             }
+            Recipient::Feed(session) => assert!(sessions.contains(*session), "{recipient:?}"),
             Recipient::Group(group) => {
                 assert!(!self.groups.name(*group).is_empty(), "{recipient:?}");
             }

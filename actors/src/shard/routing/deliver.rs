@@ -155,6 +155,7 @@ impl Shard {
                         self.forward(*subscriber, *session, outgoing);
                     }
                 }
+                Recipient::Feed(session) => self.enqueue_feed(*session, message, from),
                 Recipient::Group(group) => self.enqueue_group(*group, message, waits),
                 Recipient::ClusterGroup(_) => {} // `choose_shares` has replaced these
                 Recipient::Peer { peer, durable, target } => {

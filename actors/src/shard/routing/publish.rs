@@ -363,6 +363,7 @@ impl Shard {
             Recipient::Peer { peer, durable, .. } => self.is_peer_full(*peer, *durable),
             Recipient::Group(group) => self.is_group_full(*group),
             Recipient::ClusterGroup(shared) => self.is_shared_full(shared),
+            Recipient::Feed(session) => self.lacks_room(&self.sessions[*session]),
             Recipient::Local(_) => false,
         }
     }

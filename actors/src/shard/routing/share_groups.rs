@@ -230,7 +230,10 @@ impl Shard {
         target: Option<&EventTarget>,
     ) -> (CellId, Arc<[Recipient]>, Vec<ClusterGroup>) {
         let (cell, all) = self.channel(&message.topic);
-        let is_plain = |r: &Recipient| matches!(r, Recipient::Session { .. } | Recipient::Local(_));
+        let is_plain = |r: &Recipient| match r {
+            Recipient::Feed(session) => !self.feeds.is_local(*session),
+            _ => matches!(r, Recipient::Session { .. } | Recipient::Local(_)),
+        };
         if target.is_none() && all.iter().all(is_plain) {
             return (cell, all, Vec::new());
         }

@@ -122,7 +122,7 @@ impl Shard {
         let name: Arc<str> = filter.as_str().into();
         let owner = Owner::Subscriber { session, options, id: id.and_then(NonZeroU32::new) };
         let cell = self.scheduler.spawn(owner);
-        if !self.access.is_open() {
+        if !self.access.is_open() && !self.feeds.contains(session) {
             let coverage = self.coverage(&self.sessions[session].identity(), filter.pattern());
             self.access.set_coverage(cell, coverage);
             if coverage == Coverage::Nothing {
@@ -145,7 +145,9 @@ impl Shard {
         if self.sessions.has_full_queues() {
             self.connections.retry_held_publishes();
         } // a new member of a group may have room
-        self.announce_interest(&name, options.qos, durable, true);
+        if !self.feeds.is_local(session) {
+            self.announce_interest(&name, options.qos, durable, true);
+        }
         if self.sessions[session].conn.is_some() && !self.access.is_revoked(cell) {
             self.announce_live_filter(&name, true);
         }
@@ -227,7 +229,9 @@ impl Shard {
         if self.sessions.has_full_queues() {
             self.connections.retry_held_publishes();
         } // publishers may have waited for this session's full queue
-        self.announce_interest(filter, qos, durable, false);
+        if !self.feeds.is_local(session) {
+            self.announce_interest(filter, qos, durable, false);
+        }
         let was_revoked = self.access.set_coverage(cell, Coverage::Whole) == Coverage::Nothing;
         if self.sessions[session].conn.is_some() && !was_revoked {
             self.announce_live_filter(filter, false);

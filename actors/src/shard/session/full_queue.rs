@@ -212,6 +212,7 @@ impl Shard {
             QueueFull::DropNew => false,
             // Publishers on this node were refused. Messages that other nodes have acknowledged are kept.
             QueueFull::Refuse => true,
+            QueueFull::EndSession if self.feeds.contains(session) => false,
             QueueFull::EndSession => {
                 self.sessions.full_queues.ending.insert((session, number));
                 false

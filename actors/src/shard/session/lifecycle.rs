@@ -80,6 +80,7 @@ impl Shard {
             unsure: Some(unsure),
             next_seq: Some(slot.next_seq),
             rights: slot.rights_record(),
+            feed: self.feeds.record(session),
         };
         let key = Bytes::copy_from_slice(slot.client_id.as_bytes());
         self.journal.put(Space::Sessions, key, record::encode(&record));

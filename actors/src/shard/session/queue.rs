@@ -113,19 +113,13 @@ impl Shard {
         let delivery = outgoing.to_delivery(seq, share);
         slot.next_seq += 1;
         slot.note_qos(delivery.qos);
-        slot.queued += 1;
         let windows = match slot.conn {
-            Some(_) => (slot.queued - 1) / u32::from(self.config.session.in_flight_max.max(1)),
+            Some(_) => slot.queued / u32::from(self.config.session.in_flight_max.max(1)),
             None => 0,
         };
-        let added = delivery.message.cost_bytes() as u64;
-        slot.queued_bytes += added;
         self.sessions.behind.deliveries += u64::from(windows > 0);
         self.sessions.behind.windows += u64::from(windows);
-        self.mark_full(session);
-        self.add_to_node_queue(added);
-        self.charge_queue(session);
-        self.mark_queue(session);
+        self.count_queued(session, delivery.message.cost_bytes() as u64);
         let durable = self.sessions[session].durable;
         if durable {
             self.write_delivery(session, &delivery, SendProgress::Unsent);
@@ -138,6 +132,17 @@ impl Shard {
         }
         self.send(cell, CellMsg::Deliver { delivery, durable, waits });
         self.shorten_longest();
+    }
+
+    /// Counts one more delivery in the quotas.
+    pub(crate) fn count_queued(&mut self, session: u32, bytes: u64) {
+        let slot = &mut self.sessions[session];
+        slot.queued += 1;
+        slot.queued_bytes += bytes;
+        self.mark_full(session);
+        self.add_to_node_queue(bytes);
+        self.charge_queue(session);
+        self.mark_queue(session);
     }
 
     pub(crate) fn write_delivery(
@@ -159,6 +164,7 @@ impl Shard {
                 delivery.message.accepted_wall_ms.saturating_add(u64::from(expiry_s) * 1000)
             }),
             sent: None,
+            entry: None,
         };
         let slot = &mut self.sessions[session];
         slot.rows_mark = self.journal.mark();

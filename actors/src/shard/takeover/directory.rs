@@ -9,7 +9,7 @@ use outpost_membership::{Migration, SessionClaim, TakeoverAction, takeover};
 use outpost_model::{Hlc, NodeId};
 use outpost_mqtt::packet::ReasonCode;
 
-use crate::ports::{BRIDGE_CLIENTS, Identity};
+use crate::ports::{Identity, is_bound_to_node};
 use crate::record::{self, MigrationRecord, PartKind, SessionClaimRecord};
 use crate::shard::peers::peer::Peer;
 use crate::shard::{LogLevel, Shard};
@@ -137,7 +137,7 @@ impl Shard {
     ) -> BTreeSet<NodeId> {
         let (me, client_id) = (self.config.node, &identity.client_id);
         let no_nodes = BTreeSet::new();
-        if self.peers.is_empty() || client_id.starts_with(BRIDGE_CLIENTS) {
+        if self.peers.is_empty() || is_bound_to_node(client_id) {
             return no_nodes;
         }
         let before = self.session_claim(client_id);
@@ -258,7 +258,7 @@ impl Shard {
     /// Compares a session with the directory, and keeps, claims, migrates or ends it.
     pub(crate) fn review(&mut self, client_id: &str) {
         let Some(session) = self.session_of(client_id) else { return };
-        if client_id.starts_with(BRIDGE_CLIENTS) || self.peers.is_empty() {
+        if is_bound_to_node(client_id) || self.peers.is_empty() {
             return;
         }
         let slot = &self.sessions[session];

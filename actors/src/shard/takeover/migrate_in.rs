@@ -10,7 +10,7 @@ use outpost_mqtt::window::{Delivery, Outbound, SendProgress, packet_id_of};
 use outpost_store::Space;
 
 use crate::ledger::DropReason;
-use crate::ports::BRIDGE_CLIENTS;
+use crate::ports::is_bound_to_node;
 use crate::record::{self, DeliveryRecord, PartKind, SessionPart, SubscriptionRecord};
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::routing::deliver::Outgoing;
@@ -39,7 +39,7 @@ impl Shard {
         if is_delivery {
             self.ledger.accept(true, false, false);
         }
-        if part.client_id.len() > NAME_BYTES_MAX || part.client_id.starts_with(BRIDGE_CLIENTS) {
+        if part.client_id.len() > NAME_BYTES_MAX || is_bound_to_node(&part.client_id) {
             if is_delivery {
                 self.ledger.drop_unqueued(DropReason::Refused, 1);
             }

@@ -180,6 +180,7 @@ impl Shard {
                 bytes: None,
                 expires_wall_ms: None,
                 sent: None,
+                entry: None,
             };
             let kind = PartKind::Delivery { seq: 0, record };
             self.send_part(to, &client_id, user.as_deref(), kind, Some(outgoing.message));

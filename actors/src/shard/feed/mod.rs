@@ -1,0 +1,221 @@
+//! Feeds: durable subscribers inside the process, for rules and sinks.
+//!
+//! ```text
+//!  channel, append_to_feed ─▶ queue of session $feed/NAME ─ sync ─▶ Event::Feed ─▶ read_feed … ack_feed
+//! ```
+//! A feed is a durable session that never has a connection, with the queue, quota and ledger of any other. Access rules and
+//! message expiry do not apply to it.
+
+mod read;
+mod write;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use bytestring::ByteString;
+use outpost_model::{Message, Now, QoS, TopicFilter};
+
+use crate::ledger::DropReason;
+use crate::ports::{FEED_CLIENTS, Identity};
+use crate::record::FeedRecord;
+use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::routing::subscribe::options_of;
+use crate::shard::session::slot::Deadline;
+use crate::shard::{Event, NAME_BYTES_MAX, Shard};
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct FeedSpec {
+    /// A message that matches several filters gives one entry. Share groups and overlong filters are left out.
+    pub filters: Vec<TopicFilter>,
+    /// Include the messages that other nodes have accepted.
+    pub cluster: bool,
+    /// Write QoS 0 messages to disk. Otherwise they stay in memory while the reader keeps up.
+    pub stores_qos0: bool,
+}
+
+/// A message in a feed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FeedEntry {
+    /// Rises with gaps, stays the same after a crash, and is never reused.
+    pub seq: u64,
+    /// Arrival at the accepting node, milliseconds since 1970. A later setting of the clock does not change it.
+    pub wall_ms: u64,
+    pub message: Arc<Message>,
+    /// The publisher. `None` for messages of the node itself and of other nodes.
+    pub client_id: Option<ByteString>,
+    pub user: Option<Arc<str>>,
+    /// The rules that have led to the message. The shard does not read it.
+    pub lineage: Bytes,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum FeedError {
+    #[error("the feed is not open")]
+    Unknown,
+    #[error("the disk cannot be read now; the entries stay")]
+    Unreadable,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct FeedView {
+    pub name: Arc<str>,
+    pub queued: u64,
+    pub queued_bytes: u64,
+    /// Entries dropped since the start of the shard.
+    pub dropped: u64,
+    /// Queued entries are below this number, and later ones are not.
+    pub next_seq: u64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Feeds {
+    by_session: BTreeMap<u32, Feed>,
+    /// The lineage of the message that is being routed.
+    pub(crate) lineage: Bytes,
+}
+
+#[derive(Debug, Default)]
+struct Feed {
+    name: Arc<str>,
+    record: FeedRecord,
+    /// Entries below this number are synced.
+    readable_below: u64,
+    /// The end of the entries that are synced or wait for a sync.
+    announced_below: u64,
+    /// QoS 0 entries in memory only.
+    buffer: VecDeque<FeedEntry>,
+    buffer_bytes: usize,
+    /// Unreadable rows. They count as dropped when the cursor passes them.
+    damaged: BTreeSet<u64>,
+}
+
+impl Feeds {
+    pub(crate) fn contains(&self, session: u32) -> bool {
+        self.by_session.contains_key(&session)
+    }
+
+    pub(crate) fn record(&self, session: u32) -> Option<FeedRecord> {
+        self.by_session.get(&session).map(|feed| feed.record)
+    }
+
+    /// Whether a session is a feed without the messages of other nodes.
+    pub(crate) fn is_local(&self, session: u32) -> bool {
+        self.record(session).is_some_and(|record| !record.cluster)
+    }
+
+    pub(crate) fn buffered(&self) -> u64 {
+        self.by_session.values().map(|feed| feed.buffer.len() as u64).sum()
+    }
+
+    fn find(&self, name: &str) -> Option<u32> {
+        self.by_session.iter().find(|(_, feed)| *feed.name == *name).map(|(session, _)| *session)
+    }
+
+    fn of(&mut self, session: u32) -> &mut Feed {
+        self.by_session.get_mut(&session).expect("only close_feed ends the session of a feed")
+    }
+}
+
+impl Shard {
+    /// Creates a feed, or changes it and keeps its entries. The feed exists until [`Shard::close_feed`], also over restarts.
+    pub fn open_feed(&mut self, name: &str, spec: &FeedSpec, now: Now) {
+        self.set_now(now);
+        let record = FeedRecord { cluster: spec.cluster, stores_qos0: spec.stores_qos0 };
+        let session = self.feeds.find(name).unwrap_or_else(|| self.new_feed(name, record));
+        if self.feeds.record(session) != Some(record) {
+            self.set_feed_filters(session, &[]); // withdraws the interest as it was announced
+            self.feeds.of(session).record = record;
+            self.write_session(session, None);
+        }
+        self.set_feed_filters(session, &spec.filters);
+    }
+
+    /// Deletes a feed. Its entries count as dropped.
+    pub fn close_feed(&mut self, name: &str, now: Now) {
+        self.set_now(now);
+        let Some(session) = self.feeds.find(name) else { return };
+        self.ledger.drop(DropReason::SessionEnded, self.feeds.of(session).buffer.len() as u64);
+        self.end_session(session);
+        self.feeds.by_session.remove(&session);
+    }
+
+    /// The feeds whose name begins with `prefix`.
+    pub fn feeds(&self, prefix: &str) -> Vec<FeedView> {
+        let view = |(session, feed): (&u32, &Feed)| {
+            let slot = &self.sessions[*session];
+            let dropped = |why: &DropReason| slot.drops().map_or(0, |drops| drops.count_of(*why));
+            FeedView {
+                name: Arc::clone(&feed.name),
+                queued: u64::from(slot.queued) + feed.buffer.len() as u64,
+                queued_bytes: slot.queued_bytes + feed.buffer_bytes as u64,
+                dropped: DropReason::ALL.iter().map(dropped).sum(),
+                next_seq: slot.next_seq,
+            }
+        };
+        let all = self.feeds.by_session.iter();
+        all.filter(|(_, feed)| feed.name.starts_with(prefix)).map(view).collect()
+    }
+
+    fn new_feed(&mut self, name: &str, record: FeedRecord) -> u32 {
+        let client_id = ByteString::from(format!("{FEED_CLIENTS}{name}"));
+        // Earlier releases allow clients this id.
+        if let Some(session) = self.session_of(&client_id) {
+            self.end_session(session);
+        }
+        let session = self.new_session(&Identity { client_id, user: None, roles: Vec::new() });
+        self.set_expiry(session, self.config.session.session_expiry_s_max.max(1));
+        self.make_feed(session, record);
+        self.write_session(session, None);
+        session
+    }
+
+    /// Turns a new or recovered session into a feed, which does not expire.
+    pub(crate) fn make_feed(&mut self, session: u32, record: FeedRecord) {
+        self.sessions.cancel_wake(session);
+        let slot = &mut self.sessions[session];
+        slot.expires_ms = Deadline::NEVER;
+        let name = slot.client_id.strip_prefix(FEED_CLIENTS).unwrap_or_default().into();
+        self.feeds.by_session.insert(session, Feed { name, record, ..Feed::default() });
+    }
+
+    fn set_feed_filters(&mut self, session: u32, filters: &[TopicFilter]) {
+        let fits =
+            |f: &&TopicFilter| f.share_group().is_none() && f.as_str().len() <= NAME_BYTES_MAX;
+        let wanted: BTreeMap<_, _> = filters.iter().filter(fits).map(|f| (f.as_str(), f)).collect();
+        let options = options_of(QoS::AtLeastOnce as u8);
+        for (text, filter) in &wanted {
+            if self.sessions[session].subscriptions.get(text).is_none() {
+                self.insert_subscription(session, filter, options, None);
+                self.write_subscription(session, text, options, None);
+            }
+        }
+        // After the new filters, so that peers see no gap in the interest.
+        let present = self.sessions[session].subscriptions.iter().map(|(filter, _)| filter);
+        let gone: Vec<_> = present.filter(|f| !wanted.contains_key(&***f)).cloned().collect();
+        for filter in gone {
+            self.remove_subscription(session, &filter);
+        }
+    }
+
+    /// Makes the new entries of each feed wait for the next sync.
+    pub(crate) fn announce_feeds(&mut self) {
+        if self.feeds.by_session.is_empty() {
+            return;
+        }
+        for (&session, feed) in &mut self.feeds.by_session {
+            let (number, upto) = (self.sessions[session].number, self.sessions[session].next_seq);
+            if std::mem::replace(&mut feed.announced_below, upto) < upto {
+                self.journal.hold_for_reading(AfterSync::Feed { session, number, upto });
+            }
+        }
+    }
+
+    pub(crate) fn feed_synced(&mut self, session: u32, number: u64, upto: u64) {
+        if self.slot_of(session, number).is_some() {
+            let feed = self.feeds.of(session);
+            feed.readable_below = upto;
+            self.events.push_back(Event::Feed(Arc::clone(&feed.name)));
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! Reads and acknowledges the entries of feeds.
+
+use bytes::Bytes;
+use outpost_model::{MessageId, NodeId, Now};
+use outpost_telemetry::{Step, Subject};
+
+use super::{FeedEntry, FeedError};
+use crate::ledger::DropReason;
+use crate::record::{self, DeliveryRecord};
+use crate::shard::Shard;
+use crate::shard::session::queue::ReadFailure;
+
+/// Rows of one scan.
+const PAGE_ROWS: usize = 128;
+
+impl Shard {
+    /// The synced, unacknowledged entries above `after`, in order. The last one may exceed `bytes_max`.
+    pub fn read_feed(
+        &mut self,
+        name: &str,
+        after: u64,
+        count_max: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<FeedEntry>, FeedError> {
+        let session = self.feeds.find(name).ok_or(FeedError::Unknown)?;
+        let mut entries = self.stored_entries(session, after, count_max, bytes_max)?;
+        let feed = self.feeds.of(session);
+        let buffered = feed.buffer.range(feed.buffer.partition_point(|entry| entry.seq <= after)..);
+        let buffered = buffered.take(count_max).take_while(|entry| entry.seq < feed.readable_below);
+        entries.extend(buffered.cloned());
+        entries.sort_unstable_by_key(|entry| entry.seq);
+        // Both parts were read up to the limits, so no entry is missing before the cut.
+        entries.truncate(count_max);
+        let mut bytes = 0;
+        entries.retain(|entry| {
+            let fits = bytes < bytes_max;
+            bytes += entry.message.cost_bytes();
+            fits
+        });
+        Ok(entries)
+    }
+
+    /// Deletes the entries up to and including `seq`, in the batch of this turn.
+    ///
+    /// # Errors
+    /// No entry was deleted.
+    pub fn ack_feed(&mut self, name: &str, seq: u64, now: Now) -> Result<(), FeedError> {
+        self.set_now(now);
+        let session = self.feeds.find(name).ok_or(FeedError::Unknown)?;
+        let end = seq.saturating_add(1).min(self.feeds.of(session).readable_below);
+        let mut rows = Vec::new();
+        loop {
+            let page = self.feed_rows(session, rows.last().map_or(0, |(seq, _)| *seq), end)?;
+            if page.is_empty() {
+                break;
+            }
+            rows.extend(page);
+        }
+        for (seq, row) in rows {
+            self.delete_entry(session, seq, &row);
+        }
+        if let Some(body) = self.scheduler.session_mut(self.sessions[session].cell) {
+            body.outbound.skip_cold(end);
+        }
+        self.feeds.of(session).damaged.retain(|seq| *seq >= end);
+        while let Some(entry) = self.feeds.of(session).buffer.pop_front_if(|entry| entry.seq < end)
+        {
+            self.feeds.of(session).buffer_bytes -= entry.message.cost_bytes();
+            self.entry_delivered(session, entry.message.id);
+        }
+        Ok(())
+    }
+
+    fn stored_entries(
+        &mut self,
+        session: u32,
+        mut after: u64,
+        count_max: usize,
+        bytes_max: usize,
+    ) -> Result<Vec<FeedEntry>, FeedError> {
+        let (mut entries, mut bytes, end) = (Vec::new(), 0, self.feeds.of(session).readable_below);
+        loop {
+            let page = self.feed_rows(session, after, end)?;
+            if page.is_empty() {
+                return Ok(entries);
+            }
+            for (seq, row) in page {
+                after = seq;
+                let Some(entry) = self.read_entry(session, seq, &row)? else { continue };
+                bytes += entry.message.cost_bytes();
+                entries.push(entry);
+                if entries.len() >= count_max || bytes >= bytes_max {
+                    return Ok(entries);
+                }
+            }
+        }
+    }
+
+    /// The next rows between `after` and `end`, both excluded.
+    fn feed_rows(
+        &mut self,
+        session: u32,
+        after: u64,
+        end: u64,
+    ) -> Result<Vec<(u64, Bytes)>, FeedError> {
+        let slot = &self.sessions[session];
+        let cold = self.scheduler.session(slot.cell).ok_or(FeedError::Unreadable)?.outbound.cold();
+        let from = cold.start.max(after.saturating_add(1));
+        self.cold_rows(slot.number, from, cold.end.min(end), PAGE_ROWS).ok_or(FeedError::Unreadable)
+    }
+
+    /// `None`: the row is damaged.
+    fn read_entry(
+        &mut self,
+        session: u32,
+        seq: u64,
+        row: &[u8],
+    ) -> Result<Option<FeedEntry>, FeedError> {
+        let message = match self.read_delivery(seq, row) {
+            Ok((delivery, _)) => delivery.message,
+            Err(ReadFailure::Later) => return Err(FeedError::Unreadable),
+            Err(ReadFailure::Damaged(..)) => {
+                self.feeds.of(session).damaged.insert(seq);
+                return Ok(None);
+            }
+        };
+        // An earlier release writes rows without the record.
+        let entry = decode(row).entry;
+        Ok(Some(FeedEntry {
+            seq,
+            wall_ms: entry.as_ref().map_or(message.accepted_wall_ms, |entry| entry.wall_ms),
+            message,
+            client_id: entry.as_ref().and_then(|entry| entry.client_id.as_deref()).map(Into::into),
+            user: entry.as_ref().and_then(|entry| entry.user.as_deref()).map(Into::into),
+            lineage: entry.map(|entry| Vec::from(entry.lineage).into()).unwrap_or_default(),
+        }))
+    }
+
+    fn delete_entry(&mut self, session: u32, seq: u64, row: &[u8]) {
+        let record = decode(row);
+        let id = MessageId { node: NodeId(record.node), seq: record.seq };
+        if self.feeds.of(session).damaged.contains(&seq) {
+            self.drop_for(session, DropReason::Damaged, Subject::stored(id));
+        } else {
+            self.entry_delivered(session, id);
+        }
+        self.forget_delivery(session, seq, id, record.bytes.unwrap_or(0).into());
+    }
+
+    fn entry_delivered(&mut self, session: u32, id: MessageId) {
+        self.ledger.delivered += 1;
+        self.span_end(Step::Deliver(Some(session)), id);
+    }
+}
+
+/// A damaged row names no message and no bytes.
+fn decode(row: &[u8]) -> DeliveryRecord {
+    record::decode("delivery", row).unwrap_or_default()
+}

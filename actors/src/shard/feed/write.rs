@@ -1,0 +1,122 @@
+//! Adds entries to feeds.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use outpost_flow::QueueFull;
+use outpost_model::{Message, Now, QoS};
+use outpost_mqtt::window::Outbound;
+use outpost_store::Space;
+use outpost_telemetry::Step;
+
+use super::FeedEntry;
+use crate::ledger::DropReason;
+use crate::record::{self, DeliveryRecord, EntryRecord};
+use crate::shard::session::queue::queue_key;
+use crate::shard::session::slot::SessionSlot;
+use crate::shard::{LocalPublish, Shard};
+
+/// Bytes of QoS 0 entries that a feed keeps in memory. Further entries go to disk.
+const BUFFER_BYTES: usize = 4 << 20;
+
+impl Shard {
+    /// Adds a message to one feed without routing it. `false`: there is no such feed.
+    pub fn append_to_feed(
+        &mut self,
+        name: &str,
+        local: LocalPublish,
+        lineage: Bytes,
+        now: Now,
+    ) -> bool {
+        self.set_now(now);
+        let Some(session) = self.feeds.find(name) else { return false };
+        let LocalPublish { topic, payload, qos, retain, expiry_s, properties, .. } = local;
+        let (id, accepted_wall_ms) = (self.next_message_id(), self.now.wall_ms);
+        let message =
+            Message { id, topic, payload, qos, retain, properties, accepted_wall_ms, expiry_s };
+        self.ledger.accept_wanted(1);
+        let entry = FeedEntry { lineage, ..self.new_entry(session, &Arc::new(message), None) };
+        self.add_entry(session, entry, false);
+        true
+    }
+
+    /// Whether a feed takes another entry without dropping one.
+    pub fn feed_has_room(&self, name: &str) -> bool {
+        self.feeds.find(name).is_some_and(|session| !self.lacks_room(&self.sessions[session]))
+    }
+
+    /// Adds a routed message. `from` is the publishing session.
+    pub(crate) fn enqueue_feed(&mut self, session: u32, message: &Arc<Message>, from: Option<u32>) {
+        let entry = self.new_entry(session, message, from);
+        self.add_entry(session, entry, message.qos > QoS::AtMostOnce);
+    }
+
+    fn new_entry(&mut self, session: u32, message: &Arc<Message>, from: Option<u32>) -> FeedEntry {
+        // Message numbers are reserved on disk, and each start begins at a random distance from the last one.
+        let seq = self.next_message_id().seq.max(self.sessions[session].next_seq);
+        self.sessions[session].next_seq = seq + 1;
+        let from = from.and_then(|from| self.sessions.get(from));
+        FeedEntry {
+            seq,
+            wall_ms: self.clocks.to_wall(message.accepted_wall_ms),
+            message: Arc::clone(message),
+            client_id: from.map(SessionSlot::client_id),
+            user: from.and_then(|slot| slot.user.clone()),
+            lineage: self.feeds.lineage.clone(),
+        }
+    }
+
+    /// `is_admitted`: the publisher would have been refused if `limits.queue_full` demanded it.
+    fn add_entry(&mut self, session: u32, entry: FeedEntry, is_admitted: bool) {
+        let message = &entry.message;
+        self.ledger.owed += 1;
+        self.span_begin(Step::Deliver(Some(session)), message);
+        if message.qos == QoS::AtMostOnce {
+            let feed = self.feeds.of(session);
+            let bytes = feed.buffer_bytes + message.cost_bytes();
+            if !feed.record.stores_qos0 && bytes <= BUFFER_BYTES {
+                feed.buffer_bytes = bytes;
+                return feed.buffer.push_back(entry);
+            }
+            if self.journal.stalled().or(self.journal.failed()).is_some() {
+                return self.drop_message(session, DropReason::SlowDevice, message);
+            }
+        }
+        let is_refused = !is_admitted
+            && self.lacks_room(&self.sessions[session])
+            && self.config.when_full(&message.topic) == QueueFull::Refuse;
+        if is_refused || !self.make_room(session, &message.topic) {
+            return self.drop_message(session, DropReason::QueueFull, message);
+        }
+        self.write_feed_row(session, &entry);
+        self.count_queued(session, message.cost_bytes() as u64);
+        self.shorten_longest();
+    }
+
+    fn write_feed_row(&mut self, session: u32, entry: &FeedEntry) {
+        let message = &entry.message;
+        let record = DeliveryRecord {
+            node: message.id.node.0,
+            seq: message.id.seq,
+            qos: QoS::AtLeastOnce as u8,
+            retain: message.retain,
+            bytes: Some(message.cost_bytes() as u32),
+            entry: Some(Box::new(EntryRecord {
+                wall_ms: entry.wall_ms,
+                client_id: entry.client_id.as_deref().map(Into::into),
+                user: entry.user.as_deref().map(Into::into),
+                lineage: entry.lineage.to_vec().into(),
+            })),
+            ..DeliveryRecord::default()
+        };
+        let slot = &mut self.sessions[session];
+        slot.rows_mark = self.journal.mark();
+        self.journal.put(Space::Queues, queue_key(slot.number, entry.seq), record::encode(&record));
+        self.journal.need_body(message);
+        // The cell of a feed has no turns. It holds only the range of the rows.
+        if let Some(body) = self.scheduler.session_mut(slot.cell) {
+            let first = body.outbound.first_unsent().unwrap_or(entry.seq);
+            body.outbound = Outbound::from_disk(first..entry.seq + 1);
+        }
+    }
+}
