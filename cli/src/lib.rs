@@ -44,6 +44,7 @@ mod publish;
 mod queue;
 mod rename;
 mod retained;
+mod rollout;
 mod run;
 mod service_user;
 mod shadow;
@@ -116,6 +117,7 @@ enum Verb {
     Trace(trace::Trace),
     Why(why::Why),
     Hardware(hardware::Hardware),
+    Rollout(rollout::Rollout),
     Key(key::Key),
     Audit(audit::Audit),
     Actors(actors::Actors),
@@ -169,6 +171,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Verb::Trace(verb)) => verb.run(),
         Some(Verb::Why(verb)) => verb.run(),
         Some(Verb::Hardware(verb)) => verb.run(),
+        Some(Verb::Rollout(verb)) => verb.run(),
         Some(Verb::Key(verb)) => verb.run(),
         Some(Verb::Audit(verb)) => verb.run(),
         Some(Verb::Actors(verb)) => verb.run(),

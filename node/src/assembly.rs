@@ -251,6 +251,14 @@ impl Node {
             links: links.clone(),
             handle: shadows.clone(),
         };
+        let rollout_host = crate::rollouts::NodeHost {
+            live: live.clone(),
+            registry: registry.clone(),
+            devices: devices.clone(),
+            shadows: shadows.clone(),
+            audit: audit.clone(),
+            clock: clock.clone(),
+        };
         let features = features::build(&Context {
             config: &config,
             live: &live,
@@ -262,6 +270,7 @@ impl Node {
             clock: &clock,
             devices: &devices,
             images: &images,
+            rollouts: &rollout_host.into_rollouts(&images),
             boards: &hooks.boards,
             probe: hooks.probe.as_ref(),
         })

@@ -17,6 +17,7 @@ use outpost_gateway::Protocol;
 use outpost_hardware::Boards;
 use outpost_images::Images;
 use outpost_model::Meter;
+use outpost_rollouts::Rollouts;
 use outpost_store::disk::DiskStore;
 
 use crate::audit::Audit;
@@ -45,6 +46,7 @@ pub struct Context<'a> {
     pub clock: &'a CertificateClock,
     pub devices: &'a Devices,
     pub images: &'a Images,
+    pub rollouts: &'a Rollouts,
     pub boards: &'a Boards,
     /// Called at each turn of a feature's actor. It may panic. For tests only.
     pub probe: Option<&'a Probe>,

@@ -30,6 +30,7 @@ pub mod listen;
 pub mod lwm2m;
 pub mod registry;
 pub mod reload;
+pub mod rollouts;
 pub mod shadow;
 pub mod system;
 mod task_actor;

@@ -95,6 +95,18 @@ pub const POLICIES: &[Policy] = &[
     admin("POST", "/api/v1/fleet/reload"),
     admin("GET", "/api/v1/fleet/export"),
     admin("POST", "/api/v1/fleet/import"),
+    // Rollouts
+    viewer("GET", "/api/v1/rollouts"),
+    operator("POST", "/api/v1/rollouts"),
+    viewer("GET", "/api/v1/rollouts/{name}"),
+    operator("DELETE", "/api/v1/rollouts/{name}"),
+    viewer("GET", "/api/v1/rollouts/{name}/devices"),
+    operator("POST", "/api/v1/rollouts/{name}/pause"),
+    operator("POST", "/api/v1/rollouts/{name}/resume"),
+    operator("POST", "/api/v1/rollouts/{name}/advance"),
+    operator("POST", "/api/v1/rollouts/{name}/cancel"),
+    operator("POST", "/api/v1/rollouts/{name}/undo"),
+    operator("DELETE", "/api/v1/devices/{name}/rollouts"),
     // Console
     Policy::public("GET", CONSOLE_FILES[0]),
     Policy::public("GET", CONSOLE_FILES[1]),

@@ -38,6 +38,8 @@ pub const REGISTRY_WAIT_MAX: Duration = Duration::from_secs(8);
 /// A key with its new value. `None` removes the key.
 pub type Change = (String, Option<Bytes>);
 
+type Follower = Box<dyn Fn(&str) + Send + Sync>;
+
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RegistryError {
     #[error("{0}; nothing was changed")]
@@ -66,6 +68,7 @@ struct Inner {
     writer: Mutex<Writer>,
     table: RwLock<Table>,
     watchers: Mutex<BTreeMap<&'static str, watch::Sender<u64>>>,
+    followers: Mutex<Vec<(&'static str, Follower)>>,
     refused: AtomicU64,
     frames_sent: AtomicU64,
 }
@@ -131,6 +134,11 @@ impl Registry {
         self.notifier(prefix).subscribe()
     }
 
+    /// Passes on each key with this prefix that a peer changes. `follower` must be short and must not call the registry.
+    pub fn follow(&self, prefix: &'static str, follower: Follower) {
+        self.0.followers.lock().push((prefix, follower));
+    }
+
     pub(crate) fn notifier(&self, prefix: &'static str) -> watch::Sender<u64> {
         self.0.watchers.lock().entry(prefix).or_default().clone()
     }
@@ -142,6 +150,7 @@ impl Registry {
             writer: Mutex::default(),
             table: RwLock::new(Table::new(rows)),
             watchers: Mutex::default(),
+            followers: Mutex::default(),
             refused: AtomicU64::new(0),
             frames_sent: AtomicU64::new(0),
         }))
@@ -192,15 +201,19 @@ impl Registry {
             writer.submitted = store.submit(rows.iter().map(stored::put).collect())?;
         }
         writer.peers.handle_changes(&rows, source);
-        self.apply(rows);
+        self.apply(rows, source.is_some());
         Ok(writer.submitted)
     }
 
-    fn apply(&self, rows: Vec<Row>) {
+    fn apply(&self, rows: Vec<Row>, is_from_peer: bool) {
         let watchers = self.0.watchers.lock();
         let is_touched = |prefix: &str| rows.iter().any(|row| row.key().starts_with(prefix));
         let touched: Vec<_> = watchers.iter().filter(|(prefix, _)| is_touched(prefix)).collect();
         let mut table = self.0.table.write();
+        // Under the table's lock, so that a follower's next read finds the new value.
+        for (prefix, follower) in self.0.followers.lock().iter().filter(|_| is_from_peer) {
+            rows.iter().map(Row::key).filter(|key| key.starts_with(prefix)).for_each(follower);
+        }
         rows.into_iter().for_each(|row| table.merge(row));
         drop(table);
         touched.iter().for_each(|(_, watcher)| watcher.send_modify(|count| *count += 1));

@@ -276,6 +276,7 @@ impl Shard {
         let assigned = std::mem::take(&mut connection.assigned);
         self.connections.deadlines.set(conn.index, now_ms + self.config.connect_timeout_ms);
         self.connections.count_connected();
+        self.send_connection_change(session, true);
         let slot = &mut self.sessions[session];
         // A QoS 2 id may be used again only when the end of its last use is durable. QoS 2 messages that are sent from now on
         // must not count as unsent after a crash.

@@ -2,6 +2,7 @@
 
 pub(crate) mod actor_groups;
 pub(crate) mod clients;
+mod connection_watch;
 mod figures;
 pub(crate) mod incident;
 pub(crate) mod latency;
@@ -37,6 +38,7 @@ pub(crate) struct Diagnostics {
     incident_lines: BTreeMap<incident::IncidentKind, LogLimiter>,
     limit_notices: LimitNotices,
     traces: Traces,
+    connection_watch: Option<tokio::sync::mpsc::Sender<connection_watch::Change>>,
 }
 
 impl Diagnostics {
@@ -49,6 +51,7 @@ impl Diagnostics {
             incident_lines: BTreeMap::new(),
             limit_notices: LimitNotices::default(),
             traces: Traces::default(),
+            connection_watch: None,
         }
     }
 

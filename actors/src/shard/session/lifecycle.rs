@@ -156,6 +156,7 @@ impl Shard {
         slot.conn = None;
         self.announce_live(session, false);
         self.connections.count_disconnected();
+        self.send_connection_change(session, false);
         self.bridge_left(session);
         let slot = &mut self.sessions[session];
         let cell = slot.cell;

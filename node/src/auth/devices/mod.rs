@@ -69,6 +69,14 @@ impl Devices {
         self.with_file(&self.content().unwrap_or_default(), |fleet| fleet.is_removed(name))
     }
 
+    /// A page of the names greater than `after`, including those whose key is revoked.
+    pub fn names(&self, after: &str) -> Vec<String> {
+        let names = |fleet: Fleet<'_>| {
+            fleet.names(after, DEVICES_PAGE_MAX).into_iter().map(str::to_owned).collect()
+        };
+        self.content().map(|file| self.with_file(&file, names)).unwrap_or_default()
+    }
+
     /// Whether this node certainly has no device.
     pub fn is_empty(&self) -> bool {
         self.content()

@@ -1,0 +1,255 @@
+//! `outpost rollout`: starts, shows and steers rollouts of firmware.
+
+mod show;
+
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use crate::api::{Api, Method, accepted, encoded};
+use crate::cluster::{list, text};
+use crate::failure::Failure;
+use crate::output;
+
+const PATH: &str = "/api/v1/rollouts";
+
+/// Update devices in waves that stop by themselves
+#[derive(Debug, Args)]
+pub struct Rollout {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Offer a signed release to the devices that it suits
+    #[command(
+        after_help = "Example:\n  outpost rollout start pump-os@2.0\n  outpost rollout start pump-os@2.0 --group pumps --waves 10,100 --soak 1h --stop-after 1"
+    )]
+    Start(Box<Start>),
+    /// List rollouts and jobs, the newest first
+    #[command(after_help = "Example:\n  outpost rollout ls")]
+    Ls(Node),
+    /// Show the progress of a rollout, and why it waits or has stopped
+    #[command(
+        after_help = "Example:\n  outpost rollout status\n  outpost rollout status pump-os-2-0 --devices failed"
+    )]
+    Status(Status),
+    /// Make no more offers; devices that have started go on
+    #[command(after_help = "Example:\n  outpost rollout pause pump-os-2-0")]
+    Pause(Named),
+    /// Go on after a pause, or accept the failures behind a stop
+    #[command(after_help = "Example:\n  outpost rollout resume pump-os-2-0")]
+    Resume(Named),
+    /// Open the next wave now
+    #[command(after_help = "Example:\n  outpost rollout advance pump-os-2-0")]
+    Advance(Named),
+    /// End a rollout for good
+    #[command(after_help = "Example:\n  outpost rollout cancel pump-os-2-0")]
+    Cancel {
+        /// Also ask devices that have started to give up
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        rollout: Named,
+    },
+    /// Cancel a rollout, and return its devices to their earlier release
+    #[command(after_help = "Example:\n  outpost rollout undo pump-os-2-0")]
+    Undo {
+        /// The release to return to; left out: the version that the devices reported before
+        #[arg(long, value_name = "NAME@VERSION")]
+        to: Option<String>,
+        #[command(flatten)]
+        rollout: Named,
+    },
+    /// Remove an ended rollout with its results
+    #[command(after_help = "Example:\n  outpost rollout rm pump-os-2-0")]
+    Rm(Named),
+    /// Remove a retired device from all rollouts, so that no wave waits for it
+    #[command(after_help = "Example:\n  outpost rollout forget pump-7")]
+    Forget {
+        /// The device's name
+        device: String,
+        #[command(flatten)]
+        node: Node,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Node {
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    api: Api,
+}
+
+#[derive(Debug, Args)]
+struct Named {
+    /// The rollout's name
+    name: String,
+    #[command(flatten)]
+    node: Node,
+}
+
+#[derive(Debug, Args)]
+struct Start {
+    /// A release from `outpost firmware ls`
+    #[arg(value_name = "NAME@VERSION")]
+    release: String,
+    /// The rollout's name; left out: made from the release
+    #[arg(long)]
+    name: Option<String>,
+    /// Only these devices, and those of --group
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    device: Option<Vec<String>>,
+    /// Only devices with one of these roles, and those of --device
+    #[arg(long, value_name = "ROLE,...", value_delimiter = ',')]
+    group: Option<Vec<String>>,
+    /// Rising shares of the devices; left out: 0.1,0.5,5,30,100
+    #[arg(long, value_name = "PERCENT,...", value_delimiter = ',', value_parser = percent)]
+    waves: Option<Vec<f64>>,
+    /// Time for which an updated device must stay; left out: 10m
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    soak: Option<u32>,
+    /// Time in which an updated device must come back; left out: 15m
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    return_within: Option<u32>,
+    /// Longest wait for a device's result, and for absent devices of a wave; left out: 1d
+    #[arg(long, value_name = "TIME", value_parser = seconds)]
+    timeout: Option<u32>,
+    /// Stop on evidence of a higher failure rate; left out: 5
+    #[arg(long, value_name = "PERCENT", value_parser = percent)]
+    tolerate: Option<f64>,
+    /// Also stop at this number of failures
+    #[arg(long, value_name = "N")]
+    stop_after: Option<u32>,
+    /// Most offers in a minute
+    #[arg(long, value_name = "N")]
+    per_minute: Option<u32>,
+    #[command(flatten)]
+    node: Node,
+}
+
+#[derive(Debug, Args)]
+struct Status {
+    /// The rollout's name; left out: the newest
+    name: Option<String>,
+    /// List these devices instead
+    #[arg(long, value_name = "WHICH", num_args = 0..=1, default_missing_value = "all", value_parser = ["all", "waiting", "active", "succeeded", "failed", "skipped"])]
+    devices: Option<String>,
+    #[command(flatten)]
+    node: Node,
+}
+
+impl Rollout {
+    pub fn run(self) -> Result<(), Failure> {
+        match self.verb {
+            Verb::Start(start) => start.run(),
+            Verb::Ls(node) => node.print(&node.api.get(PATH)?, show::rollouts),
+            Verb::Status(status) => status.run(),
+            Verb::Pause(rollout) => rollout.post("pause"),
+            Verb::Resume(rollout) => rollout.post("resume"),
+            Verb::Advance(rollout) => rollout.post("advance"),
+            Verb::Cancel { force, rollout } => rollout.post(&format!("cancel?force={force}")),
+            Verb::Undo { to: None, rollout } => rollout.post("undo"),
+            Verb::Undo { to: Some(to), rollout } => {
+                rollout.post(&format!("undo?to={}", encoded(&to)))
+            }
+            Verb::Rm(Named { name, node }) => node.delete(&path(&name)),
+            Verb::Forget { device, node } => {
+                node.delete(&format!("/api/v1/devices/{}/rollouts", encoded(&device)))
+            }
+        }
+    }
+}
+
+impl Start {
+    fn run(&self) -> Result<(), Failure> {
+        let body = json!({
+            "release": self.release,
+            "name": self.name,
+            "devices": self.device,
+            "groups": self.group,
+            "waves": self.waves,
+            "soak_s": self.soak,
+            "return_s": self.return_within,
+            "timeout_s": self.timeout,
+            "failure_percent": self.tolerate,
+            "stop_after": self.stop_after,
+            "per_minute": self.per_minute,
+        });
+        self.node.post(PATH, body.to_string().as_bytes())
+    }
+}
+
+impl Status {
+    fn run(self) -> Result<(), Failure> {
+        let api = &self.node.api;
+        let rollout = match &self.name {
+            Some(name) => api.get(&path(name))?,
+            None => list(&api.get(PATH)?["rollouts"])
+                .next()
+                .cloned()
+                .ok_or_else(|| Failure::new(show::NONE))?,
+        };
+        let only = match self.devices.as_deref() {
+            None => return self.node.print(&rollout, show::rollout),
+            Some("all") => String::new(),
+            Some(class) => format!("&only={class}"),
+        };
+        let (mut devices, mut next) = (Vec::new(), Some(String::new()));
+        while let Some(after) = next {
+            let page =
+                api.get(&format!("{}/devices?after={after}{only}", path(text(&rollout["name"]))))?;
+            devices.extend(list(&page["devices"]).cloned());
+            next = page["next"].as_str().map(encoded);
+        }
+        self.node.print(&json!({ "devices": devices }), show::devices)
+    }
+}
+
+impl Named {
+    fn post(&self, verb: &str) -> Result<(), Failure> {
+        self.node.post(&format!("{}/{verb}", path(&self.name)), &[])
+    }
+}
+
+impl Node {
+    fn post(&self, path: &str, body: &[u8]) -> Result<(), Failure> {
+        let rollout = match self.api.ask(Method::Post(body), path)? {
+            (201, rollout) => rollout,
+            answer => accepted(answer)?,
+        };
+        self.print(&rollout, show::rollout)
+    }
+
+    fn delete(&self, path: &str) -> Result<(), Failure> {
+        let answer = accepted(self.api.ask(Method::Delete, path)?)?;
+        self.print(&answer, |answer| format!("removed {}\n", text(&answer["removed"])))
+    }
+
+    fn print(&self, answer: &Value, show: fn(&Value) -> String) -> Result<(), Failure> {
+        output::print(&if self.json { format!("{answer:#}\n") } else { show(answer) })
+    }
+}
+
+fn path(name: &str) -> String {
+    format!("{PATH}/{}", encoded(name))
+}
+
+fn percent(text: &str) -> Result<f64, &'static str> {
+    let number = text.trim_end_matches('%').trim().parse().ok();
+    number
+        .filter(|number| (0.0..=100.0).contains(number))
+        .ok_or("give a percentage, such as 0.5 or 30")
+}
+
+fn seconds(text: &str) -> Result<u32, &'static str> {
+    if matches!(text, "0" | "0s") {
+        return Ok(0);
+    }
+    crate::key::lifetime_s(text)
+        .ok()
+        .filter(|seconds| *seconds > 0)
+        .ok_or("give a time with its unit, such as 30s, 10m, 2h or 1d")
+}

@@ -1,0 +1,109 @@
+//! The parts of the node that rollouts use.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use outpost_images::Images;
+use outpost_model::Now;
+use outpost_registry::Table;
+use outpost_rollout::{PREFIX, Row, State, Summary};
+use outpost_rollouts::{Answer, Host, Rollouts};
+use outpost_shadow::{RequestKind, ShadowKey};
+use serde_json::Value;
+
+use crate::audit::{Act, Audit};
+use crate::auth::devices::{DEVICES_PAGE_MAX, Devices};
+use crate::registry::{REGISTRY_BYTES_MAX, Registry};
+use crate::reload::LiveConfig;
+use crate::shadow::{ShadowCommand, ShadowHandle};
+use crate::system::clock::{self, CertificateClock};
+
+pub(crate) struct NodeHost {
+    pub live: LiveConfig,
+    pub registry: Registry,
+    pub devices: Devices,
+    pub shadows: ShadowHandle,
+    pub audit: Audit,
+    pub clock: CertificateClock,
+}
+
+impl NodeHost {
+    pub fn into_rollouts(self, images: &Images) -> Rollouts {
+        let name = self.live.borrow().node.name.clone();
+        Rollouts::new(&name, images.clone(), Arc::new(self))
+    }
+}
+
+impl Host for NodeHost {
+    fn now(&self) -> Now {
+        Now { wall_ms: self.clock.now_ms(), ..clock::now() }
+    }
+
+    fn devices_max(&self) -> usize {
+        self.live.borrow().rollout.devices_max
+    }
+
+    fn has_room(&self) -> bool {
+        self.registry.read(Table::bytes) < REGISTRY_BYTES_MAX / 8 * 7
+    }
+
+    fn row(&self, key: &str) -> Option<Vec<u8>> {
+        self.registry.get(key).map(Vec::from)
+    }
+
+    fn keys(&self, after: &str) -> Vec<String> {
+        let after = Some(after).filter(|after| !after.is_empty());
+        self.registry.read(|table| {
+            table
+                .scan(PREFIX, after)
+                .take(DEVICES_PAGE_MAX)
+                .map(|(key, _)| key.to_owned())
+                .collect()
+        })
+    }
+
+    fn write(&self, rows: Vec<Row>) -> Answer<'_, Result<(), String>> {
+        let changes = rows.into_iter().map(|(key, value)| (key, value.map(Bytes::from))).collect();
+        Box::pin(async { self.registry.write(changes).await.map_err(|why| why.to_string()) })
+    }
+
+    fn devices(&self, after: &str) -> Vec<String> {
+        self.devices.names(after)
+    }
+
+    fn is_member(&self, device: &str, groups: &BTreeSet<String>) -> bool {
+        self.devices
+            .get(device)
+            .is_some_and(|device| device.roles.iter().any(|role| groups.contains(&**role)))
+    }
+
+    fn reported<'a>(&'a self, device: &'a str) -> Answer<'a, Option<Value>> {
+        Box::pin(async move {
+            let (key, kind, payload) = (ShadowKey::classic(device), RequestKind::Get, Bytes::new());
+            match self
+                .shadows
+                .ask(|reply| ShadowCommand::HttpRequest { key, kind, payload, reply })
+                .await?
+            {
+                (200, body) => {
+                    let mut shadow: Value = serde_json::from_slice(&body).ok()?;
+                    Some(shadow.pointer_mut("/state/reported").map(Value::take).unwrap_or_default())
+                }
+                (400 | 404, _) => Some(Value::Null),
+                _ => None,
+            }
+        })
+    }
+
+    fn audit(&self, decision: &Summary) {
+        let did = match decision.state {
+            State::Stopped => "rollout.stop",
+            State::Canceled => "rollout.abort",
+            State::Completed => "rollout.complete",
+            _ => "rollout.wave",
+        };
+        self.audit
+            .note(Act::of_node(did, format!("{}: {}", decision.plan.name, decision.sentence)));
+    }
+}
