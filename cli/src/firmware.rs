@@ -1,7 +1,7 @@
 //! `outpost firmware`: signs, adds, lists and removes releases.
 
 mod add;
-mod signing;
+pub mod signing;
 mod upload;
 
 use clap::{Args, Subcommand};

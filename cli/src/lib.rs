@@ -36,6 +36,7 @@ mod ledger;
 mod local;
 mod local_login;
 mod man;
+mod module;
 mod mqtt;
 mod node;
 mod output;
@@ -106,6 +107,7 @@ enum Verb {
     Device(device::Device),
     Driver(driver::Driver),
     Firmware(firmware::Firmware),
+    Module(module::Module),
     #[command(name = "pub")]
     Publish(Box<publish::Publish>),
     #[command(name = "sub")]
@@ -164,6 +166,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Verb::Device(verb)) => verb.run(),
         Some(Verb::Driver(verb)) => verb.run(),
         Some(Verb::Firmware(verb)) => verb.run(),
+        Some(Verb::Module(verb)) => verb.run(),
         Some(Verb::Shadow(verb)) => verb.run(),
         Some(Verb::Client(verb)) => verb.run(),
         Some(Verb::Drain(verb)) => verb.run(),

@@ -38,6 +38,7 @@ use crate::health::retry::Starting;
 use crate::http::HttpServer;
 use crate::http::node::admin::AdminAccess;
 use crate::listen::listeners::Listeners;
+use crate::modules::Modules;
 use crate::registry::Registry;
 use crate::reload::{self, LiveConfig, Reloader};
 use crate::shadow::{ShadowActor, ShadowCommand, ShadowHandle, ShadowSpec};
@@ -259,6 +260,7 @@ impl Node {
             audit: audit.clone(),
             clock: clock.clone(),
         };
+        let modules = Modules::open(&live, &registry, &audit).await;
         let features = features::build(&Context {
             config: &config,
             live: &live,
@@ -271,6 +273,7 @@ impl Node {
             devices: &devices,
             images: &images,
             rollouts: &rollout_host.into_rollouts(&images),
+            modules: &modules,
             boards: &hooks.boards,
             probe: hooks.probe.as_ref(),
         })

@@ -26,6 +26,7 @@ use crate::config::{Checks, Config, Listener};
 use crate::data_thread::DataThreadHandle;
 use crate::health::checks::Validity;
 use crate::http::BoxFuture;
+use crate::modules::Modules;
 use crate::registry::Registry;
 use crate::reload::LiveConfig;
 use crate::shadow::ShadowHandle;
@@ -47,6 +48,7 @@ pub struct Context<'a> {
     pub devices: &'a Devices,
     pub images: &'a Images,
     pub rollouts: &'a Rollouts,
+    pub modules: &'a Modules,
     pub boards: &'a Boards,
     /// Called at each turn of a feature's actor. It may panic. For tests only.
     pub probe: Option<&'a Probe>,

@@ -28,6 +28,7 @@ pub mod http;
 pub mod io_worker;
 pub mod listen;
 pub mod lwm2m;
+pub mod modules;
 pub mod registry;
 pub mod reload;
 pub mod rollouts;

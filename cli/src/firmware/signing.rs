@@ -54,7 +54,7 @@ impl Keygen {
         write(private.as_ref(), key.to_pem().as_bytes(), 0o600)?;
         write(public.as_ref(), key.public().to_pem().as_bytes(), 0o644)?;
         output::print(&format!(
-            "made the key {}\n  {private}  keep it secret, and off the nodes\n  {public}  append it to firmware.keys_file on each node\n",
+            "made the key {}\n  {private}  keep it secret, and off the nodes\n  {public}  append it to firmware.keys_file or modules.keys_file on each node\n",
             key.public()
         ))
     }

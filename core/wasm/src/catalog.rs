@@ -27,6 +27,15 @@ pub struct Entry {
     pub rejection: Option<LoadError>,
 }
 
+impl Entry {
+    pub const STATES: [&str; 3] = ["ready", "outdated", "rejected"];
+
+    /// `outdated`: the highest version is rejected, and the one before it runs.
+    pub fn state(&self) -> &'static str {
+        Self::STATES[usize::from(self.rejection.is_some()) + usize::from(self.running.is_none())]
+    }
+}
+
 #[derive(Clone, Default)]
 pub struct Catalog {
     entries: Arc<BTreeMap<String, Entry>>,
@@ -53,7 +62,11 @@ impl Catalog {
             let entry = entries.entry(row.name.to_owned()).or_insert(new);
             if entry.running.is_none() {
                 match package.and_then(|package| self.load(row.name, &package, keys, limits)) {
-                    Ok(module) => entry.running = Some(module),
+                    Ok(module) => {
+                        // Another key may have signed the same version.
+                        entry.rejection.take_if(|_| module.manifest.version == entry.latest);
+                        entry.running = Some(module);
+                    }
                     Err(why) => _ = entry.rejection.get_or_insert(why),
                 }
             }

@@ -3,6 +3,7 @@
 use outpost_release::Digest;
 
 use crate::MODULE_BYTES_MAX;
+use crate::rows::MODULES_MAX;
 
 /// Why a module was not loaded. In every case the version that ran before keeps running.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -28,9 +29,13 @@ pub enum LoadError {
     #[error("the code has SHA-256 {found}, but {signed} was signed")]
     Digest { signed: Digest, found: Digest },
     #[error(
-        "version {offered} is not above the stored version {stored}; sign the module with a higher version"
+        "version {offered} is not above the stored version {stored}; sign the module with a higher version, or remove it first"
     )]
     Downgrade { offered: u64, stored: u64 },
+    #[error(
+        "the cluster has {MODULES_MAX} modules (MODULES_MAX); remove one with `outpost module rm`"
+    )]
+    TooMany,
     #[error("the code is not accepted: {0}")]
     Code(String),
     #[error(
@@ -41,6 +46,21 @@ pub enum LoadError {
     Export(String),
     #[error("the module does not start: {0}")]
     Start(String),
+}
+
+impl LoadError {
+    pub const REASONS: [&str; 5] = ["file", "signature", "version", "full", "code"];
+
+    /// The index in [`LoadError::REASONS`].
+    pub fn reason(&self) -> usize {
+        match self {
+            Self::NotSigned | Self::NotWasm | Self::TooLarge | Self::Name(_) => 0,
+            Self::NoKeys | Self::Signature | Self::Digest { .. } | Self::OtherName { .. } => 1,
+            Self::Downgrade { .. } => 2,
+            Self::TooMany => 3,
+            Self::Code(_) | Self::Import(_) | Self::Export(_) | Self::Start(_) => 4,
+        }
+    }
 }
 
 /// Why a call has no result. The call has not changed the module's state.

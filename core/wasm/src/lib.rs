@@ -11,6 +11,7 @@ mod imports;
 mod instance;
 mod module;
 mod package;
+pub mod rows;
 mod runtime;
 mod values;
 

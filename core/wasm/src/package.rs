@@ -56,12 +56,7 @@ impl<'a> Package<'a> {
             return Err(LoadError::TooLarge);
         }
         let package = Self::split(file).ok_or(LoadError::NotSigned)?;
-        let name = &package.manifest.name;
-        let is_plain =
-            name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
-        if !is_plain || !(1..=64).contains(&name.len()) {
-            return Err(LoadError::Name(name.chars().take(80).collect()));
-        }
+        check_name(&package.manifest.name)?;
         if !package.code.starts_with(b"\0asm") {
             return Err(LoadError::NotWasm);
         }
@@ -96,4 +91,12 @@ impl<'a> Package<'a> {
         let (signature, code) = rest.split_at_checked(64)?;
         Some(Self { manifest, line, signature, code })
     }
+}
+
+pub(crate) fn check_name(name: &str) -> Result<(), LoadError> {
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    if !is_plain || !(1..=64).contains(&name.len()) {
+        return Err(LoadError::Name(name.chars().take(80).collect()));
+    }
+    Ok(())
 }

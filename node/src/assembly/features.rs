@@ -25,6 +25,8 @@ macro_rules! with_features {
             lwm2m: crate::gateway::coap::Coap,
             /// Signed firmware releases and their files.
             firmware: crate::firmware::FirmwareFeature,
+            /// Signed WebAssembly modules, which rules call with `wasm()`.
+            modules: crate::modules::Modules,
             /// Rollouts of firmware, and jobs.
             rollout: crate::rollouts::RolloutFeature,
         }

@@ -79,6 +79,12 @@ pub const POLICIES: &[Policy] = &[
     operator("POST", "/api/v1/firmware/releases"),
     operator("DELETE", "/api/v1/firmware/releases/{id}"),
     operator("PUT", "/api/v1/firmware/files/{sha256}"),
+    // Modules
+    viewer("GET", "/api/v1/modules"),
+    viewer("GET", "/api/v1/modules/{name}"),
+    operator("PUT", "/api/v1/modules/{name}"),
+    // A removal ends the module's state, and admits its lower versions again.
+    admin("DELETE", "/api/v1/modules/{name}"),
     // Devices
     viewer("GET", "/api/v1/devices"),
     viewer("GET", "/api/v1/devices/{name}"),
