@@ -73,7 +73,7 @@ fn values(device: &Value) -> String {
 }
 
 /// Text from a serial line must not control the terminal.
-fn text(value: &Value) -> String {
+pub(crate) fn text(value: &Value) -> String {
     match value {
         Value::Null => String::new(),
         Value::String(text) => text.replace(char::is_control, " "),

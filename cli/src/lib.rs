@@ -52,6 +52,7 @@ mod shadow;
 mod shadow_diff;
 mod shadow_input;
 mod shadow_past;
+mod sink;
 mod status;
 mod store;
 mod subscribe;
@@ -126,6 +127,7 @@ enum Verb {
     Ledger(ledger::Ledger),
     Cluster(cluster::Cluster),
     Bridge(bridge::Bridge),
+    Sink(sink::Sink),
     Store(store::Store),
     Lab(lab::Lab),
     Completions(completions::Completions),
@@ -181,6 +183,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Verb::Ledger(verb)) => verb.run(),
         Some(Verb::Cluster(verb)) => verb.run(),
         Some(Verb::Bridge(verb)) => verb.run(),
+        Some(Verb::Sink(verb)) => verb.run(),
         Some(Verb::Store(verb)) => verb.run(),
         Some(Verb::Lab(verb)) => tool(|| verb.run()),
         Some(Verb::Completions(verb)) => tool(|| verb.run()),

@@ -33,6 +33,7 @@ pub mod registry;
 pub mod reload;
 pub mod rollouts;
 pub mod shadow;
+pub mod sinks;
 pub mod system;
 mod task_actor;
 pub mod telemetry;

@@ -15,6 +15,8 @@ macro_rules! with_features {
             hardware: crate::hardware::Devices,
             /// Bridges to other MQTT brokers. The names are those of mosquitto, without `bridge_`.
             bridge: crate::bridge::Bridges,
+            /// Webhooks, databases and streams that get messages from durable queues.
+            sink: crate::sinks::SinkFeature,
             /// OpenTelemetry traces of messages.
             telemetry: crate::telemetry::export::Exporter,
             /// Settings of all listeners with `transport = "mqtt-sn"`.

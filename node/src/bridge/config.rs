@@ -140,7 +140,8 @@ pub(super) fn check(config: &Config, checks: &mut Checks<'_>) {
                 checks.absent(&format!("{key}.{}", one.key), one.why);
             }),
         }
-        checks.bridge_files(&key, bridge);
+        let pair = bridge.certfile.as_deref().zip(bridge.keyfile.as_deref());
+        checks.client_files(&key, bridge.cafile.as_deref(), pair);
         if !names.insert(&bridge.name) && !missing {
             checks.wrong(&format!("{key}.name"), format!("{:?} is there twice", bridge.name), "");
         }

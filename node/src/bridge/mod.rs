@@ -18,7 +18,7 @@ mod remote_id;
 mod run;
 mod settings;
 mod status;
-mod tls;
+pub(crate) mod tls;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -15,16 +15,16 @@ use crate::config;
 use crate::listen::tls_session::Session;
 use crate::system::clock::CertificateClock;
 
-/// The files of a bridge. They are read at each attempt to connect, so that renewed files need no restart.
+/// The files of a bridge or sink. They are read at each attempt to connect, so that renewed files need no restart.
 #[derive(Debug, Clone)]
 pub struct Files {
-    ca: Option<PathBuf>,
-    pair: Option<(PathBuf, PathBuf)>,
-    insecure: bool,
+    pub(crate) ca: Option<PathBuf>,
+    pub(crate) pair: Option<(PathBuf, PathBuf)>,
+    pub(crate) insecure: bool,
 }
 
 pub struct Connector {
-    config: Arc<ClientConfig>,
+    pub(crate) config: Arc<ClientConfig>,
 }
 
 impl Files {
@@ -37,7 +37,7 @@ impl Files {
     ///
     /// # Errors
     /// The key of the unusable file, and the cause.
-    pub(super) fn load(
+    pub(crate) fn load(
         &self,
         clock: &CertificateClock,
     ) -> Result<Connector, (&'static str, String)> {
@@ -67,7 +67,7 @@ impl Files {
     }
 
     /// First and last second in which the client certificate is valid, since 1970.
-    pub(super) fn validity_s(&self) -> Option<(i64, i64)> {
+    pub(crate) fn validity_s(&self) -> Option<(i64, i64)> {
         let (cert, key) = self.pair.as_ref()?;
         subject::validity_s(Pair::read(cert, key).ok()?.leaf())
     }

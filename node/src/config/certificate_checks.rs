@@ -7,7 +7,6 @@ use outpost_cluster::files::{self, Pair};
 use outpost_cluster::{ClusterConfig, ca::Ca};
 use outpost_security::subject;
 
-use super::Bridge;
 use super::cross::Checks;
 use super::keys::{ListenHttp, Listener, Transport};
 use crate::health::checks::Validity;
@@ -55,11 +54,14 @@ impl Checks<'_> {
         }
     }
 
-    pub(crate) fn bridge_files(&mut self, key: &str, bridge: &Bridge) {
-        let pair = bridge.certfile.as_deref().zip(bridge.keyfile.as_deref());
+    pub(crate) fn client_files(
+        &mut self,
+        key: &str,
+        ca: Option<&Path>,
+        pair: Option<(&Path, &Path)>,
+    ) {
         self.chain(&format!("{key}.certfile"), pair, Purpose::Client);
-        if let Some(ca) = bridge.cafile.as_deref().filter(|ca| *ca != Path::new(files::SYSTEM_CAS))
-        {
+        if let Some(ca) = ca.filter(|ca| *ca != Path::new(files::SYSTEM_CAS)) {
             self.warn_all(&format!("{key}.cafile"), review::authorities(ca, now_s()));
         }
     }

@@ -72,6 +72,13 @@ pub const POLICIES: &[Policy] = &[
     // Hardware
     viewer("GET", "/api/v1/hardware"),
     operator("POST", "/api/v1/hardware/{name}/retry"),
+    // Sinks
+    viewer("GET", "/api/v1/sinks"),
+    admin("DELETE", "/api/v1/sinks/{name}"),
+    operator("POST", "/api/v1/sinks/{name}/skip"),
+    operator("GET", "/api/v1/sinks/{name}/dead"),
+    operator("DELETE", "/api/v1/sinks/{name}/dead"),
+    operator("POST", "/api/v1/sinks/{name}/dead/retry"),
     // Firmware
     viewer("GET", FIRMWARE_FILES).devices(),
     viewer("HEAD", FIRMWARE_FILES).devices(),

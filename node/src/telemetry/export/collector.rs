@@ -72,7 +72,7 @@ pub(super) fn post(
     })
 }
 
-pub(super) fn read_headers(file: &Path) -> Result<Vec<(String, String)>, String> {
+pub(crate) fn read_headers(file: &Path) -> Result<Vec<(String, String)>, String> {
     let text = outpost_cluster::files::read_text(file)
         .map_err(|why| format!("cannot read {}: {why}", file.display()))?;
     let headers = otlp::headers(&text)

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+pub(crate) use collector::read_headers;
 pub use config::Telemetry;
 use sender::{Progress, Sender};
 

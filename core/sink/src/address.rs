@@ -1,0 +1,145 @@
+//! The URL of a sink's server.
+
+use std::fmt;
+use std::net::{IpAddr, Ipv6Addr};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    Webhook,
+    Influx,
+    Postgres,
+    Nats,
+}
+
+impl Kind {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Webhook => "webhook",
+            Self::Influx => "influxdb",
+            Self::Postgres => "postgresql",
+            Self::Nats => "nats",
+        }
+    }
+
+    pub fn example(self) -> &'static str {
+        match self {
+            Self::Webhook => "https://example.org/hook",
+            Self::Influx => "http://localhost:8086/write?db=plant",
+            Self::Postgres => "postgresql://db.example.org:5432/plant",
+            Self::Nats => "nats://localhost:4222",
+        }
+    }
+}
+
+/// No error repeats the URL, which may contain a secret.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum AddressError {
+    #[error("has a space or a character that a URL needs as %XX")]
+    Character,
+    #[error("has no scheme for this kind of sink")]
+    Scheme,
+    #[error("contains a login, which belongs into username and password_file")]
+    Login,
+    #[error("has no valid host")]
+    Host,
+    #[error("has no valid port")]
+    Port,
+    #[error("has no path for writing points")]
+    WritePath,
+    #[error("sets a precision, but the sink writes nanoseconds")]
+    Precision,
+    #[error("has no database name of letters, digits, _, - and .")]
+    Database,
+    #[error("has an option other than sslmode=disable, require or verify-full")]
+    Option,
+    #[error("has a path")]
+    Path,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Address {
+    scheme: String,
+    /// Without the brackets of IPv6.
+    pub host: String,
+    pub port: u16,
+    pub has_tls: bool,
+    /// Without its first slash.
+    pub path: String,
+    pub url: String,
+}
+
+impl Address {
+    pub fn parse(kind: Kind, url: &str) -> Result<Self, AddressError> {
+        if !url.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"#<>\\`".contains(&byte)) {
+            return Err(AddressError::Character);
+        }
+        let (scheme, rest) = url.split_once("://").ok_or(AddressError::Scheme)?;
+        let scheme = scheme.to_ascii_lowercase();
+        let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+        let (usual_port, has_tls) = match (kind, &*scheme) {
+            (Kind::Webhook | Kind::Influx, "http") => (80, false),
+            (Kind::Webhook | Kind::Influx, "https") => (443, true),
+            (Kind::Postgres, "postgres" | "postgresql") => (5432, true),
+            (Kind::Nats, "nats") => (4222, false),
+            (Kind::Nats, "tls") => (4222, true),
+            _ => return Err(AddressError::Scheme),
+        };
+        let (host, port) = host_and_port(authority, usual_port)?;
+        let address = Self { scheme, host, port, has_tls, path: path.into(), url: url.into() };
+        address.completed(kind, query)
+    }
+
+    pub fn is_loopback(&self) -> bool {
+        self.host == "localhost" || self.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    }
+
+    fn completed(self, kind: Kind, query: &str) -> Result<Self, AddressError> {
+        let is_coarse = |pair: &str| {
+            let precision = pair.strip_prefix("precision=");
+            precision.is_some_and(|unit| !["n", "ns", "nanosecond"].contains(&unit))
+        };
+        match kind {
+            Kind::Influx if self.path.is_empty() => Err(AddressError::WritePath),
+            Kind::Influx if query.split('&').any(is_coarse) => Err(AddressError::Precision),
+            Kind::Nats if !self.path.is_empty() || !query.is_empty() => Err(AddressError::Path),
+            Kind::Postgres if !is_word(&self.path) => Err(AddressError::Database),
+            Kind::Postgres => match query {
+                "" => Ok(Self { has_tls: !self.is_loopback(), ..self }),
+                "sslmode=disable" => Ok(Self { has_tls: false, ..self }),
+                "sslmode=require" | "sslmode=verify-full" => Ok(self),
+                _ => Err(AddressError::Option),
+            },
+            _ => Ok(self),
+        }
+    }
+}
+
+/// Without path and query, in which many services have their secret.
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { scheme, host, port, .. } = self;
+        let (open, close) = if host.contains(':') { ("[", "]") } else { ("", "") };
+        write!(f, "{scheme}://{open}{host}{close}:{port}")
+    }
+}
+
+fn host_and_port(authority: &str, usual_port: u16) -> Result<(String, u16), AddressError> {
+    if authority.contains('@') {
+        return Err(AddressError::Login);
+    }
+    let (host, port) = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
+        Some((host, port)) => (host, port.parse().ok().filter(|port| *port > 0)),
+        None => (authority, Some(usual_port)),
+    };
+    let host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
+        Some(ip) if ip.parse::<Ipv6Addr>().is_ok() => ip,
+        None if is_word(host) => host,
+        _ => return Err(AddressError::Host),
+    };
+    Ok((host.to_ascii_lowercase(), port.ok_or(AddressError::Port)?))
+}
+
+pub(crate) fn is_word(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"_-.".contains(&b))
+}

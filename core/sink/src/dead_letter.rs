@@ -1,0 +1,36 @@
+//! A message that a server has rejected, and its row in the store: a line of JSON, then the payload.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::Record;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeadLetter {
+    pub record: Record,
+    pub cause: String,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Head {
+    wall_ms: u64,
+    topic: String,
+    client_id: Option<String>,
+    cause: String,
+}
+
+impl DeadLetter {
+    pub fn encode(self) -> Bytes {
+        let Self { record: Record { wall_ms, topic, client_id, payload, .. }, cause } = self;
+        let head = serde_json::to_vec(&Head { wall_ms, topic, client_id, cause });
+        [&head.expect("texts and numbers are JSON")[..], b"\n", &payload].concat().into()
+    }
+
+    /// `None`: the row is damaged.
+    pub fn decode(seq: u64, row: &Bytes) -> Option<Self> {
+        let end = row.iter().position(|byte| *byte == b'\n')?;
+        let Head { wall_ms, topic, client_id, cause } = serde_json::from_slice(&row[..end]).ok()?;
+        let record = Record { seq, wall_ms, topic, client_id, payload: row.slice(end + 1..) };
+        Some(Self { record, cause })
+    }
+}

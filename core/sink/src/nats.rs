@@ -1,0 +1,27 @@
+//! Topics as subjects of NATS.
+
+use crate::Failure;
+use crate::address::is_word;
+use crate::record::percent_encoded;
+
+/// Bytes of a NATS subject. A message with a longer one becomes a dead letter (`outpost_sink_rejected_total`). Higher:
+/// the server closes the connection at a line of 4,096 bytes.
+pub const SUBJECT_BYTES_MAX: usize = 2_048;
+
+/// Whether subjects may begin with this text. It is never empty, so no topic reaches the server's own subjects.
+pub fn is_prefix(text: &str) -> bool {
+    text.split('.').all(is_word)
+}
+
+/// `plant/7/temp` becomes `PREFIX.plant.7.temp`. Different topics have different subjects.
+pub fn subject(prefix: &str, topic: &str) -> Result<String, Failure> {
+    let token =
+        |level: &str| if level.is_empty() { "/".into() } else { percent_encoded(level, b".*>") };
+    let subject = topic.split('/').fold(prefix.to_owned(), |all, level| all + "." + &token(level));
+    if subject.len() > SUBJECT_BYTES_MAX {
+        let cause =
+            format!("the subject has more than {SUBJECT_BYTES_MAX} bytes (SUBJECT_BYTES_MAX)");
+        return Err(Failure::rejected(cause));
+    }
+    Ok(subject)
+}

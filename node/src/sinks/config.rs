@@ -1,0 +1,96 @@
+//! The keys of `[[sink]]`.
+
+use std::path::PathBuf;
+
+use crate::config::schema::Rule::{Range, Required};
+use crate::config::schema::{choice, section};
+
+section! {
+    /// A server that gets messages from a durable queue.
+    pub struct Sink {
+        /// Name of the sink: 1 to 63 of a-z, 0-9 and -. Rules use it, and the queue belongs to it. The queue of a
+        /// removed or renamed sink stays until `outpost sink rm`.
+        pub name: String = String::new(), if Required;
+        /// Kind of the server.
+        pub kind: SinkKind = SinkKind::Webhook, if Required;
+        /// Address of the server, such as `https://example.org/hook`, `http://localhost:8086/write?db=plant`,
+        /// `postgresql://db.example.org/plant`, `nats://localhost` or `tls://nats.example.org`. PostgreSQL on another
+        /// machine needs TLS, unless the URL ends with `?sslmode=disable`.
+        pub url: String = String::new(), if Required;
+        /// Topic filters whose messages the sink gets. Left out: only the results of rules.
+        pub topics: Vec<String> = Vec::new();
+        /// Includes the messages that other nodes have accepted. Set it on one node only, or the server gets each
+        /// message from each node.
+        pub all_nodes: bool = false;
+        /// Writes QoS 0 messages to disk too. `false`: fewer writes to a flash card, and a restart loses up to 4 MiB.
+        pub store_qos0: bool = true;
+        /// User name at the server. PostgreSQL needs one.
+        pub username: Option<String> = None;
+        /// File with the password in its first line. All files are read again after a failure.
+        pub password_file: Option<PathBuf> = None;
+        /// File with a token in its first line, for a webhook (`Bearer`), InfluxDB (`Token`) or NATS.
+        pub token_file: Option<PathBuf> = None;
+        /// File with a line `Name: value` for each further header of a webhook or InfluxDB.
+        pub headers_file: Option<PathBuf> = None;
+        /// Trusted CA certificates (PEM). Left out: those of the system.
+        pub cafile: Option<PathBuf> = None;
+        /// Client certificate (PEM).
+        pub certfile: Option<PathBuf> = None;
+        /// Key of the client certificate (PEM).
+        pub keyfile: Option<PathBuf> = None;
+        /// Accepts any certificate of the server. Anybody on the path can then read all messages. For tests only.
+        pub insecure: bool = false;
+        /// Webhook: the body of a request. Left out: `payload`.
+        pub body: Option<SinkBody> = None;
+        /// InfluxDB: the measurement. Left out: `mqtt`.
+        pub measurement: Option<String> = None;
+        /// InfluxDB: keys of the payload that become tags, beside `node` and `topic`.
+        pub tags: Vec<String> = Vec::new();
+        /// InfluxDB: key of the payload with the point's time, in milliseconds since 1970. Left out: the arrival.
+        pub time_key: Option<String> = None;
+        /// PostgreSQL: `table` or `schema.table`. A missing table is created. Left out: `messages`.
+        pub table: Option<String> = None;
+        /// NATS: the first tokens of each subject, before the levels of the topic. Left out: `mqtt`.
+        pub subject_prefix: Option<String> = None;
+        /// Messages in one batch. A batch never waits to fill up. Lower: a backlog takes more round trips; higher: more
+        /// repeats after a failure.
+        pub batch_messages_max: usize = 500, if Range(1, 5_000);
+        /// Seconds for connecting and sending a batch. Lower: a slow server gets repeats; higher: a dead connection is
+        /// noticed later.
+        pub timeout_s: u16 = 15, if Range(1, 3_600);
+        /// Longest pause in seconds between attempts. Lower: more useless attempts; higher: delivery resumes later
+        /// after an outage.
+        pub retry_max_s: u16 = 30, if Range(1, 3_600);
+        /// Rejected messages that are kept. Above the limit the oldest is dropped
+        /// (`outpost_sink_dead_letters_dropped_total`). Higher: each takes about 40 bytes of memory.
+        pub dead_letters_max: usize = 10_000, if Range(1, 100_000);
+        /// Bytes of these messages on disk, in addition to `dead_letters_max`. The newest is always kept.
+        pub dead_letter_bytes_max: usize = 64 << 20, if Range(1_024, 1 << 30);
+    }
+}
+
+choice! {
+    /// The kind of a sink's server.
+    pub enum SinkKind {
+        /// HTTP POST.
+        #[default]
+        Webhook = "webhook",
+        /// The line protocol of InfluxDB over HTTP.
+        Influx = "influxdb",
+        /// A table of PostgreSQL.
+        Postgres = "postgresql",
+        /// A stream of NATS JetStream.
+        Nats = "nats",
+    }
+}
+
+choice! {
+    /// The body of a request to a webhook.
+    pub enum SinkBody {
+        /// The payload of one message.
+        #[default]
+        Payload = "payload",
+        /// A batch, with a line of JSON for each message.
+        Lines = "lines",
+    }
+}

@@ -1,0 +1,34 @@
+//! The node as its sinks need it.
+
+use std::sync::Arc;
+
+use outpost_actors::broker::{Answer, Unavailable};
+use outpost_actors::shard::Shard;
+use outpost_model::Now;
+use tokio::sync::{Notify, oneshot};
+
+pub type ShardWork = Box<dyn FnOnce(&mut Shard, Now) + Send>;
+
+pub trait Host: Send + Sync + 'static {
+    /// Runs a function on the shard. With `is_durable`, the answer waits for its changes.
+    fn with_shard(&self, work: ShardWork, is_durable: bool) -> Answer<'_, ()>;
+
+    /// Wakes the reader of a feed when there may be new entries.
+    fn feed_signal(&self, feed: &str) -> Arc<Notify>;
+
+    fn now(&self) -> Now;
+
+    fn random(&self) -> u32;
+}
+
+impl dyn Host {
+    pub(crate) async fn ask<T: Send + 'static>(
+        &self,
+        question: impl FnOnce(&mut Shard, Now) -> T + Send + 'static,
+    ) -> Result<T, Unavailable> {
+        let (sender, answer) = oneshot::channel();
+        let work = move |shard: &mut Shard, now| drop(sender.send(question(shard, now)));
+        self.with_shard(Box::new(work), false).await?;
+        answer.await.map_err(|_| Unavailable)
+    }
+}

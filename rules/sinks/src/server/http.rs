@@ -1,0 +1,97 @@
+//! POST requests on a thread of their own. In the runtime's pool a request that hangs would delay the node's stop.
+
+use std::io::Read as _;
+use std::sync::mpsc;
+use std::time::Duration;
+
+use outpost_sink::Failure;
+use outpost_sink::http::{Request, Response, basic};
+use tokio::sync::oneshot;
+use ureq::Agent;
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{Connector as _, TcpConnector};
+
+use super::http_tls::Tls;
+use super::unavailable;
+use crate::{Credentials, Settings};
+
+/// Bytes read of an answer to a sink. After a longer answer the connection is closed.
+const ANSWER_BYTES_MAX: u64 = 16 << 10;
+
+/// A larger body waits for `100 Continue`. Otherwise a server's 413 can get lost when it closes the connection.
+const ASK_ABOVE_BYTES: usize = 1 << 20;
+
+type Job = (Request, oneshot::Sender<Result<Response, ureq::Error>>);
+
+/// The thread ends with its last request after the client is dropped.
+pub(crate) struct Client(mpsc::SyncSender<Job>);
+
+impl Client {
+    /// `scheme` stands before a token in `Authorization`.
+    pub(super) fn new(
+        settings: &Settings,
+        login: Credentials,
+        scheme: &str,
+    ) -> Result<Self, Failure> {
+        let Credentials { tls, username, password, token, mut headers } = login;
+        let token = token.map(|token| format!("{scheme} {token}"));
+        let authorization = token.or_else(|| username.map(|user| basic(&user, &password)));
+        headers.extend(authorization.map(|value| ("authorization".to_owned(), value)));
+        let (agent, url) = (agent(settings.timeout, Tls(tls)), settings.address.url.clone());
+        let (sender, jobs) = mpsc::sync_channel::<Job>(1);
+        let serve = move || {
+            for (request, answer) in jobs {
+                let _ = answer.send(post(&agent, &url, &headers, request));
+            }
+        };
+        std::thread::Builder::new().name("sink".into()).spawn(serve).map_err(unavailable)?;
+        Ok(Self(sender))
+    }
+
+    pub(super) async fn post(&self, request: Request) -> Result<Response, Failure> {
+        let (sender, answer) = oneshot::channel();
+        self.0.try_send((request, sender)).map_err(unavailable)?;
+        answer.await.map_err(unavailable)?.map_err(|error| match error {
+            ureq::Error::Io(error) => unavailable(error),
+            other => unavailable(other),
+        })
+    }
+}
+
+/// Neither a redirect nor a proxy from the environment may take messages and secrets to another host.
+fn agent(timeout: Duration, tls: Tls) -> Agent {
+    let config = Agent::config_builder()
+        // The worker's limit comes first. This one ends the thread.
+        .timeout_global(Some(timeout + Duration::from_secs(1)))
+        .proxy(None)
+        .max_redirects(0)
+        .http_status_as_error(false)
+        .input_buffer_size(64 << 10)
+        .output_buffer_size(32 << 10)
+        .user_agent(concat!("outpost/", env!("CARGO_PKG_VERSION")));
+    let connector = ().chain(TcpConnector::default()).chain(tls);
+    Agent::with_parts(config.build(), connector, DefaultResolver::default())
+}
+
+/// A configured header replaces the sink's own.
+fn post(
+    agent: &Agent,
+    url: &str,
+    configured: &[(String, String)],
+    Request { mut headers, body }: Request,
+) -> Result<Response, ureq::Error> {
+    headers.extend((body.len() > ASK_ABOVE_BYTES).then(|| ("expect", "100-continue".to_owned())));
+    headers.retain(|(own, _)| !configured.iter().any(|(name, _)| name.eq_ignore_ascii_case(own)));
+    let configured = configured.iter().map(|(name, value)| (&**name, value));
+    let headers = headers.iter().map(|(name, value)| (*name, value)).chain(configured);
+    let request =
+        headers.fold(agent.post(url), |request, (name, value)| request.header(name, value));
+    let response = request.send(&body[..])?;
+    let (status, retry_after) = (response.status().as_u16(), response.headers().get("retry-after"));
+    let retry_after_s =
+        retry_after.and_then(|value| value.to_str().ok()?.parse().ok()).unwrap_or(0);
+    let mut text = Vec::new();
+    // The status counts, even if the body breaks off.
+    let _ = response.into_body().into_reader().take(ANSWER_BYTES_MAX).read_to_end(&mut text);
+    Ok(Response { status, retry_after_s, text: String::from_utf8_lossy(&text).into_owned() })
+}

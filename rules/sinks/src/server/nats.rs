@@ -1,0 +1,88 @@
+//! A connection to NATS JetStream. A batch is published at once, and each message has its own answer.
+
+use std::error::Error as _;
+
+use async_nats::connection::State;
+use async_nats::jetstream::context::{PublishAckFuture, PublishError, PublishErrorKind};
+use async_nats::jetstream::message::PublishMessage;
+use async_nats::jetstream::{self, Context, ErrorCode};
+use async_nats::{Client, ConnectOptions};
+use outpost_sink::{Failure, Record, nats};
+
+use super::unavailable;
+use crate::{Credentials, Settings};
+
+pub(crate) struct JetStream {
+    client: Client,
+    context: Context,
+    prefix: String,
+}
+
+impl JetStream {
+    pub(super) async fn connect(
+        settings: &Settings,
+        login: Credentials,
+        prefix: &str,
+    ) -> Result<Self, Failure> {
+        // The worker reconnects, and only to the configured server. The library takes 0 for "without end".
+        let mut options = ConnectOptions::new().max_reconnects(1).ignore_discovered_servers();
+        options = options.name("outpost").connection_timeout(settings.timeout);
+        if let Some(tls) = login.tls {
+            options = options.require_tls(true).tls_client_config((*tls).clone());
+        }
+        if let Some(user) = login.username {
+            options = options.user_and_password(user, login.password);
+        }
+        if let Some(token) = login.token {
+            options = options.token(token);
+        }
+        let client = options.connect(settings.address.to_string()).await.map_err(unavailable)?;
+        let mut context = jetstream::new(client.clone());
+        context.set_timeout(settings.timeout);
+        Ok(Self { client, context, prefix: prefix.to_owned() })
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.client.connection_state() == State::Connected
+    }
+
+    pub(super) async fn publish(&self, node: &str, batch: &[Record]) -> Result<(), Failure> {
+        let mut answers = Vec::new();
+        for record in batch {
+            answers.push(self.send(node, record).await);
+            if answers.last().is_some_and(Result::is_err) {
+                break;
+            }
+        }
+        for (accepted, answer) in answers.into_iter().enumerate() {
+            let stored = async { answer?.await.map_err(|error| self.failure(error)) };
+            stored.await.map_err(|failure| Failure { accepted, ..failure })?;
+        }
+        Ok(())
+    }
+
+    async fn send(&self, node: &str, record: &Record) -> Result<PublishAckFuture, Failure> {
+        let message = PublishMessage::build()
+            .payload(record.payload.clone())
+            .message_id(record.id(node))
+            .header("Outpost-Time-Ms", record.wall_ms.to_string());
+        let subject = nats::subject(&self.prefix, &record.topic)?;
+        self.context.send_publish(subject, message).await.map_err(|error| self.failure(error))
+    }
+
+    fn failure(&self, error: PublishError) -> Failure {
+        let code = error
+            .source()
+            .and_then(|source| source.downcast_ref())
+            .map(jetstream::Error::error_code);
+        if error.kind() == PublishErrorKind::StreamNotFound {
+            return Failure::unavailable(format!(
+                "no stream has the subject; create one for {}.>",
+                self.prefix
+            ));
+        }
+        let is_rejection = error.kind() == PublishErrorKind::MaxPayloadExceeded
+            || code == Some(ErrorCode::STREAM_MESSAGE_EXCEEDS_MAXIMUM);
+        Failure { is_rejection, ..unavailable(error) }
+    }
+}

@@ -1,0 +1,54 @@
+//! The checked configuration of a sink.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use outpost_actors::shard::FeedSpec;
+use outpost_sink::{Address, Kind, influx, postgres, webhook};
+use rustls::ClientConfig;
+
+#[derive(Clone)]
+pub struct Settings {
+    /// The first part of each message's id.
+    pub node: String,
+    pub feed: FeedSpec,
+    pub address: Address,
+    pub target: Target,
+    /// Reads files, before each connection.
+    pub credentials: Arc<dyn Fn() -> Result<Credentials, String> + Send + Sync>,
+    pub timeout: Duration,
+    pub longest_pause: Duration,
+    pub batch_messages_max: usize,
+    pub dead_letters_max: usize,
+    pub dead_letter_bytes_max: usize,
+}
+
+#[derive(Debug, Clone)]
+pub enum Target {
+    Webhook(webhook::Body),
+    Influx(influx::Points),
+    Postgres(postgres::Table),
+    /// With the prefix of the subjects.
+    Nats(String),
+}
+
+impl Target {
+    pub fn kind(&self) -> Kind {
+        match self {
+            Self::Webhook(_) => Kind::Webhook,
+            Self::Influx(_) => Kind::Influx,
+            Self::Postgres(_) => Kind::Postgres,
+            Self::Nats(_) => Kind::Nats,
+        }
+    }
+}
+
+#[derive(Default)]
+pub struct Credentials {
+    /// Present when the address has TLS.
+    pub tls: Option<Arc<ClientConfig>>,
+    pub username: Option<String>,
+    pub password: String,
+    pub token: Option<String>,
+    pub headers: Vec<(String, String)>,
+}

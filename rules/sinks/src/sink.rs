@@ -1,0 +1,186 @@
+//! One sink: its queue, its dead letters and its counters, shared by its worker and the API.
+
+use std::sync::Arc;
+
+use outpost_actors::broker::Unavailable;
+use outpost_actors::shard::{FeedEntry, FeedError, FeedSpec};
+use outpost_flow::log_limit::LimitNotices;
+use outpost_sink::{DeadLetter, Record};
+use outpost_store::{ReadError, SubmitError};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tracing::warn;
+
+use crate::dead_letters::DeadLetters;
+use crate::{FEED_PREFIX, Host, Settings};
+
+/// Bytes of messages that a sink holds in memory, and so of a batch. The last message may exceed them. Lower: more
+/// requests; higher: a slow link needs longer than `timeout_s` for a batch.
+const PAGE_BYTES_MAX: usize = 512 << 10;
+
+/// Messages that a sink with small batches reads at once.
+const PAGE_MESSAGES: usize = 128;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("there is no sink {0:?}; `outpost sink ls` lists them")]
+    NoSink(String),
+    #[error("the sink has no such dead letter; `outpost sink dead NAME` lists them")]
+    NoLetter,
+    #[error("the sink is in the configuration; remove it there first, and restart the node")]
+    Configured,
+    #[error("the sink is not in the configuration; add it there first, and restart the node")]
+    Removed,
+    #[error("the sink is not failing; nothing was skipped")]
+    NotFailing,
+    #[error(transparent)]
+    Shard(#[from] Unavailable),
+    #[error(transparent)]
+    Feed(#[from] FeedError),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error(transparent)]
+    Write(#[from] SubmitError),
+}
+
+pub struct Sink {
+    pub name: String,
+    /// `None`: the configuration no longer has the sink, but messages are left.
+    pub(crate) settings: Option<Settings>,
+    pub(crate) host: Arc<dyn Host>,
+    pub(crate) dead: DeadLetters,
+    pub(crate) state: Mutex<State>,
+    /// Makes the worker end its pause and read its messages again.
+    pub(crate) changes: watch::Sender<()>,
+}
+
+#[derive(Default)]
+pub(crate) struct State {
+    /// The first message of a batch that could not be delivered, with the cause.
+    pub(crate) blocked: Option<DeadLetter>,
+    /// Arrival of the message that is being sent.
+    pub(crate) oldest_wall_ms: Option<u64>,
+    pub(crate) delivered: u64,
+    pub(crate) failures: u64,
+    pub(crate) rejected: u64,
+    pub(crate) letters_dropped: u64,
+    notices: LimitNotices,
+}
+
+impl Sink {
+    /// Up to `count` dead letters above the number `after`.
+    pub fn dead_letters(&self, after: u64, count: usize) -> Result<Vec<DeadLetter>, Error> {
+        let from = after.saturating_add(1);
+        let seqs: Vec<u64> =
+            self.dead.index.lock().sizes.range(from..).take(count).map(|(seq, _)| *seq).collect();
+        self.dead.read(&seqs, PAGE_BYTES_MAX)
+    }
+
+    /// Sends one dead letter again, or all. Returns their number.
+    pub async fn retry(&self, seq: Option<u64>) -> Result<usize, Error> {
+        self.settings()?;
+        let marked = self.dead.mark_for_retry(self.select(seq)?).await;
+        self.changes.send_replace(());
+        marked
+    }
+
+    /// Deletes one dead letter, or all. Returns their number.
+    pub async fn drop_letters(&self, seq: Option<u64>) -> Result<usize, Error> {
+        let removed = self.dead.remove(self.select(seq)?).await;
+        self.changes.send_replace(());
+        removed
+    }
+
+    /// Makes the first message of a failing sink a dead letter.
+    pub async fn skip(&self) -> Result<Record, Error> {
+        let letter = self.state.lock().blocked.clone().ok_or(Error::NotFailing)?;
+        let record = letter.record.clone();
+        self.set_aside(letter).await?;
+        self.changes.send_replace(());
+        self.host.with_shard(Box::new(|_, _| ()), true).await?;
+        Ok(record)
+    }
+
+    pub(crate) fn feed(&self) -> String {
+        format!("{FEED_PREFIX}{}", self.name)
+    }
+
+    pub(crate) fn settings(&self) -> Result<&Settings, Error> {
+        self.settings.as_ref().ok_or(Error::Removed)
+    }
+
+    /// A removed sink keeps its entries and gets no new ones.
+    pub(crate) async fn open(&self) -> Result<(), Unavailable> {
+        let spec = self.settings.as_ref().map_or_else(FeedSpec::default, |s| s.feed.clone());
+        let feed = self.feed();
+        self.host.ask(move |shard, now| shard.open_feed(&feed, &spec, now)).await
+    }
+
+    /// The next messages. Dead letters that are retried come first.
+    pub(crate) async fn read(&self) -> Result<Vec<Record>, Error> {
+        let count = self.settings()?.batch_messages_max.max(PAGE_MESSAGES);
+        let seqs: Vec<u64> = self.dead.index.lock().retrying.iter().take(count).copied().collect();
+        let letters = self.dead.read(&seqs, PAGE_BYTES_MAX)?;
+        if !letters.is_empty() {
+            return Ok(letters.into_iter().map(|letter| letter.record).collect());
+        }
+        let feed = self.feed();
+        let read = self.host.ask(move |shard, _| shard.read_feed(&feed, 0, count, PAGE_BYTES_MAX));
+        Ok(read.await??.iter().map(record).collect())
+    }
+
+    /// Removes messages that the server has accepted.
+    pub(crate) async fn finish(&self, records: &[Record]) -> Result<(), Error> {
+        let Some(last) = records.last() else { return Ok(()) };
+        self.state.lock().delivered += records.len() as u64;
+        self.acknowledge(last.seq).await?;
+        self.dead.remove(records.iter().map(|record| record.seq).collect()).await.map(drop)
+    }
+
+    /// The letter is durable before the message leaves the feed. After a crash in between, the message is sent again.
+    pub(crate) async fn set_aside(&self, letter: DeadLetter) -> Result<(), Error> {
+        let Settings { dead_letters_max, dead_letter_bytes_max, .. } = *self.settings()?;
+        let (seq, cause) = (letter.record.seq, letter.cause.clone());
+        let dropped = self.dead.add(letter, dead_letters_max, dead_letter_bytes_max).await?;
+        self.count_letter(&cause, dropped);
+        self.acknowledge(seq).await
+    }
+
+    /// The number of a retried letter is below the feed's entries, and removes none.
+    async fn acknowledge(&self, seq: u64) -> Result<(), Error> {
+        let feed = self.feed();
+        Ok(self.host.ask(move |shard, now| shard.ack_feed(&feed, seq, now)).await??)
+    }
+
+    fn count_letter(&self, cause: &str, dropped: usize) {
+        let (mut state, name, now_ms) = (self.state.lock(), &self.name, self.host.now().mono_ms);
+        state.blocked = None;
+        state.rejected += 1;
+        state.letters_dropped += dropped as u64;
+        if state.notices.admit("rejected", now_ms) {
+            warn!(
+                "sink {name}: a message is a dead letter, see `outpost sink dead {name}`: {cause}"
+            );
+        }
+        if dropped > 0 && state.notices.admit("dropped", now_ms) {
+            warn!(
+                "sink {name}: sink.dead_letters_max or dead_letter_bytes_max is reached; dropping the oldest dead letters"
+            );
+        }
+    }
+
+    fn select(&self, seq: Option<u64>) -> Result<Vec<u64>, Error> {
+        let seqs = self.dead.index.lock().select(seq);
+        if seq.is_some() && seqs.is_empty() { Err(Error::NoLetter) } else { Ok(seqs) }
+    }
+}
+
+fn record(entry: &FeedEntry) -> Record {
+    Record {
+        seq: entry.seq,
+        wall_ms: entry.wall_ms,
+        topic: entry.message.topic.to_string(),
+        client_id: entry.client_id.as_deref().map(str::to_owned),
+        payload: entry.message.payload.clone(),
+    }
+}
