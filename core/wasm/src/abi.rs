@@ -8,7 +8,7 @@ use crate::imports::{Host, range};
 use crate::{Input, LoadError, Manifest};
 
 /// Exports of toolchains, beside those that begin with `_` or `asyncify_`.
-const RUNTIME_EXPORTS: [&str; 5] = ["alloc", "calloc", "free", "malloc", "realloc"];
+const RUNTIME_EXPORTS: [&str; 6] = ["alloc", "calloc", "dealloc", "free", "malloc", "realloc"];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -28,7 +28,6 @@ pub(crate) enum Exports {
     ContextPredicate {
         buffer: Buffer,
         predicate: TypedFunc<(u32, u32), i32>,
-        free: Option<TypedFunc<u32, ()>>,
     },
     NumberPredicate {
         predicate: Func,
@@ -78,12 +77,15 @@ impl Exports {
             (Self::Transform { buffer, on_event, .. }, _) => {
                 let written = buffer.write(store, bytes)?;
                 let packed = on_event.call(&mut *store, written)?;
-                buffer.read(store, packed)
+                // The result may lie in the input.
+                let result = buffer.read(store, packed);
+                buffer.release(store, written)?;
+                result
             }
-            (Self::ContextPredicate { buffer, predicate, free }, _) => {
+            (Self::ContextPredicate { buffer, predicate }, _) => {
                 let written = buffer.write(store, context(client_id, bytes).as_bytes())?;
                 let code = predicate.call(&mut *store, written)?;
-                free.map(|free| free.call(store, written.0)).transpose()?;
+                buffer.release(store, written)?;
                 verdict(code)
             }
             (Self::NumberPredicate { predicate, parameter }, _) => {
@@ -127,11 +129,9 @@ impl Exports {
             ));
         };
         if let Ok(predicate) = predicate.typed(store) {
-            let free = instance.get_typed_func(store, "free").ok();
             return Ok(Self::ContextPredicate {
                 buffer: Buffer::find(store, instance)?,
                 predicate,
-                free,
             });
         }
         let ty = predicate.ty(store);
@@ -150,13 +150,26 @@ impl Exports {
 pub(crate) struct Buffer {
     memory: Memory,
     alloc: TypedFunc<u32, u32>,
+    free: Option<Free>,
+}
+
+/// Allocators of Rust and Zig need the length too.
+enum Free {
+    Address(TypedFunc<u32, ()>),
+    WithLength(TypedFunc<(u32, u32), ()>),
 }
 
 impl Buffer {
     fn find(store: &Store<Host>, instance: Instance) -> Result<Self, LoadError> {
         let alloc =
             ["alloc", "malloc"].iter().find_map(|name| instance.get_typed_func(store, name).ok());
+        let free = ["free", "dealloc"].iter().find_map(|name| {
+            let free = instance.get_func(store, name)?;
+            let plain = free.typed(store).map(Free::Address);
+            plain.or_else(|_| free.typed(store).map(Free::WithLength)).ok()
+        });
         Ok(Self {
+            free,
             memory: store.data().memory.ok_or_else(|| LoadError::Export("\"memory\"".into()))?,
             alloc: alloc.ok_or_else(|| LoadError::Export("\"alloc\" as (i32) -> i32".into()))?,
         })
@@ -174,6 +187,14 @@ impl Buffer {
         let target = range(memory, at, len)?;
         memory[target].copy_from_slice(bytes);
         Ok((at, len))
+    }
+
+    fn release(&self, store: &mut Store<Host>, (at, len): (u32, u32)) -> Result<(), Error> {
+        match &self.free {
+            Some(Free::Address(free)) => free.call(store, at),
+            Some(Free::WithLength(free)) => free.call(store, (at, len)),
+            None => Ok(()),
+        }
     }
 
     fn read(&self, store: &mut Store<Host>, packed: i64) -> Returned {

@@ -39,7 +39,7 @@ pub enum LoadError {
     #[error("the code is not accepted: {0}")]
     Code(String),
     #[error(
-        "the module imports {0:?}; only the functions emit, log, state_get and state_set of `env` exist"
+        "the module imports {0:?}; only the functions emit, log, state_get and state_set of `env` exist, so build it without WASI and JavaScript bindings"
     )]
     Import(String),
     #[error("the module must export {0}")]
@@ -76,7 +76,7 @@ pub enum CallError {
     Stopped { module: String, cause: String },
 }
 
-/// A message of the interpreter as one short line. It may quote names from the module.
-pub(crate) fn one_line(error: &wasmi::Error) -> String {
-    error.to_string().chars().take(300).map(|c| if c.is_control() { ' ' } else { c }).collect()
+/// One short line of a text that a module can influence.
+pub(crate) fn one_line(text: &impl ToString) -> String {
+    text.to_string().chars().take(300).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

@@ -2,12 +2,10 @@
 
 use std::ops::Range;
 
-use wasmi::{
-    Caller, Error, Extern, Func, FuncType, ImportType, Memory, Store, StoreLimits, TrapCode, Val,
-};
+use wasmi::{Caller, Error, Extern, Func, ImportType, Memory, Store, StoreLimits, TrapCode};
 
 use crate::values::Values;
-use crate::{Abi, LoadError, Reply};
+use crate::{Abi, LoadError, Reply, wasi};
 
 /// Calls of imported functions in one call of a WebAssembly module (`outpost_modules_failures_total`). Lower: a module
 /// cannot split a large batch; higher: one message causes more results.
@@ -20,9 +18,6 @@ const OUTPUT_BYTES_MAX: usize = 256 << 10;
 /// Longest key in the state of a WebAssembly module (`outpost_modules_failures_total`). Lower: a topic does not fit;
 /// higher: long keys in the store.
 const STATE_KEY_BYTES_MAX: usize = 512;
-
-/// `ENOSYS` in WASI.
-const NOT_SUPPORTED: i32 = 52;
 
 /// The data that imported functions work on.
 #[derive(Default)]
@@ -70,7 +65,9 @@ pub(crate) fn resolve(
         ("env", "log", Some(_)) => Func::wrap(store, log),
         ("env", "state_get", Some(_)) => Func::wrap(store, state_get),
         ("env", "state_set", Some(_)) => Func::wrap(store, state_set),
-        ("wasi_snapshot_preview1", _, Some(ty)) if abi == Abi::B37 => denied(store, ty),
+        ("wasi_snapshot_preview1", name, Some(ty)) if abi == Abi::B37 => {
+            wasi::function(store, name, ty)
+        }
         (module, name, _) => return Err(LoadError::Import(format!("{module:.64}.{name:.64}"))),
     }))
 }
@@ -130,20 +127,9 @@ fn state_set(
     charge(&mut caller, len)
 }
 
-/// The runtime of TinyGo imports WASI functions even when the rule uses none. They exist, and all fail.
-fn denied(store: &mut Store<Host>, ty: &FuncType) -> Func {
-    Func::new(store, ty.clone(), |mut caller, arguments, results| {
-        enter(&mut caller)?;
-        let [Val::I32(errno)] = results else {
-            // Only `proc_exit` has no error number.
-            return Err(Error::i32_exit(arguments.first().and_then(Val::i32).unwrap_or(1)));
-        };
-        *errno = NOT_SUPPORTED;
-        Ok(())
-    })
-}
-
-fn enter<'a>(caller: &'a mut Caller<'_, Host>) -> Result<(&'a mut [u8], &'a mut Host), Error> {
+pub(crate) fn enter<'a>(
+    caller: &'a mut Caller<'_, Host>,
+) -> Result<(&'a mut [u8], &'a mut Host), Error> {
     let host = caller.data_mut();
     host.output.host_calls += 1;
     if host.output.host_calls > HOST_CALLS_MAX {
@@ -166,7 +152,7 @@ fn state_key(memory: &[u8], at: u32, len: u32) -> Result<&[u8], Error> {
 }
 
 /// A unit of fuel for each byte bounds the time of copies and the size of the undo log.
-fn charge(caller: &mut Caller<'_, Host>, bytes: u32) -> Result<(), Error> {
+pub(crate) fn charge(caller: &mut Caller<'_, Host>, bytes: u32) -> Result<(), Error> {
     let left = caller.get_fuel()?.checked_sub(bytes.into());
     caller.set_fuel(left.ok_or(TrapCode::OutOfFuel)?)
 }

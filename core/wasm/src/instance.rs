@@ -6,12 +6,9 @@ use wasmi::{Error, Store, StoreLimitsBuilder, TrapCode};
 use crate::abi::{Exports, Failure};
 use crate::error::one_line;
 use crate::imports::{self, Host, Output};
+use crate::shape::TABLE_ENTRIES_MAX;
 use crate::values::Values;
 use crate::{CallError, Limits, LoadError, Module};
-
-/// Entries in the table of a WebAssembly module (`outpost_modules_failures_total`). Lower: code with many function
-/// pointers is refused; higher: more memory for each module.
-const TABLE_ENTRIES_MAX: usize = 4_096;
 
 #[derive(Debug, Clone, Copy)]
 pub enum Input<'a> {
@@ -73,9 +70,12 @@ impl Instance {
         let name = || module.manifest.name.clone();
         match value {
             Ok(value) => Ok(Reply { value, version: module.manifest.version, ..reply }),
-            Err(Failure::Input(cause)) => Err(CallError::Rejected { module: name(), cause }),
+            Err(Failure::Input(cause)) => {
+                Err(CallError::Rejected { module: name(), cause: with_log(cause, &reply) })
+            }
             Err(Failure::Trap(error)) => {
-                Err(CallError::Stopped { module: name(), cause: cause(&error, module.limits) })
+                let cause = with_log(cause(&error, module.limits), &reply);
+                Err(CallError::Stopped { module: name(), cause })
             }
         }
     }
@@ -101,6 +101,14 @@ fn initialize(store: &mut Store<Host>, instance: wasmi::Instance) -> Result<(), 
     match start.map(|start| start.call(store, &[], &mut [])) {
         Some(Err(error)) if error.i32_exit_status() != Some(0) => Err(error),
         _ => Ok(()),
+    }
+}
+
+/// Language runtimes log the message of a panic before they trap.
+fn with_log(cause: String, reply: &Reply) -> String {
+    match reply.log.last() {
+        Some(line) => format!("{cause}; its last log line is {:?}", one_line(line)),
+        None => cause,
     }
 }
 

@@ -13,7 +13,9 @@ mod module;
 mod package;
 pub mod rows;
 mod runtime;
+mod shape;
 mod values;
+mod wasi;
 
 pub use abi::Abi;
 pub use catalog::{Catalog, Entry, Stored};

@@ -7,7 +7,7 @@ use wasmi::{CompilationMode, Config, EnforcedLimits, Engine};
 
 use crate::error::one_line;
 use crate::instance::Instance;
-use crate::{LoadError, Manifest, Package};
+use crate::{LoadError, Manifest, Package, shape};
 
 /// Nested calls in a WebAssembly module (`outpost_modules_failures_total`). Lower: recursive parsers are stopped;
 /// higher: more memory for a runaway recursion.
@@ -28,7 +28,8 @@ pub struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { fuel_max: 1_000_000, memory_bytes_max: 1 << 20, state_bytes_max: 1 << 20 }
+        // One garbage collection of a small TinyGo module takes more than a million units.
+        Self { fuel_max: 3_000_000, memory_bytes_max: 1 << 20, state_bytes_max: 1 << 20 }
     }
 }
 
@@ -71,6 +72,7 @@ impl Module {
         limits: Limits,
     ) -> Result<Self, LoadError> {
         let (signer, code) = package.verify(name, keys)?;
+        shape::check(code)?;
         let compiled = wasmi::Module::new(&engine(), code);
         let module = Self {
             manifest: package.manifest.clone(),
@@ -93,6 +95,8 @@ fn engine() -> Engine {
         // Lazy translation would run on the thread of the rules, and on the fuel of the first message.
         .compilation_mode(CompilationMode::Eager)
         .enforced_limits(EnforcedLimits::strict())
+        // A branch of 4 bytes that carries 32 values compiles to a kilobyte. Compilers return several values in memory.
+        .wasm_multi_value(false)
         .ignore_custom_sections(true)
         .set_max_recursion_depth(CALL_DEPTH_MAX)
         .set_max_stack_height(STACK_BYTES_MAX)

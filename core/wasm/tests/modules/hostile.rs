@@ -132,6 +132,30 @@ fn wild_addresses_and_traps_are_stopped() {
 }
 
 #[test]
+fn wild_calls_of_wasi_are_stopped() {
+    let write = ("fd_write", "i32 i32 i32 i32");
+    for ((function, parameters), arguments, cause) in [
+        (("random_get", "i32 i32"), &[0, 60_000][..], FUEL),
+        (("random_get", "i32 i32"), &[-1, 2], "outside its memory"),
+        (("sched_yield", ""), &[], "HOST_CALLS_MAX"),
+        (write, &[1, 0, -1, 0], FUEL),
+        (write, &[1, 0, 8_000, 0], FUEL),
+        (write, &[1, 0, 0, -1], "outside its memory"),
+    ] {
+        let arguments: Vec<_> = arguments.iter().map(|n| format!("(i32.const {n})")).collect();
+        let text = format!(
+            r#"(module (import "wasi_snapshot_preview1" "{function}" (func $f (param {parameters}) (result i32)))
+            (memory (export "memory") 1)
+            (func (export "check") (param i32) (result i32) (loop (drop (call $f {})) (br 0)) unreachable))"#,
+            arguments.join(" ")
+        );
+        let mut runtime = running(&[&signed(1, Abi::B37, &text)]);
+        let error = timed("stopped", function, || answer(&mut runtime, "1"));
+        assert!(error.contains(cause), "{function} {arguments:?}: {error}");
+    }
+}
+
+#[test]
 fn a_storm_of_traps_leaks_no_memory_into_the_next_call() {
     let body = format!("{GROWN} (if (i32.eqz (local.get $n)) (then unreachable)) {ECHO}");
     let mut runtime = running(&[&file(&text("", &body))]);
@@ -160,8 +184,17 @@ fn hostile_declarations_are_refused() {
     refused(
         "many results",
         &with(&format!("(type (func (result {})))", "i32 ".repeat(999))),
-        "limit of 32 results",
+        "multi-value",
     );
+    refused(
+        "many imports",
+        &with(&r#"(import "env" "log" (func (param i32 i32)))"#.repeat(999)),
+        "NAMES_MAX",
+    );
+    let exports: Vec<_> = (0..999).map(|n| format!(r#"(export "{n}" (func 0))"#)).collect();
+    refused("many exports", &with(&exports.concat()), "NAMES_MAX");
+    let segment = format!("(elem func {})", "0 ".repeat(2_000));
+    refused("many elements", &with(&segment.repeat(3)), "TABLE_ENTRIES_MAX");
     refused("wild data", &with(r#"(data (i32.const 65535) "ab")"#), "out of bounds");
     refused("loop at the start", &with("(func $f (loop (br 0))) (start $f)"), FUEL);
     refused("loop in a constructor", &with(r#"(func (export "_initialize") (loop (br 0)))"#), FUEL);
@@ -197,10 +230,11 @@ fn hostile_encodings_are_refused() {
     refused("section beyond the end", &raw(b"\x01\xff\xff\xff\xff\x0f"), "end-of-file");
     refused("4 billion types", &raw(b"\x01\x05\xff\xff\xff\xff\x0f"), "types");
     refused("4 billion locals", &function(b"\x01\xff\xff\xff\xff\x0f\x7e\x0b"), "locals");
+    refused("29,000 locals", &function(b"\x01\xc8\xe2\x01\x7e\x0b"), "LOCALS_MAX");
     refused(
         "100,000 open blocks",
         &function(&[&[0][..], &b"\x02\x40".repeat(100_000)].concat()),
-        "not accepted",
+        "BLOCK_DEPTH_MAX",
     );
     refused(
         "100,000 operands",

@@ -2,6 +2,7 @@
 
 mod calls;
 mod hostile;
+mod rows;
 mod versions;
 
 use outpost_release::SigningKey;
