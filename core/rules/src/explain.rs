@@ -14,9 +14,10 @@ const SHOWN_CHARS: usize = 100;
 const SHOWN_ENTRIES: usize = 8;
 
 impl<'a> Scope<'a> {
-    pub fn explain_rule(&mut self) -> Vec<String> {
-        let mut reasons = match &self.plan.query.filter {
-            Some(filter) if !self.holds(filter) => self.explain(filter),
+    /// The reasons why a condition and the selection behind it give no result.
+    pub fn explain_rule(&mut self, condition: Option<&'a Expr>) -> Vec<String> {
+        let mut reasons = match condition {
+            Some(condition) if !self.holds(condition) => self.explain(condition),
             _ if self.select(&mut Vec::new()) == Ok(Verdict::Fired) => return Vec::new(),
             _ if self.payload.is_invalid() => vec![self.not_json()],
             _ => self.explain_selection(),
@@ -152,7 +153,7 @@ impl<'a> Scope<'a> {
         keys(&Value::decode(self.event.payload)) + hint
     }
 
-    fn not_json(&self) -> String {
+    pub fn not_json(&self) -> String {
         let cause = match str::from_utf8(self.event.payload).map(serde_json::from_str::<IgnoredAny>)
         {
             Err(_) => "it is not UTF-8".to_owned(),

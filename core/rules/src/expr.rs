@@ -181,6 +181,14 @@ impl Expr {
         self.args.iter().chain(query.into_iter().flat_map(Query::exprs))
     }
 
+    pub fn children_mut(&mut self) -> impl Iterator<Item = &mut Expr> {
+        let query = if let Op::Query(query) = &mut self.op { Some(&mut **query) } else { None };
+        let inner = query.into_iter().flat_map(|query| {
+            query.items.iter_mut().map(|item| &mut item.expr).chain(&mut query.filter)
+        });
+        self.args.iter_mut().chain(inner)
+    }
+
     /// The names of `a.b.c`, before planning.
     pub fn path(&self) -> Option<Vec<Box<str>>> {
         match &self.op {

@@ -3,6 +3,8 @@
 //! ```text
 //! text ─▶ syntax ─▶ dialect ─▶ planner ─▶ Plan
 //!                                 Event ─▶ eval ─▶ select ─▶ results
+//!                                            ▲
+//!                                          State
 //! ```
 //!
 //! ```
@@ -39,4 +41,10 @@ pub use dialect::Dialect;
 pub use error::{CompileError, EvalError};
 pub use event::{Event, Host, NoHost};
 pub use plan::{Expression, Plan, Verdict};
+pub use state::{Closed, State, StateFigures, StateLimits};
 pub use value::Value;
+
+/// The names of all functions and windows, in lowercase. A name with two meanings comes twice.
+pub fn function_names() -> impl Iterator<Item = &'static str> {
+    functions::names().chain(state::function_names())
+}

@@ -6,6 +6,9 @@ pub const SQL_BYTES_MAX: usize = 16_384;
 /// Levels of nesting in an expression, with aliases expanded. A deeper rule is refused at load.
 pub const SQL_DEPTH_MAX: usize = 40;
 
+/// Brackets, calls and operators that are open at once. Each takes much of the parser's stack. A rule with more is refused at load.
+pub const SQL_NESTING_MAX: usize = 20;
+
 /// Operators in one expression. A rule with more is refused at load.
 pub const SQL_OPERATORS_MAX: usize = 256;
 
@@ -32,3 +35,18 @@ pub const RESULT_BYTES_MAX: usize = 4_194_304;
 
 /// Work of one rule on one message, in bytes read or written. With more, the rule fails for that message.
 pub const WORK_MAX: usize = 16_777_216;
+
+/// Windows, aggregates and other calls with state in a rule. A rule with more is refused at load.
+pub const STATE_CALLS_MAX: usize = 64;
+
+/// Bytes of one value that a rule keeps. With more, the rule fails for that message.
+pub const STATE_VALUE_BYTES_MAX: usize = 16_384;
+
+/// Panes of a window: its length, divided by the greatest common divisor of length and hop. A rule with more is refused at load.
+pub const PANES_MAX: usize = 1_024;
+
+/// Days in a window. A longer window is refused at load.
+pub const WINDOW_DAYS_MAX: u64 = 366;
+
+/// Steps that `lag` looks back. A rule with more is refused at load.
+pub const LAG_MAX: usize = 256;

@@ -77,11 +77,11 @@ impl Arithmetic {
         right: &Value<'_>,
         dialect: Dialect,
     ) -> Option<Value<'static>> {
+        let has_text = left.as_str().or(right.as_str()).is_some();
         match self {
-            Self::Add if left.as_str().or(right.as_str()).is_some() => {
-                Some([left.to_text()?, right.to_text()?].concat().into())
-            }
-            Self::Divide if dialect == Dialect::Emqx => {
+            Self::Add if has_text => Some([left.to_text()?, right.to_text()?].concat().into()),
+            // AWS converts a text to a decimal, so only two integers divide without a fraction.
+            Self::Divide if dialect == Dialect::Emqx || has_text => {
                 self.floats(left.to_f64()?, right.to_f64()?)
             }
             _ => self.numeric(left, right),

@@ -5,8 +5,12 @@ use outpost_model::TopicFilter;
 use crate::eval::Scope;
 use crate::expr::{Each, Expr, Op, Query, Span};
 use crate::pattern::Pattern;
+use crate::state::{Closed, Program, State, StateLimits};
 use crate::syntax::Reader;
 use crate::{CompileError, Dialect, EvalError, Event, Host, Value, dialect, planner};
+
+/// The limits of a state that lasts for one event.
+const UNLIMITED: StateLimits = StateLimits { bytes: usize::MAX, keys: usize::MAX };
 
 /// A rule that is ready to run. It shares nothing with other rules, so dropping it frees all its memory.
 #[derive(Debug)]
@@ -23,6 +27,7 @@ pub struct Plan {
     pub(crate) reads_shadows: bool,
     pub(crate) each: Option<Box<Each>>,
     pub(crate) query: Query,
+    pub(crate) program: Option<Box<Program>>,
 }
 
 /// The outcome of a rule for one event.
@@ -36,6 +41,8 @@ pub enum Verdict {
     NotJson,
     /// `WHERE` is true, but the selection has no result.
     Empty,
+    /// The event went into a window, and the rule has no result yet.
+    Collected,
 }
 
 impl Plan {
@@ -87,20 +94,75 @@ impl Plan {
         self.reads_shadows
     }
 
-    /// Appends the results for an event, or none on an error. The caller has matched the topic.
+    /// Whether the rule has a window or a function with state.
+    pub fn is_stateful(&self) -> bool {
+        self.program.is_some()
+    }
+
+    /// Like [`Self::step`], for the first event of a rule.
     pub fn evaluate(
         &self,
         event: &Event<'_>,
         host: &mut dyn Host,
         results: &mut Vec<Vec<u8>>,
     ) -> Result<Verdict, EvalError> {
-        let mut scope = Scope::new(self, event, host);
-        if scope.passes() { scope.select(results) } else { scope.without_result(Verdict::Filtered) }
+        if self.is_stateful() {
+            return self.step(&mut State::new(UNLIMITED), event, host, results);
+        }
+        Scope::new(self, event, host).verdict(results)
+    }
+
+    /// Appends the results for an event. An error leaves the results and the state unchanged.
+    ///
+    /// The caller has matched the topic, and has closed the windows that are due at the event's time.
+    pub fn step(
+        &self,
+        state: &mut State,
+        event: &Event<'_>,
+        host: &mut dyn Host,
+        results: &mut Vec<Vec<u8>>,
+    ) -> Result<Verdict, EvalError> {
+        match &self.program {
+            Some(program) => program.step(Scope::new(self, event, host), state, results),
+            None => self.evaluate(event, host, results),
+        }
+    }
+
+    /// Closes one window of one group and appends its result, or returns `None` if no window is due.
+    ///
+    /// A window is also due when the clock has stepped far back from it. `u64::MAX` closes every window that has a deadline.
+    pub fn close_window(
+        &self,
+        state: &mut State,
+        wall_ms: u64,
+        host: &mut dyn Host,
+        results: &mut Vec<Vec<u8>>,
+    ) -> Option<Closed> {
+        self.program.as_ref()?.close_window(self, state, wall_ms, host, results)
+    }
+
+    /// Loads a row of [`State::take_changes`], in any order. Returns false for a damaged row.
+    pub fn restore(&self, state: &mut State, key: &[u8], value: &[u8]) -> bool {
+        self.program.as_ref().and_then(|program| state.restore(program, key, value)).is_some()
+    }
+
+    /// Like [`Self::explain_with`], for the first event of a rule.
+    pub fn explain(&self, event: &Event<'_>, host: &mut dyn Host) -> Vec<String> {
+        self.explain_with(&State::new(UNLIMITED), event, host)
     }
 
     /// The reasons why an event has no result, or none if it has one.
-    pub fn explain(&self, event: &Event<'_>, host: &mut dyn Host) -> Vec<String> {
-        Scope::new(self, event, host).explain_rule()
+    pub fn explain_with(
+        &self,
+        state: &State,
+        event: &Event<'_>,
+        host: &mut dyn Host,
+    ) -> Vec<String> {
+        let mut scope = Scope::new(self, event, host);
+        match &self.program {
+            Some(program) => program.explain(scope, state),
+            None => scope.explain_rule(self.query.filter.as_ref()),
+        }
     }
 
     pub(crate) fn source(&self, span: Span) -> &str {
@@ -124,6 +186,7 @@ impl Plan {
             reads_shadows: false,
             each: None,
             query: Query::default(),
+            program: None,
         }
     }
 }

@@ -12,6 +12,12 @@ use crate::{EvalError, Value, Verdict};
 pub(crate) const MERGE_WORK: usize = 4;
 
 impl<'a> Scope<'a> {
+    /// Tests `WHERE`, and appends the results.
+    #[inline]
+    pub fn verdict(&mut self, results: &mut Vec<Vec<u8>>) -> Result<Verdict, EvalError> {
+        if self.passes() { self.select(results) } else { self.without_result(Verdict::Filtered) }
+    }
+
     /// Appends the results of the selection: all of them or none.
     pub fn select(&mut self, results: &mut Vec<Vec<u8>>) -> Result<Verdict, EvalError> {
         let before = results.len();

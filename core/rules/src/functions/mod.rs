@@ -83,9 +83,14 @@ pub(crate) fn unknown(name: &str) -> String {
         "get_dynamodb" | "get_registry_data" => {
             "keep the data in a shadow and read it with shadow()"
         }
+        "had_changed" | "changed_col" | "changed_cols" => "use changed()",
         _ => "docs/reference/rule_sql.md lists the functions",
     };
     format!("unknown function {name}(); {advice}")
+}
+
+pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+    TABLES.into_iter().flatten().flat_map(|function| function.names.split(' '))
 }
 
 fn named(name: &str) -> impl Iterator<Item = &'static Function> {

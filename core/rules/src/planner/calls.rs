@@ -1,7 +1,7 @@
 //! Calls: their function, the number of their arguments, and the arguments that can be checked at load.
 
 use super::{Context, Planned, Planner};
-use crate::expr::{Call, Expr, Op, Span};
+use crate::expr::{Call, Clause, Expr, Op, Span};
 use crate::functions::{self, Parameter};
 use crate::limits::REGEXES_MAX;
 use crate::pattern::Pattern;
@@ -14,7 +14,7 @@ pub(crate) fn is_window(name: &str) -> bool {
 
 impl Planner<'_> {
     pub(super) fn call(&mut self, name: &str, args: Vec<Expr>, span: Span) -> Planned<Expr> {
-        if state::is_function(name, self.grouped) {
+        if state::is_function(name, self.has_aggregates()) {
             return self.slot(Call {
                 name: name.into(),
                 args,
@@ -46,16 +46,24 @@ impl Planner<'_> {
     ) -> Planned<Expr> {
         let (call, when) = (partition.remove(0), partition.pop_if(|_| when));
         match call.op {
-            Op::Named(name) if state::is_function(&name, self.grouped) => self.slot(Call {
-                name: name.into(),
-                args: call.args.into(),
-                partition,
-                when,
-                clause: self.clause,
-                span,
-            }),
+            Op::Named(name) if state::is_function(&name, self.has_aggregates()) => {
+                self.slot(Call {
+                    name: name.into(),
+                    args: call.args.into(),
+                    partition,
+                    when,
+                    clause: self.clause,
+                    span,
+                })
+            }
             _ => Err(self.plan.error(span, "OVER needs a function with state, such as lag()")),
         }
+    }
+
+    /// Whether `first` and `last` are aggregates at this place.
+    fn has_aggregates(&self) -> bool {
+        let is_late = matches!(self.clause, Clause::Select | Clause::Having);
+        self.grouped && is_late && self.context == Context::Select
     }
 
     fn slot(&mut self, mut call: Call) -> Planned<Expr> {

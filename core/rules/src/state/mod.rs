@@ -1,13 +1,28 @@
-//! Rules with state, which are refused.
+//! Rules with state: windows with their aggregates, and functions over a series of values.
+//!
+//! ```text
+//! planner ─▶ program ─▶ run ◀─▶ table ◀─▶ the store
+//!                        ├─ series
+//!                        └─ window ─▶ aggregate
+//! ```
+//!
+//! The table holds each row encoded, as the store does. A run decodes the rows that it needs, and writes all of them back or none.
 
-use crate::expr::{Span, Stateful};
-use crate::{CompileError, Plan};
+mod aggregate;
+mod group;
+mod planning;
+mod row;
+mod run;
+mod series;
+mod table;
+mod window;
 
-pub(crate) fn is_function(_name: &str, _grouped: bool) -> bool {
-    false
-}
+pub(crate) use planning::{Program, is_function, plan};
+pub use run::Closed;
+pub use table::{State, StateFigures, StateLimits};
 
-pub(crate) fn plan(plan: &mut Plan, stateful: Stateful) -> Result<(), CompileError> {
-    let first = stateful.group_by.into_iter().chain(stateful.having).next();
-    Err(plan.error(first.map_or(Span::default(), |expr| expr.span), "groups are not supported"))
+/// The name of each function with state, and of each window.
+pub(crate) fn function_names() -> impl Iterator<Item = &'static str> {
+    let aggregates = aggregate::ALL.iter().map(|(name, _)| *name);
+    aggregates.chain(series::NAMES).chain(window::NAMES).chain(planning::BOUNDS)
 }

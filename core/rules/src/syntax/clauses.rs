@@ -87,10 +87,15 @@ impl Reader<'_> {
 
     /// Whether an operand follows the current word. Otherwise `value` is the name of a field.
     fn is_operand_next(&self) -> bool {
-        let is_index = self.is(1, "[") && self.span(0).end == self.span(1).start;
         let is_star = self.is(1, "*") && self.is(2, "FROM");
         let is_call = self.is(1, "MOD") && self.is(2, "(");
-        is_star || is_call || !(is_index || self.is(1, OPERATORS) || self.is(1, ", . AS FROM"))
+        let touches = |ahead| self.span(ahead).end == self.span(ahead + 1).start;
+        let is_index = self.is(1, "[") && touches(0);
+        let is_sign = self.is(1, "-") && !touches(0) && touches(1);
+        is_star
+            || is_call
+            || is_sign
+            || !(is_index || self.is(1, OPERATORS) || self.is(1, ", . AS FROM"))
     }
 
     fn item(&mut self) -> Parsed<Item> {

@@ -9,9 +9,9 @@ use sqlparser::keywords::Keyword;
 use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Word};
 
-use super::{Parsed, Reader, too_deep};
+use super::{Parsed, Reader};
 use crate::CompileError;
-use crate::limits::{SQL_DEPTH_MAX, SQL_OPERATORS_MAX};
+use crate::limits::{SQL_NESTING_MAX, SQL_OPERATORS_MAX};
 
 /// Keywords that an operand follows. They are names only behind a dot or in backticks.
 pub(super) const RESERVED: &str =
@@ -54,7 +54,7 @@ impl Reader<'_> {
     pub(super) fn parse(&self) -> Parsed<ast::Expr> {
         let tokens = self.expression_tokens()?;
         let last = tokens.last().map_or(0, |token| token.span.start.column as usize);
-        let parser = Parser::new(&RuleSql).with_recursion_limit(SQL_DEPTH_MAX - self.depth);
+        let parser = Parser::new(&RuleSql).with_recursion_limit(SQL_NESTING_MAX);
         let parsed = parser.with_tokens_with_locations(tokens).parse_expr();
         parsed.map_err(|error| self.translate(&error, last))
     }
@@ -144,7 +144,8 @@ impl Reader<'_> {
     /// The parser's errors carry their place only in their text.
     fn translate(&self, error: &ParserError, last: usize) -> CompileError {
         let ParserError::ParserError(message) = error else {
-            return self.error(self.span(0), too_deep());
+            let limit = format!("more than {SQL_NESTING_MAX} levels (SQL_NESTING_MAX)");
+            return self.error(self.span(0), format!("the expression nests {limit}; simplify it"));
         };
         let ahead = message.rsplit_once("Column: ").and_then(|(_, column)| column.parse().ok());
         let expected =

@@ -1,0 +1,118 @@
+//! The keys of rows, and the values in them.
+
+use std::collections::BTreeMap;
+
+use minicbor::data::Type;
+use minicbor::{Decode, Decoder, Encode, Encoder, decode, encode};
+use sha2::{Digest, Sha256};
+
+use crate::Value;
+
+/// A kind, and a digest of the values that name the row. A device cannot find a name with the digest of another's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Key(pub [u8; 16]);
+
+impl Key {
+    pub const GROUP: u8 = b'g';
+    pub const SERIES: u8 = b's';
+
+    pub fn of(kind: u8, values: &[Value<'_>]) -> Self {
+        Self(digest(values)).with_kind(kind)
+    }
+
+    pub fn with_kind(mut self, kind: u8) -> Self {
+        self.0[0] = kind;
+        self
+    }
+
+    pub fn kind(self) -> u8 {
+        self.0[0]
+    }
+}
+
+/// The memories of the calls whose partitions have the same values, by slot.
+pub(super) type Memories = BTreeMap<usize, Vec<Kept>>;
+
+pub(super) struct Row {
+    pub bytes: Box<[u8]>,
+    /// The end of the next window that time closes.
+    pub due_ms: Option<u64>,
+}
+
+impl Row {
+    pub fn new(content: &impl Encode<()>, due_ms: Option<u64>) -> Self {
+        let bytes = minicbor::to_vec(content).expect("a row can be written to memory");
+        Self { bytes: bytes.into(), due_ms }
+    }
+}
+
+/// A value in a row.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Kept(pub Value<'static>);
+
+impl<C> Encode<C> for Kept {
+    fn encode<W: encode::Write>(
+        &self,
+        out: &mut Encoder<W>,
+        _: &mut C,
+    ) -> Result<(), encode::Error<W::Error>> {
+        match &self.0 {
+            Value::Undefined => out.undefined(),
+            Value::Int(int) if i64::try_from(*int).is_ok() => out.i64(*int as i64),
+            Value::Float(float) => out.f64(*float),
+            Value::Bytes(bytes) => out.bytes(bytes),
+            other => out.str(&other.to_json()),
+        }?
+        .ok()
+    }
+}
+
+impl<C> Decode<'_, C> for Kept {
+    fn decode(input: &mut Decoder<'_>, _: &mut C) -> Result<Self, decode::Error> {
+        Ok(Self(match input.datatype()? {
+            Type::Undefined => input.undefined().map(|()| Value::Undefined)?,
+            Type::F64 => input.f64()?.into(),
+            Type::Bytes => Value::bytes(input.bytes()?).into_owned(),
+            Type::String => Value::parse(input.str()?.as_bytes())
+                .ok_or_else(|| decode::Error::message("expected JSON"))?
+                .into_owned(),
+            _ => Value::Int(input.i64()?.into()),
+        }))
+    }
+}
+
+/// Equal values have one digest: `1` and `1.0`, and objects whose keys differ in order.
+pub(super) fn digest(values: &[Value<'_>]) -> [u8; 16] {
+    let mut hash = Sha256::new();
+    values.iter().for_each(|value| absorb(&mut hash, value));
+    *hash.finalize().first_chunk().expect("a digest has 32 bytes")
+}
+
+fn absorb(hash: &mut Sha256, value: &Value<'_>) {
+    let mut field = |tag: u8, bytes: &[u8]| {
+        hash.update([tag]);
+        hash.update((bytes.len() as u64).to_be_bytes());
+        hash.update(bytes);
+    };
+    match value {
+        Value::Undefined => field(b'u', &[]),
+        Value::Null => field(b'n', &[]),
+        Value::Bool(truth) => field(b'b', &[(*truth).into()]),
+        Value::Int(int) => field(b'i', &int.to_be_bytes()),
+        Value::Float(float) => match Value::float(*float) {
+            Value::Int(int) => field(b'i', &int.to_be_bytes()),
+            _ => field(b'f', &float.to_be_bytes()),
+        },
+        Value::Text(text) => field(b't', text.as_bytes()),
+        Value::Bytes(bytes) => field(b't', bytes),
+        Value::Json(text) => {
+            field(text.as_bytes()[0], &[]);
+            value.elements().into_iter().flatten().for_each(|element| absorb(hash, &element));
+            for (key, member) in value.members().into_iter().flatten().collect::<BTreeMap<_, _>>() {
+                absorb(hash, &Value::Text(key));
+                absorb(hash, &member);
+            }
+            hash.update(b".");
+        }
+    }
+}

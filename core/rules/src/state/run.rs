@@ -1,0 +1,279 @@
+//! One message or one window of a rule with state. A run changes copies of rows, so an error leaves the state as it was.
+
+use std::collections::BTreeMap;
+
+use super::group::{Group, Summary};
+use super::planning::{Grouping, Program, SeriesCall};
+use super::row::{Kept, Key, Memories, Row};
+use super::series::Series;
+use super::table::State;
+use super::window::{LATEST_MS, Window};
+use crate::eval::Scope;
+use crate::expr::{Expr, Op};
+use crate::limits::{JSON_DEPTH_MAX, STATE_VALUE_BYTES_MAX};
+use crate::{EvalError, Event, Host, Plan, Value, Verdict};
+
+/// A window of one group that time has closed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Closed {
+    /// Of the group's last message, like `client_id`.
+    pub topic: String,
+    pub client_id: String,
+    pub end_ms: u64,
+    /// `Filtered` if `HAVING` is not true. After an error, too, the window is gone.
+    pub verdict: Result<Verdict, EvalError>,
+}
+
+type Results = Vec<Vec<u8>>;
+type Rows = Vec<(Key, Option<Row>)>;
+
+impl Program {
+    pub(crate) fn step<'a>(
+        &'a self,
+        scope: Scope<'a>,
+        state: &mut State,
+        results: &mut Results,
+    ) -> Result<Verdict, EvalError> {
+        let (mut run, before) = (Run::new(self, scope, state), results.len());
+        let verdict = run.message(results);
+        let (verdict, rows) = run.finish(verdict).inspect_err(|_| results.truncate(before))?;
+        state.write(rows);
+        Ok(verdict)
+    }
+
+    pub(crate) fn close_window(
+        &self,
+        plan: &Plan,
+        state: &mut State,
+        wall_ms: u64,
+        host: &mut dyn Host,
+        results: &mut Results,
+    ) -> Option<Closed> {
+        let grouping = self.grouping.as_ref()?;
+        let (window, [earliest, latest]) = (grouping.window, state.due()?);
+        let stranded = window.is_stranded(latest.0, wall_ms).then_some(latest.1);
+        let key = (earliest.0 <= wall_ms).then_some(earliest.1).or(stranded)?;
+        let mut group = grouping.decode(state.get(key)?)?;
+        let extent = window.timed(&group)?;
+        let (summary, end_ms) = (grouping.close(&mut group, extent), extent.end_ms);
+        if matches!(window, Window::Hopping { .. }) {
+            let reached_ms = end_ms.min(wall_ms).min(LATEST_MS);
+            state.set_closed_ms(window.steady_ms(reached_ms, state.closed_ms()));
+        }
+        state.write(vec![(key, grouping.encode(&group))]);
+
+        let Group { topic, client_id, carried, .. } = group;
+        let event =
+            Event { topic: &topic, client_id: &client_id, wall_ms: end_ms, ..Event::default() };
+        let (mut run, before) =
+            (Run::new(self, Scope::new(plan, &event, host), state), results.len());
+        run.summarize(grouping, key, carried, summary);
+        let verdict = run.window_result(grouping, results);
+        let outcome = run.finish(verdict).inspect_err(|_| results.truncate(before));
+        let verdict = outcome.map(|(verdict, rows)| {
+            state.write(rows);
+            verdict
+        });
+        Some(Closed { topic, client_id, end_ms, verdict })
+    }
+
+    pub(crate) fn explain<'a>(&'a self, scope: Scope<'a>, state: &State) -> Vec<String> {
+        let mut run = Run::new(self, scope, state);
+        let reasons = run.reasons();
+        run.finish(Ok(Verdict::Empty)).map_or_else(|error| vec![error.to_string()], |_| reasons)
+    }
+}
+
+struct Run<'a, 's> {
+    program: &'a Program,
+    scope: Scope<'a>,
+    state: &'s State,
+    memories: BTreeMap<Key, Memories>,
+    rows: Rows,
+}
+
+/// The reason why a message of a rule with a window completes none.
+enum Incomplete {
+    Filtered,
+    NotJson,
+    Open(Group),
+}
+
+impl<'a, 's> Run<'a, 's> {
+    fn new(program: &'a Program, mut scope: Scope<'a>, state: &'s State) -> Self {
+        scope.slots.resize(program.calls, Value::Undefined);
+        Self { program, scope, state, memories: BTreeMap::new(), rows: Vec::new() }
+    }
+
+    fn message(&mut self, results: &mut Results) -> Result<Verdict, EvalError> {
+        self.follow_client();
+        let Some(grouping) = &self.program.grouping else { return self.scope.verdict(results) };
+        match self.collect(grouping) {
+            Ok(()) if self.window_result(grouping, results)? == Verdict::Fired => {
+                Ok(Verdict::Fired)
+            }
+            Ok(()) | Err(Incomplete::Open(_)) => Ok(Verdict::Collected),
+            Err(Incomplete::Filtered | Incomplete::NotJson) => {
+                self.scope.without_result(Verdict::Filtered)
+            }
+        }
+    }
+
+    fn reasons(&mut self) -> Vec<String> {
+        self.follow_client();
+        let filter = self.scope.plan.query.filter.as_ref();
+        let Some(grouping) = &self.program.grouping else { return self.scope.explain_rule(filter) };
+        match self.collect(grouping) {
+            Ok(()) => self.scope.explain_rule(grouping.having.as_ref()),
+            Err(Incomplete::Filtered) => self.scope.explain_rule(filter),
+            Err(Incomplete::NotJson) => vec![self.scope.not_json()],
+            Err(Incomplete::Open(group)) => {
+                vec![grouping.window.progress(&group, self.scope.event.wall_ms)]
+            }
+        }
+    }
+
+    /// The verdict with the rows to write. A payload that is not JSON changes none.
+    fn finish(mut self, verdict: Result<Verdict, EvalError>) -> Result<(Verdict, Rows), EvalError> {
+        self.scope.check()?;
+        if self.scope.payload.is_invalid() {
+            return Ok((verdict?, Vec::new()));
+        }
+        for (key, mut memories) in self.memories {
+            memories.retain(|_, memory| !memory.is_empty());
+            self.rows.push((key, (!memories.is_empty()).then(|| Row::new(&memories, None))));
+        }
+        self.state.admit(&self.rows)?;
+        Ok((verdict?, self.rows))
+    }
+
+    fn follow_client(&mut self) {
+        if !self.program.series.is_empty() {
+            let client = Key::of(Key::SERIES, &[self.scope.event.client_id.into()]);
+            self.program.series.iter().for_each(|call| self.follow(call, client));
+        }
+    }
+
+    fn follow(&mut self, call: &'a SeriesCall, default_key: Key) {
+        let key = match &*call.partition {
+            [] => default_key,
+            partition => self.key(Key::SERIES, partition),
+        };
+        let counts = call.when.as_ref().is_none_or(|when| self.scope.holds(when));
+        let value = if counts { self.input(&call.args[0]) } else { Value::Undefined };
+        if matches!(call.function, Series::Lag { .. }) {
+            self.check_size(&value);
+        }
+        if self.scope.spend_on_equality(&value, &value).is_none() {
+            return;
+        }
+        let memories = self.memories.entry(key).or_insert_with(|| {
+            let row = self.state.get(key).filter(|row| self.scope.spend(row.len()).is_some());
+            row.and_then(|row| minicbor::decode(row).ok()).unwrap_or_default()
+        });
+        let (memory, now_ms) = (memories.entry(call.slot).or_default(), self.scope.event.wall_ms);
+        self.scope.slots[call.slot] =
+            match (call.function.advance(memory, value, now_ms), &*call.args) {
+                (Value::Undefined, [_, _, default]) => self.scope.eval(default),
+                (result, _) => result,
+            };
+    }
+
+    /// Adds the message to its group. If that completes a window, the slots get its values.
+    fn collect(&mut self, grouping: &'a Grouping) -> Result<(), Incomplete> {
+        if !self.scope.passes() {
+            return Err(Incomplete::Filtered);
+        }
+        let (key, event) = (self.key(Key::GROUP, &grouping.keys), self.scope.event);
+        let row = self.state.get(key);
+        let mut group = row.and_then(|row| grouping.decode(row)).unwrap_or_default();
+        event.topic.clone_into(&mut group.topic);
+        event.client_id.clone_into(&mut group.client_id);
+        group.carried = grouping.carried.iter().map(|expr| self.carry(expr)).collect();
+        let totals = grouping.aggregates.iter().map(|call| {
+            let total = call.function.of(self.input(&call.value));
+            self.check_size(&total.value.0);
+            total
+        });
+        let totals = totals.collect();
+        if self.scope.payload.is_invalid() {
+            return Err(Incomplete::NotJson);
+        }
+        let time_ms = grouping.window.time_ms(&group, event.wall_ms, self.state.closed_ms());
+        grouping.add(&mut group, totals, time_ms);
+        let extent = grouping.window.completed(&mut group);
+        let summary = extent.map(|extent| grouping.close(&mut group, extent));
+        self.rows.push((key, grouping.encode(&group)));
+        let Some(summary) = summary else { return Err(Incomplete::Open(group)) };
+        self.summarize(grouping, key, group.carried, summary);
+        Ok(())
+    }
+
+    fn summarize(
+        &mut self,
+        grouping: &'a Grouping,
+        key: Key,
+        carried: Vec<Kept>,
+        summary: Summary,
+    ) {
+        let slots = &mut self.scope.slots;
+        slots.extend(carried.into_iter().map(|kept| kept.0));
+        for (call, result) in grouping.aggregates.iter().zip(summary.results) {
+            slots[call.slot] = result;
+        }
+        for (slot, bound) in &grouping.bounds {
+            slots[*slot] = Value::Int([summary.start_ms, summary.end_ms][*bound].into());
+        }
+        grouping.series.iter().for_each(|call| self.follow(call, key.with_kind(Key::SERIES)));
+    }
+
+    fn window_result(
+        &mut self,
+        grouping: &'a Grouping,
+        results: &mut Results,
+    ) -> Result<Verdict, EvalError> {
+        if grouping.having.as_ref().is_none_or(|having| self.scope.holds(having)) {
+            self.scope.select(results)
+        } else {
+            Ok(Verdict::Filtered)
+        }
+    }
+
+    fn key(&mut self, kind: u8, terms: &'a [Expr]) -> Key {
+        let values = terms.iter().map_while(|term| {
+            let value = self.scope.eval(term);
+            self.scope.spend_on_equality(&value, &value).map(|()| value)
+        });
+        Key::of(kind, &values.collect::<Vec<_>>())
+    }
+
+    /// The value of an argument. `*` is the payload, which need not be JSON.
+    fn input(&mut self, expr: &'a Expr) -> Value<'a> {
+        match self.scope.eval(expr) {
+            Value::Text(_) if matches!(expr.op, Op::Star) => {
+                Value::decode(self.scope.event.payload)
+            }
+            value => value,
+        }
+    }
+
+    fn carry(&mut self, expr: &'a Expr) -> Kept {
+        let value = self.scope.eval(expr);
+        self.check_size(&value);
+        Kept(value.into_owned())
+    }
+
+    /// Rejects a value that would evict many keys, or that a row could not be read with.
+    fn check_size(&mut self, value: &Value<'_>) {
+        let (name, limit, unit) = match value {
+            _ if value.size_bytes() > STATE_VALUE_BYTES_MAX => {
+                ("STATE_VALUE_BYTES_MAX", STATE_VALUE_BYTES_MAX, "bytes in one value of the state")
+            }
+            Value::Json(text) if Value::parse(text.as_bytes()).is_none() => {
+                ("JSON_DEPTH_MAX", JSON_DEPTH_MAX, "levels in one value of the state")
+            }
+            _ => return,
+        };
+        self.scope.fail(EvalError::limit(name, limit, unit));
+    }
+}
