@@ -23,6 +23,7 @@ guides! {
     console stolen_node three_nodes tracing upgrade
     drivers dtls mqtt_sn heartbeats lwm2m
     edgex exporters modbus
+    sinks
 }
 
 #[test]
@@ -41,6 +42,9 @@ fn run(name: &str) {
     }
     let mut runner = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/guides/run"));
     let peers = fetched(&["mosquitto", "mosquitto_pub", "curl", "python3", "openssl", "ip"]);
+    if name == "sinks" {
+        fetched(&["influxd"]);
+    }
     if name == "drivers" {
         fetched(&["dbus-daemon", "socat"]);
         fetch_dbusmock();

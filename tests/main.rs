@@ -75,6 +75,7 @@ mod shadow_people;
 mod shadow_policies;
 mod share_groups;
 mod shared;
+mod sinks;
 mod small_devices;
 mod spans;
 mod start;

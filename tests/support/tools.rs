@@ -29,6 +29,18 @@ pub fn program(name: &str) -> std::process::Command {
     command
 }
 
+/// A program of PostgreSQL, which Debian keeps in a folder for each version.
+pub fn postgres_tool(name: &str) -> Command {
+    let below = |root: &Path| {
+        let versions = std::fs::read_dir(root.join("usr/lib/postgresql")).ok()?.flatten();
+        versions.map(|version| version.path().join("bin")).find(|bin| bin.join("initdb").is_file())
+    };
+    let bin = below(Path::new("/")).or_else(|| below(peers())).expect("tests/peers brings it");
+    let mut command = tool(bin.join(name).to_str().expect("the path is UTF-8"));
+    command.env("LD_LIBRARY_PATH", libraries());
+    command
+}
+
 /// Puts these programs on a command's `PATH`.
 pub fn with_path(command: &mut Command, names: &[&str]) {
     fetched(names);

@@ -1,0 +1,43 @@
+"""hook.py PORT FOLDER: a webhook that appends each request to FOLDER/requests before it answers.
+
+It needs the token `pass word`. A body with `bad` gets 422 and one with `crash` 500, until FOLDER/mended exists.
+"""
+
+import json
+import pathlib
+import sys
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+folder = pathlib.Path(sys.argv[2])
+requests = open(folder / "requests", "ab", buffering=0)
+
+
+class Hook(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+
+    def do_POST(self):
+        length = int(self.headers["content-length"])
+        body = self.rfile.read(length).decode("latin-1")
+        if len(body) < length:
+            return
+        status = self.status(body)
+        request = {"status": status, "body": body, **{name.lower(): value for name, value in self.headers.items()}}
+        requests.write(json.dumps(request).encode() + b"\n")
+        self.send_response_only(status)
+        self.send_header("Location", "/")
+        self.send_header("Content-Length", "0")
+        self.end_headers()
+
+    def status(self, body):
+        if self.path == "/moved":
+            return 302
+        if self.headers["authorization"] != "Bearer pass word":
+            return 401
+        if (folder / "mended").exists():
+            return 200
+        return 500 if "crash" in body else 422 if "bad" in body else 200
+
+
+server = ThreadingHTTPServer(("127.0.0.1", int(sys.argv[1])), Hook)
+print("listening", flush=True)
+server.serve_forever()

@@ -1,0 +1,142 @@
+//! InfluxDB 1 with HTTPS and a password.
+
+use std::net::SocketAddr;
+
+use serde_json::{Value, json};
+
+use super::kills::{Server, each_message_is_stored_once};
+use super::site::Site;
+use crate::support::outpost::{Running, finish};
+use crate::support::port::free_port;
+use crate::support::tls::Pki;
+use crate::support::tools::tool;
+use crate::support::until;
+
+#[tokio::test]
+async fn each_message_is_one_point() {
+    each_message_is_stored_once(&mut Influx::new().await).await;
+}
+
+#[tokio::test]
+async fn a_conflict_of_types_costs_only_its_message_and_a_missing_database_none() {
+    let influx = Influx::new().await;
+    influx.query("DROP DATABASE plant").await;
+    let site =
+        Site::start(&format!("{}tags = ['dev']\ntime_key = 'ts'", influx.keys(influx.addr))).await;
+    site.publish(&[
+        ("plant/1", br#"{"ts": 1, "v": 21}"#),
+        ("plant/1", br#"{"ts": 2, "v": 21.5, "dev": "C:\\a"}"#),
+        ("plant/1", br#"{"ts": 3, "v": "off"}"#),
+        ("plant/a b,c=\"d", br#"{"ts": 4, "v": 1e300, "note": "x\"\nmqtt v=7 5\\"}"#),
+        ("plant/\\", br#"{"ts": 5, "v": 1}"#),
+        ("plant/1", br#"{"ts": 6, "v": -1e-7}"#),
+    ])
+    .await;
+    site.fails_with("database not found").await;
+    influx.query("CREATE DATABASE plant").await;
+    site.reaches("idle").await;
+    let expected = json!([
+        [1, 21, "plant/1", null, null],
+        [2, 21.5, "plant/1", "C:\\a", null],
+        [4, 1e300, "plant/a b,c=\"d", null, "x\"\\nmqtt v=7 5\\"],
+        [6, -1e-7, "plant/1", null, null],
+    ]);
+    assert_eq!(influx.query("SELECT v, topic, dev, note FROM mqtt").await, Some(expected));
+    let causes = site.dead("cause").await;
+    assert!(
+        matches!(&causes[..], [a, b] if a.contains("type conflict") && b.contains("cannot express")),
+        "{causes:?}"
+    );
+}
+
+#[tokio::test]
+async fn a_server_of_another_authority_gets_nothing() {
+    let (influx, stranger) = (Influx::new().await, Pki::new());
+    let [own, other] = [&influx.pki, &stranger].map(|pki| pki.path("ca.pem").display().to_string());
+    let site = Site::start(&influx.keys(influx.addr).replace(&own, &other)).await;
+    site.publish(&[("plant/1", b"on")]).await;
+    site.fails_with("invalid peer certificate").await;
+    assert_eq!(influx.stored().await, [""; 0]);
+    std::fs::copy(own, other).expect("writable");
+    site.reaches("idle").await;
+    assert_eq!(influx.stored().await, ["on"]);
+}
+
+struct Influx {
+    addr: SocketAddr,
+    /// Its folder has the data too.
+    pki: Pki,
+    process: Option<Running>,
+}
+
+impl Influx {
+    async fn new() -> Self {
+        let mut influx = Self { addr: free_port(), pki: Pki::new(), process: None };
+        influx.start().await;
+        influx.query("CREATE USER edge WITH PASSWORD 'pass word' WITH ALL PRIVILEGES").await;
+        influx.query("CREATE DATABASE plant").await;
+        influx
+    }
+
+    /// The rows of the first series. `None`: no answer.
+    async fn query(&self, query: &str) -> Option<Value> {
+        let mut curl = tool("curl");
+        curl.args([
+            "-s",
+            "--noproxy",
+            "*",
+            "-u",
+            "edge:pass word",
+            "--data-urlencode",
+            &format!("q={query}"),
+        ]);
+        curl.arg("--cacert").arg(self.pki.path("ca.pem"));
+        curl.arg(format!("https://{}/query?db=plant&epoch=ms", self.addr));
+        let answer: Value = finish(curl).await.stdout.parse().ok()?;
+        Some(answer["results"][0]["series"][0]["values"].clone())
+    }
+}
+
+impl Server for Influx {
+    fn addr(&self) -> SocketAddr {
+        self.addr
+    }
+
+    fn keys(&self, addr: SocketAddr) -> String {
+        let ca = self.pki.path("ca.pem");
+        format!(
+            "kind = 'influxdb'\nurl = 'https://{addr}/write?db=plant'\nusername = 'edge'\npassword_file = 'secret'\ncafile = '{}'\n",
+            ca.display()
+        )
+    }
+
+    async fn start(&mut self) {
+        let config = format!(
+            "reporting-disabled = true\nbind-address = '{}'\n[meta]\ndir = 'meta'\n[data]\ndir = 'data'\nwal-dir = 'wal'\n\
+             [monitor]\nstore-enabled = false\n[http]\nbind-address = '{}'\nauth-enabled = true\nlog-enabled = false\n\
+             https-enabled = true\nhttps-certificate = 'server.pem'\nhttps-private-key = 'server.key'\n",
+            free_port(),
+            self.addr
+        );
+        std::fs::write(self.pki.path("influxdb.conf"), config).expect("writable");
+        let mut influxd = tool("influxd");
+        // Debian's build has the opposite key.
+        influxd.env("INFLUXDB_REPORTING_ENABLED", "false").args(["-config", "influxdb.conf"]);
+        influxd.current_dir(self.pki.folder.path());
+        self.process = Some(Running::start(influxd));
+        until("InfluxDB answers", async || self.query("SHOW DATABASES").await.is_some()).await;
+    }
+
+    async fn kill_9(&mut self) {
+        self.process.take().expect("it runs").kill_9().await;
+    }
+
+    async fn stored(&self) -> Vec<String> {
+        let rows = self.query("SELECT text FROM mqtt").await.expect("an answer");
+        rows.as_array()
+            .into_iter()
+            .flatten()
+            .map(|row| row[1].as_str().expect("a text").to_owned())
+            .collect()
+    }
+}

@@ -1,0 +1,130 @@
+//! NATS JetStream with a client certificate and a password.
+
+use std::net::SocketAddr;
+
+use async_nats::ConnectOptions;
+use async_nats::jetstream::stream::{Config, DiscardPolicy};
+use async_nats::jetstream::{self, Context};
+
+use super::kills::{Server, each_message_is_stored_once};
+use super::site::Site;
+use crate::support::outpost::Running;
+use crate::support::port::free_port;
+use crate::support::tls::Pki;
+use crate::support::tools::tool;
+
+#[tokio::test]
+async fn each_message_is_in_the_stream_once() {
+    let mut nats = Nats::new().await;
+    nats.client().await.create_stream(stream()).await.expect("created");
+    each_message_is_stored_once(&mut nats).await;
+}
+
+#[tokio::test]
+async fn messages_wait_for_a_missing_or_full_stream_and_oversized_ones_are_kept_aside() {
+    let nats = Nats::new().await;
+    let site = Site::start(&nats.keys(nats.addr)).await;
+    let long = format!("plant/{}", "x".repeat(5_000));
+    site.publish(&[
+        ("plant/1.5//a b/>", b"a"),
+        ("plant/above-the-stream", &[b'x'; 2_000]),
+        ("plant/above-the-server", &vec![b'x'; 1_100_000]),
+        (&long, b"x"),
+        ("plant/2", b"b"),
+        ("plant/3", b"c"),
+    ])
+    .await;
+    site.fails_with("create one for mqtt.>").await;
+    let small = Config {
+        max_message_size: 1_000,
+        max_messages: 2,
+        discard: DiscardPolicy::New,
+        ..stream()
+    };
+    let client = nats.client().await;
+    client.create_stream(small.clone()).await.expect("created");
+    site.fails_with("maximum messages exceeded").await;
+    client.update_stream(Config { max_messages: 9, ..small }).await.expect("changed");
+    site.reaches("idle").await;
+    let expected =
+        [("mqtt.plant.1%2E5./.a%20b.%3E", "a"), ("mqtt.plant.2", "b"), ("mqtt.plant.3", "c")];
+    assert_eq!(
+        nats.messages().await,
+        expected.map(|(subject, text)| (subject.into(), text.into()))
+    );
+    assert_eq!(
+        site.dead("topic").await,
+        ["plant/above-the-stream", "plant/above-the-server", &long]
+    );
+}
+
+fn stream() -> Config {
+    Config { name: "plant".into(), subjects: vec!["mqtt.>".into()], ..Config::default() }
+}
+
+struct Nats {
+    addr: SocketAddr,
+    /// Its folder has the data too.
+    pki: Pki,
+    process: Option<Running>,
+}
+
+impl Nats {
+    async fn new() -> Self {
+        let mut nats = Self { addr: free_port(), pki: Pki::new(), process: None };
+        nats.pki.issue_client("edge");
+        nats.start().await;
+        nats
+    }
+
+    async fn client(&self) -> Context {
+        let options = ConnectOptions::with_user_and_password("edge".into(), "pass word".into());
+        let options = options.tls_client_config((*self.pki.client(Some("edge"))).clone());
+        jetstream::new(options.connect(format!("tls://{}", self.addr)).await.expect("connected"))
+    }
+
+    /// Subjects and payloads.
+    async fn messages(&self) -> Vec<(String, String)> {
+        let stream = self.client().await.get_stream("plant").await.expect("it exists");
+        let mut all = Vec::new();
+        for seq in 1..=stream.cached_info().state.last_sequence {
+            let message = stream.get_raw_message(seq).await.expect("it is stored");
+            all.push((
+                message.subject.to_string(),
+                String::from_utf8_lossy(&message.payload).into(),
+            ));
+        }
+        all
+    }
+}
+
+impl Server for Nats {
+    fn addr(&self) -> SocketAddr {
+        self.addr
+    }
+
+    fn keys(&self, addr: SocketAddr) -> String {
+        let [ca, cert, key] = ["ca.pem", "edge.pem", "edge.key"]
+            .map(|name| self.pki.path(name).display().to_string());
+        format!(
+            "kind = 'nats'\nurl = 'tls://{addr}'\nusername = 'edge'\npassword_file = 'secret'\n\
+             cafile = '{ca}'\ncertfile = '{cert}'\nkeyfile = '{key}'\n"
+        )
+    }
+
+    async fn start(&mut self) {
+        let mut server = tool("nats-server");
+        server.args("-js -sd . -a 127.0.0.1 --tlsverify --tlscacert ca.pem --tlscert server.pem --tlskey server.key".split(' '));
+        server.args(["--user", "edge", "--pass", "pass word", "-p", &self.addr.port().to_string()]);
+        server.current_dir(self.pki.folder.path());
+        self.process.insert(Running::start(server)).logs("Server is ready").await;
+    }
+
+    async fn kill_9(&mut self) {
+        self.process.take().expect("it runs").kill_9().await;
+    }
+
+    async fn stored(&self) -> Vec<String> {
+        self.messages().await.into_iter().map(|(_, payload)| payload).collect()
+    }
+}

@@ -1,0 +1,106 @@
+//! A node as a process, with one sink named `out`.
+
+use std::net::SocketAddr;
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::support::client::{Client, Options, Properties};
+use crate::support::outpost::{Running, command, outpost_in};
+use crate::support::port::free_port;
+use crate::support::{http, until, within};
+
+pub struct Site {
+    folder: TempDir,
+    pub mqtt: SocketAddr,
+    pub http: SocketAddr,
+    pub process: Option<Running>,
+}
+
+impl Site {
+    /// `keys` continue the sink's section.
+    pub async fn start(keys: &str) -> Self {
+        let folder = tempfile::tempdir().expect("a folder");
+        let mut site = Self { folder, mqtt: free_port(), http: free_port(), process: None };
+        site.write("secret", "\u{feff}pass word\r\n");
+        site.configure(Some(keys));
+        site.restart().await;
+        site
+    }
+
+    pub fn write(&self, file: &str, text: &str) {
+        std::fs::write(self.folder.path().join(file), text).expect("writable");
+    }
+
+    /// `None`: without the sink.
+    pub fn configure(&self, keys: Option<&str>) {
+        let Self { mqtt, http, .. } = self;
+        let sink = keys.map(|keys| {
+            format!("[[sink]]\nname = 'out'\ntopics = ['plant/#']\nretry_max_s = 1\n{keys}")
+        });
+        let node =
+            format!("node.name = 'edge'\nlisten.mqtt.bind = '{mqtt}'\nlisten.http.bind = '{http}'");
+        self.write("outpost.toml", &format!("{node}\n{}", sink.unwrap_or_default()));
+    }
+
+    /// Ends a running node with `kill -9`.
+    pub async fn restart(&mut self) {
+        if let Some(process) = self.process.take() {
+            process.kill_9().await;
+        }
+        let mut node = command();
+        node.args(["node", "-c", "outpost.toml"]).current_dir(self.folder.path());
+        self.process.insert(Running::start(node)).logs("the node is up").await;
+    }
+
+    /// Returns when all are acknowledged.
+    pub async fn publish(&self, messages: &[(&str, &[u8])]) {
+        let client = Client::connect(self.mqtt, Options::v5("device")).await;
+        for (topic, payload) in messages {
+            let sent =
+                client.publish_with(topic, payload.to_vec(), 1, false, Properties::default());
+            within("a PUBACK", sent.await).await.expect("it is acknowledged");
+        }
+    }
+
+    /// Waits for a state of the sink, and returns its figures.
+    pub async fn reaches(&self, state: &str) -> Value {
+        self.shows(state, |sink| sink["state"] == state).await
+    }
+
+    pub async fn fails_with(&self, cause: &str) -> Value {
+        self.shows(cause, |sink| sink["cause"].to_string().contains(cause)).await
+    }
+
+    async fn shows(&self, what: &str, is_it: impl Fn(&Value) -> bool) -> Value {
+        let (mut sink, log) = (Value::Null, &self.process.as_ref().expect("it runs").err);
+        let mut printed = 0;
+        until(what, async || {
+            sink = http::get(self.http, "/api/v1/sinks").await.1["sinks"][0].take();
+            for line in log.all().iter().skip(printed) {
+                println!("{line}");
+                printed += 1;
+            }
+            is_it(&sink)
+        })
+        .await;
+        sink
+    }
+
+    /// The output of `outpost sink ARGUMENTS`, or its error.
+    pub async fn sink(&self, arguments: &str) -> Result<String, String> {
+        let done = outpost_in(self.folder.path(), &format!("sink {arguments}")).await;
+        if done.code == Some(0) { Ok(done.stdout) } else { Err(done.stderr) }
+    }
+
+    /// One field of all dead letters.
+    pub async fn dead(&self, field: &str) -> Vec<String> {
+        let lines = self.sink("dead out --json").await.expect("the list");
+        let letters = lines.lines().map(|line| line.parse::<Value>().expect("JSON"));
+        letters.map(|letter| letter[field].as_str().expect("a text").to_owned()).collect()
+    }
+
+    pub async fn problems(&self) -> String {
+        http::get(self.http, "/healthz").await.1["problems"].to_string()
+    }
+}

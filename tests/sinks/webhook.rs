@@ -1,0 +1,194 @@
+//! Webhooks, and the handling of dead letters and removed sinks, which all kinds share.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::kills::{Server, each_message_is_stored_once};
+use super::site::Site;
+use crate::support::outpost::Running;
+use crate::support::port::free_port;
+use crate::support::tools::tool;
+use crate::support::{http, until};
+
+#[tokio::test]
+async fn a_repeat_has_the_key_of_its_first_request() {
+    let mut hook = Hook::new().await;
+    each_message_is_stored_once(&mut hook).await;
+    assert!(hook.requests().len() > 1_000, "the unanswered request was repeated");
+}
+
+#[tokio::test]
+async fn rejected_messages_are_kept_aside_and_can_be_retried_or_dropped() {
+    let hook = Hook::new().await;
+    let mut site = Site::start(&format!("{}dead_letters_max = 3", hook.keys(hook.addr))).await;
+    let payloads = ["bad 0", "bad 1", "a", "bad 2", "bad \x1b[2J", "b"];
+    site.publish(&payloads.map(|payload| ("plant/1", payload.as_bytes()))).await;
+    let sink = site.reaches("idle").await;
+    assert_eq!(
+        json!([sink["delivered"], sink["rejected"], sink["dead_letters_dropped"]]),
+        json!([2, 4, 1])
+    );
+    assert_eq!(hook.requests().iter().filter(|request| request["body"] == "bad 1").count(), 3);
+    site.process.as_mut().expect("it runs").logs("sink.dead_letters_max").await;
+
+    site.sink("retry out --all").await.expect("accepted");
+    assert_eq!(site.reaches("idle").await["rejected"], 7);
+    let ids = site.dead("id").await;
+    site.sink(&format!("drop out {}", ids[0])).await.expect("it exists");
+    assert!(site.sink(&format!("drop out {}", ids[0])).await.is_err_and(|why| why.contains("404")));
+    site.restart().await;
+    assert_eq!(site.dead("payload_text").await, payloads[3..5]);
+    assert!(site.problems().await.contains("dead letters: 2"));
+    let table = site.sink("dead out").await.expect("a table");
+    assert!(table.contains("HTTP 422") && !table.contains('\x1b'), "{table}");
+
+    // A retry that was ordered during an outage survives a crash.
+    site.write("secret", "wrong");
+    site.restart().await;
+    site.sink(&format!("retry out {}", ids[1])).await.expect("it exists");
+    site.restart().await;
+    site.fails_with("HTTP 401").await;
+    hook.mend();
+    site.write("secret", "pass word");
+    assert_eq!(site.reaches("idle").await["dead_letters"], 1);
+    assert_eq!(hook.stored().await, ["a", "b", "bad 2"]);
+    assert_eq!(hook.requests().last().expect("one")["idempotency-key"], ids[1]);
+}
+
+#[tokio::test]
+async fn a_message_that_crashes_the_server_is_singled_out_and_can_be_skipped() {
+    let mut hook = Hook::new().await;
+    hook.kill_9().await;
+    let keys = format!("{}body = 'lines'", hook.keys(hook.addr));
+    let mut site = Site::start(&keys).await;
+    assert!(site.sink("skip out").await.is_err_and(|why| why.contains("not failing")));
+    let payloads: [&[u8]; 4] = [b"{\n\"n\": 12345678901234567890123}", b"crash", b"\xff", b"on"];
+    site.publish(&payloads.map(|payload| ("plant/1", payload))).await;
+    site.process.take().expect("it runs").kill_9().await;
+    hook.start().await;
+    site.restart().await;
+    until("the problem", async || site.problems().await.contains("HTTP 500")).await;
+    let metrics =
+        async || http::get(site.http, "/metrics").await.1.as_str().expect("text").to_owned();
+    until("the first message", async || {
+        metrics().await.contains("outpost_sink_queued{sink=\"out\"} 3")
+    })
+    .await;
+    site.reaches("failing").await;
+    assert!(metrics().await.contains("outpost_sink_failing{sink=\"out\"} 1"));
+
+    site.sink("skip out").await.expect("it is failing");
+    site.reaches("idle").await;
+    assert_eq!(site.dead("payload_text").await, ["crash"]);
+    let lines = hook.stored().await.concat();
+    assert_eq!(lines.lines().count(), 3, "{lines}");
+    for part in [
+        r#""payload":{ "n": 12345678901234567890123}"#,
+        r#""payload_base64":"/w==""#,
+        r#""payload_text":"on""#,
+    ] {
+        assert!(lines.contains(part), "{part} in {lines}");
+    }
+}
+
+#[tokio::test]
+async fn a_removed_sink_keeps_its_queue_until_it_returns_or_is_deleted() {
+    let hook = Hook::new().await;
+    let moved = format!("kind = 'webhook'\nurl = 'http://{}/moved'", hook.addr);
+    let mut site = Site::start(&moved).await;
+    site.publish(&[("plant/ü 1", b"{}"), ("other", b"x")]).await;
+    site.fails_with("HTTP 302").await;
+    assert!(
+        site.sink("rm out --yes").await.is_err_and(|why| why.contains("is in the configuration"))
+    );
+    assert!(!site.sink("ls").await.expect("a table").contains("moved"), "a path may be a secret");
+
+    site.configure(None);
+    site.restart().await;
+    site.publish(&[("plant/1", b"unsubscribed")]).await;
+    assert_eq!(site.reaches("removed").await["queued"], 1);
+    assert!(site.problems().await.contains("outpost sink rm out"));
+
+    site.write("headers", "X-Site: 7\r\nContent-Type: application/vnd.plant+json\r\n");
+    site.configure(Some(&format!("{}headers_file = 'headers'", hook.keys(hook.addr))));
+    site.restart().await;
+    site.reaches("idle").await;
+    assert_eq!(hook.stored().await, ["{}"]);
+    let last = hook.requests().pop().expect("one");
+    let headers =
+        ["outpost-topic", "outpost-client-id", "x-site", "content-type"].map(|name| &last[name]);
+    assert_eq!(headers, ["plant/%C3%BC%201", "device", "7", "application/vnd.plant+json"]);
+
+    site.publish(&[("plant/1", b"bad"), ("plant/1", b"crash")]).await;
+    site.fails_with("HTTP 500").await;
+    site.configure(None);
+    site.restart().await;
+    site.sink("rm out --yes").await.expect("it is removed");
+    site.restart().await;
+    assert!(site.sink("ls").await.expect("a list").starts_with("no sink"));
+}
+
+struct Hook {
+    addr: SocketAddr,
+    folder: TempDir,
+    process: Option<Running>,
+}
+
+impl Hook {
+    async fn new() -> Self {
+        let mut hook = Self {
+            addr: free_port(),
+            folder: tempfile::tempdir().expect("a folder"),
+            process: None,
+        };
+        hook.start().await;
+        hook
+    }
+
+    fn mend(&self) {
+        std::fs::write(self.folder.path().join("mended"), "").expect("writable");
+    }
+
+    /// The last line may be incomplete.
+    fn requests(&self) -> Vec<Value> {
+        let text = std::fs::read_to_string(self.folder.path().join("requests")).expect("readable");
+        text.lines().filter_map(|line| line.parse().ok()).collect()
+    }
+}
+
+impl Server for Hook {
+    fn addr(&self) -> SocketAddr {
+        self.addr
+    }
+
+    fn keys(&self, addr: SocketAddr) -> String {
+        format!("kind = 'webhook'\nurl = 'http://{addr}'\ntoken_file = 'secret'\n")
+    }
+
+    async fn start(&mut self) {
+        let mut python = tool("python3");
+        python
+            .args(["-c", include_str!("hook.py"), &self.addr.port().to_string()])
+            .arg(self.folder.path());
+        self.process.insert(Running::start(python)).says("listening").await;
+    }
+
+    async fn kill_9(&mut self) {
+        self.process.take().expect("it runs").kill_9().await;
+    }
+
+    /// Like a receiver that remembers the idempotency keys.
+    async fn stored(&self) -> Vec<String> {
+        let (mut requests, mut keys) = (self.requests(), BTreeSet::new());
+        requests.retain(|request| {
+            request["status"] == 200 && keys.insert(request["idempotency-key"].to_string())
+        });
+        requests
+            .iter()
+            .map(|request| request["body"].as_str().expect("a text").to_owned())
+            .collect()
+    }
+}
