@@ -17,6 +17,9 @@ pub(crate) struct Control {
     pub end: Option<End>,
     #[n(4)]
     pub updated_ms: u64,
+    /// Grows with each halt, and outranks `waves_passed`. A halt thus takes back the waves that a cut-off node has opened.
+    #[n(5)]
+    epoch: u32,
 }
 
 /// The greater one wins, so the order of the fields matters.
@@ -81,6 +84,7 @@ impl Control {
         let stamp =
             self.halts.get(&node).map_or(0, |halt| halt.stamp.saturating_add(1)).max(wall_ms);
         self.halts.insert(node, Halt { stamp, is_lifted: false, reason });
+        self.epoch = self.epoch.saturating_add(1);
     }
 
     pub fn lift_halts(&mut self) {
@@ -97,7 +101,8 @@ impl Control {
     }
 
     pub fn merge(&mut self, other: Self) {
-        self.waves_passed = self.waves_passed.max(other.waves_passed);
+        (self.epoch, self.waves_passed) =
+            (self.epoch, self.waves_passed).max((other.epoch, other.waves_passed));
         self.accepted = self.accepted.max(other.accepted);
         self.end = self.end.take().max(other.end);
         self.updated_ms = self.updated_ms.max(other.updated_ms);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use minicbor::{Decode, Encode};
 
 use crate::execution::{Execution, ms};
-use crate::{Pairs, Phase, wave};
+use crate::{Pairs, Phase, Plan, wave};
 
 /// The attributes that may hold a device's version. The first one present counts.
 pub const VERSION_ATTRIBUTES: [&str; 5] =
@@ -13,6 +13,9 @@ pub const VERSION_ATTRIBUTES: [&str; 5] =
 
 /// Connects within the soak time that make a reconnect loop.
 const LOOP_CONNECTS: usize = 4;
+
+/// A longer time between two connects ends a streak.
+const STREAK_GAP_MS: u64 = 600_000;
 
 /// Smaller than a map, for a million devices with few attributes each.
 pub(crate) type List = Vec<(String, String)>;
@@ -82,6 +85,8 @@ pub(crate) struct Presence {
     /// 0 if the device does not poll.
     pub interval_s: u32,
     pub is_connected: bool,
+    /// The first connect of the latest streak of connects.
+    pub streak_ms: u64,
     /// The latest connects, oldest first.
     connects_ms: [u64; LOOP_CONNECTS],
 }
@@ -124,6 +129,10 @@ impl Device {
 
 impl Presence {
     pub fn add_connect(&mut self, now_ms: u64) {
+        let last_ms = self.connects_ms[LOOP_CONNECTS - 1];
+        if last_ms == 0 || now_ms - last_ms > STREAK_GAP_MS {
+            self.streak_ms = now_ms;
+        }
         self.connects_ms.rotate_left(1);
         self.connects_ms[LOOP_CONNECTS - 1] = now_ms;
     }
@@ -137,8 +146,19 @@ impl Presence {
         self.connects_ms[0]
     }
 
-    pub fn is_absent(&self, now_ms: u64) -> bool {
-        !self.is_connected && (self.seen_ms == 0 || now_ms - self.seen_ms > 2 * ms(self.interval_s))
+    /// Whether the device has been in a reconnect loop within two soak times.
+    pub fn is_unsteady(&self, plan: &Plan, now_ms: u64) -> bool {
+        self.loop_start_ms() > now_ms.saturating_sub(2 * ms(plan.soak_s))
+    }
+
+    /// The time without contact after which an updated device is silent.
+    pub fn patience_ms(&self, plan: &Plan) -> u64 {
+        ms(plan.return_s).max(3 * ms(self.interval_s))
+    }
+
+    /// Most of the patience is over. A shorter absence is normal for devices that sleep or reboot.
+    pub fn is_absent(&self, plan: &Plan, now_ms: u64) -> bool {
+        !self.is_connected && 3 * (now_ms - self.seen_ms) > 2 * self.patience_ms(plan)
     }
 }
 

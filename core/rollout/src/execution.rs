@@ -3,6 +3,7 @@
 use minicbor::{Decode, Encode};
 use outpost_model::Now;
 
+use crate::device::Presence;
 use crate::{Pairs, Phase, Plan, Progress, Report};
 
 /// The greater of two records wins, so the order of the fields matters.
@@ -122,6 +123,13 @@ impl Execution {
         if report.step_timeout_s.is_some() {
             (self.record.step_timeout_s, self.step_since_ms) = (report.step_timeout_s, now.mono_ms);
         }
+    }
+
+    /// Whether the device has entered a reconnect loop in its soak time.
+    pub fn is_looping(&self, presence: &Presence) -> bool {
+        self.record.phase == Phase::Soaking
+            && !self.record.was_unsteady
+            && presence.loop_start_ms() >= self.since_ms
     }
 
     /// The time at which a running execution times out.

@@ -104,8 +104,14 @@ impl Rollout {
         true
     }
 
-    /// Ends the open wave if it is over. `contact_ms` is the last sign of life of any device.
-    pub fn check_wave(&mut self, node: u64, contact_ms: u64, now: Now) -> bool {
+    /// Whether the open wave has made no progress for too long. `contact_ms` is the last sign of life of any device.
+    pub fn has_stalled(&self, contact_ms: u64, now_ms: u64) -> bool {
+        let patience_ms = ms(self.plan.timeout_s + self.plan.soak_s);
+        now_ms - self.progress_ms >= patience_ms && now_ms - contact_ms < patience_ms / 2
+    }
+
+    /// Ends the open wave if it is over.
+    pub fn check_wave(&mut self, node: u64, has_timed_out: bool, now: Now) -> bool {
         let (tally, accepted) = (self.tally(), self.control.accepted);
         // Accepted failures that have recovered must not hide new ones.
         if let Some(recovered @ 1..) =
@@ -123,7 +129,7 @@ impl Rollout {
             self.control.end = Some(End::Completed);
             return true;
         }
-        if !self.is_wave_over(contact_ms, now.mono_ms) {
+        if !self.is_wave_over(has_timed_out, now.mono_ms) {
             return false;
         }
         match self.stop_reason(true) {
@@ -133,16 +139,19 @@ impl Rollout {
         true
     }
 
-    /// Whether the failures would exceed the limit if all running devices failed.
+    /// Whether the running devices are more than the tolerated share, or their failure would stop the rollout.
     fn is_in_doubt(&self) -> bool {
+        let Some(rate) = self.plan.failure_percent.map(|percent| percent / 100.0) else {
+            return false;
+        };
         let (tally, (failures, trials)) = (self.tally(), self.evidence());
-        let possible = f64::from(failures + tally.started() - tally.results());
-        self.plan
-            .failure_percent
-            .is_some_and(|percent| possible * 100.0 > percent * f64::from(trials))
+        let running = tally.started() - tally.results();
+        let stops = |failures| exceeds(failures, trials, rate, CHANCE_AT_WAVE_END);
+        f64::from(running) > rate * f64::from(trials)
+            || stops(failures + running) != stops(failures)
     }
 
-    fn is_wave_over(&self, contact_ms: u64, now_ms: u64) -> bool {
+    fn is_wave_over(&self, has_timed_out: bool, now_ms: u64) -> bool {
         let wave = &self.tallies[self.open_wave()];
         let (results, devices) = (u64::from(wave.results()), u64::from(wave.eligible()));
         let has_soaked = now_ms - self.opened_ms >= ms(self.plan.soak_s);
@@ -152,8 +161,6 @@ impl Rollout {
         let quiet_ms = now_ms - self.progress_ms;
         let has_most = results * 10 >= devices * 9;
         let has_all_in_reach = results * 4 >= devices && quiet_ms >= ms(self.plan.return_s);
-        let patience_ms = ms(self.plan.timeout_s + self.plan.soak_s);
-        let has_timed_out = quiet_ms >= patience_ms && now_ms - contact_ms < patience_ms / 2;
         results == devices
             || has_timed_out
             || ((has_most || has_all_in_reach) && !self.is_in_doubt())

@@ -113,6 +113,10 @@ impl Rollout {
                 halt.reason.clone().unwrap_or_else(|| "Paused by an operator.".to_owned())
             }
             (_, _, Some(why)) => format!("This node makes no offers: {why}."),
+            _ if tally.eligible() == 0 && tally.of(Phase::Unsuited) > 0 => format!(
+                "The release suits no device so far; `outpost rollout status {} --devices skipped` has the reasons.",
+                self.plan.name
+            ),
             _ if tally.eligible() == 0 => {
                 "No suitable device has asked for updates yet.".to_owned()
             }

@@ -111,9 +111,8 @@ impl Situation<'_> {
     }
 
     fn soaked(&self) -> Verdict {
-        let since_ms = self.execution.since_ms;
-        if self.presence.loop_start_ms() >= since_ms && !self.execution.record.was_unsteady {
-            let symptom = Symptom::Reconnects { since_ms };
+        if self.execution.is_looping(self.presence) {
+            let symptom = Symptom::Reconnects { since_ms: self.presence.streak_ms };
             return Verdict::Suspect {
                 symptom,
                 failure: Phase::Looping,
@@ -155,7 +154,7 @@ impl Situation<'_> {
     }
 
     fn patience_ms(&self) -> u64 {
-        ms(self.plan.return_s).max(3 * ms(self.presence.interval_s))
+        self.presence.patience_ms(self.plan)
     }
 
     fn age_ms(&self) -> u64 {

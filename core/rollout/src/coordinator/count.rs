@@ -4,11 +4,12 @@ use super::{Coordinator, Facts};
 use crate::control::End;
 use crate::device::Device;
 use crate::rollout::Rollout;
-use crate::{Class, Phase, Targets};
+use crate::{Class, Phase, Status, Targets};
 
 impl Coordinator {
     /// Brings the tallies up to date after any change of a device.
     pub(super) fn count(&mut self, index: usize) {
+        let last_install = self.last_install(&self.devices[index]);
         let device = &mut self.devices[index];
         let mut is_superseded = false;
         for (&number, rollout) in self.rollouts.iter_mut().rev() {
@@ -16,6 +17,10 @@ impl Coordinator {
             let before = device.entry(number).and_then(|entry| entry.phase);
             let phase = match device.started(number) {
                 Some(execution) => Some(execution.record.phase),
+                // An undo leaves the devices alone that have moved on to a later release.
+                None if matches!(rollout.plan.targets, Targets::Undo(undone) if undone < last_install) => {
+                    None
+                }
                 None => phase_before_start(
                     device,
                     number,
@@ -64,6 +69,16 @@ impl Coordinator {
         (device.is_registered, device.has_own_row) = (true, true);
         device.change = self.unstored.add_device(index);
         self.count(index);
+    }
+
+    /// The newest rollout whose firmware the device may have installed, or 0.
+    fn last_install(&self, device: &Device) -> u64 {
+        let is_install = |number: &u64| {
+            let status = device.started(*number).map(|one| one.record.phase.status());
+            matches!(status, Some(Status::InProgress | Status::Succeeded))
+                && self.rollouts.get(number).is_some_and(|one| one.plan.firmware.is_some())
+        };
+        device.entries.iter().rev().map(|entry| entry.rollout).find(is_install).unwrap_or(0)
     }
 }
 

@@ -23,7 +23,7 @@ pub use rows::{BadRow, PREFIX, Row};
 use crate::device::Device;
 use crate::plan::DEVICE_NAME_BYTES;
 use crate::rollout::Rollout;
-use crate::{Attributes, DeviceError, Firmware, Plan, Summary, Targets, wave};
+use crate::{Attributes, Class, DeviceError, Firmware, Plan, Summary, Targets, wave};
 
 /// Devices in one step of a sweep. Lower: more steps; higher: polls wait longer while a rollout changes.
 const SWEEP_DEVICES_MAX: u64 = 1_000;
@@ -55,7 +55,6 @@ pub struct Counters {
     pub offers: u64,
     pub held_back: u64,
     pub reports: u64,
-
     pub details_dropped: u64,
 }
 
@@ -197,8 +196,7 @@ impl Coordinator {
     }
 
     fn decide(&mut self, number: u64) {
-        let (node, now, contact_ms, visits) =
-            (self.node, self.now, self.contact_ms, self.sweep.visits);
+        let (node, now, visits) = (self.node, self.now, self.sweep.visits);
         let withheld = self.withheld(&self.rollouts[&number].plan);
         let rollout = self.rollout(number);
         if visits < rollout.counted_at {
@@ -211,11 +209,32 @@ impl Coordinator {
         }
         let has_changed = is_new_wave || rollout.withheld.is_some() != withheld.is_some();
         rollout.withheld = withheld;
-        if rollout.check_failures(node, now) || rollout.check_wave(node, contact_ms, now) {
+        let has_timed_out = self.times_out(number);
+        let rollout = self.rollout(number);
+        if rollout.check_failures(node, now) || rollout.check_wave(node, has_timed_out, now) {
             self.announce(number);
         } else if has_changed {
             self.revisit_targets(number);
         }
+    }
+
+    /// Only a node with devices of its own in a wave gives up on that wave. A small site that is cut off would
+    /// otherwise open all waves without any result.
+    fn times_out(&mut self, number: u64) -> bool {
+        let rollout = &self.rollouts[&number];
+        if !rollout.has_stalled(self.contact_ms, self.now.mono_ms) {
+            return false;
+        }
+        let open = rollout.open_wave();
+        let mut members = self.devices.iter().filter(|device| {
+            let phase = device.entry(number).and_then(|entry| entry.phase);
+            device.is_registered
+                && rollout.wave_of(device.slot) == open
+                && phase.is_some_and(|phase| phase.class() != Class::Skipped)
+        });
+        let is_own = members.clone().next().is_none() || members.any(|device| device.has_own_row);
+        self.rollout(number).progress_ms = self.now.mono_ms;
+        is_own
     }
 
     fn announce(&mut self, number: u64) {

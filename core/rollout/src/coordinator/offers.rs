@@ -31,10 +31,8 @@ impl Coordinator {
     }
 
     pub(super) fn offer(&mut self, index: usize, number: u64) {
-        let (node, now, soak_s) = (self.node, self.now, self.rollouts[&number].plan.soak_s);
-        let device = &mut self.devices[index];
-        let was_unsteady =
-            device.presence.loop_start_ms() > now.mono_ms.saturating_sub(2 * ms(soak_s));
+        let (node, now, device) = (self.node, self.now, &mut self.devices[index]);
+        let was_unsteady = device.presence.is_unsteady(&self.rollouts[&number].plan, now.mono_ms);
         let offered = Execution::offered(node, device.attributes.version(), was_unsteady, now);
         device.entry_mut(number).execution.get_or_insert_with(|| Box::new(offered)).enter(
             Phase::Offered,

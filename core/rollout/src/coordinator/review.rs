@@ -157,9 +157,9 @@ impl Coordinator {
         let rollout = self.rollouts.get_mut(&number)?;
         let interval_ms = rollout.review_interval_ms();
         rollout.census.take_if(|census| now_ms - census.taken_ms >= interval_ms);
-        let census = rollout
-            .census
-            .get_or_insert_with(|| Census::take(&self.devices, number, self.node, now_ms));
+        let census = rollout.census.get_or_insert_with(|| {
+            Census::take(&self.devices, number, &rollout.plan, self.node, now_ms)
+        });
         (census.taken_ms >= suspected_ms).then(|| census.excuses(symptom, &rollout.plan))
     }
 }
