@@ -1,0 +1,11 @@
+//! The coordinator under a virtual clock: alone, in a cluster, and with a simulated fleet.
+
+mod bench;
+mod cluster;
+mod commands;
+mod fleet;
+mod simulation;
+mod stops;
+mod success;
+mod support;
+mod waves;
