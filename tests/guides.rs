@@ -24,6 +24,7 @@ guides! {
     drivers dtls mqtt_sn heartbeats lwm2m
     edgex exporters modbus
     sinks
+    jobs
 }
 
 #[test]

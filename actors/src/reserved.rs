@@ -37,6 +37,28 @@ pub fn refusal(action: Action, topic: &str) -> Option<&'static str> {
 /// The reason for refusing a publish on one of [`DeviceTopics`].
 pub const OF_DEVICE: &str = "only the node's hardware device publishes there; commands end in /set";
 
+/// The reason for refusing a publish on a topic for which [`is_from_jobs`] holds.
+pub const OF_JOBS: &str =
+    "only the node publishes answers and notifications of jobs, unless jobs.serve_mqtt is off";
+
+/// Whether the topic carries answers or notifications of AWS IoT Jobs.
+pub fn is_from_jobs(topic: &str) -> bool {
+    let is_answer =
+        |(_, rest): (_, &str)| rest.ends_with("/accepted") || rest.ends_with("/rejected");
+    below_jobs(topic).is_some_and(is_answer) || is_job_notification(topic)
+}
+
+/// Every node publishes these to its own subscribers.
+pub(crate) fn is_job_notification(topic: &str) -> bool {
+    matches!(below_jobs(topic), Some((_, "notify" | "notify-next")))
+}
+
+/// The thing and the rest of `$aws/things/THING/jobs/REST`, in a topic name or filter.
+pub(crate) fn below_jobs(topic: &str) -> Option<(&str, &str)> {
+    let (thing, rest) = topic.strip_prefix("$aws/things/")?.split_once('/')?;
+    Some((thing, rest.strip_prefix("jobs/")?))
+}
+
 /// The roots of the node's hardware devices, such as `hw/lamp`. A device owns the level below its root, except `set`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DeviceTopics(pub BTreeSet<String>);

@@ -38,6 +38,10 @@ data:
     [[security.acl]]
     effect = "allow"
     filter = "$aws/things/%u/shadow/#"
+
+    [[security.acl]]
+    effect = "allow"
+    filter = "$aws/things/%u/jobs/#"
 ---
 apiVersion: v1
 kind: Service

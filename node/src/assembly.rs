@@ -15,6 +15,7 @@ use outpost_membership::PeerFrame;
 use outpost_model::NodeId;
 use outpost_store::disk::{DiskStore, Options, whole_stores};
 use outpost_store::{Store, StoreEvent};
+use outpost_update_clients::jobs::Inbox as JobInbox;
 use parking_lot::Mutex;
 use ractor::ActorRef;
 use tracing::{error, info, warn};
@@ -110,6 +111,7 @@ struct Ports {
     traces: Traces,
     links: Links,
     shadows: ShadowHandle,
+    jobs: JobInbox,
     store: Arc<DiskStore>,
 }
 
@@ -138,6 +140,12 @@ impl DataThreadPorts for Ports {
     fn request(&self, service: Service, request: Request) -> bool {
         match service {
             Service::Shadows => self.shadows.try_send(ShadowCommand::Request(request)),
+            Service::Jobs => self.jobs.offer(
+                &request.client,
+                &request.topic,
+                &request.payload,
+                request.request_id,
+            ),
         }
     }
 
@@ -226,6 +234,7 @@ impl Node {
             (DataThreadHandle::default(), ShadowHandle::default(), Links::default());
         let store_failed = watch_store(&store, &data_thread, &shadows);
         let id = NodeId::from_name(&config.node.name);
+        let job_requests = JobInbox::default();
 
         let data_thread_spec = DataThreadSpec {
             shard: shard_config(&config, id, store.store_id()),
@@ -237,6 +246,7 @@ impl Node {
                 traces: admin.traces.clone(),
                 links: links.clone(),
                 shadows: shadows.clone(),
+                jobs: job_requests.clone(),
                 store: Arc::clone(&store),
             }),
             handle: data_thread.clone(),
@@ -274,6 +284,7 @@ impl Node {
             images: &images,
             rollouts: &rollout_host.into_rollouts(&images),
             modules: &modules,
+            job_requests: &job_requests,
             boards: &hooks.boards,
             probe: hooks.probe.as_ref(),
         })

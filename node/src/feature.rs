@@ -49,6 +49,7 @@ pub struct Context<'a> {
     pub images: &'a Images,
     pub rollouts: &'a Rollouts,
     pub modules: &'a Modules,
+    pub job_requests: &'a outpost_update_clients::jobs::Inbox,
     pub boards: &'a Boards,
     /// Called at each turn of a feature's actor. It may panic. For tests only.
     pub probe: Option<&'a Probe>,

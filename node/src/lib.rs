@@ -26,6 +26,7 @@ pub mod health;
 pub mod heartbeat;
 pub mod http;
 pub mod io_worker;
+pub mod jobs;
 pub mod listen;
 pub mod lwm2m;
 pub mod modules;

@@ -390,6 +390,7 @@ impl Process {
             Event::Request { service: Service::Shadows, topic, payload, client, request_id } => {
                 self.shadows.request(&topic, &payload, &client, request_id, now);
             }
+            Event::Request { service: Service::Jobs, .. } => unreachable!("jobs are off"),
             Event::Audit(_)
             | Event::Control(..)
             | Event::Published(..)

@@ -1,5 +1,6 @@
 //! Signed releases with the command line, openssl, curl and SWUpdate.
 
+mod jobs;
 mod sites;
 
 use std::net::SocketAddr;

@@ -66,6 +66,8 @@ pub struct ShardConfig {
     /// Refuse payloads wrongly declared as UTF-8 with 0x99 (MQTT 5, §3.3.2.3.2).
     pub payload_format_check: bool,
     pub device_topics: DeviceTopics,
+    /// Whether the node owns the topics of AWS IoT Jobs.
+    pub serves_jobs: bool,
     /// Response topic prefix for clients that request it and may read there (MQTT 5, §3.2.2.3.15).
     /// `%c` is the client id, `%u` the user name.
     pub response_information: Option<String>,
@@ -111,6 +113,7 @@ impl ShardConfig {
             queue_full: Vec::new(),
             payload_format_check: false,
             device_topics: DeviceTopics::default(),
+            serves_jobs: false,
             response_information: None,
             redirect: None,
             pace: PaceLimits::default(),

@@ -24,6 +24,7 @@ use outpost_telemetry::{Step, Subject};
 use crate::ledger::Ledger;
 use crate::ports::Gate;
 use crate::shard::diagnostics::latency::Latency;
+use crate::shard::routing::publish::Audience;
 
 mod access;
 mod bridge;
@@ -57,6 +58,7 @@ pub use diagnostics::clients::{
     CLIENTS_PAGE_MAX, ClientDetail, ClientFilter, ClientInfo, ClientPage, Kicked, LinkInfo,
     REFUSALS_SHOWN_MAX, SUBSCRIPTIONS_SHOWN_MAX, SubscriptionInfo,
 };
+pub use diagnostics::connection_watch::{ConnectionChange, Present};
 pub use diagnostics::incident::{Incident, IncidentKind};
 pub use diagnostics::queues::{
     DRAIN_AT_ONCE_MAX, Drained, QUEUE_PAGE_MAX, QueueInfo, QueuePage, QueuedMessage,
@@ -234,6 +236,11 @@ impl Shard {
     /// Publishes a message of the node itself (HTTP, hardware, shadows). With a `job` other than 0 an
     /// [`Event::Published`] follows when it is durable or refused.
     pub fn publish(&mut self, local: LocalPublish, job: u64, now: Now) {
+        let audience = if local.here_only { Audience::ThisNode } else { Audience::All };
+        self.publish_local(local, audience, job, now);
+    }
+
+    fn publish_local(&mut self, local: LocalPublish, audience: Audience, job: u64, now: Now) {
         self.set_now(now);
         let ack_to = if job == 0 { AckTo::None } else { AckTo::Node(job) };
         let publish = Publish {
@@ -247,11 +254,6 @@ impl Shard {
             expiry_s: local.expiry_s,
             subscription_ids: Vec::new(),
             properties: local.properties,
-        };
-        let audience = if local.here_only {
-            routing::publish::Audience::ThisNode
-        } else {
-            routing::publish::Audience::All
         };
         if let Err((publish, reason)) = self.route_within(publish, None, ack_to, audience) {
             self.span_refused(None, &publish, reason);

@@ -1,1 +1,3 @@
 //! The messages of hawkBit's device API and of AWS IoT Jobs.
+
+pub mod jobs;

@@ -1,1 +1,3 @@
 //! Serves update clients over HTTP and MQTT.
+
+pub mod jobs;

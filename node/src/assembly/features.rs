@@ -31,6 +31,8 @@ macro_rules! with_features {
             modules: crate::modules::Modules,
             /// Rollouts of firmware, and jobs.
             rollout: crate::rollouts::RolloutFeature,
+            /// AWS IoT Jobs.
+            jobs: crate::jobs::JobsFeature,
         }
     };
 }

@@ -120,6 +120,18 @@ pub const POLICIES: &[Policy] = &[
     operator("POST", "/api/v1/rollouts/{name}/cancel"),
     operator("POST", "/api/v1/rollouts/{name}/undo"),
     operator("DELETE", "/api/v1/devices/{name}/rollouts"),
+    // Jobs
+    viewer("GET", "/jobs"),
+    viewer("GET", "/jobs/{job}"),
+    operator("PUT", "/jobs/{job}"),
+    operator("DELETE", "/jobs/{job}"),
+    operator("PUT", "/jobs/{job}/cancel"),
+    viewer("GET", "/jobs/{job}/job-document"),
+    viewer("GET", "/jobs/{job}/things"),
+    viewer("GET", "/things/{thing}/jobs").devices(),
+    viewer("GET", "/things/{thing}/jobs/{job}").devices(),
+    operator("PUT", "/things/{thing}/jobs/{job}").devices(),
+    operator("POST", "/things/{thing}/jobs/{job}").devices(),
     // Console
     Policy::public("GET", CONSOLE_FILES[0]),
     Policy::public("GET", CONSOLE_FILES[1]),

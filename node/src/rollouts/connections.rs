@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use outpost_actors::ports::Identity;
+use outpost_actors::shard::{ConnectionChange, Present};
 use outpost_model::{Meter, Observe};
 use outpost_rollouts::Rollouts;
 use parking_lot::Mutex;
@@ -26,9 +26,16 @@ pub(super) struct Watcher {
     rollouts: Rollouts,
     devices: Devices,
     data_thread: DataThreadHandle,
-    /// The device of each connected client id.
-    connected: Mutex<HashMap<Arc<str>, Arc<str>>>,
+    /// By client id.
+    connected: Mutex<HashMap<Arc<str>, Client>>,
     relistings: AtomicU64,
+}
+
+/// The devices that count as connected through one client.
+struct Client {
+    device: Arc<str>,
+    /// Things without credentials whose job notifications the client has subscribed to.
+    things: Vec<Arc<str>>,
 }
 
 impl Watcher {
@@ -52,8 +59,14 @@ impl Watcher {
                 continue;
             };
             self.replace(&clients).await;
-            while let Some((client, is_connected)) = changes.recv().await {
-                if is_connected { self.open(&client) } else { self.close(&client.client_id) }
+            while let Some(change) = changes.recv().await {
+                match change {
+                    ConnectionChange::Opened(client) => self.open(&client),
+                    ConnectionChange::Closed(client_id) => self.close(&client_id),
+                    ConnectionChange::Thing { client_id, thing, is_subscribed } => {
+                        self.handle_thing(&client_id, &thing, is_subscribed);
+                    }
+                }
             }
             tokio::time::sleep(RETRY).await;
             self.relistings.fetch_add(1, Relaxed);
@@ -70,8 +83,8 @@ impl Watcher {
         }
     }
 
-    async fn replace(&self, clients: &[Identity]) {
-        let ids: HashSet<&str> = clients.iter().map(|client| &*client.client_id).collect();
+    async fn replace(&self, clients: &[Present]) {
+        let ids: HashSet<&str> = clients.iter().map(|client| &*client.identity.client_id).collect();
         let gone: Vec<_> =
             self.connected.lock().keys().filter(|id| !ids.contains(&***id)).cloned().collect();
         for id in gone {
@@ -85,25 +98,44 @@ impl Watcher {
     }
 
     /// A listed device counts under its own name, whatever its client id.
-    fn open(&self, client: &Identity) {
-        let id: Arc<str> = Arc::from(&*client.client_id);
-        let device = client
-            .user
-            .clone()
-            .filter(|user| self.devices.get(user).is_some())
-            .unwrap_or_else(|| Arc::clone(&id));
-        let replaced = self.connected.lock().insert(id, Arc::clone(&device));
-        self.rollouts.handle_connection(&device, true);
-        if let Some(replaced) = replaced {
-            self.rollouts.handle_connection(&replaced, false);
-        }
+    fn open(&self, Present { identity, things }: &Present) {
+        let id: Arc<str> = Arc::from(&*identity.client_id);
+        let user = identity.user.clone().filter(|user| self.is_listed(user));
+        let device = user.unwrap_or_else(|| Arc::clone(&id));
+        let things = things.iter().filter(|thing| !self.is_listed(thing)).cloned().collect();
+        let client = Client { device, things };
+        self.count(&client, true);
+        let replaced = self.connected.lock().insert(id, client);
+        replaced.inspect(|replaced| self.count(replaced, false));
     }
 
     fn close(&self, client_id: &str) {
-        let device = self.connected.lock().remove(client_id);
-        if let Some(device) = device {
-            self.rollouts.handle_connection(&device, false);
+        let client = self.connected.lock().remove(client_id);
+        client.inspect(|client| self.count(client, false));
+    }
+
+    /// Clients of AWS IoT Jobs often have a client id other than their thing's name.
+    fn handle_thing(&self, client_id: &str, thing: &Arc<str>, is_subscribed: bool) {
+        let mut connected = self.connected.lock();
+        let Some(Client { things, .. }) = connected.get_mut(client_id) else { return };
+        if is_subscribed && !self.is_listed(thing) {
+            things.push(Arc::clone(thing));
+        } else if !is_subscribed && let Some(at) = things.iter().position(|one| one == thing) {
+            things.swap_remove(at);
+        } else {
+            return;
         }
+        self.rollouts.handle_connection(thing, is_subscribed);
+    }
+
+    fn count(&self, client: &Client, is_open: bool) {
+        for device in client.things.iter().chain([&client.device]) {
+            self.rollouts.handle_connection(device, is_open);
+        }
+    }
+
+    fn is_listed(&self, name: &str) -> bool {
+        self.devices.get(name).is_some()
     }
 }
 

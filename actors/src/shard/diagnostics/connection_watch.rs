@@ -1,31 +1,88 @@
 //! Connects and disconnects of clients, for one reader in the process.
 
+use std::sync::Arc;
+
+use bytestring::ByteString;
 use tokio::sync::mpsc;
 
 use crate::ports::Identity;
+use crate::reserved::below_jobs;
 use crate::shard::Shard;
+use crate::shard::session::slot::SessionSlot;
 
-/// A client, and whether it is connected now.
-pub(super) type Change = (Identity, bool);
+/// A connected client.
+#[derive(Debug)]
+pub struct Present {
+    pub identity: Identity,
+    /// The thing of each of its subscriptions to job notifications.
+    pub things: Vec<Arc<str>>,
+}
+
+#[derive(Debug)]
+pub enum ConnectionChange {
+    Opened(Present),
+    Closed(ByteString),
+    /// A connected client has begun or ended a subscription to the job notifications of a thing.
+    Thing {
+        client_id: ByteString,
+        thing: Arc<str>,
+        is_subscribed: bool,
+    },
+}
 
 impl Shard {
-    /// Returns the connected clients, and a channel of all later connects (`true`) and disconnects.
+    /// Returns the connected clients, and a channel of all later changes.
     ///
     /// The channel closes when more than `capacity` changes wait or the shard ends. The reader then calls again.
     pub fn watch_connections(
         &mut self,
         capacity: usize,
-    ) -> (Vec<Identity>, mpsc::Receiver<Change>) {
+    ) -> (Vec<Present>, mpsc::Receiver<ConnectionChange>) {
         let (sender, changes) = mpsc::channel(capacity);
         self.diagnostics.connection_watch = Some(sender);
         let connected = self.sessions.iter().filter(|(_, slot)| slot.conn.is_some());
-        (connected.map(|(_, slot)| slot.identity()).collect(), changes)
+        (connected.map(|(_, slot)| present(slot)).collect(), changes)
     }
 
     pub(crate) fn send_connection_change(&mut self, session: u32, is_connected: bool) {
-        let watch = &mut self.diagnostics.connection_watch;
-        watch.take_if(|watch| {
-            watch.try_send((self.sessions[session].identity(), is_connected)).is_err()
+        self.send_change(session, |slot| {
+            if is_connected {
+                ConnectionChange::Opened(present(slot))
+            } else {
+                ConnectionChange::Closed(slot.client_id())
+            }
         });
     }
+
+    pub(crate) fn send_subscription_change(
+        &mut self,
+        session: u32,
+        filter: &str,
+        is_subscribed: bool,
+    ) {
+        if let Some(thing) = notified_thing(filter)
+            && self.sessions.get(session).is_some_and(|slot| slot.conn.is_some())
+        {
+            self.send_change(session, |slot| ConnectionChange::Thing {
+                client_id: slot.client_id(),
+                thing: thing.into(),
+                is_subscribed,
+            });
+        }
+    }
+
+    fn send_change(&mut self, session: u32, change: impl FnOnce(&SessionSlot) -> ConnectionChange) {
+        let watch = &mut self.diagnostics.connection_watch;
+        watch.take_if(|watch| watch.try_send(change(&self.sessions[session])).is_err());
+    }
+}
+
+fn present(slot: &SessionSlot) -> Present {
+    let things = slot.subscriptions.iter().filter_map(|(filter, _)| notified_thing(filter));
+    Present { identity: slot.identity(), things: things.map(Arc::from).collect() }
+}
+
+fn notified_thing(filter: &str) -> Option<&str> {
+    let (thing, rest) = below_jobs(filter)?;
+    (thing != "+" && matches!(rest, "notify" | "notify-next" | "+" | "#")).then_some(thing)
 }

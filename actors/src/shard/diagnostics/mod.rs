@@ -2,7 +2,7 @@
 
 pub(crate) mod actor_groups;
 pub(crate) mod clients;
-mod connection_watch;
+pub(super) mod connection_watch;
 mod figures;
 pub(crate) mod incident;
 pub(crate) mod latency;
@@ -38,7 +38,7 @@ pub(crate) struct Diagnostics {
     incident_lines: BTreeMap<incident::IncidentKind, LogLimiter>,
     limit_notices: LimitNotices,
     traces: Traces,
-    connection_watch: Option<tokio::sync::mpsc::Sender<connection_watch::Change>>,
+    connection_watch: Option<tokio::sync::mpsc::Sender<connection_watch::ConnectionChange>>,
 }
 
 impl Diagnostics {

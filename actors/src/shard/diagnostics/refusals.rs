@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::ledger::DropReason;
 use crate::ports::Action;
-use crate::reserved::{OF_DEVICE, refusal};
+use crate::reserved::refusal;
 use crate::shard::diagnostics::incident::{Incident, IncidentKind, canonical};
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{LogLevel, Shard};
@@ -352,9 +352,11 @@ impl Shard {
         reason: ReasonCode,
     ) -> String {
         let slot = self.sessions.get(session).filter(|_| reason == ReasonCode::NotAuthorized);
-        if slot.is_some() && action == Action::Publish && self.config.device_topics.contains(topic)
+        if slot.is_some()
+            && action == Action::Publish
+            && let Some(why) = self.config.owner_refusal(topic)
         {
-            return OF_DEVICE.to_owned();
+            return why.to_owned();
         }
         let verdict = slot.map(|slot| self.gate.explain(&slot.identity(), action, topic));
         let rule = verdict.filter(|verdict| verdict.starts_with("refused by"));

@@ -16,7 +16,8 @@ use crate::shard::bridge::{Kind, Taken};
 use crate::shard::diagnostics::sys_topics::is_sys;
 use crate::shard::durability::after_sync::AckTo;
 use crate::shard::routing::channel::Recipient;
-use crate::shard::routing::service::{SERVICE_REQUESTS_MAX, Service, service_of};
+use crate::shard::routing::deliver::Outgoing;
+use crate::shard::routing::service::{SERVICE_REQUESTS_MAX, Service};
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{ConnId, Event, Shard};
 
@@ -29,6 +30,8 @@ pub(crate) enum Audience {
     ThisNode,
     /// Subscribers on all nodes.
     Subscribers,
+    /// Subscribers on all nodes, and this session.
+    AndRequester(u32),
 }
 
 /// A message the node itself publishes.
@@ -154,7 +157,7 @@ impl Shard {
 
     pub(crate) fn may_publish(&self, identity: &Identity, topic: &str) -> bool {
         refusal(Action::Publish, topic).is_none()
-            && !self.config.device_topics.contains(topic)
+            && self.config.owner_refusal(topic).is_none()
             && self.gate.allows(identity, Action::Publish, topic)
     }
 
@@ -226,8 +229,11 @@ impl Shard {
             }
             return Err((Box::new(publish), reason));
         }
-        let service =
-            if audience == Audience::Subscribers { None } else { service_of(&publish.topic) };
+        let service = if audience == Audience::Subscribers {
+            None
+        } else {
+            self.config.service_of(&publish.topic)
+        };
         if service.is_some_and(|service| self.acks.requests(service) >= SERVICE_REQUESTS_MAX) {
             return Err((Box::new(publish), ReasonCode::QuotaExceeded));
         }
@@ -243,8 +249,10 @@ impl Shard {
         };
         self.span_accept(&mut message, from);
         let message = Arc::new(message);
-        let has_receivers = !recipients.is_empty() || service.is_some();
-        self.ledger.accept(!recipients.is_empty(), message.retain, service.is_some());
+        let requester = self.unsubscribed_requester(audience, &message.topic, &recipients);
+        let is_wanted = !recipients.is_empty() || requester.is_some();
+        let has_receivers = is_wanted || service.is_some();
+        self.ledger.accept(is_wanted, message.retain, service.is_some());
         if self.diagnostics.is_tracing() {
             self.trace_accepted(from, &message);
         }
@@ -270,6 +278,11 @@ impl Shard {
             let recipients = self.choose_shares(recipients, &message);
             let waits = message.qos == QoS::ExactlyOnce && from.is_some_and(|s| self.is_noted(s));
             self.publish_on(cell, &message, from, waits, &recipients);
+        }
+        if let Some(session) = requester {
+            let (message, qos) = (&message, message.qos);
+            let outgoing = Outgoing { message, qos, retain: false, ids: &[], waits: false };
+            self.enqueue(session, outgoing, None);
         }
         self.span_routed(&message, has_receivers);
         Ok(())
@@ -335,7 +348,7 @@ impl Shard {
             return Some(ReasonCode::ImplementationSpecificError);
         }
         if self.journal.stalled().is_some()
-            && (service_of(&publish.topic).is_some()
+            && (self.config.service_of(&publish.topic).is_some()
                 || self.needs_disk(publish, ack_to, recipients))
         {
             return Some(ReasonCode::QuotaExceeded);

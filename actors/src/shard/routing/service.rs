@@ -6,6 +6,13 @@
 //! ```
 //! A service publishes its answers like any client. Subscribers receive requests too.
 
+use outpost_model::Now;
+
+use crate::reserved::{OF_DEVICE, OF_JOBS, below_jobs, is_from_jobs};
+use crate::shard::routing::channel::Recipient;
+use crate::shard::routing::publish::Audience;
+use crate::shard::{LocalPublish, Shard, ShardConfig};
+
 /// Unanswered requests to one service. More are rejected with 0x97.
 pub(crate) const SERVICE_REQUESTS_MAX: usize = 10_000;
 
@@ -13,11 +20,13 @@ pub(crate) const SERVICE_REQUESTS_MAX: usize = 10_000;
 pub enum Service {
     /// Shadows, in the topics of AWS IoT.
     Shadows,
+    /// AWS IoT Jobs.
+    Jobs,
 }
 
 impl Service {
     /// All services, in the order of their counters.
-    pub const ALL: [Self; 1] = [Self::Shadows];
+    pub const ALL: [Self; 2] = [Self::Shadows, Self::Jobs];
 
     /// Index of the service's counters.
     pub fn index(self) -> usize {
@@ -25,52 +34,90 @@ impl Service {
     }
 }
 
-/// The topics of a service: names with this prefix and one of these endings.
-struct Topics {
-    /// Begins with `$`, so that the first byte tells ordinary topics apart.
-    prefix: &'static str,
-    endings: &'static [&'static str],
-    service: Service,
+impl ShardConfig {
+    /// The service that takes a message on this topic. The service parses the rest of the topic.
+    pub(crate) fn service_of(&self, topic: &str) -> Option<Service> {
+        if !topic.starts_with("$aws/things/") {
+            return None;
+        }
+        let action = topic.rsplit('/').next()?;
+        if self.serves_jobs && below_jobs(topic).is_some() {
+            return matches!(action, "get" | "update" | "start-next").then_some(Service::Jobs);
+        }
+        matches!(action, "get" | "update" | "delete").then_some(Service::Shadows)
+    }
+
+    /// The reason why only this node publishes on the topic.
+    pub(crate) fn owner_refusal(&self, topic: &str) -> Option<&'static str> {
+        if self.serves_jobs && is_from_jobs(topic) {
+            return Some(OF_JOBS);
+        }
+        self.device_topics.contains(topic).then_some(OF_DEVICE)
+    }
 }
 
-const TOPICS: [Topics; 1] = [
-    // `$aws/things/<thing>/shadow[/name/<name>]/{get,update,delete}`. The hub parses the rest.
-    Topics {
-        prefix: "$aws/things/",
-        endings: &["/get", "/update", "/delete"],
-        service: Service::Shadows,
-    },
-];
-
-pub(crate) fn service_of(topic: &str) -> Option<Service> {
-    if !topic.starts_with('$') {
-        return None;
+impl Shard {
+    /// Publishes a service's answer. The requesting client gets it even without a subscription, as AWS's Jobs clients expect.
+    pub fn publish_answer(&mut self, client_id: &str, answer: LocalPublish, now: Now) {
+        let session = self.session_of(client_id).filter(|one| self.sessions[*one].conn.is_some());
+        self.publish_local(answer, session.map_or(Audience::All, Audience::AndRequester), 0, now);
     }
-    let serves = |topics: &&Topics| {
-        topic.starts_with(topics.prefix) && topics.endings.iter().any(|end| topic.ends_with(end))
-    };
-    TOPICS.iter().find(serves).map(|topics| topics.service)
+
+    /// The requester, if it may read the answer and no subscription brings it.
+    pub(super) fn unsubscribed_requester(
+        &self,
+        audience: Audience,
+        topic: &str,
+        recipients: &[Recipient],
+    ) -> Option<u32> {
+        let Audience::AndRequester(requester) = audience else { return None };
+        let is_requester = |one: &Recipient| matches!(one, Recipient::Session { session, .. } if *session == requester);
+        (!recipients.iter().any(is_requester) && self.may_receive(requester, topic))
+            .then_some(requester)
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use outpost_model::NodeId;
+
     use super::*;
 
     #[test]
     fn requests_go_to_the_service_of_their_topic() {
         let check = |topic: &str, service: Option<Service>| {
-            assert_eq!(service_of(topic), service, "{topic}");
+            assert_eq!(config(true).service_of(topic), service, "{topic}");
         };
         check("$aws/things/lamp/shadow/update", Some(Service::Shadows));
         check("$aws/things/lamp/shadow/name/night/get", Some(Service::Shadows));
         check("$aws/things/lamp/shadow/update/accepted", None);
+        check("$aws/things/lamp/shadow/name/jobs/get", Some(Service::Shadows));
+        check("$aws/things/jobs/shadow/get", Some(Service::Shadows));
+        check("$aws/things/lamp/jobs/start-next", Some(Service::Jobs));
+        check("$aws/things/lamp/jobs/shadow/get", Some(Service::Jobs));
+        check("$aws/things/lamp/jobs/get/accepted", None);
         check("$SYS/things/get", None);
         check("aws/things/lamp/shadow/get", None);
         check("", None);
     }
 
     #[test]
-    fn the_first_byte_tells_topics_of_services_from_ordinary_ones() {
-        assert!(TOPICS.iter().all(|topics| topics.prefix.starts_with('$')));
+    fn only_the_node_publishes_answers_and_notifications_of_jobs() {
+        let check = |rest: &str, is_owned: bool| {
+            let topic = format!("$aws/things/{rest}");
+            assert_eq!(config(true).owner_refusal(&topic).is_some(), is_owned, "{topic}");
+            assert_eq!(config(false).owner_refusal(&topic), None, "{topic}");
+        };
+        check("lamp/jobs/notify", true);
+        check("lamp/jobs/notify-next", true);
+        check("lamp/jobs/get/accepted", true);
+        check("lamp/jobs/j/update/rejected", true);
+        check("lamp/jobs/notify/update", false);
+        check("lamp/jobs/accepted/get", false);
+        check("lamp/shadow/name/jobs/get/accepted", false);
+    }
+
+    fn config(serves_jobs: bool) -> ShardConfig {
+        ShardConfig { serves_jobs, ..ShardConfig::new(NodeId::from_name("a"), 1) }
     }
 }

@@ -119,6 +119,7 @@ impl Shard {
         options: SubscribeOptions,
         id: Option<u32>,
     ) {
+        self.send_subscription_change(session, filter.as_str(), true);
         let name: Arc<str> = filter.as_str().into();
         let owner = Owner::Subscriber { session, options, id: id.and_then(NonZeroU32::new) };
         let cell = self.scheduler.spawn(owner);
@@ -212,6 +213,7 @@ impl Shard {
         let Some(slot) = self.sessions.get_mut(session) else { return false };
         let Some((_, cell)) = slot.subscriptions.remove(filter) else { return false };
         let durable = slot.durable;
+        self.send_subscription_change(session, filter, false);
         let qos = self.subscription_of(cell).map_or(QoS::AtMostOnce, |(options, _)| options.qos);
         self.retained.cancel_replay(session, filter);
         if let Ok(parsed) = TopicFilter::new(filter) {

@@ -21,6 +21,7 @@ use outpost_mqtt::packet_id_range::PacketIdRange;
 
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord, PartKind, SessionPart};
+use crate::reserved::is_job_notification;
 use crate::shard::Shard;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::takeover::migrations::{Arrived, Arriving, Asked, MigrationState, Migrations};
@@ -154,6 +155,13 @@ impl Shard {
                     return true; // the client is not connected here
                 }
                 let is_own = source.node == self.config.node;
+                if is_own
+                    && leaving.all_sent
+                    && self.config.serves_jobs
+                    && is_job_notification(&outgoing.message.topic)
+                {
+                    return true; // the new owner publishes its own
+                }
                 let via = if is_own { leaving.to } else { source.node };
                 if share.is_none() && !leaving.senders.contains_key(&via) {
                     return true; // the new owner gets the message from that node

@@ -7,7 +7,7 @@ use base64ct::{Base64, Encoding};
 use bytes::Bytes;
 use outpost_actors::broker::Broker;
 use outpost_actors::ports::{Action, Gate, Identity};
-use outpost_actors::reserved::{DYNSEC_REQUESTS, OF_DEVICE, refusal};
+use outpost_actors::reserved::{DYNSEC_REQUESTS, refusal};
 use outpost_actors::shard::{Forgotten, LocalPublish, Shard, Source, TRACES_MAX, TraceTarget};
 use outpost_model::NodeId;
 use outpost_model::topic::check_name;
@@ -199,11 +199,11 @@ impl NodeBackend {
                 let is_dynsec = |action| {
                     topic.starts_with(DYNSEC_REQUESTS) && self.admin.gate.allows(who, action, topic)
                 };
-                let explain = |action| match refusal(action, topic).filter(|_| !is_dynsec(action)) {
+                let owned =
+                    |action| self.owner_refusal(topic).filter(|_| action == Action::Publish);
+                let reserved = |action| refusal(action, topic).filter(|_| !is_dynsec(action));
+                let explain = |action| match reserved(action).or_else(|| owned(action)) {
                     Some(why) => format!("refused: {why}"),
-                    None if action == Action::Publish && self.is_device_topic(topic) => {
-                        format!("refused: {OF_DEVICE}")
-                    }
                     None => self.admin.gate.explain(who, action, topic) + &assumed,
                 };
                 client["publish"] = json!(explain(Action::Publish));

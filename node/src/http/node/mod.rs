@@ -14,6 +14,7 @@ use std::time::Instant;
 use actix_web::web::ServiceConfig;
 use outpost_actors::broker::Broker;
 use outpost_actors::outages::Outages;
+use outpost_actors::reserved::{OF_DEVICE, OF_JOBS};
 use outpost_actors::shard::{ActorInfo, LocalPublish};
 use outpost_actors::tree::TreeMsg;
 use outpost_model::NodeId;
@@ -183,8 +184,8 @@ impl Backend for NodeBackend {
                     "nodes can send each other at most {CLUSTER_MESSAGE_BYTES_MAX} bytes"
                 )));
             }
-            if self.is_device_topic(&message.topic) {
-                return Err(PublishError::Refused(outpost_actors::reserved::OF_DEVICE.into()));
+            if let Some(why) = self.owner_refusal(&message.topic) {
+                return Err(PublishError::Refused(why.into()));
             }
             let publish = LocalPublish {
                 qos: message.qos,
@@ -266,8 +267,10 @@ impl Backend for NodeBackend {
 }
 
 impl NodeBackend {
-    fn is_device_topic(&self, topic: &str) -> bool {
-        self.features.iter().any(|feature| feature.owns_topic(topic))
+    /// The reason why only this node publishes on the topic.
+    fn owner_refusal(&self, topic: &str) -> Option<&'static str> {
+        let owner = self.features.iter().find(|feature| feature.owns_topic(topic))?;
+        Some(if owner.name() == crate::jobs::NAME { OF_JOBS } else { OF_DEVICE })
     }
 
     /// The actors that are no cells, followed by `cells`.
