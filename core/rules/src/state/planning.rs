@@ -87,7 +87,9 @@ fn program(plan: &mut Plan, stateful: Stateful) -> Sorted<Program> {
             return Err((span, message.into()));
         }
         grouping.carry_all(plan, program.calls);
+        grouping.shrink();
     }
+    program.series.shrink_to_fit();
     Ok(program)
 }
 
@@ -197,6 +199,14 @@ impl Grouping {
         let aggregates = self.aggregates.iter().map(|call| call.slot);
         let bounds = self.bounds.iter().map(|(slot, _)| *slot);
         aggregates.chain(bounds).chain(self.series.iter().map(|call| call.slot))
+    }
+
+    fn shrink(&mut self) {
+        self.keys.shrink_to_fit();
+        self.aggregates.shrink_to_fit();
+        self.bounds.shrink_to_fit();
+        self.carried.shrink_to_fit();
+        self.series.shrink_to_fit();
     }
 
     fn carry_all(&mut self, plan: &mut Plan, first_slot: usize) {
