@@ -1,6 +1,7 @@
 """hook.py PORT FOLDER: a webhook that appends each request to FOLDER/requests before it answers.
 
 It needs the token `pass word`. A body with `bad` gets 422 and one with `crash` 500, until FOLDER/mended exists.
+The path /impatient closes each connection at its third request.
 """
 
 import json
@@ -14,11 +15,14 @@ requests = open(folder / "requests", "ab", buffering=0)
 
 class Hook(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
+    served = 0
 
     def do_POST(self):
         length = int(self.headers["content-length"])
         body = self.rfile.read(length).decode("latin-1")
-        if len(body) < length:
+        self.served += 1
+        if len(body) < length or self.path == "/impatient" and self.served > 2:
+            self.close_connection = True
             return
         status = self.status(body)
         request = {"status": status, "body": body, **{name.lower(): value for name, value in self.headers.items()}}

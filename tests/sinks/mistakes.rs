@@ -77,9 +77,9 @@ async fn delivery_goes_on_after_a_restart_of_the_shard() {
 async fn request(server: &TcpListener) -> (TcpStream, String) {
     let (mut stream, mut text) =
         (within("a request", server.accept()).await.expect("one").0, Vec::new());
-    while !String::from_utf8_lossy(&text)
+    while String::from_utf8_lossy(&text)
         .split_once("\r\n\r\n")
-        .is_some_and(|(_, body)| !body.is_empty())
+        .is_none_or(|(_, body)| body.is_empty())
     {
         assert!(within("a request", stream.read_buf(&mut text)).await.expect("open") > 0);
     }

@@ -56,6 +56,8 @@ async fn messages_wait_for_a_missing_or_full_stream_and_oversized_ones_are_kept_
         site.dead("topic").await,
         ["plant/above-the-stream", "plant/above-the-server", &long]
     );
+    site.publish(&[("plant/denied", b"d")]).await;
+    site.fails_with("Permissions Violation").await;
 }
 
 fn stream() -> Config {
@@ -73,6 +75,9 @@ impl Nats {
     async fn new() -> Self {
         let mut nats = Self { addr: free_port(), pki: Pki::new(), process: None };
         nats.pki.issue_client("edge");
+        let user = "{user: edge, password: 'pass word', permissions: {publish: {deny: 'mqtt.plant.denied'}}}";
+        std::fs::write(nats.pki.path("nats.conf"), format!("authorization {{users: [{user}]}}"))
+            .expect("writable");
         nats.start().await;
         nats
     }
@@ -115,7 +120,7 @@ impl Server for Nats {
     async fn start(&mut self) {
         let mut server = tool("nats-server");
         server.args("-js -sd . -a 127.0.0.1 --tlsverify --tlscacert ca.pem --tlscert server.pem --tlskey server.key".split(' '));
-        server.args(["--user", "edge", "--pass", "pass word", "-p", &self.addr.port().to_string()]);
+        server.args(["-c", "nats.conf", "-p", &self.addr.port().to_string()]);
         server.current_dir(self.pki.folder.path());
         self.process.insert(Running::start(server)).logs("Server is ready").await;
     }

@@ -138,8 +138,8 @@ impl Server for Postgres {
     /// Each connection has a process of its own. The stopped parent starts no further one.
     async fn kill_9(&mut self) {
         let process = self.process.take().expect("it runs");
-        let script = r#"kill -STOP $0; all=$(cat /proc/$0/task/$0/children); kill -9 $all
-            for id in $all; do until grep -q zombie /proc/$id/status; do sleep 0.01; done; done"#;
+        let script = r"kill -STOP $0; all=$(cat /proc/$0/task/$0/children); kill -9 $all
+            for id in $all; do until grep -q zombie /proc/$id/status; do sleep 0.01; done; done";
         let mut kill = tool("sh");
         kill.args(["-c", script, &process.id().to_string()]);
         assert_eq!(finish(kill).await.code, Some(0));

@@ -3,11 +3,15 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use outpost_node::config::Config;
+use outpost_node::sinks::config::Sink;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::kills::{Server, each_message_is_stored_once};
 use super::site::Site;
+use crate::cluster;
+use crate::support::client::{Client, Options};
 use crate::support::outpost::Running;
 use crate::support::port::free_port;
 use crate::support::tools::tool;
@@ -18,6 +22,16 @@ async fn a_repeat_has_the_key_of_its_first_request() {
     let mut hook = Hook::new().await;
     each_message_is_stored_once(&mut hook).await;
     assert!(hook.requests().len() > 1_000, "the unanswered request was repeated");
+}
+
+#[tokio::test]
+async fn a_kept_connection_that_the_server_closes_is_no_failure() {
+    let hook = Hook::new().await;
+    let site = Site::start(&hook.keys(hook.addr).replace("'\ntoken", "/impatient'\ntoken")).await;
+    let payloads = ["1", "2", "3", "4", "5"];
+    site.publish(&payloads.map(|payload| ("plant/1", payload.as_bytes()))).await;
+    assert_eq!(site.reaches("idle").await["failures"], 0);
+    assert_eq!(hook.stored().await, payloads);
 }
 
 #[tokio::test]
@@ -129,6 +143,42 @@ async fn a_removed_sink_keeps_its_queue_until_it_returns_or_is_deleted() {
     site.sink("rm out --yes").await.expect("it is removed");
     site.restart().await;
     assert!(site.sink("ls").await.expect("a list").starts_with("no sink"));
+}
+
+#[tokio::test]
+async fn a_sink_gets_the_messages_of_its_own_node_or_of_all() {
+    let (plant, own, all) = (cluster::Site::new(), Hook::new().await, Hook::new().await);
+    let token_file = own.folder.path().join("token");
+    std::fs::write(&token_file, "pass word").expect("writable");
+    let sink = |name: &str, hook: &Hook| Sink {
+        name: name.into(),
+        url: format!("http://{}", hook.addr),
+        topics: vec!["plant/#".into()],
+        token_file: Some(token_file.clone()),
+        all_nodes: name == "all",
+        ..Sink::default()
+    };
+    let a = cluster::start(Config {
+        sink: vec![sink("own", &own), sink("all", &all)],
+        ..plant.config("a", &[])
+    })
+    .await;
+    let b =
+        cluster::start(Config { sink: vec![sink("own", &own)], ..plant.config("b", &[&a]) }).await;
+    cluster::linked(&[&a, &b]).await;
+    let on_b = Client::connect(b.mqtt(), Options::v5("b")).await;
+    let mut on_a = Client::connect(a.mqtt(), Options::v5("a")).await;
+    on_a.subscribe("probe", 1).await;
+    cluster::interest_is_known(&on_b, &mut on_a, "probe").await;
+
+    on_b.publish("plant/1", "from b", 1).await;
+    until("the first", async || own.requests().len() + all.requests().len() >= 2).await;
+    on_a.publish("plant/1", "from a", 1).await;
+    for hook in [own, all] {
+        until("the second", async || hook.stored().await.contains(&"from a".into())).await;
+        assert_eq!(hook.stored().await, ["from b", "from a"]);
+    }
+    tokio::join!(a.stop(), b.stop());
 }
 
 struct Hook {

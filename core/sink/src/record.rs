@@ -32,12 +32,11 @@ impl Record {
 
     /// A JSON object on one line. A JSON payload keeps its digits and the order of its keys.
     pub fn to_line(&self, node: &str) -> String {
-        let (key, payload) = match self.json() {
-            Some(json) => ("payload", json.replace(['\n', '\r'], " ")),
-            None => {
-                let (key, text) = self.payload_as_text();
-                (key, Value::from(text).to_string())
-            }
+        let (key, payload) = if let Some(json) = self.json() {
+            ("payload", json.replace(['\n', '\r'], " "))
+        } else {
+            let (key, text) = self.payload_as_text();
+            (key, Value::from(text).to_string())
         };
         format!(
             r#"{{"id":{},"time_ms":{},"topic":{},"client_id":{},"{key}":{payload}}}"#,

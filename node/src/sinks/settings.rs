@@ -67,6 +67,9 @@ impl Sink {
         }
         let target = self.target()?;
         let kind = target.kind();
+        if !target.is_built_in() {
+            return Err(("kind", "is not in the gateway build; use the full build".into()));
+        }
         let address = Address::parse(kind, &self.url)
             .map_err(|why| ("url", format!("{why}; like {:?}", kind.example())))?;
         self.check_keys(kind)?;

@@ -33,6 +33,11 @@ pub enum Target {
 }
 
 impl Target {
+    /// The gateway build has only the kinds that use HTTP.
+    pub fn is_built_in(&self) -> bool {
+        cfg!(feature = "sink-clients") || matches!(self, Self::Webhook(_) | Self::Influx(_))
+    }
+
     pub fn kind(&self) -> Kind {
         match self {
             Self::Webhook(_) => Kind::Webhook,

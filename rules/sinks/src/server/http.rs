@@ -36,12 +36,21 @@ impl Client {
         let Credentials { tls, username, password, token, mut headers } = login;
         let token = token.map(|token| format!("{scheme} {token}"));
         let authorization = token.or_else(|| username.map(|user| basic(&user, &password)));
+        headers.retain(|(name, _)| {
+            authorization.is_none() || !name.eq_ignore_ascii_case("authorization")
+        });
         headers.extend(authorization.map(|value| ("authorization".to_owned(), value)));
         let (agent, url) = (agent(settings.timeout, Tls(tls)), settings.address.url.clone());
         let (sender, jobs) = mpsc::sync_channel::<Job>(1);
         let serve = move || {
-            for (request, answer) in jobs {
-                let _ = answer.send(post(&agent, &url, &headers, request));
+            for (earlier, (request, answer)) in jobs.into_iter().enumerate() {
+                let attempt = || post(&agent, &url, &headers, request.clone());
+                let outcome = match attempt() {
+                    // Servers close kept connections at any time, which is no outage.
+                    Err(ureq::Error::Io(_)) if earlier > 0 && !answer.is_closed() => attempt(),
+                    outcome => outcome,
+                };
+                let _ = answer.send(outcome);
             }
         };
         std::thread::Builder::new().name("sink".into()).spawn(serve).map_err(unavailable)?;

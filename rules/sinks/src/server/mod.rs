@@ -2,8 +2,11 @@
 
 mod http;
 mod http_tls;
+#[cfg(feature = "sink-clients")]
 mod nats;
+#[cfg(feature = "sink-clients")]
 mod postgres;
+#[cfg(feature = "sink-clients")]
 mod postgres_tls;
 
 use std::error::Error;
@@ -17,7 +20,9 @@ use crate::{Settings, Target};
 pub(crate) enum Server {
     Webhook(http::Client, webhook::Body),
     Influx(http::Client, influx::Points),
+    #[cfg(feature = "sink-clients")]
     Postgres(postgres::Database),
+    #[cfg(feature = "sink-clients")]
     Nats(Box<nats::JetStream>),
 }
 
@@ -33,9 +38,15 @@ impl Server {
             Target::Influx(points) => {
                 Self::Influx(http::Client::new(settings, login, "Token")?, points.clone())
             }
+            #[cfg(not(feature = "sink-clients"))]
+            Target::Postgres(_) | Target::Nats(_) => {
+                unreachable!("the configuration needs `Target::is_built_in`")
+            }
+            #[cfg(feature = "sink-clients")]
             Target::Postgres(table) => {
                 Self::Postgres(postgres::Database::connect(settings, login, table).await?)
             }
+            #[cfg(feature = "sink-clients")]
             Target::Nats(prefix) => {
                 Self::Nats(Box::new(nats::JetStream::connect(settings, login, prefix).await?))
             }
@@ -46,7 +57,9 @@ impl Server {
     pub(crate) fn is_open(&self) -> bool {
         match self {
             Self::Webhook(..) | Self::Influx(..) => true,
+            #[cfg(feature = "sink-clients")]
             Self::Postgres(database) => database.is_open(),
+            #[cfg(feature = "sink-clients")]
             Self::Nats(stream) => stream.is_open(),
         }
     }
@@ -58,7 +71,9 @@ impl Server {
             Self::Influx(client, points) => {
                 influx::verdict(&client.post(points.lines(node, batch)?).await?)
             }
+            #[cfg(feature = "sink-clients")]
             Self::Postgres(database) => database.insert(node, batch).await,
+            #[cfg(feature = "sink-clients")]
             Self::Nats(stream) => stream.publish(node, batch).await,
         }
     }

@@ -2,19 +2,20 @@
 
 use std::error::Error as _;
 
-use async_nats::connection::State;
 use async_nats::jetstream::context::{PublishAckFuture, PublishError, PublishErrorKind};
 use async_nats::jetstream::message::PublishMessage;
 use async_nats::jetstream::{self, Context, ErrorCode};
-use async_nats::{Client, ConnectOptions};
+use async_nats::{ConnectOptions, Event};
 use outpost_sink::{Failure, Record, nats};
+use tokio::sync::watch;
 
 use super::unavailable;
 use crate::{Credentials, Settings};
 
 pub(crate) struct JetStream {
-    client: Client,
     context: Context,
+    /// A missing permission is no answer to a message, and would otherwise look like a timeout.
+    faults: watch::Receiver<String>,
     prefix: String,
 }
 
@@ -27,6 +28,13 @@ impl JetStream {
         // The worker reconnects, and only to the configured server. The library takes 0 for "without end".
         let mut options = ConnectOptions::new().max_reconnects(1).ignore_discovered_servers();
         options = options.name("outpost").connection_timeout(settings.timeout);
+        let (sender, faults) = watch::channel(String::new());
+        options = options.event_callback(move |event| {
+            if matches!(event, Event::ServerError(_) | Event::Disconnected) {
+                sender.send_replace(event.to_string());
+            }
+            std::future::ready(())
+        });
         if let Some(tls) = login.tls {
             options = options.require_tls(true).tls_client_config((*tls).clone());
         }
@@ -37,16 +45,24 @@ impl JetStream {
             options = options.token(token);
         }
         let client = options.connect(settings.address.to_string()).await.map_err(unavailable)?;
-        let mut context = jetstream::new(client.clone());
+        let mut context = jetstream::new(client);
         context.set_timeout(settings.timeout);
-        Ok(Self { client, context, prefix: prefix.to_owned() })
+        Ok(Self { context, faults, prefix: prefix.to_owned() })
     }
 
     pub(super) fn is_open(&self) -> bool {
-        self.client.connection_state() == State::Connected
+        self.faults.has_changed().is_ok_and(|has_fault| !has_fault)
     }
 
     pub(super) async fn publish(&self, node: &str, batch: &[Record]) -> Result<(), Failure> {
+        let mut faults = self.faults.clone();
+        tokio::select! {
+            outcome = self.publish_all(node, batch) => outcome,
+            Ok(()) = faults.changed() => Err(Failure::unavailable(&*faults.borrow())),
+        }
+    }
+
+    async fn publish_all(&self, node: &str, batch: &[Record]) -> Result<(), Failure> {
         let mut answers = Vec::new();
         for record in batch {
             answers.push(self.send(node, record).await);
