@@ -1,4 +1,4 @@
-"""Nodes on loopback, for `bench/collector` and `bench/watch`. The program is $OUTPOST, else a release build."""
+"""Nodes on loopback, for `bench/collector`, `bench/sinks` and `bench/watch`. The program is $OUTPOST, else a release build."""
 import atexit, json, os, pathlib, socket, subprocess, sys, tempfile, time, urllib.request
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
@@ -35,6 +35,12 @@ def until(what, condition, every_s=0.05):
     sys.exit(f"not within 30 s: {what}")
 
 
+def toml(value):
+    if isinstance(value, dict):
+        return "{" + ", ".join(f"{key} = {toml(inner)}" for key, inner in value.items()) + "}"
+    return "[" + ", ".join(map(toml, value)) + "]" if isinstance(value, list) else json.dumps(value, default=str)
+
+
 class Node:
     def __init__(self, name, settings, program=OUTPOST):
         self.name, self.mqtt, self.http = name, free_port(), free_port()
@@ -43,7 +49,7 @@ class Node:
         settings = {"node.name": name, "node.data_dir": FOLDER / name, "listen.http.token_file": FOLDER / f"{name}.token",
             "listen.mqtt.bind": f"127.0.0.1:{self.mqtt}", "listen.http.bind": f"127.0.0.1:{self.http}", **settings}
         config = FOLDER / f"{name}.toml"
-        config.write_text("".join(f"{key} = {json.dumps(value, default=str)}\n" for key, value in settings.items()))
+        config.write_text("".join(f"{key} = {toml(value)}\n" for key, value in settings.items()))
         self.process = start(name, program, "node", "-c", config)
         until(f"{name} starts", lambda: self.get("stats"))
 
