@@ -33,6 +33,7 @@ impl Sink {
     pub(crate) fn view(&self, feed: &FeedView) -> View {
         let (state, letters) = (self.state.lock(), self.dead.index.lock());
         let (settings, now_ms) = (self.settings.as_ref(), self.host.now().wall_ms);
+        let is_busy = state.oldest_wall_ms.is_some();
         View {
             name: self.name.clone(),
             kind: settings.map(|settings| settings.target.kind().name()),
@@ -40,7 +41,7 @@ impl Sink {
             state: match (settings, &state.blocked) {
                 (None, _) => "removed",
                 (_, Some(_)) => "failing",
-                _ if feed.queued == 0 && letters.retrying.is_empty() => "idle",
+                _ if feed.queued == 0 && letters.retrying.is_empty() && !is_busy => "idle",
                 _ => "sending",
             },
             cause: state.blocked.as_ref().map(|letter| letter.cause.clone()),
