@@ -25,6 +25,7 @@ guides! {
     edgex exporters modbus
     sinks
     jobs
+    hawkbit
 }
 
 #[test]

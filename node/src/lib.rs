@@ -22,6 +22,7 @@ pub mod feature;
 pub mod firmware;
 pub mod gateway;
 pub mod hardware;
+pub mod hawkbit;
 pub mod health;
 pub mod heartbeat;
 pub mod http;

@@ -1,6 +1,7 @@
 //! Signed releases with the command line, openssl, curl and SWUpdate.
 
 mod jobs;
+mod hawkbit;
 mod sites;
 
 use std::net::SocketAddr;

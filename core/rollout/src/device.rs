@@ -40,6 +40,10 @@ impl Attributes {
         self.lists().find_map(|list| VERSION_ATTRIBUTES.iter().find_map(|name| find(list, name)))
     }
 
+    pub fn is_stated(&self) -> bool {
+        self.stated.is_some()
+    }
+
     pub(crate) fn states_version(&self) -> bool {
         self.stated.iter().flatten().any(|(name, _)| VERSION_ATTRIBUTES.contains(&&**name))
     }

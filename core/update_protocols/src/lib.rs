@@ -1,3 +1,4 @@
 //! The messages of hawkBit's device API and of AWS IoT Jobs.
 
 pub mod jobs;
+pub mod hawkbit;

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use outpost_release::Release;
 use outpost_rollout::{
-    Action, ActionKey, AttributeMode, Contact, Coordinator, DeviceError, Pairs, Report,
+    Action, ActionKey, AttributeMode, Attributes, Contact, Coordinator, DeviceError, Pairs, Report,
 };
 
 use crate::Rollouts;
@@ -60,6 +61,18 @@ impl Rollouts {
 
     pub fn wants_attributes(&self, device: &str) -> bool {
         self.read(|coordinator| coordinator.wants_attributes(device))
+    }
+
+    /// Whether an update protocol has ever passed attributes of the device.
+    pub fn has_attributes(&self, device: &str) -> bool {
+        self.read(|coordinator| coordinator.attributes(device).is_some_and(Attributes::is_stated))
+    }
+
+    /// The action's release, while it is trusted and has the files that the rollout began with.
+    pub fn release_of(&self, action: &Action) -> Option<Arc<Release>> {
+        let firmware = action.plan.firmware.as_ref()?;
+        let release = self.images().release(&firmware.release)?;
+        (release.content().0 == firmware.content).then_some(release)
     }
 
     /// One of the device's connections to the broker has opened or closed.

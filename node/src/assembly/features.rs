@@ -33,6 +33,8 @@ macro_rules! with_features {
             rollout: crate::rollouts::RolloutFeature,
             /// AWS IoT Jobs.
             jobs: crate::jobs::JobsFeature,
+            /// hawkBit's device API, for SWUpdate, RAUC and Zephyr.
+            hawkbit: crate::hawkbit::HawkbitFeature,
         }
     };
 }

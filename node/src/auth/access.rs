@@ -15,6 +15,7 @@ use crate::auth::revocations;
 use crate::config::Config;
 use crate::data_thread::DataThreadHandle;
 use crate::health::problems::Problems;
+use crate::http::HTTP_LISTENER;
 use crate::registry::Registry;
 
 #[derive(Clone)]
@@ -40,7 +41,8 @@ impl Access {
         dynsec.set_file(config.security.dynsec_file.as_deref());
         let lists =
             config.listener.iter().filter_map(|l| Some((l.name.clone(), l.client_crl.clone()?)));
-        Ok(Self { gate, dynsec, lists: lists.collect() })
+        let of_api = config.listen.http.client_crl.clone().map(|crl| (HTTP_LISTENER.into(), crl));
+        Ok(Self { gate, dynsec, lists: lists.chain(of_api).collect() })
     }
 
     /// Puts a configuration in force. After an error the old one stays. Blocks.

@@ -8,7 +8,7 @@ use outpost_cluster::{ClusterConfig, ca::Ca};
 use outpost_security::subject;
 
 use super::cross::Checks;
-use super::keys::{ListenHttp, Listener, Transport};
+use super::keys::{ClientCertificate, ListenHttp, Listener, Transport};
 use crate::health::checks::Validity;
 use crate::listen::tls::Files;
 use crate::system::clock::{self, CertificateClock};
@@ -16,10 +16,13 @@ use crate::system::clock::{self, CertificateClock};
 impl ListenHttp {
     /// The TLS settings of the API, which are those of a WebSocket listener. `None`: plain HTTP.
     pub fn tls(&self) -> Option<Listener> {
-        (self.cert.is_some() || self.key.is_some()).then(|| Listener {
+        (self.cert.is_some() || self.key.is_some() || self.client_ca.is_some()).then(|| Listener {
             transport: Transport::Wss,
             cert: self.cert.clone(),
             key: self.key.clone(),
+            client_ca: self.client_ca.clone(),
+            client_crl: self.client_crl.clone(),
+            client_certificate: self.client_ca.as_ref().map(|_| ClientCertificate::Optional),
             ..Listener::default()
         })
     }
@@ -27,6 +30,9 @@ impl ListenHttp {
 
 impl Checks<'_> {
     pub(super) fn https(&mut self, http: &ListenHttp) {
+        if http.client_crl.is_some() && http.client_ca.is_none() {
+            self.wrong("listen.http.client_crl", "has no effect", "set listen.http.client_ca");
+        }
         let Some(tls) = http.tls() else { return };
         let missing = match (&http.cert, &http.key) {
             (None, _) => "listen.http.cert",

@@ -216,6 +216,11 @@ section! {
         pub cert: Option<PathBuf> = None;
         /// Key of the certificate (PEM).
         pub key: Option<PathBuf> = None;
+        /// CA certificates (PEM) of devices that log in to hawkBit's device API with a certificate. The common name
+        /// is the device. Clients without a certificate still connect.
+        pub client_ca: Option<PathBuf> = None;
+        /// Revocation list (PEM) of those CAs. Left out: a certificate is valid until it expires.
+        pub client_crl: Option<PathBuf> = None;
         /// File with an administrator's token in its first line, at least 16 characters, for the header
         /// `Authorization: Bearer …`. Left out: on a loopback address most routes need no login.
         pub token_file: Option<PathBuf> = None, applies Now;

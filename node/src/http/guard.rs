@@ -5,6 +5,7 @@
 //! ```
 
 mod caller;
+mod controllers;
 mod credentials;
 mod passwords;
 mod recording;
@@ -26,6 +27,7 @@ use outpost_actors::ports::Gate;
 use outpost_model::{Meter, Observe};
 use outpost_security::api::sessions::Sessions;
 use outpost_security::api::{Policy, Rights};
+use outpost_update_protocols::hawkbit;
 use parking_lot::Mutex;
 use tracing::warn;
 
@@ -44,7 +46,11 @@ pub use caller::Caller;
 pub(super) use credentials::{COOKIE_NAME, bearer, session_cookie};
 pub use recording::AuditDetail;
 use recording::Recording;
+pub(crate) use token_file::TokenFile;
 pub(crate) use topic_rules::TopicRules;
+
+/// The name of the API among the listeners.
+pub(crate) const HTTP_LISTENER: &str = "$http";
 
 /// The parts of the node that hold credentials and rules.
 pub struct GuardParts {
@@ -61,7 +67,8 @@ pub struct Guard {
     pub(super) node: GuardParts,
     pub(super) sessions: Mutex<Sessions>,
     pub(super) requests: request_counts::RequestCounts,
-    token_file: Mutex<token_file::TokenFile>,
+    token_file: Mutex<TokenFile>,
+    gateway_token: Mutex<TokenFile>,
     local_token: OnceLock<LocalToken>,
     passwords: passwords::Passwords,
     refused: [AtomicU64; 3],
@@ -81,6 +88,7 @@ impl Guard {
             sessions: Mutex::default(),
             requests: request_counts::RequestCounts::default(),
             token_file: Mutex::default(),
+            gateway_token: Mutex::default(),
             local_token: OnceLock::new(),
             passwords: passwords::Passwords::default(),
             refused: Default::default(),
@@ -139,6 +147,9 @@ impl Guard {
             Ok(policy) if policy.role.is_none() && policy.method != "GET" => {
                 site::check_same_origin(request, &config.listen.http)?;
                 Caller::anonymous(address(request))
+            }
+            Ok(policy) if policy.path.starts_with(hawkbit::ROOT) => {
+                self.identify_controller(request, &config).await?
             }
             _ => self.identify(request, &config, is_open).await?,
         };

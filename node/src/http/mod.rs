@@ -23,8 +23,8 @@ pub use backend::{
     AdminError, AdminRequest, Backend, BoxFuture, Health, PublishError, PublishRequest,
     ShadowRequest, ShadowResponse, ShadowsDown,
 };
-pub(crate) use guard::TopicRules;
 pub use guard::{AuditDetail, Caller, Guard, GuardParts};
+pub(crate) use guard::{HTTP_LISTENER, TokenFile, TopicRules};
 pub use routes::LedgerPage;
 pub use server::{HttpError, HttpServer};
 pub(crate) use transport::is_crowded;

@@ -92,6 +92,18 @@ pub const POLICIES: &[Policy] = &[
     operator("PUT", "/api/v1/modules/{name}"),
     // A removal ends the module's state, and admits its lower versions again.
     admin("DELETE", "/api/v1/modules/{name}"),
+    // hawkBit's device API
+    operator("GET", "/{tenant}/controller/v1/{id}").devices(),
+    operator("PUT", "/{tenant}/controller/v1/{id}/configData").devices(),
+    operator("GET", "/{tenant}/controller/v1/{id}/deploymentBase/{action}").devices(),
+    operator("POST", "/{tenant}/controller/v1/{id}/deploymentBase/{action}/feedback").devices(),
+    operator("GET", "/{tenant}/controller/v1/{id}/cancelAction/{action}").devices(),
+    operator("POST", "/{tenant}/controller/v1/{id}/cancelAction/{action}/feedback").devices(),
+    operator("GET", "/{tenant}/controller/v1/{id}/softwaremodules/{action}/artifacts").devices(),
+    operator("GET", "/{tenant}/controller/v1/{id}/softwaremodules/{action}/artifacts/{file}")
+        .devices(),
+    operator("HEAD", "/{tenant}/controller/v1/{id}/softwaremodules/{action}/artifacts/{file}")
+        .devices(),
     // Devices
     viewer("GET", "/api/v1/devices"),
     viewer("GET", "/api/v1/devices/{name}"),

@@ -138,6 +138,8 @@ fn serve(
             // Routes are tried in order, and heartbeats are the most frequent requests.
             .configure(|api| backend.routes(api))
             .configure(routes::all)
+            // Its first segment is any tenant, so it would hide topics like `/topics/controller/v1/a`.
+            .configure(crate::hawkbit::routes)
     });
     let ended = match server {
         Ok(server) => rt::System::new().block_on(async move {

@@ -15,12 +15,14 @@ use actix_service::{ServiceFactoryExt, fn_service, map_config};
 use actix_web::body::MessageBody;
 use actix_web::dev::{AppConfig, Server, ServiceFactory, ServiceRequest, ServiceResponse};
 use actix_web::{App, Error, HttpRequest};
+use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio_rustls::server::TlsStream;
 
 use super::server::{HEAD_TIMEOUT, KEEP_ALIVE};
 use crate::listen::tls::Tls;
-use crate::listen::tls_session;
+use crate::listen::tls_session::{self, Session};
 
 /// Seconds for open requests when the node stops.
 const SHUTDOWN_S: u64 = 3;
@@ -41,9 +43,22 @@ pub(super) struct Transport {
     pub connections: usize,
 }
 
-trait Stream: AsyncRead + AsyncWrite + Unpin {}
+trait Stream: AsyncRead + AsyncWrite + Unpin {
+    /// The client's certificates, which the handshake has verified.
+    fn chain(&self) -> Option<&[CertificateDer<'_>]> {
+        None
+    }
+}
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
+impl Stream for TcpStream {}
+
+impl Stream for Session<TlsStream<TcpStream>> {
+    fn chain(&self) -> Option<&[CertificateDer<'_>]> {
+        self.inner.get_ref().1.peer_certificates()
+    }
+}
+
+type Connection = Box<dyn Stream>;
 
 impl Transport {
     /// A server with one worker. It runs when it is awaited.
@@ -76,7 +91,7 @@ impl Transport {
                         let stopping = stopping.clone();
                         async move { stopping.notified().await }
                     })
-                    .on_connect_ext(warn_when_full(self.connections))
+                    .on_connect_ext(connection_data(self.connections, tls.clone()))
                     .keep_alive(KEEP_ALIVE)
                     .client_request_timeout(HEAD_TIMEOUT)
                     .client_disconnect_timeout(DISCONNECT_TIMEOUT)
@@ -94,10 +109,13 @@ pub(crate) fn is_crowded(request: &HttpRequest, limit: usize) -> bool {
     open > limit - limit / 4
 }
 
-/// Each connection holds a reference to the counter until it closes.
-fn warn_when_full<S>(limit: usize) -> impl Fn(&S, &mut Extensions) {
+/// Each connection holds its client's certificate, and a reference to the counter, until it closes.
+fn connection_data(limit: usize, tls: Option<Arc<Tls>>) -> impl Fn(&Connection, &mut Extensions) {
     let counter = Rc::new(Once::new());
-    move |_, extensions| {
+    move |stream, extensions| {
+        if let Some(Ok(Some(certificate))) = tls.as_ref().map(|tls| tls.user(stream.chain())) {
+            extensions.insert(certificate);
+        }
         extensions.insert(Rc::clone(&counter));
         if Rc::strong_count(&counter) > limit {
             counter.call_once(|| {
@@ -110,7 +128,7 @@ fn warn_when_full<S>(limit: usize) -> impl Fn(&S, &mut Extensions) {
 async fn establish(
     stream: TcpStream,
     tls: Option<Arc<Tls>>,
-) -> Result<(Box<dyn Stream>, Protocol, Option<SocketAddr>), DispatchError> {
+) -> Result<(Connection, Protocol, Option<SocketAddr>), DispatchError> {
     let remote = stream.peer_addr().ok();
     // A streamed body would otherwise wait for the acknowledgement of its head.
     stream.set_nodelay(true)?;
@@ -124,7 +142,7 @@ async fn establish(
     Ok((stream, Protocol::Http1, remote))
 }
 
-async fn handshake(mut stream: TcpStream, tls: &Tls) -> io::Result<Box<dyn Stream>> {
+async fn handshake(mut stream: TcpStream, tls: &Tls) -> io::Result<Connection> {
     let mut first = [0];
     stream.peek(&mut first).await?;
     if first[0].is_ascii_uppercase() {

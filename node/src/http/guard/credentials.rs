@@ -11,7 +11,7 @@ use outpost_security::api::sessions::{Basis, Session};
 use outpost_security::api::{ApiRole, keys};
 use outpost_security::digest;
 
-use super::{Caller, Guard, address, site};
+use super::{Caller, Guard, HTTP_LISTENER, address, site};
 use crate::auth::api_keys;
 use crate::auth::jwt::Bearer;
 use crate::config::Config;
@@ -75,13 +75,9 @@ impl Guard {
         {
             return admin("local", "local_token");
         }
-        if config
-            .listen
-            .http
-            .token_file
-            .as_ref()
-            .is_some_and(|file| self.token_file.lock().matches(file, token))
-        {
+        if config.listen.http.token_file.as_ref().is_some_and(|file| {
+            self.token_file.lock().matches("listen.http.token_file", file, token)
+        }) {
             return admin("token", "token_file");
         }
         if let Some(name) = keys::name_in(token) {
@@ -144,7 +140,7 @@ impl Guard {
     }
 
     /// The gate decides as for a CONNECT with the device's name, or its bound id, as client id.
-    fn by_device_key(&self, name: &str, key: &str, from: IpAddr) -> Option<Caller> {
+    pub(super) fn by_device_key(&self, name: &str, key: &str, from: IpAddr) -> Option<Caller> {
         let device =
             self.node.devices.get(name).filter(|device| device.key.matches(key.as_bytes()))?;
         let client_id = device.client_id.as_deref().unwrap_or(name);
@@ -175,8 +171,8 @@ pub fn session_cookie(request: &HttpRequest) -> Option<&str> {
         .find_map(|pair| pair.trim().strip_prefix(COOKIE_NAME)?.strip_prefix('='))
 }
 
-fn origin(from: IpAddr) -> Origin {
-    Origin { listener: Arc::from("$http"), remote: (from, 0).into(), certificate: None }
+pub(super) fn origin(from: IpAddr) -> Origin {
+    Origin { listener: HTTP_LISTENER.into(), remote: (from, 0).into(), certificate: None }
 }
 
 pub fn bearer(request: &HttpRequest) -> Option<&str> {
@@ -193,7 +189,7 @@ fn basic(request: &HttpRequest, is_device: impl Fn(&str) -> bool) -> Option<(Str
     parts.map(|(name, secret)| (name.to_owned(), secret.to_owned()))
 }
 
-fn authorization<'a>(request: &'a HttpRequest, scheme: &str) -> Option<&'a str> {
+pub(super) fn authorization<'a>(request: &'a HttpRequest, scheme: &str) -> Option<&'a str> {
     let (given, rest) = request.headers().get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     given.eq_ignore_ascii_case(scheme).then(|| rest.trim())
 }

@@ -1,4 +1,4 @@
-//! The token of `listen.http.token_file`. A changed file counts at once, and a damaged one changes nothing.
+//! A token in a file. A changed file counts at once, and a damaged one changes nothing.
 
 use std::path::{Path, PathBuf};
 
@@ -8,7 +8,7 @@ use tracing::warn;
 use crate::config::{File, TOKEN_CHARS_MIN, check_whole, line_of};
 
 #[derive(Default)]
-pub(super) struct TokenFile {
+pub(crate) struct TokenFile {
     file: PathBuf,
     sha256: Option<String>,
     text: String,
@@ -16,10 +16,11 @@ pub(super) struct TokenFile {
 }
 
 impl TokenFile {
-    pub fn matches(&mut self, file: &Path, token: &str) -> bool {
+    /// `key` is the name of the file in the configuration.
+    pub fn matches(&mut self, key: &str, file: &Path, token: &str) -> bool {
         let fault = self.load(file).err();
         if let Some(why) = fault.as_ref().filter(|_| !self.is_damaged) {
-            warn!("listen.http.token_file: ignoring the content of {}: {why}", file.display());
+            warn!("{key}: ignoring the content of {}: {why}", file.display());
         }
         self.is_damaged = fault.is_some();
         self.sha256.as_ref().is_some_and(|sha256| digest::matches(sha256, token))

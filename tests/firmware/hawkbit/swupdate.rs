@@ -1,0 +1,131 @@
+//! Debian's SWUpdate as a client of hawkBit's device API.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
+use tokio::io::{AsyncReadExt, copy};
+use tokio::net::{TcpListener, TcpStream};
+
+use super::super::IMAGE_BYTES;
+use super::{Operator, START, target_in};
+use crate::support::node::TestNode;
+use crate::support::outpost::Running;
+use crate::support::tools::{fetched, tool, with_path};
+use crate::support::{http, until};
+
+const CUTS: u32 = 50;
+
+/// Debian's build has fixed sockets in /tmp. All its processes end with the namespace.
+const UNSHARE: &str = "unshare -rm --pid --fork --kill-child";
+
+struct Plant {
+    operator: Operator,
+    node: TestNode,
+    key: String,
+}
+
+impl Plant {
+    async fn start() -> Option<Self> {
+        fetched(&["swupdate", "cpio"]);
+        let operator = Operator::new().await;
+        if operator.0.run(&format!("{UNSHARE} true")).await.code != Some(0) {
+            eprintln!("skipped: this system permits no namespaces ({UNSHARE})");
+            return None;
+        }
+        let node = operator.node().await;
+        node.reload(|config| config.hawkbit.poll_s = 1).await;
+        operator.ok(node.http(), &format!("{}\n{START}", include_str!("image.sh"))).await;
+        let key = operator.add_device(node.http(), "pump").await;
+        Some(Self { operator, node, key })
+    }
+
+    fn boot(&self, server: SocketAddr, version: &str, trusted: &str, options: &str) -> Running {
+        let settings = format!(
+            r#"globals: {{ loglevel = 3; }};
+            identify: ({{ name = "model"; value = "P3"; }}, {{ name = "version"; value = "{version}"; }});"#
+        );
+        std::fs::write(self.operator.0.path("swupdate.cfg"), settings).expect("writable");
+        let client = format!("-t DEFAULT -u http://{server} -i pump -k {} {options}", self.key);
+        let script = format!(
+            "exec {UNSHARE} sh -c 'mount --bind . /tmp && exec swupdate -f swupdate.cfg -H board:1.0 -k {trusted} -B none -u \"{client}\"'"
+        );
+        let mut shell = tool("bash");
+        with_path(&mut shell, &["swupdate"]);
+        shell.current_dir(self.operator.0.path("")).args(["-c", &script]);
+        shell.env("TMPDIR", "/tmp").env("no_proxy", "*");
+        Running::start(shell)
+    }
+
+    async fn served(&self) -> u64 {
+        let stats = http::get(self.node.http(), "/api/v1/stats").await.1;
+        stats["firmware"]["served_bytes_total"].as_u64().unwrap_or(0)
+    }
+}
+
+/// A relay that cuts a connection after 50,000 bytes from the node, until it has made all cuts.
+async fn cutting_relay(node: SocketAddr, cuts: Arc<AtomicU32>) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("it is bound");
+    tokio::spawn(async move {
+        while let Ok((client, _)) = listener.accept().await {
+            tokio::spawn(relay(client, node, Arc::clone(&cuts)));
+        }
+    });
+    address
+}
+
+async fn relay(mut client: TcpStream, node: SocketAddr, cuts: Arc<AtomicU32>) {
+    let Ok(mut node) = TcpStream::connect(node).await else { return };
+    let ((mut requests, mut to_client), (answers, mut to_node)) = (client.split(), node.split());
+    let mut answers = answers.take(if cuts.load(Relaxed) < CUTS { 50_000 } else { u64::MAX });
+    tokio::select! {
+        _ = copy(&mut requests, &mut to_node) => {}
+        _ = copy(&mut answers, &mut to_client) => {}
+    }
+    cuts.fetch_add((answers.limit() == 0).into(), Relaxed);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn swupdate_installs_over_50_cuts_and_reports_after_its_restart() {
+    let Some(plant) = Plant::start().await else { return };
+    let (operator, api, cuts) = (&plant.operator, plant.node.http(), Arc::default());
+    let relay = cutting_relay(api, Arc::clone(&cuts)).await;
+    let old = plant.boot(relay, "1.0", "swu.pem", "-r 60 -w 0");
+    target_in(api, "rebooting").await;
+    old.kill_9().await;
+    operator.0.ok("cmp slot os+1.img").await;
+    assert_eq!(cuts.load(Relaxed), CUTS);
+    let new = plant.boot(api, "2.0", "swu.pem", "-c 2");
+    assert_eq!(target_in(api, "succeeded").await["version"], "2.0");
+    new.kill_9().await;
+    plant.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn swupdate_acknowledges_a_cancellation_in_mid_download() {
+    let Some(plant) = Plant::start().await else { return };
+    let (operator, api) = (&plant.operator, plant.node.http());
+    plant.node.reload(|config| config.firmware.send_rate_bytes_max = 50_000).await;
+    let device = plant.boot(api, "1.0", "swu.pem", "");
+    until("the download runs", async || plant.served().await > 0).await;
+    operator.ok(api, "outpost rollout cancel os --force").await;
+    let canceled = target_in(api, "canceled").await;
+    assert_eq!(canceled["details"]["message"], "cancellation acknowledged.");
+    assert!(plant.served().await < IMAGE_BYTES);
+    operator.0.ok("test ! -s slot").await;
+    device.kill_9().await;
+    plant.node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn swupdate_reports_an_image_that_it_does_not_trust() {
+    let Some(plant) = Plant::start().await else { return };
+    let device = plant.boot(plant.node.http(), "1.0", "other.pem", "");
+    let failed = target_in(plant.node.http(), "failed").await;
+    let cause = failed["details"]["first_error"].as_str().unwrap_or_default();
+    assert!(cause.to_lowercase().contains("signature"), "{failed}");
+    plant.operator.0.ok("test ! -s slot").await;
+    device.kill_9().await;
+    plant.node.stop().await;
+}
