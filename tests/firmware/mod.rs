@@ -1,7 +1,8 @@
 //! Signed releases with the command line, openssl, curl and SWUpdate.
 
-mod jobs;
 mod hawkbit;
+mod jobs;
+mod lwm2m;
 mod sites;
 
 use std::net::SocketAddr;

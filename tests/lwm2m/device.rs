@@ -44,9 +44,12 @@ impl Device {
     }
 
     pub async fn register(&mut self, query: &str) -> Code {
-        let response = self
-            .ask(Message::request(Code::POST, &format!("/rd?{query}")).with_payload("</3311/0>"))
-            .await;
+        self.register_with(query, "</3311/0>").await
+    }
+
+    pub async fn register_with(&mut self, query: &str, links: &'static str) -> Code {
+        let request = Message::request(Code::POST, &format!("/rd?{query}"));
+        let response = self.ask(request.with_payload(links)).await;
         self.location = response.texts(LOCATION_PATH).collect::<Vec<_>>().join("/");
         response.code
     }
@@ -72,7 +75,16 @@ impl Device {
     }
 
     /// Answers the next request, which must be like `PUT 1/0/1 55`.
-    pub async fn serve(&mut self, expected: &str, mut response: Message) -> Token {
+    pub async fn serve(&mut self, expected: &str, response: Message) -> Token {
+        self.serve_by(|line, token| {
+            assert_eq!(line, expected);
+            (response, token)
+        })
+        .await
+    }
+
+    /// Answers the next request with the message that `answer` makes of its line and token.
+    pub async fn serve_by<T>(&mut self, answer: impl FnOnce(&str, Token) -> (Message, T)) -> T {
         while self.requests.is_empty() {
             self.receive().await;
         }
@@ -83,14 +95,12 @@ impl Device {
             ["", "GET", "POST", "PUT"][usize::from(request.code.0)]
         };
         let path = request.path().collect::<Vec<_>>().join("/");
-        assert_eq!(
-            format!("{method} {path} {}", request.payload.escape_ascii()).trim_end(),
-            expected
-        );
+        let line = format!("{method} {path} {}", request.payload.escape_ascii());
+        let (mut response, result) = answer(line.trim_end(), request.token);
         (response.kind, response.id, response.token) =
             (Kind::Acknowledgement, request.id, request.token);
         self.socket.send_to(&response.encode(), self.server).await.unwrap();
-        request.token
+        result
     }
 
     pub async fn serve_observe(&mut self, percent: u32) -> Token {

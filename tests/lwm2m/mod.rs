@@ -1,6 +1,6 @@
 //! LwM2M devices at a whole node: shadow, commands, access rules and restarts.
 
-mod device;
+pub mod device;
 mod slow_disk;
 
 use outpost_coap::{Code, Kind, Message, Token};
@@ -16,7 +16,7 @@ use device::{Device, notification, with_level};
 const SHADOW: &str = "/things/lamp/shadow?name=lwm2m";
 const REGISTRATION: &str = "/api/v1/lwm2m/lamp";
 
-fn with_coap(config: &mut Config) {
+pub fn with_coap(config: &mut Config) {
     let bind = "127.0.0.1:0".parse().ok();
     config.listener = vec![Listener {
         name: "coap".into(),

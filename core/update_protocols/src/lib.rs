@@ -1,4 +1,5 @@
 //! The messages of hawkBit's device API and of AWS IoT Jobs.
 
-pub mod jobs;
 pub mod hawkbit;
+pub mod jobs;
+pub mod lwm2m;

@@ -1,4 +1,5 @@
 //! Serves update clients over HTTP and MQTT.
 
-pub mod jobs;
 pub mod hawkbit;
+pub mod jobs;
+pub mod lwm2m;

@@ -77,6 +77,15 @@ impl Images {
         response
     }
 
+    /// One block of a download over another protocol, within the budget. It ends at a multiple of 1 MiB at the latest.
+    pub async fn block(&self, file: Digest, offset: u64, length: u64) -> io::Result<Bytes> {
+        self.pace(length).await;
+        let bytes =
+            self.read(file, offset, length).await.inspect_err(|why| self.note_cut(file, why))?;
+        self.0.counters.served_bytes.fetch_add(bytes.len() as u64, Relaxed);
+        Ok(bytes)
+    }
+
     /// Returns when firmware was sent since the last call.
     pub async fn sending(&self) {
         self.0.sending.notified().await;

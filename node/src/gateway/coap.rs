@@ -4,6 +4,7 @@ use std::future::ready;
 use std::sync::Arc;
 
 use actix_web::web::ServiceConfig;
+use outpost_actors::tree::ChildSpec;
 use outpost_gateway::Protocol;
 use outpost_gateway_coap::{Figures, Gateway};
 use outpost_model::{Meter, Observe};
@@ -39,6 +40,10 @@ impl Feature for Coap {
         "coap"
     }
 
+    fn late_children(&self) -> Vec<ChildSpec> {
+        self.lwm2m.child().into_iter().collect()
+    }
+
     fn protocol(&self, listener: &Listener) -> Option<Box<dyn Protocol>> {
         if !matches!(listener.transport, Transport::Coap | Transport::Coaps) {
             return None;
@@ -59,7 +64,8 @@ impl Feature for Coap {
     fn failing(&self) -> BoxFuture<'_, Vec<(String, String)>> {
         let problem =
             self.lwm2m.fault.clone().map(|why| ("coap lwm2m.objects_dir".to_owned(), why));
-        Box::pin(ready(problem.into_iter().collect()))
+        let update = self.lwm2m.update_problem().map(|why| ("coap lwm2m updates".to_owned(), why));
+        Box::pin(ready(problem.into_iter().chain(update).collect()))
     }
 
     fn observe<'a>(&'a self, meter: &'a mut (dyn Meter + Send)) -> BoxFuture<'a, ()> {

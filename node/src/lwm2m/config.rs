@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use actix_web::http::Uri;
 use outpost_cluster::files::read_text;
 use outpost_lwm2m::{Objects, Pattern, Settings};
 
@@ -26,6 +27,9 @@ section! {
         pub awake_s: u32 = 93, if Range(1, 86_400);
         /// Registrations of each listener. Further devices get 5.03 (`outpost_lwm2m_registrations`).
         pub registrations_max: usize = 50_000, if Range(1, 10_000_000), applies Now;
+        /// Address at which devices reach a CoAP listener for firmware, such as `coaps://gateway.example:5684`. Left
+        /// out, or not supported by a device: it gets a URL below `firmware.url`.
+        pub firmware_url: Option<String> = None, applies Now;
         /// Devices with settings of their own.
         pub device: Vec<Lwm2mDevice> = Vec::new();
     }
@@ -47,6 +51,17 @@ impl Lwm2m {
             for why in texts.iter().flatten().filter_map(|text| text.parse::<Pattern>().err()) {
                 checks.wrong(key, why, "");
             }
+        }
+        let is_server = |url: Uri| {
+            matches!(url.scheme_str(), Some("coap" | "coaps"))
+                && url.path() == "/"
+                && url.query().is_none()
+        };
+        if let Some(url) =
+            self.firmware_url.as_ref().filter(|url| !url.parse().is_ok_and(is_server))
+        {
+            let why = format!("{url:?} is no address of a CoAP server");
+            checks.wrong("lwm2m.firmware_url", why, "like \"coaps://gateway.example:5684\"");
         }
         for why in self.settings().1 {
             checks.absent("lwm2m.objects_dir", why);

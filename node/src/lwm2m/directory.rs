@@ -1,12 +1,16 @@
 //! Registrations in the store, as rows `lwm2m/LISTENER/ENDPOINT`.
 
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
-use outpost_gateway_coap::lwm2m::Directory;
+use outpost_gateway_coap::lwm2m::{Directory, News, Slice};
+use outpost_images::Images;
 use outpost_store::disk::DiskStore;
 use outpost_store::{Op, Space, Store};
+use outpost_update_clients::lwm2m::{Updates, file_at};
+use tokio::runtime::Handle;
 use tracing::warn;
 
+use super::updates::{device_of, endpoint_of};
 use crate::auth::devices::Devices;
 use crate::config::Config;
 use crate::reload::LiveConfig;
@@ -17,6 +21,10 @@ pub(super) struct NodeDirectory {
     pub devices: Devices,
     pub live: LiveConfig,
     pub prefix: String,
+    pub updates: Arc<Updates>,
+    pub images: Images,
+    /// Reads images beside the data thread.
+    pub runtime: Handle,
 }
 
 const PREFIX: &str = "lwm2m/";
@@ -62,11 +70,25 @@ impl Directory for NodeDirectory {
     }
 
     fn endpoint_of(&self, user: &str) -> String {
-        let bound = self.devices.get(user).and_then(|device| device.client_id);
-        bound.as_deref().unwrap_or(user).to_owned()
+        endpoint_of(&self.devices, user)
     }
 
     fn registrations_max(&self) -> usize {
         self.live.borrow().lwm2m.registrations_max
+    }
+
+    fn handle_news(&self, endpoint: &str, user: Option<&str>, news: News) {
+        match (device_of(&self.devices, endpoint, user), news) {
+            (Some(device), News::Registered) => self.updates.handle_registration(device),
+            (Some(device), News::Notified) => self.updates.handle_notification(device),
+            (None, _) => {}
+        }
+    }
+
+    fn read_firmware(&self, start: &str, ticket: &str, offset: u64, length: u64) -> Option<Slice> {
+        let (file, size) = file_at(&self.images, start, ticket)?;
+        let (images, runtime) = (self.images.clone(), self.runtime.clone());
+        let read = async move { images.block(file, offset, length).await.ok() };
+        Some((size, Box::pin(async move { runtime.spawn(read).await.ok()? })))
     }
 }

@@ -3,18 +3,26 @@
 pub mod config;
 mod directory;
 mod routes;
+mod updates;
 
 use std::sync::Arc;
 
 use actix_web::web::ServiceConfig;
+use outpost_actors::tree::ChildSpec;
 use outpost_gateway_coap::Guest;
 use outpost_gateway_coap::lwm2m::{Lwm2m, View};
 use outpost_lwm2m::Settings;
 use outpost_model::{Meter, Observe};
+use outpost_update_clients::lwm2m::Updates;
 
-use crate::config::Listener;
+use crate::config::{Listener, Transport};
 use crate::feature::Context;
+use crate::http::BoxFuture;
+use crate::task_actor::TaskActor;
 use directory::NodeDirectory;
+use updates::NodeRegistrations;
+
+const ROLE: &str = "lwm2m-updates";
 
 pub struct Lwm2mServers {
     settings: Arc<Settings>,
@@ -22,23 +30,36 @@ pub struct Lwm2mServers {
     pub fault: Option<String>,
     directory: NodeDirectory,
     views: routes::Views,
+    has_listener: bool,
 }
 
 impl Lwm2mServers {
     pub fn new(node: &Context<'_>) -> Self {
         directory::remove_orphans(node.store, node.config);
         let (settings, mut faults) = node.config.lwm2m.settings();
+        let views = routes::Views::default();
+        let registrations = NodeRegistrations {
+            views: views.clone(),
+            devices: node.devices.clone(),
+            live: node.live.clone(),
+        };
+        let updates = Updates::new(node.rollouts.clone(), node.images.clone(), registrations);
+        let is_coap = |one: &Listener| matches!(one.transport, Transport::Coap | Transport::Coaps);
         let directory = NodeDirectory {
             store: Arc::downgrade(node.store),
             devices: node.devices.clone(),
             live: node.live.clone(),
             prefix: String::new(),
+            updates: Arc::new(updates),
+            images: node.images.clone(),
+            runtime: tokio::runtime::Handle::current(),
         };
         Self {
             settings: Arc::new(settings),
             fault: faults.pop(),
             directory,
-            views: routes::Views::default(),
+            views,
+            has_listener: node.config.listener.iter().any(is_coap),
         }
     }
 
@@ -50,6 +71,24 @@ impl Lwm2mServers {
         Box::new(server)
     }
 
+    /// The actor that updates devices.
+    pub fn child(&self) -> Option<ChildSpec> {
+        let updates = Arc::clone(&self.directory.updates);
+        let start = move |supervisor| -> BoxFuture<'static, _> {
+            Box::pin(TaskActor::start(ROLE, Box::pin(Arc::clone(&updates).run()), supervisor))
+        };
+        let child = ChildSpec { role: ROLE, name: ROLE.to_owned(), start: Arc::new(start) };
+        self.has_listener.then_some(child)
+    }
+
+    /// The reason why an update cannot begin.
+    pub fn update_problem(&self) -> Option<String> {
+        let device = self.directory.updates.lacking_url()?;
+        Some(format!(
+            "the update of {device:?} waits for a URL with a protocol in its /5/0/8; set lwm2m.firmware_url or firmware.url"
+        ))
+    }
+
     pub fn routes(&self, api: &mut ServiceConfig) {
         routes::all(api.app_data(self.views.clone()));
     }
@@ -57,6 +96,7 @@ impl Lwm2mServers {
 
 impl Observe for Lwm2mServers {
     fn observe(&self, meter: &mut dyn Meter) {
+        self.directory.updates.observe(meter);
         meter
             .set("lwm2m.registrations", self.views.lock().values().map(View::count).sum::<usize>());
     }

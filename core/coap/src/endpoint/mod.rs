@@ -95,7 +95,7 @@ impl Endpoint {
 
     /// Answers a request. The request is not acknowledged earlier, so its sender repeats it until then.
     ///
-    /// Kind, id, token and blocks of `response` are set here.
+    /// Kind, id, token and blocks of `response` are set here. A response with Block2 is one block of a large body.
     pub fn respond(&mut self, exchange: Exchange, response: Message, now_ms: u64) {
         self.with(exchange.peer, now_ms, |remote, shared| {
             remote.respond(shared, &exchange, response)

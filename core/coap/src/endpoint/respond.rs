@@ -156,6 +156,9 @@ impl Shared {
         room: usize,
         ignores_echo: bool,
     ) -> Message {
+        if let Some(block) = Block::of(&whole, BLOCK2) {
+            return shrink(&whole, block, room).unwrap_or_else(|| self.challenge(exchange));
+        }
         let (wanted, length) = (exchange.block2.unwrap_or(Block::FIRST), whole.payload.len());
         let fits = wanted.number == 0 && length <= wanted.size() && whole.encoded_len() <= room;
         if fits || !whole.code.is_success() {
@@ -192,6 +195,18 @@ impl Shared {
         let echo = self.secret.echo(exchange.peer, self.now_ms);
         Message::error(Code::UNAUTHORIZED, "repeat with Echo").with_option(ECHO, echo)
     }
+}
+
+/// The largest beginning of a block that fits into `room`.
+fn shrink(response: &Message, block: Block, room: usize) -> Option<Message> {
+    let length = response.payload.len();
+    let mut smaller = (0..=block.exponent).rev().map(|exponent| {
+        let start = block.shrunk(exponent);
+        let value = Block { more: block.more || start.size() < length, ..start }.value();
+        let payload = response.payload.slice(..start.size().min(length));
+        response.clone().with_uint(BLOCK2, value).with_payload(payload)
+    });
+    smaller.find(|message| message.encoded_len() <= room)
 }
 
 /// Cuts a diagnostic to `room`. Any other payload is useless in part, and is left out.

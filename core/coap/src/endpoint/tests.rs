@@ -173,6 +173,21 @@ fn a_notification_in_blocks_is_delivered_with_its_last_block() {
 }
 
 #[test]
+fn a_block_of_a_large_body_shrinks_for_an_unproven_address() {
+    let last = Block { number: 3, ..Block::FIRST };
+    let small = Block { number: 192, more: true, exponent: 0 };
+    for (peer, block, bytes) in [(secure(), last, 1_000), (plain(1), small, 16)] {
+        let mut rig = Rig::new(peer);
+        let get = Message::request(Code::GET, "/fw").with_uint(BLOCK2, last.value());
+        let exchange = rig.request(&get).0;
+        rig.endpoint.respond(exchange, content(1_000).with_uint(BLOCK2, last.value()), 0);
+        let sent = rig.sent().remove(0);
+        assert_eq!(Block::of(&sent, BLOCK2), Some(block));
+        assert_eq!(sent.payload, content(1_000).payload[..bytes]);
+    }
+}
+
+#[test]
 fn a_message_id_does_not_return_within_247_s() {
     let (mut rig, mut ids) = (Rig::new(secure()), BTreeSet::new());
     rig.endpoint.ping(rig.peer, 0);

@@ -173,7 +173,7 @@ proptest! {
     #![proptest_config(Config { rng_seed: RngSeed::Fixed(7), failure_persistence: None, ..Config::default() })]
 
     #[test]
-    fn no_message_changes_the_result(message in r#"[ -~\t\nä]{0,40}"#) {
+    fn no_message_changes_the_result(message in r"[ -~\t\nä]{0,40}") {
         let feedback = Feedback::parse(swupdate(&format!("closed failure {message}")).as_bytes());
         let report = feedback.unwrap().report(Subject::Deployment, Status::InProgress);
         prop_assert_eq!(report.unwrap().progress, Progress::Failed);

@@ -9,6 +9,7 @@ use outpost_lwm2m::{Device, Effect, Leaves, Saved, ShadowClient, Traffic, to_tre
 use outpost_mqtt::packet::PacketId;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
+use tokio::sync::oneshot;
 
 use super::Io;
 use super::session::Session;
@@ -61,6 +62,8 @@ pub(super) struct Client {
     pub is_unsaved: bool,
     pub probes: u8,
     pub timer_ms: u64,
+    /// The number of a command from inside the process, and the way of its answer.
+    pub asker: Option<(u64, oneshot::Sender<Json>)>,
     last_write: u64,
     responses: Vec<(Exchange, Message)>,
     waiting_since_ms: u64,
@@ -83,6 +86,7 @@ impl Client {
             is_unsaved: false,
             probes: 0,
             timer_ms: 0,
+            asker: None,
             last_write: 0,
             responses: Vec::new(),
             waiting_since_ms: 0,
@@ -235,6 +239,7 @@ impl Client {
     /// Takes over from the registration that this one replaces.
     pub fn succeed(&mut self, io: &mut Io<'_>, old: &mut Self) {
         self.device.succeed(&mut old.device);
+        self.asker = old.asker.take();
         old.traffic.add(self.traffic.last_day(io.now_ms) as usize, io.now_ms);
         std::mem::swap(&mut self.traffic, &mut old.traffic);
         std::mem::swap(&mut self.shadow, &mut old.shadow);
@@ -324,13 +329,15 @@ impl Client {
             (Effect::Limit(name), _) => io
                 .door
                 .limit_reached(name, &format!("the LwM2M device {} gets no more", self.name())),
-            (Effect::Publish(end, event), Some(session)) => {
-                session.publish_event(io.door, end, &event)
+            (Effect::Publish(end, event), _) => {
+                if let (Some(event), Some(session)) = (self.screen(io, event), &mut self.session) {
+                    session.publish_event(io.door, end, &event);
+                }
             }
             (Effect::Acknowledge(id), Some(session)) => {
                 session.acknowledge(io.door, PacketId::new(id))
             }
-            (Effect::Publish(..) | Effect::Acknowledge(_), None) => {}
+            (Effect::Acknowledge(_), None) => {}
         }
     }
 

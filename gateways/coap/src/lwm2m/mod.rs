@@ -7,6 +7,7 @@
 
 mod client;
 mod deletions;
+mod firmware;
 mod packets;
 mod requests;
 mod server;
@@ -23,6 +24,7 @@ use parking_lot::Mutex;
 use serde_json::Value as Json;
 
 use crate::guest::Guest;
+pub use firmware::{News, Slice};
 use server::Server;
 
 /// The stored registrations of a listener, and the node's rules for new ones.
@@ -38,6 +40,12 @@ pub trait Directory: Send {
     fn endpoint_of(&self, user: &str) -> String;
 
     fn registrations_max(&self) -> usize;
+
+    /// News of a device with object 5. The server is locked meanwhile.
+    fn handle_news(&self, endpoint: &str, user: Option<&str>, news: News);
+
+    /// Bytes of the file at `/fw/START/TICKET`. The work begins when the future is polled.
+    fn read_firmware(&self, start: &str, ticket: &str, offset: u64, length: u64) -> Option<Slice>;
 }
 
 pub struct Lwm2m {
@@ -48,7 +56,7 @@ pub struct Lwm2m {
     is_restored: bool,
 }
 
-/// The registrations of a listener, for the HTTP API.
+/// The registrations of a listener, for the HTTP API and for updates.
 #[derive(Clone)]
 pub struct View(Weak<Mutex<Server>>);
 
@@ -92,7 +100,7 @@ impl Lwm2m {
 
 impl Guest for Lwm2m {
     fn serves(&self, segment: &str) -> bool {
-        matches!(segment, "rd" | "dp" | "bs")
+        matches!(segment, "rd" | "dp" | "bs" | "fw")
     }
 
     fn links(&self) -> &'static [&'static str] {
@@ -125,8 +133,12 @@ impl Guest for Lwm2m {
         self.with(door, endpoint, Server::handle_timeout);
     }
 
-    fn poll(&mut self, door: &mut dyn Door, endpoint: &mut Endpoint, _: &mut Context<'_>) {
-        self.with(door, endpoint, |_, _| {});
+    fn poll(&mut self, door: &mut dyn Door, endpoint: &mut Endpoint, cx: &mut Context<'_>) {
+        self.with(door, endpoint, |server, io| {
+            for id in server.firmware.poll(io, cx) {
+                server.drive(io, id);
+            }
+        });
     }
 }
 

@@ -40,6 +40,10 @@ impl Server {
             (Code::POST | Code::PUT, ["rd", _]) => self.update(io, id, exchange, request),
             (Code::DELETE, ["rd", _]) => self.deregister(io, id, exchange, request),
             (Code::POST, ["dp"]) => self.send(io, id, exchange, request),
+            (Code::GET, ["fw", start, ticket]) => {
+                self.firmware.handle_request(io, exchange, request, (start, ticket))
+            }
+            (_, ["fw", ..]) => Err(Message::error(Code::NOT_FOUND, "GET the URI from /5/0/1")),
             (_, ["bs"]) => {
                 Err(Message::error(Code::NOT_FOUND, "this is no bootstrap server; register at /rd"))
             }

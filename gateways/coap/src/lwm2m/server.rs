@@ -10,6 +10,7 @@ use tracing::warn;
 use super::Io;
 use super::client::{Client, NO_ASSOCIATION, Phase, Row, busy};
 use super::deletions::Deletions;
+use super::firmware::{Firmware, News};
 
 /// LwM2M devices whose timers one turn handles. Higher: other clients wait longer.
 const DEVICE_TIMERS_MAX: usize = 256;
@@ -21,6 +22,7 @@ pub(super) struct Server {
     pub by_name: BTreeMap<String, u64>,
     pub by_peer: BTreeSet<(Peer, u64)>,
     pub deletions: Deletions,
+    pub firmware: Firmware,
     timers: BTreeSet<(u64, u64)>,
 }
 
@@ -32,6 +34,7 @@ impl Server {
             by_name: BTreeMap::new(),
             by_peer: BTreeSet::new(),
             deletions: Deletions::default(),
+            firmware: Firmware::default(),
             timers: BTreeSet::new(),
         }
     }
@@ -134,6 +137,7 @@ impl Server {
             client.phase = Phase::Dormant(io.now_ms + pause_ms);
         }
         self.by_name.insert(client.name().to_owned(), client.id());
+        client.pass_news(io, News::Registered);
         let id = self.insert(client);
         self.drive(io, id);
     }
