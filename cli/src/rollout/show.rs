@@ -58,8 +58,8 @@ pub fn devices(answer: &Value) -> String {
     let mut rows = vec![["DEVICE", "WAVE", "VERSION", "STATE", "DETAILS"].map(str::to_owned)];
     rows.extend(list(&answer["devices"]).map(|one| {
         let details = one["details"].as_object().into_iter().flatten();
-        let details: Vec<_> =
-            details.map(|(name, value)| format!("{name}: {}", text(value))).collect();
+        let details = details.map(|(name, value)| format!("{name}: {}", text(value)));
+        let details: Vec<_> = details.chain(one["reason"].as_str().map(str::to_owned)).collect();
         [
             cell(&one["device"]),
             one["wave"].to_string(),
@@ -89,5 +89,7 @@ fn waves(rollout: &Value, paint: Paint) -> String {
 
 /// Text of devices must not control the terminal.
 fn cell(value: &Value) -> String {
-    value.as_str().unwrap_or("-").escape_debug().take(CELL_CHARS).collect()
+    let shown =
+        |c: char| if "\"'".contains(c) { c.to_string() } else { c.escape_debug().to_string() };
+    value.as_str().unwrap_or("-").chars().take(CELL_CHARS).map(shown).collect()
 }

@@ -17,6 +17,21 @@ pub(crate) struct NodeFacts {
     pub connections: Mutex<HashMap<Arc<str>, u32>>,
 }
 
+impl NodeFacts {
+    /// `None` also while the release is unknown to this node.
+    pub fn unsuited(
+        &self,
+        firmware: &Firmware,
+        device: &Attributes,
+        is_undo: bool,
+    ) -> Option<Unsuited> {
+        let attribute = |name: &str| device.get(name).map(str::to_owned);
+        let verdict =
+            self.images.release(&firmware.release)?.suits(&attribute, device.version(), is_undo);
+        verdict.err().filter(|why| *why != Unsuited::Installed)
+    }
+}
+
 impl Facts for NodeFacts {
     fn is_member(&self, device: &str, groups: &BTreeSet<String>) -> bool {
         self.host.is_member(device, groups)
@@ -27,13 +42,7 @@ impl Facts for NodeFacts {
     }
 
     fn suits(&self, firmware: &Firmware, device: &Attributes, is_undo: bool) -> bool {
-        self.images.release(&firmware.release).is_none_or(|release| {
-            let attribute = |name: &str| device.get(name).map(str::to_owned);
-            matches!(
-                release.suits(&attribute, device.version(), is_undo),
-                Ok(()) | Err(Unsuited::Installed)
-            )
-        })
+        self.unsuited(firmware, device, is_undo).is_none()
     }
 
     fn is_same_version(&self, a: &str, b: &str) -> bool {

@@ -1,6 +1,7 @@
 //! The side of the handle that operators use.
 
 use outpost_images::Withheld;
+use outpost_release::Unsuited;
 use outpost_rollout::{
     Action, Class, Command, CommandError, Coordinator, Firmware, Phase, Plan, Summary, Targets,
 };
@@ -93,6 +94,28 @@ impl Rollouts {
 
     pub fn version_of(&self, device: &str) -> Option<String> {
         self.read(|coordinator| coordinator.attributes(device)?.version().map(str::to_owned))
+    }
+
+    /// The reason why the plan's release does not suit a device.
+    pub fn unsuited(&self, device: &str, plan: &Plan) -> Option<Unsuited> {
+        self.read(|coordinator| {
+            let (firmware, attributes) = (plan.firmware.as_ref()?, coordinator.attributes(device)?);
+            self.0.facts.unsuited(firmware, attributes, plan.is_undo())
+        })
+    }
+
+    /// Rejects a plan that names only devices for which its release is known to be wrong.
+    pub fn check_targets(&self, plan: &Plan) -> Result<(), CommandError> {
+        let Targets::Named { devices, groups } = &plan.targets else { return Ok(()) };
+        let mismatch = |device: &String| match self.unsuited(device, plan)? {
+            Unsuited::Unknown { .. } => None,
+            why => Some(format!("the release suits none of the named devices; {device:?}: {why}")),
+        };
+        let mismatches: Option<Vec<String>> = devices.iter().map(mismatch).collect();
+        match mismatches.as_deref() {
+            Some([first, ..]) if groups.is_empty() => Err(CommandError::Conflict(first.clone())),
+            _ => Ok(()),
+        }
     }
 
     /// The device's place in each rollout that targets it, with or without an offer.

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use outpost_rollout::{Action, Class, CommandError, Plan, Rate, Summary, Tally, Targets, wave};
+use outpost_rollout::{
+    Action, Class, CommandError, Phase, Plan, Rate, Summary, Tally, Targets, wave,
+};
 use outpost_rollouts::Rollouts;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -79,11 +81,13 @@ pub(super) fn rollout(summary: &Summary) -> Value {
 }
 
 pub(super) fn device(rollouts: &Rollouts, name: &str, action: &Action) -> Value {
+    let unsuited = (action.phase == Phase::Unsuited).then(|| rollouts.unsuited(name, &action.plan));
     json!({
         "device": name,
         "wave": wave::of_slot(&action.plan.waves, wave::slot(name)) + 1,
         "phase": action.phase.name(),
         "text": action.phase.text(),
+        "reason": unsuited.flatten().map(|why| why.to_string()),
         "version": rollouts.version_of(name),
         "updated_ms": action.updated_ms,
         "details": action.details,

@@ -74,7 +74,9 @@ async fn start(
 ) -> Result<HttpResponse, ApiError> {
     let start: Start = serde_json::from_slice(&error::body(body, **bytes_max)?)
         .map_err(|why| ApiError::bad_request(format!("the body is no rollout: {why}")))?;
-    Ok(created(&rollouts.start(start.plan(&rollouts)?).await?))
+    let plan = start.plan(&rollouts)?;
+    rollouts.check_targets(&plan)?;
+    Ok(created(&rollouts.start(plan).await?))
 }
 
 async fn show(rollouts: Data<Rollouts>, name: Path<String>) -> Answer {
