@@ -3,6 +3,7 @@
 mod hawkbit;
 mod jobs;
 mod lwm2m;
+pub mod rollouts;
 mod sites;
 
 use std::net::SocketAddr;
