@@ -17,6 +17,7 @@ export const TITLES = {
   actors: "Actors",
   trace: "Trace",
   hardware: "Bridges and hardware",
+  rollouts: "Firmware",
   config: "Configuration",
   access: "Access",
 };

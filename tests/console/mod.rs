@@ -2,6 +2,7 @@
 
 mod hostile;
 mod lab;
+mod rollouts;
 mod sessions;
 mod streams;
 mod views;
