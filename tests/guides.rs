@@ -19,7 +19,7 @@ macro_rules! guides {
 guides! {
     access api_access aws_iot backup bridge cluster coap command_line configuration containers devices
     durability dynsec firmware from_mosquitto hardware home_assistant install listeners operations overload
-    monitoring packaging readme refused_clients renewal secure_node service shadow_history shadows sites
+    monitoring packaging readme refused_clients renewal rollouts secure_node service shadow_history shadows sites
     console stolen_node three_nodes tracing upgrade
     drivers dtls mqtt_sn heartbeats lwm2m
     edgex exporters modbus

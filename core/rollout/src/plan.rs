@@ -113,6 +113,7 @@ pub enum AbortKind {
 /// Offers in a minute.
 #[derive(Debug, Clone, Copy, PartialEq, Encode, Decode)]
 pub struct Rate {
+    /// Further offers wait (`outpost_rollout_held_back_total`). Lower: a slower rollout; higher: more devices before a stop.
     #[n(0)]
     pub per_minute_max: u32,
     #[n(1)]
