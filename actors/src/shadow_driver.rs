@@ -169,8 +169,20 @@ impl ShadowDriver {
         payload: &[u8],
         now: Now,
     ) -> u64 {
+        self.request_as(HTTP_CLIENT, key, kind, payload, now)
+    }
+
+    /// Like [`ShadowDriver::http_request`], with another name in the shadow's history.
+    pub fn request_as(
+        &mut self,
+        client: &str,
+        key: ShadowKey,
+        kind: RequestKind,
+        payload: &[u8],
+        now: Now,
+    ) -> u64 {
         let id = self.new_request(Requester::Http);
-        self.hub.handle_request(key, kind, payload, id, Some(HTTP_CLIENT.to_owned()), now);
+        self.hub.handle_request(key, kind, payload, id, Some(client.to_owned()), now);
         id
     }
 

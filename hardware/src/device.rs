@@ -167,6 +167,11 @@ impl Device {
             inner.health.quarantine();
         }
         inner.failures += u64::from(matches!(fault, Fault::Failure | Fault::Pause | Fault::Crash));
+        let is_aside =
+            matches!(inner.health.state(), DeviceState::Paused | DeviceState::Quarantined);
+        if is_aside && inner.warned != Some(inner.health.state()) {
+            self.context.bus.quarantined(&self.config.name, cause);
+        }
         self.log_fault(inner, fault, cause);
         if fault == Fault::Crash || !state.takes_commands() {
             self.reject_waiting(inner);

@@ -58,6 +58,11 @@ pub trait Bus: Send + Sync + 'static {
     ///
     /// The channel is bounded; messages beyond its capacity are dropped and counted by the broker.
     fn subscribe(&self, filter: &str) -> mpsc::Receiver<BusMessage>;
+
+    /// Reports a device that has been paused or quarantined. Never waits.
+    fn quarantined(&self, device: &str, cause: &str) {
+        let _ = (device, cause);
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -73,7 +73,7 @@ pub use diagnostics::trace::{TRACE_MS_MAX, TRACES_MAX, TraceInfo, TraceRecord, T
 pub use diagnostics::why::{Receiver, Source, SourceWhy, TopicWhy};
 pub use durability::salvage::{SalvageError, Salvaged, salvage, salvage_spaces};
 pub use event::{Event, LogLevel};
-pub use feed::{FeedEntry, FeedError, FeedSpec, FeedView};
+pub use feed::{EVENT_TOPICS, FeedEntry, FeedError, FeedSpec, FeedView, is_event_topic};
 pub use peers::backlog::PeerBacklog;
 pub use peers::barriers::PEER_BARRIERS_MAX;
 pub use peers::cluster_state::STATE_BYTES_MAX;
@@ -242,6 +242,17 @@ impl Shard {
 
     fn publish_local(&mut self, local: LocalPublish, audience: Audience, job: u64, now: Now) {
         self.set_now(now);
+        // The job gets the reason.
+        _ = self.route_local(local, audience, job);
+        self.settle();
+    }
+
+    fn route_local(
+        &mut self,
+        local: LocalPublish,
+        audience: Audience,
+        job: u64,
+    ) -> Result<(), ReasonCode> {
         let ack_to = if job == 0 { AckTo::None } else { AckTo::Node(job) };
         let publish = Publish {
             dup: false,
@@ -255,12 +266,12 @@ impl Shard {
             subscription_ids: Vec::new(),
             properties: local.properties,
         };
-        if let Err((publish, reason)) = self.route_within(publish, None, ack_to, audience) {
+        self.route_within(publish, None, ack_to, audience).map_err(|(publish, reason)| {
             self.span_refused(None, &publish, reason);
             self.ledger.refused += 1;
             self.settle_ack(ack_to, reason);
-        }
-        self.settle();
+            reason
+        })
     }
 
     /// Releases the outputs that waited for batches up to `lsn`.

@@ -182,6 +182,8 @@ impl DataThreadHandle {
     }
 
     /// Wakes the one reader of a feed when there may be new entries. The reader keeps it from before its first read.
+    ///
+    /// A name that ends with its only slash, such as `rule/`, stands for all feeds with that prefix.
     pub fn feed_signal(&self, name: &str) -> Arc<Notify> {
         let mut signals = self.0.feed_signals.lock();
         signals.retain(|_, signal| signal.strong_count() > 0);
@@ -191,7 +193,9 @@ impl DataThreadHandle {
     }
 
     pub(super) fn signal_feed(&self, name: &str) {
-        if let Some(signal) = self.0.feed_signals.lock().get(name).and_then(Weak::upgrade) {
+        let signals = self.0.feed_signals.lock();
+        let group = || signals.get(name.split_inclusive('/').next()?);
+        if let Some(signal) = signals.get(name).or_else(group).and_then(Weak::upgrade) {
             signal.notify_one();
         }
     }
@@ -265,6 +269,17 @@ impl DataThreadHandle {
         let work = ShardWork(Box::new(move |shard, now, _| drop(sender.send(work(shard, now)))));
         self.send(Command::With(work, None)).await?;
         answer.await.map_err(|_| Unavailable)
+    }
+
+    /// Passes a function to the shard if the queue has room.
+    ///
+    /// # Errors
+    /// [`Unavailable`]; the function does not run.
+    pub fn try_with(
+        &self,
+        work: impl FnOnce(&mut Shard, Now) + Send + 'static,
+    ) -> Result<(), Unavailable> {
+        self.try_send(Command::With(ShardWork(Box::new(|shard, now, _| work(shard, now))), None))
     }
 
     /// Runs a function on the shard and waits until its changes are durable.

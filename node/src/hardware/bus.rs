@@ -24,6 +24,20 @@ impl Bus for HardwareBus {
         self.0.try_publish(publish).map_err(|_| BusFull)
     }
 
+    fn quarantined(&self, device: &str, cause: &str) {
+        let (name, cause) = (device.to_owned(), cause.to_owned());
+        if self
+            .0
+            .try_with(move |shard, now| shard.hardware_quarantined(&name, &cause, now))
+            .is_err()
+        {
+            warn!(
+                device,
+                "rules miss this device's quarantine: the data thread is busy (COMMANDS_MAX)"
+            );
+        }
+    }
+
     fn subscribe(&self, filter: &str) -> mpsc::Receiver<BusMessage> {
         let (to_device, device) = mpsc::channel(DEVICE_MESSAGES_MAX);
         let Ok(filter) = TopicFilter::new(filter.to_owned()) else {

@@ -36,6 +36,10 @@ pub enum ShadowCommand {
         payload: Bytes,
         reply: oneshot::Sender<HttpResponse>,
     },
+    /// From a rule: the local replica of a shadow. Unlike a request, this publishes nothing.
+    Document(ShadowKey, oneshot::Sender<Option<Vec<u8>>>),
+    /// From a rule: an update, with the name for the shadow's history.
+    Update { client: String, key: ShadowKey, payload: Bytes, reply: oneshot::Sender<HttpResponse> },
     /// From HTTP: list shadows.
     List {
         prefix: String,

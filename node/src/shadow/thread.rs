@@ -13,7 +13,7 @@ use outpost_actors::shard::Service;
 use outpost_flow::log_limit::LimitNotices;
 use outpost_membership::PeerFrame;
 use outpost_model::{Hlc, NodeId};
-use outpost_shadow::{Event, Hub, LinkQuality, PreviousHome, Quarantine, ShadowKey};
+use outpost_shadow::{Event, Hub, LinkQuality, PreviousHome, Quarantine, RequestKind, ShadowKey};
 use outpost_store::{Space, Store};
 use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, info, warn};
@@ -174,6 +174,11 @@ impl HubThread {
             }
             ShadowCommand::HttpRequest { key, kind, payload, reply } => {
                 let id = self.driver.http_request(key, kind, &payload, now);
+                self.replies.insert(id, reply);
+            }
+            ShadowCommand::Document(key, reply) => _ = reply.send(hub.document(&key, now)),
+            ShadowCommand::Update { client, key, payload, reply } => {
+                let id = self.driver.request_as(&client, key, RequestKind::Update, &payload, now);
                 self.replies.insert(id, reply);
             }
             ShadowCommand::List { prefix, after, limit, reply } => {

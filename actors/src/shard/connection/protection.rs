@@ -8,6 +8,7 @@ use outpost_flow::duplicate_id::Takeover;
 use outpost_mqtt::packet::{Connect, ReasonCode, Version};
 
 use crate::ports::Identity;
+use crate::shard::connection::Connection;
 use crate::shard::connection::reject::Cause;
 use crate::shard::diagnostics::incident::{canonical, digest};
 use crate::shard::diagnostics::refusals::name;
@@ -124,6 +125,9 @@ impl Shard {
                 policy.pause_ms / 1_000
             );
             self.report(self.incident(conn, IncidentKind::BreakerOpened, name(reason), &text));
+            if let Some(session) = self.connection(conn).and_then(Connection::session) {
+                self.raise_quarantined(session, &text);
+            }
         }
     }
 

@@ -1,12 +1,14 @@
 //! Feeds: durable subscribers inside the process, for rules and sinks.
 //!
 //! ```text
-//!  channel, append_to_feed ─▶ queue of session $feed/NAME ─ sync ─▶ Event::Feed ─▶ read_feed … ack_feed
+//!  channel, events, results ─▶ queue of session $feed/NAME ─ sync ─▶ Event::Feed ─▶ read_feed … ack_feed
 //! ```
 //! A feed is a durable session that never has a connection, with the queue, quota and ledger of any other. Access rules and
 //! message expiry do not apply to it.
 
+mod events;
 mod read;
+mod results;
 mod write;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -15,6 +17,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use bytestring::ByteString;
 use outpost_model::{Message, Now, QoS, TopicFilter};
+
+pub use events::{EVENT_TOPICS, is_event_topic};
 
 use crate::ledger::DropReason;
 use crate::ports::{FEED_CLIENTS, Identity};
@@ -71,8 +75,14 @@ pub struct FeedView {
 #[derive(Debug, Default)]
 pub(crate) struct Feeds {
     by_session: BTreeMap<u32, Feed>,
-    /// The lineage of the message that is being routed.
-    pub(crate) lineage: Bytes,
+    by_name: BTreeMap<Arc<str>, u32>,
+    /// Feeds with entries that do not wait for a sync yet.
+    unannounced: BTreeSet<u32>,
+    /// Feeds with entries that were synced since the last [`Shard::take_ready_feeds`].
+    ready: BTreeSet<Arc<str>>,
+    /// The lineage of the result that is being routed.
+    lineage: Bytes,
+    departure: Option<events::Departure>,
 }
 
 #[derive(Debug, Default)]
@@ -81,8 +91,6 @@ struct Feed {
     record: FeedRecord,
     /// Entries below this number are synced.
     readable_below: u64,
-    /// The end of the entries that are synced or wait for a sync.
-    announced_below: u64,
     /// QoS 0 entries in memory only.
     buffer: VecDeque<FeedEntry>,
     buffer_bytes: usize,
@@ -108,8 +116,12 @@ impl Feeds {
         self.by_session.values().map(|feed| feed.buffer.len() as u64).sum()
     }
 
+    pub(crate) fn is_routing_result(&self) -> bool {
+        !self.lineage.is_empty()
+    }
+
     fn find(&self, name: &str) -> Option<u32> {
-        self.by_session.iter().find(|(_, feed)| *feed.name == *name).map(|(session, _)| *session)
+        self.by_name.get(name).copied()
     }
 
     fn of(&mut self, session: u32) -> &mut Feed {
@@ -138,6 +150,21 @@ impl Shard {
         self.ledger.drop(DropReason::SessionEnded, self.feeds.of(session).buffer.len() as u64);
         self.end_session(session);
         self.feeds.by_session.remove(&session);
+        self.feeds.by_name.remove(name);
+        self.feeds.unannounced.remove(&session);
+        self.feeds.ready.remove(name);
+    }
+
+    /// The feeds with this prefix that have got readable entries since the last call.
+    pub fn take_ready_feeds(&mut self, prefix: &str) -> Vec<Arc<str>> {
+        self.feeds.ready.extract_if(.., |name| name.starts_with(prefix)).collect()
+    }
+
+    /// Whether all entries of a feed can be read.
+    pub fn is_feed_synced(&self, name: &str) -> bool {
+        self.feeds.find(name).is_some_and(|session| {
+            self.feeds.by_session[&session].readable_below >= self.sessions[session].next_seq
+        })
     }
 
     /// The feeds whose name begins with `prefix`.
@@ -175,7 +202,9 @@ impl Shard {
         self.sessions.cancel_wake(session);
         let slot = &mut self.sessions[session];
         slot.expires_ms = Deadline::NEVER;
-        let name = slot.client_id.strip_prefix(FEED_CLIENTS).unwrap_or_default().into();
+        let name: Arc<str> = slot.client_id.strip_prefix(FEED_CLIENTS).unwrap_or_default().into();
+        self.feeds.by_name.insert(Arc::clone(&name), session);
+        self.feeds.unannounced.insert(session);
         self.feeds.by_session.insert(session, Feed { name, record, ..Feed::default() });
     }
 
@@ -200,14 +229,9 @@ impl Shard {
 
     /// Makes the new entries of each feed wait for the next sync.
     pub(crate) fn announce_feeds(&mut self) {
-        if self.feeds.by_session.is_empty() {
-            return;
-        }
-        for (&session, feed) in &mut self.feeds.by_session {
+        while let Some(session) = self.feeds.unannounced.pop_first() {
             let (number, upto) = (self.sessions[session].number, self.sessions[session].next_seq);
-            if std::mem::replace(&mut feed.announced_below, upto) < upto {
-                self.journal.hold_for_reading(AfterSync::Feed { session, number, upto });
-            }
+            self.journal.hold_for_reading(AfterSync::Feed { session, number, upto });
         }
     }
 
@@ -215,7 +239,9 @@ impl Shard {
         if self.slot_of(session, number).is_some() {
             let feed = self.feeds.of(session);
             feed.readable_below = upto;
-            self.events.push_back(Event::Feed(Arc::clone(&feed.name)));
+            let name = Arc::clone(&feed.name);
+            self.feeds.ready.insert(Arc::clone(&name));
+            self.events.push_back(Event::Feed(name));
         }
     }
 }

@@ -1,5 +1,7 @@
 //! Reads and acknowledges the entries of feeds.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use outpost_model::{MessageId, NodeId, Now};
 use outpost_telemetry::{Step, Subject};
@@ -45,17 +47,34 @@ impl Shard {
     /// # Errors
     /// No entry was deleted.
     pub fn ack_feed(&mut self, name: &str, seq: u64, now: Now) -> Result<(), FeedError> {
+        self.ack_feeds(&[(name.into(), seq)], now)
+    }
+
+    /// Like [`Shard::ack_feed`], for all of these feeds or for none.
+    pub fn ack_feeds(&mut self, cursors: &[(Arc<str>, u64)], now: Now) -> Result<(), FeedError> {
         self.set_now(now);
-        let session = self.feeds.find(name).ok_or(FeedError::Unknown)?;
-        let end = seq.saturating_add(1).min(self.feeds.of(session).readable_below);
+        let mut read = Vec::new();
+        for (name, seq) in cursors {
+            let session = self.feeds.find(name).ok_or(FeedError::Unknown)?;
+            let end = seq.saturating_add(1).min(self.feeds.of(session).readable_below);
+            read.push((session, end, self.rows_below(session, end)?));
+        }
+        read.into_iter().for_each(|(session, end, rows)| self.delete_below(session, end, rows));
+        Ok(())
+    }
+
+    fn rows_below(&mut self, session: u32, end: u64) -> Result<Vec<(u64, Bytes)>, FeedError> {
         let mut rows = Vec::new();
         loop {
             let page = self.feed_rows(session, rows.last().map_or(0, |(seq, _)| *seq), end)?;
             if page.is_empty() {
-                break;
+                return Ok(rows);
             }
             rows.extend(page);
         }
+    }
+
+    fn delete_below(&mut self, session: u32, end: u64, rows: Vec<(u64, Bytes)>) {
         for (seq, row) in rows {
             self.delete_entry(session, seq, &row);
         }
@@ -68,7 +87,6 @@ impl Shard {
             self.feeds.of(session).buffer_bytes -= entry.message.cost_bytes();
             self.entry_delivered(session, entry.message.id);
         }
-        Ok(())
     }
 
     fn stored_entries(

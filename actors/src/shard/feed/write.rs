@@ -9,7 +9,7 @@ use outpost_mqtt::window::Outbound;
 use outpost_store::Space;
 use outpost_telemetry::Step;
 
-use super::FeedEntry;
+use super::{FeedEntry, is_event_topic};
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord, EntryRecord};
 use crate::shard::session::queue::queue_key;
@@ -30,12 +30,8 @@ impl Shard {
     ) -> bool {
         self.set_now(now);
         let Some(session) = self.feeds.find(name) else { return false };
-        let LocalPublish { topic, payload, qos, retain, expiry_s, properties, .. } = local;
-        let (id, accepted_wall_ms) = (self.next_message_id(), self.now.wall_ms);
-        let message =
-            Message { id, topic, payload, qos, retain, properties, accepted_wall_ms, expiry_s };
-        self.ledger.accept_wanted(1);
-        let entry = FeedEntry { lineage, ..self.new_entry(session, &Arc::new(message), None) };
+        let message = self.unrouted(local);
+        let entry = FeedEntry { lineage, ..self.new_entry(session, &message, None) };
         self.add_entry(session, entry, false);
         true
     }
@@ -45,16 +41,42 @@ impl Shard {
         self.feeds.find(name).is_some_and(|session| !self.lacks_room(&self.sessions[session]))
     }
 
+    /// Accepts a message that only feeds receive.
+    pub(super) fn unrouted(&mut self, local: LocalPublish) -> Arc<Message> {
+        let LocalPublish { topic, payload, qos, retain, expiry_s, properties, .. } = local;
+        let (id, accepted_wall_ms) = (self.next_message_id(), self.now.wall_ms);
+        self.ledger.accept_wanted(1);
+        Arc::new(Message {
+            id,
+            topic,
+            payload,
+            qos,
+            retain,
+            properties,
+            accepted_wall_ms,
+            expiry_s,
+        })
+    }
+
     /// Adds a routed message. `from` is the publishing session.
     pub(crate) fn enqueue_feed(&mut self, session: u32, message: &Arc<Message>, from: Option<u32>) {
+        if is_event_topic(&message.topic) {
+            return;
+        }
         let entry = self.new_entry(session, message, from);
         self.add_entry(session, entry, message.qos > QoS::AtMostOnce);
     }
 
-    fn new_entry(&mut self, session: u32, message: &Arc<Message>, from: Option<u32>) -> FeedEntry {
+    pub(super) fn new_entry(
+        &mut self,
+        session: u32,
+        message: &Arc<Message>,
+        from: Option<u32>,
+    ) -> FeedEntry {
         // Message numbers are reserved on disk, and each start begins at a random distance from the last one.
         let seq = self.next_message_id().seq.max(self.sessions[session].next_seq);
         self.sessions[session].next_seq = seq + 1;
+        self.feeds.unannounced.insert(session);
         let from = from.and_then(|from| self.sessions.get(from));
         FeedEntry {
             seq,
@@ -67,7 +89,7 @@ impl Shard {
     }
 
     /// `is_admitted`: the publisher would have been refused if `limits.queue_full` demanded it.
-    fn add_entry(&mut self, session: u32, entry: FeedEntry, is_admitted: bool) {
+    pub(super) fn add_entry(&mut self, session: u32, entry: FeedEntry, is_admitted: bool) {
         let message = &entry.message;
         self.ledger.owed += 1;
         self.span_begin(Step::Deliver(Some(session)), message);

@@ -341,7 +341,7 @@ impl Shard {
             // Not QuotaExceeded, which would hold a 3.1.1 client's publishes: this limit does not free itself.
             return Some(ReasonCode::ImplementationSpecificError);
         }
-        if publish.qos == QoS::AtMostOnce {
+        if publish.qos == QoS::AtMostOnce || self.feeds.is_routing_result() {
             return None;
         }
         if self.config.durable && self.journal.failed().is_some() {

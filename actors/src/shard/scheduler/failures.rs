@@ -38,6 +38,9 @@ impl Shard {
         self.log(LogLevel::Warn, format!("{role} {name:?} panicked: {cause}; {next}"));
         if let Some(Owner::Session(session)) = self.scheduler.cells.owner(id) {
             let session = *session;
+            if matches!(verdict, RestartDecision::Quarantine { .. }) {
+                self.raise_quarantined(session, &cause);
+            }
             self.session_crashed(session);
         }
         match verdict {

@@ -1,0 +1,87 @@
+//! The results of a feed's reader: messages and rows that join its acknowledgement in one batch.
+//!
+//! Results are never refused for lack of room, since half a batch cannot be taken back. The reader asks for room before it
+//! reads on, so a queue exceeds its limit by one batch at most.
+
+use bytes::Bytes;
+use outpost_model::Now;
+use outpost_store::Space;
+
+use super::FeedEntry;
+use crate::reserved::OF_DEVICE;
+use crate::shard::routing::channel::Recipient;
+use crate::shard::routing::publish::Audience;
+use crate::shard::{LocalPublish, Shard};
+
+impl Shard {
+    /// Publishes a result. Feeds receive it with this lineage, which must not be empty.
+    ///
+    /// # Errors
+    /// The reason; the message was not published.
+    pub fn publish_result(
+        &mut self,
+        local: LocalPublish,
+        lineage: Bytes,
+        now: Now,
+    ) -> Result<(), &'static str> {
+        self.set_now(now);
+        if self.config.device_topics.contains(&local.topic) {
+            return Err(OF_DEVICE);
+        }
+        self.feeds.lineage = lineage;
+        let routed = self.route_local(local, Audience::All, 0);
+        self.feeds.lineage = Bytes::new();
+        self.settle();
+        routed.map_err(|_| "the retained messages are at their limit (limits.retained_max)")
+    }
+
+    /// Adds a result to one feed. `false`: there is no such feed.
+    pub fn append_result(
+        &mut self,
+        feed: &str,
+        local: LocalPublish,
+        origin: impl FnOnce(&mut FeedEntry),
+        now: Now,
+    ) -> bool {
+        self.set_now(now);
+        let Some(session) = self.feeds.find(feed) else { return false };
+        let message = self.unrouted(local);
+        let mut entry = self.new_entry(session, &message, None);
+        origin(&mut entry);
+        self.add_entry(session, entry, true);
+        true
+    }
+
+    /// Whether a publisher on this topic would be refused now. The queue of the feed `reader` does not count.
+    pub fn refuses_topic(&self, topic: &str, reader: &str) -> bool {
+        let own = self.feeds.find(reader);
+        let is_other = |r: &&Recipient| !matches!(r, Recipient::Feed(feed) if Some(*feed) == own);
+        self.has_full_receiver()
+            && self.refuses_when_full(topic)
+            && self.find_recipients(topic).iter().filter(is_other).any(|r| self.is_full(r))
+    }
+
+    /// Whether `limits.queue_full` holds back messages on this topic for a feed now.
+    pub fn feed_refuses(&self, feed: &str, topic: &str) -> bool {
+        self.refuses_when_full(topic)
+            && self.feeds.find(feed).is_some_and(|session| self.lacks_room(&self.sessions[session]))
+    }
+
+    /// Writes or deletes a row of a reader in `Space::Meta`, in the batch of this turn.
+    pub fn write_reader_row(&mut self, key: Vec<u8>, value: Option<Vec<u8>>) {
+        match value {
+            Some(value) => self.journal.put(Space::Meta, key, value.into()),
+            None => self.journal.delete(Space::Meta, key),
+        }
+    }
+
+    /// Deletes the synced rows of a reader that have this prefix. Unreadable rows stay.
+    pub fn clear_reader_rows(&mut self, prefix: &[u8]) {
+        let keys = self.journal.store().scan_keys(Space::Meta, prefix, &[], usize::MAX);
+        keys.into_iter().flatten().for_each(|key| self.journal.delete(Space::Meta, key));
+    }
+
+    fn refuses_when_full(&self, topic: &str) -> bool {
+        self.config.when_full(topic) == outpost_flow::QueueFull::Refuse
+    }
+}
