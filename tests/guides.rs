@@ -26,6 +26,7 @@ guides! {
     sinks
     jobs
     hawkbit
+    rules
 }
 
 #[test]

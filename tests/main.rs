@@ -65,6 +65,7 @@ mod rename;
 mod retained;
 mod rights;
 mod roaming;
+mod rules;
 mod saved_files;
 mod scram;
 mod service;

@@ -46,6 +46,7 @@ mod queue;
 mod rename;
 mod retained;
 mod rollout;
+mod rule;
 mod run;
 mod service_user;
 mod shadow;
@@ -119,6 +120,7 @@ enum Verb {
     Retained(retained::Retained),
     Trace(trace::Trace),
     Why(why::Why),
+    Rule(rule::Rule),
     Hardware(hardware::Hardware),
     Rollout(rollout::Rollout),
     Key(key::Key),
@@ -175,6 +177,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Verb::Retained(verb)) => verb.run(),
         Some(Verb::Trace(verb)) => verb.run(),
         Some(Verb::Why(verb)) => verb.run(),
+        Some(Verb::Rule(verb)) => verb.run(),
         Some(Verb::Hardware(verb)) => verb.run(),
         Some(Verb::Rollout(verb)) => verb.run(),
         Some(Verb::Key(verb)) => verb.run(),

@@ -34,6 +34,7 @@ pub mod modules;
 pub mod registry;
 pub mod reload;
 pub mod rollouts;
+pub mod rules;
 pub mod shadow;
 pub mod sinks;
 pub mod system;

@@ -11,7 +11,7 @@ const QUEUED: &str = "outpost client ls --queued";
 const CLUSTER: &str = "outpost cluster status";
 
 /// Figures that should be 0: path, subject, meaning and remedy.
-const FIGURES: [[&str; 4]; 11] = [
+const FIGURES: [[&str; 4]; 12] = [
     ["/mqtt/queues_full", "queues", "full queues of clients", QUEUED],
     ["/mqtt/queues_high", "queues", "queues of clients above 70 %", QUEUED],
     ["/mqtt/node_queue_full", "queues", "limit of all queues together reached", QUEUED],
@@ -32,6 +32,7 @@ const FIGURES: [[&str; 4]; 11] = [
     ],
     ["/messages/refused_total", "messages", "refused since the start", "outpost why TOPIC"],
     ["/rollout/rollouts/by_state/stopped", "firmware", "stopped rollouts", "outpost rollout ls"],
+    ["/rules/aside", "rules", "messages that rules have failed on", "outpost rule ls"],
     ["/actors/panics_total", "node", "crashes of actors since the start", "outpost actors"],
 ];
 

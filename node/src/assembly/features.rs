@@ -25,6 +25,8 @@ macro_rules! with_features {
             heartbeat: crate::heartbeat::Heartbeats,
             /// The LwM2M server on the `coap` and `coaps` listeners.
             lwm2m: crate::gateway::coap::Coap,
+            /// Limits of rules. `outpost rule` adds the rules themselves.
+            rules: crate::rules::RuleFeature,
             /// Signed firmware releases and their files.
             firmware: crate::firmware::FirmwareFeature,
             /// Signed WebAssembly modules, which rules call with `wasm()`.

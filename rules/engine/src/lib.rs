@@ -1,1 +1,47 @@
-//! Runs rules as durable subscribers.
+//! Runs rules as durable subscribers, without threads, sockets or clocks. The node and the simulator drive it in rounds:
+//!
+//! ```text
+//!  Engine::request ─▶ Request::read ─▶ Engine::run ─▶ Commit::apply ─ sync ─▶ Engine::handle_receipt
+//!                      on the shard                    on the shard
+//! ```
+//! A commit holds the results, the changed state and the cursors of a round, and the shard writes it as one batch. If a commit
+//! fails, the driver opens a new engine from the store.
+
+mod action;
+mod aside;
+mod commit;
+mod definition;
+mod engine;
+mod history;
+mod judge;
+mod lineage;
+mod program;
+mod request;
+mod rows;
+mod rule;
+mod sample;
+mod status;
+mod strikes;
+mod template;
+mod trace;
+mod trial;
+
+pub use aside::{KeptAside, kept_aside};
+pub use commit::{Commit, Receipt};
+pub use definition::{Action, Definition, Publish, Section, ShadowUpdate, check_name};
+pub use engine::{Engine, Settings};
+pub use history::{History, Version};
+pub use judge::{ShadowsDown, Surroundings};
+pub use program::Program;
+pub use request::{Input, Request};
+pub use sample::Sample;
+pub use trial::Trial;
+
+/// The prefix of the feeds of rules.
+pub const RULE_FEEDS: &str = "rule/";
+
+/// The feed with the shadow updates of all rules. The client id of an entry is the feed of its rule.
+pub const SHADOW_FEED: &str = "rule-shadows";
+
+/// The prefix of the feeds of sinks.
+const SINK_FEEDS: &str = "sink/";

@@ -1,0 +1,135 @@
+//! A rule from a file and flags, and messages from lines of JSON.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use serde_json::{Value, json};
+
+use crate::failure::Failure;
+use crate::input;
+
+#[derive(Debug, Args)]
+pub struct Source {
+    /// A file with the SQL, or with the whole rule as JSON
+    #[arg(conflicts_with = "sql")]
+    file: Option<PathBuf>,
+    /// The SQL
+    #[arg(long)]
+    sql: Option<String>,
+    /// The dialect, if the SQL does not show it
+    #[arg(long, value_parser = ["aws", "emqx"], ignore_case = true)]
+    dialect: Option<String>,
+    /// Action: publish each result on this topic, which may have ${expressions}
+    #[arg(long, value_name = "TOPIC")]
+    publish: Vec<String>,
+    /// Publish with the retain flag
+    #[arg(long, requires = "publish")]
+    retain: bool,
+    /// Action: write each result to `desired` in the shadow of this thing
+    #[arg(long, value_name = "THING")]
+    desired: Vec<String>,
+    /// Action: write each result to `reported` in the shadow of this thing
+    #[arg(long, value_name = "THING")]
+    reported: Vec<String>,
+    /// Action: hand each result to this [[sink]] of the configuration, such as a webhook
+    #[arg(long, value_name = "NAME", alias = "webhook")]
+    sink: Vec<String>,
+    /// Run only on these nodes
+    #[arg(long, value_name = "NODE,...", value_delimiter = ',')]
+    on: Vec<String>,
+    /// Also read the messages of other nodes; needs --on with one node
+    #[arg(long)]
+    cluster: bool,
+}
+
+impl Source {
+    /// A JSON file replaces the stored rule. SQL and flags replace their parts of it.
+    pub fn definition(&self, stored: Option<&Value>) -> Result<Value, Failure> {
+        let mut rule = stored.filter(|rule| rule.is_object()).cloned().unwrap_or_else(|| json!({}));
+        if self.file.is_some() || self.sql.is_some() {
+            // The node reads it from the new text, or keeps it.
+            rule["dialect"] = Value::Null;
+        }
+        match (&self.file, &self.sql) {
+            (Some(path), _) => match input::file_text(path)? {
+                text if text.trim_start().starts_with('{') => rule = whole_rule(path, &text)?,
+                sql => rule["sql"] = sql.into(),
+            },
+            (None, Some(sql)) => rule["sql"] = sql.as_str().into(),
+            (None, None) if rule["sql"].is_null() => {
+                return Err(Failure::usage("give the rule as FILE or with --sql"));
+            }
+            (None, None) => {}
+        }
+        let actions = self.actions();
+        let flags = [
+            ("dialect", self.dialect.as_ref().map(|name| name.to_lowercase().into())),
+            ("actions", (!actions.is_empty()).then(|| actions.into())),
+            ("nodes", (!self.on.is_empty()).then(|| self.on.clone().into())),
+            ("cluster", self.cluster.then_some(true.into())),
+        ];
+        for (member, value) in flags {
+            value.into_iter().for_each(|value: Value| rule[member] = value);
+        }
+        Ok(rule)
+    }
+
+    /// Adds the file to a mistake in the SQL, and the flag to the question for its dialect.
+    pub fn locate(&self, failure: Failure) -> Failure {
+        let message = failure.to_string();
+        let mistake = message.split_once("): line ").map(|(_, mistake)| mistake);
+        let failure = match self.file.as_ref().zip(mistake) {
+            Some((path, mistake)) => Failure::new(format!("{}: line {mistake}", path.display())),
+            _ => failure,
+        };
+        if message.contains("which dialect") {
+            failure.and("add --dialect aws or --dialect emqx")
+        } else {
+            failure
+        }
+    }
+
+    fn actions(&self) -> Vec<Value> {
+        let publish = |topic| json!({ "publish": { "topic": topic, "retain": self.retain } });
+        let shadow =
+            |section| move |thing| json!({ "shadow": { "thing": thing, "section": section } });
+        let mut actions: Vec<_> = self.publish.iter().map(publish).collect();
+        actions.extend(self.desired.iter().map(shadow("desired")));
+        actions.extend(self.reported.iter().map(shadow("reported")));
+        actions.extend(self.sink.iter().map(|name| json!({ "sink": name })));
+        actions
+    }
+}
+
+/// One message for each line that is not blank.
+pub fn messages(text: &str) -> Result<Vec<Value>, Failure> {
+    let lines = text.lines().zip(1..).filter(|(line, _)| !line.trim().is_empty());
+    let message = |(line, number): (&str, u32)| {
+        serde_json::from_str(line).map_err(|why: serde_json::Error| {
+            let example = r#"{"topic":"a/b","payload":{"t":21}}"#;
+            let column = why.column();
+            Failure::usage(format!("standard input, line {number}, column {column}: not JSON; each line is like {example}"))
+        })
+    };
+    lines.map(message).collect()
+}
+
+fn whole_rule(path: &Path, text: &str) -> Result<Value, Failure> {
+    let mut rule: Value = serde_json::from_str(text)
+        .map_err(|why| Failure::usage(format!("{}: {why}", path.display())))?;
+    from_aws(&mut rule);
+    Ok(rule)
+}
+
+/// Accepts the file of `aws iot create-topic-rule`. Roles have no meaning here.
+fn from_aws(rule: &mut Value) {
+    let Some(members) = rule.as_object_mut() else { return };
+    if members.remove("awsIotSqlVersion").is_some() {
+        members.entry("dialect").or_insert("aws".into());
+    }
+    members.retain(|name, value| name != "ruleDisabled" || *value != false);
+    let actions = members.get_mut("actions").and_then(Value::as_array_mut).into_iter().flatten();
+    for republish in actions.filter_map(|action| action.get_mut("republish")?.as_object_mut()) {
+        republish.remove("roleArn");
+    }
+}

@@ -1,0 +1,109 @@
+//! Changes of the stored rules. Each returns when the change is durable and in force on this node.
+
+use outpost_rule_engine::{Definition, History, Program, check_name};
+
+use super::{ROWS, RuleFeature};
+use crate::http::error::ApiError;
+use crate::system::{clock, random};
+
+impl RuleFeature {
+    pub(super) fn history(&self, name: &str) -> Result<History, ApiError> {
+        let row = self.0.registry.get(&key(name)).ok_or_else(|| unknown(name))?;
+        Ok(History::decode(&row))
+    }
+
+    /// Compiles the next version of a rule.
+    pub(super) async fn compile(
+        &self,
+        name: &str,
+        definition: Definition,
+    ) -> Result<Program, ApiError> {
+        let earlier =
+            self.history(name).ok().and_then(|history| history.definition().ok()?.dialect);
+        let compiled = self.blocking(move |_| Program::compile(definition.following(earlier)));
+        compiled.await.map_err(ApiError::bad_request)
+    }
+
+    /// Adds a rule, or a version of it. `expected` is the version that must be in force; 0 stands for none.
+    pub(super) async fn put(
+        &self,
+        name: &str,
+        definition: Definition,
+        expected: Option<u64>,
+        by: &str,
+    ) -> Result<(), ApiError> {
+        check_name(name).map_err(ApiError::bad_request)?;
+        let program = self.compile(name, definition).await?;
+        self.check_here(&program)?;
+        let _editing = self.0.editing.lock().await;
+        let mut history = self.history(name).or_else(|_| self.new_history())?;
+        match (expected, history.version()) {
+            (Some(0), 1..) => {
+                return Err(ApiError::new(
+                    409,
+                    format!("rule {name} exists; `outpost rule set` replaces it"),
+                ));
+            }
+            (Some(expected), found) if expected != found => {
+                return Err(ApiError::new(
+                    409,
+                    format!("rule {name} has version {found} now, not {expected}; read it again"),
+                ));
+            }
+            _ => {}
+        }
+        history.push(&program, by, clock::now().wall_ms, random::random_u64());
+        self.store(name, Some(&history)).await
+    }
+
+    pub(super) async fn set_enabled(&self, name: &str, enabled: bool) -> Result<(), ApiError> {
+        let _editing = self.0.editing.lock().await;
+        self.store(name, Some(&History { enabled, ..self.history(name)? })).await
+    }
+
+    pub(super) async fn remove(&self, name: &str) -> Result<(), ApiError> {
+        let _editing = self.0.editing.lock().await;
+        self.history(name)?;
+        self.store(name, None).await
+    }
+
+    /// Rejects a rule that this node would have to run, and cannot.
+    fn check_here(&self, program: &Program) -> Result<(), ApiError> {
+        if program.definition().runs_on(&self.0.live.borrow().node.name) {
+            program.check_sinks(&self.0.sinks).map_err(ApiError::bad_request)?;
+            program.check_modules(&self.0.modules.borrow()).map_err(ApiError::bad_request)?;
+        }
+        Ok(())
+    }
+
+    fn new_history(&self) -> Result<History, ApiError> {
+        let rules_max = self.0.live.borrow().rules.rules_max;
+        if self.0.registry.read(|table| table.scan(ROWS, None).count()) < rules_max {
+            return Ok(History::new());
+        }
+        let why = format!(
+            "the cluster has {rules_max} rules (rules.rules_max); remove one, or raise the key"
+        );
+        tracing::warn!("a rule is refused: {why}");
+        Err(ApiError::new(409, why))
+    }
+
+    async fn store(&self, name: &str, history: Option<&History>) -> Result<(), ApiError> {
+        let row = history.map(|history| history.encode().into());
+        self.0.registry.write(vec![(key(name), row)]).await.map_err(ApiError::unavailable)?;
+        let later = |_| {
+            ApiError::unavailable(
+                "the change is stored, but not in force yet: the data thread restarts",
+            )
+        };
+        self.settle(|_| ()).await.map_err(later)
+    }
+}
+
+pub(super) fn unknown(name: &str) -> ApiError {
+    ApiError::new(404, format!("there is no rule {name:?}; `outpost rule ls` lists them"))
+}
+
+fn key(name: &str) -> String {
+    format!("{ROWS}{name}")
+}

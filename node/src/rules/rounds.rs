@@ -1,0 +1,147 @@
+//! Drives the engine: reads on the data thread, evaluates on a blocking thread, and commits on the data thread.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use bytes::Bytes;
+use outpost_rule_engine::{Engine, RULE_FEEDS};
+use outpost_wasm::Catalog;
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tracing::info;
+
+use super::surroundings::NodeSurroundings;
+use super::{ROWS, RuleFeature, Shared, settings};
+use crate::reload::LiveConfig;
+use crate::system::clock;
+
+const REOPEN_AFTER: Duration = Duration::from_millis(500);
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// The things that the engine follows.
+struct Sources {
+    rows: watch::Receiver<u64>,
+    modules: watch::Receiver<Catalog>,
+    live: LiveConfig,
+}
+
+impl RuleFeature {
+    /// After a failed round the engine is ahead of the disk, so it starts again from there.
+    pub(super) async fn run_rounds(&self) {
+        let mut last_cause = String::new();
+        loop {
+            let Err(why) = self.open_and_run().await;
+            let had_rules = self.briefly(|running| {
+                running.waiting.clear();
+                running.is_open = false;
+                running.engine.has_rules()
+            });
+            let had_rules = had_rules.await;
+            sleep(REOPEN_AFTER).await;
+            if had_rules && last_cause != why.to_string() {
+                last_cause = why.to_string();
+                info!("rules start again from their last commit: {why}");
+            }
+        }
+    }
+
+    async fn open_and_run(&self) -> Result<Infallible, Failure> {
+        let mut sources = Sources {
+            rows: self.0.registry.watch(ROWS),
+            modules: self.0.modules.clone(),
+            live: self.0.live.clone(),
+        };
+        self.open(&mut sources).await?;
+        loop {
+            let next_ms = self.round(&mut sources).await?;
+            let wait_ms = next_ms.map(|next_ms| next_ms.saturating_sub(clock::now().mono_ms));
+            if wait_ms != Some(0) {
+                self.wait(&mut sources, wait_ms).await;
+            }
+        }
+    }
+
+    async fn open(&self, sources: &mut Sources) -> Result<(), Failure> {
+        let feeds = self.0.data_thread.with_durable(|shard, _| shard.feeds(RULE_FEEDS)).await?;
+        let settings = settings(&sources.live.borrow_and_update(), &self.0.sinks);
+        let catalog = sources.modules.borrow_and_update().clone();
+        self.blocking(move |shared| {
+            // With `durability = "memory"` the last commit may not be readable yet.
+            shared.store.sync_unless_stalled()?;
+            let engine =
+                Engine::open(settings, &shared.stored_rules(), &catalog, &*shared.store, &feeds)?;
+            let mut running = shared.running.lock();
+            (running.engine, running.is_open) = (engine, true);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Returns the time of the next round.
+    async fn round(&self, sources: &mut Sources) -> Result<Option<u64>, Failure> {
+        let waiting = self.briefly(|running| std::mem::take(&mut running.waiting)).await;
+        self.follow(sources).await;
+        let request = self.briefly(|running| running.engine.request(clock::now().mono_ms)).await;
+        let input = self.0.data_thread.with(|shard, now| request.read(shard, now)).await?;
+        let commit = if input.has_turns() {
+            self.blocking(|shared| {
+                shared.running.lock().engine.run(input, &mut NodeSurroundings::new(shared))
+            })
+            .await
+        } else {
+            self.briefly(|running| running.engine.run_without_turns(input)).await
+        };
+        let mut receipt = None;
+        if !commit.is_empty() {
+            receipt = Some(
+                self.0.data_thread.with_durable(|shard, now| commit.apply(shard, now)).await??,
+            );
+        }
+        let next_ms = self.briefly(|running| {
+            running.engine.handle_receipt(receipt.unwrap_or_default(), clock::now().mono_ms);
+            running.engine.next_round_ms()
+        });
+        let next_ms = next_ms.await;
+        waiting.into_iter().for_each(|request| _ = request.send(()));
+        Ok(next_ms)
+    }
+
+    async fn follow(&self, sources: &mut Sources) {
+        if let Some(config) = news(&mut sources.live) {
+            let settings = settings(&config, &self.0.sinks);
+            self.briefly(|running| running.engine.set_settings(settings)).await;
+        }
+        if let Some(catalog) = news(&mut sources.modules) {
+            self.briefly(move |running| running.engine.set_modules(&catalog)).await;
+        }
+        if news(&mut sources.rows).is_some() {
+            self.blocking(|shared| shared.running.lock().engine.set_rules(&shared.stored_rules()))
+                .await;
+        }
+    }
+
+    async fn wait(&self, sources: &mut Sources, wait_ms: Option<u64>) {
+        // `changed` marks the change as seen, and the next round must see it.
+        tokio::select! {
+            () = self.0.signal.notified() => {}
+            () = sleep(Duration::from_millis(wait_ms.unwrap_or(0))), if wait_ms.is_some() => {}
+            Ok(()) = sources.rows.changed() => sources.rows.mark_changed(),
+            Ok(()) = sources.modules.changed() => sources.modules.mark_changed(),
+            Ok(()) = sources.live.changed() => sources.live.mark_changed(),
+        }
+    }
+}
+
+impl Shared {
+    fn stored_rules(&self) -> BTreeMap<String, Bytes> {
+        let rows = self.registry.scan(ROWS, None, usize::MAX).into_iter();
+        rows.map(|(key, row)| (key[ROWS.len()..].to_owned(), row)).collect()
+    }
+}
+
+fn news<T: Clone>(source: &mut watch::Receiver<T>) -> Option<T> {
+    let value = source.borrow_and_update();
+    value.has_changed().then(|| value.clone())
+}

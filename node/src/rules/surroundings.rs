@@ -1,0 +1,56 @@
+//! Shadows, randomness and CPU time for the engine, on a thread that may block.
+
+use std::collections::HashMap;
+
+use outpost_rule_engine::{ShadowsDown, Surroundings};
+use outpost_shadow::ShadowKey;
+use rustix::time::{ClockId, clock_gettime};
+use tokio::runtime::Handle;
+
+use super::Shared;
+use crate::shadow::{ShadowCommand, ShadowHandle};
+use crate::system::random;
+
+/// Shadows that one round reads only once. A round with more reads them again.
+const CACHED_SHADOWS: usize = 256;
+
+pub(super) struct NodeSurroundings<'a> {
+    shadows: &'a ShadowHandle,
+    /// Filled after the round's messages were read, so no shadow is older than they are.
+    cache: HashMap<ShadowKey, Option<Vec<u8>>>,
+}
+
+impl<'a> NodeSurroundings<'a> {
+    pub fn new(shared: &'a Shared) -> Self {
+        Self { shadows: &shared.shadows, cache: HashMap::new() }
+    }
+}
+
+impl Surroundings for NodeSurroundings<'_> {
+    fn shadow(&mut self, thing: &str, name: Option<&str>) -> Result<Option<Vec<u8>>, ShadowsDown> {
+        let key =
+            name.map_or_else(|| ShadowKey::classic(thing), |name| ShadowKey::named(thing, name));
+        if !key.is_valid() {
+            return Ok(None);
+        }
+        if let Some(document) = self.cache.get(&key) {
+            return Ok(document.clone());
+        }
+        let asked = self.shadows.ask(|reply| ShadowCommand::Document(key.clone(), reply));
+        let document = Handle::current().block_on(asked).ok_or(ShadowsDown)?;
+        if self.cache.len() == CACHED_SHADOWS {
+            self.cache.clear();
+        }
+        self.cache.insert(key, document.clone());
+        Ok(document)
+    }
+
+    fn random(&mut self) -> u64 {
+        random::random_u64()
+    }
+
+    fn cpu_us(&mut self) -> u64 {
+        let time = clock_gettime(ClockId::ThreadCPUTime);
+        time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1_000
+    }
+}

@@ -1,0 +1,116 @@
+//! The second half of a round on the shard: results, rows and cursors, in the batch of one turn.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use outpost_actors::shard::{FeedEntry, FeedError, FeedSpec, LocalPublish, Shard};
+use outpost_model::{Now, QoS};
+
+use crate::action::{Output, Target};
+use crate::request::Congestion;
+use crate::{SHADOW_FEED, SINK_FEEDS, Sample};
+
+#[derive(Debug, Default)]
+pub struct Commit {
+    /// Feeds to open or change. `None` closes one.
+    pub(crate) feeds: Vec<(Arc<str>, Option<FeedSpec>)>,
+    /// Prefixes of rows to delete.
+    pub(crate) cleared: Vec<Vec<u8>>,
+    pub(crate) rows: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    pub(crate) cursors: Vec<(Arc<str>, u64)>,
+    /// Each with the feed of its rule and its lineage.
+    pub(crate) outputs: Vec<(Arc<str>, Bytes, Output)>,
+    /// Messages that return from aside to a feed.
+    pub(crate) retries: Vec<(Arc<str>, Sample)>,
+}
+
+/// The outcome of a commit, by the feed of each rule.
+#[derive(Debug, Default)]
+pub struct Receipt {
+    pub(crate) congestions: BTreeMap<Arc<str>, Congestion>,
+    pub(crate) refusals: Vec<(Arc<str>, String)>,
+}
+
+impl Commit {
+    pub fn is_empty(&self) -> bool {
+        self.feeds.is_empty()
+            && self.cleared.is_empty()
+            && self.rows.is_empty()
+            && self.cursors.is_empty()
+            && self.outputs.is_empty()
+    }
+
+    /// # Errors
+    /// The disk cannot be read, so the state of a rule is ahead of its cursor. The engine must be opened again.
+    pub fn apply(self, shard: &mut Shard, now: Now) -> Result<Receipt, FeedError> {
+        // First, as only this step can fail. It then has deleted nothing.
+        shard.ack_feeds(&self.cursors, now)?;
+        for (feed, spec) in &self.feeds {
+            match spec {
+                Some(spec) => shard.open_feed(feed, spec, now),
+                None => shard.close_feed(feed, now),
+            }
+        }
+        self.cleared.iter().for_each(|prefix| shard.clear_reader_rows(prefix));
+        self.rows.into_iter().for_each(|(key, value)| shard.write_reader_row(key, value));
+        self.retries.into_iter().for_each(|(feed, sample)| retry(shard, &feed, sample, now));
+        let mut receipt = Receipt::default();
+        for (rule, lineage, output) in self.outputs {
+            receipt.deliver(shard, rule, lineage, output, now);
+        }
+        Ok(receipt)
+    }
+}
+
+impl Receipt {
+    fn deliver(
+        &mut self,
+        shard: &mut Shard,
+        rule: Arc<str>,
+        lineage: Bytes,
+        output: Output,
+        now: Now,
+    ) {
+        let Output { target, message } = output;
+        let feed = match target {
+            Target::Subscribers => None,
+            Target::Shadow => Some(SHADOW_FEED.to_owned()),
+            Target::Sink(name) => Some(format!("{SINK_FEEDS}{name}")),
+        };
+        let (is_queued, topic) = (message.qos > QoS::AtMostOnce, message.topic.to_string());
+        let delivered = match &feed {
+            None => shard.publish_result(message, lineage, now),
+            Some(feed) => {
+                let origin = |entry: &mut FeedEntry| entry.client_id = Some((&*rule).into());
+                let is_open = shard.append_result(feed, message, origin, now);
+                is_open.then_some(()).ok_or("its queue is not open")
+            }
+        };
+        if let Err(why) = delivered {
+            let target = feed.as_ref().unwrap_or(&topic);
+            return self
+                .refusals
+                .push((rule, format!("the result for {target:?} was refused: {why}")));
+        }
+        let congestion = Congestion { topic, feed };
+        if is_queued && !self.congestions.contains_key(&rule) && congestion.lasts(shard, &rule) {
+            self.congestions.insert(rule, congestion);
+        }
+    }
+}
+
+/// The message keeps its publisher and its time.
+fn retry(shard: &mut Shard, feed: &str, sample: Sample, now: Now) {
+    let Sample { topic, payload, client_id, username, retain, wall_ms, .. } = sample;
+    let origin = |entry: &mut FeedEntry| {
+        entry.wall_ms = wall_ms;
+        (entry.client_id, entry.user) = (Some(client_id.into()), username.map(Into::into));
+    };
+    shard.append_result(
+        feed,
+        LocalPublish { retain, ..LocalPublish::new(topic, payload) },
+        origin,
+        now,
+    );
+}

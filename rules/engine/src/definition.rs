@@ -1,0 +1,96 @@
+//! A rule as its author writes it.
+
+use outpost_rules::{Dialect, Plan};
+use serde::{Deserialize, Serialize};
+
+/// Characters of a rule's name.
+const NAME_CHARS: usize = 64;
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Definition {
+    pub sql: String,
+    /// Without it, the SQL must show its dialect. A stored rule always has one.
+    #[serde(default)]
+    pub dialect: Option<Dialect>,
+    #[serde(default)]
+    pub actions: Vec<Action>,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub description: String,
+    /// The nodes that run the rule. Empty: all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub nodes: Vec<String>,
+    /// The rule also reads the messages that other nodes have accepted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cluster: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Action {
+    #[serde(alias = "republish")]
+    Publish(Publish),
+    Shadow(ShadowUpdate),
+    /// The name of a `[[sink]]`. A rule never names an address.
+    #[serde(alias = "webhook")]
+    Sink(String),
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Publish {
+    pub topic: String,
+    /// Without it, the payload is the rule's result.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub payload: Option<String>,
+    #[serde(default = "at_least_once")]
+    pub qos: u8,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub retain: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ShadowUpdate {
+    pub thing: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    pub section: Section,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Section {
+    Desired,
+    Reported,
+}
+
+impl Definition {
+    /// A new text that shows no dialect keeps that of the version before it.
+    pub fn following(mut self, earlier: Option<Dialect>) -> Self {
+        if self.dialect.is_none() && Plan::compile(&self.sql, None).is_err_and(|why| why.ambiguous)
+        {
+            self.dialect = earlier;
+        }
+        self
+    }
+
+    pub fn runs_on(&self, node: &str) -> bool {
+        self.nodes.is_empty() || self.nodes.iter().any(|name| name == node)
+    }
+}
+
+pub fn check_name(name: &str) -> Result<(), String> {
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    if is_plain && (1..=NAME_CHARS).contains(&name.len()) {
+        return Ok(());
+    }
+    let shown: String = name.chars().take(2 * NAME_CHARS).collect();
+    Err(format!(
+        "{shown:?} is not a rule's name; use 1 to {NAME_CHARS} letters, digits, `-` and `_`"
+    ))
+}
+
+fn at_least_once() -> u8 {
+    1
+}

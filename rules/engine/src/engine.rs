@@ -1,0 +1,275 @@
+//! All rules of a node, and their rounds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use outpost_actors::shard::{FeedSpec, FeedView};
+use outpost_rules::StateLimits;
+use outpost_store::{ReadError, Store};
+use outpost_wasm::{Catalog, Runtime};
+
+use crate::judge::Judge;
+use crate::lineage::Tokens;
+use crate::request::Wish;
+use crate::rows::{self, Stored};
+use crate::rule::{Counts, Round, Rule};
+use crate::strikes::Strikes;
+use crate::{
+    Commit, History, Input, KeptAside, RULE_FEEDS, Receipt, Request, SHADOW_FEED, Surroundings,
+};
+
+/// Rules with a turn in one round. Further rules follow in the next round.
+const ROUND_RULES: usize = 64;
+
+#[derive(Debug, Clone)]
+pub struct Settings {
+    pub node: String,
+    /// The names of the node's sinks.
+    pub sinks: BTreeSet<String>,
+    pub state: StateLimits,
+    pub message_cpu_ms_max: u64,
+    pub message_bytes_max: usize,
+    pub aside_messages_max: usize,
+}
+
+pub struct Engine {
+    pub(crate) settings: Settings,
+    pub(crate) catalog: Catalog,
+    pub(crate) rules: BTreeMap<Arc<str>, Rule>,
+    /// The counts of removed rules.
+    pub(crate) retired: Counts,
+    /// The digest of each rule's stored row.
+    digests: BTreeMap<Arc<str>, u64>,
+    /// The next turn of each rule that has one, by the monotonic clock.
+    wakes: BTreeSet<(u64, Arc<str>)>,
+    modules: Runtime,
+    tokens: Tokens,
+    stored: Stored,
+    /// The changes for the end of the next round.
+    commit: Commit,
+}
+
+impl Settings {
+    /// The cause, if an evaluation was too slow.
+    pub(crate) fn slowness(&self, cpu_us: u64) -> Option<String> {
+        let limit_ms = self.message_cpu_ms_max;
+        (cpu_us > limit_ms * 1_000).then(|| {
+            format!(
+                "a message took {} ms of CPU time, more than {limit_ms} (rules.message_cpu_ms_max)",
+                cpu_us.div_ceil(1_000)
+            )
+        })
+    }
+}
+
+impl Engine {
+    /// An engine without rules.
+    pub fn new(settings: Settings) -> Self {
+        Self {
+            settings,
+            catalog: Catalog::default(),
+            rules: BTreeMap::new(),
+            retired: Counts::default(),
+            digests: BTreeMap::new(),
+            wakes: BTreeSet::new(),
+            modules: Runtime::default(),
+            tokens: Tokens::default(),
+            stored: Stored::default(),
+            commit: Commit::default(),
+        }
+    }
+
+    /// Reads the state of rules and modules. `rules` has the stored [`History`] of each name, and `feeds` those of the shard.
+    /// All earlier commits must be readable.
+    pub fn open(
+        settings: Settings,
+        rules: &BTreeMap<String, Bytes>,
+        catalog: &Catalog,
+        store: &dyn Store,
+        feeds: &[FeedView],
+    ) -> Result<Self, ReadError> {
+        let mut engine = Self::new(settings);
+        engine.stored = Stored::read(store, &mut engine.modules)?;
+        engine.set_modules(catalog);
+        engine.set_rules(rules);
+        let Stored { states, asides } = std::mem::take(&mut engine.stored);
+        engine.commit.cleared.extend(states.into_keys().map(|id| rows::state(id, &[])));
+        engine.commit.cleared.extend(asides.keys().map(|rule| rows::aside_prefix(rule)));
+        let is_orphan = |feed: &&FeedView| {
+            feed.name.starts_with(RULE_FEEDS) && !engine.rules.contains_key(&feed.name)
+        };
+        engine
+            .commit
+            .feeds
+            .extend(feeds.iter().filter(is_orphan).map(|feed| (Arc::clone(&feed.name), None)));
+        Ok(engine)
+    }
+
+    /// Puts these rules in force, and removes all others. Each message meets exactly one version.
+    pub fn set_rules(&mut self, rules: &BTreeMap<String, Bytes>) {
+        let is_gone = |_: &Arc<str>, rule: &mut Rule| !rules.contains_key(rule.name());
+        for (feed, rule) in self.rules.extract_if(.., is_gone) {
+            self.digests.remove(&feed);
+            rule.wake_ms.map(|wake_ms| self.wakes.remove(&(wake_ms, feed)));
+            self.retired.add_all(&rule.counts);
+            rule.remove(&mut self.commit);
+        }
+        rules.iter().for_each(|(name, row)| self.set_rule(name, row));
+    }
+
+    /// Swaps all modules at once. The quarantine of a rule ends when one of its modules changes.
+    pub fn set_modules(&mut self, catalog: &Catalog) {
+        let version = |catalog: &Catalog, name: &str| {
+            Some(Arc::as_ptr(catalog.entries().get(name)?.running.as_ref()?))
+        };
+        let is_changed = |name: &&str| version(&self.catalog, name) != version(catalog, name);
+        for rule in self.rules.values_mut() {
+            if rule
+                .program
+                .as_ref()
+                .is_ok_and(|program| program.plan.modules().iter().any(is_changed))
+            {
+                rule.strikes = Strikes::default();
+                wake(&mut self.wakes, rule, Some(0));
+            }
+        }
+        self.modules.install(catalog);
+        self.catalog = catalog.clone();
+    }
+
+    pub fn set_settings(&mut self, settings: Settings) {
+        for rule in self.rules.values_mut() {
+            rule.state.set_limits(settings.state);
+            wake(&mut self.wakes, rule, Some(0));
+        }
+        self.settings = settings;
+    }
+
+    /// Ends the quarantine of a rule.
+    pub fn resume(&mut self, name: &str) {
+        if let Some(rule) = self.rules.get_mut(&*feed_of(name)) {
+            rule.strikes = Strikes::default();
+            wake(&mut self.wakes, rule, Some(0));
+        }
+    }
+
+    /// Takes messages from aside, and returns their number. With `retry` they go to the end of the rule's queue.
+    pub fn clear_aside(&mut self, name: &str, kept: Vec<KeptAside>, retry: bool) -> usize {
+        let Some(rule) = self.rules.get_mut(&*feed_of(name)) else { return 0 };
+        let before = rule.aside.len();
+        for one in kept {
+            if rule.aside.remove(name, one.seq, &mut self.commit) && retry {
+                self.commit.retries.push((Arc::clone(&rule.feed), one.message));
+            }
+        }
+        before - rule.aside.len()
+    }
+
+    pub fn has_rules(&self) -> bool {
+        !self.rules.is_empty()
+    }
+
+    /// The time of the next round by the monotonic clock, unless a feed gets entries first.
+    pub fn next_round_ms(&self) -> Option<u64> {
+        self.wakes.first().map(|(wake_ms, _)| *wake_ms)
+    }
+
+    /// Begins a round. Changes of the rules come first, in a round without turns.
+    pub fn request(&self, now_ms: u64) -> Request {
+        let due = self
+            .wakes
+            .iter()
+            .take_while(|(wake_ms, _)| *wake_ms <= now_ms && self.commit.is_empty());
+        let wish = |(_, feed): &(u64, Arc<str>)| {
+            let rule = &self.rules[feed];
+            Wish { feed: Arc::clone(feed), count: rule.batch, congestion: rule.congestion.clone() }
+        };
+        Request(due.take(ROUND_RULES).map(wish).collect())
+    }
+
+    pub fn run(&mut self, mut input: Input, surroundings: &mut dyn Surroundings) -> Commit {
+        let (now, readings) = (input.now, std::mem::take(&mut input.readings));
+        let judge = Judge { settings: &self.settings, modules: &mut self.modules, surroundings };
+        let mut round = Round { judge, tokens: &mut self.tokens, commit: &mut self.commit, now };
+        for (feed, reading) in readings {
+            let Some(rule) = self.rules.get_mut(&feed) else { continue };
+            let program = rule.runnable(&self.settings, &self.catalog).ok();
+            let wake_ms = program.and_then(|program| rule.take_turn(&program, reading, &mut round));
+            wake(&mut self.wakes, rule, wake_ms);
+        }
+        self.run_without_turns(input)
+    }
+
+    /// [`Engine::run`] for an input without turns. It is short, and needs no surroundings.
+    pub fn run_without_turns(&mut self, input: Input) -> Commit {
+        let Input { now, ready, .. } = input;
+        for feed in ready {
+            let runs = |rule: &&mut Rule| rule.runnable(&self.settings, &self.catalog).is_ok();
+            let Some(rule) = self.rules.get_mut(&feed).filter(runs) else { continue };
+            // A rule that is due keeps its place in the order.
+            let earliest_ms = rule.strikes.paused_until_ms(now.mono_ms).unwrap_or(now.mono_ms);
+            let wake_ms = rule.wake_ms.map_or(earliest_ms, |wake_ms| wake_ms.min(earliest_ms));
+            wake(&mut self.wakes, rule, Some(wake_ms));
+        }
+        let changes = self.modules.take_changes().into_iter();
+        self.commit.rows.extend(changes.map(|(key, value)| (rows::module(&key), value)));
+        std::mem::take(&mut self.commit)
+    }
+
+    pub fn handle_receipt(&mut self, receipt: Receipt, now_ms: u64) {
+        for (feed, congestion) in receipt.congestions {
+            if let Some(rule) = self.rules.get_mut(&feed) {
+                rule.congestion = Some(congestion);
+                wake(&mut self.wakes, rule, Some(now_ms));
+            }
+        }
+        receipt.refusals.iter().for_each(|(feed, cause)| self.handle_refusal(feed, cause, now_ms));
+    }
+
+    /// The broker or the shadow hub has rejected a result of the rule with this feed.
+    pub fn handle_refusal(&mut self, feed: &str, cause: &str, now_ms: u64) {
+        match self.rules.get_mut(feed) {
+            Some(rule) => {
+                rule.counts.add("results_refused", 1);
+                rule.report(cause, now_ms);
+            }
+            None => self.retired.add("results_refused", 1),
+        }
+    }
+
+    pub(crate) fn rule(&self, name: &str) -> Option<&Rule> {
+        self.rules.get(&*feed_of(name))
+    }
+
+    fn set_rule(&mut self, name: &str, row: &[u8]) {
+        let digest = BuildHasherDefault::<DefaultHasher>::default().hash_one(row);
+        if self.digests.get(&*feed_of(name)) == Some(&digest) {
+            return;
+        }
+        let mut rule = self.rules.remove(&*feed_of(name)).unwrap_or_else(|| {
+            Rule::new(name, self.stored.asides.remove(name).unwrap_or_default(), &self.settings)
+        });
+        let history = History::decode(row);
+        let state = self.stored.states.remove(&history.state_id).unwrap_or_default();
+        rule.configure(&history, state, &self.settings, &mut self.commit);
+        if rule.program.as_ref().is_ok_and(|program| program.writes_shadows()) {
+            self.commit.feeds.push((SHADOW_FEED.into(), Some(FeedSpec::default())));
+        }
+        wake(&mut self.wakes, &mut rule, Some(0));
+        self.digests.insert(Arc::clone(&rule.feed), digest);
+        self.rules.insert(Arc::clone(&rule.feed), rule);
+    }
+}
+
+fn feed_of(name: &str) -> String {
+    format!("{RULE_FEEDS}{name}")
+}
+
+fn wake(wakes: &mut BTreeSet<(u64, Arc<str>)>, rule: &mut Rule, wake_ms: Option<u64>) {
+    if let Some(before_ms) = std::mem::replace(&mut rule.wake_ms, wake_ms) {
+        wakes.remove(&(before_ms, Arc::clone(&rule.feed)));
+    }
+    wakes.extend(wake_ms.map(|wake_ms| (wake_ms, Arc::clone(&rule.feed))));
+}

@@ -1,0 +1,88 @@
+//! The stored form of a rule: its last versions. All nodes share it as one row.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::{Definition, Program};
+
+/// Versions of a rule that are kept for a rollback. A new version replaces the oldest.
+pub const RULE_VERSIONS_MAX: usize = 10;
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct History {
+    pub enabled: bool,
+    /// Names the rule's state. It changes with the SQL, so a rule never gets the state of another text or of a removed rule.
+    pub state_id: u64,
+    /// The last one is in force.
+    pub versions: Vec<Version>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Version {
+    pub version: u64,
+    pub changed_ms: u64,
+    pub changed_by: String,
+    /// A [`Definition`]. A newer node may have written members that this one rejects.
+    pub rule: Value,
+}
+
+impl History {
+    pub fn new() -> Self {
+        Self { enabled: true, ..Self::default() }
+    }
+
+    /// A damaged row gives a history without versions.
+    pub fn decode(row: &[u8]) -> Self {
+        serde_json::from_slice(row).unwrap_or_else(|_| Self::new())
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("a history has only texts as keys")
+    }
+
+    /// The number of the version in force.
+    pub fn version(&self) -> u64 {
+        self.versions.last().map_or(0, |last| last.version)
+    }
+
+    pub fn definition(&self) -> Result<Definition, String> {
+        self.versions.last().ok_or("the stored rule is damaged; add it again")?.definition()
+    }
+
+    /// Puts a program in force, unless it is already.
+    pub fn push(&mut self, program: &Program, changed_by: &str, changed_ms: u64, random: u64) {
+        let before = self.definition().ok();
+        if before.as_ref() == Some(program.definition()) {
+            return;
+        }
+        let before = before.and_then(|definition| Program::compile(definition).ok());
+        if before.is_none_or(|before| before.plan.hash() != program.plan.hash()) {
+            self.state_id = random;
+        }
+        let rule = serde_json::to_value(program.definition()).expect("it has only texts as keys");
+        let (version, changed_by) = (self.version() + 1, changed_by.to_owned());
+        self.versions.push(Version { version, changed_ms, changed_by, rule });
+        self.versions.drain(..self.versions.len().saturating_sub(RULE_VERSIONS_MAX));
+    }
+
+    /// The definition of an earlier version; without a number, of the one before the last.
+    pub fn earlier(&self, number: Option<u64>) -> Result<Definition, String> {
+        let wanted = number.unwrap_or(self.version().saturating_sub(1));
+        match self.versions.iter().find(|one| one.version == wanted) {
+            Some(found) => found.definition(),
+            None if self.versions.len() < 2 => Err("the rule has no earlier version".to_owned()),
+            None => Err(format!(
+                "version {wanted} is not kept; the rule has {} to {}",
+                self.versions[0].version,
+                self.version()
+            )),
+        }
+    }
+}
+
+impl Version {
+    fn definition(&self) -> Result<Definition, String> {
+        Definition::deserialize(&self.rule)
+            .map_err(|why| format!("this node cannot read the rule: {why}; upgrade the node"))
+    }
+}

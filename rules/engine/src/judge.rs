@@ -1,0 +1,255 @@
+//! One event through one rule: verdict, results and outputs. Running rules and trials share it, and so its limits.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use outpost_actors::cell::panic_text;
+use outpost_rules::limits::{RESULT_BYTES_MAX, RESULTS_MAX};
+use outpost_rules::{Closed, EvalError, Event, Host, State, Verdict};
+use outpost_wasm::{CallError, Input, Runtime};
+
+use crate::action::Output;
+use crate::template::Source;
+use crate::{Program, Sample, Settings};
+
+/// Evaluations of a message that fails. After the last one it is kept aside (`outpost_rules_evaluations_total`).
+pub const RULE_TRIES_MAX: usize = 3;
+
+/// Lines of a module's log in the trace of one message. Further lines are left out.
+const LOG_LINES: usize = 8;
+
+/// The node around the engine.
+pub trait Surroundings {
+    /// The local replica of a shadow, as the JSON of `get/accepted`.
+    fn shadow(&mut self, thing: &str, name: Option<&str>) -> Result<Option<Vec<u8>>, ShadowsDown>;
+
+    fn random(&mut self) -> u64;
+
+    /// The CPU time of the calling thread.
+    fn cpu_us(&mut self) -> u64;
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct ShadowsDown;
+
+pub(crate) struct Judge<'a> {
+    pub settings: &'a Settings,
+    pub modules: &'a mut Runtime,
+    pub surroundings: &'a mut dyn Surroundings,
+}
+
+#[derive(Debug)]
+pub(crate) struct Judgement {
+    pub verdict: Result<Verdict, Fault>,
+    pub results: Vec<Vec<u8>>,
+    pub outputs: Vec<Output>,
+    /// The first action that has failed. The others were carried out.
+    pub action_error: Option<String>,
+    pub log: Vec<String>,
+    pub cpu_us: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Fault {
+    /// A module or the shadows are absent. The message waits.
+    Unavailable(String),
+    Message(String),
+    Rule(String),
+}
+
+impl Judge<'_> {
+    pub fn event(&mut self, program: &Program, state: &mut State, event: &Event<'_>) -> Judgement {
+        let began_us = self.surroundings.cpu_us();
+        let mut judgement = self.attempt(program, state, event);
+        for _ in 1..RULE_TRIES_MAX {
+            if matches!(judgement.verdict, Err(Fault::Message(_) | Fault::Rule(_))) {
+                judgement = self.attempt(program, state, event);
+            }
+        }
+        judgement.cpu_us = self.surroundings.cpu_us().saturating_sub(began_us);
+        judgement
+    }
+
+    /// Closes one window that is due. The sample has the topic and the publisher of its last message.
+    pub fn window(
+        &mut self,
+        program: &Program,
+        state: &mut State,
+        wall_ms: u64,
+    ) -> Option<(Sample, Judgement)> {
+        state.next_deadline_ms()?;
+        let (began_us, mut results) = (self.surroundings.cpu_us(), Vec::new());
+        let mut host = self.host(&Event::default());
+        let Closed { topic, client_id, end_ms, verdict } =
+            program.plan.close_window(state, wall_ms, &mut host, &mut results)?;
+        let window = Sample { topic, client_id, wall_ms: end_ms, ..Sample::default() };
+        let mut judgement = host.conclude(program, &window.event(), verdict, results);
+        judgement.cpu_us = self.surroundings.cpu_us().saturating_sub(began_us);
+        Some((window, judgement))
+    }
+
+    /// The reasons why an event has no result. The state of modules stays as it is.
+    pub fn explain(&mut self, program: &Program, state: &State, event: &Event<'_>) -> Vec<String> {
+        let reasons = program.plan.explain_with(state, event, &mut self.host(event));
+        self.modules.rollback();
+        reasons
+    }
+
+    fn attempt(&mut self, program: &Program, state: &mut State, event: &Event<'_>) -> Judgement {
+        let (mut host, mut results) = (self.host(event), Vec::new());
+        let step = AssertUnwindSafe(|| program.plan.step(state, event, &mut host, &mut results));
+        let verdict = catch_unwind(step).unwrap_or_else(|panic| {
+            Err(EvalError::Rule(format!("the rule panicked: {}", panic_text(&*panic))))
+        });
+        host.conclude(program, event, verdict, results)
+    }
+
+    fn host<'h>(&'h mut self, event: &Event<'h>) -> EventHost<'h> {
+        EventHost {
+            settings: self.settings,
+            modules: self.modules,
+            surroundings: self.surroundings,
+            client_id: event.client_id,
+            tick_ms: event.topic.starts_with("$timer/").then_some(event.wall_ms),
+            emitted: Vec::new(),
+            log: Vec::new(),
+            is_unavailable: false,
+        }
+    }
+}
+
+impl Judgement {
+    pub fn name(&self) -> &'static str {
+        match self.verdict {
+            Err(_) => "failed",
+            Ok(_) if self.action_error.is_some() => "failed",
+            Ok(Verdict::Fired) => "fired",
+            Ok(Verdict::Filtered) => "filtered",
+            Ok(Verdict::NotJson) => "not_json",
+            Ok(Verdict::Empty) => "empty",
+            Ok(Verdict::Collected) => "collected",
+        }
+    }
+
+    pub fn error(&self) -> Option<&str> {
+        match &self.verdict {
+            Err(Fault::Unavailable(cause) | Fault::Message(cause) | Fault::Rule(cause)) => {
+                Some(cause)
+            }
+            Ok(_) => self.action_error.as_deref(),
+        }
+    }
+
+    /// Whether the rule has rejected the event without an error.
+    pub fn is_miss(&self) -> bool {
+        matches!(self.verdict, Ok(Verdict::Filtered | Verdict::NotJson | Verdict::Empty))
+    }
+}
+
+struct EventHost<'a> {
+    settings: &'a Settings,
+    modules: &'a mut Runtime,
+    surroundings: &'a mut dyn Surroundings,
+    client_id: &'a str,
+    tick_ms: Option<u64>,
+    emitted: Vec<Vec<u8>>,
+    log: Vec<String>,
+    is_unavailable: bool,
+}
+
+impl EventHost<'_> {
+    fn conclude(
+        mut self,
+        program: &Program,
+        event: &Event<'_>,
+        verdict: Result<Verdict, EvalError>,
+        mut results: Vec<Vec<u8>>,
+    ) -> Judgement {
+        let (mut outputs, mut action_error) = (Vec::new(), None);
+        let verdict = match verdict {
+            Ok(verdict) => {
+                results.append(&mut self.emitted);
+                action_error = self.act(program, event, &results, &mut outputs);
+                self.modules.commit();
+                Ok(if results.is_empty() { verdict } else { Verdict::Fired })
+            }
+            Err(error) => {
+                results.clear();
+                self.modules.rollback();
+                Err(match error {
+                    _ if self.is_unavailable => Fault::Unavailable(error.to_string()),
+                    EvalError::Rule(cause) => Fault::Rule(cause),
+                    EvalError::Limit(cause) | EvalError::Payload(cause) => Fault::Message(cause),
+                })
+            }
+        };
+        Judgement { verdict, results, outputs, action_error, log: self.log, cpu_us: 0 }
+    }
+
+    /// Returns the first error.
+    fn act(
+        &mut self,
+        program: &Program,
+        event: &Event<'_>,
+        results: &[Vec<u8>],
+        outputs: &mut Vec<Output>,
+    ) -> Option<String> {
+        let (mut error, mut bytes, bytes_max) = (None, 0, self.settings.message_bytes_max);
+        for result in results {
+            for (step, number) in program.steps.iter().zip(1..) {
+                if bytes > RESULT_BYTES_MAX {
+                    return Some(format!(
+                        "the actions exceed {RESULT_BYTES_MAX} bytes (RESULT_BYTES_MAX)"
+                    ));
+                }
+                match step.output(&mut Source { event, result, host: self }, bytes_max) {
+                    Ok(output) => {
+                        bytes += output.message.topic.len() + output.message.payload.len();
+                        outputs.push(output);
+                    }
+                    Err(why) => _ = error.get_or_insert_with(|| format!("action {number}: {why}")),
+                }
+            }
+        }
+        error
+    }
+}
+
+impl Host for EventHost<'_> {
+    fn shadow(&mut self, thing: &str, name: Option<&str>) -> Result<Option<Vec<u8>>, EvalError> {
+        self.surroundings.shadow(thing, name).map_err(|ShadowsDown| {
+            self.is_unavailable = true;
+            EvalError::Rule("the shadow hub does not answer".to_owned())
+        })
+    }
+
+    fn wasm(&mut self, module: &str, bytes: &[u8]) -> Result<Option<Vec<u8>>, EvalError> {
+        let input = match self.tick_ms {
+            Some(time_ms) => Input::Tick { time_ms, bytes },
+            None => Input::Message { client_id: self.client_id, bytes },
+        };
+        let reply = self.modules.call(module, input).map_err(|error| {
+            self.is_unavailable |= matches!(error, CallError::Unavailable { .. });
+            match error {
+                CallError::Rejected { .. } => EvalError::Payload(error.to_string()),
+                _ => EvalError::Rule(error.to_string()),
+            }
+        })?;
+        let room = LOG_LINES - self.log.len();
+        self.log.extend(reply.log.into_iter().take(room));
+        self.emitted.extend(reply.emitted);
+        if self.emitted.len() > RESULTS_MAX {
+            return Err(EvalError::Limit(format!(
+                "modules emit more than {RESULTS_MAX} results (RESULTS_MAX)"
+            )));
+        }
+        Ok(reply.value)
+    }
+
+    fn random(&mut self) -> u64 {
+        self.surroundings.random()
+    }
+
+    fn node(&self) -> &str {
+        &self.settings.node
+    }
+}

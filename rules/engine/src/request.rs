@@ -1,0 +1,115 @@
+//! The first half of a round on the shard: the entries of the rules that are due.
+
+use std::fmt;
+use std::sync::Arc;
+
+use outpost_actors::shard::{FeedEntry, FeedError, Shard};
+use outpost_model::Now;
+
+use crate::RULE_FEEDS;
+
+/// Entries that one round reads for all rules. Further rules follow in the next round.
+const ROUND_ENTRIES: usize = 2_048;
+
+/// Bytes of entries that one round reads for one rule. The last entry may exceed them.
+const READ_BYTES: usize = 256 << 10;
+
+#[derive(Debug, Default)]
+pub struct Request(pub(crate) Vec<Wish>);
+
+#[derive(Debug)]
+pub(crate) struct Wish {
+    pub feed: Arc<str>,
+    pub count: usize,
+    /// The rule reads on when this receiver has room.
+    pub congestion: Option<Congestion>,
+}
+
+/// A receiver of results that is full, where `limits.queue_full` refuses publishers.
+#[derive(Debug, Clone)]
+pub(crate) struct Congestion {
+    pub topic: String,
+    /// `None`: a subscriber of the topic.
+    pub feed: Option<String>,
+}
+
+#[derive(Debug)]
+pub struct Input {
+    pub(crate) now: Now,
+    /// The feeds with new entries.
+    pub(crate) ready: Vec<Arc<str>>,
+    pub(crate) readings: Vec<(Arc<str>, Reading)>,
+}
+
+#[derive(Debug)]
+pub(crate) enum Reading {
+    Congested,
+    Unreadable(FeedError),
+    /// `is_all`: each message that was accepted up to now is among the entries, or was acknowledged.
+    Entries {
+        entries: Vec<FeedEntry>,
+        is_all: bool,
+    },
+}
+
+impl Request {
+    pub fn read(self, shard: &mut Shard, now: Now) -> Input {
+        let mut input =
+            Input { now, ready: shard.take_ready_feeds(RULE_FEEDS), readings: Vec::new() };
+        let mut count = 0;
+        for wish in self.0 {
+            if count >= ROUND_ENTRIES {
+                break;
+            }
+            let reading = wish.read(shard);
+            if let Reading::Entries { entries, .. } = &reading {
+                count += entries.len();
+            }
+            input.readings.push((wish.feed, reading));
+        }
+        // The turn of a rule covers its news.
+        input.ready.retain(|feed| input.readings.iter().all(|(read, _)| read != feed));
+        input
+    }
+}
+
+impl Input {
+    pub fn has_turns(&self) -> bool {
+        !self.readings.is_empty()
+    }
+}
+
+impl Wish {
+    fn read(&self, shard: &mut Shard) -> Reading {
+        if self.congestion.as_ref().is_some_and(|congestion| congestion.lasts(shard, &self.feed)) {
+            return Reading::Congested;
+        }
+        match shard.read_feed(&self.feed, 0, self.count, READ_BYTES) {
+            Ok(entries) => {
+                let bytes: usize = entries.iter().map(|entry| entry.message.cost_bytes()).sum();
+                let is_cut = entries.len() >= self.count || bytes >= READ_BYTES;
+                Reading::Entries { is_all: !is_cut && shard.is_feed_synced(&self.feed), entries }
+            }
+            Err(error) => Reading::Unreadable(error),
+        }
+    }
+}
+
+impl Congestion {
+    pub fn lasts(&self, shard: &Shard, reader: &str) -> bool {
+        match &self.feed {
+            Some(feed) => shard.feed_refuses(feed, &self.topic),
+            None => shard.refuses_topic(&self.topic, reader),
+        }
+    }
+}
+
+impl fmt::Display for Congestion {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.feed {
+            Some(feed) => write!(f, "the queue of {feed}"),
+            None => write!(f, "a queue for the topic {:?}", self.topic),
+        }?;
+        f.write_str(" is full, and limits.queue_full refuses more")
+    }
+}

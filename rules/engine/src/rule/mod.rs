@@ -1,0 +1,214 @@
+//! A rule on this node: the version in force, its state and its condition.
+
+mod turn;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use outpost_actors::shard::{FeedEntry, FeedSpec};
+use outpost_rules::State;
+use outpost_wasm::Catalog;
+use tracing::warn;
+
+pub(crate) use turn::{Round, event_of};
+
+use crate::aside::Aside;
+use crate::request::Congestion;
+use crate::rows::{self, StateRows};
+use crate::strikes::Strikes;
+use crate::trace::Trace;
+use crate::{Commit, History, Program, RULE_FEEDS, Settings};
+
+/// Entries that a rule reads in one round, while it keeps up with them.
+const BATCH_ENTRIES: usize = 1_024;
+
+const LOG_EVERY_MS: u64 = 60_000;
+
+pub(crate) struct Rule {
+    pub feed: Arc<str>,
+    pub version: u64,
+    pub enabled: bool,
+    pub program: Result<Arc<Program>, String>,
+    pub state_id: u64,
+    pub state: State,
+    /// Rows of the state that wait for a program.
+    unread: StateRows,
+    /// The next tick of each timer, by the wall clock.
+    ticks_ms: Vec<u64>,
+    pub batch: usize,
+    /// The time of its next turn, by the monotonic clock.
+    pub wake_ms: Option<u64>,
+    pub strikes: Strikes,
+    pub congestion: Option<Congestion>,
+    /// The reason why the last turn could not read or evaluate.
+    pub obstacle: Option<String>,
+    pub aside: Aside,
+    pub counts: Counts,
+    pub trace: Trace,
+    pub last_miss: Option<FeedEntry>,
+    pub last_error: Option<String>,
+    quiet_until_ms: u64,
+}
+
+/// Counts of verdicts and incidents, by their names in the status.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Counts(BTreeMap<&'static str, u64>);
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Condition {
+    Running,
+    Disabled,
+    /// The rule names other nodes.
+    Elsewhere,
+    Invalid(String),
+    Waiting(String),
+    Quarantined(String),
+}
+
+impl Rule {
+    pub fn new(name: &str, aside: Aside, settings: &Settings) -> Self {
+        Self {
+            feed: format!("{RULE_FEEDS}{name}").into(),
+            version: 0,
+            enabled: false,
+            program: Err(String::new()),
+            state_id: 0,
+            state: State::new(settings.state),
+            unread: Vec::new(),
+            ticks_ms: Vec::new(),
+            batch: BATCH_ENTRIES,
+            wake_ms: None,
+            strikes: Strikes::default(),
+            congestion: None,
+            obstacle: None,
+            aside,
+            counts: Counts::default(),
+            trace: Trace::default(),
+            last_miss: None,
+            last_error: None,
+            quiet_until_ms: 0,
+        }
+    }
+
+    pub fn name(&self) -> &str {
+        &self.feed[RULE_FEEDS.len()..]
+    }
+
+    /// Puts a version in force. `stored` has the rows of its state at a start.
+    pub fn configure(
+        &mut self,
+        history: &History,
+        stored: StateRows,
+        settings: &Settings,
+        commit: &mut Commit,
+    ) {
+        if self.state_id != history.state_id {
+            commit.cleared.extend((self.state_id != 0).then(|| rows::state(self.state_id, &[])));
+            (self.state_id, self.state, self.unread) =
+                (history.state_id, State::new(settings.state), stored);
+        }
+        (self.version, self.enabled) = (history.version(), history.enabled);
+        self.program = history.definition().and_then(Program::compile).map(Arc::new);
+        (self.strikes, self.congestion, self.obstacle) = Default::default();
+        self.ticks_ms.clear();
+        match self.program.clone() {
+            Ok(program) => {
+                self.restore(&program, commit);
+                let reads = self.enabled && program.definition().runs_on(&settings.node);
+                let spec = if reads { program.feed() } else { FeedSpec::default() };
+                commit.feeds.push((Arc::clone(&self.feed), Some(spec)));
+            }
+            // The feed keeps its filters, so no message is missed until the node is upgraded.
+            Err(why) => warn!("rule {}: {why}", self.name()),
+        }
+    }
+
+    pub fn remove(self, commit: &mut Commit) {
+        commit.cleared.extend([rows::state(self.state_id, &[]), rows::aside_prefix(self.name())]);
+        commit.feeds.push((self.feed, None));
+    }
+
+    /// The program, or the reason why the rule gets no turns until the configuration changes.
+    pub fn runnable(
+        &self,
+        settings: &Settings,
+        modules: &Catalog,
+    ) -> Result<Arc<Program>, Condition> {
+        let program = self.program.clone().map_err(Condition::Invalid)?;
+        if !self.enabled {
+            return Err(Condition::Disabled);
+        }
+        if !program.definition().runs_on(&settings.node) {
+            return Err(Condition::Elsewhere);
+        }
+        program.check_sinks(&settings.sinks).map_err(Condition::Waiting)?;
+        program.check_modules(modules).map_err(Condition::Waiting)?;
+        Ok(program)
+    }
+
+    pub fn condition(&self, settings: &Settings, modules: &Catalog) -> Condition {
+        let obstacle = self.obstacle.clone().or(self.congestion.as_ref().map(ToString::to_string));
+        match (self.runnable(settings, modules), obstacle, self.strikes.cause()) {
+            (Err(condition), ..) => condition,
+            (_, Some(cause), _) => Condition::Waiting(cause),
+            (.., Some(cause)) => Condition::Quarantined(cause.to_owned()),
+            _ => Condition::Running,
+        }
+    }
+
+    /// Keeps a cause for the rule's status. The log gets one a minute.
+    pub fn report(&mut self, cause: &str, now_ms: u64) {
+        if now_ms >= self.quiet_until_ms {
+            self.quiet_until_ms = now_ms + LOG_EVERY_MS;
+            warn!("rule {}: {}", self.name(), cause.escape_debug());
+        }
+        self.last_error = Some(cause.to_owned());
+    }
+
+    fn restore(&mut self, program: &Program, commit: &mut Commit) {
+        for (key, value) in std::mem::take(&mut self.unread) {
+            if !program.plan.restore(&mut self.state, &key, &value) {
+                self.counts.add("state_damaged", 1);
+                self.report("a row of its state is damaged, and is dropped", 0);
+                commit.rows.push((rows::state(self.state_id, &key), None));
+            }
+        }
+    }
+}
+
+impl Counts {
+    pub fn add(&mut self, name: &'static str, count: u64) {
+        *self.0.entry(name).or_default() += count;
+    }
+
+    pub fn add_all(&mut self, other: &Self) {
+        other.0.iter().for_each(|(name, count)| self.add(name, *count));
+    }
+
+    pub fn get(&self, name: &str) -> u64 {
+        self.0.get(name).copied().unwrap_or(0)
+    }
+}
+
+impl Condition {
+    pub const NAMES: [&str; 6] =
+        ["running", "disabled", "elsewhere", "invalid", "waiting", "quarantined"];
+
+    pub fn name(&self) -> &'static str {
+        Self::NAMES[match self {
+            Self::Running => 0,
+            Self::Disabled => 1,
+            Self::Elsewhere => 2,
+            Self::Invalid(_) => 3,
+            Self::Waiting(_) => 4,
+            Self::Quarantined(_) => 5,
+        }]
+    }
+
+    pub fn cause(&self) -> Option<&str> {
+        match self {
+            Self::Invalid(cause) | Self::Waiting(cause) | Self::Quarantined(cause) => Some(cause),
+            _ => None,
+        }
+    }
+}

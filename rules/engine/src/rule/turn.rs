@@ -1,0 +1,252 @@
+//! The turn of a rule in a round: its entries, timers and windows, in the order of their times.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use outpost_actors::shard::FeedEntry;
+use outpost_model::Now;
+use outpost_rules::{Event, Verdict};
+use tracing::warn;
+
+use super::{BATCH_ENTRIES, Rule};
+use crate::action::Target;
+use crate::judge::{Fault, Judge, Judgement};
+use crate::lineage::{self, RULE_CHAIN_MAX, Tokens};
+use crate::request::Reading;
+use crate::{Commit, KeptAside, Program, Sample, rows};
+
+/// CPU time after which a turn takes no further event. Other rules wait that long.
+const TURN_CPU_US: u64 = 10_000;
+
+/// Outputs, and their bytes, after which a turn takes no further event. The shard routes them without a pause.
+const TURN_OUTPUTS: usize = 1_024;
+const TURN_OUTPUT_BYTES: usize = 1 << 20;
+
+/// Wait of a rule that cannot read, evaluate or deliver now.
+const RETRY_MS: u64 = 50;
+
+/// Longest wait for a window or a timer, so that a set clock is noticed.
+const LOOK_EVERY_MS: u64 = 10_000;
+
+/// The parts of the engine that all turns of a round share.
+pub(crate) struct Round<'a> {
+    pub judge: Judge<'a>,
+    pub tokens: &'a mut Tokens,
+    pub commit: &'a mut Commit,
+    pub now: Now,
+}
+
+struct Turn<'t, 'a> {
+    rule: &'t mut Rule,
+    program: &'t Program,
+    round: &'t mut Round<'a>,
+    cpu_us: u64,
+    outputs: usize,
+    output_bytes: usize,
+}
+
+impl Rule {
+    /// Returns the time of the next turn. `None`: when the feed has new entries.
+    pub fn take_turn(
+        &mut self,
+        program: &Program,
+        reading: Reading,
+        round: &mut Round<'_>,
+    ) -> Option<u64> {
+        let now = round.now;
+        let (entries, is_all) = match reading {
+            Reading::Entries { entries, is_all } => (entries, is_all),
+            Reading::Congested => return Some(now.mono_ms + RETRY_MS),
+            Reading::Unreadable(error) => {
+                self.obstacle = Some(error.to_string());
+                return Some(now.mono_ms + RETRY_MS);
+            }
+        };
+        (self.congestion, self.obstacle) = (None, None);
+        self.set_timers(program, now.wall_ms);
+        let evicted = self.state.figures().evicted;
+        let mut turn = Turn { rule: self, program, round, cpu_us: 0, outputs: 0, output_bytes: 0 };
+        let taken = entries.iter().take_while(|entry| turn.take(entry)).count();
+        let is_done = taken == entries.len() && is_all && turn.advance(now.wall_ms);
+        self.save(entries[..taken].last(), evicted, round);
+        // Entries that a turn does not reach are read again.
+        self.batch =
+            if taken < entries.len() { 2 * taken } else { 2 * self.batch }.clamp(1, BATCH_ENTRIES);
+        match self.strikes.paused_until_ms(now.mono_ms) {
+            Some(until_ms) => Some(until_ms),
+            None if self.obstacle.is_some() => Some(now.mono_ms + RETRY_MS),
+            None if is_done => self.due_ms().map(|due_ms| {
+                now.mono_ms + due_ms.saturating_sub(now.wall_ms).clamp(1, LOOK_EVERY_MS)
+            }),
+            // The feed reports its unsynced entries after their sync.
+            None if entries.is_empty() && !is_all => Some(now.mono_ms + LOOK_EVERY_MS),
+            None => Some(now.mono_ms),
+        }
+    }
+
+    /// Ticks fall on multiples of the period. A clock that was set back moves the next tick with it.
+    fn set_timers(&mut self, program: &Program, wall_ms: u64) {
+        self.ticks_ms.resize(program.timers.len(), u64::MAX);
+        for (tick_ms, (_, period_ms)) in self.ticks_ms.iter_mut().zip(&program.timers) {
+            *tick_ms = (*tick_ms).min((wall_ms / period_ms + 1) * period_ms);
+        }
+    }
+
+    fn due_ms(&self) -> Option<u64> {
+        self.ticks_ms.iter().copied().chain(self.state.next_deadline_ms()).min()
+    }
+
+    fn save(&mut self, last: Option<&FeedEntry>, evicted_before: u64, round: &mut Round<'_>) {
+        round.commit.cursors.extend(last.map(|last| (Arc::clone(&self.feed), last.seq)));
+        let changes = self.state.take_changes().into_iter();
+        round
+            .commit
+            .rows
+            .extend(changes.map(|(key, value)| (rows::state(self.state_id, &key), value)));
+        let evicted = self.state.figures().evicted - evicted_before;
+        if evicted > 0 {
+            self.counts.add("state_evicted", evicted);
+            let cause = "its state is full, so the least recently used keys are dropped (rules.state_keys_max, rules.state_bytes_max)";
+            self.report(cause, round.now.mono_ms);
+        }
+    }
+}
+
+impl Turn<'_, '_> {
+    /// `false`: the entry waits for another turn.
+    fn take(&mut self, entry: &FeedEntry) -> bool {
+        if !self.advance(entry.wall_ms) || self.is_over() {
+            return false;
+        }
+        // An earlier version of the rule may have had other filters.
+        if !self.program.plan.matches(&entry.message.topic) {
+            return true;
+        }
+        let lineage = self.round.tokens.lineage_of(entry);
+        if lineage::contains(&lineage, lineage::mark(self.rule.name())) {
+            self.rule.counts.add("own_results", 1);
+            return true;
+        }
+        let event = event_of(entry);
+        if lineage::is_full(&lineage) {
+            let cause =
+                format!("the message has passed {RULE_CHAIN_MAX} rules already (RULE_CHAIN_MAX)");
+            self.rule.counts.add("failed", 1);
+            self.rule.report(&cause, self.round.now.mono_ms);
+            self.keep_aside(entry.seq, &event, cause);
+            return true;
+        }
+        let judgement = self.round.judge.event(self.program, &mut self.rule.state, &event);
+        if let Err(Fault::Unavailable(cause)) = judgement.verdict {
+            self.rule.obstacle = Some(cause);
+            return false;
+        }
+        if judgement.is_miss() {
+            self.rule.last_miss = Some(entry.clone());
+        }
+        let error = judgement.error().map(str::to_owned);
+        self.settle(&event, judgement, &lineage);
+        error.into_iter().for_each(|cause| self.keep_aside(entry.seq, &event, cause));
+        true
+    }
+
+    /// Runs the timers and closes the windows up to a time. `false`: the turn was over first.
+    fn advance(&mut self, wall_ms: u64) -> bool {
+        for (index, (topic, period_ms)) in self.program.timers.iter().enumerate() {
+            if self.rule.ticks_ms[index] > wall_ms {
+                continue;
+            }
+            // Missed ticks are not made up.
+            let tick_ms = wall_ms / period_ms * period_ms;
+            if !self.close_windows(tick_ms) || self.is_over() {
+                return false;
+            }
+            self.rule.ticks_ms[index] = tick_ms + period_ms;
+            let payload = format!(r#"{{"timestamp":{tick_ms}}}"#);
+            let event =
+                Event { topic, payload: payload.as_bytes(), wall_ms: tick_ms, ..Event::default() };
+            let judgement = self.round.judge.event(self.program, &mut self.rule.state, &event);
+            self.settle(&event, judgement, &[]);
+        }
+        self.close_windows(wall_ms)
+    }
+
+    fn close_windows(&mut self, wall_ms: u64) -> bool {
+        while !self.is_over() {
+            let closed = self.round.judge.window(self.program, &mut self.rule.state, wall_ms);
+            let Some((window, judgement)) = closed else { return true };
+            self.settle(&window.event(), judgement, &[]);
+        }
+        false
+    }
+
+    fn is_over(&self) -> bool {
+        self.cpu_us >= TURN_CPU_US
+            || self.outputs >= TURN_OUTPUTS
+            || self.output_bytes >= TURN_OUTPUT_BYTES
+            || self.rule.strikes.paused_until_ms(self.round.now.mono_ms).is_some()
+    }
+
+    fn settle(&mut self, event: &Event<'_>, judgement: Judgement, lineage: &[u8]) {
+        self.cpu_us += judgement.cpu_us;
+        self.rule.counts.add(judgement.name(), 1);
+        self.rule.trace.record(event, &judgement, self.rule.version);
+        if let Some(cause) = judgement.error() {
+            self.rule.report(cause, self.round.now.mono_ms);
+        }
+        self.count_strike(&judgement);
+        if judgement.outputs.is_empty() {
+            return;
+        }
+        let lineage = Bytes::from([lineage, &lineage::mark(self.rule.name())].concat());
+        for mut output in judgement.outputs {
+            if output.target == Target::Shadow {
+                let token = self.round.judge.surroundings.random();
+                self.round.tokens.issue(&mut output.message, &lineage, token);
+            }
+            self.outputs += 1;
+            self.output_bytes += output.message.payload.len();
+            self.round.commit.outputs.push((Arc::clone(&self.rule.feed), lineage.clone(), output));
+        }
+    }
+
+    /// A bad message is no strike, or one device could stop the rule for all.
+    fn count_strike(&mut self, judgement: &Judgement) {
+        let cause = match (&judgement.verdict, self.round.judge.settings.slowness(judgement.cpu_us))
+        {
+            (Err(Fault::Rule(cause)), _) => cause.clone(),
+            (Ok(_), Some(cause)) => cause,
+            // A filtered message may not have reached the part that fails.
+            (Ok(Verdict::Filtered), None) if self.rule.strikes.cause().is_none() => return,
+            (Ok(_), None) => return self.rule.strikes.handle_success(),
+            (Err(_), _) => return,
+        };
+        if let Some(pause_ms) = self.rule.strikes.handle_failure(&cause, self.round.now.mono_ms) {
+            self.rule.counts.add("quarantines", 1);
+            let (name, seconds) = (self.rule.name(), pause_ms / 1_000);
+            warn!(
+                "rule {name} is quarantined for {seconds} s, and its messages wait: {}",
+                cause.escape_debug()
+            );
+        }
+    }
+
+    fn keep_aside(&mut self, seq: u64, event: &Event<'_>, cause: String) {
+        let kept = KeptAside { seq, cause, message: Sample::of(event, usize::MAX) };
+        let (name, count_max) =
+            (self.rule.name().to_owned(), self.round.judge.settings.aside_messages_max);
+        let dropped = self.rule.aside.keep(&name, &kept, count_max, self.round.commit);
+        self.output_bytes += event.payload.len();
+        if dropped > 0 && self.rule.counts.get("aside_dropped") == 0 {
+            warn!(
+                "rule {name}: the oldest messages aside are dropped (rules.aside_messages_max, RULE_ASIDE_BYTES_MAX)"
+            );
+        }
+        self.rule.counts.add("aside_dropped", dropped);
+    }
+}
+
+pub(crate) fn event_of(entry: &FeedEntry) -> Event<'_> {
+    let client_id = entry.client_id.as_deref().unwrap_or_default();
+    Event { wall_ms: entry.wall_ms, ..Event::of(&entry.message, client_id, entry.user.as_deref()) }
+}

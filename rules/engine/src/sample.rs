@@ -1,0 +1,180 @@
+//! A message outside of a feed: the input of a trial, or a message that is kept aside.
+
+use std::fmt::Write as _;
+
+use minicbor::{Decode, Encode};
+use outpost_rules::Event;
+use serde_json::{Value, json};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Sample {
+    #[n(0)]
+    pub topic: String,
+    #[cbor(n(1), with = "minicbor::bytes")]
+    pub payload: Vec<u8>,
+    #[n(2)]
+    pub client_id: String,
+    #[n(3)]
+    pub username: Option<String>,
+    #[n(4)]
+    pub qos: u8,
+    #[n(5)]
+    pub retain: bool,
+    #[n(6)]
+    pub wall_ms: u64,
+}
+
+impl Sample {
+    /// Reads the form of [`Sample::to_json`], and that of `mosquitto_sub -F %j` and `%J`. `wall_ms` stands in for a missing time.
+    pub fn from_json(json: &Value, wall_ms: u64) -> Result<Self, String> {
+        let topic = json["topic"]
+            .as_str()
+            .ok_or(r#"a message needs a topic, as in {"topic":"a/b","payload":{"t":21}}"#)?;
+        outpost_model::topic::check_name(topic).map_err(|why| format!("the topic {why}"))?;
+        Ok(Self {
+            topic: topic.to_owned(),
+            payload: payload(json)?,
+            client_id: json["clientid"].as_str().unwrap_or_default().to_owned(),
+            username: json["username"].as_str().map(str::to_owned),
+            qos: json["qos"].as_u64().map_or(1, |qos| qos.min(2) as u8),
+            retain: json["retain"] == true || json["retain"] == 1,
+            wall_ms: time_ms(json)?.unwrap_or(wall_ms),
+        })
+    }
+
+    pub fn to_json(&self) -> Value {
+        let Self { topic, client_id, username, qos, retain, wall_ms, .. } = self;
+        let mut json = json!({
+            "timestamp": wall_ms, "topic": topic, "clientid": client_id, "username": username, "qos": qos, "retain": retain,
+        });
+        put_payload(&mut json, &self.payload);
+        json
+    }
+
+    /// A copy with the first `payload_bytes` of the payload.
+    pub(crate) fn of(event: &Event<'_>, payload_bytes: usize) -> Self {
+        Self {
+            topic: event.topic.to_owned(),
+            payload: beginning(event.payload, payload_bytes),
+            client_id: event.client_id.to_owned(),
+            username: event.username.map(str::to_owned),
+            qos: event.qos,
+            retain: event.retain,
+            wall_ms: event.wall_ms,
+        }
+    }
+
+    pub(crate) fn event(&self) -> Event<'_> {
+        Event {
+            topic: &self.topic,
+            payload: &self.payload,
+            client_id: &self.client_id,
+            username: self.username.as_deref(),
+            qos: self.qos,
+            retain: self.retain,
+            wall_ms: self.wall_ms,
+            ..Event::default()
+        }
+    }
+}
+
+/// Adds `payload` for a text, and `payload_hex` for other bytes.
+pub(crate) fn put_payload(json: &mut Value, bytes: &[u8]) {
+    if let Ok(text) = str::from_utf8(bytes) {
+        json["payload"] = text.into();
+    } else {
+        let mut hex = String::new();
+        bytes.iter().for_each(|byte| _ = write!(hex, "{byte:02x}"));
+        json["payload_hex"] = hex.into();
+    }
+}
+
+/// The first bytes, without half a character at the cut.
+pub(crate) fn beginning(bytes: &[u8], count: usize) -> Vec<u8> {
+    let Some(cut) = bytes.get(..count).filter(|_| count < bytes.len()) else {
+        return bytes.to_vec();
+    };
+    match str::from_utf8(cut) {
+        Err(error) if error.error_len().is_none() => cut[..error.valid_up_to()].to_vec(),
+        _ => cut.to_vec(),
+    }
+}
+
+fn payload(json: &Value) -> Result<Vec<u8>, String> {
+    if let Some(hex) = json["payload_hex"].as_str() {
+        let byte = |at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
+        let bytes: Option<_> = (0..hex.len()).step_by(2).map(byte).collect();
+        return bytes
+            .ok_or_else(|| "payload_hex has two hexadecimal digits for each byte".to_owned());
+    }
+    Ok(match &json["payload"] {
+        Value::Null => Vec::new(),
+        Value::String(text) => text.clone().into_bytes(),
+        Value::Array(bytes) if json["payloadlen"] == bytes.len() => {
+            bytes.iter().map(|byte| byte.as_u64().unwrap_or(0) as u8).collect()
+        }
+        other => other.to_string().into_bytes(),
+    })
+}
+
+fn time_ms(json: &Value) -> Result<Option<u64>, String> {
+    let time = if json["timestamp"].is_null() { &json["tst"] } else { &json["timestamp"] };
+    let wall_ms = match time {
+        Value::Null => return Ok(None),
+        Value::String(text) => parse_time_ms(text),
+        number => number.as_u64().filter(|ms| *ms < 1 << 48),
+    };
+    let why = "timestamp is in milliseconds since 1970, or like 2026-01-31T12:00:00Z";
+    Ok(Some(wall_ms.ok_or(why)?))
+}
+
+fn parse_time_ms(text: &str) -> Option<u64> {
+    // mosquitto_sub writes an offset without its colon, and before 2.0.12 behind a Z.
+    let with_colon = || {
+        let (hours, minutes) = text.split_at_checked(text.len().checked_sub(2)?)?;
+        OffsetDateTime::parse(&format!("{}:{minutes}", hours.replace('Z', "")), &Rfc3339).ok()
+    };
+    let time = OffsetDateTime::parse(text, &Rfc3339).ok().or_else(with_colon)?;
+    (time.unix_timestamp_nanos() / 1_000_000).try_into().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn lines_of_mosquitto_sub_are_messages() {
+        for tst in [
+            "1970-01-01T00:00:01.5Z",
+            "1970-01-01T01:00:01.500000+0100",
+            "1970-01-01T01:00:01.500000Z+0100",
+        ] {
+            let line = json!({ "tst": tst, "topic": "t", "retain": 1, "payloadlen": 2, "payload": [255, 0] });
+            let sample = Sample::from_json(&line, 0).unwrap();
+            assert_eq!(
+                (sample.wall_ms, sample.retain, sample.payload),
+                (1_500, true, vec![255, 0])
+            );
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_message_survives_its_json(payload: Vec<u8>, client_id: String, username: Option<String>) {
+            let sample = Sample { topic: "a/b".into(), payload, client_id, username, wall_ms: 7, ..Sample::default() };
+            prop_assert_eq!(Sample::from_json(&sample.to_json(), 0), Ok(sample));
+        }
+
+        #[test]
+        fn other_times_and_bytes_are_rejected(text in "\\PC{0,9}[g-y]\\PC{0,9}") {
+            for member in ["timestamp", "payload_hex"] {
+                let line = json!({ "topic": "t", member: text });
+                prop_assert!(Sample::from_json(&line, 0).is_err());
+            }
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! The engine for operators: conditions, counts, traces, and the reasons why a rule does not fire.
+
+use std::collections::BTreeMap;
+
+use outpost_actors::shard::FeedView;
+use outpost_model::{Meter, Observe};
+use outpost_wasm::Runtime;
+use serde_json::{Value, json};
+
+use crate::judge::Judge;
+use crate::rule::{Condition, Counts, Rule, event_of};
+use crate::{Engine, Program, Sample, Surroundings};
+
+const VERDICTS: [&str; 6] = ["fired", "filtered", "collected", "not_json", "empty", "failed"];
+
+const INCIDENTS: [&str; 6] = [
+    "own_results",
+    "results_refused",
+    "quarantines",
+    "aside_dropped",
+    "state_evicted",
+    "state_damaged",
+];
+
+/// The sums over all rules.
+struct Figures {
+    /// Also the number of rules in each condition.
+    counts: Counts,
+    aside: usize,
+    state_bytes: usize,
+}
+
+impl Engine {
+    pub fn figures(&self) -> impl Observe + use<> {
+        let mut sums = Figures { counts: self.retired.clone(), aside: 0, state_bytes: 0 };
+        for rule in self.rules.values() {
+            sums.counts.add_all(&rule.counts);
+            sums.counts.add(self.condition(rule).name(), 1);
+            sums.aside += rule.aside.len();
+            sums.state_bytes += rule.state.figures().bytes;
+        }
+        sums
+    }
+
+    /// The status of each rule, or of the one with this name. `feeds` are those of the shard.
+    pub fn status(&self, only: Option<&str>, feeds: &[FeedView]) -> Vec<Value> {
+        let feeds: BTreeMap<_, _> = feeds.iter().map(|feed| (&feed.name, feed)).collect();
+        let rules = self.rules.values().filter(|rule| only.is_none_or(|name| name == rule.name()));
+        rules.map(|rule| self.status_of(rule, feeds.get(&rule.feed).copied())).collect()
+    }
+
+    pub fn trace(&self, name: &str) -> Option<Value> {
+        Some(self.rule(name)?.trace.to_json())
+    }
+
+    /// The rules that cannot run, each with the cause.
+    pub fn failing(&self) -> Vec<(String, String)> {
+        let failing = |rule: &Rule| {
+            let condition = self.condition(rule);
+            Some((
+                format!("rule {}", rule.name()),
+                format!("{}: {}", condition.name(), condition.cause()?),
+            ))
+        };
+        self.rules.values().filter_map(failing).collect()
+    }
+
+    /// The reasons why a rule does not fire for a message; without one, for the last message that it has rejected.
+    pub fn why(
+        &self,
+        name: &str,
+        message: Option<Sample>,
+        surroundings: &mut dyn Surroundings,
+    ) -> Option<Value> {
+        let rule = self.rule(name)?;
+        let message =
+            message.or_else(|| Some(Sample::of(&event_of(rule.last_miss.as_ref()?), usize::MAX)));
+        let mut reasons: Vec<String> = self.hindrance(rule).into_iter().collect();
+        match (&rule.program, &message) {
+            (Ok(program), Some(message)) => {
+                reasons.extend(self.explain(rule, program, message, surroundings))
+            }
+            (Ok(program), None) => reasons.push(summary(rule, program)),
+            (Err(_), _) => {}
+        }
+        let message = message.as_ref().map(Sample::to_json);
+        Some(json!({ "message": message, "reasons": reasons, "last_error": rule.last_error }))
+    }
+
+    fn condition(&self, rule: &Rule) -> Condition {
+        rule.condition(&self.settings, &self.catalog)
+    }
+
+    fn status_of(&self, rule: &Rule, feed: Option<&FeedView>) -> Value {
+        let (condition, state) = (self.condition(rule), rule.state.figures());
+        let counts = VERDICTS.iter().chain(&INCIDENTS).map(|name| (*name, rule.counts.get(name)));
+        json!({
+            "name": rule.name(),
+            "version": rule.version,
+            "enabled": rule.enabled,
+            "rule": rule.program.as_ref().ok().map(|program| program.definition()),
+            "state": condition.name(),
+            "cause": condition.cause(),
+            "last_error": rule.last_error,
+            "counts": counts.collect::<Value>(),
+            "queued": feed.map_or(0, |feed| feed.queued),
+            "queue_dropped": feed.map_or(0, |feed| feed.dropped),
+            "aside": rule.aside.len(),
+            "state_keys": state.keys,
+            "state_bytes": state.bytes,
+        })
+    }
+
+    fn hindrance(&self, rule: &Rule) -> Option<String> {
+        let (condition, name) = (self.condition(rule), rule.name());
+        Some(match condition {
+            Condition::Running => return None,
+            Condition::Disabled => {
+                format!("the rule is disabled; `outpost rule enable {name}` starts it")
+            }
+            Condition::Elsewhere => {
+                format!("the rule names other nodes than {:?}", self.settings.node)
+            }
+            _ => format!("the rule is {}: {}", condition.name(), condition.cause()?),
+        })
+    }
+
+    fn explain(
+        &self,
+        rule: &Rule,
+        program: &Program,
+        message: &Sample,
+        surroundings: &mut dyn Surroundings,
+    ) -> Vec<String> {
+        if !program.plan.matches(&message.topic) {
+            return vec![program.mismatch(&message.topic)];
+        }
+        // Instances of their own, so that the running modules stay as they are.
+        let mut modules = Runtime::default();
+        modules.install(&self.catalog);
+        let mut judge = Judge { settings: &self.settings, modules: &mut modules, surroundings };
+        let reasons = judge.explain(program, &rule.state, &message.event());
+        if reasons.is_empty() {
+            vec!["the rule accepts this message now".to_owned()]
+        } else {
+            reasons
+        }
+    }
+}
+
+impl Observe for Figures {
+    fn observe(&self, meter: &mut dyn Meter) {
+        let count = |name| (name, self.counts.get(name));
+        meter.set_by("rules.rules", "state", Condition::NAMES.map(count));
+        meter.set_by("rules.evaluations_total", "verdict", VERDICTS.map(count));
+        INCIDENTS
+            .iter()
+            .for_each(|name| meter.set(&format!("rules.{name}_total"), self.counts.get(name)));
+        meter.set("rules.aside", self.aside);
+        meter.set("rules.state_bytes", self.state_bytes);
+    }
+}
+
+/// For a rule that has rejected no message.
+fn summary(rule: &Rule, program: &Program) -> String {
+    let [fired, collected, failed, own] =
+        ["fired", "collected", "failed", "own_results"].map(|name| rule.counts.get(name));
+    if fired + collected + failed + own > 0 {
+        return format!(
+            "the rule has rejected no message: {fired} fired, {collected} went into windows, {failed} failed, {own} were its own results"
+        );
+    }
+    let scope = if program.definition().cluster {
+        ""
+    } else {
+        "; a rule runs on the node that accepts the message"
+    };
+    format!("no message on {} has reached the rule since its start{scope}", program.filters())
+}

@@ -1,0 +1,157 @@
+//! Runs a rule over given messages with a node's shadows, modules and limits. Its state starts empty, and no action is carried out.
+
+use outpost_rules::{Event, State};
+use outpost_wasm::{Catalog, Runtime};
+use serde_json::{Value, json};
+
+use crate::action::{Output, Target};
+use crate::judge::{Judge, Judgement};
+use crate::sample::put_payload;
+use crate::{Engine, Program, Sample, Settings, Surroundings};
+
+/// CPU time of one `outpost rule test`. A longer test is refused; split its messages.
+pub const RULE_TEST_CPU_MS_MAX: u64 = 5_000;
+
+/// Bytes of the results and outputs of one `outpost rule test`. A test with more is refused; split its messages.
+pub const RULE_TEST_BYTES_MAX: usize = 4 << 20;
+
+/// The bytes that count for an answer, a result or an output beside its payload.
+const ENTRY_BYTES: usize = 64;
+
+pub struct Trial {
+    settings: Settings,
+    catalog: Catalog,
+}
+
+struct Run<'a> {
+    judge: Judge<'a>,
+    program: &'a Program,
+    state: State,
+    answers: Vec<Value>,
+    began_us: u64,
+    bytes: usize,
+}
+
+impl Engine {
+    pub fn trial(&self) -> Trial {
+        Trial { settings: self.settings.clone(), catalog: self.catalog.clone() }
+    }
+}
+
+impl Trial {
+    /// One answer for each message and each window. Open windows are closed at the end.
+    pub fn run(
+        &self,
+        program: &Program,
+        messages: &[Sample],
+        surroundings: &mut dyn Surroundings,
+    ) -> Result<Vec<Value>, String> {
+        let (mut modules, began_us) = (Runtime::default(), surroundings.cpu_us());
+        modules.install(&self.catalog);
+        let judge = Judge { settings: &self.settings, modules: &mut modules, surroundings };
+        let state = State::new(self.settings.state);
+        let mut run = Run { judge, program, state, answers: Vec::new(), began_us, bytes: 0 };
+        for (message, number) in messages.iter().zip(1..) {
+            while run.close_window(message.wall_ms)? {}
+            run.take(&message.event(), number)?;
+        }
+        while let Some(deadline_ms) = run.state.next_deadline_ms()
+            && run.close_window(deadline_ms)?
+        {}
+        Ok(run.answers)
+    }
+}
+
+impl Run<'_> {
+    fn take(&mut self, event: &Event<'_>, number: u64) -> Result<(), String> {
+        let answer = json!({ "message": number, "topic": event.topic });
+        if !self.program.plan.matches(event.topic) {
+            return self.push(answer, "no_match", vec![self.program.mismatch(event.topic)]);
+        }
+        // Before the evaluation, which changes the state.
+        let is_stateful = self.program.plan.is_stateful() && self.program.plan.modules().is_empty();
+        let early = is_stateful.then(|| self.judge.explain(self.program, &self.state, event));
+        let evicted = self.state.figures().evicted;
+        let judgement = self.judge.event(self.program, &mut self.state, event);
+        let mut reasons = match early {
+            _ if !judgement.is_miss() => Vec::new(),
+            Some(reasons) => reasons,
+            // A second call would change the memory of a module.
+            None if !self.program.plan.modules().is_empty() => Vec::new(),
+            None => self.judge.explain(self.program, &self.state, event),
+        };
+        if self.state.figures().evicted > evicted {
+            reasons.push("the state is full, so a key was dropped (rules.state_keys_max, rules.state_bytes_max)".into());
+        }
+        self.answer(answer, &judgement, reasons)
+    }
+
+    fn close_window(&mut self, wall_ms: u64) -> Result<bool, String> {
+        let Some((window, judgement)) = self.judge.window(self.program, &mut self.state, wall_ms)
+        else {
+            return Ok(false);
+        };
+        let answer = json!({ "window_end": window.wall_ms, "topic": window.topic });
+        self.answer(answer, &judgement, Vec::new()).map(|()| true)
+    }
+
+    fn answer(
+        &mut self,
+        mut answer: Value,
+        judgement: &Judgement,
+        mut reasons: Vec<String>,
+    ) -> Result<(), String> {
+        let payloads = judgement
+            .outputs
+            .iter()
+            .map(|output| output.message.payload.len() + output.message.topic.len());
+        let sizes = judgement.results.iter().map(Vec::len).chain(payloads);
+        self.bytes += sizes.map(|size| size + ENTRY_BYTES).sum::<usize>();
+        answer["results"] =
+            judgement.results.iter().map(|bytes| with_payload(json!({}), bytes)).collect();
+        answer["outputs"] = judgement.outputs.iter().map(output).collect();
+        answer["log"] = judgement.log.clone().into();
+        answer["cpu_us"] = judgement.cpu_us.into();
+        reasons.extend(judgement.error().map(str::to_owned));
+        reasons.extend(self.judge.settings.slowness(judgement.cpu_us));
+        self.push(answer, judgement.name(), reasons)
+    }
+
+    fn push(
+        &mut self,
+        mut answer: Value,
+        verdict: &str,
+        reasons: Vec<String>,
+    ) -> Result<(), String> {
+        self.bytes += ENTRY_BYTES + reasons.iter().map(String::len).sum::<usize>();
+        (answer["verdict"], answer["reasons"]) = (verdict.into(), reasons.into());
+        self.answers.push(answer);
+        if self.bytes > RULE_TEST_BYTES_MAX {
+            return Err(format!(
+                "the results exceed {RULE_TEST_BYTES_MAX} bytes (RULE_TEST_BYTES_MAX); test fewer messages"
+            ));
+        }
+        if self.judge.surroundings.cpu_us().saturating_sub(self.began_us)
+            > RULE_TEST_CPU_MS_MAX * 1_000
+        {
+            return Err(format!(
+                "the test exceeds {RULE_TEST_CPU_MS_MAX} ms (RULE_TEST_CPU_MS_MAX); test fewer messages"
+            ));
+        }
+        Ok(())
+    }
+}
+
+fn output(Output { target, message }: &Output) -> Value {
+    let (action, to) = match target {
+        Target::Subscribers => ("publish", &*message.topic),
+        Target::Shadow => ("shadow", &*message.topic),
+        Target::Sink(name) => ("sink", &**name),
+    };
+    with_payload(json!({ "action": action, "to": to }), &message.payload)
+}
+
+fn with_payload(mut json: Value, bytes: &[u8]) -> Value {
+    put_payload(&mut json, bytes);
+    json
+}
