@@ -25,6 +25,9 @@ struct Arguments {
     /// Let nodes relay. Seeds take turns: star, star with two centres, chain, ring, full mesh; 3 to 7 nodes.
     #[arg(long)]
     relay: bool,
+    /// Let each node run rules with state.
+    #[arg(long, conflicts_with = "restore")]
+    rules: bool,
     /// Number of nodes.
     #[arg(long, value_parser = clap::value_parser!(u8).range(3..=100))]
     nodes: Option<u8>,
@@ -50,8 +53,9 @@ fn main() -> ExitCode {
         }
         return ExitCode::from(2);
     };
-    let Arguments { trace, roam, restore, relay, nodes, .. } = arguments;
-    let options = Options { trace, roam, restore, relay, nodes: nodes.map(usize::from), mutant };
+    let Arguments { trace, roam, restore, relay, rules, nodes, .. } = arguments;
+    let options =
+        Options { trace, roam, restore, relay, rules, nodes: nodes.map(usize::from), mutant };
     let (from, to) = match arguments.replay {
         Some(seed) => (seed, seed + 1),
         None => arguments.seeds,
@@ -132,8 +136,9 @@ fn command(seed: u64, arguments: &Arguments) -> String {
     let roam = if arguments.roam { " --roam" } else { "" };
     let restore = if arguments.restore { " --restore" } else { "" };
     let relay = if arguments.relay { " --relay" } else { "" };
+    let rules = if arguments.rules { " --rules" } else { "" };
     let nodes = arguments.nodes.map_or_else(String::new, |nodes| format!(" --nodes {nodes}"));
-    format!("cargo sim --replay {seed} --trace{roam}{restore}{relay}{nodes}{mutant}")
+    format!("cargo sim --replay {seed} --trace{roam}{restore}{relay}{rules}{nodes}{mutant}")
 }
 
 fn mutant_of(name: Option<&str>) -> Result<Option<Mutant>, ()> {

@@ -6,7 +6,7 @@
 //!                 └──────────── history ◀── interest, versions ──┘
 //!                                  └─▶ checkers, once everything is healed and at rest
 //! ```
-//! What is real: the shard, the shadow hub, the MQTT codec, the peers' protocol, the memory store. What is played: sockets,
+//! What is real: the shard, the shadow hub, the rule engine, the MQTT codec, the peers' protocol, the memory store. What is played: sockets,
 //! QUIC, disks, clocks and threads.
 
 pub mod checkers;
@@ -22,6 +22,7 @@ pub mod node;
 pub mod random;
 pub mod restoring;
 pub mod roaming;
+pub mod rules;
 pub mod topology;
 pub mod workload;
 pub mod world;
@@ -62,11 +63,13 @@ pub enum Mutant {
     RelayLoses,
     /// A message crosses a link once for each node behind it.
     RepeatsInFull,
+    /// A crash loses the state of rules, but not their cursors.
+    RuleStateLost,
 }
 
 impl Mutant {
     /// All of them, with the name the command line uses.
-    pub const ALL: [(&'static str, Self); 16] = [
+    pub const ALL: [(&'static str, Self); 17] = [
         ("acks-before-sync", Self::AcksBeforeSync),
         ("shadow-before-sync", Self::ShadowBeforeSync),
         ("disk-keeps-nothing", Self::DiskKeepsNothing),
@@ -83,6 +86,7 @@ impl Mutant {
         ("shares-everywhere", Self::SharesEverywhere),
         ("relay-loses", Self::RelayLoses),
         ("repeats-in-full", Self::RepeatsInFull),
+        ("rule-state-lost", Self::RuleStateLost),
     ];
 }
 
@@ -95,6 +99,8 @@ pub struct Options {
     pub restore: bool,
     /// Nodes relay for each other, in the seed's [`topology::Topology`].
     pub relay: bool,
+    /// Each node runs rules. When off, this has no effect on a seed's run.
+    pub rules: bool,
     /// Overrides the number of nodes.
     pub nodes: Option<usize>,
     pub mutant: Option<Mutant>,

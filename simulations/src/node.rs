@@ -21,6 +21,7 @@ use outpost_store::{Lsn, Space, Store};
 use crate::Mutant;
 use crate::disk::Disk;
 use crate::mesh::MeshNode;
+use crate::rules::Rules;
 
 /// A client's connection to a node, named by the client and its count of connections.
 pub type Link = (usize, u64);
@@ -98,6 +99,8 @@ pub struct Node {
     pub syncing: bool,
     /// In runs with relays, while the node is up.
     pub(crate) mesh: Option<MeshNode>,
+    /// In runs with rules.
+    pub(crate) rules: Option<Rules>,
     mutant: Option<Mutant>,
     process: Option<Process>,
     wanted: VecDeque<Wanted>,
@@ -116,6 +119,7 @@ impl Node {
             syncing: false,
             mutant,
             mesh: None,
+            rules: None,
             process: None,
             wanted: VecDeque::new(),
         }
@@ -140,8 +144,11 @@ impl Node {
             (config.peer_window_bytes, config.backlog_after_ms) = (*bytes..=bytes + 500, 0);
         }
         let store: Arc<dyn Store> = self.disk.clone();
-        let shard = Shard::open(config, Arc::new(OpenGate), store, now)
+        let mut shard = Shard::open(config, Arc::new(OpenGate), store, now)
             .expect("reads of a memory store do not fail");
+        if let Some(rules) = &mut self.rules {
+            rules.start(&name_of(self.index), &mut shard, &*self.disk, random, now);
+        }
         let config = HubConfig {
             node: self.id,
             node_name: name_of(self.index),
@@ -291,6 +298,9 @@ impl Node {
     pub fn end_turn(&mut self, now: Now) -> Vec<Wanted> {
         self.turn_planned = false;
         if let Some(process) = self.process.as_mut() {
+            if let Some(rules) = &mut self.rules {
+                rules.step(&mut process.shard, now);
+            }
             process.end_turn(&self.disk, self.mutant, now, &mut self.wanted);
         }
         self.wanted.drain(..).collect()
@@ -313,6 +323,7 @@ impl Node {
         !self.turn_planned
             && !self.syncing
             && self.disk.waiting() == 0
+            && self.rules.as_ref().is_none_or(Rules::is_idle)
             && self.process.as_ref().is_some_and(|p| {
                 p.shadows.is_idle() && p.conns.values().all(|conn| conn.input.is_empty())
             })

@@ -17,6 +17,7 @@ use crate::node::{Link, Node, Wanted};
 use crate::random::Random;
 use crate::restoring::Restores;
 use crate::roaming::Roams;
+use crate::rules::Rules;
 use crate::topology::Topology;
 use crate::workload::Workload;
 use crate::{Mutant, Options, checkers};
@@ -186,6 +187,9 @@ impl World {
 
     fn prepare(&mut self) {
         self.faults.draw_clocks(&mut self.nodes);
+        for node in &mut self.nodes {
+            node.rules = self.options.rules.then(Rules::default);
+        }
         self.prepare_clients();
         self.prepare_roaming();
         self.prepare_restores();
@@ -416,6 +420,14 @@ impl World {
         } else if self.stage < Stage::Probe {
             self.close_ambiguous_spans();
             self.probe();
+            self.enter(Stage::Probe);
+        } else if self
+            .nodes
+            .iter()
+            .filter_map(|node| node.rules.as_ref())
+            .any(|rules| !rules.is_flushing)
+        {
+            self.nodes.iter_mut().filter_map(|node| node.rules.as_mut()).for_each(Rules::flush);
             self.enter(Stage::Probe);
         } else {
             checkers::check(self);

@@ -22,12 +22,13 @@ fn failures(seeds: impl IntoIterator<Item = u64>, options: Options) -> String {
     let roam = if options.roam { " --roam" } else { "" };
     let restore = if options.restore { " --restore" } else { "" };
     let relay = if options.relay { " --relay" } else { "" };
+    let rules = if options.rules { " --rules" } else { "" };
     for seed in seeds {
         let Outcome { violations, .. } = run(seed, options);
         if let Some(first) = violations.first() {
             let _ = writeln!(
                 text,
-                "cargo sim --replay {seed} --trace{roam}{restore}{relay}   # {first}"
+                "cargo sim --replay {seed} --trace{roam}{restore}{relay}{rules}   # {first}"
             );
         }
     }
@@ -69,6 +70,11 @@ fn stars_chains_and_rings_keep_the_promises_of_direct_links() {
 }
 
 #[test]
+fn rules_count_each_accepted_message_once() {
+    assert_eq!(failures(0..40, Options { rules: true, ..Options::default() }), "");
+}
+
+#[test]
 fn equal_seeds_give_equal_runs() {
     let mut hashes = std::collections::BTreeSet::new();
     for seed in 0..TWICE {
@@ -82,7 +88,7 @@ fn equal_seeds_give_equal_runs() {
 
 fn find(mutant: Mutant) -> Option<(u64, String)> {
     let relay = matches!(mutant, Mutant::RelayLoses | Mutant::RepeatsInFull);
-    let sound = Options { relay, ..Options::default() };
+    let sound = Options { relay, rules: mutant == Mutant::RuleStateLost, ..Options::default() };
     let options = Options { mutant: Some(mutant), ..sound };
     (0..MUTANT_SEEDS).find_map(|seed| {
         let first = run(seed, options).violations.into_iter().next()?;

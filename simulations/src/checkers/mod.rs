@@ -9,6 +9,7 @@ mod matching;
 mod order;
 mod residence;
 mod retained;
+mod rules;
 mod shadows;
 mod shares;
 
@@ -18,12 +19,13 @@ use crate::world::World;
 const REPORTED_MAX: usize = 3;
 
 pub fn check(world: &mut World) {
-    let checkers: [fn(&World) -> Vec<String>; 11] = [
+    let checkers: [fn(&World) -> Vec<String>; 12] = [
         delivery::check,
         exactly_once::check,
         order::check,
         matching::check,
         retained::check,
+        rules::check,
         shadows::check,
         shares::check,
         residence::check,
