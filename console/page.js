@@ -16,6 +16,7 @@ export const TITLES = {
   topics: "Topics",
   actors: "Actors",
   trace: "Trace",
+  rules: "Rules",
   hardware: "Bridges and hardware",
   rollouts: "Firmware",
   config: "Configuration",

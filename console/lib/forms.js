@@ -19,6 +19,11 @@ export function input(label, name, attributes = {}) {
   return h("label.grows", {}, label, h("input", { name, ...plain, ...attributes }));
 }
 
+export function textarea(label, name, value, attributes = {}) {
+  const area = h("textarea", { name, value, rows: 4, spellcheck: "false", ...attributes });
+  return h("label.fills", {}, label, area);
+}
+
 /** `options` has a text for each value. */
 export function select(label, name, options, chosen) {
   const option = ([value, text]) => h("option", { value, selected: value === chosen }, text);

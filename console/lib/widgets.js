@@ -5,9 +5,9 @@ import { bytes, words } from "./format.js";
 import { address } from "./route.js";
 
 const TONES = {
-  good: /^(ok|up|connected|running|online|enabled|applied|allow)$/,
+  good: /^(ok|up|connected|running|online|enabled|applied|allow|fired)$/,
   warn: /^(degraded|pending|paused|restarting|connecting|waiting|unknown|expired)$/,
-  bad: /down|silent|unreachable|quarantined|refused|dropped|rejected|deny|fail|full|lost|stall|offline/,
+  bad: /down|silent|unreachable|quarantined|refused|dropped|rejected|deny|fail|full|lost|stall|offline|invalid/,
 };
 
 export const muted = (...text) => h("span.muted", {}, text);

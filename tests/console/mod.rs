@@ -3,6 +3,7 @@
 mod hostile;
 mod lab;
 mod rollouts;
+mod rules;
 mod sessions;
 mod streams;
 mod views;
