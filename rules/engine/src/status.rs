@@ -1,6 +1,7 @@
 //! The engine for operators: conditions, counts, traces, and the reasons why a rule does not fire.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use outpost_actors::shard::FeedView;
 use outpost_model::{Meter, Observe};
@@ -73,6 +74,7 @@ impl Engine {
         surroundings: &mut dyn Surroundings,
     ) -> Option<Value> {
         let rule = self.rule(name)?;
+        let is_past = message.is_none();
         let message =
             message.or_else(|| Some(Sample::of(&event_of(rule.last_miss.as_ref()?), usize::MAX)));
         let mut reasons: Vec<String> = self.hindrance(rule).into_iter().collect();
@@ -82,6 +84,13 @@ impl Engine {
             }
             (Ok(program), None) => reasons.push(summary(rule, program)),
             (Err(_), _) => {}
+        }
+        let varies =
+            |program: &Arc<Program>| program.plan.is_stateful() || program.plan.reads_shadows();
+        if is_past && message.is_some() && rule.program.as_ref().is_ok_and(varies) {
+            reasons.push(
+                "(with the state and the shadows as they are now, after this message)".to_owned(),
+            );
         }
         let message = message.as_ref().map(Sample::to_json);
         Some(json!({ "message": message, "reasons": reasons, "last_error": rule.last_error }))
