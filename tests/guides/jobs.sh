@@ -38,5 +38,5 @@ listener = [{ name = "sdks", transport = "tls", bind = "127.0.0.1:8884", cert = 
 security.acl = [{ effect = "allow", who = "user:sdk-1", filter = "$aws/things/%u/jobs/#" }]
 END
     systemctl restart outpost
-    python3 -u -X faulthandler "$REPO/tests/guides/jobs_sdks.py"
+    python3 -u "$REPO/tests/guides/jobs_sdks.py"
 fi

@@ -1,5 +1,6 @@
 """Runs awscli and both Python device SDKs of AWS against the node of jobs.sh, as the thing sdk-1."""
 import json
+import os
 import queue
 import subprocess
 import sys
@@ -59,6 +60,7 @@ def new_sdk():
     assert firsts.get(timeout=WAIT_S).execution is None and lists.get(timeout=WAIT_S).jobs == {}
     client.stop()
     print("awsiotsdk: notified, listed, started, described and updated")
+    return client, jobs, streams
 
 
 def old_sdk():
@@ -110,6 +112,8 @@ def command_line():
     assert [job["jobId"] for job in aws("iot list-jobs --status COMPLETED --page-size 2")["jobs"]] == ["flush-1", "new", "old"]
 
 
-new_sdk()
+# awscrt 0.36 crashes in its own thread when these objects are freed, so they stay to the end.
+kept = new_sdk()
 old_sdk()
 command_line()
+os._exit(0)
