@@ -33,9 +33,13 @@ fn main() {
     // Kept to the end, so that no case reuses the memory of another.
     let _kept: Vec<_> = cases.iter().map(Case::measure).collect();
     let case = &cases[0];
-    let (mut runtime, before) = (Runtime::default(), resident_kb());
-    (0..SWAPS).for_each(|version| case.start(&mut runtime, &case.signed(version)));
-    println!("{SWAPS} swaps of {}: {:.0} kB more", case.title, resident_kb() - before);
+    let mut runtime = Runtime::default();
+    let mut swap = || {
+        (0..SWAPS).for_each(|version| case.start(&mut runtime, &case.signed(version)));
+        resident_kb()
+    };
+    let (warm, later) = (swap(), swap());
+    println!("{}: {warm:.0} kB after {SWAPS} swaps, {later:.0} kB after twice as many", case.title);
 }
 
 fn cases() -> Vec<Case> {

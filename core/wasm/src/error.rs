@@ -39,7 +39,7 @@ pub enum LoadError {
     #[error("the code is not accepted: {0}")]
     Code(String),
     #[error(
-        "the module imports {0:?}; only the functions emit, log, state_get and state_set of `env` exist, so build it without WASI and JavaScript bindings"
+        "the module imports {0:?}; only the functions emit, log, state_get and state_set of `env` exist, and WASI only with `--abi b37`"
     )]
     Import(String),
     #[error("the module must export {0}")]

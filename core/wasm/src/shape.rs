@@ -1,6 +1,6 @@
 //! Limits on the form of code. They bound the compilation and the start, which fuel does not cover.
 
-use wasmparser::{ElementItems, FunctionBody, Operator, Parser, Payload};
+use wasmparser::{ElementItems, Encoding, FunctionBody, Operator, Parser, Payload};
 
 use crate::LoadError;
 
@@ -25,6 +25,10 @@ pub(crate) fn check(code: &[u8]) -> Result<(), LoadError> {
     let mut table_entries = 0;
     for payload in Parser::new(0).parse_all(code).map_while(Result::ok) {
         match payload {
+            Payload::Version { encoding: Encoding::Component, .. } => {
+                let why = "it is a component; build a core module, for wasm32-unknown-unknown";
+                return Err(LoadError::Code(why.into()));
+            }
             Payload::ImportSection(all) => within(all.count(), NAMES_MAX, "imports (NAMES_MAX)")?,
             Payload::ExportSection(all) => within(all.count(), NAMES_MAX, "exports (NAMES_MAX)")?,
             Payload::ElementSection(all) => {

@@ -242,6 +242,7 @@ fn hostile_encodings_are_refused() {
         "not accepted",
     );
     refused("large file", &raw(&vec![0; 1_000_000]), "MODULE_BYTES_MAX");
+    refused("component", &signed_code(3, Abi::Outpost, b"\0asm\r\0\x01\0"), "build a core module");
     refused("native program", &signed_code(3, Abi::Outpost, b"\x7fELF"), "not binary WebAssembly");
 }
 
