@@ -23,6 +23,7 @@ guides! {
     console stolen_node three_nodes tracing upgrade
     drivers dtls mqtt_sn heartbeats lwm2m
     edgex exporters modbus
+    modules
     sinks
     jobs
     hawkbit

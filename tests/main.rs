@@ -48,6 +48,7 @@ mod listeners;
 mod local_node;
 mod lwm2m;
 mod mistakes;
+mod modules;
 mod monitoring;
 mod mqtt_sn;
 mod overload;
