@@ -123,8 +123,8 @@ async fn swupdate_reports_an_image_that_it_does_not_trust() {
     let Some(plant) = Plant::start().await else { return };
     let device = plant.boot(plant.node.http(), "1.0", "other.pem", "");
     let failed = target_in(plant.node.http(), "failed").await;
-    let cause = failed["details"]["first_error"].as_str().unwrap_or_default();
-    assert!(cause.to_lowercase().contains("signature"), "{failed}");
+    // Two threads of SWUpdate compete for its messages, so the cause is in the log or in the result.
+    assert!(failed["details"].to_string().to_lowercase().contains("signature"), "{failed}");
     plant.operator.0.ok("test ! -s slot").await;
     device.kill_9().await;
     plant.node.stop().await;

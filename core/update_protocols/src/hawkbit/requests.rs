@@ -12,7 +12,7 @@ const BEFORE_REBOOT: [&str; 2] = ["All Chunks Installed.", "Update Installed, Te
 /// SWUpdate's texts for `-c 2` and `-c 3`.
 const AFTER_REBOOT: [&str; 2] = ["Update Installed.", "Update Failed."];
 
-const FIRST_ERROR: &str = "first_error";
+const ERRORS: &str = "errors";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Subject {
@@ -34,7 +34,7 @@ pub struct Feedback {
     execution: Execution,
     code: Option<i64>,
     details: String,
-    first_error: Option<String>,
+    errors: Vec<String>,
 }
 
 impl Feedback {
@@ -47,22 +47,17 @@ impl Feedback {
             other => vec![plain(other)],
         };
         let execution = execution(status)?;
-        let is_log = execution == Execution::Proceeding && lines.len() > 1;
-        let error = lines.iter().find(|line| is_log && line.starts_with("ERROR"));
-        let first_error = error.map(|line| format!("{line:.200}"));
-        Ok(Self {
-            execution,
-            code: status["code"].as_i64(),
-            details: lines.join("; "),
-            first_error,
-        })
+        let is_error =
+            |line: &&String| execution == Execution::Proceeding && line.starts_with("ERROR");
+        let errors = lines.iter().filter(is_error).cloned().collect();
+        Ok(Self { execution, code: status["code"].as_i64(), details: lines.join("; "), errors })
     }
 
-    /// Takes over from the stored details. SWUpdate has the cause of a failure in its log, and not in its result.
+    /// Keeps the stored errors until the image is written. SWUpdate's result often lacks the cause that its log had.
     pub fn continue_after(&mut self, stored: &Pairs) {
-        if self.execution == Execution::Failed {
-            self.first_error = stored.get(FIRST_ERROR).cloned();
-        }
+        let is_unwritten = matches!(self.execution, Execution::Proceeding | Execution::Failed)
+            && !BEFORE_REBOOT.contains(&&*self.details);
+        self.errors.splice(..0, stored.get(ERRORS).filter(|_| is_unwritten).cloned());
     }
 
     /// `None`: the feedback is about an earlier action. SWUpdate sends the result of `-c` for any new offer.
@@ -93,12 +88,13 @@ impl Feedback {
 
     /// `None` keeps the earlier details, which often hold the cause of a failure.
     fn stored_details(&self) -> Option<Pairs> {
-        let kept = &self.details[..self.details.floor_char_boundary(FEEDBACK_DETAILS_BYTES_MAX)];
-        let message = (!kept.is_empty()).then(|| ("message".to_owned(), kept.to_owned()));
-        let code = self.code.map(|code| ("code".to_owned(), code.to_string()));
-        let error = self.first_error.clone().map(|line| (FIRST_ERROR.to_owned(), line));
-        Some([message, code, error].into_iter().flatten().collect())
-            .filter(|pairs: &Pairs| !pairs.is_empty())
+        let code = self.code.map(|code| code.to_string()).unwrap_or_default();
+        let texts =
+            [("message", &self.details), ("code", &code), (ERRORS, &self.errors.join("; "))];
+        let cut = |text: &str| text[..text.floor_char_boundary(FEEDBACK_DETAILS_BYTES_MAX)].into();
+        let given = texts.into_iter().filter(|(_, text)| !text.is_empty());
+        let pairs: Pairs = given.map(|(name, text)| (name.into(), cut(text))).collect();
+        (!pairs.is_empty()).then_some(pairs)
     }
 }
 

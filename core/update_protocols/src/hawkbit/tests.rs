@@ -147,6 +147,20 @@ fn a_failure_counts_although_swupdate_has_not_escaped_its_message() {
 }
 
 #[test]
+fn errors_in_the_log_stay_until_the_image_is_written() {
+    let after = |stored: &Pairs, words: &str| {
+        let mut feedback = Feedback::parse(swupdate(words).as_bytes()).unwrap();
+        feedback.continue_after(stored);
+        feedback.report(Subject::Deployment, Status::InProgress).unwrap().details.unwrap()
+    };
+    let first = after(&Pairs::new(), r#"proceeding none ERROR a", "other"#);
+    let second = after(&first, "proceeding none ERROR b");
+    let failed = json!({ "errors": "ERROR a; ERROR b", "message": "no image" });
+    assert_eq!(json!(after(&second, "closed failure no image")), failed);
+    assert!(!after(&second, "proceeding none All Chunks Installed.").contains_key("errors"));
+}
+
+#[test]
 fn bad_bodies_get_their_cause() {
     let utf16: Vec<u8> = "{}".encode_utf16().flat_map(u16::to_le_bytes).collect();
     for (body, cause) in [
