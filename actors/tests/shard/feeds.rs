@@ -9,6 +9,7 @@ use outpost_actors::shard::{FeedEntry, FeedSpec, LocalPublish};
 use outpost_flow::QueueFull;
 use outpost_model::TopicFilter;
 use outpost_mqtt::packet::{Connect, ReasonCode};
+use serde_json::Value;
 
 use crate::world::{World, publish, v5};
 
@@ -111,17 +112,37 @@ fn a_full_feed_is_bounded_under_each_policy() {
             config.queue_messages_max = 2;
             config.queue_full = vec![(TopicFilter::new("#").unwrap(), policy)];
         });
-        open(&mut world, &[], false);
-        for payload in ["a", "b", "c", "d"] {
-            let (now, message) = (world.now(), LocalPublish::new("t", payload));
-            assert!(world.shard_mut(0).append_to_feed(FEED, message, Bytes::from("rule"), now));
+        open(&mut world, &["$events/device_quarantined"], false);
+        for device in ["a", "b", "c", "d"] {
+            let now = world.now();
+            world.shard_mut(0).hardware_quarantined(device, "it hangs", now);
         }
         world.sync();
-        assert!(!world.shard(0).feed_has_room(FEED));
         assert_eq!(world.shard(0).feeds("")[0].dropped, 2);
-        assert_eq!(read(&mut world)[0].lineage, "rule");
-        assert_eq!(take(&mut world).concat(), kept, "{policy:?}");
+        let device =
+            |event: &String| serde_json::from_str::<Value>(event).unwrap()["device"].clone();
+        let devices: Vec<_> = take(&mut world).iter().map(device).collect();
+        assert_eq!(devices, kept.chars().map(String::from).collect::<Vec<_>>(), "{policy:?}");
     }
+}
+
+#[test]
+fn results_pass_a_full_queue_that_refuses_publishers() {
+    let mut world = World::with(1, |config| {
+        config.queue_messages_max = 2;
+        config.queue_full = vec![(TopicFilter::new("#").unwrap(), QueueFull::Refuse)];
+    });
+    open(&mut world, &["t"], false);
+    assert!(!world.shard(0).refuses_topic("t", "reader"));
+    for payload in ["a", "b", "c"] {
+        let (now, message) = (world.now(), LocalPublish::new("t", payload));
+        world.shard_mut(0).publish_result(message, Bytes::from("rule"), now).unwrap();
+    }
+    world.sync();
+    assert!(world.shard(0).refuses_topic("t", "reader") && world.shard(0).feed_refuses(FEED, "t"));
+    assert!(!world.shard(0).refuses_topic("t", FEED), "a reader never waits for itself");
+    assert_eq!(read(&mut world)[0].lineage, "rule");
+    assert_eq!(take(&mut world).concat(), "abc");
 }
 
 #[derive(Debug)]

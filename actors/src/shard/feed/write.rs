@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use outpost_flow::QueueFull;
-use outpost_model::{Message, Now, QoS};
+use outpost_model::{Message, QoS};
 use outpost_mqtt::window::Outbound;
 use outpost_store::Space;
 use outpost_telemetry::Step;
@@ -20,27 +19,6 @@ use crate::shard::{LocalPublish, Shard};
 const BUFFER_BYTES: usize = 4 << 20;
 
 impl Shard {
-    /// Adds a message to one feed without routing it. `false`: there is no such feed.
-    pub fn append_to_feed(
-        &mut self,
-        name: &str,
-        local: LocalPublish,
-        lineage: Bytes,
-        now: Now,
-    ) -> bool {
-        self.set_now(now);
-        let Some(session) = self.feeds.find(name) else { return false };
-        let message = self.unrouted(local);
-        let entry = FeedEntry { lineage, ..self.new_entry(session, &message, None) };
-        self.add_entry(session, entry, false);
-        true
-    }
-
-    /// Whether a feed takes another entry without dropping one.
-    pub fn feed_has_room(&self, name: &str) -> bool {
-        self.feeds.find(name).is_some_and(|session| !self.lacks_room(&self.sessions[session]))
-    }
-
     /// Accepts a message that only feeds receive.
     pub(super) fn unrouted(&mut self, local: LocalPublish) -> Arc<Message> {
         let LocalPublish { topic, payload, qos, retain, expiry_s, properties, .. } = local;
