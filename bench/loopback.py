@@ -1,4 +1,4 @@
-"""Nodes on loopback, for `bench/collector`, `bench/sinks` and `bench/watch`. The program is $OUTPOST, else a release build."""
+"""Nodes on loopback, for the scripts in this folder. The program is $OUTPOST, else a release build."""
 import atexit, json, os, pathlib, socket, subprocess, sys, tempfile, time, urllib.request
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
@@ -54,6 +54,10 @@ class Node:
         until(f"{name} starts", lambda: self.get("stats"))
 
     def get(self, path):
+        return self.ask("GET", path)
+
+    def ask(self, method, path, body=None):
+        data = body and json.dumps(body).encode()
         login = {"Authorization": f"Bearer {self.token}"}
-        with HTTP.open(urllib.request.Request(f"http://127.0.0.1:{self.http}/api/v1/{path}", headers=login), timeout=30) as answer:
+        with HTTP.open(urllib.request.Request(f"http://127.0.0.1:{self.http}/api/v1/{path}", data, login, method=method), timeout=30) as answer:
             return json.load(answer)
