@@ -70,7 +70,7 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
         sys_interval_ms: u64::from(config.node.sys_interval_s) * 1000,
         payload_format_check: config.security.payload_format_check,
         device_topics: crate::hardware::config::device_topics(config),
-        serves_jobs: config.jobs.serve_mqtt,
+        serves_jobs: crate::jobs::serves_mqtt(config),
         response_information: config.security.response_information.clone(),
         // The configuration was checked, so the address is valid.
         redirect: config.node.moved_to.as_deref().and_then(|to| Redirect::new(to, true).ok()),

@@ -15,7 +15,7 @@ use outpost_mqtt::packet::ReasonCode;
 use outpost_update_clients::jobs::{Bus, Inbox, Jobs, Service};
 
 use crate::config::schema::section;
-use crate::config::{Checks, Config};
+use crate::config::{BridgeDirection, Checks, Config};
 use crate::data_thread::{Command, DataThreadHandle};
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
@@ -28,9 +28,27 @@ section! {
     /// AWS IoT Jobs.
     pub struct JobKeys {
         /// Whether the node answers requests below `$aws/things/THING/jobs/`, and alone publishes answers and
-        /// notifications there. Turn it off if a bridge or another program serves these topics.
-        pub serve_mqtt: bool = true;
+        /// notifications there. Turn it off if another program serves these topics. Left out: on, unless a bridge
+        /// brings them in.
+        pub serve_mqtt: Option<bool> = None;
     }
+}
+
+/// Whether the node serves the topics of jobs. A bridge that brings them from AWS goes on working without the key.
+pub(crate) fn serves_mqtt(config: &Config) -> bool {
+    let topics = config.bridge.iter().flat_map(|bridge| &bridge.topic);
+    let mut inward = topics.filter(|topic| topic.direction != BridgeDirection::Out);
+    let is_bridged =
+        inward.any(|topic| covers_jobs(&format!("{}{}", topic.local_prefix, topic.pattern)));
+    config.jobs.serve_mqtt.unwrap_or(!is_bridged)
+}
+
+fn covers_jobs(filter: &str) -> bool {
+    let root = ["$aws", "things", "", "jobs"].into_iter();
+    let levels = filter.split('/').chain(std::iter::repeat("/")).zip(root);
+    let mut fixed = levels.take_while(|(level, _)| *level != "#");
+    filter.starts_with("$aws/")
+        && fixed.all(|(level, wanted)| level == wanted || level == "+" || wanted.is_empty())
 }
 
 pub struct JobsFeature {
@@ -50,7 +68,7 @@ impl Configured for JobsFeature {
             jobs: Jobs::new(node.rollouts.clone(), node.images.clone()),
             inbox: node.job_requests.clone(),
             data_thread: node.data_thread.clone(),
-            serves_mqtt: node.config.jobs.serve_mqtt,
+            serves_mqtt: serves_mqtt(node.config),
         })
     }
 }

@@ -1,14 +1,16 @@
 //! A device reaches only its own jobs, and only the node publishes answers.
 
 use outpost_node::Hooks;
-use outpost_node::config::{Acl, Config};
+use outpost_node::config::{Acl, BridgeDirection, Config};
 use serde_json::json;
 
 use super::{Aws, Thing};
+use crate::bridge::{bridge, topic};
 use crate::support::api::{Caller, add_key};
 use crate::support::client::{Client, Options};
 use crate::support::http;
 use crate::support::node::TestNode;
+use crate::support::port::free_port;
 
 /// The digest of the key `abc`.
 const KEY: &str = "sha256:ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
@@ -68,9 +70,27 @@ async fn no_client_forges_an_answer_unless_the_topics_are_left_to_another_progra
         assert!(status == 400 && body.to_string().contains("jobs.serve_mqtt"), "{body}");
     }
 
-    let node = node.restart_with(|config| config.jobs.serve_mqtt = false).await;
+    let node = node.restart_with(|config| config.jobs.serve_mqtt = Some(false)).await;
     let mut pump = Thing::waiting(node.mqtt(), "pump", Options::v5("pump")).await;
     pump.client.publish("$aws/things/pump/jobs/get", "", 1).await;
     pump.client.expect_only_own(NOTIFY_NEXT).await;
     node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bridge_that_brings_jobs_in_keeps_their_topics() {
+    for (filter, is_bridged) in [
+        ("$aws/things/pump/jobs/#", true),
+        ("$aws/things/+/#", true),
+        ("$aws/things/+/shadow/#", false),
+        ("#", false),
+    ] {
+        let bridged = |config: &mut Config| {
+            config.bridge = vec![bridge("aws", free_port(), topic(filter, BridgeDirection::In, 1))];
+        };
+        let node = TestNode::start_with(bridged, Hooks::default()).await;
+        let client = Client::connect(node.mqtt(), Options::v5("anyone")).await;
+        assert_eq!(client.try_publish(NOTIFY_NEXT, "{}", 1).await.is_ok(), is_bridged, "{filter}");
+        node.stop().await;
+    }
 }
