@@ -29,7 +29,8 @@ impl<'a> Scope<'a> {
         if results[before..].iter().map(Vec::len).sum::<usize>() > RESULT_BYTES_MAX {
             self.fail(EvalError::limit("RESULT_BYTES_MAX", RESULT_BYTES_MAX, "bytes of results"));
         }
-        if self.check().is_err() || self.is_emqx() && self.payload.is_invalid() {
+        let is_void = || self.is_emqx() || matches!(&results[before..], [only] if only == b"{}");
+        if self.check().is_err() || self.payload.is_invalid() && is_void() {
             results.truncate(before);
         }
         if results.len() > before {

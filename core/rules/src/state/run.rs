@@ -149,7 +149,13 @@ impl<'a, 's> Run<'a, 's> {
 
     fn follow_client(&mut self) {
         if !self.program.series.is_empty() {
-            let client = Key::of(Key::SERIES, &[self.scope.event.client_id.into()]);
+            // Hardware devices and HTTP publish without a client id, and must not share one series.
+            let client = match self.scope.event {
+                Event { client_id: "", topic, .. } => {
+                    Key::of(Key::SERIES, &["".into(), (*topic).into()])
+                }
+                Event { client_id, .. } => Key::of(Key::SERIES, &[(*client_id).into()]),
+            };
             self.program.series.iter().for_each(|call| self.follow(call, client));
         }
     }

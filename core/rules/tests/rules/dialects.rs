@@ -55,6 +55,7 @@ fn a_payload_is_json_only_where_a_field_is_read() {
     table(
         r#"SELECT encode(*, 'base64') AS b FROM 't' => {"b":"vwAi"}
            SELECT t FROM 't' WHERE t > 1 => NotJson
+           SELECT t * 2 AS u FROM 't' => NotJson
            SELECT username, payload FROM "t" => {"username":"ada","payload":"vwAi"}
            SELECT payload.t FROM "t" => NotJson"#,
         |sql| evaluate(&Plan::compile(sql, None).unwrap(), &event),

@@ -1,6 +1,6 @@
 //! `lag`, `changed`, `debounce`, `ewma` and `zscore`.
 
-use outpost_rules::Dialect;
+use outpost_rules::{Dialect, Event, NoHost, State, StateLimits};
 
 use crate::support::{ROOMY, Running, compile, table};
 
@@ -55,6 +55,19 @@ fn a_payload_that_is_not_json_changes_no_memory() {
     let mut rule = Running::within(ROOMY, plan);
     let outcomes = [r#"{"t":50}"#, "{", r#"{"t":50}"#].map(|payload| rule.send(0, "a", payload));
     assert_eq!(outcomes, [r#"{"clientid":"a"}"#, "NotJson", "Filtered"]);
+}
+
+#[test]
+fn messages_without_a_client_have_a_series_for_each_topic() {
+    let plan = compile(Dialect::Aws, "SELECT lag(t) AS was FROM 'hw/+'");
+    let mut state = State::new(StateLimits { bytes: 4_096, keys: 8 });
+    let mut results = Vec::new();
+    for (topic, payload) in [("hw/a", r#"{"t":1}"#), ("hw/b", r#"{"t":2}"#), ("hw/a", r#"{"t":3}"#)]
+    {
+        let event = Event { topic, payload: payload.as_bytes(), ..Event::default() };
+        plan.step(&mut state, &event, &mut NoHost, &mut results).unwrap();
+    }
+    assert_eq!(results, [&b"{}"[..], b"{}", br#"{"was":1}"#]);
 }
 
 #[test]
