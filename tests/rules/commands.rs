@@ -84,6 +84,18 @@ async fn files_as_people_save_them_become_versions_that_roll_back() {
         rule("set hot all.sql").await.stdout.contains("version 3, dialect emqx"),
         "nothing has changed"
     );
+
+    let args = json!({ "topic": "out/${clientid}", "qos": 0, "retain": false, "payload": "${payload}", "mqtt_properties": {} });
+    let emqx = json!({ "id": "hot", "enable": true, "sql": "SELECT * FROM \"plant/+\"", "actions": [{ "function": "republish", "args": args }] });
+    std::fs::write(folder.path().join("emqx.json"), emqx.to_string()).unwrap();
+    for (line, expected) in [
+        ("set hot emqx.json", ["out/listener", "raw"]),
+        ("set hot --publish out/lamp --payload on", ["out/lamp", "on"]),
+    ] {
+        assert_eq!(rule(line).await.code, Some(0), "{line}");
+        client.publish("plant/7", "raw", 1).await;
+        assert_eq!(<[String; 2]>::from(client.next_text().await), expected);
+    }
     node.stop().await;
 }
 

@@ -22,6 +22,9 @@ pub struct Source {
     /// Action: publish each result on this topic, which may have ${expressions}
     #[arg(long, value_name = "TOPIC")]
     publish: Vec<String>,
+    /// Publish this text instead of the result; it may have ${expressions}
+    #[arg(long, value_name = "TEXT", requires = "publish")]
+    payload: Option<String>,
     /// Publish with the retain flag
     #[arg(long, requires = "publish")]
     retain: bool,
@@ -90,7 +93,7 @@ impl Source {
     }
 
     fn actions(&self) -> Vec<Value> {
-        let publish = |topic| json!({ "publish": { "topic": topic, "retain": self.retain } });
+        let publish = |topic| json!({ "publish": { "topic": topic, "payload": self.payload, "retain": self.retain } });
         let shadow =
             |section| move |thing| json!({ "shadow": { "thing": thing, "section": section } });
         let mut actions: Vec<_> = self.publish.iter().map(publish).collect();
@@ -117,7 +120,13 @@ pub fn messages(text: &str) -> Result<Vec<Value>, Failure> {
 fn whole_rule(path: &Path, text: &str) -> Result<Value, Failure> {
     let mut rule: Value = serde_json::from_str(text)
         .map_err(|why| Failure::usage(format!("{}: {why}", path.display())))?;
+    if rule.get("errorAction").is_some() {
+        let advice =
+            "remove errorAction; `outpost rule aside` has the messages on which a rule fails";
+        return Err(Failure::usage(format!("{}: {advice}", path.display())));
+    }
     from_aws(&mut rule);
+    from_emqx(&mut rule);
     Ok(rule)
 }
 
@@ -131,5 +140,36 @@ fn from_aws(rule: &mut Value) {
     let actions = members.get_mut("actions").and_then(Value::as_array_mut).into_iter().flatten();
     for republish in actions.filter_map(|action| action.get_mut("republish")?.as_object_mut()) {
         republish.remove("roleArn");
+    }
+}
+
+/// Accepts a rule of EMQX's API. Members that are not understood stay, so the node rejects them by name.
+fn from_emqx(rule: &mut Value) {
+    let Some(members) = rule.as_object_mut() else { return };
+    let is_noise = |name: &str, value: &Value| match name {
+        "id" | "name" | "metadata" | "created_at" | "last_modified_at" | "from" => true,
+        "enable" => *value == true,
+        _ => false,
+    };
+    members.retain(|name, value| !is_noise(name, value));
+    let is_republish =
+        |action: &&mut Value| action["function"] == "republish" && action["args"].is_object();
+    let mut is_emqx = false;
+    for action in members
+        .get_mut("actions")
+        .and_then(Value::as_array_mut)
+        .into_iter()
+        .flatten()
+        .filter(is_republish)
+    {
+        let mut args = action["args"].take();
+        let is_default = |value: &Value| [json!(""), json!({}), json!(false)].contains(value);
+        args.as_object_mut()
+            .into_iter()
+            .for_each(|args| args.retain(|_, value| !is_default(value)));
+        (*action, is_emqx) = (json!({ "publish": args }), true);
+    }
+    if is_emqx {
+        members.entry("dialect").or_insert("emqx".into());
     }
 }

@@ -2,6 +2,8 @@
 
 use outpost_rules::{Dialect, EvalError, Event, Expression, Host, Value};
 
+const NO_VALUE: &str = "has no value";
+
 #[derive(Debug)]
 pub(crate) struct Template(Vec<Part>);
 
@@ -55,7 +57,7 @@ impl Template {
                     let value = expression.evaluate(from.event, from.result, from.host)?;
                     place
                         .write(&value, from.event.topic, &mut out)
-                        .map_err(|why| EvalError::Payload(format!("${{{source}}} {why}")))?;
+                        .map_err(|why| EvalError::Payload(complaint(source, why)))?;
                 }
             }
         }
@@ -97,7 +99,7 @@ impl Place {
     fn write(self, value: &Value<'_>, topic: &str, out: &mut Vec<u8>) -> Result<(), &'static str> {
         match self {
             Self::Topic => {
-                let text = value.to_text().ok_or("has no value")?;
+                let text = value.to_text().ok_or(NO_VALUE)?;
                 if text.contains('/') && !topic.contains(&*text) {
                     return Err("has a slash, and is no part of the message's topic");
                 }
@@ -106,7 +108,7 @@ impl Place {
                 }
                 out.extend_from_slice(text.as_bytes());
             }
-            Self::Text => out.extend_from_slice(&value.to_bytes().ok_or("has no value")?),
+            Self::Text => out.extend_from_slice(&value.to_bytes().ok_or(NO_VALUE)?),
             // EMQX holds a payload as text, and its templates insert that as JSON.
             Self::JsonValue => match value {
                 Value::Text(text) => {
@@ -121,6 +123,17 @@ impl Place {
         }
         Ok(())
     }
+}
+
+fn complaint(source: &str, why: &str) -> String {
+    let is_function =
+        why == NO_VALUE && ["clientid", "username", "topic", "timestamp"].contains(&source);
+    let hint = if is_function {
+        format!("; the dialect aws writes ${{{source}()}}")
+    } else {
+        String::new()
+    };
+    format!("${{{source}}} {why}{hint}")
 }
 
 /// The end of an expression, which may have quoted texts and objects.
@@ -162,6 +175,7 @@ mod tests {
         check("cmd/${id}/set", r#"{"id":"other/valve"}"#, Err("${id} has a slash"));
         check("${id}/x", r#"{"id":"$SYS"}"#, Err("reserved topic"));
         check("out/${id}", "{}", Err("${id} has no value"));
+        check("out/${clientid}", "{}", Err("writes ${clientid()}"));
     }
 
     proptest! {
