@@ -25,6 +25,23 @@ async fn a_repeat_has_the_key_of_its_first_request() {
 }
 
 #[tokio::test]
+async fn the_results_of_a_rule_wait_out_an_outage_and_a_crash() {
+    let mut hook = Hook::new().await;
+    let mut site = Site::start(&hook.keys(hook.addr)).await;
+    let rule =
+        json!({ "sql": "SELECT n FROM 'in' WHERE n <> 2", "actions": [{ "webhook": "out" }] });
+    assert_eq!(http::ask(site.http, "PUT", "/api/v1/rules/odd", &rule.to_string()).await.0, 200);
+    hook.kill_9().await;
+    site.publish(&[br#"{"n":1}"#, br#"{"n":2}"#, br#"{"n":3}"#].map(|json| ("in", &json[..])))
+        .await;
+    site.restart().await;
+    hook.start().await;
+    until("the results arrive", async || hook.stored().await.len() >= 2).await;
+    site.reaches("idle").await;
+    assert_eq!(hook.stored().await, [r#"{"n":1}"#, r#"{"n":3}"#]);
+}
+
+#[tokio::test]
 async fn a_kept_connection_that_the_server_closes_is_no_failure() {
     let hook = Hook::new().await;
     let site = Site::start(&hook.keys(hook.addr).replace("'\ntoken", "/impatient'\ntoken")).await;
