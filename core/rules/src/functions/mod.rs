@@ -84,7 +84,7 @@ pub(crate) fn unknown(name: &str) -> String {
             "keep the data in a shadow and read it with shadow()"
         }
         "had_changed" | "changed_col" | "changed_cols" => "use changed()",
-        _ => "docs/reference/rule_sql.md lists the functions",
+        _ => "the reference of rule SQL lists the functions",
     };
     format!("unknown function {name}(); {advice}")
 }

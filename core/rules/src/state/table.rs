@@ -153,7 +153,7 @@ impl State {
             _ => return Ok(()),
         };
         Err(EvalError::Limit(format!(
-            "the message needs {needed} {unit} of state, and the rule's limit is {limit}"
+            "the message needs {needed} {unit} of state, and the limit is {limit} (rules.state_{unit}_max)"
         )))
     }
 

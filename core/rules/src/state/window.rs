@@ -188,12 +188,11 @@ impl Window {
     /// A sentence on the open window of a group.
     pub fn progress(self, group: &Group, wall_ms: u64) -> String {
         let messages = group.messages();
-        let rest = match self {
-            Self::Count { length, .. } => format!("closes with message {length}"),
-            _ => {
-                let wait_ms = self.due_ms(group).unwrap_or_default().saturating_sub(wall_ms);
-                format!("closes in {} s", wait_ms as f64 / 1000.0)
-            }
+        let rest = if let Self::Count { length, .. } = self {
+            format!("closes with message {length}")
+        } else {
+            let wait_ms = self.due_ms(group).unwrap_or_default().saturating_sub(wall_ms);
+            format!("closes in {} s", wait_ms as f64 / 1000.0)
         };
         format!("the message is number {messages} in a window that {rest}")
     }

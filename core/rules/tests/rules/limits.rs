@@ -35,7 +35,7 @@ fn a_rule_beyond_a_limit_is_refused() {
 
 #[test]
 fn a_message_beyond_a_limit_fails_without_results() {
-    let numbers = format!("[{}]", ["1"; 2000].join(","));
+    let numbers = format!("[{}1]", "1,".repeat(1999));
     for (limit, sql) in [
         ("RESULTS_MAX", "FOREACH payload DO item"),
         ("RESULT_BYTES_MAX", "SELECT pad('', 5000000) AS a"),

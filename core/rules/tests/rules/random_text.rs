@@ -74,9 +74,10 @@ proptest! {
         let payload = if pretty { format!("{json:#}") } else { json.to_string().replace("\"b\":", "\"\\u0062\":") };
         for (path, pointer) in [("a", "/a"), ("b.a", "/b/a"), ("a[1]", "/a/1"), ("b[0].b", "/b/0/b")] {
             let ours = evaluate(&compile(Dialect::Aws, &format!("SELECT VALUE {path} FROM 't'")), &message(&payload));
-            match json.pointer(pointer) {
-                Some(theirs) => prop_assert!(same(&serde_json::from_str(&ours).unwrap(), theirs), "{ours}"),
-                None => prop_assert_eq!(ours, "Empty"),
+            if let Some(theirs) = json.pointer(pointer) {
+                prop_assert!(same(&serde_json::from_str(&ours).unwrap(), theirs), "{ours}");
+            } else {
+                prop_assert_eq!(ours, "Empty");
             }
         }
     }

@@ -52,7 +52,7 @@ fn an_error_leaves_the_state_unchanged() {
     rule.save();
     let text = |bytes| format!(r#"{{"t":"{}"}}"#, "x".repeat(bytes));
     assert_eq!(rule.series("0"), "module trap has trapped");
-    assert!(rule.send(0, "a", &text(2000)).ends_with("of state, and the rule's limit is 1000"));
+    assert!(rule.send(0, "a", &text(2000)).ends_with("limit is 1000 (rules.state_bytes_max)"));
     assert!(rule.send(0, "b", &text(20_000)).ends_with("(STATE_VALUE_BYTES_MAX)"));
     assert_eq!((rule.state.take_changes(), rule.state.figures().evicted), (vec![], 0));
     assert_eq!(rule.series("2"), "[1]");
