@@ -110,7 +110,7 @@ fn a_full_feed_is_bounded_under_each_policy() {
     for (policy, kept) in [(DropOld, "cd"), (DropNew, "ab"), (EndSession, "ab"), (Refuse, "ab")] {
         let mut world = World::with(1, |config| {
             config.queue_messages_max = 2;
-            config.queue_full = vec![(TopicFilter::new("#").unwrap(), policy)];
+            config.queue_full = vec![(TopicFilter::new("$events/#").unwrap(), policy)];
         });
         open(&mut world, &["$events/device_quarantined"], false);
         for device in ["a", "b", "c", "d"] {

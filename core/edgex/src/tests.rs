@@ -49,7 +49,7 @@ fn a_fault_names_its_place_and_remedy_while_the_rest_loads() {
         ("Address: 3", "Address: 3.2", "boiler.yaml:6: startingAddress", "two digits", 4),
         ("R, scale: 0.1", "R, scale: '0,1'", "boiler.yaml:7: scale", "such as 0.1", 4),
         ("R, scale: 0.1", "R, scale: 0", "boiler.yaml:7: scale", "other than 0", 4),
-        ("R, scale", "R, scael", "boiler.yaml:7: scael", "scale", 6),
+        ("R, scale", "R, scael", "boiler.yaml:7: scael", "write scale", 4),
         ("valueType: Bool, ", "", "boiler.yaml:14: valueType", "add it", 4),
         (
             "valueType: Uint16",

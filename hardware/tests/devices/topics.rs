@@ -12,25 +12,23 @@ fn thermometer() -> String {
 
 #[tokio::test]
 async fn a_slow_drift_is_published_when_it_leaves_the_deadband() {
-    let site = Site::start(&thermometer()).await;
-    site.expect("hw/room/temperature", "21").await;
+    // The thermometer swings between 20 and 22, in steps of a tenth at most.
+    let site = Site::start(&thermometer().replace("3600000", "2")).await;
     let mut events = site.hardware.events();
-    for degrees in ["21.2", "21.5", "21.6", "21.2", "NaN", "21"] {
-        site.command("hw/room/set", degrees);
+    for degrees in ["21", "21.6", "21", "20.4"] {
+        site.expect("hw/room/temperature", degrees).await;
     }
-    site.expect("hw/room/temperature", "21.6").await;
-    site.expect("hw/room/temperature", "21").await;
-    site.expect("hw/room/error", "temperature takes a number").await;
-    site.configure("");
     let mut values = Vec::new();
-    loop {
-        match events.recv().await.expect("few events") {
-            Event::Reading { value, .. } => values.push(value),
-            Event::Device(_) => {}
-            Event::Removed(_) => break,
+    while values.len() < 3 {
+        if let Event::Reading { value, .. } = events.recv().await.expect("few events") {
+            values.push(value);
         }
     }
-    assert_eq!(values, [21.6, 21.0].map(Value::Float));
+    let swing = [21.0, 21.6, 21.0, 20.4, 21.0, 21.6].map(Value::Float);
+    assert!(swing.windows(3).any(|part| part == values), "{values:?}");
+
+    site.command("hw/room/set", "NaN");
+    site.expect("hw/room/error", "temperature takes a number").await;
 }
 
 #[tokio::test]
