@@ -64,7 +64,7 @@ pub fn devices(answer: &Value) -> String {
             cell(&one["device"]),
             one["wave"].to_string(),
             cell(&one["version"]),
-            cell(&one["text"]),
+            format!("{}: {}", cell(&one["phase"]), cell(&one["text"])),
             cell(&details.join(", ").into()),
         ]
     }));

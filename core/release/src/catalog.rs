@@ -22,7 +22,9 @@ pub const RELEASES_MAX: usize = 1_000;
 /// The reason why a node offers a release to no device.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Withheld {
-    #[error("there is no such release; `outpost firmware ls` lists the releases")]
+    #[error(
+        "there is no such release; `outpost firmware ls` lists the releases, and `outpost firmware add` adds one"
+    )]
     Unknown,
     #[error("{0}")]
     Untrusted(String),
@@ -30,7 +32,9 @@ pub enum Withheld {
         "the release has expired; sign it again with `outpost firmware add`, or check the node's clock"
     )]
     Expired,
-    #[error("the version is below the rollback floor {0}; use a later version")]
+    #[error(
+        "the version is below the rollback floor {0}, which outlives its release; use a later version"
+    )]
     BelowFloor(String),
     #[error("this node does not hold all its files yet")]
     Incomplete,

@@ -39,7 +39,7 @@ pub enum TrustError {
     #[error("this is no valid release: {0}")]
     Malformed(String),
     #[error(
-        "this node trusts no operator key; set firmware.keys_file to the .pub file from `outpost firmware keygen`"
+        "this node trusts no operator key; firmware.keys_file must name an intact .pub file from `outpost firmware keygen`"
     )]
     NoKeys,
     #[error(

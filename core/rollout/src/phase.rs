@@ -77,7 +77,7 @@ phases! {
     19 Current "current" Skipped Succeeded "already had the version",
     20 Unsuited "unsuited" Skipped Rejected "did not suit the release",
     21 Superseded "superseded" Skipped Canceled "moved to a newer rollout",
-    22 Canceled "canceled" Skipped Canceled "had the action canceled",
+    22 Canceled "canceled" Skipped Canceled "got no update after the cancel",
     23 Interrupted "interrupted" Skipped InProgress "went out of reach in an outage during the update",
     24 Unverified "unverified" Skipped Succeeded "went out of reach in an outage after the update",
     25 Overtaken "overtaken" Skipped Succeeded "got a newer rollout before the end of the soak time",
