@@ -48,8 +48,8 @@ section! {
         /// Rules in the cluster. A further one is refused. Higher: more memory, and more work for each message that
         /// they match.
         pub rules_max: usize = 1_000, if Range(1, 100_000), applies Now;
-        /// Bytes of one rule's state. The least recently used key is then dropped (`outpost_rules_state_evicted_total`).
-        pub state_bytes_max: usize = 1_048_576, if Range(1_024, 1 << 30), applies Now;
+        /// Bytes of one rule's state, some 300 for a key. The least recently used key is then dropped (`outpost_rules_state_evicted_total`).
+        pub state_bytes_max: usize = 4_194_304, if Range(1_024, 1 << 30), applies Now;
         /// Keys of one rule's state, such as devices or open windows. The least recently used key is then dropped.
         pub state_keys_max: usize = 10_000, if Range(1, 10_000_000), applies Now;
         /// CPU time of a rule for one message. Five slower messages in a row quarantine the rule
