@@ -111,7 +111,11 @@ async fn bad_input_is_refused_with_its_reason_and_the_stored_release_stays() {
         operator.refused(api, &command, reason).await;
     }
     assert_eq!(operator.ok(api, &format!("{put} new -C 1048576")).await, r#"{"offset":2000000}"#);
-    let node = node.restart_with(|config| config.firmware.free_bytes_min = Some(1 << 60)).await;
+    let without_room = |config: &mut Config| {
+        operator.trust(config);
+        config.firmware.free_bytes_min = Some(1 << 60);
+    };
+    let node = node.restart_with(without_room).await;
     operator
         .refused(node.http(), &format!("{add} cut --sign alice.key"), "(507): the disk is too full")
         .await;
