@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use outpost_node::Hooks;
+use outpost_node::sinks::config::Sink;
 
 use crate::support::http;
 use crate::support::node::TestNode;
@@ -40,7 +41,11 @@ fn metrics(text: &str) -> BTreeSet<&str> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_metric_that_is_named_is_there() {
-    let node = TestNode::start_with(|_| {}, Hooks::default()).await;
+    // Metrics with a label appear with their first sink or request.
+    let (name, url) = ("out".to_owned(), format!("http://{}", free_port()));
+    let sink = Sink { name, url, ..Sink::default() };
+    let node = TestNode::start_with(|config| config.sink = vec![sink], Hooks::default()).await;
+    http::get(node.http(), "/api/v1/stats").await;
     let (status, scraped) = http::get(node.http(), "/metrics").await;
     let scraped = scraped.as_str().expect("a text");
     assert_eq!(status, 200);

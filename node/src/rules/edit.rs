@@ -1,5 +1,7 @@
 //! Changes of the stored rules. Each returns when the change is durable and in force on this node.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use outpost_rule_engine::{Definition, History, Program, check_name};
 
 use super::{ROWS, RuleFeature};
@@ -84,6 +86,7 @@ impl RuleFeature {
         let why = format!(
             "the cluster has {rules_max} rules (rules.rules_max); remove one, or raise the key"
         );
+        self.0.refused.fetch_add(1, Relaxed);
         tracing::warn!("a rule is refused: {why}");
         Err(ApiError::new(409, why))
     }

@@ -14,6 +14,7 @@ mod surroundings;
 use std::collections::BTreeSet;
 use std::panic::resume_unwind;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use actix_web::web::{Data, ServiceConfig};
 use outpost_actors::shard::FeedView;
@@ -45,12 +46,13 @@ const ROWS: &str = "rule/";
 section! {
     /// Limits of rules.
     pub struct Rules {
-        /// Rules in the cluster. A further one is refused. Higher: more memory, and more work for each message that
-        /// they match.
+        /// Rules in the cluster. A further one is refused (`outpost_rules_refused_total`). Higher: more memory, and more
+        /// work for each message that they match.
         pub rules_max: usize = 1_000, if Range(1, 100_000), applies Now;
         /// Bytes of one rule's state, some 300 for a key. The least recently used key is then dropped (`outpost_rules_state_evicted_total`).
         pub state_bytes_max: usize = 4_194_304, if Range(1_024, 1 << 30), applies Now;
-        /// Keys of one rule's state, such as devices or open windows. The least recently used key is then dropped.
+        /// Keys of one rule's state, such as devices or open windows. The least recently used key is then dropped
+        /// (`outpost_rules_state_evicted_total`).
         pub state_keys_max: usize = 10_000, if Range(1, 10_000_000), applies Now;
         /// CPU time of a rule for one message. Five slower messages in a row quarantine the rule
         /// (`outpost_rules_quarantines_total`). Higher: one rule can delay the others for longer.
@@ -69,6 +71,8 @@ struct Shared {
     signal: Arc<Notify>,
     /// Held from the reading of a rule's row until its change is stored.
     editing: tokio::sync::Mutex<()>,
+    /// Rules refused for `rules.rules_max`.
+    refused: AtomicU64,
     /// The names of the sinks, which change only with a restart.
     sinks: BTreeSet<String>,
     live: LiveConfig,
@@ -98,6 +102,7 @@ impl Configured for RuleFeature {
             running: Mutex::new(Running { engine, is_open: false, waiting: Vec::new() }),
             signal: node.data_thread.feed_signal(RULE_FEEDS),
             editing: tokio::sync::Mutex::default(),
+            refused: AtomicU64::new(0),
             sinks,
             live: node.live.clone(),
             modules: node.modules.catalog(),
@@ -138,6 +143,7 @@ impl Feature for RuleFeature {
             let meter: &mut dyn Meter = meter;
             figures.observe(meter);
             meter.set("rules.queued", queued);
+            meter.set("rules.refused_total", self.0.refused.load(Relaxed));
         })
     }
 

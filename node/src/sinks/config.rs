@@ -52,8 +52,8 @@ section! {
         pub table: Option<String> = None;
         /// NATS: the first tokens of each subject, before the levels of the topic. Left out: `mqtt`.
         pub subject_prefix: Option<String> = None;
-        /// Messages in one batch. A batch never waits to fill up. Lower: a backlog takes more round trips; higher: more
-        /// repeats after a failure.
+        /// Messages in one batch. A batch never waits to fill up. Lower: a backlog (`outpost_sink_queued`) takes more round
+        /// trips; higher: more repeats after a failure.
         pub batch_messages_max: usize = 500, if Range(1, 5_000);
         /// Seconds for connecting and sending a batch. Lower: a slow server gets repeats; higher: a dead connection is
         /// noticed later.
@@ -64,7 +64,8 @@ section! {
         /// Rejected messages that are kept. Above the limit the oldest is dropped
         /// (`outpost_sink_dead_letters_dropped_total`). Higher: each takes about 40 bytes of memory.
         pub dead_letters_max: usize = 10_000, if Range(1, 100_000);
-        /// Bytes of these messages on disk, in addition to `dead_letters_max`. The newest is always kept.
+        /// Bytes of these messages on disk, in addition to `dead_letters_max`
+        /// (`outpost_sink_dead_letters_dropped_total`). The newest is always kept.
         pub dead_letter_bytes_max: usize = 64 << 20, if Range(1_024, 1 << 30);
     }
 }

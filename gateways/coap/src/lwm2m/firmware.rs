@@ -15,8 +15,8 @@ use tokio::sync::oneshot;
 use super::client::{Client, Phase, busy};
 use super::{Io, View};
 
-/// Requests for blocks of images that wait for the disk or the pace, on one listener. Further ones get 5.03
-/// (`outpost_gateway_dropped_total`). A device has one at a time.
+/// Requests for blocks of images that wait for the disk or the pace, on one listener. Further ones get 5.03,
+/// and count among the gateway's drops. A device has one at a time.
 const BLOCK_READS_MAX: usize = 4_096;
 
 const FIRMWARE_OBJECT: u16 = 5;
