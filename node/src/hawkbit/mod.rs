@@ -62,7 +62,7 @@ impl Feature for HawkbitFeature {
         "hawkbit"
     }
 
-    /// The server adds [`routes`] behind all others.
+    /// The server adds the routes behind all others.
     fn routes(&self, api: &mut ServiceConfig) {
         api.app_data(Data::from(Arc::clone(&self.0)));
     }
