@@ -46,16 +46,20 @@ async fn two_hundred_hostile_texts_stay_text() {
     http::post(node.http(), "/api/v1/traces?topic=t/%23&payload=true", "").await;
     visit(&browser, "topics?filter=t/%23").await;
     browser.shows("p", "No messages so far").await;
-    let mut clients = JoinSet::new();
-    for text in texts.clone() {
-        let mqtt = node.mqtt();
-        clients.spawn(async move {
-            let client = Client::connect(mqtt, Options::v5(&text)).await;
-            client.publish(&format!("t/{text}"), &text, 1).await;
-            client
-        });
+    // In groups, so that no client of a busy machine needs longer than `connect_timeout_s` for its CONNECT.
+    let mut connected = Vec::new();
+    for group in texts.chunks(20) {
+        let mut clients = JoinSet::new();
+        for text in group {
+            let (mqtt, text) = (node.mqtt(), text.clone());
+            clients.spawn(async move {
+                let client = Client::connect(mqtt, Options::v5(&text)).await;
+                client.publish(&format!("t/{text}"), &text, 1).await;
+                client
+            });
+        }
+        connected.extend(clients.join_all().await);
     }
-    let _clients = clients.join_all().await;
     shows_all(&browser, "td:nth-child(2)", &texts).await;
     shows_all(&browser, "td code", &texts).await;
 
