@@ -87,6 +87,51 @@ async fn only_a_valid_certificate_of_the_ca_is_a_user() {
 #[tokio::test(flavor = "multi_thread")]
 async fn unfinished_handshakes_are_bounded_and_get_fewer_bytes_than_they_send() {
     let (node, _pki) = start().await;
+    flood(&node).await;
+    assert!(
+        (1..=512).contains(&figure(&node, "dtls_handshakes").await.as_u64().expect("a number"))
+    );
+    assert_eq!(psk(&node, "ann", KEY).connect("a", CLEAN).await, CONNACK);
+    Sensor::udp(node.listener("sn")).await.send(b"\x04\x04\x01\0\0a").await;
+    until("plain UDP is refused", async || dropped(&node, "not_dtls").await == 1).await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_whose_cookie_takes_longer_than_a_flood_connects() {
+    let (node, _pki) = start().await;
+    let [near, far] = [UdpSocket::bind("127.0.0.1:0").await, UdpSocket::bind("127.0.0.1:0").await]
+        .map(|socket| socket.expect("a port"));
+    far.connect(node.listener("sn")).await.expect("a route");
+    let mut ann = Sensor::dtls(near.local_addr().expect("bound"), &psk_options("ann", KEY));
+    let slow_link = async {
+        let (mut up, mut down, mut hello_number) = ([0; 2_048], [0; 2_048], 0);
+        loop {
+            tokio::select! {
+                Ok((length, client)) = near.recv_from(&mut up) => {
+                    near.connect(client).await.expect("a route");
+                    // A flood precedes each hello with a cookie, but not its repeats.
+                    if (up[0], up[4], up[13]) == (22, 0, 1) && up[18] > hello_number {
+                        hello_number = up[18];
+                        flood(&node).await;
+                    }
+                    far.send(&up[..length]).await.expect("it is sent");
+                }
+                Ok(length) = far.recv(&mut down) => {
+                    near.send(&down[..length]).await.expect("it is sent");
+                }
+            }
+        }
+    };
+    tokio::select! {
+        () = slow_link => {}
+        answer = ann.connect("a", CLEAN) => assert_eq!(answer, CONNACK),
+    }
+    node.stop().await;
+}
+
+/// More first hellos than a listener has room for, each from another address.
+async fn flood(node: &TestNode) {
     let head = b"\x16\xfe\xfd\0\0\0\0\0\0\0\0\0\x36\x01\0\0\x2a\0\0\0\0\0\0\0\x2a\xfe\xfd";
     let mut hello = [&head[..], &[7; 32], b"\0\0\0\x02\xc0\xa8\x01\0"].concat();
     for number in 0..800 {
@@ -100,13 +145,6 @@ async fn unfinished_handshakes_are_bounded_and_get_fewer_bytes_than_they_send() 
                 <= hello.len()
         );
     }
-    assert!(
-        (1..=512).contains(&figure(&node, "dtls_handshakes").await.as_u64().expect("a number"))
-    );
-    assert_eq!(psk(&node, "ann", KEY).connect("a", CLEAN).await, CONNACK);
-    Sensor::udp(node.listener("sn")).await.send(b"\x04\x04\x01\0\0a").await;
-    until("plain UDP is refused", async || dropped(&node, "not_dtls").await == 1).await;
-    node.stop().await;
 }
 
 async fn start() -> (TestNode, Pki) {
@@ -125,10 +163,11 @@ async fn start() -> (TestNode, Pki) {
 }
 
 fn psk(node: &TestNode, identity: &str, key: &str) -> Sensor {
-    Sensor::dtls(
-        node.listener("sn"),
-        &format!("-cipher PSK-AES128-CCM8:@SECLEVEL=0 -psk_identity {identity} -psk {key}"),
-    )
+    Sensor::dtls(node.listener("sn"), &psk_options(identity, key))
+}
+
+fn psk_options(identity: &str, key: &str) -> String {
+    format!("-cipher PSK-AES128-CCM8:@SECLEVEL=0 -psk_identity {identity} -psk {key}")
 }
 
 async fn figure(node: &TestNode, name: &str) -> Value {

@@ -7,5 +7,6 @@ use outpost_security::{client_hello, dtls_record, pem, proxy_line, psk, text};
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let _ = (pem::parse(bytes), text::decode(bytes), proxy_line::parse(bytes));
     let _ = (dtls_record::classify(bytes), psk::PskTable::parse(&String::from_utf8_lossy(bytes)));
+    let _ = (dtls_record::second_hello(bytes), dtls_record::issued_cookie(bytes));
     assert!(client_hello::record_limit(bytes).is_none_or(|limit| (63..1 << 14).contains(&limit)));
 });

@@ -9,6 +9,11 @@ const PSK_WITH_AES_128_CCM_8: [u8; 2] = [0xc0, 0xa8];
 /// A fatal alert in epoch 0. Its sequence number lies above those of any handshake.
 pub const HANDSHAKE_FAILURE: [u8; 15] = [ALERT, 0xfe, 0xfd, 0, 0, 0, 0, 0, 0, 1, 0, 0, 2, 2, 40];
 
+/// A first ClientHello. It brings a new server to the state in which it awaits the hello with the cookie.
+pub const FIRST_HELLO: &[u8] =
+    b"\x16\xfe\xfd\0\0\0\0\0\0\0\0\0\x36\x01\0\0\x2a\0\0\0\0\0\0\0\x2a\xfe\xfd\
+    the random of this is never used\0\0\0\x02\xc0\xa8\x01\0";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// The beginning of a client's first ClientHello.
@@ -33,7 +38,7 @@ pub fn classify(mut datagram: &[u8]) -> Option<Kind> {
         let [content, 0xfe, _, 0, epoch, .., high, low] = *head else { return None };
         let (body, rest) = rest.split_at_checked(u16::from_be_bytes([high, low]).into())?;
         first.get_or_insert(match (content, epoch) {
-            (HANDSHAKE, 0) => hello(body).map_or(Kind::Handshake, Kind::Hello),
+            (HANDSHAKE, 0) => hello(body, 0).map_or(Kind::Handshake, |(one, _)| Kind::Hello(one)),
             (CHANGE_CIPHER_SPEC | ALERT, 0) | (HANDSHAKE, 1) => Kind::Handshake,
             (ALERT | APPLICATION_DATA, 1) => Kind::Protected,
             _ => return None,
@@ -47,18 +52,44 @@ pub fn is_server_hello(datagram: &[u8]) -> bool {
     matches!(datagram.first_chunk::<14>(), Some([HANDSHAKE, _, _, 0, 0, .., 2]))
 }
 
-fn hello(message: &[u8]) -> Option<Hello> {
-    // Type 1, with message number and fragment offset 0.
-    let ([1, _, _, _, 0, 0, 0, 0, 0, ..], rest) = message.split_first_chunk::<14>()? else {
+/// The cookie of a HelloVerifyRequest.
+pub fn issued_cookie(datagram: &[u8]) -> Option<&[u8]> {
+    let ([HANDSHAKE, _, _, 0, 0, ..], message) = datagram.split_first_chunk::<13>()? else {
         return None;
     };
-    let (random, rest) = rest.split_first_chunk()?;
-    Some(Hello { random: *random, offers_psk: offers_psk(rest) == Some(true) })
+    let ([3, ..], rest) = message.split_first_chunk::<14>()? else { return None };
+    Some(field(rest)?.0)
+}
+
+/// A client's second ClientHello, and its cookie.
+pub fn second_hello(datagram: &[u8]) -> Option<(Hello, &[u8])> {
+    let ([HANDSHAKE, _, _, 0, 0, ..], message) = datagram.split_first_chunk::<13>()? else {
+        return None;
+    };
+    let (hello, rest) = hello(message, 1)?;
+    let (_session_id, rest) = field(rest)?;
+    Some((hello, field(rest)?.0))
+}
+
+/// Also returns the bytes behind the random.
+fn hello(message: &[u8], wanted_number: u8) -> Option<(Hello, &[u8])> {
+    // Type 1, with fragment offset 0.
+    let (&[1, _, _, _, 0, number, 0, 0, 0, ..], rest) = message.split_first_chunk::<14>()? else {
+        return None;
+    };
+    let (random, rest) = rest.split_first_chunk().filter(|_| number == wanted_number)?;
+    Some((Hello { random: *random, offers_psk: offers_psk(rest) == Some(true) }, rest))
+}
+
+/// Splits off a field that begins with its length.
+fn field(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = bytes.split_first()?;
+    rest.split_at_checked(usize::from(*length))
 }
 
 fn offers_psk(mut rest: &[u8]) -> Option<bool> {
     for _session_id_and_cookie in 0..2 {
-        rest = rest.get(1 + usize::from(*rest.first()?)..)?;
+        rest = field(rest)?.1;
     }
     let (length, suites) = rest.split_first_chunk()?;
     let mut suites = suites.chunks(2).take(usize::from(u16::from_be_bytes(*length) / 2));
@@ -89,6 +120,20 @@ mod tests {
     }
 
     #[test]
+    fn a_cookie_is_found_on_its_way_out_and_back() {
+        let request = [3, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0, 5, 0xfe, 0xff, 2, 8, 9];
+        assert_eq!(issued_cookie(&record(HANDSHAKE, 0, &request)), Some(&[8, 9][..]));
+        let head = [1, 0, 0, 44, 0, 1, 0, 0, 0, 0, 0, 44, 0xfe, 0xfd];
+        let rest = [0, 2, 8, 9, 0, 2, 0xc0, 0xa8, 1, 0];
+        let second = record(HANDSHAKE, 0, &[&head[..], &[7; 32], &rest].concat());
+        let hello = Hello { random: [7; 32], offers_psk: true };
+        assert_eq!(second_hello(&second), Some((hello, &[8, 9][..])));
+        assert_eq!(classify(&second), Some(Kind::Handshake));
+        assert!(matches!(classify(FIRST_HELLO), Some(Kind::Hello(_))));
+        assert_eq!((second_hello(FIRST_HELLO), issued_cookie(FIRST_HELLO)), (None, None));
+    }
+
+    #[test]
     fn unencrypted_data_cannot_hide_behind_another_record() {
         let protected = record(APPLICATION_DATA, 1, b"x");
         assert_eq!(classify(&protected), Some(Kind::Protected));
@@ -103,7 +148,7 @@ mod tests {
             let mut changed = hello.clone();
             for byte in 0..=u8::MAX {
                 changed[at] = byte;
-                classify(&changed);
+                let _ = (classify(&changed), second_hello(&changed), issued_cookie(&changed));
             }
         }
     }

@@ -49,16 +49,47 @@ impl Server {
         address: SocketAddr,
         hello: Hello,
     ) -> Option<Handshake> {
-        let (random, began_ms) = (hello.random, link.now.mono_ms);
+        let random = hello.random;
         if self.associations.get(&address).is_some_and(|one| one.random == random) {
             return None;
         }
         if let Some(begun) = self.take_handshake(address).filter(|one| one.random == random) {
             return Some(begun);
         }
+        self.begin(link, address, hello)
+    }
+
+    /// A new handshake for a client that returns the cookie of a displaced one.
+    ///
+    /// The library accepts only its own cookie, so the client gets a second request (RFC 6347, §4.2.1).
+    pub(super) fn revive(
+        &mut self,
+        link: &mut Link,
+        address: SocketAddr,
+        datagram: &[u8],
+    ) -> Option<Handshake> {
+        let (hello, cookie) = dtls_record::second_hello(datagram)?;
+        let fingerprint = self.cookies.fingerprint(address, cookie);
+        if !self.cookies.redeem(fingerprint) {
+            return None;
+        }
+        let Some(mut handshake) = self.begin(link, address, hello) else {
+            self.cookies.keep(fingerprint);
+            return None;
+        };
+        let first = Input::Datagram(dtls_record::FIRST_HELLO);
+        handshake.engine.step(first, link.now.mono_ms, &mut self.buffer, &mut |_| ()).ok()?;
+        Some(Handshake { is_proved: true, ..handshake })
+    }
+
+    fn begin(&mut self, link: &mut Link, address: SocketAddr, hello: Hello) -> Option<Handshake> {
+        let began_ms = link.now.mono_ms;
         if self.handshakes.len() >= DTLS_HANDSHAKES_MAX {
             link.limit_reached("DTLS_HANDSHAKES_MAX", "unfinished handshakes are dropped");
-            self.handshakes.remove(victim(&self.handshakes, address, began_ms)?);
+            let displaced = self.handshakes.remove(victim(&self.handshakes, address, began_ms)?)?;
+            if let Some(cookie) = displaced.cookie.filter(|_| !displaced.is_proved) {
+                self.cookies.keep(cookie);
+            }
         }
         let certificate =
             link.host.certificate().filter(|_| !(hello.offers_psk && self.keys.is_some()));
@@ -66,8 +97,9 @@ impl Server {
         Some(Handshake {
             address,
             engine,
-            random,
+            random: hello.random,
             claim: None,
+            cookie: None,
             is_proved: false,
             received: 0,
             sent: 0,
@@ -99,6 +131,10 @@ impl Server {
         {
             Err(why) => fail(link, &handshake, handshake.claim.as_ref(), &why),
             Ok(login) => {
+                if let Some(cookie) = flight.first().and_then(|one| dtls_record::issued_cookie(one))
+                {
+                    handshake.cookie = Some(self.cookies.fingerprint(handshake.address, cookie));
+                }
                 send_flight(link, &mut handshake, &flight);
                 let Some(login) = login else { return self.handshakes.push_back(handshake) };
                 let peer = self.establish(link, handshake, login);

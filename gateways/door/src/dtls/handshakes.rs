@@ -1,13 +1,18 @@
 //! Handshakes in progress. The library needs state before its cookie has proved the address, so that state is bounded.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
+use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, SocketAddr};
 
 use super::engine::{Claim, Engine};
 
-/// DTLS handshakes in progress on a listener, some 5 KB each. Lower: a flood displaces clients on slow links; higher:
-/// strangers can hold more memory.
+/// DTLS handshakes in progress on a listener, some 5 KB each. Lower: in a flood, more clients need a further round
+/// trip; higher: strangers can hold more memory.
 pub(super) const DTLS_HANDSHAKES_MAX: usize = 512;
+
+/// Cookies of displaced DTLS handshakes that a listener still accepts, some 30 bytes each. Lower: a flood locks out
+/// clients on slow links; higher: more memory in a flood.
+const DTLS_COOKIES_MAX: usize = 16_384;
 
 /// A network with this many handshakes displaces only its own.
 const NETWORK_SHARE: usize = DTLS_HANDSHAKES_MAX / 4;
@@ -31,6 +36,8 @@ pub(super) struct Handshake {
     /// Distinguishes a repeated ClientHello from a new attempt.
     pub random: [u8; 32],
     pub claim: Option<Claim>,
+    /// The fingerprint of the cookie that the client has to return.
+    pub cookie: Option<u64>,
     /// The client has returned the cookie.
     pub is_proved: bool,
     pub received: usize,
@@ -45,6 +52,35 @@ impl Handshake {
 
     pub fn is_too_long(&self) -> bool {
         self.received > HELLO_BYTES_MAX * if self.is_proved { 8 } else { 1 }
+    }
+}
+
+/// The cookies of displaced handshakes. A client that returns one has proved its address, and begins again.
+#[derive(Default)]
+pub(super) struct Cookies {
+    hasher: RandomState,
+    open: HashSet<u64>,
+    oldest_first: VecDeque<u64>,
+}
+
+impl Cookies {
+    pub fn fingerprint(&self, address: SocketAddr, cookie: &[u8]) -> u64 {
+        self.hasher.hash_one((address, cookie))
+    }
+
+    pub fn keep(&mut self, fingerprint: u64) {
+        if self.oldest_first.len() == DTLS_COOKIES_MAX
+            && let Some(oldest) = self.oldest_first.pop_front()
+        {
+            self.open.remove(&oldest);
+        }
+        self.oldest_first.push_back(fingerprint);
+        self.open.insert(fingerprint);
+    }
+
+    /// Each cookie is valid once.
+    pub fn redeem(&mut self, fingerprint: u64) -> bool {
+        self.open.remove(&fingerprint)
     }
 }
 
@@ -90,6 +126,7 @@ mod tests {
             engine: library.accept(None, 0),
             random: [0; 32],
             claim: None,
+            cookie: None,
             is_proved: at == 1,
             received: 0,
             sent: 0,
@@ -99,5 +136,17 @@ mod tests {
         assert_eq!(victim(&all, address(1, 9), GRACE_MS - 1), None);
         assert_eq!(victim(&all, address(1, 9), GRACE_MS), Some(2));
         assert_eq!(victim(&all, address(2, 9), 0), Some(0), "another network always gets a place");
+    }
+
+    #[test]
+    fn a_cookie_is_valid_once_from_its_own_address_until_newer_ones_replace_it() {
+        let mut cookies = Cookies::default();
+        let [own, other] = [1, 2].map(|host| SocketAddr::from(([10, 0, 0, host], 5684)));
+        let [first, second] = [b"a", b"b"].map(|cookie| cookies.fingerprint(own, cookie));
+        [first, second].into_iter().for_each(|one| cookies.keep(one));
+        (1..DTLS_COOKIES_MAX as u64).for_each(|number| cookies.keep(number));
+        let forged = cookies.fingerprint(other, b"b");
+        let redeemed = [first, forged, second, second].map(|one| cookies.redeem(one));
+        assert_eq!(redeemed, [false, false, true, false]);
     }
 }

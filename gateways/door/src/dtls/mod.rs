@@ -23,7 +23,7 @@ use crate::host::Refused;
 use crate::link::Link;
 use crate::protocol::Peer;
 use engine::{Engine, Input, Library, Output};
-use handshakes::Handshake;
+use handshakes::{Cookies, Handshake};
 
 pub use engine::ServerCertificate;
 pub use keys::Keys;
@@ -41,6 +41,7 @@ pub struct Server {
     keys: Option<Arc<Keys>>,
     asks_for_certificate: bool,
     handshakes: VecDeque<Handshake>,
+    cookies: Cookies,
     associations: HashMap<SocketAddr, Association>,
     last_number: u32,
     sweep_ms: u64,
@@ -73,6 +74,7 @@ impl Server {
             keys,
             asks_for_certificate,
             handshakes: VecDeque::new(),
+            cookies: Cookies::default(),
             associations: HashMap::new(),
             last_number: 0,
             sweep_ms: 0,
@@ -101,7 +103,9 @@ impl Server {
         };
         let handshake = match kind {
             Kind::Hello(hello) => self.handshake_for(link, from, hello),
-            Kind::Handshake => self.take_handshake(from),
+            Kind::Handshake => {
+                self.take_handshake(from).or_else(|| self.revive(link, from, datagram))
+            }
             Kind::Protected => None,
         };
         let is_handshake = handshake.is_some();
