@@ -9,6 +9,7 @@ import sys
 import tempfile
 import time
 import urllib.request
+from cpu_time import cpu_ns
 
 PORTS = "listen.mqtt.bind = '127.0.0.1:0'\nlisten.http.bind = '127.0.0.1:0'\n"
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -49,8 +50,7 @@ class Node:
         return json.load(HTTP.open(urllib.request.Request(url, data, method=method)))
 
     def cpu_us(self):
-        fields = self.proc("stat").rsplit(")", 1)[1].split()
-        return (int(fields[11]) + int(fields[12])) * 1e6 / os.sysconf("SC_CLK_TCK")
+        return cpu_ns(self.process.pid) / 1e3
 
     def resident_mb(self):
         return int(re.search(r"VmRSS:\s*(\d+)", self.proc("status"))[1]) * 1024 / 1e6

@@ -2,6 +2,7 @@
 
 use std::net::{SocketAddr, TcpStream};
 
+use base64ct::{Base64, Encoding};
 use outpost_node::Hooks;
 use outpost_node::config::{Acl, Config};
 use serde_json::{Value, json};
@@ -183,6 +184,68 @@ async fn kept_connections_leave_room_for_other_callers() {
         kept.extend((!head.contains("connection: close")).then_some(stream));
     }
     assert_eq!(std::mem::take(&mut kept).len(), 6);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_kept_connection_is_checked_at_each_heartbeat_and_takes_other_requests_in_order() {
+    let node = TestNode::start_with(patient, Hooks::default()).await;
+    let key = add_key(node.http(), "proxy --role operator").await;
+    let request = |line: &str, key: &str, rest: &str| {
+        format!("{line} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {key}\r\n{rest}")
+    };
+    let put = format!("PUT {}", path("a"));
+    let (beat, wrong) = (request(&put, &key, "\r\n"), request(&put, "wrong", "\r\n"));
+    let foreign = beat.replace("localhost", "rebound.example");
+    let with_body = request(&put, &key, "Content-Length: 7\r\n\r\n{\"a\":1}");
+    let read = request("GET /things/a/shadow", &key, "Connection: close\r\n\r\n");
+    let all = [&beat, &beat, &wrong, &foreign, &beat, &with_body, &beat, &read].map(String::as_str);
+    for piece in [1, 100, 10_000] {
+        let mut stream = tokio::net::TcpStream::connect(node.http()).await.unwrap();
+        stream.set_nodelay(true).unwrap();
+        for bytes in all.concat().as_bytes().chunks(piece) {
+            stream.write_all(bytes).await.unwrap();
+        }
+        let mut answers = String::new();
+        within("the answers", stream.read_to_string(&mut answers)).await.unwrap();
+        let statuses: Vec<_> = answers.split("HTTP/1.1 ").skip(1).map(|one| &one[..3]).collect();
+        assert_eq!(statuses, ["204", "204", "401", "403", "204", "204", "204", "200"], "{answers}");
+        assert!(answers.contains(r#""reported":{"a":1}"#), "{answers}");
+    }
+    assert_eq!(http::get(node.http(), "/api/v1/stats").await.1["heartbeat"]["received_total"], 15);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_equal_heartbeat_on_a_kept_connection_follows_each_change_of_rights() {
+    let node = TestNode::start().await;
+    let (api, lamp) = (node.http(), "/api/v1/devices/lamp");
+    let (_, added) = http::post(api, lamp, "").await;
+    let login = format!("lamp:{}", added["key"].as_str().expect("a key"));
+    let request = format!(
+        "PUT {} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic {}\r\n\r\n",
+        path("lamp"),
+        Base64::encode_string(login.as_bytes())
+    );
+    let mut stream = tokio::net::TcpStream::connect(api).await.unwrap();
+    let mut check = async |status: &str| {
+        for _ in 0..2 {
+            stream.write_all(request.as_bytes()).await.unwrap();
+            let (mut answer, end) = (String::new(), if status == "204" { "\r\n\r\n" } else { "}" });
+            while !answer.ends_with(end) {
+                answer.push(within("an answer", stream.read_u8()).await.unwrap().into());
+                assert!(answer.len() != 12 || answer.ends_with(status), "{answer}, not {status}");
+            }
+        }
+    };
+    check("204").await;
+    for (filter, status) in [("elsewhere", "403"), ("dev/%u/#", "204")] {
+        let rule = Acl { who: "role:device".into(), filter: filter.into(), ..Acl::default() };
+        node.reload(|config| config.security.acl = vec![rule]).await;
+        check(status).await;
+    }
+    assert_eq!(http::ask(api, "DELETE", lamp, "").await.0, 200);
+    check("401").await;
     node.stop().await;
 }
 

@@ -62,6 +62,8 @@ pub struct Presence {
     changes: VecDeque<Change>,
     seq: u64,
     needs_room: bool,
+    /// No online device was last seen earlier, and no offline one. Timers skip the search until one of them can be due.
+    oldest_seen_ms: [u64; 2],
 }
 
 impl Presence {
@@ -76,6 +78,7 @@ impl Presence {
             self.mark_unpublished(Arc::clone(&id));
         }
         self.devices.insert(id, entry);
+        self.oldest_seen_ms = [0; 2];
     }
 
     pub fn handle_beat(&mut self, id: &str, topic: &str, devices_max: usize, now: Now) -> Beat {
@@ -100,6 +103,10 @@ impl Presence {
 
     pub fn handle_timeout(&mut self, timeout_ms: u64, now: Now) {
         let keep_ms = if std::mem::take(&mut self.needs_room) { 0 } else { OFFLINE_KEEP_MS };
+        let [online_ms, offline_ms] = self.oldest_seen_ms.map(|ms| now.mono_ms.saturating_sub(ms));
+        if online_ms <= timeout_ms && offline_ms < keep_ms {
+            return;
+        }
         let next = |(id, entry): (&Arc<str>, &Entry)| {
             let silent_ms = now.mono_ms.saturating_sub(entry.seen.mono_ms);
             let status = match entry.status {
@@ -113,6 +120,11 @@ impl Presence {
         };
         for (id, status) in self.devices.iter().filter_map(next).collect::<Vec<_>>() {
             self.change(id, status, now);
+        }
+        self.oldest_seen_ms = [now.mono_ms; 2];
+        for entry in self.devices.values() {
+            let oldest_ms = &mut self.oldest_seen_ms[usize::from(entry.status != Status::Online)];
+            *oldest_ms = entry.seen.mono_ms.min(*oldest_ms);
         }
     }
 

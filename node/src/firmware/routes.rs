@@ -74,7 +74,7 @@ async fn download(
     let (file, _) = found
         .ok_or_else(|| ApiError::new(404, "no release that this node trusts has this file"))?;
     let mut response = releases.images.serve(&request, file, None);
-    if is_crowded(&request, releases.config().listen.http.connections_max) {
+    if is_crowded(&request) {
         response.head_mut().set_connection_type(ConnectionType::Close);
     }
     Ok(response)

@@ -161,7 +161,7 @@ impl Call {
     fn finish(&self, mut response: HttpResponse) -> HttpResponse {
         // Small clients compare the names of headers with their case.
         response.head_mut().set_camel_case_headers(true);
-        if is_crowded(&self.request, self.config.listen.http.connections_max) {
+        if is_crowded(&self.request) {
             response.head_mut().set_connection_type(ConnectionType::Close);
         }
         response

@@ -30,7 +30,7 @@ pub(super) async fn beat(
     payload: Payload,
 ) -> Result<HttpResponse, ApiError> {
     let body = within(payload.to_bytes_limited(BEAT_BODY_BYTES_MAX)).await?;
-    tracker.record(&id, &rules)?;
+    tracker.record(&tracker.admit(&id, &rules)?)?;
     let too_large = |_| {
         let message = format!(
             "the body has more than {BEAT_BODY_BYTES_MAX} bytes; use POST /things/{id}/shadow"
@@ -42,17 +42,22 @@ pub(super) async fn beat(
         update_shadow(&***backend, &rules, ShadowKey::classic(&id), payload).await?;
     }
     let mut response = HttpResponse::NoContent();
-    if is_crowded(&request, tracker.config().listen.http.connections_max) {
+    if is_crowded(&request) {
         response.force_close();
     }
     Ok(response.finish())
 }
 
+/// A device whose heartbeats count.
+pub(super) struct Sender {
+    id: String,
+    topic: String,
+    group: String,
+}
+
 impl Tracker {
-    /// A heartbeat counts before the rate is checked, so that one noisy device cannot take its group offline.
-    fn record(&self, id: &str, rules: &TopicRules) -> Result<(), ApiError> {
-        let (config, now) = (self.config(), clock::now());
-        let settings = &config.heartbeat;
+    pub(super) fn admit(&self, id: &str, rules: &TopicRules) -> Result<Sender, ApiError> {
+        let settings = &self.config().heartbeat;
         check_name(id).map_err(|why| ApiError::bad_request(why.to_string()))?;
         let (own, listed) = (rules.own_identity(id)?, self.devices.get(id));
         let roles = match (&listed, own) {
@@ -65,8 +70,15 @@ impl Tracker {
             }
         };
         let topic = rules.write(&settings.topic_of(id))?;
+        let group = roles.iter().map(|role| &**role).find(|role| *role != DEFAULT_ROLE);
+        Ok(Sender { id: id.to_owned(), topic, group: group.unwrap_or(DEFAULT_ROLE).to_owned() })
+    }
+
+    /// A heartbeat counts before the rate is checked, so that one noisy device cannot take its group offline.
+    pub(super) fn record(&self, Sender { id, topic, group }: &Sender) -> Result<(), ApiError> {
+        let (settings, now) = (&self.config().heartbeat, clock::now());
         self.received.fetch_add(1, Relaxed);
-        let beat = self.presence.lock().handle_beat(id, &topic, settings.tracked_max, now);
+        let beat = self.presence.lock().handle_beat(id, topic, settings.tracked_max, now);
         match beat {
             Beat::Unchanged => {}
             Beat::CameOnline => self.changed.send_replace(()),
@@ -77,11 +89,6 @@ impl Tracker {
                 ));
             }
         }
-        let group = roles
-            .iter()
-            .map(|role| &**role)
-            .find(|role| *role != DEFAULT_ROLE)
-            .unwrap_or(DEFAULT_ROLE);
         if !self.rates.lock().admit(group, settings.group_rate_max, now.mono_ms) {
             return Err(self.refuse(
                 Refusal::Rate,

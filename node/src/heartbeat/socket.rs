@@ -38,7 +38,7 @@ pub(super) async fn open(
     request: HttpRequest,
     payload: Payload,
 ) -> Result<HttpResponse, actix_web::Error> {
-    if is_crowded(&request, tracker.config().listen.http.connections_max) {
+    if is_crowded(&request) {
         let message =
             "listen.http.connections_max is nearly reached: /ws/status takes no further reader";
         return Err(tracker.refuse(Refusal::Reader, message.to_owned()).into());

@@ -7,6 +7,7 @@
 mod caller;
 mod controllers;
 mod credentials;
+mod grant;
 mod passwords;
 mod recording;
 mod request_counts;
@@ -19,7 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
 use actix_web::body::MessageBody;
-use actix_web::dev::{ServiceRequest, ServiceResponse};
+use actix_web::dev::{RequestHead, ServiceRequest, ServiceResponse};
 use actix_web::middleware::Next;
 use actix_web::web::Data;
 use actix_web::{HttpMessage, HttpRequest};
@@ -44,6 +45,7 @@ use crate::reload::LiveConfig;
 use crate::system::clock::{self, CertificateClock};
 pub use caller::Caller;
 pub(super) use credentials::{COOKIE_NAME, bearer, session_cookie};
+pub(super) use grant::Grant;
 pub use recording::AuditDetail;
 use recording::Recording;
 pub(crate) use token_file::TokenFile;
@@ -129,30 +131,35 @@ impl Guard {
         request: &HttpRequest,
         policy: Result<&'static Policy, ApiError>,
     ) -> Result<(Caller, &'static Policy), ApiError> {
+        let head = request.head();
         if let Ok(policy) = policy
             && (CONSOLE_FILES.contains(&policy.path)
                 || policy.path == FIRMWARE_FILES && crate::firmware::has_ticket(request))
         {
-            return Ok((Caller::anonymous(address(request)), policy));
+            return Ok((Caller::anonymous(address(head)), policy));
         }
         let config = self.config();
-        let is_open =
-            site::is_local(&config.listen.http) && config.listen.http.token_file.is_none();
-        if is_open {
-            site::check_loopback(request)?;
-        }
-        let is_open = is_open && policy.as_ref().map_or(true, |policy| policy.loopback);
+        let is_open = site::check_open(head, &config.listen.http)?
+            && policy.as_ref().map_or(true, |policy| policy.loopback);
         let caller = match &policy {
             // Signing in and out must work beside a stale token, or the password of a proxy.
             Ok(policy) if policy.role.is_none() && policy.method != "GET" => {
-                site::check_same_origin(request, &config.listen.http)?;
-                Caller::anonymous(address(request))
+                site::check_same_origin(head, &config.listen.http)?;
+                Caller::anonymous(address(head))
             }
             Ok(policy) if policy.path.starts_with(hawkbit::ROOT) => {
                 self.identify_controller(request, &config).await?
             }
-            _ => self.identify(request, &config, is_open).await?,
+            _ => self.identify(head, &config, is_open).await?,
         };
+        self.authorize(caller, policy)
+    }
+
+    fn authorize(
+        &self,
+        caller: Caller,
+        policy: Result<&'static Policy, ApiError>,
+    ) -> Result<(Caller, &'static Policy), ApiError> {
         match policy {
             Ok(policy) if policy.allows(caller.rights) => Ok((caller, policy)),
             _ if caller.rights == Rights::Anonymous => Err(self.credentials_needed(caller.from)),
@@ -272,6 +279,6 @@ fn missing_role(caller: &Caller, policy: &Policy) -> String {
     )
 }
 
-fn address(request: &HttpRequest) -> IpAddr {
-    request.peer_addr().map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip().to_canonical())
+fn address(request: &RequestHead) -> IpAddr {
+    request.peer_addr.map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.ip().to_canonical())
 }

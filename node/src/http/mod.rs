@@ -6,6 +6,7 @@
 //! The handlers make no decisions about messages or shadows. They ask the [`Backend`] and format the answer.
 
 pub mod backend;
+mod connection;
 pub(crate) mod error;
 mod guard;
 pub(crate) mod live;
@@ -15,6 +16,7 @@ pub(crate) mod node;
 pub mod policy;
 mod routes;
 mod server;
+mod shortcut;
 mod transport;
 
 use std::time::Duration;
@@ -23,11 +25,12 @@ pub use backend::{
     AdminError, AdminRequest, Backend, BoxFuture, Health, PublishError, PublishRequest,
     ShadowRequest, ShadowResponse, ShadowsDown,
 };
+pub(crate) use connection::is_crowded;
 pub use guard::{AuditDetail, Caller, Guard, GuardParts};
 pub(crate) use guard::{HTTP_LISTENER, TokenFile, TopicRules};
 pub use routes::LedgerPage;
 pub use server::{HttpError, HttpServer};
-pub(crate) use transport::is_crowded;
+pub use shortcut::Shortcut;
 
 /// After this time a request gets 504. Shorter: a slow SD card's sync causes errors; longer: clients give up first.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

@@ -14,6 +14,7 @@ use actix_web::{App, rt};
 use super::backend::Backend;
 use super::error::BodyMax;
 use super::guard::{self, Guard};
+use super::shortcut::Front;
 use super::transport::Transport;
 use super::{error, routes};
 use crate::config::ListenHttp;
@@ -75,8 +76,9 @@ impl HttpServer {
             sockets.extend(tcp::bind_ipv6_loopback(address));
         }
         guard.write_local_token(sockets.iter().flat_map(TcpListener::local_addr));
+        let front = backend.shortcut().map(|shortcut| Front::new(shortcut, Arc::clone(&guard)));
         let transport =
-            Transport { sockets, tls: tls.clone(), connections: config.connections_max };
+            Transport { sockets, tls: tls.clone(), connections: config.connections_max, front };
         let config = config.clone();
         let (started, starting) = mpsc::sync_channel(1);
         let thread = std::thread::Builder::new()
@@ -135,7 +137,7 @@ fn serve(
             .app_data(Data::new(BodyMax(body_max)))
             .app_data(QueryConfig::default().error_handler(error::query))
             .wrap(from_fn(guard::check))
-            // Routes are tried in order, and heartbeats are the most frequent requests.
+            // Routes are tried in order, and devices use those of features most.
             .configure(|api| backend.routes(api))
             .configure(routes::all)
             // Its first segment is any tenant, so it would hide topics like `/topics/controller/v1/a`.

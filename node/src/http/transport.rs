@@ -5,24 +5,23 @@
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
-use std::rc::Rc;
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix_http::error::DispatchError;
 use actix_http::{Extensions, HttpService, Protocol};
-use actix_service::{ServiceFactoryExt, fn_service, map_config};
+use actix_service::{ServiceFactoryExt, boxed, fn_service, map_config};
 use actix_web::body::MessageBody;
 use actix_web::dev::{AppConfig, Server, ServiceFactory, ServiceRequest, ServiceResponse};
-use actix_web::{App, Error, HttpRequest};
-use rustls::pki_types::CertificateDer;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use actix_web::{App, Error};
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
-use tokio_rustls::server::TlsStream;
 
+use super::connection::{Connection, Places, Stream};
 use super::server::{HEAD_TIMEOUT, KEEP_ALIVE};
+use super::shortcut::Front;
 use crate::listen::tls::Tls;
-use crate::listen::tls_session::{self, Session};
+use crate::listen::tls_session;
 
 /// Seconds for open requests when the node stops.
 const SHUTDOWN_S: u64 = 3;
@@ -41,24 +40,8 @@ pub(super) struct Transport {
     pub sockets: Vec<TcpListener>,
     pub tls: Option<Arc<Tls>>,
     pub connections: usize,
+    pub front: Option<Arc<Front>>,
 }
-
-trait Stream: AsyncRead + AsyncWrite + Unpin {
-    /// The client's certificates, which the handshake has verified.
-    fn chain(&self) -> Option<&[CertificateDer<'_>]> {
-        None
-    }
-}
-
-impl Stream for TcpStream {}
-
-impl Stream for Session<TlsStream<TcpStream>> {
-    fn chain(&self) -> Option<&[CertificateDer<'_>]> {
-        self.inner.get_ref().1.peer_certificates()
-    }
-}
-
-type Connection = Box<dyn Stream>;
 
 impl Transport {
     /// A server with one worker. It runs when it is awaited.
@@ -81,68 +64,91 @@ impl Transport {
             .max_concurrent_connections(self.connections)
             .shutdown_timeout(SHUTDOWN_S)
             .disable_signals();
+        let entrance =
+            Entrance { tls: self.tls, places: Places::new(self.connections), front: self.front };
         for socket in self.sockets {
-            let (app, tls, stopping) =
-                (app.clone(), self.tls.clone(), server.graceful_shutdown_signal());
+            let (app, entrance, stopping) =
+                (app.clone(), entrance.clone(), server.graceful_shutdown_signal());
             server = server.listen("http", socket, move || {
-                let (tls, stopping) = (tls.clone(), stopping.clone());
+                let (entrance, stopping) = (entrance.clone(), stopping.clone());
+                let stopped = move || {
+                    let stopping = stopping.clone();
+                    async move { stopping.notified().await }
+                };
                 let http = HttpService::build()
-                    .graceful_shutdown_signal(move || {
-                        let stopping = stopping.clone();
-                        async move { stopping.notified().await }
-                    })
-                    .on_connect_ext(connection_data(self.connections, tls.clone()))
+                    .graceful_shutdown_signal(stopped.clone())
+                    .on_connect_ext(connection_data(entrance.tls.clone()))
                     .keep_alive(KEEP_ALIVE)
                     .client_request_timeout(HEAD_TIMEOUT)
                     .client_disconnect_timeout(DISCONNECT_TIMEOUT)
                     .finish(map_config(app(), |()| AppConfig::default()));
-                fn_service(move |stream: TcpStream| establish(stream, tls.clone())).and_then(http)
+                // Boxed, so that a connection of the shortcut has no room reserved for the router's state.
+                let http = boxed::factory(http);
+                fn_service(move |socket| entrance.clone().establish(socket, stopped()))
+                    .and_then(http)
             })?;
         }
         Ok(server.run())
     }
 }
 
-/// Whether three quarters of the connections are taken. Callers that would keep theirs leave the rest to others.
-pub(crate) fn is_crowded(request: &HttpRequest, limit: usize) -> bool {
-    let open = request.conn_data::<Rc<Once>>().map_or(0, |counter| Rc::strong_count(counter) - 1);
-    open > limit - limit / 4
-}
-
-/// Each connection holds its client's certificate, and a reference to the counter, until it closes.
-fn connection_data(limit: usize, tls: Option<Arc<Tls>>) -> impl Fn(&Connection, &mut Extensions) {
-    let counter = Rc::new(Once::new());
-    move |stream, extensions| {
-        if let Some(Ok(Some(certificate))) = tls.as_ref().map(|tls| tls.user(stream.chain())) {
+/// Each connection holds its client's certificate, and its place.
+fn connection_data(tls: Option<Arc<Tls>>) -> impl Fn(&Connection, &mut Extensions) {
+    move |connection, extensions| {
+        if let Some(Ok(Some(certificate))) =
+            tls.as_ref().map(|tls| tls.user(connection.certificates()))
+        {
             extensions.insert(certificate);
         }
-        extensions.insert(Rc::clone(&counter));
-        if Rc::strong_count(&counter) > limit {
-            counter.call_once(|| {
-                tracing::warn!("listen.http.connections_max is reached: further connections wait")
-            });
-        }
+        extensions.insert(Arc::clone(&connection.places));
     }
 }
 
-async fn establish(
-    stream: TcpStream,
+/// The way of a new connection to the router.
+#[derive(Clone)]
+struct Entrance {
     tls: Option<Arc<Tls>>,
-) -> Result<(Connection, Protocol, Option<SocketAddr>), DispatchError> {
-    let remote = stream.peer_addr().ok();
-    // A streamed body would otherwise wait for the acknowledgement of its head.
-    stream.set_nodelay(true)?;
-    #[cfg(target_os = "linux")]
-    let _ = socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(SEND_STALL_MAX));
-    let Some(tls) = tls else { return Ok((Box::new(stream), Protocol::Http1, remote)) };
-    let outcome = tokio::time::timeout(HEAD_TIMEOUT, handshake(stream, &tls)).await;
-    let outcome = outcome.unwrap_or_else(|elapsed| Err(elapsed.into()));
-    let stream =
-        outcome.inspect_err(|why| tracing::debug!(?remote, "HTTPS handshake failed: {why}"))?;
-    Ok((stream, Protocol::Http1, remote))
+    places: Arc<Places>,
+    front: Option<Arc<Front>>,
 }
 
-async fn handshake(mut stream: TcpStream, tls: &Tls) -> io::Result<Connection> {
+impl Entrance {
+    async fn establish(
+        self,
+        socket: TcpStream,
+        stopping: impl Future<Output = ()>,
+    ) -> Result<(Connection, Protocol, Option<SocketAddr>), DispatchError> {
+        let remote = socket.peer_addr().ok();
+        // A streamed body would otherwise wait for the acknowledgement of its head.
+        socket.set_nodelay(true)?;
+        #[cfg(target_os = "linux")]
+        let _ = socket2::SockRef::from(&socket).set_tcp_user_timeout(Some(SEND_STALL_MAX));
+        let stream = match &self.tls {
+            Some(tls) => Box::pin(secure(socket, tls, remote)).await?,
+            None => Box::new(socket),
+        };
+        let mut connection = Connection::new(stream, remote, self.places);
+        if let Some(front) = self.front {
+            connection = tokio::select! {
+                for_router = front.serve(connection) => for_router?,
+                () = stopping => return Err(io::Error::other("the node stops").into()),
+            };
+        }
+        Ok((connection, Protocol::Http1, remote))
+    }
+}
+
+async fn secure(
+    socket: TcpStream,
+    tls: &Tls,
+    remote: Option<SocketAddr>,
+) -> io::Result<Box<dyn Stream>> {
+    let outcome = tokio::time::timeout(HEAD_TIMEOUT, handshake(socket, tls)).await;
+    let outcome = outcome.unwrap_or_else(|elapsed| Err(elapsed.into()));
+    outcome.inspect_err(|why| tracing::debug!(?remote, "HTTPS handshake failed: {why}"))
+}
+
+async fn handshake(mut stream: TcpStream, tls: &Tls) -> io::Result<Box<dyn Stream>> {
     let mut first = [0];
     stream.peek(&mut first).await?;
     if first[0].is_ascii_uppercase() {

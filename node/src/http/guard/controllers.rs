@@ -25,14 +25,14 @@ impl Guard {
         request: &HttpRequest,
         config: &Config,
     ) -> Result<Caller, ApiError> {
-        let from = address(request);
+        let from = address(request.head());
         let name = controller_in(request.match_info().as_str()).unwrap_or_default();
         let refuse = |reason| self.refuse_login(from, &name, reason);
-        if let Some(key) = authorization(request, "TargetToken") {
+        if let Some(key) = authorization(request.head(), "TargetToken") {
             let reason = "the TargetToken is not the key of an enabled device with this name";
             return self.by_device_key(&name, key, from).ok_or_else(|| refuse(reason));
         }
-        if let Some(token) = authorization(request, "GatewayToken") {
+        if let Some(token) = authorization(request.head(), "GatewayToken") {
             let file = config.hawkbit.gateway_token_file.as_ref();
             let file = file.ok_or_else(|| refuse("hawkbit.gateway_token_file is not set"))?;
             if !self.gateway_token.lock().matches(GATEWAY_TOKEN_KEY, file, token) {
@@ -43,10 +43,10 @@ impl Guard {
             return self.by_proven_name(Arc::new(vouched), "gateway_token", from);
         }
         if let Some(certificate) = request.conn_data::<Arc<Certificate>>() {
-            site::check_same_origin(request, &config.listen.http)?;
+            site::check_same_origin(request.head(), &config.listen.http)?;
             return self.by_proven_name(Arc::clone(certificate), "certificate", from);
         }
-        let caller = self.identify(request, config, false).await?;
+        let caller = self.identify(request.head(), config, false).await?;
         if caller.rights == Rights::Anonymous { Err(refuse(NEEDED)) } else { Ok(caller) }
     }
 

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use actix_web::HttpRequest;
+use actix_web::dev::RequestHead;
 use actix_web::http::header::{AUTHORIZATION, COOKIE};
 use base64ct::{Base64, Encoding};
 use outpost_actors::ports::{Admission, Credentials, Identity, Origin, Proof, Standing};
@@ -24,11 +24,14 @@ pub const COOKIE_NAME: &str = "__Host-outpost";
 /// Header for the session token in the SDKs of AWS. Their `Authorization` is a signature.
 const SESSION_TOKEN: &str = "x-amz-security-token";
 
+/// The kind of credentials that [`Guard::by_device_key`] checks.
+pub(super) const DEVICE_KEY: &str = "device_key";
+
 impl Guard {
     /// An open route ignores credentials that are not this node's, such as those for a proxy or for AWS.
     pub(super) async fn identify(
         &self,
-        request: &HttpRequest,
+        request: &RequestHead,
         config: &Config,
         is_open: bool,
     ) -> Result<Caller, ApiError> {
@@ -46,13 +49,16 @@ impl Guard {
         }
         let is_device = |name: &str| self.node.devices.get(name).is_some();
         let counts = |name: &str| !is_open || is_device(name) || config.api_user(name).is_some();
-        if let Some((name, secret)) = basic(request, is_device).filter(|(name, _)| counts(name)) {
-            site::check_same_origin(request, &config.listen.http)?;
-            if let Some(device) = self.by_device_key(&name, &secret, from) {
-                return Ok(device);
+        if let Some((name, secret)) = basic(request, is_device) {
+            let device = self.by_device_key(&name, &secret, from);
+            if device.is_some() || counts(&name) {
+                site::check_same_origin(request, &config.listen.http)?;
+                if let Some(device) = device {
+                    return Ok(device);
+                }
+                let (role, _) = Box::pin(self.check_password(&name, secret, from)).await?;
+                return Ok(Caller::with_role(&name, "password", from, role));
             }
-            let (role, _) = self.check_password(&name, secret, from).await?;
-            return Ok(Caller::with_role(&name, "password", from, role));
         }
         Ok(if is_open {
             Caller::with_role("anonymous", "loopback", from, ApiRole::Admin)
@@ -87,7 +93,7 @@ impl Guard {
             return Ok(Some(Caller::with_role(name, "api_key", from, role)));
         }
         if self.node.tokens.is_token(token.as_bytes()) {
-            return self.by_jwt(token.to_owned(), from).await.map(Some);
+            return Box::pin(self.by_jwt(token.to_owned(), from)).await.map(Some);
         }
         Ok(None)
     }
@@ -111,7 +117,7 @@ impl Guard {
         }
     }
 
-    async fn by_cookie(&self, request: &HttpRequest, config: &Config) -> Option<Caller> {
+    async fn by_cookie(&self, request: &RequestHead, config: &Config) -> Option<Caller> {
         let cookie = session_cookie(request)?;
         let session = self.sessions.lock().get(cookie, clock::now().mono_ms)?.clone();
         let caller = self.by_session(&session, address(request), config).await;
@@ -156,11 +162,11 @@ impl Guard {
             user: Some(admitted.user?),
             roles: admitted.roles,
         };
-        Some(Caller::device(identity, "device_key", from))
+        Some(Caller::device(identity, DEVICE_KEY, from))
     }
 }
 
-pub fn session_cookie(request: &HttpRequest) -> Option<&str> {
+pub fn session_cookie(request: &RequestHead) -> Option<&str> {
     // Cookies of other programs on this host need not be ASCII.
     let pairs = request
         .headers()
@@ -175,21 +181,23 @@ pub(super) fn origin(from: IpAddr) -> Origin {
     Origin { listener: HTTP_LISTENER.into(), remote: (from, 0).into(), certificate: None }
 }
 
-pub fn bearer(request: &HttpRequest) -> Option<&str> {
+pub fn bearer(request: &RequestHead) -> Option<&str> {
     authorization(request, "Bearer")
         .or_else(|| request.headers().get(SESSION_TOKEN)?.to_str().ok().map(str::trim))
 }
 
 /// Splits at the last colon when the name before it is a device, because MAC addresses serve as names.
-fn basic(request: &HttpRequest, is_device: impl Fn(&str) -> bool) -> Option<(String, String)> {
+fn basic(request: &RequestHead, is_device: impl Fn(&str) -> bool) -> Option<(String, String)> {
     let pair =
         String::from_utf8(Base64::decode_vec(authorization(request, "Basic")?).ok()?).ok()?;
-    let parts =
-        pair.rsplit_once(':').filter(|(name, _)| is_device(name)).or_else(|| pair.split_once(':'));
+    let parts = pair
+        .rsplit_once(':')
+        .filter(|(name, _)| !name.contains(':') || is_device(name))
+        .or_else(|| pair.split_once(':'));
     parts.map(|(name, secret)| (name.to_owned(), secret.to_owned()))
 }
 
-pub(super) fn authorization<'a>(request: &'a HttpRequest, scheme: &str) -> Option<&'a str> {
+pub(super) fn authorization<'a>(request: &'a RequestHead, scheme: &str) -> Option<&'a str> {
     let (given, rest) = request.headers().get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     given.eq_ignore_ascii_case(scheme).then(|| rest.trim())
 }

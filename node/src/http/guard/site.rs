@@ -1,6 +1,6 @@
 //! Checks of `Host` and `Origin`, which keep foreign web pages from using a browser's access.
 
-use actix_web::HttpRequest;
+use actix_web::dev::RequestHead;
 use actix_web::http::header::{HOST, HeaderValue, ORIGIN};
 
 use crate::auth::origins::{Origins, is_loopback};
@@ -14,8 +14,17 @@ pub(super) fn is_local(http: &ListenHttp) -> bool {
     http.bind.ip().is_loopback() && http.public_url.is_none()
 }
 
-/// For an API without a token: a foreign host name is DNS rebinding.
-pub(super) fn check_loopback(request: &HttpRequest) -> Result<(), ApiError> {
+/// Whether the API is open to this machine without a token. It then rejects requests for other hosts.
+pub(super) fn check_open(request: &RequestHead, http: &ListenHttp) -> Result<bool, ApiError> {
+    let is_open = is_local(http) && http.token_file.is_none();
+    if is_open {
+        check_loopback(request)?;
+    }
+    Ok(is_open)
+}
+
+/// A foreign host name is DNS rebinding.
+fn check_loopback(request: &RequestHead) -> Result<(), ApiError> {
     let host = host(request).ok_or_else(|| ApiError::new(403, "the request names no host"))?;
     if !is_loopback(host) {
         let message =
@@ -26,7 +35,10 @@ pub(super) fn check_loopback(request: &HttpRequest) -> Result<(), ApiError> {
 }
 
 /// For credentials that a browser adds by itself. `SameSite` would admit pages of other ports and subdomains.
-pub(super) fn check_same_origin(request: &HttpRequest, http: &ListenHttp) -> Result<(), ApiError> {
+pub(super) fn check_same_origin(request: &RequestHead, http: &ListenHttp) -> Result<(), ApiError> {
+    if !request.headers().contains_key(ORIGIN) {
+        return Ok(());
+    }
     let secure = host(request).map(|host| format!("https://{host}"));
     let local = host(request).filter(|host| is_loopback(host)).map(|host| format!("http://{host}"));
     let origins: Vec<String> =
@@ -34,15 +46,15 @@ pub(super) fn check_same_origin(request: &HttpRequest, http: &ListenHttp) -> Res
     check_origin(request, &Origins::listed(&origins))
 }
 
-fn check_origin(request: &HttpRequest, origins: &Origins) -> Result<(), ApiError> {
+fn check_origin(request: &RequestHead, origins: &Origins) -> Result<(), ApiError> {
     let given = request.headers().get_all(ORIGIN).map(HeaderValue::as_bytes);
     origins.check(given).map_err(|why| ApiError::new(403, format!("{why}; {ADVICE}")))
 }
 
 /// HTTP/2 has the host in the request's URI.
-fn host(request: &HttpRequest) -> Option<&str> {
+fn host(request: &RequestHead) -> Option<&str> {
     match request.headers().get(HOST) {
         Some(header) => header.to_str().ok(),
-        None => Some(request.uri().authority()?.as_str()),
+        None => Some(request.uri.authority()?.as_str()),
     }
 }

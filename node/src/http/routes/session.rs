@@ -59,7 +59,7 @@ pub(super) async fn link(
     caller: ReqData<Caller>,
     request: HttpRequest,
 ) -> Result<HttpResponse, ApiError> {
-    let token = bearer(&request).ok_or_else(|| {
+    let token = bearer(request.head()).ok_or_else(|| {
         ApiError::bad_request(
             "a link needs a token or an API key; users sign in with their password",
         )
@@ -74,7 +74,8 @@ pub(super) async fn link(
 }
 
 pub(super) async fn sign_out(guard: Data<Guard>, request: HttpRequest) -> HttpResponse {
-    let closed = session_cookie(&request).and_then(|cookie| guard.sessions.lock().close(cookie));
+    let closed =
+        session_cookie(request.head()).and_then(|cookie| guard.sessions.lock().close(cookie));
     with_cookie("", 0, &json!({ "signed_out": closed.is_some() }))
 }
 
