@@ -1,19 +1,32 @@
 //! One chip select of an SPI bus of Linux.
 
 use std::io;
+use std::os::fd::AsRawFd;
 use std::path::Path;
 
 use embedded_hal::spi::{Mode, Operation, Phase, Polarity};
 use parking_lot::Mutex;
+use spidev::spidevioctl::{get_max_speed_hz, get_mode_u32};
 use spidev::{SpiModeFlags, Spidev, SpidevOptions, SpidevTransfer};
 
 use crate::port::SpiBus;
 
-pub struct LinuxSpi(Mutex<Spidev>);
+pub struct LinuxSpi {
+    device: Mutex<Spidev>,
+    /// The board's settings, such as the level of the chip select.
+    flags: SpiModeFlags,
+    speed_hz_max: u32,
+}
 
 impl LinuxSpi {
     pub fn open(path: &Path) -> io::Result<Self> {
-        Ok(Self(Mutex::new(Spidev::open(path)?)))
+        let device = Spidev::open(path)?;
+        let flags = SpiModeFlags::from_bits_retain(get_mode_u32(device.inner().as_raw_fd())?);
+        // Another program may have left these behind.
+        let flags = flags - SpiModeFlags::SPI_LSB_FIRST - SpiModeFlags::SPI_LOOP;
+        let speed_hz = get_max_speed_hz(device.inner().as_raw_fd())?;
+        let speed_hz_max = if speed_hz == 0 { u32::MAX } else { speed_hz };
+        Ok(Self { device: Mutex::new(device), flags, speed_hz_max })
     }
 }
 
@@ -24,10 +37,10 @@ impl SpiBus for LinuxSpi {
         speed_hz: u32,
         operations: &mut [Operation<'_, u8>],
     ) -> io::Result<()> {
-        let mut flags = SpiModeFlags::empty();
+        let (mut flags, speed_hz) = (self.flags, speed_hz.min(self.speed_hz_max));
         flags.set(SpiModeFlags::SPI_CPOL, mode.polarity == Polarity::IdleHigh);
         flags.set(SpiModeFlags::SPI_CPHA, mode.phase == Phase::CaptureOnSecondTransition);
-        let mut device = self.0.lock();
+        let mut device = self.device.lock();
         device
             .configure(SpidevOptions::new().mode(flags).bits_per_word(8).max_speed_hz(speed_hz))?;
         device.transfer_multiple(&mut operations.iter_mut().flat_map(transfers).collect::<Vec<_>>())

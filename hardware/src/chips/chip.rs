@@ -103,19 +103,21 @@ impl Chip {
     }
 
     fn explain(&self, Fault(cause): &Fault) -> DriverError {
-        let chip = match self.wiring {
-            Wiring::I2c(address) => format!("the chip at {address:#04x}"),
-            Wiring::Spi(..) => "the chip".into(),
+        let (chip, place) = match self.wiring {
+            Wiring::I2c(address) => (format!("the chip at {address:#04x}"), "address"),
+            Wiring::Spi(..) => ("the chip".into(), "chip select"),
         };
         let Some(error) = self.call.lock().error.take() else {
-            return DriverError::Failed(format!("{chip} gave a wrong answer: {cause}"));
+            return DriverError::Failed(format!(
+                "{chip} gave a wrong answer: {cause}; check its wiring, probe and power"
+            ));
         };
         DriverError::Failed(match Errno::from_io_error(&error) {
             Some(Errno::SHUTDOWN) => return DriverError::Disconnected("the bus is gone".into()),
             Some(Errno::BUSY) => {
                 format!("{chip} belongs to a kernel driver; read it with the driver hwmon or iio")
             }
-            Some(_) => format!("{chip} does not answer: {error}; check its wiring and address"),
+            Some(_) => format!("{chip} does not answer: {error}; check its wiring and {place}"),
             None => format!("{chip} cannot be used: {error}"),
         })
     }
@@ -168,7 +170,8 @@ impl spi::SpiDevice for Chip {
 
 impl DelayNs for Chip {
     fn delay_ns(&mut self, ns: u32) {
-        let time = Duration::from_nanos(ns.into());
+        // Some crates wait for a typical conversion, and a slow chip needs a few percent more.
+        let time = Duration::from_nanos(u64::from(ns) * 17 / 16);
         self.call.lock().waited += time;
         match &self.port {
             Port::I2c(bus) => bus.wait(time),

@@ -131,6 +131,9 @@ pub fn cannot_open(path: &Path, error: &io::Error) -> String {
         io::ErrorKind::NotFound if is_gpio => {
             "; see `gpiodetect`, and pass --device to a container"
         }
+        io::ErrorKind::NotFound if path.to_string_lossy().contains("spidev") => {
+            "; enable the bus, and see `outpost doctor hardware`"
+        }
         io::ErrorKind::NotFound => "; plug it in, and pass it to a container",
         io::ErrorKind::PermissionDenied => "; add the user to the group of this file",
         _ => "",
