@@ -45,8 +45,7 @@ impl Waker {
             timeout = Some(Duration::ZERO);
         }
         // Linux prolongs a wait by up to 0.5 %. A long wait ends early, and a short one follows.
-        let timeout =
-            timeout.map(|all| if all.as_millis() > 100 { all.mul_f32(0.99) } else { all });
+        let timeout = timeout.map(|all| if all.as_millis() > 100 { all / 100 * 99 } else { all });
         let own = self.receiver.as_fd();
         let mut fds =
             [own, port.unwrap_or(own)].map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN));

@@ -191,6 +191,9 @@ impl SpiBus for Leased<Arc<dyn SpiBus>> {
 
 impl Stream for Leased<Arc<dyn Stream>> {
     fn read(&self, buffer: &mut [u8], timeout: Duration) -> Result<usize, DriverError> {
+        if timeout <= READ_SLICE {
+            return self.with(|stream| stream.read(buffer, timeout));
+        }
         let began = Instant::now();
         loop {
             let left = timeout.saturating_sub(began.elapsed());

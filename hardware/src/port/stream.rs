@@ -105,7 +105,7 @@ impl Descriptor {
         timeout: Duration,
         attempt: &mut dyn FnMut(&File) -> io::Result<usize>,
     ) -> Result<usize, DriverError> {
-        let began = Instant::now();
+        let mut began = None;
         loop {
             match attempt(&self.file) {
                 Ok(0) => return Err(self.lost("the other side is gone")),
@@ -113,7 +113,7 @@ impl Descriptor {
                 Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
                 Err(error) => return Err(self.lost(&error.to_string())),
             }
-            let left = timeout.saturating_sub(began.elapsed());
+            let left = timeout.saturating_sub(began.get_or_insert_with(Instant::now).elapsed());
             if left.is_zero() {
                 return Ok(0);
             }
