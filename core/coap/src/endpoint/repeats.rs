@@ -3,6 +3,7 @@
 //! A repeat has the same bytes. A device that restarts and reuses a message id for another value therefore loses nothing.
 
 use std::collections::{HashMap, VecDeque};
+use std::hash::{BuildHasherDefault, Hasher};
 
 use super::{EXCHANGE_LIFETIME_MS, Limit};
 
@@ -21,8 +22,22 @@ pub(super) type Recent = VecDeque<(u64, u64)>;
 #[derive(Default)]
 pub(super) struct Repeats {
     /// An answer is empty until it is sent.
-    answers: HashMap<u64, Box<[u8]>>,
+    answers: HashMap<u64, Box<[u8]>, BuildHasherDefault<Hashed>>,
     bytes: usize,
+}
+
+/// The hasher for keys that are keyed hashes already.
+#[derive(Default)]
+struct Hashed(u64);
+
+impl Hasher for Hashed {
+    fn write(&mut self, key: &[u8]) {
+        self.0 = u64::from_ne_bytes(key.try_into().expect("keys are u64"));
+    }
+
+    fn finish(&self) -> u64 {
+        self.0
+    }
 }
 
 impl Repeats {
