@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use outpost_node::Hooks;
 use outpost_node::config::{Board, Bridge, BridgeDirection, Config, Device};
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::bridge::{bridge, topic, up};
 use crate::cluster::{Site, interest_is_known, linked};
@@ -14,7 +15,7 @@ use crate::support::client::{Client, Options, Will};
 use crate::support::mosquitto::{Mosquitto, OPEN};
 use crate::support::node::TestNode;
 use crate::support::outpost::{Dev, outpost};
-use crate::support::{http, until};
+use crate::support::{http, until, within};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_device_that_a_reload_adds_owns_its_topics() {
@@ -188,6 +189,37 @@ async fn the_blinking_lamp_has_ten_lines_and_mistakes_in_it_are_named() {
         assert!(done.stderr.contains(error), "{more}: {}", done.stderr);
         assert_eq!(done.code == Some(0), error.is_empty(), "{more}: {}", done.stderr);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_edge_arrives_in_order_whichever_thread_reads_it() {
+    let rig = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = format!("tcp://{}", rig.local_addr().unwrap());
+    let bell = Device { driver: "button".into(), line: 0, port, ..relay("bell") };
+    let node = TestNode::start().await;
+    let mut reader = Client::connect(node.mqtt(), Options::v5("reader")).await;
+    reader.subscribe("hw/bell/state", 0).await;
+    node.reload(|config| config.hardware.device.push(bell)).await;
+    let (mut wire, _) = within("the port", rig.accept()).await.unwrap();
+    wire.set_nodelay(true).unwrap();
+    assert_eq!(reader.next().await.payload, "released");
+    // Single presses, bursts of more than one read, and more presses than the data thread takes in a second.
+    for (times, presses) in [(3, 1), (2, 200), (1_000, 1)] {
+        for _ in 0..times {
+            wire.write_all(&[0x80, 0].repeat(presses)).await.unwrap();
+            for word in ["pressed", "released"].repeat(presses) {
+                assert_eq!(reader.next().await.payload, word);
+            }
+        }
+    }
+    drop(wire);
+    let (mut wire, _) = within("a new connection", rig.accept()).await.unwrap();
+    assert_eq!(reader.next().await.payload, "released");
+    wire.write_all(&[0x80]).await.unwrap();
+    assert_eq!(reader.next().await.payload, "pressed");
+    node.reload(|config| config.hardware.device.clear()).await;
+    assert_eq!(within("the port's end", wire.read(&mut [0])).await.unwrap(), 0);
+    node.stop().await;
 }
 
 fn relay(name: &str) -> Device {

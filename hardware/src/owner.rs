@@ -6,6 +6,7 @@
 //! ```
 //! An owner serves one opening of its port. Its state lies outside its thread, so a new thread continues when one hangs.
 
+mod edge_watch;
 mod protocol;
 mod turn;
 mod waker;
@@ -24,6 +25,7 @@ use crate::driver::{DeviceId, Protocol};
 use crate::port::address::{Address, Identity};
 use crate::port::lease::Lease;
 use crate::{Open, Port, PortKind};
+pub use edge_watch::EdgeWatch;
 use turn::Running;
 pub(crate) use waker::Waker;
 use worker::Worker;
@@ -117,8 +119,13 @@ impl Owner {
         is_listed.then(|| (address.to_string(), devices))
     }
 
-    /// Replaces a thread whose call is overdue.
+    /// Replaces a thread whose call is overdue, and closes a GPIO chip that is gone.
     pub fn supervise(self: &Arc<Self>) {
+        // Linux 6.1 reports no event on the lines of a removed chip.
+        if self.first.spec.port == PortKind::Gpio && !self.is_closing() && self.is_unplugged() {
+            self.disconnect(&format!("{} was removed", self.first.address));
+            self.waker.wake();
+        }
         let mut current = self.watch.lock();
         if current.as_ref().is_some_and(|watch| !self.cut_off_overdue(&mut watch.lock())) {
             return;

@@ -22,6 +22,10 @@ use crate::port::address::cannot_open;
 /// Edges that the kernel keeps for a line, and that a turn takes from it.
 const KERNEL_EDGES: u32 = 512;
 
+/// Edges in one read, and the words of each (`struct gpio_v2_line_event`).
+const READ_EDGES: usize = 32;
+const EDGE_WORDS: usize = 6;
+
 pub struct LinuxBoard {
     chip: PathBuf,
     /// Readable when any input has edges. A closed line leaves the set by itself.
@@ -102,6 +106,10 @@ impl Board for LinuxBoard {
         Some(self.epoll.as_fd())
     }
 
+    fn polls_at_once(&self) -> bool {
+        true
+    }
+
     fn poll(&self) -> Result<Option<Duration>, DriverError> {
         let inputs: Vec<_> = self.inputs.lock().iter().filter_map(Weak::upgrade).collect();
         let mut fds: Vec<_> =
@@ -109,12 +117,12 @@ impl Board for LinuxBoard {
         let lost =
             |error| DriverError::Disconnected(format!("lost {}: {error}", self.chip.display()));
         let mut edges = Vec::new();
-        for _ in 0..KERNEL_EDGES {
+        for _ in 0..KERNEL_EDGES as usize / READ_EDGES {
             if poll(&mut fds, Some(&Timespec::default())).unwrap_or(0) == 0 {
                 break;
             }
             for (input, _) in inputs.iter().zip(&fds).filter(|(_, fd)| !fd.revents().is_empty()) {
-                edges.push((input.next_edge().map_err(lost)?, input));
+                edges.extend(input.read_edges().map_err(lost)?.into_iter().map(|one| (one, input)));
             }
         }
         // The direction of an encoder is the order of edges on two lines.
@@ -146,8 +154,16 @@ struct LinuxInput {
 }
 
 impl LinuxInput {
-    fn next_edge(&self) -> gpiocdev::Result<(u64, Edge)> {
-        let event = self.request.read_edge_event()?;
+    /// Waiting edges with their times. `Request::read_edge_event` of gpiocdev 0.8.0 reads eight, and drops seven.
+    fn read_edges(&self) -> gpiocdev::Result<Vec<(u64, Edge)>> {
+        let mut words = [0; READ_EDGES * EDGE_WORDS];
+        let count = self.request.read_edge_events_into_slice(&mut words)?;
+        let events = words[..count].chunks(self.request.edge_event_u64_size());
+        events.map(|event| self.edge(event)).collect()
+    }
+
+    fn edge(&self, words: &[u64]) -> gpiocdev::Result<(u64, Edge)> {
+        let event = self.request.edge_event_from_slice(words)?;
         let last = self.seqno.swap(event.line_seqno, Ordering::Relaxed);
         let missed = event.line_seqno.wrapping_sub(last).saturating_sub(1);
         let active = event.kind == EdgeKind::Rising;
