@@ -39,7 +39,7 @@ pub(super) async fn run(updates: Arc<Updates>, device: String, inbox: Arc<Inbox>
 }
 
 impl Task {
-    /// `None`: the turn was cut short, and the next one begins anew.
+    /// `None`: the turn was cut short, and the next one starts over.
     async fn turn(&mut self) -> Option<()> {
         if self.inbox.may_have_rebooted.load(SeqCst) {
             self.identify().await?;
