@@ -49,16 +49,13 @@ impl Guard {
         }
         let is_device = |name: &str| self.node.devices.get(name).is_some();
         let counts = |name: &str| !is_open || is_device(name) || config.api_user(name).is_some();
-        if let Some((name, secret)) = basic(request, is_device) {
-            let device = self.by_device_key(&name, &secret, from);
-            if device.is_some() || counts(&name) {
-                site::check_same_origin(request, &config.listen.http)?;
-                if let Some(device) = device {
-                    return Ok(device);
-                }
-                let (role, _) = Box::pin(self.check_password(&name, secret, from)).await?;
-                return Ok(Caller::with_role(&name, "password", from, role));
+        if let Some((name, secret)) = basic(request, is_device).filter(|(name, _)| counts(name)) {
+            site::check_same_origin(request, &config.listen.http)?;
+            if let Some(device) = self.by_device_key(&name, &secret, from) {
+                return Ok(device);
             }
+            let (role, _) = self.check_password(&name, secret, from).await?;
+            return Ok(Caller::with_role(&name, "password", from, role));
         }
         Ok(if is_open {
             Caller::with_role("anonymous", "loopback", from, ApiRole::Admin)
@@ -93,7 +90,7 @@ impl Guard {
             return Ok(Some(Caller::with_role(name, "api_key", from, role)));
         }
         if self.node.tokens.is_token(token.as_bytes()) {
-            return Box::pin(self.by_jwt(token.to_owned(), from)).await.map(Some);
+            return self.by_jwt(token.to_owned(), from).await.map(Some);
         }
         Ok(None)
     }
@@ -190,10 +187,8 @@ pub fn bearer(request: &RequestHead) -> Option<&str> {
 fn basic(request: &RequestHead, is_device: impl Fn(&str) -> bool) -> Option<(String, String)> {
     let pair =
         String::from_utf8(Base64::decode_vec(authorization(request, "Basic")?).ok()?).ok()?;
-    let parts = pair
-        .rsplit_once(':')
-        .filter(|(name, _)| !name.contains(':') || is_device(name))
-        .or_else(|| pair.split_once(':'));
+    let parts =
+        pair.rsplit_once(':').filter(|(name, _)| is_device(name)).or_else(|| pair.split_once(':'));
     parts.map(|(name, secret)| (name.to_owned(), secret.to_owned()))
 }
 
