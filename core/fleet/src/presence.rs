@@ -62,7 +62,7 @@ pub struct Presence {
     changes: VecDeque<Change>,
     seq: u64,
     needs_room: bool,
-    /// No online device was last seen earlier, and no offline one. Timers skip the search until one of them can be due.
+    /// Lower bounds of the last heartbeats of online devices, and of offline ones. No search runs until one can be due.
     oldest_seen_ms: [u64; 2],
 }
 

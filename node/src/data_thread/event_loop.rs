@@ -206,7 +206,7 @@ impl EventLoop {
                     let stream = Box::new(stream).into();
                     self.worker.accept(Established { origin, stream, permit });
                 }
-                Poll::Ready(Some(Command::Watch(edges))) => {
+                Poll::Ready(Some(Command::WatchEdges(edges))) => {
                     self.worker.spawn(read_edges(edges, Watch::new(self.worker.reactor())));
                 }
                 Poll::Ready(Some(command)) => data_thread.command(command),

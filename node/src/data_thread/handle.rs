@@ -60,7 +60,7 @@ pub enum Command {
     /// From the node itself: a listener opened after the start.
     Listen(Arc<Listening>),
     /// From a GPIO port: read its edges on this thread.
-    Watch(EdgeWatch),
+    WatchEdges(EdgeWatch),
     /// From a client in this process: accept it, through memory.
     Attach(Origin, DuplexStream, Permit),
     /// From a bridge: its link is up or down.

@@ -70,7 +70,8 @@ pub struct DataThread {
     reads: Cell<usize>,
     gather: RefCell<Coalescer>,
     ticked_ms: Cell<u64>,
-    /// A device on a wire has published in this turn. Its subscribers are written to before the store's thread wakes.
+    /// The node has published a retained message without a receipt in this turn, such as a reading. Its subscribers get it
+    /// before the store's thread wakes.
     has_reading: Cell<bool>,
     /// The end of a turn is in progress. It carries out its own consequences.
     in_turn: Cell<bool>,
@@ -350,7 +351,7 @@ impl DataThread {
             | Command::Stop(_)
             | Command::Attach(..)
             | Command::Listen(_)
-            | Command::Watch(_) => {}
+            | Command::WatchEdges(_) => {}
             Command::StoreFailed(cause) => {
                 self.shard.borrow_mut().store_failed(cause, now);
                 // Pending work will not become durable. Dropping the senders reports that.

@@ -25,7 +25,7 @@ impl Bus for HardwareBus {
     }
 
     fn watch(&self, watch: EdgeWatch) {
-        let _ = self.0.try_send(Command::Watch(watch)); // the port's thread reads the edges then
+        let _ = self.0.try_send(Command::WatchEdges(watch)); // the port's thread reads the edges then
     }
 
     fn quarantined(&self, device: &str, cause: &str) {
