@@ -34,7 +34,7 @@ const SOURCES: [&str; 14] = [
 /// The one reason to put a test aside: it is the other half of a test that starts its own binary again.
 const CHILD_HALF: &str = "the tests here start it";
 
-/// Sources of IO, time and randomness, forbidden in `core/`.
+/// Sources of IO, time and randomness, forbidden in a crate with `pure = true`.
 const OUTSIDE: [&str; 15] = [
     "tokio::",
     "std::fs",
@@ -95,11 +95,20 @@ fn every_file_says_what_it_is() {
 }
 
 #[test]
-fn core_never_looks_outside() {
+fn pure_crates_never_look_outside() {
     let mut broken = Broken::default();
+    let mut pure = Vec::new();
+    for package in cargo_metadata()["packages"].as_array().expect("cargo lists the packages") {
+        let manifest = Path::new(package["manifest_path"].as_str().expect("a path"));
+        if package["metadata"]["outpost"]["pure"] == true {
+            pure.push(manifest.with_file_name("src"));
+        } else if shown(manifest).starts_with("core/") {
+            broken.add(format!("{} lacks `pure = true`", shown(manifest)));
+        }
+    }
     for (path, text) in sources() {
         let shown = shown(&path);
-        if !shown.starts_with("core/") || !shown.contains("/src/") || shown.ends_with("tests.rs") {
+        if !pure.iter().any(|folder| path.starts_with(folder)) || shown.ends_with("tests.rs") {
             continue;
         }
         let decisions = text.lines().take_while(|line| line.trim() != "#[cfg(test)]");
@@ -109,7 +118,7 @@ fn core_never_looks_outside() {
             }
         }
     }
-    broken.finish("core/ has no IO, clock, thread or dice: they come in as arguments");
+    broken.finish("a pure crate has no IO, clock, thread or dice: they come in as arguments");
 }
 
 #[test]

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use outpost_modbus::{Device, Framing, Joining, Poller, Unit};
 
-const PROFILE: &str = include_str!("../../core/edgex/samples/boiler.yaml");
-const LIST: &str = include_str!("../../core/edgex/samples/devices.yaml");
+const PROFILE: &str = include_str!("../../hardware/edgex/samples/boiler.yaml");
+const LIST: &str = include_str!("../../hardware/edgex/samples/devices.yaml");
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let text = &*String::from_utf8_lossy(bytes);

@@ -3,7 +3,7 @@
 
 #![no_main]
 
-#[path = "../../core/rollout/tests/rollout/support/mod.rs"]
+#[path = "../../firmware/plan/tests/rollout/support/mod.rs"]
 #[allow(dead_code)]
 mod support;
 

@@ -3,7 +3,7 @@
 
 #![no_main]
 
-use outpost_rules::{Dialect, Event, Expression, NoHost, Plan, State, StateLimits};
+use outpost_rule_sql::{Dialect, Event, Expression, NoHost, Plan, State, StateLimits};
 
 const LIMITS: StateLimits = StateLimits { bytes: 65_536, keys: 4 };
 

@@ -4,5 +4,5 @@
 #![no_main]
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    outpost_sink::exercise(bytes);
+    outpost_sink_formats::exercise(bytes);
 });

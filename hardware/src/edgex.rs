@@ -115,8 +115,8 @@ mod tests {
 
     #[test]
     fn names_become_topic_levels_and_stay_unique() {
-        let profile = include_str!("../../core/edgex/samples/boiler.yaml").replace("Pump", "error");
-        let list = include_str!("../../core/edgex/samples/devices.yaml");
+        let profile = include_str!("../edgex/samples/boiler.yaml").replace("Pump", "error");
+        let list = include_str!("../edgex/samples/devices.yaml");
         let files = [
             ("p", profile),
             ("a", list.replace("boiler", "hall/1")),

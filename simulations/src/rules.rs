@@ -8,7 +8,7 @@ use outpost_rule_engine::{
     Action, Commit, Definition, Engine, History, Input, Program, Settings, ShadowsDown,
     Surroundings,
 };
-use outpost_rules::{Dialect, StateLimits};
+use outpost_rule_sql::{Dialect, StateLimits};
 use outpost_store::Store;
 use outpost_wasm::Catalog;
 

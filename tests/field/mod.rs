@@ -106,8 +106,8 @@ async fn a_write_without_a_confirmation_is_reported_when_the_connection_ends() {
 async fn edgex_files_start_beside_a_fault_and_are_followed() {
     let ((_unit, port), folder) = (unit("tcp").await, tempfile::tempdir().unwrap());
     let (res, profile) =
-        (folder.path().join("res"), include_str!("../../core/edgex/samples/boiler.yaml"));
-    let list = include_str!("../../core/edgex/samples/devices.yaml")
+        (folder.path().join("res"), include_str!("../../hardware/edgex/samples/boiler.yaml"));
+    let list = include_str!("../../hardware/edgex/samples/devices.yaml")
         .replace("1502", port.rsplit(':').next().unwrap());
     fs::create_dir_all(res.join("profiles")).unwrap();
     let utf16: Vec<u8> =

@@ -11,7 +11,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use outpost_images::Images;
 use outpost_model::{Meter, Observe};
 use outpost_release::Release;
-use outpost_rollout::{Action, ActionKey, Contact, DeviceError, Progress, Status, wave};
+use outpost_rollout_plan::{Action, ActionKey, Contact, DeviceError, Progress, Status, wave};
 use outpost_rollouts::Rollouts;
 use outpost_update_protocols::hawkbit::{
     self, Artifact, ConfigData, Feedback, Links, Poll, Subject,

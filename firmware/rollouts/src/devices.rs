@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use outpost_release::Release;
-use outpost_rollout::{
+use outpost_rollout_plan::{
     Action, ActionKey, AttributeMode, Attributes, Contact, Coordinator, DeviceError, Pairs, Report,
 };
 

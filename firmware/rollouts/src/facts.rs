@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use outpost_images::Images;
 use outpost_release::{Unsuited, compare_versions};
-use outpost_rollout::{Attributes, Facts, Firmware};
+use outpost_rollout_plan::{Attributes, Facts, Firmware};
 use parking_lot::Mutex;
 
 use crate::Host;

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use outpost_flow::log_limit::LimitNotices;
 use outpost_model::{Meter, Observe};
-use outpost_rollout::{Class, Coordinator, State};
+use outpost_rollout_plan::{Class, Coordinator, State};
 use parking_lot::Mutex;
 use tracing::warn;
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use outpost_images::Images;
-use outpost_rollout::{Coordinator, Limits, Row};
+use outpost_rollout_plan::{Coordinator, Limits, Row};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 

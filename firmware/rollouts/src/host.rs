@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::time::UNIX_EPOCH;
 
 use outpost_model::Now;
-use outpost_rollout::{Row, Summary};
+use outpost_rollout_plan::{Row, Summary};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::Instant;

@@ -2,7 +2,7 @@
 
 use outpost_images::Withheld;
 use outpost_release::Unsuited;
-use outpost_rollout::{
+use outpost_rollout_plan::{
     Action, Class, Command, CommandError, Coordinator, Firmware, Phase, Plan, Summary, Targets,
 };
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use outpost_rollout::{Pairs, VERSION_ATTRIBUTES};
+use outpost_rollout_plan::{Pairs, VERSION_ATTRIBUTES};
 use serde_json::Value;
 
 use crate::Rollouts;

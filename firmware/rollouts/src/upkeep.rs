@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use outpost_rollout::{Coordinator, State, Targets};
+use outpost_rollout_plan::{Coordinator, State, Targets};
 use tokio::task::yield_now;
 use tokio::time::sleep;
 use tracing::{info, warn};

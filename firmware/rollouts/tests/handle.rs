@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use outpost_images::Images;
-use outpost_rollout::{ActionKey, Contact, DeviceError, Phase, Plan, Progress, State, Targets};
+use outpost_rollout_plan::{
+    ActionKey, Contact, DeviceError, Phase, Plan, Progress, State, Targets,
+};
 use outpost_rollouts::{MemoryHost, Rollouts};
 use tokio::task::yield_now;
 

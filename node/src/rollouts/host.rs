@@ -7,7 +7,7 @@ use bytes::Bytes;
 use outpost_images::Images;
 use outpost_model::Now;
 use outpost_registry::Table;
-use outpost_rollout::{PREFIX, Row, State, Summary};
+use outpost_rollout_plan::{PREFIX, Row, State, Summary};
 use outpost_rollouts::{Answer, Host, Rollouts};
 use outpost_shadow::{RequestKind, ShadowKey};
 use serde_json::Value;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use outpost_rollout::{
+use outpost_rollout_plan::{
     Action, Class, CommandError, Phase, Plan, Rate, Summary, Tally, Targets, wave,
 };
 use outpost_rollouts::Rollouts;

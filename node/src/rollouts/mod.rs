@@ -45,7 +45,7 @@ impl Configured for RolloutFeature {
     fn check(_: &Config, _: &mut Checks<'_>) {}
 
     fn new(node: &Context<'_>) -> Result<Self, String> {
-        node.registry.follow(outpost_rollout::PREFIX, node.rollouts.peer_listener());
+        node.registry.follow(outpost_rollout_plan::PREFIX, node.rollouts.peer_listener());
         Ok(Self { rollouts: node.rollouts.clone(), watcher: Arc::new(Watcher::new(node)) })
     }
 }

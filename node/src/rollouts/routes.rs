@@ -2,7 +2,7 @@
 
 use actix_web::HttpResponse;
 use actix_web::web::{self, Data, Json, Path, Query, ServiceConfig};
-use outpost_rollout::{Class, Command, CommandError, Summary};
+use outpost_rollout_plan::{Class, Command, CommandError, Summary};
 use outpost_rollouts::Rollouts;
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -21,7 +21,7 @@ use outpost_actors::shard::FeedView;
 use outpost_actors::tree::ChildSpec;
 use outpost_model::{Meter, Observe};
 use outpost_rule_engine::{Engine, RULE_FEEDS, Settings};
-use outpost_rules::StateLimits;
+use outpost_rule_sql::StateLimits;
 use outpost_store::disk::DiskStore;
 use outpost_wasm::Catalog;
 use parking_lot::Mutex;

@@ -1,7 +1,7 @@
 //! The routes for sinks and their dead letters.
 
 use actix_web::web::{self, Data, Json, Path, Query, ServiceConfig};
-use outpost_sink::DeadLetter;
+use outpost_sink_formats::DeadLetter;
 use outpost_sinks::Error;
 use serde::Deserialize;
 use serde_json::{Value, json};

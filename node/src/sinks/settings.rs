@@ -8,7 +8,7 @@ use std::time::Duration;
 use outpost_actors::shard::{FeedSpec, NAME_BYTES_MAX};
 use outpost_model::TopicFilter;
 use outpost_security::identity::is_node_name;
-use outpost_sink::{Address, Kind, influx, nats, postgres, webhook};
+use outpost_sink_formats::{Address, Kind, influx, nats, postgres, webhook};
 use outpost_sinks::{Credentials, Settings, Target};
 
 use super::SINKS_MAX;

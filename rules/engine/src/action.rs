@@ -7,7 +7,7 @@ use outpost_actors::reserved::refusal;
 use outpost_actors::shard::LocalPublish;
 use outpost_model::QoS;
 use outpost_model::topic::check_name;
-use outpost_rules::{Dialect, Value};
+use outpost_rule_sql::{Dialect, Value};
 use outpost_shadow::{RequestKind, ShadowKey, parse_topic};
 
 use crate::template::{Source, Template};

@@ -1,6 +1,6 @@
 //! A rule as its author writes it.
 
-use outpost_rules::{Dialect, Plan};
+use outpost_rule_sql::{Dialect, Plan};
 use serde::{Deserialize, Serialize};
 
 /// Characters of a rule's name.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use outpost_actors::shard::{FeedSpec, FeedView};
-use outpost_rules::StateLimits;
+use outpost_rule_sql::StateLimits;
 use outpost_store::{ReadError, Store};
 use outpost_wasm::{Catalog, Runtime};
 

@@ -3,8 +3,8 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use outpost_actors::cell::panic_text;
-use outpost_rules::limits::{RESULT_BYTES_MAX, RESULTS_MAX};
-use outpost_rules::{Closed, EvalError, Event, Host, State, Verdict};
+use outpost_rule_sql::limits::{RESULT_BYTES_MAX, RESULTS_MAX};
+use outpost_rule_sql::{Closed, EvalError, Event, Host, State, Verdict};
 use outpost_wasm::{CallError, Input, Runtime};
 
 use crate::action::Output;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use outpost_actors::shard::{FeedEntry, LocalPublish};
-use outpost_rules::Value;
+use outpost_rule_sql::Value;
 use serde::Deserialize;
 
 /// Rules in a chain of results. A further rule keeps the message aside (`outpost_rules_evaluations_total`).

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use outpost_actors::shard::{DrainPhase, FeedEntry, FeedSpec, NodeView, NodesView};
 use outpost_model::NodeId;
-use outpost_rules::once::{Announcement, Choice, Role, Traits, View};
+use outpost_rule_sql::once::{Announcement, Choice, Role, Traits, View};
 use outpost_wasm::Catalog;
 use tracing::info;
 

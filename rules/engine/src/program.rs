@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use outpost_actors::shard::{EVENT_TOPICS, FeedSpec, is_event_topic, is_of_each_node};
 use outpost_model::TopicFilter;
-use outpost_rules::Plan;
+use outpost_rule_sql::Plan;
 use outpost_wasm::Catalog;
 
 use crate::action::Step;

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use minicbor::{Decode, Encode};
-use outpost_rules::Event;
+use outpost_rule_sql::Event;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;

@@ -1,6 +1,6 @@
 //! Texts with `${expression}`, for topics, names and payloads. A value never changes the structure around it.
 
-use outpost_rules::{Dialect, EvalError, Event, Expression, Host, Value};
+use outpost_rule_sql::{Dialect, EvalError, Event, Expression, Host, Value};
 
 const NO_VALUE: &str = "has no value";
 
@@ -154,7 +154,7 @@ fn closing_brace(text: &str) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use outpost_rules::NoHost;
+    use outpost_rule_sql::NoHost;
     use proptest::prelude::*;
     use serde_json::json;
 

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use outpost_rules::Event;
+use outpost_rule_sql::Event;
 use serde_json::{Value, json};
 
 use crate::Sample;

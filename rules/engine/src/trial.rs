@@ -1,6 +1,6 @@
 //! Runs a rule over given messages with a node's shadows, modules and limits. Its state starts empty, and no action is carried out.
 
-use outpost_rules::{Event, State};
+use outpost_rule_sql::{Event, State};
 use outpost_wasm::{Catalog, Runtime};
 use serde_json::{Value, json};
 

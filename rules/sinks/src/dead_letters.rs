@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use outpost_sink::DeadLetter;
+use outpost_sink_formats::DeadLetter;
 use outpost_store::{Batch, Lsn, Op, ReadError, Space, Store, StoreEvent};
 use parking_lot::Mutex;
 use tokio::sync::watch;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outpost_actors::shard::FeedSpec;
-use outpost_sink::{Address, Kind, influx, postgres, webhook};
+use outpost_sink_formats::{Address, Kind, influx, postgres, webhook};
 use rustls::ClientConfig;
 
 #[derive(Clone)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use outpost_actors::broker::Unavailable;
 use outpost_actors::shard::{FeedEntry, FeedError, FeedSpec};
 use outpost_flow::log_limit::LimitNotices;
-use outpost_sink::{DeadLetter, Failure, Record, Source};
+use outpost_sink_formats::{DeadLetter, Failure, Record, Source};
 use outpost_store::{ReadError, SubmitError};
 use parking_lot::Mutex;
 use tokio::sync::watch;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outpost_actors::shard::FeedError;
-use outpost_sink::{Delivery, Failure, Record, Source, Step};
+use outpost_sink_formats::{Delivery, Failure, Record, Source, Step};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};

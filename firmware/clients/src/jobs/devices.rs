@@ -1,6 +1,6 @@
 //! Requests of devices, over MQTT and HTTP alike. An answer follows the sync of its change.
 
-use outpost_rollout::{Action, ActionKey, Contact, DeviceError, Progress, Report, Status};
+use outpost_rollout_plan::{Action, ActionKey, Contact, DeviceError, Progress, Report, Status};
 use outpost_update_protocols::jobs::{Answer, Code, Job, NEXT, Rejection, Request, Update, queue};
 
 use super::Jobs;

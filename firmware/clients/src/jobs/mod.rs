@@ -15,7 +15,7 @@ mod worker;
 use std::sync::Arc;
 
 use outpost_images::Images;
-use outpost_rollout::{Firmware, Plan};
+use outpost_rollout_plan::{Firmware, Plan};
 use outpost_rollouts::Rollouts;
 use outpost_update_protocols::jobs::{Link, render};
 

@@ -1,6 +1,6 @@
 //! The control plane: the commands of `aws iot` as commands of the rollouts. Each returns the JSON of its answer.
 
-use outpost_rollout::{Command, Firmware, Summary};
+use outpost_rollout_plan::{Command, Firmware, Summary};
 use outpost_update_protocols::jobs::views::{self, Filter, Scope};
 use outpost_update_protocols::jobs::{Code, Link, NewJob, Rejection};
 use serde_json::json;

@@ -9,7 +9,7 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use outpost_rollout::{Class, Phase};
+use outpost_rollout_plan::{Class, Phase};
 use outpost_update_protocols::jobs::{Announced, Topic, check_thing};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};

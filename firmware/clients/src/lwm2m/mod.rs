@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use outpost_images::Images;
 use outpost_model::{Meter, Observe};
-use outpost_rollout::Action;
+use outpost_rollout_plan::Action;
 use outpost_rollouts::{Answer, Rollouts};
 use parking_lot::Mutex;
 use serde_json::Value;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use outpost_rollout::{Action, ActionKey, AttributeMode, Contact, Pairs, Report, Status};
+use outpost_rollout_plan::{Action, ActionKey, AttributeMode, Contact, Pairs, Report, Status};
 use outpost_update_protocols::lwm2m::{self, Answer, Command, Reading, State, Step, Update};
 use tokio::time::{Instant, timeout};
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use outpost_actors::shard::{FeedEntry, FeedSpec};
 use outpost_model::NodeId;
-use outpost_rules::State;
+use outpost_rule_sql::State;
 use outpost_wasm::Catalog;
 use tracing::warn;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use outpost_actors::shard::{FeedEntry, is_of_each_node};
 use outpost_model::{NodeId, Now};
-use outpost_rules::{Event, State, Verdict};
+use outpost_rule_sql::{Event, State, Verdict};
 use outpost_shadow::is_notification;
 use tracing::warn;
 

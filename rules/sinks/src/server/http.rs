@@ -4,8 +4,8 @@ use std::io::Read as _;
 use std::sync::mpsc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use outpost_sink::Failure;
-use outpost_sink::http::{Request, Response, Secrets, basic, retry_after_s};
+use outpost_sink_formats::Failure;
+use outpost_sink_formats::http::{Request, Response, Secrets, basic, retry_after_s};
 use tokio::sync::oneshot;
 use ureq::Agent;
 use ureq::unversioned::resolver::DefaultResolver;

@@ -12,7 +12,7 @@ mod postgres_tls;
 use std::error::Error;
 use std::sync::Arc;
 
-use outpost_sink::{Failure, Record, influx, webhook};
+use outpost_sink_formats::{Failure, Record, influx, webhook};
 use tokio::task::spawn_blocking;
 
 use crate::{Settings, Target};

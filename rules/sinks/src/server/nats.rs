@@ -6,7 +6,7 @@ use async_nats::jetstream::context::{PublishAckFuture, PublishError, PublishErro
 use async_nats::jetstream::message::PublishMessage;
 use async_nats::jetstream::{self, Context, ErrorCode};
 use async_nats::{ConnectOptions, Event};
-use outpost_sink::{Blame, Failure, Record, nats};
+use outpost_sink_formats::{Blame, Failure, Record, nats};
 use tokio::sync::watch;
 
 use super::unavailable;

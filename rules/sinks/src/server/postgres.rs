@@ -1,7 +1,7 @@
 //! A connection to PostgreSQL. Each batch is one transaction.
 
-use outpost_sink::postgres::{self, Columns, TRY_JSONB, Table};
-use outpost_sink::{Failure, Record};
+use outpost_sink_formats::postgres::{self, Columns, TRY_JSONB, Table};
+use outpost_sink_formats::{Failure, Record};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio_postgres::config::SslMode;

@@ -1,0 +1,179 @@
+//! A message, a host, and a rule that runs as in an engine.
+
+use std::collections::BTreeMap;
+
+use outpost_model::{MessageId, MessageProperties};
+use outpost_rule_sql::{Dialect, EvalError, Event, Host, Plan, State, StateLimits, Verdict};
+use proptest::test_runner::{Config, RngSeed};
+
+pub const ROOMY: StateLimits = StateLimits { bytes: 1 << 24, keys: 10_000 };
+
+/// The message of the reference's examples.
+pub fn message(payload: &(impl AsRef<[u8]> + ?Sized)) -> Event<'_> {
+    Event {
+        topic: "plant/p7/data",
+        payload: payload.as_ref(),
+        client_id: "pump-7",
+        username: Some("ada"),
+        qos: 1,
+        wall_ms: 1_700_000_000_123,
+        id: MessageId::from_bytes(&[0xab; 16]),
+        ..Event::default()
+    }
+}
+
+/// Has the shadows of `p7`, and the modules `echo` and `drop`. Its random numbers count up.
+#[derive(Default)]
+pub struct Site {
+    pub calls: u64,
+}
+
+impl Host for Site {
+    fn shadow(&mut self, thing: &str, name: Option<&str>) -> Result<Option<Vec<u8>>, EvalError> {
+        self.calls += 1;
+        let limit = if name.is_some() { 40 } else { 30 };
+        let document = format!(r#"{{"state":{{"desired":{{"limit":{limit}}}}},"version":3}}"#);
+        Ok((thing == "p7").then(|| document.into()))
+    }
+
+    fn wasm(&mut self, module: &str, input: &[u8]) -> Result<Option<Vec<u8>>, EvalError> {
+        self.calls += 1;
+        match module {
+            "echo" => Ok(Some(input.into())),
+            "drop" => Ok(None),
+            _ => Err(EvalError::Rule(format!("module {module} has trapped"))),
+        }
+    }
+
+    fn random(&mut self) -> u64 {
+        self.calls += 1;
+        self.calls
+    }
+}
+
+#[track_caller]
+pub fn compile(dialect: Dialect, sql: &str) -> Plan {
+    Plan::compile(sql, Some(dialect)).unwrap_or_else(|error| panic!("{sql}: {error}"))
+}
+
+/// The results with spaces between them, or the verdict, or the error.
+pub fn outcome(verdict: Result<Verdict, EvalError>, results: &[Vec<u8>]) -> String {
+    assert_eq!(verdict == Ok(Verdict::Fired), !results.is_empty(), "{verdict:?}");
+    match verdict {
+        Ok(Verdict::Fired) => String::from_utf8_lossy(&results.join(&b' ')).into(),
+        Ok(verdict) => format!("{verdict:?}"),
+        Err(error) => error.to_string(),
+    }
+}
+
+pub fn evaluate(plan: &Plan, event: &Event<'_>) -> String {
+    let mut results = Vec::new();
+    outcome(plan.evaluate(event, &mut Site::default(), &mut results), &results)
+}
+
+/// The value of an expression as JSON, or `undefined`.
+pub fn value(dialect: Dialect, expression: &str, payload: &str) -> String {
+    let properties = MessageProperties {
+        content_type: Some("text/csv".into()),
+        user: [("site".into(), "north".into())].into(),
+        ..MessageProperties::default()
+    };
+    let event = Event { properties: Some(&properties), ..message(payload) };
+    match Plan::compile(&format!("SELECT VALUE {expression} FROM 't'"), Some(dialect)) {
+        Ok(plan) => evaluate(&plan, &event).replace("Empty", "undefined"),
+        Err(error) => error.to_string(),
+    }
+}
+
+/// Checks each line `input => expected` of a table, and reports all that differ.
+#[track_caller]
+pub fn table(lines: &str, run: impl Fn(&str) -> String) {
+    let mut wrong = Vec::new();
+    for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
+        let (input, expected) = line.rsplit_once(" => ").expect("a line has an arrow");
+        let found = run(input);
+        if found != expected {
+            wrong.push(format!("{input}\n  expected {expected}\n     found {found}"));
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+pub fn seeded(cases: u32) -> Config {
+    Config { rng_seed: RngSeed::Fixed(19), cases, failure_persistence: None, ..Config::default() }
+}
+
+pub struct Running {
+    pub plan: Plan,
+    pub state: State,
+    pub limits: StateLimits,
+    pub host: Site,
+    pub store: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// The outcomes of the windows that time has closed.
+    pub closed: Vec<String>,
+}
+
+impl Running {
+    #[track_caller]
+    pub fn new(sql: &str) -> Self {
+        Self::within(ROOMY, compile(Dialect::Aws, sql))
+    }
+
+    pub fn within(limits: StateLimits, plan: Plan) -> Self {
+        let (state, host) = (State::new(limits), Site::default());
+        Self { plan, state, limits, host, store: BTreeMap::new(), closed: Vec::new() }
+    }
+
+    pub fn send(&mut self, wall_ms: u64, client_id: &str, payload: &str) -> String {
+        self.close(wall_ms);
+        self.step(&Event { wall_ms, client_id, ..message(payload) })
+    }
+
+    /// Sends `{"t":…}` for each value, one a second from time 0, and returns the outcomes.
+    pub fn series(&mut self, values: &str) -> String {
+        let send = |(second, value): (u64, _)| {
+            self.send(second * 1000, "a", &format!(r#"{{"t":{value}}}"#))
+        };
+        (0..).zip(values.split(' ')).map(send).collect::<Vec<_>>().join(" ")
+    }
+
+    pub fn step(&mut self, event: &Event<'_>) -> String {
+        let mut results = Vec::new();
+        outcome(self.plan.step(&mut self.state, event, &mut self.host, &mut results), &results)
+    }
+
+    pub fn close(&mut self, wall_ms: u64) {
+        let (mut results, before) = (Vec::new(), self.closed.len());
+        while let Some(closed) =
+            self.plan.close_window(&mut self.state, wall_ms, &mut self.host, &mut results)
+        {
+            self.closed.push(outcome(closed.verdict, &std::mem::take(&mut results)));
+            assert!(self.closed.len() < before + 20_000, "closing ends");
+        }
+        assert!(self.state.next_deadline_ms().is_none_or(|due_ms| due_ms > wall_ms));
+    }
+
+    /// Closes all windows, and returns the outcomes of all that time has closed.
+    pub fn finish(&mut self) -> String {
+        self.close(u64::MAX);
+        std::mem::take(&mut self.closed).join(" ")
+    }
+
+    pub fn save(&mut self) {
+        for (key, value) in self.state.take_changes() {
+            assert!(key.len() <= 16);
+            match value {
+                Some(value) => drop(self.store.insert(key, value)),
+                None => assert!(self.store.remove(&key).is_some(), "only stored rows are deleted"),
+            }
+        }
+    }
+
+    /// Drops the state, and loads what was saved.
+    pub fn restart(&mut self) {
+        self.state = State::new(self.limits);
+        for (key, value) in &self.store {
+            assert!(self.plan.restore(&mut self.state, key, value));
+        }
+    }
+}
