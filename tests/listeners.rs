@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use outpost_node::Hooks;
 use outpost_node::config::{Acl, ClientCertificate, Config, Listener, Transport, UserFrom};
-use outpost_node::listen::connection_limits::Refusal;
+use outpost_node::mqtt::listen::connection_limits::Refusal;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_tungstenite::tungstenite::{self, client::IntoClientRequest};

@@ -126,8 +126,8 @@ fn sockets_reach_the_shard_only_through_its_port() {
     let mut broken = Broken::default();
     for (path, text) in sources() {
         let shown = shown(&path);
-        let is_io =
-            shown.starts_with("node/src/io_worker/") || shown.starts_with("node/src/listen/");
+        let is_io = shown.starts_with("node/src/mqtt/io_worker/")
+            || shown.starts_with("node/src/mqtt/listen/");
         let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
         let mut names = code.split(|c: char| !c.is_alphanumeric() && c != '_');
         let is_forbidden = |name| matches!(name, "Shard" | "data_thread");

@@ -3,7 +3,7 @@
 use std::net::TcpListener;
 
 use outpost_node::config::{Config, Sources};
-use outpost_node::listen::descriptors;
+use outpost_node::mqtt::listen::descriptors;
 use outpost_node::system::systemd;
 use outpost_node::telemetry::log;
 use outpost_node::{Hooks, Node};

@@ -30,16 +30,16 @@ use crate::auth::jwt::Tokens;
 use crate::cluster::ClusterPart;
 use crate::cluster::links::{LinkUser, Links};
 use crate::config::{Config, Sources};
-use crate::data_thread::{
-    Command, DataThreadActor, DataThreadHandle, DataThreadPorts, DataThreadSpec, Request,
-};
 use crate::feature::{Context, Features};
+use crate::features::rules::modules::Modules;
 use crate::health::problems::Problems;
 use crate::health::retry::Starting;
 use crate::http::HttpServer;
 use crate::http::node::admin::AdminAccess;
-use crate::listen::listeners::Listeners;
-use crate::modules::Modules;
+use crate::mqtt::data_thread::{
+    Command, DataThreadActor, DataThreadHandle, DataThreadPorts, DataThreadSpec, Request,
+};
+use crate::mqtt::listen::listeners::Listeners;
 use crate::registry::Registry;
 use crate::reload::{self, LiveConfig, Reloader};
 use crate::shadow::{ShadowActor, ShadowCommand, ShadowHandle, ShadowSpec};
@@ -271,7 +271,7 @@ impl Node {
             links: links.clone(),
             handle: shadows.clone(),
         };
-        let rollout_host = crate::rollouts::NodeHost {
+        let rollout_host = crate::features::firmware::rollouts::NodeHost {
             live: live.clone(),
             registry: registry.clone(),
             devices: devices.clone(),

@@ -2,7 +2,7 @@
 
 use outpost_node::Hooks;
 use outpost_node::config::{Config, Sources};
-use outpost_node::sinks::config::Sink;
+use outpost_node::features::sinks::config::Sink;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Mutex;
 
 use outpost_node::config::{Config, QueueFullPolicy, QueueFullRule};
-use outpost_node::listen::listeners::Listeners;
+use outpost_node::mqtt::listen::listeners::Listeners;
 use outpost_node::reload::Outcome;
 use outpost_node::{Hooks, Node};
 use tempfile::TempDir;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use outpost_node::config::{Listener, Transport};
-use outpost_node::listen::websocket::{self, Frames};
+use outpost_node::mqtt::listen::websocket::{self, Frames};
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, SanType,

@@ -2,7 +2,7 @@
 
 use outpost_fleet::{FleetError, Source};
 use outpost_node::auth::devices::{check_no_user, describe, new_key};
-use outpost_node::gateway::psk_file;
+use outpost_node::features::gateways::psk_file;
 use outpost_security::devices::{Device, KeyHash};
 use serde_json::{Value, json};
 

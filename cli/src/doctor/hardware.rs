@@ -13,7 +13,7 @@ pub fn check(installation: &Installation) -> Vec<Finding> {
     let service = service_user::ids().filter(|_| installation.is_service);
     let user = service.map_or(User::Caller, |(uid, gid)| User::Service { uid, gid });
     let machine = Machine { root: "/".into(), user, is_running: installation.is_running };
-    let hardware = outpost_node::hardware::hardware_config(&installation.config);
+    let hardware = outpost_node::features::hardware::hardware_config(&installation.config);
     let drivers = Drivers::built_in();
     let mut findings = Vec::new();
     if installation.issues.iter().any(|issue| {

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use outpost_node::firmware::keys::read_private;
+use outpost_node::features::firmware::keys::read_private;
 use outpost_release::{Envelope, Release, SigningKey};
 use serde_json::json;
 

@@ -20,8 +20,8 @@ use tokio_rustls::TlsConnector;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 
 use crate::failure::Failure;
-use outpost_node::listen::tls_session::Session;
-use outpost_node::listen::websocket::{self, Frames};
+use outpost_node::mqtt::listen::tls_session::Session;
+use outpost_node::mqtt::listen::websocket::{self, Frames};
 
 /// Longest WebSocket message. The server decides how it cuts packets into frames.
 const MESSAGE_BYTES: usize = 268_435_455 + 5;

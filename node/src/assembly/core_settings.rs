@@ -74,8 +74,8 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
         duplicate_id_ban_ms: u64::from(limits.duplicate_id_ban_s) * 1000,
         sys_interval_ms: u64::from(config.node.sys_interval_s) * 1000,
         payload_format_check: config.security.payload_format_check,
-        device_topics: crate::hardware::config::device_topics(config),
-        serves_jobs: crate::jobs::serves_mqtt(config),
+        device_topics: crate::features::hardware::config::device_topics(config),
+        serves_jobs: crate::features::firmware::jobs::serves_mqtt(config),
         response_information: config.security.response_information.clone(),
         // The configuration was checked, so the address is valid.
         redirect: config.node.moved_to.as_deref().and_then(|to| Redirect::new(to, true).ok()),

@@ -12,31 +12,31 @@ macro_rules! with_features {
     ($declare:ident) => {
         $declare! {
             /// Pins, buses and serial lines of this machine.
-            hardware: crate::hardware::Devices,
+            hardware: crate::features::hardware::Devices,
             /// Bridges to other MQTT brokers. The names are those of mosquitto, without `bridge_`.
-            bridge: crate::bridge::Bridges,
+            bridge: crate::features::bridge::Bridges,
             /// Webhooks, databases and streams that get messages from durable queues.
-            sink: crate::sinks::SinkFeature,
+            sink: crate::features::sinks::SinkFeature,
             /// OpenTelemetry traces of messages.
-            telemetry: crate::telemetry::export::Exporter,
+            telemetry: crate::features::tracing::Exporter,
             /// Settings of all listeners with `transport = "mqtt-sn"`.
-            mqtt_sn: crate::gateway::mqtt_sn::MqttSn,
+            mqtt_sn: crate::features::gateways::mqtt_sn::MqttSn,
             /// Heartbeats of devices over HTTP.
-            heartbeat: crate::heartbeat::Heartbeats,
+            heartbeat: crate::features::heartbeat::Heartbeats,
             /// The LwM2M server on the `coap` and `coaps` listeners.
-            lwm2m: crate::gateway::coap::Coap,
+            lwm2m: crate::features::gateways::coap::Coap,
             /// Limits of rules. `outpost rule` adds the rules themselves.
-            rules: crate::rules::RuleFeature,
+            rules: crate::features::rules::RuleFeature,
             /// Signed firmware releases and their files.
-            firmware: crate::firmware::FirmwareFeature,
+            firmware: crate::features::firmware::FirmwareFeature,
             /// Signed WebAssembly modules, which rules call with `wasm()`.
-            modules: crate::modules::Modules,
+            modules: crate::features::rules::modules::Modules,
             /// Rollouts of firmware, and jobs.
-            rollout: crate::rollouts::RolloutFeature,
+            rollout: crate::features::firmware::rollouts::RolloutFeature,
             /// AWS IoT Jobs.
-            jobs: crate::jobs::JobsFeature,
+            jobs: crate::features::firmware::jobs::JobsFeature,
             /// hawkBit's device API, for SWUpdate, RAUC and Zephyr.
-            hawkbit: crate::hawkbit::HawkbitFeature,
+            hawkbit: crate::features::firmware::hawkbit::HawkbitFeature,
         }
     };
 }

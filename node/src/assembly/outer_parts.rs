@@ -14,14 +14,14 @@ use super::{Node, StartError, VITAL, all_running};
 use crate::cluster::eviction::Evictor;
 use crate::cluster::links::{Links, NodeSink};
 use crate::config::Config;
-use crate::data_thread::Command;
 use crate::health::clock_step;
 use crate::health::retry::Starting;
 use crate::http::live::Live;
 use crate::http::node::NodeBackend;
 use crate::http::node::views::LastSeen;
 use crate::http::{Backend, Guard, GuardParts, HttpServer};
-use crate::listen::listeners::OpenError;
+use crate::mqtt::data_thread::Command;
+use crate::mqtt::listen::listeners::OpenError;
 use crate::system::clock::CertificateClock;
 
 use crate::health::checks::{Certificates, Checks, known_ms};

@@ -13,9 +13,9 @@ use crate::auth::gate::NodeGate;
 use crate::auth::jwt::Tokens;
 use crate::auth::revocations;
 use crate::config::Config;
-use crate::data_thread::DataThreadHandle;
 use crate::health::problems::Problems;
 use crate::http::HTTP_LISTENER;
+use crate::mqtt::data_thread::DataThreadHandle;
 use crate::registry::Registry;
 
 #[derive(Clone)]

@@ -20,8 +20,8 @@ use tracing::warn;
 use crate::audit::{self, Audit};
 use crate::auth::devices::read_text;
 use crate::auth::gate::NodeGate;
-use crate::data_thread::DataThreadHandle;
 use crate::health::problems::Problems;
+use crate::mqtt::data_thread::DataThreadHandle;
 use crate::registry::Registry;
 use crate::system::random;
 

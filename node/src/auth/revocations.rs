@@ -10,7 +10,7 @@ use outpost_cluster::files::revocation_lists;
 use outpost_security::subject::revoked_ids;
 
 use crate::auth::gate::NodeGate;
-use crate::data_thread::DataThreadHandle;
+use crate::mqtt::data_thread::DataThreadHandle;
 use crate::system::file_stamp::FileStamp;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

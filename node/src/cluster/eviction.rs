@@ -16,7 +16,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 use tracing::warn;
 
-use crate::data_thread::{DataThreadHandle, Unavailable};
+use crate::mqtt::data_thread::{DataThreadHandle, Unavailable};
 use crate::shadow::{ShadowCommand, ShadowHandle};
 
 /// Prefix of the node's name in `Space::Meta`.

@@ -14,7 +14,7 @@ use tracing::{info, warn};
 
 use super::departures::Departures;
 use super::queries::Queries;
-use crate::data_thread::{Command, DataThreadHandle};
+use crate::mqtt::data_thread::{Command, DataThreadHandle};
 use crate::registry::Registry;
 use crate::shadow::{ShadowCommand, ShadowHandle};
 
@@ -251,7 +251,7 @@ impl PeerSink for NodeSink {
         let number = self.links.0.up.lock().begin(peer.id, link.clone(), known);
         self.links.queries().peer_up(&link);
         self.registry.peer_up(&link);
-        crate::firmware::peer_up(&self.images, &link);
+        crate::features::firmware::peer_up(&self.images, &link);
         let new = NewLink { number, relayed: peer.relay.is_some() };
         if self.changes.try_send(Change::Up(peer.id, peer.name, new, sender)).is_err() {
             link.close("too many links changed at once");

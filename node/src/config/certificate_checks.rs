@@ -10,7 +10,7 @@ use outpost_security::subject;
 use super::cross::Checks;
 use super::keys::{ClientCertificate, ListenHttp, Listener, Transport};
 use crate::health::checks::Validity;
-use crate::listen::tls::Files;
+use crate::mqtt::listen::tls::Files;
 use crate::system::clock::{self, CertificateClock};
 
 impl ListenHttp {

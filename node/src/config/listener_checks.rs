@@ -237,7 +237,7 @@ impl Checks<'_> {
     }
 
     fn psk_file(&mut self, key: &str, path: &Path) {
-        match crate::gateway::psk_file::read(path).as_ref().map(PskTable::first_weak) {
+        match crate::features::gateways::psk_file::read(path).as_ref().map(PskTable::first_weak) {
             Ok(Some(identity)) => self.warn(
                 key,
                 format!(

@@ -31,8 +31,10 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
-pub use crate::bridge::config::{Bridge, BridgeDirection, BridgeProtocol, BridgeSide, BridgeTopic};
-pub use crate::hardware::config::{Bias, Board, Device, Hardware, Parity, Serial};
+pub use crate::features::bridge::config::{
+    Bridge, BridgeDirection, BridgeProtocol, BridgeSide, BridgeTopic,
+};
+pub use crate::features::hardware::config::{Bias, Board, Device, Hardware, Parity, Serial};
 pub use api_access::Jwt;
 pub use changes::Changes;
 pub use cross::{Checks, TOKEN_CHARS_MIN, first_line, line, line_of};

@@ -10,10 +10,10 @@ use serde_json::{Map, Value};
 use tracing::warn;
 
 use crate::cluster::ClusterPart;
-use crate::data_thread::DataThreadHandle;
 use crate::feature::Features;
 use crate::health::problems::Problems;
-use crate::listen::listeners::Listeners;
+use crate::mqtt::data_thread::DataThreadHandle;
+use crate::mqtt::listen::listeners::Listeners;
 use crate::reload::LiveConfig;
 use crate::shadow::{ShadowCommand, ShadowHandle};
 use crate::system::clock::CertificateClock;

@@ -6,7 +6,7 @@ use outpost_model::Now;
 use tracing::info;
 
 use crate::cluster::links::Links;
-use crate::data_thread::DataThreadHandle;
+use crate::mqtt::data_thread::DataThreadHandle;
 use crate::shadow::{ShadowCommand, ShadowHandle};
 use crate::system::clock::now;
 

@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
-use crate::listen::tls_session::Session;
+use crate::mqtt::listen::tls_session::Session;
 
 /// Enough for the head of a usual heartbeat.
 const READ_BYTES: usize = 256;

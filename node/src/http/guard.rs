@@ -134,7 +134,7 @@ impl Guard {
         let head = request.head();
         if let Ok(policy) = policy
             && (CONSOLE_FILES.contains(&policy.path)
-                || policy.path == FIRMWARE_FILES && crate::firmware::has_ticket(request))
+                || policy.path == FIRMWARE_FILES && crate::features::firmware::has_ticket(request))
         {
             return Ok((Caller::anonymous(address(head)), policy));
         }

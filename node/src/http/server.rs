@@ -18,8 +18,8 @@ use super::shortcut::Front;
 use super::transport::Transport;
 use super::{error, routes};
 use crate::config::ListenHttp;
-use crate::listen::stored_sockets::{HTTP, StoredSockets};
-use crate::listen::tls::{FilesError, Tls};
+use crate::mqtt::listen::stored_sockets::{HTTP, StoredSockets};
+use crate::mqtt::listen::tls::{FilesError, Tls};
 use crate::system::clock::CertificateClock;
 
 /// The backend as handlers see it.
@@ -142,7 +142,7 @@ fn serve(
             .configure(|api| backend.routes(api))
             .configure(routes::all)
             // Its first segment is any tenant, so it would hide topics like `/topics/controller/v1/a`.
-            .configure(crate::hawkbit::routes)
+            .configure(crate::features::firmware::hawkbit::routes)
     });
     let ended = match server {
         Ok(server) => rt::System::new().block_on(async move {

@@ -20,8 +20,8 @@ use tokio::net::TcpStream;
 use super::connection::{Connection, Places, Stream};
 use super::server::{HEAD_TIMEOUT, KEEP_ALIVE};
 use super::shortcut::Front;
-use crate::listen::tls::Tls;
-use crate::listen::tls_session;
+use crate::mqtt::listen::tls::Tls;
+use crate::mqtt::listen::tls_session;
 
 /// Seconds for open requests when the node stops.
 const SHUTDOWN_S: u64 = 3;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use crate::config::{
     Changes, Config, ConfigError, File, Issue, Origin, Sources, check_whole, line_of,
 };
-use crate::hardware::edgex;
+use crate::features::hardware::edgex;
 use crate::system::file_stamp::FileStamp;
 
 /// A larger secret file, such as that of dynsec, is compared by time, length and inode.

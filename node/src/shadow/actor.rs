@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use super::handle::ShadowHandle;
 use super::thread;
 use crate::cluster::links::Links;
-use crate::data_thread::DataThreadHandle;
+use crate::mqtt::data_thread::DataThreadHandle;
 
 #[derive(Clone)]
 pub struct ShadowSpec {

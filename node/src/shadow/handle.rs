@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::cluster::links::NewLink;
-use crate::data_thread::Request;
+use crate::mqtt::data_thread::Request;
 
 /// The answer to an HTTP request: status and body.
 pub type HttpResponse = (u16, Vec<u8>);

@@ -22,7 +22,7 @@ use super::actor::ShadowSpec;
 use super::handle::{HttpResponse, QuarantinedPeer, ShadowCommand};
 use super::rows::StoredRows;
 use crate::cluster::links::LinkUser;
-use crate::data_thread::{Command, Request};
+use crate::mqtt::data_thread::{Command, Request};
 use crate::system::clock::now;
 use crate::system::random;
 

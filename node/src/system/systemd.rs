@@ -12,7 +12,7 @@ use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg}
 use sd_notify::NotifyState;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use crate::data_thread::{Command, DataThreadHandle};
+use crate::mqtt::data_thread::{Command, DataThreadHandle};
 
 /// Reports that clients are served.
 pub fn ready(status: &str) {
@@ -114,7 +114,7 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
-    use crate::data_thread::tests::Bench;
+    use crate::mqtt::data_thread::tests::Bench;
 
     const WITHIN: Duration = Duration::from_secs(30);
 

@@ -1,5 +1,4 @@
 //! The node's log, its traces and the export of spans. Metrics are in [`crate::http::metrics`].
 
-pub mod export;
 pub mod log;
 pub(crate) mod traces;

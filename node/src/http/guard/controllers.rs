@@ -13,7 +13,7 @@ use outpost_update_protocols::hawkbit::controller_in;
 use super::credentials::{authorization, origin};
 use super::{Caller, Guard, address, site};
 use crate::config::Config;
-use crate::hawkbit::GATEWAY_TOKEN_KEY;
+use crate::features::firmware::hawkbit::GATEWAY_TOKEN_KEY;
 use crate::http::error::ApiError;
 
 const NEEDED: &str = "this needs the header `Authorization: TargetToken <key>` with the key from `outpost device add`, a GatewayToken or a client certificate";

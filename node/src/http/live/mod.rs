@@ -22,7 +22,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::Backend;
-use crate::data_thread::DataThreadHandle;
+use crate::mqtt::data_thread::DataThreadHandle;
 use history::{History, Point};
 use readers::Readers;
 pub(super) use streams::routes;

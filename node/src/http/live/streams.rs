@@ -16,10 +16,10 @@ use serde_json::{Value, json};
 
 use super::readers::Reader;
 use super::{Live, event};
-use crate::data_thread::Command;
-use crate::data_thread::tail::{Excerpt, Tail};
 use crate::http::error::{self, ApiError, within};
 use crate::http::{Caller, Guard};
+use crate::mqtt::data_thread::Command;
+use crate::mqtt::data_thread::tail::{Excerpt, Tail};
 use crate::system::clock;
 
 /// Topic filters of one tail. Higher: each reader may hold more memory.

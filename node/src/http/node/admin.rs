@@ -15,9 +15,9 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::auth::gate::NodeGate;
-use crate::data_thread::Unavailable;
 use crate::http::node::NodeBackend;
 use crate::http::{AdminError, AdminRequest};
+use crate::mqtt::data_thread::Unavailable;
 use crate::telemetry::traces::Traces;
 
 /// Rules listed for one client.

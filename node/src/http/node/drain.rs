@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::NodeBackend;
-use crate::data_thread::Unavailable;
 use crate::http::AdminError;
+use crate::mqtt::data_thread::Unavailable;
 
 /// Time for load balancers to notice that `/healthz` fails, while clients are still served.
 const GRACE_S: u32 = 10;

@@ -30,7 +30,6 @@ use serde_json::json;
 use crate::assembly::{SHARD, VITAL};
 use crate::cluster::ClusterPart;
 use crate::cluster::links::Links;
-use crate::data_thread::{Command, DataThreadHandle};
 use crate::feature::Features;
 use crate::health::checks::Certificates;
 use crate::health::problems::{Problem, Problems};
@@ -39,7 +38,8 @@ use crate::http::{
     AdminError, AdminRequest, Backend, BoxFuture, Guard, Health, LedgerPage, PublishError,
     PublishRequest, ShadowRequest, ShadowResponse, ShadowsDown,
 };
-use crate::listen::listeners::Listeners;
+use crate::mqtt::data_thread::{Command, DataThreadHandle};
+use crate::mqtt::listen::listeners::Listeners;
 use crate::reload::Reloader;
 use crate::shadow::{QuarantinedPeer, ShadowCommand, ShadowHandle};
 use crate::system::clock::CertificateClock;
@@ -289,7 +289,11 @@ impl NodeBackend {
     /// The reason why only this node publishes on the topic.
     fn owner_refusal(&self, topic: &str) -> Option<&'static str> {
         let owner = self.features.iter().find(|feature| feature.owns_topic(topic))?;
-        Some(if owner.name() == crate::jobs::NAME { OF_JOBS } else { OF_DEVICE })
+        Some(if owner.name() == crate::features::firmware::jobs::NAME {
+            OF_JOBS
+        } else {
+            OF_DEVICE
+        })
     }
 
     /// The actors that are no cells, followed by `cells`.

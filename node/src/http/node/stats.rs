@@ -4,8 +4,8 @@ use outpost_model::{Figure, Meter, Observe};
 use serde_json::{Map, Value, json};
 
 use super::NodeBackend;
-use crate::data_thread::Command;
 use crate::http::metrics::histogram;
+use crate::mqtt::data_thread::Command;
 use crate::shadow::ShadowCommand;
 
 impl NodeBackend {
@@ -55,7 +55,7 @@ impl NodeBackend {
             "mqtt": { "connections_refused_total": self.listeners.refused() },
             "http": { "requests_total": self.guard.requests.to_json() },
             "listener": self.listeners.stats(),
-            "gateway": crate::gateway::stats(&self.listeners.all()),
+            "gateway": crate::features::gateways::stats(&self.listeners.all()),
             "actors": {
                 "down": self.outages.down().len(),
                 "ended_total": { "by_role": self.outages.counts() },

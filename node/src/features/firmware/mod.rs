@@ -1,0 +1,207 @@
+//! Attaches [`Images`] to the configuration, the registry, the links and the HTTP API.
+
+pub(crate) mod config;
+pub mod hawkbit;
+pub mod jobs;
+pub mod keys;
+mod link;
+pub mod rollouts;
+mod routes;
+
+use std::future::ready;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use actix_web::web::{Data, ServiceConfig};
+use futures_util::FutureExt as _;
+use outpost_images::Images;
+use outpost_model::{Meter, NodeId};
+use outpost_release::Trust;
+use outpost_release::catalog::{RELEASE_ROWS, RELEASES_MAX, ROWS, TICKET_ROWS};
+use parking_lot::Mutex;
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::sleep;
+use tracing::error;
+
+use crate::config::{Checks, Config};
+use crate::feature::{Configured, Context, Feature};
+use crate::http::BoxFuture;
+use crate::mqtt::data_thread::DataThreadHandle;
+use crate::registry::Registry;
+use crate::reload::LiveConfig;
+use crate::system::clock;
+pub(crate) use link::peer_up;
+pub(crate) use routes::has_ticket;
+
+const READ_KEYS_EVERY: Duration = Duration::from_secs(2);
+/// Changed keys count once a second read agrees, so that a half-written file withdraws no release.
+const READ_AGAIN_AFTER: Duration = Duration::from_millis(100);
+const MEASURE_MQTT_FOR: Duration = Duration::from_millis(200);
+const RESTART_AFTER: Duration = Duration::from_secs(5);
+
+pub struct FirmwareFeature {
+    releases: Arc<Releases>,
+    task: Mutex<JoinSet<()>>,
+}
+
+struct Releases {
+    images: Images,
+    registry: Registry,
+    live: LiveConfig,
+    data_thread: DataThreadHandle,
+    trust: Mutex<Result<Trust, String>>,
+    /// Held from reading the rows until they are in force.
+    loading: Mutex<()>,
+    load_failure: Mutex<Option<String>>,
+    /// Held from the check of an addition or removal until it is in force.
+    changing: tokio::sync::Mutex<()>,
+}
+
+impl Configured for FirmwareFeature {
+    type Section = config::Firmware;
+
+    fn check(config: &Config, checks: &mut Checks<'_>) {
+        config.firmware.check(checks);
+    }
+
+    /// Loads the releases, so that later features find them.
+    fn new(node: &Context<'_>) -> Result<Self, String> {
+        let releases = Releases {
+            images: node.images.clone(),
+            registry: node.registry.clone(),
+            live: node.live.clone(),
+            data_thread: node.data_thread.clone(),
+            trust: Mutex::new(node.config.firmware.trust()),
+            loading: Mutex::default(),
+            load_failure: Mutex::default(),
+            changing: tokio::sync::Mutex::default(),
+        };
+        releases.configure();
+        releases.load();
+        Ok(Self { releases: Arc::new(releases), task: Mutex::default() })
+    }
+}
+
+impl Feature for FirmwareFeature {
+    fn name(&self) -> &'static str {
+        "firmware"
+    }
+
+    fn prepare(&self) -> BoxFuture<'_, ()> {
+        let releases = Arc::clone(&self.releases);
+        self.task.lock().spawn(async move {
+            while AssertUnwindSafe(releases.run()).catch_unwind().await.is_err() {
+                error!("firmware: its task panicked, and restarts");
+                sleep(RESTART_AFTER).await;
+            }
+        });
+        Box::pin(ready(()))
+    }
+
+    fn stop(&self) -> BoxFuture<'_, ()> {
+        let mut task = std::mem::take(&mut *self.task.lock());
+        Box::pin(async move { task.shutdown().await })
+    }
+
+    fn routes(&self, api: &mut ServiceConfig) {
+        routes::all(api.app_data(Data::from(Arc::clone(&self.releases))));
+    }
+
+    fn observe<'a>(&'a self, meter: &'a mut (dyn Meter + Send)) -> BoxFuture<'a, ()> {
+        self.releases.images.observe(meter, wall_ms());
+        Box::pin(ready(()))
+    }
+
+    fn failing(&self) -> BoxFuture<'_, Vec<(String, String)>> {
+        let keys = self.releases.trust.lock().clone().err().map(|why| ("keys".to_owned(), why));
+        let folder =
+            self.releases.load_failure.lock().clone().map(|why| ("folder".to_owned(), why));
+        let parts = self.releases.images.problems().into_iter().chain(keys).chain(folder);
+        Box::pin(ready(parts.map(|(part, why)| (format!("firmware {part}"), why)).collect()))
+    }
+}
+
+impl Releases {
+    async fn run(self: &Arc<Self>) {
+        tokio::join!(self.follow(), self.images.run(wall_ms), self.measure_mqtt());
+    }
+
+    async fn follow(self: &Arc<Self>) {
+        let (mut rows, mut live) = (self.registry.watch(ROWS), self.live.clone());
+        if !self.registry.scan(ROWS, None, 1).is_empty() {
+            rows.mark_changed();
+        }
+        loop {
+            let has_keys = self.config().firmware.keys_file.is_some();
+            tokio::select! {
+                Ok(()) = rows.changed() => self.reload().await,
+                Ok(()) = live.changed() => self.configure(),
+                () = sleep(READ_KEYS_EVERY), if has_keys => {}
+            }
+            self.follow_keys().await;
+            if self.load_failure.lock().is_some() {
+                self.reload().await;
+            }
+        }
+    }
+
+    async fn follow_keys(self: &Arc<Self>) {
+        let new = self.config().firmware.trust();
+        if new == *self.trust.lock() {
+            return;
+        }
+        sleep(READ_AGAIN_AFTER).await;
+        if new == self.config().firmware.trust() {
+            *self.trust.lock() = new;
+            self.reload().await;
+        }
+    }
+
+    /// Runs only while firmware is being sent.
+    async fn measure_mqtt(&self) {
+        let sent =
+            || self.data_thread.with(|shard, _| (shard.throughput().bytes_sent, Instant::now()));
+        loop {
+            self.images.sending().await;
+            let before = sent().await;
+            sleep(MEASURE_MQTT_FOR).await;
+            if let (Ok((before, began)), Ok((after, ended))) = (before, sent().await) {
+                self.images.set_mqtt_rate(
+                    (after.saturating_sub(before) as f64 / (ended - began).as_secs_f64()) as u64,
+                );
+            }
+        }
+    }
+
+    fn config(&self) -> Arc<Config> {
+        Arc::clone(&self.live.borrow())
+    }
+
+    fn configure(&self) {
+        let config = self.config();
+        self.images.configure(NodeId::from_name(&config.node.name), config::settings(&config));
+    }
+
+    async fn reload(self: &Arc<Self>) {
+        let releases = Arc::clone(self);
+        if let Err(why) = spawn_blocking(move || releases.load()).await {
+            *self.load_failure.lock() = Some(why.to_string());
+        }
+    }
+
+    fn load(&self) {
+        let _loading = self.loading.lock();
+        // Both sides of a cut can fill the limit.
+        let mut rows = self.registry.scan(RELEASE_ROWS, None, 2 * RELEASES_MAX);
+        rows.extend(self.registry.scan(TICKET_ROWS, None, usize::MAX));
+        let trust = self.trust.lock().clone().unwrap_or_default();
+        let failure = self.images.load(trust, &rows).err();
+        *self.load_failure.lock() =
+            failure.map(|why| format!("cannot use the folder `firmware` in node.data_dir: {why}"));
+    }
+}
+
+fn wall_ms() -> u64 {
+    clock::now().wall_ms
+}

@@ -1,0 +1,76 @@
+//! The feature that serves the listeners with the transports `coap` and `coaps`.
+
+use std::future::ready;
+use std::sync::Arc;
+
+use actix_web::web::ServiceConfig;
+use outpost_actors::tree::ChildSpec;
+use outpost_gateway::Protocol;
+use outpost_gateway_coap::{Figures, Gateway};
+use outpost_model::{Meter, Observe};
+
+use crate::config::{Checks, Config, Listener, Transport};
+use crate::feature::{Configured, Context, Feature};
+use crate::features::gateways::lwm2m::Lwm2mServers;
+use crate::features::gateways::lwm2m::config::Lwm2m;
+use crate::http::BoxFuture;
+use crate::system::random::random_u64;
+
+pub struct Coap {
+    body_limit: usize,
+    figures: Arc<Figures>,
+    lwm2m: Lwm2mServers,
+}
+
+impl Configured for Coap {
+    type Section = Lwm2m;
+
+    fn check(config: &Config, checks: &mut Checks<'_>) {
+        config.lwm2m.check(checks);
+    }
+
+    fn new(node: &Context<'_>) -> Result<Self, String> {
+        let body_limit = node.config.listen.mqtt.packet_max_bytes as usize;
+        Ok(Self { lwm2m: Lwm2mServers::new(node), body_limit, figures: Arc::default() })
+    }
+}
+
+impl Feature for Coap {
+    fn name(&self) -> &'static str {
+        "coap"
+    }
+
+    fn late_children(&self) -> Vec<ChildSpec> {
+        self.lwm2m.child().into_iter().collect()
+    }
+
+    fn protocol(&self, listener: &Listener) -> Option<Box<dyn Protocol>> {
+        if !matches!(listener.transport, Transport::Coap | Transport::Coaps) {
+            return None;
+        }
+        let secret = [random_u64(), random_u64()];
+        Some(Box::new(Gateway::new(
+            secret,
+            self.body_limit,
+            Some(self.lwm2m.guest(listener)),
+            Arc::clone(&self.figures),
+        )))
+    }
+
+    fn routes(&self, api: &mut ServiceConfig) {
+        self.lwm2m.routes(api);
+    }
+
+    fn failing(&self) -> BoxFuture<'_, Vec<(String, String)>> {
+        let problem =
+            self.lwm2m.fault.clone().map(|why| ("coap lwm2m.objects_dir".to_owned(), why));
+        let update = self.lwm2m.update_problem().map(|why| ("coap lwm2m updates".to_owned(), why));
+        Box::pin(ready(problem.into_iter().chain(update).collect()))
+    }
+
+    fn observe<'a>(&'a self, meter: &'a mut (dyn Meter + Send)) -> BoxFuture<'a, ()> {
+        self.figures.observe(meter);
+        self.lwm2m.observe(meter);
+        Box::pin(ready(()))
+    }
+}

@@ -1,0 +1,154 @@
+//! MQTT-SN as a feature of the node: the keys of `[mqtt_sn]` and their checks.
+
+use std::net::IpAddr;
+
+use outpost_actors::shard::Probe;
+use outpost_gateway::Protocol;
+use outpost_gateway_mqttsn::{self as sn, Predefined, Settings};
+use outpost_model::topic::check_name;
+
+use crate::config::schema::Rule::{Range, Required};
+use crate::config::schema::{choice, section};
+use crate::config::{Checks, Config, Listener, Transport};
+use crate::feature::{Configured, Context, Feature};
+use crate::reload::LiveConfig;
+use crate::system::clock::now;
+use crate::system::random::random_u64;
+
+section! {
+    /// Settings of all MQTT-SN listeners.
+    pub struct Section {
+        /// The gateway's id in GWINFO.
+        pub gateway_id: u16 = 1, if Range(0, 255), applies Now;
+        /// IP addresses that may send encapsulated packets for their wireless nodes.
+        pub forwarders: Vec<String> = Vec::new(), applies Now;
+        /// The source from which an anonymous client may wake up. A client with a DTLS identity may wake up anywhere.
+        pub wake_from: WakeFrom = WakeFrom::SameAddress, applies Now;
+        /// Seconds until an unacknowledged packet is sent again. Lower: slow radio links get duplicates; higher: a lost
+        /// packet delays all later messages.
+        pub retry_s: u32 = 10, if Range(1, 3_600), applies Now;
+        /// A predefined topic id, which needs no REGISTER. QoS -1 reaches only these topics.
+        pub topic: Vec<Topic> = Vec::new(), applies Now;
+    }
+}
+
+section! {
+    /// A predefined topic id.
+    pub struct Topic {
+        /// The id in the device's firmware.
+        pub id: u16 = 0, if Required, if Range(1, 65_534);
+        /// The topic name, without wildcards.
+        pub name: String = String::new(), if Required;
+        /// The client id for which this entry applies, in place of a global one. Left out: all clients.
+        pub client: Option<String> = None;
+    }
+}
+
+choice! {
+    /// The source of a wake-up.
+    pub enum WakeFrom {
+        /// The address and port from which the client fell asleep.
+        SamePort = "same_port",
+        /// Any port of that address, as behind a NAT.
+        #[default]
+        SameAddress = "same_address",
+        /// Any address.
+        Anywhere = "anywhere",
+    }
+}
+
+pub struct MqttSn {
+    live: LiveConfig,
+    probe: Option<Probe>,
+}
+
+impl Configured for MqttSn {
+    type Section = Section;
+
+    fn check(config: &Config, checks: &mut Checks<'_>) {
+        for text in config.mqtt_sn.forwarders.iter().filter(|text| text.parse::<IpAddr>().is_err())
+        {
+            checks.wrong(
+                "mqtt_sn.forwarders",
+                format!("{text:?} is no IP address"),
+                "write it without a port, like \"192.168.1.7\"",
+            );
+        }
+        let mut predefined = Predefined::default();
+        for (index, topic) in config.mqtt_sn.topic.iter().enumerate() {
+            let (key, Topic { id, name, .. }) = (format!("mqtt_sn.topic[{index}]"), topic);
+            if checks.has_issue(&key) {
+                continue;
+            }
+            if let Err(why) = check_name(name) {
+                checks.wrong(
+                    &format!("{key}.name"),
+                    format!("{name:?} {why}"),
+                    "write a topic name, like \"plant/temp\"",
+                );
+            } else if name.len() > outpost_actors::shard::NAME_BYTES_MAX {
+                checks.wrong(&format!("{key}.name"), "is too long for a topic", "shorten it");
+            } else if !topic.add_to(&mut predefined) {
+                checks.wrong(
+                    &format!("{key}.id"),
+                    format!("{id} or {name:?} is there twice"),
+                    "remove one entry, or give it a client",
+                );
+            }
+        }
+    }
+
+    fn new(node: &Context<'_>) -> Result<Self, String> {
+        Ok(Self { live: node.live.clone(), probe: node.probe.cloned() })
+    }
+}
+
+impl Feature for MqttSn {
+    fn name(&self) -> &'static str {
+        "mqtt-sn"
+    }
+
+    fn protocol(&self, listener: &Listener) -> Option<Box<dyn Protocol>> {
+        if listener.transport != Transport::MqttSn {
+            return None;
+        }
+        let (mut live, probe, name) =
+            (self.live.clone(), self.probe.clone(), listener.name.clone());
+        let settings = live.borrow_and_update().mqtt_sn.settings();
+        let changes = Box::new(move || {
+            probe.iter().for_each(|probe| probe(crate::mqtt::listen::ROLE, &name));
+            live.has_changed().ok()?.then(|| live.borrow_and_update().mqtt_sn.settings())
+        });
+        Some(Box::new(sn::MqttSn::new(settings, changes, random_u64(), now().mono_ms)))
+    }
+}
+
+impl Section {
+    fn settings(&self) -> Settings {
+        let mut predefined = Predefined::default();
+        for topic in &self.topic {
+            topic.add_to(&mut predefined);
+        }
+        Settings {
+            gateway_id: self.gateway_id as u8,
+            predefined,
+            forwarders: self
+                .forwarders
+                .iter()
+                .filter_map(|text| Some(text.parse::<IpAddr>().ok()?.to_canonical()))
+                .collect(),
+            wake_from: match self.wake_from {
+                WakeFrom::SamePort => sn::WakeFrom::SamePort,
+                WakeFrom::SameAddress => sn::WakeFrom::SameAddress,
+                WakeFrom::Anywhere => sn::WakeFrom::Anywhere,
+            },
+            retry_ms: u64::from(self.retry_s) * 1_000,
+        }
+    }
+}
+
+impl Topic {
+    fn add_to(&self, predefined: &mut Predefined) -> bool {
+        predefined.insert(self.client.as_deref().unwrap_or_default(), self.id, &self.name)
+    }
+}

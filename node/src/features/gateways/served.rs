@@ -1,0 +1,197 @@
+//! The gateways of the data thread: their share of each round, and the restart of a protocol that has panicked.
+
+use std::cell::Cell;
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Context;
+use std::time::Instant;
+
+use futures_util::task::{ArcWake, waker_ref};
+use outpost_actors::cell::panic_text;
+use outpost_actors::shard::ConnId;
+use outpost_gateway::{Endpoint, Protocol, Signal, dtls};
+
+use super::host::NodeHost;
+use super::{Gateway, Protocols};
+use crate::mqtt::data_thread::DataThread;
+use crate::mqtt::io_worker::reactor::{ThreadWaker, WorkFlag};
+use crate::mqtt::io_worker::{IoWorker, Watch};
+use crate::mqtt::listen::{Listening, ROLE};
+use crate::system::clock::now;
+
+/// Pause before a failed protocol starts again.
+const RESTART_AFTER_MS: u64 = 1_000;
+
+#[derive(Default)]
+pub(crate) struct Gateways {
+    all: Vec<Served>,
+    /// Kept for its allocation.
+    signals: Vec<(ConnId, Signal)>,
+}
+
+struct Served {
+    listening: Arc<Listening>,
+    protocols: Protocols,
+    endpoint: Endpoint,
+    protocol: Option<Box<dyn Protocol>>,
+    /// The protocol's next timeout, or its restart.
+    due_ms: u64,
+    watch: Watch,
+    readable: Arc<WorkFlag>,
+    woken: Arc<WorkFlag>,
+    in_shard: Rc<Cell<bool>>,
+}
+
+impl Gateways {
+    pub fn add(
+        &mut self,
+        listening: &Arc<Listening>,
+        gateway: &Gateway,
+        thread: &Rc<DataThread>,
+        worker: &Rc<IoWorker<DataThread>>,
+        thread_waker: &Arc<ThreadWaker>,
+    ) -> io::Result<()> {
+        let (socket, config) = (listening.udp()?, &listening.config);
+        super::prepare(&socket)?;
+        let mut watch = Watch::new(worker.reactor());
+        watch.drained(&socket)?;
+        let keys = gateway.psk_file.as_ref().map(|file| Arc::clone(&file.keys));
+        let dtls = config
+            .has_dtls()
+            .then(|| dtls::Server::new(keys, config.client_ca.is_some(), Instant::now()));
+        let dtls = dtls.transpose().map_err(io::Error::other)?;
+        let in_shard = Rc::default();
+        let host =
+            Box::new(NodeHost::new(Rc::clone(thread), Arc::clone(listening), Rc::clone(&in_shard)));
+        let (listening, woken) = (Arc::clone(listening), WorkFlag::new(thread_waker));
+        self.all.push(Served {
+            endpoint: Endpoint::new(
+                Arc::clone(&listening.limits.name),
+                socket,
+                dtls,
+                host,
+                Arc::clone(&gateway.stats),
+            ),
+            listening: Arc::clone(&listening),
+            protocols: gateway.protocols.clone(),
+            protocol: None,
+            due_ms: u64::MAX,
+            watch,
+            readable: WorkFlag::new(thread_waker),
+            woken: Arc::clone(&woken),
+            in_shard,
+        });
+        worker.spawn(async move {
+            listening.opened().await;
+            ArcWake::wake(woken);
+        });
+        Ok(())
+    }
+
+    #[inline]
+    pub fn has_work(&self) -> bool {
+        self.all.iter().any(|one| one.readable.is_set() || one.woken.is_set())
+    }
+
+    #[inline]
+    pub fn serve_ready(&mut self) {
+        self.all.iter_mut().for_each(Served::serve);
+    }
+
+    /// Passes on the results of a turn.
+    pub fn deliver(&mut self, worker: &IoWorker<DataThread>) {
+        worker.take_signals(&mut self.signals);
+        for one in &mut self.all {
+            one.run(&mut |endpoint, protocol| {
+                self.signals
+                    .iter()
+                    .for_each(|(conn, signal)| endpoint.handle_signal(protocol, *conn, *signal));
+            });
+        }
+        self.signals.clear();
+    }
+
+    /// Runs the timers that are due. Returns the time of the next one.
+    #[inline]
+    pub fn run_timers(&mut self, now_ms: u64) -> u64 {
+        self.all.iter_mut().map(|one| one.run_timer(now_ms)).min().unwrap_or(u64::MAX)
+    }
+}
+
+impl Served {
+    fn serve(&mut self) {
+        if self.woken.take() {
+            if self.protocol.is_none() && self.due_ms == u64::MAX && self.listening.is_open() {
+                self.start();
+            }
+            let woken = Arc::clone(&self.woken);
+            self.run(&mut |endpoint, protocol| {
+                endpoint.poll(protocol, &mut Context::from_waker(&waker_ref(&woken)))
+            });
+        }
+        if self.readable.take() && self.protocol.is_some() {
+            self.receive();
+        }
+    }
+
+    fn receive(&mut self) {
+        let mut is_empty = false;
+        self.run(&mut |endpoint, protocol| is_empty = endpoint.receive(protocol));
+        let waker = waker_ref(&self.readable);
+        let waits = is_empty
+            && self.watch.drained(self.endpoint.socket()).is_ok()
+            && self.watch.poll_readable(&Context::from_waker(&waker)).is_pending();
+        if !waits {
+            waker.wake_by_ref();
+        }
+    }
+
+    fn run_timer(&mut self, now_ms: u64) -> u64 {
+        if self.due_ms <= now_ms {
+            self.due_ms = u64::MAX;
+            if self.protocol.is_none() {
+                ArcWake::wake_by_ref(&self.woken);
+            }
+            self.run(&mut |endpoint, protocol| endpoint.handle_timeout(protocol));
+        }
+        self.due_ms.max(now_ms + 1)
+    }
+
+    fn start(&mut self) {
+        match catch_unwind(AssertUnwindSafe(|| self.protocols.start(&self.listening.config))) {
+            Ok(Some(protocol)) => {
+                self.protocol = Some(protocol);
+                self.listening.outages.end(ROLE, &self.listening.config.name);
+                ArcWake::wake_by_ref(&self.readable);
+            }
+            Ok(None) => self.fail("no part of this node serves its transport"),
+            Err(panic) => self.fail(&format!("its protocol panicked: {}", panic_text(&*panic))),
+        }
+    }
+
+    fn run(&mut self, work: &mut dyn FnMut(&mut Endpoint, &mut dyn Protocol)) {
+        let Some(protocol) = self.protocol.as_deref_mut() else { return };
+        let endpoint = &mut self.endpoint;
+        endpoint.update_time();
+        let done = catch_unwind(AssertUnwindSafe(|| {
+            work(endpoint, protocol);
+            endpoint.poll_timeout(protocol)
+        }));
+        match done {
+            Ok(due_ms) => self.due_ms = due_ms.unwrap_or(u64::MAX),
+            Err(panic) if self.in_shard.get() => resume_unwind(panic),
+            Err(panic) => self.fail(&format!("its protocol panicked: {}", panic_text(&*panic))),
+        }
+    }
+
+    fn fail(&mut self, cause: &str) {
+        let name = &self.listening.config.name;
+        tracing::error!("listener {name} closes its sessions and starts again: {cause}");
+        self.listening.outages.begin(ROLE, name, cause);
+        self.protocol = None;
+        self.endpoint.close_sessions();
+        self.due_ms = now().mono_ms + RESTART_AFTER_MS;
+    }
+}

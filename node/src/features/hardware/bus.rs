@@ -1,0 +1,75 @@
+//! The broker as the message bus of hardware devices.
+
+use bytes::Bytes;
+use outpost_actors::broker::Broker;
+use outpost_actors::shard::LocalPublish;
+use outpost_hardware::{Bus, BusFull, BusMessage, EdgeWatch};
+use outpost_model::TopicFilter;
+use tokio::sync::mpsc;
+use tracing::warn;
+
+use crate::mqtt::data_thread::{Command, DataThreadHandle};
+
+/// Messages that may wait for one device. When the queue is full, the newest message is dropped and counted in
+/// `outpost_hardware_dropped_total`. Lower: commands in quick succession are lost; higher: a slow device carries out
+/// old commands.
+pub const DEVICE_MESSAGES_MAX: usize = 64;
+
+#[derive(Clone)]
+pub struct HardwareBus(pub DataThreadHandle);
+
+impl Bus for HardwareBus {
+    fn publish(&self, topic: &str, payload: Bytes, retain: bool) -> Result<(), BusFull> {
+        let publish = LocalPublish { retain, ..LocalPublish::new(topic, payload) };
+        self.0.try_publish(publish).map_err(|_| BusFull)
+    }
+
+    fn watch(&self, watch: EdgeWatch) {
+        let _ = self.0.try_send(Command::WatchEdges(watch)); // the port's thread reads the edges then
+    }
+
+    fn quarantined(&self, device: &str, cause: &str) {
+        let (name, cause) = (device.to_owned(), cause.to_owned());
+        if self
+            .0
+            .try_with(move |shard, now| shard.hardware_quarantined(&name, &cause, now))
+            .is_err()
+        {
+            warn!(
+                device,
+                "rules miss this device's quarantine: the data thread is busy (COMMANDS_MAX)"
+            );
+        }
+    }
+
+    fn subscribe(&self, filter: &str) -> mpsc::Receiver<BusMessage> {
+        let (to_device, device) = mpsc::channel(DEVICE_MESSAGES_MAX);
+        let Ok(filter) = TopicFilter::new(filter.to_owned()) else {
+            warn!(
+                "a device asked for {filter:?}, which is not a topic filter; it will receive nothing"
+            );
+            return device;
+        };
+        let broker = self.0.clone();
+        tokio::spawn(async move {
+            let Ok(mut messages) = broker.subscribe(filter, DEVICE_MESSAGES_MAX).await else {
+                return;
+            };
+            loop {
+                let message = tokio::select! {
+                    message = messages.recv() => message,
+                    () = to_device.closed() => None,
+                };
+                let Some(message) = message else { return };
+                let (topic, payload) = (message.topic.to_string(), message.payload.clone());
+                // The shard's clock of ages is independent of this machine's wall clock, and of a peer's.
+                let age = broker.with(move |shard, now| shard.age_ms(&message, now));
+                let Ok(age_ms) = age.await else { return };
+                if to_device.send(BusMessage { topic, payload, age_ms }).await.is_err() {
+                    return;
+                }
+            }
+        });
+        device
+    }
+}

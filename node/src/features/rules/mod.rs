@@ -1,0 +1,226 @@
+//! Rules as a feature of the node.
+//!
+//! ```text
+//!  routes ─▶ registry ◀─▶ peers
+//!               └─▶ rounds: engine ◀─▶ shard ─▶ shadow_writer ─▶ hub
+//! ```
+
+mod edit;
+pub mod modules;
+mod rounds;
+mod routes;
+mod shadow_writer;
+mod surroundings;
+
+use std::collections::BTreeSet;
+use std::panic::resume_unwind;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use actix_web::web::{Data, ServiceConfig};
+use outpost_actors::shard::FeedView;
+use outpost_actors::tree::ChildSpec;
+use outpost_model::{Meter, Observe};
+use outpost_rule_engine::{Engine, RULE_FEEDS, Settings};
+use outpost_rule_sql::StateLimits;
+use outpost_store::disk::DiskStore;
+use outpost_wasm::Catalog;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot, watch};
+
+use crate::config::schema::Rule::Range;
+use crate::config::schema::section;
+use crate::config::{Checks, Config};
+use crate::feature::{Configured, Context, Feature};
+use crate::http::BoxFuture;
+use crate::mqtt::data_thread::{DataThreadHandle, Unavailable};
+use crate::registry::Registry;
+use crate::reload::LiveConfig;
+use crate::shadow::ShadowHandle;
+use crate::task_actor::TaskActor;
+
+const ROLE: &str = "rules";
+
+/// The prefix of the rules' rows in the registry.
+const ROWS: &str = "rule/";
+
+section! {
+    /// Limits of rules.
+    pub struct Rules {
+        /// Rules in the cluster. A further one is refused (`outpost_rules_refused_total`). Higher: more memory, and more
+        /// work for each message that they match.
+        pub rules_max: usize = 1_000, if Range(1, 100_000), applies Now;
+        /// Bytes of one rule's state, some 300 for a key. The least recently used key is then dropped (`outpost_rules_state_evicted_total`).
+        pub state_bytes_max: usize = 4_194_304, if Range(1_024, 1 << 30), applies Now;
+        /// Keys of one rule's state, such as devices or open windows. The least recently used key is then dropped
+        /// (`outpost_rules_state_evicted_total`).
+        pub state_keys_max: usize = 10_000, if Range(1, 10_000_000), applies Now;
+        /// CPU time of a rule for one message. Five slower messages in a row quarantine the rule
+        /// (`outpost_rules_quarantines_total`). Higher: one rule can delay the others for longer.
+        pub message_cpu_ms_max: usize = 100, if Range(1, 10_000), applies Now;
+        /// Failed messages that one rule keeps aside. The oldest is then dropped (`outpost_rules_aside_dropped_total`).
+        pub aside_messages_max: usize = 100, if Range(1, 10_000), applies Now;
+        /// Seconds for which the nodes wait for the absent node of a rule with `--once`, before another one takes over
+        /// (`outpost_rules_takeovers_total`). Lower: a restart moves the rule, which loses its state; higher: results pause for longer.
+        pub takeover_s: usize = 10, if Range(1, 86_400), applies Now;
+    }
+}
+
+#[derive(Clone)]
+pub struct RuleFeature(Arc<Shared>);
+
+struct Shared {
+    running: Mutex<Running>,
+    /// Starts a round.
+    signal: Arc<Notify>,
+    /// Held from the reading of a rule's row until its change is stored.
+    editing: tokio::sync::Mutex<()>,
+    /// Rules refused for `rules.rules_max`.
+    refused: AtomicU64,
+    /// The names of the sinks, which change only with a restart.
+    sinks: BTreeSet<String>,
+    live: LiveConfig,
+    modules: watch::Receiver<Catalog>,
+    registry: Registry,
+    data_thread: DataThreadHandle,
+    shadows: ShadowHandle,
+    store: Arc<DiskStore>,
+}
+
+struct Running {
+    engine: Engine,
+    is_open: bool,
+    /// Requests that wait until the next round is durable.
+    waiting: Vec<oneshot::Sender<()>>,
+}
+
+impl Configured for RuleFeature {
+    type Section = Rules;
+
+    fn check(_: &Config, _: &mut Checks<'_>) {}
+
+    fn new(node: &Context<'_>) -> Result<Self, String> {
+        let sinks = node.config.sink.iter().map(|sink| sink.name.clone()).collect();
+        let engine = Engine::new(settings(node.config, &sinks));
+        Ok(Self(Arc::new(Shared {
+            running: Mutex::new(Running { engine, is_open: false, waiting: Vec::new() }),
+            signal: node.data_thread.feed_signal(RULE_FEEDS),
+            editing: tokio::sync::Mutex::default(),
+            refused: AtomicU64::new(0),
+            sinks,
+            live: node.live.clone(),
+            modules: node.modules.catalog(),
+            registry: node.registry.clone(),
+            data_thread: node.data_thread.clone(),
+            shadows: node.shadows.clone(),
+            store: Arc::clone(node.store),
+        })))
+    }
+}
+
+impl Feature for RuleFeature {
+    fn name(&self) -> &'static str {
+        "rule"
+    }
+
+    fn late_children(&self) -> Vec<ChildSpec> {
+        let rules = self.clone();
+        let start = move |supervisor| -> BoxFuture<'static, _> {
+            let rules = rules.clone();
+            let task = async move {
+                tokio::join!(rules.run_rounds(), rules.write_shadows());
+            };
+            Box::pin(TaskActor::start(ROLE, Box::pin(task), supervisor))
+        };
+        vec![ChildSpec { role: ROLE, name: ROLE.to_owned(), start: Arc::new(start) }]
+    }
+
+    fn routes(&self, api: &mut ServiceConfig) {
+        routes::all(api.app_data(Data::new(self.clone())));
+    }
+
+    fn observe<'a>(&'a self, meter: &'a mut (dyn Meter + Send)) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let feeds = self.0.data_thread.with(|shard, _| shard.feeds("rule")).await;
+            let queued: u64 = feeds.iter().flatten().map(|feed| feed.queued).sum();
+            let figures = self.briefly(|running| running.engine.figures()).await;
+            let meter: &mut dyn Meter = meter;
+            figures.observe(meter);
+            meter.set("rules.queued", queued);
+            meter.set("rules.refused_total", self.0.refused.load(Relaxed));
+        })
+    }
+
+    fn failing(&self) -> BoxFuture<'_, Vec<(String, String)>> {
+        Box::pin(self.briefly(|running| running.engine.failing()))
+    }
+}
+
+impl RuleFeature {
+    /// Changes the engine, and waits until that and all stored rules are in force and durable.
+    async fn settle<T: Send + 'static>(
+        &self,
+        change: impl FnOnce(&mut Engine) -> T + Send + 'static,
+    ) -> Result<T, Unavailable> {
+        let (sender, is_settled) = oneshot::channel();
+        let changed = self.briefly(move |running| {
+            running.waiting.retain(|waiting| !waiting.is_closed());
+            running.waiting.push(sender);
+            change(&mut running.engine)
+        });
+        let changed = changed.await;
+        self.0.signal.notify_one();
+        is_settled.await.map(|()| changed).map_err(|_| Unavailable)
+    }
+
+    /// Waits until the engine has read its rules, after a start.
+    async fn opened(&self) -> Result<(), Unavailable> {
+        if self.briefly(|running| running.is_open).await {
+            Ok(())
+        } else {
+            self.settle(|_| ()).await
+        }
+    }
+
+    async fn feeds(&self) -> Result<Vec<FeedView>, Unavailable> {
+        self.0.data_thread.with(|shard, _| shard.feeds(RULE_FEEDS)).await
+    }
+
+    /// Runs short work here, unless a round has the engine.
+    async fn briefly<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Running) -> T + Send + 'static,
+    ) -> T {
+        if let Some(mut running) = self.0.running.try_lock() {
+            return work(&mut running);
+        }
+        self.blocking(|shared| work(&mut shared.running.lock())).await
+    }
+
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Shared) -> T + Send + 'static,
+    ) -> T {
+        let shared = Arc::clone(&self.0);
+        match tokio::task::spawn_blocking(move || work(&shared)).await {
+            Ok(done) => done,
+            Err(why) if why.is_panic() => resume_unwind(why.into_panic()),
+            // The runtime is shutting down.
+            Err(_) => std::future::pending().await,
+        }
+    }
+}
+
+fn settings(config: &Config, sinks: &BTreeSet<String>) -> Settings {
+    let limits = &config.rules;
+    Settings {
+        node: config.node.name.clone(),
+        sinks: sinks.clone(),
+        state: StateLimits { bytes: limits.state_bytes_max, keys: limits.state_keys_max },
+        message_cpu_ms_max: limits.message_cpu_ms_max as u64,
+        message_bytes_max: config.listen.mqtt.packet_max_bytes as usize,
+        aside_messages_max: limits.aside_messages_max,
+        takeover_ms: limits.takeover_s as u64 * 1_000,
+        is_public: config.cluster.as_ref().is_some_and(|cluster| cluster.advertise.is_some()),
+    }
+}

@@ -1,0 +1,124 @@
+//! Attaches [`Sinks`] to the configuration, the shard, the supervision tree and the HTTP API.
+
+pub mod config;
+mod routes;
+mod settings;
+
+use std::sync::Arc;
+
+use actix_web::web::{Data, ServiceConfig};
+use outpost_actors::broker::Answer;
+use outpost_actors::tree::ChildSpec;
+use outpost_model::{Meter, Now};
+use outpost_sinks::{Host, ShardWork, Sink, Sinks, View};
+use tokio::sync::Notify;
+use tracing::warn;
+
+use crate::config::{Checks, Config};
+use crate::feature::{Configured, Context, Feature};
+use crate::health::checks::Validity;
+use crate::http::BoxFuture;
+use crate::mqtt::data_thread::DataThreadHandle;
+use crate::system::{clock, random};
+use crate::task_actor::TaskActor;
+
+const ROLE: &str = "sink";
+
+/// Sinks of one node. The configuration refuses more. Higher: each sink takes a connection, a batch in memory and ten
+/// metrics.
+pub const SINKS_MAX: usize = 32;
+
+#[derive(Clone)]
+pub struct SinkFeature {
+    sinks: Arc<Sinks>,
+    config: Arc<[config::Sink]>,
+    node: String,
+}
+
+impl Configured for SinkFeature {
+    type Section = Vec<config::Sink>;
+
+    fn check(config: &Config, checks: &mut Checks<'_>) {
+        settings::check(config, checks);
+    }
+
+    fn new(node: &Context<'_>) -> Result<Self, String> {
+        let (config, name) = (&node.config.sink, &node.config.node.name);
+        let configured = config.iter().map(|sink| match sink.settings(name, node.clock) {
+            Ok(settings) => Ok((sink.name.clone(), settings)),
+            Err((key, why)) => Err(format!("cannot start sink {:?}: {key}: {why}", sink.name)),
+        });
+        let host = Arc::new(node.data_thread.clone());
+        let sinks = Sinks::new(host, node.store.clone(), configured.collect::<Result<_, _>>()?)
+            .map_err(|why| format!("cannot load the dead letters of sinks: {why}"))?;
+        Ok(Self { sinks: Arc::new(sinks), config: config[..].into(), node: name.clone() })
+    }
+}
+
+impl Feature for SinkFeature {
+    fn name(&self) -> &'static str {
+        ROLE
+    }
+
+    fn prepare(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            if let Err(why) = self.sinks.prepare().await {
+                warn!("a new sink has no queue yet and may miss messages: {why}");
+            }
+        })
+    }
+
+    fn late_children(&self) -> Vec<ChildSpec> {
+        let child = |sink: Arc<Sink>| {
+            let name = sink.name.clone();
+            let start = move |supervisor| -> BoxFuture<'static, _> {
+                Box::pin(TaskActor::start(ROLE, Box::pin(Arc::clone(&sink).run()), supervisor))
+            };
+            ChildSpec { role: ROLE, name, start: Arc::new(start) }
+        };
+        self.sinks.configured().into_iter().map(child).collect()
+    }
+
+    fn routes(&self, api: &mut ServiceConfig) {
+        routes::all(api.app_data(Data::new(self.clone())));
+    }
+
+    fn observe<'a>(&'a self, meter: &'a mut (dyn Meter + Send)) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            outpost_sinks::observe(&self.sinks.views().await.unwrap_or_default(), meter);
+        })
+    }
+
+    fn failing(&self) -> BoxFuture<'_, Vec<(String, String)>> {
+        let problem = |view: &View| Some((format!("{ROLE} {}", view.name), view.problem()?));
+        Box::pin(async move {
+            self.sinks.views().await.unwrap_or_default().iter().filter_map(problem).collect()
+        })
+    }
+
+    fn validities(&self) -> Vec<Validity> {
+        let validity = |sink: &config::Sink| {
+            let (from_s, until_s) = sink.tls_files().validity_s()?;
+            Some(Validity { part: format!("{ROLE} {}", sink.name), from_s, until_s })
+        };
+        self.config.iter().filter_map(validity).collect()
+    }
+}
+
+impl Host for DataThreadHandle {
+    fn with_shard(&self, work: ShardWork, is_durable: bool) -> Answer<'_, ()> {
+        if is_durable { Box::pin(self.with_durable(work)) } else { Box::pin(self.with(work)) }
+    }
+
+    fn feed_signal(&self, feed: &str) -> Arc<Notify> {
+        DataThreadHandle::feed_signal(self, feed)
+    }
+
+    fn now(&self) -> Now {
+        clock::now()
+    }
+
+    fn random(&self) -> u32 {
+        random::random_u64() as u32
+    }
+}
