@@ -1,7 +1,7 @@
 //! Cuts and merges, in `outpost lab cut --console` and in an ordinary cluster.
 
 use super::{assert_accessible, signed_in, visit};
-use crate::cluster::{Site, linked};
+use crate::clusters::messages::{Site, linked};
 use crate::support::browser::Browser;
 use crate::support::client::{Client, Options};
 use crate::support::outpost::{Running, command};

@@ -7,7 +7,7 @@ use outpost_node::Hooks;
 use outpost_node::config::{Board, BridgeDirection, Config, Device};
 
 use super::{assert_accessible, signed_in, visit};
-use crate::bridge::{bridge, topic};
+use crate::bridges::brokers::{bridge, topic};
 use crate::support::api::add_key;
 use crate::support::browser::{Browser, ENTER, TAB};
 use crate::support::client::{Client, Options};

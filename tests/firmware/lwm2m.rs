@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use super::Operator;
 use super::hawkbit::{target, target_in};
-use crate::lwm2m::device::Device;
-use crate::lwm2m::with_coap;
+use crate::gateways::lwm2m::device::Device;
+use crate::gateways::lwm2m::with_coap;
 use crate::support::node::TestNode;
 use crate::support::tools::fetched;
 use crate::support::{http, until};

@@ -3,7 +3,7 @@
 use outpost_node::config::Config;
 
 use super::{ADD, IMAGE_BYTES, Operator, reaches};
-use crate::cluster::{Site, linked, start};
+use crate::clusters::messages::{Site, linked, start};
 use crate::support::{http, until};
 
 #[tokio::test(flavor = "multi_thread")]

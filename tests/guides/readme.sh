@@ -7,6 +7,6 @@ subscribed plant/7/temp
 run 'outpost pub'
 eventually grep -q 'plant/7/temp 21.5' "$JOB_OUT"
 run 'shadow get' true
-skip 'lab cut' 'tests/lab.rs runs it'
+skip 'lab cut' 'tests/commands/lab.rs runs it'
 stop_node
 run 'device add' 'BEGIN CERTIFICATE'

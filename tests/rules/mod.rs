@@ -1,5 +1,6 @@
 //! Rules on whole nodes.
 
+mod modules;
 mod commands;
 mod failures;
 mod nodes;

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{add, listener, next_json, put, reaches, status};
-use crate::cluster::{Site, linked};
+use crate::clusters::messages::{Site, linked};
 use crate::support::{http, until};
 
 #[tokio::test(flavor = "multi_thread")]

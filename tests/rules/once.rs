@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use serde_json::{Value, json};
 
 use super::{listener, next_json, put, reaches, status};
-use crate::cluster::{Member, Site, interest_is_known, linked, start};
+use crate::clusters::messages::{Member, Site, interest_is_known, linked, start};
 use crate::support::client::{Client, Options};
 use crate::support::outpost::{Finished, command, finish};
 use crate::support::{http, until};

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use super::kills::{Server, each_message_is_stored_once};
 use super::site::Site;
-use crate::cluster;
+use crate::clusters::messages;
 use crate::support::client::{Client, Options};
 use crate::support::outpost::Running;
 use crate::support::port::free_port;

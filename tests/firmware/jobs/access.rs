@@ -5,7 +5,7 @@ use outpost_node::config::{Acl, BridgeDirection, Config};
 use serde_json::json;
 
 use super::{Aws, Thing};
-use crate::bridge::{bridge, topic};
+use crate::bridges::brokers::{bridge, topic};
 use crate::support::api::{Caller, add_key};
 use crate::support::client::{Client, Options};
 use crate::support::http;

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{Aws, Thing};
-use crate::cluster::{Site, linked};
+use crate::clusters::messages::{Site, linked};
 use crate::support::client::Options;
 use crate::support::outpost::Dev;
 use crate::support::until;

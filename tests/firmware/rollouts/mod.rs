@@ -5,7 +5,7 @@ pub mod plant;
 use outpost_node::Hooks;
 use serde_json::json;
 
-use crate::cluster::{Site, linked};
+use crate::clusters::messages::{Site, linked};
 use crate::support::client::{Client, Options};
 use crate::support::node::TestNode;
 use crate::support::outpost::Dev;

@@ -1,0 +1,95 @@
+//! Stored devices: the API, import and export, crashes and salvage.
+
+use std::fs;
+
+use super::{Machine, line};
+use crate::clusters::messages::Site;
+use crate::support::http;
+use crate::support::node::TestNode;
+use crate::support::outpost::{Dev, outpost};
+
+#[tokio::test]
+async fn a_configuration_with_stored_devices_needs_no_user() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for (role, code) in [("device", 0), ("devcie", 3)] {
+        let rule =
+            format!("[[security.acl]]\neffect = 'allow'\nwho = 'role:{role}'\nfilter = 'a'\n");
+        fs::write(&file, format!("listen.mqtt.bind = '0.0.0.0:1883'\n{rule}")).unwrap();
+        let checked = outpost(&["config", "check", file.path().to_str().unwrap()]).await;
+        assert_eq!(checked.code, Some(code), "{checked:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn answered_changes_survive_a_kill() {
+    let data = tempfile::tempdir().unwrap();
+    let node = Dev::start(data.path()).await;
+    for (method, path) in
+        [("POST", "lamp"), ("POST", "fan"), ("POST", "fan/disable"), ("DELETE", "lamp")]
+    {
+        assert_eq!(
+            http::ask(node.http, method, &format!("/api/v1/devices/{path}"), "").await.0,
+            200
+        );
+    }
+    node.process.kill_9().await;
+    let node = Dev::start(data.path()).await;
+    let listed = outpost(&["device", "ls", "--url", &format!("http://{}", node.http)]).await;
+    let words: Vec<_> = listed.stdout.lines().skip(1).flat_map(str::split_whitespace).collect();
+    assert_eq!(words, ["fan", "disabled", "device", "-", "-", "store"], "{listed:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bad_requests_store_nothing_and_a_name_is_added_once() {
+    let node = TestNode::start().await;
+    for (path, body, cause) in [
+        ("devices/a%0Ab", "", "a device name"),
+        ("devices/%23", "", "a device name"),
+        ("devices/a", r#"{"roles":["x y"]}"#, "roles are"),
+        ("devices/a", r#"{"until":"soon"}"#, "a date"),
+        ("devices/a", r#"{"role":"x"}"#, "unknown field"),
+        ("fleet/import", &(line("a", "one") + "b\n"), "line 2"),
+    ] {
+        let (status, answer) = http::post(node.http(), &format!("/api/v1/{path}"), body).await;
+        assert!(status == 400 && answer.to_string().contains(cause), "{path}: {answer}");
+    }
+    let add = || http::post(node.http(), "/api/v1/devices/a", "");
+    let ((one, _), (other, _)) = tokio::join!(add(), add());
+    assert_eq!((one.min(other), one.max(other)), (200, 409));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_export_equals_the_import_and_brings_no_revoked_key_back() {
+    let site = Site::new();
+    let (gw, import) = (Machine::single(&site, "gw"), format!("import {}", site.path("fleet")));
+    let _node = gw.start().await;
+    let fleet: String = (0..4_000).map(|number| line(&format!("dev-{number:06}"), "key")).collect();
+    fs::write(site.path("fleet"), format!("{fleet}oops\n")).unwrap();
+    gw.fails(&import, "line 4001").await;
+    fs::write(site.path("fleet"), &fleet).unwrap();
+    assert_eq!(gw.run(&import).await, "4000 stored, 0 unchanged, 0 skipped\n");
+    assert!(gw.run("export").await == fleet);
+    gw.run("rm dev-000007").await;
+    assert_eq!(gw.run(&import).await, "0 stored, 3999 unchanged, 1 skipped\n");
+    assert!(!gw.admits("dev-000007", "key").await && gw.admits("dev-003999", "key").await);
+    gw.run(&format!("{import} --reinstate")).await;
+    assert!(gw.admits("dev-000007", "key").await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn salvage_brings_devices_and_revocations_back() {
+    let site = Site::new();
+    let gw = Machine::single(&site, "gw");
+    let node = gw.start().await;
+    let (lamp, fan) = (gw.key("add lamp --store").await, gw.key("add fan --store").await);
+    gw.run("rm fan").await;
+    node.stop().await;
+    fs::rename(site.path("gw/data/data"), site.path("gw/data/data.damaged-1")).unwrap();
+    gw.write(line("fan", &fan));
+    let node = gw.start().await;
+    assert!(!gw.admits("lamp", &lamp).await && gw.admits("fan", &fan).await);
+    node.stop().await;
+    let done = outpost(&["store", "salvage", &site.path("gw/data")]).await;
+    let _node = gw.start().await;
+    assert!(gw.admits("lamp", &lamp).await && !gw.admits("fan", &fan).await, "{done:?}");
+}

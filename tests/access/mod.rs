@@ -1,0 +1,15 @@
+//! Logins, access rules and the audit log.
+
+pub mod api_roles;
+pub mod audit;
+pub mod changes;
+pub mod devices;
+pub mod dynsec;
+pub mod http_devices;
+pub mod https;
+pub mod jwt;
+pub mod matrix;
+pub mod refused_clients;
+pub mod rights;
+pub mod saved_files;
+pub mod scram;

@@ -1,0 +1,13 @@
+//! Several nodes: setting them up, messages and sessions between them, and maintenance.
+
+pub mod drain;
+pub mod eviction;
+pub mod messages;
+pub mod paths;
+pub mod presence;
+pub mod relaying;
+pub mod rename;
+pub mod roaming;
+pub mod setup;
+pub mod share_groups;
+pub mod views;

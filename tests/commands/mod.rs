@@ -1,0 +1,13 @@
+//! The command `outpost`, as people use it.
+
+pub mod admin;
+pub mod command_line;
+pub mod dev;
+pub mod init;
+pub mod install;
+pub mod lab;
+pub mod local_node;
+pub mod mistakes;
+pub mod pub_sub;
+pub mod status;
+pub mod why;

@@ -1,0 +1,66 @@
+//! Every command of every guide, run by `tests/guides/run` on machines made of private namespaces.
+
+use std::io::Write as _;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use crate::support::outpost::binary;
+use crate::support::tools::{fetch_dbusmock, fetched, python_with_field_peers};
+
+const NO_NAMESPACES: i32 = 77;
+
+macro_rules! guides {
+    ($($name:ident)+) => {
+        const GUIDES: &[&str] = &[$(stringify!($name)),+];
+        $(#[test] fn $name() { run(stringify!($name)); })+
+    };
+}
+
+guides! {
+    access api_access aws_iot backup bridge cluster coap command_line configuration containers devices
+    durability dynsec firmware from_mosquitto hardware home_assistant install listeners operations overload
+    monitoring packaging readme refused_clients renewal rollouts secure_node service shadow_history shadows sites
+    console stolen_node three_nodes tracing upgrade
+    drivers dtls mqtt_sn heartbeats lwm2m
+    edgex exporters modbus
+    modules
+    sinks
+    jobs
+    hawkbit
+    rules
+    failover one_broker seed_names
+}
+
+#[test]
+fn every_guide_is_listed() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/guides");
+    for file in std::fs::read_dir(folder).expect("the guides") {
+        let file = file.expect("readable").file_name().to_string_lossy().into_owned();
+        let is_listed = file.strip_suffix(".md").is_none_or(|name| GUIDES.contains(&name));
+        assert!(is_listed, "add {file} to tests/guides/mod.rs; see tests/guides/run");
+    }
+}
+
+fn run(name: &str) {
+    if name == "modbus" {
+        drop(python_with_field_peers());
+    }
+    let mut runner = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/guides/run"));
+    let peers = fetched(&["mosquitto", "mosquitto_pub", "curl", "python3", "openssl", "ip"]);
+    if name == "sinks" {
+        fetched(&["influxd"]);
+    }
+    if name == "drivers" {
+        fetched(&["dbus-daemon", "socat"]);
+        fetch_dbusmock();
+    }
+    runner.arg(name).env("OUTPOST_BIN", binary()).env("OUTPOST_PEERS", peers);
+    let done = runner.stdin(Stdio::null()).output().expect("bash is there");
+    let text = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
+    if done.status.code() == Some(NO_NAMESPACES) {
+        // Not `eprintln!`, which the harness hides for a passed test.
+        let _ = write!(std::io::stderr(), "\nNOT RUN: guide {name} needs namespaces: {text}");
+        return;
+    }
+    assert!(done.status.success(), "tests/guides/run {name}: {}\n{text}", done.status);
+}

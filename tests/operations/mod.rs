@@ -1,0 +1,10 @@
+//! A node in service: start, supervision, overload and monitoring.
+
+pub mod actors;
+pub mod ledger;
+pub mod monitoring;
+pub mod overload;
+pub mod service;
+pub mod spans;
+pub mod start;
+pub mod sys_topics;

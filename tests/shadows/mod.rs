@@ -1,0 +1,8 @@
+//! Device shadows.
+
+pub mod aws_api;
+pub mod cluster;
+pub mod documents;
+pub mod homes;
+pub mod people;
+pub mod policies;

@@ -1,0 +1,246 @@
+//! Hardware devices of whole nodes: their topics, shadows and reloads.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use outpost_node::Hooks;
+use outpost_node::config::{Board, Bridge, BridgeDirection, Config, Device};
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::bridges::brokers::{bridge, topic, up};
+use crate::clusters::messages::{Site, interest_is_known, linked};
+use crate::support::api::run;
+use crate::support::client::{Client, Options, Will};
+use crate::support::mosquitto::{Mosquitto, OPEN};
+use crate::support::node::TestNode;
+use crate::support::outpost::{Dev, outpost};
+use crate::support::{http, until, within};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_device_that_a_reload_adds_owns_its_topics() {
+    let node = TestNode::start().await;
+    let (topic, forger) =
+        ("hw/pump/state", Client::connect(node.mqtt(), Options::v5("pump")).await);
+    let mut reader = Client::connect(node.mqtt(), Options::v5("reader")).await;
+    reader.subscribe(topic, 1).await;
+    reader.expect_only(&forger, topic, "no device yet").await;
+    let outcome = node.reload(|config| config.hardware.device.push(relay("pump"))).await;
+    assert_eq!(outcome.changes.now, ["hardware.device"]);
+    assert_eq!(reader.next().await.payload, "off");
+
+    forger.publish(topic, "forged", 0).await;
+    for (topic, qos) in [(topic, 1), (topic, 2), ("hw/pump/availability", 1)] {
+        forger.try_publish(topic, "forged", qos).await.expect_err("only the device publishes");
+    }
+    let will = Will { topic: topic.into(), payload: "forged".into(), retain: true, delay_s: 0 };
+    assert!(Client::try_connect(node.mqtt(), Options::v5("heir").will(will)).await.is_err());
+    let (status, body) =
+        http::post(node.http(), "/api/v1/publish?topic=hw/pump/state", "forged").await;
+    assert!(status == 400 && body.to_string().contains("commands end in /set"), "{body}");
+    forger.publish("hw/other/state", "free", 1).await;
+    switch(&forger, node.http(), "on").await;
+    assert_eq!(reader.next().await.payload, "on");
+
+    node.reload(|config| config.hardware.device.clear()).await;
+    assert_eq!([reader.next().await.payload, reader.next().await.payload], ["off", ""]);
+    reader.expect_only(&forger, topic, "no device again").await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restart_repeats_neither_a_retained_command_nor_a_desired_one() {
+    let with_pump = |config: &mut Config| {
+        config.node.name = "edge".into();
+        config.hardware.device.push(relay("pump.1"));
+    };
+    let shadow = "/things/edge:pump_1/shadow";
+    let node = TestNode::start_with(with_pump, Hooks::default()).await;
+    let state = async |node: &TestNode| http::get(node.http(), shadow).await.1["state"].clone();
+    let first = json!({ "reported": { "state": "off", "availability": "online" } });
+    let began = Instant::now();
+    until("the first report", async || state(&node).await == first).await;
+    for wish in ["on", "off", "on"] {
+        http::post(
+            node.http(),
+            shadow,
+            &json!({ "state": { "desired": { "state": wish } } }).to_string(),
+        )
+        .await;
+        until(wish, async || value(node.http(), 0).await == wish).await;
+    }
+    assert!(state(&node).await == first || began.elapsed() > Duration::from_secs(10));
+    Client::connect(node.mqtt(), Options::v5("people"))
+        .await
+        .retain("hw/pump.1/set", "on", 1)
+        .await;
+
+    let node = node.restart().await;
+    assert_eq!(
+        state(&node).await,
+        json!({ "reported": { "state": "off", "availability": "offline" } })
+    );
+    let node = node.restart_with(with_pump).await;
+    until("the next report", async || state(&node).await == first).await;
+    assert_eq!(value(node.http(), 0).await, "off");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bridge_does_not_repeat_a_retained_command_after_a_restart() {
+    let mosquitto = Mosquitto::start(OPEN).await;
+    let people = Client::connect(mosquitto.addr, Options::v5("people")).await;
+    let bridged = |config: &mut Config| {
+        let to = bridge("cloud", mosquitto.addr, topic("hw/+/set", BridgeDirection::In, 1));
+        config.bridge.push(Bridge { cleansession: true, ..to });
+        config.hardware.device.push(relay("pump"));
+    };
+    let node = TestNode::start_with(bridged, Hooks::default()).await;
+    // Commands keep their order, so the error for this one comes after the effect of all earlier ones.
+    let settled = async |node: &TestNode| {
+        let mut reader = Client::connect(node.mqtt(), Options::v5("reader")).await;
+        reader.subscribe("hw/pump/error", 1).await;
+        up(node.http(), "cloud").await;
+        until("a command crosses", async || {
+            people.publish("hw/pump/set", "nonsense", 1).await;
+            reader.next_soon().await.is_some()
+        })
+        .await;
+    };
+    settled(&node).await;
+    people.retain("hw/pump/set", "on", 1).await;
+    until("the pump is on", async || value(node.http(), 0).await == "on").await;
+    let node = node.restart_with(bridged).await;
+    settled(&node).await;
+    assert_eq!(value(node.http(), 0).await, "off");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_that_waited_for_a_link_is_rejected_and_a_wish_is_carried_out() {
+    let site = Site::new();
+    let pump = Device { command_expiry_s: 1, ..relay("pump") };
+    let edge =
+        site.start_behind_a_relay_with("a", &[], |config| config.hardware.device.push(pump)).await;
+    let cloud = site.start_behind_a_relay("b", &[&edge]).await;
+    linked(&[&edge, &cloud]).await;
+    let people = Client::connect(cloud.mqtt(), Options::v5("people")).await;
+    // A kept session makes the other node queue the commands.
+    let mut logger = Client::connect(edge.mqtt(), Options::v5("logger").kept(600)).await;
+    logger.subscribe("hw/+/set", 1).await;
+    interest_is_known(&people, &mut logger, "hw/probe/set").await;
+    logger.subscribe("hw/pump/error", 1).await;
+
+    [&edge, &cloud].iter().for_each(|member| member.set_cut(true));
+    people.retain("hw/pump/set", "on", 1).await;
+    let sent = Instant::now();
+    until("the command has expired", async || sent.elapsed() > Duration::from_millis(1_100)).await;
+    [&edge, &cloud].iter().for_each(|member| member.set_cut(false));
+    while !logger.next().await.payload.contains("older than command_expiry_s") {}
+    assert_eq!(value(edge.http(), 0).await, "off");
+    assert!(edge.figure("hardware", "commands_rejected_total").await > 0);
+
+    http::post(cloud.http(), "/things/a:pump/shadow", r#"{"state":{"desired":{"state":true}}}"#)
+        .await;
+    until("the wish is carried out", async || value(edge.http(), 0).await == "on").await;
+    switch(&people, edge.http(), "off").await;
+    tokio::join!(edge.stop(), cloud.stop());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_simulated_board_has_a_lamp_a_button_and_a_thermometer() {
+    let data = tempfile::tempdir().expect("a folder");
+    let dev = Dev::start_with(data.path(), &["--board", "simulated"]).await;
+    assert_eq!(http::post(dev.http, "/api/v1/reload", "").await.1["config"]["errors"], json!([]));
+    let mut people = Client::connect(dev.mqtt, Options::v5("people")).await;
+    people.subscribe("hw/#", 1).await;
+    for (device, command, result) in
+        [("lamp", "blink 1000", "on"), ("button", "press", "pressed"), ("thermometer", "30", "30")]
+    {
+        let topic = format!("hw/{device}/set");
+        assert!(dev.process.out.with(&topic)[0].contains(command));
+        people.publish(&topic, command, 1).await;
+        while people.next().await.topic != topic {}
+        while people.next().await.payload != result {}
+    }
+    assert!(value(dev.http, 2).await.as_f64() > Some(28.0));
+    assert!(run(dev.http, "hardware ls").await.stdout.contains(" °C"));
+    assert!(run(dev.http, "hardware retry lamp").await.stdout.contains("has no pause"));
+    assert!(run(dev.http, "hardware retry none").await.stderr.contains("no hardware device"));
+    assert!(dev.process.terminate().await.success());
+}
+
+#[tokio::test]
+async fn the_blinking_lamp_has_ten_lines_and_mistakes_in_it_are_named() {
+    let example = include_str!("../../examples/blink.toml");
+    assert!(example.lines().count() <= 10);
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let twins = example.replace("\"lamp\"", "'a.b'") + &example.replace("\"lamp\"", "'a b'");
+    for (more, error) in [
+        ("", ""),
+        ("deadband.state = -1", ":9:1: hardware.device[0].deadband: state is -1"),
+        ("deadband.state = nan", "nan is not allowed here"),
+        ("settings = { a = [0.5] }", "unknown key \"a\""),
+        (&twins, "\"a b\" and \"a.b\" would share the shadow"),
+        (&format!("{twins}shadow = false"), ""),
+    ] {
+        std::fs::write(&file, format!("{example}{more}")).expect("written");
+        let done = outpost(&["config", "check", &file.path().to_string_lossy()]).await;
+        assert!(done.stderr.contains(error), "{more}: {}", done.stderr);
+        assert_eq!(done.code == Some(0), error.is_empty(), "{more}: {}", done.stderr);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_edge_arrives_in_order_whichever_thread_reads_it() {
+    let rig = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = format!("tcp://{}", rig.local_addr().unwrap());
+    let bell = Device { driver: "button".into(), line: 0, port, ..relay("bell") };
+    let node = TestNode::start().await;
+    let mut reader = Client::connect(node.mqtt(), Options::v5("reader")).await;
+    reader.subscribe("hw/bell/state", 0).await;
+    node.reload(|config| config.hardware.device.push(bell)).await;
+    let (mut wire, _) = within("the port", rig.accept()).await.unwrap();
+    wire.set_nodelay(true).unwrap();
+    assert_eq!(reader.next().await.payload, "released");
+    // Single presses, bursts of more than one read, and more presses than the data thread takes in a second.
+    for (times, presses) in [(3, 1), (2, 200), (1_000, 1)] {
+        for _ in 0..times {
+            wire.write_all(&[0x80, 0].repeat(presses)).await.unwrap();
+            for word in ["pressed", "released"].repeat(presses) {
+                assert_eq!(reader.next().await.payload, word);
+            }
+        }
+    }
+    drop(wire);
+    let (mut wire, _) = within("a new connection", rig.accept()).await.unwrap();
+    assert_eq!(reader.next().await.payload, "released");
+    wire.write_all(&[0x80]).await.unwrap();
+    assert_eq!(reader.next().await.payload, "pressed");
+    node.reload(|config| config.hardware.device.clear()).await;
+    assert_eq!(within("the port's end", wire.read(&mut [0])).await.unwrap(), 0);
+    node.stop().await;
+}
+
+fn relay(name: &str) -> Device {
+    Device {
+        name: name.into(),
+        driver: "relay".into(),
+        board: Board::Simulated,
+        ..Device::default()
+    }
+}
+
+/// The first resource of a device.
+async fn value(node: SocketAddr, device: usize) -> Value {
+    let all: Value = run(node, "hardware ls --json").await.stdout.parse().expect("JSON");
+    all["devices"][device]["resources"][0]["value"].clone()
+}
+
+async fn switch(client: &Client, node: SocketAddr, state: &str) {
+    until(state, async || {
+        client.publish("hw/pump/set", state, 1).await;
+        value(node, 0).await == state
+    })
+    .await;
+}

@@ -1,0 +1,4 @@
+//! Pins, buses and field devices.
+
+pub mod field;
+pub mod hardware;
