@@ -1,14 +1,12 @@
 //! A link over a line with delay and random loss.
 
-mod support;
-
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use crate::support::{Plant, Relay, start, until};
 use outpost_membership::{Lane, PeerFrame};
-use support::{Plant, Relay, start, until};
 use tokio::net::UdpSocket;
 
 const DELAY: Duration = Duration::from_millis(60);

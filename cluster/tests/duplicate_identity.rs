@@ -1,11 +1,9 @@
 //! Two live nodes with one name: the first keeps its links, the second gets none, and all three nodes report it.
 
-mod support;
-
 use std::time::Duration;
 
+use crate::support::{Plant, start, until};
 use outpost_cluster::{ClusterConfig, DuplicateIdentity};
-use support::{Plant, start, until};
 
 fn quick(mut config: ClusterConfig) -> ClusterConfig {
     config.limits.stand_back = Duration::from_millis(500);

@@ -1,9 +1,8 @@
 //! Evictions: which lists are accepted, which certificates they revoke, and how they spread.
 
-mod support;
-
 use std::time::{Duration, Instant};
 
+use crate::support::{Plant, start, until};
 use outpost_cluster::ca::{CA_KEY_FILE, Ca};
 use outpost_cluster::join::{JoinError, JoinRequest, join};
 use outpost_cluster::tokens::Tokens;
@@ -12,7 +11,6 @@ use outpost_security::eviction::{Eviction, EvictionError, Evictions};
 use outpost_security::identity::Identity;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
-use support::{Plant, start, until};
 
 #[test]
 fn a_list_revokes_all_earlier_certificates_of_its_name_and_no_later_one() {

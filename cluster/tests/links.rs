@@ -1,16 +1,14 @@
 //! Two and three real nodes on loopback that connect, lose each other and connect again.
 
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use crate::support::{Plant, Relay, start, until};
 use bytes::Bytes;
 use outpost_cluster::{Cluster, LinkFull};
 use outpost_membership::{Interest, Lane, PeerFrame};
 use outpost_model::{Message, MessageId, NodeId, QoS};
-use support::{Plant, Relay, start, until};
 
 fn event(seq: u64, bytes: usize) -> PeerFrame {
     let message = Message {

@@ -1,15 +1,13 @@
 //! Certificates over time: a clock that is corrected, and files that are renewed while the nodes run.
 
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use crate::support::{Plant, start, until, wall_ms};
 use outpost_cluster::ca::Ca;
 use rustls::pki_types::UnixTime;
 use rustls::time_provider::TimeProvider;
-use support::{Plant, start, until, wall_ms};
 
 /// A clock set by the test, in seconds since 1970.
 #[derive(Debug, Default)]

@@ -1,16 +1,14 @@
 //! Sites that dial out: NAT, restarts behind idle links, and blocked UDP.
 
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
 
+use crate::support::nat::{Killable, Nat};
+use crate::support::{DEADLINE, Notes, Plant, start, until};
 use bytes::Bytes;
 use outpost_cluster::{Cluster, ClusterConfig, Transport};
 use outpost_membership::PeerFrame;
-use support::nat::{Killable, Nat};
-use support::{DEADLINE, Notes, Plant, start, until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -1,16 +1,15 @@
 //! Admission: certificates of another CA, and joining with right and wrong tokens and fingerprints.
 
-mod support;
-
+use crate::support;
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::support::{Notes, Plant, start, until};
 use outpost_cluster::ca::{self, Ca};
 use outpost_cluster::join::{self, JoinError, JoinRequest};
 use outpost_cluster::tokens::Tokens;
 use outpost_cluster::{Cluster, ClusterConfig};
-use support::{Notes, Plant, start, until};
 
 #[derive(Clone, Default)]
 struct LogLines(Arc<Mutex<Vec<u8>>>);

@@ -189,7 +189,7 @@ fn this_binary() -> std::path::PathBuf {
 
 fn spawn(mut command: Command, folder: &Path, size: usize) -> Child {
     command
-        .args(["--ignored", "--exact", "child", "--nocapture"])
+        .args(["--ignored", "--exact", "crash::child", "--nocapture"])
         .env(FOLDER, folder)
         .env(VALUE_BYTES, size.to_string())
         .stdout(Stdio::piped())

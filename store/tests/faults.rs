@@ -145,7 +145,7 @@ fn run_short(
 ) -> (Outcome, usize) {
     let folder = copy(before);
     let mut child = Command::new(std::env::current_exe().expect("this binary"));
-    child.args(["--ignored", "--exact", "child", "--nocapture"]);
+    child.args(["--ignored", "--exact", "faults::child", "--nocapture"]);
     child.env(FOLDER, folder.path()).env("LD_PRELOAD", library).env("SHORT_FAMILY", family);
     child.env("SHORT_FOLDER", folder.path());
     child.env("SHORT_AT", at.to_string()).env("SHORT_FAIL", fail.to_string());
@@ -198,7 +198,7 @@ fn a_disk_filled_to_the_last_byte_keeps_what_was_acknowledged_and_goes_on_when_t
     std::fs::create_dir(&copies).expect("a free name");
     let this = std::env::current_exe().expect("this binary");
     let script = format!(
-        "mount -t tmpfs -o size=12m tmpfs {} && exec {} --ignored --exact child_on_a_full_disk --nocapture",
+        "mount -t tmpfs -o size=12m tmpfs {} && exec {} --ignored --exact faults::child_on_a_full_disk --nocapture",
         disk.display(),
         this.display()
     );
@@ -317,7 +317,7 @@ fn copy(from: &Path) -> TempDir {
 fn trace(folder: &Path, options: &[&str]) -> String {
     let mut strace = Command::new("strace");
     strace.args(["-f", "-qq"]).args(options).arg(std::env::current_exe().expect("this binary"));
-    strace.args(["--ignored", "--exact", "child", "--nocapture"]).env(FOLDER, folder);
+    strace.args(["--ignored", "--exact", "faults::child", "--nocapture"]).env(FOLDER, folder);
     let output = strace.stderr(Stdio::null()).output().expect("strace runs");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }

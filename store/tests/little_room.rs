@@ -29,7 +29,7 @@ fn a_damaged_block_costs_its_rows_where_there_is_no_room_for_a_copy() {
     let folder = TempDir::new().expect("a temporary directory");
     let this = std::env::current_exe().expect("this binary");
     let script = format!(
-        "mount -t tmpfs -o size=40m tmpfs {} && exec {} --ignored --exact child --nocapture",
+        "mount -t tmpfs -o size=40m tmpfs {} && exec {} --ignored --exact little_room::child --nocapture",
         folder.path().display(),
         this.display()
     );

@@ -29,7 +29,7 @@ fn a_small_disk_is_never_full_of_what_is_gone() {
     let folder = TempDir::new().expect("a temporary directory");
     let this = std::env::current_exe().expect("this binary");
     let script = format!(
-        "mount -t tmpfs -o size={DISK_MB}m tmpfs {} && exec {} --ignored --exact child --nocapture",
+        "mount -t tmpfs -o size={DISK_MB}m tmpfs {} && exec {} --ignored --exact small_disk::child --nocapture",
         folder.path().display(),
         this.display()
     );

@@ -110,7 +110,7 @@ fn key(n: u32) -> Bytes {
 
 fn run(folder: &Path, library: &Path, bad: &[(&str, &str)]) -> String {
     let mut child = Command::new(std::env::current_exe().expect("this binary"));
-    child.args(["--ignored", "--exact", "child", "--nocapture"]).env(FOLDER, folder);
+    child.args(["--ignored", "--exact", "unreadable::child", "--nocapture"]).env(FOLDER, folder);
     child.env("LD_PRELOAD", library).envs(bad.iter().copied());
     let output = child.stderr(Stdio::null()).output().expect("it runs");
     String::from_utf8_lossy(&output.stdout).into_owned()

@@ -1,11 +1,9 @@
 //! Malformed packets and protocol errors, clause by clause. Numbers are those of MQTT 5 unless a line says 3.1.1;
 //! "server" decodes packets of clients, "client" packets of servers.
 
-mod support;
-
+use crate::support::{client, hex, server};
 use outpost_mqtt::packet::{Packet, ReasonCode, Version};
 use outpost_mqtt::{DecodeError, Decoder};
-use support::{client, hex, server};
 
 const MALFORMED: ReasonCode = ReasonCode::MalformedPacket;
 const PROTOCOL: ReasonCode = ReasonCode::ProtocolError;

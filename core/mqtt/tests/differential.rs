@@ -1,18 +1,16 @@
 //! Compares this codec with two others: they decode our packets to the same, and reject the damaged packets that we
 //! reject. [`STRICTER`] lists the exceptions, each with its clause.
 
-mod support;
-
 use std::sync::Arc;
 
+use crate::support::arbitrary::packet;
+use crate::support::{client, server};
 use bytes::BytesMut;
 use mqtt_protocol_core::mqtt::packet::{v3_1_1, v5_0};
 use outpost_model::MessageProperties;
 use outpost_mqtt::packet::{Packet, Version};
 use outpost_mqtt::{Decoder, encode};
 use proptest::prelude::*;
-use support::arbitrary::packet;
-use support::{client, server};
 use tokio_util::codec::{Decoder as _, Encoder as _};
 
 fn any_packet() -> impl Strategy<Value = (Version, bool, Packet)> {

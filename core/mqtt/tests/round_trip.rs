@@ -1,13 +1,11 @@
 //! Every packet survives encoding and decoding, in every version and direction, and no part of a packet passes for a
 //! whole one.
 
-mod support;
-
+use crate::support::arbitrary::packet;
+use crate::support::{client, server};
 use outpost_mqtt::packet::{Packet, Version};
 use outpost_mqtt::{Decoder, encode, encode_within};
 use proptest::prelude::*;
-use support::arbitrary::packet;
-use support::{client, server};
 
 const VERSIONS: [Version; 3] = [Version::V3, Version::V4, Version::V5];
 

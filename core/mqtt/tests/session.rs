@@ -1,16 +1,14 @@
 //! Answers of a session, clause by clause: packets of a client in, effects out. Numbers are those of MQTT 5.
 
-mod support;
-
 use std::sync::Arc;
 
+use crate::support::hex;
 use bytes::Bytes;
 use outpost_model::{Message, MessageId, NodeId, Now, QoS};
 use outpost_mqtt::packet::{Ack, Connack, Packet, PacketId, ReasonCode, Version};
 use outpost_mqtt::session::{Effect, Session, SessionLimits};
 use outpost_mqtt::window::Delivery;
 use outpost_mqtt::{Decoder, encode};
-use support::hex;
 
 const NOW: Now = Now { mono_ms: 0, wall_ms: 0 };
 

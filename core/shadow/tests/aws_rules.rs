@@ -1,11 +1,9 @@
 //! The rules of AWS IoT's shadow service, one test each: a request and all resulting messages in order. Each test
 //! runs for a classic and a named shadow. docs/reference/shadows.md has the same table.
 
-mod support;
-
+use crate::support::Net;
 use outpost_shadow::{Event, Limits, RequestKind, ShadowKey};
 use serde_json::{Value, json};
-use support::Net;
 
 /// A request and its messages: the end of the topic, and the document. The top level of a document lists the fields
 /// to compare (null: absent), and everything below is compared as a whole. Timestamps are seconds since the first

@@ -1,10 +1,8 @@
 //! Idle shadows leave memory and are read again on use.
 
-mod support;
-
+use crate::support::Net;
 use outpost_shadow::{Event, Limits, RequestKind, ShadowKey};
 use serde_json::json;
-use support::Net;
 
 /// Length of the facts at the beginning of a row.
 const FACTS_BYTES: usize = 26;

@@ -1,10 +1,8 @@
 //! Clocks that are wrong at boot and are corrected while the hubs run.
 
-mod support;
-
+use crate::support::Net;
 use outpost_shadow::{Event, Limits, ShadowKey};
 use serde_json::json;
-use support::Net;
 
 const HOUR_MS: i64 = 3_600_000;
 

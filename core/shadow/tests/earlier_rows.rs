@@ -1,10 +1,8 @@
 //! Rows written by older releases remain readable.
 
-mod support;
-
+use crate::support::Net;
 use outpost_shadow::{Limits, ShadowKey};
 use serde_json::json;
-use support::Net;
 
 /// The disk of a node that wrote `lamp`, received `pump` from its peer, lost the link, and wrote both. Row format 1.
 const FIRST: &[(&str, &str)] = &[

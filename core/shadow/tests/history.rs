@@ -1,10 +1,8 @@
 //! The history of shadows: author, node, replaced value and conflicts.
 
-mod support;
-
+use crate::support::Net;
 use outpost_shadow::{Change, Limits, RequestKind, ShadowKey, What};
 use serde_json::json;
-use support::Net;
 
 fn limits(all: usize, each: usize) -> Limits {
     Limits { history_max: all, history_each_max: each, ..Limits::default() }

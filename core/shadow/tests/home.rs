@@ -3,11 +3,10 @@
 mod full_node;
 mod lost_home;
 mod origins;
-mod support;
 
+use crate::support::Net;
 use outpost_shadow::{Event, Limits, PreviousHome, RequestKind, Rules, ShadowKey};
 use serde_json::{Value, json};
-use support::Net;
 
 fn lamp() -> ShadowKey {
     ShadowKey::classic("lamp")

@@ -1,13 +1,12 @@
 //! Invalid frames: valid ones with flipped, missing, repeated and spliced bytes. A hub accepts or rejects such a
 //! frame and never panics; after a rejection it is unchanged.
 
-mod support;
-
+use crate::support;
+use crate::support::hostile::{damaged, honest_frames, victim};
+use crate::support::{Net, Rng};
 use outpost_model::Hlc;
 use outpost_shadow::{Hub, Limits, PeerError, RequestKind, ShadowKey};
 use serde_json::json;
-use support::hostile::{damaged, honest_frames, victim};
-use support::{Net, Rng};
 
 const FRAMES: u64 = 100_000;
 

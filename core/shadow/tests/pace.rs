@@ -1,12 +1,10 @@
 //! A backlog keeps to the pace of its link, and current writes overtake it.
 
-mod support;
-
 use std::collections::VecDeque;
 
+use crate::support::{Net, Rng};
 use outpost_shadow::{Limits, LinkQuality, PACE_BYTES_S_MAX, ShadowKey};
 use serde_json::json;
-use support::{Net, Rng};
 
 fn key(n: usize) -> ShadowKey {
     ShadowKey::classic(&format!("dev-{n:08}"))

@@ -1,11 +1,9 @@
 //! Precedence rules for measured values and manually operated controls, and devices that receive messages out of
 //! order.
 
-mod support;
-
+use crate::support::Net;
 use outpost_shadow::{Limits, Policies, Policy, PolicyRule, RequestKind, Rules, ShadowKey};
 use serde_json::{Value, json};
-use support::Net;
 
 const HOUR_MS: u64 = 3_600_000;
 

@@ -1,10 +1,8 @@
 //! The behaviour of shadows on one to three hubs.
 
-mod support;
-
+use crate::support::Net;
 use outpost_shadow::{Event, Limits, RequestKind, ShadowKey};
 use serde_json::{Value, json};
-use support::Net;
 
 fn lamp() -> ShadowKey {
     ShadowKey::classic("lamp")

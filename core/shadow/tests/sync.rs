@@ -1,10 +1,8 @@
 //! How two hubs determine what the other lacks, and at what cost.
 
-mod support;
-
+use crate::support::{Net, Rng};
 use outpost_shadow::{Limits, ShadowKey};
 use serde_json::json;
-use support::{Net, Rng};
 
 fn key(n: usize) -> ShadowKey {
     ShadowKey::classic(&format!("dev-{n:08}"))

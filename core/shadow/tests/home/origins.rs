@@ -3,7 +3,7 @@
 use outpost_shadow::{ChangeOrigin, Event, Limits, ShadowKey};
 use serde_json::json;
 
-use crate::lamp;
+use super::lamp;
 use crate::support::Net;
 
 fn report(net: &mut Net, node: usize, key: &ShadowKey, name: &str) {

@@ -4,12 +4,11 @@
 
 mod model;
 mod rng;
-#[path = "../support/mod.rs"]
-mod support;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::support::hex;
 use bytes::Bytes;
 use model::{Model, Owed, Stage, Taken};
 use outpost_model::{Message, MessageId, NodeId, Now, QoS};
@@ -21,7 +20,6 @@ use outpost_mqtt::packet::{
 use outpost_mqtt::session::{Effect, Session, SessionLimits};
 use outpost_mqtt::window::Delivery;
 use rng::Rng;
-use support::hex;
 
 /// Sequences without a fault; all must pass.
 const SEQUENCES: u64 = 20_000;

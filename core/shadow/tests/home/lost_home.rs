@@ -3,7 +3,7 @@
 use outpost_shadow::{Limits, Rules, ShadowKey, ShadowsLeft};
 use serde_json::json;
 
-use crate::lamp;
+use super::lamp;
 use crate::support::Net;
 
 const LOST: usize = 0;

@@ -1,0 +1,16 @@
+//! Shadows, from outside the crate. The tests are one program, because each program costs a build and a link.
+
+mod support;
+
+mod aws_rules;
+mod cache;
+mod clocks;
+mod corpus;
+mod earlier_rows;
+mod history;
+mod home;
+mod hostile;
+mod pace;
+mod policies;
+mod stories;
+mod sync;
