@@ -1,7 +1,7 @@
 //! Paths as people see them in a star: `cluster status`, `cluster graph` and `why`, also after an eviction.
 
-use crate::clusters::messages::{Member, Site, interest_is_known, start};
 use crate::clusters::eviction::{evict, status};
+use crate::clusters::messages::{Member, Site, interest_is_known, start};
 use crate::support::client::{Client, Options};
 use crate::support::outpost::outpost;
 use crate::support::port::free_port;

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use crate::clusters::messages::{Site, linked, start};
 use crate::clusters::eviction::status;
+use crate::clusters::messages::{Site, linked, start};
 use crate::support::outpost::{Finished, command, finish};
 use crate::support::until;
 

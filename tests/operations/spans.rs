@@ -5,12 +5,12 @@ use outpost_node::config::{Acl, Config, Effect};
 use serde_json::{Value, json};
 
 use crate::clusters::messages::{Site, interest_is_known, start};
+use crate::clusters::views::{columns, view, view_when};
 use crate::support::client::{Client, Options, Properties};
 use crate::support::collector::Collector;
 use crate::support::node::TestNode;
 use crate::support::wire::{Wire, framed};
 use crate::support::{http, within};
-use crate::clusters::views::{columns, view, view_when};
 
 const TRACE: &str = "0123456789abcdef0123456789abcdef";
 const PARENT: &str = "00000000000000ab";

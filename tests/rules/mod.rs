@@ -1,8 +1,8 @@
 //! Rules on whole nodes.
 
-mod modules;
 mod commands;
 mod failures;
+mod modules;
 mod nodes;
 mod once;
 mod state;

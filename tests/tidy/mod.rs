@@ -14,8 +14,9 @@ mod walks;
 /// A longer file holds a second thing.
 const LINES_PER_FILE_MAX: usize = 600;
 
-const SOURCES: [&str; 14] = [
+const SOURCES: [&str; 15] = [
     "core",
+    "system",
     "firmware",
     "rules",
     "gateways",
