@@ -81,8 +81,8 @@ async fn pictures_cross_a_bridge_both_ways() {
     for protocol_version in [BridgeProtocol::Mqttv311, BridgeProtocol::Mqttv50] {
         let mosquitto = Mosquitto::start(OPEN).await;
         let link = bridge("cloud", mosquitto.addr, topic("#", BridgeDirection::Both, 1));
-        let node = bridge::node(vec![Bridge { protocol_version, ..link }]).await;
-        bridge::up(node.http(), "cloud").await;
+        let node = brokers::node(vec![Bridge { protocol_version, ..link }]).await;
+        brokers::up(node.http(), "cloud").await;
         for (from, to, name) in
             [(node.mqtt(), mosquitto.addr, "out"), (mosquitto.addr, node.mqtt(), "in")]
         {

@@ -206,7 +206,7 @@ async fn a_removed_sink_keeps_its_queue_until_it_returns_or_is_deleted() {
 
 #[tokio::test]
 async fn a_sink_gets_the_messages_of_its_own_node_or_of_all() {
-    let (plant, own, all) = (cluster::Site::new(), Hook::new().await, Hook::new().await);
+    let (plant, own, all) = (messages::Site::new(), Hook::new().await, Hook::new().await);
     let token_file = own.folder.path().join("token");
     std::fs::write(&token_file, "pass word").expect("writable");
     let sink = |name: &str, hook: &Hook| Sink {
@@ -217,18 +217,18 @@ async fn a_sink_gets_the_messages_of_its_own_node_or_of_all() {
         all_nodes: name == "all",
         ..Sink::default()
     };
-    let a = cluster::start(Config {
+    let a = messages::start(Config {
         sink: vec![sink("own", &own), sink("all", &all)],
         ..plant.config("a", &[])
     })
     .await;
     let b =
-        cluster::start(Config { sink: vec![sink("own", &own)], ..plant.config("b", &[&a]) }).await;
-    cluster::linked(&[&a, &b]).await;
+        messages::start(Config { sink: vec![sink("own", &own)], ..plant.config("b", &[&a]) }).await;
+    messages::linked(&[&a, &b]).await;
     let on_b = Client::connect(b.mqtt(), Options::v5("b")).await;
     let mut on_a = Client::connect(a.mqtt(), Options::v5("a")).await;
     on_a.subscribe("probe", 1).await;
-    cluster::interest_is_known(&on_b, &mut on_a, "probe").await;
+    messages::interest_is_known(&on_b, &mut on_a, "probe").await;
 
     on_b.publish("plant/1", "from b", 1).await;
     until("the first", async || own.requests().len() + all.requests().len() >= 2).await;
