@@ -1,0 +1,169 @@
+//! Sessions of the console, API keys, and the overview of people and rules.
+
+routes! {
+    "Access";
+    /// Shows the caller.
+    GetSession = GET "/api/v1/session" {
+        answer: Caller,
+    }
+    /// Signs in with a password or with the code of a link, and sets a cookie.
+    SignIn = POST "/api/v1/session" {
+        body: Credentials,
+        answer: Caller,
+    }
+    /// Signs out.
+    SignOut = DELETE "/api/v1/session" {
+        answer: SignedOut,
+    }
+    /// Makes a code that signs in once, with the role of the caller's token.
+    CreateLink = POST "/api/v1/session/link" {
+        answer: SignInLink,
+    }
+    /// Lists the API keys.
+    ListKeys = GET "/api/v1/keys" {
+        answer: ApiKeys,
+    }
+    /// Makes an API key for all nodes of the cluster.
+    AddKey = POST "/api/v1/keys" {
+        query: AddKeyQuery,
+        answer: NewApiKey,
+        errors: [409],
+    }
+    /// Revokes an API key.
+    RemoveKey = DELETE "/api/v1/keys" {
+        query: KeyQuery,
+        answer: KeyRemoved,
+        errors: [404],
+    }
+    /// Shows people, roles, access rules and token issuers, without any credentials.
+    GetAccess = GET "/api/v1/access" {
+        answer: AccessOverview,
+    }
+}
+
+queries! {
+    pub struct AddKeyQuery {
+        #[cfg_attr(feature = "openapi", schema(pattern = "^[A-Za-z0-9_-]{1,64}$"))]
+        pub name: String,
+        pub role: ApiRole,
+        /// Left out: 90 days. 0: the key does not expire.
+        pub expires_in_s: Option<u32>,
+    }
+
+    pub struct KeyQuery {
+        pub name: String,
+    }
+}
+
+requests! {
+    /// Either `name` and `password`, or `code`.
+    pub struct Credentials {
+        #[serde(alias = "username")]
+        pub name: Option<String>,
+        pub password: Option<String>,
+        pub code: Option<String>,
+    }
+}
+
+choices! {
+    pub enum ApiRole {
+        #[default]
+        Viewer,
+        Operator,
+        Admin,
+    }
+}
+
+answers! {
+    pub struct Caller {
+        pub name: String,
+        /// The kind of the credentials.
+        pub how: String,
+        /// Null for a device.
+        pub role: Option<ApiRole>,
+    }
+
+    pub struct SignedOut {
+        /// False when there was no session.
+        pub signed_out: bool,
+    }
+
+    pub struct SignInLink {
+        pub code: String,
+        pub expires_in_s: u64,
+        /// `listen.http.public_url`.
+        pub public_url: Option<String>,
+    }
+
+    pub struct ApiKeys {
+        pub keys: Vec<ApiKey>,
+    }
+
+    pub struct ApiKey {
+        pub name: String,
+        pub role: ApiRole,
+        pub created_wall_ms: u64,
+        pub created_by: String,
+        /// Null: never.
+        pub expires_wall_ms: Option<u64>,
+        pub expired: bool,
+    }
+
+    pub struct NewApiKey {
+        #[serde(flatten)]
+        pub about: ApiKey,
+        /// The bearer token. It is shown only here.
+        pub key: String,
+    }
+
+    pub struct KeyRemoved {
+        /// The name of the key.
+        pub removed: String,
+    }
+
+    pub struct AccessOverview {
+        /// No access rule applies.
+        pub open: bool,
+        /// Whether clients without a login are admitted.
+        pub anonymous: bool,
+        pub people: Vec<Person>,
+        pub roles: Vec<AccessRole>,
+        pub rules: Vec<AccessRule>,
+        pub issuers: Vec<TokenIssuer>,
+    }
+
+    pub struct Person {
+        pub name: String,
+        pub api_role: Option<ApiRole>,
+        pub roles: Vec<String>,
+        pub client_ids: Option<Vec<String>>,
+        /// `config` or `dynsec`.
+        pub source: String,
+    }
+
+    pub struct AccessRole {
+        pub name: String,
+        pub mount_point: Option<String>,
+        pub people: Vec<String>,
+        /// `config` or `dynsec`.
+        pub source: String,
+    }
+
+    pub struct AccessRule {
+        /// The place in the configuration, from 1. Null for a rule of dynsec.
+        pub number: Option<usize>,
+        /// `allow` or `deny`.
+        pub effect: String,
+        pub who: String,
+        pub access: String,
+        pub filter: String,
+        /// `config` or `dynsec`.
+        pub source: String,
+    }
+
+    pub struct TokenIssuer {
+        pub issuer: String,
+        pub audience: String,
+        pub roles: Vec<String>,
+    }
+}

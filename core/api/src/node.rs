@@ -1,0 +1,198 @@
+//! The state of one node: health, metrics, the ledger and the actors.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use crate::config::DiskStatus;
+use crate::{Nothing, Text};
+
+routes! {
+    "Node";
+    /// Shows the health of the node.
+    /// The status is 200 while devices are served as promised, else 503. A caller without an API role gets `status` alone.
+    GetHealth = GET "/healthz" {
+        answer: HealthAnswer,
+        status: [200, 503],
+        tolerant: true,
+    }
+    /// Checks the health of the node, by the status alone.
+    CheckHealth = HEAD "/healthz" {
+        status: [200, 503],
+        tolerant: true,
+    }
+    /// Shows all metrics in the text format of Prometheus.
+    GetMetrics = GET "/metrics" {
+        answer: Text,
+        tolerant: true,
+    }
+    /// Shows all metrics as JSON, nested by subject.
+    GetStats = GET "/api/v1/stats" {
+        answer: Value,
+    }
+    /// Shows the outcome of all messages, and whether the sums agree.
+    GetLedger = GET "/api/v1/ledger" {
+        answer: Ledger,
+    }
+    /// Lists the actors and cells, parents before their children.
+    ListActors = GET "/api/v1/actors" {
+        query: ActorsQuery,
+        answer: ActorList,
+    }
+    /// Lists the actors, with healthy cells summed by role.
+    ListActorGroups = GET "/api/v1/actors/groups" {
+        answer: ActorGroups,
+    }
+    /// Returns this document.
+    GetOpenapiDocument = GET "/api/v1/openapi.json" {
+        answer: Value,
+        other: [304 => Nothing],
+        tolerant: true,
+    }
+}
+
+queries! {
+    pub struct ActorsQuery {
+        /// For example `shard` or `session`.
+        pub role: Option<String>,
+        /// `running`, `hibernated`, `restarting` or `quarantined`.
+        pub state: Option<String>,
+    }
+}
+
+forms! {
+    pub enum HealthAnswer {
+        Full(Health),
+        Brief(BriefHealth),
+    }
+}
+
+answers! {
+    pub struct Health {
+        /// `ok`, or the most serious problem: `degraded`, `data_lost`, `part_down`, `disk_full`, `store_stalled`,
+        /// `store_failed`, `draining` or `left`.
+        pub status: String,
+        pub node: String,
+        pub version: String,
+        /// The digest of the configuration in force.
+        pub config_sha256: String,
+        #[serde(flatten)]
+        pub config_disk: DiskStatus,
+        pub uptime_s: u64,
+        /// `ok`, the store's error, or the data lost since the start.
+        pub store: String,
+        /// Left out on a healthy node.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub problems: Vec<Problem>,
+    }
+
+    /// The health for a caller without an API role.
+    pub struct BriefHealth {
+        pub status: String,
+    }
+
+    /// A part of the node that does not work.
+    #[derive(Eq)]
+    pub struct Problem {
+        /// For example `cluster`, `listener tls` or `bridge cloud`.
+        pub part: String,
+        pub cause: String,
+        pub since_wall_ms: u64,
+    }
+
+    /// The messages since the data thread started. It is read between two turns, so both sums agree at any load.
+    pub struct Ledger {
+        pub messages: LedgerMessages,
+        pub deliveries: LedgerDeliveries,
+        /// Whether `accepted` is the sum of its four parts, and `owed` the sum of all outcomes.
+        pub adds_up: bool,
+    }
+
+    /// Messages by the decision at their arrival.
+    pub struct LedgerMessages {
+        /// From clients, peers and the node itself.
+        pub accepted: u64,
+        /// Accepted with at least one receiver.
+        pub wanted: u64,
+        /// Accepted without a receiver.
+        pub unwanted: u64,
+        /// Accepted without a receiver, and retained.
+        pub kept: u64,
+        /// Accepted requests to the shadow service.
+        pub requests: u64,
+        /// Refused. The publisher got the reason, or gave up waiting.
+        pub refused: u64,
+        /// Not yet accepted: the node makes MQTT 3.1.1 publishers wait.
+        pub held_back: u64,
+    }
+
+    /// Deliveries by outcome. There is one delivery for each message and receiver.
+    pub struct LedgerDeliveries {
+        /// All deliveries, including those on disk at the start.
+        pub owed: u64,
+        /// At QoS 0 passed to the connection, at QoS 1 and 2 acknowledged.
+        pub delivered: u64,
+        /// Waiting for a client or its acknowledgement.
+        pub queued: u64,
+        /// Waiting for a peer or its acknowledgement, or held for the clients of a lost node.
+        pub outbox: u64,
+        pub expired: u64,
+        /// By reason.
+        pub dropped: BTreeMap<String, u64>,
+        /// `owed` minus all outcomes. Always 0.
+        pub missing: i64,
+    }
+
+    pub struct ActorList {
+        pub actors: Vec<Actor>,
+    }
+
+    pub struct Actor {
+        pub id: String,
+        /// The id of the supervisor. The root has none.
+        pub parent: Option<String>,
+        /// `ractor`, `cell` or `task`.
+        pub kind: String,
+        pub role: String,
+        pub name: String,
+        /// `running`, `hibernated`, `restarting` or `quarantined`.
+        pub state: String,
+        pub mailbox: usize,
+        /// 0 when the mailbox has no limit of its own.
+        pub mailbox_max: usize,
+        pub restarts: u64,
+        /// The last failure.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub cause: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub detail: Option<String>,
+    }
+
+    pub struct ActorGroups {
+        /// All but the healthy cells.
+        pub actors: Vec<Actor>,
+        pub groups: Vec<ActorGroup>,
+    }
+
+    /// The cells of one role.
+    pub struct ActorGroup {
+        pub id: String,
+        pub parent: String,
+        pub role: String,
+        pub count: u64,
+        pub running: u64,
+        pub hibernated: u64,
+        pub restarting: u64,
+        pub quarantined: u64,
+        pub mailbox: u64,
+        pub restarts: u64,
+    }
+}
+
+impl Health {
+    /// Whether devices are served as promised. After a loss of data they are too, as a restart would not bring the data
+    /// back.
+    pub fn is_ok(&self) -> bool {
+        matches!(self.status.as_str(), "ok" | "degraded" | "data_lost")
+    }
+}

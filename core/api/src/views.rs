@@ -1,0 +1,194 @@
+//! Views of the whole cluster through one node. The node queries its peers during the request.
+
+use std::collections::BTreeMap;
+
+use crate::clients::{Client, ClientDetail};
+use crate::node::Problem;
+use crate::shadows::{HistoryEntry, HistoryQuery};
+
+routes! {
+    "Views";
+    /// Shows the metrics and links of all nodes.
+    ListNodes = GET "/api/v1/cluster/nodes" {
+        answer: NodeList,
+    }
+    /// Lists the first clients of all nodes in some order.
+    ListClusterClients = GET "/api/v1/cluster/clients" {
+        query: ClusterClientsQuery,
+        answer: ClusterClients,
+    }
+    /// Shows one client of any node.
+    GetClusterClient = GET "/api/v1/cluster/client" {
+        query: ClusterClientQuery,
+        answer: ClientDetail,
+        errors: [404],
+    }
+    /// Shows the history of a shadow on each node.
+    /// `limit` is at most 200 here, and 50 when left out.
+    GetClusterShadowHistory = GET "/api/v1/cluster/shadow/history" {
+        query: HistoryQuery,
+        answer: ClusterHistory,
+    }
+}
+
+queries! {
+    #[serde(default)]
+    pub struct ClusterClientsQuery {
+        /// The number of clients. Left out: 50.
+        #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 500))]
+        pub top: Option<usize>,
+        pub sort: ClientSort,
+        /// Only client ids with this prefix.
+        pub prefix: String,
+        /// Only the clients of this node.
+        pub node: Option<String>,
+        pub connected: Option<bool>,
+    }
+
+    pub struct ClusterClientQuery {
+        pub node: String,
+        /// The client id.
+        pub id: String,
+    }
+}
+
+choices! {
+    /// By `id`, or the highest value first.
+    pub enum ClientSort {
+        #[default]
+        Id,
+        Queued,
+        QueuedBytes,
+        Bytes,
+        Rate,
+        Dropped,
+        Refused,
+    }
+}
+
+forms! {
+    pub enum ClusterClient {
+        Listed(ListedClient),
+        Unlisted(UnlistedClient),
+    }
+}
+
+answers! {
+    pub struct NodeList {
+        /// Null on a single node.
+        pub cluster: Option<String>,
+        /// The name of this node.
+        pub node: String,
+        pub wall_ms: u64,
+        pub nodes: Vec<ClusterNode>,
+        /// The links that answer pings, each as the names of its two ends.
+        pub links: Vec<[String; 2]>,
+        /// The last changes of this node's links.
+        pub changes: Vec<LinkChange>,
+    }
+
+    pub struct ClusterNode {
+        pub name: String,
+        /// Whether this is the node that answers.
+        pub own: bool,
+        /// `up`, `silent` (a ping is unanswered) or `down`.
+        pub state: String,
+        pub since_wall_ms: u64,
+        pub linked: bool,
+        pub via: Vec<String>,
+        pub legacy: bool,
+        pub transport: Option<String>,
+        pub rtt_ms: Option<f64>,
+        /// The age of `figures`.
+        pub age_ms: Option<u64>,
+        /// The node's last answer.
+        pub figures: Option<NodeMetrics>,
+        pub rates: Option<NodeRates>,
+    }
+
+    /// Its JSON form is also part of the wire between nodes.
+    pub struct NodeMetrics {
+        pub status: String,
+        pub version: String,
+        pub uptime_s: u64,
+        /// The node's monotonic clock, so that delays on the link do not change rates.
+        pub mono_ms: u64,
+        pub connections: usize,
+        pub sessions: usize,
+        /// Publishes from the node's clients.
+        pub received: u64,
+        /// Publishes to the node's clients.
+        pub sent: u64,
+        pub dropped: u64,
+        pub queued: u64,
+        pub outbox: usize,
+        /// As in the ledger.
+        pub missing: i64,
+        pub resident_bytes: Option<u64>,
+        /// The outboxes by peer.
+        pub owed: BTreeMap<String, Owed>,
+        /// Peers that leave the node's pings unanswered.
+        pub silent: Vec<String>,
+        pub problems: Vec<Problem>,
+    }
+
+    pub struct Owed {
+        pub messages: u64,
+        pub bytes: u64,
+    }
+
+    /// Messages a second between the last two answers of a node.
+    pub struct NodeRates {
+        pub received: f64,
+        pub sent: f64,
+        pub dropped: f64,
+    }
+
+    pub struct LinkChange {
+        pub wall_ms: u64,
+        pub node: String,
+        pub up: bool,
+        pub via: Option<String>,
+    }
+
+    pub struct ClusterClients {
+        pub clients: Vec<ClusterClient>,
+        pub total: usize,
+        /// Nodes without an answer.
+        pub unanswered: Vec<String>,
+    }
+
+    /// A client from the present or the last list of its node.
+    pub struct ListedClient {
+        #[serde(flatten)]
+        pub client: Client,
+        pub node: String,
+        /// `connected` or `away`. While the node does not answer, `unknown` and then `unreachable`.
+        pub state: String,
+        /// The age of the list.
+        pub age_ms: u64,
+        /// Publishes a second since the client connected.
+        pub rate: f64,
+        /// Recent refusals.
+        pub refused: u64,
+    }
+
+    /// A persistent session on a node that does not answer, which was in no list of that node.
+    pub struct UnlistedClient {
+        pub client_id: String,
+        pub user: Option<String>,
+        pub node: String,
+        pub state: String,
+    }
+
+    pub struct ClusterHistory {
+        pub nodes: Vec<NodeHistory>,
+        /// Nodes without an answer.
+        pub unanswered: Vec<String>,
+    }
+
+    pub struct NodeHistory {
+        pub name: String,
+        pub history: Vec<HistoryEntry>,
+    }
+}
