@@ -1,5 +1,8 @@
 //! End-to-end tests: nodes in this process and as processes, real sockets, third-party clients.
 
+#[macro_use]
+extern crate outpost_test_attribute;
+
 mod support;
 
 mod access;

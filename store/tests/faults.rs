@@ -18,6 +18,8 @@ use bytes::Bytes;
 use outpost_store::{Batch, DiskStore, Op, Options, Space, Store, StoreEvent};
 use tempfile::TempDir;
 
+use crate::support::lacks;
+
 const FOLDER: &str = "FAULTS_FOLDER";
 
 /// Batches written before the run with a fault, so that opening can lose something.
@@ -50,9 +52,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 #[test]
 fn any_one_call_may_fail() {
-    if !Command::new("strace").arg("-V").output().is_ok_and(|output| output.status.success()) {
-        assert!(std::env::var_os("CI").is_none(), "CI has strace");
-        eprintln!("skipped: there is no strace");
+    if lacks(&["strace", "-V"]) {
         return;
     }
     let places = places();
@@ -80,8 +80,7 @@ fn any_one_call_may_fail() {
 
 #[test]
 fn a_disk_that_fails_for_a_while_is_waited_for() {
-    if !Command::new("strace").arg("-V").output().is_ok_and(|output| output.status.success()) {
-        assert!(std::env::var_os("CI").is_none(), "CI has strace");
+    if lacks(&["strace", "-V"]) {
         return;
     }
     let before = before();
@@ -125,14 +124,13 @@ fn places() -> usize {
     std::env::var("OUTPOST_FAULTS").ok().and_then(|n| n.parse().ok()).unwrap_or(1)
 }
 
-fn short_calls(folder: &Path) -> Option<PathBuf> {
+fn short_calls(folder: &Path) -> PathBuf {
     let library = folder.join("short_calls.so");
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/short_calls.c");
     let mut cc = Command::new("cc");
     cc.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(source).arg("-ldl");
-    let built = cc.stderr(Stdio::null()).status().is_ok_and(|status| status.success());
-    assert!(built || std::env::var_os("CI").is_none(), "CI has a C compiler");
-    built.then_some(library)
+    assert!(cc.status().expect("the build needs a C compiler too").success());
+    library
 }
 
 /// Runs a child with one short call, followed by `full` failures as on a full disk. Returns their number.
@@ -160,9 +158,7 @@ fn run_short(
 #[test]
 fn any_one_call_may_come_back_short_and_what_is_not_written_is_not_acknowledged() {
     let tools = TempDir::new().expect("a temporary directory");
-    let Some(library) = short_calls(tools.path()) else {
-        return eprintln!("skipped: there is no C compiler");
-    };
+    let library = short_calls(tools.path());
     let before = before();
     for (family, fail) in [("write", 0), ("write", 1), ("write", 12), ("read", 0)] {
         let (whole, calls) = run_short(before.path(), &library, family, 0, 0);
@@ -188,9 +184,8 @@ fn any_one_call_may_come_back_short_and_what_is_not_written_is_not_acknowledged(
 
 #[test]
 fn a_disk_filled_to_the_last_byte_keeps_what_was_acknowledged_and_goes_on_when_there_is_room() {
-    let may = Command::new("unshare").args(["-rm", "true"]).output();
-    if !may.is_ok_and(|output| output.status.success()) {
-        return eprintln!("skipped: this system permits no mount namespaces (unshare -rm)");
+    if lacks(&["unshare", "-rm", "true"]) {
+        return;
     }
     let folder = TempDir::new().expect("a temporary directory");
     let (disk, copies) = (folder.path().join("disk"), folder.path().join("copies"));

@@ -14,6 +14,8 @@ use bytes::Bytes;
 use outpost_store::{DiskStore, Op, Options, Space, Store};
 use tempfile::TempDir;
 
+use crate::support::lacks;
+
 const FOLDER: &str = "LITTLE_ROOM_FOLDER";
 const ROWS: u64 = 6_000;
 const ROW_BYTES: usize = 2_000;
@@ -22,9 +24,8 @@ const LEFT_BYTES: usize = 1_500_000;
 
 #[test]
 fn a_damaged_block_costs_its_rows_where_there_is_no_room_for_a_copy() {
-    let may = Command::new("unshare").args(["-rm", "true"]).output();
-    if !may.is_ok_and(|output| output.status.success()) {
-        return eprintln!("skipped: this system permits no mount namespaces (unshare -rm)");
+    if lacks(&["unshare", "-rm", "true"]) {
+        return;
     }
     let folder = TempDir::new().expect("a temporary directory");
     let this = std::env::current_exe().expect("this binary");

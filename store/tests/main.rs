@@ -1,5 +1,7 @@
 //! The store on real files. The tests are one program, because each program costs a build and a link.
 
+mod support;
+
 mod crash;
 mod damage;
 mod faults;

@@ -14,6 +14,8 @@ use bytes::Bytes;
 use outpost_store::{DiskStore, Op, Options, Space, Store, StoreEvent, SubmitError};
 use tempfile::TempDir;
 
+use crate::support::lacks;
+
 const FOLDER: &str = "SMALL_DISK_FOLDER";
 const DISK_MB: usize = 32;
 /// Rows of [`ROW_BYTES`] each: 4 MB, half of them replaced again and again, half queued and deleted.
@@ -22,9 +24,8 @@ const ROW_BYTES: usize = 4_000;
 
 #[test]
 fn a_small_disk_is_never_full_of_what_is_gone() {
-    let may = Command::new("unshare").args(["-rm", "true"]).output();
-    if !may.is_ok_and(|output| output.status.success()) {
-        return eprintln!("skipped: this system permits no mount namespaces (unshare -rm)");
+    if lacks(&["unshare", "-rm", "true"]) {
+        return;
     }
     let folder = TempDir::new().expect("a temporary directory");
     let this = std::env::current_exe().expect("this binary");

@@ -19,9 +19,7 @@ const ROWS: u32 = 1_500;
 #[test]
 fn an_unreadable_sector_costs_what_it_holds() {
     let tools = TempDir::new().expect("a temporary directory");
-    let Some(library) = library(tools.path()) else {
-        return eprintln!("skipped: there is no C compiler");
-    };
+    let library = library(tools.path());
     // A block has five rows, and a sector may hold parts of two blocks. Some drives recover when written, some do
     // not.
     for (file, at, heals, lost_max) in [
@@ -54,9 +52,7 @@ fn an_unreadable_sector_costs_what_it_holds() {
 #[test]
 fn a_device_that_gives_nothing_is_an_error_and_its_rows_stay() {
     let tools = TempDir::new().expect("a temporary directory");
-    let Some(library) = library(tools.path()) else {
-        return eprintln!("skipped: there is no C compiler");
-    };
+    let library = library(tools.path());
     let store = store();
     let folder = store.path().to_str().expect("temporary names are text");
     let text = run(store.path(), &library, &[("BAD_FOLDER", folder)]);
@@ -116,12 +112,11 @@ fn run(folder: &Path, library: &Path, bad: &[(&str, &str)]) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-fn library(folder: &Path) -> Option<PathBuf> {
+fn library(folder: &Path) -> PathBuf {
     let library = folder.join("bad_sector.so");
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/bad_sector.c");
     let mut cc = Command::new("cc");
     cc.args(["-shared", "-fPIC", "-o"]).arg(&library).arg(source).arg("-ldl");
-    let built = cc.stderr(Stdio::null()).status().is_ok_and(|status| status.success());
-    assert!(built || std::env::var_os("CI").is_none(), "CI has a C compiler");
-    built.then_some(library)
+    assert!(cc.status().expect("the build needs a C compiler too").success());
+    library
 }

@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 use outpost_node::Hooks;
 use outpost_node::config::Config;
 
+use crate::support::missing::needs_namespaces;
 use crate::support::node::TestNode;
 use crate::support::scratch::Scratch;
 use crate::support::tools::fetched;
@@ -145,9 +146,7 @@ async fn curl_resumes_with_a_ticket_and_gets_nothing_without() {
 async fn swupdate_installs_a_zchunk_delta() {
     fetched(&["swupdate", "zck", "cpio"]);
     let operator = Operator::new().await;
-    if operator.0.run("unshare -rm true").await.code != Some(0) {
-        return eprintln!("skipped: this system permits no mount namespaces (unshare -rm)");
-    }
+    needs_namespaces("-rm");
     let node = operator.node().await;
     operator.ok(node.http(), include_str!("delta.sh")).await;
     let served =

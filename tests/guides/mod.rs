@@ -1,9 +1,9 @@
 //! Every command of every guide, run by `tests/guides/run` on machines made of private namespaces.
 
-use std::io::Write as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use crate::support::missing::give_up;
 use crate::support::outpost::binary;
 use crate::support::tools::{fetch_dbusmock, fetched, python_with_field_peers};
 
@@ -12,7 +12,7 @@ const NO_NAMESPACES: i32 = 77;
 macro_rules! guides {
     ($($name:ident)+) => {
         const GUIDES: &[&str] = &[$(stringify!($name)),+];
-        $(#[test] fn $name() { run(stringify!($name)); })+
+        $(#[e2e] fn $name() { run(stringify!($name)); })+
     };
 }
 
@@ -58,9 +58,7 @@ fn run(name: &str) {
     let done = runner.stdin(Stdio::null()).output().expect("bash is there");
     let text = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
     if done.status.code() == Some(NO_NAMESPACES) {
-        // Not `eprintln!`, which the harness hides for a passed test.
-        let _ = write!(std::io::stderr(), "\nNOT RUN: guide {name} needs namespaces: {text}");
-        return;
+        give_up(&format!("this system permits no namespaces: {}", text.trim()));
     }
     assert!(done.status.success(), "tests/guides/run {name}: {}\n{text}", done.status);
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use tokio::process::Command;
 
 use crate::support::client::{Client, Options, Properties};
+use crate::support::missing::needs_namespaces;
 use crate::support::outpost::{Dev, Running, address, binary};
 use crate::support::{http, until, within};
 
@@ -17,13 +18,9 @@ fn cycles() -> usize {
     std::env::var("OUTPOST_FULL_DISK_CYCLES").ok().and_then(|n| n.parse().ok()).unwrap_or(3)
 }
 
-/// A node in a mount namespace with a private tmpfs. `None` where namespaces are not permitted.
-async fn start(folder: &Path) -> Option<(Running, PathBuf)> {
-    let may = Command::new("unshare").args(["-rm", "true"]).output().await;
-    if !may.is_ok_and(|output| output.status.success()) {
-        eprintln!("skipped: this system permits no mount namespaces (unshare -rm)");
-        return None;
-    }
+/// A node in a mount namespace with a private tmpfs.
+async fn start(folder: &Path) -> (Running, PathBuf) {
+    needs_namespaces("-rm");
     let script = format!(
         "mount -t tmpfs -o size={DISK_MIB}m tmpfs {0} && exec {1} dev --mqtt-port 0 --http-port 0 --data-dir {0}/data",
         folder.display(),
@@ -35,7 +32,7 @@ async fn start(folder: &Path) -> Option<(Running, PathBuf)> {
     let mut process = Running::start(command);
     process.says("Ctrl-C stops it.").await;
     let root = format!("/proc/{}/root{}", process.id(), folder.display());
-    Some((process, root.into()))
+    (process, root.into())
 }
 
 fn fill(disk: &Path) {
@@ -51,7 +48,7 @@ fn fill(disk: &Path) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_refuses_what_it_must_keep_and_recovers_by_itself() {
     let folder = tempfile::tempdir().expect("a folder");
-    let Some((process, disk)) = start(folder.path()).await else { return };
+    let (process, disk) = start(folder.path()).await;
     let mqtt = address(&process.out.with("MQTT 3.1.1 and 5")[0]);
     let admin = address(&process.out.with("HTTP  ")[0]);
     let away = Client::connect(mqtt, Options::v5("away").kept(3600)).await;
@@ -108,12 +105,8 @@ async fn a_full_disk_refuses_what_it_must_keep_and_recovers_by_itself() {
 
 /// Holds a mount namespace with a small disk across node restarts. Returns the disk's path from
 /// outside.
-async fn hold_disk(folder: &Path) -> Option<(Running, PathBuf)> {
-    let may = Command::new("unshare").args(["-rm", "true"]).output().await;
-    if !may.is_ok_and(|output| output.status.success()) {
-        eprintln!("skipped: this system permits no mount namespaces (unshare -rm)");
-        return None;
-    }
+async fn hold_disk(folder: &Path) -> (Running, PathBuf) {
+    needs_namespaces("-rm");
     let script = format!(
         "mount -t tmpfs -o size={DISK_MIB}m tmpfs {} && echo mounted && cat",
         folder.display()
@@ -125,13 +118,13 @@ async fn hold_disk(folder: &Path) -> Option<(Running, PathBuf)> {
     let mut holder = Running::start(command);
     holder.says("mounted").await;
     let disk = format!("/proc/{}/root{}", holder.id(), folder.display());
-    Some((holder, disk.into()))
+    (holder, disk.into())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_starts_on_a_full_disk_and_its_consumers_get_what_they_are_owed() {
     let folder = tempfile::tempdir().expect("a folder");
-    let Some((_holder, disk)) = hold_disk(folder.path()).await else { return };
+    let (_holder, disk) = hold_disk(folder.path()).await;
     let data = disk.join("data");
     let mut dev = Dev::start(&data).await;
     let away = Client::connect(dev.mqtt, Options::v5("away").kept(3600)).await;

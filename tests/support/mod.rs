@@ -1,4 +1,4 @@
-//! Helpers of the stories: nodes, clients, processes, and waiting for conditions.
+//! Helpers of the tests: nodes, clients, processes, and waiting for conditions.
 
 pub mod api;
 pub mod browser;
@@ -10,6 +10,7 @@ pub mod flood;
 pub mod group;
 pub mod http;
 pub mod issuer;
+pub mod missing;
 pub mod mosquitto;
 pub mod node;
 pub mod outpost;

@@ -1,10 +1,12 @@
-//! Third-party programs. Missing ones are fetched once, into the target folder.
+//! Third-party programs. Missing ones are fetched once, into the target folder; a test that cannot have one gives up.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::OnceLock;
 
 use tokio::process::Command;
+
+use super::missing::give_up;
 
 /// A program, ready for arguments.
 pub fn tool(name: &str) -> Command {
@@ -21,9 +23,10 @@ pub fn program(name: &str) -> std::process::Command {
     if let Some(file) = own.map(|folder| folder.join(name)).find(|file| file.is_file()) {
         return std::process::Command::new(file);
     }
-    let fetched = ["usr/bin", "usr/sbin", "bin"].map(|folder| peers().join(folder).join(name));
+    let programs = DEBIAN.fetch(name);
+    let fetched = ["usr/bin", "usr/sbin", "bin"].map(|folder| programs.join(folder).join(name));
     let file = fetched.iter().find(|file| file.is_file());
-    let file = file.unwrap_or_else(|| panic!("tests/peers does not bring {name}"));
+    let file = file.unwrap_or_else(|| give_up(&format!("tests/peers did not bring {name}")));
     let mut command = std::process::Command::new(file);
     command.env("LD_LIBRARY_PATH", libraries());
     command
@@ -35,7 +38,8 @@ pub fn postgres_tool(name: &str) -> Command {
         let versions = std::fs::read_dir(root.join("usr/lib/postgresql")).ok()?.flatten();
         versions.map(|version| version.path().join("bin")).find(|bin| bin.join("initdb").is_file())
     };
-    let bin = below(Path::new("/")).or_else(|| below(peers())).expect("tests/peers brings it");
+    let bin = below(Path::new("/")).or_else(|| below(DEBIAN.fetch("PostgreSQL")));
+    let bin = bin.expect("tests/peers brings it");
     let mut command = tool(bin.join(name).to_str().expect("the path is UTF-8"));
     command.env("LD_LIBRARY_PATH", libraries());
     command
@@ -45,7 +49,7 @@ pub fn postgres_tool(name: &str) -> Command {
 pub fn with_path(command: &mut Command, names: &[&str]) {
     fetched(names);
     let mut folders: Vec<PathBuf> = std::env::split_paths(&path()).collect();
-    if folder().join("complete").exists() {
+    if DEBIAN.mark().exists() {
         folders.push(folder().join("usr/bin"));
         command.env("LD_LIBRARY_PATH", libraries());
     }
@@ -62,25 +66,27 @@ pub fn fetched(names: &[&str]) -> &'static Path {
 
 /// A Python that has paho-mqtt, ready for a program.
 pub fn python_with_paho() -> Command {
-    let has_paho = tool("python3").as_std_mut().args(["-c", "import paho.mqtt.client"]).output();
-    let mut python = tool("python3");
-    if !has_paho.is_ok_and(|output| output.status.success()) {
-        python.env("PYTHONPATH", peers().join("python"));
-    }
-    python
+    python_with("paho.mqtt.client")
 }
 
 /// A Python that has pymodbus, pysparkplug and paho-mqtt.
 pub fn python_with_field_peers() -> Command {
+    python_with("paho.mqtt.client, pymodbus, pysparkplug, serial")
+}
+
+fn python_with(modules: &str) -> Command {
+    let import = tool("python3").as_std_mut().args(["-c", &format!("import {modules}")]).output();
     let mut python = tool("python3");
-    python.env("PYTHONPATH", peers().join("python"));
+    if !import.is_ok_and(|output| output.status.success()) {
+        python.env("PYTHONPATH", PYPI.fetch(modules).join("python"));
+    }
     python
 }
 
 /// Fetches python-dbusmock, unless the distribution's is installed.
 pub fn fetch_dbusmock() {
     if !Path::new("/usr/lib/python3/dist-packages/dbusmock").exists() {
-        peers();
+        DEBIAN.fetch("python3-dbusmock");
     }
 }
 
@@ -91,32 +97,61 @@ pub fn fail2ban_regex() -> Command {
     command
 }
 
-/// The source of axe-core, the checker of accessibility.
+/// The source of axe-core, the checker of accessibility. `OUTPOST_AXE` names a copy of `axe.min.js`.
 pub fn axe_core() -> String {
-    std::fs::read_to_string(peers().join("axe.js")).expect("tests/peers brings it")
+    let own = std::env::var_os("OUTPOST_AXE").map(PathBuf::from);
+    let file = own.unwrap_or_else(|| NPM.fetch("axe-core").join("axe.js"));
+    std::fs::read_to_string(&file).unwrap_or_else(|error| panic!("{}: {error}", file.display()))
 }
 
-/// The folder of programs fetched by `tests/peers`.
-fn peers() -> &'static Path {
-    static FETCHED: OnceLock<()> = OnceLock::new();
-    FETCHED.get_or_init(|| {
-        // The mark is a copy of the script, so a new package is fetched too.
-        if std::fs::read(folder().join("complete"))
-            .is_ok_and(|mark| mark == include_bytes!("../peers"))
-        {
-            return;
+static DEBIAN: Archive = Archive::new("debian");
+static PYPI: Archive = Archive::new("pypi");
+static NPM: Archive = Archive::new("npm");
+
+/// One of the archives from which `tests/peers` fetches. A run of the tests tries each archive once.
+struct Archive {
+    name: &'static str,
+    outcome: OnceLock<Result<(), String>>,
+}
+
+impl Archive {
+    const fn new(name: &'static str) -> Self {
+        Self { name, outcome: OnceLock::new() }
+    }
+
+    /// The folder with the archive's packages.
+    fn fetch(&self, wanted: &str) -> &'static Path {
+        if let Err(cause) = self.outcome.get_or_init(|| self.run_script()) {
+            give_up(&format!(
+                "{wanted} is not installed, and `tests/peers {}` failed: {cause}",
+                self.name
+            ));
         }
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("peers");
-        let done = std::process::Command::new(&script).arg(folder()).stdin(Stdio::null()).output();
-        let done = done.unwrap_or_else(|error| panic!("{}: {error}", script.display()));
-        let said = String::from_utf8_lossy(&done.stderr);
-        assert!(
-            done.status.success(),
-            "{} could not fetch what is missing: {said}",
-            script.display()
-        );
-    });
-    folder()
+        folder()
+    }
+
+    fn run_script(&self) -> Result<(), String> {
+        // The mark is a copy of the script, so a new package is fetched too.
+        if std::fs::read(self.mark()).is_ok_and(|mark| mark == include_bytes!("../peers")) {
+            return Ok(());
+        }
+        let mut script = std::process::Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/peers"));
+        let done = script.arg(self.name).arg(folder()).stdin(Stdio::null()).output();
+        let done = done.map_err(|error| error.to_string())?;
+        if done.status.success() {
+            return Ok(());
+        }
+        Err(String::from_utf8_lossy(&done.stderr)
+            .trim()
+            .lines()
+            .last()
+            .unwrap_or_default()
+            .to_owned())
+    }
+
+    fn mark(&self) -> PathBuf {
+        folder().join(format!("complete.{}", self.name))
+    }
 }
 
 fn folder() -> &'static Path {

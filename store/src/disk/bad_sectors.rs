@@ -11,8 +11,6 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use rustix::fs::{Advice, FallocateFlags};
-
 /// Unit of lost data: a block of the file system, or a sector of most drives.
 const PAGE_BYTES: usize = 4096;
 
@@ -68,7 +66,8 @@ fn look_through(folder: &Path, found: &mut Vec<Unreadable>, allocated: &mut u64)
 /// Offsets of the unreadable pages of a file.
 fn unreadable(file: &File) -> io::Result<Vec<u64>> {
     // Cached pages say nothing about the disk.
-    let _ = rustix::fs::fadvise(file, 0, None, Advice::DontNeed);
+    #[cfg(target_os = "linux")]
+    let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
     let (length, mut at, mut pages) = (file.metadata()?.len(), 0, Vec::new());
     let mut chunk = vec![0; READ_BYTES];
     while at < length {
@@ -102,10 +101,7 @@ fn blank(path: &Path, pages: &[u64], spare: &Path) -> io::Result<()> {
     let size = |page: u64| (length - page).min(PAGE_BYTES as u64);
     let zeros = [0; PAGE_BYTES];
     let write = |page: &u64| file.write_all_at(&zeros[..size(*page) as usize], *page);
-    let give_back = |page: &u64| {
-        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-        rustix::fs::fallocate(&file, flags, *page, size(*page))
-    };
+    let give_back = |page: &u64| punch_hole(&file, *page, size(*page));
     if pages.iter().try_for_each(write).and_then(|()| file.sync_all()).is_ok()
         && unreadable(&file)?.is_empty()
     {
@@ -117,6 +113,17 @@ fn blank(path: &Path, pages: &[u64], spare: &Path) -> io::Result<()> {
     let copied = copy(&file, pages, spare).and_then(|()| fs::rename(spare, path));
     copied.inspect_err(|_| drop(fs::remove_file(spare)))?;
     path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+}
+
+#[cfg(target_os = "linux")]
+fn punch_hole(file: &File, at: u64, bytes: u64) -> io::Result<()> {
+    use rustix::fs::{FallocateFlags, fallocate};
+    Ok(fallocate(file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, at, bytes)?)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn punch_hole(_: &File, _: u64, _: u64) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 /// Copies a file without these pages.

@@ -9,6 +9,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::super::IMAGE_BYTES;
 use super::{Operator, START, target_in};
+use crate::support::missing::needs_namespaces;
 use crate::support::node::TestNode;
 use crate::support::outpost::Running;
 use crate::support::tools::{fetched, tool, with_path};
@@ -26,18 +27,15 @@ struct Plant {
 }
 
 impl Plant {
-    async fn start() -> Option<Self> {
+    async fn start() -> Self {
         fetched(&["swupdate", "cpio"]);
         let operator = Operator::new().await;
-        if operator.0.run(&format!("{UNSHARE} true")).await.code != Some(0) {
-            eprintln!("skipped: this system permits no namespaces ({UNSHARE})");
-            return None;
-        }
+        needs_namespaces(UNSHARE.trim_start_matches("unshare "));
         let node = operator.node().await;
         node.reload(|config| config.hawkbit.poll_s = 1).await;
         operator.ok(node.http(), &format!("{}\n{START}", include_str!("image.sh"))).await;
         let key = operator.add_device(node.http(), "pump").await;
-        Some(Self { operator, node, key })
+        Self { operator, node, key }
     }
 
     fn boot(&self, server: SocketAddr, version: &str, trusted: &str, options: &str) -> Running {
@@ -88,7 +86,7 @@ async fn relay(mut client: TcpStream, node: SocketAddr, cuts: Arc<AtomicU32>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn swupdate_installs_over_50_cuts_and_reports_after_its_restart() {
-    let Some(plant) = Plant::start().await else { return };
+    let plant = Plant::start().await;
     let (operator, api, cuts) = (&plant.operator, plant.node.http(), Arc::default());
     let relay = cutting_relay(api, Arc::clone(&cuts)).await;
     let old = plant.boot(relay, "1.0", "swu.pem", "-r 60 -w 0");
@@ -104,7 +102,7 @@ async fn swupdate_installs_over_50_cuts_and_reports_after_its_restart() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn swupdate_acknowledges_a_cancellation_in_mid_download() {
-    let Some(plant) = Plant::start().await else { return };
+    let plant = Plant::start().await;
     let (operator, api) = (&plant.operator, plant.node.http());
     plant.node.reload(|config| config.firmware.send_rate_bytes_max = 50_000).await;
     let device = plant.boot(api, "1.0", "swu.pem", "");
@@ -120,7 +118,7 @@ async fn swupdate_acknowledges_a_cancellation_in_mid_download() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn swupdate_reports_an_image_that_it_does_not_trust() {
-    let Some(plant) = Plant::start().await else { return };
+    let plant = Plant::start().await;
     let device = plant.boot(plant.node.http(), "1.0", "other.pem", "");
     let failed = target_in(plant.node.http(), "failed").await;
     // Two threads of SWUpdate compete for its messages, so the cause is in the log or in the result.

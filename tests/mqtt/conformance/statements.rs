@@ -69,7 +69,10 @@ fn named(text: &str, standard: &str) -> Vec<String> {
             .and_then(|line| line.strip_prefix(standard)?.strip_prefix(": "))
         {
             waiting.extend(ids.split(", ").map(str::to_owned));
-        } else if line.starts_with("#[test") || line.starts_with("#[tokio::test") {
+        } else if line.starts_with("#[test")
+            || line.starts_with("#[e2e")
+            || line.starts_with("#[tokio::test")
+        {
             named.append(&mut waiting);
         } else if !line.starts_with("///") && !line.starts_with("#[") {
             waiting.clear();
