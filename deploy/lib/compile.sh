@@ -18,8 +18,13 @@ select_architecture() {
 
 # Builds the program and sets $binary.
 compile() {
-    local options=(--locked --profile "$profile" -p outpost-cli --bin outpost)
-    [ "$profile" = release ] || options+=(--no-default-features)
+    local profile=gateway options=(--locked -p outpost-cli --bin outpost)
+    case $build in
+    full) profile=dist ;;
+    gateway) options+=(--no-default-features --features gateway) ;;
+    smallest) options+=(--no-default-features) ;;
+    esac
+    options+=(--profile "$profile")
     if $native; then
         cargo build "${options[@]}"
         binary=$target_dir/$profile/outpost

@@ -14,7 +14,7 @@ stage_files() {
     put "$usr/share/outpost/outpost.toml" <deploy/outpost.toml
     python3 deploy/lib/licences.py "$rust_target" | put "$doc/copyright"
     cp -r --no-preserve=mode README.md CHANGELOG.md docs "$doc"
-    [ "$profile" = release ] || return 0
+    [ "$build" = full ] || return 0
     run_program man --out "$usr/share/man/man1"
     gzip -9n "$usr"/share/man/man1/*
     run_program completions bash | put "$usr/share/bash-completion/completions/outpost"
@@ -24,7 +24,7 @@ stage_files() {
 
 make_archive() {
     local name=outpost-$version-$arch
-    [ "$profile" = release ] || name=outpost-$profile-$version-$arch
+    [ "$build" = full ] || name=outpost-$build-$version-$arch
     begin_file "$name.tar.gz"
     tar_as 0 -C "$work" --transform "s/^usr/$name/" usr | gzip -n >"$file"
 }
