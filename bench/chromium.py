@@ -20,8 +20,8 @@ FLAGS = [
 def outpost():
     if "OUTPOST" in os.environ:
         return os.path.abspath(os.environ["OUTPOST"])
-    subprocess.run(["cargo", "build", "--release", "--quiet"], cwd=ROOT, check=True)
-    return ROOT / "target/release/outpost"
+    subprocess.run(["cargo", "build", "--profile", "dist", "--quiet"], cwd=ROOT, check=True)
+    return ROOT / "target/dist/outpost"
 
 
 @contextlib.contextmanager

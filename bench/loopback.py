@@ -3,8 +3,8 @@ import atexit, json, os, pathlib, socket, subprocess, sys, tempfile, time, urlli
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 if "OUTPOST" not in os.environ:
-    subprocess.run(["cargo", "build", "--release", "-p", "outpost-cli"], cwd=ROOT, check=True)
-OUTPOST = pathlib.Path(os.environ.get("OUTPOST", ROOT / "target/release/outpost")).resolve()
+    subprocess.run(["cargo", "build", "--profile", "dist", "-p", "outpost-cli"], cwd=ROOT, check=True)
+OUTPOST = pathlib.Path(os.environ.get("OUTPOST", ROOT / "target/dist/outpost")).resolve()
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 SCRATCH = tempfile.TemporaryDirectory()
 FOLDER = pathlib.Path(SCRATCH.name)

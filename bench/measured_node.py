@@ -19,8 +19,8 @@ def program():
     if "OUTPOST" in os.environ:
         return pathlib.Path(os.environ["OUTPOST"]).resolve()
     root = pathlib.Path(__file__).resolve().parent.parent
-    subprocess.run(["cargo", "build", "--release", "-p", "outpost-cli"], cwd=root, check=True)
-    return root / "target/release/outpost"
+    subprocess.run(["cargo", "build", "--profile", "dist", "-p", "outpost-cli"], cwd=root, check=True)
+    return root / "target/dist/outpost"
 
 
 class Node:

@@ -22,7 +22,10 @@ python () {
         raise bb.parse.SkipRecipe("set OUTPOST_GIT and OUTPOST_COMMIT in local.conf")
 }
 
-CARGO_BUILD_FLAGS += "--package outpost-cli --bin outpost ${@bb.utils.contains('PACKAGECONFIG', 'tools', '', '--no-default-features', d)}"
+CARGO_BUILD_FLAGS += "--package outpost-cli --bin outpost ${@bb.utils.contains('PACKAGECONFIG', 'tools', '', '--no-default-features --features gateway', d)}"
+# BitBake builds the profile release. These two settings make it optimize like the profile dist.
+export CARGO_PROFILE_RELEASE_LTO = "fat"
+export CARGO_PROFILE_RELEASE_CODEGEN_UNITS = "1"
 # BitBake splits off the symbols itself.
 export CARGO_PROFILE_RELEASE_STRIP = "false"
 
