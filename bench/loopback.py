@@ -1,4 +1,4 @@
-"""Nodes on loopback, for the scripts in this folder. The program is $OUTPOST, else a release build."""
+"""Nodes on loopback, for the scripts in this folder. The program is $OUTPOST, else a build of the profile dist."""
 import atexit, json, os, pathlib, socket, subprocess, sys, tempfile, time, urllib.request
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent

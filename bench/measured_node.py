@@ -1,4 +1,4 @@
-"""A node on loopback for bench/lwm2m and bench/heartbeats. Without OUTPOST, a release build is made."""
+"""A node on loopback for bench/lwm2m and bench/heartbeats. Without OUTPOST, a build of the profile dist is made."""
 import json
 import os
 import pathlib

@@ -1,4 +1,4 @@
-# Everything that is checked is in .ci/run, so that it runs the same on anybody's machine.
+# .ci/run has the checks that any Debian machine can run. The other jobs need another system or a network.
 name: ci
 
 on:
@@ -17,12 +17,45 @@ jobs:
   check:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
+    # .ci/run installs Debian's packages: Ubuntu has Chromium only as a snap. The tests create namespaces and mounts.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
     steps:
       - uses: actions/checkout@v4
       # rust-toolchain.toml names the version; rustup reads it.
       - run: rustup show active-toolchain || rustup toolchain install
       - uses: Swatinem/rust-cache@v2
+      # The checkout belongs to another user than the container's root.
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup show active-toolchain || rustup toolchain install
+      - run: cargo check --locked -p outpost-cli
+
+  armv7:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup show active-toolchain || rustup toolchain install
+      - run: rustup target add armv7-unknown-linux-gnueabihf
+      - run: sudo apt-get update && sudo apt-get install -y gcc-arm-linux-gnueabihf
+      - run: cargo check --locked -p outpost-cli --target armv7-unknown-linux-gnueabihf
+
+  small-packages:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup show active-toolchain || rustup toolchain install
+      - run: deploy/package --unsigned --native --gateway
+      - run: deploy/package --unsigned --native --smallest
 
   licences-and-advisories:
     runs-on: ubuntu-24.04
