@@ -18,6 +18,7 @@ fn only(levels: &'static [&'static str]) -> impl FnOnce(&mut Config) {
             who: "anonymous".into(),
             access: Access::ReadWrite,
             filter: format!("{level}/#"),
+            ..Acl::default()
         };
         config.security.acl = levels.iter().map(rule).collect();
     }

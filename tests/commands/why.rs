@@ -18,6 +18,7 @@ fn with_rules(config: &mut Config) {
         who: "anonymous".into(),
         access,
         filter: filter.into(),
+        ..Acl::default()
     };
     config.security.acl = vec![
         rule(Effect::Allow, Access::ReadWrite, "plant/#"),

@@ -3,14 +3,15 @@
 //! ```text
 //!  [[acl.rules]]  ──compile──►  Acl (immutable, shared)  ──decide(subject, action, topic or filter)──►  Decision
 //! ```
-//! Among the rules that match the subject, the action and the topic, the most specific decides: levels are compared
-//! from the left, a plain level before `+` before `#`. Of equally specific rules deny wins. Without a matching rule
-//! access is denied.
+//! Among the rules that match the subject, the action and the topic, those with the highest priority count, and of
+//! these the most specific decides: levels are compared from the left, a plain level before `+` before `#`. Of equally
+//! specific rules deny wins. Without a matching rule access is denied.
 //!
 //! A subscription is granted when some topic of its filter may be read. Each delivery is then decided by its topic.
 
 mod config;
 mod hidden;
+mod mosquitto;
 mod partial;
 mod template;
 mod tree;
@@ -31,6 +32,9 @@ pub const RULES_MAX: usize = 100_000;
 
 /// Role of a client whose protocol cannot prove its client id. Rules with `%c` do not apply to it.
 pub const UNVERIFIED_ROLE: &str = "$unverified";
+
+/// Begins the role that a client has through its listener. The name of the listener follows.
+pub const LISTENER_ROLE: &str = "$listener:";
 
 /// The ACL in force stays.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -61,6 +65,14 @@ pub struct Subject {
     pub user: Option<Arc<str>>,
     /// Roles of the account and of the token.
     pub roles: Arc<[Arc<str>]>,
+}
+
+/// Whether a client with these roles has connected to one of `listeners`. `None` stands for all listeners.
+pub fn is_at(listeners: Option<&[String]>, roles: &[Arc<str>]) -> bool {
+    listeners.is_none_or(|listeners| {
+        let mut own = roles.iter().filter_map(|role| role.strip_prefix(LISTENER_ROLE));
+        own.any(|own| listeners.iter().any(|name| name == own))
+    })
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,7 +115,7 @@ impl Acl {
         for (index, rule) in config.rules.iter().enumerate() {
             rule.check(index)?;
             let tree = if rule.effect == Effect::Allow { &mut acl.allow } else { &mut acl.deny };
-            tree.insert(&rule.filter, index);
+            tree.insert(&rule.filter, rule.priority, index);
             acl.readers.insert(rule, index);
         }
         Ok(acl)
@@ -154,7 +166,7 @@ impl Acl {
     pub fn about(&self, who: &Subject) -> impl Iterator<Item = (usize, &Rule)> {
         let reached = who.user.is_some() || self.anonymous;
         let rules = self.rules.iter().enumerate();
-        rules.filter(move |(_, rule)| reached && rule.who.fits(who, rule.effect))
+        rules.filter(move |(_, rule)| reached && rule.applies_to(who))
     }
 
     /// A rule by its index in the configuration.
@@ -177,7 +189,7 @@ impl Acl {
 
     fn fits(&self, rule: usize, who: &Subject, action: Action) -> bool {
         let rule = &self.rules[rule];
-        rule.access.includes(action) && rule.who.fits(who, rule.effect)
+        rule.access.includes(action) && rule.applies_to(who)
     }
 }
 

@@ -1,4 +1,5 @@
-//! Passwords as Argon2 hashes (RFC 9106, PHC string format). The PBKDF2 hashes of mosquitto 2 are checked too.
+//! Passwords as Argon2 hashes (RFC 9106, PHC string format). The hashes of `mosquitto_passwd` are checked too:
+//! `$7$` (PBKDF2 with SHA-512) and `$6$` (one round of SHA-512; not the `$6$` of crypt(3)).
 //!
 //! A check takes tens of milliseconds and megabytes on purpose: never run one on a shard.
 
@@ -7,7 +8,7 @@ use std::num::NonZeroU32;
 use argon2::password_hash::phc::PasswordHash;
 use argon2::password_hash::{self, CustomizedPasswordHasher, PasswordVerifier};
 use argon2::{Argon2, Params};
-use aws_lc_rs::pbkdf2;
+use aws_lc_rs::{constant_time, digest, pbkdf2};
 use base64ct::{Base64, Encoding};
 
 /// Longest password that is checked. Higher: clients can make the node hash large inputs.
@@ -48,6 +49,10 @@ pub fn verify(stored: &str, password: &[u8]) -> Result<bool, PasswordError> {
             pbkdf2::verify(pbkdf2::PBKDF2_HMAC_SHA512, iterations, &salt, password, &hash).is_ok()
         );
     }
+    if let Some((salt, hash)) = parse_sha512(stored) {
+        let found = digest::digest(&digest::SHA512, &[password, &salt].concat());
+        return Ok(constant_time::verify_slices_are_equal(found.as_ref(), &hash).is_ok());
+    }
     let stored = parse(stored)?;
     match Argon2::default().verify_password(password, &stored) {
         Ok(()) => Ok(true),
@@ -58,7 +63,7 @@ pub fn verify(stored: &str, password: &[u8]) -> Result<bool, PasswordError> {
 
 /// Checks the form and the cost of a hash.
 pub fn check(stored: &str) -> Result<(), PasswordError> {
-    if parse_pbkdf2(stored).is_some() { Ok(()) } else { parse(stored).map(drop) }
+    if is_of_mosquitto(stored) { Ok(()) } else { parse(stored).map(drop) }
 }
 
 fn parse(stored: &str) -> Result<PasswordHash, PasswordError> {
@@ -82,16 +87,29 @@ fn parse(stored: &str) -> Result<PasswordHash, PasswordError> {
 
 /// Whether a text has the form of a hash that [`verify`] takes.
 pub fn is_hash(text: &str) -> bool {
-    (text.starts_with("$argon2") && text.split('$').count() == 6) || parse_pbkdf2(text).is_some()
+    (text.starts_with("$argon2") && text.split('$').count() == 6) || is_of_mosquitto(text)
+}
+
+fn is_of_mosquitto(text: &str) -> bool {
+    parse_pbkdf2(text).is_some() || parse_sha512(text).is_some()
+}
+
+/// Salt and hash of `$6$SALT$HASH`.
+fn parse_sha512(text: &str) -> Option<(Vec<u8>, [u8; 64])> {
+    salt_and_hash(text.strip_prefix("$6$")?)
+}
+
+fn salt_and_hash(text: &str) -> Option<(Vec<u8>, [u8; 64])> {
+    let (salt, hash) = text.split_once('$')?;
+    Some((Base64::decode_vec(salt).ok()?, Base64::decode_vec(hash).ok()?.try_into().ok()?))
 }
 
 /// Iterations, salt and hash of `$7$ITERATIONS$SALT$HASH`.
 fn parse_pbkdf2(text: &str) -> Option<(NonZeroU32, Vec<u8>, [u8; 64])> {
     let (iterations, rest) = text.strip_prefix("$7$")?.split_once('$')?;
-    let (salt, hash) = rest.split_once('$')?;
+    let (salt, hash) = salt_and_hash(rest)?;
     let iterations = iterations.parse().ok().filter(|n| *n <= PBKDF2_ITERATIONS_MAX)?;
-    let hash = Base64::decode_vec(hash).ok()?.try_into().ok()?;
-    Some((NonZeroU32::new(iterations)?, Base64::decode_vec(salt).ok()?, hash))
+    Some((NonZeroU32::new(iterations)?, salt, hash))
 }
 
 /// Argon2id, 19 MiB, 2 passes. `salt`: 16 random bytes (8 to 48 are accepted), new for each
@@ -128,11 +146,27 @@ mod tests {
     }
 
     #[test]
+    fn both_hashes_of_mosquitto_passwd_are_understood() {
+        for stored in [
+            "$6$aYvl5GtNTSzEQgqt$OXKYz+dzOgER6ApYz470pmAow6BSMqTPkJbmVqyVhUiH8/xat/0ekyJRNAQuyQUS8tODIJob63fLX0FKUNh1EQ==",
+            "$7$101$lJs3pMdRelMeYHe5$h+n2nXhdjXo4Zla3yM/MVBT3xDgXErdl/MUAxTkLKKB38UllCssOTS6uPm0LN3BKsyWe50zVOnDf6CGu6na3Bg==",
+        ] {
+            assert!(is_hash(stored) && check(stored).is_ok(), "{stored}");
+            assert_eq!(verify(stored, b"secret"), Ok(true));
+            assert_eq!(verify(stored, b"secreT"), Ok(false));
+            assert_eq!(verify(stored, b""), Ok(false));
+            assert!(!is_hash(&stored[..stored.len() - 4]), "a hash that was cut off");
+        }
+    }
+
+    #[test]
     fn what_is_no_argon2_string_lets_nobody_in() {
         for stored in [
             "",
             "secret",
             "$",
+            "$6$$",
+            "$6$saltsalt$TVLlQcbpFVof5W3Yz4DTP6gRstiNuHwwTt6GLc1E5n0U0aDehy0S5knV8wiOQSpT0Y77vwPZN.Pq.H91p5hVO1",
             "$2b$12$abcdefghijklmnopqrstuu",
             "$argon2id$v=19$m=19456,t=2,p=1",
             "$scrypt$ln=16$c29tZXNhbHQ",

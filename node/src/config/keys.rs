@@ -131,6 +131,13 @@ section! {
         pub user_from: UserFrom = UserFrom::Cn;
         /// Admits clients without a user name. Left out: only while `bind` is a loopback address.
         pub anonymous: Option<bool> = None, applies Now;
+        /// Use of the user name in CONNECT. `checked`: the name needs its password. `ignored`: the client is anonymous,
+        /// whatever name and password it sends. `unchecked`: a name without an account needs no password, so every client
+        /// can take the rights of such a name. The last two apply only where anonymous clients are admitted.
+        pub user_names: UserNames = UserNames::Checked, applies NewConnections;
+        /// Prefix before all topics of this listener's clients, as for a `[[security.role]]`. The mount point of a
+        /// client's role goes first. Left out: no prefix.
+        pub mount_point: Option<String> = None;
         /// Expects a PROXY protocol header (version 1 or 2) with the client's address at the beginning of each connection.
         /// Connections without it are closed. Open the port to the proxy only, because every sender of a header can
         /// claim any address.
@@ -188,6 +195,19 @@ choice! {
         Uri = "uri",
         /// None. The client also logs in by name and password.
         None = "none",
+    }
+}
+
+choice! {
+    /// The use that a listener makes of the user name in CONNECT.
+    pub enum UserNames {
+        /// The name needs its password.
+        #[default]
+        Checked = "checked",
+        /// The client is anonymous.
+        Ignored = "ignored",
+        /// A name without an account is taken as it is, as by a Mosquitto without a password file.
+        Unchecked = "unchecked",
     }
 }
 
@@ -356,12 +376,17 @@ section! {
         /// The password of `admin`, for a start that creates `dynsec_file`. Left out: `MOSQUITTO_DYNSEC_PASSWORD`, or a
         /// random password.
         pub dynsec_password_init_file: Option<PathBuf> = None;
+        /// Names of the listeners at which dynsec admits clients and decides. Left out: all listeners.
+        pub dynsec_listeners: Option<Vec<String>> = None;
         /// Settings of roles. A role without settings needs no entry.
         pub role: Vec<Role> = Vec::new();
-        /// Access rules. Of the matching rules the one with the most specific filter applies, and deny goes before
-        /// allow. Without a match access is refused. Without any rule a node on loopback allows everything, and other
+        /// Access rules. Of the matching rules with the highest priority, the one with the most specific filter applies,
+        /// and deny goes before allow. Without a match access is refused. Without any rule a node on loopback allows everything, and other
         /// addresses are refused.
         pub acl: Vec<Acl> = Vec::new();
+        /// Grants a subscription even when the access rules allow none of its topics, as Mosquitto's `acl_file` does.
+        /// Such a subscription delivers nothing. `false`: the SUBACK refuses the subscription.
+        pub grant_all_subscriptions: bool = false;
         /// Issuers whose JSON Web Tokens serve as MQTT passwords and as bearer tokens of the HTTP API.
         pub jwt: Vec<Jwt> = Vec::new();
         /// Prefix for response topics, sent to clients that request response information (MQTT 5) and may read below
@@ -378,7 +403,8 @@ section! {
     pub struct User {
         /// The user name in CONNECT.
         pub name: String = String::new(), if Required;
-        /// Argon2 hash of the password in PHC form, `$argon2id$v=19$…`, or a `$7$…` hash of `mosquitto_passwd`. Never enter the password itself.
+        /// Argon2 hash of the password in PHC form, `$argon2id$v=19$…`, or a `$6$…` or `$7$…` hash of
+        /// `mosquitto_passwd`. Never enter the password itself.
         pub password: Option<String> = None;
         /// File with that hash in its first line and, optionally, the value of `scram` in its second line. `password`
         /// or `password_file` must be given.
@@ -394,6 +420,8 @@ section! {
         /// connects, kept sessions of other users under such an id end. Left out: such a client is refused until the
         /// old session expires.
         pub client_ids: Vec<String> = Vec::new();
+        /// Names of the listeners that take this user's password. Left out: all listeners.
+        pub listeners: Option<Vec<String>> = None;
     }
 }
 
@@ -420,6 +448,10 @@ section! {
         pub access: Access = Access::ReadWrite;
         /// Topic filter. `%c` stands for the client id, `%u` for the user name.
         pub filter: String = String::new(), if Required;
+        /// A matching rule with a higher priority goes before all rules with a lower one, whatever their filters.
+        pub priority: u8 = 0;
+        /// Names of the listeners to whose clients the rule applies. Left out: all clients.
+        pub listeners: Option<Vec<String>> = None;
     }
 }
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use outpost_security::psk::PskTable;
 
 use super::cross::{Checks, collide};
-use super::keys::{ClientCertificate, Config, Listener, Transport, UserFrom};
+use super::keys::{ClientCertificate, Config, Listener, Transport, UserFrom, UserNames};
 use crate::auth::origins::{Origins, is_origin};
 
 /// Name of the listener of `[listen.mqtt]`.
@@ -125,9 +125,10 @@ impl Listener {
         [&self.cert, &self.key, &self.client_ca, &self.client_crl].iter().any(|file| file.is_some())
     }
 
-    /// Whether a client can authenticate by a certificate or a pre-shared key.
+    /// Whether a client can have a name without an account: by a certificate, by a pre-shared key, or unchecked.
     pub fn has_names(&self) -> bool {
         self.psk_file.is_some()
+            || self.user_names == UserNames::Unchecked && self.is_anonymous()
             || self.certificates() != ClientCertificate::Off && self.user_from != UserFrom::None
     }
 }
@@ -161,6 +162,8 @@ impl Checks<'_> {
             self.open(&format!("{key}.bind"), listener, config);
             self.web_pages(&key, listener);
             self.gateway(&key, listener);
+            self.user_names(&key, listener);
+            self.mount_point(&format!("{key}.mount_point"), listener.mount_point.as_deref());
             if listener.has_certificate() && !self.has_issue(&key) {
                 self.certificate(&key, listener);
             }
@@ -198,11 +201,26 @@ impl Checks<'_> {
             );
         }
         if config.security.acl.is_empty() {
+            let who = if listener.is_anonymous() { "who = \"anonymous\", " } else { "" };
+            // A client of MQTT-SN cannot prove its client id.
+            let is_unverified = listener.is_anonymous() && listener.transport == Transport::MqttSn;
+            let filter = if is_unverified { "sensors/#" } else { "devices/%c/#" };
             self.wrong(
                 key,
                 format!("{open}, and no rule says what clients may do"),
-                "add [[security.acl]], for example effect = \"allow\", filter = \"devices/%c/#\"",
+                format!(
+                    "add [[security.acl]], for example effect = \"allow\", {who}filter = {filter:?}"
+                ),
             );
+        }
+    }
+
+    fn user_names(&mut self, key: &str, listener: &Listener) {
+        let key = format!("{key}.user_names");
+        if listener.user_names != UserNames::Checked && !listener.is_anonymous() {
+            self.warn(&key, "has no effect, because the listener admits no anonymous clients");
+        } else if listener.user_names == UserNames::Unchecked {
+            self.warn(&key, "every client can take the rights of a user name that has no account");
         }
     }
 

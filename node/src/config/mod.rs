@@ -13,6 +13,7 @@ mod changes;
 mod cross;
 mod files;
 mod fixed_interest;
+mod foreign;
 mod in_force;
 mod issue;
 mod keys;
@@ -45,7 +46,7 @@ pub use keys::{
     Access, Acl, ClientCertificate, Cluster, ClusterInterest, Config, Durability, Effect, Limits,
     Listen, ListenHttp, ListenMqtt, Listener, Log, LogFormat, Node, OverloadPolicy, OverloadRule,
     PolicyKind, QueueFullPolicy, QueueFullRule, Role, Security, ShadowPolicy, Shadows, Transport,
-    User, UserFrom,
+    User, UserFrom, UserNames,
 };
 pub use listener_checks::{LISTENERS_MAX, MQTT_LISTENER};
 pub use paths::has_store;

@@ -41,6 +41,8 @@ impl Config {
                     Access::ReadWrite => acl::Access::ReadWrite,
                 },
                 filter: rule.filter.clone(),
+                priority: rule.priority,
+                listeners: rule.listeners.clone(),
             })
         });
         Some(AclConfig { anonymous: self.anonymous(), rules: rules.collect() })
@@ -50,10 +52,19 @@ impl Config {
 impl Role {
     /// The mount point with a closing `/`, so that `acme` does not reach into `acme2`.
     pub fn prefix(&self) -> Option<String> {
-        self.mount_point
-            .as_deref()
-            .map(|mount| format!("{}/", mount.strip_suffix('/').unwrap_or(mount)))
+        self.mount_point.as_deref().map(with_slash)
     }
+}
+
+impl Listener {
+    /// The mount point with a closing `/`.
+    pub fn prefix(&self) -> Option<String> {
+        self.mount_point.as_deref().map(with_slash)
+    }
+}
+
+fn with_slash(mount: &str) -> String {
+    format!("{}/", mount.strip_suffix('/').unwrap_or(mount))
 }
 
 fn unusable(what: &str) -> std::io::Error {
@@ -67,6 +78,10 @@ impl User {
         match (&self.password, &self.password_file) {
             (Some(hash), _) => Ok(hash.clone()),
             (None, Some(file)) => super::first_line(file).and_then(|hash| {
+                if hash.split_once(':').is_some_and(|(_, hash)| is_hash(hash)) {
+                    let text = "it is a password file of Mosquitto, whose users `outpost import mosquitto` carries over";
+                    return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, text));
+                }
                 let is_usable = is_hash(&hash);
                 is_usable
                     .then_some(hash)

@@ -11,7 +11,7 @@ use toml::{Table, Value};
 use super::files::File;
 use super::issue::{Issue, Origin, closest};
 use super::schema::{Field, Kind};
-use super::{Config, PUSHED_SECTIONS, Sources};
+use super::{Config, PUSHED_SECTIONS, Sources, foreign};
 
 /// Largest configuration file. Lower: long lists do not fit; higher: a wrong path makes the node read a huge file.
 pub const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -83,6 +83,12 @@ impl Tree {
 
     fn read_text(&mut self, path: &Path, text: &str, fields: &[Field]) {
         let (table, errors) = DeTable::parse_recoverable(text);
+        if !errors.is_empty()
+            && let Some(kind) = foreign::of_mosquitto(text)
+        {
+            let help = Some(foreign::HELP.into());
+            return self.issue(Origin::in_file(path, text, 0), "", kind.into(), help);
+        }
         for error in &errors {
             let at = error.span().map_or(0, |span| span.start);
             self.issue(

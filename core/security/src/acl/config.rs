@@ -5,7 +5,7 @@ use std::fmt;
 use outpost_model::TopicFilter;
 use serde::Deserialize;
 
-use super::{AclError, Action, Subject};
+use super::{AclError, Action, Subject, is_at};
 
 /// The section `[acl]`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
@@ -25,6 +25,12 @@ pub struct Rule {
     pub access: Access,
     /// The topics, as a filter. `%c` stands for the client id and `%u` for the user name of the subject.
     pub filter: String,
+    /// A rule with a higher priority goes before all rules with a lower one, whatever their filters.
+    #[serde(default)]
+    pub priority: u8,
+    /// The rule applies only to clients of these listeners, which have a [`LISTENER_ROLE`](super::LISTENER_ROLE).
+    #[serde(default)]
+    pub listeners: Option<Vec<String>>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -58,6 +64,10 @@ pub enum Who {
 }
 
 impl Rule {
+    pub(super) fn applies_to(&self, who: &Subject) -> bool {
+        self.who.fits(who, self.effect) && is_at(self.listeners.as_deref(), &who.roles)
+    }
+
     pub(super) fn check(&self, index: usize) -> Result<(), AclError> {
         let filter = TopicFilter::new(self.filter.as_str()).map_err(|source| AclError::Filter {
             rule: index,
@@ -92,7 +102,14 @@ impl fmt::Display for Rule {
             Who::User(name) => write!(f, "user:{name}"),
             Who::Client(id) => write!(f, "client:{id}"),
             Who::Role(role) => write!(f, "role:{role}"),
+        }?;
+        if let Some(listeners) = &self.listeners {
+            write!(f, " at the listeners {listeners:?}")?;
         }
+        if self.priority > 0 {
+            write!(f, " with priority {}", self.priority)?;
+        }
+        Ok(())
     }
 }
 

@@ -1,4 +1,4 @@
-//! Rules that can never decide. A wider filter is less specific, so only a rule with the same filter hides another.
+//! Rules that can never decide. Only rules with the same filter are compared, as a wider filter is less specific.
 
 use std::collections::HashMap;
 
@@ -15,12 +15,15 @@ pub fn hidden_rules(rules: &[Rule]) -> Vec<(usize, Vec<usize>)> {
         let hider = |action| {
             lists.into_iter().flatten().flatten().copied().find(|at| {
                 let other = &rules[*at];
-                let wins = if other.effect == rule.effect {
+                let wins = if other.priority != rule.priority {
+                    other.priority > rule.priority
+                } else if other.effect == rule.effect {
                     *at < index
                 } else {
                     other.effect == Effect::Deny
                 };
-                wins && other.access.includes(action) && includes(other, &rule.who)
+                let is_everywhere = other.listeners.is_none() || other.listeners == rule.listeners;
+                wins && is_everywhere && other.access.includes(action) && includes(other, &rule.who)
             })
         };
         let actions =

@@ -50,7 +50,7 @@ impl Acl {
 }
 
 /// Examples of the topics that two filters share, as general as possible.
-fn shared_topics(a: &str, b: &str) -> Vec<String> {
+pub(super) fn shared_topics(a: &str, b: &str) -> Vec<String> {
     if a.starts_with('$') != b.starts_with('$') {
         return Vec::new();
     }

@@ -41,6 +41,62 @@ fn the_most_specific_rule_decides_and_between_equals_deny_wins() {
 }
 
 #[test]
+fn a_higher_priority_goes_before_a_more_specific_filter() {
+    let first = |rule| Rule { priority: 1, ..rule };
+    let rules = [
+        allow(Who::Everyone, Access::ReadWrite, "plant/door/1"),
+        first(deny(Who::Everyone, Access::ReadWrite, "plant/#")),
+        first(allow(Who::Everyone, Access::Read, "plant/lamp/#")),
+        deny(Who::Everyone, Access::Read, "plant/lamp/#"),
+    ];
+    check(&rules, &device("7"), Action::Write, "plant/door/1", Some(1), false);
+    check(&rules, &device("7"), Action::Read, "plant/lamp/#", Some(2), true);
+    assert_eq!(hidden_rules(&rules), [(3, vec![2])]);
+}
+
+#[test]
+fn a_rule_with_listeners_applies_only_to_their_clients() {
+    let at = |name: &str| Subject {
+        roles: [format!("{LISTENER_ROLE}{name}").into()].into(),
+        ..device("7")
+    };
+    let inside =
+        Rule { listeners: Some(vec!["inside".into()]), ..allow(Who::Everyone, Access::Read, "#") };
+    let rules = [inside.clone()];
+    check(&rules, &at("inside"), Action::Read, "a", Some(0), true);
+    check(&rules, &at("outside"), Action::Read, "a", None, false);
+    check(&rules, &device("7"), Action::Read, "a", None, false);
+    assert_eq!(hidden_rules(&[inside, allow(Who::Everyone, Access::Read, "#")]), []);
+}
+
+#[test]
+fn rules_that_mosquitto_orders_the_other_way_are_found() {
+    let pairs =
+        |rules: [Rule; 2]| compile(true, rules.into()).unlike_mosquitto(|_| vec!["staff".into()]);
+    let (ann, all) = (|| Who::User("ann".into()), Access::ReadWrite);
+    let shut_out = || deny(ann(), all, "#");
+    assert_eq!(pairs([shut_out(), allow(Who::Everyone, all, "dev/%u/#")]), [(1, 0)]);
+    assert_eq!(pairs([shut_out(), allow(ann(), Access::Read, "a/b")]), [(1, 0)]);
+    assert_eq!(pairs([shut_out(), allow(Who::Role("staff".into()), all, "a")]), [(1, 0)]);
+    assert_eq!(
+        pairs([deny(Who::Anonymous, all, "a/#"), allow(Who::Anonymous, all, "a/b")]),
+        [(1, 0)]
+    );
+    assert_eq!(
+        pairs([deny(Who::Everyone, all, "+/b"), allow(Who::Everyone, all, "a/#")]),
+        [(1, 0)]
+    );
+    assert_eq!(pairs([deny(Who::Everyone, all, "keys/#"), allow(ann(), all, "#")]), [(0, 1)]);
+
+    assert_eq!(pairs([Rule { priority: 1, ..shut_out() }, allow(Who::Everyone, all, "a")]), []);
+    assert_eq!(pairs([shut_out(), allow(Who::User("bob".into()), all, "a")]), []);
+    assert_eq!(pairs([shut_out(), allow(Who::Role("guest".into()), all, "a")]), []);
+    assert_eq!(pairs([deny(ann(), all, "a/b"), allow(ann(), all, "a/#")]), []);
+    assert_eq!(pairs([deny(ann(), Access::Write, "#"), allow(ann(), Access::Read, "a")]), []);
+    assert_eq!(pairs([deny(Who::Everyone, all, "#"), allow(ann(), all, "a/#")]), []);
+}
+
+#[test]
 fn a_filter_that_reaches_a_denied_topic_is_not_allowed_as_a_whole() {
     let rules = [
         allow(Who::Everyone, Access::Read, "plant/#"),
@@ -272,7 +328,7 @@ fn naive(rules: &[Rule], who: &Subject, action: Action, topic: &str) -> bool {
             "+" => 1,
             _ => 2,
         });
-        let rank = rank.chain([3]).collect::<Vec<u8>>();
+        let rank = [rule.priority].into_iter().chain(rank).chain([3]).collect::<Vec<u8>>();
         let denies = rule.effect == Effect::Deny;
         if fits && best.as_ref().is_none_or(|best| (&rank, denies) > (&best.0, best.1)) {
             best = Some((rank, denies));
@@ -292,12 +348,17 @@ fn some_rules() -> impl Strategy<Value = Vec<Rule>> {
     let effect = prop_oneof![2 => Just(Effect::Allow), 1 => Just(Effect::Deny)];
     let filter =
         prop_oneof![3 => some_filter(), 1 => some_filter().prop_map(|f| f.replace('c', "x%c"))];
-    let rule = (effect, who, access, filter).prop_map(|(effect, who, access, filter)| Rule {
-        effect,
-        who,
-        access,
-        filter,
-    });
+    let priority = prop_oneof![3 => Just(0_u8), 1 => Just(1_u8)];
+    let rule = (effect, who, access, filter, priority).prop_map(
+        |(effect, who, access, filter, priority)| Rule {
+            effect,
+            who,
+            access,
+            filter,
+            priority,
+            listeners: None,
+        },
+    );
     prop::collection::vec(rule, 0..12)
 }
 
@@ -362,9 +423,9 @@ fn device(id: &str) -> Subject {
 }
 
 fn allow(who: Who, access: Access, filter: &str) -> Rule {
-    Rule { effect: Effect::Allow, who, access, filter: filter.into() }
+    Rule { effect: Effect::Allow, who, access, filter: filter.into(), priority: 0, listeners: None }
 }
 
 fn deny(who: Who, access: Access, filter: &str) -> Rule {
-    Rule { effect: Effect::Deny, who, access, filter: filter.into() }
+    Rule { effect: Effect::Deny, who, access, filter: filter.into(), priority: 0, listeners: None }
 }

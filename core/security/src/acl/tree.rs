@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use super::Subject;
 use super::template::{Filled, Template};
 
-/// Ranks of a level among rules that match one topic; the highest decides. A rule's rank is the list of these.
+/// Ranks of a level among rules that match one topic; the highest decides. A rule's rank is its priority, then these.
 const ANY_BELOW: u8 = 0;
 const ANY_LEVEL: u8 = 1;
 const PLAIN: u8 = 2;
@@ -46,9 +46,9 @@ type Found<'f, 'a> = &'f mut dyn FnMut(&'a [u8], usize);
 
 impl Tree {
     /// Adds a rule under its checked filter.
-    pub(super) fn insert(&mut self, filter: &str, rule: usize) {
+    pub(super) fn insert(&mut self, filter: &str, priority: u8, rule: usize) {
         let mut at = 0;
-        let mut rank = Vec::new();
+        let mut rank = vec![priority];
         for level in filter.split('/') {
             if level == "#" {
                 rank.push(ANY_BELOW);

@@ -11,6 +11,7 @@ use outpost_security::digest::fingerprint;
 use outpost_security::password;
 
 use super::{Account, NodeGate, Policy, token};
+use crate::config::UserNames;
 use crate::system::clock;
 
 /// Shared by all sessions with this role.
@@ -43,7 +44,8 @@ impl NodeGate {
                 account => admit(name, account.as_ref(), client_id, Proof::None),
             };
         }
-        if self.token_in(policy, credentials).is_some() {
+        let user_names = policy.settings.user_names(&origin.listener);
+        if user_names != UserNames::Ignored && self.token_in(policy, credentials).is_some() {
             return Admission::Slow;
         }
         let anonymous = policy.settings.anonymous.contains(&*origin.listener);
@@ -53,7 +55,9 @@ impl NodeGate {
                 ..Admitted::default()
             });
         }
-        let Some(name) = credentials.username.as_deref() else {
+        let Some(name) =
+            credentials.username.as_deref().filter(|_| user_names != UserNames::Ignored)
+        else {
             return if anonymous { Admission::user(None) } else { Admission::NotAuthorized };
         };
         let password = credentials.password.as_deref().unwrap_or_default();
@@ -62,6 +66,9 @@ impl NodeGate {
                 admit(name, Some(&account), client_id, account.proof())
             }
             Some((_, Account::Device(_))) => Admission::BadCredentials,
+            None if user_names == UserNames::Unchecked && !name.is_empty() => {
+                Admission::user(Some(name.into()))
+            }
             // The name holds only an SDK's description of itself, or this node verifies no names.
             None if anonymous && (without_query(name).is_empty() || !self.has_accounts(policy)) => {
                 Admission::user(None)
@@ -110,7 +117,17 @@ impl NodeGate {
         if who.user.is_none() && !policy.settings.anonymous.contains(&*origin.listener) {
             return Err("the listener no longer admits anonymous clients");
         }
+        self.check_listener(policy, origin, who, proof)?;
         let account = self.account_of(policy, who);
+        let is_unproved =
+            proof == Proof::None && who.user.is_some() && origin.certified_user().is_none();
+        if is_unproved
+            && policy.settings.listeners.contains_key(&*origin.listener)
+            && (account.is_some()
+                || policy.settings.user_names(&origin.listener) != UserNames::Unchecked)
+        {
+            return Err("the user name now needs a password");
+        }
         let until_ms =
             account.as_ref().map_or(Ok(None), |account| account.terms(&who.client_id))?;
         let is_removed = |name| self.devices.is_removed(name);

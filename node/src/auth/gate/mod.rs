@@ -2,6 +2,7 @@
 //!
 //! A name belongs to the first of these that has it. Each decision reads one version of the rules.
 
+mod listeners;
 mod login;
 mod role_lists;
 mod rules;
@@ -152,25 +153,34 @@ impl fmt::Debug for NodeGate {
 
 impl Gate for NodeGate {
     fn admit(&self, origin: &Origin, client_id: &str, credentials: &Credentials) -> Admission {
-        self.log_in(&self.policy.read(), origin, client_id, credentials)
+        let policy = self.policy.read();
+        self.at_listener(&policy, origin, self.log_in(&policy, origin, client_id, credentials))
     }
 
-    fn check_slowly(&self, _: &Origin, client_id: &str, credentials: &Credentials) -> Admission {
+    fn check_slowly(
+        &self,
+        origin: &Origin,
+        client_id: &str,
+        credentials: &Credentials,
+    ) -> Admission {
         let policy = self.policy.read().clone();
-        if let Some(token) = self.token_in(&policy, credentials) {
-            let checked = self.token_login(client_id).check(token);
-            return checked.map_or_else(Admission::Refused, Admission::Admit);
-        }
-        self.check_password(&policy, client_id, credentials)
+        let admission = match self.token_in(&policy, credentials) {
+            Some(token) => {
+                let checked = self.token_login(client_id).check(token);
+                checked.map_or_else(Admission::Refused, Admission::Admit)
+            }
+            None => self.check_password(&policy, client_id, credentials),
+        };
+        self.at_listener(&policy, origin, admission)
     }
 
-    fn begin(&self, _: &Origin, client_id: &str, method: &str) -> Option<Box<dyn Method>> {
+    fn begin(&self, origin: &Origin, client_id: &str, method: &str) -> Option<Box<dyn Method>> {
+        let policy = self.policy.read().clone();
         if method == token::METHOD && !self.tokens.is_empty() {
-            return Some(Box::new(self.token_login(client_id)));
+            return Some(policy.method_at(origin, Box::new(self.token_login(client_id))));
         }
-        let users =
-            self.policy.read().settings.scram.clone().filter(|_| method == scram::METHOD)?;
-        Some(Box::new(Scram::new(users, random::nonce())))
+        let users = policy.settings.scram.clone().filter(|_| method == scram::METHOD)?;
+        Some(policy.method_at(origin, Box::new(Scram::new(users, random::nonce()))))
     }
 
     fn standing(&self, origin: &Origin, who: &Identity, proof: Proof) -> Standing {
@@ -194,8 +204,7 @@ impl Gate for NodeGate {
         let roles = match self.account_of(&policy, who) {
             Some(Account::User(user)) => Arc::clone(&user.roles),
             Some(Account::Device(device)) => device.roles,
-            Some(Account::Dynsec(_)) => return None,
-            None => Roles::default(),
+            Some(Account::Dynsec(_)) | None => Roles::default(),
         };
         policy.settings.mount_point(&rules::subject(who, roles)).cloned()
     }

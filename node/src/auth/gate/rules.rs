@@ -35,9 +35,9 @@ impl NodeGate {
             Some(account) if account.is_disabled() => Authority::Disabled,
             Some(Account::User(user)) => Authority::Rules(subject(who, user.roles.clone())),
             Some(Account::Device(device)) => Authority::Rules(subject(who, device.roles)),
-            Some(Account::Dynsec(_)) => dynsec,
-            None if user.is_none() && policy.has_dynsec_for_anonymous() => dynsec,
-            None => Authority::Rules(subject(who, Roles::default())),
+            Some(Account::Dynsec(_)) if policy.has_dynsec_at(who) => dynsec,
+            None if user.is_none() && policy.has_dynsec_for_anonymous(who) => dynsec,
+            _ => Authority::Rules(subject(who, Roles::default())),
         }
     }
 }
@@ -96,15 +96,22 @@ impl Policy {
                 Verdict::Rule(acl, acl.decide(who, acl::Action::Read, topic))
             }
             (Some(acl), Action::Subscribe) => {
-                Verdict::Rule(acl, acl.decide_subscription(who, topic))
+                let decision = acl.decide_subscription(who, topic);
+                if !decision.allow && self.settings.grants_all_subscriptions && !is_control(topic) {
+                    let why = "security.grant_all_subscriptions is set, but no rule allows a topic of this filter";
+                    return Verdict::Fixed(true, why);
+                }
+                Verdict::Rule(acl, decision)
             }
         }
     }
 
-    fn has_dynsec_for_anonymous(&self) -> bool {
-        self.settings.acl.as_ref().is_some_and(|acl| {
-            self.dynsec.has_anonymous_group() || (self.settings.has_dynsec_file && acl.is_empty())
-        })
+    fn has_dynsec_for_anonymous(&self, who: &Identity) -> bool {
+        self.has_dynsec_at(who)
+            && self.settings.acl.as_ref().is_some_and(|acl| {
+                self.dynsec.has_anonymous_group()
+                    || (self.settings.has_dynsec_file && acl.is_empty())
+            })
     }
 }
 

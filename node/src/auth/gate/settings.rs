@@ -8,15 +8,22 @@ use outpost_security::acl::{Acl, AclConfig, Subject};
 use outpost_security::scram::Verifier;
 use sha2::{Digest, Sha256};
 
-use super::secret;
+use super::{listeners, secret};
 use crate::auth::scram::ScramUsers;
-use crate::config::{Config, Listener, Transport};
+use crate::config::{Config, Listener, Transport, UserNames};
 
 pub(super) struct Settings {
     /// Listeners that admit clients without a user name.
     pub anonymous: BTreeSet<String>,
     /// Listeners whose anonymous clients get no rights from their client id.
     pub unverified: BTreeSet<String>,
+    /// Every listener with its use of user names.
+    pub listeners: BTreeMap<String, UserNames>,
+    /// The roles that listeners give their clients.
+    pub listener_roles: BTreeMap<String, Arc<str>>,
+    /// Absent: all listeners.
+    pub dynsec_listeners: Option<Vec<String>>,
+    pub grants_all_subscriptions: bool,
     pub users: BTreeMap<String, UserEntry>,
     /// Users with SCRAM-SHA-256. Absent when there are none.
     pub scram: Option<Arc<ScramUsers>>,
@@ -37,6 +44,8 @@ pub(super) struct UserEntry {
     pub roles: Roles,
     /// Patterns of client ids that only this user may have; `*` matches any characters.
     pub client_ids: Vec<String>,
+    /// The listeners that take the password. Absent: all.
+    pub listeners: Option<Vec<String>>,
 }
 
 impl Settings {
@@ -51,6 +60,7 @@ impl Settings {
                 scram: verifier.as_ref().map(|verifier| secret(verifier.to_string().as_bytes())),
                 roles: user.roles.iter().map(|role| role.as_str().into()).collect(),
                 client_ids: user.client_ids.clone(),
+                listeners: user.listeners.clone(),
             };
             users.insert(user.name.clone(), entry);
             verifiers.extend(verifier.map(|verifier| (user.name.clone(), verifier)));
@@ -58,7 +68,18 @@ impl Settings {
         let rules = config.acl();
         let open = config.listeners().into_iter().filter(Listener::is_anonymous);
         let roles = config.security.role.iter();
+        let mounted = config.listener.iter();
+        let user_names =
+            |one: &Listener| if one.is_anonymous() { one.user_names } else { UserNames::Checked };
         Ok(Self {
+            listeners: config
+                .listeners()
+                .iter()
+                .map(|one| (one.name.clone(), user_names(one)))
+                .collect(),
+            listener_roles: listeners::roles(config),
+            dynsec_listeners: config.security.dynsec_listeners.clone(),
+            grants_all_subscriptions: config.security.grant_all_subscriptions,
             anonymous: open.map(|listener| listener.name).collect(),
             unverified: config
                 .listener
@@ -70,12 +91,20 @@ impl Settings {
             acl: rules.as_ref().map(Acl::compile).transpose().map_err(|error| error.to_string())?,
             mounts: roles
                 .filter_map(|role| Some((role.name.clone(), role.prefix()?.into())))
+                .chain(
+                    mounted
+                        .filter_map(|one| Some((listeners::role(&one.name), one.prefix()?.into()))),
+                )
                 .collect(),
             has_devices_file: config.security.devices_file.is_some(),
             has_dynsec_file: config.security.dynsec_file.is_some(),
             epoch: rules.as_ref().map_or(0, |rules| epoch_of(rules, &users)),
             users,
         })
+    }
+
+    pub fn user_names(&self, listener: &str) -> UserNames {
+        self.listeners.get(listener).copied().unwrap_or_default()
     }
 
     /// The mount point of the first role that has one.
