@@ -57,11 +57,6 @@ pub trait Board: Send + Sync {
         None
     }
 
-    /// Whether [`Board::poll`] only reads waiting bytes, so that a thread that must not block can call it.
-    fn polls_at_once(&self) -> bool {
-        false
-    }
-
     /// Passes on the edges that have arrived, at each turn of the port. Returns the longest wait until the next call.
     /// An error closes the board.
     fn poll(&self) -> Result<Option<Duration>, DriverError> {

@@ -41,12 +41,6 @@ pub trait Driver: Send {
         let _ = (edge, readings);
     }
 
-    /// A resource that shows the level of the only input, with its inactive and its active word. Most edges are then
-    /// published at once, without [`Driver::handle_edge`].
-    fn level(&self) -> Option<(&'static str, [&'static str; 2])> {
-        None
-    }
-
     fn poll_timeout(&self) -> Option<u64> {
         None
     }

@@ -44,7 +44,6 @@ pub use catalogue::{DriverSpec, Drivers, Open, Setting};
 pub use config::{ConfigError, DeviceConfig, HardwareConfig};
 pub use device::COMMANDS_WAITING_MAX;
 pub use driver::{Driver, DriverError, OpenDevice, Readings};
-pub use owner::EdgeWatch;
 pub use port::{Port, PortKind};
 pub use resource::{Report, Resource, Value, ValueType};
 pub use status::{DeviceState, DeviceStatus, Event};
@@ -59,11 +58,6 @@ pub trait Bus: Send + Sync + 'static {
     ///
     /// The channel is bounded; messages beyond its capacity are dropped and counted by the broker.
     fn subscribe(&self, filter: &str) -> mpsc::Receiver<BusMessage>;
-
-    /// Serves the watch on the thread that delivers messages, or drops it. Never waits.
-    fn watch(&self, watch: EdgeWatch) {
-        drop(watch);
-    }
 
     /// Reports a device that has been paused or quarantined. Never waits.
     fn quarantined(&self, device: &str, cause: &str) {

@@ -6,7 +6,6 @@
 //! ```
 //! An owner serves one opening of its port. Its state lies outside its thread, so a new thread continues when one hangs.
 
-mod edge_watch;
 mod protocol;
 mod turn;
 mod waker;
@@ -25,7 +24,6 @@ use crate::driver::{DeviceId, Protocol};
 use crate::port::address::{Address, Identity};
 use crate::port::lease::Lease;
 use crate::{Open, Port, PortKind};
-pub use edge_watch::EdgeWatch;
 use turn::Running;
 pub(crate) use waker::Waker;
 use worker::Worker;

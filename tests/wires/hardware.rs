@@ -192,7 +192,7 @@ async fn the_blinking_lamp_has_ten_lines_and_mistakes_in_it_are_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_edge_arrives_in_order_whichever_thread_reads_it() {
+async fn each_edge_arrives_in_order() {
     let rig = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = format!("tcp://{}", rig.local_addr().unwrap());
     let bell = Device { driver: "button".into(), line: 0, port, ..relay("bell") };
@@ -203,7 +203,7 @@ async fn each_edge_arrives_in_order_whichever_thread_reads_it() {
     let (mut wire, _) = within("the port", rig.accept()).await.unwrap();
     wire.set_nodelay(true).unwrap();
     assert_eq!(reader.next().await.payload, "released");
-    // Single presses, bursts of more than one read, and more presses than the data thread takes in a second.
+    // Single presses, bursts of more than one read, and a long series of presses.
     for (times, presses) in [(3, 1), (2, 200), (1_000, 1)] {
         for _ in 0..times {
             wire.write_all(&[0x80, 0].repeat(presses)).await.unwrap();

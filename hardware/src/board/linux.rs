@@ -106,10 +106,6 @@ impl Board for LinuxBoard {
         Some(self.epoll.as_fd())
     }
 
-    fn polls_at_once(&self) -> bool {
-        true
-    }
-
     fn poll(&self) -> Result<Option<Duration>, DriverError> {
         let inputs: Vec<_> = self.inputs.lock().iter().filter_map(Weak::upgrade).collect();
         let mut fds: Vec<_> =

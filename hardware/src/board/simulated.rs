@@ -114,10 +114,6 @@ impl Board for SimulatedBoard {
         self.feed.as_ref()?.fd()
     }
 
-    fn polls_at_once(&self) -> bool {
-        true
-    }
-
     fn poll(&self) -> Result<Option<Duration>, DriverError> {
         if let Some(feed) = &self.feed {
             let mut bytes = [0; 256];

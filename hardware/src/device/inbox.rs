@@ -7,9 +7,9 @@ use std::time::Duration;
 use tracing::warn;
 
 use super::{Device, Inner};
-use crate::board::Edge;
+use crate::board::{Edge, Edges};
 use crate::driver::COMMAND_BYTES_MAX;
-use crate::{BusMessage, DeviceState, Value};
+use crate::{BusMessage, Value};
 
 /// Commands that may wait for one driver. A further command replaces the oldest, which counts in
 /// `outpost_hardware_commands_rejected_total`. Lower: bursts lose commands; higher: a slow device lags behind.
@@ -149,13 +149,12 @@ impl Device {
         let _ = self.context.bus.publish(&topic, why.to_owned().into(), false); // counted above
     }
 
-    /// Whether an edge may skip the queue.
-    pub fn is_running_without_edges(&self) -> bool {
-        let inner = self.inner.lock();
-        inner.edges.is_empty() && inner.health.state() == DeviceState::Running
+    pub fn edges(self: &Arc<Self>) -> Edges {
+        let device = Arc::clone(self);
+        Arc::new(move |edge| device.queue_edge(edge))
     }
 
-    pub fn queue_edge(&self, edge: Edge) {
+    fn queue_edge(&self, edge: Edge) {
         let inner = &mut *self.inner.lock();
         let is_full = inner.edges.len() >= EDGES_WAITING_MAX;
         let dropped = u64::from(edge.missed) + u64::from(is_full);

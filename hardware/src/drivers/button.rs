@@ -29,10 +29,6 @@ impl Driver for Button {
         Ok(())
     }
 
-    fn level(&self) -> Option<(&'static str, [&'static str; 2])> {
-        Some((STATE, RELEASED_PRESSED))
-    }
-
     /// Each edge is published, so that a short press is not lost. The level read afterwards corrects dropped edges.
     fn handle_edge(&mut self, edge: Edge, readings: &mut Readings) {
         readings.push(STATE, RELEASED_PRESSED[usize::from(edge.active)]);

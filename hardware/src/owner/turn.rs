@@ -7,7 +7,7 @@ use outpost_peripherals::sampling::next_period_ms;
 
 use super::Seat;
 use super::worker::{CutOff, Next, Worker, earliest};
-use crate::board::{Edge, Edges};
+use crate::board::Edge;
 use crate::device::{Command, Device};
 use crate::port::lease::Lease;
 use crate::{Driver, DriverError, Open, OpenDevice, PortKind, Readings};
@@ -15,7 +15,6 @@ use crate::{Driver, DriverError, Open, OpenDevice, PortKind, Readings};
 pub(super) struct Running {
     silence: Option<String>,
     driver: Box<dyn Driver>,
-    level: Option<(&'static str, [&'static str; 2])>,
     read_ms: Option<u64>,
     timeout_ms: Option<u64>,
 }
@@ -41,23 +40,23 @@ impl Worker {
         Ok(due_ms.and_then(|due_ms| context.instant(due_ms)))
     }
 
-    fn open_driver(&self, seat: &Arc<Seat>) -> Result<(), CutOff> {
+    fn open_driver(&self, seat: &Seat) -> Result<(), CutOff> {
         let device = &seat.device;
         let Open::Driver(open) = device.spec.open else { return Ok(()) };
         device.handle_attempt();
         let port = seat.lease.lock().insert(Lease::default()).lend(&self.port());
         let driver = self.call_driver(device, || {
             let driver =
-                open(&OpenDevice { config: &device.config, port: &port, edges: seat.edges() })?;
+                open(&OpenDevice { config: &device.config, port: &port, edges: device.edges() })?;
             if let Some(resources) = driver.resources() {
                 device.set_resources(resources).map_err(DriverError::Failed)?;
             }
-            Ok((driver.level(), driver))
+            Ok(driver)
         })?;
-        if let Some((level, driver)) = driver {
+        if let Some(driver) = driver {
             let read_ms = Some(self.owner.context.now_ms());
             *seat.running.lock() =
-                Some(Running { silence: None, driver, level, read_ms, timeout_ms: None });
+                Some(Running { silence: None, driver, read_ms, timeout_ms: None });
             device.queue_on_start();
         }
         Ok(())
@@ -125,33 +124,6 @@ impl Worker {
             self.call(Some(device), self.deadline(), || lease.revoke())?;
         }
         Ok(())
-    }
-}
-
-impl Seat {
-    pub(super) fn shows_level(&self) -> bool {
-        self.running.lock().as_ref().is_some_and(|running| running.level.is_some())
-    }
-
-    fn edges(self: &Arc<Self>) -> Edges {
-        let seat = Arc::downgrade(self);
-        Arc::new(move |edge| {
-            if let Some(seat) = seat.upgrade().filter(|seat| !seat.publish_level(edge)) {
-                seat.device.queue_edge(edge);
-            }
-        })
-    }
-
-    /// `false`: the driver has to handle the edge. A driver in a call may publish an older level afterwards.
-    fn publish_level(&self, edge: Edge) -> bool {
-        let running = self.running.lock();
-        let level = running.as_ref().and_then(|running| running.level);
-        level.is_some_and(|(resource, words)| {
-            let readings = vec![(resource.to_owned(), words[usize::from(edge.active)].into())];
-            edge.missed == 0
-                && self.device.is_running_without_edges()
-                && self.device.handle_readings(Readings(readings), true).is_ok()
-        })
     }
 }
 

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use outpost_peripherals::health::Fault;
 use parking_lot::Mutex;
 
-use super::edge_watch::Lender;
 use super::{Claim, Owner, Watch};
 use crate::device::Device;
 use crate::port::open::open;
@@ -84,27 +83,15 @@ impl Worker {
         if owner.claim.get().is_none() && !owner.is_closing() {
             self.open()?;
         }
-        let (mut is_readable, mut last_id, mut lender) = (false, 0, Lender::default());
+        let (mut is_readable, mut last_id) = (false, 0);
         while !owner.is_closing() {
             let next = match owner.first.spec.open {
                 Open::Driver(_) => self.turn_of_drivers(is_readable)?,
                 Open::Protocol(open) => self.turn_of_protocol(open, &mut last_id)?,
             };
-            is_readable = !owner.is_closing() && self.wait(&mut lender, next);
+            is_readable = !owner.is_closing() && owner.waker.wait(self.port().fd(), next);
         }
         Ok(())
-    }
-
-    /// Returns whether the port is readable.
-    fn wait(&self, lender: &mut Lender, until: Option<Instant>) -> bool {
-        let Owner { context, waker, .. } = &*self.owner;
-        let shows_level = || self.owner.seats().iter().any(|seat| seat.shows_level());
-        match self.port() {
-            Port::Gpio(board) if board.polls_at_once() && shows_level() => {
-                lender.wait(&board, &*context.bus, waker, until)
-            }
-            port => waker.wait(port.fd(), until),
-        }
     }
 
     fn open(&self) -> Result<(), CutOff> {

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use outpost_actors::broker::Broker;
 use outpost_actors::shard::LocalPublish;
-use outpost_hardware::{Bus, BusFull, BusMessage, EdgeWatch};
+use outpost_hardware::{Bus, BusFull, BusMessage};
 use outpost_model::TopicFilter;
 use tokio::sync::mpsc;
 use tracing::warn;
 
-use crate::mqtt::data_thread::{Command, DataThreadHandle};
+use crate::mqtt::data_thread::DataThreadHandle;
 
 /// Messages that may wait for one device. When the queue is full, the newest message is dropped and counted in
 /// `outpost_hardware_dropped_total`. Lower: commands in quick succession are lost; higher: a slow device carries out
@@ -22,10 +22,6 @@ impl Bus for HardwareBus {
     fn publish(&self, topic: &str, payload: Bytes, retain: bool) -> Result<(), BusFull> {
         let publish = LocalPublish { retain, ..LocalPublish::new(topic, payload) };
         self.0.try_publish(publish).map_err(|_| BusFull)
-    }
-
-    fn watch(&self, watch: EdgeWatch) {
-        let _ = self.0.try_send(Command::WatchEdges(watch)); // the port's thread reads the edges then
     }
 
     fn quarantined(&self, device: &str, cause: &str) {

@@ -8,7 +8,6 @@
 use std::cell::RefCell;
 use std::io;
 use std::ops::ControlFlow;
-use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -16,7 +15,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::task::waker_ref;
-use outpost_hardware::EdgeWatch;
 use tokio::sync::mpsc;
 use tokio::task::LocalSet;
 
@@ -24,8 +22,8 @@ use super::handle::Command;
 use super::thread::DataThread;
 use super::timer::Timer;
 use crate::features::gateways::Gateways;
+use crate::mqtt::io_worker::IoWorker;
 use crate::mqtt::io_worker::reactor::{Reactor, ThreadWaker, WorkFlag};
-use crate::mqtt::io_worker::{IoWorker, Watch};
 use crate::mqtt::listen::Listening;
 use crate::mqtt::listen::handshake::Established;
 use crate::system::clock::now;
@@ -206,25 +204,10 @@ impl EventLoop {
                     let stream = Box::new(stream).into();
                     self.worker.accept(Established { origin, stream, permit });
                 }
-                Poll::Ready(Some(Command::WatchEdges(edges))) => {
-                    self.worker.spawn(read_edges(edges, Watch::new(self.worker.reactor())));
-                }
                 Poll::Ready(Some(command)) => data_thread.command(command),
             }
         }
         cx.waker().wake_by_ref();
         ControlFlow::Continue(())
-    }
-}
-
-async fn read_edges(mut edges: EdgeWatch, mut watch: Watch) {
-    let mut is_wanted = watch.drained(&edges.as_fd()).is_ok();
-    while is_wanted {
-        let is_readable = std::future::poll_fn(|cx| match edges.poll_ended(cx) {
-            Poll::Ready(()) => Poll::Ready(false),
-            Poll::Pending => watch.poll_readable(cx).map(|()| true),
-        });
-        is_wanted =
-            is_readable.await && edges.handle_readable() && watch.drained(&edges.as_fd()).is_ok();
     }
 }

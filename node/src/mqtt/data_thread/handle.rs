@@ -13,7 +13,6 @@ use outpost_actors::shard::{
     ActorInfo, ConnId, Incident, LocalPublish, Service, SessionView, Shard, ShardStats, TraceRecord,
 };
 use outpost_flow::Class;
-use outpost_hardware::EdgeWatch;
 use outpost_membership::PeerFrame;
 use outpost_model::{Message, Meter, NodeId, Now, Observe, TopicFilter};
 use outpost_mqtt::packet::ReasonCode;
@@ -66,8 +65,6 @@ pub enum Command {
     Tail(Weak<super::tail::Tail>),
     /// From the node itself: a listener opened after the start.
     Listen(Arc<Listening>),
-    /// From a GPIO port: read its edges on this thread.
-    WatchEdges(EdgeWatch),
     /// From a client in this process: accept it, through memory.
     Attach(Origin, DuplexStream, Permit),
     /// From a bridge: its link is up or down.

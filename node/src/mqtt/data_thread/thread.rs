@@ -70,9 +70,6 @@ pub struct DataThread {
     reads: Cell<usize>,
     gather: RefCell<Coalescer>,
     ticked_ms: Cell<u64>,
-    /// The node has published a retained message without a receipt in this turn, such as a reading. Its subscribers get it
-    /// before the store's thread wakes.
-    has_reading: Cell<bool>,
     /// The end of a turn is in progress. It carries out its own consequences.
     in_turn: Cell<bool>,
     pub(super) checks: Arc<Semaphore>,
@@ -113,7 +110,6 @@ impl DataThread {
             reads: Cell::new(0),
             gather: RefCell::new(gather),
             ticked_ms: Cell::new(0),
-            has_reading: Cell::new(false),
             in_turn: Cell::new(false),
             checks: Arc::new(Semaphore::new(PASSWORD_CHECKS_MAX)),
             long_credentials: Arc::new(Semaphore::new(LONG_CREDENTIALS_BYTES_MAX)),
@@ -198,9 +194,6 @@ impl DataThread {
         self.turn_due.set(false);
         worker.reset_shares();
         self.in_turn.set(true);
-        if self.has_reading.take() && self.reads.get() == 0 {
-            worker.flush_all();
-        }
         let now = self.read_at.take().unwrap_or_else(now);
         let synced = self.handle.synced();
         {
@@ -349,18 +342,13 @@ impl DataThread {
     pub(super) fn command(&self, command: Command) {
         let now = now();
         match command {
-            Command::Synced
-            | Command::Stop(_)
-            | Command::Attach(..)
-            | Command::Listen(_)
-            | Command::WatchEdges(_) => {}
+            Command::Synced | Command::Stop(_) | Command::Attach(..) | Command::Listen(_) => {}
             Command::StoreFailed(cause) => {
                 self.shard.borrow_mut().store_failed(cause, now);
                 // Pending work will not become durable. Dropping the senders reports that.
                 self.jobs.borrow_mut().clear();
             }
             Command::Publish(publish, waiting) => {
-                self.has_reading.set(self.has_reading.get() || publish.retain && waiting.is_none());
                 let job = waiting.map_or(0, |waiting| self.new_job(waiting));
                 self.shard.borrow_mut().publish(publish, job, now);
             }
