@@ -25,7 +25,7 @@ use crate::auth::devices::Devices;
 use crate::config::{Checks, Config, Listener};
 use crate::features::rules::modules::Modules;
 use crate::health::checks::Validity;
-use crate::http::{BoxFuture, Shortcut};
+use crate::http::BoxFuture;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::registry::Registry;
 use crate::reload::LiveConfig;
@@ -109,11 +109,6 @@ pub trait Feature: Send + Sync + 'static {
 
     fn routes(&self, api: &mut ServiceConfig) {
         let _ = api;
-    }
-
-    /// One of its routes that is so frequent that it is also served without the router. A node has one such route.
-    fn shortcut(&self) -> Option<Shortcut> {
-        None
     }
 
     /// Whether only the feature publishes on this topic. The HTTP API then rejects it.

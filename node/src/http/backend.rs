@@ -17,8 +17,6 @@ pub use super::node::drain::DrainRequest;
 pub use super::node::views::{ClientSearch, View};
 use super::routes::LedgerPage;
 
-use super::Shortcut;
-
 /// A future that may move between threads. Handlers run on the HTTP thread, the work runs elsewhere.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -49,11 +47,6 @@ pub trait Backend: Send + Sync + 'static {
     /// Adds the paths of the node's features to the API.
     fn routes(&self, api: &mut ServiceConfig) {
         let _ = api;
-    }
-
-    /// The route that is served without the router.
-    fn shortcut(&self) -> Option<Shortcut> {
-        None
     }
 
     /// Handles a shadow request like one that came by MQTT.

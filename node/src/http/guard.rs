@@ -7,7 +7,6 @@
 mod caller;
 mod controllers;
 mod credentials;
-mod grant;
 mod passwords;
 mod recording;
 mod request_counts;
@@ -45,7 +44,6 @@ use crate::reload::LiveConfig;
 use crate::system::clock::{self, CertificateClock};
 pub use caller::Caller;
 pub(super) use credentials::{COOKIE_NAME, bearer, session_cookie};
-pub(super) use grant::Grant;
 pub use recording::AuditDetail;
 use recording::Recording;
 pub(crate) use token_file::TokenFile;

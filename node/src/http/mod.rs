@@ -16,7 +16,6 @@ pub(crate) mod node;
 pub mod policy;
 mod routes;
 mod server;
-mod shortcut;
 mod transport;
 
 use std::time::Duration;
@@ -30,7 +29,6 @@ pub use guard::{AuditDetail, Caller, Guard, GuardParts};
 pub(crate) use guard::{HTTP_LISTENER, TokenFile, TopicRules};
 pub use routes::LedgerPage;
 pub use server::{HttpError, HttpServer};
-pub use shortcut::Shortcut;
 
 /// After this time a request gets 504. Shorter: a slow SD card's sync causes errors; longer: clients give up first.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

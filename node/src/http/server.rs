@@ -14,7 +14,6 @@ use actix_web::{App, rt};
 use super::backend::Backend;
 use super::error::BodyMax;
 use super::guard::{self, Guard};
-use super::shortcut::Front;
 use super::transport::Transport;
 use super::{error, routes};
 use crate::config::ListenHttp;
@@ -77,9 +76,8 @@ impl HttpServer {
             sockets.extend(stored.open_ipv6_loopback(HTTP, bind, address));
         }
         guard.write_local_token(sockets.iter().flat_map(TcpListener::local_addr));
-        let front = backend.shortcut().map(|shortcut| Front::new(shortcut, Arc::clone(&guard)));
         let transport =
-            Transport { sockets, tls: tls.clone(), connections: config.connections_max, front };
+            Transport { sockets, tls: tls.clone(), connections: config.connections_max };
         let config = config.clone();
         let (started, starting) = mpsc::sync_channel(1);
         let thread = std::thread::Builder::new()

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use actix_http::error::DispatchError;
 use actix_http::{Extensions, HttpService, Protocol};
-use actix_service::{ServiceFactoryExt, boxed, fn_service, map_config};
+use actix_service::{ServiceFactoryExt, fn_service, map_config};
 use actix_web::body::MessageBody;
 use actix_web::dev::{AppConfig, Server, ServiceFactory, ServiceRequest, ServiceResponse};
 use actix_web::{App, Error};
@@ -19,7 +19,6 @@ use tokio::net::TcpStream;
 
 use super::connection::{Connection, Places, Stream};
 use super::server::{HEAD_TIMEOUT, KEEP_ALIVE};
-use super::shortcut::Front;
 use crate::mqtt::listen::tls::Tls;
 use crate::mqtt::listen::tls_session;
 
@@ -40,7 +39,6 @@ pub(super) struct Transport {
     pub sockets: Vec<TcpListener>,
     pub tls: Option<Arc<Tls>>,
     pub connections: usize,
-    pub front: Option<Arc<Front>>,
 }
 
 impl Transport {
@@ -64,8 +62,7 @@ impl Transport {
             .max_concurrent_connections(self.connections)
             .shutdown_timeout(SHUTDOWN_S)
             .disable_signals();
-        let entrance =
-            Entrance { tls: self.tls, places: Places::new(self.connections), front: self.front };
+        let entrance = Entrance { tls: self.tls, places: Places::new(self.connections) };
         for socket in self.sockets {
             let (app, entrance, stopping) =
                 (app.clone(), entrance.clone(), server.graceful_shutdown_signal());
@@ -76,16 +73,13 @@ impl Transport {
                     async move { stopping.notified().await }
                 };
                 let http = HttpService::build()
-                    .graceful_shutdown_signal(stopped.clone())
+                    .graceful_shutdown_signal(stopped)
                     .on_connect_ext(connection_data(entrance.tls.clone()))
                     .keep_alive(KEEP_ALIVE)
                     .client_request_timeout(HEAD_TIMEOUT)
                     .client_disconnect_timeout(DISCONNECT_TIMEOUT)
                     .finish(map_config(app(), |()| AppConfig::default()));
-                // Boxed, so that a connection of the shortcut has no room reserved for the router's state.
-                let http = boxed::factory(http);
-                fn_service(move |socket| entrance.clone().establish(socket, stopped()))
-                    .and_then(http)
+                fn_service(move |socket| entrance.clone().establish(socket)).and_then(http)
             })?;
         }
         Ok(server.run())
@@ -109,14 +103,12 @@ fn connection_data(tls: Option<Arc<Tls>>) -> impl Fn(&Connection, &mut Extension
 struct Entrance {
     tls: Option<Arc<Tls>>,
     places: Arc<Places>,
-    front: Option<Arc<Front>>,
 }
 
 impl Entrance {
     async fn establish(
         self,
         socket: TcpStream,
-        stopping: impl Future<Output = ()>,
     ) -> Result<(Connection, Protocol, Option<SocketAddr>), DispatchError> {
         let remote = socket.peer_addr().ok();
         // A streamed body would otherwise wait for the acknowledgement of its head.
@@ -127,14 +119,7 @@ impl Entrance {
             Some(tls) => Box::pin(secure(socket, tls, remote)).await?,
             None => Box::new(socket),
         };
-        let mut connection = Connection::new(stream, remote, self.places);
-        if let Some(front) = self.front {
-            connection = tokio::select! {
-                for_router = front.serve(connection) => for_router?,
-                () = stopping => return Err(io::Error::other("the node stops").into()),
-            };
-        }
-        Ok((connection, Protocol::Http1, remote))
+        Ok((Connection::new(stream, self.places), Protocol::Http1, remote))
     }
 }
 

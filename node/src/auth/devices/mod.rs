@@ -88,11 +88,6 @@ impl Devices {
         self.0.changed.subscribe()
     }
 
-    /// The present number of [`Self::watch`].
-    pub fn version(&self) -> u64 {
-        *self.0.changed.borrow()
-    }
-
     fn with_file<T>(&self, file: &DeviceFile, read: impl FnOnce(Fleet<'_>) -> T) -> T {
         self.0.registry.read(|table| read(Fleet { file, table, node: self.node() }))
     }

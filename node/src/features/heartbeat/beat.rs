@@ -49,14 +49,14 @@ pub(super) async fn beat(
 }
 
 /// A device whose heartbeats count.
-pub(super) struct Sender {
+struct Sender {
     id: String,
     topic: String,
     group: String,
 }
 
 impl Tracker {
-    pub(super) fn admit(&self, id: &str, rules: &TopicRules) -> Result<Sender, ApiError> {
+    fn admit(&self, id: &str, rules: &TopicRules) -> Result<Sender, ApiError> {
         let settings = &self.config().heartbeat;
         check_name(id).map_err(|why| ApiError::bad_request(why.to_string()))?;
         let (own, listed) = (rules.own_identity(id)?, self.devices.get(id));
@@ -75,7 +75,7 @@ impl Tracker {
     }
 
     /// A heartbeat counts before the rate is checked, so that one noisy device cannot take its group offline.
-    pub(super) fn record(&self, Sender { id, topic, group }: &Sender) -> Result<(), ApiError> {
+    fn record(&self, Sender { id, topic, group }: &Sender) -> Result<(), ApiError> {
         let (settings, now) = (&self.config().heartbeat, clock::now());
         self.received.fetch_add(1, Relaxed);
         let beat = self.presence.lock().handle_beat(id, topic, settings.tracked_max, now);

@@ -28,8 +28,8 @@ use tracing::warn;
 use crate::auth::devices::Devices;
 use crate::config::{Checks, Config};
 use crate::feature::{Configured, Context, Feature};
+use crate::http::BoxFuture;
 use crate::http::error::method_not_allowed;
-use crate::http::{BoxFuture, Shortcut};
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::reload::LiveConfig;
 use crate::system::clock;
@@ -118,14 +118,6 @@ impl Feature for Heartbeats {
                     .default_service(only("PUT")),
             )
             .service(web::resource("/ws/status").get(socket::open).default_service(only("GET")));
-    }
-
-    fn shortcut(&self) -> Option<Shortcut> {
-        let tracker = Arc::clone(&self.tracker);
-        Some(Shortcut::new("PUT", "/api/v1/devices/{name}/heartbeat", move |id, rules| {
-            let (tracker, sender) = (Arc::clone(&tracker), tracker.admit(id, rules)?);
-            Ok(Box::new(move || tracker.record(&sender)))
-        }))
     }
 
     fn observe<'a>(&'a self, meter: &'a mut (dyn Meter + Send)) -> BoxFuture<'a, ()> {

@@ -24,9 +24,6 @@ pub const COOKIE_NAME: &str = "__Host-outpost";
 /// Header for the session token in the SDKs of AWS. Their `Authorization` is a signature.
 const SESSION_TOKEN: &str = "x-amz-security-token";
 
-/// The kind of credentials that [`Guard::by_device_key`] checks.
-pub(super) const DEVICE_KEY: &str = "device_key";
-
 impl Guard {
     /// An open route ignores credentials that are not this node's, such as those for a proxy or for AWS.
     pub(super) async fn identify(
@@ -159,7 +156,7 @@ impl Guard {
             user: Some(admitted.user?),
             roles: admitted.roles,
         };
-        Some(Caller::device(identity, DEVICE_KEY, from))
+        Some(Caller::device(identity, "device_key", from))
     }
 }
 

@@ -13,8 +13,8 @@ use crate::http::error::ApiError;
 
 /// Each check returns the topic below the device's mount point. An API role covers all topics.
 pub struct TopicRules {
-    pub(super) guard: Data<Guard>,
-    pub(super) caller: Caller,
+    guard: Data<Guard>,
+    caller: Caller,
 }
 
 impl TopicRules {

@@ -91,10 +91,6 @@ impl Backend for NodeBackend {
         super::live::routes(api, &self.live);
     }
 
-    fn shortcut(&self) -> Option<super::Shortcut> {
-        self.features.iter().find_map(|feature| feature.shortcut())
-    }
-
     fn cluster(&self) -> BoxFuture<'_, Option<serde_json::Value>> {
         Box::pin(async move {
             let mut status = self.cluster.status()?;
