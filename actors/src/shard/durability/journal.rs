@@ -105,6 +105,11 @@ impl<H> Journal<H> {
         self.busy
     }
 
+    /// Rows in the batch of this turn.
+    pub fn batch_len(&self) -> usize {
+        self.batch.len()
+    }
+
     pub fn put(&mut self, space: Space, key: impl Into<Bytes>, value: Bytes) {
         self.batch.push(Op::Put(space, key.into(), value));
     }

@@ -57,6 +57,17 @@ impl Shard {
         input: &[u8],
         count_max: usize,
     ) -> Option<(usize, usize)> {
+        let taken = self.guard_sender(conn, |shard| shard.take_plain(conn, input, count_max));
+        // A closed connection has no use for the rest of its input.
+        taken.unwrap_or(Some((input.len(), 1)))
+    }
+
+    fn take_plain(
+        &mut self,
+        conn: ConnId,
+        input: &[u8],
+        count_max: usize,
+    ) -> Option<(usize, usize)> {
         let mark = self.mark();
         let (bytes, count) = match *input.first()? {
             FIRST_BYTE | FIRST_BYTE_ACKED if self.is_sample_due() => return None,
@@ -114,14 +125,23 @@ impl Shard {
     }
 
     fn pass_run(&mut self, recipients: &[Recipient], incoming: Incoming<'_>) {
-        let mut message = None;
+        let (mut message, mut has_failed) = (None, false);
         for recipient in recipients {
             let Recipient::Session { subscriber, session, no_local, ids, .. } = recipient else {
                 continue; // `fast_path_channel` has sessions only
             };
-            let is_own = *no_local && *session == incoming.from;
-            if is_own || (ids.is_empty() && self.pass_frames(*subscriber, *session, incoming)) {
+            if *no_local && *session == incoming.from {
                 continue;
+            }
+            let pass = |shard: &mut Self| {
+                ids.is_empty() && shard.pass_frames(*subscriber, *session, incoming)
+            };
+            match self.guard_recipient(*session, pass) {
+                Some(false) => {}
+                passed => {
+                    has_failed |= passed.is_none();
+                    continue;
+                }
             }
             debug_assert_eq!(
                 incoming.run.count, 1,
@@ -132,7 +152,7 @@ impl Shard {
                 Outgoing { message, qos: QoS::AtMostOnce, retain: false, ids, waits: false };
             self.forward(*subscriber, *session, outgoing);
         }
-        if message.is_some() {
+        if message.is_some() || has_failed {
             self.settle();
         }
     }

@@ -192,12 +192,14 @@ impl Shard {
                 self.forward(*subscriber, *session, outgoing);
                 continue;
             }
-            if let Some(subscriber) = self.scheduler.subscriber_mut(*subscriber) {
-                subscriber.forwarded += 1;
-            }
-            if self.push_qos1(*session, message) {
-                self.write_qos1(*session, incoming.plain);
-            }
+            self.guard_recipient(*session, |shard| {
+                if let Some(subscriber) = shard.scheduler.subscriber_mut(*subscriber) {
+                    subscriber.forwarded += 1;
+                }
+                if shard.push_qos1(*session, message) {
+                    shard.write_qos1(*session, incoming.plain);
+                }
+            });
         }
     }
 

@@ -6,6 +6,7 @@ pub(crate) mod channel;
 mod check;
 pub(crate) mod deliver;
 pub(crate) mod fast_path;
+mod fast_path_guard;
 pub(crate) mod fast_path_qos1;
 mod local_groups;
 pub(crate) mod publish;

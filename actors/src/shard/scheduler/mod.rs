@@ -105,6 +105,11 @@ impl Scheduler {
         self.probe.is_some()
     }
 
+    /// Whether the effects of a session's turn are being carried out.
+    pub(crate) fn is_in_turn(&self) -> bool {
+        self.in_turn
+    }
+
     pub(crate) fn is_idle(&self) -> bool {
         self.cells.is_idle()
     }
