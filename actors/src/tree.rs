@@ -3,10 +3,12 @@
 //! ```text
 //!  supervisor ─┬─ shard (runs its cells on a thread of its own)
 //!              ├─ shadow hub
-//!              └─ …
+//!              └─ tasks: bridges, sinks, revocations, health checks, …
 //! ```
 //! A child that fails is restarted by the same policy as a cell ([`outpost_flow::restart`]); its siblings do not notice.
 //! A supervisor never waits for a child: a start runs in a task of its own and reports back.
+
+mod task;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -20,6 +22,7 @@ use tracing::{error, info, warn};
 
 use crate::outages::Outages;
 use crate::shard::ActorInfo;
+pub use task::{TASK_ROLE, TaskGroup};
 
 /// Reason of a child that was stopped on purpose. Any other end is a failure.
 pub const STOPPED: &str = "stop";
@@ -245,12 +248,18 @@ impl Child {
             Health::Running | Health::Restarting { .. } => "restarting",
             Health::Quarantined { .. } => "quarantined",
         };
+        let ChildSpec { role, name, .. } = &self.spec;
+        // A user may give a bridge or a sink the name of a task.
+        let (id, weight) = match *role {
+            TASK_ROLE => (format!("{role}/{name}"), "task"),
+            _ => (name.clone(), "ractor"),
+        };
         ActorInfo {
-            id: self.spec.name.clone(),
+            id,
             parent: Some("node".to_owned()),
-            weight: "ractor",
-            role: self.spec.role,
-            name: self.spec.name.clone(),
+            weight,
+            role,
+            name: name.clone(),
             state,
             mailbox: 0,
             mailbox_max: 0,

@@ -90,14 +90,7 @@ impl Endpoint {
         let url = format!("{}{path}", self.url);
         let timeout =
             if path.starts_with("/api/v1/firmware/") { FIRMWARE_TIMEOUT } else { TIMEOUT };
-        let agent: ureq::Agent = ureq::Agent::config_builder()
-            .timeout_connect(Some(TIMEOUT))
-            .timeout_global(Some(timeout))
-            .http_status_as_error(false)
-            .proxy(None)
-            .tls_config(https::config(&self.url, self.cafile.as_deref())?)
-            .build()
-            .into();
+        let agent = outpost_system::http::agent(timeout, https::config(self)?);
         let token = token.map(|token| format!("Bearer {token}"));
         let answer = match (method, token) {
             (Method::Get, None) => agent.get(&url).call(),

@@ -14,6 +14,10 @@ pub struct Endpoint {
     pub url: String,
     pub token_file: Option<PathBuf>,
     pub cafile: Option<PathBuf>,
+    /// The `ca.pem` of the local configuration.
+    pub local_ca: Option<PathBuf>,
+    /// The certificate that the local configuration gives to the API.
+    pub local_certificate: Option<PathBuf>,
     /// Advice for a request that gets no answer.
     pub advice: String,
     /// The cause, where a local configuration exists and cannot be read.
@@ -30,6 +34,8 @@ impl Api {
             url: given.unwrap_or(DEFAULT_URL).to_owned(),
             token_file: self.token_file.clone(),
             cafile: self.cafile.clone(),
+            local_ca: None,
+            local_certificate: None,
             advice: "does a node run there? `outpost dev` starts one, --url names another".into(),
             unread: None,
             source: None,
@@ -55,9 +61,8 @@ impl Endpoint {
         if self.token_file.is_none() {
             self.token_file.clone_from(&local.config.listen.http.token_file);
         }
-        if self.cafile.is_none() && self.url.starts_with("https:") {
-            self.cafile = local.ca_file();
-        }
+        self.local_ca = local.ca_file();
+        self.local_certificate.clone_from(&local.config.listen.http.cert);
         self.advice = format!(
             "does the node of {} run? `{}` starts it, --url names another",
             local.file.display(),

@@ -1,46 +1,50 @@
 //! TLS for requests to a node's API: the trusted CAs, and remedies for failed handshakes.
 
-use std::path::Path;
 use std::sync::Arc;
 
-use outpost_cluster::files;
-use rustls::{CertificateError, Error};
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use outpost_system::tls::Trust;
+use outpost_system::{files, http};
+use rustls::{CertificateError, ClientConfig, Error};
 
+use super::endpoint::Endpoint;
 use super::failure::Failure;
 
-/// Trusts the CAs of `cafile`, or those of the system. Reads no file for plain HTTP.
-pub fn config(url: &str, cafile: Option<&Path>) -> Result<TlsConfig, Failure> {
-    let trusted = match (url.split_once("://"), cafile) {
-        (Some(("http", _)), _) => Vec::new(),
-        (Some(("https", _)), Some(file)) => {
-            files::certificates(file).map_err(|why| Failure::usage(format!("--cafile: {why}")))?
-        }
-        // Without the system's file the handshake fails, and its remedy names --cafile.
-        (Some(("https", _)), None) => {
-            files::certificates(Path::new(files::SYSTEM_CAS)).unwrap_or_default()
-        }
+/// `None`: plain HTTP, for which no file is read.
+///
+/// The node of this machine is reached at an address that a public CA cannot put into a certificate. So the names in the
+/// configured certificate count too, and without `--cafile` that certificate needs no CA.
+pub fn config(endpoint: &Endpoint) -> Result<Option<Arc<ClientConfig>>, Failure> {
+    let Endpoint { url, cafile, local_ca, local_certificate, .. } = endpoint;
+    match url.split_once("://") {
+        Some(("http", _)) => return Ok(None),
+        Some(("https", _)) => {}
         _ => {
             return Err(Failure::usage(format!(
                 "--url {url}: it must begin with http:// or https://"
             )));
         }
-    };
-    let trusted: Vec<_> = trusted.iter().map(|der| Certificate::from_der(der).to_owned()).collect();
-    Ok(TlsConfig::builder()
-        .root_certs(RootCerts::new_with_certs(&trusted))
-        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
-        .build())
+    }
+    let own = local_certificate.as_deref().and_then(|file| files::certificates(file).ok());
+    let (own, mut trust) = (own.unwrap_or_default(), Trust::default());
+    trust.add_names_of(&own);
+    if let Some(file) = cafile {
+        trust.add_file(file).map_err(|why| Failure::usage(format!("--cafile: {why}")))?;
+    } else {
+        trust.pin(&own);
+        // Without a usable CA the handshake fails, and its remedy names --cafile.
+        if let Some(file) = local_ca {
+            let _ = trust.add_file(file);
+        }
+        if !trust.knows_issuer(&own) {
+            let _ = trust.add_system();
+        }
+    }
+    Ok(Some(trust.client()))
 }
 
 /// `None`: the request failed for another reason than TLS.
 pub fn failure(url: &str, error: &ureq::Error) -> Option<Failure> {
-    let error: &Error = match error {
-        ureq::Error::Rustls(error) => error,
-        ureq::Error::Io(error) => error.get_ref()?.downcast_ref()?,
-        _ => return None,
-    };
-    let why = match error {
+    let why = match http::tls_error(error)? {
         Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
             "no trusted CA has signed its certificate; name the node's ca.pem with --cafile or OUTPOST_CAFILE".to_owned()
         }

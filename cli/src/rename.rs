@@ -5,8 +5,9 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use outpost_cluster::ca::{CA_FILE, CA_KEY_FILE, Ca, NODE_FILE, NODE_KEY_FILE, replace_file};
+use outpost_cluster::ca::{CA_FILE, CA_KEY_FILE, Ca, NODE_FILE, NODE_KEY_FILE};
 use outpost_security::identity::is_node_name;
+use outpost_system::replace_file;
 use serde::Deserialize;
 use toml::Spanned;
 
@@ -55,7 +56,7 @@ impl Rename {
         if *old == self.name {
             return Err(Failure::usage(format!("{file} names the node {old} already")));
         }
-        let text = outpost_cluster::files::read_text(&self.config)
+        let text = outpost_system::files::read_text(&self.config)
             .map_err(|why| Failure::new(format!("cannot read {file}: {why}")))?;
         let changed = renamed(&text, old, &self.name)
             .map_err(|why| Failure::new(format!("{file}: {why}")))?;
@@ -63,7 +64,7 @@ impl Rename {
             certify(&self.name, ca, cluster)?;
         }
         replace_file(&self.config, changed.as_bytes(), 0o644)
-            .map_err(|why| Failure::new(why.to_string()))?;
+            .map_err(|why| Failure::new(format!("cannot write {file}: {why}")))?;
         let mut said = format!("{old} is {} from its next start on\n", self.name);
         if now.cluster.is_some() {
             if self.ca.is_none() {

@@ -7,7 +7,7 @@ pub(crate) mod revocation;
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -15,14 +15,13 @@ use aws_lc_rs::digest;
 use outpost_security::eviction::EvictionError;
 use outpost_security::identity::{self, GENERATION_OID, IdentityKind};
 use outpost_security::pem;
+use outpost_system::files::{self, FileError, Pair};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, CidrSubnet,
     DistinguishedName, DnType, ExtendedKeyUsagePurpose, GeneralSubtree, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, NameConstraints, SanType,
 };
 use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer};
-
-use crate::files::{self, FileError, Pair};
 
 /// File name of the CA's certificate in a folder.
 pub const CA_FILE: &str = "ca.pem";
@@ -192,8 +191,8 @@ impl Issued {
     /// [`CaError::File`]; the key is written first, each file completely or not at all.
     pub fn write_as_node(&self, folder: &Path) -> Result<(), CaError> {
         fs::create_dir_all(folder).map_err(|cause| file_error("create", folder, cause))?;
-        replace_file(&folder.join(NODE_KEY_FILE), self.key_pem.as_bytes(), 0o600)?;
-        replace_file(&folder.join(NODE_FILE), self.cert_pem.as_bytes(), 0o644)
+        save(&folder.join(NODE_KEY_FILE), self.key_pem.as_bytes(), 0o600)?;
+        save(&folder.join(NODE_FILE), self.cert_pem.as_bytes(), 0o644)
     }
 }
 
@@ -227,23 +226,10 @@ pub(crate) fn read_text(path: &Path) -> Result<String, CaError> {
     files::read_text(path).map_err(|cause| file_error("read", path, cause))
 }
 
-/// Replaces a file atomically. The owner and mode of an existing file are kept, as a service may read it by its
-/// group.
-///
-/// # Errors
-/// [`CaError::File`] when writing fails; the old file stays.
-pub fn replace_file(path: &Path, content: &[u8], mode: u32) -> Result<(), CaError> {
-    let fresh = path.with_extension("new");
-    let _ = fs::remove_file(&fresh);
-    write_new(&fresh, content, mode)?;
-    if let Ok(old) = fs::metadata(path) {
-        // Without the right to set the group, the file must not become readable to another one.
-        if std::os::unix::fs::chown(&fresh, Some(old.uid()), Some(old.gid())).is_ok() {
-            fs::set_permissions(&fresh, old.permissions())
-                .map_err(|cause| file_error("set the mode of", &fresh, cause))?;
-        }
-    }
-    fs::rename(&fresh, path).map_err(|cause| file_error("replace", path, cause))
+/// [`outpost_system::replace_file`], with the path in its error.
+pub(crate) fn save(path: &Path, content: &[u8], mode: u32) -> Result<(), CaError> {
+    outpost_system::replace_file(path, content, mode)
+        .map_err(|cause| file_error("write", path, cause))
 }
 
 pub(crate) fn write_new(path: &Path, content: &[u8], mode: u32) -> Result<(), CaError> {

@@ -1,7 +1,6 @@
 //! The cluster side of a node: one UDP port and supervised tasks.
 
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,8 +12,7 @@ use outpost_model::NodeId;
 use outpost_security::identity;
 use quinn::{ConnectionError, Endpoint, Incoming, MtuDiscoveryConfig, TransportConfig, VarInt};
 use tokio::net::TcpListener;
-use tokio::sync::{Semaphore, mpsc};
-use tokio::task::JoinHandle;
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::timeout;
 
 use crate::ca;
@@ -26,16 +24,16 @@ use crate::eviction;
 use crate::join;
 use crate::link;
 use crate::links::Links;
-use crate::membership::{self, GOSSIP_QUEUE_MAX, Gossip, Members};
-use crate::mesh::{self, MeshDriver};
+use crate::membership::{GOSSIP_QUEUE_MAX, Gossip, Members};
+use crate::mesh::MeshDriver;
 use crate::peer_up::PeerLocks;
 use crate::quic_tasks::QuicTasks;
 use crate::sink::{CLOSED_NOT_A_NODE, CLOSED_SHUTDOWN, PeerSink};
-use crate::stale_links;
 use crate::stats::{ClusterCounters, ClusterStatus, LANES, RelayStatus, bump};
 use crate::status::status;
+use crate::tasks::{self, Diallers};
 use crate::tls::{self, NodeTls, TlsError};
-use crate::tunnel::{self, Tunnels};
+use crate::tunnel::Tunnels;
 use crate::udp::{self, UdpPort};
 
 /// Handshakes at once. Above this, clients must prove their address first; above twice this they are refused. Lower:
@@ -52,8 +50,6 @@ const REFUSAL_SILENCE: Duration = Duration::from_mins(1);
 const LEAVE_GRACE: Duration = Duration::from_millis(50);
 /// Interval of searches for a larger packet size. Each costs some ten kilobytes on a path with a small MTU.
 const MTU_SEARCH_INTERVAL: Duration = Duration::from_hours(24);
-/// Pause before a task that panicked is started again.
-const RESTART_PAUSE: Duration = Duration::from_millis(200);
 
 /// The cluster side did not start. Nothing runs.
 #[derive(Debug, thiserror::Error)]
@@ -81,7 +77,6 @@ pub enum StartError {
 /// A running cluster side. Dropping it ends its tasks; [`Cluster::shutdown`] also informs the peers.
 pub struct Cluster {
     pub(crate) context: Arc<Context>,
-    tasks: Vec<JoinHandle<()>>,
     tls_addr: Option<SocketAddr>,
 }
 
@@ -109,9 +104,9 @@ pub(crate) struct Context {
     pub(crate) peer_locks: PeerLocks,
     pub(crate) counters: ClusterCounters,
     gossip: mpsc::Sender<Gossip>,
-    /// `None` after the stop. A link that is still ending may find a node then, and a task that dials the node would
-    /// keep the port open for ever.
-    dialling: Mutex<Option<BTreeMap<NodeId, JoinHandle<()>>>>,
+    pub(crate) diallers: Diallers,
+    /// Ends all tasks.
+    pub(crate) is_stopped: watch::Sender<bool>,
     refusals: Mutex<BTreeMap<(std::net::IpAddr, String), Instant>>,
 }
 
@@ -168,15 +163,15 @@ impl Cluster {
             peer_locks: PeerLocks::default(),
             counters: ClusterCounters::default(),
             gossip,
-            dialling: Mutex::new(Some(BTreeMap::new())),
+            diallers: Diallers::default(),
+            is_stopped: watch::Sender::new(false),
             refusals: Mutex::default(),
             config,
         });
         tracing::info!(node = %context.config.name, %bound, advertised = %context.advertised, "cluster port is open");
         let tls_addr = listener.as_ref().and_then(|listener| listener.local_addr().ok());
-        let mut tasks = spawn_tasks(&context, inbox, incarnation);
-        tasks.extend(spawn_transport_tasks(&context, listener));
-        Ok(Self { context, tasks, tls_addr })
+        tasks::start(&context, inbox, incarnation, listener);
+        Ok(Self { context, tls_addr })
     }
 
     /// The local address of the TCP port, if one is configured.
@@ -198,7 +193,7 @@ impl Cluster {
         self.context.mesh.status()
     }
 
-    /// Loads changed certificate files, for new links. `None`: nothing has changed.
+    /// Polls the certificate files, and loads a change for new links at its second poll. `None`: nothing was loaded.
     pub fn reload_changed(&self) -> Option<Result<(), StartError>> {
         let context = &self.context;
         let reloaded = context.credentials.reload_changed(&context.config)?;
@@ -229,7 +224,7 @@ impl Cluster {
     pub async fn shutdown(self) {
         self.context.gossip(Gossip::Leave);
         tokio::time::sleep(LEAVE_GRACE).await;
-        self.context.stop(&self.tasks);
+        self.context.stop();
         let _ = timeout(Duration::from_secs(1), self.context.endpoint.wait_idle()).await;
         self.context.quic_tasks.abort();
     }
@@ -237,7 +232,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        self.context.stop(&self.tasks);
+        self.context.stop();
     }
 }
 
@@ -250,14 +245,8 @@ impl Context {
     }
 
     /// Starts a dial task for a node that gossip has found. Membership limits their number.
-    pub(crate) fn dial_member(self: &Arc<Self>, id: NodeId) {
-        let mut dialling = self.dialling.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(dialling) = dialling.as_mut() else { return };
-        if dialling.get(&id).is_none_or(JoinHandle::is_finished) {
-            let context = Arc::clone(self);
-            let keep = keep_running("dial", move || dial::member(Arc::clone(&context), id));
-            dialling.insert(id, tokio::spawn(keep));
-        }
+    pub(crate) fn dial_member(&self, id: NodeId) {
+        self.diallers.request(id);
     }
 
     /// Counts a refused peer, and logs it once a minute.
@@ -289,12 +278,10 @@ impl Context {
         tracing::error!("a link's task panicked; only that link restarts");
     }
 
-    fn stop(&self, tasks: &[JoinHandle<()>]) {
+    fn stop(&self) {
         self.endpoint.close(CLOSED_SHUTDOWN, b"the node stops");
         self.tunnels.close_all();
-        tasks.iter().for_each(JoinHandle::abort);
-        let dialling = self.dialling.lock().unwrap_or_else(PoisonError::into_inner).take();
-        dialling.iter().flat_map(BTreeMap::values).for_each(JoinHandle::abort);
+        self.is_stopped.send_replace(true);
     }
 }
 
@@ -319,84 +306,7 @@ pub(crate) fn reason(error: &impl std::fmt::Display) -> String {
     }
 }
 
-/// Restarts a task when it panics; returns when the task ends by itself.
-async fn keep_running<F, T>(name: &'static str, begin: F)
-where
-    F: Fn() -> T + Send,
-    T: Future<Output = ()> + Send + 'static,
-{
-    loop {
-        let mut task = AbortOnDrop(tokio::spawn(begin()));
-        match (&mut task.0).await {
-            Err(error) if error.is_panic() => {
-                tracing::error!(task = name, "a task panicked and restarts");
-                tokio::time::sleep(RESTART_PAUSE).await;
-            }
-            _ => return,
-        }
-    }
-}
-
-struct AbortOnDrop(JoinHandle<()>);
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
-fn spawn_tasks(
-    context: &Arc<Context>,
-    inbox: mpsc::Receiver<Gossip>,
-    incarnation: u64,
-) -> Vec<JoinHandle<()>> {
-    let inbox = Arc::new(tokio::sync::Mutex::new(inbox));
-    let for_membership = Arc::clone(context);
-    let membership = keep_running("membership", move || {
-        membership::run(Arc::clone(&for_membership), Arc::clone(&inbox), incarnation)
-    });
-    let for_accept = Arc::clone(context);
-    let accept = keep_running("accept", move || accept(Arc::clone(&for_accept)));
-    let mut tasks = vec![tokio::spawn(membership), tokio::spawn(accept)];
-    let for_mesh = Arc::clone(context);
-    tasks.push(tokio::spawn(keep_running("mesh", move || mesh::run(Arc::clone(&for_mesh)))));
-    for seed in &context.config.seeds {
-        let (context, seed) = (Arc::clone(context), seed.clone());
-        tasks.push(tokio::spawn(keep_running("seed", move || {
-            dial::seed(Arc::clone(&context), seed.clone())
-        })));
-    }
-    tasks
-}
-
-fn spawn_transport_tasks(
-    context: &Arc<Context>,
-    listener: Option<TcpListener>,
-) -> Vec<JoinHandle<()>> {
-    let probes = supervise("probes", context, stale_links::check_on_probes);
-    let addresses = context.config.addresses_file.clone().map(|file| {
-        supervise("addresses", context, move |context| {
-            stale_links::announce_start(context, file.clone())
-        })
-    });
-    let tunnels = listener.map(Arc::new).map(|listener| {
-        supervise("tunnels", context, move |context| {
-            tunnel::listener::run(context, Arc::clone(&listener))
-        })
-    });
-    [Some(probes), addresses, tunnels].into_iter().flatten().collect()
-}
-
-fn supervise<T: Future<Output = ()> + Send + 'static>(
-    name: &'static str,
-    context: &Arc<Context>,
-    begin: impl Fn(Arc<Context>) -> T + Send + 'static,
-) -> JoinHandle<()> {
-    let context = Arc::clone(context);
-    tokio::spawn(keep_running(name, move || begin(Arc::clone(&context))))
-}
-
-async fn accept(context: Arc<Context>) {
+pub(crate) async fn accept(context: Arc<Context>) {
     let permits = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     while let Some(incoming) = context.endpoint.accept().await {
         match Arc::clone(&permits).try_acquire_owned() {

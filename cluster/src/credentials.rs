@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::SystemTime;
+
+use outpost_system::follow::Follower;
 
 use crate::ca;
 use crate::cluster::{StartError, transport};
@@ -21,11 +22,8 @@ pub(crate) struct Credentials {
 /// The latest [`Credentials`], and the state of its files.
 pub(crate) struct CurrentCredentials {
     now: Mutex<Arc<Credentials>>,
-    seen: Mutex<Stamp>,
+    follower: Mutex<Follower>,
 }
-
-/// Time and length of each file; `None` for a missing one.
-type Stamp = Vec<Option<(SystemTime, u64)>>;
 
 impl Credentials {
     fn load(config: &ClusterConfig) -> Result<Self, StartError> {
@@ -41,39 +39,28 @@ impl Credentials {
 
 impl CurrentCredentials {
     pub(crate) fn load(config: &ClusterConfig) -> Result<Self, StartError> {
-        // Taken before the files are read, so that a change in between is noticed next time.
-        let seen = Mutex::new(stamp(config));
-        Ok(Self { now: Mutex::new(Arc::new(Credentials::load(config)?)), seen })
+        let mut follower = Follower::default();
+        let loaded = follower.load(&paths(config), || Credentials::load(config))?;
+        Ok(Self { now: Mutex::new(Arc::new(loaded)), follower: Mutex::new(follower) })
     }
 
     pub(crate) fn now(&self) -> Arc<Credentials> {
         Arc::clone(&self.now.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Reads the files again if one has changed; `None` otherwise. After an error the old certificates stay in use.
+    /// One poll of the files. `None`: none has changed, or one is still changing. After an error the old certificates stay in use.
     pub(crate) fn reload_changed(
         &self,
         config: &ClusterConfig,
     ) -> Option<Result<Arc<Credentials>, StartError>> {
-        let stamp = stamp(config);
-        let before = std::mem::replace(
-            &mut *self.seen.lock().unwrap_or_else(PoisonError::into_inner),
-            stamp.clone(),
-        );
-        (before != stamp).then(|| {
-            let current = Arc::new(Credentials::load(config)?);
-            *self.now.lock().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&current);
-            Ok(current)
-        })
+        let mut follower = self.follower.lock().unwrap_or_else(PoisonError::into_inner);
+        let loaded = follower.poll(&paths(config), || Credentials::load(config))?;
+        Some(loaded.map(Arc::new).inspect(|current| {
+            *self.now.lock().unwrap_or_else(PoisonError::into_inner) = Arc::clone(current);
+        }))
     }
 }
 
-fn stamp(config: &ClusterConfig) -> Stamp {
-    let files = [Some(&config.ca_pem), Some(&config.cert_pem), Some(&config.key_pem)];
-    let files = files.into_iter().chain([config.ca_key.as_ref()]).flatten();
-    let look = |path: &PathBuf| {
-        let file = std::fs::metadata(path).ok()?;
-        Some((file.modified().ok()?, file.len()))
-    };
-    files.map(look).collect()
+fn paths(config: &ClusterConfig) -> Vec<&PathBuf> {
+    [&config.ca_pem, &config.cert_pem, &config.key_pem].into_iter().chain(&config.ca_key).collect()
 }

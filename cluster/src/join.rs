@@ -255,7 +255,7 @@ pub async fn join(
     check_granted(&cert_pem, &ca_pem, &ca_der, &cluster, &request.name)?;
     let issued = Issued { cert_pem, key_pem: key.serialize_pem() };
     issued.write_as_node(&request.folder)?;
-    ca::replace_file(&request.folder.join(CA_FILE), ca_pem.as_bytes(), 0o644)?;
+    ca::save(&request.folder.join(CA_FILE), ca_pem.as_bytes(), 0o644)?;
     Ok(Joined { cluster, name: request.name, ca_fingerprint })
 }
 

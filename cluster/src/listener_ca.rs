@@ -17,7 +17,7 @@ use rustls::pki_types::CertificateDer;
 
 use crate::ca::{
     CA_FILE, CA_KEY_FILE, CA_VALID, CaError, Issued, common_name, dated, file_error, fingerprint,
-    read_authority, replace_file, write_new,
+    read_authority, save, write_new,
 };
 
 /// Longest common name in X.520. It is the user name of a device.
@@ -144,8 +144,8 @@ impl Issued {
     /// [`CaError::File`]; the key is written first, each file completely or not at all.
     pub fn write_as(&self, folder: &Path, name: &str) -> Result<(), CaError> {
         fs::create_dir_all(folder).map_err(|cause| file_error("create", folder, cause))?;
-        replace_file(&folder.join(format!("{name}.key")), self.key_pem.as_bytes(), 0o600)?;
-        replace_file(&folder.join(format!("{name}.pem")), self.cert_pem.as_bytes(), 0o644)
+        save(&folder.join(format!("{name}.key")), self.key_pem.as_bytes(), 0o600)?;
+        save(&folder.join(format!("{name}.pem")), self.cert_pem.as_bytes(), 0o644)
     }
 }
 

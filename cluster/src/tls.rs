@@ -9,6 +9,7 @@ use std::time::Duration;
 use ::aws_lc_rs::hmac;
 use outpost_model::NodeId;
 use outpost_security::identity::{Identity, IdentityKind};
+use outpost_system::files::{self, Pair};
 use quinn::crypto::rustls::{
     HandshakeData, NoInitialCipherSuite, QuicClientConfig, QuicServerConfig,
 };
@@ -27,7 +28,6 @@ use rustls::{
 
 use crate::ca::{self, CaError};
 use crate::config::ClusterConfig;
-use crate::files::{self, Pair};
 
 /// ALPN for links between nodes.
 pub(crate) const ALPN_LINK: &[u8] = b"outpost/2";

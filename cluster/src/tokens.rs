@@ -136,7 +136,7 @@ impl Tokens {
             return Ok(());
         }
         let names = format!("{}{name}\n", self.read_text(NAMES_FILE)?);
-        ca::replace_file(&self.folder.join(NAMES_FILE), names.as_bytes(), 0o600)
+        ca::save(&self.folder.join(NAMES_FILE), names.as_bytes(), 0o600)
     }
 
     /// The tokens that have not expired. Unreadable lines are dropped, so they admit nobody.
@@ -161,7 +161,7 @@ impl Tokens {
             format!("{} {} {}\n", t.hash, t.expires_s, t.name.as_deref().unwrap_or("*"))
         };
         let text: String = tokens.iter().map(line).collect();
-        ca::replace_file(&self.folder.join(TOKENS_FILE), text.as_bytes(), 0o600)
+        ca::save(&self.folder.join(TOKENS_FILE), text.as_bytes(), 0o600)
     }
 
     fn read_text(&self, file: &str) -> Result<String, CaError> {

@@ -127,6 +127,7 @@ async fn an_evicted_node_backs_off_and_links_with_a_new_certificate() {
     assert!(edge.own_eviction().is_some());
 
     plant.ca.issue_node("edge").unwrap().write_as_node(&plant.root.path().join("edge")).unwrap();
+    assert!(edge.reload_changed().is_none(), "the files may still be changing");
     edge.reload_changed().unwrap().unwrap();
     until("the problem is gone", || on_a.linked("edge") && edge.own_eviction().is_none()).await;
 }

@@ -49,6 +49,7 @@ async fn a_renewed_ca_is_taken_up_by_nodes_that_run() {
         ca.issue_node(name).expect("a certificate").write_as_node(&folder).expect("written");
     };
     renew("edge-a");
+    assert!(a.reload_changed().is_none(), "the files may still be changing");
     assert!(matches!(a.reload_changed(), Some(Ok(()))));
     assert_eq!(a.status().ca_fingerprint, ca.fingerprint());
     assert!(on_a.linked("edge-b"), "a link that is up stays up");
@@ -60,6 +61,7 @@ async fn a_renewed_ca_is_taken_up_by_nodes_that_run() {
     })
     .await;
     renew("edge-b");
+    assert!(b.reload_changed().is_none(), "the files may still be changing");
     assert!(matches!(b.reload_changed(), Some(Ok(()))));
     until("linked again", || on_a.linked("edge-b") && on_b.linked("edge-a")).await;
 }
@@ -70,6 +72,7 @@ async fn files_that_do_not_fit_are_not_taken_up() {
     let (a, _) = start(plant.config("edge-a", &[])).await;
     let before = a.status().ca_fingerprint;
     std::fs::write(plant.root.path().join("edge-a").join("ca.pem"), "no certificate").expect("ok");
+    assert!(a.reload_changed().is_none(), "the files may still be changing");
     assert!(matches!(a.reload_changed(), Some(Err(_))));
     assert!(a.reload_changed().is_none(), "told once");
     assert_eq!(a.status().ca_fingerprint, before);

@@ -82,6 +82,8 @@ impl Roster {
             if device.is_retired() || (listener.is_none() && !self.leaving.is_empty()) {
                 continue;
             }
+            // Only a panic ends a listener.
+            listener.take_if(|task| task.is_finished());
             listener.get_or_insert_with(|| tokio::spawn(Arc::clone(device).listen()));
             device.flush();
             if !device.has_owner() && device.due_ms().is_some_and(|due_ms| due_ms <= now_ms) {

@@ -44,6 +44,7 @@ use crate::registry::Registry;
 use crate::reload::{self, LiveConfig, Reloader};
 use crate::shadow::{ShadowActor, ShadowCommand, ShadowHandle, ShadowSpec};
 use crate::system::clock::CertificateClock;
+use crate::system::tasks::Tasks;
 use crate::telemetry::traces::Traces;
 
 pub(crate) mod core_settings;
@@ -74,7 +75,7 @@ pub enum StartError {
 /// Hooks for tests.
 #[derive(Clone, Default)]
 pub struct Hooks {
-    /// Called at every turn of a cell. It may panic.
+    /// Called at every turn of a cell, and whenever a task of the node wakes. It may panic.
     pub probe: Option<Probe>,
     /// The boards of the devices. Keep a clone to press simulated buttons.
     pub boards: Boards,
@@ -83,7 +84,7 @@ pub struct Hooks {
 pub struct Node {
     reloader: Reloader,
     listeners: Listeners,
-    watching: Vec<tokio::task::JoinHandle<()>>,
+    tasks: Tasks,
     data_thread: DataThreadHandle,
     shadows: ShadowHandle,
     tree: ActorRef<TreeMsg>,
@@ -315,16 +316,18 @@ impl Node {
             problems: problems.clone(),
             registry: registry.clone(),
         };
-        let (reloader, reloading) = Reloader::start(reloads, reloaded_parts);
+        let tasks = Tasks::new(&tree, hooks.probe.clone());
+        let reloader = Reloader::start(reloads, reloaded_parts, &tasks);
+        access.follow(&data_thread, &tasks);
         let mut node = Self {
             reloader,
-            watching: vec![reloading, tokio::spawn(access.follow(data_thread.clone()))],
             listeners,
             data_thread,
             shadows,
             tree,
             outages,
-            cluster: ClusterPart::new(&config),
+            cluster: ClusterPart::new(&config, tasks.new_group()),
+            tasks,
             features,
             http: Arc::default(),
             starting: Vec::new(),
@@ -386,10 +389,7 @@ impl Node {
         for starting in std::mem::take(&mut self.starting) {
             starting.end().await;
         }
-        for watching in std::mem::take(&mut self.watching) {
-            watching.abort();
-            let _ = watching.await;
-        }
+        self.tasks.stop().await;
         let http = self.http.lock().take();
         if let Some(http) = http {
             http.stop().await;

@@ -25,7 +25,6 @@ pub mod registry;
 pub mod reload;
 pub mod shadow;
 pub mod system;
-mod task_actor;
 pub mod telemetry;
 
 pub use assembly::{Hooks, Node, StartError};

@@ -1,1 +1,17 @@
-//! What the parts ask of the operating system: files, trusted CAs, and an HTTP client.
+//! What the parts ask of the operating system: files, trusted CAs, and an HTTP client. Each exists once, here.
+//!
+//! | to | use |
+//! |---|---|
+//! | read certificates, keys and secrets | [`files`] |
+//! | load a file again when it changes | [`follow::Follower`] |
+//! | write a file so that a crash leaves the old or the new one | [`replace_file`] |
+//! | decide which TLS servers to trust | [`tls::Trust`] |
+//! | send HTTP requests | [`http::agent`] |
+
+pub mod files;
+pub mod follow;
+pub mod http;
+mod replace;
+pub mod tls;
+
+pub use replace::{replace_file, replace_file_as};

@@ -1,5 +1,8 @@
 //! Changes of users, keys and roles while their clients are connected, and mount points.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+
 use outpost_node::Hooks;
 use outpost_node::config::{Acl, Config, Effect, Role};
 use outpost_security::devices::KeyHash;
@@ -10,7 +13,7 @@ use crate::support::node::TestNode;
 use crate::support::outpost::{Running, outpost, outpost_in};
 use crate::support::scratch::Scratch;
 use crate::support::tools::tool;
-use crate::support::until;
+use crate::support::{http, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_disconnects_only_the_clients_whose_login_has_ended() {
@@ -82,7 +85,7 @@ async fn a_connected_device_follows_its_line_in_the_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_revoked_certificate_loses_its_connection() {
+async fn a_revoked_certificate_loses_its_connection_also_after_a_panic_of_the_task() {
     const CA: &str = "openssl ca -config ca.cnf -cert ca.pem -keyfile ca.key";
     let files = Scratch::with(&format!(
         r"outpost cert ca --dir .; outpost cert server localhost --dir .; touch index; echo 01 > number
@@ -93,8 +96,16 @@ async fn a_revoked_certificate_loses_its_connection() {
     .await;
     let mut listener = files.listener("server.pem", "server.key", Some("ca.pem"));
     listener.client_crl = Some(files.path("crl"));
-    let node =
-        TestNode::start_with(|config| config.listener.push(listener), Hooks::default()).await;
+    let is_armed = Arc::new(AtomicBool::new(false));
+    let trigger = Arc::clone(&is_armed);
+    let probe = move |role: &str, name: &str| {
+        assert!(
+            (role, name) != ("task", "revocations") || !trigger.swap(false, SeqCst),
+            "a defect"
+        );
+    };
+    let hooks = Hooks { probe: Some(Arc::new(probe)), ..Hooks::default() };
+    let node = TestNode::start_with(|config| config.listener.push(listener), hooks).await;
     let boss = Client::connect(node.mqtt(), Options::v5("boss")).await;
     boss.retain("t", "connected", 1).await;
     let [mut lamp, mut stolen] = ["lamp", "stolen"].map(|name| {
@@ -108,6 +119,16 @@ async fn a_revoked_certificate_loses_its_connection() {
     });
     lamp.says("connected").await;
     stolen.says("connected").await;
+    is_armed.store(true, SeqCst);
+    until("the task has restarted", async || {
+        let tasks = http::get(node.http(), "/api/v1/actors?role=task").await.1;
+        tasks["actors"].as_array().expect("a list").iter().any(|task| {
+            task["name"] == "revocations"
+                && task["restarts"] == 1
+                && task["cause"] == "the task panicked: a defect"
+        })
+    })
+    .await;
     files.ok(&format!("{CA} -revoke stolen.pem; {CA} -gencrl -out crl")).await;
     stolen.wait().await;
     boss.publish("t", "still here", 1).await;

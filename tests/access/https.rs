@@ -35,7 +35,6 @@ async fn the_api_serves_https_and_takes_up_a_renewed_certificate() {
     assert!(node.listeners().reload()[0].outcome.is_err(), "the key is still the old one");
     files.ok(&curl("old")).await;
     files.ok("cp new/server.key old/").await;
-    node.listeners().reload_changed();
     until("the new certificate is served", async || files.run(&curl("new")).await.code == Some(0))
         .await;
     files.ok(&format!("OUTPOST_CAFILE=new/ca.pem outpost shadow get lamp --url {url}")).await;

@@ -2,6 +2,7 @@
 
 pub mod api_roles;
 pub mod audit;
+pub mod certificates;
 pub mod changes;
 pub mod devices;
 pub mod dynsec;

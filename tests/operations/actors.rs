@@ -100,6 +100,21 @@ async fn a_session_that_panics_costs_its_own_connection_and_no_message() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_tasks_of_a_node_are_listed_among_its_actors() {
+    let node = TestNode::start().await;
+    let url = format!("http://{}", node.http());
+    let shown = outpost(&["actors", "--role", "task", "--url", &url]).await.stdout;
+    let names = "reload accounts device-file device-sharing health-checks audit-log jwt-keys live-data departures \
+        firmware heartbeats span-export hardware-settings";
+    for name in names.split(' ') {
+        assert!(shown.contains(name), "{name} is missing in {shown}");
+        until(name, async || actor(node.http(), "task", name).await["state"] == "running").await;
+        assert_eq!(actor(node.http(), "task", name).await["restarts"], 0, "{name}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_channel_that_panics_again_and_again_is_put_aside_and_shown() {
     let bomb = Arc::new(Bomb::default());
     let node = TestNode::start_with(|_| {}, bomb.hooks("channel", "bad/topic")).await;

@@ -1,23 +1,111 @@
-//! The supervised actor of a bridge or exporter. It fails when its task ends, and the supervisor starts both again.
+//! Tasks as children of the supervision tree. The actor of a task fails when the task ends, and the tree starts both again.
 
-use outpost_actors::cell::panic_text;
-use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
+use std::future::pending;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
-use crate::http::BoxFuture;
+use super::{ChildSpec, StartChild};
+use crate::cell::panic_text;
 
-type Task = BoxFuture<'static, ()>;
+/// The role of a task that has no role of its own.
+pub const TASK_ROLE: &str = "task";
 
-#[derive(Debug)]
-pub(crate) enum TaskMsg {
-    /// From the task: it ended, with this cause.
-    Ended(String),
+type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+type Begin = Arc<dyn Fn() -> Task + Send + Sync>;
+
+impl ChildSpec {
+    /// A task that runs as long as the tree. The tree calls `begin` again after the task has panicked or returned.
+    ///
+    /// State that must outlive a panic belongs to `begin`, not to the future.
+    pub fn task<F>(name: impl Into<String>, begin: impl Fn() -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        supervised(name.into(), Arc::new(move || Box::pin(begin())))
+    }
+
+    /// Lists the child under a role of its own, such as `bridge`.
+    #[must_use]
+    pub fn with_role(self, role: &'static str) -> Self {
+        Self { role, ..self }
+    }
 }
 
-pub(crate) struct TaskActor;
+/// Tasks that stop together, before the tree does. Clones share them.
+#[derive(Clone, Default)]
+pub struct TaskGroup {
+    /// Emptied by the stop, which releases everything that the tasks own.
+    begins: Arc<Mutex<Vec<Begin>>>,
+    /// Each running task has a receiver.
+    is_stopped: watch::Sender<bool>,
+}
+
+impl TaskGroup {
+    /// Like [`ChildSpec::task`], for a task that ends with [`Self::stop`].
+    pub fn task<F>(
+        &self,
+        name: impl Into<String>,
+        begin: impl Fn() -> F + Send + Sync + 'static,
+    ) -> ChildSpec
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.add(name.into(), Arc::new(move || Box::pin(begin())))
+    }
+
+    /// Returns when no task of the group runs any more. The tree does not restart them.
+    pub async fn stop(&self) {
+        self.is_stopped.send_replace(true);
+        self.is_stopped.closed().await;
+        let begins = std::mem::take(&mut *self.begins.lock());
+        drop(begins);
+    }
+
+    fn add(&self, name: String, begin: Begin) -> ChildSpec {
+        let (group, weak) = (self.clone(), Arc::downgrade(&begin));
+        self.begins.lock().push(begin);
+        ChildSpec::task(name, move || {
+            let (mut is_stopped, begin) = (group.is_stopped.subscribe(), weak.clone());
+            async move {
+                let task = async move {
+                    let task = begin.upgrade().map(|begin| begin());
+                    task.unwrap_or_else(|| Box::pin(pending())).await;
+                };
+                tokio::select! {
+                    biased;
+                    _ = is_stopped.wait_for(|is| *is) => {}
+                    () = task => return,
+                }
+                drop(is_stopped);
+                pending().await
+            }
+        })
+    }
+}
+
+fn supervised(name: String, begin: Begin) -> ChildSpec {
+    let start: StartChild = Arc::new(move |supervisor| {
+        let begin = Arc::clone(&begin);
+        Box::pin(async move {
+            let started = Actor::spawn_linked(None, TaskActor, begin, supervisor).await;
+            started.map(|(actor, _)| actor.get_cell()).map_err(|error| error.to_string())
+        })
+    });
+    ChildSpec { role: TASK_ROLE, name, start }
+}
+
+struct TaskActor;
+
+/// From the task: it ended, with this cause.
+struct Ended(String);
 
 /// Ends the task together with the actor.
-pub(crate) struct Running(AbortHandle);
+struct Running(AbortHandle);
 
 impl Drop for Running {
     fn drop(&mut self) {
@@ -25,53 +113,102 @@ impl Drop for Running {
     }
 }
 
-impl TaskActor {
-    /// Starts the actor below a supervisor.
-    ///
-    /// # Errors
-    /// The cause, when the actor did not start.
-    pub(crate) async fn start(
-        role: &'static str,
-        task: Task,
-        supervisor: ActorCell,
-    ) -> Result<ActorCell, String> {
-        let started = Actor::spawn_linked(None, Self, (role, task), supervisor).await;
-        started.map(|(actor, _)| actor.get_cell()).map_err(|error| error.to_string())
-    }
-}
-
 impl Actor for TaskActor {
-    type Msg = TaskMsg;
+    type Msg = Ended;
     type State = Running;
-    type Arguments = (&'static str, Task);
+    type Arguments = Begin;
 
     async fn pre_start(
         &self,
-        myself: ActorRef<TaskMsg>,
-        (role, task): Self::Arguments,
+        myself: ActorRef<Ended>,
+        begin: Begin,
     ) -> Result<Running, ActorProcessingErr> {
-        let task = tokio::spawn(task);
+        let task = tokio::spawn(async move { begin().await });
         let running = Running(task.abort_handle());
         tokio::spawn(async move {
             let cause = match task.await {
                 Err(error) if error.is_panic() => {
-                    format!("the {role} panicked: {}", panic_text(&*error.into_panic()))
+                    format!("the task panicked: {}", panic_text(&*error.into_panic()))
                 }
-                _ => format!("the {role}'s task ended"),
+                _ => "the task ended".to_owned(),
             };
             // The actor may have been stopped.
-            let _ = myself.cast(TaskMsg::Ended(cause));
+            let _ = myself.cast(Ended(cause));
         });
         Ok(running)
     }
 
     async fn handle(
         &self,
-        _: ActorRef<TaskMsg>,
-        message: TaskMsg,
+        _: ActorRef<Ended>,
+        Ended(cause): Ended,
         _: &mut Running,
     ) -> Result<(), ActorProcessingErr> {
-        let TaskMsg::Ended(cause) = message;
         Err(cause.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+
+    use outpost_flow::RestartPolicy;
+    use tokio::task::yield_now;
+
+    use super::*;
+    use crate::outages::Outages;
+    use crate::shard::ActorInfo;
+    use crate::tree::{Tree, TreeMsg};
+
+    #[tokio::test]
+    async fn a_task_starts_again_after_a_panic_and_after_its_end() {
+        let starts = Arc::new(AtomicU32::new(0));
+        let counted = Arc::clone(&starts);
+        let tree = start(ChildSpec::task("fragile", move || {
+            let earlier = counted.fetch_add(1, SeqCst);
+            async move {
+                match earlier {
+                    0 => {}
+                    1 => panic!("a defect"),
+                    _ => pending().await,
+                }
+            }
+        }))
+        .await;
+        while starts.load(SeqCst) < 3 || child(&tree).await.state != "running" {
+            yield_now().await;
+        }
+        let child = child(&tree).await;
+        assert_eq!((&*child.id, child.role, child.restarts), ("task/fragile", "task", 2));
+        assert_eq!(child.cause.as_deref(), Some("the task panicked: a defect"));
+    }
+
+    #[tokio::test]
+    async fn a_stopped_group_releases_what_its_tasks_own_and_is_no_failure() {
+        let (group, owned) = (TaskGroup::default(), Arc::new(()));
+        let of_begin = Arc::clone(&owned);
+        let tree = start(group.task("owner", move || {
+            let of_task = Arc::clone(&of_begin);
+            async move {
+                pending::<()>().await;
+                drop(of_task);
+            }
+        }))
+        .await;
+        while Arc::strong_count(&owned) < 3 {
+            yield_now().await;
+        }
+        group.stop().await;
+        assert_eq!(Arc::strong_count(&owned), 1);
+        assert_eq!(child(&tree).await.cause, None);
+    }
+
+    async fn start(child: ChildSpec) -> ActorRef<TreeMsg> {
+        let tree = Tree::start(vec![child], RestartPolicy::default(), Outages::default());
+        tree.await.expect("spawns")
+    }
+
+    async fn child(tree: &ActorRef<TreeMsg>) -> ActorInfo {
+        ractor::call!(tree, TreeMsg::List).expect("the tree runs").remove(0)
     }
 }

@@ -2,8 +2,8 @@
 
 use std::fmt::Display;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write as _};
-use std::os::unix::fs::{MetadataExt as _, fchown};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use outpost_node::auth::devices::read_text;
@@ -50,21 +50,16 @@ impl LockedFile {
     }
 
     fn replace(&self, text: &str) -> io::Result<()> {
-        let mut fresh =
-            tempfile::Builder::new().prefix(".devices-").tempfile_in(parent(&self.path))?;
-        if let Ok(old) = fs::metadata(&self.path) {
-            fchown(&fresh, Some(old.uid()), Some(old.gid()))?;
-            fresh.as_file().set_permissions(old.permissions())?;
+        let owner = if let Ok(old) = fs::metadata(&self.path) {
+            Some((old.uid(), old.gid()))
         } else if service_user::is_root() {
             let folder = self.folder.metadata()?;
             let service = service_user::ids().filter(|_| folder.uid() == 0);
-            let (uid, gid) = service.unwrap_or((folder.uid(), folder.gid()));
-            fchown(&fresh, Some(uid), Some(gid))?;
-        }
-        fresh.write_all(text.as_bytes())?;
-        fresh.as_file().sync_all()?;
-        fresh.persist(&self.path)?;
-        self.folder.sync_all()
+            Some(service.unwrap_or((folder.uid(), folder.gid())))
+        } else {
+            None
+        };
+        outpost_system::replace_file_as(&self.path, text.as_bytes(), 0o600, owner)
     }
 }
 

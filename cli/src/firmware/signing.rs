@@ -1,8 +1,5 @@
 //! `outpost firmware keygen` and `sign`. Both work without a node.
 
-use std::fs::Permissions;
-use std::io::{self, Write as _};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
@@ -92,7 +89,7 @@ pub fn sign(envelope: &mut Envelope, key: &SigningKey) -> Result<(), Failure> {
 
 pub fn read_release(path: &Path) -> Result<(Envelope, Release), Failure> {
     let read = || -> Result<_, Box<dyn std::error::Error>> {
-        let envelope = Envelope::decode(outpost_cluster::files::read_text(path)?.as_bytes())?;
+        let envelope = Envelope::decode(outpost_system::files::read_text(path)?.as_bytes())?;
         let release = envelope.unverified()?;
         Ok((envelope, release))
     };
@@ -122,16 +119,10 @@ pub fn summary(release: &Release) -> String {
 
 /// Replaces a regular file in one step.
 pub fn write(path: &Path, content: &[u8], mode: u32) -> Result<(), Failure> {
-    let write = || -> io::Result<()> {
-        if path.symlink_metadata().is_ok_and(|found| !found.is_file()) {
-            return std::fs::write(path, content);
-        }
-        let mut new = tempfile::Builder::new()
-            .permissions(Permissions::from_mode(mode))
-            .tempfile_in(path.with_file_name("."))?;
-        new.write_all(content)?;
-        new.as_file().sync_all()?;
-        Ok(new.persist(path).map(drop)?)
+    let written = if path.symlink_metadata().is_ok_and(|found| !found.is_file()) {
+        std::fs::write(path, content)
+    } else {
+        outpost_system::replace_file(path, content, mode)
     };
-    write().map_err(|why| Failure::new(format!("cannot write {}: {why}", path.display())))
+    written.map_err(|why| Failure::new(format!("cannot write {}: {why}", path.display())))
 }

@@ -8,9 +8,10 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use outpost_cluster::ca::{CA_FILE, CA_KEY_FILE, replace_file};
+use outpost_cluster::ca::{CA_FILE, CA_KEY_FILE};
 use outpost_cluster::listener_ca::ListenerCa;
 use outpost_security::{password, scram};
+use outpost_system::replace_file;
 
 use crate::failure::Failure;
 use crate::local::{CONFIG_FILE, SYSTEM_FOLDER};
@@ -118,7 +119,8 @@ impl Folder {
     }
 
     fn stage(&self, name: &str, text: &str) -> Result<(), Failure> {
-        replace_file(&self.staging.join(name), text.as_bytes(), 0o600).map_err(failed)
+        let path = self.staging.join(name);
+        replace_file(&path, text.as_bytes(), 0o600).map_err(cannot("write", &path))
     }
 
     fn place_all(&self) -> Result<(), Failure> {

@@ -5,15 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
-use outpost_cluster::files::{self, Pair};
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::aws_lc_rs;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
-    SupportedProtocolVersion,
-};
+use outpost_system::files::{self, Pair};
+use outpost_system::tls::Trust;
+use rustls::pki_types::ServerName;
+use rustls::time_provider::DefaultTimeProvider;
+use rustls::{ClientConfig, SupportedProtocolVersion};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -129,20 +125,11 @@ impl Secure {
                 return Err(Failure::usage(why));
             }
         };
-        let provider = Arc::new(aws_lc_rs::default_provider());
-        let roots = Arc::new(self.roots()?);
-        let verifier =
-            WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider)).build();
-        let verifier =
-            verifier.map_err(|why| Failure::new(format!("cannot trust these CAs: {why}")))?;
-        let builder = ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(versions)
-            .map_err(|why| Failure::new(why.to_string()))?;
-        let builder = if self.insecure {
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(AnyName(verifier)))
-        } else {
-            builder.with_webpki_verifier(verifier)
-        };
+        let mut trust = self.trust()?;
+        if self.insecure {
+            trust.ignore_names();
+        }
+        let builder = trust.builder(Arc::new(DefaultTimeProvider), versions);
         let mut config = match (&self.cert, &self.key) {
             (Some(cert), Some(key)) => {
                 let pair = Pair::read(cert, key).map_err(|why| {
@@ -158,23 +145,20 @@ impl Secure {
         Ok(config)
     }
 
-    fn roots(&self) -> Result<RootCertStore, Failure> {
+    fn trust(&self) -> Result<Trust, Failure> {
         let files = match (&self.cafile, &self.capath) {
             (Some(file), _) => vec![("--cafile", file.clone())],
             (None, Some(folder)) => in_folder(folder)?,
             (None, None) => {
-                vec![("no --cafile given, and of the system", files::SYSTEM_CAS.into())]
+                let failed = |why| Failure::usage(format!("no --cafile given, and {why}"));
+                return Trust::of(None).map_err(failed);
             }
         };
-        let mut roots = RootCertStore::empty();
+        let mut trust = Trust::default();
         for (flag, file) in files {
-            // Certificates in the system's bundle that cannot be parsed are left out.
-            let (added, _) = roots.add_parsable_certificates(certificates(flag, &file)?);
-            if added == 0 {
-                return Err(wrong(flag, &file, "it holds no CA certificate"));
-            }
+            trust.add_file(&file).map_err(|why| Failure::usage(format!("{flag}: {why}")))?;
         }
-        Ok(roots)
+        Ok(trust)
     }
 }
 
@@ -187,10 +171,6 @@ fn in_folder(folder: &Path) -> Result<Vec<(&'static str, PathBuf)>, Failure> {
         return Err(wrong("--capath", folder, "there is no *.pem or *.crt in it"));
     }
     Ok(files)
-}
-
-fn certificates(flag: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, Failure> {
-    files::certificates(path).map_err(|why| Failure::usage(format!("{flag}: {why}")))
 }
 
 fn wrong(flag: &str, path: &Path, why: impl std::fmt::Display) -> Failure {
@@ -239,49 +219,5 @@ impl Dialer {
         let failed = |why| io::Error::other(format!("no WebSocket at {path}: {why}"));
         let (frames, _) = asked.await.map_err(failed)?;
         Ok(Box::new(Frames::new(frames)))
-    }
-}
-
-/// Checks signature and validity of a certificate, but not its names.
-#[derive(Debug)]
-struct AnyName(Arc<WebPkiServerVerifier>);
-
-impl ServerCertVerifier for AnyName {
-    fn verify_server_cert(
-        &self,
-        leaf: &CertificateDer<'_>,
-        rest: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        match self.0.verify_server_cert(leaf, rest, name, ocsp, now) {
-            Err(Error::InvalidCertificate(
-                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
-            )) => Ok(ServerCertVerified::assertion()),
-            verified => verified,
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls12_signature(message, cert, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls13_signature(message, cert, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
     }
 }

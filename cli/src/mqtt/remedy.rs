@@ -7,7 +7,7 @@ use super::options::Target;
 use crate::failure::Failure;
 
 const CLIENT_CERTIFICATE: &str = "the server rejects the client certificate; --cert needs a valid one of the listener's client_ca";
-const SERVER_CA: &str = "--cafile must name the CA that issued the server's certificate";
+const SERVER_CA: &str = "--cafile must name the CA that issued the server's certificate, or that certificate if it is self-signed";
 const TLS_VERSION: &str =
     "the server requires other TLS settings; check --tls-version and --tls-alpn";
 const REACH: &str = "check -h and -p, the firewall, and the listener's bind address";

@@ -11,7 +11,7 @@ use rcgen::{
 use rustls::pki_types::CertificateRevocationListDer;
 use rustls::pki_types::pem::PemObject;
 
-use super::{BACKDATED, CA_VALID, Ca, CaError, dated, file_error, read_text, replace_file};
+use super::{BACKDATED, CA_VALID, Ca, CaError, dated, file_error, read_text, save};
 use crate::tokens::Tokens;
 
 const LISTS_FOLDER: &str = "evicted";
@@ -54,7 +54,7 @@ impl Ca {
             Tokens::in_folder(&self.folder).revoke(eviction.name())?;
             let lists = self.folder.join(LISTS_FOLDER);
             fs::create_dir_all(&lists).map_err(|cause| file_error("create", &lists, cause))?;
-            replace_file(&self.list_file(eviction.name()), eviction.to_pem().as_bytes(), 0o644)?;
+            save(&self.list_file(eviction.name()), eviction.to_pem().as_bytes(), 0o644)?;
             sync_folder(&lists)?;
             sync_folder(&folder)?;
         }

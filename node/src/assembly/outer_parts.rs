@@ -7,13 +7,14 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use outpost_actors::tree::TreeMsg;
+use outpost_system::follow::{POLL_INTERVAL, blocking};
 use parking_lot::Mutex;
 use tracing::info;
 
 use super::{Node, StartError, VITAL, all_running};
 use crate::cluster::eviction::Evictor;
 use crate::cluster::links::{Links, NodeSink};
-use crate::config::Config;
+use crate::config::{Config, Listener};
 use crate::health::clock_step;
 use crate::health::retry::Starting;
 use crate::http::live::Live;
@@ -23,6 +24,7 @@ use crate::http::{Backend, Guard, GuardParts, HttpServer};
 use crate::mqtt::data_thread::Command;
 use crate::mqtt::listen::listeners::OpenError;
 use crate::system::clock::CertificateClock;
+use crate::system::tasks::Tasks;
 
 use crate::health::checks::{Certificates, Checks, known_ms};
 
@@ -40,22 +42,25 @@ impl Node {
         for feature in &*self.features {
             feature.prepare().await;
         }
-        let sink = || {
+        let sink = |tasks: &Tasks| {
             NodeSink::start(
                 links.clone(),
                 self.data_thread.clone(),
                 self.shadows.clone(),
                 self.registry.clone(),
                 self.images.clone(),
+                tasks,
             )
         };
         clock.set_floor(known_ms(&self.data_thread, &self.shadows).await);
         let evictor = Evictor::new(&self.store, &self.data_thread, &self.shadows);
         self.starting.push(self.cluster.start(config, sink, evictor, &clock, &self.problems).await);
         self.start_late_children().await;
-        self.watching.push(tokio::spawn(
-            self.devices.clone().follow_file(self.reloader.live(), self.problems.clone()),
-        ));
+        let (devices, live) = (self.devices.clone(), self.reloader.live());
+        let problems = self.problems.clone();
+        self.tasks.start("device-file", move || {
+            devices.clone().follow_file(live.clone(), problems.clone())
+        });
         self.listeners.let_in();
         self.open_listeners().await;
         let certificates = Certificates::default();
@@ -72,17 +77,19 @@ impl Node {
             warned_s: BTreeMap::new(),
         };
         checks.run_once().await;
-        self.watching.push(tokio::spawn(checks.run()));
+        self.tasks.start("health-checks", move || checks.clone().run());
+        self.follow_certificates(config);
         if config.cluster.is_some() {
             let (data_thread, shadows) = (self.data_thread.clone(), self.shadows.clone());
-            self.watching.push(tokio::spawn(clock_step::watch(
-                data_thread,
-                shadows,
-                links.clone(),
-            )));
+            let links = links.clone();
+            self.tasks.start("clock-steps", move || {
+                clock_step::watch(data_thread.clone(), shadows.clone(), links.clone())
+            });
         }
-        self.watching.push(tokio::spawn(self.audit_upkeep.clone().run(self.problems.clone())));
-        self.watching.push(tokio::spawn(self.tokens.clone().follow(self.problems.clone())));
+        let (upkeep, problems) = (self.audit_upkeep.clone(), self.problems.clone());
+        self.tasks.start("audit-log", move || upkeep.clone().run(problems.clone()));
+        let (tokens, problems) = (self.tokens.clone(), self.problems.clone());
+        self.tasks.start("jwt-keys", move || tokens.clone().follow(problems.clone()));
         let guard = self.guard(&clock);
         let (live, sampler) = Live::new(self.data_thread.clone());
         let backend = NodeBackend {
@@ -109,12 +116,38 @@ impl Node {
         };
         let backend = Arc::new(backend);
         backend.links.queries().set_responder(Arc::<NodeBackend>::downgrade(&backend));
-        self.watching.push(tokio::spawn(sampler.run(backend.clone())));
+        let sampled = Arc::clone(&backend);
+        self.tasks.start("live-data", move || sampler.clone().run(sampled.clone()));
         let _ = backend.read_drain().await; // for the first answer of /healthz
-        self.watching.push(tokio::spawn(Arc::clone(&backend).follow_departures()));
+        let departing = Arc::clone(&backend);
+        self.tasks.start("departures", move || Arc::clone(&departing).follow_departures());
         self.start_http(config, backend, guard).await;
         self.listeners.stored_sockets().remove_unclaimed();
         Ok(())
+    }
+
+    /// Loads the renewed certificates and keys of the listeners, the API and the cluster.
+    fn follow_certificates(&self, config: &Config) {
+        let has_files = |one: &Listener| one.has_certificate() || one.psk_file.is_some();
+        let has_any = config.listener.iter().any(has_files) || config.listen.http.cert.is_some();
+        if !has_any && config.cluster.is_none() {
+            return;
+        }
+        let parts = (self.listeners.clone(), self.cluster.clone());
+        self.tasks.start("certificates", move || {
+            let parts = parts.clone();
+            async move {
+                loop {
+                    tokio::time::sleep(POLL_INTERVAL).await;
+                    let (listeners, cluster) = parts.clone();
+                    blocking(move || {
+                        listeners.reload_changed();
+                        cluster.reload_changed();
+                    })
+                    .await;
+                }
+            }
+        });
     }
 
     /// A child that does not start is listed among the problems and tried again.

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use futures_util::future::join_all;
 use outpost_actors::shard::Shard;
 
 use crate::audit::Audit;
@@ -17,6 +16,7 @@ use crate::health::problems::Problems;
 use crate::http::HTTP_LISTENER;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::registry::Registry;
+use crate::system::tasks::Tasks;
 
 #[derive(Clone)]
 pub struct Access {
@@ -52,18 +52,23 @@ impl Access {
         Ok(())
     }
 
-    pub async fn follow(self, data_thread: DataThreadHandle) {
-        let lists = self
-            .lists
-            .iter()
-            .map(|list| revocations::follow(list.clone(), &self.gate, &data_thread));
-        tokio::join!(join_all(lists), self.follow_accounts(&data_thread));
+    pub fn follow(&self, data_thread: &DataThreadHandle, tasks: &Tasks) {
+        let (access, shard) = (self.clone(), data_thread.clone());
+        tasks.start("accounts", move || access.clone().follow_accounts(shard.clone()));
+        if !self.lists.is_empty() {
+            let (Self { lists, gate, .. }, shard) = (self.clone(), data_thread.clone());
+            tasks.start("revocations", move || {
+                revocations::follow_all(lists.clone(), Arc::clone(&gate), shard.clone())
+            });
+        }
     }
 
-    async fn follow_accounts(&self, data_thread: &DataThreadHandle) {
+    async fn follow_accounts(self, data_thread: DataThreadHandle) {
         let (mut devices, mut dynsec) = (self.gate.devices().watch(), self.dynsec.watch());
         let mut tokens = self.gate.tokens().watch();
-        dynsec.mark_changed(); // rows may have arrived before this task began
+        // Changes may have arrived before this task began, or while it was down.
+        dynsec.mark_changed();
+        devices.mark_changed();
         loop {
             tokio::select! {
                 Ok(()) = devices.changed() => self.gate.changed(),

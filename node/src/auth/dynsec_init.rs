@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
-use outpost_cluster::ca::replace_file;
+use outpost_system::replace_file;
 use serde_json::{Value, json};
 use tracing::warn;
 

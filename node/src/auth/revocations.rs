@@ -1,40 +1,52 @@
 //! Follows the listeners' revocation lists, so that a revoked certificate also loses the connections that it has.
 
 use std::collections::HashSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
+use futures_util::future::join_all;
 use outpost_actors::shard::Shard;
-use outpost_cluster::files::revocation_lists;
 use outpost_security::subject::revoked_ids;
+use outpost_system::files::revocation_lists;
+use outpost_system::follow::{Follower, POLL_INTERVAL, blocking};
 
 use crate::auth::gate::NodeGate;
 use crate::mqtt::data_thread::DataThreadHandle;
-use crate::system::file_stamp::FileStamp;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Takes the name of each listener with the file of its lists.
+pub(super) async fn follow_all(
+    lists: Vec<(String, PathBuf)>,
+    gate: Arc<NodeGate>,
+    data_thread: DataThreadHandle,
+) {
+    join_all(lists.into_iter().map(|list| follow(list, &gate, &data_thread))).await;
+}
 
 /// An unusable file changes nothing. The listener reports it.
-pub(super) async fn follow(
+async fn follow(
     (listener, path): (String, PathBuf),
-    gate: &Arc<NodeGate>,
+    gate: &NodeGate,
     data_thread: &DataThreadHandle,
 ) {
-    let mut seen = None;
+    let mut follower = Follower::default();
     loop {
         let path = path.clone();
-        let read = tokio::task::spawn_blocking(move || {
-            let stamp = FileStamp::of(&path).filter(|stamp| Some(*stamp) != seen)?;
-            let lists = revocation_lists(&path).ok()?;
-            let ids: Vec<_> = lists.iter().map(|list| revoked_ids(list)).collect::<Option<_>>()?;
-            Some((stamp, ids.into_iter().flatten().collect::<HashSet<_>>()))
-        });
-        if let Ok(Some((stamp, ids))) = read.await {
-            seen = Some(stamp);
+        let ids;
+        (follower, ids) = blocking(move || {
+            let ids = follower.poll(&[&path], || read(&path)).flatten();
+            (follower, ids)
+        })
+        .await;
+        if let Some(ids) = ids {
             gate.set_revoked(&listener, ids);
             let _ = data_thread.with(Shard::access_changed).await;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+fn read(path: &Path) -> Option<HashSet<[u8; 16]>> {
+    let lists = revocation_lists(path).ok()?;
+    let ids: Vec<_> = lists.iter().map(|list| revoked_ids(list)).collect::<Option<_>>()?;
+    Some(ids.into_iter().flatten().collect())
 }

@@ -12,7 +12,7 @@ use outpost_security::eviction::{Eviction, Evictions};
 use outpost_store::disk::DiskStore;
 use outpost_store::{Op, ReadError, Space, Store};
 use tokio::sync::watch;
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::warn;
 
@@ -68,21 +68,15 @@ impl Evictor {
         Ok(rows)
     }
 
-    pub(super) fn spawn(
-        self,
-        cluster: Arc<Cluster>,
-        progress: watch::Sender<Progress>,
-    ) -> JoinHandle<()> {
-        tokio::spawn(async move {
-            self.restore_forgotten(&cluster).await;
-            let mut changes = cluster.evictions();
-            loop {
-                let evictions = Arc::clone(&changes.borrow_and_update());
-                let done = self.store(&cluster, &evictions, &progress).await
-                    && matches!(self.forget_all(&cluster, &changes, &progress).await, Ok(true));
-                let _ = timeout(if done { RECHECK } else { RETRY }, changes.changed()).await;
-            }
-        })
+    pub(super) async fn run(self, cluster: Arc<Cluster>, progress: watch::Sender<Progress>) {
+        self.restore_forgotten(&cluster).await;
+        let mut changes = cluster.evictions();
+        loop {
+            let evictions = Arc::clone(&changes.borrow_and_update());
+            let done = self.store(&cluster, &evictions, &progress).await
+                && matches!(self.forget_all(&cluster, &changes, &progress).await, Ok(true));
+            let _ = timeout(if done { RECHECK } else { RETRY }, changes.changed()).await;
+        }
     }
 
     /// Passes on the peers that were forgotten before this start, which other nodes still name in gossip.

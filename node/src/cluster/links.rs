@@ -17,6 +17,7 @@ use super::queries::Queries;
 use crate::mqtt::data_thread::{Command, DataThreadHandle};
 use crate::registry::Registry;
 use crate::shadow::{ShadowCommand, ShadowHandle};
+use crate::system::tasks::Tasks;
 
 /// Changes of links that wait for the shard and the hub. When the queue is full, the newest link is closed and dialled
 /// again. Lower: links are closed when many change at once; higher: more memory.
@@ -202,6 +203,7 @@ pub struct NodeSink {
     registry: Registry,
     images: Images,
     changes: mpsc::Sender<Change>,
+    tasks: Tasks,
 }
 
 impl NodeSink {
@@ -212,35 +214,58 @@ impl NodeSink {
         shadows: ShadowHandle,
         registry: Registry,
         images: Images,
+        tasks: &Tasks,
     ) -> Arc<Self> {
-        let (changes, mut waiting) = mpsc::channel(CHANGES_MAX);
-        let (to_data_thread, to_shadows) = (data_thread.clone(), shadows.clone());
-        tokio::spawn(async move {
-            while let Some(change) = waiting.recv().await {
-                let (command, shadow, known) = match change {
-                    Change::Up(peer, name, link, known) => (
-                        Command::PeerUp(peer, link),
-                        ShadowCommand::PeerUp(peer, link),
-                        Some((peer, name, known)),
-                    ),
-                    Change::Down(peer) => {
-                        (Command::PeerDown(peer), ShadowCommand::PeerDown(peer), None)
+        let (changes, waiting) = mpsc::channel(CHANGES_MAX);
+        let waiting = Arc::new(tokio::sync::Mutex::new((waiting, false)));
+        let parts = (waiting, links.clone(), data_thread.clone(), shadows.clone());
+        tasks.start("link-changes", move || {
+            let (waiting, links, to_data_thread, to_shadows) = parts.clone();
+            async move {
+                let (waiting, has_run) = &mut *waiting.lock().await;
+                // After a panic, shard and hub may have missed a change. Each link starts anew and greets them.
+                if std::mem::replace(has_run, true) {
+                    links.close_all("this node's task for links has restarted");
+                }
+                while let Some(change) = waiting.recv().await {
+                    let (command, shadow, known) = match change {
+                        Change::Up(peer, name, link, known) => (
+                            Command::PeerUp(peer, link),
+                            ShadowCommand::PeerUp(peer, link),
+                            Some((peer, name, known)),
+                        ),
+                        Change::Down(peer) => {
+                            (Command::PeerDown(peer), ShadowCommand::PeerDown(peer), None)
+                        }
+                    };
+                    // A part that is down gets new links when it is back, because all links are closed then.
+                    let _ = to_data_thread.send(command).await;
+                    to_shadows.send(shadow).await;
+                    if let Some((peer, name, known)) = known {
+                        let _ =
+                            to_data_thread.with(move |shard, _| shard.name_peer(peer, &name)).await;
+                        let _ = known.send(true);
                     }
-                };
-                // A part that is down gets new links when it is back, because all links are closed then.
-                let _ = to_data_thread.send(command).await;
-                to_shadows.send(shadow).await;
-                if let Some((peer, name, known)) = known {
-                    let _ = to_data_thread.with(move |shard, _| shard.name_peer(peer, &name)).await;
-                    let _ = known.send(true);
                 }
             }
         });
-        Arc::new(Self { links, data_thread, shadows, registry, images, changes })
+        Arc::new(Self {
+            links,
+            data_thread,
+            shadows,
+            registry,
+            images,
+            changes,
+            tasks: tasks.clone(),
+        })
     }
 }
 
 impl PeerSink for NodeSink {
+    fn supervise(&self, name: &str, begin: outpost_cluster::BeginTask) {
+        self.tasks.start(&format!("cluster-{name}"), begin);
+    }
+
     fn peer_up(&self, peer: PeerInfo, link: LinkHandle) {
         if let Some(relay) = &peer.relay {
             info!("link to {} over {relay} is up", peer.name);

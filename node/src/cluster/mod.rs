@@ -14,7 +14,6 @@ use outpost_model::NodeId;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
 use eviction::{Evictor, Progress};
@@ -25,15 +24,19 @@ use crate::health::checks::Validity;
 use crate::health::problems::Problems;
 use crate::health::retry::Starting;
 use crate::system::clock::{self, CertificateClock};
+use crate::system::tasks::Tasks;
 
 /// Name of this part among the node's problems.
 const PART: &str = "cluster";
 
 /// The cluster side of a node. Clones share it.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct ClusterPart {
     running: Arc<Mutex<Option<Arc<Cluster>>>>,
-    evicting: Arc<Mutex<Option<JoinHandle<()>>>>,
+    /// Stops before the links, because the task uses the cluster.
+    evicting: Tasks,
+    /// The tasks of the links.
+    tasks: Tasks,
     progress: watch::Sender<Progress>,
     /// The status while the cluster part does not run. Absent without `[cluster]`.
     down: Option<Value>,
@@ -41,13 +44,14 @@ pub struct ClusterPart {
 
 impl ClusterPart {
     /// The part for this configuration, not started.
-    pub fn new(config: &Config) -> Self {
+    pub fn new(config: &Config, tasks: Tasks) -> Self {
         let name = &config.node.name;
         let id = NodeId::from_name(name).to_string();
         let down = config.cluster.as_ref().map(|cluster| {
             json!({ "cluster": cluster.name, "name": name, "id": id, "address": null, "members": [] })
         });
-        Self { down, ..Self::default() }
+        let (running, progress) = Default::default();
+        Self { running, evicting: tasks.new_group(), tasks, progress, down }
     }
 
     pub fn is_configured(&self) -> bool {
@@ -59,7 +63,7 @@ impl ClusterPart {
     pub async fn start(
         &self,
         config: &Config,
-        sink: impl FnOnce() -> Arc<NodeSink>,
+        sink: impl FnOnce(&Tasks) -> Arc<NodeSink>,
         evictor: Evictor,
         clock: &CertificateClock,
         problems: &Problems,
@@ -68,14 +72,17 @@ impl ClusterPart {
         if evictor.has_left().await {
             return Starting::default();
         }
-        let (sink, part) = (sink(), self.clone());
+        let (sink, part) = (sink(&self.tasks), self.clone());
         let attempt = move || {
             let (mut config, sink) = (config.clone(), Arc::clone(&sink));
             let (part, evictor) = (part.clone(), evictor.clone());
             async move {
                 config.evictions = evictor.load()?;
                 let cluster = Arc::new(Cluster::start(config, sink, clock::now().wall_ms).await?);
-                *part.evicting.lock() = Some(evictor.spawn(Arc::clone(&cluster), part.progress));
+                let (followed, progress) = (Arc::clone(&cluster), part.progress);
+                part.evicting.start("evictions", move || {
+                    evictor.clone().run(Arc::clone(&followed), progress.clone())
+                });
                 *part.running.lock() = Some(cluster);
                 Ok::<_, Box<dyn std::error::Error + Send + Sync>>(())
             }
@@ -156,15 +163,12 @@ impl ClusterPart {
 
     /// Announces the departure and closes all links.
     pub async fn stop(&self) {
-        let evicting = self.evicting.lock().take();
-        if let Some(task) = evicting {
-            task.abort();
-            let _ = task.await;
-        }
+        self.evicting.stop().await;
         let running = self.running.lock().take();
         if let Some(cluster) = running.and_then(Arc::into_inner) {
             cluster.shutdown().await;
         }
+        self.tasks.stop().await;
     }
 }
 

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use outpost_cluster::files::review::{self, Purpose};
-use outpost_cluster::files::{self, Pair};
 use outpost_cluster::{ClusterConfig, ca::Ca};
 use outpost_security::subject;
+use outpost_system::files::review::{self, Purpose};
+use outpost_system::files::{self, Pair};
 
 use super::cross::Checks;
 use super::keys::{ClientCertificate, ListenHttp, Listener, Transport};
@@ -67,7 +67,7 @@ impl Checks<'_> {
         pair: Option<(&Path, &Path)>,
     ) {
         self.chain(&format!("{key}.certfile"), pair, Purpose::Client);
-        if let Some(ca) = ca.filter(|ca| *ca != Path::new(files::SYSTEM_CAS)) {
+        if let Some(ca) = ca.filter(|ca| !review::is_bundle(ca)) {
             self.warn_all(&format!("{key}.cafile"), review::authorities(ca, now_s()));
         }
     }

@@ -409,7 +409,7 @@ pub fn first_line(file: &Path) -> std::io::Result<String> {
 
 /// A line of a small file, counted from 0 and without blank lines. Empty when the file is shorter.
 pub fn line(file: &Path, number: usize) -> std::io::Result<String> {
-    Ok(line_of(&outpost_cluster::files::read_text(file)?, number).to_owned())
+    Ok(line_of(&outpost_system::files::read_text(file)?, number).to_owned())
 }
 
 /// Like [`line()`], for the text of a file.

@@ -1,5 +1,4 @@
-//! Checks at intervals: certificates, bridges, devices, seeds and password files. Renewed certificates are loaded, and
-//! the list of [`Problems`] is updated.
+//! Checks at intervals: certificates, bridges, devices, seeds and password files. They update the list of [`Problems`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +18,7 @@ use crate::shadow::{ShadowCommand, ShadowHandle};
 use crate::system::clock::CertificateClock;
 use crate::system::clock::utc;
 
-/// Interval of the checks. Shorter: needless work; longer: renewed certificates and problems are noticed later.
+/// Interval of the checks. Shorter: needless work; longer: problems are noticed later.
 pub const CHECK_EVERY: Duration = Duration::from_secs(10);
 
 /// The log warns when a certificate ends within this time. Shorter: less time to renew it.
@@ -63,6 +62,7 @@ impl Certificates {
     }
 }
 
+#[derive(Clone)]
 pub struct Checks {
     pub(crate) listeners: Listeners,
     pub(crate) cluster: ClusterPart,
@@ -105,8 +105,6 @@ impl Checks {
         let (features, config) = (Arc::clone(&self.features), Arc::clone(&self.config.borrow()));
         // Files may be on a slow disk. A panic ends this check only.
         let files = tokio::task::spawn_blocking(move || {
-            listeners.reload_changed();
-            cluster.reload_changed();
             let all = listeners.validities().into_iter().chain(cluster.validity());
             let unreadable = config.security.user.iter().filter_map(|user| {
                 let why = user.password_hash().err()?;

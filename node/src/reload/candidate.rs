@@ -3,14 +3,12 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use outpost_system::follow::{COMPARED_BYTES, Version};
+
 use crate::config::{
     Changes, Config, ConfigError, File, Issue, Origin, Sources, check_whole, line_of,
 };
 use crate::features::hardware::edgex;
-use crate::system::file_stamp::FileStamp;
-
-/// A larger secret file, such as that of dynsec, is compared by time, length and inode.
-const COMPARED_BYTES: u64 = 64 << 10;
 
 /// Characters of an Argon2 digest of 16, 32 and 64 bytes, and of a PBKDF2 digest.
 const DIGEST_CHARS: [usize; 4] = [22, 43, 86, 88];
@@ -132,11 +130,13 @@ pub(super) fn secret_paths(config: &Config) -> Vec<PathBuf> {
 /// Pipes and devices are left out, because a second read of them may never return.
 pub(super) fn read_secrets(paths: &[PathBuf]) -> Vec<File> {
     let paths = paths.iter().filter(|path| path.is_file() || path.is_dir() || !path.exists());
-    let read = |path: &PathBuf| match FileStamp::of(path) {
+    let read = |path: &PathBuf| match path.metadata().ok() {
         None if path.ends_with(WHOLE_FOLDER) => {
             File::of_text(path, &edgex::stamps(&path.with_file_name("")))
         }
-        Some(stamp) if stamp.bytes > COMPARED_BYTES => File::of_text(path, &format!("{stamp:?}\n")),
+        Some(found) if found.len() > COMPARED_BYTES => {
+            File::of_text(path, &format!("{:?}\n", Version::of(&[path])))
+        }
         _ => File::read(path),
     };
     paths.map(read).collect()

@@ -3,8 +3,7 @@
 //! The copy is the last push that the node has accepted. A start reads it before the store opens.
 
 use std::fs;
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
@@ -56,17 +55,11 @@ pub(super) fn copy_path(config: &Config) -> PathBuf {
 /// Replaces or removes the copy atomically. It holds password hashes.
 pub(super) fn save_copy(path: &Path, text: Option<&str>) -> io::Result<()> {
     match text {
-        Some(text) => {
-            let new = path.with_extension("new");
-            let mut options = fs::File::options();
-            let mut file =
-                options.write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-            file.write_all(text.as_bytes())?;
-            file.sync_all()?;
-            fs::rename(new, path)?;
+        Some(text) => outpost_system::replace_file(path, text.as_bytes(), 0o600),
+        None if path.exists() => {
+            fs::remove_file(path)?;
+            fs::File::open(path.with_file_name("."))?.sync_all()
         }
-        None if path.exists() => fs::remove_file(path)?,
-        None => return Ok(()),
+        None => Ok(()),
     }
-    fs::File::open(path.with_file_name("."))?.sync_all()
 }

@@ -3,22 +3,16 @@
 //! It compares contents. File events miss the symbolic links that Kubernetes swaps, and network file systems have none.
 
 use std::sync::Arc;
-use std::time::Duration;
 
+use outpost_system::follow::{Follower, POLL_INTERVAL};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::JoinHandle;
 use tracing::error;
 
 use super::candidate::Files;
 use super::push::{self, PUSH_KEY};
 use super::{LiveConfig, Outcome, Parts, Reloader, State, Status, Trigger};
-
-/// Interval between reads of the files. Shorter: an idle node wakes more often; longer: changes take more than a second.
-const POLL_EVERY: Duration = Duration::from_millis(450);
-
-/// Time for which changed files must stay the same. Shorter: a reload reads files that are being written.
-const SETTLE: Duration = Duration::from_millis(200);
+use crate::system::tasks::Tasks;
 
 /// Requests for a reload that wait in its queue. Further senders wait for room.
 pub const RELOADS_QUEUED_MAX: usize = 8;
@@ -36,28 +30,34 @@ struct Task {
     live: LiveConfig,
     /// Follows the status of `state` once the parts have the snapshot.
     status: watch::Sender<Status>,
-    /// Changed files at the previous poll.
-    settling: Option<Files>,
+    /// Follows the files that differ from those of the last reload.
+    follower: Follower<Option<Files>>,
 }
 
 impl Reloader {
-    /// Starts the task. It runs until it is aborted.
-    pub(crate) fn start(state: State, parts: Parts) -> (Self, JoinHandle<()>) {
+    pub(crate) fn start(state: State, parts: Parts, tasks: &Tasks) -> Self {
         let (requests, queue) = mpsc::channel(RELOADS_QUEUED_MAX);
         let (live, status) = (state.live(), watch::Sender::new(state.status.clone()));
         let registry = parts.registry.clone();
         let reloader = Self { requests, registry, live: live.clone(), status: status.subscribe() };
         let (state, parts) = (Arc::new(Mutex::new(state)), Arc::new(parts));
-        let task = Task { state, parts, live, status, settling: None };
-        (reloader, tokio::spawn(task.run(queue)))
+        let task = Task { state, parts, live, status, follower: Follower::default() };
+        let shared = Arc::new(tokio::sync::Mutex::new((task, queue)));
+        tasks.start("reload", move || {
+            let shared = Arc::clone(&shared);
+            async move {
+                let (task, queue) = &mut *shared.lock().await;
+                task.run(queue).await;
+            }
+        });
+        reloader
     }
 }
 
 impl Task {
-    async fn run(mut self, mut queue: mpsc::Receiver<Request>) {
+    async fn run(&mut self, queue: &mut mpsc::Receiver<Request>) {
         let mut pushes = self.parts.registry.watch(PUSH_KEY);
         loop {
-            let pause = if self.settling.is_some() { SETTLE } else { POLL_EVERY };
             let polls = self.state.lock().has_files() || self.is_behind();
             tokio::select! {
                 request = queue.recv() => {
@@ -65,7 +65,7 @@ impl Task {
                     self.handle(request).await;
                 }
                 Ok(()) = pushes.changed() => self.follow_push().await,
-                () = tokio::time::sleep(pause), if polls => self.poll().await,
+                () = tokio::time::sleep(POLL_INTERVAL), if polls => self.poll().await,
             }
         }
     }
@@ -93,25 +93,21 @@ impl Task {
         let key = push::report_key(&self.live.borrow().node.name);
         if report.is_some() && report != push::get(&registry, &key) {
             // The registry logs a failure. The next reload or start writes the report again.
-            let _ = tokio::time::timeout(POLL_EVERY, push::put(&registry, &key, report)).await;
+            let _ = tokio::time::timeout(POLL_INTERVAL, push::put(&registry, &key, report)).await;
         }
     }
 
     async fn poll(&mut self) {
         let changed = self.blocking(|state, _| state.changed_files()).await.flatten();
-        match changed {
-            Some(files) if self.settling.as_ref() == Some(&files) => {
-                self.reload(Trigger::Changed(files)).await;
-            }
-            changed => {
-                self.settling = changed;
-                self.update_parts().await;
-            }
+        let is_due = self.follower.is_due(changed.clone());
+        match changed.filter(|_| is_due) {
+            Some(files) => _ = self.reload(Trigger::Changed(files)).await,
+            None => self.update_parts().await,
         }
     }
 
     async fn reload(&mut self, trigger: Trigger) -> Option<Outcome> {
-        self.settling = None;
+        self.follower = Follower::default();
         let outcome = self.blocking(|state, parts| state.reload(trigger, parts)).await;
         self.update_parts().await;
         // A rejected push may be valid with the new files.

@@ -2,7 +2,7 @@
 
 pub mod allocator;
 pub mod clock;
-pub mod file_stamp;
 pub mod memory;
 pub mod random;
 pub mod systemd;
+pub mod tasks;

@@ -20,9 +20,6 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
 /// makes the node read a huge file.
 pub const FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// The system's CA certificates on Debian, Ubuntu and Alpine.
-pub const SYSTEM_CAS: &str = "/etc/ssl/certs/ca-certificates.crt";
-
 const TO_VERSION_3: &str = "make a version 3 certificate for the same key with `echo subjectAltName=DNS:NAME > v3.ext; \
     openssl x509 -x509toreq -in OLD.crt -signkey OLD.key | \
     openssl x509 -req -CA ca.crt -CAkey ca.key -CAcreateserial -days 365 -extfile v3.ext -out NEW.crt`";
@@ -221,6 +218,6 @@ fn position(
     all.iter().position(|der| x509(der).is_some_and(|one| fits(&one)))
 }
 
-fn x509(der: &[u8]) -> Option<X509Certificate<'_>> {
+pub(crate) fn x509(der: &[u8]) -> Option<X509Certificate<'_>> {
     X509Certificate::from_der(der).ok().map(|(_, certificate)| certificate)
 }

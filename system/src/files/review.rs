@@ -10,6 +10,9 @@ use x509_parser::prelude::{
 
 use super::{Pair, TO_VERSION_3, certificates, read, revocation_lists, x509};
 
+/// Distributions have over a hundred CAs, and an operator has a few.
+const BUNDLE_CERTIFICATES: usize = 50;
+
 const NEW_SERVER: &str = "`outpost cert server HOST` makes a server certificate";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +42,11 @@ pub fn chain(pair: &Pair, purpose: Purpose, now_s: i64) -> Vec<String> {
         }
     }
     found
+}
+
+/// Whether a file is a distribution's bundle of public CAs, which the operator cannot mend.
+pub fn is_bundle(path: &Path) -> bool {
+    certificates(path).is_ok_and(|all| all.len() >= BUNDLE_CERTIFICATES)
 }
 
 /// Reviews a file of trusted CAs.

@@ -1,4 +1,4 @@
-//! TLS for ureq from a finished `ClientConfig`, so that all kinds of sinks share the files and the clock of bridges.
+//! TLS for ureq from a finished `ClientConfig`, because ureq's own settings take no verifier and no clock.
 
 use std::io::{self, Read as _, Write as _};
 use std::sync::Arc;
@@ -23,7 +23,6 @@ pub(super) struct Encrypted {
 impl<Tcp: Transport> Connector<Tcp> for Tls {
     type Out = Either<Tcp, Encrypted>;
 
-    /// The handshake happens with the first write.
     fn connect(
         &self,
         to: &ConnectionDetails<'_>,
@@ -33,11 +32,14 @@ impl<Tcp: Transport> Connector<Tcp> for Tls {
         let Some(config) = &self.0 else { return Ok(Some(Either::A(tcp))) };
         let host = to.uri.host().unwrap_or_default().trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let session = ClientConnection::new(Arc::clone(config), name).map_err(io::Error::other)?;
-        let socket = TransportAdapter::new(
+        let mut session =
+            ClientConnection::new(Arc::clone(config), name).map_err(io::Error::other)?;
+        let mut socket = TransportAdapter::new(
             Box::new(tcp) as Box<dyn Transport>,
             Arc::clone(&to.current_time),
         );
+        socket.set_timeout(to.timeout);
+        session.complete_io(&mut socket)?;
         let buffers =
             LazyBuffers::new(to.config.input_buffer_size(), to.config.output_buffer_size());
         Ok(Some(Either::B(Encrypted { buffers, stream: StreamOwned::new(session, socket) })))

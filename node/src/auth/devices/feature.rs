@@ -4,9 +4,9 @@ use std::future::ready;
 use std::sync::Arc;
 
 use actix_web::web::{Data, ServiceConfig};
+use outpost_actors::tree::{ChildSpec, TaskGroup};
 use outpost_model::{Meter, Observe as _};
-use parking_lot::Mutex;
-use tokio::task::JoinSet;
+use tokio::sync::Mutex;
 
 use super::Devices;
 use super::routes::{self, Admin};
@@ -17,9 +17,8 @@ use crate::http::BoxFuture;
 pub(crate) struct FleetFeature {
     devices: Devices,
     admin: Data<Admin>,
-    /// Until the task starts.
-    sharing: Mutex<Option<Sharing>>,
-    task: Mutex<JoinSet<()>>,
+    sharing: Arc<Mutex<Sharing>>,
+    tasks: TaskGroup,
 }
 
 impl FleetFeature {
@@ -30,8 +29,8 @@ impl FleetFeature {
         }
         Arc::new(Self {
             admin: Data::new(Admin::new(&devices, node.live)),
-            sharing: Mutex::new(Some(Sharing::new(&devices, node.store))),
-            task: Mutex::default(),
+            sharing: Arc::new(Mutex::new(Sharing::new(&devices, node.store))),
+            tasks: TaskGroup::default(),
             devices,
         })
     }
@@ -42,16 +41,16 @@ impl Feature for FleetFeature {
         "fleet"
     }
 
-    fn prepare(&self) -> BoxFuture<'_, ()> {
-        if let Some(sharing) = self.sharing.lock().take() {
-            self.task.lock().spawn(sharing.run());
-        }
-        Box::pin(ready(()))
+    fn late_children(&self) -> Vec<ChildSpec> {
+        let sharing = Arc::clone(&self.sharing);
+        vec![self.tasks.task("device-sharing", move || {
+            let sharing = Arc::clone(&sharing);
+            async move { sharing.lock().await.run().await }
+        })]
     }
 
     fn stop(&self) -> BoxFuture<'_, ()> {
-        let mut task = std::mem::take(&mut *self.task.lock());
-        Box::pin(async move { task.shutdown().await })
+        Box::pin(self.tasks.stop())
     }
 
     fn routes(&self, api: &mut ServiceConfig) {

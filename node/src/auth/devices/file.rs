@@ -1,24 +1,18 @@
 //! Reads the device file again when it changes.
-//!
-//! The path is polled with `stat`, which follows swapped symlinks and costs the same for any size. A changed file is
-//! read once two polls agree, so a writer that is still at work is not overtaken.
 
 use std::borrow::Cow;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 use std::{fs, io};
 
 use outpost_security::devices::{DEVICE_FILE_BYTES_MAX, DeviceFile, FileError};
 use outpost_security::text;
+use outpost_system::follow::{Follower, POLL_INTERVAL, blocking};
 use tracing::info;
 
 use super::Devices;
 use crate::health::problems::Problems;
 use crate::reload::LiveConfig;
 use crate::system::allocator;
-use crate::system::file_stamp::FileStamp;
-
-const POLL_EVERY: Duration = Duration::from_millis(200);
 
 /// Name among the node's problems.
 const PART: &str = "security.devices_file";
@@ -27,9 +21,7 @@ const PART: &str = "security.devices_file";
 pub(super) struct Watched {
     is_configured: bool,
     path: Option<PathBuf>,
-    polled: Option<FileStamp>,
-    /// The stamp of the content that was last accepted or rejected.
-    read: Option<FileStamp>,
+    follower: Follower,
     error: Option<String>,
 }
 
@@ -57,12 +49,10 @@ impl Devices {
         loop {
             let (devices, problems) = (self.clone(), problems.clone());
             let is_set = live.borrow_and_update().security.devices_file.is_some();
-            // The file may be on a slow disk. A panic ends this poll only.
-            let polled = tokio::task::spawn_blocking(move || devices.poll(&problems)).await;
-            let has_file = is_set || polled.unwrap_or(true);
+            let has_file = blocking(move || devices.poll(&problems)).await || is_set;
             tokio::select! {
                 Ok(()) = live.changed() => {}
-                () = tokio::time::sleep(POLL_EVERY), if has_file => {}
+                () = tokio::time::sleep(POLL_INTERVAL), if has_file => {}
                 else => return,
             }
         }
@@ -78,9 +68,10 @@ impl Devices {
     /// `false`: no file is configured.
     fn poll(&self, problems: &Problems) -> bool {
         let mut file = self.0.file.lock();
-        let stamp = file.path.as_deref().and_then(FileStamp::of);
-        if std::mem::replace(&mut file.polled, stamp) == stamp {
-            file.read_if_changed(self);
+        if let Some(path) = file.path.clone()
+            && let Some(text) = file.follower.poll(&[&path], || read_text(&path))
+        {
+            file.apply(&path, text, self);
         }
         match file.problem(self) {
             Some(problem) => problems.set(PART, problem),
@@ -105,22 +96,17 @@ impl Watched {
     }
 
     fn read_if_changed(&mut self, devices: &Devices) {
-        let Some(path) = &self.path else { return };
-        let stamp = FileStamp::of(path);
-        if stamp.is_some() && stamp == self.read {
-            return;
-        }
-        let text = read_text(path);
-        // A write in place may have torn the text. A replacement cannot.
-        if FileStamp::of(path)
-            .zip(stamp)
-            .is_some_and(|(now, then)| now != then && now.inode == then.inode)
+        if let Some(path) = self.path.clone()
+            && let Some(text) = self.follower.poll_now(&[&path], || read_text(&path))
         {
-            return;
+            self.apply(&path, text, devices);
         }
+    }
+
+    fn apply(&mut self, path: &Path, text: io::Result<String>, devices: &Devices) {
         match text.and_then(|text| DeviceFile::parse(&text).map_err(invalid)) {
             Ok(content) => {
-                (self.read, self.error) = (stamp, None);
+                self.error = None;
                 if devices.content().as_deref() != Some(&content) {
                     info!("read {} devices from {}", content.len(), path.display());
                     devices.set_content(Some(content));
@@ -129,7 +115,9 @@ impl Watched {
             }
             Err(why) => {
                 // Other errors, such as a lack of descriptors, may pass without a change of the file.
-                self.read = stamp.filter(|_| why.kind() == io::ErrorKind::InvalidData);
+                if why.kind() != io::ErrorKind::InvalidData {
+                    self.follower.retry();
+                }
                 self.error = Some(format!("{}: {why}", path.display()));
             }
         }

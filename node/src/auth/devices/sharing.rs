@@ -2,11 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::error::Error;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::FutureExt as _;
 use outpost_fleet::{Before, Change, Fleet};
 use outpost_security::devices::DeviceFile;
 use outpost_store::{DiskStore, Op, Space, Store as _};
@@ -49,12 +47,11 @@ impl Sharing {
         }
     }
 
-    pub async fn run(mut self) {
+    pub async fn run(&mut self) {
         let mut changes = self.devices.watch();
         loop {
             let began = Instant::now();
-            let passed = AssertUnwindSafe(self.pass()).catch_unwind().await;
-            if let Err(why) = passed.unwrap_or_else(|_| Err("the task panicked".into())) {
+            if let Err(why) = self.pass().await.map_err(|why| why.to_string()) {
                 warn!("cannot share the device file, and trying again: {why}");
                 tokio::time::sleep(RETRY_AFTER).await;
                 continue;

@@ -8,6 +8,8 @@ use std::time::Duration;
 use outpost_security::digest::sha256;
 use outpost_security::jwt::{KeySet, Refresh};
 use outpost_security::text::decode;
+use outpost_system::follow::Follower;
+use outpost_system::replace_file;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::warn;
@@ -32,6 +34,7 @@ pub(super) struct Keyring {
     config: Jwt,
     /// The configured file, or the copy of the fetched keys.
     file: PathBuf,
+    follower: Mutex<Follower>,
     loaded: Mutex<Loaded>,
     /// Locked during a fetch.
     refresh: Mutex<Refresh>,
@@ -57,11 +60,12 @@ impl Keyring {
         let ring = Self {
             config: config.clone(),
             file,
+            follower: Mutex::default(),
             loaded: Mutex::default(),
             refresh: Mutex::default(),
             counters: Arc::clone(counters),
         };
-        // The first update reports the cause of missing keys.
+        // The first updates report the cause of missing keys.
         let _ = ring.load(source::read(&ring.file));
         ring
     }
@@ -93,7 +97,7 @@ impl Keyring {
         self.refresh.try_lock().is_some_and(|refresh| refresh.is_due(clock::now().mono_ms))
     }
 
-    /// Reads the file, or fetches the keys when that is due. Blocks.
+    /// Polls the file, or fetches the keys when that is due. Blocks.
     pub fn update(&self) {
         let Some(mut refresh) = self.refresh.try_lock() else { return };
         match &self.config.jwks_url {
@@ -102,7 +106,10 @@ impl Keyring {
             }
             Some(_) => {}
             None => {
-                self.report(&self.file.to_string_lossy(), self.load(source::read(&self.file)).err())
+                let read = self.follower.lock().poll(&[&self.file], || source::read(&self.file));
+                if let Some(bytes) = read {
+                    self.report(&self.file.to_string_lossy(), self.load(bytes).err());
+                }
             }
         }
     }
@@ -149,7 +156,7 @@ impl Keyring {
 
     fn keep(&self, bytes: &[u8]) {
         if source::read(&self.file).ok().as_deref() != Some(bytes)
-            && let Err(why) = source::store(&self.file, bytes)
+            && let Err(why) = replace_file(&self.file, bytes, 0o600)
         {
             warn!("cannot write {}: {why}; the next start needs the issuer", self.file.display());
         }
@@ -181,6 +188,7 @@ mod tests {
         let first = ring.keys();
         for (text, is_cut) in [("b".repeat(40), true), ("b".repeat(40) + "\n", false)] {
             std::fs::write(&file, text).expect("written");
+            ring.update();
             ring.update();
             assert_eq!([Arc::ptr_eq(&first, &ring.keys()), ring.problem().is_some()], [is_cut; 2]);
         }

@@ -6,12 +6,12 @@ pub(crate) mod source;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
 use outpost_model::{Meter, Observe};
 use outpost_security::api::ApiRole;
 use outpost_security::digest::fingerprint;
 use outpost_security::jwt::{Claims, JwtError, Rules, Token, has_token_form};
+use outpost_system::follow::POLL_INTERVAL;
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
@@ -19,9 +19,6 @@ use crate::config::{Config, Jwt};
 use crate::health::problems::Problems;
 use crate::system::clock::CertificateClock;
 use keyring::{Counters, Keyring};
-
-/// A changed key file takes effect within this time.
-const UPDATE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The holder of a valid token.
 #[derive(Debug, Clone)]
@@ -132,7 +129,7 @@ impl Tokens {
             if self.is_empty() {
                 let _ = changes.changed().await;
             } else {
-                tokio::time::sleep(UPDATE_INTERVAL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     }

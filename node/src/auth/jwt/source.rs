@@ -1,20 +1,21 @@
 //! Reads the keys of an issuer from a file or over HTTPS.
 
-use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
-use outpost_cluster::files;
 use outpost_security::jwt::{KeyError, KeySet};
 use outpost_security::text::{self, TextError};
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use outpost_system::http;
+use outpost_system::tls::{Trust, TrustError};
 
 use crate::config::Jwt;
 
 /// Bytes of a file or an answer with the keys of a token issuer.
 pub const JWKS_BYTES_MAX: u64 = 1 << 20;
+
+const REDIRECTS: u32 = 10;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SourceError {
@@ -23,7 +24,7 @@ pub enum SourceError {
     #[error(transparent)]
     Fetch(#[from] ureq::Error),
     #[error("{0}; set security.jwt.cafile")]
-    Ca(String),
+    Ca(#[from] TrustError),
     #[error("it has more than {JWKS_BYTES_MAX} bytes (JWKS_BYTES_MAX)")]
     TooLarge,
     #[error("{0}")]
@@ -62,33 +63,12 @@ pub(super) fn fetch(
     cafile: Option<&Path>,
     timeout: Duration,
 ) -> Result<Vec<u8>, SourceError> {
-    let config = ureq::Agent::config_builder().timeout_global(Some(timeout)).proxy(None);
-    let config = if url.starts_with("https://") {
-        config.https_only(true).tls_config(tls(cafile)?)
-    } else {
-        config.max_redirects(0)
-    };
-    bounded(config.build().new_agent().get(url).call()?.into_body().into_reader())
-}
-
-/// Replaces a file atomically.
-pub(super) fn store(file: &Path, bytes: &[u8]) -> io::Result<()> {
-    let new = file.with_extension("new");
-    let mut out = File::create(&new)?;
-    out.write_all(bytes).and_then(|()| out.sync_all())?;
-    fs::rename(new, file)?;
-    File::open(file.with_file_name("."))?.sync_all()
-}
-
-pub(crate) fn tls(cafile: Option<&Path>) -> Result<TlsConfig, SourceError> {
-    let roots = files::certificates(cafile.unwrap_or(Path::new(files::SYSTEM_CAS)));
-    let roots = roots.map_err(|why| SourceError::Ca(why.to_string()))?;
-    let roots: Vec<_> = roots.iter().map(|der| Certificate::from_der(der).to_owned()).collect();
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    Ok(TlsConfig::builder()
-        .root_certs(RootCerts::new_with_certs(&roots))
-        .unversioned_rustls_crypto_provider(provider)
-        .build())
+    let tls = http::is_https(url).then(|| Trust::of(cafile)).transpose()?.map(Trust::client);
+    // The request has no secret, and a redirect cannot leave HTTPS.
+    let redirects = if tls.is_some() { REDIRECTS } else { 0 };
+    let request = http::agent(timeout, tls).get(url).config();
+    let request = request.max_redirects(redirects).http_status_as_error(true).build();
+    bounded(request.call()?.into_body().into_reader())
 }
 
 fn bounded(source: impl Read) -> Result<Vec<u8>, SourceError> {

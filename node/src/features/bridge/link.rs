@@ -15,7 +15,7 @@ pub enum LinkError {
     Connect { address: String, why: String },
     #[error(
         "the TLS handshake with {address} failed: {}",
-        outpost_cluster::files::explain_version_1(source)
+        outpost_system::files::explain_version_1(source)
     )]
     Tls { address: String, source: io::Error },
     /// CONNACK refused the connection.

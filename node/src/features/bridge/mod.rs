@@ -40,7 +40,6 @@ use crate::health::checks::Validity;
 use crate::http::BoxFuture;
 use crate::http::error::{ApiError, method_not_allowed, within};
 use crate::mqtt::data_thread::{Command, DataThreadHandle};
-use crate::task_actor::TaskActor;
 pub(crate) use link::LinkError;
 pub(crate) use remote::{RemoteWire, mqtt_handshake};
 pub use settings::{Settings, SettingsError};
@@ -157,12 +156,7 @@ impl Feature for Bridges {
         let child = |spec: &Spec| {
             let spec = spec.clone();
             let name = spec.settings.name.clone();
-            let start = move |supervisor| {
-                let spec = spec.clone();
-                Box::pin(TaskActor::start(ROLE, Box::pin(run::run(spec)), supervisor))
-                    as std::pin::Pin<Box<dyn Future<Output = _> + Send>>
-            };
-            ChildSpec { role: ROLE, name, start: Arc::new(start) }
+            ChildSpec::task(name, move || run::run(spec.clone())).with_role(ROLE)
         };
         self.specs.iter().map(child).collect()
     }

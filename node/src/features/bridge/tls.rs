@@ -1,14 +1,13 @@
 //! TLS to the other broker.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use outpost_cluster::files::{self, Pair, SYSTEM_CAS};
 use outpost_security::subject;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, aws_lc_rs};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use outpost_system::files::Pair;
+use outpost_system::tls::Trust;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::config;
@@ -41,19 +40,10 @@ impl Files {
         &self,
         clock: &CertificateClock,
     ) -> Result<Connector, (&'static str, String)> {
-        let provider = Arc::new(aws_lc_rs::default_provider());
-        let clock = Arc::new(clock.clone());
-        let builder = ClientConfig::builder_with_details(Arc::clone(&provider), clock)
-            .with_safe_default_protocol_versions()
-            .map_err(|why| ("address", why.to_string()))?;
-        let builder = if self.insecure {
-            builder
-                .dangerous()
-                .with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate(provider)))
-        } else {
-            let file = self.ca.as_deref().unwrap_or(Path::new(SYSTEM_CAS));
-            builder.with_root_certificates(roots(file).map_err(|why| ("cafile", why))?)
-        };
+        let trust =
+            if self.insecure { Ok(Trust::anybody()) } else { Trust::of(self.ca.as_deref()) };
+        let trust = trust.map_err(|why| ("cafile", why.to_string()))?;
+        let builder = trust.builder(Arc::new(clock.clone()), rustls::DEFAULT_VERSIONS);
         let config = match &self.pair {
             None => builder.with_no_client_auth(),
             Some((cert, key)) => {
@@ -88,63 +78,5 @@ impl Connector {
             .connect(name, stream)
             .await
             .map(Session::new)
-    }
-}
-
-fn roots(file: &Path) -> Result<RootCertStore, String> {
-    let mut roots = RootCertStore::empty();
-    let (added, _) =
-        roots.add_parsable_certificates(files::certificates(file).map_err(|why| why.to_string())?);
-    if added == 0 {
-        return Err(format!("{} has no certificate that can be used", file.display()));
-    }
-    Ok(roots)
-}
-
-/// Accepts any certificate, for `insecure = true`.
-#[derive(Debug)]
-struct AcceptAnyCertificate(Arc<CryptoProvider>);
-
-impl ServerCertVerifier for AcceptAnyCertificate {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = &self.0.signature_verification_algorithms;
-        rustls::crypto::verify_tls12_signature(message, cert, signed, algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = &self.0.signature_verification_algorithms;
-        // With the bare key, a certificate of X.509 version 1 works too.
-        let key = subject::public_key_info(cert).ok_or(rustls::CertificateError::BadEncoding)?;
-        rustls::crypto::verify_tls13_signature_with_raw_key(
-            message,
-            &key.into(),
-            signed,
-            algorithms,
-        )
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
     }
 }

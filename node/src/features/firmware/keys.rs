@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use outpost_cluster::files::{self, FileError};
 use outpost_release::{PublicKey, SigningKey};
+use outpost_system::files::{self, FileError};
 
 const OTHER_TYPE: &str = "a key in it has another type; make a pair with `outpost firmware keygen`";
 

@@ -9,20 +9,19 @@ pub mod rollouts;
 mod routes;
 
 use std::future::ready;
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actix_web::web::{Data, ServiceConfig};
-use futures_util::FutureExt as _;
+use outpost_actors::tree::{ChildSpec, TaskGroup};
 use outpost_images::Images;
 use outpost_model::{Meter, NodeId};
 use outpost_release::Trust;
 use outpost_release::catalog::{RELEASE_ROWS, RELEASES_MAX, ROWS, TICKET_ROWS};
+use outpost_system::follow::Follower;
 use parking_lot::Mutex;
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::spawn_blocking;
 use tokio::time::sleep;
-use tracing::error;
 
 use crate::config::{Checks, Config};
 use crate::feature::{Configured, Context, Feature};
@@ -34,15 +33,12 @@ use crate::system::clock;
 pub(crate) use link::peer_up;
 pub(crate) use routes::has_ticket;
 
-const READ_KEYS_EVERY: Duration = Duration::from_secs(2);
-/// Changed keys count once a second read agrees, so that a half-written file withdraws no release.
-const READ_AGAIN_AFTER: Duration = Duration::from_millis(100);
+const LOAD_AGAIN_AFTER: Duration = Duration::from_secs(2);
 const MEASURE_MQTT_FOR: Duration = Duration::from_millis(200);
-const RESTART_AFTER: Duration = Duration::from_secs(5);
 
 pub struct FirmwareFeature {
     releases: Arc<Releases>,
-    task: Mutex<JoinSet<()>>,
+    tasks: TaskGroup,
 }
 
 struct Releases {
@@ -79,7 +75,7 @@ impl Configured for FirmwareFeature {
         };
         releases.configure();
         releases.load();
-        Ok(Self { releases: Arc::new(releases), task: Mutex::default() })
+        Ok(Self { releases: Arc::new(releases), tasks: TaskGroup::default() })
     }
 }
 
@@ -88,20 +84,13 @@ impl Feature for FirmwareFeature {
         "firmware"
     }
 
-    fn prepare(&self) -> BoxFuture<'_, ()> {
+    fn late_children(&self) -> Vec<ChildSpec> {
         let releases = Arc::clone(&self.releases);
-        self.task.lock().spawn(async move {
-            while AssertUnwindSafe(releases.run()).catch_unwind().await.is_err() {
-                error!("firmware: its task panicked, and restarts");
-                sleep(RESTART_AFTER).await;
-            }
-        });
-        Box::pin(ready(()))
+        vec![self.tasks.task("firmware", move || Arc::clone(&releases).run())]
     }
 
     fn stop(&self) -> BoxFuture<'_, ()> {
-        let mut task = std::mem::take(&mut *self.task.lock());
-        Box::pin(async move { task.shutdown().await })
+        Box::pin(self.tasks.stop())
     }
 
     fn routes(&self, api: &mut ServiceConfig) {
@@ -123,7 +112,7 @@ impl Feature for FirmwareFeature {
 }
 
 impl Releases {
-    async fn run(self: &Arc<Self>) {
+    async fn run(self: Arc<Self>) {
         tokio::join!(self.follow(), self.images.run(wall_ms), self.measure_mqtt());
     }
 
@@ -132,27 +121,25 @@ impl Releases {
         if !self.registry.scan(ROWS, None, 1).is_empty() {
             rows.mark_changed();
         }
+        let mut keys = Follower::default();
         loop {
-            let has_keys = self.config().firmware.keys_file.is_some();
+            let keys_file = Vec::from_iter(self.config().firmware.keys_file.clone());
+            let has_failed = self.load_failure.lock().is_some();
             tokio::select! {
                 Ok(()) = rows.changed() => self.reload().await,
-                Ok(()) = live.changed() => self.configure(),
-                () = sleep(READ_KEYS_EVERY), if has_keys => {}
-            }
-            self.follow_keys().await;
-            if self.load_failure.lock().is_some() {
-                self.reload().await;
+                Ok(()) = live.changed() => {
+                    self.configure();
+                    self.follow_keys().await;
+                }
+                () = keys.changed(&keys_file) => self.follow_keys().await,
+                () = sleep(LOAD_AGAIN_AFTER), if has_failed => self.reload().await,
             }
         }
     }
 
     async fn follow_keys(self: &Arc<Self>) {
         let new = self.config().firmware.trust();
-        if new == *self.trust.lock() {
-            return;
-        }
-        sleep(READ_AGAIN_AFTER).await;
-        if new == self.config().firmware.trust() {
+        if new != *self.trust.lock() {
             *self.trust.lock() = new;
             self.reload().await;
         }

@@ -6,14 +6,13 @@ use std::sync::Arc;
 
 use outpost_hardware::DeviceConfig;
 use outpost_hardware::edgex::{self, Fault, Severity};
-
+use outpost_system::follow::Version;
 use serde_json::{Map, Value};
 use tracing::warn;
 
 use super::shadow::thing;
 use crate::config::schema::section;
 use crate::config::{Checks, Config, File};
-use crate::system::file_stamp::FileStamp;
 
 const KEY: &str = "hardware.edgex.dir";
 
@@ -93,7 +92,7 @@ pub(super) fn problem(faults: &[Fault]) -> Option<(String, String)> {
 
 /// A text that changes with each file of the folder.
 pub(crate) fn stamps(dir: &Path) -> String {
-    let stamp = |path: PathBuf| (FileStamp::of(&path), path);
+    let stamp = |path: PathBuf| (Version::of(&[&path]), path);
     format!("{:?}\n", paths(dir).map(|paths| paths.into_iter().map(stamp).collect::<Vec<_>>()))
 }
 

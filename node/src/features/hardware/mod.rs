@@ -13,11 +13,11 @@ use std::sync::Arc;
 
 use actix_web::web::ServiceConfig;
 use outpost_actors::shard::ActorInfo;
-use outpost_actors::tree::ChildSpec;
+use outpost_actors::tree::{ChildSpec, TaskGroup};
 use outpost_hardware::{DeviceStatus, Drivers, Hardware, Policy, SharedBus};
 use outpost_model::{Meter, Observe};
 use tokio::sync::Mutex;
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use crate::config::{Checks, Config};
@@ -39,7 +39,7 @@ pub struct Devices {
     faults: edgex::Faults,
     live: LiveConfig,
     shadows: Arc<Mutex<Shadows>>,
-    tasks: Mutex<JoinSet<()>>,
+    tasks: TaskGroup,
 }
 
 impl Configured for Devices {
@@ -65,6 +65,7 @@ impl Configured for Devices {
             hub: node.shadows.clone(),
             broker: Arc::new(node.data_thread.clone()),
             running: BTreeMap::new(),
+            panicked: Arc::default(),
         }));
         let (exports, faults) = (Exports::new(node, &hardware)?, Arc::new(faults.into()));
         Ok(Self {
@@ -73,7 +74,7 @@ impl Configured for Devices {
             faults,
             live: node.live.clone(),
             shadows,
-            tasks: Mutex::default(),
+            tasks: TaskGroup::default(),
         })
     }
 }
@@ -81,18 +82,6 @@ impl Configured for Devices {
 impl Feature for Devices {
     fn name(&self) -> &'static str {
         DEVICE_ROLE
-    }
-
-    fn prepare(&self) -> BoxFuture<'_, ()> {
-        let follow = follow(
-            self.live.clone(),
-            self.hardware.clone(),
-            Arc::clone(&self.shadows),
-            Arc::clone(&self.faults),
-        );
-        Box::pin(async move {
-            self.tasks.lock().await.spawn(follow);
-        })
     }
 
     fn late_children(&self) -> Vec<ChildSpec> {
@@ -104,7 +93,12 @@ impl Feature for Devices {
             )
         };
         let supervisor = ChildSpec { role: ROLE, name: ROLE.to_owned(), start: Arc::new(start) };
-        [supervisor].into_iter().chain(self.exports.children()).collect()
+        let (live, hardware) = (self.live.clone(), self.hardware.clone());
+        let (shadows, faults) = (Arc::clone(&self.shadows), Arc::clone(&self.faults));
+        let settings = self.tasks.task("hardware-settings", move || {
+            follow(live.clone(), hardware.clone(), Arc::clone(&shadows), Arc::clone(&faults))
+        });
+        [settings, supervisor].into_iter().chain(self.exports.children()).collect()
     }
 
     fn actors(&self) -> BoxFuture<'_, Vec<ActorInfo>> {
@@ -116,7 +110,7 @@ impl Feature for Devices {
 
     fn stop(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
-            self.tasks.lock().await.shutdown().await;
+            self.tasks.stop().await;
             self.hardware.stop().await;
             self.exports.stop().await;
             self.shadows.lock().await.update().await;
@@ -151,10 +145,13 @@ async fn follow(
     shadows: Arc<Mutex<Shadows>>,
     faults: edgex::Faults,
 ) {
+    let panicked = shadows.lock().await.reset();
     loop {
         shadows.lock().await.update().await;
-        if live.changed().await.is_err() {
-            return;
+        tokio::select! {
+            Ok(()) = live.changed() => {}
+            // The supervisor starts this task again, and with it the tasks of all shadows.
+            () = panicked.notified() => return,
         }
         let config = Arc::clone(&live.borrow_and_update());
         let Ok((config, new)) = spawn_blocking(move || config::with_faults(&config)).await else {

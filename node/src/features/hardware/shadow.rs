@@ -12,6 +12,7 @@ use outpost_model::TopicFilter;
 use outpost_shadow::key::THING_BYTES_MAX;
 use outpost_shadow::{RequestKind, ShadowKey};
 use serde_json::{Map, Value, json};
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
@@ -41,6 +42,8 @@ pub(super) struct Shadows {
     pub broker: Arc<dyn Broker>,
     /// By thing. Dropping the set ends its tasks.
     pub running: BTreeMap<String, (Shadow, JoinSet<()>)>,
+    /// Notified when a task of a shadow panics.
+    pub panicked: Arc<Notify>,
 }
 
 #[derive(Clone)]
@@ -51,7 +54,23 @@ pub(super) struct Shadow {
     hub: ShadowHandle,
 }
 
+struct NotifyOnPanic(Arc<Notify>);
+
+impl Drop for NotifyOnPanic {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.0.notify_one();
+        }
+    }
+}
+
 impl Shadows {
+    /// Ends all tasks, so that the next update starts them anew. The result reports their panics.
+    pub fn reset(&mut self) -> Arc<Notify> {
+        self.running.clear();
+        Arc::clone(&self.panicked)
+    }
+
     /// Starts the shadows of new devices, and ends those of deleted or stopped ones.
     pub async fn update(&mut self) {
         let has_shadow =
@@ -74,8 +93,13 @@ impl Shadows {
             let shadow =
                 Shadow { key: ShadowKey::classic(thing), device: device.into(), hardware, hub };
             let mut tasks = JoinSet::new();
-            tasks.spawn(shadow.clone().keep_reported());
-            tasks.spawn(shadow.clone().follow_desired(Arc::clone(&self.broker)));
+            let reported = shadow.clone().keep_reported();
+            let desired = shadow.clone().follow_desired(Arc::clone(&self.broker));
+            let guard = NotifyOnPanic(Arc::clone(&self.panicked));
+            tasks.spawn(async move {
+                let _guard = guard;
+                tokio::join!(reported, desired);
+            });
             (shadow, tasks)
         });
         if owner.device != device {

@@ -16,13 +16,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 
 use actix_web::web::{self, Data, ServiceConfig};
+use outpost_actors::tree::{ChildSpec, TaskGroup};
 use outpost_fleet::presence::{GroupRates, Presence, Status};
 use outpost_flow::log_limit::LimitNotices;
 use outpost_model::{Meter, Observe};
 use outpost_store::disk::DiskStore;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tracing::warn;
 
 use crate::auth::devices::Devices;
@@ -36,7 +36,7 @@ use crate::system::clock;
 
 pub struct Heartbeats {
     tracker: Arc<Tracker>,
-    task: Mutex<JoinSet<()>>,
+    tasks: TaskGroup,
 }
 
 struct Tracker {
@@ -89,7 +89,7 @@ impl Configured for Heartbeats {
             readers: AtomicU64::new(0),
             refused: Default::default(),
         };
-        Ok(Self { tracker: Arc::new(tracker), task: Mutex::default() })
+        Ok(Self { tracker: Arc::new(tracker), tasks: TaskGroup::default() })
     }
 }
 
@@ -100,13 +100,16 @@ impl Feature for Heartbeats {
 
     fn prepare(&self) -> BoxFuture<'_, ()> {
         rows::restore(&self.tracker.store, &mut self.tracker.presence.lock());
-        self.task.lock().spawn(Arc::clone(&self.tracker).run());
         Box::pin(ready(()))
     }
 
+    fn late_children(&self) -> Vec<ChildSpec> {
+        let tracker = Arc::clone(&self.tracker);
+        vec![self.tasks.task("heartbeats", move || Arc::clone(&tracker).run())]
+    }
+
     fn stop(&self) -> BoxFuture<'_, ()> {
-        let mut task = std::mem::take(&mut *self.task.lock());
-        Box::pin(async move { task.shutdown().await })
+        Box::pin(self.tasks.stop())
     }
 
     fn routes(&self, api: &mut ServiceConfig) {

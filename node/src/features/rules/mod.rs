@@ -37,7 +37,6 @@ use crate::mqtt::data_thread::{DataThreadHandle, Unavailable};
 use crate::registry::Registry;
 use crate::reload::LiveConfig;
 use crate::shadow::ShadowHandle;
-use crate::task_actor::TaskActor;
 
 const ROLE: &str = "rules";
 
@@ -125,14 +124,13 @@ impl Feature for RuleFeature {
 
     fn late_children(&self) -> Vec<ChildSpec> {
         let rules = self.clone();
-        let start = move |supervisor| -> BoxFuture<'static, _> {
+        let task = ChildSpec::task(ROLE, move || {
             let rules = rules.clone();
-            let task = async move {
+            async move {
                 tokio::join!(rules.run_rounds(), rules.write_shadows());
-            };
-            Box::pin(TaskActor::start(ROLE, Box::pin(task), supervisor))
-        };
-        vec![ChildSpec { role: ROLE, name: ROLE.to_owned(), start: Arc::new(start) }]
+            }
+        });
+        vec![task.with_role(ROLE)]
     }
 
     fn routes(&self, api: &mut ServiceConfig) {

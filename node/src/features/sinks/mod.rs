@@ -20,7 +20,6 @@ use crate::health::checks::Validity;
 use crate::http::BoxFuture;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::system::{clock, random};
-use crate::task_actor::TaskActor;
 
 const ROLE: &str = "sink";
 
@@ -71,10 +70,7 @@ impl Feature for SinkFeature {
     fn late_children(&self) -> Vec<ChildSpec> {
         let child = |sink: Arc<Sink>| {
             let name = sink.name.clone();
-            let start = move |supervisor| -> BoxFuture<'static, _> {
-                Box::pin(TaskActor::start(ROLE, Box::pin(Arc::clone(&sink).run()), supervisor))
-            };
-            ChildSpec { role: ROLE, name, start: Arc::new(start) }
+            ChildSpec::task(name, move || Arc::clone(&sink).run()).with_role(ROLE)
         };
         self.sinks.configured().into_iter().map(child).collect()
     }

@@ -4,12 +4,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use outpost_system::http;
+use outpost_system::tls::Trust;
 use outpost_telemetry::Span;
 use outpost_telemetry::otlp::{self, Verdict};
 use ureq::Agent;
 
 use super::Telemetry;
-use crate::auth::jwt::source::{self, SourceError};
 use crate::config::Config;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -73,30 +74,15 @@ pub(super) fn post(
 }
 
 pub(crate) fn read_headers(file: &Path) -> Result<Vec<(String, String)>, String> {
-    let text = outpost_cluster::files::read_text(file)
+    let text = outpost_system::files::read_text(file)
         .map_err(|why| format!("cannot read {}: {why}", file.display()))?;
     let headers = otlp::headers(&text)
         .map_err(|line| format!("{}:{line}: expected `Name: value` in ASCII", file.display()))?;
     Ok(headers.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
 }
 
-/// A redirect is not followed, because it would take the headers to another host.
 fn new_agent(settings: &Telemetry, url: &str) -> Result<Agent, String> {
-    let mut config = Agent::config_builder()
-        .timeout_global(Some(TIMEOUT))
-        .proxy(None)
-        .max_redirects(0)
-        .http_status_as_error(false)
-        .input_buffer_size(16 << 10)
-        .output_buffer_size(16 << 10)
-        .user_agent(concat!("outpost/", env!("CARGO_PKG_VERSION")));
-    if url.to_ascii_lowercase().starts_with("https:") {
-        config = config.tls_config(source::tls(settings.cafile.as_deref()).map_err(
-            |why| match why {
-                SourceError::Ca(why) => format!("{why}; set telemetry.cafile"),
-                other => other.to_string(),
-            },
-        )?);
-    }
-    Ok(config.build().new_agent())
+    let trust = http::is_https(url).then(|| Trust::of(settings.cafile.as_deref())).transpose();
+    let trust = trust.map_err(|why| format!("{why}; set telemetry.cafile"))?;
+    Ok(http::agent(TIMEOUT, trust.map(Trust::client)))
 }

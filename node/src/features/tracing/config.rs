@@ -48,7 +48,7 @@ impl Telemetry {
         if let Some(Err(why)) = self.headers_file.as_deref().map(read_headers) {
             checks.absent("telemetry.headers_file", why);
         }
-        if let Some(Err(why)) = self.cafile.as_deref().map(outpost_cluster::files::certificates) {
+        if let Some(Err(why)) = self.cafile.as_deref().map(outpost_system::files::certificates) {
             checks.absent("telemetry.cafile", why);
         }
     }

@@ -7,10 +7,10 @@ mod sender;
 use std::sync::Arc;
 use std::time::Duration;
 
+use outpost_actors::tree::ChildSpec;
 use outpost_model::Meter;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 pub(crate) use collector::read_headers;
 pub use config::Telemetry;
@@ -29,8 +29,8 @@ pub struct Exporter {
     live: LiveConfig,
     data_thread: DataThreadHandle,
     progress: Arc<Mutex<Progress>>,
+    /// The running sender has the only receiver.
     stop: watch::Sender<bool>,
-    task: Mutex<JoinSet<()>>,
 }
 
 impl Configured for Exporter {
@@ -46,7 +46,6 @@ impl Configured for Exporter {
             data_thread: node.data_thread.clone(),
             progress: Arc::default(),
             stop: watch::Sender::new(false),
-            task: Mutex::default(),
         })
     }
 }
@@ -56,17 +55,23 @@ impl Feature for Exporter {
         "telemetry"
     }
 
-    fn prepare(&self) -> BoxFuture<'_, ()> {
-        let sender =
-            Sender::new(self.live.clone(), self.data_thread.clone(), Arc::clone(&self.progress));
-        Box::pin(async { _ = self.task.lock().spawn(sender.run(self.stop.subscribe())) })
+    fn late_children(&self) -> Vec<ChildSpec> {
+        let (live, data_thread) = (self.live.clone(), self.data_thread.clone());
+        let (progress, stop) = (Arc::clone(&self.progress), self.stop.clone());
+        vec![ChildSpec::task("span-export", move || {
+            let sender = Sender::new(live.clone(), data_thread.clone(), Arc::clone(&progress));
+            let sending = sender.run(stop.subscribe());
+            async move {
+                sending.await;
+                std::future::pending().await
+            }
+        })]
     }
 
     fn stop(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             self.stop.send_replace(true);
-            let mut task = std::mem::take(&mut *self.task.lock());
-            let _ = tokio::time::timeout(FLUSH_TIMEOUT, task.join_next()).await;
+            let _ = tokio::time::timeout(FLUSH_TIMEOUT, self.stop.closed()).await;
         })
     }
 

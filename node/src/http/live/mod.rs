@@ -40,6 +40,7 @@ pub(crate) struct Live {
     readers: Arc<Readers>,
 }
 
+#[derive(Clone)]
 pub(crate) struct Sampler {
     live: Arc<Live>,
     state: watch::Sender<Bytes>,

@@ -191,11 +191,13 @@ impl Listeners {
     }
 
     pub fn reload(&self) -> Vec<Reloaded> {
-        [self.each_tls(|tls| Some(tls.reload())), self.reload_psk_files()].concat()
+        [self.each_tls(|tls| Some(tls.reload())), self.each_psk_file(|file| Some(file.reload()))]
+            .concat()
     }
 
     pub fn reload_changed(&self) -> Vec<Reloaded> {
-        self.each_tls(Tls::reload_if_changed)
+        [self.each_tls(Tls::reload_if_changed), self.each_psk_file(PskFile::reload_if_changed)]
+            .concat()
     }
 
     pub fn validities(&self) -> Vec<Validity> {
@@ -232,9 +234,12 @@ impl Listeners {
         all
     }
 
-    fn reload_psk_files(&self) -> Vec<Reloaded> {
+    fn each_psk_file(
+        &self,
+        load: impl Fn(&PskFile) -> Option<Result<(), String>>,
+    ) -> Vec<Reloaded> {
         let reload = |one: &Arc<Listening>| {
-            let outcome = one.gateway.as_ref()?.psk_file.as_ref()?.reload();
+            let outcome = load(one.gateway.as_ref()?.psk_file.as_ref()?)?;
             Some(Reloaded { listener: one.config.name.clone(), outcome })
         };
         self.all().iter().filter_map(reload).collect()
@@ -286,12 +291,8 @@ impl Inner {
         );
         let tls = listener.has_certificate().then(|| Tls::load(&listener, &self.clock)).transpose();
         let tls = tls.map_err(|why| OpenError::Files(Box::new(why)))?;
-        let psk_file = listener
-            .psk_file
-            .as_deref()
-            .map(PskFile::follow)
-            .transpose()
-            .map_err(OpenError::Keys)?;
+        let psk_file =
+            listener.psk_file.as_deref().map(PskFile::load).transpose().map_err(OpenError::Keys)?;
         let gateway = listener.transport.is_gateway().then(|| Gateway {
             protocols: self.protocols.clone(),
             psk_file,

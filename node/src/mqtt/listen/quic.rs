@@ -215,7 +215,7 @@ async fn handshake(
 ) -> Result<(Origin, Stream), Refused> {
     let tls = listening.tls.as_ref().expect("a checked QUIC listener has certificates");
     let config = tls.current().quic.expect("and they were loaded for QUIC");
-    let failed = |why| Refused::new(Refusal::Tls, outpost_cluster::files::explain_version_1(&why));
+    let failed = |why| Refused::new(Refusal::Tls, outpost_system::files::explain_version_1(&why));
     let connection = incoming.accept_with(config).map_err(failed)?.await.map_err(failed)?;
     let chain = connection
         .peer_identity()

@@ -8,9 +8,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use outpost_actors::ports::Certificate;
-use outpost_cluster::files::{self, FileError, Pair};
 use outpost_gateway::dtls::ServerCertificate;
 use outpost_security::subject;
+use outpost_system::files::{self, FileError, Pair};
+use outpost_system::follow::Follower;
 use parking_lot::Mutex;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::CertificateDer;
@@ -27,7 +28,6 @@ use super::tls_session::{self, Session};
 use crate::config::{ClientCertificate, Listener, Transport, UserFrom};
 use crate::mqtt::io_worker::connection::ByteStream;
 use crate::system::clock::CertificateClock;
-use crate::system::file_stamp::FileStamp;
 
 /// Encrypted bytes of a connection that wait for a full socket. Other bytes wait in the out buffer, where they are
 /// counted. Lower: more and smaller TLS records; higher: more memory for each slow reader beside its own limit.
@@ -173,16 +173,10 @@ impl Files {
         })
     }
 
-    /// A stamp that differs after a file has changed.
-    fn stamp(&self) -> Stamp {
-        let files = [Some(&self.cert), Some(&self.key), self.client_ca.as_ref()];
-        let files = files.into_iter().chain([self.client_crl.as_ref()]).flatten();
-        files.map(|path| FileStamp::of(path)).collect()
+    fn paths(&self) -> Vec<&PathBuf> {
+        [&self.cert, &self.key].into_iter().chain(&self.client_ca).chain(&self.client_crl).collect()
     }
 }
-
-/// One stamp for each file.
-type Stamp = Vec<Option<FileStamp>>;
 
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(aws_lc_rs::default_provider())
@@ -203,7 +197,7 @@ pub struct Tls {
     files: Files,
     user_from: UserFrom,
     current: Mutex<Loaded>,
-    seen: Mutex<Stamp>,
+    follower: Mutex<Follower>,
 }
 
 impl Tls {
@@ -213,14 +207,14 @@ impl Tls {
     /// [`FilesError`].
     pub fn load(listener: &Listener, clock: &CertificateClock) -> Result<Arc<Self>, FilesError> {
         let files = Files::of(listener, clock);
-        let seen = files.stamp();
-        let current = files.load()?;
+        let mut follower = Follower::default();
+        let current = follower.load(&files.paths(), || files.load())?;
         let user_from = listener.user_from;
         Ok(Arc::new(Self {
             files,
             user_from,
             current: Mutex::new(current),
-            seen: Mutex::new(seen),
+            follower: Mutex::new(follower),
         }))
     }
 
@@ -238,17 +232,17 @@ impl Tls {
     /// # Errors
     /// [`FilesError`]; the old certificates stay in use.
     pub fn reload(&self) -> Result<(), FilesError> {
-        // The stamp is taken before the files are read. A file that changes meanwhile is loaded again next time.
-        *self.seen.lock() = self.files.stamp();
-        let loaded = self.files.load()?;
+        let mut follower = self.follower.lock();
+        let loaded = follower.load(&self.files.paths(), || self.files.load())?;
         *self.current.lock() = loaded;
         Ok(())
     }
 
-    /// Loads the files again when one has changed. `None`: no file has changed.
+    /// One poll of the files. `None`: none has changed, or one is still changing.
     pub fn reload_if_changed(&self) -> Option<Result<(), FilesError>> {
-        let changed = *self.seen.lock() != self.files.stamp();
-        changed.then(|| self.reload())
+        let mut follower = self.follower.lock();
+        let loaded = follower.poll(&self.files.paths(), || self.files.load())?;
+        Some(loaded.map(|loaded| *self.current.lock() = loaded))
     }
 
     /// Checks the certificate of a DTLS client, which comes without its chain. `Err`: the cause.

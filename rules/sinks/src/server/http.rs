@@ -6,12 +6,10 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use outpost_sink_formats::Failure;
 use outpost_sink_formats::http::{Request, Response, Secrets, basic, retry_after_s};
+use outpost_system::http::agent;
 use tokio::sync::oneshot;
 use ureq::Agent;
-use ureq::unversioned::resolver::DefaultResolver;
-use ureq::unversioned::transport::{Connector as _, TcpConnector};
 
-use super::http_tls::Tls;
 use super::unavailable;
 use crate::{Credentials, Settings};
 
@@ -40,7 +38,9 @@ impl Client {
             authorization.is_none() || !name.eq_ignore_ascii_case("authorization")
         });
         headers.extend(authorization.map(|value| ("authorization".to_owned(), value)));
-        let (agent, url) = (agent(settings.timeout, Tls(tls)), settings.address.url.clone());
+        // The worker's limit comes first. This one ends the thread.
+        let agent = agent(settings.timeout + Duration::from_secs(1), tls);
+        let url = settings.address.url.clone();
         let secrets = Secrets::new(&settings.address, headers.iter().map(|(_, value)| &**value));
         let (sender, jobs) = mpsc::sync_channel::<Job>(1);
         let serve = move || {
@@ -70,21 +70,6 @@ impl Client {
             other => unavailable(other),
         })
     }
-}
-
-/// Neither a redirect nor a proxy from the environment may take messages and secrets to another host.
-fn agent(timeout: Duration, tls: Tls) -> Agent {
-    let config = Agent::config_builder()
-        // The worker's limit comes first. This one ends the thread.
-        .timeout_global(Some(timeout + Duration::from_secs(1)))
-        .proxy(None)
-        .max_redirects(0)
-        .http_status_as_error(false)
-        .input_buffer_size(64 << 10)
-        .output_buffer_size(32 << 10)
-        .user_agent(concat!("outpost/", env!("CARGO_PKG_VERSION")));
-    let connector = ().chain(TcpConnector::default()).chain(tls);
-    Agent::with_parts(config.build(), connector, DefaultResolver::default())
 }
 
 /// A configured header replaces the sink's own.

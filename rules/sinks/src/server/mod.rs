@@ -1,7 +1,6 @@
 //! A connection to the server of a sink, of any kind.
 
 mod http;
-mod http_tls;
 #[cfg(feature = "sink-clients")]
 mod nats;
 #[cfg(feature = "sink-clients")]

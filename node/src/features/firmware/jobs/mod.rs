@@ -20,7 +20,6 @@ use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
 use crate::mqtt::data_thread::{Command, DataThreadHandle};
 use crate::system::clock;
-use crate::task_actor::TaskActor;
 
 pub(crate) const NAME: &str = "jobs";
 
@@ -80,18 +79,17 @@ impl Feature for JobsFeature {
 
     fn late_children(&self) -> Vec<ChildSpec> {
         let parts = (self.jobs.clone(), self.inbox.clone(), self.data_thread.clone());
-        let start = move |supervisor| -> BoxFuture<'static, _> {
+        let service = ChildSpec::task(NAME, move || {
             let (jobs, inbox, data_thread) = parts.clone();
-            Box::pin(async move {
+            async move {
                 // A shard that is down has no unanswered requests.
                 let _ = data_thread
                     .ask(|done| Command::ServiceStarted(shard::Service::Jobs, done))
                     .await;
-                let task = Service::new(jobs, Arc::new(data_thread)).run(inbox);
-                TaskActor::start(NAME, Box::pin(task), supervisor).await
-            })
-        };
-        let service = ChildSpec { role: NAME, name: NAME.to_owned(), start: Arc::new(start) };
+                Service::new(jobs, Arc::new(data_thread)).run(inbox).await;
+            }
+        });
+        let service = service.with_role(NAME);
         Vec::from_iter(self.serves_mqtt.then_some(service))
     }
 

@@ -20,7 +20,6 @@ use crate::config::schema::section;
 use crate::config::{Checks, Config};
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
-use crate::task_actor::TaskActor;
 use connections::Watcher;
 
 const ROLE: &str = "rollouts";
@@ -61,14 +60,13 @@ impl Feature for RolloutFeature {
 
     fn late_children(&self) -> Vec<ChildSpec> {
         let (rollouts, watcher) = (self.rollouts.clone(), Arc::clone(&self.watcher));
-        let start = move |supervisor| -> BoxFuture<'static, _> {
+        let task = ChildSpec::task(ROLE, move || {
             let (rollouts, watcher) = (rollouts.clone(), Arc::clone(&watcher));
-            let task = async move {
+            async move {
                 tokio::join!(rollouts.run(), watcher.follow_connections(), watcher.follow_groups());
-            };
-            Box::pin(TaskActor::start(ROLE, Box::pin(task), supervisor))
-        };
-        vec![ChildSpec { role: ROLE, name: ROLE.to_owned(), start: Arc::new(start) }]
+            }
+        });
+        vec![task.with_role(ROLE)]
     }
 
     fn routes(&self, api: &mut ServiceConfig) {

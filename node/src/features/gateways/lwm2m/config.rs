@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use actix_web::http::Uri;
-use outpost_cluster::files::read_text;
 use outpost_lwm2m::{Objects, Pattern, Settings};
+use outpost_system::files::read_text;
 
 use crate::config::Checks;
 use crate::config::schema::Rule::{Range, Required};

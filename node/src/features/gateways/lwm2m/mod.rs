@@ -17,8 +17,6 @@ use outpost_update_clients::lwm2m::Updates;
 
 use crate::config::{Listener, Transport};
 use crate::feature::Context;
-use crate::http::BoxFuture;
-use crate::task_actor::TaskActor;
 use directory::NodeDirectory;
 use updates::NodeRegistrations;
 
@@ -74,10 +72,7 @@ impl Lwm2mServers {
     /// The actor that updates devices.
     pub fn child(&self) -> Option<ChildSpec> {
         let updates = Arc::clone(&self.directory.updates);
-        let start = move |supervisor| -> BoxFuture<'static, _> {
-            Box::pin(TaskActor::start(ROLE, Box::pin(Arc::clone(&updates).run()), supervisor))
-        };
-        let child = ChildSpec { role: ROLE, name: ROLE.to_owned(), start: Arc::new(start) };
+        let child = ChildSpec::task(ROLE, move || Arc::clone(&updates).run()).with_role(ROLE);
         self.has_listener.then_some(child)
     }
 

@@ -22,10 +22,8 @@ use tracing::warn;
 
 use crate::feature::Context;
 use crate::features::bridge::Settings;
-use crate::http::BoxFuture;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::system::random;
-use crate::task_actor::TaskActor;
 
 const ROLE: &str = "exporter";
 
@@ -104,12 +102,8 @@ impl Exports {
     }
 
     pub fn children(&self) -> impl Iterator<Item = ChildSpec> {
-        self.0.iter().cloned().map(|export| ChildSpec {
-            role: ROLE,
-            name: export.name.to_owned(),
-            start: Arc::new(move |supervisor| -> BoxFuture<'static, _> {
-                Box::pin(TaskActor::start(ROLE, Box::pin(Arc::clone(&export).run()), supervisor))
-            }),
+        self.0.iter().cloned().map(|export| {
+            ChildSpec::task(export.name, move || Arc::clone(&export).run()).with_role(ROLE)
         })
     }
 

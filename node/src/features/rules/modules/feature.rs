@@ -1,7 +1,6 @@
 //! Attaches [`Modules`] to the supervision tree, the metrics and the list of problems.
 
 use std::future::ready;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use actix_web::web::{Data, ServiceConfig};
@@ -14,7 +13,6 @@ use super::{LOADED_ROWS, Modules, config, routes};
 use crate::config::{Checks, Config};
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
-use crate::task_actor::TaskActor;
 
 const ROLE: &str = "modules";
 
@@ -39,10 +37,7 @@ impl Feature for Modules {
 
     fn late_children(&self) -> Vec<ChildSpec> {
         let modules = self.clone();
-        let start = move |supervisor| -> BoxFuture<'static, _> {
-            Box::pin(TaskActor::start(ROLE, Box::pin(modules.clone().follow()), supervisor))
-        };
-        vec![ChildSpec { role: ROLE, name: ROLE.to_owned(), start: Arc::new(start) }]
+        vec![ChildSpec::task(ROLE, move || modules.clone().follow()).with_role(ROLE)]
     }
 
     fn routes(&self, api: &mut ServiceConfig) {

@@ -9,16 +9,14 @@ mod config;
 mod feature;
 mod routes;
 
-use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
+use outpost_system::follow::{Follower, blocking};
 use outpost_wasm::rows::{self, MODULES_MAX, ROWS};
 use outpost_wasm::{Catalog, Entry, LoadError};
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::sleep;
 use tracing::{info, warn};
 
 use crate::audit::Audit;
@@ -26,9 +24,6 @@ use crate::registry::Registry;
 use crate::reload::LiveConfig;
 use config::Settings;
 
-const READ_KEYS_EVERY: Duration = Duration::from_secs(2);
-/// Changed keys count once a second read agrees, so that a half-written file stops no module.
-const READ_AGAIN_AFTER: Duration = Duration::from_millis(100);
 /// Two versions of each module, and both sides of a cut can fill `MODULES_MAX`.
 const LOADED_ROWS: usize = 4 * MODULES_MAX;
 
@@ -74,24 +69,20 @@ impl Modules {
     async fn follow(self) {
         let (mut rows, mut live) = (self.0.registry.watch(ROWS), self.0.live.clone());
         rows.mark_changed();
+        let mut keys = Follower::default();
         loop {
-            let has_keys = live.borrow().modules.keys_file.is_some();
+            let keys_file = Vec::from_iter(live.borrow().modules.keys_file.clone());
             tokio::select! {
                 Ok(()) = rows.changed() => self.blocking(Self::load).await,
-                Ok(()) = live.changed() => {}
-                () = sleep(READ_KEYS_EVERY), if has_keys => {}
+                Ok(()) = live.changed() => self.follow_settings().await,
+                () = keys.changed(&keys_file) => self.follow_settings().await,
             }
-            self.follow_settings().await;
         }
     }
 
     async fn follow_settings(&self) {
         let new = self.read_settings();
-        if new == self.settings() {
-            return;
-        }
-        sleep(READ_AGAIN_AFTER).await;
-        if new == self.read_settings() {
+        if new != self.settings() {
             *self.0.settings.lock() = new;
             self.blocking(Self::load).await;
         }
@@ -115,12 +106,7 @@ impl Modules {
         work: impl FnOnce(&Self) -> T + Send + 'static,
     ) -> T {
         let modules = self.clone();
-        match tokio::task::spawn_blocking(move || work(&modules)).await {
-            Ok(done) => done,
-            Err(why) if why.is_panic() => resume_unwind(why.into_panic()),
-            // The runtime is shutting down.
-            Err(_) => std::future::pending().await,
-        }
+        blocking(move || work(&modules)).await
     }
 
     fn load(&self) {

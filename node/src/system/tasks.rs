@@ -1,0 +1,61 @@
+//! Starts the node's long-lived tasks as children of its supervision tree.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+
+use outpost_actors::shard::Probe;
+use outpost_actors::tree::{TASK_ROLE, TaskGroup, TreeMsg};
+use ractor::ActorRef;
+
+/// Tasks that stop together. Clones share them.
+#[derive(Clone)]
+pub struct Tasks {
+    tree: ActorRef<TreeMsg>,
+    group: TaskGroup,
+    /// Called whenever a task wakes. It may panic. For tests only.
+    probe: Option<Probe>,
+}
+
+impl Tasks {
+    pub fn new(tree: &ActorRef<TreeMsg>, probe: Option<Probe>) -> Self {
+        Self { tree: tree.clone(), group: TaskGroup::default(), probe }
+    }
+
+    /// Tasks in the same tree that stop at another time.
+    #[must_use]
+    pub fn new_group(&self) -> Self {
+        Self::new(&self.tree, self.probe.clone())
+    }
+
+    /// Runs a task, and begins it again after a panic. A task that returns has done its work.
+    pub fn start<F>(&self, name: &str, begin: impl Fn() -> F + Send + Sync + 'static)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let probed = self.probe.clone().map(|probe| (probe, Arc::<str>::from(name)));
+        let child = self.group.task(name, move || {
+            let (task, probed) = (begin(), probed.clone());
+            async move {
+                {
+                    let mut task = pin!(task);
+                    let step = poll_fn(|cx| {
+                        if let Some((probe, name)) = &probed {
+                            probe(TASK_ROLE, name);
+                        }
+                        task.as_mut().poll(cx)
+                    });
+                    step.await;
+                }
+                std::future::pending().await
+            }
+        });
+        // The tree is gone only when the node is.
+        let _ = self.tree.cast(TreeMsg::Add(child));
+    }
+
+    /// Returns when no task runs, and everything that the tasks own is released.
+    pub async fn stop(&self) {
+        self.group.stop().await;
+    }
+}
