@@ -82,9 +82,9 @@ impl ConfigVerb {
                 ))
             }
             Verb::Reload(reload) => reload.run(),
-            Verb::Show(show) => output::print(&extensible_toml(
-                &load(show.config, show.set)?.without_sink_secrets(),
-            )),
+            Verb::Show(show) => {
+                output::print(&extensible_toml(&load(show.config, show.set)?.without_secrets()))
+            }
             Verb::Push(push) => push.run(),
             Verb::Status(status) => status.run(),
         }

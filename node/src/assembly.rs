@@ -2,20 +2,19 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use outpost_actors::outages::Outages;
-use outpost_actors::shard::{ActorInfo, Incident, IncidentKind, Probe, Service, TraceRecord};
+use outpost_actors::shard::{
+    ActorInfo, ControlRequest, Incident, IncidentKind, Probe, Service, TraceRecord,
+};
 use outpost_actors::tree::{ChildSpec, Tree, TreeMsg};
 use outpost_flow::{Class, RestartPolicy};
-use outpost_hardware::Boards;
-use outpost_images::Images;
 use outpost_membership::PeerFrame;
 use outpost_model::NodeId;
 use outpost_store::disk::{DiskStore, Options, whole_stores};
 use outpost_store::{Store, StoreEvent};
-use outpost_update_clients::jobs::Inbox as JobInbox;
 use parking_lot::Mutex;
 use ractor::ActorRef;
 use tracing::{error, info, warn};
@@ -30,14 +29,14 @@ use crate::auth::jwt::Tokens;
 use crate::cluster::ClusterPart;
 use crate::cluster::links::{LinkUser, Links};
 use crate::config::{Config, Sources};
-use crate::feature::{Context, Features};
-use crate::features::rules::modules::Modules;
+use crate::feature::{Context, Feature, Features};
 use crate::health::problems::Problems;
 use crate::health::retry::Starting;
-use crate::http::HttpServer;
 use crate::http::node::admin::AdminAccess;
+use crate::http::{BoxFuture, HttpServer};
 use crate::mqtt::data_thread::{
-    Command, DataThreadActor, DataThreadHandle, DataThreadPorts, DataThreadSpec, Request,
+    Command, ControlAnswer, DataThreadActor, DataThreadHandle, DataThreadPorts, DataThreadSpec,
+    Request, SHARD,
 };
 use crate::mqtt::listen::listeners::Listeners;
 use crate::registry::Registry;
@@ -47,16 +46,11 @@ use crate::system::clock::CertificateClock;
 use crate::system::tasks::Tasks;
 use crate::telemetry::traces::Traces;
 
-pub(crate) mod core_settings;
+mod configuration;
+mod core_settings;
 pub(crate) mod features;
 mod outer_parts;
 mod quotas;
-
-/// Name of the data thread's actor.
-pub(crate) const SHARD: &str = "shard-0";
-
-/// Roles of actors without which devices are not served as promised.
-pub(crate) const VITAL: [&str; 2] = ["shard", "shadows"];
 
 /// Time for the parts of a stopped node to release the store. Shorter: a slow SD card stays open; longer: a part that
 /// hangs delays the end of the process.
@@ -78,7 +72,8 @@ pub struct Hooks {
     /// Called at every turn of a cell, and whenever a task of the node wakes. It may panic.
     pub probe: Option<Probe>,
     /// The boards of the devices. Keep a clone to press simulated buttons.
-    pub boards: Boards,
+    #[cfg(feature = "hardware")]
+    pub boards: outpost_hardware::Boards,
 }
 
 pub struct Node {
@@ -98,7 +93,6 @@ pub struct Node {
     admin: AdminAccess,
     registry: Registry,
     devices: Devices,
-    images: Images,
     tokens: Tokens,
     audit: Audit,
     audit_upkeep: Box<Upkeep>,
@@ -112,7 +106,8 @@ struct Ports {
     traces: Traces,
     links: Links,
     shadows: ShadowHandle,
-    jobs: JobInbox,
+    /// Weak, because the features end before the data thread.
+    features: Weak<[Arc<dyn Feature>]>,
     store: Arc<DiskStore>,
 }
 
@@ -141,17 +136,19 @@ impl DataThreadPorts for Ports {
     fn request(&self, service: Service, request: Request) -> bool {
         match service {
             Service::Shadows => self.shadows.try_send(ShadowCommand::Request(request)),
-            Service::Jobs => self.jobs.offer(
-                &request.client,
-                &request.topic,
-                &request.payload,
-                request.request_id,
-            ),
+            Service::Jobs => {
+                let features = self.features.upgrade().unwrap_or_default();
+                features.iter().find_map(|one| one.take_request(service, &request)).unwrap_or(false)
+            }
         }
     }
 
-    fn dynsec(&self) -> Option<Arc<Dynsec>> {
-        Some(Arc::clone(&self.dynsec))
+    fn control(
+        &self,
+        request: ControlRequest,
+        shard: DataThreadHandle,
+    ) -> Option<BoxFuture<'static, ControlAnswer>> {
+        Some(Box::pin(Arc::clone(&self.dynsec).serve(request, shard)))
     }
 
     fn traced(&self, trace: u64, record: Option<&TraceRecord>) {
@@ -211,7 +208,7 @@ impl Node {
     /// # Errors
     /// [`StartError`]; no part keeps running.
     pub async fn start_with(config: Config, hooks: Hooks) -> Result<Self, StartError> {
-        Self::start_from(config, Sources::default(), hooks).await
+        Box::pin(Self::start_from(config, Sources::default(), hooks)).await
     }
 
     /// Starts a node that follows `sources`, from which `config` was loaded.
@@ -223,15 +220,16 @@ impl Node {
         sources: Sources,
         hooks: Hooks,
     ) -> Result<Self, StartError> {
-        let reloads = reload::State::new(config, sources);
+        config.check_features().map_err(|error| StartError::Part(error.to_string()))?;
+        let reloads = reload::State::new(config, sources, configuration::CONFIG_HOOKS);
         let live = reloads.live();
         let config = Arc::clone(&live.borrow());
         let (clock, outages) = (CertificateClock::default(), Outages::default());
-        let listeners = Listeners::open(&config, &clock, &outages);
+        let builder = features::Builder::default();
+        let listeners = Listeners::open(&config, &clock, &outages, builder.gateways());
         let store = open_store(&config).await?;
         let (registry, devices) = open_registry(&config, &store).await?;
         let audit = Audit::new(&config.node.data_dir, config.log.audit_bytes_max as u64);
-        let images = Images::new(config.node.data_dir.join("firmware"));
         let tokens = Tokens::new(&config, &clock);
         let problems = Problems::default();
         let access = Access::new(&config, &devices, &tokens, &registry, &problems, &audit)
@@ -244,7 +242,19 @@ impl Node {
             (DataThreadHandle::default(), ShadowHandle::default(), Links::default());
         let store_failed = watch_store(&store, &data_thread, &shadows);
         let id = NodeId::from_name(&config.node.name);
-        let job_requests = JobInbox::default();
+        let context = Context {
+            config: &config,
+            live: &live,
+            data_thread: &data_thread,
+            shadows: &shadows,
+            store: &store,
+            registry: &registry,
+            audit: &audit,
+            clock: &clock,
+            devices: &devices,
+            probe: hooks.probe.as_ref(),
+        };
+        let features = builder.build(&context, &hooks).await.map_err(StartError::Part)?;
 
         let data_thread_spec = DataThreadSpec {
             shard: shard_config(&config, id, store.store_id()),
@@ -256,7 +266,7 @@ impl Node {
                 traces: admin.traces.clone(),
                 links: links.clone(),
                 shadows: shadows.clone(),
-                jobs: job_requests.clone(),
+                features: Arc::downgrade(&features),
                 store: Arc::clone(&store),
             }),
             handle: data_thread.clone(),
@@ -269,37 +279,9 @@ impl Node {
             hub: hub_config(&config, id),
             store: Arc::clone(&store),
             data_thread: data_thread.clone(),
-            links: links.clone(),
+            links: Arc::new(links.clone()),
             handle: shadows.clone(),
         };
-        let rollout_host = crate::features::firmware::rollouts::NodeHost {
-            live: live.clone(),
-            registry: registry.clone(),
-            devices: devices.clone(),
-            shadows: shadows.clone(),
-            audit: audit.clone(),
-            clock: clock.clone(),
-        };
-        let modules = Modules::open(&live, &registry, &audit).await;
-        let features = features::build(&Context {
-            config: &config,
-            live: &live,
-            data_thread: &data_thread,
-            shadows: &shadows,
-            store: &store,
-            registry: &registry,
-            audit: &audit,
-            clock: &clock,
-            devices: &devices,
-            images: &images,
-            rollouts: &rollout_host.into_rollouts(&images),
-            modules: &modules,
-            job_requests: &job_requests,
-            boards: &hooks.boards,
-            probe: hooks.probe.as_ref(),
-        })
-        .map_err(StartError::Part)?;
-        listeners.protocols().set(&features);
         let mut parts = children(data_thread_spec, shadow_spec, &live);
         parts.extend(features.iter().flat_map(|feature| feature.children()));
         let tree = Tree::start(parts, RestartPolicy::default(), outages.clone());
@@ -310,6 +292,8 @@ impl Node {
             access: access.clone(),
             audit: audit.clone(),
             store_id: store.store_id(),
+            shard_config,
+            hub_config,
             data_thread: data_thread.clone(),
             shadows: shadows.clone(),
             listeners: listeners.clone(),
@@ -338,7 +322,6 @@ impl Node {
             tokens,
             registry,
             devices,
-            images,
             store,
         };
         if let Err(error) = node.start_outer_parts(&config, links, store_failed, clock).await {

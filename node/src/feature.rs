@@ -1,34 +1,34 @@
-//! Parts of a node that devices can do without. `assembly/features.rs` adds each with one line.
+//! The seam between the node and its features. Shared modules know a feature only through the traits here, and
+//! `assembly/features.rs` has the list.
 //!
 //! ```text
 //!  Context (configuration, broker, store) ─▶ feature ─┬─ children ─▶ supervision tree
-//!                                                     ├─ routes ───▶ HTTP API
+//!                                                     ├─ routes, policies, logins ─▶ HTTP API
+//!                                                     ├─ link_part ─▶ links to other nodes
 //!                                                     ├─ observe ──▶ /api/v1/stats, /metrics
 //!                                                     └─ failing, validities ─▶ /healthz, log
 //! ```
 
 use std::future::ready;
+use std::path::PathBuf;
 use std::sync::Arc;
 
+use actix_web::HttpRequest;
 use actix_web::web::ServiceConfig;
-use outpost_actors::shard::{ActorInfo, Probe};
+use futures_util::future::BoxFuture;
+use outpost_actors::shard::{ActorInfo, Probe, Service, ShardConfig};
 use outpost_actors::tree::ChildSpec;
-use outpost_gateway::Protocol;
-use outpost_hardware::Boards;
-use outpost_images::Images;
 use outpost_model::Meter;
-use outpost_rollouts::Rollouts;
+use outpost_security::api::Policy;
 use outpost_store::disk::DiskStore;
 
 use crate::audit::Audit;
 use crate::auth::devices::Devices;
-use crate::config::{Checks, Config, Listener};
-use crate::features::rules::modules::Modules;
-use crate::health::checks::Validity;
-use crate::http::BoxFuture;
-use crate::mqtt::data_thread::DataThreadHandle;
+use crate::cluster::links::LinkPart;
+use crate::config::{Checks, Config, LiveConfig};
+use crate::health::certificates::Validity;
+use crate::mqtt::data_thread::{DataThreadHandle, Request};
 use crate::registry::Registry;
-use crate::reload::LiveConfig;
 use crate::shadow::ShadowHandle;
 use crate::system::clock::CertificateClock;
 
@@ -46,31 +46,48 @@ pub struct Context<'a> {
     pub audit: &'a Audit,
     pub clock: &'a CertificateClock,
     pub devices: &'a Devices,
-    pub images: &'a Images,
-    pub rollouts: &'a Rollouts,
-    pub modules: &'a Modules,
-    pub job_requests: &'a outpost_update_clients::jobs::Inbox,
-    pub boards: &'a Boards,
     /// Called at each turn of a feature's actor. It may panic. For tests only.
     pub probe: Option<&'a Probe>,
 }
 
-/// The configuration section of a feature, and the way from the section to the feature.
-pub trait Configured: Feature + Sized {
-    /// A struct declared with `section!`, or a `Vec` of one.
-    type Section;
+/// The side of a feature that needs no running node. Its keys are declared in `config/sections`.
+pub trait Configured: Feature {
+    /// One for each of its routes.
+    const POLICIES: &'static [Policy] = &[];
 
     /// Reports the mistakes that the form of each single key does not show.
-    fn check(config: &Config, checks: &mut Checks<'_>);
+    fn check(_config: &Config, _checks: &mut Checks<'_>) {}
 
-    /// Starts nothing yet.
-    ///
-    /// # Errors
-    /// The cause; the node does not start.
-    fn new(node: &Context<'_>) -> Result<Self, String>;
+    /// Folders whose changed files cause a reload of the configuration.
+    fn followed_folders(_config: &Config) -> Vec<PathBuf> {
+        Vec::new()
+    }
+
+    /// Removes secrets inside of values, such as a token in a URL, before the configuration is shown.
+    fn hide_secrets(_config: &mut Config) {}
+
+    /// Adds its share to the settings of the shard, at the start and at each reload.
+    fn configure_shard(_config: &Config, _shard: &mut ShardConfig) {}
 }
 
-pub type Section<F> = <F as Configured>::Section;
+/// A request to a route at which devices log in by a feature's own scheme.
+pub struct DeviceLogin {
+    /// The device that the request names.
+    pub device: String,
+    pub shown: Shown,
+}
+
+/// The credentials that a feature has found in a request.
+pub enum Shown {
+    /// The guard compares this key with that of the device.
+    Key { key: String, if_wrong: &'static str },
+    /// The feature has checked a credential that acts for every device. `how` names it in the audit log.
+    Vouched { how: &'static str },
+    /// The login is refused for this reason.
+    Wrong(&'static str),
+    /// The guard tries a client certificate and the usual logins. Without them, `needed` is the answer.
+    Nothing { needed: &'static str },
+}
 
 /// A part of the node with actors, routes and figures of its own.
 pub trait Feature: Send + Sync + 'static {
@@ -102,19 +119,37 @@ pub trait Feature: Send + Sync + 'static {
         Box::pin(ready(()))
     }
 
-    /// The device protocol for a listener with the feature's transport. Called on the data thread, and again after a panic.
-    fn protocol(&self, _listener: &Listener) -> Option<Box<dyn Protocol>> {
-        None
-    }
-
     fn routes(&self, api: &mut ServiceConfig) {
         let _ = api;
     }
 
-    /// Whether only the feature publishes on this topic. The HTTP API then rejects it.
-    fn owns_topic(&self, topic: &str) -> bool {
-        let _ = topic;
+    /// Routes with wide patterns, which are tried after all others.
+    fn last_routes(&self, _api: &mut ServiceConfig) {}
+
+    /// Whether a request to one of its routes needs no login, for example because its URL has a ticket.
+    fn is_public(&self, _policy: &Policy, _request: &HttpRequest) -> bool {
         false
+    }
+
+    /// `None`: the route has no login scheme of this feature.
+    fn device_login(&self, _policy: &Policy, _request: &HttpRequest) -> Option<DeviceLogin> {
+        None
+    }
+
+    /// The receiver of its frames from other nodes.
+    fn link_part(&self) -> Option<Arc<dyn LinkPart>> {
+        None
+    }
+
+    /// Queues a client's request on the topics of its service, without waiting. `Some(false)`: the queue is full.
+    /// `None`: the service is another one.
+    fn take_request(&self, _service: Service, _request: &Request) -> Option<bool> {
+        None
+    }
+
+    /// The reason why only the feature publishes on this topic. The HTTP API then rejects the topic.
+    fn owns_topic(&self, _topic: &str) -> Option<&'static str> {
+        None
     }
 
     fn observe<'a>(&'a self, meter: &'a mut (dyn Meter + Send)) -> BoxFuture<'a, ()> {

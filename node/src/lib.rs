@@ -9,6 +9,22 @@
 //!                         ├─ hardware (devices)        a thread for each port
 //!                         └─ http (its own thread)
 //! ```
+//! The modules form layers without a cycle, which `tests/tidy/modules.rs` lists and checks.
+
+#![cfg_attr(
+    not(all(
+        feature = "rules",
+        feature = "sinks",
+        feature = "firmware",
+        feature = "gateways",
+        feature = "hardware"
+    )),
+    allow(
+        dead_code,
+        unused_imports,
+        reason = "some shared code has its users in missing features; the full build checks it"
+    )
+)]
 
 mod assembly;
 pub mod audit;
@@ -20,11 +36,17 @@ pub mod feature;
 pub mod features;
 pub mod health;
 pub mod http;
+pub mod monitor;
 pub mod mqtt;
+mod outbound;
 pub mod registry;
 pub mod reload;
 pub mod shadow;
+#[cfg(any(feature = "firmware", feature = "rules"))]
+pub mod signing_keys;
 pub mod system;
 pub mod telemetry;
+pub mod this_build;
 
+pub use assembly::features::POLICIES;
 pub use assembly::{Hooks, Node, StartError};

@@ -4,9 +4,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use outpost_node::Hooks;
+use outpost_node::POLICIES;
 use outpost_node::config::Config;
 use outpost_node::http::local_token::LocalToken;
-use outpost_node::http::policy::{ApiRole, POLICIES, Policy};
+use outpost_node::http::policy::{ApiRole, Policy};
 use serde_json::json;
 
 use crate::clusters::messages::{Site, linked, start};
@@ -86,7 +87,7 @@ async fn loopback_without_a_token_opens_only_the_released_routes() {
         38,
         "new routes need credentials"
     );
-    for policy in POLICIES {
+    for policy in POLICIES.iter() {
         let expected = (!policy.loopback && policy.role.is_some()).then_some(401);
         assert_eq!(refusal(&stranger, policy).await, expected, "{policy:?}");
     }

@@ -4,8 +4,8 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use outpost_node::POLICIES;
 use outpost_node::audit::{Chain, files};
-use outpost_node::http::policy::POLICIES;
 use serde_json::{Value, json};
 
 use crate::access::api_roles::refusal;

@@ -1,8 +1,8 @@
 //! Devices that use HTTP with a key or a token, under the access rules.
 
 use outpost_node::Hooks;
+use outpost_node::POLICIES;
 use outpost_node::config::{Acl, Config, Role, Security};
-use outpost_node::http::policy::POLICIES;
 use serde_json::json;
 use tempfile::TempDir;
 

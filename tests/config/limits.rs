@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use outpost_node::Hooks;
-use outpost_node::features::sinks::config::Sink;
+use outpost_node::config::sections::sink::Sink;
 
 use crate::support::http;
 use crate::support::node::TestNode;

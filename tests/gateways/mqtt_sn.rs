@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use outpost_node::Hooks;
+use outpost_node::config::sections::gateways::Topic;
 use outpost_node::config::{Acl, Config};
-use outpost_node::features::gateways::mqtt_sn::Topic;
 
 use crate::support::client::{Client, Options};
 use crate::support::node::TestNode;

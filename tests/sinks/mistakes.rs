@@ -1,8 +1,8 @@
 //! Wrong sections, a server that never answers, and a shard that restarts.
 
 use outpost_node::Hooks;
+use outpost_node::config::sections::sink::Sink;
 use outpost_node::config::{Config, Sources};
-use outpost_node::features::sinks::config::Sink;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 

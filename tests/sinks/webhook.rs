@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use outpost_node::config::Config;
-use outpost_node::features::sinks::config::Sink;
+use outpost_node::config::sections::sink::Sink;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use outpost_node::http::policy::POLICIES;
+use outpost_node::POLICIES;
 
 use super::{Broken, shown, sources};
 
@@ -31,7 +31,9 @@ fn every_route_has_one_policy() {
         }
     }
     routes.iter().for_each(|route| broken.add(format!("{route} has no policy")));
-    broken.finish("each route has one line in node/src/http/policy.rs");
+    broken.finish(
+        "each route has one line in node/src/http/policy.rs, or in its feature's policy.rs",
+    );
 }
 
 /// The routes in the source text behind `resource(`.

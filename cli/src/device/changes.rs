@@ -1,8 +1,9 @@
 //! Changes of one device. The command edits the local device file, and the node changes everything else.
 
 use outpost_fleet::{FleetError, Source};
-use outpost_node::auth::devices::{check_no_user, describe, new_key};
-use outpost_node::features::gateways::psk_file;
+use outpost_node::auth::devices::{check_no_user, new_key};
+use outpost_node::config::read_psk_file;
+use outpost_node::features::fleet::describe;
 use outpost_security::devices::{Device, KeyHash};
 use serde_json::{Value, json};
 
@@ -82,7 +83,7 @@ impl Target {
         let when = if is_valid { "still works" } else { "works again if the name is added again" };
         let listeners = self.local.iter().flat_map(|local| &local.config.listener);
         for file in listeners.filter_map(|listener| listener.psk_file.as_deref()) {
-            if psk_file::read(file).is_ok_and(|keys| keys.get(name).is_some()) {
+            if read_psk_file(file).is_ok_and(|keys| keys.get(name).is_some()) {
                 let file = file.display();
                 warn(&format!("the DTLS key of {name} {when}; delete its line from {file}"));
             }

@@ -1,7 +1,7 @@
 //! Prints devices: as a table, as JSON, or as a device file.
 
 use outpost_fleet::Source;
-use outpost_node::auth::devices::describe;
+use outpost_node::features::fleet::describe;
 use outpost_security::devices::{Device, DeviceFile, KeyId};
 use serde_json::Value;
 

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use outpost_node::features::firmware::keys::read_private;
+use outpost_node::signing_keys::read_private;
 use outpost_release::{Envelope, Release, SigningKey};
 use serde_json::json;
 

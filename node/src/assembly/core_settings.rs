@@ -7,6 +7,7 @@ use outpost_model::{NodeId, TopicFilter};
 use outpost_mqtt::session::SessionLimits;
 use outpost_shadow::HubConfig;
 
+use super::features;
 use super::quotas::Quotas;
 use crate::config::{
     Config, Durability, OverloadPolicy, OverloadRule, QueueFullPolicy, QueueFullRule,
@@ -21,7 +22,7 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
     let memory_bytes_max =
         limits.memory_bytes_max.map_or_else(memory::budget_bytes, |bytes| bytes as u64);
     let quotas = Quotas::new(limits, &config.node.data_dir, memory_bytes_max);
-    ShardConfig {
+    let mut shard = ShardConfig {
         durable: config.listen.mqtt.durability == Durability::Disk,
         session: SessionLimits {
             receive_max: limits.receive_max,
@@ -74,13 +75,13 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
         duplicate_id_ban_ms: u64::from(limits.duplicate_id_ban_s) * 1000,
         sys_interval_ms: u64::from(config.node.sys_interval_s) * 1000,
         payload_format_check: config.security.payload_format_check,
-        device_topics: crate::features::hardware::config::device_topics(config),
-        serves_jobs: crate::features::firmware::jobs::serves_mqtt(config),
         response_information: config.security.response_information.clone(),
         // The configuration was checked, so the address is valid.
         redirect: config.node.moved_to.as_deref().and_then(|to| Redirect::new(to, true).ok()),
         ..ShardConfig::new(node, store_id)
-    }
+    };
+    features::configure_shard(config, &mut shard);
+    shard
 }
 
 /// `None` for a filter that is not valid, which a checked configuration does not have.

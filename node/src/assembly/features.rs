@@ -1,57 +1,155 @@
-//! The list of the node's features.
+//! The list of the node's features. Only this file names them, and it hands one feature the handles of another.
 
-use std::sync::Arc;
+use std::path::PathBuf;
+use std::sync::{Arc, LazyLock};
 
-use crate::auth::devices::FleetFeature;
+use outpost_actors::shard::ShardConfig;
+
+use super::Hooks;
 use crate::config::{Checks, Config};
 use crate::feature::{Configured, Context, Feature, Features};
+use crate::features;
+use crate::http::policy::{Policy, SHARED_POLICIES};
+use crate::mqtt::gateway::Gateways;
 
-/// Passes the list to another macro. A line names a feature's configuration section and its type, and the comment goes
-/// into the reference. The order is part of the configuration's digest.
-macro_rules! with_features {
-    ($declare:ident) => {
-        $declare! {
-            /// Pins, buses and serial lines of this machine.
-            hardware: crate::features::hardware::Devices,
-            /// Bridges to other MQTT brokers. The names are those of mosquitto, without `bridge_`.
-            bridge: crate::features::bridge::Bridges,
-            /// Webhooks, databases and streams that get messages from durable queues.
-            sink: crate::features::sinks::SinkFeature,
-            /// OpenTelemetry traces of messages.
-            telemetry: crate::features::tracing::Exporter,
-            /// Settings of all listeners with `transport = "mqtt-sn"`.
-            mqtt_sn: crate::features::gateways::mqtt_sn::MqttSn,
-            /// Heartbeats of devices over HTTP.
-            heartbeat: crate::features::heartbeat::Heartbeats,
-            /// The LwM2M server on the `coap` and `coaps` listeners.
-            lwm2m: crate::features::gateways::coap::Coap,
-            /// Limits of rules. `outpost rule` adds the rules themselves.
-            rules: crate::features::rules::RuleFeature,
-            /// Signed firmware releases and their files.
-            firmware: crate::features::firmware::FirmwareFeature,
-            /// Signed WebAssembly modules, which rules call with `wasm()`.
-            modules: crate::features::rules::modules::Modules,
-            /// Rollouts of firmware, and jobs.
-            rollout: crate::features::firmware::rollouts::RolloutFeature,
-            /// AWS IoT Jobs.
-            jobs: crate::features::firmware::jobs::JobsFeature,
-            /// hawkBit's device API, for SWUpdate, RAUC and Zephyr.
-            hawkbit: crate::features::firmware::hawkbit::HawkbitFeature,
-        }
-    };
+/// The policies of all routes of this build.
+pub static POLICIES: LazyLock<Vec<Policy>> = LazyLock::new(|| {
+    SHARED_POLICIES.iter().chain(DECLARED.iter().flat_map(|one| one.policies)).copied().collect()
+});
+
+const DECLARED: &[Declared] = &[
+    #[cfg(feature = "hardware")]
+    Declared::of::<features::hardware::Devices>(),
+    Declared::of::<features::bridge::Bridges>(),
+    #[cfg(feature = "sinks")]
+    Declared::of::<features::sinks::SinkFeature>(),
+    Declared::of::<features::tracing::Exporter>(),
+    Declared::of::<features::heartbeat::Heartbeats>(),
+    #[cfg(feature = "gateways")]
+    Declared::of::<features::gateways::mqtt_sn::MqttSn>(),
+    #[cfg(feature = "gateways")]
+    Declared::of::<features::gateways::coap::Coap>(),
+    #[cfg(feature = "rules")]
+    Declared::of::<features::rules::RuleFeature>(),
+    #[cfg(feature = "rules")]
+    Declared::of::<features::rules::modules::Modules>(),
+    #[cfg(feature = "firmware")]
+    Declared::of::<features::firmware::FirmwareFeature>(),
+    #[cfg(feature = "firmware")]
+    Declared::of::<features::firmware::rollouts::RolloutFeature>(),
+    #[cfg(feature = "firmware")]
+    Declared::of::<features::firmware::jobs::JobsFeature>(),
+    #[cfg(feature = "firmware")]
+    Declared::of::<features::firmware::hawkbit::HawkbitFeature>(),
+    Declared::of::<features::fleet::FleetFeature>(),
+];
+
+/// Builds the features of one node.
+#[derive(Default)]
+pub(super) struct Builder {
+    #[cfg(feature = "gateways")]
+    doors: Arc<features::gateways::Doors>,
 }
-pub(crate) use with_features;
 
-macro_rules! declare_functions {
-    ($($(#[doc = $doc:literal])+ $key:ident: $feature:ty,)+) => {
-        pub(super) fn build(node: &Context<'_>) -> Result<Features, String> {
-            let fleet = FleetFeature::build(node);
-            Ok(Arc::from([$(Arc::new(<$feature>::new(node)?) as Arc<dyn Feature>,)+ fleet]))
-        }
+impl Builder {
+    /// For the listeners, which open before the features exist.
+    #[allow(
+        clippy::unnecessary_wraps,
+        clippy::unused_self,
+        reason = "the answer depends on the build"
+    )]
+    pub fn gateways(&self) -> Option<Arc<dyn Gateways>> {
+        #[cfg(feature = "gateways")]
+        return Some(self.doors.clone());
+        #[cfg(not(feature = "gateways"))]
+        None
+    }
 
-        pub(crate) fn check(config: &Config, checks: &mut Checks<'_>) {
-            $(<$feature>::check(config, checks);)+
+    /// Starts nothing yet. The features are prepared, started and stopped in this order. `Err`: the node does not start.
+    #[cfg_attr(
+        not(feature = "hardware"),
+        expect(unused_variables, reason = "only hardware has hooks")
+    )]
+    #[allow(
+        clippy::vec_init_then_push,
+        clippy::unused_async,
+        reason = "the entries depend on the build"
+    )]
+    pub async fn build(&self, node: &Context<'_>, hooks: &Hooks) -> Result<Features, String> {
+        #[cfg(feature = "firmware")]
+        let images = outpost_images::Images::new(node.config.node.data_dir.join("firmware"));
+        #[cfg(feature = "firmware")]
+        let rollouts = features::firmware::rollouts::open(node, &images);
+        let mut all: Vec<Arc<dyn Feature>> = Vec::new();
+        #[cfg(feature = "hardware")]
+        all.push(Arc::new(features::hardware::Devices::new(node, &hooks.boards)?));
+        all.push(Arc::new(features::bridge::Bridges::new(node)?));
+        #[cfg(feature = "sinks")]
+        all.push(Arc::new(features::sinks::SinkFeature::new(node)?));
+        all.push(Arc::new(features::tracing::Exporter::new(node)));
+        all.push(Arc::new(features::heartbeat::Heartbeats::new(node)));
+        #[cfg(feature = "gateways")]
+        {
+            use features::gateways::{coap::Coap, mqtt_sn::MqttSn};
+            let coap = Coap::new(node);
+            #[cfg(feature = "firmware")]
+            let coap = coap.with_updates(&rollouts, &images);
+            all.push(self.doors.add(MqttSn::new(node)));
+            all.push(self.doors.add(coap));
         }
-    };
+        #[cfg(feature = "rules")]
+        {
+            use features::rules::{RuleFeature, modules::Modules};
+            let modules = Modules::open(node.live, node.registry, node.audit).await;
+            all.push(Arc::new(RuleFeature::new(node, &modules)));
+            all.push(Arc::new(modules));
+        }
+        #[cfg(feature = "firmware")]
+        {
+            use features::firmware::{self, FirmwareFeature, hawkbit, jobs};
+            all.push(Arc::new(FirmwareFeature::new(node, &images)));
+            all.push(Arc::new(firmware::rollouts::RolloutFeature::new(node, &rollouts)));
+            all.push(Arc::new(jobs::JobsFeature::new(node, &rollouts, &images)));
+            all.push(Arc::new(hawkbit::HawkbitFeature::new(node, &rollouts, &images)));
+        }
+        all.push(Arc::new(features::fleet::FleetFeature::new(node)));
+        Ok(all.into())
+    }
 }
-with_features!(declare_functions);
+
+pub(super) fn check(config: &Config, checks: &mut Checks<'_>) {
+    DECLARED.iter().for_each(|one| (one.check)(config, checks));
+}
+
+pub(super) fn followed_folders(config: &Config) -> Vec<PathBuf> {
+    DECLARED.iter().flat_map(|one| (one.followed_folders)(config)).collect()
+}
+
+pub(super) fn hide_secrets(config: &mut Config) {
+    DECLARED.iter().for_each(|one| (one.hide_secrets)(config));
+}
+
+pub(super) fn configure_shard(config: &Config, shard: &mut ShardConfig) {
+    DECLARED.iter().for_each(|one| (one.configure_shard)(config, shard));
+}
+
+/// The items of [`Configured`] for one feature.
+struct Declared {
+    policies: &'static [Policy],
+    check: fn(&Config, &mut Checks<'_>),
+    followed_folders: fn(&Config) -> Vec<PathBuf>,
+    hide_secrets: fn(&mut Config),
+    configure_shard: fn(&Config, &mut ShardConfig),
+}
+
+impl Declared {
+    const fn of<F: Configured>() -> Self {
+        Self {
+            policies: F::POLICIES,
+            check: F::check,
+            followed_folders: F::followed_folders,
+            hide_secrets: F::hide_secrets,
+            configure_shard: F::configure_shard,
+        }
+    }
+}

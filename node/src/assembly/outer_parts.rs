@@ -11,22 +11,23 @@ use outpost_system::follow::{POLL_INTERVAL, blocking};
 use parking_lot::Mutex;
 use tracing::info;
 
-use super::{Node, StartError, VITAL, all_running};
+use super::{Node, StartError, all_running};
 use crate::cluster::eviction::Evictor;
 use crate::cluster::links::{Links, NodeSink};
 use crate::config::{Config, Listener};
-use crate::health::clock_step;
+use crate::health::VITAL;
+use crate::health::certificates::Certificates;
 use crate::health::retry::Starting;
 use crate::http::live::Live;
 use crate::http::node::NodeBackend;
 use crate::http::node::views::LastSeen;
 use crate::http::{Backend, Guard, GuardParts, HttpServer};
+use crate::monitor::checks::{Checks, known_ms};
+use crate::monitor::clock_step;
 use crate::mqtt::data_thread::Command;
 use crate::mqtt::listen::listeners::OpenError;
 use crate::system::clock::CertificateClock;
 use crate::system::tasks::Tasks;
-
-use crate::health::checks::{Certificates, Checks, known_ms};
 
 impl Node {
     /// Waits for the shard and the hub, then starts the other parts. Listeners and HTTP come last.
@@ -48,7 +49,7 @@ impl Node {
                 self.data_thread.clone(),
                 self.shadows.clone(),
                 self.registry.clone(),
-                self.images.clone(),
+                self.features.iter().filter_map(|feature| feature.link_part()).collect(),
                 tasks,
             )
         };
@@ -190,6 +191,8 @@ impl Node {
             gate: self.admin.gate.clone(),
             audit: self.audit.clone(),
             clock: clock.clone(),
+            features: Arc::clone(&self.features),
+            policies: &super::features::POLICIES,
         }))
     }
 

@@ -21,7 +21,7 @@ use crate::audit::{self, Audit};
 use crate::auth::devices::read_text;
 use crate::auth::gate::NodeGate;
 use crate::health::problems::Problems;
-use crate::mqtt::data_thread::DataThreadHandle;
+use crate::mqtt::data_thread::{ControlAnswer, DataThreadHandle};
 use crate::registry::Registry;
 use crate::system::random;
 
@@ -39,13 +39,6 @@ pub struct Dynsec {
     /// Closes at the end of the last request. Each request waits for the one before it.
     last_request: Mutex<Option<oneshot::Receiver<()>>>,
     waiting_bytes: Arc<Semaphore>,
-}
-
-/// The next request runs when this is dropped, so that answers keep their order.
-pub struct Answer {
-    pub reason: ReasonCode,
-    pub response: Bytes,
-    _turn: oneshot::Sender<()>,
 }
 
 #[derive(Default)]
@@ -111,16 +104,16 @@ impl Dynsec {
         self: Arc<Self>,
         request: ControlRequest,
         shard: DataThreadHandle,
-    ) -> impl Future<Output = Answer> {
+    ) -> impl Future<Output = ControlAnswer> {
         let bytes = request.payload.len().clamp(1 << 10, DYNSEC_WAITING_BYTES_MAX);
         let room = Arc::clone(&self.waiting_bytes).try_acquire_many_owned(bytes as u32);
         let (turn, ended) = oneshot::channel();
         let place = room.map(|room| (room, self.last_request.lock().replace(ended)));
         async move {
-            let answer = |reason, response: Vec<u8>| Answer {
+            let answer = |reason, response: Vec<u8>| ControlAnswer {
                 reason,
                 response: response.into(),
-                _turn: turn,
+                turn,
             };
             let Ok((_room, earlier)) = place else {
                 return answer(ReasonCode::QuotaExceeded, failure("Too many requests at once"));

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use outpost_cluster::{BoxFuture, LinkFull, LinkHandle, LinkQuality, PeerInfo, PeerSink};
-use outpost_images::Images;
 use outpost_membership::PeerFrame;
 use outpost_model::NodeId;
 use parking_lot::Mutex;
@@ -14,9 +13,9 @@ use tracing::{info, warn};
 
 use super::departures::Departures;
 use super::queries::Queries;
-use crate::mqtt::data_thread::{Command, DataThreadHandle};
+use crate::mqtt::data_thread::{Command, DataThreadHandle, NewLink};
 use crate::registry::Registry;
-use crate::shadow::{ShadowCommand, ShadowHandle};
+use crate::shadow::{HubLinks, ShadowCommand, ShadowHandle};
 use crate::system::tasks::Tasks;
 
 /// Changes of links that wait for the shard and the hub. When the queue is full, the newest link is closed and dialled
@@ -45,14 +44,6 @@ pub enum LinkUser {
     Shard,
     /// The shadow hub.
     Hub,
-}
-
-/// A link or circuit that has come up.
-#[derive(Debug, Clone, Copy)]
-pub struct NewLink {
-    /// For [`Links::attach`].
-    pub number: u64,
-    pub relayed: bool,
 }
 
 /// The open links, by peer.
@@ -190,6 +181,40 @@ impl Links {
     }
 }
 
+impl HubLinks for Links {
+    fn attach(&self, peer: NodeId, link: u64) {
+        Self::attach(self, LinkUser::Hub, peer, link);
+    }
+
+    fn send(&self, peer: NodeId, frame: PeerFrame) {
+        Self::send(self, LinkUser::Hub, peer, frame);
+    }
+
+    fn close(&self, peer: NodeId, why: &str) {
+        Self::close(self, peer, why);
+    }
+
+    fn close_all(&self, why: &str) {
+        Self::close_all(self, why);
+    }
+
+    fn name(&self, peer: NodeId) -> String {
+        Self::name(self, peer)
+    }
+
+    fn quality(&self, peer: NodeId) -> Option<LinkQuality> {
+        Self::quality(self, peer)
+    }
+}
+
+/// A feature's share of the links: it follows them, and takes its own frames. The calls must not wait.
+pub trait LinkPart: Send + Sync + 'static {
+    fn peer_up(&self, link: &LinkHandle);
+    fn peer_down(&self, peer: NodeId);
+    /// `false`: the frame belongs to another part.
+    fn take_frame(&self, peer: NodeId, frame: &PeerFrame) -> bool;
+}
+
 enum Change {
     Up(NodeId, String, NewLink, watch::Sender<bool>),
     Down(NodeId),
@@ -201,7 +226,7 @@ pub struct NodeSink {
     data_thread: DataThreadHandle,
     shadows: ShadowHandle,
     registry: Registry,
-    images: Images,
+    parts: Vec<Arc<dyn LinkPart>>,
     changes: mpsc::Sender<Change>,
     tasks: Tasks,
 }
@@ -213,14 +238,14 @@ impl NodeSink {
         data_thread: DataThreadHandle,
         shadows: ShadowHandle,
         registry: Registry,
-        images: Images,
+        parts: Vec<Arc<dyn LinkPart>>,
         tasks: &Tasks,
     ) -> Arc<Self> {
         let (changes, waiting) = mpsc::channel(CHANGES_MAX);
         let waiting = Arc::new(tokio::sync::Mutex::new((waiting, false)));
-        let parts = (waiting, links.clone(), data_thread.clone(), shadows.clone());
+        let shared = (waiting, links.clone(), data_thread.clone(), shadows.clone());
         tasks.start("link-changes", move || {
-            let (waiting, links, to_data_thread, to_shadows) = parts.clone();
+            let (waiting, links, to_data_thread, to_shadows) = shared.clone();
             async move {
                 let (waiting, has_run) = &mut *waiting.lock().await;
                 // After a panic, shard and hub may have missed a change. Each link starts anew and greets them.
@@ -254,7 +279,7 @@ impl NodeSink {
             data_thread,
             shadows,
             registry,
-            images,
+            parts,
             changes,
             tasks: tasks.clone(),
         })
@@ -276,7 +301,7 @@ impl PeerSink for NodeSink {
         let number = self.links.0.up.lock().begin(peer.id, link.clone(), known);
         self.links.queries().peer_up(&link);
         self.registry.peer_up(&link);
-        crate::features::firmware::peer_up(&self.images, &link);
+        self.parts.iter().for_each(|part| part.peer_up(&link));
         let new = NewLink { number, relayed: peer.relay.is_some() };
         if self.changes.try_send(Change::Up(peer.id, peer.name, new, sender)).is_err() {
             link.close("too many links changed at once");
@@ -288,7 +313,7 @@ impl PeerSink for NodeSink {
         self.links.end(peer, name.clone());
         self.links.queries().peer_down(peer);
         self.registry.peer_down(peer);
-        self.images.peer_down(peer);
+        self.parts.iter().for_each(|part| part.peer_down(peer));
         info!("link to {name} is down; messages for it wait on disk");
         if self.changes.try_send(Change::Down(peer)).is_err() {
             warn!(
@@ -309,12 +334,16 @@ impl PeerSink for NodeSink {
             if let PeerFrame::Clock { ms, .. } = frame {
                 self.shadows.send(ShadowCommand::PeerClock(peer, ms)).await;
             }
+            if self.parts.iter().any(|part| part.take_frame(peer, &frame)) {
+                return;
+            }
             let delivered = match frame {
                 PeerFrame::Shadow(bytes) => {
                     self.shadows.send(ShadowCommand::PeerFrame(peer, bytes)).await
                 }
                 PeerFrame::Query(bytes) => return self.links.queries().peer_frame(peer, &bytes),
-                PeerFrame::Firmware(bytes) => return self.images.peer_frame(peer, &bytes),
+                // This build has no firmware. The peer treats this node like one without the file.
+                PeerFrame::Firmware(_) => return,
                 PeerFrame::Registry(bytes) => self.registry.peer_frame(peer, bytes),
                 frame => self.data_thread.send(Command::PeerFrame(peer, frame)).await.is_ok(),
             };

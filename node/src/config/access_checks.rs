@@ -1,4 +1,4 @@
-//! Checks of roles, of the dynsec file, of access rules that can never decide, and of rules that mean
+//! Checks of roles, of access rules that can never decide, and of rules that mean
 //! something else in Mosquitto.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,12 +8,10 @@ use outpost_model::topic::check_name;
 use outpost_security::acl::{self, Acl, AclConfig, Effect, Who, hidden_rules};
 
 use super::{Checks, Config};
-use crate::auth::dynsec::read_file;
 
 impl Checks<'_> {
     pub(super) fn access(&mut self, config: &Config) {
         self.roles(config);
-        self.dynsec_file(config);
         self.named_listeners(config);
         if let Some(acl) = config.acl().filter(|_| !self.has_issue("security.acl")) {
             self.idle_rules(&acl);
@@ -40,16 +38,6 @@ impl Checks<'_> {
                 self.wrong(&key("name"), format!("role {:?} stands twice", role.name), "");
             }
             self.mount_point(&key("mount_point"), role.mount_point.as_deref());
-        }
-    }
-
-    fn dynsec_file(&mut self, config: &Config) {
-        let Some(path) = &config.security.dynsec_file else { return };
-        if !path.exists() {
-            let message = "is missing; a start creates it, unless the store has dynsec changes";
-            self.warn("security.dynsec_file", format!("{} {message}", path.display()));
-        } else if let Err(why) = read_file(path) {
-            self.absent("security.dynsec_file", why);
         }
     }
 

@@ -6,11 +6,10 @@ use outpost_security::acl::Who;
 use outpost_security::api::ApiRole;
 use outpost_security::jwt::is_algorithm;
 
+use super::origins::{is_loopback, is_origin};
 use super::schema::Rule::{Range, Required};
 use super::schema::{Kind, Setting, section};
 use super::{Checks, Config, ListenHttp, User};
-use crate::auth::jwt::source::{self, SourceError};
-use crate::auth::origins::{is_loopback, is_origin};
 
 section! {
     /// An issuer of JSON Web Tokens.
@@ -113,15 +112,6 @@ pub(super) fn check(config: &Config, checks: &mut Checks<'_>) {
         for (name, message, help) in mistakes(jwt) {
             if !checks.has_issue(&key(name)) {
                 checks.wrong(&key(name), message, help);
-            }
-        }
-        if let Some((name, file)) = source::file(jwt).filter(|_| !checks.has_issue(&key(""))) {
-            match source::read(file).and_then(|bytes| source::parse(jwt, &bytes)) {
-                Ok(_) => {}
-                Err(SourceError::Read(why)) => {
-                    checks.absent(&key(name), format!("cannot read {}: {why}", file.display()))
-                }
-                Err(why) => checks.absent(&key(name), format!("{}: {why}", file.display())),
             }
         }
     }

@@ -9,9 +9,8 @@ use outpost_system::files::{self, Pair};
 
 use super::cross::Checks;
 use super::keys::{ClientCertificate, ListenHttp, Listener, Transport};
-use crate::health::checks::Validity;
-use crate::mqtt::listen::tls::Files;
-use crate::system::clock::{self, CertificateClock};
+use crate::health::certificates::Validity;
+use crate::system::clock;
 
 impl ListenHttp {
     /// The TLS settings of the API, which are those of a WebSocket listener. `None`: plain HTTP.
@@ -33,11 +32,13 @@ impl Checks<'_> {
         if http.client_crl.is_some() && http.client_ca.is_none() {
             self.wrong("listen.http.client_crl", "has no effect", "set listen.http.client_ca");
         }
-        let Some(tls) = http.tls() else { return };
+        if http.tls().is_none() {
+            return;
+        }
         let missing = match (&http.cert, &http.key) {
             (None, _) => "listen.http.cert",
             (_, None) => "listen.http.key",
-            _ => return self.listener_files("listen.http", &tls),
+            _ => return,
         };
         self.wrong(
             missing,
@@ -46,11 +47,8 @@ impl Checks<'_> {
         );
     }
 
-    /// Loads the files as the listener will.
-    pub(super) fn listener_files(&mut self, key: &str, listener: &Listener) {
-        if let Err(why) = Files::of(listener, &CertificateClock::default()).load() {
-            return self.absent(&format!("{key}.{}", why.key()), why);
-        }
+    /// Warns of faults in the certificates of a listener that can load its files.
+    pub(crate) fn listener_files(&mut self, key: &str, listener: &Listener) {
         let pair = listener.cert.as_deref().zip(listener.key.as_deref());
         self.chain(&format!("{key}.cert"), pair, Purpose::Server);
         let Some(ca) = &listener.client_ca else { return };

@@ -10,22 +10,25 @@ use outpost_security::acl::Who;
 use outpost_security::identity;
 use outpost_shadow::{POLICIES_MAX, PolicyError};
 
-use crate::assembly::features;
-use crate::auth::devices::DEFAULT_ROLE;
-use crate::cluster::link_config;
 use crate::system::clock::CertificateClock;
+use crate::this_build::Optional;
 
 use super::issue::Issue;
 use super::keys::{Cluster, Config, Listener, User};
+use super::links::link_config;
 use super::listener_checks::MQTT_LISTENER;
-use super::security::is_hash;
+use super::security::{DEFAULT_ROLE, is_hash};
 use super::source::Tree;
 
 /// Shorter tokens can be guessed.
 pub const TOKEN_CHARS_MIN: usize = 16;
 
+/// The checks of the parts that use a configuration. They run after the checks of this module.
+pub(crate) type PartChecks = fn(&Config, &mut Checks<'_>);
+
 /// Checks `config` as a whole and adds the issues to `tree`.
-pub(super) fn check(config: &Config, tree: &mut Tree) {
+pub(super) fn check(config: &Config, tree: &mut Tree, of_parts: PartChecks) {
+    super::missing_features::check(config, tree, &Optional::missing());
     let mut checks = Checks { tree };
     checks.node(config);
     checks.mqtt(config);
@@ -42,7 +45,7 @@ pub(super) fn check(config: &Config, tree: &mut Tree) {
     checks.users(&config.security.user);
     checks.rules(config);
     checks.access(config);
-    features::check(config, &mut checks);
+    of_parts(config, &mut checks);
     checks.log(&config.log.level);
 }
 

@@ -27,6 +27,7 @@ impl fmt::Debug for Layers {
 
 impl Config {
     /// Keys that need a restart have their source in `started`. `restart` lists those that have changed since.
+    /// The features have removed their own secrets before.
     pub(crate) fn keys(
         &self,
         started: &Layers,
@@ -38,7 +39,7 @@ impl Config {
             layers,
         });
         let mut walk = Walk { started, present, restart, keys: Vec::new() };
-        let shown = self.without_sink_secrets().to_table();
+        let shown = self.to_table();
         walk.section(&shown.into(), &Self::fields(), "", Applies::Restart);
         walk.keys
     }

@@ -9,36 +9,63 @@ use super::api_access::Jwt;
 pub use super::limit_keys::{Limits, OverloadPolicy, OverloadRule, QueueFullPolicy, QueueFullRule};
 use super::schema::Rule::{Range, Required};
 use super::schema::{choice, section};
-use crate::assembly::features::with_features;
-use crate::feature::Section;
+use super::sections::bridge::Bridge;
+use super::sections::firmware::{Firmware, Hawkbit, JobKeys, Rollout};
+use super::sections::gateways::{Lwm2m, MqttSn};
+use super::sections::hardware::Hardware;
+use super::sections::heartbeat::Heartbeat;
+use super::sections::rules::{Modules, Rules};
+use super::sections::sink::Sink;
+use super::sections::telemetry::Telemetry;
 
-macro_rules! declare_config {
-    ($($(#[doc = $doc:literal])+ $key:ident: $feature:ty,)+) => {
-        section! {
-            /// A whole configuration. It is checked and applied as a whole, and identified by its SHA-256.
-            pub struct Config {
-                /// The node's identity and its data directory.
-                pub node: Node = Node::default();
-                /// The addresses of MQTT and HTTP.
-                pub listen: Listen = Listen::default();
-                /// Further listeners for devices: TLS, WebSocket, QUIC, more addresses.
-                pub listener: Vec<Listener> = Vec::new();
-                /// The node's peers. Leave the whole section out for a single node.
-                pub cluster: Option<Cluster> = None;
-                /// Limits. Every queue, table and buffer that a device can fill has one.
-                pub limits: Limits = Limits::default(), applies Now;
-                /// Device shadows: conflicts and offline changes.
-                pub shadows: Shadows = Shadows::default(), applies Now;
-                /// Users and access rules.
-                pub security: Security = Security::default(), applies Now;
-                $($(#[doc = $doc])+ pub $key: Section<$feature> = Default::default();)+
-                /// The node's log on standard error.
-                pub log: Log = Log::default();
-            }
-        }
-    };
+section! {
+    /// A whole configuration. It is checked and applied as a whole, and identified by its SHA-256. The order of
+    /// the sections is part of that digest.
+    pub struct Config {
+        /// The node's identity and its data directory.
+        pub node: Node = Node::default();
+        /// The addresses of MQTT and HTTP.
+        pub listen: Listen = Listen::default();
+        /// Further listeners for devices: TLS, WebSocket, QUIC, more addresses.
+        pub listener: Vec<Listener> = Vec::new();
+        /// The node's peers. Leave the whole section out for a single node.
+        pub cluster: Option<Cluster> = None;
+        /// Limits. Every queue, table and buffer that a device can fill has one.
+        pub limits: Limits = Limits::default(), applies Now;
+        /// Device shadows: conflicts and offline changes.
+        pub shadows: Shadows = Shadows::default(), applies Now;
+        /// Users and access rules.
+        pub security: Security = Security::default(), applies Now;
+        /// Pins, buses and serial lines of this machine.
+        pub hardware: Hardware = Hardware::default();
+        /// Bridges to other MQTT brokers. The names are those of mosquitto, without `bridge_`.
+        pub bridge: Vec<Bridge> = Vec::new();
+        /// Webhooks, databases and streams that get messages from durable queues.
+        pub sink: Vec<Sink> = Vec::new();
+        /// OpenTelemetry traces of messages.
+        pub telemetry: Telemetry = Telemetry::default();
+        /// Settings of all listeners with `transport = "mqtt-sn"`.
+        pub mqtt_sn: MqttSn = MqttSn::default();
+        /// Heartbeats of devices over HTTP.
+        pub heartbeat: Heartbeat = Heartbeat::default();
+        /// The LwM2M server on the `coap` and `coaps` listeners.
+        pub lwm2m: Lwm2m = Lwm2m::default();
+        /// Limits of rules. `outpost rule` adds the rules themselves.
+        pub rules: Rules = Rules::default();
+        /// Signed firmware releases and their files.
+        pub firmware: Firmware = Firmware::default();
+        /// Signed WebAssembly modules, which rules call with `wasm()`.
+        pub modules: Modules = Modules::default();
+        /// Rollouts of firmware, and jobs.
+        pub rollout: Rollout = Rollout::default();
+        /// AWS IoT Jobs.
+        pub jobs: JobKeys = JobKeys::default();
+        /// hawkBit's device API, for SWUpdate, RAUC and Zephyr.
+        pub hawkbit: Hawkbit = Hawkbit::default();
+        /// The node's log on standard error.
+        pub log: Log = Log::default();
+    }
 }
-with_features!(declare_config);
 
 section! {
     /// The node's identity and its data directory.

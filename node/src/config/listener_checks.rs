@@ -5,13 +5,17 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use outpost_security::psk::PskTable;
+use outpost_system::files::read_text;
 
 use super::cross::{Checks, collide};
 use super::keys::{ClientCertificate, Config, Listener, Transport, UserFrom, UserNames};
-use crate::auth::origins::{Origins, is_origin};
+use super::origins::{Origins, is_origin};
 
 /// Name of the listener of `[listen.mqtt]`.
 pub const MQTT_LISTENER: &str = "mqtt";
+
+/// The name of the API among the listeners.
+pub(crate) const HTTP_LISTENER: &str = "$http";
 
 /// Listeners of a node. Lower: large sites cannot give each network its own; higher: a mistake in a generated file
 /// opens every port, and metrics have a line for each.
@@ -255,7 +259,7 @@ impl Checks<'_> {
     }
 
     fn psk_file(&mut self, key: &str, path: &Path) {
-        match crate::features::gateways::psk_file::read(path).as_ref().map(PskTable::first_weak) {
+        match read_psk_file(path).as_ref().map(PskTable::first_weak) {
             Ok(Some(identity)) => self.warn(
                 key,
                 format!(
@@ -365,10 +369,6 @@ impl Checks<'_> {
                 );
             }
         }
-        if self.has_issue(key) {
-            return;
-        }
-        self.listener_files(key, listener);
     }
 
     fn ports(&mut self, config: &Config) {
@@ -416,6 +416,12 @@ impl Checks<'_> {
             }
         }
     }
+}
+
+/// The keys in a `psk_file`.
+pub fn read_psk_file(path: &Path) -> Result<PskTable, String> {
+    let text = read_text(path).map_err(|why| format!("cannot read {}: {why}", path.display()))?;
+    PskTable::parse(&text).map_err(|why| format!("{}, {why}", path.display()))
 }
 
 fn is_path(path: &str) -> bool {

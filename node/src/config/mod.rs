@@ -3,7 +3,7 @@
 //! ```text
 //! default  <  file  <  conf.d/*.toml beside it  <  push  <  OUTPOST_LISTEN__MQTT__BIND=…  <  --set listen.mqtt.bind=…
 //! ```
-//! Each key is declared once, in `keys.rs` or by its feature. The struct, the check with line and column, and
+//! Each key is declared once, in `keys.rs` or in `sections/`. The struct, the check with line and column, and
 //! `docs/reference/config.md` come from that declaration.
 
 mod access_checks;
@@ -13,31 +13,37 @@ mod changes;
 mod cross;
 mod files;
 mod fixed_interest;
+pub(crate) mod folder;
 mod foreign;
 mod in_force;
 mod issue;
 mod keys;
 mod limit_keys;
+mod links;
 mod listener_checks;
+mod missing_features;
+pub mod origins;
 mod paths;
 mod pushed;
 mod reference;
 pub(crate) mod schema;
+pub mod sections;
 mod security;
 mod shadow_policies;
 mod source;
 mod unchecked;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use serde::Deserialize;
+use tokio::sync::watch;
 
-pub use crate::features::bridge::config::{
-    Bridge, BridgeDirection, BridgeProtocol, BridgeSide, BridgeTopic,
-};
-pub use crate::features::hardware::config::{Bias, Board, Device, Hardware, Parity, Serial};
+use crate::this_build::Optional;
+
 pub use api_access::Jwt;
 pub use changes::Changes;
+pub(crate) use cross::PartChecks;
 pub use cross::{Checks, TOKEN_CHARS_MIN, first_line, line, line_of};
 pub use files::{File, check_whole, sha256};
 pub(crate) use in_force::{Layers, without_credentials};
@@ -48,12 +54,21 @@ pub use keys::{
     PolicyKind, QueueFullPolicy, QueueFullRule, Role, Security, ShadowPolicy, Shadows, Transport,
     User, UserFrom, UserNames,
 };
-pub use listener_checks::{LISTENERS_MAX, MQTT_LISTENER};
+pub(crate) use links::link_config;
+pub(crate) use listener_checks::HTTP_LISTENER;
+pub use listener_checks::{LISTENERS_MAX, MQTT_LISTENER, read_psk_file};
 pub use paths::has_store;
 pub use pushed::{PUSHED_SECTIONS, Pushable};
 pub use reference::reference;
 pub use schema::{Applies, Field, Kind};
+pub use sections::bridge::{Bridge, BridgeDirection, BridgeProtocol, BridgeSide, BridgeTopic};
+pub use sections::hardware::{Bias, Board, Device, Hardware, Parity, Serial};
+pub use security::DEFAULT_ROLE;
 pub use source::{ENV_PREFIX, FILE_BYTES_MAX};
+
+/// The checked configuration in force. Keys that need a restart have their running values, and users have the contents
+/// of their password files. A changed token file sends the snapshot again.
+pub type LiveConfig = watch::Receiver<Arc<Config>>;
 
 #[derive(Debug, Clone, Default)]
 pub struct Sources {
@@ -91,12 +106,17 @@ impl Sources {
 pub(crate) struct Loaded {
     pub config: Config,
     tree: source::Tree,
+    of_parts: PartChecks,
 }
 
 impl Loaded {
+    pub fn with_warnings(self) -> (Config, Vec<Issue>) {
+        (self.config, self.tree.warnings)
+    }
+
     /// Checks `mixed`: this configuration with the running values of the keys that need a restart.
     pub fn check_until_restart(&mut self, mixed: &Config) -> Result<(), ConfigError> {
-        cross::check(mixed, &mut self.tree);
+        cross::check(mixed, &mut self.tree, self.of_parts);
         let mut issues = std::mem::take(&mut self.tree.issues);
         for issue in &mut issues {
             issue.help = Some("the running value of this key stays until a restart".into());
@@ -106,29 +126,12 @@ impl Loaded {
 }
 
 impl Config {
-    /// Reads, merges and checks the sources.
-    ///
-    /// # Errors
-    /// [`ConfigError`] with all issues.
-    pub fn load(sources: &Sources) -> Result<Self, ConfigError> {
-        Self::load_and_warn(sources).map(|(config, _)| config)
-    }
-
-    /// Reads, merges and checks the sources. Also returns warnings about missing files, invalid certificates and absent
-    /// devices. A node starts without them and uses them when they are there.
-    ///
-    /// # Errors
-    /// [`ConfigError`] with all issues.
-    pub fn load_and_warn(sources: &Sources) -> Result<(Self, Vec<Issue>), ConfigError> {
-        let files = sources.file.as_deref().map(File::read_with_drop_ins).unwrap_or_default();
-        Self::load_files(&files, None, sources).map(|loaded| (loaded.config, loaded.tree.warnings))
-    }
-
     /// Merges and checks `files`, then `pushed`, then the variables and assignments of `sources`.
     pub(crate) fn load_files(
         files: &[File],
         pushed: Option<&File>,
         sources: &Sources,
+        of_parts: PartChecks,
     ) -> Result<Loaded, ConfigError> {
         let mut tree = source::Tree::read(files, pushed, sources);
         if let Some(file) = &sources.file {
@@ -136,7 +139,7 @@ impl Config {
         }
         let config = match Self::deserialize(toml::Value::Table(tree.values.clone())) {
             Ok(config) => {
-                cross::check(&config, &mut tree);
+                cross::check(&config, &mut tree, of_parts);
                 Some(config)
             }
             Err(error) => {
@@ -150,22 +153,27 @@ impl Config {
         tree.issues.sort_by(|a, b| a.origin.cmp(&b.origin));
         tree.warnings.sort_by(|a, b| a.origin.cmp(&b.origin));
         match config {
-            Some(config) if tree.issues.is_empty() => Ok(Loaded { config, tree }),
+            Some(config) if tree.issues.is_empty() => Ok(Loaded { config, tree, of_parts }),
             _ => Err(ConfigError(tree.issues)),
         }
     }
 
-    /// All keys with their values in force, as TOML.
-    ///
-    /// # Panics
-    /// Never: every field has a TOML form.
+    /// All keys with their values in force, as TOML that this build accepts. Unchanged sections of missing features are
+    /// left out.
     pub fn to_toml(&self) -> String {
-        toml::to_string(self).expect("numbers, texts, lists and tables are all TOML knows")
+        match &Optional::missing()[..] {
+            [] => self.to_whole_toml(),
+            missing => missing_features::without_sections(self, missing).to_string(),
+        }
     }
 
-    /// A digest of the values. Equal values have equal digests, whatever their source.
+    /// A digest of the values. Equal values have equal digests, whatever their source, and in every build.
     pub fn sha256(&self) -> String {
-        sha256(self.to_toml().as_bytes())
+        sha256(self.to_whole_toml().as_bytes())
+    }
+
+    fn to_whole_toml(&self) -> String {
+        toml::to_string(self).expect("numbers, texts, lists and tables are all TOML knows")
     }
 }
 

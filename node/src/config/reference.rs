@@ -16,7 +16,7 @@ key, lists are replaced, and `[[lists.of.tables]]` grow. Unknown keys are errors
 A running node follows its files, and `outpost config push` replaces whole sections of them: see
 [changing the configuration](../guides/configuration.md).
 
-This page is written from the declarations in `node/src/config/keys.rs`; a test keeps the two equal.
+This page is written from the declarations in `node/src/config`; a test keeps the two equal.
 ";
 
 pub fn reference() -> String {

@@ -1,10 +1,16 @@
-//! The parts that a node can do without, one folder each.
+//! The parts that a node can do without, one folder each. No feature names another one.
 
 pub mod bridge;
+#[cfg(feature = "firmware")]
 pub mod firmware;
+pub mod fleet;
+#[cfg(feature = "gateways")]
 pub mod gateways;
+#[cfg(feature = "hardware")]
 pub mod hardware;
 pub mod heartbeat;
+#[cfg(feature = "rules")]
 pub mod rules;
+#[cfg(feature = "sinks")]
 pub mod sinks;
 pub mod tracing;

@@ -1,6 +1,8 @@
-//! Parts of the node that do not work: the list, the checks that fill it, and retries.
+//! Parts of the node that do not work: their list, retries, and the validity of certificates.
 
-pub mod checks;
-pub(crate) mod clock_step;
+pub mod certificates;
 pub mod problems;
 pub mod retry;
+
+/// Roles of actors without which devices are not served as promised.
+pub(crate) const VITAL: [&str; 2] = ["shard", "shadows"];

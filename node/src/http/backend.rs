@@ -49,6 +49,11 @@ pub trait Backend: Send + Sync + 'static {
         let _ = api;
     }
 
+    /// Adds the routes that are tried after all others.
+    fn last_routes(&self, api: &mut ServiceConfig) {
+        let _ = api;
+    }
+
     /// Handles a shadow request like one that came by MQTT.
     fn shadow(&self, request: ShadowRequest) -> BoxFuture<'_, ShadowResponse>;
 

@@ -125,7 +125,8 @@ pub(super) fn query(
 
 pub(super) fn not_found(request: &HttpRequest) -> ApiError {
     let page = crate::docs::url("reference/http.md");
-    let message = format!("there is no {} {}; see {page}", request.method(), request.path());
+    let build = crate::this_build::note_on_routes();
+    let message = format!("there is no {} {}{build}; see {page}", request.method(), request.path());
     ApiError::new(404, message)
 }
 

@@ -5,8 +5,8 @@
 //! ```
 
 mod caller;
-mod controllers;
 mod credentials;
+mod device_logins;
 mod passwords;
 mod recording;
 mod request_counts;
@@ -27,30 +27,28 @@ use outpost_actors::ports::Gate;
 use outpost_model::{Meter, Observe};
 use outpost_security::api::sessions::Sessions;
 use outpost_security::api::{Policy, Rights};
-use outpost_update_protocols::hawkbit;
 use parking_lot::Mutex;
 use tracing::warn;
 
 use super::HttpError;
 use super::error::{self, ApiError};
 use super::local_token::{self, LocalToken};
-use super::policy::{CONSOLE_FILES, FIRMWARE_FILES, POLICIES};
+use super::policy::CONSOLE_FILES;
 use crate::audit::Audit;
 use crate::auth::devices::Devices;
 use crate::auth::jwt::Tokens;
 use crate::config::Config;
+use crate::feature::Features;
 use crate::registry::Registry;
 use crate::reload::LiveConfig;
 use crate::system::clock::{self, CertificateClock};
 pub use caller::Caller;
+pub(crate) use credentials::authorization;
 pub(super) use credentials::{COOKIE_NAME, bearer, session_cookie};
 pub use recording::AuditDetail;
 use recording::Recording;
 pub(crate) use token_file::TokenFile;
 pub(crate) use topic_rules::TopicRules;
-
-/// The name of the API among the listeners.
-pub(crate) const HTTP_LISTENER: &str = "$http";
 
 /// The parts of the node that hold credentials and rules.
 pub struct GuardParts {
@@ -61,6 +59,9 @@ pub struct GuardParts {
     pub gate: Arc<dyn Gate>,
     pub audit: Audit,
     pub clock: CertificateClock,
+    pub features: Features,
+    /// The policies of all routes.
+    pub policies: &'static [Policy],
 }
 
 pub struct Guard {
@@ -68,7 +69,6 @@ pub struct Guard {
     pub(super) sessions: Mutex<Sessions>,
     pub(super) requests: request_counts::RequestCounts,
     token_file: Mutex<TokenFile>,
-    gateway_token: Mutex<TokenFile>,
     local_token: OnceLock<LocalToken>,
     passwords: passwords::Passwords,
     refused: [AtomicU64; 3],
@@ -88,7 +88,6 @@ impl Guard {
             sessions: Mutex::default(),
             requests: request_counts::RequestCounts::default(),
             token_file: Mutex::default(),
-            gateway_token: Mutex::default(),
             local_token: OnceLock::new(),
             passwords: passwords::Passwords::default(),
             refused: Default::default(),
@@ -132,23 +131,26 @@ impl Guard {
         let head = request.head();
         if let Ok(policy) = policy
             && (CONSOLE_FILES.contains(&policy.path)
-                || policy.path == FIRMWARE_FILES && crate::features::firmware::has_ticket(request))
+                || self.node.features.iter().any(|feature| feature.is_public(policy, request)))
         {
             return Ok((Caller::anonymous(address(head)), policy));
         }
         let config = self.config();
         let is_open = site::check_open(head, &config.listen.http)?
             && policy.as_ref().map_or(true, |policy| policy.loopback);
+        let login = |policy: &&Policy| {
+            self.node.features.iter().find_map(|feature| feature.device_login(policy, request))
+        };
         let caller = match &policy {
             // Signing in and out must work beside a stale token, or the password of a proxy.
             Ok(policy) if policy.role.is_none() && policy.method != "GET" => {
                 site::check_same_origin(head, &config.listen.http)?;
                 Caller::anonymous(address(head))
             }
-            Ok(policy) if policy.path.starts_with(hawkbit::ROOT) => {
-                self.identify_controller(request, &config).await?
-            }
-            _ => self.identify(head, &config, is_open).await?,
+            _ => match policy.as_ref().ok().and_then(login) {
+                Some(login) => self.identify_device(request, &config, login).await?,
+                None => self.identify(head, &config, is_open).await?,
+            },
         };
         self.authorize(caller, policy)
     }
@@ -168,7 +170,7 @@ impl Guard {
 
     /// Checks the credentials of a long-lived request again.
     pub(crate) async fn admits(&self, request: &HttpRequest) -> bool {
-        self.admit(request, policy_of(request)).await.is_ok()
+        self.admit(request, policy_of(self.node.policies, request)).await.is_ok()
     }
 
     fn credentials_needed(&self, from: IpAddr) -> ApiError {
@@ -225,7 +227,7 @@ pub(super) async fn check(
     request: ServiceRequest,
     next: Next<impl MessageBody>,
 ) -> Result<ServiceResponse<impl MessageBody>, actix_web::Error> {
-    let policy = policy_of(request.request());
+    let policy = policy_of(guard.node.policies, request.request());
     let route = policy.as_ref().ok().copied();
     let response = serve(&guard, policy, request, next).await;
     guard.requests.count(route, response.as_ref().is_ok_and(|it| it.status().as_u16() < 400));
@@ -250,11 +252,14 @@ async fn serve<B>(
     Ok(response)
 }
 
-fn policy_of(request: &HttpRequest) -> Result<&'static Policy, ApiError> {
+fn policy_of(
+    policies: &'static [Policy],
+    request: &HttpRequest,
+) -> Result<&'static Policy, ApiError> {
     // The router matches the path after decoding it, unlike `HttpRequest::match_pattern`.
     let pattern = request.resource_map().match_pattern(request.match_info().as_str());
     let pattern = pattern.ok_or_else(|| error::not_found(request))?;
-    let of_path = || POLICIES.iter().filter(|policy| policy.path == pattern);
+    let of_path = || policies.iter().filter(|policy| policy.path == pattern);
     if let Some(policy) = of_path().find(|policy| policy.method == request.method().as_str()) {
         return Ok(policy);
     }

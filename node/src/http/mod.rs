@@ -26,7 +26,7 @@ pub use backend::{
 };
 pub(crate) use connection::is_crowded;
 pub use guard::{AuditDetail, Caller, Guard, GuardParts};
-pub(crate) use guard::{HTTP_LISTENER, TokenFile, TopicRules};
+pub(crate) use guard::{TokenFile, TopicRules, authorization};
 pub use routes::LedgerPage;
 pub use server::{HttpError, HttpServer};
 

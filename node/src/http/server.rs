@@ -139,8 +139,7 @@ fn serve(
             // Routes are tried in order, and devices use those of features most.
             .configure(|api| backend.routes(api))
             .configure(routes::all)
-            // Its first segment is any tenant, so it would hide topics like `/topics/controller/v1/a`.
-            .configure(crate::features::firmware::hawkbit::routes)
+            .configure(|api| backend.last_routes(api))
     });
     let ended = match server {
         Ok(server) => rt::System::new().block_on(async move {

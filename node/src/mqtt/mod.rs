@@ -1,5 +1,6 @@
 //! The way of a packet from a socket to the shard: listeners, the I/O worker and the data thread.
 
 pub mod data_thread;
+pub(crate) mod gateway;
 pub mod io_worker;
 pub mod listen;

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 use outpost_system::follow::{COMPARED_BYTES, Version};
 
+use super::ConfigHooks;
 use crate::config::{
-    Changes, Config, ConfigError, File, Issue, Origin, Sources, check_whole, line_of,
+    Changes, Config, ConfigError, File, Issue, Origin, Sources, check_whole, folder, line_of,
 };
-use crate::features::hardware::edgex;
 
 /// Characters of an Argon2 digest of 16, 32 and 64 bytes, and of a PBKDF2 digest.
 const DIGEST_CHARS: [usize; 4] = [22, 43, 86, 88];
@@ -48,6 +48,7 @@ pub(super) struct Snapshot {
     pub files: Files,
     /// The sections that the cluster provides.
     pub pushed: Option<File>,
+    pub hooks: ConfigHooks,
 }
 
 pub(super) struct Candidate {
@@ -67,15 +68,16 @@ impl Snapshot {
         watched: &mut Vec<PathBuf>,
     ) -> Result<Candidate, ConfigError> {
         reject(config_files.iter().filter_map(|file| self.emptied(file)))?;
-        let mut loaded = Config::load_files(&config_files, pushed.as_ref(), sources)?;
+        let mut loaded =
+            Config::load_files(&config_files, pushed.as_ref(), sources, self.hooks.check)?;
         let (config, changes) = self.config.reloaded(&loaded.config);
-        let secrets = secret_paths(&config);
+        let secrets = secret_paths(&config, self.hooks);
         watched.extend(secrets.iter().cloned());
         if !changes.restart.is_empty() {
             loaded.check_until_restart(&config)?;
         }
         let files = Files { config: config_files, secrets: read_secrets(&secrets) };
-        let snapshot = Self { config, files, pushed };
+        let snapshot = Self { config, files, pushed, hooks: self.hooks };
         // A file that was unusable at the start must not block other changes.
         let is_new = |file: &&File| self.files.version_of(file) != Some(file);
         let new_secrets = snapshot.files.secrets.iter().filter(is_new);
@@ -116,13 +118,13 @@ impl Snapshot {
     }
 }
 
-/// The password, dynsec and token files of a configuration, and its EdgeX folder.
-pub(super) fn secret_paths(config: &Config) -> Vec<PathBuf> {
+/// The password, dynsec and token files of a configuration, and the folders that its features follow.
+pub(super) fn secret_paths(config: &Config, hooks: ConfigHooks) -> Vec<PathBuf> {
     let passwords = config.security.user.iter().filter_map(|user| user.password_file.clone());
     let paths: BTreeSet<_> = passwords
         .chain(config.security.dynsec_file.clone())
         .chain(config.listen.http.token_file.clone())
-        .chain(config.hardware.edgex.dir.as_ref().map(|dir| dir.join(WHOLE_FOLDER)))
+        .chain((hooks.followed_folders)(config).iter().map(|dir| dir.join(WHOLE_FOLDER)))
         .collect();
     paths.into_iter().collect()
 }
@@ -132,7 +134,7 @@ pub(super) fn read_secrets(paths: &[PathBuf]) -> Vec<File> {
     let paths = paths.iter().filter(|path| path.is_file() || path.is_dir() || !path.exists());
     let read = |path: &PathBuf| match path.metadata().ok() {
         None if path.ends_with(WHOLE_FOLDER) => {
-            File::of_text(path, &edgex::stamps(&path.with_file_name("")))
+            File::of_text(path, &folder::stamps(&path.with_file_name("")))
         }
         Some(found) if found.len() > COMPARED_BYTES => {
             File::of_text(path, &format!("{:?}\n", Version::of(&[path])))

@@ -16,13 +16,15 @@ mod task;
 #[cfg(test)]
 mod tests;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use outpost_model::{Meter, Observe};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::config::{Changes, Config, Layers};
+pub use crate::config::LiveConfig;
+use crate::config::{Changes, Config, Layers, PartChecks};
 use crate::registry::{Registry, RegistryError};
 pub use overview::{NodeReport, Overview, PushState};
 pub(crate) use parts::Parts;
@@ -30,9 +32,14 @@ pub(crate) use state::State;
 use state::Trigger;
 use task::Request;
 
-/// The checked configuration in force. Keys that need a restart have their running values, and users have the contents
-/// of their password files. A changed token file sends the snapshot again.
-pub type LiveConfig = watch::Receiver<Arc<Config>>;
+/// The functions through which the other parts take part in a reload. The assembly fills them in.
+#[derive(Clone, Copy)]
+pub(crate) struct ConfigHooks {
+    pub check: PartChecks,
+    /// Folders whose files count as part of a configuration.
+    pub followed_folders: fn(&Config) -> Vec<PathBuf>,
+    pub without_secrets: fn(&Config) -> Config,
+}
 
 /// Sends requests to the task that reloads. Clones share it.
 #[derive(Clone)]
@@ -41,6 +48,7 @@ pub struct Reloader {
     registry: Registry,
     live: LiveConfig,
     status: watch::Receiver<Status>,
+    hooks: ConfigHooks,
 }
 
 /// The result of a reload.
@@ -149,7 +157,11 @@ impl Reloader {
     /// Each key with its value in force and its source. Parses the accepted files again.
     pub(crate) fn keys(&self) -> Vec<serde_json::Value> {
         let (status, config) = (self.status(), Arc::clone(&self.live.borrow()));
-        config.keys(&status.layers_at_start, &status.layers, &status.disk.restart)
+        (self.hooks.without_secrets)(&config).keys(
+            &status.layers_at_start,
+            &status.layers,
+            &status.disk.restart,
+        )
     }
 
     async fn ask<T>(&self, request: impl FnOnce(oneshot::Sender<T>) -> Request) -> Option<T> {

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use outpost_actors::shard::ShardConfig;
 use outpost_model::NodeId;
+use outpost_shadow::HubConfig;
 
 use super::Outcome;
-use crate::assembly::core_settings::{hub_config, shard_config};
 use crate::audit::{Act, Audit};
 use crate::auth::access::Access;
 use crate::config::Config;
@@ -22,6 +23,9 @@ const HUB_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Parts {
     pub store_id: u64,
+    /// The settings of the shard. The last argument is the id of the store.
+    pub shard_config: fn(&Config, NodeId, u64) -> ShardConfig,
+    pub hub_config: fn(&Config, NodeId) -> HubConfig,
     pub access: Access,
     pub data_thread: DataThreadHandle,
     pub shadows: ShadowHandle,
@@ -54,7 +58,7 @@ impl Parts {
     /// Sends the snapshot to the shard and the hub. `None`: one of them is restarting.
     pub(super) async fn update(&self, config: Arc<Config>) -> Option<()> {
         let (node, store_id) = (NodeId::from_name(&config.node.name), self.store_id);
-        let hub = Box::new(hub_config(&config, node));
+        let (hub, shard_config) = (Box::new((self.hub_config)(&config, node)), self.shard_config);
         // The default quotas depend on the size of the data directory.
         let settings = tokio::task::spawn_blocking(move || shard_config(&config, node, store_id));
         let settings = settings.await.ok()?;

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::candidate::{Candidate, Files, Snapshot, read_secrets, secret_paths};
-use super::{LiveConfig, Outcome, Parts, Status, confirmation};
+use super::{ConfigHooks, LiveConfig, Outcome, Parts, Status, confirmation};
 use crate::config::{Config, ConfigError, File, Layers, Sources, sha256};
 
 /// The part in the list of problems, and the place of issues in a configuration without a file.
@@ -40,7 +40,7 @@ pub(crate) struct State {
 
 impl State {
     /// `config` was loaded from `sources`. A pipe in place of the file is not read again.
-    pub fn new(config: Config, mut sources: Sources) -> Self {
+    pub fn new(config: Config, mut sources: Sources, hooks: ConfigHooks) -> Self {
         sources.file.take_if(|file| !file.is_file());
         // The text that stands in for a file has the preset's entries already.
         sources.preset.take_if(|_| sources.file.is_none());
@@ -48,15 +48,16 @@ impl State {
             Some(file) => File::read_with_drop_ins(file),
             None => vec![File::of_text(NAME, &config.to_toml())],
         };
-        let (config, pushed) = match pushed::restore(&config, &config_files, &sources) {
+        let (config, pushed) = match pushed::restore(&config, &config_files, &sources, hooks.check)
+        {
             Some((config, pushed)) => (config, Some(pushed)),
             None => (config, None),
         };
-        let watched = secret_paths(&config);
+        let watched = secret_paths(&config, hooks);
         let files = Files { config: config_files, secrets: read_secrets(&watched) };
         // The file may have changed since it was loaded, so the first poll checks it.
         let tried = if sources.file.is_some() { Files::default() } else { files.clone() };
-        let running = Snapshot { config, files, pushed };
+        let running = Snapshot { config, files, pushed, hooks };
         let live = watch::Sender::new(Arc::new(running.resolved()));
         let mut state = Self { sources, running, tried, watched, live, status: Status::default() };
         state.update_status(state.running.config.sha256());
@@ -66,6 +67,10 @@ impl State {
 
     pub fn live(&self) -> LiveConfig {
         self.live.subscribe()
+    }
+
+    pub(super) fn hooks(&self) -> ConfigHooks {
+        self.running.hooks
     }
 
     pub(super) fn has_files(&self) -> bool {
@@ -87,7 +92,7 @@ impl State {
             Trigger::Text(text) => vec![File::of_text(NAME, &text)],
             Trigger::Explicit | Trigger::Changed(_) => self.tried.config.clone(),
         };
-        self.watched = secret_paths(&self.running.config);
+        self.watched = secret_paths(&self.running.config, self.hooks());
         let candidate = self.candidate(files, self.running.pushed.clone());
         let wanted_sha256 = candidate.as_ref().ok().map(|next| next.wanted_sha256.clone());
         let result = candidate.and_then(|next| self.accept(next, is_explicit, parts));

@@ -39,7 +39,13 @@ impl Reloader {
         let (requests, queue) = mpsc::channel(RELOADS_QUEUED_MAX);
         let (live, status) = (state.live(), watch::Sender::new(state.status.clone()));
         let registry = parts.registry.clone();
-        let reloader = Self { requests, registry, live: live.clone(), status: status.subscribe() };
+        let reloader = Self {
+            requests,
+            registry,
+            live: live.clone(),
+            status: status.subscribe(),
+            hooks: state.hooks(),
+        };
         let (state, parts) = (Arc::new(Mutex::new(state)), Arc::new(parts));
         let task = Task { state, parts, live, status, follower: Follower::default() };
         let shared = Arc::new(tokio::sync::Mutex::new((task, queue)));

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use super::ConfigHooks;
 use super::candidate::{Candidate, Files, Snapshot, read_secrets, secret_paths};
 use super::confirmation;
 use crate::config::{Config, Effect, File, Sources};
@@ -9,6 +10,12 @@ use crate::config::{Config, Effect, File, Sources};
 const HASH: &str = "$argon2id$v=19$m=19456,t=2,p=1$c2l4dGVlbiBieXRlcyAuLg$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 const ALLOW: &str =
     "[[security.acl]]\neffect = 'allow'\nfilter = 'a/#'\nwho = 'client:a'\naccess = 'read'\n";
+const HOOKS: ConfigHooks = ConfigHooks {
+    check: |_, _| (),
+    followed_folders: |_| Vec::new(),
+    without_secrets: Config::clone,
+};
+
 const DENY: &str = "[[security.acl]]\neffect = 'deny'\nwho = 'everyone'\nfilter = 'a/secret'\n";
 
 #[test]
@@ -114,7 +121,8 @@ fn a_cut_password_file_never_replaces_the_hash() {
 fn a_push_replaces_whole_sections_and_yields_to_flags() {
     let own = files(&format!("[limits]\nsessions_max = 1\n{ALLOW}"));
     let sources = Sources::default().with_set(vec!["limits.shadows_max=3".into()]);
-    let load = |text| Config::load_files(&own, Some(&File::of_text("push", text)), &sources);
+    let load =
+        |text| Config::load_files(&own, Some(&File::of_text("push", text)), &sources, HOOKS.check);
     let Config { limits, security, .. } =
         load("[limits]\nretained_max = 2\nshadows_max = 2").unwrap().config;
     assert_eq!((limits.sessions_max, limits.retained_max, limits.shadows_max), (100_000, 2, 3));
@@ -153,9 +161,10 @@ fn files(text: &str) -> Vec<File> {
 }
 
 fn start(text: &str) -> Snapshot {
-    let config = Config::load_files(&files(text), None, &Sources::default()).unwrap().config;
-    let files = Files { config: files(text), secrets: read_secrets(&secret_paths(&config)) };
-    Snapshot { config, files, pushed: None }
+    let config =
+        Config::load_files(&files(text), None, &Sources::default(), HOOKS.check).unwrap().config;
+    let files = Files { config: files(text), secrets: read_secrets(&secret_paths(&config, HOOKS)) };
+    Snapshot { config, files, pushed: None, hooks: HOOKS }
 }
 
 fn next(running: &Snapshot, text: &str) -> Result<Candidate, String> {

@@ -10,8 +10,8 @@ use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
 
 use super::handle::ShadowHandle;
+use super::links::HubLinks;
 use super::thread;
-use crate::cluster::links::Links;
 use crate::mqtt::data_thread::DataThreadHandle;
 
 #[derive(Clone)]
@@ -20,7 +20,7 @@ pub struct ShadowSpec {
     pub store: Arc<DiskStore>,
     /// Publishes messages and acknowledges requests.
     pub data_thread: DataThreadHandle,
-    pub links: Links,
+    pub links: Arc<dyn HubLinks>,
     /// Connected to each new thread.
     pub handle: ShadowHandle,
 }

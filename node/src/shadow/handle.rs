@@ -11,8 +11,7 @@ use outpost_shadow::{
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::cluster::links::NewLink;
-use crate::mqtt::data_thread::Request;
+use crate::mqtt::data_thread::{NewLink, Request};
 
 /// The answer to an HTTP request: status and body.
 pub type HttpResponse = (u16, Vec<u8>);

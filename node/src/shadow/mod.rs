@@ -2,10 +2,12 @@
 
 mod actor;
 mod handle;
+mod links;
 mod rows;
 mod thread;
 
 pub use actor::{ShadowActor, ShadowMsg, ShadowSpec};
 pub use handle::{HttpResponse, QuarantinedPeer, ShadowCommand, ShadowHandle};
+pub use links::HubLinks;
 pub use outpost_shadow::ShadowsLeft;
 pub use thread::REQUESTS_MAX;

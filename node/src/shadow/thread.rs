@@ -21,7 +21,6 @@ use tracing::{debug, info, warn};
 use super::actor::ShadowSpec;
 use super::handle::{HttpResponse, QuarantinedPeer, ShadowCommand};
 use super::rows::StoredRows;
-use crate::cluster::links::LinkUser;
 use crate::mqtt::data_thread::{Command, Request};
 use crate::system::clock::now;
 use crate::system::random;
@@ -215,7 +214,7 @@ impl HubThread {
                 let _ = reply.send(hub.quarantined(now).map(quarantined).collect());
             }
             ShadowCommand::PeerUp(peer, link) => {
-                self.spec.links.attach(LinkUser::Hub, peer, link.number);
+                self.spec.links.attach(peer, link.number);
                 hub.set_store_id(self.spec.handle.store_id(), now);
                 hub.peer_reached(peer, link.relayed, now);
                 self.measure_link(peer);
@@ -274,7 +273,7 @@ impl HubThread {
             }
             Action::ToPeer(peer, frame) => {
                 // A link without room for the frame is closed.
-                let _ = self.spec.links.send(LinkUser::Hub, peer, PeerFrame::Shadow(frame.into()));
+                self.spec.links.send(peer, PeerFrame::Shadow(frame.into()));
             }
             Action::Refused(peer, error) => self.spec.links.close(peer, &error.to_string()),
             Action::Event(event) => self.event(&event),

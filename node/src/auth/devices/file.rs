@@ -10,8 +10,8 @@ use outpost_system::follow::{Follower, POLL_INTERVAL, blocking};
 use tracing::info;
 
 use super::Devices;
+use crate::config::LiveConfig;
 use crate::health::problems::Problems;
-use crate::reload::LiveConfig;
 use crate::system::allocator;
 
 /// Name among the node's problems.
@@ -59,7 +59,7 @@ impl Devices {
     }
 
     /// Reads a changed file without waiting for the next poll. Blocks.
-    pub(super) fn read_file_now(&self) -> Result<(), String> {
+    pub(crate) fn read_file_now(&self) -> Result<(), String> {
         let mut file = self.0.file.lock();
         file.read_if_changed(self);
         file.problem(self).map_or(Ok(()), Err)

@@ -1,9 +1,7 @@
 //! The devices that may log in at this node: those of the device file and those of the registry.
 
-mod feature;
 mod file;
-mod routes;
-mod sharing;
+pub(crate) mod sharing;
 
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -16,12 +14,8 @@ use tokio::sync::watch;
 use crate::config::Config;
 use crate::registry::{Change, Registry};
 
-pub(crate) use feature::FleetFeature;
+pub use crate::config::DEFAULT_ROLE;
 pub use file::read_text;
-pub use routes::describe;
-
-/// The role of a new device, unless others are given.
-pub const DEFAULT_ROLE: &str = "device";
 
 /// Devices in one page of a list, and in one write of an import. Lower: more requests and syncs; higher: logins wait
 /// longer for the registry.
@@ -88,19 +82,28 @@ impl Devices {
         self.0.changed.subscribe()
     }
 
-    fn with_file<T>(&self, file: &DeviceFile, read: impl FnOnce(Fleet<'_>) -> T) -> T {
+    pub(crate) fn with_file<T>(&self, file: &DeviceFile, read: impl FnOnce(Fleet<'_>) -> T) -> T {
         self.0.registry.read(|table| read(Fleet { file, table, node: self.node() }))
+    }
+
+    pub(crate) fn registry(&self) -> &Registry {
+        &self.0.registry
+    }
+
+    /// Shares the lines of the device file under this node's name, in a cluster.
+    pub(crate) fn set_node(&self, name: &str) {
+        self.0.node.get_or_init(|| name.to_owned());
     }
 
     fn node(&self) -> Option<&str> {
         self.0.node.get().map(String::as_str)
     }
 
-    fn file_devices(&self) -> usize {
+    pub(crate) fn file_devices(&self) -> usize {
         self.content().map_or(0, |file| file.len())
     }
 
-    fn content(&self) -> Option<Arc<DeviceFile>> {
+    pub(crate) fn content(&self) -> Option<Arc<DeviceFile>> {
         self.0.content.read().clone()
     }
 
@@ -127,6 +130,6 @@ pub fn check_no_user(config: &Config, name: &str) -> Result<(), String> {
     Ok(())
 }
 
-fn with_bytes(changes: Vec<outpost_fleet::Change>) -> Vec<Change> {
+pub(crate) fn with_bytes(changes: Vec<outpost_fleet::Change>) -> Vec<Change> {
     changes.into_iter().map(|(key, value)| (key, value.map(Into::into))).collect()
 }

@@ -19,7 +19,7 @@ const OWNER_KEY: &[u8] = b"devices/owner";
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 
-pub(super) struct Sharing {
+pub(crate) struct Sharing {
     devices: Devices,
     store: Arc<DiskStore>,
     /// The file of the last complete pass.

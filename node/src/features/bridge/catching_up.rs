@@ -18,11 +18,11 @@ use outpost_model::Message;
 use outpost_mqtt::packet::{Packet, Publish};
 use tracing::{info, warn};
 
-use super::link::LinkError;
 use super::reader::{self, Reads};
 use super::run::{Link, WRITE_BYTES_MAX};
 use super::settings::Settings;
 use crate::mqtt::data_thread::DataThreadHandle;
+use crate::outbound::link::LinkError;
 
 /// Retained messages taken from the shard at once. Higher: clients of the shard wait longer; lower: more turns.
 const PAGE: usize = 1_000;

@@ -14,8 +14,8 @@ use outpost_mqtt::packet::{
     Version,
 };
 
-use super::link::LinkError;
 use super::settings::Settings;
+use crate::outbound::link::LinkError;
 
 /// Time for the shard's answer.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -8,17 +8,15 @@
 
 mod agreed;
 mod catching_up;
-pub(crate) mod config;
-mod gauge;
-mod link;
+mod config;
 mod local;
+mod policy;
 mod reader;
 mod remote;
 mod remote_id;
 mod run;
 mod settings;
 mod status;
-pub(crate) mod tls;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,15 +32,15 @@ use outpost_store::disk::DiskStore;
 use serde_json::json;
 use tracing::{info, warn};
 
-use crate::config::{Checks, Config};
+use crate::config::{Bridge, Checks, Config};
 use crate::feature::{Configured, Context, Feature};
-use crate::health::checks::Validity;
+use crate::health::certificates::Validity;
 use crate::http::BoxFuture;
 use crate::http::error::{ApiError, method_not_allowed, within};
+use crate::http::policy::Policy;
 use crate::mqtt::data_thread::{Command, DataThreadHandle};
-pub(crate) use link::LinkError;
-pub(crate) use remote::{RemoteWire, mqtt_handshake};
-pub use settings::{Settings, SettingsError};
+use crate::outbound::broker::SettingsError;
+use settings::Settings;
 pub use status::{BridgeInfo, Status};
 
 pub(crate) const ROLE: &str = "bridge";
@@ -119,13 +117,15 @@ impl Bridges {
 }
 
 impl Configured for Bridges {
-    type Section = Vec<config::Bridge>;
+    const POLICIES: &'static [Policy] = policy::POLICIES;
 
     fn check(config: &Config, checks: &mut Checks<'_>) {
         config::check(config, checks);
     }
+}
 
-    fn new(node: &Context<'_>) -> Result<Self, String> {
+impl Bridges {
+    pub(crate) fn new(node: &Context<'_>) -> Result<Self, String> {
         let specs = node.config.bridge.iter().map(|bridge| {
             let settings = settings(bridge, node).map_err(|wrong| {
                 let wrong: Vec<String> = wrong.iter().map(ToString::to_string).collect();
@@ -196,10 +196,10 @@ async fn list(bridges: Data<Bridges>) -> Result<HttpResponse, ApiError> {
     Ok(HttpResponse::Ok().json(json!({ "bridges": bridges })))
 }
 
-fn settings(bridge: &config::Bridge, node: &Context<'_>) -> Result<Settings, Vec<SettingsError>> {
+fn settings(bridge: &Bridge, node: &Context<'_>) -> Result<Settings, Vec<SettingsError>> {
     let packet_max = node.config.listen.mqtt.packet_max_bytes;
     let settings = Settings::new(bridge, &node.config.node.name, packet_max)?;
-    let settings = Settings { clock: node.clock.clone(), ..settings };
+    let settings = Settings { broker: settings.broker.with_clock(node.clock), ..settings };
     Ok(match bridge.remote_clientid {
         Some(_) => settings,
         None => settings.with_own_id(node.store),

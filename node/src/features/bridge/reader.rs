@@ -11,9 +11,10 @@ use outpost_mqtt::packet::{
     Version,
 };
 
-use super::link::LinkError;
-use super::remote::{self, RemoteWire, leave};
+use super::remote::leave;
 use super::settings::Settings;
+use crate::outbound::broker::{RemoteWire, SIDE};
+use crate::outbound::link::LinkError;
 
 /// Delay after the answers, because some brokers send retained messages a moment later. Lower: those messages are
 /// missed; higher: a link comes up later.
@@ -158,8 +159,8 @@ async fn connect(
         connect.session_expiry_s = kept_s;
     }
     let patience = Duration::from_millis(settings.link_timeout_ms);
-    let silent = LinkError::Silent { side: remote::SIDE, ms: settings.link_timeout_ms };
-    let greeting = tokio::time::timeout(patience, remote::mqtt_handshake(settings, connect)).await;
+    let silent = LinkError::Silent { side: SIDE, ms: settings.link_timeout_ms };
+    let greeting = tokio::time::timeout(patience, settings.broker.handshake(connect)).await;
     let (far, _, connack) = greeting.unwrap_or(Err(silent))?;
     Ok((far, connack.session_present))
 }
@@ -208,7 +209,7 @@ struct Silence(Duration);
 
 impl Silence {
     async fn next(&self, far: &mut RemoteWire) -> Result<Packet, LinkError> {
-        let silent = LinkError::Silent { side: remote::SIDE, ms: self.0.as_millis() as u64 };
+        let silent = LinkError::Silent { side: SIDE, ms: self.0.as_millis() as u64 };
         Ok(tokio::time::timeout(self.0, far.next()).await.map_err(|_| silent)??)
     }
 }

@@ -1,11 +1,10 @@
-//! The other broker's side of a bridge: TCP, TLS and CONNECT.
+//! The other broker's side of a bridge: CONNECT, the session and its subscriptions.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use outpost_actors::wire::{Wire, WireError};
+use outpost_actors::wire::WireError;
 use outpost_bridge::Remote;
 use outpost_bridge::path::BRIDGE_PROPERTY;
 use outpost_bridge::subscriptions::Subscriptions;
@@ -14,25 +13,10 @@ use outpost_mqtt::packet::{
     Connack, Connect, Disconnect, Packet, Publish, ReasonCode, RetainHandling, Subscribe,
     SubscribeOptions, Version, Will,
 };
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 
-use super::gauge::Gauge;
-use super::link::LinkError;
 use super::settings::{Settings, state_topic};
-use crate::config;
-
-/// Time for each step of a connection: resolving, TCP, TLS, CONNACK. Lower: slow links never come up; higher: a dead
-/// broker is noticed late.
-const STEP_MAX: Duration = Duration::from_secs(10);
-
-/// The broker's name in the log.
-pub(super) const SIDE: &str = "the broker";
-
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
-
-pub(crate) type RemoteWire = Wire<Box<dyn Stream>>;
+use crate::outbound::broker::{RemoteWire, SIDE};
+use crate::outbound::link::LinkError;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ConnectOptions {
@@ -53,13 +37,13 @@ pub(super) async fn connect(
 ) -> Result<(RemoteWire, SocketAddr, Remote, Connack), LinkError> {
     let kept = ConnectOptions { clean_start: false, ..options };
     let (mut far, mut peer, mut connack) =
-        mqtt_handshake(settings, request(settings, kept)).await?;
+        settings.broker.handshake(request(settings, kept)).await?;
     if options.clean_start && connack.session_present {
         // A separate clean start ends the old session. The bridge's own connection must not start clean: in 3.1.1 the
         // session would end with the connection, and in 5 mosquitto 2.0.11 would not write it to disk.
         leave(far).await?;
-        leave(mqtt_handshake(settings, request(settings, options)).await?.0).await?;
-        (far, peer, connack) = mqtt_handshake(settings, request(settings, kept)).await?;
+        leave(settings.broker.handshake(request(settings, options)).await?.0).await?;
+        (far, peer, connack) = settings.broker.handshake(request(settings, kept)).await?;
     }
     let remote = Remote {
         version: settings.version,
@@ -80,76 +64,6 @@ pub(super) async fn leave(mut far: RemoteWire) -> Result<(), LinkError> {
     let end = far.put(&Packet::Disconnect(Box::new(end)));
     end.map_err(|why| LinkError::Other(why.to_string()))?;
     Ok(far.close().await?)
-}
-
-/// Connects with this CONNECT and the bridge's login.
-///
-/// # Errors
-/// [`LinkError`].
-pub(crate) async fn mqtt_handshake(
-    settings: &Settings,
-    mut connect: Connect,
-) -> Result<(RemoteWire, SocketAddr, Connack), LinkError> {
-    connect.username.clone_from(&settings.username);
-    if let Some(file) = &settings.password_file {
-        // The file is read each time, so a new password needs no restart.
-        let password = config::first_line(file)
-            .map_err(|why| LinkError::Other(super::settings::unreadable(file, &why)))?;
-        connect.password = Some(Bytes::from(password));
-    }
-    let (stream, gauge, peer) = open(settings).await?;
-    let far: RemoteWire = Wire::new(SIDE, stream, settings.version, settings.packet_max_bytes);
-    let mut far = far.with_gauge(Box::new(move || gauge.waiting()));
-    far.put(&Packet::Connect(Box::new(connect)))
-        .map_err(|why| LinkError::Other(why.to_string()))?;
-    let connack = step(far.next()).await?;
-    let Packet::Connack(connack) = connack else {
-        return Err(LinkError::Other("the broker answered CONNECT with something else".into()));
-    };
-    if connack.reason.is_error() {
-        let text = connack.reason_string.as_deref().map(|text| format!(": {text}"));
-        return Err(LinkError::Refused {
-            side: format!("the broker at {}", settings.address()),
-            reason: connack.reason,
-            text: text.unwrap_or_default(),
-        });
-    }
-    far.set_packet_max(connack.packet_max);
-    Ok((far, peer, *connack))
-}
-
-async fn open(settings: &Settings) -> Result<(Box<dyn Stream>, Gauge, SocketAddr), LinkError> {
-    let tls = match settings.tls.clone() {
-        None => None,
-        Some(files) => {
-            let clock = settings.clock.clone();
-            let load = move || files.load(&clock).map_err(|(key, why)| format!("{key} {why}"));
-            let loaded = tokio::task::spawn_blocking(load).await;
-            let loaded = loaded.unwrap_or_else(|why| Err(why.to_string()));
-            Some(loaded.map_err(LinkError::Other)?)
-        }
-    };
-    let address = settings.address();
-    let host = settings.host.trim_start_matches('[').trim_end_matches(']');
-    let connect = TcpStream::connect((host, settings.port));
-    let tcp = match tokio::time::timeout(STEP_MAX, connect).await {
-        Ok(Ok(tcp)) => tcp,
-        Ok(Err(why)) => return Err(LinkError::Connect { address, why: why.to_string() }),
-        Err(_) => return Err(LinkError::Connect { address, why: "no answer".into() }),
-    };
-    let unusable = |why: std::io::Error| LinkError::Connect {
-        address: settings.address(),
-        why: why.to_string(),
-    };
-    tcp.set_nodelay(true).map_err(unusable)?;
-    let peer = tcp.peer_addr().map_err(unusable)?;
-    let gauge = Gauge::new(&tcp).map_err(unusable)?;
-    let Some(tls) = tls else { return Ok((Box::new(tcp), gauge, peer)) };
-    match tokio::time::timeout(STEP_MAX, tls.connect(host, tcp)).await {
-        Ok(Ok(stream)) => Ok((Box::new(stream), gauge, peer)),
-        Ok(Err(source)) => Err(LinkError::Tls { address, source }),
-        Err(_) => Err(LinkError::Tls { address, source: std::io::ErrorKind::TimedOut.into() }),
-    }
 }
 
 fn request(settings: &Settings, options: ConnectOptions) -> Connect {
@@ -228,9 +142,4 @@ pub(super) fn refuses_bridges(error: &LinkError) -> bool {
         LinkError::Refused { reason, .. } => *reason == ReasonCode::UnsupportedProtocolVersion,
         _ => false,
     }
-}
-
-async fn step<T>(future: impl Future<Output = Result<T, WireError>>) -> Result<T, LinkError> {
-    let silent = LinkError::Silent { side: SIDE, ms: STEP_MAX.as_millis() as u64 };
-    Ok(tokio::time::timeout(STEP_MAX, future).await.map_err(|_| silent)??)
 }

@@ -17,12 +17,13 @@ use tracing::{debug, info, warn};
 
 use super::agreed::{Rows, SyncRecords};
 use super::catching_up::{CatchingUp, read_broker, read_node};
-use super::link::LinkError;
 use super::local;
 use super::reader::Reads;
-use super::remote::{self, ConnectOptions, RemoteWire};
+use super::remote::{self, ConnectOptions};
 use super::{Spec, sessions};
 use crate::mqtt::data_thread::Command;
+use crate::outbound::broker::{RemoteWire, SIDE};
+use crate::outbound::link::LinkError;
 use crate::system::clock::now;
 use crate::system::random;
 
@@ -338,7 +339,7 @@ impl Link<'_> {
             self.look_at_line(now_ms);
         }
         if now_ms >= self.alive_ms + timeout_ms {
-            return Err(LinkError::Silent { side: remote::SIDE, ms: now_ms - self.received_ms });
+            return Err(LinkError::Silent { side: SIDE, ms: now_ms - self.received_ms });
         }
         let is_due = now_ms >= self.received_ms + timeout_ms / 3 || self.relay.wants_ping();
         if self.ping_ms.is_none() && is_due {

@@ -1,6 +1,5 @@
-//! A bridge's checked configuration: address, rules, credentials, and files that are read at each attempt.
+//! A bridge's checked configuration: the other broker, the session there, and the topics.
 
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytestring::ByteString;
@@ -11,20 +10,11 @@ use outpost_model::QoS;
 use outpost_mqtt::packet::Version;
 use outpost_store::disk::DiskStore;
 
-use super::{remote_id, tls};
+use super::remote_id;
 use crate::config::{self, BridgeDirection, BridgeProtocol, BridgeSide};
-use crate::health::checks::Validity;
-use crate::system::clock::CertificateClock;
+use crate::health::certificates::Validity;
+use crate::outbound::broker::{RemoteBroker, SettingsError};
 use crate::system::random;
-
-#[derive(Debug, thiserror::Error)]
-#[error("{key} {why}")]
-pub struct SettingsError {
-    /// The key within the bridge's section.
-    pub key: String,
-    pub why: String,
-    pub help: &'static str,
-}
 
 /// Session expiry at the other broker for client ids that belong to this store: 30 days. Lower: a long outage loses
 /// messages; higher: each lost store leaves a queue there for longer.
@@ -36,16 +26,10 @@ pub struct Settings {
     pub name: String,
     /// The session on this node.
     pub client_id: String,
-    pub(crate) host: String,
-    pub(crate) port: u16,
-    pub(crate) tls: Option<tls::Files>,
-    /// The time for checking the broker's certificate.
-    pub(crate) clock: CertificateClock,
+    pub(crate) broker: RemoteBroker,
     pub(crate) version: Version,
     pub(crate) try_private: bool,
     pub(crate) remote_client_id: ByteString,
-    pub(crate) username: Option<ByteString>,
-    pub(crate) password_file: Option<PathBuf>,
     pub(crate) clean_session: bool,
     /// Session expiry at the other broker.
     pub(crate) session_expiry_s: u32,
@@ -86,29 +70,9 @@ impl Settings {
                 "1 to 63 of a-z, 0-9 and -",
             );
         }
-        let (host, port, wants_tls) = match address(&bridge.address) {
-            Ok(found) => found,
-            Err(why) => {
-                bad("address", why, "for example \"mqtts://broker.example.org:8883\"");
-                (String::new(), 0, false)
-            }
-        };
-        let uses_tls_keys = bridge.cafile.is_some()
-            || bridge.certfile.is_some()
-            || bridge.keyfile.is_some()
-            || bridge.insecure;
-        if uses_tls_keys && !wants_tls {
-            let why = "is without TLS, but there are TLS files or insecure".to_owned();
-            bad("address", why, "begin it with mqtts://");
-        }
-        match (&bridge.certfile, &bridge.keyfile) {
-            (Some(_), None) => bad("keyfile", "is missing beside certfile".into(), ""),
-            (None, Some(_)) => bad("certfile", "is missing beside keyfile".into(), ""),
-            _ => {}
-        }
-        if bridge.remote_password_file.is_some() && bridge.remote_username.is_none() {
-            bad("remote_password_file", "stands alone".into(), "give remote_username too");
-        }
+        let broker = RemoteBroker::new(bridge, packet_max_bytes).map_err(|mistakes| {
+            mistakes.into_iter().for_each(|one| bad(&one.key, one.why, one.help));
+        });
         if bridge.restart_timeout_min_s > bridge.restart_timeout_max_s {
             let why =
                 format!("is less than restart_timeout_min_s = {}", bridge.restart_timeout_min_s);
@@ -137,17 +101,12 @@ impl Settings {
                 bad(&format!("topic[{index}].local_prefix"), why, "give it a local_prefix");
             }
         }
-        if !wrong.is_empty() {
-            return Err(wrong);
-        }
+        let Some(broker) = broker.ok().filter(|_| wrong.is_empty()) else { return Err(wrong) };
         let remote_client_id = bridge.remote_clientid.clone();
         Ok(Self {
             name: bridge.name.clone(),
             client_id: format!("{BRIDGE_CLIENTS}{}", bridge.name),
-            host,
-            port,
-            tls: wants_tls.then(|| tls::Files::of(bridge)),
-            clock: CertificateClock::default(),
+            broker,
             version: match bridge.protocol_version {
                 BridgeProtocol::Mqttv50 => Version::V5,
                 BridgeProtocol::Mqttv311 => Version::V4,
@@ -156,8 +115,6 @@ impl Settings {
             remote_client_id: remote_client_id
                 .unwrap_or_else(|| format!("{node}.{}", bridge.name))
                 .into(),
-            username: bridge.remote_username.clone().map(Into::into),
-            password_file: bridge.remote_password_file.clone(),
             clean_session: bridge.cleansession,
             session_expiry_s: u32::MAX,
             keep_alive_s: bridge.keepalive_interval_s,
@@ -178,19 +135,6 @@ impl Settings {
         })
     }
 
-    /// Address, TLS and login for a plain client, which has no topics to forward.
-    pub(crate) fn of_client(
-        broker: &config::Bridge,
-        node: &str,
-        packet_max_bytes: u32,
-    ) -> Result<Self, Vec<SettingsError>> {
-        let topic = vec![config::BridgeTopic {
-            pattern: "unused".into(),
-            ..config::BridgeTopic::default()
-        }];
-        Self::new(&config::Bridge { topic, ..broker.clone() }, node, packet_max_bytes)
-    }
-
     /// Uses a client id that belongs to this store. For bridges without `remote_clientid`.
     pub(crate) fn with_own_id(mut self, store: &DiskStore) -> Self {
         let plain = self.remote_client_id;
@@ -201,25 +145,14 @@ impl Settings {
         self
     }
 
-    /// Files that cannot be used now. The bridge waits for them.
-    pub fn missing_files(&self) -> Vec<SettingsError> {
-        let tls = self.tls.as_ref().and_then(|files| files.load(&self.clock).err());
-        let password = self.password_file.as_ref().and_then(|file| {
-            let why = config::first_line(file).err()?;
-            Some(("remote_password_file", unreadable(file, &why)))
-        });
-        let found = tls.into_iter().chain(password);
-        found.map(|(key, why)| SettingsError { key: key.to_owned(), why, help: "" }).collect()
-    }
-
     /// The validity of the client certificate.
     pub(crate) fn validity(&self) -> Option<Validity> {
-        let (from_s, until_s) = self.tls.as_ref()?.validity_s()?;
+        let (from_s, until_s) = self.broker.validity_s()?;
         Some(Validity { part: format!("bridge {}", self.name), from_s, until_s })
     }
 
     pub fn address(&self) -> String {
-        format!("{}:{}", self.host, self.port)
+        self.broker.address()
     }
 }
 
@@ -241,59 +174,14 @@ fn rule(topic: &config::BridgeTopic) -> Rule {
     }
 }
 
-/// Parses `mqtt://host[:1883]`, `mqtts://host[:8883]` or `host[:1883]` into host, port and whether to use TLS.
-fn address(text: &str) -> Result<(String, u16, bool), String> {
-    let (rest, tls) = match text.split_once("://") {
-        Some(("mqtt", rest)) => (rest, false),
-        Some(("mqtts", rest)) => (rest, true),
-        Some((scheme, _)) => return Err(format!("begins with {scheme}://")),
-        None => (text, false),
-    };
-    let default = if tls { 8_883 } else { 1_883 };
-    let is_bare_v6 = rest.matches(':').count() > 1 && !rest.ends_with(']') && !rest.contains("]:");
-    let (host, port) = match rest.rsplit_once(':') {
-        Some((host, port)) if !is_bare_v6 && !rest.ends_with(']') => {
-            (host, port.parse().map_err(|_| format!("has no port after the colon: {port:?}"))?)
-        }
-        _ => (rest, default),
-    };
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    if host.is_empty() || host.contains(['/', '@', ' ']) || port == 0 {
-        return Err(format!("{text:?} is no host and port"));
-    }
-    Ok((host.to_owned(), port, tls))
-}
-
 fn is_name(name: &str) -> bool {
     (1..=63).contains(&name.len())
         && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
 }
 
-pub(super) fn unreadable(file: &Path, why: &std::io::Error) -> String {
-    format!("cannot be read: {}: {why}", file.display())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn addresses_have_the_ports_of_their_schemes() {
-        let check = |text: &str, host: &str, port: u16, tls: bool| {
-            assert_eq!(address(text), Ok((host.to_owned(), port, tls)), "{text}");
-        };
-        check("broker", "broker", 1_883, false);
-        check("broker:1884", "broker", 1_884, false);
-        check("mqtt://10.0.0.1", "10.0.0.1", 1_883, false);
-        check("mqtts://broker.example.org", "broker.example.org", 8_883, true);
-        check("mqtts://[::1]:9000", "::1", 9_000, true);
-        check("[::1]", "::1", 1_883, false);
-        check("fe80::1", "fe80::1", 1_883, false);
-        for bad in ["", "http://x", "broker:", "broker:x", "mqtt://user@host", "mqtt://h/p", "h:0"]
-        {
-            assert!(address(bad).is_err(), "{bad}");
-        }
-    }
 
     #[test]
     fn what_is_wrong_with_a_bridge_is_said_all_at_once() {

@@ -1,10 +1,10 @@
 //! Attaches [`Images`] to the configuration, the registry, the links and the HTTP API.
 
-pub(crate) mod config;
+mod config;
 pub mod hawkbit;
 pub mod jobs;
-pub mod keys;
 mod link;
+mod policy;
 pub mod rollouts;
 mod routes;
 
@@ -12,6 +12,7 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use actix_web::HttpRequest;
 use actix_web::web::{Data, ServiceConfig};
 use outpost_actors::tree::{ChildSpec, TaskGroup};
 use outpost_images::Images;
@@ -23,15 +24,15 @@ use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
+use crate::cluster::links::LinkPart;
 use crate::config::{Checks, Config};
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
+use crate::http::policy::Policy;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::registry::Registry;
 use crate::reload::LiveConfig;
 use crate::system::clock;
-pub(crate) use link::peer_up;
-pub(crate) use routes::has_ticket;
 
 const LOAD_AGAIN_AFTER: Duration = Duration::from_secs(2);
 const MEASURE_MQTT_FOR: Duration = Duration::from_millis(200);
@@ -55,16 +56,18 @@ struct Releases {
 }
 
 impl Configured for FirmwareFeature {
-    type Section = config::Firmware;
+    const POLICIES: &'static [Policy] = policy::POLICIES;
 
     fn check(config: &Config, checks: &mut Checks<'_>) {
         config.firmware.check(checks);
     }
+}
 
+impl FirmwareFeature {
     /// Loads the releases, so that later features find them.
-    fn new(node: &Context<'_>) -> Result<Self, String> {
+    pub(crate) fn new(node: &Context<'_>, images: &Images) -> Self {
         let releases = Releases {
-            images: node.images.clone(),
+            images: images.clone(),
             registry: node.registry.clone(),
             live: node.live.clone(),
             data_thread: node.data_thread.clone(),
@@ -75,7 +78,7 @@ impl Configured for FirmwareFeature {
         };
         releases.configure();
         releases.load();
-        Ok(Self { releases: Arc::new(releases), tasks: TaskGroup::default() })
+        Self { releases: Arc::new(releases), tasks: TaskGroup::default() }
     }
 }
 
@@ -91,6 +94,14 @@ impl Feature for FirmwareFeature {
 
     fn stop(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.tasks.stop())
+    }
+
+    fn link_part(&self) -> Option<Arc<dyn LinkPart>> {
+        Some(Arc::new(self.releases.images.clone()))
+    }
+
+    fn is_public(&self, policy: &Policy, request: &HttpRequest) -> bool {
+        policy.path == policy::FIRMWARE_FILES && routes::has_ticket(request)
     }
 
     fn routes(&self, api: &mut ServiceConfig) {

@@ -49,7 +49,7 @@ pub(super) fn all(api: &mut ServiceConfig) {
 }
 
 /// Whether a request to the file route names a public file, or has the file's ticket.
-pub(crate) fn has_ticket(request: &HttpRequest) -> bool {
+pub(super) fn has_ticket(request: &HttpRequest) -> bool {
     let ticket = request.query_string().split('&').find_map(|pair| pair.strip_prefix("ticket="));
     request.app_data::<Data<Releases>>().zip(file_of(request)).is_some_and(
         |(releases, (sha256, name))| {

@@ -9,11 +9,12 @@ use outpost_gateway::Protocol;
 use outpost_gateway_coap::{Figures, Gateway};
 use outpost_model::{Meter, Observe};
 
+use super::ProtocolSource;
+use super::lwm2m::{self, Lwm2mServers};
 use crate::config::{Checks, Config, Listener, Transport};
 use crate::feature::{Configured, Context, Feature};
-use crate::features::gateways::lwm2m::Lwm2mServers;
-use crate::features::gateways::lwm2m::config::Lwm2m;
 use crate::http::BoxFuture;
+use crate::http::policy::Policy;
 use crate::system::random::random_u64;
 
 pub struct Coap {
@@ -23,15 +24,30 @@ pub struct Coap {
 }
 
 impl Configured for Coap {
-    type Section = Lwm2m;
+    const POLICIES: &'static [Policy] = lwm2m::policy::POLICIES;
 
     fn check(config: &Config, checks: &mut Checks<'_>) {
         config.lwm2m.check(checks);
     }
+}
 
-    fn new(node: &Context<'_>) -> Result<Self, String> {
+impl Coap {
+    pub(crate) fn new(node: &Context<'_>) -> Self {
         let body_limit = node.config.listen.mqtt.packet_max_bytes as usize;
-        Ok(Self { lwm2m: Lwm2mServers::new(node), body_limit, figures: Arc::default() })
+        Self { lwm2m: Lwm2mServers::new(node), body_limit, figures: Arc::default() }
+    }
+}
+
+#[cfg(feature = "firmware")]
+impl Coap {
+    /// Lets rollouts update the LwM2M devices.
+    pub(crate) fn with_updates(
+        mut self,
+        rollouts: &outpost_rollouts::Rollouts,
+        images: &outpost_images::Images,
+    ) -> Self {
+        self.lwm2m.update_with(rollouts, images);
+        self
     }
 }
 
@@ -42,19 +58,6 @@ impl Feature for Coap {
 
     fn late_children(&self) -> Vec<ChildSpec> {
         self.lwm2m.child().into_iter().collect()
-    }
-
-    fn protocol(&self, listener: &Listener) -> Option<Box<dyn Protocol>> {
-        if !matches!(listener.transport, Transport::Coap | Transport::Coaps) {
-            return None;
-        }
-        let secret = [random_u64(), random_u64()];
-        Some(Box::new(Gateway::new(
-            secret,
-            self.body_limit,
-            Some(self.lwm2m.guest(listener)),
-            Arc::clone(&self.figures),
-        )))
     }
 
     fn routes(&self, api: &mut ServiceConfig) {
@@ -72,5 +75,20 @@ impl Feature for Coap {
         self.figures.observe(meter);
         self.lwm2m.observe(meter);
         Box::pin(ready(()))
+    }
+}
+
+impl ProtocolSource for Coap {
+    fn protocol(&self, listener: &Listener) -> Option<Box<dyn Protocol>> {
+        if !matches!(listener.transport, Transport::Coap | Transport::Coaps) {
+            return None;
+        }
+        let secret = [random_u64(), random_u64()];
+        Some(Box::new(Gateway::new(
+            secret,
+            self.body_limit,
+            Some(self.lwm2m.guest(listener)),
+            Arc::clone(&self.figures),
+        )))
     }
 }

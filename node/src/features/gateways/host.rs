@@ -1,6 +1,6 @@
 //! The shard and the listener's limits, for the endpoint of a gateway.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -16,6 +16,7 @@ use outpost_model::Now;
 use crate::mqtt::data_thread::DataThread;
 use crate::mqtt::io_worker::ShardPort;
 use crate::mqtt::listen::connection_limits::{Permit, Refusal};
+use crate::mqtt::listen::tls::DtlsPair;
 use crate::mqtt::listen::{Listening, refusals};
 use crate::system::clock::now;
 
@@ -32,6 +33,8 @@ pub(super) struct NodeHost {
     in_shard: Rc<Cell<bool>>,
     /// A keyed hash of a counter gives random numbers.
     random: (RandomState, u64),
+    /// The files in force, and the certificate that was made of them.
+    certificate: RefCell<Option<(Arc<DtlsPair>, Arc<ServerCertificate>)>>,
 }
 
 impl NodeHost {
@@ -48,6 +51,7 @@ impl NodeHost {
             permits: Vec::new(),
             in_shard,
             random: (RandomState::new(), 0),
+            certificate: RefCell::default(),
         }
     }
 
@@ -141,7 +145,13 @@ impl Host for NodeHost {
     }
 
     fn certificate(&self) -> Option<Arc<ServerCertificate>> {
-        self.listening.tls.as_ref()?.current().dtls
+        let pair = self.listening.tls.as_ref()?.current().dtls?;
+        let mut known = self.certificate.borrow_mut();
+        if known.as_ref().is_none_or(|(of, _)| !Arc::ptr_eq(of, &pair)) {
+            let certificate = ServerCertificate::new(&pair.leaf, pair.key.secret_der())?;
+            *known = Some((pair, Arc::new(certificate)));
+        }
+        known.as_ref().map(|(_, certificate)| Arc::clone(certificate))
     }
 
     fn verify(&self, leaf: &[u8]) -> Result<Arc<Certificate>, String> {

@@ -1,4 +1,4 @@
-//! MQTT-SN as a feature of the node: the keys of `[mqtt_sn]` and their checks.
+//! MQTT-SN as a feature of the node: the checks of `[mqtt_sn]`, and the protocol of its listeners.
 
 use std::net::IpAddr;
 
@@ -7,55 +7,13 @@ use outpost_gateway::Protocol;
 use outpost_gateway_mqttsn::{self as sn, Predefined, Settings};
 use outpost_model::topic::check_name;
 
-use crate::config::schema::Rule::{Range, Required};
-use crate::config::schema::{choice, section};
+use super::ProtocolSource;
+use crate::config::sections::gateways::{self, Topic, WakeFrom};
 use crate::config::{Checks, Config, Listener, Transport};
 use crate::feature::{Configured, Context, Feature};
 use crate::reload::LiveConfig;
 use crate::system::clock::now;
 use crate::system::random::random_u64;
-
-section! {
-    /// Settings of all MQTT-SN listeners.
-    pub struct Section {
-        /// The gateway's id in GWINFO.
-        pub gateway_id: u16 = 1, if Range(0, 255), applies Now;
-        /// IP addresses that may send encapsulated packets for their wireless nodes.
-        pub forwarders: Vec<String> = Vec::new(), applies Now;
-        /// The source from which an anonymous client may wake up. A client with a DTLS identity may wake up anywhere.
-        pub wake_from: WakeFrom = WakeFrom::SameAddress, applies Now;
-        /// Seconds until an unacknowledged packet is sent again. Lower: slow radio links get duplicates; higher: a lost
-        /// packet delays all later messages.
-        pub retry_s: u32 = 10, if Range(1, 3_600), applies Now;
-        /// A predefined topic id, which needs no REGISTER. QoS -1 reaches only these topics.
-        pub topic: Vec<Topic> = Vec::new(), applies Now;
-    }
-}
-
-section! {
-    /// A predefined topic id.
-    pub struct Topic {
-        /// The id in the device's firmware.
-        pub id: u16 = 0, if Required, if Range(1, 65_534);
-        /// The topic name, without wildcards.
-        pub name: String = String::new(), if Required;
-        /// The client id for which this entry applies, in place of a global one. Left out: all clients.
-        pub client: Option<String> = None;
-    }
-}
-
-choice! {
-    /// The source of a wake-up.
-    pub enum WakeFrom {
-        /// The address and port from which the client fell asleep.
-        SamePort = "same_port",
-        /// Any port of that address, as behind a NAT.
-        #[default]
-        SameAddress = "same_address",
-        /// Any address.
-        Anywhere = "anywhere",
-    }
-}
 
 pub struct MqttSn {
     live: LiveConfig,
@@ -63,8 +21,6 @@ pub struct MqttSn {
 }
 
 impl Configured for MqttSn {
-    type Section = Section;
-
     fn check(config: &Config, checks: &mut Checks<'_>) {
         for text in config.mqtt_sn.forwarders.iter().filter(|text| text.parse::<IpAddr>().is_err())
         {
@@ -97,9 +53,11 @@ impl Configured for MqttSn {
             }
         }
     }
+}
 
-    fn new(node: &Context<'_>) -> Result<Self, String> {
-        Ok(Self { live: node.live.clone(), probe: node.probe.cloned() })
+impl MqttSn {
+    pub(crate) fn new(node: &Context<'_>) -> Self {
+        Self { live: node.live.clone(), probe: node.probe.cloned() }
     }
 }
 
@@ -107,7 +65,9 @@ impl Feature for MqttSn {
     fn name(&self) -> &'static str {
         "mqtt-sn"
     }
+}
 
+impl ProtocolSource for MqttSn {
     fn protocol(&self, listener: &Listener) -> Option<Box<dyn Protocol>> {
         if listener.transport != Transport::MqttSn {
             return None;
@@ -123,7 +83,7 @@ impl Feature for MqttSn {
     }
 }
 
-impl Section {
+impl gateways::MqttSn {
     fn settings(&self) -> Settings {
         let mut predefined = Predefined::default();
         for topic in &self.topic {

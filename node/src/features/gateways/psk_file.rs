@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use outpost_gateway::dtls::Keys;
 use outpost_security::psk::PskTable;
-use outpost_system::files::read_text;
 use outpost_system::follow::Follower;
 use parking_lot::Mutex;
 use tracing::{info, warn};
+
+use crate::config::read_psk_file;
 
 #[derive(Debug)]
 pub struct PskFile {
@@ -20,17 +21,17 @@ pub struct PskFile {
 impl PskFile {
     pub fn load(path: &Path) -> Result<Arc<Self>, String> {
         let (mut follower, keys) = (Follower::default(), Arc::<Keys>::default());
-        keys.replace(follower.load(&[path], || read(path))?);
+        keys.replace(follower.load(&[path], || read_psk_file(path))?);
         Ok(Arc::new(Self { path: path.to_owned(), follower: Mutex::new(follower), keys }))
     }
 
     pub fn reload(&self) -> Result<(), String> {
-        self.apply(self.follower.lock().load(&[&self.path], || read(&self.path)))
+        self.apply(self.follower.lock().load(&[&self.path], || read_psk_file(&self.path)))
     }
 
     /// One poll of the file. `None`: it has not changed, or is still changing.
     pub fn reload_if_changed(&self) -> Option<Result<(), String>> {
-        Some(self.apply(self.follower.lock().poll(&[&self.path], || read(&self.path))?))
+        Some(self.apply(self.follower.lock().poll(&[&self.path], || read_psk_file(&self.path))?))
     }
 
     fn apply(&self, table: Result<PskTable, String>) -> Result<(), String> {
@@ -39,9 +40,4 @@ impl PskFile {
         info!("psk_file: loaded {}", self.path.display());
         Ok(())
     }
-}
-
-pub fn read(path: &Path) -> Result<PskTable, String> {
-    let text = read_text(path).map_err(|why| format!("cannot read {}: {why}", path.display()))?;
-    PskTable::parse(&text).map_err(|why| format!("{}, {why}", path.display()))
 }

@@ -1,4 +1,4 @@
-//! The gateways of the data thread: their share of each round, and the restart of a protocol that has panicked.
+//! A gateway on the data thread: its share of each round, and the restart of a protocol that has panicked.
 
 use std::cell::Cell;
 use std::io;
@@ -14,24 +14,18 @@ use outpost_actors::shard::ConnId;
 use outpost_gateway::{Endpoint, Protocol, Signal, dtls};
 
 use super::host::NodeHost;
-use super::{Gateway, Protocols};
+use super::{Door, Protocols};
 use crate::mqtt::data_thread::DataThread;
+use crate::mqtt::gateway::Served;
 use crate::mqtt::io_worker::reactor::{ThreadWaker, WorkFlag};
-use crate::mqtt::io_worker::{IoWorker, Watch};
+use crate::mqtt::io_worker::{self, IoWorker, Watch};
 use crate::mqtt::listen::{Listening, ROLE};
 use crate::system::clock::now;
 
 /// Pause before a failed protocol starts again.
 const RESTART_AFTER_MS: u64 = 1_000;
 
-#[derive(Default)]
-pub(crate) struct Gateways {
-    all: Vec<Served>,
-    /// Kept for its allocation.
-    signals: Vec<(ConnId, Signal)>,
-}
-
-struct Served {
+pub(super) struct ServedDoor {
     listening: Arc<Listening>,
     protocols: Protocols,
     endpoint: Endpoint,
@@ -44,15 +38,14 @@ struct Served {
     in_shard: Rc<Cell<bool>>,
 }
 
-impl Gateways {
-    pub fn add(
-        &mut self,
+impl ServedDoor {
+    pub(super) fn new(
         listening: &Arc<Listening>,
-        gateway: &Gateway,
+        gateway: &Door,
         thread: &Rc<DataThread>,
         worker: &Rc<IoWorker<DataThread>>,
         thread_waker: &Arc<ThreadWaker>,
-    ) -> io::Result<()> {
+    ) -> io::Result<Self> {
         let (socket, config) = (listening.udp()?, &listening.config);
         super::prepare(&socket)?;
         let mut watch = Watch::new(worker.reactor());
@@ -66,7 +59,7 @@ impl Gateways {
         let host =
             Box::new(NodeHost::new(Rc::clone(thread), Arc::clone(listening), Rc::clone(&in_shard)));
         let (listening, woken) = (Arc::clone(listening), WorkFlag::new(thread_waker));
-        self.all.push(Served {
+        let served = Self {
             endpoint: Endpoint::new(
                 Arc::clone(&listening.limits.name),
                 socket,
@@ -82,46 +75,21 @@ impl Gateways {
             readable: WorkFlag::new(thread_waker),
             woken: Arc::clone(&woken),
             in_shard,
-        });
+        };
         worker.spawn(async move {
             listening.opened().await;
             ArcWake::wake(woken);
         });
-        Ok(())
-    }
-
-    #[inline]
-    pub fn has_work(&self) -> bool {
-        self.all.iter().any(|one| one.readable.is_set() || one.woken.is_set())
-    }
-
-    #[inline]
-    pub fn serve_ready(&mut self) {
-        self.all.iter_mut().for_each(Served::serve);
-    }
-
-    /// Passes on the results of a turn.
-    pub fn deliver(&mut self, worker: &IoWorker<DataThread>) {
-        worker.take_signals(&mut self.signals);
-        for one in &mut self.all {
-            one.run(&mut |endpoint, protocol| {
-                self.signals
-                    .iter()
-                    .for_each(|(conn, signal)| endpoint.handle_signal(protocol, *conn, *signal));
-            });
-        }
-        self.signals.clear();
-    }
-
-    /// Runs the timers that are due. Returns the time of the next one.
-    #[inline]
-    pub fn run_timers(&mut self, now_ms: u64) -> u64 {
-        self.all.iter_mut().map(|one| one.run_timer(now_ms)).min().unwrap_or(u64::MAX)
+        Ok(served)
     }
 }
 
-impl Served {
-    fn serve(&mut self) {
+impl Served for ServedDoor {
+    fn has_work(&self) -> bool {
+        self.readable.is_set() || self.woken.is_set()
+    }
+
+    fn serve_ready(&mut self) {
         if self.woken.take() {
             if self.protocol.is_none() && self.due_ms == u64::MAX && self.listening.is_open() {
                 self.start();
@@ -136,6 +104,32 @@ impl Served {
         }
     }
 
+    fn deliver(&mut self, signals: &[(ConnId, io_worker::Signal)]) {
+        self.run(&mut |endpoint, protocol| {
+            for (conn, signal) in signals {
+                let signal = match signal {
+                    io_worker::Signal::Flush => Signal::Flush,
+                    io_worker::Signal::Resume => Signal::Resume,
+                    io_worker::Signal::Close => Signal::Close,
+                };
+                endpoint.handle_signal(protocol, *conn, signal);
+            }
+        });
+    }
+
+    fn run_timers(&mut self, now_ms: u64) -> u64 {
+        if self.due_ms <= now_ms {
+            self.due_ms = u64::MAX;
+            if self.protocol.is_none() {
+                ArcWake::wake_by_ref(&self.woken);
+            }
+            self.run(&mut |endpoint, protocol| endpoint.handle_timeout(protocol));
+        }
+        self.due_ms.max(now_ms + 1)
+    }
+}
+
+impl ServedDoor {
     fn receive(&mut self) {
         let mut is_empty = false;
         self.run(&mut |endpoint, protocol| is_empty = endpoint.receive(protocol));
@@ -146,17 +140,6 @@ impl Served {
         if !waits {
             waker.wake_by_ref();
         }
-    }
-
-    fn run_timer(&mut self, now_ms: u64) -> u64 {
-        if self.due_ms <= now_ms {
-            self.due_ms = u64::MAX;
-            if self.protocol.is_none() {
-                ArcWake::wake_by_ref(&self.woken);
-            }
-            self.run(&mut |endpoint, protocol| endpoint.handle_timeout(protocol));
-        }
-        self.due_ms.max(now_ms + 1)
     }
 
     fn start(&mut self) {

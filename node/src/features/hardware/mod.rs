@@ -2,19 +2,22 @@
 
 mod api;
 mod bus;
-pub(crate) mod config;
-pub(crate) mod edgex;
+mod config;
+mod edgex;
 mod export;
+mod policy;
 mod shadow;
 
 use std::collections::BTreeMap;
 use std::future::ready;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use actix_web::web::ServiceConfig;
-use outpost_actors::shard::ActorInfo;
+use outpost_actors::reserved::OF_DEVICE;
+use outpost_actors::shard::{ActorInfo, ShardConfig};
 use outpost_actors::tree::{ChildSpec, TaskGroup};
-use outpost_hardware::{DeviceStatus, Drivers, Hardware, Policy, SharedBus};
+use outpost_hardware::{Boards, DeviceStatus, Drivers, Hardware, SharedBus};
 use outpost_model::{Meter, Observe};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
@@ -23,6 +26,7 @@ use tracing::warn;
 use crate::config::{Checks, Config};
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
+use crate::http::policy::Policy;
 use crate::reload::LiveConfig;
 use bus::HardwareBus;
 pub use config::hardware_config;
@@ -43,7 +47,7 @@ pub struct Devices {
 }
 
 impl Configured for Devices {
-    type Section = config::Hardware;
+    const POLICIES: &'static [Policy] = policy::POLICIES;
 
     fn check(config: &Config, checks: &mut Checks<'_>) {
         config::check(config, checks);
@@ -51,10 +55,21 @@ impl Configured for Devices {
         export::config::check(config, checks);
     }
 
-    fn new(node: &Context<'_>) -> Result<Self, String> {
+    fn followed_folders(config: &Config) -> Vec<PathBuf> {
+        Vec::from_iter(config.hardware.edgex.dir.clone())
+    }
+
+    fn configure_shard(config: &Config, shard: &mut ShardConfig) {
+        shard.device_topics = config::device_topics(config);
+    }
+}
+
+impl Devices {
+    pub(crate) fn new(node: &Context<'_>, boards: &Boards) -> Result<Self, String> {
         let bus: SharedBus = Arc::new(HardwareBus(node.data_thread.clone()));
         let ((config, faults), drivers) = (config::with_faults(node.config), Drivers::built_in());
-        let hardware = Hardware::new(&config, &drivers, node.boards, &bus, Policy::default());
+        let hardware =
+            Hardware::new(&config, &drivers, boards, &bus, outpost_hardware::Policy::default());
         let mut hardware = hardware.map_err(|why| why.to_string())?;
         if let Some(probe) = node.probe.cloned() {
             hardware.set_probe(Arc::new(move || probe(ROLE, ROLE)));
@@ -121,8 +136,8 @@ impl Feature for Devices {
         api::routes(&self.hardware, api);
     }
 
-    fn owns_topic(&self, topic: &str) -> bool {
-        self.hardware.owns_topic(topic)
+    fn owns_topic(&self, topic: &str) -> Option<&'static str> {
+        self.hardware.owns_topic(topic).then_some(OF_DEVICE)
     }
 
     fn observe<'a>(&'a self, meter: &'a mut (dyn Meter + Send)) -> BoxFuture<'a, ()> {

@@ -6,7 +6,8 @@
 //! ```
 
 mod beat;
-pub(crate) mod config;
+mod config;
+mod policy;
 mod rows;
 mod socket;
 mod upkeep;
@@ -30,6 +31,7 @@ use crate::config::{Checks, Config};
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
 use crate::http::error::method_not_allowed;
+use crate::http::policy::Policy;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::reload::LiveConfig;
 use crate::system::clock;
@@ -67,13 +69,15 @@ enum Refusal {
 const REFUSALS: [&str; 5] = ["rate", "full", "unavailable", "reader", "publish"];
 
 impl Configured for Heartbeats {
-    type Section = config::Heartbeat;
+    const POLICIES: &'static [Policy] = policy::POLICIES;
 
     fn check(config: &Config, checks: &mut Checks<'_>) {
         config.heartbeat.check(checks);
     }
+}
 
-    fn new(node: &Context<'_>) -> Result<Self, String> {
+impl Heartbeats {
+    pub(crate) fn new(node: &Context<'_>) -> Self {
         let tracker = Tracker {
             live: node.live.clone(),
             devices: node.devices.clone(),
@@ -89,7 +93,7 @@ impl Configured for Heartbeats {
             readers: AtomicU64::new(0),
             refused: Default::default(),
         };
-        Ok(Self { tracker: Arc::new(tracker), tasks: TaskGroup::default() })
+        Self { tracker: Arc::new(tracker), tasks: TaskGroup::default() }
     }
 }
 

@@ -7,6 +7,7 @@
 
 mod edit;
 pub mod modules;
+mod policy;
 mod rounds;
 mod routes;
 mod shadow_writer;
@@ -28,11 +29,10 @@ use outpost_wasm::Catalog;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 
-use crate::config::schema::Rule::Range;
-use crate::config::schema::section;
-use crate::config::{Checks, Config};
+use crate::config::Config;
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
+use crate::http::policy::Policy;
 use crate::mqtt::data_thread::{DataThreadHandle, Unavailable};
 use crate::registry::Registry;
 use crate::reload::LiveConfig;
@@ -42,28 +42,6 @@ const ROLE: &str = "rules";
 
 /// The prefix of the rules' rows in the registry.
 const ROWS: &str = "rule/";
-
-section! {
-    /// Limits of rules.
-    pub struct Rules {
-        /// Rules in the cluster. A further one is refused (`outpost_rules_refused_total`). Higher: more memory, and more
-        /// work for each message that they match.
-        pub rules_max: usize = 1_000, if Range(1, 100_000), applies Now;
-        /// Bytes of one rule's state, some 300 for a key. The least recently used key is then dropped (`outpost_rules_state_evicted_total`).
-        pub state_bytes_max: usize = 4_194_304, if Range(1_024, 1 << 30), applies Now;
-        /// Keys of one rule's state, such as devices or open windows. The least recently used key is then dropped
-        /// (`outpost_rules_state_evicted_total`).
-        pub state_keys_max: usize = 10_000, if Range(1, 10_000_000), applies Now;
-        /// CPU time of a rule for one message. Five slower messages in a row quarantine the rule
-        /// (`outpost_rules_quarantines_total`). Higher: one rule can delay the others for longer.
-        pub message_cpu_ms_max: usize = 100, if Range(1, 10_000), applies Now;
-        /// Failed messages that one rule keeps aside. The oldest is then dropped (`outpost_rules_aside_dropped_total`).
-        pub aside_messages_max: usize = 100, if Range(1, 10_000), applies Now;
-        /// Seconds for which the nodes wait for the absent node of a rule with `--once`, before another one takes over
-        /// (`outpost_rules_takeovers_total`). Lower: a restart moves the rule, which loses its state; higher: results pause for longer.
-        pub takeover_s: usize = 10, if Range(1, 86_400), applies Now;
-    }
-}
 
 #[derive(Clone)]
 pub struct RuleFeature(Arc<Shared>);
@@ -94,26 +72,26 @@ struct Running {
 }
 
 impl Configured for RuleFeature {
-    type Section = Rules;
+    const POLICIES: &'static [Policy] = policy::POLICIES;
+}
 
-    fn check(_: &Config, _: &mut Checks<'_>) {}
-
-    fn new(node: &Context<'_>) -> Result<Self, String> {
+impl RuleFeature {
+    pub(crate) fn new(node: &Context<'_>, modules: &modules::Modules) -> Self {
         let sinks = node.config.sink.iter().map(|sink| sink.name.clone()).collect();
         let engine = Engine::new(settings(node.config, &sinks));
-        Ok(Self(Arc::new(Shared {
+        Self(Arc::new(Shared {
             running: Mutex::new(Running { engine, is_open: false, waiting: Vec::new() }),
             signal: node.data_thread.feed_signal(RULE_FEEDS),
             editing: tokio::sync::Mutex::default(),
             refused: AtomicU64::new(0),
             sinks,
             live: node.live.clone(),
-            modules: node.modules.catalog(),
+            modules: modules.catalog(),
             registry: node.registry.clone(),
             data_thread: node.data_thread.clone(),
             shadows: node.shadows.clone(),
             store: Arc::clone(node.store),
-        })))
+        }))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Attaches [`Sinks`] to the configuration, the shard, the supervision tree and the HTTP API.
 
-pub mod config;
+mod policy;
 mod routes;
 mod settings;
 
@@ -14,10 +14,12 @@ use outpost_sinks::{Host, ShardWork, Sink, Sinks, View};
 use tokio::sync::Notify;
 use tracing::warn;
 
+use crate::config::sections::sink as config;
 use crate::config::{Checks, Config};
 use crate::feature::{Configured, Context, Feature};
-use crate::health::checks::Validity;
+use crate::health::certificates::Validity;
 use crate::http::BoxFuture;
+use crate::http::policy::Policy;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::system::{clock, random};
 
@@ -35,13 +37,19 @@ pub struct SinkFeature {
 }
 
 impl Configured for SinkFeature {
-    type Section = Vec<config::Sink>;
+    const POLICIES: &'static [Policy] = policy::POLICIES;
 
     fn check(config: &Config, checks: &mut Checks<'_>) {
         settings::check(config, checks);
     }
 
-    fn new(node: &Context<'_>) -> Result<Self, String> {
+    fn hide_secrets(config: &mut Config) {
+        settings::hide_secrets(config);
+    }
+}
+
+impl SinkFeature {
+    pub(crate) fn new(node: &Context<'_>) -> Result<Self, String> {
         let (config, name) = (&node.config.sink, &node.config.node.name);
         let configured = config.iter().map(|sink| match sink.settings(name, node.clock) {
             Ok(settings) => Ok((sink.name.clone(), settings)),

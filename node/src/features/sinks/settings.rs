@@ -12,10 +12,10 @@ use outpost_sink_formats::{Address, Kind, influx, nats, postgres, webhook};
 use outpost_sinks::{Credentials, Settings, Target};
 
 use super::SINKS_MAX;
-use super::config::{Sink, SinkBody, SinkKind};
+use crate::config::sections::sink::{Sink, SinkBody, SinkKind};
 use crate::config::{Checks, Config, first_line};
-use crate::features::bridge::tls::Files;
-use crate::features::tracing::read_headers;
+use crate::outbound::headers::read_headers;
+use crate::outbound::tls::Files;
 use crate::system::clock::CertificateClock;
 
 /// A key of the section, and its mistake.
@@ -56,16 +56,11 @@ pub(super) fn check(config: &Config, checks: &mut Checks<'_>) {
     }
 }
 
-impl Config {
-    /// A copy for showing, without the parts of the sinks' URLs in which services have their secret.
-    pub fn without_sink_secrets(&self) -> Self {
-        let mut config = self.clone();
-        for sink in &mut config.sink {
-            let shown = |kind| Some(Address::parse(kind, &sink.url).ok()?.without_secrets(kind));
-            sink.url =
-                sink.target().ok().and_then(|target| shown(target.kind())).unwrap_or_default();
-        }
-        config
+/// Removes the parts of the URLs in which services have their secret.
+pub(super) fn hide_secrets(config: &mut Config) {
+    for sink in &mut config.sink {
+        let shown = |kind| Some(Address::parse(kind, &sink.url).ok()?.without_secrets(kind));
+        sink.url = sink.target().ok().and_then(|target| shown(target.kind())).unwrap_or_default();
     }
 }
 

@@ -1,6 +1,5 @@
 //! One request to the collector. It blocks.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,8 +9,9 @@ use outpost_telemetry::Span;
 use outpost_telemetry::otlp::{self, Verdict};
 use ureq::Agent;
 
-use super::Telemetry;
 use crate::config::Config;
+use crate::config::sections::telemetry::Telemetry;
+use crate::outbound::headers::read_headers;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Bytes read of a collector's answer. Lower: a partial success goes unnoticed.
@@ -71,14 +71,6 @@ pub(super) fn post(
         retry_after_s,
         agent: status.is_success().then_some(agent),
     })
-}
-
-pub(crate) fn read_headers(file: &Path) -> Result<Vec<(String, String)>, String> {
-    let text = outpost_system::files::read_text(file)
-        .map_err(|why| format!("cannot read {}: {why}", file.display()))?;
-    let headers = otlp::headers(&text)
-        .map_err(|line| format!("{}:{line}: expected `Name: value` in ASCII", file.display()))?;
-    Ok(headers.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
 }
 
 fn new_agent(settings: &Telemetry, url: &str) -> Result<Agent, String> {

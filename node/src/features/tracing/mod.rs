@@ -12,8 +12,6 @@ use outpost_model::Meter;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-pub(crate) use collector::read_headers;
-pub use config::Telemetry;
 use sender::{Progress, Sender};
 
 use crate::config::{Checks, Config};
@@ -34,19 +32,19 @@ pub struct Exporter {
 }
 
 impl Configured for Exporter {
-    type Section = Telemetry;
-
     fn check(config: &Config, checks: &mut Checks<'_>) {
         config.telemetry.check(checks);
     }
+}
 
-    fn new(node: &Context<'_>) -> Result<Self, String> {
-        Ok(Self {
+impl Exporter {
+    pub(crate) fn new(node: &Context<'_>) -> Self {
+        Self {
             live: node.live.clone(),
             data_thread: node.data_thread.clone(),
             progress: Arc::default(),
             stop: watch::Sender::new(false),
-        })
+        }
     }
 }
 

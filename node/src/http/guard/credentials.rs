@@ -11,10 +11,10 @@ use outpost_security::api::sessions::{Basis, Session};
 use outpost_security::api::{ApiRole, keys};
 use outpost_security::digest;
 
-use super::{Caller, Guard, HTTP_LISTENER, address, site};
+use super::{Caller, Guard, address, site};
 use crate::auth::api_keys;
 use crate::auth::jwt::Bearer;
-use crate::config::Config;
+use crate::config::{Config, HTTP_LISTENER};
 use crate::http::error::{ApiError, within};
 use crate::system::clock;
 
@@ -189,7 +189,7 @@ fn basic(request: &RequestHead, is_device: impl Fn(&str) -> bool) -> Option<(Str
     parts.map(|(name, secret)| (name.to_owned(), secret.to_owned()))
 }
 
-pub(super) fn authorization<'a>(request: &'a RequestHead, scheme: &str) -> Option<&'a str> {
+pub(crate) fn authorization<'a>(request: &'a RequestHead, scheme: &str) -> Option<&'a str> {
     let (given, rest) = request.headers().get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     given.eq_ignore_ascii_case(scheme).then(|| rest.trim())
 }

@@ -3,8 +3,8 @@
 use actix_web::dev::RequestHead;
 use actix_web::http::header::{HOST, HeaderValue, ORIGIN};
 
-use crate::auth::origins::{Origins, is_loopback};
 use crate::config::ListenHttp;
+use crate::config::origins::{Origins, is_loopback};
 use crate::http::error::ApiError;
 
 const ADVICE: &str = "behind a reverse proxy set listen.http.public_url";

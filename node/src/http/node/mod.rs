@@ -16,7 +16,6 @@ use std::time::Instant;
 use actix_web::web::ServiceConfig;
 use outpost_actors::broker::Broker;
 use outpost_actors::outages::Outages;
-use outpost_actors::reserved::{OF_DEVICE, OF_JOBS};
 use outpost_actors::shard::{ActorInfo, DrainPhase, LocalPublish};
 use outpost_actors::tree::TreeMsg;
 use outpost_model::NodeId;
@@ -27,17 +26,18 @@ use parking_lot::Mutex;
 use ractor::{ActorRef, ActorStatus};
 use serde_json::json;
 
-use crate::assembly::{SHARD, VITAL};
 use crate::cluster::ClusterPart;
 use crate::cluster::links::Links;
 use crate::feature::Features;
-use crate::health::checks::Certificates;
+use crate::health::VITAL;
+use crate::health::certificates::Certificates;
 use crate::health::problems::{Problem, Problems};
 use crate::http::node::admin::AdminAccess;
 use crate::http::{
     AdminError, AdminRequest, Backend, BoxFuture, Guard, Health, LedgerPage, PublishError,
     PublishRequest, ShadowRequest, ShadowResponse, ShadowsDown,
 };
+use crate::mqtt::data_thread::SHARD;
 use crate::mqtt::data_thread::{Command, DataThreadHandle};
 use crate::mqtt::listen::listeners::Listeners;
 use crate::reload::Reloader;
@@ -89,6 +89,10 @@ impl Backend for NodeBackend {
         super::routes::config::routes(api, &self.reloader);
         self.features.iter().for_each(|feature| feature.routes(api));
         super::live::routes(api, &self.live);
+    }
+
+    fn last_routes(&self, api: &mut ServiceConfig) {
+        self.features.iter().for_each(|feature| feature.last_routes(api));
     }
 
     fn cluster(&self) -> BoxFuture<'_, Option<serde_json::Value>> {
@@ -284,12 +288,7 @@ impl Backend for NodeBackend {
 impl NodeBackend {
     /// The reason why only this node publishes on the topic.
     fn owner_refusal(&self, topic: &str) -> Option<&'static str> {
-        let owner = self.features.iter().find(|feature| feature.owns_topic(topic))?;
-        Some(if owner.name() == crate::features::firmware::jobs::NAME {
-            OF_JOBS
-        } else {
-            OF_DEVICE
-        })
+        self.features.iter().find_map(|feature| feature.owns_topic(topic))
     }
 
     /// The actors that are no cells, followed by `cells`.

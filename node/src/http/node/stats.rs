@@ -55,7 +55,7 @@ impl NodeBackend {
             "mqtt": { "connections_refused_total": self.listeners.refused() },
             "http": { "requests_total": self.guard.requests.to_json() },
             "listener": self.listeners.stats(),
-            "gateway": crate::features::gateways::stats(&self.listeners.all()),
+            "gateway": self.listeners.gateway_stats(),
             "actors": {
                 "down": self.outages.down().len(),
                 "ended_total": { "by_role": self.outages.counts() },

@@ -193,6 +193,8 @@ fn start(http: &ListenHttp, node: Arc<SmallNode>) -> Result<HttpServer, HttpErro
         gate: Arc::new(OpenGate),
         audit: Audit::new(data, 1 << 20),
         clock: CertificateClock::default(),
+        features: Arc::default(),
+        policies: crate::http::policy::SHARED_POLICIES,
     });
     HttpServer::start(http, node, Arc::new(guard), &StoredSockets::default())
 }

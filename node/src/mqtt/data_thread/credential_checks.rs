@@ -9,9 +9,9 @@ use outpost_actors::ports::{Admission, Credentials, Method, Origin, Step};
 use outpost_actors::shard::{ConnId, ControlRequest, ControlTicket, LATE_CHECK};
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::handle::DataThreadPorts;
 use super::handle::ShardWork;
 use super::{Command, DataThread};
-use crate::auth::dynsec::Dynsec;
 
 /// Longest wait of a password for its check. Higher: clients that have given up are checked before clients that still
 /// wait; lower: the last clients of a fleet have to connect again.
@@ -74,12 +74,12 @@ impl DataThread {
     /// Passes a request to dynsec, and its answer back to this data thread.
     pub(super) fn administer(
         &self,
-        dynsec: Option<Arc<Dynsec>>,
+        ports: &dyn DataThreadPorts,
         request: ControlRequest,
         ticket: ControlTicket,
     ) {
-        let Some((dynsec, commands)) = dynsec.zip(self.handle.commands()) else { return };
-        let answer = dynsec.serve(request, self.handle.clone());
+        let Some(commands) = self.handle.commands() else { return };
+        let Some(answer) = ports.control(request, self.handle.clone()) else { return };
         self.control.spawn(async move {
             let answer = answer.await;
             let result = (answer.reason, answer.response.clone());

@@ -21,7 +21,7 @@ use tokio::task::LocalSet;
 use super::handle::Command;
 use super::thread::DataThread;
 use super::timer::Timer;
-use crate::features::gateways::Gateways;
+use crate::mqtt::gateway::ServedGateways;
 use crate::mqtt::io_worker::IoWorker;
 use crate::mqtt::io_worker::reactor::{Reactor, ThreadWaker, WorkFlag};
 use crate::mqtt::listen::Listening;
@@ -46,7 +46,7 @@ pub struct EventLoop {
     for_commands: Arc<WorkFlag>,
     thread_waker: Arc<ThreadWaker>,
     timer: Timer,
-    gateways: RefCell<Gateways>,
+    gateways: RefCell<ServedGateways>,
     /// A listener that opens while this thread starts is reported twice.
     listeners: RefCell<Vec<Arc<Listening>>>,
 }
@@ -105,14 +105,10 @@ impl EventLoop {
         self.listeners.borrow_mut().push(Arc::clone(listening));
         let _tasks = self.tasks.enter();
         if let Some(gateway) = &listening.gateway {
-            let mut gateways = self.gateways.borrow_mut();
-            return gateways.add(
-                listening,
-                gateway,
-                &self.data_thread,
-                &self.worker,
-                &self.thread_waker,
-            );
+            let served =
+                gateway.serve(listening, &self.data_thread, &self.worker, &self.thread_waker)?;
+            self.gateways.borrow_mut().add(served);
+            return Ok(());
         }
         Arc::clone(listening).serve(&self.worker).map(drop)
     }

@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use bytestring::ByteString;
+use futures_util::future::BoxFuture;
 pub use outpost_actors::broker::Unavailable;
 use outpost_actors::ports::{Admission, Method, Origin, Step};
 use outpost_actors::shard::{
-    ActorInfo, ConnId, Incident, LocalPublish, Service, SessionView, Shard, ShardStats, TraceRecord,
+    ActorInfo, ConnId, ControlRequest, Incident, LocalPublish, Service, SessionView, Shard,
+    ShardStats, TraceRecord,
 };
 use outpost_flow::Class;
 use outpost_membership::PeerFrame;
@@ -21,8 +23,6 @@ use parking_lot::Mutex;
 use tokio::io::DuplexStream;
 use tokio::sync::{Notify, mpsc, oneshot};
 
-use crate::auth::dynsec::Dynsec;
-use crate::cluster::links::NewLink;
 use crate::mqtt::io_worker::TurnStats;
 use crate::mqtt::listen::Listening;
 use crate::mqtt::listen::connection_limits::Permit;
@@ -101,6 +101,22 @@ pub struct Request {
     pub request_id: u64,
 }
 
+/// A link or circuit that has come up.
+#[derive(Debug, Clone, Copy)]
+pub struct NewLink {
+    /// Names the link when its user starts to send on it.
+    pub number: u64,
+    pub relayed: bool,
+}
+
+/// The answer to a request on a control topic.
+pub struct ControlAnswer {
+    pub reason: ReasonCode,
+    pub response: Bytes,
+    /// The next request runs when this is dropped, so that answers keep their order.
+    pub turn: oneshot::Sender<()>,
+}
+
 /// Calls of the data thread to the rest of the node. They must not wait.
 pub trait DataThreadPorts: Send + Sync + 'static {
     /// Sends a frame to a peer. `false`: it was a QoS 0 event and no link took it.
@@ -109,8 +125,12 @@ pub trait DataThreadPorts: Send + Sync + 'static {
     fn peer_up(&self, peer: NodeId, link: u64);
     /// Passes on a client's request to a service. `false`: the service's queue is full.
     fn request(&self, service: Service, request: Request) -> bool;
-    /// The server of dynsec requests. `None`: they stay unanswered.
-    fn dynsec(&self) -> Option<Arc<Dynsec>> {
+    /// Queues a dynsec request. `None`: it stays unanswered.
+    fn control(
+        &self,
+        _request: ControlRequest,
+        _shard: DataThreadHandle,
+    ) -> Option<BoxFuture<'static, ControlAnswer>> {
         None
     }
     /// Memory that other parts charge to the budget now.

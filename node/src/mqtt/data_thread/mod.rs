@@ -19,6 +19,10 @@ mod timer;
 
 pub use actor::{DataThreadActor, DataThreadSpec};
 pub use handle::{
-    Command, DataThreadHandle, DataThreadPorts, Drops, Request, ShardWork, Unavailable,
+    Command, ControlAnswer, DataThreadHandle, DataThreadPorts, Drops, NewLink, Request, ShardWork,
+    Unavailable,
 };
 pub use thread::DataThread;
+
+/// Name of the data thread's actor.
+pub(crate) const SHARD: &str = "shard-0";

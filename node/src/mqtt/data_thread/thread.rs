@@ -281,9 +281,7 @@ impl DataThread {
             Event::Request { service, topic, payload, client, request_id } => {
                 self.request(service, Request { topic, payload, client, request_id });
             }
-            Event::Control(request, ticket) => {
-                self.administer(self.ports.dynsec(), *request, ticket)
-            }
+            Event::Control(request, ticket) => self.administer(&*self.ports, *request, ticket),
             Event::Published(job, reason) => {
                 if let Some(waiting) = self.jobs.borrow_mut().remove(&job) {
                     let _ = waiting.send(reason);

@@ -28,7 +28,6 @@ use std::task::Poll;
 
 use outpost_actors::shard::{ConnId, Incident};
 use outpost_flow::{Admission, TurnShare};
-use outpost_gateway::Signal;
 use tokio::task::JoinHandle;
 
 use crate::mqtt::listen::connection_limits::{ConnectionLimits, Refusal};
@@ -46,6 +45,14 @@ pub use reactor::{Reactor, Watch};
 /// Size of the thread's only read buffer. Lower: more system calls under load; higher: less of the buffer stays in the
 /// CPU's cache.
 const READ_BUFFER_BYTES: usize = 64 * 1024;
+
+/// An event of the shard about a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Signal {
+    Flush,
+    Resume,
+    Close,
+}
 
 /// Serves connections for one life of a shard. Dropping the worker closes them. No borrow is held across an await.
 pub struct IoWorker<P> {

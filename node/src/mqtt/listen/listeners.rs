@@ -12,9 +12,8 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::config::{Config, Listener};
-use crate::features::gateways::psk_file::PskFile;
-use crate::features::gateways::{Gateway, Protocols};
-use crate::health::checks::Validity;
+use crate::health::certificates::Validity;
+use crate::mqtt::gateway::{Gateway, Gateways};
 use crate::mqtt::listen::connection_limits::{ConnectionLimits, PendingLimits, Refusal, Sockets};
 use crate::mqtt::listen::descriptors;
 use crate::mqtt::listen::stored_sockets::StoredSockets;
@@ -49,7 +48,8 @@ struct Inner {
     /// `listen.mqtt.ipv6_loopback`.
     has_ipv6_loopback: bool,
     https: Mutex<Option<Arc<Tls>>>,
-    protocols: Protocols,
+    /// `None` in a build without gateways, which accepts no listener with their transports.
+    gateways: Option<Arc<dyn Gateways>>,
 }
 
 /// Reasons why a listener was not opened. Other listeners are not affected.
@@ -81,7 +81,12 @@ pub struct Reloaded {
 impl Listeners {
     /// Opens the sockets of a checked configuration, as far as that is possible now. [`Self::closed`] names the others.
     /// Clients are admitted after [`Self::let_in`]. A listener that ends is reported in `outages`.
-    pub fn open(config: &Config, clock: &CertificateClock, outages: &Outages) -> Self {
+    pub(crate) fn open(
+        config: &Config,
+        clock: &CertificateClock,
+        outages: &Outages,
+        gateways: Option<Arc<dyn Gateways>>,
+    ) -> Self {
         let listeners = Self(Arc::new(Inner {
             configured: config.listeners(),
             open: Mutex::default(),
@@ -100,7 +105,7 @@ impl Listeners {
             outages: outages.clone(),
             has_ipv6_loopback: config.listen.mqtt.ipv6_loopback,
             https: Mutex::default(),
-            protocols: Protocols::default(),
+            gateways,
         }));
         listeners.set_limits(config);
         for name in listeners.closed() {
@@ -133,10 +138,6 @@ impl Listeners {
                 listening.limits.set_connections_max(limit);
             }
         }
-    }
-
-    pub fn protocols(&self) -> &Protocols {
-        &self.0.protocols
     }
 
     pub fn closed(&self) -> Vec<String> {
@@ -191,12 +192,12 @@ impl Listeners {
     }
 
     pub fn reload(&self) -> Vec<Reloaded> {
-        [self.each_tls(|tls| Some(tls.reload())), self.each_psk_file(|file| Some(file.reload()))]
+        [self.each_tls(|tls| Some(tls.reload())), self.each_psk_file(|one| one.reload_keys())]
             .concat()
     }
 
     pub fn reload_changed(&self) -> Vec<Reloaded> {
-        [self.each_tls(Tls::reload_if_changed), self.each_psk_file(PskFile::reload_if_changed)]
+        [self.each_tls(Tls::reload_if_changed), self.each_psk_file(|one| one.reload_changed_keys())]
             .concat()
     }
 
@@ -236,10 +237,10 @@ impl Listeners {
 
     fn each_psk_file(
         &self,
-        load: impl Fn(&PskFile) -> Option<Result<(), String>>,
+        load: impl Fn(&dyn Gateway) -> Option<Result<(), String>>,
     ) -> Vec<Reloaded> {
         let reload = |one: &Arc<Listening>| {
-            let outcome = load(one.gateway.as_ref()?.psk_file.as_ref()?)?;
+            let outcome = load(one.gateway.as_deref()?)?;
             Some(Reloaded { listener: one.config.name.clone(), outcome })
         };
         self.all().iter().filter_map(reload).collect()
@@ -250,6 +251,11 @@ impl Listeners {
         let all = self.all();
         let limits = all.iter().map(|listening| &listening.limits);
         limits.flat_map(|limits| Refusal::ALL.map(|why| limits.refusals(why))).sum()
+    }
+
+    /// The metrics of the gateways. Null in a build without them.
+    pub fn gateway_stats(&self) -> Value {
+        self.0.gateways.as_ref().map(|all| all.stats(&self.all())).unwrap_or_default()
     }
 
     /// The figures for `/metrics` and `/api/v1/stats`.
@@ -291,13 +297,9 @@ impl Inner {
         );
         let tls = listener.has_certificate().then(|| Tls::load(&listener, &self.clock)).transpose();
         let tls = tls.map_err(|why| OpenError::Files(Box::new(why)))?;
-        let psk_file =
-            listener.psk_file.as_deref().map(PskFile::load).transpose().map_err(OpenError::Keys)?;
-        let gateway = listener.transport.is_gateway().then(|| Gateway {
-            protocols: self.protocols.clone(),
-            psk_file,
-            stats: Arc::default(),
-        });
+        let gateways = self.gateways.as_ref().filter(|_| listener.transport.is_gateway());
+        let gateway =
+            gateways.map(|all| all.open(&listener)).transpose().map_err(OpenError::Keys)?;
         let key = if name == crate::config::MQTT_LISTENER {
             "listen.mqtt.bind (--mqtt-port)"
         } else {

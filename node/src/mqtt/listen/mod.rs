@@ -10,6 +10,7 @@
 pub mod acceptor;
 pub mod connection_limits;
 pub mod descriptors;
+pub(crate) mod file_checks;
 pub mod handshake;
 pub mod listeners;
 pub mod proxy;
@@ -35,9 +36,9 @@ use stored_sockets::{Opened, StoredSockets, transport_name};
 use tls::Tls;
 use tokio::sync::watch;
 
-use crate::auth::origins::Origins;
+use crate::config::origins::Origins;
 use crate::config::{Listener, Transport};
-use crate::features::gateways::Gateway;
+use crate::mqtt::gateway::Gateway;
 use crate::mqtt::io_worker::{IoWorker, ShardPort};
 
 pub const ROLE: &str = "listener";
@@ -52,7 +53,7 @@ pub struct Listening {
     /// Certificates, for transports with TLS.
     pub tls: Option<Arc<Tls>>,
     /// Present for transports other than MQTT.
-    pub gateway: Option<Gateway>,
+    pub(crate) gateway: Option<Box<dyn Gateway>>,
     /// Web pages that may connect by WebSocket.
     pub origins: Origins,
     /// Reports when the listener ends.

@@ -8,17 +8,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use outpost_actors::ports::Certificate;
-use outpost_gateway::dtls::ServerCertificate;
 use outpost_security::subject;
 use outpost_system::files::{self, FileError, Pair};
 use outpost_system::follow::Follower;
 use parking_lot::Mutex;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::time_provider::TimeProvider;
-use rustls::{RootCertStore, ServerConfig};
+use rustls::{RootCertStore, ServerConfig, SignatureScheme};
 use tokio_rustls::server::TlsStream;
 
 use super::connection_limits::Refusal;
@@ -72,12 +71,19 @@ pub struct Loaded {
     /// For TLS over TCP.
     pub config: Arc<ServerConfig>,
     pub quic: Option<Arc<quinn::ServerConfig>>,
-    pub dtls: Option<Arc<ServerCertificate>>,
+    pub dtls: Option<Arc<DtlsPair>>,
     verifier: Option<Arc<dyn ClientCertVerifier>>,
     /// First second in which the node's certificate is valid, since 1970.
     pub begins_s: i64,
     /// Last second in which it is valid.
     pub expires_s: i64,
+}
+
+/// A certificate for DTLS, with its ECDSA key.
+#[derive(Debug)]
+pub struct DtlsPair {
+    pub leaf: CertificateDer<'static>,
+    pub key: PrivateKeyDer<'static>,
 }
 
 impl Files {
@@ -136,13 +142,18 @@ impl Files {
         Ok(Loaded { config: Arc::new(config), quic, dtls, verifier, begins_s, expires_s })
     }
 
-    fn for_dtls(&self, pair: &Pair) -> Result<Arc<ServerCertificate>, FilesError> {
+    fn for_dtls(&self, pair: &Pair) -> Result<Arc<DtlsPair>, FilesError> {
         let key =
             files::private_key(&self.key).map_err(|cause| FilesError { key: "key", cause })?;
         let help =
             "DTLS needs ECDSA on P-256 or P-384; `outpost cert server HOST` makes such a key";
-        let certificate = ServerCertificate::new(pair.leaf(), key.secret_der());
-        certificate.map(Arc::new).ok_or_else(|| content("key", &self.key, "ECDSA key", help))
+        let schemes =
+            [SignatureScheme::ECDSA_NISTP256_SHA256, SignatureScheme::ECDSA_NISTP384_SHA384];
+        let signer = aws_lc_rs::sign::any_ecdsa_type(&key).ok();
+        if signer.and_then(|signer| signer.choose_scheme(&schemes)).is_none() {
+            return Err(content("key", &self.key, "ECDSA key", help));
+        }
+        Ok(Arc::new(DtlsPair { leaf: pair.leaf().clone(), key }))
     }
 
     fn verifier(

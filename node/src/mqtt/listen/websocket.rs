@@ -15,7 +15,7 @@ use tokio_tungstenite::tungstenite::{Error, Message};
 
 use super::connection_limits::Refusal;
 use super::handshake::Refused;
-use crate::auth::origins::{self, Origins};
+use crate::config::origins::{self, Origins};
 use crate::mqtt::io_worker::connection::ByteStream;
 
 /// Read buffer of each connection. Lower: more system calls for large messages; higher: more memory for idle

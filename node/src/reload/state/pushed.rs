@@ -3,7 +3,7 @@
 use tracing::{info, warn};
 
 use super::{State, lines, summary};
-use crate::config::{Config, File, PUSHED_SECTIONS, Sources};
+use crate::config::{Config, File, PUSHED_SECTIONS, PartChecks, Sources};
 use crate::reload::candidate::Files;
 use crate::reload::push::{self, Push, Report};
 use crate::reload::{Parts, confirmation};
@@ -12,10 +12,15 @@ use crate::reload::{Parts, confirmation};
 const NAME: &str = "pushed configuration";
 
 /// The configuration for a start, with the last push that this node has accepted.
-pub(super) fn restore(own: &Config, files: &[File], sources: &Sources) -> Option<(Config, File)> {
+pub(super) fn restore(
+    own: &Config,
+    files: &[File],
+    sources: &Sources,
+    check: PartChecks,
+) -> Option<(Config, File)> {
     let path = Some(push::copy_path(own)).filter(|path| path.exists())?;
     let copy = File::read(&path);
-    match Config::load_files(files, Some(&copy), sources) {
+    match Config::load_files(files, Some(&copy), sources, check) {
         Ok(loaded) => {
             info!("config.pushed: {} come from {}", copy.sections().join(", "), path.display());
             Some((loaded.config, File { path: NAME.into(), ..copy }))

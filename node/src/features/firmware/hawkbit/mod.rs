@@ -1,47 +1,40 @@
 //! hawkBit's device API as a feature of the node.
 
+mod policy;
 mod routes;
 
 use std::future::ready;
-use std::path::PathBuf;
 use std::sync::Arc;
 
+use actix_web::HttpRequest;
 use actix_web::web::{Data, ServiceConfig};
+use outpost_images::Images;
 use outpost_model::{Meter, Observe};
+use outpost_rollouts::Rollouts;
 use outpost_update_clients::hawkbit;
+use outpost_update_protocols::hawkbit::{ROOT, controller_in};
+use parking_lot::Mutex;
 
-pub(crate) use routes::all as routes;
-
-use crate::config::schema::Rule::Range;
-use crate::config::schema::section;
 use crate::config::{Checks, Config};
-use crate::feature::{Configured, Context, Feature};
-use crate::http::{BoxFuture, TokenFile};
+use crate::feature::{Configured, Context, DeviceLogin, Feature, Shown};
+use crate::http::policy::Policy;
+use crate::http::{BoxFuture, TokenFile, authorization};
 use crate::reload::LiveConfig;
 
-pub(crate) const GATEWAY_TOKEN_KEY: &str = "hawkbit.gateway_token_file";
+const GATEWAY_TOKEN_KEY: &str = "hawkbit.gateway_token_file";
 
-section! {
-    /// hawkBit's device API, for SWUpdate, RAUC and Zephyr.
-    pub struct Hawkbit {
-        /// Seconds between the polls of a device; at most 30 during its download. Lower: more requests; higher: offers
-        /// arrive later, and a rollout waits for three polls before a device counts as silent.
-        pub poll_s: u32 = 300, if Range(1, 86_399), applies Now;
-        /// File with a token in its first line, at least 16 characters, for `Authorization: GatewayToken …`. The token
-        /// acts for every device, on this API only. Left out: each device needs credentials of its own.
-        pub gateway_token_file: Option<PathBuf> = None, applies Now;
-    }
-}
+const NEEDED: &str = "this needs the header `Authorization: TargetToken <key>` with the key from `outpost device add`, a GatewayToken or a client certificate";
 
 pub struct HawkbitFeature(Arc<Server>);
 
 struct Server {
     api: hawkbit::Hawkbit,
     live: LiveConfig,
+    gateway_token: Mutex<TokenFile>,
 }
 
 impl Configured for HawkbitFeature {
-    type Section = Hawkbit;
+    const POLICIES: &'static [Policy] = policy::POLICIES;
 
     fn check(config: &Config, checks: &mut Checks<'_>) {
         if let Some(file) = &config.hawkbit.gateway_token_file
@@ -50,10 +43,12 @@ impl Configured for HawkbitFeature {
             checks.absent(GATEWAY_TOKEN_KEY, format!("cannot use {}: {why}", file.display()));
         }
     }
+}
 
-    fn new(node: &Context<'_>) -> Result<Self, String> {
-        let api = hawkbit::Hawkbit::new(node.rollouts.clone(), node.images.clone());
-        Ok(Self(Arc::new(Server { api, live: node.live.clone() })))
+impl HawkbitFeature {
+    pub(crate) fn new(node: &Context<'_>, rollouts: &Rollouts, images: &Images) -> Self {
+        let api = hawkbit::Hawkbit::new(rollouts.clone(), images.clone());
+        Self(Arc::new(Server { api, live: node.live.clone(), gateway_token: Mutex::default() }))
     }
 }
 
@@ -62,13 +57,43 @@ impl Feature for HawkbitFeature {
         "hawkbit"
     }
 
-    /// The server adds the routes behind all others.
-    fn routes(&self, api: &mut ServiceConfig) {
-        api.app_data(Data::from(Arc::clone(&self.0)));
+    /// The first segment is any tenant, so the routes would hide topics like `/topics/controller/v1/a`.
+    fn last_routes(&self, api: &mut ServiceConfig) {
+        routes::all(api.app_data(Data::from(Arc::clone(&self.0))));
+    }
+
+    /// The handler compares the caller with the device in the path.
+    fn device_login(&self, policy: &Policy, request: &HttpRequest) -> Option<DeviceLogin> {
+        if !policy.path.starts_with(ROOT) {
+            return None;
+        }
+        let shown = if let Some(key) = authorization(request.head(), "TargetToken") {
+            let if_wrong = "the TargetToken is not the key of an enabled device with this name";
+            Shown::Key { key: key.to_owned(), if_wrong }
+        } else if let Some(token) = authorization(request.head(), "GatewayToken") {
+            self.0.check_gateway_token(token)
+        } else {
+            Shown::Nothing { needed: NEEDED }
+        };
+        let device = controller_in(request.match_info().as_str()).unwrap_or_default();
+        Some(DeviceLogin { device, shown })
     }
 
     fn observe<'a>(&'a self, meter: &'a mut (dyn Meter + Send)) -> BoxFuture<'a, ()> {
         self.0.api.observe(meter);
         Box::pin(ready(()))
+    }
+}
+
+impl Server {
+    fn check_gateway_token(&self, token: &str) -> Shown {
+        let Some(file) = self.live.borrow().hawkbit.gateway_token_file.clone() else {
+            return Shown::Wrong("hawkbit.gateway_token_file is not set");
+        };
+        if self.gateway_token.lock().matches(GATEWAY_TOKEN_KEY, &file, token) {
+            Shown::Vouched { how: "gateway_token" }
+        } else {
+            Shown::Wrong("the GatewayToken is wrong")
+        }
     }
 }

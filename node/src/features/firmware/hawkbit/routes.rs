@@ -28,7 +28,7 @@ const PROXY_HEADERS: [&str; 4] =
 
 type Answer = Result<HttpResponse, ApiError>;
 
-pub(crate) fn all(api: &mut ServiceConfig) {
+pub(super) fn all(api: &mut ServiceConfig) {
     let only = method_not_allowed;
     api.service(
         web::resource("/{tenant}/controller/v1/{id}").get(poll).default_service(only("GET")),

@@ -1,5 +1,6 @@
 //! AWS IoT Jobs as a feature of the node.
 
+mod policy;
 mod routes;
 
 use std::future::ready;
@@ -7,34 +8,26 @@ use std::sync::Arc;
 
 use actix_web::web::{Data, ServiceConfig};
 use outpost_actors::broker::{Answer, Broker};
-use outpost_actors::reserved::is_from_jobs;
-use outpost_actors::shard::{self, LocalPublish};
+use outpost_actors::reserved::{OF_JOBS, is_from_jobs};
+use outpost_actors::shard::{self, LocalPublish, ShardConfig};
 use outpost_actors::tree::ChildSpec;
+use outpost_images::Images;
 use outpost_model::{Meter, Observe};
 use outpost_mqtt::packet::ReasonCode;
+use outpost_rollouts::Rollouts;
 use outpost_update_clients::jobs::{Bus, Inbox, Jobs, Service};
 
-use crate::config::schema::section;
-use crate::config::{BridgeDirection, Checks, Config};
+use crate::config::{BridgeDirection, Config};
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
-use crate::mqtt::data_thread::{Command, DataThreadHandle};
+use crate::http::policy::Policy;
+use crate::mqtt::data_thread::{Command, DataThreadHandle, Request};
 use crate::system::clock;
 
-pub(crate) const NAME: &str = "jobs";
-
-section! {
-    /// AWS IoT Jobs.
-    pub struct JobKeys {
-        /// Whether the node answers requests below `$aws/things/THING/jobs/`, and alone publishes answers and
-        /// notifications there. Turn it off if another program serves these topics. Left out: on, unless a bridge
-        /// brings them in.
-        pub serve_mqtt: Option<bool> = None;
-    }
-}
+const NAME: &str = "jobs";
 
 /// Whether the node serves the topics of jobs. A bridge that brings them from AWS goes on working without the key.
-pub(crate) fn serves_mqtt(config: &Config) -> bool {
+fn serves_mqtt(config: &Config) -> bool {
     let topics = config.bridge.iter().flat_map(|bridge| &bridge.topic);
     let mut inward = topics.filter(|topic| topic.direction != BridgeDirection::Out);
     let is_bridged =
@@ -58,17 +51,21 @@ pub struct JobsFeature {
 }
 
 impl Configured for JobsFeature {
-    type Section = JobKeys;
+    const POLICIES: &'static [Policy] = policy::POLICIES;
 
-    fn check(_: &Config, _: &mut Checks<'_>) {}
+    fn configure_shard(config: &Config, shard: &mut ShardConfig) {
+        shard.serves_jobs = serves_mqtt(config);
+    }
+}
 
-    fn new(node: &Context<'_>) -> Result<Self, String> {
-        Ok(Self {
-            jobs: Jobs::new(node.rollouts.clone(), node.images.clone()),
-            inbox: node.job_requests.clone(),
+impl JobsFeature {
+    pub(crate) fn new(node: &Context<'_>, rollouts: &Rollouts, images: &Images) -> Self {
+        Self {
+            jobs: Jobs::new(rollouts.clone(), images.clone()),
+            inbox: Inbox::default(),
             data_thread: node.data_thread.clone(),
             serves_mqtt: serves_mqtt(node.config),
-        })
+        }
     }
 }
 
@@ -97,8 +94,14 @@ impl Feature for JobsFeature {
         routes::all(api.app_data(Data::new(self.jobs.clone())));
     }
 
-    fn owns_topic(&self, topic: &str) -> bool {
-        self.serves_mqtt && is_from_jobs(topic)
+    fn take_request(&self, service: shard::Service, request: &Request) -> Option<bool> {
+        let Request { client, topic, payload, request_id } = request;
+        matches!(service, shard::Service::Jobs)
+            .then(|| self.inbox.offer(client, topic, payload, *request_id))
+    }
+
+    fn owns_topic(&self, topic: &str) -> Option<&'static str> {
+        (self.serves_mqtt && is_from_jobs(topic)).then_some(OF_JOBS)
     }
 
     fn observe<'a>(&'a self, meter: &'a mut (dyn Meter + Send)) -> BoxFuture<'a, ()> {

@@ -39,9 +39,9 @@ struct Client {
 }
 
 impl Watcher {
-    pub fn new(node: &Context<'_>) -> Self {
+    pub fn new(node: &Context<'_>, rollouts: &Rollouts) -> Self {
         Self {
-            rollouts: node.rollouts.clone(),
+            rollouts: rollouts.clone(),
             devices: node.devices.clone(),
             data_thread: node.data_thread.clone(),
             connected: Mutex::default(),

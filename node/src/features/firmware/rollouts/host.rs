@@ -14,25 +14,32 @@ use serde_json::Value;
 
 use crate::audit::{Act, Audit};
 use crate::auth::devices::{DEVICES_PAGE_MAX, Devices};
+use crate::feature::Context;
 use crate::registry::{REGISTRY_BYTES_MAX, Registry};
 use crate::reload::LiveConfig;
 use crate::shadow::{ShadowCommand, ShadowHandle};
 use crate::system::clock::{self, CertificateClock};
 
-pub(crate) struct NodeHost {
-    pub live: LiveConfig,
-    pub registry: Registry,
-    pub devices: Devices,
-    pub shadows: ShadowHandle,
-    pub audit: Audit,
-    pub clock: CertificateClock,
+struct NodeHost {
+    live: LiveConfig,
+    registry: Registry,
+    devices: Devices,
+    shadows: ShadowHandle,
+    audit: Audit,
+    clock: CertificateClock,
 }
 
-impl NodeHost {
-    pub fn into_rollouts(self, images: &Images) -> Rollouts {
-        let name = self.live.borrow().node.name.clone();
-        Rollouts::new(&name, images.clone(), Arc::new(self))
-    }
+/// The rollouts of a node, which all update protocols share.
+pub(crate) fn open(node: &Context<'_>, images: &Images) -> Rollouts {
+    let host = NodeHost {
+        live: node.live.clone(),
+        registry: node.registry.clone(),
+        devices: node.devices.clone(),
+        shadows: node.shadows.clone(),
+        audit: node.audit.clone(),
+        clock: node.clock.clone(),
+    };
+    Rollouts::new(&node.config.node.name, images.clone(), Arc::new(host))
 }
 
 impl Host for NodeHost {

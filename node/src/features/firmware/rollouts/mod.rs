@@ -3,6 +3,7 @@
 mod connections;
 mod host;
 mod json;
+mod policy;
 mod routes;
 
 use std::future::ready;
@@ -13,25 +14,14 @@ use outpost_actors::tree::ChildSpec;
 use outpost_model::{Meter, Observe};
 use outpost_rollouts::Rollouts;
 
-pub(crate) use host::NodeHost;
+pub(crate) use host::open;
 
-use crate::config::schema::Rule::Range;
-use crate::config::schema::section;
-use crate::config::{Checks, Config};
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
+use crate::http::policy::Policy;
 use connections::Watcher;
 
 const ROLE: &str = "rollouts";
-
-section! {
-    /// Rollouts of firmware, and jobs.
-    pub struct Rollout {
-        /// Devices in the cluster that take updates or jobs. Further ones are refused
-        /// (`outpost_rollout_refused_total`). Higher: more memory on every node.
-        pub devices_max: usize = 1_000_000, if Range(1, 10_000_000), applies Now;
-    }
-}
 
 pub struct RolloutFeature {
     rollouts: Rollouts,
@@ -39,13 +29,13 @@ pub struct RolloutFeature {
 }
 
 impl Configured for RolloutFeature {
-    type Section = Rollout;
+    const POLICIES: &'static [Policy] = policy::POLICIES;
+}
 
-    fn check(_: &Config, _: &mut Checks<'_>) {}
-
-    fn new(node: &Context<'_>) -> Result<Self, String> {
-        node.registry.follow(outpost_rollout_plan::PREFIX, node.rollouts.peer_listener());
-        Ok(Self { rollouts: node.rollouts.clone(), watcher: Arc::new(Watcher::new(node)) })
+impl RolloutFeature {
+    pub(crate) fn new(node: &Context<'_>, rollouts: &Rollouts) -> Self {
+        node.registry.follow(outpost_rollout_plan::PREFIX, rollouts.peer_listener());
+        Self { rollouts: rollouts.clone(), watcher: Arc::new(Watcher::new(node, rollouts)) }
     }
 }
 

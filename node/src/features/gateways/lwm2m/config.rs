@@ -1,49 +1,13 @@
-//! The section `[lwm2m]`.
+//! Checks `[lwm2m]` and turns it into settings.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use actix_web::http::Uri;
 use outpost_lwm2m::{Objects, Pattern, Settings};
 use outpost_system::files::read_text;
 
 use crate::config::Checks;
-use crate::config::schema::Rule::{Range, Required};
-use crate::config::schema::section;
-
-section! {
-    /// The LwM2M server on the `coap` and `coaps` listeners.
-    pub struct Lwm2m {
-        /// Paths that are read after a registration, such as `/3`, `/3/0/9` or `/3303/+/5700`. Left out: all objects
-        /// but those with keys or rights (2, 11, 12, 21, 23). Too many values exceed `limits.shadow_bytes_max`.
-        pub read: Option<Vec<String>> = None;
-        /// Paths that are observed. Left out: the battery level, the objects 6 and 19, and all objects from 2048 on.
-        /// Each change of an observed value costs the device a message.
-        pub observe: Option<Vec<String>> = None;
-        /// Folder with object definitions in OMA's XML form. Without a definition, a value that a device offers only
-        /// as TLV appears in base64.
-        pub objects_dir: Option<PathBuf> = None;
-        /// Seconds for which a device in queue mode listens after each of its messages. Lower: requests wait for its
-        /// next message; higher: requests go to a sleeping device.
-        pub awake_s: u32 = 93, if Range(1, 86_400);
-        /// Registrations of each listener. Further devices get 5.03 (`outpost_lwm2m_registrations`).
-        pub registrations_max: usize = 50_000, if Range(1, 10_000_000), applies Now;
-        /// Address at which devices reach a CoAP listener for firmware, such as `coaps://gateway.example:5684`. Left
-        /// out, or not supported by a device: it gets a URL below `firmware.url`.
-        pub firmware_url: Option<String> = None, applies Now;
-        /// Devices with settings of their own.
-        pub device: Vec<Lwm2mDevice> = Vec::new();
-    }
-}
-
-section! {
-    /// An LwM2M device with settings of its own.
-    pub struct Lwm2mDevice {
-        /// Its endpoint name.
-        pub endpoint: String = String::new(), if Required;
-        /// Replaces `lwm2m.awake_s`.
-        pub awake_s: u32 = 93, if Range(1, 86_400), if Required;
-    }
-}
+use crate::config::sections::gateways::Lwm2m;
 
 impl Lwm2m {
     pub(crate) fn check(&self, checks: &mut Checks<'_>) {

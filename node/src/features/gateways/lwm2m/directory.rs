@@ -3,14 +3,11 @@
 use std::sync::{Arc, Weak};
 
 use outpost_gateway_coap::lwm2m::{Directory, News, Slice};
-use outpost_images::Images;
 use outpost_store::disk::DiskStore;
 use outpost_store::{Op, Space, Store};
-use outpost_update_clients::lwm2m::{Updates, file_at};
-use tokio::runtime::Handle;
 use tracing::warn;
 
-use super::updates::{device_of, endpoint_of};
+use super::Updater;
 use crate::auth::devices::Devices;
 use crate::config::Config;
 use crate::reload::LiveConfig;
@@ -21,10 +18,8 @@ pub(super) struct NodeDirectory {
     pub devices: Devices,
     pub live: LiveConfig,
     pub prefix: String,
-    pub updates: Arc<Updates>,
-    pub images: Images,
-    /// Reads images beside the data thread.
-    pub runtime: Handle,
+    /// `None` in a build without firmware.
+    pub updater: Option<Arc<dyn Updater>>,
 }
 
 const PREFIX: &str = "lwm2m/";
@@ -44,6 +39,24 @@ pub(super) fn remove_orphans(store: &DiskStore, config: &Config) {
     });
     if !batch.is_empty() {
         _ = store.submit(batch);
+    }
+}
+
+/// The endpoint name that a DTLS identity may register.
+pub(super) fn endpoint_of(devices: &Devices, user: &str) -> String {
+    let bound = devices.get(user).and_then(|device| device.client_id);
+    bound.as_deref().unwrap_or(user).to_owned()
+}
+
+/// A listed device counts under its own name. A registration without DTLS cannot act for it.
+pub(super) fn device_of<'a>(
+    devices: &Devices,
+    endpoint: &'a str,
+    user: Option<&'a str>,
+) -> Option<&'a str> {
+    match user {
+        Some(user) if devices.get(user).is_some() => Some(user),
+        _ => devices.get(endpoint).is_none().then_some(endpoint),
     }
 }
 
@@ -78,17 +91,14 @@ impl Directory for NodeDirectory {
     }
 
     fn handle_news(&self, endpoint: &str, user: Option<&str>, news: News) {
-        match (device_of(&self.devices, endpoint, user), news) {
-            (Some(device), News::Registered) => self.updates.handle_registration(device),
-            (Some(device), News::Notified) => self.updates.handle_notification(device),
-            (None, _) => {}
+        if let Some((updater, device)) =
+            self.updater.as_ref().zip(device_of(&self.devices, endpoint, user))
+        {
+            updater.handle_news(device, news);
         }
     }
 
     fn read_firmware(&self, start: &str, ticket: &str, offset: u64, length: u64) -> Option<Slice> {
-        let (file, size) = file_at(&self.images, start, ticket)?;
-        let (images, runtime) = (self.images.clone(), self.runtime.clone());
-        let read = async move { images.block(file, offset, length).await.ok() };
-        Some((size, Box::pin(async move { runtime.spawn(read).await.ok()? })))
+        self.updater.as_ref()?.read(start, ticket, offset, length)
     }
 }

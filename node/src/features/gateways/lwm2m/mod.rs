@@ -1,8 +1,10 @@
 //! The LwM2M servers of the node, one for each CoAP listener.
 
-pub mod config;
+mod config;
 mod directory;
+pub(super) mod policy;
 mod routes;
+#[cfg(feature = "firmware")]
 mod updates;
 
 use std::sync::Arc;
@@ -10,17 +12,28 @@ use std::sync::Arc;
 use actix_web::web::ServiceConfig;
 use outpost_actors::tree::ChildSpec;
 use outpost_gateway_coap::Guest;
-use outpost_gateway_coap::lwm2m::{Lwm2m, View};
+use outpost_gateway_coap::lwm2m::{Lwm2m, News, Slice, View};
 use outpost_lwm2m::Settings;
 use outpost_model::{Meter, Observe};
-use outpost_update_clients::lwm2m::Updates;
 
 use crate::config::{Listener, Transport};
 use crate::feature::Context;
+use crate::http::BoxFuture;
 use directory::NodeDirectory;
-use updates::NodeRegistrations;
 
 const ROLE: &str = "lwm2m-updates";
+
+/// The updates of devices. The servers work without them.
+trait Updater: Send + Sync {
+    /// The task that carries out the updates.
+    fn run(&self) -> BoxFuture<'static, ()>;
+    fn handle_news(&self, device: &str, news: News);
+    /// Bytes of the file at `/fw/START/TICKET`.
+    fn read(&self, start: &str, ticket: &str, offset: u64, length: u64) -> Option<Slice>;
+    /// A device whose update waits for a URL.
+    fn lacking_url(&self) -> Option<String>;
+    fn observe(&self, meter: &mut dyn Meter);
+}
 
 pub struct Lwm2mServers {
     settings: Arc<Settings>,
@@ -36,21 +49,13 @@ impl Lwm2mServers {
         directory::remove_orphans(node.store, node.config);
         let (settings, mut faults) = node.config.lwm2m.settings();
         let views = routes::Views::default();
-        let registrations = NodeRegistrations {
-            views: views.clone(),
-            devices: node.devices.clone(),
-            live: node.live.clone(),
-        };
-        let updates = Updates::new(node.rollouts.clone(), node.images.clone(), registrations);
         let is_coap = |one: &Listener| matches!(one.transport, Transport::Coap | Transport::Coaps);
         let directory = NodeDirectory {
             store: Arc::downgrade(node.store),
             devices: node.devices.clone(),
             live: node.live.clone(),
             prefix: String::new(),
-            updates: Arc::new(updates),
-            images: node.images.clone(),
-            runtime: tokio::runtime::Handle::current(),
+            updater: None,
         };
         Self {
             settings: Arc::new(settings),
@@ -71,14 +76,14 @@ impl Lwm2mServers {
 
     /// The actor that updates devices.
     pub fn child(&self) -> Option<ChildSpec> {
-        let updates = Arc::clone(&self.directory.updates);
-        let child = ChildSpec::task(ROLE, move || Arc::clone(&updates).run()).with_role(ROLE);
+        let updater = self.directory.updater.clone()?;
+        let child = ChildSpec::task(ROLE, move || updater.run()).with_role(ROLE);
         self.has_listener.then_some(child)
     }
 
     /// The reason why an update cannot begin.
     pub fn update_problem(&self) -> Option<String> {
-        let device = self.directory.updates.lacking_url()?;
+        let device = self.directory.updater.as_ref()?.lacking_url()?;
         Some(format!(
             "the update of {device:?} waits for a URL with a protocol in its /5/0/8; set lwm2m.firmware_url or firmware.url"
         ))
@@ -91,7 +96,9 @@ impl Lwm2mServers {
 
 impl Observe for Lwm2mServers {
     fn observe(&self, meter: &mut dyn Meter) {
-        self.directory.updates.observe(meter);
+        if let Some(updater) = &self.directory.updater {
+            updater.observe(meter);
+        }
         meter
             .set("lwm2m.registrations", self.views.lock().values().map(View::count).sum::<usize>());
     }

@@ -1,35 +1,73 @@
-//! The registrations of all listeners, under the names that their devices have in rollouts.
+//! Firmware for LwM2M devices: rollouts see the registrations of all listeners, under the names of their devices.
 
-use outpost_gateway_coap::lwm2m::View;
-use outpost_rollouts::Answer;
-use outpost_update_clients::lwm2m::Registrations;
+use std::sync::Arc;
+
+use outpost_gateway_coap::lwm2m::{News, Slice, View};
+use outpost_images::Images;
+use outpost_model::{Meter, Observe};
+use outpost_rollouts::{Answer, Rollouts};
+use outpost_update_clients::lwm2m::{Registrations, Updates, file_at};
 use serde_json::Value;
+use tokio::runtime::Handle;
 
+use super::directory::{device_of, endpoint_of};
 use super::routes::Views;
+use super::{Lwm2mServers, Updater};
 use crate::auth::devices::Devices;
-use crate::reload::LiveConfig;
+use crate::config::LiveConfig;
+use crate::http::BoxFuture;
 
-pub(super) struct NodeRegistrations {
-    pub views: Views,
-    pub devices: Devices,
-    pub live: LiveConfig,
+struct FirmwareUpdater {
+    updates: Arc<Updates>,
+    images: Images,
+    /// Reads images beside the data thread.
+    runtime: Handle,
 }
 
-/// The endpoint name that a DTLS identity may register.
-pub(super) fn endpoint_of(devices: &Devices, user: &str) -> String {
-    let bound = devices.get(user).and_then(|device| device.client_id);
-    bound.as_deref().unwrap_or(user).to_owned()
+struct NodeRegistrations {
+    views: Views,
+    devices: Devices,
+    live: LiveConfig,
 }
 
-/// A listed device counts under its own name. A registration without DTLS cannot act for it.
-pub(super) fn device_of<'a>(
-    devices: &Devices,
-    endpoint: &'a str,
-    user: Option<&'a str>,
-) -> Option<&'a str> {
-    match user {
-        Some(user) if devices.get(user).is_some() => Some(user),
-        _ => devices.get(endpoint).is_none().then_some(endpoint),
+impl Lwm2mServers {
+    pub(crate) fn update_with(&mut self, rollouts: &Rollouts, images: &Images) {
+        let registrations = NodeRegistrations {
+            views: self.views.clone(),
+            devices: self.directory.devices.clone(),
+            live: self.directory.live.clone(),
+        };
+        let updates = Arc::new(Updates::new(rollouts.clone(), images.clone(), registrations));
+        let (images, runtime) = (images.clone(), Handle::current());
+        self.directory.updater = Some(Arc::new(FirmwareUpdater { updates, images, runtime }));
+    }
+}
+
+impl Updater for FirmwareUpdater {
+    fn run(&self) -> BoxFuture<'static, ()> {
+        Box::pin(Arc::clone(&self.updates).run())
+    }
+
+    fn handle_news(&self, device: &str, news: News) {
+        match news {
+            News::Registered => self.updates.handle_registration(device),
+            News::Notified => self.updates.handle_notification(device),
+        }
+    }
+
+    fn read(&self, start: &str, ticket: &str, offset: u64, length: u64) -> Option<Slice> {
+        let (file, size) = file_at(&self.images, start, ticket)?;
+        let (images, runtime) = (self.images.clone(), self.runtime.clone());
+        let read = async move { images.block(file, offset, length).await.ok() };
+        Some((size, Box::pin(async move { runtime.spawn(read).await.ok()? })))
+    }
+
+    fn lacking_url(&self) -> Option<String> {
+        self.updates.lacking_url()
+    }
+
+    fn observe(&self, meter: &mut dyn Meter) {
+        self.updates.observe(meter);
     }
 }
 

@@ -20,8 +20,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::warn;
 
+use crate::config::sections::hardware::HomeAssistant;
 use crate::feature::Context;
-use crate::features::bridge::Settings;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::system::random;
 
@@ -42,7 +42,7 @@ struct Export {
     name: &'static str,
     kind: Kind,
     /// `None`: the session is on this node.
-    remote: Option<Settings>,
+    remote: Option<config::Remote>,
     broker: DataThreadHandle,
     hardware: Hardware,
     /// The task holds the only receiver.
@@ -78,8 +78,7 @@ impl Exports {
             })
         };
         let mut all = Vec::new();
-        if let config::HomeAssistant { enabled: true, prefix } =
-            node.config.hardware.home_assistant.clone()
+        if let HomeAssistant { enabled: true, prefix } = node.config.hardware.home_assistant.clone()
         {
             all.push(export(
                 "home_assistant",
@@ -91,7 +90,10 @@ impl Exports {
             let remote = config::remote(node.config)
                 .transpose()
                 .map_err(|wrong| format!("hardware.sparkplug: {}", wrong[0]))?;
-            let remote = remote.map(|remote| Settings { clock: node.clock.clone(), ..remote });
+            let remote = remote.map(|remote| config::Remote {
+                broker: remote.broker.with_clock(node.clock),
+                ..remote
+            });
             all.push(export(
                 "sparkplug",
                 Kind::Sparkplug(settings, Arc::clone(node.store)),

@@ -18,7 +18,8 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use tracing::warn;
 
 use super::{Export, FAREWELL, Kind};
-use crate::features::bridge::{LinkError, RemoteWire, mqtt_handshake};
+use crate::outbound::broker::RemoteWire;
+use crate::outbound::link::LinkError;
 use crate::system::clock;
 
 const KEEP_ALIVE_S: u16 = 30;
@@ -64,8 +65,9 @@ async fn connect(export: &Export, will: Option<Message>) -> Result<RemoteWire, L
         })
     });
     if let Some(remote) = &export.remote {
-        (connect.version, connect.client_id) = (remote.version, remote.remote_client_id.clone());
-        return Ok(mqtt_handshake(remote, connect).await?.0);
+        // Each Sparkplug broker has MQTT 3.1.1.
+        (connect.version, connect.client_id) = (Version::V4, remote.client_id.as_str().into());
+        return Ok(remote.broker.handshake(connect).await?.0);
     }
     let wire =
         export.broker.attach(Origin::bridge(SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)))).await?;

@@ -9,24 +9,21 @@ use outpost_model::Meter;
 use outpost_wasm::rows::{MODULES_MAX, ROWS};
 use outpost_wasm::{Entry, LoadError};
 
-use super::{LOADED_ROWS, Modules, config, routes};
+use super::{LOADED_ROWS, Modules, routes};
 use crate::config::{Checks, Config};
-use crate::feature::{Configured, Context, Feature};
+use crate::feature::{Configured, Feature};
 use crate::http::BoxFuture;
+use crate::http::policy::Policy;
 
 const ROLE: &str = "modules";
 
 impl Configured for Modules {
-    type Section = config::Section;
+    const POLICIES: &'static [Policy] = super::policy::POLICIES;
 
     fn check(config: &Config, checks: &mut Checks<'_>) {
         if let Err(why) = config.modules.read().keys {
             checks.absent("modules.keys_file", why);
         }
-    }
-
-    fn new(node: &Context<'_>) -> Result<Self, String> {
-        Ok(node.modules.clone())
     }
 }
 

@@ -7,6 +7,7 @@
 
 mod config;
 mod feature;
+mod policy;
 mod routes;
 
 use std::sync::Arc;

@@ -19,10 +19,10 @@ pub use clients::{ClientSearch, TOP_CLIENTS_MAX};
 pub use ways::WATCH_S_MAX;
 
 use super::NodeBackend;
-use crate::assembly::SHARD;
 use crate::cluster::queries::Responder;
 use crate::http::routes::actor_json;
 use crate::http::{AdminError, BoxFuture};
+use crate::mqtt::data_thread::SHARD;
 use crate::system::clock;
 
 /// Entries of a shadow's history from each node. Higher: more bytes on the links.

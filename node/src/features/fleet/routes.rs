@@ -10,7 +10,9 @@ use outpost_security::text;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{DEFAULT_ROLE, DEVICES_PAGE_MAX, Devices, check_no_user, new_key, with_bytes};
+use crate::auth::devices::{
+    DEFAULT_ROLE, DEVICES_PAGE_MAX, Devices, check_no_user, new_key, with_bytes,
+};
 use crate::http::error::{self, ApiError, Body, BodyMax, method_not_allowed, within};
 use crate::reload::LiveConfig;
 use crate::system::clock;
@@ -232,7 +234,7 @@ impl Admin {
     ) -> Result<(), ApiError> {
         let _deciding = within(self.deciding.lock()).await?;
         let changes = with_bytes(self.read(decide)??);
-        let written = self.devices.0.registry.replace(changes).await;
+        let written = self.devices.registry().replace(changes).await;
         written.map_err(|why| ApiError::new(503, why.to_string()))
     }
 

@@ -8,14 +8,14 @@ use tokio::net::TcpStream;
 
 /// Measures a socket whose stream belongs to another owner, for example TLS.
 #[derive(Debug)]
-pub(super) struct Gauge(OwnedFd);
+pub(crate) struct Gauge(OwnedFd);
 
 impl Gauge {
     /// Measures this socket, which stays open until the gauge is dropped.
     ///
     /// # Errors
     /// The system's error, when too many files are open.
-    pub(super) fn new(tcp: &TcpStream) -> io::Result<Self> {
+    pub(crate) fn new(tcp: &TcpStream) -> io::Result<Self> {
         tcp.as_fd().try_clone_to_owned().map(Self)
     }
 
@@ -25,7 +25,7 @@ impl Gauge {
         unsafe_code,
         reason = "the crate that calls the kernel has no safe form of this question"
     )]
-    pub(super) fn waiting(&self) -> Option<u64> {
+    pub(crate) fn waiting(&self) -> Option<u64> {
         use rustix::ioctl::{Getter, ioctl};
         // SAFETY: SIOCOUTQ (tcp(7)) writes one int.
         let answer = unsafe { ioctl(&self.0, Getter::<SIOCOUTQ, std::ffi::c_int>::new()) };
@@ -33,7 +33,7 @@ impl Gauge {
     }
 
     #[cfg(not(target_os = "linux"))]
-    pub(super) fn waiting(&self) -> Option<u64> {
+    pub(crate) fn waiting(&self) -> Option<u64> {
         None
     }
 }

@@ -1,4 +1,4 @@
-//! Reads the key files of operators.
+//! Reads the key files with which operators sign firmware and modules.
 
 use std::path::Path;
 

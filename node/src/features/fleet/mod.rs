@@ -1,5 +1,8 @@
 //! Attaches devices to the node: their routes, their figures, and the task that shares the device file.
 
+mod policy;
+mod routes;
+
 use std::future::ready;
 use std::sync::Arc;
 
@@ -8,11 +11,13 @@ use outpost_actors::tree::{ChildSpec, TaskGroup};
 use outpost_model::{Meter, Observe as _};
 use tokio::sync::Mutex;
 
-use super::Devices;
-use super::routes::{self, Admin};
-use super::sharing::Sharing;
-use crate::feature::{Context, Feature};
+use crate::auth::devices::Devices;
+use crate::auth::devices::sharing::Sharing;
+use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
+use crate::http::policy::Policy;
+use routes::Admin;
+pub use routes::describe;
 
 pub(crate) struct FleetFeature {
     devices: Devices,
@@ -21,18 +26,22 @@ pub(crate) struct FleetFeature {
     tasks: TaskGroup,
 }
 
+impl Configured for FleetFeature {
+    const POLICIES: &'static [Policy] = policy::POLICIES;
+}
+
 impl FleetFeature {
-    pub fn build(node: &Context<'_>) -> Arc<dyn Feature> {
+    pub fn new(node: &Context<'_>) -> Self {
         let devices = node.devices.clone();
         if node.config.cluster.is_some() {
-            devices.0.node.get_or_init(|| node.config.node.name.clone());
+            devices.set_node(&node.config.node.name);
         }
-        Arc::new(Self {
+        Self {
             admin: Data::new(Admin::new(&devices, node.live)),
             sharing: Arc::new(Mutex::new(Sharing::new(&devices, node.store))),
             tasks: TaskGroup::default(),
             devices,
-        })
+        }
     }
 }
 
@@ -58,7 +67,7 @@ impl Feature for FleetFeature {
     }
 
     fn observe<'a>(&'a self, meter: &'a mut (dyn Meter + Send)) -> BoxFuture<'a, ()> {
-        self.devices.0.registry.observe(meter);
+        self.devices.registry().observe(meter);
         meter.record("fleet.file_devices", self.devices.file_devices().into());
         Box::pin(ready(()))
     }

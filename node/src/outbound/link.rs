@@ -1,4 +1,4 @@
-//! The reasons for the end of a link.
+//! The reasons for the end of a link to another broker.
 
 use std::io;
 
@@ -6,7 +6,7 @@ use outpost_actors::broker::Unavailable;
 use outpost_actors::wire::WireError;
 use outpost_mqtt::packet::ReasonCode;
 
-use super::remote::SIDE;
+use super::broker::SIDE;
 
 /// The reason for the end of a link. Unacknowledged messages are sent again on the next one.
 #[derive(Debug, thiserror::Error)]
@@ -51,7 +51,7 @@ impl From<Unavailable> for LinkError {
 
 impl LinkError {
     /// Whether the broker has closed the connection. TCP reports a reset when the broker had not read all bytes.
-    pub(super) fn is_closed_there(&self) -> bool {
+    pub(crate) fn is_closed_there(&self) -> bool {
         use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
         match self {
             Self::Wire(WireError::Closed(SIDE)) => true,

@@ -1,4 +1,4 @@
-//! The credentials of hawkBit's device API: a device's key, the gateway token, or a client certificate.
+//! Logins of devices at the routes of a feature: a device's key, the feature's word, or a client certificate.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -8,46 +8,40 @@ use outpost_actors::ports::{
     Admission, Certificate, Credentials, Identity, Origin, Proof, Standing,
 };
 use outpost_security::api::Rights;
-use outpost_update_protocols::hawkbit::controller_in;
 
-use super::credentials::{authorization, origin};
+use super::credentials::origin;
 use super::{Caller, Guard, address, site};
 use crate::config::Config;
-use crate::features::firmware::hawkbit::GATEWAY_TOKEN_KEY;
+use crate::feature::{DeviceLogin, Shown};
 use crate::http::error::ApiError;
 
-const NEEDED: &str = "this needs the header `Authorization: TargetToken <key>` with the key from `outpost device add`, a GatewayToken or a client certificate";
-
 impl Guard {
-    /// The handler compares the caller with the device in the path.
-    pub(super) async fn identify_controller(
+    pub(super) async fn identify_device(
         &self,
         request: &HttpRequest,
         config: &Config,
+        DeviceLogin { device, shown }: DeviceLogin,
     ) -> Result<Caller, ApiError> {
         let from = address(request.head());
-        let name = controller_in(request.match_info().as_str()).unwrap_or_default();
-        let refuse = |reason| self.refuse_login(from, &name, reason);
-        if let Some(key) = authorization(request.head(), "TargetToken") {
-            let reason = "the TargetToken is not the key of an enabled device with this name";
-            return self.by_device_key(&name, key, from).ok_or_else(|| refuse(reason));
-        }
-        if let Some(token) = authorization(request.head(), "GatewayToken") {
-            let file = config.hawkbit.gateway_token_file.as_ref();
-            let file = file.ok_or_else(|| refuse("hawkbit.gateway_token_file is not set"))?;
-            if !self.gateway_token.lock().matches(GATEWAY_TOKEN_KEY, file, token) {
-                return Err(refuse("the GatewayToken is wrong"));
+        let refuse = |reason| self.refuse_login(from, &device, reason);
+        let needed = match shown {
+            Shown::Key { key, if_wrong } => {
+                return self.by_device_key(&device, &key, from).ok_or_else(|| refuse(if_wrong));
             }
-            let vouched =
-                Certificate { user: Some(name.as_str().into()), ..Certificate::default() };
-            return self.by_proven_name(Arc::new(vouched), "gateway_token", from);
-        }
+            Shown::Vouched { how } => {
+                let vouched =
+                    Certificate { user: Some(device.as_str().into()), ..Certificate::default() };
+                return self.by_proven_name(Arc::new(vouched), how, from);
+            }
+            Shown::Wrong(reason) => return Err(refuse(reason)),
+            Shown::Nothing { needed } => needed,
+        };
         if let Some(certificate) = request.conn_data::<Arc<Certificate>>() {
             site::check_same_origin(request.head(), &config.listen.http)?;
             return self.by_proven_name(Arc::clone(certificate), "certificate", from);
         }
         let caller = self.identify(request.head(), config, false).await?;
-        if caller.rights == Rights::Anonymous { Err(refuse(NEEDED)) } else { Ok(caller) }
+        if caller.rights == Rights::Anonymous { Err(refuse(needed)) } else { Ok(caller) }
     }
 
     /// The gate decides as for a CONNECT with a certificate. So a disabled, expired or removed device is refused.

@@ -1,4 +1,4 @@
-//! TLS to the other broker.
+//! TLS to another server.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub struct Connector {
 }
 
 impl Files {
-    pub(super) fn of(bridge: &config::Bridge) -> Self {
+    pub(crate) fn of(bridge: &config::Bridge) -> Self {
         let pair = bridge.certfile.clone().zip(bridge.keyfile.clone());
         Self { ca: bridge.cafile.clone(), pair, insecure: bridge.insecure }
     }
@@ -68,7 +68,7 @@ impl Connector {
     ///
     /// # Errors
     /// The error of the handshake or of the broker's certificate.
-    pub(super) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
+    pub(crate) async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         host: &str,
         stream: S,

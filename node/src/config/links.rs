@@ -1,0 +1,37 @@
+//! The section `[cluster]` as `outpost_cluster` takes it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use outpost_cluster::ClusterConfig;
+
+use super::Config;
+use crate::system::clock::CertificateClock;
+
+/// The configuration of the links. `None` without `[cluster]`.
+pub(crate) fn link_config(config: &Config, clock: &CertificateClock) -> Option<ClusterConfig> {
+    let cluster = config.cluster.as_ref()?;
+    Some(ClusterConfig {
+        cluster: cluster.name.clone(),
+        name: config.node.name.clone(),
+        bind: cluster.bind,
+        advertise: cluster.advertise,
+        tls_bind: cluster.tls_bind,
+        tls_port: cluster.tls_port,
+        keep_alive: cluster.keep_alive_s.map(|seconds| Duration::from_secs(seconds.into())),
+        addresses_file: Some(config.node.data_dir.join("peer_addresses")),
+        seeds: cluster.seeds.clone(),
+        // All three are present in a checked configuration.
+        ca_pem: cluster.ca.clone().unwrap_or_default(),
+        cert_pem: cluster.cert.clone().unwrap_or_default(),
+        key_pem: cluster.key.clone().unwrap_or_default(),
+        evictions: Vec::new(),
+        ca_key: cluster.ca_key.clone(),
+        lossy_links: cluster.lossy_links,
+        clock: Arc::new(clock.clone()),
+        limits: outpost_cluster::LinkLimits {
+            relay_queue_bytes_max: if cluster.relay { cluster.relay_queue_bytes_max } else { 0 },
+            ..outpost_cluster::LinkLimits::default()
+        },
+    })
+}

@@ -1,0 +1,13 @@
+//! The keys of the features, as plain data. The features check and use them.
+//!
+//! Every build has all of these sections. Equal files therefore have the same digest in every build, and a small build
+//! can name the feature that a section needs.
+
+pub mod bridge;
+pub mod firmware;
+pub mod gateways;
+pub mod hardware;
+pub mod heartbeat;
+pub mod rules;
+pub mod sink;
+pub mod telemetry;

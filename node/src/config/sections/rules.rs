@@ -1,0 +1,47 @@
+//! The keys of `[rules]` and `[modules]`.
+
+use std::path::PathBuf;
+
+use crate::config::schema::Rule::Range;
+use crate::config::schema::section;
+
+section! {
+    /// Limits of rules.
+    pub struct Rules {
+        /// Rules in the cluster. A further one is refused (`outpost_rules_refused_total`). Higher: more memory, and more
+        /// work for each message that they match.
+        pub rules_max: usize = 1_000, if Range(1, 100_000), applies Now;
+        /// Bytes of one rule's state, some 300 for a key. The least recently used key is then dropped (`outpost_rules_state_evicted_total`).
+        pub state_bytes_max: usize = 4_194_304, if Range(1_024, 1 << 30), applies Now;
+        /// Keys of one rule's state, such as devices or open windows. The least recently used key is then dropped
+        /// (`outpost_rules_state_evicted_total`).
+        pub state_keys_max: usize = 10_000, if Range(1, 10_000_000), applies Now;
+        /// CPU time of a rule for one message. Five slower messages in a row quarantine the rule
+        /// (`outpost_rules_quarantines_total`). Higher: one rule can delay the others for longer.
+        pub message_cpu_ms_max: usize = 100, if Range(1, 10_000), applies Now;
+        /// Failed messages that one rule keeps aside. The oldest is then dropped (`outpost_rules_aside_dropped_total`).
+        pub aside_messages_max: usize = 100, if Range(1, 10_000), applies Now;
+        /// Seconds for which the nodes wait for the absent node of a rule with `--once`, before another one takes over
+        /// (`outpost_rules_takeovers_total`). Lower: a restart moves the rule, which loses its state; higher: results pause for longer.
+        pub takeover_s: usize = 10, if Range(1, 86_400), applies Now;
+    }
+}
+
+section! {
+    /// Signed WebAssembly modules, which rules call with `wasm()`.
+    pub struct Modules {
+        /// File with the public keys that may sign modules (PEM, Ed25519). A changed file is loaded automatically. Left
+        /// out: the node runs no module.
+        pub keys_file: Option<PathBuf> = None, applies Now;
+        /// Fuel for one call or start of a module; an instruction takes about one unit
+        /// (`outpost_modules_failures_total`). Lower: long computations are stopped; higher: an endless loop delays the
+        /// other rules for longer.
+        pub fuel_max: u64 = 3_000_000, if Range(1_000, 1_000_000_000), applies Now;
+        /// Memory of one module (`outpost_modules_failures_total`). Lower: modules with a language runtime do not
+        /// start; higher: each module can take that much.
+        pub memory_bytes_max: usize = 1 << 20, if Range(64 << 10, 1 << 30), applies Now;
+        /// Keys and values that one module keeps with `state_set` (`outpost_modules_failures_total`). Lower: state for
+        /// fewer devices; higher: each module can take that much memory and disk.
+        pub state_bytes_max: usize = 1 << 20, if Range(0, 1 << 30), applies Now;
+    }
+}

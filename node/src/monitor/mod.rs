@@ -1,0 +1,5 @@
+//! Tasks that watch the running node: its parts and certificates, its clock, and its data thread.
+
+pub mod checks;
+pub(crate) mod clock_step;
+pub mod watchdog;
