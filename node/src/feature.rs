@@ -89,6 +89,9 @@ pub enum Shown {
     Nothing { needed: &'static str },
 }
 
+/// Converts `desired`, `reported` or `delta` of a shadow.
+pub type ShadowForm = fn(&serde_json::Value) -> serde_json::Value;
+
 /// A part of the node with actors, routes and figures of its own.
 pub trait Feature: Send + Sync + 'static {
     /// The first word of its parts in the list of problems, for example `bridge`.
@@ -149,6 +152,11 @@ pub trait Feature: Send + Sync + 'static {
 
     /// The reason why only the feature publishes on this topic. The HTTP API then rejects the topic.
     fn owns_topic(&self, _topic: &str) -> Option<&'static str> {
+        None
+    }
+
+    /// Its own view `form` of the shadows with this name, for the HTTP API.
+    fn shadow_form(&self, _name: &str, _form: &str) -> Option<ShadowForm> {
         None
     }
 

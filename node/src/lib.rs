@@ -9,7 +9,20 @@
 //!                         ├─ hardware (devices)        a thread for each port
 //!                         └─ http (its own thread)
 //! ```
-//! The modules form layers without a cycle, which `tests/tidy/modules.rs` lists and checks.
+//! The modules form layers, and import only from lower ones. `tests/tidy/modules.rs` fails on a cycle.
+//!
+//! ```text
+//!  assembly                       starts a node; the only module that names features
+//!  features                       one folder each; none names another
+//!  http, monitor
+//!  feature, reload                the seam through which shared modules call features
+//!  auth, cluster
+//!  shadow, outbound
+//!  mqtt, telemetry
+//!  config, audit                  config has the keys of all features, as plain data
+//!  health, registry, this_build
+//!  system, docs, signing_keys
+//! ```
 
 #![cfg_attr(
     not(all(

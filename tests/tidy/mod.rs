@@ -7,6 +7,7 @@ use std::process::Command;
 
 mod install;
 mod limits;
+mod modules;
 mod reference;
 mod routes;
 mod walks;

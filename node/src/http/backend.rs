@@ -10,6 +10,7 @@ use outpost_model::{MessageProperties, NodeId, QoS, TopicFilter};
 use outpost_shadow::{Entry, Reason, RequestKind, ShadowKey};
 use serde::{Deserialize, Serialize};
 
+use crate::feature::ShadowForm;
 use crate::health::problems::Problem;
 use crate::reload::DiskStatus;
 
@@ -52,6 +53,11 @@ pub trait Backend: Send + Sync + 'static {
     /// Adds the routes that are tried after all others.
     fn last_routes(&self, api: &mut ServiceConfig) {
         let _ = api;
+    }
+
+    /// The view `form` of the shadows with this name, if a feature has it.
+    fn shadow_form(&self, _name: &str, _form: &str) -> Option<ShadowForm> {
+        None
     }
 
     /// Handles a shadow request like one that came by MQTT.

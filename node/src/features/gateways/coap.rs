@@ -12,7 +12,7 @@ use outpost_model::{Meter, Observe};
 use super::ProtocolSource;
 use super::lwm2m::{self, Lwm2mServers};
 use crate::config::{Checks, Config, Listener, Transport};
-use crate::feature::{Configured, Context, Feature};
+use crate::feature::{Configured, Context, Feature, ShadowForm};
 use crate::http::BoxFuture;
 use crate::http::policy::Policy;
 use crate::system::random::random_u64;
@@ -62,6 +62,10 @@ impl Feature for Coap {
 
     fn routes(&self, api: &mut ServiceConfig) {
         self.lwm2m.routes(api);
+    }
+
+    fn shadow_form(&self, name: &str, form: &str) -> Option<ShadowForm> {
+        ((name, form) == ("lwm2m", "nordic")).then_some(outpost_lwm2m::nordic_form as ShadowForm)
     }
 
     fn failing(&self) -> BoxFuture<'_, Vec<(String, String)>> {

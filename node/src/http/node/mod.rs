@@ -28,7 +28,7 @@ use serde_json::json;
 
 use crate::cluster::ClusterPart;
 use crate::cluster::links::Links;
-use crate::feature::Features;
+use crate::feature::{Features, ShadowForm};
 use crate::health::VITAL;
 use crate::health::certificates::Certificates;
 use crate::health::problems::{Problem, Problems};
@@ -89,6 +89,10 @@ impl Backend for NodeBackend {
         super::routes::config::routes(api, &self.reloader);
         self.features.iter().for_each(|feature| feature.routes(api));
         super::live::routes(api, &self.live);
+    }
+
+    fn shadow_form(&self, name: &str, form: &str) -> Option<ShadowForm> {
+        self.features.iter().find_map(|feature| feature.shadow_form(name, form))
     }
 
     fn last_routes(&self, api: &mut ServiceConfig) {

@@ -6,11 +6,11 @@ use actix_web::HttpResponse;
 use actix_web::body::MessageBody;
 use actix_web::http::StatusCode;
 use actix_web::web::{Bytes, Data, Path, Query};
-use outpost_lwm2m::nordic_form;
 use outpost_shadow::{RequestKind, ShadowKey};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use crate::feature::ShadowForm;
 use crate::http::backend::ShadowRequest;
 use crate::http::error::{self, ApiError, Body, BodyMax, ERROR_TYPE, exception, within};
 use crate::http::guard::TopicRules;
@@ -41,23 +41,25 @@ pub(super) async fn get(
     query: Query<GetQuery>,
 ) -> Result<HttpResponse, ApiError> {
     let GetQuery { name, form } = query.into_inner();
-    if !matches!((form.as_deref(), name.as_deref()), (None, _) | (Some("nordic"), Some("lwm2m"))) {
-        return Err(ApiError::bad_request("the only form is name=lwm2m&form=nordic"));
-    }
+    let unknown = || {
+        let build = crate::this_build::note_on_routes();
+        ApiError::bad_request(format!("the only form is name=lwm2m&form=nordic{build}"))
+    };
+    let find = |form: String| backend.shadow_form(name.as_deref()?, &form);
+    let form = form.map(|form| find(form).ok_or_else(unknown)).transpose()?;
     let query = Query(NameQuery { name });
     let response = request(&backend, &rules, thing, query, RequestKind::Get, Bytes::new()).await?;
-    Ok(if form.is_some() && response.status().is_success() {
-        in_nordic_form(response)
-    } else {
-        response
+    Ok(match form {
+        Some(form) if response.status().is_success() => in_form(response, form),
+        _ => response,
     })
 }
 
-fn in_nordic_form(response: HttpResponse) -> HttpResponse {
+fn in_form(response: HttpResponse, form: ShadowForm) -> HttpResponse {
     let body = response.into_body().try_into_bytes().unwrap_or_default();
     let shadow: Value = serde_json::from_slice(&body).unwrap_or_default();
     let sections = shadow["state"].as_object().into_iter().flatten();
-    let state: Value = sections.map(|(name, section)| (name, nordic_form(section))).collect();
+    let state: Value = sections.map(|(name, section)| (name, form(section))).collect();
     HttpResponse::Ok().json(
         json!({ "state": state, "version": shadow["version"], "timestamp": shadow["timestamp"] }),
     )
