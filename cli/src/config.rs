@@ -22,8 +22,11 @@ pub struct ConfigVerb {
 enum Verb {
     Check(Check),
     Show(Show),
+    #[cfg(feature = "api-commands")]
     Reload(reload::Reload),
+    #[cfg(feature = "api-commands")]
     Push(push::Push),
+    #[cfg(feature = "api-commands")]
     Status(push::Status),
 }
 
@@ -81,11 +84,14 @@ impl ConfigVerb {
                     config.sha256()
                 ))
             }
+            #[cfg(feature = "api-commands")]
             Verb::Reload(reload) => reload.run(),
             Verb::Show(show) => {
                 output::print(&extensible_toml(&load(show.config, show.set)?.without_secrets()))
             }
+            #[cfg(feature = "api-commands")]
             Verb::Push(push) => push.run(),
+            #[cfg(feature = "api-commands")]
             Verb::Status(status) => status.run(),
         }
     }

@@ -7,6 +7,7 @@ use clap::Args;
 use outpost_node::config::Sources;
 
 use super::failure::Failure;
+use super::missing::Build;
 use super::{config, output, run};
 
 const SIMULATED_BOARD: &str = include_str!("../../examples/simulated_board.toml");
@@ -65,12 +66,12 @@ impl Dev {
         run::ports_are_free(&config)?;
         run::run(config, sources, |node| {
             if let (Some(mqtt), Some(http)) = (node.mqtt_addr(), node.http_addr()) {
-                let _ = output::print(&welcome(
+                let _ = output::print(&Build::this().without_missing_commands(&welcome(
                     mqtt,
                     http,
                     &data_dir.display().to_string(),
                     preset.is_some(),
-                ));
+                )));
             }
         })
     }

@@ -1,6 +1,7 @@
 //! `outpost doctor`: checks of the configuration and of this machine, with or without a running node.
 
 mod files;
+#[cfg(feature = "hardware")]
 mod hardware;
 mod machine;
 mod ports;
@@ -29,7 +30,10 @@ const CHECKS: [(&str, Check); 8] = [
     ("permissions", files::permissions),
     ("ports", ports::check),
     ("certificates", files::certificates),
+    #[cfg(feature = "hardware")]
     ("hardware", hardware::check),
+    #[cfg(not(feature = "hardware"))]
+    ("hardware", |_| vec![Finding::ok("hardware", "this build lacks the feature `hardware`")]),
     ("node", node),
 ];
 

@@ -1,7 +1,7 @@
 //! `outpost driver`: the hardware drivers of this program. No node and no device is needed.
 
 use std::fmt::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use clap::{Args, Subcommand};
 use outpost_hardware::trial::{self, Model};
@@ -40,12 +40,13 @@ enum Verb {
   outpost driver test lm75 --model lm75.toml
 
 Exit code 1 when a check fails.")]
+    #[cfg(feature = "tools")]
     Test {
         /// The driver
         name: String,
         /// A model in place of the built-in one
         #[arg(long, value_name = "FILE")]
-        model: Option<PathBuf>,
+        model: Option<std::path::PathBuf>,
     },
 }
 
@@ -59,9 +60,8 @@ impl Driver {
                 let spec = find(&drivers, name)?;
                 self.print(&as_json(spec), &reference::describe(spec, models.get(spec.name)))
             }
-            Verb::Test { name, model } => {
-                crate::tool(|| self.test(find(&drivers, name)?, model.as_deref()))
-            }
+            #[cfg(feature = "tools")]
+            Verb::Test { name, model } => self.test(find(&drivers, name)?, model.as_deref()),
         }
     }
 

@@ -3,6 +3,14 @@
 //! Exit codes: 0 success, 1 failure, 2 wrong usage, 3 wrong configuration, 27 timeout (`sub -W`, as mosquitto_sub).
 //! Results go to standard output, messages to standard error.
 
+#![cfg_attr(
+    not(all(feature = "gateway", feature = "client")),
+    allow(
+        dead_code,
+        reason = "the commands of missing features are not called; the full build checks them"
+    )
+)]
+
 #[macro_use]
 mod pipe;
 
@@ -14,6 +22,7 @@ mod ca;
 mod cert;
 mod client;
 mod cluster;
+#[cfg(feature = "tools")]
 mod completions;
 mod config;
 mod console;
@@ -21,26 +30,37 @@ mod dev;
 mod device;
 mod doctor;
 mod drain;
+#[cfg(feature = "hardware")]
 mod driver;
 mod endpoint;
 mod failure;
 mod finding;
+#[cfg(feature = "firmware")]
 mod firmware;
 mod hardware;
+mod help;
 mod https;
 mod init;
 mod input;
 mod key;
+#[cfg(any(feature = "firmware", feature = "rules"))]
+mod key_files;
+#[cfg(feature = "tools")]
 mod lab;
 mod ledger;
 mod local;
 mod local_login;
+#[cfg(feature = "tools")]
 mod man;
+mod missing;
+#[cfg(feature = "rules")]
 mod module;
+#[cfg(feature = "tools")]
 mod mqtt;
 mod node;
 mod output;
 mod passwd;
+#[cfg(feature = "tools")]
 mod publish;
 mod queue;
 mod rename;
@@ -53,9 +73,12 @@ mod shadow;
 mod shadow_diff;
 mod shadow_input;
 mod shadow_past;
+#[cfg(feature = "tools")]
+mod shadow_watch;
 mod sink;
 mod status;
 mod store;
+#[cfg(feature = "tools")]
 mod subscribe;
 mod trace;
 mod why;
@@ -63,7 +86,7 @@ mod words;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, Parser, Subcommand};
 
 pub use failure::Failure;
 
@@ -98,7 +121,9 @@ enum Verb {
     Dev(dev::Dev),
     Init(init::Init),
     Node(node::Node),
+    #[cfg(feature = "api-commands")]
     Status(status::Status),
+    #[cfg(feature = "api-commands")]
     Console(console::Console),
     Doctor(doctor::Doctor),
     #[command(name = "config")]
@@ -107,37 +132,69 @@ enum Verb {
     Cert(cert::Cert),
     Passwd(passwd::Passwd),
     Device(device::Device),
+    #[cfg(feature = "hardware")]
     Driver(driver::Driver),
+    #[cfg(all(feature = "firmware", feature = "api-commands"))]
     Firmware(firmware::Firmware),
+    #[cfg(all(feature = "rules", feature = "api-commands"))]
     Module(module::Module),
     #[command(name = "pub")]
+    #[cfg(feature = "tools")]
     Publish(Box<publish::Publish>),
     #[command(name = "sub")]
+    #[cfg(feature = "tools")]
     Subscribe(Box<subscribe::Subscribe>),
+    #[cfg(feature = "api-commands")]
     Shadow(Box<shadow::Shadow>),
+    #[cfg(feature = "api-commands")]
     Client(client::Client),
+    #[cfg(feature = "api-commands")]
     Drain(drain::Drain),
+    #[cfg(feature = "api-commands")]
     Retained(retained::Retained),
+    #[cfg(feature = "api-commands")]
     Trace(trace::Trace),
+    #[cfg(feature = "api-commands")]
     Why(why::Why),
+    #[cfg(all(feature = "rules", feature = "api-commands"))]
     Rule(rule::Rule),
+    #[cfg(all(feature = "hardware", feature = "api-commands"))]
     Hardware(hardware::Hardware),
+    #[cfg(all(feature = "firmware", feature = "api-commands"))]
     Rollout(rollout::Rollout),
+    #[cfg(feature = "api-commands")]
     Key(key::Key),
+    #[cfg(feature = "api-commands")]
     Audit(audit::Audit),
+    #[cfg(feature = "api-commands")]
     Actors(actors::Actors),
+    #[cfg(feature = "api-commands")]
     Ledger(ledger::Ledger),
+    #[cfg(feature = "api-commands")]
     Cluster(cluster::Cluster),
+    #[cfg(feature = "api-commands")]
     Bridge(bridge::Bridge),
+    #[cfg(all(feature = "sinks", feature = "api-commands"))]
     Sink(sink::Sink),
     Store(store::Store),
+    #[cfg(feature = "tools")]
     Lab(lab::Lab),
+    #[cfg(feature = "tools")]
     Completions(completions::Completions),
+    #[cfg(feature = "tools")]
     Man(man::Man),
+}
+
+/// The command line of this build, with the commands in groups in its help.
+pub fn command() -> clap::Command {
+    help::grouped(Cli::command())
 }
 
 pub fn main() -> ExitCode {
     let cli = words::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
+    #[cfg(not(feature = "tools"))]
+    let quiet = false;
+    #[cfg(feature = "tools")]
     let quiet = matches!(&cli.verb, Some(Verb::Publish(verb)) if verb.is_quiet())
         || matches!(&cli.verb, Some(Verb::Subscribe(verb)) if verb.is_quiet());
     match run(cli) {
@@ -158,51 +215,66 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Verb::Dev(verb)) => verb.run(),
         Some(Verb::Init(verb)) => verb.run(),
         Some(Verb::Node(verb)) => verb.run(),
+        #[cfg(feature = "api-commands")]
         Some(Verb::Status(verb)) => verb.run(),
+        #[cfg(feature = "api-commands")]
         Some(Verb::Console(verb)) => verb.run(),
         Some(Verb::Doctor(verb)) => verb.run(),
         Some(Verb::Config(verb)) => verb.run(),
         Some(Verb::Ca(verb)) => verb.run(),
         Some(Verb::Cert(verb)) => verb.run(),
         Some(Verb::Passwd(verb)) => verb.run(),
-        Some(Verb::Publish(verb)) => tool(|| verb.run()),
-        Some(Verb::Subscribe(verb)) => tool(|| verb.run()),
+        #[cfg(feature = "tools")]
+        Some(Verb::Publish(verb)) => verb.run(),
+        #[cfg(feature = "tools")]
+        Some(Verb::Subscribe(verb)) => verb.run(),
         Some(Verb::Device(verb)) => verb.run(),
+        #[cfg(feature = "hardware")]
         Some(Verb::Driver(verb)) => verb.run(),
+        #[cfg(all(feature = "firmware", feature = "api-commands"))]
         Some(Verb::Firmware(verb)) => verb.run(),
+        #[cfg(all(feature = "rules", feature = "api-commands"))]
         Some(Verb::Module(verb)) => verb.run(),
+        #[cfg(feature = "api-commands")]
         Some(Verb::Shadow(verb)) => verb.run(),
+        #[cfg(feature = "api-commands")]
         Some(Verb::Client(verb)) => verb.run(),
+        #[cfg(feature = "api-commands")]
         Some(Verb::Drain(verb)) => verb.run(),
+        #[cfg(feature = "api-commands")]
         Some(Verb::Retained(verb)) => verb.run(),
+        #[cfg(feature = "api-commands")]
         Some(Verb::Trace(verb)) => verb.run(),
+        #[cfg(feature = "api-commands")]
         Some(Verb::Why(verb)) => verb.run(),
+        #[cfg(all(feature = "rules", feature = "api-commands"))]
         Some(Verb::Rule(verb)) => verb.run(),
+        #[cfg(all(feature = "hardware", feature = "api-commands"))]
         Some(Verb::Hardware(verb)) => verb.run(),
+        #[cfg(all(feature = "firmware", feature = "api-commands"))]
         Some(Verb::Rollout(verb)) => verb.run(),
+        #[cfg(feature = "api-commands")]
         Some(Verb::Key(verb)) => verb.run(),
+        #[cfg(feature = "api-commands")]
         Some(Verb::Audit(verb)) => verb.run(),
+        #[cfg(feature = "api-commands")]
         Some(Verb::Actors(verb)) => verb.run(),
+        #[cfg(feature = "api-commands")]
         Some(Verb::Ledger(verb)) => verb.run(),
+        #[cfg(feature = "api-commands")]
         Some(Verb::Cluster(verb)) => verb.run(),
+        #[cfg(feature = "api-commands")]
         Some(Verb::Bridge(verb)) => verb.run(),
+        #[cfg(all(feature = "sinks", feature = "api-commands"))]
         Some(Verb::Sink(verb)) => verb.run(),
         Some(Verb::Store(verb)) => verb.run(),
-        Some(Verb::Lab(verb)) => tool(|| verb.run()),
-        Some(Verb::Completions(verb)) => tool(|| verb.run()),
-        Some(Verb::Man(verb)) => tool(|| verb.run()),
+        #[cfg(feature = "tools")]
+        Some(Verb::Lab(verb)) => verb.run(),
+        #[cfg(feature = "tools")]
+        Some(Verb::Completions(verb)) => verb.run(),
+        #[cfg(feature = "tools")]
+        Some(Verb::Man(verb)) => verb.run(),
     }
-}
-
-/// Runs a subcommand that the gateway build leaves out. The linker drops its code there.
-fn tool(run: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
-    if cfg!(feature = "tools") {
-        return run();
-    }
-    let page = outpost_node::docs::url("guides/install.md");
-    Err(Failure::usage(format!(
-        "the gateway build lacks this command; use the full build, see {page}"
-    )))
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 use std::io::IsTerminal;
 
 use super::failure::Failure;
-use super::mqtt::Event;
 
 /// Prints messages on standard error.
 #[derive(Debug, Clone, Copy)]
@@ -29,7 +28,7 @@ impl Say {
         }
     }
 
-    pub fn event(self, event: &Event) {
+    pub fn event(self, event: &impl std::fmt::Debug) {
         if self.debug {
             self.debug(&format!("{event:?}"));
         }

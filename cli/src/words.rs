@@ -3,9 +3,10 @@
 use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Command, CommandFactory, FromArgMatches};
+use clap::{Command, FromArgMatches};
 
 use crate::Cli;
+use crate::missing::Build;
 
 /// Further names of a subcommand, at every level where they are free.
 const SYNONYMS: &[(&str, &[&str])] = &[
@@ -57,12 +58,21 @@ const SHORT_FORMS: &[(&str, &str)] = &[
 
 /// Parses a command line, the program's name first.
 pub fn parse(line: impl IntoIterator<Item = OsString>) -> Result<Cli, clap::Error> {
-    let command = with_synonyms(Cli::command()).disable_help_subcommand(false);
+    parse_in(&Build::this(), line)
+}
+
+pub fn parse_in(
+    build: &Build,
+    line: impl IntoIterator<Item = OsString>,
+) -> Result<Cli, clap::Error> {
+    let command =
+        with_synonyms(build.with_stand_ins(crate::command())).disable_help_subcommand(false);
     let mut words: Vec<OsString> = line.into_iter().skip(1).collect();
     expand_lists(&command, &mut words);
     expand_short_forms(&mut words);
     let line = std::iter::once("outpost".into()).chain(words.iter().cloned());
     let matches = command.try_get_matches_from(line).map_err(|error| with_tip(error, &words))?;
+    build.refuse_stand_in(&matches)?;
     Cli::from_arg_matches(&matches)
 }
 

@@ -1,8 +1,6 @@
 //! The generated pages of `docs/reference` match the program. `OUTPOST_BLESS=1 cargo tidy` writes
 //! them.
 
-use clap::CommandFactory;
-use outpost_cli::Cli;
 use outpost_node::config;
 
 use super::root;
@@ -25,7 +23,7 @@ fn the_page_of_drivers_has_every_driver() {
 #[test]
 fn every_verb_has_help_with_an_example_and_stands_in_the_manual() {
     let mut page = CLI_HEAD.to_owned();
-    let mut root = Cli::command();
+    let mut root = outpost_cli::command();
     root.build();
     page_of(&mut root, "", &mut page);
     golden("docs/reference/cli.md", &page);

@@ -72,8 +72,11 @@ impl Add {
                 out.display()
             )));
         }
-        let keys =
-            self.sign.iter().map(|path| signing::read_key(path)).collect::<Result<Vec<_>, _>>()?;
+        let keys = self
+            .sign
+            .iter()
+            .map(|path| crate::key_files::read_key(path))
+            .collect::<Result<Vec<_>, _>>()?;
         let mut paths = self.files.clone();
         paths.extend(self.public.iter().filter(|path| !self.files.contains(path)).cloned());
         let mut files = describe(&paths)?;
@@ -88,7 +91,7 @@ impl Add {
         check_named(&release, &files)?;
         keys.iter().try_for_each(|key| signing::sign(&mut envelope, key))?;
         if let Some(out) = &self.out {
-            signing::write(out, &envelope.encode(), 0o644)?;
+            crate::key_files::write(out, &envelope.encode(), 0o644)?;
             return output::print(&format!(
                 "wrote {}: {}",
                 out.display(),

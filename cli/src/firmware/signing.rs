@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use outpost_node::signing_keys::read_private;
 use outpost_release::{Envelope, Release, SigningKey};
 use serde_json::json;
 
@@ -11,6 +10,7 @@ use super::add::{check_named, describe};
 use super::{date, devices};
 use crate::failure::Failure;
 use crate::finding::size;
+use crate::key_files::{read_key, write};
 use crate::output;
 
 /// Make an operator's key pair, which signs releases and WASM modules
@@ -79,10 +79,6 @@ impl Sign {
     }
 }
 
-pub fn read_key(path: &Path) -> Result<SigningKey, Failure> {
-    read_private(path).map_err(|why| Failure::new(why.to_string()))
-}
-
 pub fn sign(envelope: &mut Envelope, key: &SigningKey) -> Result<(), Failure> {
     envelope.sign(key).map_err(|why| Failure::new(why.to_string()))
 }
@@ -115,14 +111,4 @@ pub fn summary(release: &Release) -> String {
         lines.push(format!("  {}  {} ({}{public})\n", file.sha256, file.name, size(file.size)));
     }
     lines.concat()
-}
-
-/// Replaces a regular file in one step.
-pub fn write(path: &Path, content: &[u8], mode: u32) -> Result<(), Failure> {
-    let written = if path.symlink_metadata().is_ok_and(|found| !found.is_file()) {
-        std::fs::write(path, content)
-    } else {
-        outpost_system::replace_file(path, content, mode)
-    };
-    written.map_err(|why| Failure::new(format!("cannot write {}: {why}", path.display())))
 }

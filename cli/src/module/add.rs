@@ -12,7 +12,7 @@ use serde_json::json;
 use super::path;
 use crate::api::{Api, Method, accepted};
 use crate::failure::Failure;
-use crate::firmware::signing;
+use crate::key_files;
 use crate::output;
 
 /// Sign a module and add it to the cluster; rules change to a new version between two messages
@@ -68,7 +68,7 @@ impl Add {
             let file = self.file.display();
             return Err(Failure::usage(format!("{file} is signed already; leave out --sign")));
         }
-        let key = signing::read_key(key)?;
+        let key = key_files::read_key(key)?;
         let stem = self.file.file_stem().unwrap_or_default().to_string_lossy();
         let name = self.name.as_deref().unwrap_or(&stem);
         let mut manifest = Manifest::new(name, 0, self.abi.unwrap_or(Abi::Outpost), code);
@@ -121,5 +121,5 @@ fn write(out: &Path, file: &[u8]) -> Result<(), Failure> {
             out.display()
         )));
     }
-    signing::write(out, file, 0o644)
+    key_files::write(out, file, 0o644)
 }
