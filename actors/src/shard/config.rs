@@ -80,6 +80,9 @@ pub struct ShardConfig {
     pub device_topics: DeviceTopics,
     /// Whether the node owns the topics of AWS IoT Jobs.
     pub serves_jobs: bool,
+    /// Whether the node has rules. Without them it announces no roles, like a node of an earlier release, and the runner
+    /// of a rule subscribes to its messages.
+    pub has_rules: bool,
     /// Response topic prefix for clients that request it and may read there (MQTT 5, §3.2.2.3.15).
     /// `%c` is the client id, `%u` the user name.
     pub response_information: Option<String>,
@@ -132,6 +135,7 @@ impl ShardConfig {
             payload_format_check: false,
             device_topics: DeviceTopics::default(),
             serves_jobs: false,
+            has_rules: true,
             response_information: None,
             redirect: None,
             pace: PaceLimits::default(),

@@ -13,6 +13,7 @@ use crate::config::{
     Config, Durability, OverloadPolicy, OverloadRule, QueueFullPolicy, QueueFullRule,
 };
 use crate::system::{clock, memory};
+use crate::this_build::Optional;
 
 /// A peer's shadow stamp is refused when it is further in the future.
 const CLOCK_AHEAD_MS_MAX: u64 = 60_000;
@@ -75,6 +76,7 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
         duplicate_id_ban_ms: u64::from(limits.duplicate_id_ban_s) * 1000,
         sys_interval_ms: u64::from(config.node.sys_interval_s) * 1000,
         payload_format_check: config.security.payload_format_check,
+        has_rules: Optional::Rules.is_built(),
         response_information: config.security.response_information.clone(),
         // The configuration was checked, so the address is valid.
         redirect: config.node.moved_to.as_deref().and_then(|to| Redirect::new(to, true).ok()),

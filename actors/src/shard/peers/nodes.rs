@@ -101,7 +101,9 @@ impl Shard {
     }
 
     pub(super) fn send_roles(&mut self, id: NodeId) {
-        self.send_to_peer(id, PeerFrame::RuleRoles(self.peers.nodes.roles.clone()));
+        if self.config.has_rules {
+            self.send_to_peer(id, PeerFrame::RuleRoles(self.peers.nodes.roles.clone()));
+        }
     }
 
     pub(super) fn peer_roles(&mut self, id: NodeId, roles: Bytes) {
