@@ -1,0 +1,52 @@
+//! Pins, sensors and field devices.
+
+use serde_json::Value;
+
+routes! {
+    "Hardware";
+    /// List the hardware devices of this node with their values.
+    ListHardware = GET "/api/v1/hardware" {
+        answer: HardwareList,
+    }
+    /// End the pause or quarantine of a hardware device.
+    RetryHardware = POST "/api/v1/hardware/{name}/retry" {
+        answer: HardwareRetried,
+        errors: [404],
+    }
+}
+
+answers! {
+    pub struct HardwareList {
+        pub devices: Vec<HardwareDevice>,
+    }
+
+    pub struct HardwareDevice {
+        pub name: String,
+        pub driver: String,
+        pub port: String,
+        /// Such as `running`, `paused` or `quarantined`.
+        pub state: String,
+        /// The reason why the device is not running.
+        pub cause: Option<String>,
+        pub restarts: u64,
+        pub resources: Vec<HardwareResource>,
+    }
+
+    pub struct HardwareResource {
+        pub name: String,
+        /// The type of the value.
+        #[serde(rename = "type")]
+        pub value_type: String,
+        /// The last published value, or null.
+        pub value: Value,
+        /// Empty for none.
+        pub unit: String,
+        pub writable: bool,
+        pub topic: String,
+    }
+
+    pub struct HardwareRetried {
+        /// False: the device had no pause that can end.
+        pub retried: bool,
+    }
+}

@@ -1,0 +1,118 @@
+//! Sinks and their dead letters.
+
+use super::devices::Removal;
+
+routes! {
+    "Sinks";
+    /// List the sinks of this node with their state and queue.
+    ListSinks = GET "/api/v1/sinks" {
+        answer: SinkList,
+    }
+    /// Delete the messages of a sink that is no longer configured.
+    RemoveSink = DELETE "/api/v1/sinks/{name}" {
+        answer: Removal,
+        errors: [404, 409],
+    }
+    /// Make the first message of a failing sink a dead letter.
+    SkipSinkMessage = POST "/api/v1/sinks/{name}/skip" {
+        answer: SkippedMessage,
+        errors: [404, 409],
+    }
+    /// List the messages that a sink's server has rejected.
+    /// An empty page is the last one.
+    ListDeadLetters = GET "/api/v1/sinks/{name}/dead" {
+        query: DeadLetterPage,
+        answer: DeadLetters,
+        errors: [404],
+    }
+    /// Delete dead letters.
+    DropDeadLetters = DELETE "/api/v1/sinks/{name}/dead" {
+        query: DeadLetterSelection,
+        answer: DeadLettersDropped,
+        errors: [404, 409],
+    }
+    /// Send dead letters again.
+    RetryDeadLetters = POST "/api/v1/sinks/{name}/dead/retry" {
+        query: DeadLetterSelection,
+        answer: DeadLettersRetrying,
+        errors: [404, 409],
+    }
+}
+
+queries! {
+    pub struct DeadLetterPage {
+        /// The id of the last dead letter on the page before.
+        pub after: Option<String>,
+    }
+
+    pub struct DeadLetterSelection {
+        /// The id of one dead letter, like `edge-1:42`. Left out: all dead letters of the sink.
+        pub id: Option<String>,
+    }
+}
+
+answers! {
+    pub struct SinkList {
+        pub sinks: Vec<SinkStatus>,
+    }
+
+    /// A sink on one node. Counts begin at the node's start.
+    pub struct SinkStatus {
+        pub name: String,
+        /// Null for a sink that is no longer configured, like `server`.
+        pub kind: Option<String>,
+        pub server: Option<String>,
+        /// `idle`, `sending`, `failing` or `removed`.
+        pub state: String,
+        /// The reason why the sink is failing.
+        pub cause: Option<String>,
+        pub queued: u64,
+        pub queued_bytes: u64,
+        /// The age of the oldest message that is being sent.
+        pub oldest_ms: Option<u64>,
+        pub delivered: u64,
+        pub failures: u64,
+        pub rejected: u64,
+        /// Messages that a full queue has dropped.
+        pub dropped: u64,
+        pub dead_letters: u64,
+        pub dead_letters_retrying: u64,
+        pub dead_letters_dropped: u64,
+    }
+
+    pub struct DeadLetters {
+        pub dead_letters: Vec<DeadLetter>,
+        /// The reason why the sink is failing now.
+        pub last_failure: Option<String>,
+    }
+
+    /// A message that the server has rejected.
+    pub struct DeadLetter {
+        pub id: String,
+        /// Milliseconds since 1970.
+        pub time_ms: u64,
+        pub topic: String,
+        pub client_id: Option<String>,
+        pub cause: String,
+        /// The payload, if it is UTF-8.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub payload_text: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub payload_base64: Option<String>,
+    }
+
+    pub struct SkippedMessage {
+        /// The id of the new dead letter.
+        pub skipped: String,
+    }
+
+    pub struct DeadLettersDropped {
+        pub dropped: u64,
+    }
+
+    pub struct DeadLettersRetrying {
+        pub retrying: u64,
+    }
+}
+
+list_field!(DeadLetters.dead_letters);
