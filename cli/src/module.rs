@@ -3,11 +3,11 @@
 mod add;
 
 use clap::{Args, Subcommand};
-use serde_json::Value;
+use outpost_api::Route as _;
+use outpost_api::features::modules::{ListModules, ModuleStatus, RemoveModule};
 
-use super::api::{Api, Method, accepted, encoded};
+use super::api::Api;
 use super::client::printable;
-use super::cluster::list;
 use super::failure::Failure;
 use super::finding::size;
 use super::output::{self, Paint};
@@ -59,49 +59,42 @@ impl Module {
 
 impl Ls {
     fn run(&self) -> Result<(), Failure> {
-        let answer = self.api.get("/api/v1/modules")?;
+        let reply = self.api.fetch(ListModules::call())?;
         if self.json {
-            return output::print(&format!("{answer:#}\n"));
+            return reply.print();
         }
+        let modules = reply.read()?.modules;
         let head = ["NAME", "STATE", "VERSION", "ABI", "SIZE", "CALLS", "FAILURES", "SIGNED BY"];
         let mut rows = vec![head.map(str::to_owned)];
-        rows.extend(list(&answer["modules"]).map(row));
+        rows.extend(modules.iter().map(row));
         output::print(&output::columns(&rows, Paint::for_stdout()))?;
-        list(&answer["modules"]).filter(|one| one["reason"].is_string()).try_for_each(|one| {
-            let [name, latest, reason] = ["name", "latest", "reason"].map(|key| cell(&one[key]));
-            output::print(&format!("{name}, version {latest}: {reason}\n"))
-        })
+        for ModuleStatus { name, latest, reason, .. } in &modules {
+            if let Some(reason) = reason {
+                output::print(&(printable(&format!("{name}, version {latest}: {reason}")) + "\n"))?;
+            }
+        }
+        Ok(())
     }
 }
 
 impl Rm {
     fn run(&self) -> Result<(), Failure> {
-        accepted(self.api.ask(Method::Delete, &path(&self.name))?)?;
+        self.api.fetch(RemoveModule::call().at(&self.name))?;
         output::print(&format!("removed {}\n", self.name))
     }
 }
 
-fn path(name: &str) -> String {
-    format!("/api/v1/modules/{}", encoded(name))
-}
-
-fn row(module: &Value) -> [String; 8] {
-    let running = &module["running"];
-    [
-        cell(&module["name"]),
-        cell(&module["state"]),
-        cell(&running["version"]),
-        cell(&running["abi"]),
-        running["code_bytes"].as_u64().map_or("-".to_owned(), size),
-        cell(&running["calls"]),
-        cell(&running["failures"]),
-        cell(&running["signer"]),
-    ]
-}
-
-fn cell(value: &Value) -> String {
-    match value {
-        Value::Number(number) => number.to_string(),
-        other => printable(other.as_str().unwrap_or("-")),
-    }
+fn row(module: &ModuleStatus) -> [String; 8] {
+    let [version, abi, code, calls, failures, signer] = match &module.running {
+        Some(running) => [
+            running.version.to_string(),
+            printable(&running.abi),
+            size(running.code_bytes),
+            running.calls.to_string(),
+            running.failures.to_string(),
+            printable(&running.signer),
+        ],
+        None => ["-"; 6].map(str::to_owned),
+    };
+    [printable(&module.name), printable(&module.state), version, abi, code, calls, failures, signer]
 }

@@ -118,6 +118,11 @@ pub fn columns<const N: usize>(rows: &[[String; N]], paint: Paint) -> String {
     out
 }
 
+/// Replaces control characters with spaces, so that the text of a device cannot control the terminal.
+pub fn one_line(text: &str) -> String {
+    text.replace(char::is_control, " ")
+}
+
 /// Asks a question on standard error. Without a terminal this is a usage error, and `flag` gives the answer in advance.
 pub fn confirmed(question: &str, flag: &str) -> Result<bool, Failure> {
     use std::io::{BufRead, Write};

@@ -4,14 +4,19 @@ mod show;
 mod source;
 
 use clap::{Args, Subcommand};
-use serde_json::{Value, json};
+use outpost_api::features::rules::{
+    DisableRule, DropAside, EnableRule, ExplainRule, ExplainRuleQuery, ListAside, ListRules,
+    PutRule, PutRuleQuery, RemoveRule, ResumeRule, RetryAside, RollBackRule, RollBackRuleQuery,
+    RuleTest, ShowRule, TestRule, TraceRule,
+};
+use outpost_api::{Call, Route};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 
-use crate::api::{Api, Method, accepted, encoded};
+use crate::api::Api;
 use crate::failure::Failure;
 use crate::{input, output};
 use source::Source;
-
-const PATH: &str = "/api/v1/rules";
 
 /// Filter, aggregate and forward messages with SQL
 #[derive(Debug, Args)]
@@ -149,97 +154,86 @@ struct Why {
 
 impl Rule {
     pub fn run(self) -> Result<(), Failure> {
-        let post = Method::Post(&[]);
         match self.verb {
             Verb::Add(edit) => edit.put(None, 0),
             Verb::Set(edit) => edit.set(),
-            Verb::Ls(node) => node.print(&node.api.get(PATH)?, show::rules),
-            Verb::Show { definition: false, rule } => rule.ask(Method::Get, "", show::rule),
-            Verb::Show { rule, .. } => {
-                rule.ask(Method::Get, "", |one| format!("{:#}\n", one["rule"]))
-            }
+            Verb::Ls(node) => node.ask(ListRules::call(), show::rules),
+            Verb::Show { definition: false, rule } => rule.ask(ShowRule::call(), show::rule),
+            Verb::Show { rule, .. } => rule.ask(ShowRule::call(), show::definition),
             Verb::Rollback { to, rule } => {
-                let query = to.map(|to| format!("?to={to}")).unwrap_or_default();
-                rule.ask(post, &format!("/rollback{query}"), show::summary)
+                rule.ask(RollBackRule::call().query(&RollBackRuleQuery { to }), show::changed)
             }
-            Verb::Enable(rule) => rule.ask(post, "/enable", show::summary),
-            Verb::Disable(rule) => rule.ask(post, "/disable", show::summary),
-            Verb::Resume(rule) => rule.ask(post, "/resume", show::summary),
-            Verb::Rm(rule) => rule.ask(Method::Delete, "", show::outcome),
+            Verb::Enable(rule) => rule.ask(EnableRule::call(), show::switched),
+            Verb::Disable(rule) => rule.ask(DisableRule::call(), show::switched),
+            Verb::Resume(rule) => rule.ask(ResumeRule::call(), show::switched),
+            Verb::Rm(rule) => {
+                rule.ask(RemoveRule::call(), |done| format!("removed {}\n", done.removed))
+            }
             Verb::Test(test) => test.run(),
-            Verb::Trace(rule) => rule.ask(Method::Get, "/trace", show::trace),
-            Verb::Why(why) => why.run(),
-            Verb::Aside { retry: true, rule, .. } => rule.ask(post, "/aside", show::outcome),
-            Verb::Aside { drop: true, rule, .. } => {
-                rule.ask(Method::Delete, "/aside", show::outcome)
+            Verb::Trace(rule) => rule.ask(TraceRule::call(), show::trace),
+            Verb::Why(Why { topic, message, id, rule }) => {
+                let query = ExplainRuleQuery { topic, payload: message, clientid: id };
+                rule.ask(ExplainRule::call().query(&query), show::why)
             }
-            Verb::Aside { rule, .. } => rule.ask(Method::Get, "/aside", show::aside),
+            Verb::Aside { retry: true, rule, .. } => {
+                rule.ask(RetryAside::call(), |done| format!("retried {}\n", done.retried))
+            }
+            Verb::Aside { drop: true, rule, .. } => {
+                rule.ask(DropAside::call(), |done| format!("dropped {}\n", done.dropped))
+            }
+            Verb::Aside { rule, .. } => rule.ask(ListAside::call(), show::aside),
         }
     }
 }
 
 impl Edit {
     fn set(&self) -> Result<(), Failure> {
-        match self.rule.node.api.ask(Method::Get, &path(&self.rule.name))? {
-            (404, _) => self.put(None, 0),
-            answer => {
-                let stored = accepted(answer)?;
-                self.put(Some(&stored["rule"]), stored["version"].as_u64().unwrap_or(0))
-            }
+        let reply = self.rule.node.api.attempt(ShowRule::call().at(&self.rule.name))?;
+        if reply.status == 404 {
+            return self.put(None, 0);
         }
+        let stored = reply.accepted()?.read()?.status;
+        self.put(stored.rule.as_ref(), stored.version)
     }
 
     fn put(&self, stored: Option<&Value>, version: u64) -> Result<(), Failure> {
+        // The author's JSON goes to the node as it is, so that the node can reject an unknown field by its name.
         let body = self.source.definition(stored)?.to_string();
-        let put = self.rule.ask(
-            Method::Put(body.as_bytes()),
-            &format!("?version={version}"),
-            show::summary,
-        );
-        put.map_err(|failure| self.source.locate(failure))
+        let call = PutRule::call().query(&PutRuleQuery { version: Some(version) }).bytes(body);
+        self.rule.ask(call, show::changed).map_err(|failure| self.source.locate(failure))
     }
 }
 
 impl Test {
     fn run(&self) -> Result<(), Failure> {
-        let api = &self.node.api;
-        let stored = self.rule.as_ref().map(|name| api.get(&path(name))).transpose()?;
-        let rule = self.source.definition(stored.as_ref().map(|stored| &stored["rule"]))?;
-        let body = json!({ "rule": rule, "messages": source::messages(&input::stdin_text()?)? });
-        let path = path(self.rule.as_deref().unwrap_or("(new)")) + "/test";
-        let answer = accepted(api.ask(Method::Post(body.to_string().as_bytes()), &path)?);
-        self.node.print(&answer.map_err(|failure| self.source.locate(failure))?, show::verdicts)
-    }
-}
-
-impl Why {
-    fn run(&self) -> Result<(), Failure> {
-        let parts = [("topic", &self.topic), ("payload", &self.message), ("clientid", &self.id)];
-        let pair = |(key, value): (&str, &Option<String>)| {
-            Some(format!("{key}={}", encoded(value.as_ref()?)))
+        let fetch = |name| self.node.api.call(ShowRule::call().at(name));
+        let stored = self.rule.as_deref().map(fetch).transpose()?.and_then(|one| one.status.rule);
+        let test = RuleTest {
+            rule: Some(self.source.definition(stored.as_ref())?),
+            messages: source::messages(&input::stdin_text()?)?,
         };
-        let query: Vec<_> = parts.into_iter().filter_map(pair).collect();
-        self.rule.ask(Method::Get, &format!("/why?{}", query.join("&")), show::why)
+        let call = TestRule::call().at(self.rule.as_deref().unwrap_or("(new)")).json(&test);
+        self.node.ask(call, show::verdicts).map_err(|failure| self.source.locate(failure))
     }
 }
 
 impl Named {
-    fn ask(
+    fn ask<R: Route<Answer: DeserializeOwned>>(
         &self,
-        method: Method<'_>,
-        tail: &str,
-        show: fn(&Value) -> String,
+        call: Call<R>,
+        show: fn(&R::Answer) -> String,
     ) -> Result<(), Failure> {
-        self.node.print(&accepted(self.node.api.ask(method, &(path(&self.name) + tail))?)?, show)
+        self.node.ask(call.at(&self.name), show)
     }
 }
 
 impl Node {
-    fn print(&self, answer: &Value, show: fn(&Value) -> String) -> Result<(), Failure> {
-        output::print(&if self.json { format!("{answer:#}\n") } else { show(answer) })
+    fn ask<R: Route<Answer: DeserializeOwned>>(
+        &self,
+        call: Call<R>,
+        show: fn(&R::Answer) -> String,
+    ) -> Result<(), Failure> {
+        let reply = self.api.fetch(call)?;
+        if self.json { reply.print() } else { output::print(&show(&reply.read()?)) }
     }
-}
-
-fn path(name: &str) -> String {
-    format!("{PATH}/{}", encoded(name))
 }

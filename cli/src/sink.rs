@@ -1,14 +1,16 @@
 //! `outpost sink`: the sinks of a running node, and their dead letters.
 
 use clap::{Args, Subcommand};
+use outpost_api::Route as _;
+use outpost_api::features::sinks::{
+    DeadLetter, DeadLetterPage, DeadLetterSelection, DeadLetters, DropDeadLetters, ListDeadLetters,
+    ListSinks, RemoveSink, RetryDeadLetters, SinkStatus, SkipSinkMessage,
+};
 use outpost_node::system::clock::utc;
-use serde_json::Value;
 
-use super::api::{Api, Method, accepted, encoded};
-use super::cluster::list;
+use super::api::Api;
 use super::failure::Failure;
-use super::hardware::text;
-use super::output::{self, Paint};
+use super::output::{self, Paint, one_line};
 
 /// Characters of a payload in the table of dead letters.
 const PAYLOAD_CHARS: usize = 40;
@@ -87,21 +89,19 @@ impl Sink {
         let done = match self.verb {
             Verb::Ls { json, api } => ls(&api, json)?,
             Verb::Dead { sink, json } => dead(&sink, json)?,
-            Verb::Retry(letters) => {
-                let answer = letters.ask(Method::Post(&[]), "/dead/retry")?;
-                format!("dead letters to be sent again: {}\n", answer["retrying"])
+            Verb::Retry(Letters { sink, id, .. }) => {
+                let call =
+                    RetryDeadLetters::call().at(&sink.name).query(&DeadLetterSelection { id });
+                format!("dead letters to be sent again: {}\n", sink.api.call(call)?.retrying)
             }
-            Verb::Drop(letters) => {
-                format!(
-                    "dead letters deleted: {}\n",
-                    letters.ask(Method::Delete, "/dead")?["dropped"]
-                )
+            Verb::Drop(Letters { sink, id, .. }) => {
+                let call =
+                    DropDeadLetters::call().at(&sink.name).query(&DeadLetterSelection { id });
+                format!("dead letters deleted: {}\n", sink.api.call(call)?.dropped)
             }
             Verb::Skip(sink) => {
-                format!(
-                    "{} is a dead letter\n",
-                    text(&sink.ask(Method::Post(&[]), "/skip")?["skipped"])
-                )
+                let id = sink.api.call(SkipSinkMessage::call().at(&sink.name))?.skipped;
+                format!("{} is a dead letter\n", one_line(&id))
             }
             Verb::Rm { sink, yes } => rm(&sink, yes)?,
         };
@@ -109,71 +109,76 @@ impl Sink {
     }
 }
 
-impl Named {
-    fn ask(&self, method: Method<'_>, path: &str) -> Result<Value, Failure> {
-        accepted(self.api.ask(method, &format!("/api/v1/sinks/{}{path}", encoded(&self.name)))?)
-    }
-}
-
-impl Letters {
-    fn ask(&self, method: Method<'_>, path: &str) -> Result<Value, Failure> {
-        let query = self.id.as_ref().map(|id| format!("?id={}", encoded(id))).unwrap_or_default();
-        self.sink.ask(method, &format!("{path}{query}"))
-    }
-}
-
 fn ls(api: &Api, json: bool) -> Result<String, Failure> {
-    let answer = api.get("/api/v1/sinks")?;
+    let reply = api.fetch(ListSinks::call())?;
     if json {
-        return Ok(format!("{answer:#}\n"));
+        return Ok(format!("{:#}\n", reply.json));
     }
-    let keys = [
-        "name",
-        "kind",
-        "server",
-        "state",
-        "queued",
-        "delivered",
-        "dropped",
-        "dead_letters",
-        "dead_letters_dropped",
-        "cause",
+    let mut rows = vec![
+        [
+            "NAME",
+            "KIND",
+            "SERVER",
+            "STATE",
+            "QUEUED",
+            "DELIVERED",
+            "DROPPED",
+            "DEAD",
+            "DEAD_DROPPED",
+            "CAUSE",
+        ]
+        .map(str::to_owned),
     ];
-    let mut rows = vec![keys.map(|key| key.replace("_letters", "").to_uppercase())];
-    rows.extend(list(&answer["sinks"]).map(|sink| keys.map(|key| text(&sink[key]))));
+    rows.extend(reply.read()?.sinks.into_iter().map(sink_row));
     Ok(table(&rows, "no sink is configured; add [[sink]] to the configuration"))
+}
+
+fn sink_row(sink: SinkStatus) -> [String; 10] {
+    let cells = [
+        sink.name,
+        sink.kind.unwrap_or_default(),
+        sink.server.unwrap_or_default(),
+        sink.state,
+        sink.queued.to_string(),
+        sink.delivered.to_string(),
+        sink.dropped.to_string(),
+        sink.dead_letters.to_string(),
+        sink.dead_letters_dropped.to_string(),
+        sink.cause.unwrap_or_default(),
+    ];
+    cells.map(|cell| one_line(&cell))
 }
 
 fn dead(sink: &Named, json: bool) -> Result<String, Failure> {
     let mut rows = vec![["ID", "TIME", "TOPIC", "PAYLOAD", "CAUSE"].map(str::to_owned)];
-    let mut after = "0".to_owned();
+    let mut query = DeadLetterPage::default();
     let failure = loop {
-        let page = sink.ask(Method::Get, &format!("/dead?after={}", encoded(&after)))?;
-        let letters = || list(&page["dead_letters"]);
-        let Some(last) = letters().last() else { break page["last_failure"].clone() };
-        after = text(&last["id"]);
+        let reply = sink.api.fetch(ListDeadLetters::call().at(&sink.name).query(&query))?;
+        let page = reply.read()?;
+        let Some(last) = page.dead_letters.last() else { break page.last_failure };
+        query.after = Some(last.id.clone());
         if json {
-            letters().try_for_each(|letter| output::print(&format!("{letter}\n")))?;
+            let mut letters = DeadLetters::entries(&reply.json).iter();
+            letters.try_for_each(|letter| output::print(&format!("{letter}\n")))?;
         } else {
-            rows.extend(letters().map(row));
+            rows.extend(page.dead_letters.iter().map(letter_row));
         }
     };
     if json {
         return Ok(String::new());
     }
     let letters = table(&rows, "the sink has no dead letters");
-    Ok(if failure.is_null() {
-        letters
-    } else {
-        format!("{letters}the sink is failing: {}\n", text(&failure))
+    Ok(match failure {
+        Some(failure) => format!("{letters}the sink is failing: {}\n", one_line(&failure)),
+        None => letters,
     })
 }
 
-fn row(letter: &Value) -> [String; 5] {
-    let [id, topic, cause] = ["id", "topic", "cause"].map(|key| text(&letter[key]));
-    let payload = letter.get("payload_text").map_or_else(|| "(binary)".to_owned(), text);
-    let time = utc(letter["time_ms"].as_u64().unwrap_or(0));
-    [id, time, topic, payload.chars().take(PAYLOAD_CHARS).collect(), cause]
+fn letter_row(letter: &DeadLetter) -> [String; 5] {
+    let [id, topic, cause] = [&letter.id, &letter.topic, &letter.cause].map(|text| one_line(text));
+    let payload =
+        format!("{:.PAYLOAD_CHARS$}", letter.payload_text.as_deref().unwrap_or("(binary)"));
+    [id, utc(letter.time_ms), topic, one_line(&payload), cause]
 }
 
 fn table<const N: usize>(rows: &[[String; N]], empty: &str) -> String {
@@ -185,6 +190,6 @@ fn rm(sink: &Named, yes: bool) -> Result<String, Failure> {
     if !yes && !output::confirmed(&question, "--yes")? {
         return Err(Failure::new("nothing was deleted"));
     }
-    sink.ask(Method::Delete, "")?;
+    sink.api.fetch(RemoveSink::call().at(&sink.name))?;
     Ok(format!("sink {} is deleted\n", sink.name))
 }

@@ -8,7 +8,7 @@ use outpost_rule_engine::{Action, Definition, History, Program, Publish, Sample}
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let _ = History::decode(bytes).definition().and_then(Program::compile);
     if let Ok(Ok(sample)) = serde_json::from_slice(bytes).map(|json| Sample::from_json(&json, 0)) {
-        assert_eq!(Sample::from_json(&sample.to_json(), 0), Ok(sample));
+        assert_eq!(Sample::from_json(&serde_json::json!(sample.shown()), 0), Ok(sample));
     }
     let text = String::from_utf8_lossy(bytes).into_owned();
     let publish = Publish { topic: text.clone(), payload: Some(text), qos: 1, retain: false };

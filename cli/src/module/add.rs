@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser as _};
+use outpost_api::Route as _;
+use outpost_api::features::modules::{AddModule, ShowModule};
 use outpost_wasm::{Abi, LoadError, MODULE_BYTES_MAX, Manifest, Package};
-use serde_json::json;
 
-use super::path;
-use crate::api::{Api, Method, accepted};
+use crate::api::Api;
 use crate::failure::Failure;
 use crate::key_files;
 use crate::output;
@@ -59,7 +59,7 @@ impl Add {
             write(out, &file)?;
             return output::print(&format!("wrote {}: {summary}\n", out.display()));
         }
-        accepted(self.api.ask(Method::Put(&file), &path(&name))?)?;
+        self.api.fetch(AddModule::call().at(&name).bytes(file))?;
         output::print(&format!("added {summary}\n"))
     }
 
@@ -81,14 +81,18 @@ impl Add {
 
     /// An unchanged module keeps its version, so that the command can be repeated.
     fn next_version(&self, manifest: &Manifest) -> Result<u64, Failure> {
-        let stored = match self.api.ask(Method::Get, &path(&manifest.name))? {
-            (404, _) => return Ok(1),
-            answer => accepted(answer)?,
-        };
-        let new = json!(manifest);
-        let is_same = stored["state"] == "ready"
-            && ["sha256", "abi", "export"].iter().all(|key| stored["running"][key] == new[key]);
-        Ok(stored["latest"].as_u64().unwrap_or_default().saturating_add((!is_same).into()))
+        let reply = self.api.attempt(ShowModule::call().at(&manifest.name))?;
+        if reply.status == 404 {
+            return Ok(1);
+        }
+        let stored = reply.accepted()?.read()?;
+        let is_same = stored.state == "ready"
+            && stored.running.is_some_and(|running| {
+                running.sha256 == manifest.sha256.to_string()
+                    && running.abi == manifest.abi.name()
+                    && running.export == manifest.export
+            });
+        Ok(stored.latest.saturating_add((!is_same).into()))
     }
 
     fn parse(&self, file: &[u8]) -> Result<Manifest, Failure> {

@@ -2,28 +2,32 @@
 
 use std::fmt::Write as _;
 
+use outpost_api::features::rules::{
+    AsideMessages, ChangedRule, RuleDefinition, RuleDetails, RuleExplanation, RuleList,
+    RuleMessage, RulePayload, RuleStatus, RuleTrace, RuleVerdicts,
+};
+use outpost_api::to_json;
 use outpost_node::system::clock::utc;
 use serde_json::Value;
 
-use crate::cluster::{list, text};
 use crate::output::{Paint, columns};
 
-pub fn rules(answer: &Value) -> String {
+pub fn rules(answer: &RuleList) -> String {
     let mut rows = vec![
         ["NAME", "VERSION", "STATE", "ON", "FIRED", "FAILED", "QUEUED", "ASIDE", "CAUSE"]
             .map(str::to_owned),
     ];
-    rows.extend(list(&answer["rules"]).map(|one| {
+    rows.extend(answer.rules.iter().map(|one| {
         [
-            plain(&one["name"]),
-            one["version"].to_string(),
-            plain(&one["state"]),
+            plain(&one.name),
+            one.version.to_string(),
+            plain(&one.state),
             place(one),
-            one["counts"]["fired"].to_string(),
-            one["counts"]["failed"].to_string(),
-            one["queued"].to_string(),
-            one["aside"].to_string(),
-            plain(&one["cause"]),
+            one.count("fired").to_string(),
+            one.count("failed").to_string(),
+            one.queued.to_string(),
+            one.aside.to_string(),
+            plain(one.cause.as_deref().unwrap_or_default()),
         ]
     }));
     if rows.len() == 1 {
@@ -33,74 +37,60 @@ pub fn rules(answer: &Value) -> String {
     }
 }
 
-pub fn summary(one: &Value) -> String {
-    let (name, state, dialect) =
-        (plain(&one["name"]), plain(&one["state"]), text(&one["rule"]["dialect"]));
-    let mut out = format!("rule {name}, version {}, dialect {dialect}: {state}\n", one["version"]);
-    if one["runner"].is_string() {
-        _ = writeln!(out, "  it runs once in the cluster, now on {}", plain(&one["runner"]));
-    }
-    labelled(&mut out, "cause", &one["cause"]);
-    labelled(&mut out, "note", &one["advice"]);
-    if list(&one["rule"]["actions"]).next().is_none() {
-        out.push_str("  it has no action, so only `outpost rule trace` shows its results\n");
-    }
-    out
+pub fn changed(one: &ChangedRule) -> String {
+    summary(&one.details.status, one.advice.as_ref())
 }
 
-pub fn rule(one: &Value) -> String {
-    let mut out = summary(one);
-    for line in text(&one["rule"]["sql"]).lines() {
-        _ = writeln!(out, "    {}", plain(&line.replace('\t', "    ").into()));
+pub fn switched(one: &RuleDetails) -> String {
+    summary(&one.status, None)
+}
+
+pub fn definition(one: &RuleDetails) -> String {
+    format!("{:#}\n", one.status.rule.as_ref().unwrap_or(&Value::Null))
+}
+
+pub fn rule(RuleDetails { status: one, versions }: &RuleDetails) -> String {
+    let (mut out, rule) = (summary(one, None), RuleDefinition::of(one.rule.as_ref()));
+    for line in rule.sql.lines() {
+        _ = writeln!(out, "    {}", plain(&line.replace('\t', "    ")));
     }
-    list(&one["rule"]["actions"]).for_each(|action| _ = writeln!(out, "  action: {action}"));
-    let label = if one["rule"]["once"] == true { "may run on node" } else { "on node" };
-    list(&one["rule"]["nodes"]).for_each(|node| labelled(&mut out, label, node));
-    let counts =
-        one["counts"].as_object().into_iter().flatten().map(|(name, count)| (name.as_str(), count));
-    let figures = ["queued", "queue_dropped", "aside", "state_keys", "state_bytes"]
-        .map(|name| (name, &one[name]));
-    for (name, count) in counts.chain(figures).filter(|(_, count)| **count != 0) {
+    rule.actions.iter().for_each(|action| _ = writeln!(out, "  action: {action}"));
+    labelled(&mut out, if rule.once { "may run on node" } else { "on node" }, &rule.nodes);
+    let counts = one.counts.iter().map(|(name, count)| (name.as_str(), *count));
+    let sizes = [
+        ("queued", one.queued),
+        ("queue dropped", one.queue_dropped),
+        ("aside", one.aside),
+        ("state keys", one.state_keys),
+        ("state bytes", one.state_bytes),
+    ];
+    for (name, count) in counts.chain(sizes).filter(|(_, count)| *count != 0) {
         _ = writeln!(out, "  {}: {count}", name.replace('_', " "));
     }
-    labelled(&mut out, "last error", &one["last_error"]);
+    labelled(&mut out, "last error", &one.last_error);
     let mut rows = vec![["VERSION", "CHANGED", "BY", "SQL"].map(str::to_owned)];
-    rows.extend(list(&one["versions"]).map(|version| {
-        let words: Vec<_> = text(&version["rule"]["sql"]).split_whitespace().collect();
-        let sql = format!("{:.100}", plain(&words.join(" ").into()));
+    rows.extend(versions.iter().map(|version| {
+        let sql = RuleDefinition::of(Some(&version.rule)).sql;
+        let words: Vec<_> = sql.split_whitespace().collect();
         [
-            version["version"].to_string(),
-            time(&version["changed_ms"]),
-            plain(&version["changed_by"]),
-            sql,
+            version.version.to_string(),
+            utc(version.changed_ms),
+            plain(&version.changed_by),
+            format!("{:.100}", plain(&words.join(" "))),
         ]
     }));
     format!("{out}\n{}", columns(&rows, Paint::for_stdout()))
 }
 
-/// An answer with one member, such as `{"retried": 3}`.
-pub fn outcome(answer: &Value) -> String {
-    let members = answer.as_object().into_iter().flatten();
-    let line = |(verb, what): (&String, &Value)| {
-        format!("{verb} {}\n", what.to_string().trim_matches('"'))
-    };
-    members.map(line).collect()
-}
-
-pub fn trace(answer: &Value) -> String {
+pub fn trace(answer: &RuleTrace) -> String {
     let mut out = String::new();
-    for record in list(&answer["trace"]) {
-        let (at, verdict) = (time(&record["message"]["timestamp"]), text(&record["verdict"]));
-        _ = writeln!(
-            out,
-            "{at}  {verdict}  {} µs, version {}",
-            record["cpu_us"], record["version"]
-        );
-        _ = writeln!(out, "  input: {}", message(&record["message"]));
-        list(&record["results"])
-            .for_each(|result| _ = writeln!(out, "  result: {}", payload(result)));
-        list(&record["log"]).for_each(|line| labelled(&mut out, "log", line));
-        labelled(&mut out, "error", &record["error"]);
+    for record in &answer.trace {
+        let (at, verdict) = (utc(record.message.timestamp), &record.verdict);
+        _ = writeln!(out, "{at}  {verdict}  {} µs, version {}", record.cpu_us, record.version);
+        _ = writeln!(out, "  input: {}", message(&record.message));
+        results(&mut out, &record.results);
+        labelled(&mut out, "log", &record.log);
+        labelled(&mut out, "error", &record.error);
     }
     if out.is_empty() {
         "the rule has evaluated nothing on this node since its start\n".to_owned()
@@ -109,89 +99,103 @@ pub fn trace(answer: &Value) -> String {
     }
 }
 
-pub fn verdicts(answer: &Value) -> String {
+pub fn verdicts(answer: &RuleVerdicts) -> String {
     let mut out = String::new();
-    for one in list(&answer["verdicts"]) {
-        let subject = match one["message"].as_u64() {
+    for one in &answer.verdicts {
+        let subject = match one.message {
             Some(number) => format!("message {number}"),
-            None => format!("window to {}", time(&one["window_end"])),
+            None => format!("window to {}", utc(one.window_end.unwrap_or(0))),
         };
-        _ = writeln!(out, "{subject}, {}: {}", plain(&one["topic"]), text(&one["verdict"]));
-        list(&one["results"]).for_each(|result| _ = writeln!(out, "  result: {}", payload(result)));
-        for output in list(&one["outputs"]) {
+        _ = writeln!(out, "{subject}, {}: {}", plain(&one.topic), one.verdict);
+        results(&mut out, one.results.as_deref().unwrap_or_default());
+        for output in one.outputs.iter().flatten() {
             _ = writeln!(
                 out,
                 "  {} {}: {}",
-                text(&output["action"]),
-                plain(&output["to"]),
-                payload(output)
+                output.action,
+                plain(&output.to),
+                payload(&output.content)
             );
         }
-        list(&one["log"]).for_each(|line| labelled(&mut out, "log", line));
-        list(&one["reasons"]).for_each(|reason| _ = writeln!(out, "  {}", plain(reason)));
+        labelled(&mut out, "log", one.log.iter().flatten());
+        one.reasons.iter().for_each(|reason| _ = writeln!(out, "  {}", plain(reason)));
     }
     out
 }
 
-pub fn why(answer: &Value) -> String {
+pub fn why(answer: &RuleExplanation) -> String {
     let mut out = String::new();
-    if answer["message"].is_object() {
-        _ = writeln!(
-            out,
-            "{}  {}",
-            time(&answer["message"]["timestamp"]),
-            message(&answer["message"])
-        );
+    if let Some(one) = &answer.message {
+        _ = writeln!(out, "{}  {}", utc(one.timestamp), message(one));
     }
-    list(&answer["reasons"]).for_each(|reason| _ = writeln!(out, "  {}", plain(reason)));
-    labelled(&mut out, "last error", &answer["last_error"]);
+    answer.reasons.iter().for_each(|reason| _ = writeln!(out, "  {}", plain(reason)));
+    labelled(&mut out, "last error", &answer.last_error);
     out
 }
 
-pub fn aside(answer: &Value) -> String {
-    list(&answer["messages"]).fold(String::new(), |out, message| out + &message.to_string() + "\n")
+/// One line of JSON for each message, as `outpost rule test` reads them.
+pub fn aside(answer: &AsideMessages) -> String {
+    let mut out = String::new();
+    answer.messages.iter().for_each(|message| _ = writeln!(out, "{}", to_json(message)));
+    out
+}
+
+fn summary(one: &RuleStatus, advice: Option<&String>) -> String {
+    let rule = RuleDefinition::of(one.rule.as_ref());
+    let (name, state, dialect) =
+        (plain(&one.name), plain(&one.state), rule.dialect.as_deref().unwrap_or("–"));
+    let mut out = format!("rule {name}, version {}, dialect {dialect}: {state}\n", one.version);
+    if let Some(runner) = &one.runner {
+        _ = writeln!(out, "  it runs once in the cluster, now on {}", plain(runner));
+    }
+    labelled(&mut out, "cause", &one.cause);
+    labelled(&mut out, "note", advice);
+    if rule.actions.is_empty() {
+        out.push_str("  it has no action, so only `outpost rule trace` shows its results\n");
+    }
+    out
 }
 
 /// The nodes that run a rule.
-fn place(one: &Value) -> String {
-    let named: Vec<_> = list(&one["rule"]["nodes"]).map(plain).collect();
-    match (one["rule"]["once"] == true, one["runner"].is_string()) {
-        (true, true) => format!("{} (once)", plain(&one["runner"])),
-        (true, false) => "none (once)".to_owned(),
-        _ if named.is_empty() => "all".to_owned(),
-        _ => named.join(","),
+fn place(one: &RuleStatus) -> String {
+    let rule = RuleDefinition::of(one.rule.as_ref());
+    match (rule.once, &one.runner) {
+        (true, Some(runner)) => format!("{} (once)", plain(runner)),
+        (true, None) => "none (once)".to_owned(),
+        _ if rule.nodes.is_empty() => "all".to_owned(),
+        _ => plain(&rule.nodes.join(",")),
     }
 }
 
-fn message(message: &Value) -> String {
-    let from = Some(plain(&message["clientid"])).filter(|id| !id.is_empty());
+fn message(message: &RuleMessage) -> String {
+    let from = Some(plain(&message.clientid)).filter(|id| !id.is_empty());
     let from = from.map(|id| format!(" (from {id})")).unwrap_or_default();
-    format!("{} {}{from}", plain(&message["topic"]), payload(message))
+    format!("{} {}{from}", plain(&message.topic), payload(&message.content))
 }
 
-fn payload(of: &Value) -> String {
-    let (shown, bytes) = match of["payload_hex"].as_str() {
+fn results(out: &mut String, results: &[RulePayload]) {
+    results.iter().for_each(|result| _ = writeln!(out, "  result: {}", payload(result)));
+}
+
+fn payload(of: &RulePayload) -> String {
+    let text = of.payload.as_deref().unwrap_or_default();
+    let (shown, bytes) = match &of.payload_hex {
         Some(hex) => (format!("0x{hex}"), hex.len() / 2),
-        None => (plain(&of["payload"]), of["payload"].as_str().map_or(0, str::len)),
+        None => (plain(text), text.len()),
     };
-    let all = of["payload_bytes"].as_u64().filter(|all| *all > bytes as u64);
+    let all = of.payload_bytes.filter(|all| *all > bytes as u64);
     shown + &all.map(|all| format!("… ({all} bytes)")).unwrap_or_default()
 }
 
-fn labelled(out: &mut String, label: &str, value: &Value) {
-    if value.is_string() {
-        _ = writeln!(out, "  {label}: {}", plain(value));
-    }
-}
-
-fn time(ms: &Value) -> String {
-    utc(ms.as_u64().unwrap_or(0))
+/// One line for each text.
+fn labelled<'a>(out: &mut String, label: &str, texts: impl IntoIterator<Item = &'a String>) {
+    texts.into_iter().for_each(|text| _ = writeln!(out, "  {label}: {}", plain(text)));
 }
 
 /// Text of devices must not control the terminal.
-fn plain(value: &Value) -> String {
+fn plain(text: &str) -> String {
     let mut out = String::new();
-    for c in value.as_str().unwrap_or_default().chars() {
+    for c in text.chars() {
         if matches!(c, '"' | '\'' | '\\') { out.push(c) } else { out.extend(c.escape_debug()) }
     }
     out

@@ -3,8 +3,9 @@
 use std::fmt::Write as _;
 
 use minicbor::{Decode, Encode};
+use outpost_api::features::rules::{RuleMessage, RulePayload};
 use outpost_rule_sql::Event;
-use serde_json::{Value, json};
+use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -27,7 +28,7 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// Reads the form of [`Sample::to_json`], and that of `mosquitto_sub -F %j` and `%J`. `wall_ms` stands in for a missing time.
+    /// Reads the form of [`Sample::shown`], and that of `mosquitto_sub -F %j` and `%J`. `wall_ms` stands in for a missing time.
     pub fn from_json(json: &Value, wall_ms: u64) -> Result<Self, String> {
         let topic = json["topic"]
             .as_str()
@@ -44,13 +45,18 @@ impl Sample {
         })
     }
 
-    pub fn to_json(&self) -> Value {
-        let Self { topic, client_id, username, qos, retain, wall_ms, .. } = self;
-        let mut json = json!({
-            "timestamp": wall_ms, "topic": topic, "clientid": client_id, "username": username, "qos": qos, "retain": retain,
-        });
-        put_payload(&mut json, &self.payload);
-        json
+    /// The message as the API shows it.
+    pub fn shown(&self) -> RuleMessage {
+        RuleMessage {
+            timestamp: self.wall_ms,
+            topic: self.topic.clone(),
+            clientid: self.client_id.clone(),
+            username: self.username.clone(),
+            qos: self.qos,
+            retain: self.retain,
+            content: shown_payload(&self.payload),
+            cause: None,
+        }
     }
 
     /// A copy with the first `payload_bytes` of the payload.
@@ -80,15 +86,14 @@ impl Sample {
     }
 }
 
-/// Adds `payload` for a text, and `payload_hex` for other bytes.
-pub(crate) fn put_payload(json: &mut Value, bytes: &[u8]) {
+/// UTF-8 is shown as text, and other bytes as hexadecimal digits.
+pub(crate) fn shown_payload(bytes: &[u8]) -> RulePayload {
     if let Ok(text) = str::from_utf8(bytes) {
-        json["payload"] = text.into();
-    } else {
-        let mut hex = String::new();
-        bytes.iter().for_each(|byte| _ = write!(hex, "{byte:02x}"));
-        json["payload_hex"] = hex.into();
+        return RulePayload { payload: Some(text.to_owned()), ..RulePayload::default() };
     }
+    let mut hex = String::new();
+    bytes.iter().for_each(|byte| _ = write!(hex, "{byte:02x}"));
+    RulePayload { payload_hex: Some(hex), ..RulePayload::default() }
 }
 
 /// The first bytes, without half a character at the cut.
@@ -143,6 +148,7 @@ fn parse_time_ms(text: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use serde_json::json;
 
     use super::*;
 
@@ -166,7 +172,7 @@ mod tests {
         #[test]
         fn a_message_survives_its_json(payload: Vec<u8>, client_id: String, username: Option<String>) {
             let sample = Sample { topic: "a/b".into(), payload, client_id, username, wall_ms: 7, ..Sample::default() };
-            prop_assert_eq!(Sample::from_json(&sample.to_json(), 0), Ok(sample));
+            prop_assert_eq!(Sample::from_json(&json!(sample.shown()), 0), Ok(sample));
         }
 
         #[test]

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use outpost_actors::shard::FeedView;
+use outpost_api::features::rules::{RuleEvaluation, RuleExplanation, RuleStatus};
 use outpost_model::{Meter, Observe};
 use outpost_wasm::Runtime;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::judge::Judge;
 use crate::placement::Placement;
@@ -47,14 +48,14 @@ impl Engine {
     }
 
     /// The status of each rule, or of the one with this name. `feeds` are those of the shard.
-    pub fn status(&self, only: Option<&str>, feeds: &[FeedView]) -> Vec<Value> {
+    pub fn status(&self, only: Option<&str>, feeds: &[FeedView]) -> Vec<RuleStatus> {
         let feeds: BTreeMap<_, _> = feeds.iter().map(|feed| (&feed.name, feed)).collect();
         let rules = self.rules.values().filter(|rule| only.is_none_or(|name| name == rule.name()));
         rules.map(|rule| self.status_of(rule, feeds.get(&rule.feed).copied())).collect()
     }
 
-    pub fn trace(&self, name: &str) -> Option<Value> {
-        Some(self.rule(name)?.trace.to_json())
+    pub fn trace(&self, name: &str) -> Option<Vec<RuleEvaluation>> {
+        Some(self.rule(name)?.trace.shown())
     }
 
     /// The rules that cannot run, each with the cause.
@@ -79,7 +80,7 @@ impl Engine {
         name: &str,
         message: Option<Sample>,
         surroundings: &mut dyn Surroundings,
-    ) -> Option<Value> {
+    ) -> Option<RuleExplanation> {
         let rule = self.rule(name)?;
         let is_past = message.is_none();
         let message =
@@ -99,8 +100,8 @@ impl Engine {
                 "(with the state and the shadows as they are now, after this message)".to_owned(),
             );
         }
-        let message = message.as_ref().map(Sample::to_json);
-        Some(json!({ "message": message, "reasons": reasons, "last_error": rule.last_error }))
+        let message = message.as_ref().map(Sample::shown);
+        Some(RuleExplanation { message, reasons, last_error: rule.last_error.clone() })
     }
 
     fn condition(&self, rule: &Rule) -> Condition {
@@ -112,28 +113,31 @@ impl Engine {
         self.cluster.missing_node(program, &self.settings.node)
     }
 
-    fn status_of(&self, rule: &Rule, feed: Option<&FeedView>) -> Value {
+    fn status_of(&self, rule: &Rule, feed: Option<&FeedView>) -> RuleStatus {
         let (condition, state) = (self.condition(rule), rule.state.figures());
-        let counts = VERDICTS.iter().chain(&INCIDENTS).map(|name| (*name, rule.counts.get(name)));
+        let counts = VERDICTS
+            .iter()
+            .chain(&INCIDENTS)
+            .map(|name| ((*name).to_owned(), rule.counts.get(name)));
         let program = rule.program.as_ref().ok().filter(|_| rule.enabled);
         let absent = program.map(|one| self.cluster.absent_nodes(one, &self.settings.node));
-        json!({
-            "name": rule.name(),
-            "version": rule.version,
-            "enabled": rule.enabled,
-            "rule": rule.program.as_ref().ok().map(|program| program.definition()),
-            "state": condition.name(),
-            "cause": condition.cause().map(str::to_owned).or_else(|| self.missing_node(rule)),
-            "runner": rule.placement.as_ref().and_then(Placement::runner),
-            "absent_nodes": absent.unwrap_or_default(),
-            "last_error": rule.last_error,
-            "counts": counts.collect::<Value>(),
-            "queued": feed.map_or(0, |feed| feed.queued),
-            "queue_dropped": feed.map_or(0, |feed| feed.dropped),
-            "aside": rule.aside.len(),
-            "state_keys": state.keys,
-            "state_bytes": state.bytes,
-        })
+        RuleStatus {
+            name: rule.name().to_owned(),
+            version: rule.version,
+            enabled: rule.enabled,
+            rule: rule.program.as_ref().ok().map(|program| json!(program.definition())),
+            state: condition.name().to_owned(),
+            cause: condition.cause().map(str::to_owned).or_else(|| self.missing_node(rule)),
+            runner: rule.placement.as_ref().and_then(Placement::runner).map(str::to_owned),
+            absent_nodes: absent.into_iter().flatten().map(str::to_owned).collect(),
+            last_error: rule.last_error.clone(),
+            counts: counts.collect(),
+            queued: feed.map_or(0, |feed| feed.queued),
+            queue_dropped: feed.map_or(0, |feed| feed.dropped),
+            aside: rule.aside.len() as u64,
+            state_keys: state.keys as u64,
+            state_bytes: state.bytes as u64,
+        }
     }
 
     fn hindrance(&self, rule: &Rule) -> Option<String> {

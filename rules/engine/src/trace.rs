@@ -2,12 +2,12 @@
 
 use std::collections::VecDeque;
 
+use outpost_api::features::rules::{RuleEvaluation, RulePayload};
 use outpost_rule_sql::Event;
-use serde_json::{Value, json};
 
 use crate::Sample;
 use crate::judge::Judgement;
-use crate::sample::{beginning, put_payload};
+use crate::sample::{beginning, shown_payload};
 
 /// Firings and failures in the trace of a rule, and as many other evaluations. A new one replaces the oldest.
 pub const RULE_TRACE_MAX: usize = 10;
@@ -63,30 +63,29 @@ impl Trace {
     }
 
     /// The oldest first.
-    pub fn to_json(&self) -> Value {
+    pub fn shown(&self) -> Vec<RuleEvaluation> {
         let mut records: Vec<_> = self.firings.iter().chain(&self.others).collect();
         records.sort_by_key(|record| record.number);
-        records.into_iter().map(Record::to_json).collect()
+        records.into_iter().map(Record::shown).collect()
     }
 }
 
 impl Record {
-    fn to_json(&self) -> Value {
-        let result = |(bytes, size): &(Vec<u8>, usize)| {
-            let mut json = json!({ "payload_bytes": size });
-            put_payload(&mut json, bytes);
-            json
+    fn shown(&self) -> RuleEvaluation {
+        let result = |(bytes, size): &(Vec<u8>, usize)| RulePayload {
+            payload_bytes: Some(*size as u64),
+            ..shown_payload(bytes)
         };
-        let mut message = self.input.to_json();
-        message["payload_bytes"] = self.input_bytes.into();
-        json!({
-            "message": message,
-            "version": self.version,
-            "verdict": self.verdict,
-            "error": self.error,
-            "results": self.results.iter().map(result).collect::<Value>(),
-            "log": self.log,
-            "cpu_us": self.cpu_us,
-        })
+        let mut message = self.input.shown();
+        message.content.payload_bytes = Some(self.input_bytes as u64);
+        RuleEvaluation {
+            message,
+            version: self.version,
+            verdict: self.verdict.to_owned(),
+            error: self.error.clone(),
+            results: self.results.iter().map(result).collect(),
+            log: self.log.clone(),
+            cpu_us: self.cpu_us,
+        }
     }
 }

@@ -1,12 +1,12 @@
 //! Runs a rule over given messages with a node's shadows, modules and limits. Its state starts empty, and no action is carried out.
 
+use outpost_api::features::rules::{RuleOutput, RuleVerdict};
 use outpost_rule_sql::{Event, State};
 use outpost_wasm::{Catalog, Runtime};
-use serde_json::{Value, json};
 
 use crate::action::{Output, Target};
 use crate::judge::{Judge, Judgement};
-use crate::sample::put_payload;
+use crate::sample::shown_payload;
 use crate::{Engine, Program, Sample, Settings, Surroundings};
 
 /// CPU time of one `outpost rule test`. A longer test is refused; split its messages.
@@ -27,7 +27,7 @@ struct Run<'a> {
     judge: Judge<'a>,
     program: &'a Program,
     state: State,
-    answers: Vec<Value>,
+    answers: Vec<RuleVerdict>,
     began_us: u64,
     bytes: usize,
 }
@@ -45,7 +45,7 @@ impl Trial {
         program: &Program,
         messages: &[Sample],
         surroundings: &mut dyn Surroundings,
-    ) -> Result<Vec<Value>, String> {
+    ) -> Result<Vec<RuleVerdict>, String> {
         let (mut modules, began_us) = (Runtime::default(), surroundings.cpu_us());
         modules.install(&self.catalog);
         let judge = Judge { settings: &self.settings, modules: &mut modules, surroundings };
@@ -64,7 +64,11 @@ impl Trial {
 
 impl Run<'_> {
     fn take(&mut self, event: &Event<'_>, number: u64) -> Result<(), String> {
-        let answer = json!({ "message": number, "topic": event.topic });
+        let answer = RuleVerdict {
+            message: Some(number),
+            topic: event.topic.to_owned(),
+            ..RuleVerdict::default()
+        };
         if !self.program.plan.matches(event.topic) {
             return self.push(answer, "no_match", vec![self.program.mismatch(event.topic)]);
         }
@@ -91,13 +95,17 @@ impl Run<'_> {
         else {
             return Ok(false);
         };
-        let answer = json!({ "window_end": window.wall_ms, "topic": window.topic });
+        let answer = RuleVerdict {
+            window_end: Some(window.wall_ms),
+            topic: String::from(&*window.topic),
+            ..RuleVerdict::default()
+        };
         self.answer(answer, &judgement, Vec::new()).map(|()| true)
     }
 
     fn answer(
         &mut self,
-        mut answer: Value,
+        mut answer: RuleVerdict,
         judgement: &Judgement,
         mut reasons: Vec<String>,
     ) -> Result<(), String> {
@@ -107,11 +115,10 @@ impl Run<'_> {
             .map(|output| output.message.payload.len() + output.message.topic.len());
         let sizes = judgement.results.iter().map(Vec::len).chain(payloads);
         self.bytes += sizes.map(|size| size + ENTRY_BYTES).sum::<usize>();
-        answer["results"] =
-            judgement.results.iter().map(|bytes| with_payload(json!({}), bytes)).collect();
-        answer["outputs"] = judgement.outputs.iter().map(output).collect();
-        answer["log"] = judgement.log.clone().into();
-        answer["cpu_us"] = judgement.cpu_us.into();
+        answer.results = Some(judgement.results.iter().map(|bytes| shown_payload(bytes)).collect());
+        answer.outputs = Some(judgement.outputs.iter().map(output).collect());
+        answer.log = Some(judgement.log.clone());
+        answer.cpu_us = Some(judgement.cpu_us);
         reasons.extend(judgement.error().map(str::to_owned));
         reasons.extend(self.judge.settings.slowness(judgement.cpu_us));
         self.push(answer, judgement.name(), reasons)
@@ -119,12 +126,12 @@ impl Run<'_> {
 
     fn push(
         &mut self,
-        mut answer: Value,
+        mut answer: RuleVerdict,
         verdict: &str,
         reasons: Vec<String>,
     ) -> Result<(), String> {
         self.bytes += ENTRY_BYTES + reasons.iter().map(String::len).sum::<usize>();
-        (answer["verdict"], answer["reasons"]) = (verdict.into(), reasons.into());
+        (answer.verdict, answer.reasons) = (verdict.to_owned(), reasons);
         self.answers.push(answer);
         if self.bytes > RULE_TEST_BYTES_MAX {
             return Err(format!(
@@ -142,16 +149,15 @@ impl Run<'_> {
     }
 }
 
-fn output(Output { target, message }: &Output) -> Value {
+fn output(Output { target, message }: &Output) -> RuleOutput {
     let (action, to) = match target {
         Target::Subscribers => ("publish", &*message.topic),
         Target::Shadow => ("shadow", &*message.topic),
         Target::Sink(name) => ("sink", &**name),
     };
-    with_payload(json!({ "action": action, "to": to }), &message.payload)
-}
-
-fn with_payload(mut json: Value, bytes: &[u8]) -> Value {
-    put_payload(&mut json, bytes);
-    json
+    RuleOutput {
+        action: action.to_owned(),
+        to: to.to_owned(),
+        content: shown_payload(&message.payload),
+    }
 }

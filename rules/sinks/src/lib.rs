@@ -21,4 +21,4 @@ pub use host::{Host, ShardWork};
 pub use settings::{Credentials, Settings, Target};
 pub use sink::{Error, Sink};
 pub use sinks::{FEED_PREFIX, Sinks};
-pub use view::{View, observe};
+pub use view::{observe, problem};

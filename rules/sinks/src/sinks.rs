@@ -5,13 +5,15 @@ use std::sync::Arc;
 
 use outpost_actors::broker::Unavailable;
 use outpost_actors::shard::FeedView;
+use outpost_api::features::sinks::SinkStatus;
 use outpost_store::{ReadError, Store};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::warn;
 
 use crate::dead_letters::{DeadLetters, Disk, Index};
-use crate::{Error, Host, Settings, Sink, View};
+use crate::view::removal;
+use crate::{Error, Host, Settings, Sink};
 
 /// The feed of a sink has this prefix before the sink's name.
 pub const FEED_PREFIX: &str = "sink/";
@@ -50,7 +52,7 @@ impl Sinks {
             if view.queued == 0 && view.dead_letters == 0 {
                 self.close(&view.name, false).await?;
             } else {
-                warn!("sink {}: {}", view.name, view.removal());
+                warn!("sink {}: {}", view.name, removal(&view));
             }
         }
         Ok(())
@@ -64,7 +66,7 @@ impl Sinks {
         self.by_name.lock().get(name).cloned().ok_or_else(|| Error::NoSink(name.to_owned()))
     }
 
-    pub async fn views(&self) -> Result<Vec<View>, Unavailable> {
+    pub async fn views(&self) -> Result<Vec<SinkStatus>, Unavailable> {
         let all = self.all();
         let mut feeds = if all.is_empty() { BTreeMap::new() } else { self.feeds().await? };
         Ok(all

@@ -1,49 +1,27 @@
 //! The state of a sink for the API, the metrics and the list of problems.
 
 use outpost_actors::shard::FeedView;
+use outpost_api::features::sinks::SinkStatus;
 use outpost_model::Meter;
-use serde::Serialize;
 
 use crate::Sink;
 
-/// Counters begin at the node's start.
-#[derive(Debug, Clone, Serialize)]
-pub struct View {
-    pub name: String,
-    /// `None` for a removed sink.
-    pub kind: Option<&'static str>,
-    pub server: Option<String>,
-    /// `idle`, `sending`, `failing` or `removed`.
-    pub state: &'static str,
-    pub cause: Option<String>,
-    pub queued: u64,
-    pub queued_bytes: u64,
-    pub oldest_ms: Option<u64>,
-    pub delivered: u64,
-    pub failures: u64,
-    pub rejected: u64,
-    /// Messages that a full queue has dropped.
-    pub dropped: u64,
-    pub dead_letters: u64,
-    pub dead_letters_retrying: u64,
-    pub dead_letters_dropped: u64,
-}
-
 impl Sink {
-    pub(crate) fn view(&self, feed: &FeedView) -> View {
+    pub(crate) fn view(&self, feed: &FeedView) -> SinkStatus {
         let (state, letters) = (self.state.lock(), self.dead.index.lock());
         let (settings, now_ms) = (self.settings.as_ref(), self.host.now().wall_ms);
         let is_busy = state.oldest_wall_ms.is_some();
-        View {
+        SinkStatus {
             name: self.name.clone(),
-            kind: settings.map(|settings| settings.target.kind().name()),
+            kind: settings.map(|settings| settings.target.kind().name().to_owned()),
             server: settings.map(|settings| settings.address.to_string()),
             state: match (settings, &state.blocked) {
                 (None, _) => "removed",
                 (_, Some(_)) => "failing",
                 _ if feed.queued == 0 && letters.retrying.is_empty() && !is_busy => "idle",
                 _ => "sending",
-            },
+            }
+            .to_owned(),
             cause: state.blocked.as_ref().map(|(_, failure)| failure.cause.clone()),
             queued: feed.queued,
             queued_bytes: feed.queued_bytes,
@@ -59,29 +37,26 @@ impl Sink {
     }
 }
 
-impl View {
-    /// The most urgent reason why the sink needs attention.
-    pub fn problem(&self) -> Option<String> {
-        let Self { name, dead_letters, .. } = self;
-        match (&self.server, &self.cause) {
-            (None, _) => Some(self.removal()),
-            (Some(server), Some(cause)) => Some(format!("cannot deliver to {server}: {cause}")),
-            _ => (*dead_letters > 0)
-                .then(|| format!("dead letters: {dead_letters}; see `outpost sink dead {name}`")),
-        }
-    }
-
-    pub(crate) fn removal(&self) -> String {
-        let Self { name, queued, dead_letters, .. } = self;
-        format!(
-            "the configuration no longer has this sink, and its messages stay (queued: {queued}, dead letters: {dead_letters}); \
-             add it again, or delete them with `outpost sink rm {name}`"
-        )
+/// The most urgent reason why a sink needs attention.
+pub fn problem(view: &SinkStatus) -> Option<String> {
+    let SinkStatus { name, dead_letters, .. } = view;
+    match (&view.server, &view.cause) {
+        (None, _) => Some(removal(view)),
+        (Some(server), Some(cause)) => Some(format!("cannot deliver to {server}: {cause}")),
+        _ => (*dead_letters > 0)
+            .then(|| format!("dead letters: {dead_letters}; see `outpost sink dead {name}`")),
     }
 }
 
-pub fn observe(views: &[View], meter: &mut dyn Meter) {
-    let mut by_sink = |name: &str, figure: fn(&View) -> u64| {
+pub(crate) fn removal(SinkStatus { name, queued, dead_letters, .. }: &SinkStatus) -> String {
+    format!(
+        "the configuration no longer has this sink, and its messages stay (queued: {queued}, dead letters: {dead_letters}); \
+         add it again, or delete them with `outpost sink rm {name}`"
+    )
+}
+
+pub fn observe(views: &[SinkStatus], meter: &mut dyn Meter) {
+    let mut by_sink = |name: &str, figure: fn(&SinkStatus) -> u64| {
         meter.set_by(name, "sink", views.iter().map(|view| (&*view.name, figure(view))));
     };
     by_sink("sink.failing", |view| u64::from(view.cause.is_some()));

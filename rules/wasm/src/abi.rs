@@ -19,6 +19,16 @@ pub enum Abi {
     B37,
 }
 
+impl Abi {
+    /// The word in a manifest.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Outpost => "outpost",
+            Self::B37 => "b37",
+        }
+    }
+}
+
 pub(crate) enum Exports {
     Transform {
         buffer: Buffer,

@@ -1,14 +1,20 @@
 //! The routes of the node's features, and of devices.
 
-/// Gives an answer the constant `LIST`, the name of its list. Commands find the entries by that name in order to print
-/// them as the node sent them.
+/// Gives an answer with a list the function `entries`. `--json` prints the entries as the node sent them, so that the
+/// fields of other versions are kept.
 macro_rules! list_field {
     ($answer:ident . $field:ident) => {
         impl $answer {
             /// The name of the list in JSON.
-            pub const LIST: &str = stringify!($field);
+            pub const LIST: &'static str = stringify!($field);
+
+            /// The entries of the list in the JSON of this answer.
+            pub fn entries(json: &serde_json::Value) -> &[serde_json::Value] {
+                json[Self::LIST].as_array().map_or(&[], Vec::as_slice)
+            }
         }
 
+        // Fails to compile when the field is renamed.
         const _: fn(&$answer) -> usize = |answer| answer.$field.len();
     };
 }

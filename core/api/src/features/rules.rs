@@ -328,8 +328,6 @@ answers! {
     }
 }
 
-list_field!(AsideMessages.messages);
-
 impl RuleDefinition {
     /// Reads a definition for display. One that cannot be read is empty.
     pub fn of(rule: Option<&Value>) -> Self {

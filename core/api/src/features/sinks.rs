@@ -88,17 +88,17 @@ answers! {
 
     /// A message that the server has rejected.
     pub struct DeadLetter {
+        pub cause: String,
+        pub client_id: Option<String>,
         pub id: String,
+        /// The payload, if it is not UTF-8.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub payload_base64: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub payload_text: Option<String>,
         /// Milliseconds since 1970.
         pub time_ms: u64,
         pub topic: String,
-        pub client_id: Option<String>,
-        pub cause: String,
-        /// The payload, if it is UTF-8.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        pub payload_text: Option<String>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        pub payload_base64: Option<String>,
     }
 
     pub struct SkippedMessage {

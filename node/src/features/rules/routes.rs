@@ -1,9 +1,16 @@
 //! `/api/v1/rules`: edits, shows, tests and explains rules.
 
 use actix_web::HttpResponse;
-use actix_web::web::{self, Data, Json, Path, Query, ReqData, ServiceConfig};
-use outpost_rule_engine::{Definition, Engine, KeptAside, Sample, kept_aside};
-use serde::Deserialize;
+use actix_web::web::{self, Data, Path, Query, ReqData, ServiceConfig};
+use outpost_api::features::devices::Removal;
+use outpost_api::features::rules::{
+    AsideDropped, AsideMessages, AsideRetried, ChangedRule, DropAside, ExplainRule,
+    ExplainRuleQuery, ListAside, ListRules, PutRule, PutRuleQuery, RemoveRule, RetryAside,
+    RollBackRuleQuery, RuleDetails, RuleList, RuleMessage, RuleStatus, RuleTest, RuleTrace,
+    RuleVerdicts, RuleVersion, ShowRule, TestRule, TraceRule,
+};
+use outpost_rule_engine::{Definition, Engine, KeptAside, Sample, Version, kept_aside};
+use serde::Deserialize as _;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -11,45 +18,17 @@ use super::RuleFeature;
 use super::edit::unknown;
 use super::surroundings::NodeSurroundings;
 use crate::http::error::{self, ApiError, Body, BodyMax, method_not_allowed, within};
+use crate::http::typed::answer;
 use crate::http::{AuditDetail, Caller};
 use crate::system::clock;
 
-type Answer = Result<Json<Value>, ApiError>;
+type Answer = Result<HttpResponse, ApiError>;
 type Rules = Data<RuleFeature>;
 type Name = Path<String>;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Expected {
-    version: Option<u64>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Rollback {
-    to: Option<u64>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Why {
-    topic: Option<String>,
-    payload: Option<String>,
-    clientid: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Test {
-    /// Without it, the stored rule.
-    rule: Option<Definition>,
-    messages: Vec<Value>,
-}
 
 pub(super) fn all(api: &mut ServiceConfig) {
     let only = method_not_allowed;
     let switch = |enabled| move |rules, name| enable(rules, name, enabled);
-    let clear = |retry| move |rules, name| clear_aside(rules, name, retry);
     api.service(vec![
         web::resource("/api/v1/rules").get(list).default_service(only("GET")),
         web::resource("/api/v1/rules/{name}")
@@ -70,31 +49,28 @@ pub(super) fn all(api: &mut ServiceConfig) {
         web::resource("/api/v1/rules/{name}/why").get(why).default_service(only("GET")),
         web::resource("/api/v1/rules/{name}/aside")
             .get(aside)
-            .post(clear(true))
-            .delete(clear(false))
+            .post(retry_aside)
+            .delete(drop_aside)
             .default_service(only("GET, POST, DELETE")),
     ]);
 }
 
 async fn list(rules: Rules) -> Answer {
-    Ok(Json(json!({ "rules": status(&rules, None).await? })))
+    Ok(answer::<ListRules>(&RuleList { rules: status(&rules, None).await? }))
 }
 
 async fn show(rules: Rules, name: Name) -> Answer {
-    let history = rules.history(&name)?;
-    let mut rule = status(&rules, Some(name.clone())).await?.pop().ok_or_else(|| unknown(&name))?;
-    rule["versions"] = json!(history.versions);
-    Ok(Json(rule))
+    Ok(answer::<ShowRule>(&details(&rules, &name).await?))
 }
 
 async fn put(
     rules: Rules,
     name: Name,
-    expected: Query<Expected>,
+    expected: Query<PutRuleQuery>,
     caller: ReqData<Caller>,
     body: Body,
     bytes_max: Data<BodyMax>,
-) -> Result<HttpResponse, ApiError> {
+) -> Answer {
     let definition = parse(&error::body(body, **bytes_max)?, "rule")?;
     let advice = within(rules.put(&name, definition, expected.version, &caller.name)).await??;
     audited(rules, name, advice).await
@@ -103,9 +79,9 @@ async fn put(
 async fn rollback(
     rules: Rules,
     name: Name,
-    query: Query<Rollback>,
+    query: Query<RollBackRuleQuery>,
     caller: ReqData<Caller>,
-) -> Result<HttpResponse, ApiError> {
+) -> Answer {
     let history = rules.history(&name)?;
     let earlier = history.earlier(query.to).map_err(|why| ApiError::new(409, why))?;
     let advice = within(rules.put(&name, earlier, Some(history.version()), &caller.name)).await??;
@@ -114,7 +90,7 @@ async fn rollback(
 
 async fn remove(rules: Rules, name: Name) -> Answer {
     within(rules.remove(&name)).await??;
-    Ok(Json(json!({ "removed": *name })))
+    Ok(answer::<RemoveRule>(&Removal { removed: name.into_inner() }))
 }
 
 async fn enable(rules: Rules, name: Name, enabled: bool) -> Answer {
@@ -130,51 +106,54 @@ async fn resume(rules: Rules, name: Name) -> Answer {
 }
 
 async fn test(rules: Rules, name: Name, body: Body, bytes_max: Data<BodyMax>) -> Answer {
-    let Test { rule, messages } = parse(&error::body(body, **bytes_max)?, "test")?;
+    let RuleTest { rule, messages } = parse(&error::body(body, **bytes_max)?, "test")?;
     let definition = match rule {
-        Some(definition) => definition,
+        Some(rule) => Definition::deserialize(rule).map_err(|why| unreadable("test", &why))?,
         None => rules.history(&name)?.definition().map_err(|why| ApiError::new(409, why))?,
     };
     let (program, messages) = (rules.compile(&name, definition).await?, samples(&messages)?);
     let trial = read(&rules, Engine::trial).await?;
     let answers = rules
         .blocking(move |shared| trial.run(&program, &messages, &mut NodeSurroundings::new(shared)));
-    Ok(Json(json!({ "verdicts": answers.await.map_err(|why| ApiError::new(413, why))? })))
+    let verdicts = answers.await.map_err(|why| ApiError::new(413, why))?;
+    Ok(answer::<TestRule>(&RuleVerdicts { verdicts }))
 }
 
 async fn trace(rules: Rules, name: Name) -> Answer {
     let rule = name.clone();
     let trace = read(&rules, move |engine| engine.trace(&rule)).await?;
-    Ok(Json(json!({ "trace": trace.ok_or_else(|| unknown(&name))? })))
+    Ok(answer::<TraceRule>(&RuleTrace { trace: trace.ok_or_else(|| unknown(&name))? }))
 }
 
-async fn why(rules: Rules, name: Name, query: Query<Why>) -> Answer {
-    let Why { topic, payload, clientid } = query.into_inner();
+async fn why(rules: Rules, name: Name, query: Query<ExplainRuleQuery>) -> Answer {
+    let ExplainRuleQuery { topic, payload, clientid } = query.into_inner();
     let given = (topic.is_some() || payload.is_some())
         .then(|| json!({ "topic": topic, "payload": payload, "clientid": clientid }));
     let (rule, message) = (name.clone(), samples(given.as_slice())?.pop());
     within(rules.opened()).await?.map_err(ApiError::unavailable)?;
-    let answer = rules.blocking(move |shared| {
+    let explanation = rules.blocking(move |shared| {
         shared.running.lock().engine.why(&rule, message, &mut NodeSurroundings::new(shared))
     });
-    answer.await.map(Json).ok_or_else(|| unknown(&name))
+    Ok(answer::<ExplainRule>(&explanation.await.ok_or_else(|| unknown(&name))?))
 }
 
 async fn aside(rules: Rules, name: Name) -> Answer {
-    let message = |kept: &KeptAside| {
-        let mut json = kept.message.to_json();
-        json["cause"] = kept.cause.as_str().into();
-        json
-    };
-    Ok(Json(
-        json!({ "messages": read_aside(&rules, &name).await?.iter().map(message).collect::<Value>() }),
-    ))
+    let message = |kept: KeptAside| RuleMessage { cause: Some(kept.cause), ..kept.message.shown() };
+    let messages = read_aside(&rules, &name).await?.into_iter().map(message).collect();
+    Ok(answer::<ListAside>(&AsideMessages { messages }))
 }
 
-async fn clear_aside(rules: Rules, name: Name, retry: bool) -> Answer {
+async fn retry_aside(rules: Rules, name: Name) -> Answer {
+    Ok(answer::<RetryAside>(&AsideRetried { retried: clear_aside(rules, name, true).await? }))
+}
+
+async fn drop_aside(rules: Rules, name: Name) -> Answer {
+    Ok(answer::<DropAside>(&AsideDropped { dropped: clear_aside(rules, name, false).await? }))
+}
+
+async fn clear_aside(rules: Rules, name: Name, retry: bool) -> Result<u64, ApiError> {
     let kept = read_aside(&rules, &name).await?;
-    let count = settle(&rules, move |engine| engine.clear_aside(&name, kept, retry)).await?;
-    Ok(Json(if retry { json!({ "retried": count }) } else { json!({ "dropped": count }) }))
+    settle(&rules, move |engine| engine.clear_aside(&name, kept, retry) as u64).await
 }
 
 async fn read_aside(rules: &Rules, name: &str) -> Result<Vec<KeptAside>, ApiError> {
@@ -188,22 +167,28 @@ async fn read_aside(rules: &Rules, name: &str) -> Result<Vec<KeptAside>, ApiErro
         .map_err(ApiError::unavailable)
 }
 
-async fn audited(
-    rules: Rules,
-    name: Name,
-    advice: Option<String>,
-) -> Result<HttpResponse, ApiError> {
+async fn audited(rules: Rules, name: Name, advice: Option<String>) -> Answer {
     rules.chosen(&name).await;
-    let Json(mut rule) = show(rules, name).await?;
-    rule["advice"] = advice.into();
-    let detail =
-        format!("{} version {}", rule["name"].as_str().unwrap_or_default(), rule["version"]);
-    let mut response = HttpResponse::Ok().json(rule);
+    let details = details(&rules, &name).await?;
+    let detail = format!("{} version {}", details.status.name, details.status.version);
+    let mut response = answer::<PutRule>(&ChangedRule { details, advice });
     response.extensions_mut().insert(AuditDetail(detail));
     Ok(response)
 }
 
-async fn status(rules: &Rules, only: Option<String>) -> Result<Vec<Value>, ApiError> {
+async fn details(rules: &Rules, name: &str) -> Result<RuleDetails, ApiError> {
+    let shown = |Version { version, changed_ms, changed_by, rule }| RuleVersion {
+        version,
+        changed_ms,
+        changed_by,
+        rule,
+    };
+    let versions = rules.history(name)?.versions.into_iter().map(shown).collect();
+    let status = status(rules, Some(name.to_owned())).await?.pop().ok_or_else(|| unknown(name))?;
+    Ok(RuleDetails { status, versions })
+}
+
+async fn status(rules: &Rules, only: Option<String>) -> Result<Vec<RuleStatus>, ApiError> {
     let feeds = within(rules.feeds()).await?.map_err(ApiError::unavailable)?;
     read(rules, move |engine| engine.status(only.as_deref(), &feeds)).await
 }
@@ -236,6 +221,9 @@ fn samples(messages: &[Value]) -> Result<Vec<Sample>, ApiError> {
 
 fn parse<T: DeserializeOwned>(body: &[u8], what: &str) -> Result<T, ApiError> {
     let body = outpost_shadow::json::without_bom(body);
-    serde_json::from_slice(body)
-        .map_err(|why| ApiError::bad_request(format!("the body is no {what}: {why}")))
+    serde_json::from_slice(body).map_err(|why| unreadable(what, &why))
+}
+
+fn unreadable(what: &str, why: &serde_json::Error) -> ApiError {
+    ApiError::bad_request(format!("the body is no {what}: {why}"))
 }

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use actix_web::web::{Data, ServiceConfig};
 use outpost_actors::broker::Answer;
 use outpost_actors::tree::ChildSpec;
+use outpost_api::features::sinks::SinkStatus;
 use outpost_model::{Meter, Now};
-use outpost_sinks::{Host, ShardWork, Sink, Sinks, View};
+use outpost_sinks::{Host, ShardWork, Sink, Sinks};
 use tokio::sync::Notify;
 use tracing::warn;
 
@@ -94,7 +95,9 @@ impl Feature for SinkFeature {
     }
 
     fn failing(&self) -> BoxFuture<'_, Vec<(String, String)>> {
-        let problem = |view: &View| Some((format!("{ROLE} {}", view.name), view.problem()?));
+        let problem = |view: &SinkStatus| {
+            Some((format!("{ROLE} {}", view.name), outpost_sinks::problem(view)?))
+        };
         Box::pin(async move {
             self.sinks.views().await.unwrap_or_default().iter().filter_map(problem).collect()
         })

@@ -1,31 +1,24 @@
 //! The routes for sinks and their dead letters.
 
-use actix_web::web::{self, Data, Json, Path, Query, ServiceConfig};
-use outpost_sink_formats::DeadLetter;
+use actix_web::HttpResponse;
+use actix_web::web::{self, Data, Path, Query, ServiceConfig};
+use outpost_api::features::devices::Removal;
+use outpost_api::features::sinks::{
+    DeadLetter, DeadLetterPage, DeadLetterSelection, DeadLetters, DeadLettersDropped,
+    DeadLettersRetrying, DropDeadLetters, ListSinks, RemoveSink, RetryDeadLetters, SinkList,
+    SkipSinkMessage, SkippedMessage,
+};
+use outpost_sink_formats::Record;
 use outpost_sinks::Error;
-use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::SinkFeature;
 use crate::http::error::{ApiError, method_not_allowed, within};
+use crate::http::typed::answer;
 
 /// Dead letters in one answer. Lower: more requests for a list; higher: longer answers.
 const LETTERS_PAGE_MAX: usize = 200;
 
-type Reply = Result<Json<Value>, ApiError>;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Page {
-    after: Option<String>,
-}
-
-/// Without an id: all dead letters.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Selection {
-    id: Option<String>,
-}
+type Reply = Result<HttpResponse, ApiError>;
 
 pub(super) fn all(api: &mut ServiceConfig) {
     let only = method_not_allowed;
@@ -51,58 +44,67 @@ pub(super) fn all(api: &mut ServiceConfig) {
 
 async fn list(feature: Data<SinkFeature>) -> Reply {
     let views = within(feature.sinks.views()).await?.map_err(ApiError::unavailable)?;
-    Ok(Json(json!({ "sinks": views })))
+    Ok(answer::<ListSinks>(&SinkList { sinks: views }))
 }
 
 async fn remove(feature: Data<SinkFeature>, name: Path<String>) -> Reply {
     within(feature.sinks.remove(&name)).await??;
-    Ok(Json(json!({ "removed": *name })))
+    Ok(answer::<RemoveSink>(&Removal { removed: name.into_inner() }))
 }
 
 async fn skip(feature: Data<SinkFeature>, name: Path<String>) -> Reply {
     let record = within(feature.sinks.named(&name)?.skip()).await??;
-    Ok(Json(json!({ "skipped": record.id(&feature.node) })))
+    Ok(answer::<SkipSinkMessage>(&SkippedMessage { skipped: record.id(&feature.node) }))
 }
 
-async fn letters(feature: Data<SinkFeature>, name: Path<String>, page: Query<Page>) -> Reply {
+async fn letters(
+    feature: Data<SinkFeature>,
+    name: Path<String>,
+    page: Query<DeadLetterPage>,
+) -> Reply {
     let after = seq(page.after.as_deref())?.unwrap_or(0);
     let sink = feature.sinks.named(&name)?;
     let letters = sink.dead_letters(after, LETTERS_PAGE_MAX)?;
-    let letters: Vec<_> =
-        letters.into_iter().map(|letter| to_json(letter, &feature.node)).collect();
-    // `json!` would copy each payload.
-    let mut answer = json!({ "last_failure": sink.last_failure() });
-    answer["dead_letters"] = letters.into();
-    Ok(Json(answer))
+    let dead_letters =
+        letters.into_iter().map(|one| shown(one.record, one.cause, &feature.node)).collect();
+    // `answer` would copy each payload.
+    Ok(HttpResponse::Ok().json(DeadLetters { dead_letters, last_failure: sink.last_failure() }))
 }
 
-async fn retry(feature: Data<SinkFeature>, name: Path<String>, which: Query<Selection>) -> Reply {
+async fn retry(
+    feature: Data<SinkFeature>,
+    name: Path<String>,
+    which: Query<DeadLetterSelection>,
+) -> Reply {
     let count = within(feature.sinks.named(&name)?.retry(seq(which.id.as_deref())?)).await??;
-    Ok(Json(json!({ "retrying": count })))
+    Ok(answer::<RetryDeadLetters>(&DeadLettersRetrying { retrying: count as u64 }))
 }
 
 async fn drop_letters(
     feature: Data<SinkFeature>,
     name: Path<String>,
-    which: Query<Selection>,
+    which: Query<DeadLetterSelection>,
 ) -> Reply {
     let count =
         within(feature.sinks.named(&name)?.drop_letters(seq(which.id.as_deref())?)).await??;
-    Ok(Json(json!({ "dropped": count })))
+    Ok(answer::<DropDeadLetters>(&DeadLettersDropped { dropped: count as u64 }))
 }
 
 /// The payload stays text, so that the operator sees the rejected bytes.
-fn to_json(DeadLetter { record, cause }: DeadLetter, node: &str) -> Value {
-    let (key, payload) = record.payload_as_text();
-    let mut letter = json!({
-        "id": record.id(node),
-        "time_ms": record.wall_ms,
-        "topic": record.topic,
-        "client_id": record.client_id,
-        "cause": cause,
-    });
-    letter[key] = payload.into();
-    letter
+fn shown(record: Record, cause: String, node: &str) -> DeadLetter {
+    let (payload_text, payload_base64) = match record.payload_as_text() {
+        ("payload_text", text) => (Some(text), None),
+        (_, base64) => (None, Some(base64)),
+    };
+    DeadLetter {
+        id: record.id(node),
+        time_ms: record.wall_ms,
+        topic: record.topic,
+        client_id: record.client_id,
+        cause,
+        payload_text,
+        payload_base64,
+    }
 }
 
 fn seq(id: Option<&str>) -> Result<Option<u64>, ApiError> {

@@ -1,14 +1,18 @@
 //! The routes that list, add and remove modules.
 
 use actix_web::HttpResponse;
-use actix_web::web::{self, Bytes, Data, Json, Path, ServiceConfig};
+use actix_web::web::{self, Bytes, Data, Path, ServiceConfig};
+use outpost_api::features::devices::Removal;
+use outpost_api::features::modules::{
+    AddModule, ListModules, ModuleList, ModuleStatus, RemoveModule, RunningModule, ShowModule,
+};
 use outpost_wasm::rows::{self, Change};
 use outpost_wasm::{Entry, LoadError, Manifest, Module};
-use serde_json::{Value, json};
 
 use super::Modules;
 use crate::http::AuditDetail;
 use crate::http::error::{self, ApiError, Body, BodyMax, method_not_allowed};
+use crate::http::typed::answer;
 
 pub(super) fn all(api: &mut ServiceConfig) {
     let only = method_not_allowed;
@@ -21,15 +25,15 @@ pub(super) fn all(api: &mut ServiceConfig) {
     );
 }
 
-async fn list(modules: Data<Modules>) -> Json<Value> {
+async fn list(modules: Data<Modules>) -> HttpResponse {
     let catalog = modules.current();
     let all: Vec<_> = catalog.entries().iter().map(|(name, one)| describe(name, one)).collect();
     let keys: Vec<_> = modules.settings().trusted().iter().map(ToString::to_string).collect();
-    Json(json!({ "modules": all, "keys": keys }))
+    answer::<ListModules>(&ModuleList { modules: all, keys })
 }
 
-async fn show(modules: Data<Modules>, name: Path<String>) -> Result<Json<Value>, ApiError> {
-    find(&modules, &name).map(Json)
+async fn show(modules: Data<Modules>, name: Path<String>) -> Result<HttpResponse, ApiError> {
+    Ok(answer::<ShowModule>(&find(&modules, &name)?))
 }
 
 async fn add(
@@ -48,18 +52,18 @@ async fn add(
     let admitted = modules.blocking(move |modules| admit(modules, &wanted, &file)).await;
     let (module, change) = admitted.map_err(|why| refusal(&modules, &name, &why))?;
     write(&modules, change).await?;
-    let mut response = HttpResponse::Ok().json(find(&modules, &name)?);
+    let mut response = answer::<AddModule>(&find(&modules, &name)?);
     let Manifest { version, sha256, .. } = module.manifest;
     let detail = format!("version {version} sha256 {sha256} key {}", module.signer);
     response.extensions_mut().insert(AuditDetail(detail));
     Ok(response)
 }
 
-async fn remove(modules: Data<Modules>, name: Path<String>) -> Result<Json<Value>, ApiError> {
+async fn remove(modules: Data<Modules>, name: Path<String>) -> Result<HttpResponse, ApiError> {
     let _changing = modules.0.changing.lock().await;
     find(&modules, &name)?;
     write(&modules, rows::removal(&name)).await?;
-    Ok(Json(json!({ "removed": *name })))
+    Ok(answer::<RemoveModule>(&Removal { removed: name.into_inner() }))
 }
 
 fn admit(
@@ -95,31 +99,29 @@ fn refusal(modules: &Modules, name: &str, why: &LoadError) -> ApiError {
     ApiError::new(status, why.to_string())
 }
 
-fn find(modules: &Modules, name: &str) -> Result<Value, ApiError> {
+fn find(modules: &Modules, name: &str) -> Result<ModuleStatus, ApiError> {
     let found = modules.current().entries().get(name).map(|entry| describe(name, entry));
     found.ok_or_else(|| {
         ApiError::new(404, format!("there is no module {name:?}; `outpost module ls` lists them"))
     })
 }
 
-fn describe(name: &str, entry: &Entry) -> Value {
-    let running = entry.running.as_ref().map(|module| {
-        json!({
-            "version": module.manifest.version,
-            "abi": module.manifest.abi,
-            "export": module.manifest.export,
-            "sha256": module.manifest.sha256,
-            "code_bytes": module.code_bytes,
-            "signer": module.signer.to_string(),
-            "calls": module.counts.calls(),
-            "failures": module.counts.failures(),
-        })
+fn describe(name: &str, entry: &Entry) -> ModuleStatus {
+    let running = entry.running.as_ref().map(|module| RunningModule {
+        version: module.manifest.version,
+        abi: module.manifest.abi.name().to_owned(),
+        export: module.manifest.export.clone(),
+        sha256: module.manifest.sha256.to_string(),
+        code_bytes: module.code_bytes as u64,
+        signer: module.signer.to_string(),
+        calls: module.counts.calls(),
+        failures: module.counts.failures(),
     });
-    json!({
-        "name": name,
-        "state": entry.state(),
-        "latest": entry.latest,
-        "reason": entry.rejection.as_ref().map(ToString::to_string),
-        "running": running,
-    })
+    ModuleStatus {
+        name: name.to_owned(),
+        state: entry.state().to_owned(),
+        latest: entry.latest,
+        reason: entry.rejection.as_ref().map(ToString::to_string),
+        running,
+    }
 }
