@@ -3,6 +3,8 @@
 use std::fmt::Write;
 
 use clap::{Args, Subcommand};
+use outpost_api::Route as _;
+use outpost_api::features::bridges::{BridgeInfo, BridgeList, ListBridges};
 use serde_json::Value;
 
 use super::api::Api;
@@ -52,18 +54,23 @@ impl Bridge {
     pub fn run(self) -> Result<(), Failure> {
         let text = match self.verb {
             Verb::Ls(ls) => {
-                let body = ls.api.get("/api/v1/bridges")?;
-                if ls.json { format!("{body:#}\n") } else { table(&body, Paint::for_stdout()) }
+                let reply = ls.api.fetch(ListBridges::call())?;
+                if ls.json {
+                    return reply.print();
+                }
+                table(&reply.read()?.bridges, Paint::for_stdout())
             }
             Verb::Show(show) => {
-                let body = show.api.get("/api/v1/bridges")?;
-                let one = bridges(&body).iter().find(|one| one["name"] == show.name.as_str());
-                let one = one.ok_or_else(|| {
-                    Failure::new(format!(
-                        "there is no bridge {:?}; `outpost bridge ls` lists them",
-                        show.name
-                    ))
-                })?;
+                let reply = show.api.fetch(ListBridges::call())?;
+                let at = reply.read()?.bridges.iter().position(|one| one.name == show.name);
+                let one = at.and_then(|at| BridgeList::entries(&reply.json).get(at)).ok_or_else(
+                    || {
+                        Failure::new(format!(
+                            "there is no bridge {:?}; `outpost bridge ls` lists them",
+                            show.name
+                        ))
+                    },
+                )?;
                 if show.json { format!("{one:#}\n") } else { page(one) }
             }
         };
@@ -71,12 +78,7 @@ impl Bridge {
     }
 }
 
-fn bridges(body: &Value) -> &[Value] {
-    body["bridges"].as_array().map_or(&[], Vec::as_slice)
-}
-
-fn table(body: &Value, paint: Paint) -> String {
-    let bridges = bridges(body);
+fn table(bridges: &[BridgeInfo], paint: Paint) -> String {
     if bridges.is_empty() {
         return "no bridge is configured; [[bridge]] in the configuration makes one\n".to_owned();
     }
@@ -85,31 +87,25 @@ fn table(body: &Value, paint: Paint) -> String {
         "BRIDGE", "ADDRESS", "STATE", "QUEUED", "OLDEST s", "SENT", "ACKED", "TAKEN", "LAST ERROR"
     );
     for one in bridges {
-        let text = |key: &str| one[key].as_str().unwrap_or("–").to_owned();
-        let state = format!("{:<10}", text("state"));
-        let state =
-            if one["state"] == "connected" { paint.good(&state) } else { paint.bad(&state) };
-        let oldest = one["oldest_ms"].as_u64().map_or("–".into(), |ms| (ms / 1000).to_string());
+        let (state, is_connected) = (format!("{:<10}", one.state), one.state == "connected");
+        let state = if is_connected { paint.good(&state) } else { paint.bad(&state) };
+        let oldest = one.oldest_ms.map_or("–".into(), |ms| (ms / 1000).to_string());
         // While the link is up, its problem is more useful than the last error.
-        let problem = one["problem"].as_str().filter(|_| one["state"] == "connected");
-        let mut error = problem.map_or_else(|| text("last_error"), str::to_owned);
-        if let Some(ms) = one["next_attempt_ms"].as_u64() {
+        let problem = one.problem.as_deref().filter(|_| is_connected);
+        let mut error = problem.or(one.last_error.as_deref()).unwrap_or("–").to_owned();
+        if let Some(ms) = one.next_attempt_ms {
             let _ = write!(error, " (again in {ms} ms)");
         }
         let _ = writeln!(
             out,
             "{:<16} {:<28} {state} {:>9} {oldest:>9} {:>10} {:>10} {:>10}  {error}",
-            text("name"),
-            text("address"),
-            one["queued"].to_string(),
-            one["sent"].to_string(),
-            one["acked"].to_string(),
-            one["taken"].to_string(),
+            one.name, one.address, one.queued, one.sent, one.acked, one.taken,
         );
     }
     out
 }
 
+/// Every field that the node has sent.
 fn page(one: &Value) -> String {
     let mut out = String::new();
     for (key, value) in one.as_object().into_iter().flatten() {
@@ -128,6 +124,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
+    /// The answer lacks fields, like that of an older node.
     #[test]
     fn bridges_stand_in_a_table() {
         let body = json!({ "bridges": [
@@ -144,6 +141,7 @@ cloud            broker:8883                  connected          0         –  
 site             10.0.0.9:1883                waiting           12        65          0          0          0  no answer (again in 900 ms)
 up               10.0.0.8:1883                connected          0         –          0          0          0  refused
 ";
-        assert_eq!(table(&body, Paint::off()), expected);
+        let list: BridgeList = crate::call::read(&body).unwrap();
+        assert_eq!(table(&list.bridges, Paint::off()), expected);
     }
 }

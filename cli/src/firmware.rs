@@ -4,11 +4,14 @@ mod add;
 pub mod signing;
 mod upload;
 
-use clap::{Args, Subcommand};
-use outpost_node::system::clock::utc;
-use serde_json::Value;
+use std::collections::BTreeMap;
 
-use super::api::{Api, Method, accepted, encoded};
+use clap::{Args, Subcommand};
+use outpost_api::Route as _;
+use outpost_api::features::firmware::{ListReleases, ReleaseInfo, ReleaseList, RemoveRelease};
+use outpost_node::system::clock::utc;
+
+use super::api::Api;
 use super::client::printable;
 use super::failure::Failure;
 use super::finding::size;
@@ -70,36 +73,39 @@ impl Firmware {
 
 impl Ls {
     fn run(&self) -> Result<(), Failure> {
-        let mut answer = self.api.get("/api/v1/firmware")?;
-        if let (Some(wanted), Some(Value::Array(releases))) =
-            (&self.release, answer.get_mut("releases"))
-        {
-            releases.retain(|release| release["id"] == *wanted || release["name"] == *wanted);
-            if releases.is_empty() {
+        let mut reply = self.api.fetch(ListReleases::call())?;
+        let ReleaseList { mut releases, url, .. } = reply.read()?;
+        if let Some(wanted) = &self.release {
+            let entries = releases.into_iter().zip(ReleaseList::entries(&reply.json).to_vec());
+            let (kept, json): (Vec<_>, Vec<_>) =
+                entries.filter(|(one, _)| one.id == *wanted || one.name == *wanted).unzip();
+            if kept.is_empty() {
                 return Err(Failure::new(
                     outpost_images::Error::UnknownRelease(wanted.clone()).to_string(),
                 ));
             }
+            (releases, reply.json[ReleaseList::LIST]) = (kept, json.into());
         }
         if self.json {
-            return output::print(&format!("{answer:#}\n"));
+            return reply.print();
         }
-        let releases = items(&answer["releases"]);
         if self.urls {
-            let base = answer["url"].as_str().map_or(self.api.endpoint()?.url, printable);
-            let mut files = releases.iter().flat_map(|release| items(&release["files"]));
+            let base = url.as_deref().map_or(self.api.endpoint()?.url, printable);
+            let mut files = releases.iter().flat_map(|release| &release.files);
             return files
-                .try_for_each(|file| output::print(&format!("{base}{}\n", text(&file["path"]))));
+                .try_for_each(|file| output::print(&format!("{base}{}\n", printable(&file.path))));
         }
         let mut rows = vec![
             ["RELEASE", "STATE", "SIZE", "FOR", "FLOOR", "EXPIRES", "SIGNED BY"].map(str::to_owned),
         ];
         rows.extend(releases.iter().map(row));
         output::print(&output::columns(&rows, Paint::for_stdout()))?;
-        let mut withheld = releases.iter().filter(|release| release["reason"].is_string());
-        withheld.try_for_each(|release| {
-            output::print(&format!("{}: {}\n", text(&release["id"]), text(&release["reason"])))
-        })
+        for ReleaseInfo { id, reason, .. } in &releases {
+            if let Some(reason) = reason {
+                output::print(&format!("{}: {}\n", printable(id), printable(reason)))?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -108,38 +114,33 @@ impl Rm {
         if !self.release.contains('@') {
             return Err(Failure::usage("name the release with its version, like pump-os@1.0"));
         }
-        accepted(self.api.ask(
-            Method::Delete,
-            &format!("/api/v1/firmware/releases/{}", encoded(&self.release)),
-        )?)?;
+        self.api.fetch(RemoveRelease::call().at(&self.release))?;
         output::print(&format!("removed {}\n", self.release))
     }
 }
 
-fn row(release: &Value) -> [String; 7] {
-    let [bytes, held] =
-        ["bytes", "held_bytes"].map(|name| release[name].as_u64().unwrap_or_default());
-    let state = match text(&release["state"]) {
+fn row(release: &ReleaseInfo) -> [String; 7] {
+    let state = match printable(&release.state) {
         state if state == "incomplete" => {
-            format!("{state} ({} %)", held.saturating_mul(100) / bytes.max(1))
+            format!("{state} ({} %)", release.held_bytes.saturating_mul(100) / release.bytes.max(1))
         }
         state => state,
     };
     [
-        text(&release["id"]),
+        printable(&release.id),
         state,
-        size(bytes),
-        devices(&release["for"]),
-        text(&release["floor"]),
-        date(release["expires_s"].as_u64()),
-        joined(&release["signers"]),
+        size(release.bytes),
+        devices(&release.requires),
+        printable(release.floor.as_deref().unwrap_or("-")),
+        date(release.expires_s),
+        printable(&release.signers.join(",")),
     ]
 }
 
-fn devices(requires: &Value) -> String {
-    let attributes = requires.as_object().into_iter().flatten();
-    let words: Vec<_> = attributes
-        .map(|(name, values)| format!("{}={}", printable(name), joined(values)))
+fn devices(requires: &BTreeMap<String, Vec<String>>) -> String {
+    let words: Vec<_> = requires
+        .iter()
+        .map(|(name, values)| printable(&format!("{name}={}", values.join(","))))
         .collect();
     if words.is_empty() { "any device".to_owned() } else { words.join(" ") }
 }
@@ -148,16 +149,4 @@ fn date(seconds: Option<u64>) -> String {
     seconds.map_or("never".to_owned(), |seconds| {
         format!("{:.16}Z", utc(seconds.saturating_mul(1_000)))
     })
-}
-
-fn joined(list: &Value) -> String {
-    items(list).iter().map(text).collect::<Vec<_>>().join(",")
-}
-
-fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
-}
-
-fn text(value: &Value) -> String {
-    printable(value.as_str().unwrap_or("-"))
 }

@@ -1,12 +1,13 @@
 //! `outpost hardware`: shows the hardware devices of a running node, and retries a paused one.
 
 use clap::{Args, Subcommand};
+use outpost_api::Route as _;
+use outpost_api::features::hardware::{HardwareResource, ListHardware, RetryHardware};
 use serde_json::Value;
 
-use super::api::{Api, Method, accepted, encoded};
-use super::cluster::list;
+use super::api::Api;
 use super::failure::Failure;
-use super::output::{self, Paint};
+use super::output::{self, Paint, one_line};
 
 /// Show the pins, sensors and field devices of a node
 #[derive(Debug, Args)]
@@ -46,44 +47,32 @@ impl Hardware {
 }
 
 fn ls(api: &Api, json: bool) -> Result<(), Failure> {
-    let answer = api.get("/api/v1/hardware")?;
+    let reply = api.fetch(ListHardware::call())?;
     if json {
-        return output::print(&format!("{answer:#}\n"));
+        return reply.print();
     }
     let mut rows = vec![["NAME", "DRIVER", "PORT", "STATE", "DETAIL"].map(str::to_owned)];
-    for device in list(&answer["devices"]) {
-        let [name, driver, port, state, cause] =
-            ["name", "driver", "port", "state", "cause"].map(|key| text(&device[key]));
-        rows.push([
-            name,
-            driver,
-            port,
-            state,
-            if cause.is_empty() { values(device) } else { cause },
-        ]);
+    for device in reply.read()?.devices {
+        let cause = device.cause.filter(|cause| !cause.is_empty());
+        let detail = cause.unwrap_or_else(|| values(&device.resources));
+        let cells = [device.name, device.driver, device.port, device.state, detail];
+        rows.push(cells.map(|cell| one_line(&cell)));
     }
     output::print(&output::columns(&rows, Paint::for_stdout()))
 }
 
-fn values(device: &Value) -> String {
-    let read = list(&device["resources"]).filter(|resource| !resource["value"].is_null());
+fn values(resources: &[HardwareResource]) -> String {
     let words =
-        read.map(|resource| ["name", "value", "unit"].map(|key| text(&resource[key])).join(" "));
+        resources.iter().filter_map(|HardwareResource { name, value, unit, .. }| match value {
+            Value::Null => None,
+            Value::String(text) => Some(format!("{name} {text} {unit}")),
+            other => Some(format!("{name} {other} {unit}")),
+        });
     words.map(|words| words.trim_end().to_owned()).collect::<Vec<_>>().join(", ")
 }
 
-/// Text from a serial line must not control the terminal.
-pub(crate) fn text(value: &Value) -> String {
-    match value {
-        Value::Null => String::new(),
-        Value::String(text) => text.replace(char::is_control, " "),
-        other => other.to_string(),
-    }
-}
-
 fn retry(api: &Api, name: &str) -> Result<(), Failure> {
-    let path = format!("/api/v1/hardware/{}/retry", encoded(name));
-    let is_retried = accepted(api.ask(Method::Post(&[]), &path)?)?["retried"] == true;
+    let is_retried = api.call(RetryHardware::call().at(name))?.retried;
     let result = if is_retried { "is tried again" } else { "has no pause that can end" };
     output::print(&format!("{name} {result}; see `outpost hardware ls`\n"))
 }

@@ -3,14 +3,21 @@
 mod show;
 
 use clap::{Args, Subcommand};
+use outpost_api::features::devices::Removal;
+use outpost_api::features::rollouts::{
+    AdvanceRollout, CancelRollout, CancelRolloutQuery, ForgetRolloutDevice, ListRolloutDevices,
+    ListRollouts, NewRollout, PauseRollout, RemoveRollout, ResumeRollout, RolloutDevicePage,
+    RolloutDeviceQuery, RolloutList, RolloutStatus, ShowRollout, StartRollout, UndoRollout,
+    UndoRolloutQuery,
+};
+use outpost_api::{Call, Route};
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::api::{Api, Method, accepted, encoded};
-use crate::cluster::{list, text};
+use crate::api::Api;
+use crate::call::read;
 use crate::failure::Failure;
 use crate::output;
-
-const PATH: &str = "/api/v1/rollouts";
 
 /// Update devices in waves that stop by themselves
 #[derive(Debug, Args)]
@@ -43,7 +50,7 @@ enum Verb {
     /// Open the next wave now
     #[command(after_help = "Example:\n  outpost rollout advance pump-os-2-0")]
     Advance(Named),
-    /// End a rollout for good
+    /// End a rollout permanently
     #[command(after_help = "Example:\n  outpost rollout cancel pump-os-2-0")]
     Cancel {
         /// Also ask devices that have started to give up
@@ -145,96 +152,97 @@ impl Rollout {
     pub fn run(self) -> Result<(), Failure> {
         match self.verb {
             Verb::Start(start) => start.run(),
-            Verb::Ls(node) => node.print(&node.api.get(PATH)?, show::rollouts),
+            Verb::Ls(node) => node.ask(ListRollouts::call(), show::rollouts),
             Verb::Status(status) => status.run(),
-            Verb::Pause(rollout) => rollout.post("pause"),
-            Verb::Resume(rollout) => rollout.post("resume"),
-            Verb::Advance(rollout) => rollout.post("advance"),
-            Verb::Cancel { force, rollout } => rollout.post(&format!("cancel?force={force}")),
-            Verb::Undo { to: None, rollout } => rollout.post("undo"),
-            Verb::Undo { to: Some(to), rollout } => {
-                rollout.post(&format!("undo?to={}", encoded(&to)))
+            Verb::Pause(rollout) => rollout.steer(PauseRollout::call()),
+            Verb::Resume(rollout) => rollout.steer(ResumeRollout::call()),
+            Verb::Advance(rollout) => rollout.steer(AdvanceRollout::call()),
+            Verb::Cancel { force, rollout } => {
+                rollout.steer(CancelRollout::call().query(&CancelRolloutQuery { force }))
             }
-            Verb::Rm(Named { name, node }) => node.delete(&path(&name)),
+            Verb::Undo { to, rollout } => {
+                rollout.steer(UndoRollout::call().query(&UndoRolloutQuery { to }))
+            }
+            Verb::Rm(Named { name, node }) => node.ask(RemoveRollout::call().at(&name), removed),
             Verb::Forget { device, node } => {
-                node.delete(&format!("/api/v1/devices/{}/rollouts", encoded(&device)))
+                node.ask(ForgetRolloutDevice::call().at(&device), removed)
             }
         }
     }
 }
 
 impl Start {
-    fn run(&self) -> Result<(), Failure> {
-        let body = json!({
-            "release": self.release,
-            "name": self.name,
-            "devices": self.device,
-            "groups": self.group,
-            "waves": self.waves,
-            "soak_s": self.soak,
-            "return_s": self.return_within,
-            "timeout_s": self.timeout,
-            "failure_percent": self.tolerate,
-            "stop_after": self.stop_after,
-            "per_minute": self.per_minute,
-        });
-        self.node.post(PATH, body.to_string().as_bytes())
+    fn run(self) -> Result<(), Failure> {
+        let new = NewRollout {
+            release: self.release,
+            name: self.name,
+            devices: self.device,
+            groups: self.group,
+            waves: self.waves,
+            soak_s: self.soak,
+            return_s: self.return_within,
+            timeout_s: self.timeout,
+            failure_percent: self.tolerate,
+            stop_after: self.stop_after,
+            per_minute: self.per_minute,
+        };
+        self.node.ask(StartRollout::call().json(&new), show::rollout)
     }
 }
 
 impl Status {
     fn run(self) -> Result<(), Failure> {
         let api = &self.node.api;
-        let rollout = match &self.name {
-            Some(name) => api.get(&path(name))?,
-            None => list(&api.get(PATH)?["rollouts"])
-                .next()
-                .cloned()
-                .ok_or_else(|| Failure::new(show::NONE))?,
+        let rollout = if let Some(name) = &self.name {
+            api.fetch(ShowRollout::call().at(name))?.json
+        } else {
+            let all = api.fetch(ListRollouts::call())?.json;
+            RolloutList::entries(&all).first().cloned().ok_or_else(|| Failure::new(show::NONE))?
         };
-        let only = match self.devices.as_deref() {
-            None => return self.node.print(&rollout, show::rollout),
-            Some("all") => String::new(),
-            Some(class) => format!("&only={class}"),
-        };
-        let (mut devices, mut next) = (Vec::new(), Some(String::new()));
-        while let Some(after) = next {
-            let page =
-                api.get(&format!("{}/devices?after={after}{only}", path(text(&rollout["name"]))))?;
-            devices.extend(list(&page["devices"]).cloned());
-            next = page["next"].as_str().map(encoded);
+        let Some(which) = self.devices else { return self.node.print(&rollout, show::rollout) };
+        let name = read::<RolloutStatus>(&rollout)?.name;
+        let only = Some(which).filter(|which| which != "all");
+        let (mut devices, mut query) =
+            (Vec::new(), RolloutDeviceQuery { only, after: None, limit: None });
+        loop {
+            let reply = api.fetch(ListRolloutDevices::call().at(&name).query(&query))?;
+            devices.extend_from_slice(RolloutDevicePage::entries(&reply.json));
+            query.after = reply.read()?.next;
+            if query.after.is_none() {
+                return self
+                    .node
+                    .print(&json!({ (RolloutDevicePage::LIST): devices }), show::devices);
+            }
         }
-        self.node.print(&json!({ "devices": devices }), show::devices)
     }
 }
 
 impl Named {
-    fn post(&self, verb: &str) -> Result<(), Failure> {
-        self.node.post(&format!("{}/{verb}", path(&self.name)), &[])
+    fn steer<R: Route<Answer = RolloutStatus>>(&self, call: Call<R>) -> Result<(), Failure> {
+        self.node.ask(call.at(&self.name), show::rollout)
     }
 }
 
 impl Node {
-    fn post(&self, path: &str, body: &[u8]) -> Result<(), Failure> {
-        let rollout = match self.api.ask(Method::Post(body), path)? {
-            (201, rollout) => rollout,
-            answer => accepted(answer)?,
-        };
-        self.print(&rollout, show::rollout)
+    fn ask<R: Route<Answer: DeserializeOwned>>(
+        &self,
+        call: Call<R>,
+        show: fn(&R::Answer) -> String,
+    ) -> Result<(), Failure> {
+        self.print(&self.api.fetch(call)?.json, show)
     }
 
-    fn delete(&self, path: &str) -> Result<(), Failure> {
-        let answer = accepted(self.api.ask(Method::Delete, path)?)?;
-        self.print(&answer, |answer| format!("removed {}\n", text(&answer["removed"])))
-    }
-
-    fn print(&self, answer: &Value, show: fn(&Value) -> String) -> Result<(), Failure> {
-        output::print(&if self.json { format!("{answer:#}\n") } else { show(answer) })
+    fn print<T: DeserializeOwned>(
+        &self,
+        answer: &Value,
+        show: fn(&T) -> String,
+    ) -> Result<(), Failure> {
+        output::print(&if self.json { format!("{answer:#}\n") } else { show(&read(answer)?) })
     }
 }
 
-fn path(name: &str) -> String {
-    format!("{PATH}/{}", encoded(name))
+fn removed(answer: &Removal) -> String {
+    format!("removed {}\n", answer.removed)
 }
 
 fn percent(text: &str) -> Result<f64, &'static str> {

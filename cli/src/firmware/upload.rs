@@ -6,10 +6,11 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use outpost_images::Missing;
+use outpost_api::Route as _;
+use outpost_api::features::firmware::{AddRelease, FirmwareSlice, MissingFile, UploadFirmware};
 use outpost_release::{Digest, PIECE_BYTES};
 
-use crate::api::{Api, Method, accepted};
+use crate::api::Api;
 use crate::failure::Failure;
 use crate::finding::size;
 
@@ -25,7 +26,8 @@ pub fn run(api: &Api, envelope: &[u8], paths: &BTreeMap<Digest, PathBuf>) -> Res
     let (mut missing, mut attempts) = (announce(api, envelope)?, 0);
     while let Some(file) = missing.first() {
         let lacking = || Failure::new(format!("the node lacks {}; give that file too", file.name));
-        let broken = send(api, file, paths.get(&file.sha256).ok_or_else(lacking)?)?;
+        let path = file.sha256.parse::<Digest>().ok().and_then(|sha256| paths.get(&sha256));
+        let broken = send(api, file, path.ok_or_else(lacking)?)?;
         let left = announce(api, envelope).map_err(|why| why.and(RESUME))?;
         attempts = if left == missing { attempts + 1 } else { 0 };
         if attempts == ATTEMPTS {
@@ -39,32 +41,27 @@ pub fn run(api: &Api, envelope: &[u8], paths: &BTreeMap<Digest, PathBuf>) -> Res
 }
 
 /// No missing file: the release is stored.
-fn announce(api: &Api, envelope: &[u8]) -> Result<Vec<Missing>, Failure> {
-    let answer = match api.ask(Method::Post(envelope), "/api/v1/firmware/releases")? {
-        (201 | 202, answer) => answer,
-        refused => accepted(refused)?,
-    };
-    serde_json::from_value(answer["missing"].clone())
-        .map_err(|why| Failure::new(format!("cannot read the node's answer: {why}")))
+fn announce(api: &Api, envelope: &[u8]) -> Result<Vec<MissingFile>, Failure> {
+    Ok(api.call(AddRelease::call().bytes(envelope))?.missing)
 }
 
 /// `Ok(Some(_))`: the connection broke.
-fn send(api: &Api, file: &Missing, path: &Path) -> Result<Option<Failure>, Failure> {
+fn send(api: &Api, file: &MissingFile, path: &Path) -> Result<Option<Failure>, Failure> {
     let unreadable = |why| Failure::new(format!("cannot read {}: {why}", path.display()));
     let content = std::fs::File::open(path).map_err(unreadable)?;
-    let (mut offset, mut slice_bytes, mut slice) = (file.offset, PIECE_BYTES, Vec::new());
+    let (mut offset, mut slice_bytes) = (file.offset, PIECE_BYTES);
     if offset > 0 {
         eprintln!("{}: resuming at {} of {}", file.name, size(offset), size(file.size));
     }
     while offset < file.size {
         let (end, began) = (file.size.min(offset.saturating_add(slice_bytes)), Instant::now());
-        slice.resize((end - offset) as usize, 0);
+        let mut slice = vec![0; (end - offset) as usize];
         content.read_exact_at(&mut slice, offset).map_err(unreadable)?;
-        match api.ask(
-            Method::Put(&slice),
-            &format!("/api/v1/firmware/files/{}?offset={offset}&end={end}", file.sha256),
-        ) {
-            Ok(answer) => accepted(answer)?,
+        let call = UploadFirmware::call()
+            .at(&file.sha256)
+            .query(&FirmwareSlice { offset, end: Some(end) });
+        match api.attempt(call.bytes(slice)) {
+            Ok(reply) => reply.accepted()?,
             Err(broken) => return Ok(Some(broken)),
         };
         offset = end;

@@ -23,6 +23,7 @@ pub use error::Error;
 pub use exchange::Link;
 pub use images::{Images, Settings};
 pub use outpost_release::catalog::Withheld;
+pub use report::{Inventory, Listed};
 pub use upload::{Change, Missing};
 
 /// Runs work that waits for the disk. It runs to its end even if its caller is cancelled.

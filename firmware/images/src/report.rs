@@ -1,20 +1,42 @@
 //! The list of releases, figures, problems and the log lines of limits.
 
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use outpost_flow::log_limit::LimitNotices;
 use outpost_model::Meter;
 use outpost_release::catalog::{Entry, Withheld};
-use outpost_release::{Digest, File};
+use outpost_release::{Digest, PublicKey, Release};
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 use tracing::{info, warn};
 
 use crate::error::REASONS;
 use crate::{Error, Images, Link};
 
 const STATES: [&str; 5] = ["ready", "incomplete", "expired", "below_floor", "untrusted"];
+
+/// The releases on this node, and the use of its store.
+#[derive(Debug)]
+pub struct Inventory {
+    /// In the order of names and versions.
+    pub releases: Vec<Listed>,
+    pub stored_bytes: u64,
+    pub store_bytes_max: u64,
+    pub downloads: u64,
+}
+
+/// A release with its state on this node.
+#[derive(Debug)]
+pub struct Listed {
+    pub id: String,
+    pub release: Arc<Release>,
+    pub signers: Vec<PublicKey>,
+    pub state: &'static str,
+    /// The reason why the release is not offered.
+    pub reason: Option<String>,
+    pub held_bytes: u64,
+}
 
 #[derive(Default)]
 pub(crate) struct Counters {
@@ -33,8 +55,7 @@ pub(crate) struct Counters {
 }
 
 impl Images {
-    /// The answer to `GET /api/v1/firmware`.
-    pub fn list(&self, wall_ms: u64) -> Value {
+    pub fn inventory(&self, wall_ms: u64) -> Inventory {
         let catalog = self.catalog();
         let mut entries: Vec<_> = catalog.entries.iter().collect();
         entries.sort_by(|(_, Entry { release: a, .. }), (_, Entry { release: b, .. })| {
@@ -42,15 +63,12 @@ impl Images {
                 .cmp(&b.name)
                 .then_with(|| outpost_release::compare_versions(&a.version, &b.version))
         });
-        json!({
-            "releases": entries.iter().map(|(id, entry)| self.show(id, entry, wall_ms)).collect::<Value>(),
-            "keys": catalog.trust.keys.iter().map(ToString::to_string).collect::<Value>(),
-            "url": self.base_url(),
-            "signatures_min": catalog.trust.signatures_min,
-            "stored_bytes": self.0.counters.stored_bytes.load(Relaxed),
-            "store_bytes_max": self.0.settings.read().store_bytes_max,
-            "downloads": self.0.counters.downloads.load(Relaxed),
-        })
+        Inventory {
+            releases: entries.iter().map(|(id, entry)| self.listed(id, entry, wall_ms)).collect(),
+            stored_bytes: self.0.counters.stored_bytes.load(Relaxed),
+            store_bytes_max: self.0.settings.read().store_bytes_max,
+            downloads: self.0.counters.downloads.load(Relaxed),
+        }
     }
 
     /// Files that are damaged or have no room, each with the cause.
@@ -121,26 +139,18 @@ impl Images {
         self.0.counters.notices.lock().admit(notice, self.now_ms())
     }
 
-    fn show(&self, id: &str, Entry { release, signers }: &Entry, wall_ms: u64) -> Value {
+    fn listed(&self, id: &str, Entry { release, signers }: &Entry, wall_ms: u64) -> Listed {
         let withheld = self.offerable(id, wall_ms).err();
         let problem = release.files.iter().find_map(|file| self.blob(file.sha256)?.problem());
         let problem = problem.filter(|_| withheld == Some(Withheld::Incomplete));
-        let file = |file: &File| json!({ "name": file.name, "size": file.size, "sha256": file.sha256, "public": file.public, "path": self.path(file) });
-        json!({
-            "id": id,
-            "name": release.name,
-            "version": release.version,
-            "for": release.requires,
-            "floor": release.floor,
-            "expires_s": release.expires_s,
-            "signed_s": release.signed_s,
-            "signers": signers.iter().flatten().map(ToString::to_string).collect::<Value>(),
-            "state": STATES[state(withheld.as_ref())],
-            "reason": problem.or(withheld.map(|why| why.to_string())),
-            "bytes": release.bytes(),
-            "held_bytes": release.files.iter().map(|file| self.held(file)).sum::<u64>(),
-            "files": release.files.iter().map(file).collect::<Value>(),
-        })
+        Listed {
+            id: id.to_owned(),
+            release: Arc::clone(release),
+            signers: signers.iter().flatten().copied().collect(),
+            state: STATES[state(withheld.as_ref())],
+            reason: problem.or(withheld.map(|why| why.to_string())),
+            held_bytes: release.files.iter().map(|file| self.held(file)).sum(),
+        }
     }
 }
 

@@ -22,7 +22,7 @@ const STALL: Duration = Duration::from_secs(30);
 pub type Change = (String, Option<Bytes>);
 
 /// A file that must be uploaded from `offset` on.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Missing {
     pub name: String,
     pub sha256: Digest,

@@ -52,7 +52,7 @@ impl Sinks {
             if view.queued == 0 && view.dead_letters == 0 {
                 self.close(&view.name, false).await?;
             } else {
-                warn!("sink {}: {}", view.name, removal(&view));
+                warn!("sink {}: {}", view.name, removal(view));
             }
         }
         Ok(())

@@ -27,9 +27,9 @@ use actix_web::web::{self, Data, ServiceConfig};
 use outpost_actors::ports::BRIDGE_CLIENTS;
 use outpost_actors::shard::{Probe, SessionView};
 use outpost_actors::tree::ChildSpec;
+use outpost_api::features::bridges::{BridgeInfo, BridgeList, ListBridges};
 use outpost_model::Meter;
 use outpost_store::disk::DiskStore;
-use serde_json::json;
 use tracing::{info, warn};
 
 use crate::config::{Bridge, Checks, Config};
@@ -38,10 +38,11 @@ use crate::health::certificates::Validity;
 use crate::http::BoxFuture;
 use crate::http::error::{ApiError, method_not_allowed, within};
 use crate::http::policy::Policy;
+use crate::http::typed::answer;
 use crate::mqtt::data_thread::{Command, DataThreadHandle};
 use crate::outbound::broker::SettingsError;
 use settings::Settings;
-pub use status::{BridgeInfo, Status};
+pub use status::Status;
 
 pub(crate) const ROLE: &str = "bridge";
 
@@ -193,7 +194,7 @@ impl Feature for Bridges {
 /// `GET /api/v1/bridges`.
 async fn list(bridges: Data<Bridges>) -> Result<HttpResponse, ApiError> {
     let bridges = within(bridges.show()).await?;
-    Ok(HttpResponse::Ok().json(json!({ "bridges": bridges })))
+    Ok(answer::<ListBridges>(&BridgeList { bridges }))
 }
 
 fn settings(bridge: &Bridge, node: &Context<'_>) -> Result<Settings, Vec<SettingsError>> {

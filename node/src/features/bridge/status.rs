@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::mem::Discriminant;
 
 use outpost_actors::shard::SessionView;
+use outpost_api::features::bridges::BridgeInfo;
 use outpost_bridge::{Counts, Fault};
 use outpost_model::Meter;
 use outpost_mqtt::error::DecodeError;
 use parking_lot::Mutex;
-use serde::Serialize;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -44,67 +44,6 @@ struct Inner {
     counts: Counts,
     /// For each kind of fault the time of its last log line, and the number of faults since.
     reported: HashMap<Discriminant<Fault>, (Option<u64>, u64)>,
-}
-
-/// A bridge in `outpost bridge` and `/api/v1/bridges`.
-#[derive(Debug, Clone, Serialize)]
-pub struct BridgeInfo {
-    pub name: String,
-    /// The other broker.
-    pub address: String,
-    /// The client id at the other broker.
-    pub remote_clientid: String,
-    /// `connected`, `connecting` or `waiting`.
-    pub state: &'static str,
-    /// Seconds since the link came up.
-    pub connected_s: Option<u64>,
-    /// Milliseconds until the next attempt.
-    pub next_attempt_ms: Option<u64>,
-    /// The cause of the last failure.
-    pub last_error: Option<String>,
-    /// A lasting problem with some messages or with the link, and its remedy.
-    pub problem: Option<String>,
-    /// Attempts to connect.
-    pub attempts: u64,
-    /// Successful attempts.
-    pub links: u64,
-    /// Messages that wait for the other broker.
-    pub queued: u32,
-    pub queued_bytes: u64,
-    /// The queue is full, and publishers are held back.
-    pub full: bool,
-    /// Age of the oldest message, milliseconds.
-    pub oldest_ms: Option<u64>,
-    /// Messages sent, including repetitions.
-    pub sent: u64,
-    /// Messages that the other broker has acknowledged.
-    pub acked: u64,
-    /// Messages that the other broker refused for good.
-    pub refused: u64,
-    /// Messages that are too large for the other broker.
-    pub too_large: u64,
-    /// Messages received from the other broker.
-    pub received: u64,
-    /// Received messages that are on disk and acknowledged.
-    pub taken: u64,
-    /// Our own messages that came back and were dropped.
-    pub echoes: u64,
-    /// Messages that match no rule.
-    pub unmatched: u64,
-    /// Retained messages dropped in favour of a change on the other side.
-    pub superseded: u64,
-    /// Retained messages of the other broker that did not fit into this node's limit.
-    pub not_retained: u64,
-    /// Dropped messages of the other broker that this node does not accept, most often because of their size.
-    pub unreadable: u64,
-    /// Retained messages sent without proof that the other broker has them.
-    pub unconfirmed: usize,
-    /// Messages sent and not acknowledged.
-    pub in_flight: usize,
-    /// The limit of such messages.
-    pub window: usize,
-    /// Recent time of an acknowledgement.
-    pub rtt_ms: u64,
 }
 
 impl Inner {
@@ -255,7 +194,8 @@ impl Status {
                 (Some(_), _) => "connected",
                 (None, Some(_)) => "waiting",
                 (None, None) => "connecting",
-            },
+            }
+            .to_owned(),
             connected_s: inner.connected_ms.map(|ms| now.mono_ms.saturating_sub(ms) / 1000),
             next_attempt_ms: inner.next_attempt_ms.map(|ms| ms.saturating_sub(now.mono_ms)),
             last_error: inner.last_error.clone(),

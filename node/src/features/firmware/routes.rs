@@ -3,30 +3,26 @@
 use std::future::ready;
 use std::time::Duration;
 
+use actix_web::http::ConnectionType;
 use actix_web::http::header::{CONTENT_RANGE, ContentRangeSpec};
-use actix_web::http::{ConnectionType, StatusCode};
-use actix_web::web::{self, Data, Json, Path, Payload, Query, ServiceConfig};
+use actix_web::web::{self, Data, Path, Payload, Query, ServiceConfig};
 use actix_web::{HttpRequest, HttpResponse};
 use futures_util::StreamExt as _;
-use outpost_images::{Change, Error};
-use outpost_release::Digest;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use outpost_api::features::devices::Removal;
+use outpost_api::features::firmware::{
+    AddRelease, AnnouncedRelease, FirmwareSlice, ListReleases, MissingFile, ReleaseFile,
+    ReleaseInfo, ReleaseList, RemoveRelease, UploadFirmware, UploadedFirmware,
+};
+use outpost_images::{Change, Error, Images, Listed, Missing};
+use outpost_release::{Digest, File};
 
 use super::{Releases, wall_ms};
 use crate::http::error::{self, ApiError, Body, BodyMax, method_not_allowed};
+use crate::http::typed::{answer, answer_with};
 use crate::http::{AuditDetail, is_crowded};
 
 /// The rest of a refused upload is read for this time. Most clients read the reason only after sending all.
 const DRAIN_FOR: Duration = Duration::from_secs(10);
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Slice {
-    #[serde(default)]
-    offset: u64,
-    end: Option<u64>,
-}
 
 pub(super) fn all(api: &mut ServiceConfig) {
     let only = method_not_allowed;
@@ -80,8 +76,44 @@ async fn download(
     Ok(response)
 }
 
-async fn list(releases: Data<Releases>) -> Json<Value> {
-    Json(releases.images.list(wall_ms()))
+async fn list(releases: Data<Releases>) -> HttpResponse {
+    let images = &releases.images;
+    let (inventory, catalog) = (images.inventory(wall_ms()), images.catalog());
+    answer::<ListReleases>(&ReleaseList {
+        releases: inventory.releases.into_iter().map(|listed| shown(images, listed)).collect(),
+        keys: catalog.trust.keys.iter().map(ToString::to_string).collect(),
+        url: images.base_url(),
+        signatures_min: catalog.trust.signatures_min as u64,
+        stored_bytes: inventory.stored_bytes,
+        store_bytes_max: inventory.store_bytes_max,
+        downloads: inventory.downloads,
+    })
+}
+
+fn shown(images: &Images, listed: Listed) -> ReleaseInfo {
+    let release = listed.release;
+    let file = |file: &File| ReleaseFile {
+        name: file.name.clone(),
+        size: file.size,
+        sha256: file.sha256.to_string(),
+        public: file.public,
+        path: images.path(file),
+    };
+    ReleaseInfo {
+        id: listed.id,
+        name: release.name.clone(),
+        version: release.version.clone(),
+        requires: release.requires.clone(),
+        floor: release.floor.clone(),
+        expires_s: release.expires_s,
+        signed_s: release.signed_s,
+        signers: listed.signers.iter().map(ToString::to_string).collect(),
+        state: listed.state.to_owned(),
+        reason: listed.reason,
+        bytes: release.bytes(),
+        held_bytes: listed.held_bytes,
+        files: release.files.iter().map(file).collect(),
+    }
 }
 
 async fn add(
@@ -103,45 +135,60 @@ async fn add(
     let (id, missing) = announced.map_err(|why| refusal(&releases, &why))?;
     let (status, outcome) = if missing.is_empty() {
         write(&releases, releases.images.addition(text.as_bytes(), wall_ms())).await?;
-        (StatusCode::CREATED, "added")
+        (201, "added")
     } else {
-        (StatusCode::ACCEPTED, "announced")
+        (202, "announced")
     };
-    let mut response = HttpResponse::build(status).json(json!({ "id": id, "missing": missing }));
-    response.extensions_mut().insert(AuditDetail(format!("{id} {outcome}")));
+    let file = |Missing { name, sha256, size, offset }| MissingFile {
+        name,
+        sha256: sha256.to_string(),
+        size,
+        offset,
+    };
+    let (detail, missing) = (format!("{id} {outcome}"), missing.into_iter().map(file).collect());
+    let mut response = answer_with::<AddRelease>(status, &AnnouncedRelease { id, missing });
+    response.extensions_mut().insert(AuditDetail(detail));
     Ok(response)
 }
 
-async fn remove(releases: Data<Releases>, id: Path<String>) -> Result<Json<Value>, ApiError> {
+async fn remove(releases: Data<Releases>, id: Path<String>) -> Result<HttpResponse, ApiError> {
     let _changing = releases.changing.lock().await;
     write(&releases, releases.images.removal(&id).await).await?;
-    Ok(Json(json!({ "removed": *id })))
+    Ok(answer::<RemoveRelease>(&Removal { removed: id.into_inner() }))
 }
 
 async fn upload(
     releases: Data<Releases>,
     request: HttpRequest,
     sha256: Path<String>,
-    query: Query<Slice>,
+    query: Query<FirmwareSlice>,
     body: Payload,
-) -> Result<Json<Value>, ApiError> {
+) -> Result<HttpResponse, ApiError> {
     let sha256: Digest = sha256.parse().map_err(ApiError::bad_request)?;
-    let Slice { offset, end } = content_range(&request)?.unwrap_or(query.into_inner());
+    let FirmwareSlice { offset, end } = slice(&request, query.into_inner())?;
     // A broken connection ends the body, which is then reported as truncated.
     let mut body = body.scan((), |(), bytes| ready(bytes.ok())).fuse();
     let held = releases.images.upload(sha256, offset, end, &mut body).await;
     let _ = tokio::time::timeout(DRAIN_FOR, body.count()).await;
-    Ok(Json(json!({ "offset": held.map_err(|why| refusal(&releases, &why))? })))
+    let offset = held.map_err(|why| refusal(&releases, &why))?;
+    Ok(answer::<UploadFirmware>(&UploadedFirmware { offset }))
 }
 
-fn content_range(request: &HttpRequest) -> Result<Option<Slice>, ApiError> {
-    let Some(header) = request.headers().get(CONTENT_RANGE) else { return Ok(None) };
-    match header.to_str().unwrap_or_default().parse() {
-        Ok(ContentRangeSpec::Bytes { range: Some((offset, last)), .. }) => {
-            Ok(Some(Slice { offset, end: Some(last.saturating_add(1)) }))
-        }
-        _ => Err(ApiError::bad_request("write Content-Range like `bytes 0-1048575/5000000`")),
+/// The part of the file in the body. `Content-Range` and the query must not contradict each other.
+fn slice(request: &HttpRequest, query: FirmwareSlice) -> Result<FirmwareSlice, ApiError> {
+    let Some(header) = request.headers().get(CONTENT_RANGE) else { return Ok(query) };
+    let Ok(ContentRangeSpec::Bytes { range: Some((offset, last)), .. }) =
+        header.to_str().unwrap_or_default().parse()
+    else {
+        return Err(ApiError::bad_request("write Content-Range like `bytes 0-1048575/5000000`"));
+    };
+    let end = Some(last.saturating_add(1));
+    if ![0, offset].contains(&query.offset) || ![None, end].contains(&query.end) {
+        return Err(ApiError::bad_request(
+            "Content-Range and the query name different parts of the file; give only one of them",
+        ));
     }
+    Ok(FirmwareSlice { offset, end })
 }
 
 async fn write(

@@ -3,11 +3,14 @@
 use actix_web::HttpResponse;
 use actix_web::web::{self, Data, ServiceConfig};
 use outpost_actors::shard::ActorInfo;
+use outpost_api::features::hardware::{
+    HardwareDevice, HardwareList, HardwareResource, HardwareRetried, ListHardware, RetryHardware,
+};
 use outpost_hardware::{COMMANDS_WAITING_MAX, DeviceState, DeviceStatus, Hardware};
-use serde_json::{Value, json};
 
 use super::{DEVICE_ROLE, ROLE};
 use crate::http::error::{ApiError, method_not_allowed};
+use crate::http::typed::answer;
 
 pub(super) fn routes(hardware: &Hardware, api: &mut ServiceConfig) {
     let data = Data::new(hardware.clone());
@@ -18,8 +21,8 @@ pub(super) fn routes(hardware: &Hardware, api: &mut ServiceConfig) {
 }
 
 async fn list(hardware: Data<Hardware>) -> HttpResponse {
-    let devices: Vec<_> = hardware.devices().iter().map(device_json).collect();
-    HttpResponse::Ok().json(json!({ "devices": devices }))
+    let devices = hardware.devices().iter().map(describe).collect();
+    answer::<ListHardware>(&HardwareList { devices })
 }
 
 async fn retry(
@@ -29,29 +32,27 @@ async fn retry(
     if hardware.device(&name).is_none() {
         return Err(ApiError::new(404, format!("there is no hardware device {:?}", *name)));
     }
-    Ok(HttpResponse::Ok().json(json!({ "retried": hardware.release(&name) })))
+    Ok(answer::<RetryHardware>(&HardwareRetried { retried: hardware.release(&name) }))
 }
 
-fn device_json(device: &DeviceStatus) -> Value {
-    let resources = device.resources.iter().map(|(resource, value)| {
-        json!({
-            "name": resource.name,
-            "type": resource.value_type.name(),
-            "value": value.as_ref().map(outpost_hardware::Value::to_json),
-            "unit": resource.unit,
-            "writable": resource.writable,
-            "topic": device.config.topic(&resource.name),
-        })
+fn describe(device: &DeviceStatus) -> HardwareDevice {
+    let resources = device.resources.iter().map(|(resource, value)| HardwareResource {
+        name: resource.name.clone(),
+        value_type: resource.value_type.name().to_owned(),
+        value: value.as_ref().map(outpost_hardware::Value::to_json).unwrap_or_default(),
+        unit: resource.unit.clone(),
+        writable: resource.writable,
+        topic: device.config.topic(&resource.name),
     });
-    json!({
-        "name": device.config.name,
-        "driver": device.config.driver,
-        "port": device.port,
-        "state": device.state.name(),
-        "cause": device.last_cause.as_ref().filter(|_| device.state != DeviceState::Running),
-        "restarts": device.restarts,
-        "resources": resources.collect::<Value>(),
-    })
+    HardwareDevice {
+        name: device.config.name.clone(),
+        driver: device.config.driver.clone(),
+        port: device.port.clone(),
+        state: device.state.name().to_owned(),
+        cause: device.last_cause.clone().filter(|_| device.state != DeviceState::Running),
+        restarts: device.restarts,
+        resources: resources.collect(),
+    }
 }
 
 pub(super) fn device_actor(device: DeviceStatus) -> ActorInfo {

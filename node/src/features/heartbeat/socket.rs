@@ -10,9 +10,11 @@ use actix_web::web::{Data, Payload, Query};
 use actix_web::{FromRequest, HttpRequest, HttpResponse, dev, rt};
 use actix_ws::{CloseCode, Message, MessageStream, Session};
 use futures_util::StreamExt;
-use outpost_fleet::presence::{Change, Presence};
-use serde::Deserialize;
-use serde_json::json;
+use outpost_api::features::heartbeats::{
+    DevicePresence, DevicePresenceChange, WatchDeviceStatusQuery,
+};
+use outpost_api::to_json;
+use outpost_fleet::presence::{Change, Presence, Status};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{Refusal, Tracker};
@@ -25,16 +27,10 @@ const PING_INTERVAL: Duration = Duration::from_secs(30);
 /// Bytes from a reader of `/ws/status` without a complete frame. More close the connection.
 const READER_BYTES_MAX: usize = 16 * 1_024;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Resume {
-    since: Option<u64>,
-}
-
 pub(super) async fn open(
     tracker: Data<Tracker>,
     guard: Data<Guard>,
-    query: Query<Resume>,
+    query: Query<WatchDeviceStatusQuery>,
     request: HttpRequest,
     payload: Payload,
 ) -> Result<HttpResponse, actix_web::Error> {
@@ -157,14 +153,19 @@ async fn sent(sending: impl Future<Output = Result<(), actix_ws::Closed>>) -> Op
 }
 
 fn change_text(Change { seq, id, status, since_ms }: &Change) -> String {
-    json!({ "type": "change", "seq": seq, "id": &**id, "status": status.word(), "since_ms": since_ms }).to_string()
+    let device = shown(id, *status, *since_ms);
+    to_json(&DevicePresenceChange { kind: "change".to_owned(), seq: *seq, device }).to_string()
 }
 
+/// The devices become text one by one, because a large fleet as one JSON value would take many times the memory.
 fn snapshot_text(presence: &Presence) -> String {
-    let devices = presence.devices().iter().map(|(id, entry)| {
-        json!({ "id": &**id, "status": entry.status.word(), "since_ms": entry.since_ms })
-            .to_string()
-    });
+    let devices = presence.devices().iter();
+    let devices =
+        devices.map(|(id, entry)| to_json(&shown(id, entry.status, entry.since_ms)).to_string());
     let devices = devices.collect::<Vec<_>>().join(",");
     format!(r#"{{"type":"snapshot","seq":{},"devices":[{devices}]}}"#, presence.seq())
+}
+
+fn shown(id: &str, status: Status, since_ms: u64) -> DevicePresence {
+    DevicePresence { id: id.to_owned(), status: status.word().to_owned(), since_ms }
 }

@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 use tokio::sync::oneshot;
 
-use super::Io;
 use super::session::Session;
+use super::{Description, Io};
 
 /// Messages of one LwM2M device during its login, or while its registration is being stored. Further requests get 5.03.
 const EARLY_MESSAGES_MAX: usize = 64;
@@ -270,17 +270,19 @@ impl Client {
         io.door.refuse(self.peer, self.name(), "lwm2m", detail);
     }
 
-    pub fn describe(&self, now_ms: u64) -> Json {
-        let (device, registration) = (&self.device, &self.device.saved().registration);
-        json!({
-            "endpoint": registration.endpoint, "address": self.peer.address, "user": self.user,
-            "version": registration.version, "lifetime_s": registration.lifetime_s, "queue_mode": registration.queue_mode,
-            "expires_in_s": device.expires_ms().saturating_sub(now_ms) / 1_000,
-            "awake": self.phase == Phase::Active && device.is_awake(now_ms),
-            "objects": registration.links, "observed": device.observed(),
-            "writes_waiting": device.writes_waiting(), "commands_waiting": device.commands_waiting(),
-            "bytes_last_day": self.traffic.last_day(now_ms),
-        })
+    pub fn describe(&self, now_ms: u64) -> Description {
+        let device = &self.device;
+        Description {
+            registration: device.saved().registration.clone(),
+            address: self.peer.address,
+            user: self.user.clone(),
+            expires_in_ms: device.expires_ms().saturating_sub(now_ms),
+            is_awake: self.phase == Phase::Active && device.is_awake(now_ms),
+            observed: device.observed(),
+            writes_waiting: device.writes_waiting(),
+            commands_waiting: device.commands_waiting(),
+            bytes_last_day: self.traffic.last_day(now_ms),
+        }
     }
 
     /// No request leaves before the response to a Register or an Update, as devices would ignore it.

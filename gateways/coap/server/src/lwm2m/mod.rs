@@ -13,15 +13,15 @@ mod requests;
 mod server;
 mod session;
 
+use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::task::Context;
 
 use outpost_coap::{Endpoint, Event};
 use outpost_gateway::{Door, SessionId};
-use outpost_lwm2m::Settings;
+use outpost_lwm2m::{Path, Registration, Settings};
 use outpost_mqtt::packet::Packet;
 use parking_lot::Mutex;
-use serde_json::Value as Json;
 
 use crate::guest::Guest;
 pub use firmware::{News, Slice};
@@ -59,6 +59,20 @@ pub struct Lwm2m {
 /// The registrations of a listener, for the HTTP API and for updates.
 #[derive(Clone)]
 pub struct View(Weak<Mutex<Server>>);
+
+/// A registered device, as operators see it.
+#[derive(Debug)]
+pub struct Description {
+    pub registration: Registration,
+    pub address: SocketAddr,
+    pub user: Option<String>,
+    pub expires_in_ms: u64,
+    pub is_awake: bool,
+    pub observed: Vec<Path>,
+    pub writes_waiting: usize,
+    pub commands_waiting: usize,
+    pub bytes_last_day: u64,
+}
 
 struct Io<'a> {
     door: &'a mut dyn Door,
@@ -148,7 +162,7 @@ impl View {
     }
 
     /// Registrations in the order of their endpoint names, beginning at `first`.
-    pub fn page(&self, first: &str, limit: usize, now_ms: u64) -> Vec<Json> {
+    pub fn page(&self, first: &str, limit: usize, now_ms: u64) -> Vec<Description> {
         let Some(server) = self.0.upgrade() else { return Vec::new() };
         let server = server.lock();
         let ids = server.by_name.range(first.to_owned()..).take(limit);

@@ -3,40 +3,21 @@
 use actix_web::http::header::{AUTHORIZATION, HeaderName};
 use actix_web::web::{self, Data, Path, Query, ReqData, ServiceConfig};
 use actix_web::{HttpRequest, HttpResponse};
+use outpost_api::features::jobs::{
+    ForceJobQuery, JobCancellation, JobDocumentQuery, JobExecutionQuery,
+};
+use outpost_api::to_json;
 use outpost_update_clients::jobs::Jobs;
 use outpost_update_protocols::jobs::views::{Filter, Scope};
 use outpost_update_protocols::jobs::{
     NEXT, Operation, Parsed, Rejection, Transport, check_thing, topic,
 };
-use serde::Deserialize;
-use serde_json::json;
 
 use crate::http::error::{self, ApiError, Body, BodyMax, method_not_allowed};
 use crate::http::policy::ApiRole;
-use crate::http::{Caller, TopicRules};
+use crate::http::{AuditDetail, Caller, TopicRules, typed};
 
 type Answer = Result<HttpResponse, ApiError>;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Force {
-    #[serde(default)]
-    force: bool,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct Substitution {
-    #[serde(default)]
-    before_substitution: bool,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct Describe {
-    include_job_document: Option<bool>,
-    execution_number: Option<u64>,
-}
 
 pub(super) fn all(api: &mut ServiceConfig) {
     let only = method_not_allowed;
@@ -63,7 +44,13 @@ async fn list(jobs: Data<Jobs>, http: HttpRequest, filter: Query<Filter>) -> Ans
     reply(jobs.list(scope(&http), &filter))
 }
 
-async fn show(jobs: Data<Jobs>, http: HttpRequest, job: Path<String>) -> Answer {
+/// AWS has `beforeSubstitution` here too, although the answer has no document.
+async fn show(
+    jobs: Data<Jobs>,
+    http: HttpRequest,
+    job: Path<String>,
+    _: Query<JobDocumentQuery>,
+) -> Answer {
     reply(jobs.show(scope(&http), &job))
 }
 
@@ -77,7 +64,7 @@ async fn create(
     reply(jobs.create(scope(&http), &job, &error::body(body, **limit)?).await)
 }
 
-async fn delete(jobs: Data<Jobs>, job: Path<String>, query: Query<Force>) -> Answer {
+async fn delete(jobs: Data<Jobs>, job: Path<String>, query: Query<ForceJobQuery>) -> Answer {
     reply(jobs.delete(&job, query.force).await)
 }
 
@@ -85,12 +72,22 @@ async fn cancel(
     jobs: Data<Jobs>,
     http: HttpRequest,
     job: Path<String>,
-    query: Query<Force>,
+    query: Query<ForceJobQuery>,
+    body: Body,
+    limit: Data<BodyMax>,
 ) -> Answer {
-    reply(jobs.cancel(scope(&http), &job, query.force).await)
+    let body = error::body(body, **limit)?;
+    let JobCancellation { reason_code, comment } =
+        if body.trim_ascii().is_empty() { JobCancellation::default() } else { typed::json(&body)? };
+    let mut response = reply(jobs.cancel(scope(&http), &job, query.force).await)?;
+    let reasons: Vec<_> = reason_code.into_iter().chain(comment).collect();
+    if !reasons.is_empty() {
+        response.extensions_mut().insert(AuditDetail(reasons.join(": ")));
+    }
+    Ok(response)
 }
 
-async fn document(jobs: Data<Jobs>, job: Path<String>, query: Query<Substitution>) -> Answer {
+async fn document(jobs: Data<Jobs>, job: Path<String>, query: Query<JobDocumentQuery>) -> Answer {
     reply(jobs.show_document(&job, query.before_substitution))
 }
 
@@ -115,6 +112,11 @@ async fn pending(
     if scope(&http).is_control_plane {
         return reply(jobs.executions_of_thing(&thing, &filter));
     }
+    if !http.query_string().is_empty() {
+        return Err(ApiError::bad_request(
+            "the pending jobs of a device have no filter and no pages; leave out the query, or use `aws iot list-job-executions-for-thing`",
+        ));
+    }
     serve(&jobs, &thing, Parsed::new(Ok(Operation::List), b""), is_contact(&caller)).await
 }
 
@@ -124,11 +126,11 @@ async fn describe(
     rules: TopicRules,
     caller: ReqData<Caller>,
     path: Path<(String, String)>,
-    query: Query<Describe>,
+    query: Query<JobExecutionQuery>,
 ) -> Answer {
     let (thing, job) = &*path;
     check_rights(&rules, thing, &format!("{job}/get"))?;
-    let members = json!({ "includeJobDocument": query.include_job_document, "executionNumber": query.execution_number });
+    let members = to_json(&*query);
     let parsed = Parsed::new(Ok(Operation::Describe(job)), members.to_string().as_bytes());
     if scope(&http).is_control_plane {
         return reply(parsed.request.and_then(|_| jobs.show_execution(scope(&http), thing, job)));

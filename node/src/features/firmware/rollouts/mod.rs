@@ -1,8 +1,8 @@
 //! Rollouts as a feature of the node.
 
+mod api;
 mod connections;
 mod host;
-mod json;
 mod policy;
 mod routes;
 

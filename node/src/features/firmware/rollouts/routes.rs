@@ -1,40 +1,23 @@
 //! `/api/v1/rollouts`: starts, shows and steers rollouts.
 
 use actix_web::HttpResponse;
-use actix_web::web::{self, Data, Json, Path, Query, ServiceConfig};
+use actix_web::web::{self, Data, Path, Query, ServiceConfig};
+use outpost_api::features::devices::Removal;
+use outpost_api::features::rollouts::{
+    CancelRolloutQuery, ForgetRolloutDevice, ListRolloutDevices, ListRollouts, RemoveRollout,
+    RolloutDevicePage, RolloutDeviceQuery, RolloutList, ShowRollout, StartRollout,
+    UndoRolloutQuery,
+};
 use outpost_rollout_plan::{Class, Command, CommandError, Summary};
 use outpost_rollouts::Rollouts;
-use serde::Deserialize;
-use serde_json::{Value, json};
 
-use super::json::{Start, device, rollout};
+use super::api::{device, plan, rollout};
 use crate::auth::devices::DEVICES_PAGE_MAX;
 use crate::http::AuditDetail;
 use crate::http::error::{self, ApiError, Body, BodyMax, method_not_allowed};
+use crate::http::typed::{self, answer, answer_with};
 
-type Answer = Result<Json<Value>, ApiError>;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Page {
-    only: Option<String>,
-    #[serde(default)]
-    after: String,
-    limit: Option<usize>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Force {
-    #[serde(default)]
-    force: bool,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Undo {
-    to: Option<String>,
-}
+type Answer = Result<HttpResponse, ApiError>;
 
 pub(super) fn all(api: &mut ServiceConfig) {
     let only = method_not_allowed;
@@ -63,32 +46,30 @@ pub(super) fn all(api: &mut ServiceConfig) {
     ]);
 }
 
-async fn list(rollouts: Data<Rollouts>) -> Json<Value> {
-    Json(json!({ "rollouts": rollouts.list().iter().map(rollout).collect::<Value>() }))
+async fn list(rollouts: Data<Rollouts>) -> HttpResponse {
+    answer::<ListRollouts>(&RolloutList { rollouts: rollouts.list().iter().map(rollout).collect() })
 }
 
-async fn start(
-    rollouts: Data<Rollouts>,
-    body: Body,
-    bytes_max: Data<BodyMax>,
-) -> Result<HttpResponse, ApiError> {
-    let start: Start = serde_json::from_slice(&error::body(body, **bytes_max)?)
-        .map_err(|why| ApiError::bad_request(format!("the body is no rollout: {why}")))?;
-    let plan = start.plan(&rollouts)?;
+async fn start(rollouts: Data<Rollouts>, body: Body, bytes_max: Data<BodyMax>) -> Answer {
+    let plan = plan(typed::json(&error::body(body, **bytes_max)?)?, &rollouts)?;
     rollouts.check_targets(&plan)?;
     Ok(created(&rollouts.start(plan).await?))
 }
 
 async fn show(rollouts: Data<Rollouts>, name: Path<String>) -> Answer {
-    Ok(Json(rollout(&rollouts.find(&name)?)))
+    Ok(answer::<ShowRollout>(&rollout(&rollouts.find(&name)?)))
 }
 
 async fn remove(rollouts: Data<Rollouts>, name: Path<String>) -> Answer {
     rollouts.remove(&name, false).await?;
-    Ok(Json(json!({ "removed": *name })))
+    Ok(answer::<RemoveRollout>(&Removal { removed: name.into_inner() }))
 }
 
-async fn devices(rollouts: Data<Rollouts>, name: Path<String>, page: Query<Page>) -> Answer {
+async fn devices(
+    rollouts: Data<Rollouts>,
+    name: Path<String>,
+    page: Query<RolloutDeviceQuery>,
+) -> Answer {
     rollouts.find(&name)?;
     let class = Class::ALL.into_iter().find(|class| page.only.as_deref() == Some(class.name()));
     if class.is_none() && page.only.is_some() {
@@ -98,37 +79,42 @@ async fn devices(rollouts: Data<Rollouts>, name: Path<String>, page: Query<Page>
         )));
     }
     let limit = page.limit.unwrap_or(DEVICES_PAGE_MAX).clamp(1, DEVICES_PAGE_MAX);
-    let found = rollouts.actions_in_class(&name, class, &page.after, limit + 1);
-    let next = (found.len() > limit).then(|| &found[limit - 1].0);
-    let devices: Value =
+    let after = page.after.as_deref().unwrap_or_default();
+    let found = rollouts.actions_in_class(&name, class, after, limit + 1);
+    let next = (found.len() > limit).then(|| found[limit - 1].0.clone());
+    let devices =
         found.iter().take(limit).map(|(name, action)| device(&rollouts, name, action)).collect();
-    Ok(Json(json!({ "devices": devices, "next": next })))
+    Ok(answer::<ListRolloutDevices>(&RolloutDevicePage { devices, next }))
 }
 
 async fn execute(rollouts: Data<Rollouts>, name: Path<String>, command: Command) -> Answer {
-    Ok(Json(rollout(&rollouts.command(&name, command).await?)))
+    Ok(answer::<ShowRollout>(&rollout(&rollouts.command(&name, command).await?)))
 }
 
-async fn cancel(rollouts: Data<Rollouts>, name: Path<String>, query: Query<Force>) -> Answer {
+async fn cancel(
+    rollouts: Data<Rollouts>,
+    name: Path<String>,
+    query: Query<CancelRolloutQuery>,
+) -> Answer {
     execute(rollouts, name, Command::Cancel { force: query.force }).await
 }
 
 async fn undo(
     rollouts: Data<Rollouts>,
     name: Path<String>,
-    query: Query<Undo>,
-) -> Result<HttpResponse, ApiError> {
+    query: Query<UndoRolloutQuery>,
+) -> Answer {
     Ok(created(&rollouts.undo(&name, query.to.as_deref()).await?))
 }
 
 async fn forget(rollouts: Data<Rollouts>, name: Path<String>) -> Answer {
     rollouts.forget(&name).await?;
-    Ok(Json(json!({ "removed": *name })))
+    Ok(answer::<ForgetRolloutDevice>(&Removal { removed: name.into_inner() }))
 }
 
 fn created(summary: &Summary) -> HttpResponse {
     let release = summary.plan.firmware.as_ref().map_or("", |firmware| &firmware.release);
-    let mut response = HttpResponse::Created().json(rollout(summary));
+    let mut response = answer_with::<StartRollout>(201, &rollout(summary));
     response.extensions_mut().insert(AuditDetail(format!("{} of {release}", summary.plan.name)));
     response
 }
