@@ -19,6 +19,7 @@ mod api;
 mod audit;
 mod bridge;
 mod ca;
+mod call;
 mod cert;
 mod client;
 mod cluster;

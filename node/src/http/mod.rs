@@ -17,6 +17,7 @@ pub mod policy;
 mod routes;
 mod server;
 mod transport;
+pub(crate) mod typed;
 
 use std::time::Duration;
 

@@ -1,0 +1,41 @@
+//! JSON bodies as the types of [`outpost_api`].
+
+use actix_web::HttpResponse;
+use actix_web::http::StatusCode;
+use outpost_api::{Route, to_json};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::error::ApiError;
+
+/// Answers the route `R` with 200.
+pub(crate) fn answer<R: Route<Answer: Serialize>>(body: &R::Answer) -> HttpResponse {
+    answer_with::<R>(200, body)
+}
+
+pub(crate) fn answer_with<R: Route<Answer: Serialize>>(
+    status: u16,
+    body: &R::Answer,
+) -> HttpResponse {
+    respond(status, &to_json(body))
+}
+
+/// Reads the body of a request. An unknown field is an error, unless the type is of a foreign protocol.
+pub(crate) fn json<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
+    serde_json::from_slice(without_mark(body)).map_err(|why| unreadable(&why))
+}
+
+/// Editors and PowerShell begin UTF-8 with a byte-order mark.
+pub(super) fn without_mark(body: &[u8]) -> &[u8] {
+    body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body)
+}
+
+fn respond(status: u16, body: &Value) -> HttpResponse {
+    let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    HttpResponse::build(status).json(body)
+}
+
+fn unreadable(why: &serde_json::Error) -> ApiError {
+    ApiError::bad_request(format!("the JSON body is not valid: {why}; nothing was done"))
+}
