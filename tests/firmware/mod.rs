@@ -108,6 +108,7 @@ async fn bad_input_is_refused_with_its_reason_and_the_stored_release_stays() {
         (format!("{ADD} new"), "exists with other files"),
         ("outpost firmware add cut --release new.json".to_owned(), "cut is no file of os@3"),
         (format!("{put} cut"), "truncated: it ended at byte 1500000 of 2000000"),
+        (put.replace(" -T", "?end=1048576 -T new -C 1048576"), "name different parts of the file"),
     ] {
         operator.refused(api, &command, reason).await;
     }

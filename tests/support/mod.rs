@@ -6,6 +6,7 @@ pub mod burst;
 pub mod client;
 pub mod coap;
 pub mod collector;
+pub mod described;
 pub mod flood;
 pub mod group;
 pub mod http;

@@ -207,3 +207,27 @@ fn summary(rule: &Rule, program: &Program) -> String {
     };
     format!("no message on {} has reached the rule since its start{scope}", program.filters())
 }
+
+#[cfg(test)]
+mod tests {
+    use outpost_api::features::rules::RuleDefinition;
+
+    use super::*;
+    use crate::Definition;
+
+    /// The commands and the OpenAPI document know a definition by that type.
+    #[test]
+    fn the_type_of_the_api_has_the_fields_of_a_definition() {
+        let described = json!(RuleDefinition {
+            sql: "SELECT * FROM 'a'".to_owned(),
+            dialect: Some("aws".to_owned()),
+            actions: vec![json!({ "sink": "history" })],
+            description: "all of a".to_owned(),
+            nodes: vec!["edge-1".to_owned()],
+            cluster: true,
+            once: true,
+        });
+        let definition: Definition = serde_json::from_value(described.clone()).unwrap();
+        assert_eq!(json!(definition), described);
+    }
+}

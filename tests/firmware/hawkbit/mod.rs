@@ -5,10 +5,12 @@ mod swupdate;
 
 use std::net::SocketAddr;
 
+use outpost_api::features::hawkbit::{HawkbitGetCancellation, HawkbitGetDeployment, HawkbitPoll};
 use serde_json::{Value, json};
 
 use super::{ADD, Operator};
 use crate::support::api::Caller;
+use crate::support::described::described;
 use crate::support::outpost::Dev;
 use crate::support::{http, until};
 
@@ -137,12 +139,14 @@ async fn a_newer_release_follows_the_cancellation_of_a_running_one() {
     let pump = Pump::at(api, &operator.add_device(api, "pump").await);
     operator.ok(api, &format!("{ADD}; {START}; {}", ADD.replace("2.0", "2.1"))).await;
     let old = pump.link("deploymentBase").await;
+    described::<HawkbitPoll>(&pump.0, BASE, "").await;
+    described::<HawkbitGetDeployment>(&pump.0, &old, "").await;
     assert_eq!(pump.feedback(&old, "proceeding", "none", "").await, 200);
     operator.ok(api, "outpost rollout start os@2.1 --waves 100").await;
     let cancellation = pump.link("cancelAction").await;
     assert!(pump.links().await["deploymentBase"].is_null());
-    let answer = pump.0.ask("GET", &cancellation, "").await.body;
-    assert_eq!(answer["cancelAction"]["stopId"], old.rsplit('/').next().unwrap());
+    let answer = described::<HawkbitGetCancellation>(&pump.0, &cancellation, "").await;
+    assert_eq!(answer.cancel_action.stop_id, old.rsplit('/').next().unwrap());
     assert_eq!(pump.feedback(&cancellation, "canceled", "none", "").await, 200);
     assert_eq!(pump.0.status("GET", &cancellation).await, 410);
     let new = pump.0.ask("GET", &pump.link("deploymentBase").await, "").await.body;

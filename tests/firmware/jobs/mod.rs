@@ -3,6 +3,7 @@
 mod access;
 mod nodes;
 mod releases;
+mod shapes;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
