@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use outpost_release::{Envelope, Release, SigningKey};
-use serde_json::json;
 
 use super::add::{check_named, describe};
 use super::{date, devices};
@@ -103,7 +102,7 @@ pub fn summary(release: &Release) -> String {
     let mut lines = vec![format!(
         "{} for {}{floor}, expires {}\n",
         release.id(),
-        devices(&json!(release.requires)),
+        devices(&release.requires),
         date(release.expires_s)
     )];
     for file in &release.files {
