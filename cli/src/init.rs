@@ -10,6 +10,9 @@ use clap::Args;
 use outpost_node::system::clock;
 use outpost_security::identity::is_node_name;
 
+pub(super) use self::files::random_text;
+pub(super) use self::hosts::node_name;
+
 use self::files::{DROP_INS, Folder, PASSWORD_FILE};
 use super::failure::Failure;
 use super::local::{self, CONFIG_FILE, SYSTEM_DATA, SYSTEM_FOLDER, shell_word};
@@ -69,7 +72,7 @@ impl Init {
 }
 
 /// Whether the folder has only the configuration of the packages, which names nothing but the data directory.
-fn is_sample(dir: &Path) -> bool {
+pub(super) fn is_sample(dir: &Path) -> bool {
     let has_drop_ins = std::fs::read_dir(dir.join(DROP_INS)).is_ok_and(|all| all.count() > 0);
     let text = std::fs::read_to_string(dir.join(CONFIG_FILE)).unwrap_or_default();
     let sample = format!("node.data_dir = {SYSTEM_DATA:?}");

@@ -41,6 +41,7 @@ mod firmware;
 mod hardware;
 mod help;
 mod https;
+mod import;
 mod init;
 mod input;
 mod key;
@@ -121,6 +122,7 @@ pub struct Cli {
 enum Verb {
     Dev(dev::Dev),
     Init(init::Init),
+    Import(import::Import),
     Node(node::Node),
     #[cfg(feature = "api-commands")]
     Status(status::Status),
@@ -215,6 +217,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         None => dev::Dev::default().run(),
         Some(Verb::Dev(verb)) => verb.run(),
         Some(Verb::Init(verb)) => verb.run(),
+        Some(Verb::Import(verb)) => verb.run(),
         Some(Verb::Node(verb)) => verb.run(),
         #[cfg(feature = "api-commands")]
         Some(Verb::Status(verb)) => verb.run(),

@@ -3,6 +3,7 @@
 pub mod admin;
 pub mod command_line;
 pub mod dev;
+pub mod import;
 pub mod init;
 pub mod install;
 pub mod lab;

@@ -157,7 +157,7 @@ fn hashes(text: &str) -> Result<String, Failure> {
 }
 
 /// Five random bits a character.
-pub(super) fn random_text(length: usize) -> Result<String, Failure> {
+pub(crate) fn random_text(length: usize) -> Result<String, Failure> {
     const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
     let mut bytes = vec![0; length];
     aws_lc_rs::rand::fill(&mut bytes)

@@ -7,7 +7,7 @@ use outpost_security::identity::is_node_name;
 const LOOPBACK: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// The first label of the host name.
-pub(super) fn node_name() -> String {
+pub(crate) fn node_name() -> String {
     let name = host_name().unwrap_or_default().replace('_', "-");
     name.split('.').next().filter(|label| is_node_name(label)).unwrap_or("outpost").to_owned()
 }
