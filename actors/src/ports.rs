@@ -216,6 +216,11 @@ pub trait Gate: Send + Sync + fmt::Debug {
         0
     }
 
+    /// Whether a client may join a share group without the right to receive all topics of its filter.
+    fn grants_partial_shares(&self) -> bool {
+        false
+    }
+
     /// Whether [`Gate::allows`] permits everything and no client has a mount point, so that messages need no check.
     fn allows_all(&self) -> bool {
         false

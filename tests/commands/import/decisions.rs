@@ -163,6 +163,25 @@ async fn without_a_password_file_the_rules_follow_any_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_share_group_gets_the_topics_that_its_member_may_read() {
+    let set_up = SetUp::new(
+        r#"add_user passwd worker
+        printf '%s\n' "listener $P0 127.0.0.1" 'password_file passwd' 'acl_file acl' >mosquitto.conf
+        printf '%s\n' 'user worker' 'topic write jobs/#' 'topic read jobs/small' >acl"#,
+    )
+    .await;
+    let filters = ["$share/g/jobs/#", "$share/g/other"];
+    set_up
+        .compare(&[user("w", 0, "worker")], &filters, &["jobs/small", "jobs/large"])
+        .await
+        .include(&[
+            "w subscribes to $share/g/other",
+            "w gets jobs/small from w",
+            "not w gets jobs/large from w",
+        ]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn dynsec_decides_only_at_its_listener() {
     let file = r##"{"defaultACLAccess": {"publishClientReceive": true, "unsubscribe": true}, "anonymousGroup": "public",
         "clients": [{"username": "pump", HASH, "roles": [{"rolename": "device"}, {"rolename": "gone"}]},

@@ -234,6 +234,10 @@ impl Gate for NodeGate {
         self.policy.read().settings.epoch
     }
 
+    fn grants_partial_shares(&self) -> bool {
+        self.policy.read().settings.grants_partial_shares
+    }
+
     fn allows_all(&self) -> bool {
         let Policy { settings, dynsec } = &*self.policy.read();
         settings.acl.is_none() && settings.mounts.is_empty() && dynsec.clients().len() == 0

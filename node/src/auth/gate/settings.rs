@@ -24,6 +24,8 @@ pub(super) struct Settings {
     /// Absent: all listeners.
     pub dynsec_listeners: Option<Vec<String>>,
     pub grants_all_subscriptions: bool,
+    /// Never in a cluster, where peers choose the node for a share group without the rights of its members.
+    pub grants_partial_shares: bool,
     pub users: BTreeMap<String, UserEntry>,
     /// Users with SCRAM-SHA-256. Absent when there are none.
     pub scram: Option<Arc<ScramUsers>>,
@@ -87,6 +89,8 @@ impl Settings {
                 .filter(|one| one.transport == Transport::MqttSn)
                 .map(|one| one.name.clone())
                 .collect(),
+            grants_partial_shares: config.security.grant_all_subscriptions
+                && config.cluster.is_none(),
             scram: ScramUsers::new(verifiers),
             acl: rules.as_ref().map(Acl::compile).transpose().map_err(|error| error.to_string())?,
             mounts: roles
