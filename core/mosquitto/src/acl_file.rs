@@ -49,7 +49,7 @@ impl AclFile {
                 ("pattern", _) => entries.extend(Entry::new(at, Owner::Pattern, notes)),
                 _ => {
                     // The file may be a password file.
-                    at.text = line.split_inclusive(':').next().unwrap_or_default().to_owned();
+                    at.text.truncate(line.find(':').unwrap_or(line.len()));
                     notes.add(Kind::Refused, &at, "Mosquitto does not start with this line; it takes `user NAME`, `topic [ACCESS] FILTER` and `pattern [ACCESS] FILTER`");
                 }
             }

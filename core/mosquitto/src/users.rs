@@ -30,21 +30,15 @@ impl PasswordFile {
             // A line without a colon may be a password.
             let text = if hash.is_some() { format!("{name}:…") } else { "…".to_owned() };
             let at = Place { file: whole.file.clone(), line: number, text };
-            match hash.filter(|hash| !name.is_empty() && password::check(hash).is_ok()) {
-                Some(hash) => {
-                    if let Some((_, earlier)) = users.insert(name.to_owned(), (hash.to_owned(), at))
-                    {
-                        reader.notes.add(
-                            Kind::LeftOut,
-                            &earlier,
-                            "a later line has the same user, and its password counts",
-                        );
-                    }
-                }
-                None => {
-                    let advice = "this is no NAME:HASH with a hash that the node can check ($6$, $7$ or Argon2). Mosquitto takes no plain passwords either; `outpost passwd NAME` makes a user";
-                    reader.notes.add(Kind::LeftOut, &at, advice);
-                }
+            let Some(hash) = hash.filter(|hash| !name.is_empty() && password::check(hash).is_ok())
+            else {
+                let advice = "this is no NAME:HASH with a hash that the node can check ($6$, $7$ or Argon2). Mosquitto takes no plain passwords either; `outpost passwd NAME` makes a user";
+                reader.notes.add(Kind::LeftOut, &at, advice);
+                continue;
+            };
+            if let Some((_, earlier)) = users.insert(name.to_owned(), (hash.to_owned(), at)) {
+                let advice = "a later line has the same user, and its password counts";
+                reader.notes.add(Kind::LeftOut, &earlier, advice);
             }
         }
         Self { users }

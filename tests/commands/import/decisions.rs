@@ -183,13 +183,13 @@ async fn a_share_group_gets_the_topics_that_its_member_may_read() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dynsec_decides_only_at_its_listener() {
-    let file = r##"{"defaultACLAccess": {"publishClientReceive": true, "unsubscribe": true}, "anonymousGroup": "public",
+    let file = r#"{"defaultACLAccess": {"publishClientReceive": true, "unsubscribe": true}, "anonymousGroup": "public",
         "clients": [{"username": "pump", HASH, "roles": [{"rolename": "device"}, {"rolename": "gone"}]},
                     {"username": "off", HASH, "disabled": true}, {"username": "bound", HASH, "clientid": "b1"}],
         "groups": [{"groupname": "public", "roles": [{"rolename": "reader"}], "clients": [{"username": "bound"}]}],
         "roles": [{"rolename": "device", "acls": [{"acltype": "publishClientSend", "topic": "plant/#", "allow": true},
                       {"acltype": "publishClientSend", "topic": "plant/door", "priority": 1, "allow": false}]},
-                  {"rolename": "reader", "acls": [{"acltype": "subscribePattern", "topic": "plant/#", "allow": true}]}]}"##;
+                  {"rolename": "reader", "acls": [{"acltype": "subscribePattern", "topic": "plant/#", "allow": true}]}]}"#;
     let set_up = SetUp::new(&format!(
         r#"add_user passwd ann; IFS='$' read -r _ _ rounds salt hash <passwd
         file='{file}'
