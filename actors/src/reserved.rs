@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::ports::Action;
+use outpost_shadow::parse_topic;
+
+use crate::ports::{Action, Identity};
 
 const SYS: &str = "$SYS/";
 
@@ -48,6 +50,22 @@ pub fn is_from_jobs(topic: &str) -> bool {
     below_jobs(topic).is_some_and(is_answer) || is_job_notification(topic)
 }
 
+/// The reason for refusing a publish of a shadow's `accepted`, `rejected`, `delta` or `documents`.
+///
+/// `bridge` is the publisher, if it is a bridge. A bridge may bring these messages in from another broker. Any device can
+/// call itself a bridge, so the shadow with the bridge's own user name or client id stays closed.
+pub fn shadow_refusal(topic: &str, bridge: Option<&Identity>) -> Option<&'static str> {
+    let (request, last_level) = topic.starts_with('$').then(|| topic.rsplit_once('/'))??;
+    let is_answer = matches!(last_level, "accepted" | "rejected" | "delta" | "documents");
+    let (key, _) = is_answer.then(|| parse_topic(request))??;
+    let is_of_another = |bridge: &Identity| {
+        bridge.client_id != *key.thing && bridge.user.as_deref() != Some(&key.thing)
+    };
+    (!bridge.is_some_and(is_of_another)).then_some(
+        "only the node and bridges publish a shadow's accepted, rejected, delta and documents",
+    )
+}
+
 /// Every node publishes these to its own subscribers.
 pub(crate) fn is_job_notification(topic: &str) -> bool {
     matches!(below_jobs(topic), Some((_, "notify" | "notify-next")))
@@ -85,6 +103,26 @@ impl DeviceTopics {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn answers_of_shadows_are_open_only_to_bridges_with_another_name() {
+        let bridge = |id: &str, user: &str| Identity {
+            client_id: id.into(),
+            user: Some(user.into()),
+            roles: Vec::new(),
+        };
+        for rest in ["update/delta", "get/accepted", "delete/rejected", "name/n/update/documents"] {
+            let topic = format!("$aws/things/lamp/shadow/{rest}");
+            assert!(shadow_refusal(&topic, None).is_some(), "{topic}");
+            assert!(shadow_refusal(&topic, Some(&bridge("lamp", "u"))).is_some(), "{topic}");
+            assert!(shadow_refusal(&topic, Some(&bridge("c", "lamp"))).is_some(), "{topic}");
+            assert_eq!(shadow_refusal(&topic, Some(&bridge("c", "u"))), None, "{topic}");
+        }
+        for rest in ["update", "name/delta/update", "name/accepted/get", "delta"] {
+            assert_eq!(shadow_refusal(&format!("$aws/things/lamp/shadow/{rest}"), None), None);
+        }
+        assert_eq!(shadow_refusal("aws/things/lamp/shadow/update/delta", None), None);
+    }
 
     #[test]
     fn control_is_closed_both_ways_and_sys_for_publishers() {

@@ -56,8 +56,12 @@ fn has(list: &Value) -> bool {
 fn explained(body: &Value, paint: Paint) -> String {
     let name = body["name"].as_str().unwrap_or_default();
     let (client, topic) = (&body["client"], &body["topic"]);
-    let is_client =
-        client["session"].is_object() || has(&client["recent"]) || has(&client["rules"]);
+    let is_client = client["session"].is_object()
+        || client["login"].is_object()
+        || client["node"].is_string()
+        || client["publish"].is_string()
+        || has(&client["recent"])
+        || has(&client["rules"]);
     let topic_name = topic["name"].as_str().unwrap_or_default();
     let is_topic = has(&topic["receivers"])
         || topic["retained"].is_object()
@@ -72,12 +76,14 @@ fn explained(body: &Value, paint: Paint) -> String {
         } else {
             out.push_str(&recent(&client["recent"], paint));
         }
+        out.push_str(&login(client));
         for rule in client["rules"].as_array().into_iter().flatten() {
             let _ = writeln!(out, "{}", rule.as_str().unwrap_or_default());
         }
-        for way in ["publish", "subscribe"] {
+        let asked = client["topic"].as_str().unwrap_or(topic_name);
+        for way in ["publish", "subscribe", "receive"] {
             if let Some(text) = client[way].as_str() {
-                let _ = writeln!(out, "{way} {topic_name}: {text}");
+                let _ = writeln!(out, "{way} {asked}: {text}");
             }
         }
     }
@@ -92,6 +98,26 @@ fn explained(body: &Value, paint: Paint) -> String {
         let _ = writeln!(out, "{}", paint.strong(&format!("topic {topic_name}: {what}")));
         out.push_str(&receivers(topic));
         out.push_str(&recent(&topic["recent"], paint));
+    }
+    out
+}
+
+/// The login by which the client is judged, and the nodes that could not be asked.
+fn login(client: &Value) -> String {
+    let (mut out, login) = (String::new(), &client["login"]);
+    let names = |list: &Value| {
+        let names = list.as_array().into_iter().flatten().filter_map(Value::as_str);
+        names.map(printable).collect::<Vec<_>>().join(", ")
+    };
+    if login.is_object() {
+        let user = login["user"].as_str().map(|user| format!("user {}", printable(user)));
+        let roles = if has(&login["roles"]) { names(&login["roles"]) } else { "none".to_owned() };
+        let ended = login["ended_wall_ms"].as_u64().map(|ms| format!(", until {}", utc(ms)));
+        let (user, ended) = (user.as_deref().unwrap_or("anonymous"), ended.unwrap_or_default());
+        let _ = writeln!(out, "login: {user}, roles: {roles}{ended}");
+    }
+    if has(&client["unanswered"]) {
+        let _ = writeln!(out, "nodes without an answer: {}", names(&client["unanswered"]));
     }
     out
 }
@@ -119,14 +145,19 @@ fn source(kind: &str, name: &str, found: &Value, paint: Paint) -> String {
 /// Whether a client is connected, and if not, the last decision about it.
 fn verdict(client: &Value) -> String {
     let session = &client["session"];
+    let at = client["node"].as_str().map(|node| format!(" at node {node}")).unwrap_or_default();
     if session["connection"].is_object() {
-        let full = session["full"] == true;
-        return if full { "connected, its queue is FULL" } else { "connected" }.to_owned();
+        let full = if session["full"] == true { ", its queue is FULL" } else { "" };
+        return format!("connected{at}{full}");
     }
     let last = client["recent"].as_array().into_iter().flatten().find(|decision| {
         matches!(decision["kind"].as_str(), Some("connect_refused" | "disconnected"))
     });
-    let state = if session.is_object() { "away" } else { "no session here" };
+    let state = match session {
+        Value::Object(_) => format!("away{at}"),
+        _ if at.is_empty() => "no session here".to_owned(),
+        _ => format!("no session here, last seen{at}"),
+    };
     match last {
         Some(last) => format!(
             "{state}; last {}: {} at {}",

@@ -44,7 +44,10 @@ function check(why, { name, topic }) {
     input("Client id", "name", { value: name, required: true }),
     input("Topic", "topic", { value: topic, required: true }),
   );
-  const answer = why && ui.facts({ Publish: why.client.publish, Subscribe: why.client.subscribe });
+  const { login, publish, subscribe, receive } = why?.client ?? {};
+  const judged = login && `${login.user ?? "anonymous"} at ${login.node}`;
+  const answer =
+    why && ui.facts({ Login: judged, Publish: publish, Subscribe: subscribe, Receive: receive });
   return ui.card("May a client use a topic?", question, answer);
 }
 

@@ -14,3 +14,4 @@ pub mod refused_clients;
 pub mod rights;
 pub mod saved_files;
 pub mod scram;
+pub mod why;

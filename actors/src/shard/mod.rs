@@ -66,6 +66,7 @@ pub use diagnostics::clients::{
 pub use diagnostics::connection_watch::{ConnectionChange, Present};
 pub use diagnostics::incident::{Incident, IncidentKind};
 pub use diagnostics::interest::InterestStats;
+pub use diagnostics::logins::{ENDED_LOGINS_MAX, Login};
 pub use diagnostics::queues::{
     DRAIN_AT_ONCE_MAX, Drained, QUEUE_PAGE_MAX, QueueInfo, QueuePage, QueuedMessage,
 };

@@ -8,7 +8,6 @@ use outpost_mqtt::packet::{ReasonCode, Version};
 use serde::Serialize;
 
 use crate::ledger::DropReason;
-use crate::ports::Identity;
 use crate::shard::Shard;
 use crate::shard::diagnostics::refusals::Refusal;
 use crate::shard::routing::channel::Owner;
@@ -191,12 +190,6 @@ impl Shard {
     /// Recent refusals of a client, the newest first.
     pub fn refusals_about(&self, client_id: &str) -> Vec<Refusal> {
         self.diagnostics.refusals.find(REFUSALS_SHOWN_MAX, |refusal| refusal.client_id == client_id)
-    }
-
-    /// Identity of a client with a session, for questions to the gate.
-    pub fn identity_of(&self, client_id: &str) -> Option<Identity> {
-        let session = self.session_of(client_id)?;
-        self.sessions.get(session).map(SessionSlot::identity)
     }
 
     pub(super) fn client_info(&self, slot: &SessionSlot, now: Now) -> ClientInfo {

@@ -7,6 +7,7 @@ mod figures;
 pub(crate) mod incident;
 pub(crate) mod interest;
 pub(crate) mod latency;
+pub(crate) mod logins;
 pub(crate) mod queues;
 pub(crate) mod refusals;
 pub(crate) mod retained;
@@ -36,6 +37,7 @@ pub(crate) struct Diagnostics {
     recorder: Recorder,
     sys: Sys,
     refusals: Refusals,
+    ended_logins: logins::EndedLogins,
     incident_lines: BTreeMap<incident::IncidentKind, LogLimiter>,
     limit_notices: LimitNotices,
     traces: Traces,
@@ -49,6 +51,7 @@ impl Diagnostics {
             recorder: Recorder::default(),
             sys: Sys::new(now_ms, sys_interval_ms),
             refusals: Refusals::default(),
+            ended_logins: logins::EndedLogins::default(),
             incident_lines: BTreeMap::new(),
             limit_notices: LimitNotices::default(),
             traces: Traces::default(),

@@ -77,6 +77,12 @@ impl Shard {
         Some((entry.stamp, record))
     }
 
+    /// The node with the connection of a client id, or else with its persistent session, as far as known here.
+    pub fn node_of(&self, client_id: &str) -> Option<NodeId> {
+        let connected = self.connection_entry(client_id).map(|(stamp, _)| stamp.node);
+        connected.or_else(|| Some(self.session_claim(client_id)?.0))
+    }
+
     /// Stamps the connection that a session has got. [`Shard::announce_connection`] follows.
     pub(crate) fn begin_presence(&mut self, session: u32) {
         let client_id = &self.sessions[session].client_id;

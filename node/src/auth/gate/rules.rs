@@ -23,6 +23,27 @@ pub(super) enum Verdict<'a> {
 }
 
 impl NodeGate {
+    /// The names of the roles by which a client is judged.
+    pub(crate) fn roles_of(&self, who: &Identity) -> Vec<String> {
+        let policy = self.policy.read();
+        match self.authority(&policy, who) {
+            Authority::Rules(subject) => subject.roles.iter().map(ToString::to_string).collect(),
+            Authority::Dynsec(subject) => {
+                let mut clients = policy.dynsec.roles_by_client();
+                let own = clients.find(|(name, _)| Some(*name) == subject.user);
+                own.into_iter().flat_map(|(_, roles)| roles).map(str::to_owned).collect()
+            }
+            Authority::Bridge | Authority::Disabled => Vec::new(),
+        }
+    }
+
+    /// A login of the account with this name. The client id is the account's bound one, or else the name.
+    pub(crate) fn identity_of_account(&self, name: &str) -> Option<Identity> {
+        let policy = self.policy.read();
+        let client_id = self.account(&policy, name)?.client_id().unwrap_or(name).into();
+        Some(Identity { client_id, user: Some(name.into()), roles: Vec::new() })
+    }
+
     pub(super) fn authority<'a>(&self, policy: &Policy, who: &'a Identity) -> Authority<'a> {
         let user = who.user.as_deref();
         // No topic level equals the null character, so `%c` matches nothing.

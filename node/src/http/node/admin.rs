@@ -1,15 +1,11 @@
 //! The node's answers to administrators, see [`crate::http::AdminRequest`].
 
-use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use base64ct::{Base64, Encoding};
 use bytes::Bytes;
 use outpost_actors::broker::Broker;
-use outpost_actors::ports::{Action, Gate, Identity};
-use outpost_actors::reserved::{DYNSEC_REQUESTS, refusal};
-use outpost_actors::shard::{LocalPublish, Shard, Source, TRACES_MAX, TraceTarget};
-use outpost_model::topic::check_name;
+use outpost_actors::shard::{LocalPublish, Shard, TRACES_MAX, TraceTarget};
 use outpost_mqtt::packet::ReasonCode;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -19,9 +15,6 @@ use crate::http::node::NodeBackend;
 use crate::http::{AdminError, AdminRequest};
 use crate::mqtt::data_thread::Unavailable;
 use crate::telemetry::traces::Traces;
-
-/// Rules listed for one client.
-const RULES_SHOWN_MAX: usize = 100;
 
 /// Parts of the node for administrators' requests, beside the data thread.
 #[derive(Clone)]
@@ -146,63 +139,6 @@ impl NodeBackend {
 }
 
 impl NodeBackend {
-    /// Everything known about a name, as a client id, a user, an address and a topic.
-    async fn why(&self, name: String, topic: Option<String>) -> Answer {
-        let id = name.clone();
-        let of_client = self.data_thread.with(move |shard, now| {
-            (shard.identity_of(&id), shard.client(&id, now), shard.refusals_about(&id))
-        });
-        let (identity, session, recent) = of_client.await.map_err(unavailable)?;
-        let mut client = json!({ "session": session, "recent": recent });
-        // Without a session, the rules are asked about a user of that name.
-        let assumed =
-            if identity.is_some() { String::new() } else { format!(", for user {name:?}") };
-        let as_user = || Identity {
-            client_id: name.as_str().into(),
-            user: Some(name.as_str().into()),
-            roles: Vec::new(),
-        };
-        if let Some(who) = &identity.or_else(|| topic.is_some().then(as_user)) {
-            client["rules"] = json!(self.admin.gate.rules_about(who, RULES_SHOWN_MAX));
-            if let Some(topic) = &topic {
-                let is_dynsec = |action| {
-                    topic.starts_with(DYNSEC_REQUESTS) && self.admin.gate.allows(who, action, topic)
-                };
-                let owned =
-                    |action| self.owner_refusal(topic).filter(|_| action == Action::Publish);
-                let reserved = |action| refusal(action, topic).filter(|_| !is_dynsec(action));
-                let explain = |action| match reserved(action).or_else(|| owned(action)) {
-                    Some(why) => format!("refused: {why}"),
-                    None => self.admin.gate.explain(who, action, topic) + &assumed,
-                };
-                client["publish"] = json!(explain(Action::Publish));
-                client["subscribe"] = json!(explain(Action::Subscribe));
-            }
-        }
-        let asked = topic.unwrap_or_else(|| name.clone());
-        let mut answer = json!({ "name": name, "client": client });
-        if let Some(ip) = address_in(&name) {
-            answer["address"] = body(
-                self.data_thread
-                    .with(move |shard, now| shard.why_source(Source::Address(ip), now))
-                    .await,
-            )?;
-        }
-        answer["user"] = body(
-            self.data_thread
-                .with(move |shard, now| shard.why_source(Source::User(&name), now))
-                .await,
-        )?;
-        if check_name(&asked).is_ok() {
-            let of = asked.clone();
-            let found = self.data_thread.with(move |shard, now| shard.why_topic(&of, now)).await;
-            answer["topic"] = body(found)?;
-            answer["topic"]["name"] = json!(asked);
-            self.add_paths(&mut answer["topic"]).await;
-        }
-        Ok(answer)
-    }
-
     async fn traces(&self) -> Answer {
         let running = self.data_thread.with(|shard, now| shard.trace_list(now)).await;
         let running = running.map_err(unavailable)?;
@@ -276,10 +212,4 @@ fn of_client<T: Serialize>(client_id: &str, answer: Result<Option<T>, Unavailabl
 #[allow(clippy::needless_pass_by_value)] // the signature suits map_err
 fn unavailable(error: Unavailable) -> AdminError {
     AdminError::Unavailable(error.to_string())
-}
-
-/// An IP address, also as the log writes it. The port is ignored, because each attempt has another.
-fn address_in(name: &str) -> Option<IpAddr> {
-    let with_port = name.parse::<SocketAddr>().map(|address| address.ip());
-    with_port.or_else(|_| name.trim_matches(['[', ']']).parse()).ok().map(|ip| ip.to_canonical())
 }

@@ -4,6 +4,7 @@ mod access;
 mod clients;
 mod nodes;
 mod ways;
+mod why;
 
 use std::collections::BTreeSet;
 
@@ -56,6 +57,7 @@ enum Query {
     History { thing: String, name: Option<String>, limit: usize },
     Search(Search),
     Spans(Vec<MessageId>),
+    Why { client_id: String, topic: Option<String> },
     Watch { topic: String, for_s: u64 },
 }
 
@@ -152,6 +154,9 @@ impl NodeBackend {
                 let spans =
                     thread.with(move |shard, _| shard.recorder().spans_of(&ids, clock::wall_us()));
                 json!(spans.await.ok()?)
+            }
+            Query::Why { client_id, topic } => {
+                self.own_why(&client_id, topic.as_deref()).await.ok()?
             }
             Query::Watch { topic, for_s } => self.start_watch(topic, for_s).await?,
         })
