@@ -14,4 +14,5 @@ pub mod refused_clients;
 pub mod rights;
 pub mod saved_files;
 pub mod scram;
+pub mod shadow_topics;
 pub mod why;

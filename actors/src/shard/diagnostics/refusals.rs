@@ -355,7 +355,7 @@ impl Shard {
         let slot = self.sessions.get(session).filter(|_| reason == ReasonCode::NotAuthorized);
         if slot.is_some()
             && action == Action::Publish
-            && let Some(why) = self.config.owner_refusal(topic)
+            && let Some(why) = self.owner_refusal_for(session, topic)
         {
             return why.to_owned();
         }

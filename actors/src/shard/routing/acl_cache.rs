@@ -57,7 +57,9 @@ impl Shard {
 
     /// Whether the connected client of a session may publish on a topic. The cache keeps a yes when the topic has a channel.
     pub(super) fn may_publish_now(&mut self, session: u32, conn: ConnId, topic: &str) -> bool {
-        if refusal(Action::Publish, topic).is_some() || self.config.owner_refusal(topic).is_some() {
+        if refusal(Action::Publish, topic).is_some()
+            || self.owner_refusal_for(session, topic).is_some()
+        {
             return false;
         }
         if self.access.is_open() {

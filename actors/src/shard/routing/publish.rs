@@ -11,7 +11,7 @@ use outpost_shadow::ChangeOrigin;
 
 use crate::ledger::DropReason;
 use crate::ports::{Action, Identity};
-use crate::reserved::{DYNSEC_REQUESTS, refusal};
+use crate::reserved::{DYNSEC_REQUESTS, refusal, shadow_refusal};
 use crate::shard::access::mount::mounted_name;
 use crate::shard::bridge::{Kind, Taken};
 use crate::shard::diagnostics::sys_topics::is_sys;
@@ -176,6 +176,7 @@ impl Shard {
     pub(crate) fn may_publish(&self, identity: &Identity, topic: &str) -> bool {
         refusal(Action::Publish, topic).is_none()
             && self.config.owner_refusal(topic).is_none()
+            && shadow_refusal(topic, None).is_none()
             && self.gate.allows(identity, Action::Publish, topic)
     }
 

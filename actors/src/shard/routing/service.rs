@@ -8,9 +8,11 @@
 
 use outpost_model::Now;
 
-use crate::reserved::{OF_DEVICE, OF_JOBS, below_jobs, is_from_jobs};
+use crate::reserved::{OF_DEVICE, OF_JOBS, below_jobs, is_from_jobs, shadow_refusal};
+use crate::shard::bridge::Kind;
 use crate::shard::routing::channel::Recipient;
 use crate::shard::routing::publish::Audience;
+use crate::shard::session::slot::SessionSlot;
 use crate::shard::{LocalPublish, Shard, ShardConfig};
 
 /// Unanswered requests to one service. More are rejected with 0x97.
@@ -57,6 +59,15 @@ impl ShardConfig {
 }
 
 impl Shard {
+    /// The reason why a session may not publish on a topic of the node.
+    pub(crate) fn owner_refusal_for(&self, session: u32, topic: &str) -> Option<&'static str> {
+        self.config.owner_refusal(topic).or_else(|| {
+            shadow_refusal(topic, None)?;
+            let bridge = self.sessions.get(session).filter(|slot| slot.kind != Kind::Client);
+            shadow_refusal(topic, bridge.map(SessionSlot::identity).as_ref())
+        })
+    }
+
     /// Publishes a service's answer. The requesting client gets it even without a subscription, as AWS's Jobs clients expect.
     pub fn publish_answer(&mut self, client_id: &str, answer: LocalPublish, now: Now) {
         let session = self.session_of(client_id).filter(|one| self.sessions[*one].conn.is_some());

@@ -3,7 +3,7 @@
 use actix_web::HttpResponse;
 use actix_web::web::{Bytes, Data, Query};
 use outpost_actors::ports::Action;
-use outpost_actors::reserved::refusal;
+use outpost_actors::reserved::{refusal, shadow_refusal};
 use outpost_model::{QoS, topic::check_name};
 use serde::Deserialize;
 use serde_json::json;
@@ -49,7 +49,8 @@ impl Wanted {
     pub fn with(self, payload: Bytes) -> Result<PublishRequest, ApiError> {
         let Self { topic, qos, retain } = self;
         checked_name(&topic)?;
-        if let Some(why) = refusal(Action::Publish, &topic) {
+        if let Some(why) = refusal(Action::Publish, &topic).or_else(|| shadow_refusal(&topic, None))
+        {
             return Err(ApiError::bad_request(format!("{topic:?} is not for publishers: {why}")));
         }
         let qos = QoS::from_bits(qos)
