@@ -64,6 +64,20 @@ fn a_client_trace_has_every_packet_and_payloads_on_request() {
 }
 
 #[test]
+fn a_message_that_is_too_large_for_its_receiver_is_not_traced_as_sent() {
+    let mut world = World::new();
+    let small = outpost_mqtt::packet::Connect { packet_max: Some(100), ..fleeting("small") };
+    let (small, boss) = (world.connect(small), world.connect(fleeting("boss")));
+    world.subscribe(small, "a", 0);
+    start(&mut world, 1, TraceTarget::Client("small".into()), false);
+    let conn = world.conn(boss);
+    receive(&mut world, conn, &Packet::Publish(Box::new(publish("a", &"x".repeat(200), 0, 0))));
+    let (records, _) = written(&mut world);
+    let seen: Vec<_> = records.iter().map(|r| (r.what, &*r.reason)).collect();
+    assert_eq!(seen, [("dropped", "too_large")]);
+}
+
+#[test]
 fn a_topic_trace_has_publishes_deliveries_and_drops() {
     let mut world = World::new();
     let away = world.connect(v5("away"));

@@ -366,7 +366,7 @@ impl Shard {
             connection.out.put_with(|out| encode_within(packet, version, packet_max, out));
         connection.welcomed |= written.is_ok() && matches!(packet, Packet::Connack(_));
         self.connections.totals.packets_sent += 1;
-        if self.diagnostics.is_tracing() {
+        if written.is_ok() && self.diagnostics.is_tracing() {
             self.trace_packet(conn, "sent", packet);
         }
         self.flush(conn);

@@ -288,9 +288,6 @@ impl Shard {
         id: Option<PacketId>,
         dup: bool,
     ) -> bool {
-        if self.diagnostics.is_tracing() {
-            self.trace_delivery(session, outgoing, id, dup);
-        }
         let Outgoing { message, qos, retain, ids, .. } = outgoing;
         let with_path = self.with_path(session, message);
         if with_path.is_some() && !dup {
@@ -314,14 +311,20 @@ impl Shard {
             properties: unwatched.as_ref().or(properties),
             payload_len: message.payload.len(),
         };
-        if writer.publish(head, &message.payload) {
-            return true;
-        }
+        let mut is_written = writer.publish(head, &message.payload);
         // A context that a node has added must not make the message too large.
-        let unmarked = without(properties, TRACEPARENT).filter(|_| Sampler::has_marked(message));
-        unmarked.zip(self.connections.writer(conn)).is_some_and(|(unmarked, writer)| {
-            writer.publish(PublishHead { properties: Some(&unmarked), ..head }, &message.payload)
-        })
+        if !is_written
+            && let Some(unmarked) =
+                without(properties, TRACEPARENT).filter(|_| Sampler::has_marked(message))
+            && let Some(writer) = self.connections.writer(conn)
+        {
+            let head = PublishHead { properties: Some(&unmarked), ..head };
+            is_written = writer.publish(head, &message.payload);
+        }
+        if is_written && self.diagnostics.is_tracing() {
+            self.trace_delivery(session, outgoing, id, dup);
+        }
+        is_written
     }
 
     fn skip_too_large(&mut self, session: u32, id: PacketId, qos: QoS) {
