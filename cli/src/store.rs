@@ -97,7 +97,10 @@ impl Restored {
         let mark = Op::Put(Space::Meta, RESTORED_KEY.into(), Bytes::from_static(b"1"));
         store.submit(vec![mark]).map_err(|error| Failure::new(error.to_string()))?;
         store.sync_all().map_err(|error| Failure::new(error.to_string()))?;
-        output::print(&format!("{}: is a new store from its next start\n", self.dir.display()))
+        output::print(&format!(
+            "{}: marked as restored, and ready to start. Its data is kept; each client with a persistent session gets a new session once\n",
+            self.dir.display()
+        ))
     }
 }
 

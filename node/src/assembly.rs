@@ -433,6 +433,9 @@ async fn open_store(config: &Config) -> Result<Arc<DiskStore>, StartError> {
         Ok(Err(source)) => return Err(StartError::Store { path, source }),
         Err(error) => return Err(StartError::Part(format!("opening the store failed: {error}"))),
     };
+    for name in ["audit", "firmware", "traces", "pushed.toml"] {
+        outpost_store::disk::private::close_to_others(&path.join(name));
+    }
     for aside in whole_stores(&path).unwrap_or_default() {
         let (aside, path) = (aside.display(), path.display());
         warn!(

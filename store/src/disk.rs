@@ -40,6 +40,7 @@ pub mod journal;
 mod journals;
 mod manifest;
 mod open;
+pub mod private;
 mod quarantine;
 mod recovery;
 mod repair;

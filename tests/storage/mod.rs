@@ -2,5 +2,6 @@
 
 pub mod damage;
 pub mod durability;
+pub mod file_modes;
 pub mod full_disk;
 pub mod kills;

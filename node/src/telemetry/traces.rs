@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use outpost_actors::shard::TraceRecord;
+use outpost_store::disk::private::create_private;
 use tracing::warn;
 
 /// Lines that may wait for the disk. When the queue is full, the newest line is left out and counted.
@@ -50,7 +51,7 @@ impl Traces {
     /// Creates the file of a new trace. Its number is `id` or the next free one. The oldest files above the limit are
     /// deleted.
     pub fn create(&self, id: u64) -> io::Result<u64> {
-        fs::create_dir_all(&self.folder)?;
+        create_private(&self.folder)?;
         let all = self.list()?;
         let id = all.last().map_or(id, |(last, _)| id.max(last + 1));
         for (old, _) in all.iter().take((all.len() + 1).saturating_sub(TRACE_FILES_MAX)) {

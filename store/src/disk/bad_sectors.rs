@@ -7,7 +7,7 @@
 use std::{
     fs::{self, File},
     io,
-    os::unix::fs::{FileExt as _, MetadataExt as _},
+    os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
 };
 
@@ -128,7 +128,8 @@ fn punch_hole(_: &File, _: u64, _: u64) -> io::Result<()> {
 
 /// Copies a file without these pages.
 fn copy(from: &File, without: &[u64], to: &Path) -> io::Result<()> {
-    let (to, length) = (File::create(to)?, from.metadata()?.len());
+    let to = File::options().write(true).create(true).truncate(true).mode(0o600).open(to)?;
+    let length = from.metadata()?.len();
     to.set_len(length)?;
     let mut page = [0; PAGE_BYTES];
     for at in (0..length).step_by(PAGE_BYTES).filter(|at| !without.contains(at)) {

@@ -10,7 +10,6 @@ use std::{
     hash::BuildHasher,
     io::{self, Read, Write},
     ops::Range,
-    os::unix::fs::DirBuilderExt,
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
 };
@@ -20,7 +19,7 @@ use fjall::{CompressionType, Database, Keyspace, KeyspaceCreateOptions, LsmError
 
 use super::quarantine::{KEYSPACES, QuarantineFolder};
 use super::report::{OpenReport, Quarantine};
-use super::{Engine, Options, Spaces, bad_sectors, journals, repair};
+use super::{Engine, Options, Spaces, bad_sectors, journals, private, repair};
 use crate::{FORMAT, FORMAT_KEY, STORE_ID_KEY, Space};
 
 #[derive(Debug, thiserror::Error)]
@@ -105,9 +104,10 @@ pub(super) fn open(path: &Path, options: &Options) -> Result<Opened, OpenError> 
     // Messages and credentials are for the node's user only. An existing directory keeps its mode.
     let parents = path.parent().map_or(Ok(()), fs::create_dir_all);
     parents
-        .and_then(|()| fs::DirBuilder::new().recursive(true).mode(0o700).create(path))
+        .and_then(|()| private::create_private(path))
         .map_err(|source| io_error("make the directory", path, source))?;
     let lock = Lock::acquire(path)?;
+    private::close_store(path);
     let mut report = OpenReport::default();
     let mut how = OpenContext { numbers: None, whole: options.check_tables };
     let mut first = open_data(path, options, &how, &mut report);
@@ -212,6 +212,7 @@ fn open_data(
     report.quarantines_removed.append(&mut quarantine.removed);
     let journal_bytes = repaired.map_err(|error| classify(path, error.into()))?;
     let was_closed = journals::was_closed(&data);
+    private::create_private(&data).map_err(|error| classify(path, error.into()))?;
     let opened = catch_unwind(AssertUnwindSafe(|| open_engine(&data, options, report)));
     let (mut engine, was_there) = match opened {
         Ok(opened) => opened.map_err(|error| classify(path, error))?,

@@ -40,7 +40,7 @@ impl<'a> QuarantineFolder<'a> {
             return Ok(folder.clone());
         }
         let folder = self.next(false)?;
-        fs::create_dir(&folder)?;
+        super::private::create_private(&folder)?;
         self.pieces = Some(folder.clone());
         Ok(folder)
     }

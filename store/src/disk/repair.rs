@@ -149,7 +149,7 @@ fn write_anew(path: &Path, folder: &Path, quarantine: &mut QuarantineFolder) -> 
     let mending = path.join(REPAIR_FOLDER);
     let new = mending.join(folder.file_name().unwrap_or_default());
     let part = new.with_extension("part");
-    fs::create_dir_all(&part)?;
+    super::private::create_private(&part)?;
     let lost = unwind(|| rebuild(&folder.join("tables"), &part)).inspect_err(|_| {
         let _ = fs::remove_dir_all(&part); // it may occupy all remaining space
     })?;
