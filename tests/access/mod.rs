@@ -14,5 +14,6 @@ pub mod refused_clients;
 pub mod rights;
 pub mod saved_files;
 pub mod scram;
+pub mod secrets;
 pub mod shadow_topics;
 pub mod why;

@@ -30,9 +30,9 @@ impl Config {
         Self::load_files(&files, None, sources, check).map(Loaded::with_warnings)
     }
 
-    /// A copy for showing, without the secrets that features have inside of other values, such as URLs.
+    /// A copy for showing, without secret keys, and without the secrets that features have inside of other values, such as URLs.
     pub fn without_secrets(&self) -> Self {
-        let mut shown = self.clone();
+        let mut shown = self.without_secret_keys();
         features::hide_secrets(&mut shown);
         shown
     }

@@ -11,6 +11,12 @@ use super::{Applies, Config, Field, File, Kind, Origin, Sources};
 /// A text is secret when its key ends with one of these words. Paths of secret files are not.
 const SECRET_KEYS: [&str; 6] = ["password", "scram", "secret", "token", "psk", "key"];
 
+/// Keys with a URL of which only scheme, host and port are shown.
+const SECRET_URL_KEYS: [&str; 2] = ["jwks_url", "otlp_endpoint"];
+
+/// Stands in place of a secret.
+const HIDDEN: &str = "…";
+
 /// The inputs of an accepted configuration.
 #[derive(Default)]
 pub(crate) struct Layers {
@@ -26,8 +32,21 @@ impl fmt::Debug for Layers {
 }
 
 impl Config {
+    /// A copy for showing, without password hashes, keys, and the parts of URLs that may hold a token. The features
+    /// remove their own secrets.
+    pub(crate) fn without_secret_keys(&self) -> Self {
+        let mut table: Value = self.to_table().into();
+        hide_in_section(&mut table, &Self::fields());
+        let mut shown: Self = table.try_into().expect("only texts were replaced, by texts");
+        // Without a password, the user name is the token.
+        for bridge in shown.bridge.iter_mut().filter(|one| one.remote_password_file.is_none()) {
+            bridge.remote_username = bridge.remote_username.as_ref().map(|_| HIDDEN.to_owned());
+        }
+        shown
+    }
+
     /// Keys that need a restart have their source in `started`. `restart` lists those that have changed since.
-    /// The features have removed their own secrets before.
+    /// The caller has hidden the secrets before.
     pub(crate) fn keys(
         &self,
         started: &Layers,
@@ -128,13 +147,13 @@ impl Walk<'_> {
     }
 }
 
-fn is_secret_key(key: &str) -> bool {
+pub(super) fn is_secret_key(key: &str) -> bool {
     SECRET_KEYS.iter().any(|word| key.ends_with(word))
 }
 
 fn shown(value: &Value) -> Value {
     match value {
-        Value::String(text) => Value::String(without_credentials(text)),
+        Value::String(text) => Value::String(without_login(text)),
         Value::Table(table) => {
             let public = table.iter().filter(|(key, _)| !is_secret_key(key));
             Value::Table(public.map(|(key, value)| (key.clone(), shown(value))).collect())
@@ -143,10 +162,70 @@ fn shown(value: &Value) -> Value {
     }
 }
 
+/// Replaces the secrets in a value and in everything below it.
+fn hide_secrets(key: &str, value: &mut Value) {
+    match value {
+        Value::String(text) if is_secret_key(key) => HIDDEN.clone_into(text),
+        Value::String(text) if SECRET_URL_KEYS.contains(&key) => *text = without_credentials(text),
+        Value::Array(values) => values.iter_mut().for_each(|value| hide_secrets(key, value)),
+        Value::Table(table) => table.iter_mut().for_each(|(key, value)| hide_secrets(key, value)),
+        _ => {}
+    }
+}
+
+/// Hides the secrets of a section. Paths of secret files stay.
+fn hide_in_section(section: &mut Value, fields: &[Field]) {
+    for field in fields {
+        match (field.kind, section.get_mut(field.key)) {
+            (Kind::Section(inner), Some(value)) => hide_in_section(value, &inner()),
+            (Kind::Entries(inner), Some(Value::Array(entries))) => {
+                entries.iter_mut().for_each(|entry| hide_in_section(entry, &inner()));
+            }
+            (Kind::Text | Kind::Texts | Kind::Table, Some(value)) => hide_secrets(field.key, value),
+            _ => {}
+        }
+    }
+}
+
 /// A URL without its user, password and query. Other texts stay as they are.
-pub(crate) fn without_credentials(text: &str) -> String {
+pub(super) fn without_login(text: &str) -> String {
     let Some((scheme, rest)) = text.split_once("://") else { return text.to_owned() };
-    let (rest, query) = rest.split_once('?').map_or((rest, ""), |(rest, _)| (rest, "?…"));
+    let (rest, query) = match rest.split_once(['?', '#']) {
+        // This `@` may end a password that contains the `?`, so no part is certain to be the host.
+        Some((_, query)) if query.contains('@') => return format!("{scheme}://{HIDDEN}"),
+        Some((rest, _)) => (rest, "?…"),
+        None => (rest, ""),
+    };
     let (user, rest) = rest.rsplit_once('@').map_or(("", rest), |(_, rest)| ("…@", rest));
     format!("{scheme}://{user}{rest}{query}")
+}
+
+/// Scheme, host and port of a URL. Hosted services put their tokens into the path too.
+pub(crate) fn without_credentials(url: &str) -> String {
+    let url = without_login(url);
+    let host_at = url.find("://").map_or(0, |at| at + "://".len());
+    match url[host_at..].split_once('/') {
+        Some((host, path)) if !path.is_empty() => format!("{}{host}/{HIDDEN}", &url[..host_at]),
+        _ => url,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urls_lose_their_secrets_wherever_they_stand() {
+        for (url, shown) in [
+            ("http://localhost:4318", "http://localhost:4318"),
+            ("https://ann:secret@host/", "https://…@host/"),
+            ("https://host/otlp/secret?key=secret", "https://host/…"),
+            ("https://host?key=secret", "https://host?…"),
+            ("https://ann:se/cr@et@host:1/a", "https://…@host:1/…"),
+            ("https://ann:secret?x@host", "https://…"),
+            ("https://host/?mail=a@secret", "https://…"),
+        ] {
+            assert_eq!(without_credentials(url), shown);
+        }
+    }
 }

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use super::in_force::{is_secret_key, without_login};
+
 /// The source of a value.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
@@ -41,7 +43,12 @@ impl fmt::Display for Origin {
         match self {
             Self::File { path, line, column } => write!(f, "{}:{line}:{column}", path.display()),
             Self::Env(name) => write!(f, "environment variable {name}"),
-            Self::Set(text) => write!(f, "--set {text}"),
+            Self::Set(text) => match text.split_once('=') {
+                Some((key, value)) if is_secret_key(key.trim()) || value.contains(['@', '?']) => {
+                    write!(f, "--set {key}=…")
+                }
+                _ => write!(f, "--set {text}"),
+            },
             Self::Default => write!(f, "default"),
         }
     }
@@ -63,7 +70,11 @@ impl fmt::Display for Issue {
         if !self.key.is_empty() {
             write!(f, "{}: ", self.key)?;
         }
-        f.write_str(&self.message)?;
+        // Issues reach the log, `/healthz` and viewers, and a message may quote a URL.
+        self.message.split_inclusive('"').try_for_each(|piece| match piece.strip_suffix('"') {
+            Some(quoted) => write!(f, "{}\"", without_login(quoted)),
+            None => f.write_str(piece),
+        })?;
         if let Some(help) = &self.help {
             write!(f, "; {help}")?;
         }

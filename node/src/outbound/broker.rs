@@ -197,6 +197,10 @@ async fn step<T>(future: impl Future<Output = Result<T, WireError>>) -> Result<T
 
 /// Parses `mqtt://host[:1883]`, `mqtts://host[:8883]` or `host[:1883]` into host, port and whether to use TLS.
 fn address(text: &str) -> Result<(String, u16, bool), String> {
+    // No message may quote a password.
+    if text.contains(['@', '?']) {
+        return Err("has a login or a query; give remote_username and remote_password_file".into());
+    }
     let (rest, tls) = match text.split_once("://") {
         Some(("mqtt", rest)) => (rest, false),
         Some(("mqtts", rest)) => (rest, true),
@@ -212,7 +216,7 @@ fn address(text: &str) -> Result<(String, u16, bool), String> {
         _ => (rest, default),
     };
     let host = host.trim_start_matches('[').trim_end_matches(']');
-    if host.is_empty() || host.contains(['/', '@', ' ']) || port == 0 {
+    if host.is_empty() || host.contains(['/', ' ']) || port == 0 {
         return Err(format!("{text:?} is no host and port"));
     }
     Ok((host.to_owned(), port, tls))

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tracing::warn;
 
 use super::source::{self, SourceError};
-use crate::config::{Jwt, check_whole};
+use crate::config::{Jwt, check_whole, without_credentials};
 use crate::system::clock;
 
 /// Time for a fetch that a login waits for. Other logins may wait behind that one.
@@ -137,7 +137,7 @@ impl Keyring {
         } else {
             refresh.handle_failure(clock::now().mono_ms, !self.keys().is_empty());
         }
-        self.report(url.split('?').next().unwrap_or(url), loaded.err());
+        self.report(&without_credentials(url), loaded.err());
     }
 
     fn load(&self, bytes: Result<Vec<u8>, SourceError>) -> Result<Vec<u8>, SourceError> {
