@@ -53,6 +53,9 @@ struct Show {
     /// The file; left out: the defaults
     #[arg(short = 'c', long, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// Also print password hashes, keys and whole URLs
+    #[arg(long)]
+    secrets: bool,
     /// Set a key; takes precedence over all other sources
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
@@ -73,11 +76,7 @@ impl ConfigVerb {
                     eprintln!("warning: {warning}");
                 }
                 warn_of_unread_drop_ins(&file);
-                config
-                    .security
-                    .devices_file
-                    .as_deref()
-                    .map_or(Ok(()), super::device::check_file)?;
+                super::device::check_file(&config)?;
                 output::print(&format!(
                     "configuration {} is valid\nsha256 {}\n",
                     file.display(),
@@ -87,7 +86,12 @@ impl ConfigVerb {
             #[cfg(feature = "api-commands")]
             Verb::Reload(reload) => reload.run(),
             Verb::Show(show) => {
-                output::print(&extensible_toml(&load(show.config, show.set)?.without_secrets()))
+                let config = load(show.config, show.set)?;
+                let shown = if show.secrets { config.clone() } else { config.without_secrets() };
+                if shown != config {
+                    eprintln!("note: … stands for a secret; --secrets prints it");
+                }
+                output::print(&extensible_toml(&shown))
             }
             #[cfg(feature = "api-commands")]
             Verb::Push(push) => push.run(),

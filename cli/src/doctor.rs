@@ -132,8 +132,7 @@ fn configuration(installation: &Installation) -> Vec<Finding> {
         None => "no file was found, so the defaults apply; -c names one".to_owned(),
     };
     let mut findings = installation.issues_of("config");
-    let devices_file = installation.config.security.devices_file.as_deref();
-    if let Some(Err(why)) = devices_file.map(crate::device::check_file) {
+    if let Err(why) = crate::device::check_file(&installation.config) {
         findings.push(Finding::error("config", why.to_string(), "mend that line"));
     }
     or_ok(findings, "config", state)

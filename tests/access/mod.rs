@@ -16,4 +16,5 @@ pub mod saved_files;
 pub mod scram;
 pub mod secrets;
 pub mod shadow_topics;
+pub mod unknown_names;
 pub mod why;

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::Add;
 use super::file::LockedFile;
-use super::target::{Target, warn};
+use super::target::{Target, warn, warnings_in};
 use crate::api::{Method, accepted};
 use crate::failure::Failure;
 use crate::output;
@@ -27,11 +27,10 @@ impl Target {
         let device = device.map_err(|why| Failure::usage(why.to_string()))?;
         let (Some(local), Some(path), false) = (&self.local, self.file(), add.store) else {
             let body = json!({ "roles": add.role, "client_id": add.client_id, "until": add.until });
-            return accepted(self.ask_about(
-                name,
-                Method::Post(body.to_string().as_bytes()),
-                "",
-            )?);
+            let added =
+                accepted(self.ask_about(name, Method::Post(body.to_string().as_bytes()), "")?)?;
+            warnings_in(&added).for_each(warn);
+            return Ok(added);
         };
         check_no_user(&local.config, name).map_err(Failure::new)?;
         let file = LockedFile::open(path, !self.node_has_read_devices())?;
@@ -39,6 +38,9 @@ impl Target {
             return Err(Failure::new(FleetError::Exists(name.clone()).to_string()));
         }
         self.save(file, name, Some(&device))?;
+        for warning in local.config.role_warnings(add.role.iter().map(String::as_str)) {
+            warn(&warning);
+        }
         // An earlier device of this name may have been disabled.
         if self.at_node(name).is_some_and(|device| device["state"] == "disabled")
             && let Err(why) = self.post(name, "/enable")

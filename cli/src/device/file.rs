@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use outpost_node::auth::devices::read_text;
+use outpost_node::config::Config;
 use outpost_security::devices::{Device, DeviceFile, KeyId, edited, new_file};
 
 use crate::failure::Failure;
@@ -64,9 +65,15 @@ impl LockedFile {
 }
 
 /// For `config check`. A missing file is a warning, because the configuration may be for another machine.
-pub fn check_file(path: &Path) -> Result<(), Failure> {
+pub fn check_file(config: &Config) -> Result<(), Failure> {
+    let Some(path) = config.security.devices_file.as_deref() else { return Ok(()) };
     let cause = match read_text(path).map(|text| DeviceFile::parse(&text)) {
-        Ok(Ok(_)) => return Ok(()),
+        Ok(Ok(file)) => {
+            for warning in config.role_warnings_of(&file) {
+                eprintln!("warning: {}: {warning}", path.display());
+            }
+            return Ok(());
+        }
         Ok(Err(why)) => why.to_string(),
         Err(why) if why.kind() == ErrorKind::InvalidData => why.to_string(),
         Err(why) => {

@@ -1,5 +1,6 @@
 //! Sends a device file to the node's store, in parts. The whole file is checked first.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
@@ -8,7 +9,7 @@ use outpost_security::devices::{DEVICE_FILE_BYTES_MAX, Device, DeviceFile};
 use outpost_security::text;
 
 use super::file::{cannot, damaged};
-use super::target::{Target, warn};
+use super::target::{Target, warn, warnings_in};
 use crate::api::{Method, accepted};
 use crate::failure::Failure;
 use crate::output;
@@ -24,6 +25,7 @@ impl Target {
         let part_bytes =
             self.local.as_ref().map_or(PART_BYTES, |local| local.config.listen.http.body_max_bytes);
         let (url, mut counts) = (format!("/api/v1/fleet/import?reinstate={reinstate}"), [0; 4]);
+        let mut warnings = BTreeSet::new();
         for part in parts(&file, part_bytes.min(PART_BYTES)) {
             let answer = self.ask(Method::Post(part.as_bytes()), &url).and_then(accepted).map_err(
                 |why| {
@@ -33,10 +35,12 @@ impl Target {
                     ))
                 },
             )?;
+            warnings.extend(warnings_in(&answer).map(str::to_owned));
             for (count, name) in counts.iter_mut().zip(COUNTS) {
                 *count += answer[name].as_u64().unwrap_or_default();
             }
         }
+        warnings.iter().for_each(|warning| warn(warning));
         let [stored, unchanged, revoked, overridden] = counts;
         if revoked > 0 {
             warn("lines with a revoked key were skipped; --reinstate makes those keys valid again");
@@ -60,7 +64,7 @@ fn read(path: &Path) -> Result<DeviceFile, Failure> {
     };
     length.map_err(|why| cannot("read", path, &why))?;
     let text = text::decode(&bytes).map_err(|why| damaged(path, why))?;
-    DeviceFile::parse(&text).map_err(|why| damaged(path, why))
+    DeviceFile::parse_complete(&text).map_err(|why| damaged(path, why))
 }
 
 fn parts(file: &DeviceFile, bytes_max: usize) -> impl Iterator<Item = String> {

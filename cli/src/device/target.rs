@@ -116,6 +116,10 @@ pub(super) fn warn(text: &str) {
     Say::new(false, false).warn(text);
 }
 
+pub(super) fn warnings_in(answer: &Value) -> impl Iterator<Item = &str> {
+    answer["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str)
+}
+
 /// Fails also for another node at the configured port, whose devices must stay untouched.
 fn devices_read(api: &Api, file: &Path) -> Result<u64, Failure> {
     let answer = api.get("/api/v1/fleet")?;

@@ -1,5 +1,7 @@
 //! The side of the handle that operators use.
 
+use std::collections::BTreeSet;
+
 use outpost_images::Withheld;
 use outpost_release::Unsuited;
 use outpost_rollout_plan::{
@@ -8,6 +10,9 @@ use outpost_rollout_plan::{
 
 use crate::Rollouts;
 use crate::figures::Refusal;
+
+/// Names in one warning about unknown targets. The warning counts the others.
+const NAMES_SHOWN: usize = 10;
 
 impl Rollouts {
     /// The release `NAME@VERSION`, if a rollout may start with it. Its files may still be on their way to this node.
@@ -36,9 +41,42 @@ impl Rollouts {
         if let Targets::Named { groups, .. } = &plan.targets {
             self.enrol(groups).await;
         }
-        let name = plan.name.clone();
+        let (name, unknown) = (plan.name.clone(), self.unknown_targets(&plan.targets).await);
         self.execute(|coordinator| coordinator.start(plan)).await?;
-        self.find(&name)
+        let mut summary = self.find(&name)?;
+        for warning in unknown {
+            tracing::warn!("rollout {name}: {warning}");
+            summary.notes.push(format!("Warning: {warning}."));
+        }
+        Ok(summary)
+    }
+
+    /// Warnings about named devices and roles that this node does not know. They are no errors, because a device with a
+    /// certificate or a token is unknown until its first contact.
+    async fn unknown_targets(&self, targets: &Targets) -> Vec<String> {
+        let Targets::Named { devices, groups } = targets else { return Vec::new() };
+        let mut devices = devices.clone();
+        self.read(|coordinator| devices.retain(|name| coordinator.attributes(name).is_none()));
+        let mut groups: Vec<_> = groups.iter().map(|name| BTreeSet::from([name.clone()])).collect();
+        let mut after = String::new();
+        while !(devices.is_empty() && groups.is_empty()) {
+            let page = self.host().devices(&after);
+            let Some(last) = page.last() else { break };
+            last.clone_into(&mut after);
+            for device in &page {
+                devices.remove(device);
+                groups.retain(|group| !self.host().is_member(device, group));
+            }
+            tokio::task::yield_now().await;
+        }
+        let groups = groups.into_iter().flatten().collect();
+        let of_devices = listed(&devices).map(|names| {
+            format!("no device is named {names}; check the spelling, or the rollout waits for its first contact")
+        });
+        let of_groups = listed(&groups).map(|names| {
+            format!("no device has the role {names}; `outpost device ls` shows the roles")
+        });
+        of_devices.into_iter().chain(of_groups).collect()
     }
 
     pub async fn command(&self, name: &str, command: Command) -> Result<Summary, CommandError> {
@@ -181,4 +219,13 @@ impl Rollouts {
         self.work().await;
         Ok(result)
     }
+}
+
+fn listed(names: &BTreeSet<String>) -> Option<String> {
+    let mut shown: Vec<_> =
+        names.iter().take(NAMES_SHOWN).map(|name| format!("{name:?}")).collect();
+    shown.extend(
+        (names.len() > NAMES_SHOWN).then(|| format!("{} others", names.len() - NAMES_SHOWN)),
+    );
+    (!shown.is_empty()).then(|| shown.join(" or "))
 }

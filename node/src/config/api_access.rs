@@ -1,15 +1,20 @@
 //! Keys and checks for token issuers and for access to the API.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use outpost_security::acl::Who;
 use outpost_security::api::ApiRole;
+use outpost_security::devices::{Device, DeviceFile};
 use outpost_security::jwt::is_algorithm;
 
 use super::origins::{is_loopback, is_origin};
 use super::schema::Rule::{Range, Required};
 use super::schema::{Kind, Setting, section};
-use super::{Checks, Config, ListenHttp, User};
+use super::{Checks, Config, DEFAULT_ROLE, ListenHttp, User, closest};
+
+/// Unknown roles with a warning each. A last warning counts the others.
+const ROLES_SHOWN: usize = 10;
 
 section! {
     /// An issuer of JSON Web Tokens.
@@ -65,6 +70,36 @@ impl Setting for ApiRole {
 }
 
 impl Config {
+    /// Warnings about roles that grant nothing, because no access rule and no `[[security.role]]` names them.
+    pub fn role_warnings<'a>(&self, roles: impl IntoIterator<Item = &'a str>) -> Vec<String> {
+        let security = &self.security;
+        let of_rules = security.acl.iter().filter_map(|rule| rule.who.strip_prefix("role:"));
+        let declared = security.role.iter().map(|role| role.name.as_str());
+        let known: BTreeSet<&str> = of_rules.chain(declared).chain([DEFAULT_ROLE]).collect();
+        let unknown: BTreeSet<&str> =
+            roles.into_iter().filter(|role| !known.contains(role)).collect();
+        let warning = |role: &&str| {
+            let advice = match closest(role, known.iter().copied()) {
+                Some(close) => format!("did you mean {close:?}?"),
+                None => "if that is intended, name it in a [[security.role]]".to_owned(),
+            };
+            format!("no access rule names the role {role:?}, so it grants nothing; {advice}")
+        };
+        let mut warnings: Vec<_> = unknown.iter().take(ROLES_SHOWN).map(warning).collect();
+        if unknown.len() > ROLES_SHOWN {
+            warnings.push(format!("{} more roles grant nothing", unknown.len() - ROLES_SHOWN));
+        }
+        warnings
+    }
+
+    /// [`Config::role_warnings`] for all devices of a file.
+    pub fn role_warnings_of(&self, file: &DeviceFile) -> Vec<String> {
+        let devices = file.after("").filter_map(|(_, record)| Device::from_record(record));
+        let mut roles = BTreeSet::new();
+        devices.for_each(|device| roles.extend(device.roles.iter().cloned()));
+        self.role_warnings(roles.iter().map(|role| &**role))
+    }
+
     /// Whether the configuration has any credentials for the API.
     pub fn has_api_login(&self) -> bool {
         self.listen.http.token_file.is_some()
@@ -113,6 +148,46 @@ pub(super) fn check(config: &Config, checks: &mut Checks<'_>) {
             if !checks.has_issue(&key(name)) {
                 checks.wrong(&key(name), message, help);
             }
+        }
+    }
+}
+
+/// Warns of roles that no rule names, and of names that look like a typing error.
+pub(super) fn unknown_names(config: &Config, checks: &mut Checks<'_>) {
+    let security = &config.security;
+    let of_users = security.user.iter().map(|user| &user.roles).enumerate();
+    let of_issuers = security.jwt.iter().map(|jwt| &jwt.roles).enumerate();
+    let lists = of_users.map(|list| ("user", list)).chain(of_issuers.map(|list| ("jwt", list)));
+    let mut given = BTreeSet::new();
+    for (section, (index, roles)) in lists {
+        given.extend(roles.iter().map(String::as_str));
+        // Without rules no role grants anything, and a mistaken rule has its own issue.
+        if !security.acl.is_empty() && !checks.has_issue("security.acl") {
+            for warning in config.role_warnings(roles.iter().map(String::as_str)) {
+                checks.warn(&format!("security.{section}[{index}].roles"), warning);
+            }
+        }
+    }
+    given.extend(security.acl.iter().filter_map(|rule| rule.who.strip_prefix("role:")));
+    for (index, role) in security.role.iter().enumerate() {
+        let close = closest(&role.name, given.iter().copied());
+        if let Some(close) = close.filter(|_| !given.contains(&*role.name))
+            && security.role.iter().all(|other| other.name != close)
+        {
+            let message = format!("no user and no rule has this role; did you mean {close:?}?");
+            checks.warn(&format!("security.role[{index}].name"), message);
+        }
+    }
+    for (index, rule) in security.acl.iter().enumerate() {
+        let key = format!("security.acl[{index}].who");
+        let users = || security.user.iter().map(|user| user.name.as_str());
+        if let Some(name) = rule.who.strip_prefix("user:").filter(|name| !name.contains('*'))
+            && let Some(close) = closest(name, users()).filter(|close| *close != name)
+            && !checks.has_issue(&key)
+        {
+            let message =
+                format!("no [[security.user]] is named {name:?}; did you mean \"user:{close}\"?");
+            checks.warn(&key, message);
         }
     }
 }

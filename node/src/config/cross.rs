@@ -45,6 +45,7 @@ pub(super) fn check(config: &Config, tree: &mut Tree, of_parts: PartChecks) {
     checks.users(&config.security.user);
     checks.rules(config);
     checks.access(config);
+    super::api_access::unknown_names(config, &mut checks);
     of_parts(config, &mut checks);
     checks.log(&config.log.level);
 }

@@ -18,6 +18,22 @@ const LATE: [&str; 5] = ["pump-2", "pump-5", "pump-6", "pump-8", "pump-11"];
 const START: &str = "start os@2.0 --name os --waves 50,100 --soak 1s";
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_mistyped_device_or_role_gets_a_warning() {
+    let plant = Plant::new().await;
+    let node = TestNode::start_with(|config| plant.configure(config), Hooks::default()).await;
+    Pump::new(node.http(), "pump-1").await;
+    http::post(node.http(), "/api/v1/devices/pump-2", r#"{"roles": ["lab"]}"#).await;
+    plant.add_releases(node.http()).await;
+    let right = plant.rollout(node.http(), "start os@2.0 --device pump-1,pump-2 --group lab").await;
+    assert!(!right.contains("Warning"), "{right}");
+    let wrong = plant.rollout(node.http(), "start os@2.0 --device pmup-1 --group lab,lba").await;
+    for words in ["no device is named \"pmup-1\";", "no device has the role \"lba\";"] {
+        assert!(wrong.contains(words), "{words} in {wrong}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_rollout_is_paused_stops_by_itself_and_is_undone_with_kills_in_between() {
     let plant = Plant::new().await;
     let dev = start_process(&plant).await;

@@ -72,6 +72,14 @@ impl DeviceFile {
         file.check_distinct(text).map(|()| file)
     }
 
+    /// Parses a text that nobody is still writing, such as an import. Its last line needs no line break.
+    pub fn parse_complete(text: &str) -> Result<Self, FileError> {
+        match Self::parse(text) {
+            Err(FileError::Unterminated(_)) => Self::parse(&format!("{text}\n")),
+            parsed => parsed,
+        }
+    }
+
     pub fn record(&self, name: &str) -> Option<&[u8]> {
         let at = self.index.binary_search_by(|entry| self.name(entry).cmp(name)).ok()?;
         Some(&self.records[wide(&self.index[at].record)])

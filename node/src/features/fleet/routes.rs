@@ -2,7 +2,9 @@
 
 use std::convert::identity;
 use std::fmt::Display;
+use std::sync::Arc;
 
+use actix_web::HttpResponse;
 use actix_web::web::{self, Data, Json, Path, Query, ServiceConfig};
 use outpost_fleet::{Change, Fleet, FleetError, Imported, Source};
 use outpost_security::devices::{Device, DeviceFile, KeyHash, check_name, format_date};
@@ -13,6 +15,7 @@ use serde_json::{Value, json};
 use crate::auth::devices::{
     DEFAULT_ROLE, DEVICES_PAGE_MAX, Devices, check_no_user, new_key, with_bytes,
 };
+use crate::http::AuditDetail;
 use crate::http::error::{self, ApiError, Body, BodyMax, method_not_allowed, within};
 use crate::reload::LiveConfig;
 use crate::system::clock;
@@ -135,7 +138,9 @@ async fn add(
     );
     let device = device.map_err(invalid)?;
     admin.change(|fleet| fleet.add(&name, &device)).await?;
-    admin.show_with_key(&name, key)
+    let Json(added) = admin.show_with_key(&name, key)?;
+    let warnings = admin.live.borrow().role_warnings(roles.iter().map(String::as_str));
+    Ok(Json(with_warnings(added, warnings)))
 }
 
 async fn remove(admin: Data<Admin>, name: Path<String>) -> Answer {
@@ -180,9 +185,10 @@ async fn import(
     options: Query<ImportOptions>,
     body: Body,
     bytes_max: Data<BodyMax>,
-) -> Answer {
+) -> Result<HttpResponse, ApiError> {
     let body = error::body(body, **bytes_max)?;
-    let file = DeviceFile::parse(&text::decode(&body).map_err(invalid)?).map_err(invalid)?;
+    let file =
+        DeviceFile::parse_complete(&text::decode(&body).map_err(invalid)?).map_err(invalid)?;
     for ids in file.revoked().chunks(DEVICES_PAGE_MAX) {
         admin.change(|fleet| Ok(fleet.revoke(ids))).await?;
     }
@@ -191,9 +197,24 @@ async fn import(
         admin.change(|fleet| fleet.import(lines, options.reinstate, &mut counts)).await?;
     }
     let Imported { stored, unchanged, revoked, overridden } = counts;
-    Ok(Json(
-        json!({ "stored": stored, "unchanged": unchanged, "revoked": revoked, "overridden": overridden }),
-    ))
+    let answer = json!({ "stored": stored, "unchanged": unchanged, "revoked": revoked, "overridden": overridden });
+    let config = Arc::clone(&admin.live.borrow());
+    let mut response =
+        HttpResponse::Ok().json(with_warnings(answer, config.role_warnings_of(&file)));
+    // The audit log cuts a long list.
+    let names: Vec<&str> = lines.iter().take(DEVICES_PAGE_MAX).map(|(name, _)| *name).collect();
+    let (revocations, names) = (file.revoked().len(), names.join(" "));
+    let detail =
+        format!("{stored} stored, {revocations} revocations, {} devices: {names}", lines.len());
+    response.extensions_mut().insert(AuditDetail(detail));
+    Ok(response)
+}
+
+fn with_warnings(mut answer: Value, warnings: Vec<String>) -> Value {
+    if !warnings.is_empty() {
+        answer["warnings"] = warnings.into();
+    }
+    answer
 }
 
 impl Admin {
