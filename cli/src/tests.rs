@@ -67,6 +67,21 @@ fn what_fingers_type_for_mosquitto_sub_is_taken() {
 }
 
 #[test]
+fn a_configuration_may_stand_before_the_command() {
+    for (before, behind) in [
+        ("-c f status", "status -c f"),
+        ("--config=f device add lamp --role a", "device add lamp --role a -c f"),
+        ("--config f clients", "client ls -c f"),
+        ("-c f check", "config check f"),
+        ("-c f node --set a=b", "node --set a=b -c f"),
+        ("-c f", "node -c f"),
+    ] {
+        let parsed = |line| format!("{:?}", takes(&format!("outpost {line}")).expect(line));
+        assert_eq!(parsed(before), parsed(behind));
+    }
+}
+
+#[test]
 fn wrong_usage_is_exit_code_2() {
     for line in [
         "pub -t a",

@@ -68,8 +68,12 @@ pub fn parse_in(
     let command =
         with_synonyms(build.with_stand_ins(crate::command())).disable_help_subcommand(false);
     let mut words: Vec<OsString> = line.into_iter().skip(1).collect();
+    let config = take_leading_config(&mut words);
     expand_lists(&command, &mut words);
     expand_short_forms(&mut words);
+    if let Some(file) = config {
+        put_config(&command, &mut words, file);
+    }
     let line = std::iter::once("outpost".into()).chain(words.iter().cloned());
     let matches = command.try_get_matches_from(line).map_err(|error| with_tip(error, &words))?;
     build.refuse_stand_in(&matches)?;
@@ -91,6 +95,32 @@ fn with_synonyms(parent: Command) -> Command {
         }
         with_synonyms(verb)
     })
+}
+
+/// Takes `-c FILE` away from before a command, as in `outpost -c FILE status`.
+fn take_leading_config(words: &mut Vec<OsString>) -> Option<OsString> {
+    let first = words.first()?.to_str()?;
+    let (file, length) = match first.strip_prefix("--config=") {
+        Some(file) => (file.into(), 1),
+        None if matches!(first, "-c" | "--config") => (words.get(1)?.clone(), 2),
+        None => return None,
+    };
+    word(words, length)?;
+    words.drain(..length);
+    Some(file)
+}
+
+/// Puts `--config FILE` behind the command and its subcommands.
+fn put_config(mut command: &Command, words: &mut Vec<OsString>, file: OsString) {
+    let mut depth = 0;
+    while let Some(verb) = word(words, depth).and_then(|name| command.find_subcommand(name)) {
+        (command, depth) = (verb, depth + 1);
+    }
+    // Before a mistyped subcommand, the parser would blame the flag.
+    depth += usize::from(command.has_subcommands() && word(words, depth).is_some());
+    let is_check = word(words, 0) == Some("config") && command.get_name() == "check";
+    let flag = (!is_check).then(|| OsString::from("--config"));
+    words.splice(depth..depth, flag.into_iter().chain([file]));
 }
 
 /// Converts `list`, `list clients` and `clients` to `client ls`.
