@@ -92,11 +92,24 @@ function leaves(object, parents = []) {
 
 function desiredForm(key) {
   const write = async ({ desired }) => {
-    const { version } = await shadowRequest("POST", key, `{"state":{"desired":${desired}}}`);
-    return `Version ${version} of ${title(key)} is on disk.`;
+    const isWhole = isUpdateDocument(desired);
+    const body = isWhole ? desired : `{"state":{"desired":${desired}}}`;
+    const { version } = await shadowRequest("POST", key, body);
+    const note = isWhole ? " The text was taken as a whole update document." : "";
+    return `Version ${version} of ${title(key)} is on disk.${note}`;
   };
   const attributes = { placeholder: '{"mode": "eco"}', required: true };
   return form("Update", write, input("Desired values as JSON", "desired", attributes));
+}
+
+/** Whether the text is like `{"state":{"desired":…}}`. A lamp's `{"state":"on"}` is not. */
+function isUpdateDocument(text) {
+  try {
+    const { state } = JSON.parse(text);
+    return "desired" in state || "reported" in state;
+  } catch {
+    return false;
+  }
 }
 
 function conflicts(nodes) {

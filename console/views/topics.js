@@ -1,7 +1,7 @@
 // Topics: the live messages of a filter, their tree, retained messages, and publishing.
 
 import { TopicTree } from "../drawings/topic_tree.js";
-import { get, post, remove, request } from "../lib/api.js";
+import { get, post, remove } from "../lib/api.js";
 import { bytes, counted, exactTime, moment } from "../lib/format.js";
 import { button, checkbox, dangerButton, form, input, select } from "../lib/forms.js";
 import { currentRoute, go } from "../lib/route.js";
@@ -103,7 +103,7 @@ function retained({ retained, next }, { filter }) {
 function retainedPayload({ topic, accepted_wall_ms, payload_bytes }) {
   if (opened?.topic === topic && opened.wallMs === accepted_wall_ms) return ui.payload(opened);
   return button(`Show ${bytes(payload_bytes)}`, async () => {
-    const answer = await request("GET", `retainedMessage/${encodeURIComponent(topic)}`);
+    const answer = await get("retained/message", { topic });
     opened = { topic, wallMs: answer.lastModifiedTime, ...decoded(atob(answer.payload)) };
   });
 }

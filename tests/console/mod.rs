@@ -4,7 +4,7 @@ mod hostile;
 mod lab;
 mod rollouts;
 mod rules;
-mod sessions;
+pub mod sessions;
 mod streams;
 mod views;
 

@@ -33,5 +33,9 @@ async fn a_rule_is_added_edited_and_rolled_back() {
     browser.until("document.querySelector('textarea').value.startsWith('SELECT t FROM')").await;
     panel.publish("plant/7", r#"{"t":1}"#, 1).await;
     assert_eq!(panel.next_text().await.1, r#"{"t":1}"#);
+
+    visit(&browser, "clients").await;
+    browser.shows("h2", "1 of 1 client").await;
+    assert!(!browser.text().contains("$feed/"), "a rule is no absent client");
     node.stop().await;
 }

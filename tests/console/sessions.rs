@@ -17,6 +17,30 @@ use crate::support::tools::tool;
 use crate::support::{http, until};
 
 #[tokio::test(flavor = "multi_thread")]
+async fn behind_nginx_a_topic_with_a_doubled_slash_shows_its_own_payload() {
+    let front = free_port();
+    let url = format!("http://{front}/outpost/");
+    let configure = |config: &mut Config| config.listen.http.public_url = Some(url.clone());
+    let node = TestNode::start_with(configure, Hooks::default()).await;
+    let folder = tempfile::tempdir().expect("a folder");
+    let _nginx = nginx(folder.path(), front, node.http()).await;
+    let messages = [("/hall", "a"), ("hall//t", "bb"), ("hall/../t", "ccc"), ("hall/t", "dddd")];
+    for (topic, payload) in messages {
+        let path = format!("/api/v1/publish?topic={topic}&qos=1&retain=true");
+        assert_eq!(http::post(node.http(), &path, payload).await.0, 200);
+    }
+    let browser = Browser::start().await;
+    browser.open(&link(node.http()).await);
+    browser.shows("[data-view=cluster]", "Map").await;
+    visit(&browser, "topics").await;
+    for (_, payload) in messages {
+        browser.press(&format!("Show {} B", payload.len())).await;
+        browser.shows("[aria-label='retained messages'] code", payload).await;
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn eight_tabs_behind_nginx_share_their_streams_and_their_session() {
     let (front, users) = (free_port(), users().await);
     let url = format!("http://{front}/outpost/");
@@ -84,7 +108,7 @@ async fn without_a_login_a_browser_gets_no_data() {
 }
 
 /// nginx with the block of the guide, and otherwise its defaults.
-async fn nginx(folder: &Path, front: SocketAddr, node: SocketAddr) -> Running {
+pub async fn nginx(folder: &Path, front: SocketAddr, node: SocketAddr) -> Running {
     let guide = include_str!("../../docs/guides/console.md");
     let block = guide.split("```").find_map(|block| block.strip_prefix("nginx")).expect("a block");
     let location = block.replace("127.0.0.1:18080", &node.to_string());

@@ -56,6 +56,13 @@ async fn shadows(browser: &Browser, node: &TestNode) {
     browser.shows("h2", "version 2").await;
     browser.keys(&format!("9007199254740993}}{ENTER}"));
     browser.shows("tr:has(.warn) code", "9007199254740993").await;
+
+    browser
+        .type_into("Desired values", &format!(r#"{{"state":{{"desired":{{"n":5}}}}}}{ENTER}"#))
+        .await;
+    browser.shows("body", "taken as a whole update document").await;
+    let shadow = http::get(node.http(), "/things/lamp/shadow").await.1;
+    assert_eq!(shadow["state"]["desired"], serde_json::json!({ "n": 5 }));
 }
 
 async fn messages(browser: &Browser, panel: &mut Client) {

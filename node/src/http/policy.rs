@@ -35,6 +35,7 @@ pub(crate) const SHARED_POLICIES: &[Policy] = &[
     operator("POST", "/api/v1/publish").devices().loopback(),
     operator("POST", "/topics/{topic:.*}").devices().loopback(),
     viewer("GET", "/api/v1/retained").loopback(),
+    viewer("GET", "/api/v1/retained/message"),
     operator("DELETE", "/api/v1/retained").loopback(),
     viewer("GET", "/retainedMessage").loopback(),
     viewer("GET", "/retainedMessage/{topic:.*}").devices().loopback(),

@@ -7,6 +7,7 @@ use outpost_model::Now;
 use serde::{Deserialize, Serialize};
 
 use crate::ledger::DropReason;
+use crate::ports::FEED_CLIENTS;
 use crate::shard::Shard;
 use crate::shard::diagnostics::clients::{CLIENTS_SCANNED_MAX, ClientFilter, ClientInfo};
 use crate::shard::session::slot::SessionSlot;
@@ -66,7 +67,9 @@ impl Shard {
         let last = filter.after.saturating_add(CLIENTS_SCANNED_MAX).min(end);
         let slots = (filter.after..last).filter_map(|index| self.sessions.get(index as u32));
         let measures = |slot: &SessionSlot| self.measures(slot, &refused, now);
-        let fitting = slots.filter(|slot| self.fits(filter, slot));
+        // The queues of rules and sinks are no absent clients. A prefix such as `$feed/` still finds them.
+        let is_listed = |id: &str| !id.starts_with(FEED_CLIENTS) || !filter.prefix.is_empty();
+        let fitting = slots.filter(|slot| self.fits(filter, slot) && is_listed(&slot.client_id));
         let mut found: Vec<_> = fitting.map(|slot| (measures(slot).rank(order), slot)).collect();
         let matched = found.len();
         if matched > filter.limit {

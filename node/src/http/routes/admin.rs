@@ -250,6 +250,16 @@ pub(super) struct TopicQuery {
     topic: String,
 }
 
+/// `GET /api/v1/retained/message?topic=`. A proxy may merge the slashes of a topic in a path, but leaves a query alone.
+pub(super) async fn retained_message(
+    backend: Data<Shared>,
+    query: Query<TopicQuery>,
+) -> Result<HttpResponse, ApiError> {
+    let topic = query.into_inner().topic;
+    super::publish::checked_name(&topic)?;
+    answer(&backend, AdminRequest::RetainedMessage(topic)).await
+}
+
 /// `DELETE /api/v1/retained?topic=`.
 pub(super) async fn retained_remove(
     backend: Data<Shared>,

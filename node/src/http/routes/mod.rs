@@ -145,6 +145,11 @@ fn admin_routes(app: &mut web::ServiceConfig) {
                 .default_service(error::method_not_allowed("GET, DELETE")),
         )
         .service(
+            web::resource("/api/v1/retained/message")
+                .get(admin::retained_message)
+                .default_service(error::method_not_allowed("GET")),
+        )
+        .service(
             web::resource("/api/v1/retained")
                 .get(admin::retained)
                 .delete(admin::retained_remove)
