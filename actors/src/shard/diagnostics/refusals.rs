@@ -373,10 +373,13 @@ impl Shard {
         detail: &str,
     ) {
         let Some(others) = self.diagnostics.refusals.refused(self.now.mono_ms) else { return };
+        let slot = self.session_of(client_id).and_then(|session| self.sessions.get(session));
+        let user = slot.and_then(|slot| slot.user.as_deref());
+        let user = user.map(|user| format!(", user {:?}", cut(user))).unwrap_or_default();
         let (client_id, topic) = (cut(client_id), cut(topic));
         let detail = if detail.is_empty() { String::new() } else { format!(", {detail}") };
         let text = format!(
-            "refused {what} {topic:?} of client {client_id:?}: {reason:?}{detail} ({others} more refused since this was last said)"
+            "refused {what} {topic:?} of client {client_id:?}: {reason:?}{detail}{user} ({others} more refused since this was last said)"
         );
         self.log(LogLevel::Info, text);
     }

@@ -38,9 +38,12 @@ impl NodeGate {
     }
 
     /// A login of the account with this name. The client id is the account's bound one, or else the name.
+    /// `None` also where the rights of a client depend on its listener.
     pub(crate) fn identity_of_account(&self, name: &str) -> Option<Identity> {
         let policy = self.policy.read();
-        let client_id = self.account(&policy, name)?.client_id().unwrap_or(name).into();
+        let account =
+            self.account(&policy, name).filter(|_| policy.settings.listener_roles.is_empty())?;
+        let client_id = account.client_id().unwrap_or(name).into();
         Some(Identity { client_id, user: Some(name.into()), roles: Vec::new() })
     }
 

@@ -123,9 +123,8 @@ impl NodeBackend {
             client[key] = if is_same_for_all {
                 self.verdict(&anybody, action, topic).into()
             } else {
-                let reason = "is no user or device, and no recent login had this client id";
-                format!("no verdict: {name:?} {reason}; ask again when the client has connected")
-                    .into()
+                let advice = "ask again when the client has connected";
+                format!("no verdict: no recent login had the client id {name:?}; {advice}").into()
             };
         }
     }
