@@ -1,4 +1,4 @@
-//! Compresses the files of `console/` and lists them for `src/http/routes/console.rs`.
+//! Compresses the files of `console/` and the OpenAPI document for `src/http/routes/console.rs`.
 
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
@@ -8,24 +8,32 @@ use flate2::write::GzEncoder;
 use flate2::{Compression, Crc};
 
 const CONSOLE: &str = "../console";
+const OPENAPI: &str = "../docs/openapi.json";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo::rerun-if-changed={CONSOLE}");
+    println!("cargo::rerun-if-changed={OPENAPI}");
     let mut table = String::new();
     for file in files(Path::new(CONSOLE))? {
         let Some(media_type) = media_type(&file) else { continue };
-        let path = file.strip_prefix(CONSOLE)?.display();
-        let gzip = compress(&std::fs::read(&file)?)?;
-        let mut crc = Crc::new();
-        crc.update(&gzip);
-        let (etag, gzip) = (format!("W/\"{:08x}\"", crc.sum()), gzip.escape_ascii());
-        writeln!(
-            table,
-            r#"File {{ path: "{path}", media_type: {media_type:?}, etag: {etag:?}, gzip: b"{gzip}" }},"#
-        )?;
+        let path = file.strip_prefix(CONSOLE)?.display().to_string();
+        writeln!(table, "{},", entry(&file, &path, media_type)?)?;
     }
     let out = PathBuf::from(std::env::var("OUT_DIR")?);
+    let openapi = entry(Path::new(OPENAPI), "openapi.json", "application/json")?;
+    std::fs::write(out.join("openapi.rs"), openapi)?;
     Ok(std::fs::write(out.join("console.rs"), format!("&[{table}]"))?)
+}
+
+/// The Rust expression for one file.
+fn entry(file: &Path, path: &str, media_type: &str) -> io::Result<String> {
+    let gzip = compress(&std::fs::read(file)?)?;
+    let mut crc = Crc::new();
+    crc.update(&gzip);
+    let (etag, gzip) = (format!("W/\"{:08x}\"", crc.sum()), gzip.escape_ascii());
+    Ok(format!(
+        r#"File {{ path: "{path}", media_type: {media_type:?}, etag: {etag:?}, gzip: b"{gzip}" }}"#
+    ))
 }
 
 /// Sorted, so that builds are reproducible.

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use clap::Args;
-use serde::Deserialize;
+use outpost_api::Route;
+use outpost_api::node::{Actor, ActorsQuery, ListActors};
 
-use super::api::{Api, encoded};
+use super::api::Api;
 use super::failure::Failure;
 use super::output::{self, Paint};
 
@@ -32,44 +33,14 @@ pub struct Actors {
     api: Api,
 }
 
-#[derive(Deserialize)]
-struct Answer {
-    actors: Vec<Actor>,
-}
-
-/// An actor as `/api/v1/actors` lists it.
-#[derive(Deserialize)]
-struct Actor {
-    id: String,
-    /// The supervisor. The root has none.
-    parent: Option<String>,
-    /// `ractor` or `cell`.
-    kind: String,
-    role: String,
-    name: String,
-    state: String,
-    mailbox: usize,
-    /// 0 when the mailbox has no limit of its own.
-    mailbox_max: usize,
-    restarts: u64,
-    cause: Option<String>,
-    detail: Option<String>,
-}
-
 impl Actors {
     pub fn run(self) -> Result<(), Failure> {
-        let filters = [("state", &self.state), ("role", &self.role)];
-        let query = filters.iter().filter_map(|(key, value)| {
-            value.as_ref().map(|value| format!("{key}={}", encoded(value)))
-        });
-        let body =
-            self.api.get(&format!("/api/v1/actors?{}", query.collect::<Vec<_>>().join("&")))?;
+        let query = ActorsQuery { role: self.role, state: self.state };
+        let reply = self.api.fetch(ListActors::call().query(&query))?;
         if self.json {
-            return output::print(&format!("{body:#}\n"));
+            return reply.print();
         }
-        let answer: Answer = serde_json::from_value(body)
-            .map_err(|why| Failure::new(format!("cannot read the node's answer: {why}")))?;
-        output::print(&tree(&answer.actors, self.limit, Paint::for_stdout()))
+        output::print(&tree(&reply.read()?.actors, self.limit, Paint::for_stdout()))
     }
 }
 

@@ -4,12 +4,17 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use outpost_api::Route;
+use outpost_api::audit::{
+    AcceptAuditLoss, AuditChain, AuditCheck, AuditHead, AuditHeads, AuditHeadsQuery, AuditLine,
+    AuditQuery, ChainCheck, ListAuditHeads, ListAuditLines, VerifyAudit,
+};
+use outpost_api::to_json;
 use outpost_node::audit::{Chain, files};
-use outpost_security::audit::{Act, Entry, Head, Line, Report};
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use outpost_node::http::IntoApi;
+use outpost_security::audit::{Act, Head};
 
-use super::api::{Api, Method, accepted, encoded};
+use super::api::Api;
 use super::failure::Failure;
 use super::output::{self, Paint};
 
@@ -85,43 +90,38 @@ impl Audit {
 
 impl Ls {
     fn run(self) -> Result<(), Failure> {
-        let chain = if self.events { Chain::Events } else { Chain::Acts };
-        let (limit, before) = (self.limit, self.before.unwrap_or(u64::MAX));
-        let answer =
-            self.api.get(&format!("/api/v1/audit?chain={chain}&limit={limit}&before={before}"))?;
+        let chain = if self.events { AuditChain::Events } else { AuditChain::Acts };
+        let query = AuditQuery { chain, before: self.before, limit: Some(self.limit) };
+        let reply = self.api.fetch(ListAuditLines::call().query(&query))?;
         if self.json {
-            return output::print(&format!("{answer:#}\n"));
+            return reply.print();
         }
         let mut rows =
             vec![["SEQ", "AT", "WHO", "HOW", "FROM", "DID", "ON", "OUTCOME"].map(str::to_owned)];
-        rows.extend(parsed::<Vec<Line>>(&answer["lines"])?.into_iter().rev().map(row));
+        rows.extend(reply.read()?.lines.into_iter().rev().map(row));
         output::print(&output::columns(&rows, Paint::for_stdout()))
     }
 }
 
 impl Verify {
     fn run(self) -> Result<(), Failure> {
-        let [acts, events]: [Report; 2] = match &self.dir {
+        let check = match &self.dir {
             Some(dir) => self.check_folder(dir)?,
-            None => of_chains(&self.api.get("/api/v1/audit/verify")?)?,
+            None => self.api.call(VerifyAudit::call())?,
         };
-        let intact = acts.findings.is_empty() && events.findings.is_empty();
-        if self.json {
-            output::print(&format!(
-                "{:#}\n",
-                json!({ "intact": intact, "acts": acts, "events": events })
-            ))?;
+        output::print(&if self.json {
+            format!("{:#}\n", to_json(&check))
         } else {
-            output::print(&(summary(Chain::Acts, &acts) + &summary(Chain::Events, &events)))?;
-        }
-        if intact {
+            summary(Chain::Acts, &check.acts) + &summary(Chain::Events, &check.events)
+        })?;
+        if check.intact {
             Ok(())
         } else {
             Err(Failure::new("the audit log was changed or has lost lines"))
         }
     }
 
-    fn check_folder(&self, dir: &Path) -> Result<[Report; 2], Failure> {
+    fn check_folder(&self, dir: &Path) -> Result<AuditCheck, Failure> {
         let folder = Some(dir.join("audit"))
             .filter(|inner| inner.is_dir())
             .unwrap_or_else(|| dir.to_owned());
@@ -134,13 +134,21 @@ impl Verify {
         }
         let [acts, events] = self.heads()?;
         let check = |chain, heads| files::verify(&folder, chain, heads).map_err(unreadable);
-        Ok([check(Chain::Acts, acts)?, check(Chain::Events, events)?])
+        let (acts, events) =
+            (check(Chain::Acts, acts)?.into_api(), check(Chain::Events, events)?.into_api());
+        Ok(AuditCheck {
+            intact: acts.findings.is_empty() && events.findings.is_empty(),
+            acts,
+            events,
+        })
     }
 
     fn heads(&self) -> Result<[Vec<Head>; 2], Failure> {
         let Some(node) = &self.node else { return Ok(Default::default()) };
-        let heads: [Vec<Head>; 2] =
-            of_chains(&self.api.get(&format!("/api/v1/audit/heads?node={}", encoded(node)))?)?;
+        let query = AuditHeadsQuery { node: Some(node.clone()) };
+        let AuditHeads { acts, events } = self.api.call(ListAuditHeads::call().query(&query))?;
+        let head = |AuditHead { seq, sha256 }| Head { seq, sha256 };
+        let heads: [Vec<Head>; 2] = [acts, events].map(|all| all.into_iter().map(head).collect());
         if heads.iter().all(Vec::is_empty) {
             return Err(Failure::new(format!(
                 "the running node has no audit head of {node:?}; check the name and --url"
@@ -152,23 +160,24 @@ impl Verify {
 
 impl AcceptLoss {
     fn run(self) -> Result<(), Failure> {
-        let answer = accepted(self.api.ask(Method::Delete, "/api/v1/audit/heads")?)?;
-        match parsed::<Vec<String>>(&answer["removed"])?.join(", ").as_str() {
+        match self.api.call(AcceptAuditLoss::call())?.removed.join(", ").as_str() {
             "" => output::print("every stored head matches the log\n"),
             heads => output::print(&format!("removed the heads: {heads}\n")),
         }
     }
 }
 
-fn row(Line { seq, entry: Entry { at, act, count }, .. }: Line) -> [String; 8] {
-    let Act { who, how, from, did, on, outcome } = act.printable();
-    let from = from.map(|from| from.to_string()).unwrap_or_default();
+fn row(line: AuditLine) -> [String; 8] {
+    let AuditLine { seq, at, who, how, from, did, on, outcome, count, .. } = line;
+    let Act { who, how, did, on, outcome, .. } =
+        Act { who, how, from: None, did, on, outcome }.printable();
+    let from = from.unwrap_or_default().escape_debug().to_string();
     let times = count.map(|count| format!(" ×{count}")).unwrap_or_default();
     [seq.to_string(), at.escape_debug().to_string(), who, how, from, did + &times, on, outcome]
 }
 
-fn summary(chain: Chain, report: &Report) -> String {
-    let Report { lines, first_seq, head: Head { seq, sha256 }, .. } = report;
+fn summary(chain: Chain, report: &ChainCheck) -> String {
+    let ChainCheck { lines, first_seq, head: AuditHead { seq, sha256 }, .. } = report;
     let mut text = String::new();
     report.findings.iter().for_each(|finding| _ = writeln!(text, "{chain}: {finding}"));
     match (text.is_empty(), lines, report.heads_matched) {
@@ -179,13 +188,4 @@ fn summary(chain: Chain, report: &Report) -> String {
         ),
         (true, ..) => format!("{chain}: intact, seq {first_seq} to {seq}, head {sha256}\n"),
     }
-}
-
-fn of_chains<T: DeserializeOwned>(answer: &Value) -> Result<[T; 2], Failure> {
-    Ok([parsed(&answer["acts"])?, parsed(&answer["events"])?])
-}
-
-fn parsed<T: DeserializeOwned>(value: &Value) -> Result<T, Failure> {
-    T::deserialize(value)
-        .map_err(|why| Failure::new(format!("cannot read the node's answer: {why}")))
 }

@@ -70,6 +70,11 @@ impl<T> Reply<T> {
         output::print(&format!("{:#}\n", self.json))
     }
 
+    /// The entries of a list in the body, as the node sent them.
+    pub fn entries(&self, list: &str) -> &[Value] {
+        self.json[list].as_array().map_or(&[], Vec::as_slice)
+    }
+
     pub fn read(&self) -> Result<T, Failure>
     where
         T: DeserializeOwned,

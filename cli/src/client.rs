@@ -1,10 +1,14 @@
 //! `outpost client`: the clients of a node, connected or away, and commands for them.
 
 use clap::{Args, Subcommand};
+use outpost_api::Route;
+use outpost_api::clients::{
+    self, ClientDetail, ClientQuery, ClientsQuery, GetClient, KickClient, KickQuery, ListClients,
+    Refusal,
+};
 use outpost_node::system::clock::utc;
-use serde_json::Value;
 
-use super::api::{Api, Method, accepted, encoded};
+use super::api::Api;
 use super::failure::Failure;
 use super::output::{self, Paint};
 use super::queue::Queue;
@@ -103,18 +107,19 @@ impl Client {
 
 impl Ls {
     fn run(self) -> Result<(), Failure> {
-        let (mut clients, mut next) = (Vec::new(), Some(0));
-        while let Some(after) = next.filter(|_| clients.len() < self.limit) {
-            let limit = (self.limit - clients.len()).min(PAGE);
-            let page = self.api.get(&self.path(after, limit))?;
-            clients.extend(page["clients"].as_array().cloned().unwrap_or_default());
+        let (mut found, mut next) = (Vec::new(), Some(0));
+        while let Some(after) = next.filter(|_| found.len() < self.limit) {
+            let query = self.query(after, (self.limit - found.len()).min(PAGE));
+            let reply = self.api.fetch(ListClients::call().query(&query))?;
+            let page = reply.read()?;
+            found.extend(page.clients.into_iter().zip(reply.entries("clients").to_vec()));
             // A loop in the node's answers ends here.
-            next = page["next"].as_u64().filter(|next| *next > after);
+            next = page.next.filter(|next| *next > after);
         }
-        clients.sort_by(|a, b| a["client_id"].as_str().cmp(&b["client_id"].as_str()));
+        found.sort_by(|a, b| a.0.client_id.cmp(&b.0.client_id));
+        let (clients, as_sent): (Vec<_>, Vec<_>) = found.into_iter().unzip();
         if self.json {
-            let more = next.is_some();
-            let body = serde_json::json!({ "clients": clients, "more": more });
+            let body = serde_json::json!({ "clients": as_sent, "more": next.is_some() });
             return output::print(&format!("{body:#}\n"));
         }
         let mut text = table(&clients, Paint::for_stdout());
@@ -124,59 +129,38 @@ impl Ls {
         output::print(&text)
     }
 
-    fn path(&self, after: u64, limit: usize) -> String {
-        let mut path = format!("/api/v1/clients?after={after}&limit={limit}");
-        let connected = if self.connected { Some("true") } else { None };
-        let connected = if self.away { Some("false") } else { connected };
-        let options = [
-            ("connected", connected),
-            ("user", self.user.as_deref()),
-            ("listener", self.listener.as_deref()),
-            ("queued", self.queued.then_some("true")),
-            ("prefix", Some(self.prefix.as_str()).filter(|prefix| !prefix.is_empty())),
-        ];
-        for (key, value) in options.iter().filter_map(|(key, value)| Some((key, (*value)?))) {
-            path.extend(["&", key, "=", &encoded(value)]);
+    fn query(&self, after: usize, limit: usize) -> ClientsQuery {
+        ClientsQuery {
+            prefix: Some(self.prefix.clone()),
+            connected: (self.connected || self.away).then_some(self.connected),
+            user: self.user.clone(),
+            listener: self.listener.clone(),
+            queued: self.queued,
+            after,
+            limit: Some(limit),
         }
-        path
     }
 }
 
-fn table(clients: &[Value], paint: Paint) -> String {
+fn table(clients: &[clients::Client], paint: Paint) -> String {
     let mut rows = vec![
         ["CLIENT", "STATE", "MQTT", "ADDRESS", "SUBS", "QUEUED", "IN", "OUT", "DROPPED", "IDLE"]
             .map(str::to_owned),
     ];
     for client in clients {
-        let link = &client["connection"];
-        let here = link.is_object();
-        let sum = |value: &Value| -> u64 {
-            value.as_array().into_iter().flatten().filter_map(Value::as_u64).sum()
-        };
-        let dropped: u64 = client["dropped"]
-            .as_object()
-            .into_iter()
-            .flatten()
-            .filter_map(|(_, n)| n.as_u64())
-            .sum();
-        let or_dash = |text: String| if here { text } else { "-".to_owned() };
+        let link = client.connection.as_ref();
+        let of_link = |cell: fn(&clients::Connection) -> String| link.map_or("-".to_owned(), cell);
         rows.push([
-            client["client_id"].as_str().unwrap_or_default().to_owned(),
-            if here { "connected" } else { "away" }.to_owned(),
-            or_dash(
-                link["gateway"]
-                    .as_str()
-                    .or(link["version"].as_str())
-                    .unwrap_or_default()
-                    .to_owned(),
-            ),
-            or_dash(link["address"].as_str().unwrap_or_default().to_owned()),
-            client["subscriptions"].to_string(),
-            format!("{}{}", client["queued"], if client["full"] == true { " full" } else { "" }),
-            or_dash(sum(&link["publishes_received"]).to_string()),
-            or_dash(sum(&link["publishes_sent"]).to_string()),
-            dropped.to_string(),
-            or_dash(format!("{}s", link["idle_s"])),
+            client.client_id.clone(),
+            if link.is_some() { "connected" } else { "away" }.to_owned(),
+            of_link(|link| link.gateway.as_ref().unwrap_or(&link.version).clone()),
+            of_link(|link| link.address.clone()),
+            client.subscriptions.to_string(),
+            format!("{}{}", client.queued, if client.full { " full" } else { "" }),
+            of_link(|link| link.publishes_received.iter().sum::<u64>().to_string()),
+            of_link(|link| link.publishes_sent.iter().sum::<u64>().to_string()),
+            client.dropped.values().sum::<u64>().to_string(),
+            of_link(|link| format!("{}s", link.idle_s)),
         ]);
     }
     output::columns(&rows, paint)
@@ -184,104 +168,93 @@ fn table(clients: &[Value], paint: Paint) -> String {
 
 impl Show {
     fn run(self) -> Result<(), Failure> {
-        let body = self.api.get(&format!("/api/v1/client?id={}", encoded(&self.id)))?;
+        let reply = self.api.fetch(GetClient::call().query(&ClientQuery { id: self.id }))?;
         if self.json {
-            return output::print(&format!("{body:#}\n"));
+            return reply.print();
         }
-        output::print(&shown(&body, Paint::for_stdout()))
+        output::print(&shown(&reply.read()?, Paint::for_stdout()))
     }
 }
 
-pub(super) fn shown(client: &Value, paint: Paint) -> String {
+pub(super) fn shown(detail: &ClientDetail, paint: Paint) -> String {
     use std::fmt::Write;
-    let text = |value: &Value| value.as_str().unwrap_or("-").to_owned();
-    let link = &client["connection"];
+    let client = &detail.client;
     let mut out = String::new();
     let mut line = |key: &str, value: String| {
         let _ = writeln!(out, "{:<14} {value}", paint.faint(key));
     };
-    line("client", text(&client["client_id"]));
-    line("user", text(&client["user"]));
-    if link.is_object() {
+    line("client", client.client_id.clone());
+    line("user", client.user.as_deref().unwrap_or("-").to_owned());
+    if let Some(link) = &client.connection {
         line(
             "connected",
             format!(
                 "for {} s from {} by listener {}, {}, keep alive {} s, last packet {} s ago",
-                link["connected_s"],
-                text(&link["address"]),
-                text(&link["listener"]),
-                link["gateway"]
-                    .as_str()
-                    .map_or(format!("MQTT {}", text(&link["version"])), str::to_owned),
-                link["keep_alive_s"],
-                link["idle_s"]
+                link.connected_s,
+                link.address,
+                link.listener,
+                link.gateway.clone().unwrap_or_else(|| format!("MQTT {}", link.version)),
+                link.keep_alive_s,
+                link.idle_s
             ),
         );
-        let by = |way: &str| {
-            let counts = &link[format!("publishes_{way}")];
-            format!(
-                "{} B, PUBLISH QoS 0/1/2: {}/{}/{}",
-                link[format!("bytes_{way}")],
-                counts[0],
-                counts[1],
-                counts[2]
-            )
+        let traffic = |bytes: u64, [qos_0, qos_1, qos_2]: [u64; 3]| {
+            format!("{bytes} B, PUBLISH QoS 0/1/2: {qos_0}/{qos_1}/{qos_2}")
         };
-        line("received", by("received"));
-        line("sent", format!("{}, {} B unwritten", by("sent"), link["unwritten_bytes"]));
-        if link["held_back"] != 0 {
-            line("held back", format!("{} publishes: a receiver is full", link["held_back"]));
+        line("received", traffic(link.bytes_received, link.publishes_received));
+        let sent = traffic(link.bytes_sent, link.publishes_sent);
+        line("sent", format!("{sent}, {} B unwritten", link.unwritten_bytes));
+        if link.held_back != 0 {
+            line("held back", format!("{} publishes: a receiver is full", link.held_back));
         }
     } else {
-        line("away", format!("its session ends in {} s", client["session_ends_in_s"]));
+        let end = client.session_ends_in_s.map(|left_s| format!("ends in {left_s} s"));
+        line("away", format!("its session {}", end.as_deref().unwrap_or("does not end")));
     }
-    line("session", format!("expires {} s after the connection", client["session_expiry_s"]));
+    line("session", format!("expires {} s after the connection", client.session_expiry_s));
     line(
         "queue",
         format!(
             "{} of {} messages, {} of {} B, {} in flight{}",
-            client["queued"],
-            client["queue_messages_limit"],
-            client["queued_bytes"],
-            client["queue_bytes_limit"],
-            client["in_flight"],
-            if client["full"] == true { ", FULL" } else { "" }
+            client.queued,
+            detail.queue_messages_limit,
+            client.queued_bytes,
+            detail.queue_bytes_limit,
+            client.in_flight,
+            if client.full { ", FULL" } else { "" }
         ),
     );
-    line("will", client["will_topic"].as_str().unwrap_or("none").to_owned());
-    for (reason, count) in client["dropped"].as_object().into_iter().flatten() {
+    line("will", detail.will_topic.as_deref().unwrap_or("none").to_owned());
+    for (reason, count) in &client.dropped {
         line("dropped", format!("{count} {reason}"));
     }
-    let filters = client["filters"].as_array().cloned().unwrap_or_default();
-    line(
-        "subscriptions",
-        format!("{} of {}", client["subscriptions"], client["subscriptions_limit"]),
-    );
-    for filter in &filters {
-        line("", format!("QoS {} {}", filter["qos"], text(&filter["filter"])));
+    line("subscriptions", format!("{} of {}", client.subscriptions, detail.subscriptions_limit));
+    for subscription in &detail.filters {
+        line("", format!("QoS {} {}", subscription.qos, subscription.filter));
     }
-    out.push_str(&recent(&client["recent"], paint));
+    out.push_str(&recent(&detail.recent, paint));
     out
 }
 
 /// Decisions, the newest first.
-pub(super) fn recent(decisions: &Value, paint: Paint) -> String {
+pub(super) fn recent(decisions: &[Refusal], paint: Paint) -> String {
     use std::fmt::Write;
     let mut out = String::new();
-    for decision in decisions.as_array().into_iter().flatten() {
-        let text = |key: &str| decision[key].as_str().unwrap_or_default();
-        let when = utc(decision["wall_ms"].as_u64().unwrap_or_default());
-        let kind = text("kind").replace('_', " ");
-        let _ = write!(out, "{} {kind}: {}", paint.faint(&when), paint.fair(text("reason")));
-        for (before, key) in
-            [(" client ", "client_id"), (" user ", "user"), (" topic ", "topic"), (", ", "detail")]
-        {
-            if !text(key).is_empty() {
-                let _ = write!(out, "{before}{}", printable(text(key)));
+    for decision in decisions {
+        let (when, kind) = (utc(decision.wall_ms), decision.kind.replace('_', " "));
+        let _ = write!(out, "{} {kind}: {}", paint.faint(&when), paint.fair(&decision.reason));
+        for (before, text) in [
+            (" client ", &decision.client_id),
+            (" user ", &decision.user),
+            (" topic ", &decision.topic),
+            (", ", &decision.detail),
+        ] {
+            if !text.is_empty() {
+                let _ = write!(out, "{before}{}", printable(text));
             }
         }
-        if decision["count"].as_u64() > Some(1) {
-            let _ = write!(out, " ({} times)", decision["count"]);
+        if decision.count > 1 {
+            let _ = write!(out, " ({} times)", decision.count);
         }
         out.push('\n');
     }
@@ -296,15 +269,11 @@ pub(super) fn printable(text: &str) -> String {
 impl Kick {
     fn run(self) -> Result<(), Failure> {
         for id in &self.ids {
-            let path =
-                format!("/api/v1/client/kick?id={}&end_session={}", encoded(id), self.end_session);
-            let body = accepted(self.api.ask(Method::Post(b""), &path)?)?;
-            let was = if body["disconnected"] == true { "cut off" } else { "was away" };
-            let session = if body["session_ended"] == true {
-                "its session has ended"
-            } else {
-                "its session is kept"
-            };
+            let query = KickQuery { id: id.clone(), end_session: self.end_session };
+            let kicked = self.api.call(KickClient::call().query(&query))?;
+            let was = if kicked.disconnected { "cut off" } else { "was away" };
+            let session =
+                if kicked.session_ended { "its session has ended" } else { "its session is kept" };
             output::print(&format!("{id}: {was}; {session}\n"))?;
         }
         Ok(())

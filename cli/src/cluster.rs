@@ -8,10 +8,16 @@ mod usage;
 use std::fmt::Write;
 
 use clap::{Args, Subcommand};
+use outpost_api::Route;
+use outpost_api::cluster::{
+    ClusterStatus, ForgetMember, ForgetQuery, Forgotten, GetCluster, Lane, Seed,
+};
+use outpost_api::node::{GetHealth, Health};
 use outpost_node::system::clock::utc;
 use serde_json::{Value, json};
 
-use super::api::{Api, Method, accepted, encoded};
+use super::api::Api;
+use super::call::read;
 use super::failure::Failure;
 use super::output::{self, Paint};
 
@@ -72,38 +78,49 @@ impl Cluster {
             Verb::Forget(forget) => return forget.run(),
             Verb::Evict(evict) => return evict.run(),
         };
-        let body = fetch(&status.api)?;
-        let text =
-            if status.json { format!("{body:#}\n") } else { table(&body, Paint::for_stdout()) };
+        let (cluster, as_sent) = fetch(&status.api)?;
+        let text = if status.json {
+            format!("{as_sent:#}\n")
+        } else {
+            table(&cluster, Paint::for_stdout())
+        };
         output::print(&text)
     }
 }
 
 impl Forget {
     fn run(self) -> Result<(), Failure> {
-        let path = format!("/api/v1/cluster/member?node={}", encoded(&self.node));
-        let body = accepted(self.api.ask(Method::Delete, &path)?)?;
-        let dropped = &body["dropped"];
-        if body["spreads"] != true {
+        let call = ForgetMember::call().query(&ForgetQuery { node: self.node.clone() });
+        let Forgotten { dropped, held, spreads } = self.api.call(call)?;
+        if !spreads {
             eprintln!("the other nodes are not told; run this command at each of them");
         }
-        let held = body["held"].as_u64().filter(|held| *held > 0);
         let held =
-            held.map_or_else(String::new, |held| format!(", held for their receivers: {held}"));
+            if held > 0 { format!(", held for their receivers: {held}") } else { String::new() };
         output::print(&format!("{} is forgotten; messages dropped: {dropped}{held}\n", self.node))
     }
 }
 
-/// The cluster's status. A single node has no `cluster` and no members.
-pub(crate) fn fetch(api: &Api) -> Result<Value, Failure> {
-    let answer = api.ask(Method::Get, "/api/v1/cluster")?;
-    if answer.0 != 404 {
-        return accepted(answer);
+/// The cluster's status, and the JSON for `--json`. A single node has an empty `cluster` and no members.
+pub(crate) fn fetch(api: &Api) -> Result<(ClusterStatus, Value), Failure> {
+    let reply = api.attempt(GetCluster::call())?;
+    if reply.status == 404 {
+        let Health { node: name, problems, .. } = read(&api.attempt(GetHealth::call())?.json)?;
+        if !name.is_empty() {
+            let json = json!({ "cluster": null, "name": name, "members": [], "seeds": [], "problems": problems });
+            return Ok((
+                ClusterStatus {
+                    name,
+                    problems,
+                    seeds: Some(Vec::new()),
+                    ..ClusterStatus::default()
+                },
+                json,
+            ));
+        }
     }
-    let (_, health) = api.ask(Method::Get, "/healthz")?;
-    let Some(name) = health["node"].as_str() else { return accepted(answer) };
-    let problems: Vec<&Value> = list(&health["problems"]).collect();
-    Ok(json!({ "cluster": null, "name": name, "members": [], "seeds": [], "problems": problems }))
+    let reply = reply.accepted()?;
+    Ok((reply.read()?, reply.json))
 }
 
 pub(crate) fn text(value: &Value) -> &str {
@@ -114,33 +131,31 @@ pub(crate) fn list(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }
 
-fn table(status: &Value, paint: Paint) -> String {
-    let (cluster, name) = (text(&status["cluster"]), text(&status["name"]));
-    let mut out = match status["address"].as_str() {
+fn table(status: &ClusterStatus, paint: Paint) -> String {
+    let ClusterStatus { cluster, name, members, .. } = status;
+    let mut out = match &status.address {
         Some(address) => format!(
             "cluster {cluster}, this node {name} at {address} (incarnation {})\nCA {}\n",
-            status["incarnation"],
-            text(&status["ca_fingerprint"]),
+            status.incarnation.unwrap_or_default(),
+            status.ca_fingerprint.as_deref().unwrap_or("–"),
         ),
-        None if status["cluster"].is_null() => {
+        None if cluster.is_empty() => {
             format!("{name} is a single node; [cluster] in its configuration makes it a member\n")
         }
         None => format!("cluster {cluster}, this node {name} is not part of it now\n"),
     };
-    out.extend(list(&status["seeds"]).map(|seed| seed_line(seed, paint)));
-    let is_shown = |part: &str| part.starts_with("seed ") && status["seeds"].is_array();
-    for problem in list(&status["problems"]).filter(|problem| !is_shown(text(&problem["part"]))) {
-        let since = utc(problem["since_wall_ms"].as_u64().unwrap_or_default());
-        let said = format!("{}: {}", text(&problem["part"]), text(&problem["cause"]));
-        let _ = writeln!(out, "  {}", paint.bad(&format!("{said} (since {since})")));
+    out.extend(status.seeds.iter().flatten().map(|seed| seed_line(seed, paint)));
+    let is_shown = |part: &str| part.starts_with("seed ") && status.seeds.is_some();
+    for problem in status.problems.iter().filter(|problem| !is_shown(&problem.part)) {
+        let since = utc(problem.since_wall_ms);
+        let said = format!("{}: {} (since {since})", problem.part, problem.cause);
+        let _ = writeln!(out, "  {}", paint.bad(&said));
     }
-    for evicted in list(&status["evicted"]) {
-        let since = utc(evicted["since_wall_ms"].as_u64().unwrap_or_default());
-        let replaced = if evicted["replaced"] == true { ", replaced since" } else { "" };
-        let _ = writeln!(out, "evicted: {} at {since}{replaced}", text(&evicted["name"]));
+    for evicted in status.evicted.iter().flatten() {
+        let since = utc(evicted.since_wall_ms.try_into().unwrap_or_default());
+        let replaced = if evicted.replaced { ", replaced since" } else { "" };
+        let _ = writeln!(out, "evicted: {} at {since}{replaced}", evicted.name);
     }
-    let empty = Vec::new();
-    let members = status["members"].as_array().unwrap_or(&empty);
     if members.is_empty() {
         out += "no other node yet\n";
         return out;
@@ -151,47 +166,43 @@ fn table(status: &Value, paint: Paint) -> String {
         "NODE", "ADDRESS", "STATE", "LINK", "RTT ms", "BYTES OUT", "BYTES IN"
     );
     for member in members {
-        let state = format!("{:<8}", text(&member["state"]));
-        let state = match member["state"].as_str() {
-            Some("alive") => paint.good(&state),
-            Some("suspect") => paint.fair(&state),
+        let state = format!("{:<8}", member.state);
+        let state = match member.state.as_str() {
+            "alive" => paint.good(&state),
+            "suspect" => paint.fair(&state),
             _ => paint.bad(&state),
         };
-        let link = if member["linked"] == true {
+        let link = if member.linked {
             paint.good("linked   ")
-        } else if member["reachable"] == true {
+        } else if member.reachable {
             paint.good("relayed  ")
         } else {
             paint.bad("no link  ")
         };
-        let rtt = member["rtt_ms"].as_f64().map_or("–".into(), |rtt| format!("{rtt:.1}"));
-        let sum = |key: &str| {
-            member["lanes"]
-                .as_array()
-                .map_or(0, |lanes| lanes.iter().filter_map(|lane| lane[key].as_u64()).sum::<u64>())
-        };
-        let (name, address) = (text(&member["name"]), text(&member["address"]));
+        let rtt = member.rtt_ms.map_or("–".into(), |rtt| format!("{rtt:.1}"));
+        let sum = |bytes: fn(&Lane) -> u64| member.lanes.iter().map(bytes).sum::<u64>();
+        let (name, address) = (&member.name, member.address.as_deref().unwrap_or("–"));
         let _ = writeln!(
             out,
             "{name:<20} {address:<22} {state} {link} {rtt:>8} {:>14} {:>14}",
-            sum("bytes_out"),
-            sum("bytes_in")
+            sum(|lane| lane.bytes_out),
+            sum(|lane| lane.bytes_in)
         );
         for note in path::notes(member) {
             let _ = writeln!(out, "  {note}");
         }
-        if member["legacy"] == true {
+        if member.legacy {
             let _ = writeln!(
                 out,
                 "  {}",
                 paint.fair("earlier release: it neither relays nor enforces evictions")
             );
         }
-        if member["same_rules"] == false {
+        if member.same_rules == Some(false) {
             let _ = writeln!(out, "  {}", paint.fair("its access rules differ from this node's"));
         }
-        if let Some(reason) = member["shadows_quarantined"]["reason"].as_str() {
-            let left_s = &member["shadows_quarantined"]["left_s"];
+        if let Some(quarantine) = &member.shadows_quarantined {
+            let (left_s, reason) = (quarantine.left_s, &quarantine.reason);
             let said = format!("its shadow frames are ignored for {left_s} s: {reason}");
             let _ = writeln!(out, "  {}", paint.bad(&said));
         }
@@ -199,13 +210,13 @@ fn table(status: &Value, paint: Paint) -> String {
     out + &usage::table(members)
 }
 
-fn seed_line(seed: &Value, paint: Paint) -> String {
-    let state = match seed["error"].as_str() {
+fn seed_line(seed: &Seed, paint: Paint) -> String {
+    let state = match &seed.error {
         Some(error) => paint.bad(error),
-        None if seed["linked"] == true => paint.good("linked"),
+        None if seed.linked => paint.good("linked"),
         None => "being dialled, or this node itself".to_owned(),
     };
-    format!("seed {}: {state}\n", text(&seed["seed"]))
+    format!("seed {}: {state}\n", seed.seed)
 }
 
 #[cfg(test)]
@@ -223,7 +234,7 @@ cluster plant, this node edge-1 is not part of it now
   cluster: no certificate (since 1970-01-01 00:00:00.000Z)
 no other node yet
 ";
-        assert_eq!(table(&status, Paint::off()), expected);
+        assert_eq!(table(&read(&status).unwrap(), Paint::off()), expected);
     }
 
     #[test]
@@ -248,6 +259,6 @@ edge-3               –                      down     no link          –     
   its access rules differ from this node's
   its shadow frames are ignored for 59 s: a frame that is none
 ";
-        assert_eq!(table(&status, Paint::off()), expected);
+        assert_eq!(table(&read(&status).unwrap(), Paint::off()), expected);
     }
 }

@@ -4,8 +4,11 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 use clap::Args;
+use outpost_api::Route;
+use outpost_api::access::CreateLink;
+use outpost_api::encoded;
 
-use super::api::{Api, Method, accepted, encoded};
+use super::api::Api;
 use super::failure::Failure;
 use super::output;
 
@@ -37,14 +40,16 @@ impl Console {
 
 /// The code is in the fragment, which reaches no log of a proxy.
 pub fn link(api: &Api) -> Result<String, Failure> {
-    let answer = accepted(api.ask(Method::Post(b""), "/api/v1/session/link")?)?;
-    let code = answer["code"].as_str().ok_or_else(|| Failure::new("the node sent no link"))?;
+    let answer = api.call(CreateLink::call())?;
+    if answer.code.is_empty() {
+        return Err(Failure::new("the node sent no link"));
+    }
     let is_web = |url: &&str| url.starts_with("https://") || url.starts_with("http://");
-    let url = match answer["public_url"].as_str().filter(is_web) {
+    let url = match answer.public_url.as_deref().filter(is_web) {
         Some(url) if api.url.is_none() => url.trim_end_matches('/').to_owned(),
         _ => api.endpoint()?.url,
     };
-    Ok(format!("{url}/#cluster?code={}", encoded(code)))
+    Ok(format!("{url}/#cluster?code={}", encoded(&answer.code)))
 }
 
 /// Whether a browser was started. It outlives this program and its Ctrl-C.

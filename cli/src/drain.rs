@@ -5,15 +5,17 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use serde_json::Value;
+use outpost_api::Route;
+use outpost_api::clients::Kicked;
+use outpost_api::drain::{
+    DrainItem, DrainPhase, DrainProgress, DrainQuery, GetRedirect, RedirectQuery, StartDrain,
+    StartRedirect, StopRedirect,
+};
 
-use super::api::{Api, Method, accepted, encoded};
-use super::cluster::{list, text};
+use super::api::Api;
+use super::call::read;
 use super::failure::Failure;
 use super::output;
-
-/// Shows and ends a drain. Nodes of earlier releases have this path too.
-const REDIRECT: &str = "/api/v1/redirect";
 
 const POLL_EVERY: Duration = Duration::from_millis(200);
 
@@ -81,46 +83,46 @@ impl Drain {
         let waits = self.yes || self.leave || self.grace.is_some() || self.rate.is_some();
         let state = match &self.to {
             Some(to) if !self.ids.is_empty() => return self.send_some(to),
-            _ if self.stop => accepted(self.api.ask(Method::Delete, REDIRECT)?)?,
-            _ if waits => self.wait(self.send(&self.drain_path())?)?,
-            Some(to) => self.wait_if_asked(self.send(&self.redirect_path(to))?)?,
+            _ if self.stop => self.api.call(StopRedirect::call())?,
+            _ if waits => self.wait(self.start_drain()?)?,
+            Some(to) => self.wait_if_asked(self.redirect(to, None)?)?,
             None => self.show_or_ask()?,
         };
         output::print(&shown(&state))
     }
 
     /// Scripts rely on the bare command to change nothing.
-    fn show_or_ask(&self) -> Result<Value, Failure> {
-        let state = self.api.get(REDIRECT)?;
-        if state["phase"] != "serving" {
+    fn show_or_ask(&self) -> Result<DrainProgress, Failure> {
+        let state = self.progress()?;
+        if state.phase != DrainPhase::Serving {
             return self.wait_if_asked(state);
         }
         if !std::io::stdin().is_terminal() || !std::io::stdout().is_terminal() {
             eprintln!("this node is not drained; `outpost drain --yes` drains it");
             return Ok(state);
         }
-        let question = format!("Drain this node, with {} connected?", state["connected"]);
+        let question = format!("Drain this node, with {} connected?", state.connected);
         if output::confirmed(&question, "--yes")? {
-            self.wait(self.send(&self.drain_path())?)
+            self.wait(self.start_drain()?)
         } else {
             Ok(state)
         }
     }
 
-    fn wait_if_asked(&self, state: Value) -> Result<Value, Failure> {
+    fn wait_if_asked(&self, state: DrainProgress) -> Result<DrainProgress, Failure> {
         if self.timeout.is_some() { self.wait(state) } else { Ok(state) }
     }
 
     /// Waits until the drain is complete, and reports the progress on standard error.
-    fn wait(&self, mut state: Value) -> Result<Value, Failure> {
+    fn wait(&self, mut state: DrainProgress) -> Result<DrainProgress, Failure> {
         let began = Instant::now();
         let mut reported = (began, String::new());
         loop {
-            if state["phase"] == "serving" || (self.leave && state["leave"] != true) {
+            if state.phase == DrainPhase::Serving || (self.leave && !state.leave) {
                 return Err(Failure::new("the drain has ended, by `--stop` or a restart"));
             }
-            let waits = texts(&state["waits"]).join("; ");
-            if state["phase"] == "left" || (waits.is_empty() && state["leave"] != true) {
+            let waits = texts(&state.waits).join("; ");
+            if state.phase == DrainPhase::Left || (waits.is_empty() && !state.leave) {
                 return Ok(state);
             }
             if self.timeout.is_some_and(|seconds| began.elapsed().as_secs() >= seconds) {
@@ -135,55 +137,63 @@ impl Drain {
                 reason = "a command of one thread, which has nothing else to do"
             )]
             std::thread::sleep(POLL_EVERY);
-            state = self.api.get(REDIRECT).map_err(|failure| {
+            state = self.progress().map_err(|failure| {
                 failure.and("a leave goes on after a restart, and this command can be repeated")
             })?;
         }
     }
 
-    fn drain_path(&self) -> String {
-        let mut path =
-            format!("/api/v1/drain?leave={}&force={}&moved={}", self.leave, self.force, self.moved);
-        let number = |value: Option<u32>| value.map(|value| value.to_string());
-        let (to, heir) = (self.to.as_deref().map(encoded), self.heir.as_deref().map(encoded));
-        let (grace_s, rate) = (number(self.grace), number(self.rate));
-        for (name, value) in [("to", to), ("heir", heir), ("grace_s", grace_s), ("rate", rate)] {
-            if let Some(value) = value {
-                let _ = write!(path, "&{name}={value}");
-            }
-        }
-        path
+    /// Asks the route of redirects, because nodes of earlier releases have it too.
+    fn progress(&self) -> Result<DrainProgress, Failure> {
+        self.api.call(GetRedirect::call())
     }
 
-    fn redirect_path(&self, to: &str) -> String {
-        format!("{REDIRECT}?to={}&moved={}", encoded(to), self.moved)
+    fn start_drain(&self) -> Result<DrainProgress, Failure> {
+        self.api.call(StartDrain::call().query(&DrainQuery {
+            to: self.to.clone(),
+            moved: self.moved,
+            grace_s: self.grace,
+            rate: self.rate,
+            leave: self.leave,
+            heir: self.heir.clone(),
+            force: self.force,
+        }))
     }
 
-    fn send(&self, path: &str) -> Result<Value, Failure> {
-        accepted(self.api.ask(Method::Post(b""), path)?)
+    /// The answer is [`Kicked`] for one client, and [`DrainProgress`] for all.
+    fn redirect<T: serde::de::DeserializeOwned>(
+        &self,
+        to: &str,
+        id: Option<String>,
+    ) -> Result<T, Failure> {
+        let query = RedirectQuery { to: to.to_owned(), moved: self.moved, id };
+        read(&self.api.fetch(StartRedirect::call().query(&query))?.json)
     }
 
     fn send_some(&self, to: &str) -> Result<(), Failure> {
         for id in &self.ids {
-            let body = self.send(&format!("{}&id={}", self.redirect_path(to), encoded(id)))?;
-            let was = if body["disconnected"] == true { "sent there" } else { "was away" };
+            let kicked: Kicked = self.redirect(to, Some(id.clone()))?;
+            let was = if kicked.disconnected { "sent there" } else { "was away" };
             output::print(&format!("{id}: {was}\n"))?;
         }
         Ok(())
     }
 }
 
-fn texts(waits: &Value) -> Vec<&str> {
-    list(waits).map(|wait| text(&wait["text"])).collect()
+fn texts(items: &[DrainItem]) -> Vec<&str> {
+    items.iter().map(|item| item.text.as_str()).collect()
 }
 
-fn shown(state: &Value) -> String {
-    let connected = &state["connected"];
-    let phase = state["phase"].as_str().unwrap_or("serving");
-    let mut out = match state["redirect"]["to"].as_str() {
-        _ if phase == "left" => "this node has left the cluster; its disk may be deleted\n".into(),
+fn shown(state: &DrainProgress) -> String {
+    let (connected, phase) = (state.connected, state.phase);
+    let mut out = match state.redirect.as_ref().map(|redirect| &redirect.to) {
+        _ if phase == DrainPhase::Left => {
+            "this node has left the cluster; its disk may be deleted\n".into()
+        }
         Some(to) => format!("clients are sent to {to}; {connected} still connected\n"),
-        None if phase == "serving" => format!("clients are served here; {connected} connected\n"),
+        None if phase == DrainPhase::Serving => {
+            format!("clients are served here; {connected} connected\n")
+        }
         None => format!("this node is drained; {connected} still connected\n"),
     };
     let mut section = |title: &str, lines: Vec<&str>| {
@@ -191,17 +201,20 @@ fn shown(state: &Value) -> String {
             let _ = writeln!(out, "{title}:\n  {}", lines.join("\n  "));
         }
     };
-    if phase == "left" {
-        section("LOST with the disk", texts(&state["holds"]));
-        section("not moved, copy it if you need it", texts(&state["left_behind"]));
+    if phase == DrainPhase::Left {
+        section("LOST with the disk", texts(&state.holds));
+        section(
+            "not moved, copy it if you need it",
+            texts(state.left_behind.as_deref().unwrap_or_default()),
+        );
         let title =
             "away or of an earlier release; an earlier release needs `outpost cluster forget`";
-        section(title, list(&state["unanswered"]).map(text).collect());
-    } else if state["leave"] == true {
-        section("only on this node", texts(&state["holds"]));
-        section("the leave waits for", texts(&state["waits"]));
+        section(title, state.unanswered.iter().map(String::as_str).collect());
+    } else if state.leave {
+        section("only on this node", texts(&state.holds));
+        section("the leave waits for", texts(&state.waits));
     } else {
-        section("only on this node, until `outpost drain --leave`", texts(&state["holds"]));
+        section("only on this node, until `outpost drain --leave`", texts(&state.holds));
     }
     out
 }
@@ -215,8 +228,11 @@ mod tests {
     #[test]
     fn the_answer_of_an_earlier_release_is_one_line() {
         let state = json!({ "redirect": { "to": "gw-2:1883" }, "moved": 3, "connected": 1 });
-        assert_eq!(shown(&state), "clients are sent to gw-2:1883; 1 still connected\n");
+        assert_eq!(
+            shown(&read(&state).unwrap()),
+            "clients are sent to gw-2:1883; 1 still connected\n"
+        );
         let state = json!({ "redirect": null, "moved": 0, "connected": 4 });
-        assert_eq!(shown(&state), "clients are served here; 4 connected\n");
+        assert_eq!(shown(&read(&state).unwrap()), "clients are served here; 4 connected\n");
     }
 }

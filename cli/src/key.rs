@@ -1,11 +1,13 @@
 //! `outpost key`: adds, lists and removes API keys.
 
 use clap::{Args, Subcommand};
+use outpost_api::Route;
+use outpost_api::access::{AddKey, AddKeyQuery, KeyQuery, ListKeys, RemoveKey};
 use outpost_node::system::clock::utc;
 use outpost_security::api::{ApiRole, keys};
-use serde_json::Value;
 
-use super::api::{Api, Method, accepted, encoded};
+use super::api::Api;
+use super::call::read;
 use super::failure::Failure;
 use super::output::{self, Paint};
 
@@ -78,37 +80,33 @@ impl Key {
 impl Add {
     fn run(self) -> Result<(), Failure> {
         let Self { name, role, expires, json, api } = self;
-        let path =
-            format!("/api/v1/keys?name={}&role={role}&expires_in_s={expires}", encoded(&name));
-        let key = accepted(api.ask(Method::Post(&[]), &path)?)?;
+        let query = AddKeyQuery {
+            name: name.clone(),
+            role: read(&role.as_str().into())?,
+            expires_in_s: Some(expires),
+        };
+        let reply = api.fetch(AddKey::call().query(&query))?;
         if json {
-            return output::print(&format!("{key:#}\n"));
+            return reply.print();
         }
-        eprintln!(
-            "Key {name} ({role}, expires {}) is shown only now:",
-            date(&key["expires_wall_ms"])
-        );
-        output::print(&format!("{}\n", text(&key["key"])))
+        let new = reply.read()?;
+        let expires = date(new.about.expires_wall_ms);
+        eprintln!("Key {name} ({role}, expires {expires}) is shown only now:");
+        output::print(&format!("{}\n", new.key))
     }
 }
 
 impl Ls {
     fn run(self) -> Result<(), Failure> {
-        let answer = self.api.get("/api/v1/keys")?;
+        let reply = self.api.fetch(ListKeys::call())?;
         if self.json {
-            return output::print(&format!("{answer:#}\n"));
+            return reply.print();
         }
         let mut rows = vec![["NAME", "ROLE", "EXPIRES", "CREATED", "BY"].map(str::to_owned)];
-        for key in answer["keys"].as_array().into_iter().flatten() {
-            let expires = date(&key["expires_wall_ms"])
-                + if key["expired"] == true { " (expired)" } else { "" };
-            rows.push([
-                text(&key["name"]),
-                text(&key["role"]),
-                expires,
-                date(&key["created_wall_ms"]),
-                text(&key["created_by"]),
-            ]);
+        for key in reply.read()?.keys {
+            let expires = date(key.expires_wall_ms) + if key.expired { " (expired)" } else { "" };
+            let role = ApiRole::NAMES[key.role as usize].to_owned();
+            rows.push([key.name, role, expires, date(Some(key.created_wall_ms)), key.created_by]);
         }
         output::print(&output::columns(&rows, Paint::for_stdout()))
     }
@@ -118,7 +116,7 @@ impl Rm {
     fn run(self) -> Result<(), Failure> {
         // A pasted key must not reach the audit log.
         let name = keys::name_in(&self.name).unwrap_or(&self.name);
-        accepted(self.api.ask(Method::Delete, &format!("/api/v1/keys?name={}", encoded(name)))?)?;
+        self.api.fetch(RemoveKey::call().query(&KeyQuery { name: name.to_owned() }))?;
         output::print(&format!("removed the key {name}\n"))
     }
 }
@@ -136,10 +134,6 @@ pub fn lifetime_s(text: &str) -> Result<u32, &'static str> {
     lifetime_s.ok_or("give 1s to 136y with the unit s, m, h, d or y, or `never`")
 }
 
-fn date(wall_ms: &Value) -> String {
-    wall_ms.as_u64().map_or("never".to_owned(), |wall_ms| format!("{:.16}Z", utc(wall_ms)))
-}
-
-fn text(value: &Value) -> String {
-    value.as_str().unwrap_or_default().to_owned()
+fn date(wall_ms: Option<u64>) -> String {
+    wall_ms.map_or("never".to_owned(), |wall_ms| format!("{:.16}Z", utc(wall_ms)))
 }

@@ -3,11 +3,12 @@
 use std::fmt::Write;
 
 use clap::Args;
+use outpost_api::Route;
+use outpost_api::node::{self, GetLedger};
 
 use super::api::Api;
 use super::failure::Failure;
 use super::output::{self, Paint};
-use outpost_node::http::LedgerPage;
 
 /// Show the outcome of all messages: delivered, queued, expired, or dropped with the reason
 #[derive(Debug, Args)]
@@ -25,11 +26,10 @@ pub struct Ledger {
 impl Ledger {
     /// Also fails when the sums disagree.
     pub fn run(self) -> Result<(), Failure> {
-        let body = self.api.get("/api/v1/ledger")?;
-        let page: LedgerPage = serde_json::from_value(body.clone())
-            .map_err(|why| Failure::new(format!("cannot read the node's answer: {why}")))?;
+        let reply = self.api.fetch(GetLedger::call())?;
+        let page = reply.read()?;
         if self.json {
-            output::print(&format!("{body:#}\n"))?;
+            reply.print()?;
         } else {
             output::print(&table(&page, Paint::for_stdout()))?;
         }
@@ -43,7 +43,7 @@ impl Ledger {
     }
 }
 
-fn table(page: &LedgerPage, paint: Paint) -> String {
+fn table(page: &node::Ledger, paint: Paint) -> String {
     let (messages, deliveries) = (&page.messages, &page.deliveries);
     let mut out = String::new();
     let mut rows = |title: &str, all: u64, parts: &[(&str, u64)]| {
@@ -89,25 +89,17 @@ fn table(page: &LedgerPage, paint: Paint) -> String {
 
 #[cfg(test)]
 mod tests {
-    use outpost_actors::shard::ShardStats;
-
     use super::*;
 
     #[test]
     fn the_table_says_what_is_open_why_drops_happened_and_what_is_missing() {
-        let mut stats = ShardStats { queued: 2, outbox: 1, held_back: 4, ..ShardStats::default() };
-        stats.ledger.accept(true, false, false);
-        stats.ledger.owed = 10;
-        stats.ledger.delivered = 6;
-        stats.ledger.drop(outpost_actors::ledger::DropReason::SlowClient, 1);
-        let page = LedgerPage::new(&stats);
-        assert!(page.adds_up);
+        let mut page = node::Ledger { adds_up: true, ..node::Ledger::default() };
+        page.deliveries.dropped.insert("slow_client".to_owned(), 1);
         let text = table(&page, Paint::off());
         for line in ["  dropped: slow_client                   1", "every one is accounted for"] {
             assert!(text.contains(line), "{text}");
         }
-        stats.ledger.delivered = 5;
-        let page = LedgerPage::new(&stats);
-        assert!(!page.adds_up && table(&page, Paint::off()).contains("1 deliveries are missing"));
+        (page.adds_up, page.deliveries.missing) = (false, 1);
+        assert!(table(&page, Paint::off()).contains("1 deliveries are missing"));
     }
 }

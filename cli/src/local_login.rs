@@ -3,10 +3,12 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
+use outpost_api::ErrorAnswer;
 use outpost_node::http::local_token::LocalToken;
 use ureq::http::Uri;
 
 use super::api::{Answer, Method};
+use super::call::read;
 use super::endpoint::Endpoint;
 use super::failure::Failure;
 
@@ -20,11 +22,12 @@ impl Endpoint {
         } else {
             self.send(method, path, None)?
         };
-        let file = answer.1["token_file"].as_str().filter(|_| answer.0 == 401);
+        let refusal = (answer.0 == 401).then(|| read::<ErrorAnswer>(&answer.1).unwrap_or_default());
+        let file = refusal.and_then(|refusal| refusal.token_file);
         let Some((file, server)) = file.zip(address(&self.url)) else {
             return if is_large { self.send(method, path, None) } else { Ok(answer) };
         };
-        let local = LocalToken::read(Path::new(file), server).map_err(|why| {
+        let local = LocalToken::read(Path::new(&file), server).map_err(|why| {
             Failure::new(format!(
                 "the node refused (401): cannot use its token {file:?}: {why}; run this as the node's user (sudo), or give an API key with --token-file"
             ))

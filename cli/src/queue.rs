@@ -1,9 +1,14 @@
 //! `outpost client queue`: show, print or drop the messages that wait for a client.
 
 use clap::{Args, Subcommand};
-use serde_json::Value;
+use outpost_api::Route;
+use outpost_api::clients::{
+    ClientQuery, ClientQueue, DrainQueue, DrainQueueQuery, GetQueue, ListQueuedMessages,
+    QueuedMessagesQuery,
+};
 
-use super::api::{Api, Method, accepted, encoded};
+use super::api::Api;
+use super::call::Reply;
 use super::failure::Failure;
 use super::output;
 
@@ -81,26 +86,27 @@ impl Queue {
     }
 }
 
-fn figures(api: &Api, id: &str) -> Result<Value, Failure> {
-    api.get(&format!("/api/v1/client/queue?id={}", encoded(id)))
+fn fetch(api: &Api, id: &str) -> Result<Reply<ClientQueue>, Failure> {
+    api.fetch(GetQueue::call().query(&ClientQuery { id: id.to_owned() }))
 }
 
 impl Show {
     fn run(self) -> Result<(), Failure> {
-        let queue = figures(&self.api, &self.id)?;
+        let reply = fetch(&self.api, &self.id)?;
         if self.json {
-            return output::print(&format!("{queue:#}\n"));
+            return reply.print();
         }
+        let queue = reply.read()?;
         output::print(&format!(
             "{}: {} of {} messages, {} of {} B, {} in flight, {} in memory{}\n",
             self.id,
-            queue["queued"],
-            queue["messages_limit"],
-            queue["queued_bytes"],
-            queue["bytes_limit"],
-            queue["in_flight"],
-            queue["in_memory"],
-            if queue["full"] == true {
+            queue.queued,
+            queue.messages_limit,
+            queue.queued_bytes,
+            queue.bytes_limit,
+            queue.in_flight,
+            queue.in_memory,
+            if queue.full {
                 "; FULL: messages are dropped, by default the oldest (limits.queue_full)"
             } else {
                 ""
@@ -113,15 +119,14 @@ impl Dump {
     fn run(self) -> Result<(), Failure> {
         let (mut after, mut left) = (self.after, self.limit.unwrap_or(usize::MAX));
         while left > 0 {
-            let path =
-                format!("/api/v1/client/queue/messages?id={}&after={after}", encoded(&self.id));
-            let page = self.api.get(&path)?;
-            let messages = page["messages"].as_array().cloned().unwrap_or_default();
+            let query = QueuedMessagesQuery { id: self.id.clone(), after };
+            let reply = self.api.fetch(ListQueuedMessages::call().query(&query))?;
+            let messages = reply.entries("messages");
             for message in messages.iter().take(left) {
                 output::print(&format!("{message}\n"))?;
             }
             left = left.saturating_sub(messages.len());
-            match page["next"].as_u64() {
+            match reply.read()?.next {
                 Some(next) if next > after => after = next,
                 _ => break,
             }
@@ -132,7 +137,7 @@ impl Dump {
 
 impl Drain {
     fn run(self) -> Result<(), Failure> {
-        let queued = figures(&self.api, &self.id)?["queued"].clone();
+        let queued = fetch(&self.api, &self.id)?.read()?.queued;
         if !self.yes {
             let question = format!("Drop {queued} messages queued for {:?}?", self.id);
             if !output::confirmed(&question, "--yes")? {
@@ -141,15 +146,14 @@ impl Drain {
         }
         let (mut upto, mut drained, mut idle) = (0, 0, 0);
         while idle < IDLE_ROUNDS_MAX {
-            let path = format!("/api/v1/client/queue/drain?id={}&upto={upto}", encoded(&self.id));
-            let done = accepted(self.api.ask(Method::Post(b""), &path)?)?;
-            let count = done["drained"].as_u64().unwrap_or(0);
-            drained += count;
-            idle = if count == 0 { idle + 1 } else { 0 };
-            let Some(again) = done["again_upto"].as_u64() else { break };
+            let query = DrainQueueQuery { id: self.id.clone(), upto };
+            let done = self.api.call(DrainQueue::call().query(&query))?;
+            drained += done.drained;
+            idle = if done.drained == 0 { idle + 1 } else { 0 };
+            let Some(again) = done.again_upto else { break };
             upto = again;
         }
-        let left = figures(&self.api, &self.id)?["queued"].clone();
+        let left = fetch(&self.api, &self.id)?.read()?.queued;
         if self.json {
             let body = serde_json::json!({ "drained": drained, "queued": left });
             return output::print(&format!("{body:#}\n"));

@@ -1,10 +1,12 @@
 //! `outpost retained`: lists and clears retained messages.
 
 use clap::{Args, Subcommand};
+use outpost_api::Route;
+use outpost_api::messages::{self, ClearRetained, ListRetained, RetainedQuery, TopicQuery};
 use outpost_node::system::clock::utc;
 use serde_json::Value;
 
-use super::api::{Api, Method, accepted, encoded};
+use super::api::Api;
 use super::client::PAGE;
 use super::failure::Failure;
 use super::output::{self, Paint};
@@ -65,21 +67,22 @@ impl Retained {
     }
 }
 
+/// An entry, and the JSON that it was read from.
+type Entry = (messages::Retained, Value);
+
 /// At most `limit` entries, and whether there are more.
-fn list(api: &Api, filter: &str, limit: usize) -> Result<(Vec<Value>, bool), Failure> {
-    let (mut found, mut after) = (Vec::new(), String::new());
+fn list(api: &Api, filter: &str, limit: usize) -> Result<(Vec<Entry>, bool), Failure> {
+    let mut query = RetainedQuery { filter: Some(filter.to_owned()), after: None, limit: None };
+    let mut found = Vec::new();
     while found.len() < limit {
-        let page = api.get(&format!(
-            "/api/v1/retained?filter={}&after={}&limit={}",
-            encoded(filter),
-            encoded(&after),
-            (limit - found.len()).min(PAGE)
-        ))?;
-        found.extend(page["retained"].as_array().cloned().unwrap_or_default());
-        match page["next"].as_str() {
-            Some(next) if next > after.as_str() => next.clone_into(&mut after),
-            _ => return Ok((found, false)),
+        query.limit = Some((limit - found.len()).min(PAGE));
+        let reply = api.fetch(ListRetained::call().query(&query))?;
+        let page = reply.read()?;
+        found.extend(page.retained.into_iter().zip(reply.entries("retained").to_vec()));
+        if page.next <= query.after {
+            return Ok((found, false));
         }
+        query.after = page.next;
     }
     Ok((found, true))
 }
@@ -88,16 +91,17 @@ impl Ls {
     fn run(self) -> Result<(), Failure> {
         let (retained, more) = list(&self.api, &self.filter, self.limit)?;
         if self.json {
-            let body = serde_json::json!({ "retained": retained, "more": more });
+            let as_sent: Value = retained.into_iter().map(|(_, json)| json).collect();
+            let body = serde_json::json!({ "retained": as_sent, "more": more });
             return output::print(&format!("{body:#}\n"));
         }
         let mut rows = vec![["TOPIC", "QOS", "BYTES", "SINCE"].map(str::to_owned)];
-        rows.extend(retained.iter().map(|entry| {
+        rows.extend(retained.into_iter().map(|(entry, _)| {
             [
-                entry["topic"].as_str().unwrap_or_default().to_owned(),
-                entry["qos"].to_string(),
-                entry["payload_bytes"].to_string(),
-                utc(entry["accepted_wall_ms"].as_u64().unwrap_or_default()),
+                entry.topic,
+                entry.qos.to_string(),
+                entry.payload_bytes.to_string(),
+                utc(entry.accepted_wall_ms),
             ]
         }));
         let mut text = output::columns(&rows, Paint::for_stdout());
@@ -113,18 +117,14 @@ impl Rm {
         let mut topics = vec![self.filter.clone()];
         if self.filter.contains(['+', '#']) {
             let (found, _) = list(&self.api, &self.filter, usize::MAX)?;
-            topics = found
-                .iter()
-                .filter_map(|entry| entry["topic"].as_str().map(ToOwned::to_owned))
-                .collect();
+            topics = found.into_iter().map(|(entry, _)| entry.topic).collect();
             let question = format!("Clear {} retained messages?", topics.len());
             if !self.yes && !output::confirmed(&question, "--yes")? {
                 return Err(Failure::new("nothing was cleared"));
             }
         }
         for topic in &topics {
-            let path = format!("/api/v1/retained?topic={}", encoded(topic));
-            accepted(self.api.ask(Method::Delete, &path)?)?;
+            self.api.fetch(ClearRetained::call().query(&TopicQuery { topic: topic.clone() }))?;
             output::print(&format!("{topic}: cleared\n"))?;
         }
         Ok(())

@@ -1,9 +1,14 @@
 //! `outpost shadow get|set|rm|ls|…`: device shadows by HTTP.
 
 use clap::{Args, Subcommand};
+use outpost_api::Route;
+use outpost_api::shadows::{
+    DeleteShadow, GetShadow, GetShadowQuery, ListShadows, ListedShadow, MoveShadow,
+    MoveShadowQuery, ShadowQuery, ShadowsQuery, UpdateShadow,
+};
 use serde_json::{Value, json};
 
-use super::api::{Api, Method, accepted, encoded};
+use super::api::Api;
 use super::failure::Failure;
 use super::input::stdin_text;
 use super::output;
@@ -44,7 +49,7 @@ pub(super) struct Which {
     pub thing: String,
     /// A named shadow; left out: the classic one
     #[arg(short = 'n', long, value_name = "NAME")]
-    name: Option<String>,
+    pub name: Option<String>,
 }
 
 /// Print a shadow as JSON
@@ -127,8 +132,12 @@ struct Ls {
 impl Shadow {
     pub fn run(self) -> Result<(), Failure> {
         match self.verb {
-            Verb::Get(get) => show(&get.api.get(&get.which.path())?),
-            Verb::Rm(rm) => show(&accepted(rm.api.ask(Method::Delete, &rm.which.path())?)?),
+            Verb::Get(Get { which: Which { thing, name }, api }) => api
+                .fetch(GetShadow::call().at(&thing).query(&GetShadowQuery { name, form: None }))?
+                .print(),
+            Verb::Rm(Rm { which: Which { thing, name }, api }) => {
+                api.fetch(DeleteShadow::call().at(&thing).query(&ShadowQuery { name }))?.print()
+            }
             Verb::Set(set) => set.run(),
             Verb::Ls(ls) => ls.run(),
             #[cfg(feature = "tools")]
@@ -141,22 +150,7 @@ impl Shadow {
     }
 }
 
-fn show(document: &Value) -> Result<(), Failure> {
-    output::print(&format!("{document:#}\n"))
-}
-
 impl Which {
-    fn path(&self) -> String {
-        let name =
-            self.name.as_ref().map(|name| format!("?name={}", encoded(name))).unwrap_or_default();
-        format!("/things/{}/shadow{name}", encoded(&self.thing))
-    }
-
-    pub(super) fn query(&self) -> String {
-        let name = self.name.as_ref().map(|name| format!("&name={}", encoded(name)));
-        format!("thing={}{}", encoded(&self.thing), name.unwrap_or_default())
-    }
-
     pub(super) fn topic(&self) -> String {
         let name = self.name.as_ref().map(|name| format!("/name/{name}")).unwrap_or_default();
         format!("$aws/things/{}/shadow{name}/update", self.thing)
@@ -165,11 +159,8 @@ impl Which {
 
 impl Move {
     fn run(self) -> Result<(), Failure> {
-        let name = self.which.name.as_ref().map(|name| format!("&name={}", encoded(name)));
-        let thing = encoded(&self.which.thing);
-        let (name, gone) = (name.unwrap_or_default(), self.gone);
-        let path = format!("/api/v1/shadows/home?thing={thing}{name}&gone={gone}");
-        show(&accepted(self.api.ask(Method::Post(b""), &path)?)?)
+        let Self { which: Which { thing, name }, gone, api } = self;
+        api.fetch(MoveShadow::call().query(&MoveShadowQuery { thing, name, gone }))?.print()
     }
 }
 
@@ -183,17 +174,17 @@ impl Set {
         if let Some(version) = self.version {
             document["version"] = json!(version);
         }
-        let body = document.to_string();
-        show(&accepted(self.api.ask(Method::Post(body.as_bytes()), &self.which.path())?)?)
+        let Which { thing, name } = self.which;
+        let call = UpdateShadow::call().at(&thing).query(&ShadowQuery { name });
+        self.api.fetch(call.bytes(document.to_string()))?.print()
     }
 }
 
 impl Ls {
     fn run(self) -> Result<(), Failure> {
-        pages(&self.api, &self.prefix, |shadow| {
-            let (thing, name) = (shadow["thing"].as_str().unwrap_or("?"), shadow["name"].as_str());
+        pages(&self.api, &self.prefix, |ListedShadow { thing, name, .. }, as_sent| {
             output::print(&match name {
-                _ if self.json => format!("{shadow}\n"),
+                _ if self.json => format!("{as_sent}\n"),
                 None => format!("{thing}\n"),
                 Some(name) => format!("{thing}\t{name}\n"),
             })
@@ -201,23 +192,22 @@ impl Ls {
     }
 }
 
-/// Passes on every shadow of a node whose thing begins with `prefix`.
+/// Passes on every shadow of a node whose thing begins with `prefix`, with the JSON that it was read from.
 pub(super) fn pages(
     api: &Api,
     prefix: &str,
-    mut each: impl FnMut(&Value) -> Result<(), Failure>,
+    mut each: impl FnMut(ListedShadow, &Value) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let first = format!("/api/v1/shadows?limit={PAGE}&prefix={}", encoded(prefix));
-    let mut path = first.clone();
+    let mut query =
+        ShadowsQuery { prefix: prefix.to_owned(), limit: Some(PAGE), ..ShadowsQuery::default() };
     loop {
-        let page = api.get(&path)?;
-        page["shadows"].as_array().into_iter().flatten().try_for_each(&mut each)?;
-        let next = &page["next"];
-        let Some(thing) = next["thing"].as_str() else { return Ok(()) };
-        path = format!("{first}&after_thing={}", encoded(thing));
-        if let Some(name) = next["name"].as_str() {
-            path = path + "&after_name=" + &encoded(name);
+        let reply = api.fetch(ListShadows::call().query(&query))?;
+        let page = reply.read()?;
+        for (shadow, as_sent) in page.shadows.into_iter().zip(reply.entries("shadows")) {
+            each(shadow, as_sent)?;
         }
+        let Some(next) = page.next else { return Ok(()) };
+        (query.after_thing, query.after_name) = (Some(next.thing), next.name);
     }
 }
 

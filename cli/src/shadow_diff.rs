@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use clap::Args;
+use outpost_api::Route;
+use outpost_api::shadows::{GetShadow, GetShadowQuery, Shadow};
 use serde_json::Value;
 
-use super::api::{Api, Method, encoded};
+use super::api::Api;
 use super::failure::Failure;
 use super::output::{self, Paint};
 use super::shadow::pages;
@@ -76,12 +78,8 @@ impl Diff {
 
 fn versions(api: &Api, prefix: &str) -> Result<BTreeMap<Key, u64>, Failure> {
     let mut all = BTreeMap::new();
-    pages(api, prefix, |shadow| {
-        let key = (
-            shadow["thing"].as_str().unwrap_or_default().to_owned(),
-            shadow["name"].as_str().map(str::to_owned),
-        );
-        all.insert(key, shadow["version"].as_u64().unwrap_or_default());
+    pages(api, prefix, |shadow, _| {
+        all.insert((shadow.thing, shadow.name), shadow.version);
         Ok(())
     })?;
     Ok(all)
@@ -89,18 +87,16 @@ fn versions(api: &Api, prefix: &str) -> Result<BTreeMap<Key, u64>, Failure> {
 
 /// State and version of a shadow, or null.
 fn document(api: &Api, (thing, name): &Key) -> Result<Value, Failure> {
-    let name = name.as_ref().map(|name| format!("?name={}", encoded(name))).unwrap_or_default();
-    let path = format!("/things/{}/shadow{name}", encoded(thing));
-    match api.ask(Method::Get, &path)? {
-        (404, _) => Ok(Value::Null),
-        answer => {
-            let mut document = super::api::accepted(answer)?;
-            if let Some(state) = document["state"].as_object_mut() {
-                state.remove("delta");
-            }
-            Ok(serde_json::json!({ "state": document["state"], "version": document["version"] }))
-        }
+    let query = GetShadowQuery { name: name.clone(), form: None };
+    let reply = api.attempt(GetShadow::call().at(thing).query(&query))?;
+    if reply.status == 404 {
+        return Ok(Value::Null);
     }
+    let Shadow { mut state, version, .. } = reply.accepted()?.read()?;
+    if let Some(sections) = state.as_object_mut() {
+        sections.remove("delta");
+    }
+    Ok(serde_json::json!({ "state": state, "version": version }))
 }
 
 fn compared((thing, name): &Key, sides: [(&str, &Value); 2], paint: Paint) -> String {

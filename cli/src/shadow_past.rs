@@ -3,10 +3,13 @@
 use std::fmt::Write;
 
 use clap::Args;
+use outpost_api::Route;
+use outpost_api::shadows::{
+    ExplainShadow, ExplainShadowQuery, GetShadowHistory, HistoryEntry, HistoryQuery, ValueOrigin,
+};
 use outpost_node::system::clock::utc;
-use serde_json::Value;
 
-use super::api::{Api, encoded};
+use super::api::Api;
 use super::failure::Failure;
 use super::output::{self, Paint};
 use super::shadow::Which;
@@ -50,13 +53,14 @@ pub struct Why {
 
 impl History {
     pub fn run(self) -> Result<(), Failure> {
-        let path = format!("/api/v1/shadow/history?{}&limit={}", self.which.query(), self.limit);
-        let body = self.api.get(&path)?;
-        let entries = body["history"].as_array().cloned().unwrap_or_default();
+        let Which { thing, name } = self.which;
+        let query = HistoryQuery { thing, name, limit: Some(self.limit as usize) };
+        let reply = self.api.fetch(GetShadowHistory::call().query(&query))?;
         if self.json {
-            let lines = entries.iter().map(|entry| format!("{entry}\n"));
+            let lines = reply.entries("history").iter().map(|entry| format!("{entry}\n"));
             return output::print(&lines.collect::<String>());
         }
+        let entries = reply.read()?.history;
         if entries.is_empty() {
             return output::print("this node has no history of this shadow\n");
         }
@@ -67,13 +71,13 @@ impl History {
 
 impl Why {
     pub fn run(self) -> Result<(), Failure> {
-        let query = self.which.query();
-        let body =
-            self.api.get(&format!("/api/v1/shadow/why?{query}&path={}", encoded(&self.path)))?;
+        let Which { thing, name } = self.which;
+        let query = ExplainShadowQuery { thing, name, path: self.path.clone(), limit: None };
+        let reply = self.api.fetch(ExplainShadow::call().query(&query))?;
         if self.json {
-            return output::print(&format!("{body:#}\n"));
+            return reply.print();
         }
-        let reasons = body["why"].as_array().cloned().unwrap_or_default();
+        let reasons = reply.read()?.why;
         if reasons.is_empty() {
             return Err(Failure::new(format!(
                 "the shadow has no value at {:?}, and none was deleted there lately",
@@ -85,91 +89,71 @@ impl Why {
     }
 }
 
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or("?")
-}
-
-fn shown(value: &Value) -> &str {
-    value.as_str().unwrap_or("nothing")
-}
-
-fn moment(value: &Value) -> String {
-    utc(value.as_u64().unwrap_or_default())
-}
-
-fn dotted(path: &Value) -> String {
-    let keys = path.as_array().into_iter().flatten().map(text);
-    keys.collect::<Vec<_>>().join(".")
+fn shown(value: Option<&str>) -> &str {
+    value.unwrap_or("nothing")
 }
 
 /// The author and the node of a change, as far as this node knows them.
-fn who(entry: &Value) -> String {
-    match (entry["client"].as_str(), entry["from"].as_str()) {
+fn who(entry: &HistoryEntry) -> String {
+    match (&entry.client, &entry.from) {
         (Some(client), Some(node)) => format!("by client {client:?}, decided at {node}"),
         (Some(client), None) => format!("by client {client:?}"),
-        (None, Some(node)) => match entry["what"].as_str() {
-            Some("merged" | "kept") => format!("from {node}"),
+        (None, Some(node)) => match entry.what.as_str() {
+            "merged" | "kept" => format!("from {node}"),
             _ => format!("by a client of {node}"),
         },
         (None, None) => "by the node itself".to_owned(),
     }
 }
 
-fn what(entry: &Value) -> &'static str {
-    match entry["what"].as_str() {
-        Some("written") => "written",
-        Some("written_apart") => "written, its home was out of reach",
-        Some("deleted") => "deleted",
-        Some("merged") => "merged",
-        Some("kept") => "kept against older values",
+fn what(entry: &HistoryEntry) -> &'static str {
+    match entry.what.as_str() {
+        "written" => "written",
+        "written_apart" => "written, its home was out of reach",
+        "deleted" => "deleted",
+        "merged" => "merged",
+        "kept" => "kept against older values",
         _ => "changed",
     }
 }
 
 /// An entry: a line, and one for each value.
-fn told(entry: &Value, paint: Paint) -> String {
+fn told(entry: &HistoryEntry, paint: Paint) -> String {
     let mut out = format!(
         "{}  {}  {} {}\n",
-        moment(&entry["at_ms"]),
-        paint.strong(&format!("v{}", entry["version"])),
+        utc(entry.at_ms),
+        paint.strong(&format!("v{}", entry.version)),
         what(entry),
         who(entry)
     );
-    for change in entry["changes"].as_array().into_iter().flatten() {
-        let (value, replaced) = (shown(&change["value"]), shown(&change["replaced"]));
-        let conflict =
-            if change["conflict"] == true { paint.fair("  conflict") } else { String::new() };
-        let _ = if entry["what"] == "kept" {
-            writeln!(out, "    {}: {value}, not {replaced}{conflict}", dotted(&change["path"]))
+    for change in &entry.changes {
+        let (value, replaced) = (shown(change.value.as_deref()), shown(change.replaced.as_deref()));
+        let conflict = if change.conflict { paint.fair("  conflict") } else { String::new() };
+        let _ = if entry.what == "kept" {
+            writeln!(out, "    {}: {value}, not {replaced}{conflict}", change.path.join("."))
         } else {
-            writeln!(out, "    {}: {replaced} -> {value}{conflict}", dotted(&change["path"]))
+            writeln!(out, "    {}: {replaced} -> {value}{conflict}", change.path.join("."))
         };
     }
-    if let Some(more @ 1..) = entry["left_out"].as_u64() {
-        let _ = writeln!(out, "    and {more} more");
+    if entry.left_out > 0 {
+        let _ = writeln!(out, "    and {} more", entry.left_out);
     }
     out
 }
 
 /// A value with its origin and its history.
-fn explained(reason: &Value, paint: Paint) -> String {
-    let value = reason["value"].as_str().unwrap_or("deleted");
-    let head = format!("{} = {value}", dotted(&reason["path"]));
+fn explained(reason: &ValueOrigin, paint: Paint) -> String {
+    let value = reason.value.as_deref().unwrap_or("deleted");
+    let head = format!("{} = {value}", reason.path.join("."));
     let mut out = format!("{}\n", paint.strong(&head));
-    let _ = writeln!(
-        out,
-        "  written {}, accepted at {}",
-        moment(&reason["written_ms"]),
-        text(&reason["node"])
-    );
-    let entries = reason["history"].as_array().cloned().unwrap_or_default();
-    for entry in &entries {
-        for change in entry["changes"].as_array().into_iter().flatten() {
-            if change["path"] != reason["path"] {
+    let _ = writeln!(out, "  written {}, accepted at {}", utc(reason.written_ms), reason.node);
+    for entry in &reason.history {
+        for change in &entry.changes {
+            if change.path != reason.path {
                 continue;
             }
-            let (now, before) = (shown(&change["value"]), shown(&change["replaced"]));
-            let words = if entry["what"] == "kept" {
+            let (now, before) = (shown(change.value.as_deref()), shown(change.replaced.as_deref()));
+            let words = if entry.what == "kept" {
                 format!("{now} stayed, {before} came too late")
             } else {
                 format!("{before} -> {now}")
@@ -177,11 +161,11 @@ fn explained(reason: &Value, paint: Paint) -> String {
             let _ = writeln!(
                 out,
                 "  {}  v{}  {words}; {} {}; {}",
-                moment(&entry["at_ms"]),
-                entry["version"],
+                utc(entry.at_ms),
+                entry.version,
                 what(entry),
                 who(entry),
-                if change["conflict"] == true {
+                if change.conflict {
                     paint.fair("a conflict: neither side knew of the other's")
                 } else {
                     "no conflict".to_owned()
@@ -189,7 +173,7 @@ fn explained(reason: &Value, paint: Paint) -> String {
             );
         }
     }
-    if entries.is_empty() {
+    if reason.history.is_empty() {
         out.push_str("  this node has no further history; ask the node that accepted the write\n");
     }
     out
@@ -208,7 +192,7 @@ mod tests {
             "changes": [{ "path": ["desired", "level"], "value": "9", "replaced": "1", "conflict": false }]
         });
         assert_eq!(
-            told(&entry, Paint::off()),
+            told(&crate::call::read(&entry).unwrap(), Paint::off()),
             "2023-11-14 22:13:20.000Z  v7  written by client \"app\"\n    desired.level: 1 -> 9\n    and 1 more\n"
         );
     }
@@ -225,7 +209,7 @@ mod tests {
                 ]
             }]
         });
-        let words = explained(&reason, Paint::off());
+        let words = explained(&crate::call::read(&reason).unwrap(), Paint::off());
         assert_eq!(words.lines().count(), 3, "{words}");
         assert!(words.contains("accepted at a") && words.contains("5 -> 9"), "{words}");
         assert!(words.contains("a conflict"), "{words}");

@@ -5,10 +5,14 @@ mod attention;
 use std::fmt::Write;
 
 use clap::Args;
+use outpost_api::Route;
+use outpost_api::cluster::ClusterStatus;
+use outpost_api::node::{GetHealth, GetStats, Health};
 use serde_json::{Value, json};
 
-use crate::api::{Api, Method};
-use crate::cluster::{self, list, text};
+use crate::api::Api;
+use crate::call::read;
+use crate::cluster;
 use crate::failure::Failure;
 use crate::finding::{self, duration, size};
 use crate::output::{self, Paint};
@@ -34,7 +38,7 @@ impl Status {
             Snapshot::fetch(&self.api).map_err(|why| why.and("see also `outpost doctor`"))?;
         let findings = node.findings();
         output::print(&if self.json {
-            let Snapshot { health, stats, cluster, .. } = node;
+            let Snapshot { stats, as_sent: [health, cluster], .. } = node;
             let level = finding::worst(&findings);
             let all = json!({
                 "level": level, "findings": findings, "health": health, "stats": stats, "cluster": cluster,
@@ -49,30 +53,31 @@ impl Status {
 
 /// The answers of a running node.
 pub struct Snapshot {
-    health: Value,
+    health: Health,
     stats: Value,
-    cluster: Value,
+    cluster: ClusterStatus,
     rules: Value,
+    /// The health and the cluster for `--json`.
+    as_sent: [Value; 2],
 }
 
 impl Snapshot {
     pub fn fetch(api: &Api) -> Result<Self, Failure> {
-        let stats = api.get("/api/v1/stats")?;
-        let (_, health) = api.ask(Method::Get, "/healthz")?;
+        let stats = api.fetch(GetStats::call())?.json;
+        let health = api.attempt(GetHealth::call())?.json;
         // A node whose rules do not answer still has a status.
         let rules = api.get("/api/v1/rules").unwrap_or_default();
-        Ok(Self { health, stats, cluster: cluster::fetch(api)?, rules })
+        let (cluster, cluster_json) = cluster::fetch(api)?;
+        Ok(Self { health: read(&health)?, stats, cluster, rules, as_sent: [health, cluster_json] })
     }
 
     pub fn headline(&self) -> String {
-        let [name, version, status] =
-            ["node", "version", "status"].map(|key| text(&self.health[key]));
-        let uptime = duration(self.health["uptime_s"].as_u64().unwrap_or_default());
-        format!("{name}: {status}, version {version}, up {uptime}")
+        let Health { node, version, status, uptime_s, .. } = &self.health;
+        format!("{node}: {status}, version {version}, up {}", duration(*uptime_s))
     }
 
     pub fn has_problem(&self, part: &str) -> bool {
-        list(&self.health["problems"]).any(|problem| problem["part"] == part)
+        self.health.problems.iter().any(|problem| problem.part == part)
     }
 
     fn summary(&self) -> String {
@@ -119,12 +124,12 @@ impl Snapshot {
     }
 
     fn peers(&self) -> String {
-        let Some(name) = self.cluster["cluster"].as_str() else {
+        let ClusterStatus { cluster, members, .. } = &self.cluster;
+        if cluster.is_empty() {
             return "none, a single node".to_owned();
-        };
-        let members = || list(&self.cluster["members"]);
-        let reachable = members().filter(|member| is_reachable(member)).count();
-        format!("{reachable} of {} reachable in cluster {name}", members().count())
+        }
+        let reachable = members.iter().filter(|member| member.is_reachable()).count();
+        format!("{reachable} of {} reachable in cluster {cluster}", members.len())
     }
 
     fn joined(&self, path: &str, describe: fn(i64) -> String) -> String {
@@ -144,10 +149,6 @@ impl Snapshot {
         let figures = self.stats.pointer(path).and_then(Value::as_object).into_iter().flatten();
         figures.filter_map(|(label, n)| Some((label.as_str(), n.as_i64()?)))
     }
-}
-
-fn is_reachable(member: &Value) -> bool {
-    member["reachable"] == true || member["linked"] == true
 }
 
 fn time_left(seconds: i64) -> String {

@@ -3,10 +3,14 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use outpost_api::Route;
+use outpost_api::tracing::{
+    ListTraces, ReadTrace, ReadTraceQuery, StartTrace, StartTraceQuery, StopTrace, TraceQuery,
+    TraceStarted,
+};
 use outpost_node::system::clock::utc;
-use serde_json::Value;
 
-use super::api::{Api, Method, accepted, encoded};
+use super::api::Api;
 use super::failure::Failure;
 use super::output::{self, Paint};
 
@@ -123,15 +127,10 @@ impl Trace {
 
 impl StartArgs {
     fn run(self, what: &str) -> Result<(), Failure> {
-        let path = format!(
-            "/api/v1/traces?{what}={}&for_s={}&payload={}",
-            encoded(&self.of),
-            self.for_s,
-            self.payload
-        );
-        let started = accepted(self.api.ask(Method::Post(b""), &path)?)?;
-        let id = started["id"].as_u64().unwrap_or_default();
-        let file = started["file"].as_str().unwrap_or_default();
+        let of = |kind: &str| (what == kind).then(|| self.of.clone());
+        let (for_s, payload) = (Some(self.for_s), self.payload);
+        let query = StartTraceQuery { client: of("client"), topic: of("topic"), for_s, payload };
+        let TraceStarted { id, file } = self.api.call(StartTrace::call().query(&query))?;
         if !self.follow {
             return output::print(&format!("{id}\n")).map(|()| {
                 eprintln!("tracing {what} {} for {} s into {file}", self.of, self.for_s);
@@ -149,19 +148,18 @@ impl StartArgs {
 fn print(api: &Api, id: u64, follow: bool) -> Result<(), Failure> {
     let (mut offset, mut over) = (0, false);
     loop {
-        let page = api.get(&format!("/api/v1/trace?id={id}&offset={offset}"))?;
-        let lines = page["lines"].as_str().unwrap_or_default();
-        output::print(lines)?;
+        let page = api.call(ReadTrace::call().query(&ReadTraceQuery { id, offset }))?;
+        output::print(&page.lines)?;
         if crate::pipe::is_closed() {
             return Ok(());
         }
-        offset = page["next"].as_u64().unwrap_or(offset);
-        if lines.is_empty() {
+        offset = page.next;
+        if page.lines.is_empty() {
             // The last lines may reach the file after the trace has ended.
             if !follow || over {
                 return Ok(());
             }
-            over = page["running"] != true;
+            over = !page.running;
             #[allow(
                 clippy::disallowed_methods,
                 reason = "a command of one thread, which has nothing else to do"
@@ -173,24 +171,19 @@ fn print(api: &Api, id: u64, follow: bool) -> Result<(), Failure> {
 
 impl Ls {
     fn run(self) -> Result<(), Failure> {
-        let body = self.api.get("/api/v1/traces")?;
+        let reply = self.api.fetch(ListTraces::call())?;
         if self.json {
-            return output::print(&format!("{body:#}\n"));
+            return reply.print();
         }
         let mut rows = vec![["TRACE", "BEGAN", "BYTES", "STATE"].map(str::to_owned)];
-        for trace in body["traces"].as_array().into_iter().flatten() {
-            let running = &trace["running"];
-            let state = match running {
-                Value::Null => "ended".to_owned(),
-                running => format!(
+        for trace in reply.read()?.traces {
+            let state = trace.running.map_or("ended".to_owned(), |running| {
+                format!(
                     "{}, {} records, {} s left",
-                    running["target"].as_str().unwrap_or_default(),
-                    running["records"],
-                    running["left_s"]
-                ),
-            };
-            let began = utc(trace["id"].as_u64().unwrap_or_default());
-            rows.push([trace["id"].to_string(), began, trace["bytes"].to_string(), state]);
+                    running.target, running.records, running.left_s
+                )
+            });
+            rows.push([trace.id.to_string(), utc(trace.id), trace.bytes.to_string(), state]);
         }
         output::print(&output::columns(&rows, Paint::for_stdout()))
     }
@@ -198,7 +191,7 @@ impl Ls {
 
 impl Stop {
     fn run(self) -> Result<(), Failure> {
-        accepted(self.api.ask(Method::Delete, &format!("/api/v1/trace?id={}", self.id))?)?;
+        self.api.fetch(StopTrace::call().query(&TraceQuery { id: self.id }))?;
         output::print(&format!("{}: ended\n", self.id))
     }
 }

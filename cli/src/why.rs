@@ -3,12 +3,15 @@
 use std::fmt::Write;
 
 use clap::Args;
+use outpost_api::Route;
+use outpost_api::why::{
+    ClientExplanation, Explain, ExplainQuery, Explanation, SourceExplanation, TopicExplanation,
+};
 use outpost_node::system::clock::utc;
-use serde_json::Value;
 
-use super::api::{Api, encoded};
+use super::api::Api;
 use super::client::{printable, recent, shown};
-use super::cluster::path::{path, waiting};
+use super::cluster::path::{owed, path};
 use super::failure::Failure;
 use super::output::{self, Paint};
 
@@ -36,159 +39,152 @@ impl Why {
     /// # Errors
     /// [`Failure`] with the node's message.
     pub fn run(self) -> Result<(), Failure> {
-        let mut path = format!("/api/v1/why?name={}", encoded(&self.name));
-        if let Some(topic) = &self.topic {
-            path.extend(["&topic=", &encoded(topic)]);
-        }
-        let body = self.api.get(&path)?;
+        let query = ExplainQuery { name: self.name, topic: self.topic };
+        let reply = self.api.fetch(Explain::call().query(&query))?;
         if self.json {
-            return output::print(&format!("{body:#}\n"));
+            return reply.print();
         }
-        output::print(&explained(&body, Paint::for_stdout()))
+        output::print(&explained(&reply.read()?, Paint::for_stdout()))
     }
 }
 
-fn has(list: &Value) -> bool {
-    list.as_array().is_some_and(|list| !list.is_empty())
-}
-
 /// The explanation in words: the name as a client, a user, an address and a topic.
-fn explained(body: &Value, paint: Paint) -> String {
-    let name = body["name"].as_str().unwrap_or_default();
-    let (client, topic) = (&body["client"], &body["topic"]);
-    let is_client = client["session"].is_object()
-        || client["login"].is_object()
-        || client["node"].is_string()
-        || client["publish"].is_string()
-        || has(&client["recent"])
-        || has(&client["rules"]);
-    let topic_name = topic["name"].as_str().unwrap_or_default();
-    let is_topic = has(&topic["receivers"])
-        || topic["retained"].is_object()
-        || has(&topic["recent"])
-        || topic_name != name;
+fn explained(body: &Explanation, paint: Paint) -> String {
+    let Explanation { name, client, user, address, topic } = body;
+    let rules = client.rules.as_deref().unwrap_or_default();
+    let is_client = client.session.is_some()
+        || client.login.is_some()
+        || client.node.is_some()
+        || client.publish.is_some()
+        || !client.recent.is_empty()
+        || !rules.is_empty();
+    let topic_name = topic.as_ref().map_or("", |topic| topic.name.as_str());
+    let has_news = |topic: &TopicExplanation| {
+        !topic.receivers.is_empty() || topic.retained.is_some() || !topic.recent.is_empty()
+    };
+    let is_topic = topic.as_ref().is_some_and(has_news) || topic_name != name;
     let mut out = String::new();
-    let sources = ["user", "address"].map(|kind| source(kind, name, &body[kind], paint)).concat();
+    let mut sources = source("user", name, user, paint);
+    sources.extend(address.iter().map(|address| source("address", name, address, paint)));
     if is_client || (!is_topic && sources.is_empty()) {
         let _ = writeln!(out, "{}", paint.strong(&format!("client {name}: {}", verdict(client))));
-        if client["session"].is_object() {
-            out.push_str(&shown(&client["session"], paint));
-        } else {
-            out.push_str(&recent(&client["recent"], paint));
-        }
+        out.push_str(&match &client.session {
+            Some(session) => shown(session, paint),
+            None => recent(&client.recent, paint),
+        });
         out.push_str(&login(client));
-        for rule in client["rules"].as_array().into_iter().flatten() {
-            let _ = writeln!(out, "{}", rule.as_str().unwrap_or_default());
+        for rule in rules {
+            let _ = writeln!(out, "{rule}");
         }
-        let asked = client["topic"].as_str().unwrap_or(topic_name);
-        for way in ["publish", "subscribe", "receive"] {
-            if let Some(text) = client[way].as_str() {
+        let asked = client.topic.as_deref().unwrap_or(topic_name);
+        for (way, text) in [
+            ("publish", &client.publish),
+            ("subscribe", &client.subscribe),
+            ("receive", &client.receive),
+        ] {
+            if let Some(text) = text {
                 let _ = writeln!(out, "{way} {asked}: {text}");
             }
         }
     }
     out.push_str(&sources);
-    if topic.is_object() && (is_topic || (!is_client && sources.is_empty())) {
-        let count = topic["receivers_count"].as_u64().unwrap_or_default();
-        let what = match count {
+    if let Some(topic) = topic.as_ref().filter(|_| is_topic || (!is_client && sources.is_empty())) {
+        let what = match topic.receivers_count {
             0 => "no receivers".to_owned(),
             1 => "1 receiver".to_owned(),
             count => format!("{count} receivers"),
         };
         let _ = writeln!(out, "{}", paint.strong(&format!("topic {topic_name}: {what}")));
         out.push_str(&receivers(topic));
-        out.push_str(&recent(&topic["recent"], paint));
+        out.push_str(&recent(&topic.recent, paint));
     }
     out
 }
 
 /// The login by which the client is judged, and the nodes that could not be asked.
-fn login(client: &Value) -> String {
-    let (mut out, login) = (String::new(), &client["login"]);
-    let names = |list: &Value| {
-        let names = list.as_array().into_iter().flatten().filter_map(Value::as_str);
-        names.map(printable).collect::<Vec<_>>().join(", ")
-    };
-    if login.is_object() {
-        let user = login["user"].as_str().map(|user| format!("user {}", printable(user)));
-        let roles = if has(&login["roles"]) { names(&login["roles"]) } else { "none".to_owned() };
-        let ended = login["ended_wall_ms"].as_u64().map(|ms| format!(", until {}", utc(ms)));
+fn login(client: &ClientExplanation) -> String {
+    let mut out = String::new();
+    if let Some(login) = &client.login {
+        let user = login.user.as_deref().map(|user| format!("user {}", printable(user)));
+        let roles = if login.roles.is_empty() {
+            "none".to_owned()
+        } else {
+            printable(&login.roles.join(", "))
+        };
+        let ended = login.ended_wall_ms.map(|ms| format!(", until {}", utc(ms)));
         let (user, ended) = (user.as_deref().unwrap_or("anonymous"), ended.unwrap_or_default());
         let _ = writeln!(out, "login: {user}, roles: {roles}{ended}");
     }
-    if has(&client["unanswered"]) {
-        let _ = writeln!(out, "nodes without an answer: {}", names(&client["unanswered"]));
+    if let Some(nodes) = client.unanswered.as_ref().filter(|nodes| !nodes.is_empty()) {
+        let _ = writeln!(out, "nodes without an answer: {}", printable(&nodes.join(", ")));
     }
     out
 }
 
 /// The clients and refusals of a user or an address, unless they all belong to the client of that name.
-fn source(kind: &str, name: &str, found: &Value, paint: Paint) -> String {
-    let list = |key: &str| found[key].as_array().into_iter().flatten();
+fn source(kind: &str, name: &str, found: &SourceExplanation, paint: Paint) -> String {
     let mut out = String::new();
-    if list("clients").chain(list("recent")).all(|one| one["client_id"] == name) {
+    let ids = found.clients.iter().map(|client| &client.client_id);
+    if ids.chain(found.recent.iter().map(|refusal| &refusal.client_id)).all(|id| id == name) {
         return out;
     }
-    let count = &found["clients_count"];
+    let count = found.clients_count;
     let noun = if count == 1 { "client" } else { "clients" };
     let _ = writeln!(out, "{}", paint.strong(&format!("{kind} {name}: {count} {noun}")));
-    for client in list("clients") {
-        let id = printable(client["client_id"].as_str().unwrap_or_default());
-        let _ = match client["connection"]["address"].as_str() {
-            Some(address) => writeln!(out, "  client {id}: connected from {address}"),
+    for client in &found.clients {
+        let id = printable(&client.client_id);
+        let _ = match &client.connection {
+            Some(link) => writeln!(out, "  client {id}: connected from {}", link.address),
             None => writeln!(out, "  client {id}: away"),
         };
     }
-    out + &recent(&found["recent"], paint)
+    out + &recent(&found.recent, paint)
 }
 
 /// Whether a client is connected, and if not, the last decision about it.
-fn verdict(client: &Value) -> String {
-    let session = &client["session"];
-    let at = client["node"].as_str().map(|node| format!(" at node {node}")).unwrap_or_default();
-    if session["connection"].is_object() {
-        let full = if session["full"] == true { ", its queue is FULL" } else { "" };
-        return format!("connected{at}{full}");
-    }
-    let last = client["recent"].as_array().into_iter().flatten().find(|decision| {
-        matches!(decision["kind"].as_str(), Some("connect_refused" | "disconnected"))
-    });
-    let state = match session {
-        Value::Object(_) => format!("away{at}"),
-        _ if at.is_empty() => "no session here".to_owned(),
-        _ => format!("no session here, last seen{at}"),
+fn verdict(client: &ClientExplanation) -> String {
+    let at = client.node.as_ref().map(|node| format!(" at node {node}")).unwrap_or_default();
+    let state = match client.session.as_ref().map(|session| &session.client) {
+        Some(session) if session.connection.is_some() => {
+            return format!(
+                "connected{at}{}",
+                if session.full { ", its queue is FULL" } else { "" }
+            );
+        }
+        Some(_) => format!("away{at}"),
+        None if at.is_empty() => "no session here".to_owned(),
+        None => format!("no session here, last seen{at}"),
     };
-    match last {
+    let mut decisions = client.recent.iter();
+    match decisions.find(|one| matches!(one.kind.as_str(), "connect_refused" | "disconnected")) {
         Some(last) => format!(
             "{state}; last {}: {} at {}",
-            last["kind"].as_str().unwrap_or_default().replace('_', " "),
-            last["reason"].as_str().unwrap_or_default(),
-            utc(last["wall_ms"].as_u64().unwrap_or_default())
+            last.kind.replace('_', " "),
+            last.reason,
+            utc(last.wall_ms)
         ),
         None => format!("{state}; no recent refusals, drops or disconnects"),
     }
 }
 
-fn receivers(topic: &Value) -> String {
+fn receivers(topic: &TopicExplanation) -> String {
     let mut out = String::new();
-    for receiver in topic["receivers"].as_array().into_iter().flatten() {
-        let text = |key: &str| receiver[key].as_str().unwrap_or_default();
-        let qos = receiver["qos"].as_u64().map(|qos| format!(" QoS {qos}")).unwrap_or_default();
-        let node = &receiver["node"];
-        let name = node["name"].as_str().unwrap_or(text("name"));
-        let _ = writeln!(out, "  {} {name}{qos}: {}", text("kind"), text("fate"));
-        for note in node.is_object().then(|| path(node)).into_iter().chain(waiting(node)) {
-            let _ = writeln!(out, "    {note}");
+    for receiver in &topic.receivers {
+        let qos = receiver.qos.map(|qos| format!(" QoS {qos}")).unwrap_or_default();
+        let name = receiver.node.as_ref().map_or(&receiver.name, |node| &node.name);
+        let _ = writeln!(out, "  {} {name}{qos}: {}", receiver.kind, receiver.fate);
+        if let Some(node) = &receiver.node {
+            for note in std::iter::once(path(node)).chain(node.owed.as_ref().and_then(owed)) {
+                let _ = writeln!(out, "    {note}");
+            }
         }
     }
-    for node in topic["unreachable"].as_array().into_iter().flatten() {
-        let _ =
-            writeln!(out, "  peer {} {}", node["name"].as_str().unwrap_or_default(), path(node));
+    for node in topic.unreachable.iter().flatten() {
+        let _ = writeln!(out, "  peer {} {}", node.name, path(node));
     }
-    if topic["retained"].is_object() {
-        let retained = &topic["retained"];
-        let since = utc(retained["accepted_wall_ms"].as_u64().unwrap_or_default());
-        let _ = writeln!(out, "  retained: {} B since {since}", retained["payload_bytes"]);
+    if let Some(retained) = &topic.retained {
+        let since = utc(retained.accepted_wall_ms);
+        let _ = writeln!(out, "  retained: {} B since {since}", retained.payload_bytes);
     }
     out
 }
@@ -212,7 +208,7 @@ mod tests {
 client dev: no session here; last connect refused: NotAuthorized at 1970-01-01 00:00:00.000Z
 1970-01-01 00:00:00.000Z connect refused: NotAuthorized client dev, from 10.0.0.7:4 (2 times)
 ";
-        assert_eq!(explained(&body, Paint::off()), expected);
+        assert_eq!(explained(&crate::call::read(&body).unwrap(), Paint::off()), expected);
     }
 
     #[test]
@@ -224,6 +220,6 @@ client dev: no session here; last connect refused: NotAuthorized at 1970-01-01 0
                 "receivers": [{ "kind": "client", "name": "a", "qos": 1, "fate": "delivered" }] },
         });
         let expected = "topic plant/1: 1 receiver\n  client a QoS 1: delivered\n";
-        assert_eq!(explained(&body, Paint::off()), expected);
+        assert_eq!(explained(&crate::call::read(&body).unwrap(), Paint::off()), expected);
     }
 }

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use outpost_api::node::Ledger;
 use outpost_node::Hooks;
-use outpost_node::http::LedgerPage;
 
 use crate::support::burst::{burst, burst_of};
 use crate::support::client::{Client, Options, Properties};
@@ -16,10 +16,10 @@ use crate::support::{http, until};
 /// Of one receiver; the next is refused.
 const QUEUE_MAX: usize = 200;
 
-async fn page(server: SocketAddr) -> LedgerPage {
+async fn page(server: SocketAddr) -> Ledger {
     let (status, body) = http::get(server, "/api/v1/ledger").await;
     assert_eq!(status, 200, "{body}");
-    let page: LedgerPage = serde_json::from_value(body).expect("a ledger");
+    let page: Ledger = serde_json::from_value(body).expect("a ledger");
     assert!(page.adds_up, "{page:#?}");
     page
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use outpost_node::http::LedgerPage;
+use outpost_api::node::Ledger;
 
 use crate::support::client::{Client, Options};
 use crate::support::flood::{Seen, flooder, idle, silent};
@@ -60,7 +60,7 @@ fn quantile(sorted: &[Duration], permille: usize) -> Duration {
     sorted[(sorted.len() - 1) * permille / 1_000]
 }
 
-async fn ledger(server: SocketAddr) -> LedgerPage {
+async fn ledger(server: SocketAddr) -> Ledger {
     let (_, body) = http::get(server, "/api/v1/ledger").await;
     serde_json::from_value(body).expect("a ledger")
 }

@@ -4,11 +4,13 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use outpost_api::Route;
+use outpost_api::cluster::{
+    ClusterStatus, EvictMember, EvictQuery, Evicted, Eviction, GetCluster, Member,
+};
 use outpost_cluster::ca::{CA_FILE, CA_KEY_FILE, Ca, CaError};
-use serde_json::Value;
 
-use super::{list, text};
-use crate::api::{Api, Method, accepted, encoded};
+use crate::api::Api;
 use crate::failure::Failure;
 use crate::output;
 
@@ -33,24 +35,24 @@ pub(super) struct Evict {
 
 impl Evict {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let status = self.api.get("/api/v1/cluster")?;
-        if !status["evicted"].is_array() {
+        let status = self.api.call(GetCluster::call())?;
+        let Some(earlier) = &status.evicted else {
             let why = "runs an earlier release, or is not part of its cluster now";
-            return Err(Failure::new(format!("{} {why}; ask another node", text(&status["name"]))));
-        }
+            return Err(Failure::new(format!("{} {why}; ask another node", status.name)));
+        };
         let answer = match &self.ca {
-            Some(folder) => self.sign_and_send(folder, &status)?,
+            Some(folder) => self.sign_and_send(folder, earlier)?,
             None => self.send("")?,
         };
-        output::print(&report(&self.node, &answer, &self.api.get("/api/v1/cluster")?))
+        output::print(&report(&self.node, &answer, &self.api.call(GetCluster::call())?))
     }
 
-    fn sign_and_send(&self, folder: &Path, status: &Value) -> Result<Value, Failure> {
+    fn sign_and_send(&self, folder: &Path, earlier: &[Eviction]) -> Result<Evicted, Failure> {
         let failed = |why: CaError| Failure::new(format!("{why}; no node was evicted"));
         let ca = Ca::load(&folder.join(CA_FILE), &folder.join(CA_KEY_FILE)).map_err(failed)?;
         // Another copy of the CA's folder may have issued lists.
-        for earlier in list(&status["evicted"]) {
-            ca.record(text(&earlier["crl"])).map_err(failed)?;
+        for eviction in earlier {
+            ca.record(&eviction.crl).map_err(failed)?;
         }
         let signed = ca.sign_eviction(&self.node).map_err(failed)?;
         let answer = self.send(&signed)?;
@@ -63,22 +65,21 @@ impl Evict {
         Ok(answer)
     }
 
-    fn send(&self, list_pem: &str) -> Result<Value, Failure> {
-        let path =
-            format!("/api/v1/cluster/evict?node={}&force={}", encoded(&self.node), self.force);
-        accepted(self.api.ask(Method::Post(list_pem.as_bytes()), &path)?)
+    fn send(&self, list_pem: &str) -> Result<Evicted, Failure> {
+        let query = EvictQuery { node: self.node.clone(), force: self.force };
+        self.api.call(EvictMember::call().query(&query).bytes(list_pem))
     }
 }
 
-fn report(node: &str, answer: &Value, status: &Value) -> String {
-    let mut out = match answer["dropped"].as_u64() {
+fn report(node: &str, answer: &Evicted, status: &ClusterStatus) -> String {
+    let mut out = match answer.dropped {
         Some(dropped) => format!("{node} is evicted; messages dropped here: {dropped}\n"),
         None => format!("{node} is evicted, but still reachable; check outpost cluster status\n"),
     };
     for heading in [SENT, AWAY, LEGACY] {
-        let members = list(&status["members"]).filter(|member| group(member) == heading);
+        let members = status.members.iter().filter(|member| group(member) == heading);
         let names: Vec<_> =
-            members.map(|one| text(&one["name"])).filter(|name| *name != node).collect();
+            members.map(|one| one.name.as_str()).filter(|name| *name != node).collect();
         if !names.is_empty() {
             let _ = writeln!(out, "{heading}: {}", names.join(", "));
         }
@@ -90,8 +91,8 @@ const SENT: &str = "the list is sent to";
 const AWAY: &str = "not enforced until these nodes are back";
 const LEGACY: &str = "NOT ENFORCED until these nodes of an earlier release are upgraded";
 
-fn group(member: &Value) -> &'static str {
-    match (member["legacy"] == true, member["reachable"] == true) {
+fn group(member: &Member) -> &'static str {
+    match (member.legacy, member.reachable) {
         (true, _) => LEGACY,
         (false, true) => SENT,
         (false, false) => AWAY,
@@ -116,6 +117,7 @@ the list is sent to: a
 not enforced until these nodes are back: b
 NOT ENFORCED until these nodes of an earlier release are upgraded: c
 ";
-        assert_eq!(report("edge", &json!({ "dropped": 3 }), &status), expected);
+        let answer = Evicted { generation: 1, dropped: Some(3) };
+        assert_eq!(report("edge", &answer, &crate::call::read(&status).unwrap()), expected);
     }
 }

@@ -4,10 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use clap::Args;
-use serde_json::Value;
+use outpost_api::cluster::{ClusterStatus, Member};
 
 use super::path::{notes, waiting};
-use super::{list, text};
 use crate::api::Api;
 use crate::failure::Failure;
 use crate::output;
@@ -27,7 +26,7 @@ pub(super) struct Graph {
 
 impl Graph {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let status = super::fetch(&self.api)?;
+        let (status, _) = super::fetch(&self.api)?;
         output::print(&if self.dot { dot(&status) } else { tree(&status) })
     }
 }
@@ -53,19 +52,19 @@ impl Branch<'_> {
     }
 }
 
-fn tree(status: &Value) -> String {
+fn tree(status: &ClusterStatus) -> String {
     let (mut root, mut apart) = (Branch::default(), String::new());
-    for member in list(&status["members"]) {
-        if is_reachable(member) {
+    for member in &status.members {
+        if member.is_reachable() {
             let end =
                 hops(member).fold(&mut root, |branch, hop| branch.next.entry(hop).or_default());
             end.notes.extend(waiting(member));
         } else {
             let notes: Vec<String> = notes(member).collect();
-            let _ = writeln!(apart, "{}", labelled(text(&member["name"]), &notes));
+            let _ = writeln!(apart, "{}", labelled(&member.name, &notes));
         }
     }
-    let mut out = format!("{} (this node)\n", text(&status["name"]));
+    let mut out = format!("{} (this node)\n", status.name);
     root.draw("", &mut out);
     for [a, b] in other_links(status) {
         let _ = writeln!(out, "other link: {a} – {b}");
@@ -73,13 +72,14 @@ fn tree(status: &Value) -> String {
     out + &apart
 }
 
-fn dot(status: &Value) -> String {
-    let (cluster, name) = (text(&status["cluster"]), text(&status["name"]));
+fn dot(status: &ClusterStatus) -> String {
+    let (cluster, name) =
+        (if status.cluster.is_empty() { "–" } else { &status.cluster }, &status.name);
     let mut out = format!("graph {cluster:?} {{\n  node [shape=box]\n  {name:?} [style=bold]\n");
-    for member in list(&status["members"]) {
-        let name = text(&member["name"]);
-        let label = notes(member).fold(name.to_owned(), |label, note| label + "\n" + &note);
-        let color = if is_reachable(member) { "" } else { ", color=red" };
+    for member in &status.members {
+        let name = &member.name;
+        let label = notes(member).fold(name.clone(), |label, note| label + "\n" + &note);
+        let color = if member.is_reachable() { "" } else { ", color=red" };
         let _ = writeln!(out, "  {name:?} [label={label:?}{color}]");
     }
     for (links, style) in [(used_links(status), ""), (other_links(status), " [style=dashed]")] {
@@ -94,28 +94,19 @@ fn labelled(name: &str, notes: &[String]) -> String {
     if notes.is_empty() { name.to_owned() } else { format!("{name}: {}", notes.join("; ")) }
 }
 
-/// The status of an earlier release has `linked` only.
-fn is_reachable(member: &Value) -> bool {
-    member["reachable"] == true || member["linked"] == true
+fn hops(member: &Member) -> impl Iterator<Item = &str> {
+    member.via.iter().chain([&member.name]).map(String::as_str)
 }
 
-fn hops(member: &Value) -> impl Iterator<Item = &str> {
-    list(&member["via"]).chain([&member["name"]]).map(text)
-}
-
-fn used_links(status: &Value) -> BTreeSet<[&str; 2]> {
+fn used_links(status: &ClusterStatus) -> BTreeSet<[&str; 2]> {
     let pairs =
-        |member| std::iter::once(text(&status["name"])).chain(hops(member)).zip(hops(member));
-    list(&status["members"])
-        .filter(|member| is_reachable(member))
-        .flat_map(pairs)
-        .map(link)
-        .collect()
+        |member| std::iter::once(status.name.as_str()).chain(hops(member)).zip(hops(member));
+    status.members.iter().filter(|member| member.is_reachable()).flat_map(pairs).map(link).collect()
 }
 
-fn other_links(status: &Value) -> BTreeSet<[&str; 2]> {
+fn other_links(status: &ClusterStatus) -> BTreeSet<[&str; 2]> {
     let used = used_links(status);
-    let known = list(&status["links"]).map(|ends| link((text(&ends[0]), text(&ends[1]))));
+    let known = status.links.iter().flatten().map(|[a, b]| link((a, b)));
     known.filter(|link| !used.contains(link)).collect()
 }
 
@@ -159,8 +150,8 @@ old: GETS NO MESSAGES: a node of an earlier release needs a direct link
         );
     }
 
-    fn status() -> Value {
-        json!({
+    fn status() -> ClusterStatus {
+        let json = json!({
             "cluster": "plant", "name": "a",
             "links": [["cloud", "a"], ["cloud", "b"], ["a", "spare"], ["spare", "b"]],
             "members": [
@@ -170,6 +161,7 @@ old: GETS NO MESSAGES: a node of an earlier release needs a direct link
                 { "name": "old", "state": "alive", "legacy": true },
                 { "name": "spare", "linked": true },
             ],
-        })
+        });
+        crate::call::read(&json).unwrap()
     }
 }

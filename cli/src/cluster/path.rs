@@ -1,19 +1,16 @@
 //! The path to a member and the messages that wait for it, in words.
 
+use outpost_api::cluster::{Member, MemberPath, Outbox};
 use outpost_node::system::clock::utc;
-use serde_json::Value;
 
-use super::{list, text};
-
-pub(crate) fn path(member: &Value) -> String {
-    let relays: Vec<&str> = list(&member["via"]).map(text).collect();
-    if !relays.is_empty() {
-        format!("via {}", relays.join(" → "))
-    } else if member["linked"] == true {
+pub(crate) fn path(member: &MemberPath) -> String {
+    if !member.via.is_empty() {
+        format!("via {}", member.via.join(" → "))
+    } else if member.linked {
         "direct link".to_owned()
-    } else if member["state"] != "alive" {
-        format!("away{}", since(&member["since_wall_ms"]))
-    } else if member["legacy"] == true {
+    } else if member.state != "alive" {
+        format!("away{}", since(member.since_wall_ms))
+    } else if member.legacy {
         "GETS NO MESSAGES: a node of an earlier release needs a direct link".to_owned()
     } else {
         "GETS NO MESSAGES: alive, but no link or relay leads there".to_owned()
@@ -21,27 +18,26 @@ pub(crate) fn path(member: &Value) -> String {
 }
 
 /// One phrase for each queue towards the member that is not empty.
-pub(crate) fn waiting(member: &Value) -> impl Iterator<Item = String> {
-    let positive = |value: &Value| value.as_u64().filter(|count| *count > 0);
-    let owed = &member["owed"];
-    let own = positive(&owed["messages"]).map(|count| {
-        let noun = if count == 1 { "message" } else { "messages" };
-        format!(
-            "{count} {noun} ({} B) waiting here{}",
-            owed["bytes"],
-            since(&owed["oldest_wall_ms"])
-        )
-    });
-    let relayed = positive(&member["relay_queued_bytes"]);
-    own.into_iter().chain(relayed.map(|bytes| format!("{bytes} B of other nodes waiting here")))
+pub(crate) fn waiting(member: &Member) -> impl Iterator<Item = String> {
+    let bytes = member.relay_queued_bytes;
+    let relayed = (bytes > 0).then(|| format!("{bytes} B of other nodes waiting here"));
+    member.owed.as_ref().and_then(owed).into_iter().chain(relayed)
+}
+
+/// `None` for an empty outbox.
+pub(crate) fn owed(outbox: &Outbox) -> Option<String> {
+    let Outbox { messages, bytes, oldest_wall_ms } = *outbox;
+    let noun = if messages == 1 { "message" } else { "messages" };
+    (messages > 0)
+        .then(|| format!("{messages} {noun} ({bytes} B) waiting here{}", since(oldest_wall_ms)))
 }
 
 /// The path unless it is direct, and the queues.
-pub(super) fn notes(member: &Value) -> impl Iterator<Item = String> {
-    let is_direct = member["linked"] == true && list(&member["via"]).next().is_none();
-    (!is_direct).then(|| path(member)).into_iter().chain(waiting(member))
+pub(super) fn notes(member: &Member) -> impl Iterator<Item = String> {
+    let is_direct = member.linked && member.via.is_empty();
+    (!is_direct).then(|| path(&member.path())).into_iter().chain(waiting(member))
 }
 
-fn since(wall_ms: &Value) -> String {
-    wall_ms.as_u64().map(|ms| format!(" since {}", utc(ms))).unwrap_or_default()
+fn since(wall_ms: Option<u64>) -> String {
+    wall_ms.map(|ms| format!(" since {}", utc(ms))).unwrap_or_default()
 }

@@ -2,14 +2,14 @@
 
 use std::fmt::Write;
 
+use outpost_api::cluster::Member;
 use outpost_node::system::clock::utc;
-use serde_json::Value;
 
 /// The JSON status has more days.
 const DAYS_SHOWN: usize = 7;
 
 /// One row for each member that has had a link; empty when there is none.
-pub(super) fn table(members: &[Value]) -> String {
+pub(super) fn table(members: &[Member]) -> String {
     let mut shown: Vec<u64> = members.iter().flat_map(days).map(|(start_ms, _)| start_ms).collect();
     shown.sort_unstable_by(|a, b| b.cmp(a));
     shown.dedup();
@@ -25,18 +25,19 @@ pub(super) fn table(members: &[Value]) -> String {
             Some((_, bytes)) => format!("{:.3}", bytes as f64 / 1e6),
             None => "–".to_owned(),
         };
-        let text = |key: &str| member[key].as_str().unwrap_or("–");
-        out += &row(text("name"), &text("transport").to_uppercase(), shown.iter().map(megabytes));
+        let transport = member.transport.as_deref().unwrap_or("–").to_uppercase();
+        out += &row(&member.name, &transport, shown.iter().map(megabytes));
     }
     out
 }
 
 /// The start of each day, and its bytes.
-fn days(member: &Value) -> impl Iterator<Item = (u64, u64)> {
-    member["wire"]["days"].as_array().into_iter().flatten().map(|day| {
-        let number = |key: &str| day[key].as_u64().unwrap_or_default();
-        (number("start_wall_ms"), number("bytes_out").saturating_add(number("bytes_in")))
-    })
+fn days(member: &Member) -> impl Iterator<Item = (u64, u64)> {
+    member
+        .wire
+        .days
+        .iter()
+        .map(|day| (day.start_wall_ms, day.bytes_out.saturating_add(day.bytes_in)))
 }
 
 fn row(name: &str, transport: &str, cells: impl Iterator<Item = String>) -> String {
@@ -64,6 +65,6 @@ LINK TO              OVER  1970-01-03  1970-01-02
 away                 –              –       0.251
 cloud                TLS        0.501       0.251
 ";
-        assert_eq!(table(&members), expected);
+        assert_eq!(table(&members.map(|json| crate::call::read(&json).unwrap())), expected);
     }
 }

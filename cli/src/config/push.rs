@@ -4,14 +4,16 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use outpost_api::Route;
+use outpost_api::config::{
+    ConfigStatus, GetConfig, PushConfig, PushQuery, PushReport, PushState, WithdrawConfig,
+};
 use outpost_node::config::Pushable;
-use outpost_node::reload::{NodeReport, Overview, PushState};
 
-use crate::api::{Api, Method, accepted};
+use crate::api::Api;
 use crate::failure::Failure;
 use crate::output::{self, Paint};
 
-const STATUS: &str = "/api/v1/config";
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
 /// Give all nodes of the cluster the same security, limits and shadow policies
@@ -67,18 +69,21 @@ impl Push {
         if let Some(pushable) = pushable.as_ref().filter(|one| !one.left_out.is_empty()) {
             eprintln!("left out, as each node has its own: {}", pushable.left_out.join(", "));
         }
-        let method =
-            pushable.as_ref().map_or(Method::Delete, |one| Method::Post(one.text.as_bytes()));
-        match self.api.ask(method, &format!("/api/v1/config/push?force={}", self.force))? {
-            (400, body) => Err(Failure::config(body["message"].as_str().unwrap_or_default())),
-            answer => Ok(accepted(answer)?["push"].as_str().unwrap_or_default().to_owned()),
+        let query = PushQuery { force: self.force };
+        let reply = match pushable {
+            Some(one) => self.api.attempt(PushConfig::call().query(&query).bytes(one.text))?,
+            None => self.api.attempt(WithdrawConfig::call().query(&query))?,
+        };
+        if reply.status == 400 {
+            return Err(Failure::config(reply.message()));
         }
+        Ok(reply.accepted()?.read()?.push)
     }
 
-    fn answers(&self, id: &str) -> Result<Vec<NodeReport>, Failure> {
+    fn answers(&self, id: &str) -> Result<Vec<PushReport>, Failure> {
         let (began, runtime) = (Instant::now(), output::runtime()?);
         loop {
-            let Overview { push, nodes, .. } = overview(&self.api)?;
+            let ConfigStatus { push, nodes, .. } = self.api.call(GetConfig::call())?;
             if push.as_deref() != Some(id) {
                 return Err(Failure::new("another push has replaced this one"));
             }
@@ -94,9 +99,10 @@ impl Push {
 impl Status {
     pub fn run(&self) -> Result<(), Failure> {
         if self.json {
-            return output::print(&format!("{:#}\n", self.api.get(STATUS)?));
+            return self.api.fetch(GetConfig::call())?.print();
         }
-        let Overview { config_sha256, disk, error, nodes, .. } = overview(&self.api)?;
+        let ConfigStatus { config_sha256, disk, error, nodes, .. } =
+            self.api.call(GetConfig::call())?;
         for (title, value) in [
             ("in force", config_sha256),
             ("on disk", disk.sha256.unwrap_or_else(|| "not valid".into())),
@@ -116,13 +122,8 @@ impl Status {
     }
 }
 
-fn overview(api: &Api) -> Result<Overview, Failure> {
-    serde_json::from_value(api.get(STATUS)?)
-        .map_err(|why| Failure::new(format!("the node's answer has an unknown form: {why}")))
-}
-
-fn print_nodes(nodes: &[NodeReport]) -> Result<(), Failure> {
-    let row = |node: &NodeReport| {
+fn print_nodes(nodes: &[PushReport]) -> Result<(), Failure> {
+    let row = |node: &PushReport| {
         let state = match node.state {
             PushState::Applied if node.restart.is_empty() => "applied".into(),
             PushState::Applied => format!("applied; at restart: {}", node.restart.join(", ")),

@@ -1,11 +1,10 @@
 //! `outpost config reload`.
 
 use clap::Args;
-use outpost_node::reload::Outcome;
-use serde::Deserialize;
-use serde_json::Value;
+use outpost_api::Route;
+use outpost_api::config::{self, ReloadedConfig, ReloadedListener};
 
-use crate::api::{Api, Method, accepted};
+use crate::api::Api;
 use crate::failure::Failure;
 use crate::output;
 
@@ -22,17 +21,17 @@ pub struct Reload {
 
 impl Reload {
     pub fn run(&self) -> Result<(), Failure> {
-        let answer = accepted(self.api.ask(Method::Post(b""), "/api/v1/reload")?)?;
-        let certificates = print_certificates(&answer["listeners"]);
+        let answer = self.api.call(config::Reload::call())?;
+        let certificates = print_certificates(&answer.listeners);
         // Version 0.1 reloads certificates only.
-        if let Ok(outcome) = Outcome::deserialize(&answer["config"]) {
+        if let Some(outcome) = answer.config {
             print_changes(&outcome)?;
         }
         certificates
     }
 }
 
-fn print_changes(outcome: &Outcome) -> Result<(), Failure> {
+fn print_changes(outcome: &ReloadedConfig) -> Result<(), Failure> {
     if !outcome.errors.is_empty() {
         let errors = outcome.errors.join("\n");
         return Err(Failure::config(format!(
@@ -40,17 +39,17 @@ fn print_changes(outcome: &Outcome) -> Result<(), Failure> {
         )));
     }
     for (title, keys) in [
-        ("in force now", &outcome.changes.now),
-        ("in force for new connections", &outcome.changes.new_connections),
+        ("in force now", &outcome.now),
+        ("in force for new connections", &outcome.new_connections),
         ("read again", &outcome.files),
-        ("waiting for a restart", &outcome.changes.restart),
+        ("waiting for a restart", &outcome.restart),
         ("taken from the last push instead of the files", &outcome.pushed),
     ] {
         if !keys.is_empty() {
             output::print(&format!("{title}: {}\n", keys.join(", ")))?;
         }
     }
-    if outcome.is_delayed {
+    if outcome.delayed {
         return Err(Failure::new(
             "the configuration is accepted, but limits and shadow policies wait for a part that is down or busy; see /healthz",
         ));
@@ -58,11 +57,10 @@ fn print_changes(outcome: &Outcome) -> Result<(), Failure> {
     output::print(&format!("the configuration is in force, sha256 {}\n", outcome.sha256))
 }
 
-fn print_certificates(listeners: &Value) -> Result<(), Failure> {
+fn print_certificates(listeners: &[ReloadedListener]) -> Result<(), Failure> {
     let mut kept = String::new();
-    for listener in listeners.as_array().into_iter().flatten() {
-        let name = listener["name"].as_str().unwrap_or_default();
-        match listener["why"].as_str() {
+    for ReloadedListener { name, why, .. } in listeners {
+        match why {
             None => {
                 output::print(&format!("listener {name}: the certificates on disk are in use\n"))?
             }

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use outpost_api::Route;
+use outpost_api::cluster::{ClusterStatus, GetCluster, Member};
 use outpost_cluster::ca::{CA_FILE, Ca, NODE_FILE, NODE_KEY_FILE};
 use serde_json::Value;
 
@@ -174,14 +176,15 @@ impl Site {
         crate::api::accepted(self.ask(path, None).await?)
     }
 
-    /// The other node's entry in the cluster's status. `null` before the first contact.
-    pub async fn peer(&self) -> Result<Value, Failure> {
-        let status = self.get("/api/v1/cluster").await?;
-        Ok(status.pointer("/members/0").cloned().unwrap_or_default())
+    /// The other node's entry in the cluster's status. Empty before the first contact.
+    pub async fn peer(&self) -> Result<Member, Failure> {
+        let status = self.get(GetCluster::OPERATION.path).await?;
+        let status: ClusterStatus = crate::call::read(&status)?;
+        Ok(status.members.into_iter().next().unwrap_or_default())
     }
 
     pub async fn is_linked(&self) -> Result<bool, Failure> {
-        Ok(self.peer().await?["linked"] == true)
+        Ok(self.peer().await?.linked)
     }
 
     /// Messages on disk for the other node.

@@ -92,7 +92,7 @@ fn short(ca: &Ca) -> String {
 impl Stage<'_> {
     async fn tell(&mut self) -> Result<Report, Failure> {
         self.linked(true).await?;
-        let rtt = self.edge.peer().await?["rtt_ms"].as_f64().unwrap_or_default();
+        let rtt = self.edge.peer().await?.rtt_ms.unwrap_or_default();
         self.progress.done(&format!("linked: QUIC, both certificates checked, {rtt:.1} ms"));
 
         self.progress.chapter("BEFORE", "devices on both sides, everything is well");
@@ -360,10 +360,8 @@ impl Stage<'_> {
     async fn lanes(&self) -> Result<Lanes, Failure> {
         let peer = self.cloud.peer().await?;
         let count = |lane: &str| {
-            let lanes = peer["lanes"].as_array();
-            let found = lanes.and_then(|lanes| lanes.iter().find(|it| it["lane"] == lane));
-            let read = |key: &str| found.and_then(|it| it[key].as_u64()).unwrap_or_default();
-            read("bytes_out") + read("bytes_in")
+            let found = peer.lanes.iter().find(|it| it.lane == lane);
+            found.map_or(0, |it| it.bytes_out + it.bytes_in)
         };
         Ok(Lanes {
             control: count("control"),

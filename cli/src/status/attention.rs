@@ -1,6 +1,6 @@
 //! The states of a running node that need attention, each with the command that helps.
 
-use super::{Snapshot, is_reachable};
+use super::Snapshot;
 use crate::cluster::path::{path, waiting};
 use crate::cluster::{list, text};
 use crate::finding::{Finding, Level, size};
@@ -44,9 +44,8 @@ const INTENDED_DROPS: [&str; 6] =
 impl Snapshot {
     /// Errors first.
     pub fn findings(&self) -> Vec<Finding> {
-        let problems = list(&self.health["problems"]);
-        let mut all: Vec<_> =
-            problems.map(|one| problem(text(&one["part"]), text(&one["cause"]))).collect();
+        let problems = self.health.problems.iter();
+        let mut all: Vec<_> = problems.map(|one| problem(&one.part, &one.cause)).collect();
         all.extend(self.store());
         all.extend(self.members());
         all.extend(self.rules());
@@ -62,13 +61,13 @@ impl Snapshot {
 
     fn store(&self) -> Option<Finding> {
         let make_room = format!("free disk space; `{QUEUED}` shows the queues that take it");
-        let cause = self.health["store"].as_str().filter(|state| *state != "ok");
+        let cause = Some(self.health.store.as_str()).filter(|state| !matches!(*state, "" | "ok"));
         let Some(cause) = cause else {
             let free =
                 self.stats["store"]["free_bytes"].as_u64().filter(|free| *free < FREE_BYTES_MIN)?;
             return Some(Finding::warning("disk", format!("only {} free", size(free)), make_room));
         };
-        let remedy = match text(&self.health["status"]) {
+        let remedy = match self.health.status.as_str() {
             "disk_full" => &make_room,
             "data_lost" => "stop the node, and run `outpost store salvage DIR`",
             _ => "check the disk, for example with `dmesg`",
@@ -77,21 +76,22 @@ impl Snapshot {
     }
 
     fn members(&self) -> impl Iterator<Item = Finding> {
-        list(&self.cluster["members"]).filter_map(|member| {
-            let name = text(&member["name"]);
-            let (state, remedy) = if !is_reachable(member) {
-                let state: Vec<_> = std::iter::once(path(member)).chain(waiting(member)).collect();
+        self.cluster.members.iter().filter_map(|member| {
+            let name = &member.name;
+            let (state, remedy) = if !member.is_reachable() {
+                let state: Vec<_> =
+                    std::iter::once(path(&member.path())).chain(waiting(member)).collect();
                 (
                     state.join("; "),
                     format!("{CLUSTER}; if it is gone for good: outpost cluster forget {name}"),
                 )
-            } else if member["same_rules"] == false {
+            } else if member.same_rules == Some(false) {
                 (
                     "its access rules differ".into(),
                     "compare `outpost config show` of both nodes".into(),
                 )
             } else {
-                let reason = member["shadows_quarantined"]["reason"].as_str()?;
+                let reason = &member.shadows_quarantined.as_ref()?.reason;
                 (format!("its shadows are ignored: {reason}"), CLUSTER.into())
             };
             Some(Finding::warning("peers", format!("{name}: {state}"), remedy))

@@ -1,6 +1,7 @@
 //! Publishing, and retained messages.
 
 use crate::Binary;
+use crate::aws_iot::RetainedMessage;
 
 routes! {
     "Messages";
@@ -16,6 +17,12 @@ routes! {
     ListRetained = GET "/api/v1/retained" {
         query: RetainedQuery,
         answer: RetainedList,
+    }
+    /// Returns the retained message of a topic, with its payload.
+    GetRetained = GET "/api/v1/retained/message" {
+        query: TopicQuery,
+        answer: RetainedMessage,
+        errors: [404],
     }
     /// Clears the retained message of a topic on all nodes.
     ClearRetained = DELETE "/api/v1/retained" {

@@ -8,10 +8,10 @@ pub(crate) mod queries;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use outpost_api::cluster as api;
 use outpost_cluster::{Cluster, ClusterStatus, DuplicateIdentity};
 use outpost_model::NodeId;
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -38,7 +38,7 @@ pub struct ClusterPart {
     tasks: Tasks,
     progress: watch::Sender<Progress>,
     /// The status while the cluster part does not run. Absent without `[cluster]`.
-    down: Option<Value>,
+    down: Option<api::ClusterStatus>,
 }
 
 impl ClusterPart {
@@ -46,8 +46,11 @@ impl ClusterPart {
     pub fn new(config: &Config, tasks: Tasks) -> Self {
         let name = &config.node.name;
         let id = NodeId::from_name(name).to_string();
-        let down = config.cluster.as_ref().map(|cluster| {
-            json!({ "cluster": cluster.name, "name": name, "id": id, "address": null, "members": [] })
+        let down = config.cluster.as_ref().map(|cluster| api::ClusterStatus {
+            cluster: cluster.name.clone(),
+            name: name.clone(),
+            id,
+            ..api::ClusterStatus::default()
         });
         let (running, progress) = Default::default();
         Self { running, evicting: tasks.new_group(), tasks, progress, down }
@@ -102,12 +105,9 @@ impl ClusterPart {
         self.progress.subscribe()
     }
 
-    /// The cluster's status on this node. `None` without `[cluster]`.
-    pub fn status(&self) -> Option<Value> {
-        match self.running() {
-            Some(cluster) => serde_json::to_value(cluster.status()).ok(),
-            None => self.down.clone(),
-        }
+    /// The status while the part does not run. `None` without `[cluster]`.
+    pub fn status_while_down(&self) -> Option<api::ClusterStatus> {
+        self.down.clone()
     }
 
     /// Unreachable seeds, with the cause.

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use outpost_api::views::LinkChange;
 use outpost_cluster::{BoxFuture, LinkHandle};
 use outpost_flow::log_limit::LimitNotices;
 use outpost_membership::PeerFrame;
@@ -42,13 +43,8 @@ enum Frame {
     Answer(u64, Value),
 }
 
-#[derive(Debug, Clone, Serialize)]
-pub(crate) struct LinkChange {
-    wall_ms: u64,
-    node: String,
-    up: bool,
-    via: Option<String>,
-    #[serde(skip)]
+struct Change {
+    shown: LinkChange,
     presence: Presence,
 }
 
@@ -56,7 +52,7 @@ pub(crate) struct LinkChange {
 pub(crate) struct Queries {
     responder: OnceLock<Weak<dyn Responder>>,
     peers: Mutex<BTreeMap<NodeId, Peer>>,
-    changes: Mutex<VecDeque<LinkChange>>,
+    changes: Mutex<VecDeque<Change>>,
     notices: Mutex<LimitNotices>,
     asked: AtomicU64,
     refused: AtomicU64,
@@ -110,13 +106,13 @@ impl Queries {
     pub(crate) fn is_lost(&self, name: &str) -> bool {
         let is_up = self.peers.lock().contains_key(&NodeId::from_name(name));
         let changes = self.changes.lock();
-        let last = changes.iter().find(|change| change.node == name);
+        let last = changes.iter().find(|change| change.shown.node == name);
         !is_up && last.is_none_or(|change| change.presence.is_lost(clock::now().mono_ms))
     }
 
     /// The newest first.
-    pub(crate) fn changes(&self) -> VecDeque<LinkChange> {
-        self.changes.lock().clone()
+    pub(crate) fn changes(&self) -> Vec<LinkChange> {
+        self.changes.lock().iter().map(|change| change.shown.clone()).collect()
     }
 
     pub(super) fn peer_up(&self, link: &LinkHandle) {
@@ -211,13 +207,8 @@ impl Queries {
         let (node, via) = (peer.link.peer().name.clone(), peer.link.peer().relay.clone());
         let mut changes = self.changes.lock();
         changes.truncate(LINK_CHANGES_MAX - 1);
-        changes.push_front(LinkChange {
-            wall_ms: clock::now().wall_ms,
-            node,
-            up,
-            via,
-            presence: peer.presence,
-        });
+        let shown = LinkChange { wall_ms: clock::now().wall_ms, node, up, via };
+        changes.push_front(Change { shown, presence: peer.presence });
     }
 }
 

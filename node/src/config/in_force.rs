@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use outpost_api::config::ConfigKey;
 use serde_json::json;
 use toml::Value;
 
@@ -52,7 +53,7 @@ impl Config {
         started: &Layers,
         present: &Layers,
         restart: &[String],
-    ) -> Vec<serde_json::Value> {
+    ) -> Vec<ConfigKey> {
         let [started, present] = [started, present].map(|layers| Origins {
             tree: Tree::read(&layers.files, layers.pushed.as_ref(), &layers.sources),
             layers,
@@ -91,7 +92,7 @@ struct Walk<'a> {
     started: Origins<'a>,
     present: Origins<'a>,
     restart: &'a [String],
-    keys: Vec<serde_json::Value>,
+    keys: Vec<ConfigKey>,
 }
 
 impl Walk<'_> {
@@ -113,13 +114,7 @@ impl Walk<'_> {
         }
     }
 
-    fn row(
-        &self,
-        key: &str,
-        field: &Field,
-        value: Option<&Value>,
-        applies: Applies,
-    ) -> serde_json::Value {
+    fn row(&self, key: &str, field: &Field, value: Option<&Value>, applies: Applies) -> ConfigKey {
         let (origins, when) = match applies {
             Applies::Now => (&self.present, "now"),
             Applies::NewConnections => (&self.present, "new_connections"),
@@ -133,17 +128,17 @@ impl Walk<'_> {
             key.strip_prefix(changed)
                 .is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
         };
-        json!({
-            "key": key,
-            "value": value.filter(|_| !is_secret).map(shown),
-            "default": default,
-            "secret": is_secret,
-            "source": source,
-            "place": place,
-            "applies": when,
-            "restart_pending": self.restart.iter().any(covers),
-            "doc": field.doc.concat().trim(),
-        })
+        ConfigKey {
+            key: key.to_owned(),
+            value: json!(value.filter(|_| !is_secret).map(shown)),
+            default: json!(default),
+            secret: is_secret,
+            source: source.to_owned(),
+            place,
+            applies: when.to_owned(),
+            restart_pending: self.restart.iter().any(covers),
+            doc: field.doc.concat().trim().to_owned(),
+        }
     }
 }
 

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 
+pub use outpost_api::node::Problem;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
 use crate::system::clock;
@@ -16,16 +16,6 @@ use crate::system::clock;
 /// Problems in the list. Further ones are only in the log, and `outpost_problems` counts the list. Lower: a large panel
 /// without its chip hides other causes; higher: answers of `/healthz` grow.
 pub const PROBLEMS_MAX: usize = 64;
-
-/// One part that does not work.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Problem {
-    /// The part: `cluster`, `listener tls`, `bridge cloud`.
-    pub part: String,
-    pub cause: String,
-    /// Start of the problem, milliseconds since 1970.
-    pub since_wall_ms: u64,
-}
 
 /// The list of a node. Clones share it.
 #[derive(Debug, Clone, Default)]

@@ -6,17 +6,18 @@ use std::pin::Pin;
 use actix_web::web::ServiceConfig;
 use bytes::Bytes;
 use outpost_actors::shard::{ActorInfo, ClientFilter, Redirect, TraceTarget};
+use outpost_api::cluster::ClusterStatus;
+use outpost_api::config::Reloaded;
+use outpost_api::node::{ActorGroups, Health, Ledger};
+use outpost_api::shadows::{HistoryEntry, ValueOrigin};
+use outpost_api::views::NodeList;
 use outpost_model::{MessageProperties, NodeId, QoS, TopicFilter};
-use outpost_shadow::{Entry, Reason, RequestKind, ShadowKey};
-use serde::{Deserialize, Serialize};
+use outpost_shadow::{RequestKind, ShadowKey};
 
 use crate::feature::ShadowForm;
-use crate::health::problems::Problem;
-use crate::reload::DiskStatus;
 
 pub use super::node::drain::DrainRequest;
 pub use super::node::views::{ClientSearch, View};
-use super::routes::LedgerPage;
 
 /// A future that may move between threads. Handlers run on the HTTP thread, the work runs elsewhere.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -29,16 +30,16 @@ pub trait Backend: Send + Sync + 'static {
     fn actors(&self) -> BoxFuture<'_, Vec<ActorInfo>>;
 
     /// The status of the cluster. `None` on a node without one.
-    fn cluster(&self) -> BoxFuture<'_, Option<serde_json::Value>>;
+    fn cluster(&self) -> BoxFuture<'_, Option<ClusterStatus>>;
 
     /// Figures and links of all nodes. Each call may send queries to the peers.
-    fn nodes(&self) -> BoxFuture<'_, serde_json::Value> {
-        Box::pin(async { serde_json::Value::Null })
+    fn nodes(&self) -> BoxFuture<'_, NodeList> {
+        Box::pin(async { NodeList::default() })
     }
 
     /// The actors, with cells summed by role.
-    fn actor_groups(&self) -> BoxFuture<'_, serde_json::Value> {
-        Box::pin(async { serde_json::Value::Null })
+    fn actor_groups(&self) -> BoxFuture<'_, ActorGroups> {
+        Box::pin(async { ActorGroups::default() })
     }
 
     fn view(&self, _view: View) -> BoxFuture<'_, Result<serde_json::Value, AdminError>> {
@@ -85,7 +86,7 @@ pub trait Backend: Send + Sync + 'static {
         &self,
         shadow: ShadowKey,
         limit: usize,
-    ) -> BoxFuture<'_, Result<Vec<Entry>, ShadowsDown>>;
+    ) -> BoxFuture<'_, Result<Vec<HistoryEntry>, ShadowsDown>>;
 
     /// The origin of the values at and below a path.
     fn shadow_why(
@@ -93,7 +94,7 @@ pub trait Backend: Send + Sync + 'static {
         shadow: ShadowKey,
         path: Vec<String>,
         limit: usize,
-    ) -> BoxFuture<'_, Result<Vec<Reason>, ShadowsDown>>;
+    ) -> BoxFuture<'_, Result<Vec<ValueOrigin>, ShadowsDown>>;
 
     /// Publishes a message. The future ends when the message is as durable as a PUBACK promises.
     fn publish(&self, message: PublishRequest) -> BoxFuture<'_, Result<(), PublishError>>;
@@ -102,13 +103,13 @@ pub trait Backend: Send + Sync + 'static {
     fn stats(&self) -> BoxFuture<'_, serde_json::Value>;
 
     /// The ledger of messages. `None` while the data thread restarts.
-    fn ledger(&self) -> BoxFuture<'_, Option<LedgerPage>>;
+    fn ledger(&self) -> BoxFuture<'_, Option<Ledger>>;
 
     /// Requests of administrators about clients, queues, retained messages and traces.
     fn admin(&self, request: AdminRequest) -> BoxFuture<'_, Result<serde_json::Value, AdminError>>;
 
     /// Reloads the configuration and the certificates of the listeners. Returns the result for each.
-    fn reload(&self) -> BoxFuture<'_, serde_json::Value>;
+    fn reload(&self) -> BoxFuture<'_, Reloaded>;
 
     /// Must not wait.
     fn health(&self) -> Health;
@@ -226,32 +227,4 @@ pub enum PublishError {
     /// The store stopped.
     #[error("the node cannot make messages durable: {0}; nothing was acknowledged")]
     Failed(String),
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Health {
-    /// `ok`, or the most serious problem: `degraded` (devices are served, see [`Health::problems`]), `data_lost`
-    /// (devices are served, see [`Health::store`]), `part_down` (the data thread or the shadow service restarts),
-    /// `disk_full`, `store_stalled`, `store_failed`, `starting`, `stopping`, `draining`, `left`.
-    pub status: String,
-    pub node: String,
-    pub version: String,
-    /// Digest of the configuration in force.
-    pub config_sha256: String,
-    #[serde(flatten)]
-    pub config_disk: DiskStatus,
-    pub uptime_s: u64,
-    /// `ok`, the store's error, or the data lost since the start.
-    pub store: String,
-    /// Parts that do not work. Left out on a healthy node.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub problems: Vec<Problem>,
-}
-
-impl Health {
-    /// Whether devices are served as promised. After a loss of data they are too, as a restart would not bring the data
-    /// back.
-    pub fn is_ok(&self) -> bool {
-        matches!(self.status.as_str(), "ok" | "degraded" | "data_lost")
-    }
 }

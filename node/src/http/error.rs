@@ -7,7 +7,7 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::{ALLOW, HeaderName};
 use actix_web::web::Bytes;
 use actix_web::{HttpRequest, HttpResponse, ResponseError};
-use serde_json::json;
+use outpost_api::ErrorAnswer;
 
 use super::REQUEST_TIMEOUT;
 use super::backend::{AdminError, ShadowsDown};
@@ -79,11 +79,12 @@ impl ResponseError for ApiError {
         if let Some(header) = self.header.clone() {
             response.insert_header(*header);
         }
-        let mut body = json!({ "code": self.code, "message": self.message });
-        if let Some(file) = &self.token_file {
-            body["token_file"] = file.as_str().into();
-        }
-        response.json(body)
+        response.json(ErrorAnswer {
+            code: self.code,
+            message: self.message.clone(),
+            token_file: self.token_file.clone(),
+            ..ErrorAnswer::default()
+        })
     }
 }
 

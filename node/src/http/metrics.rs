@@ -12,10 +12,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use outpost_api::node::Health;
 use outpost_flow::Histogram;
 use serde_json::{Value, json};
-
-use super::backend::Health;
 
 /// Values of one label. Further ones are left out. Lower: routes, devices or bridges are missing; higher: a mistake can
 /// flood the scraper.
@@ -123,7 +122,7 @@ mod tests {
             status: "ok".into(),
             node: "edge-1".into(),
             version: "0.1.0".into(),
-            config_disk: crate::reload::DiskStatus::default(),
+            config_disk: outpost_api::config::DiskStatus::default(),
             config_sha256: String::new(),
             uptime_s: 9,
             store: "ok".into(),

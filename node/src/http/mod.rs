@@ -7,8 +7,10 @@
 
 pub mod backend;
 mod connection;
+pub(crate) mod convert;
 pub(crate) mod error;
 mod guard;
+mod input;
 pub(crate) mod live;
 pub mod local_token;
 pub mod metrics;
@@ -22,13 +24,13 @@ pub(crate) mod typed;
 use std::time::Duration;
 
 pub use backend::{
-    AdminError, AdminRequest, Backend, BoxFuture, Health, PublishError, PublishRequest,
-    ShadowRequest, ShadowResponse, ShadowsDown,
+    AdminError, AdminRequest, Backend, BoxFuture, PublishError, PublishRequest, ShadowRequest,
+    ShadowResponse, ShadowsDown,
 };
 pub(crate) use connection::is_crowded;
+pub use convert::IntoApi;
 pub use guard::{AuditDetail, Caller, Guard, GuardParts};
 pub(crate) use guard::{TokenFile, TopicRules, authorization};
-pub use routes::LedgerPage;
 pub use server::{HttpError, HttpServer};
 
 /// After this time a request gets 504. Shorter: a slow SD card's sync causes errors; longer: clients give up first.

@@ -9,6 +9,7 @@ pub const CONSOLE_FILES: [&str; 2] = ["/", "/console/{file:.*}"];
 pub(crate) const SHARED_POLICIES: &[Policy] = &[
     Policy::public("GET", "/healthz").loopback(),
     Policy::public("HEAD", "/healthz"),
+    Policy::public("GET", "/api/v1/openapi.json"),
     viewer("GET", "/metrics").loopback(),
     viewer("GET", "/api/v1/stats").loopback(),
     viewer("GET", "/api/v1/ledger").loopback(),

@@ -15,7 +15,7 @@ use super::backend::Backend;
 use super::error::BodyMax;
 use super::guard::{self, Guard};
 use super::transport::Transport;
-use super::{error, routes};
+use super::{error, input, routes};
 use crate::config::ListenHttp;
 use crate::mqtt::listen::stored_sockets::{HTTP, StoredSockets};
 use crate::mqtt::listen::tls::{FilesError, Tls};
@@ -135,6 +135,8 @@ fn serve(
             .app_data(PayloadConfig::new(body_max))
             .app_data(Data::new(BodyMax(body_max)))
             .app_data(QueryConfig::default().error_handler(error::query))
+            .wrap(from_fn(input::check))
+            // The middleware that is added last runs first.
             .wrap(from_fn(guard::check))
             // Routes are tried in order, and devices use those of features most.
             .configure(|api| backend.routes(api))

@@ -21,6 +21,16 @@ pub(crate) fn answer_with<R: Route<Answer: Serialize>>(
     respond(status, &to_json(body))
 }
 
+/// The answer of the route `R` as JSON, for [`super::Backend::admin`] and [`super::Backend::view`].
+pub(crate) fn value<R: Route<Answer: Serialize>>(body: &R::Answer) -> Value {
+    to_json(body)
+}
+
+/// Reads JSON that the node or a peer has made. JSON of another form counts as empty.
+pub(crate) fn read<T: DeserializeOwned + Default>(json: &Value) -> T {
+    T::deserialize(json).unwrap_or_default()
+}
+
 /// Reads the body of a request. An unknown field is an error, unless the type is of a foreign protocol.
 pub(crate) fn json<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     serde_json::from_slice(without_mark(body)).map_err(|why| unreadable(&why))

@@ -19,14 +19,13 @@ mod tests;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use outpost_api::config::{ConfigKey, DiskStatus};
 use outpost_model::{Meter, Observe};
-use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub use crate::config::LiveConfig;
 use crate::config::{Changes, Config, Layers, PartChecks};
 use crate::registry::{Registry, RegistryError};
-pub use overview::{NodeReport, Overview, PushState};
 pub(crate) use parts::Parts;
 pub(crate) use state::State;
 use state::Trigger;
@@ -52,11 +51,10 @@ pub struct Reloader {
 }
 
 /// The result of a reload.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Outcome {
     /// Digest of the values in force afterwards.
     pub sha256: String,
-    #[serde(flatten)]
     pub changes: Changes,
     /// Password and token files with new contents.
     pub files: Vec<String>,
@@ -65,7 +63,6 @@ pub struct Outcome {
     /// Sections that come from a push instead of the files.
     pub pushed: Vec<String>,
     /// The shard or the hub has not confirmed the new settings. It gets them as soon as it runs.
-    #[serde(rename = "delayed")]
     pub is_delayed: bool,
 }
 
@@ -90,24 +87,6 @@ pub struct Status {
     layers_at_start: Arc<Layers>,
     /// The reason why the files are not in force.
     error: Option<String>,
-}
-
-/// The files in comparison with the configuration in force, for `/healthz`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct DiskStatus {
-    /// Digest of the values that a restart would use. `None` while the files are not valid.
-    #[serde(rename = "config_disk_sha256")]
-    pub sha256: Option<String>,
-    /// Digest of the bytes of the main file at its last accepted reload.
-    #[serde(rename = "config_file_sha256")]
-    pub file_sha256: Option<String>,
-    /// Changed keys that wait for a restart.
-    #[serde(rename = "config_restart", skip_serializing_if = "Vec::is_empty")]
-    pub restart: Vec<String>,
-    /// Sections that come from a push.
-    #[serde(rename = "config_pushed", skip_serializing_if = "Vec::is_empty")]
-    pub pushed: Vec<String>,
 }
 
 impl Outcome {
@@ -155,7 +134,7 @@ impl Reloader {
     }
 
     /// Each key with its value in force and its source. Parses the accepted files again.
-    pub(crate) fn keys(&self) -> Vec<serde_json::Value> {
+    pub(crate) fn keys(&self) -> Vec<ConfigKey> {
         let (status, config) = (self.status(), Arc::clone(&self.live.borrow()));
         (self.hooks.without_secrets)(&config).keys(
             &status.layers_at_start,

@@ -1,7 +1,6 @@
 //! Cells summed by role, because a list of all has megabytes.
 
 use outpost_flow::Health;
-use serde::Serialize;
 
 use crate::shard::routing::channel::Owner;
 use crate::shard::{ActorInfo, Shard};
@@ -9,18 +8,18 @@ use crate::shard::{ActorInfo, Shard};
 /// Failed cells that are listed beside their groups, stopped ones first. Higher: a larger answer every second.
 pub const FAILED_CELLS_MAX: usize = 100;
 
-#[derive(Debug, Clone, Default, Serialize)]
+#[derive(Debug, Clone, Default)]
 pub struct ActorGroup {
-    id: String,
-    parent: String,
-    role: &'static str,
-    count: u64,
-    running: u64,
-    hibernated: u64,
-    restarting: u64,
-    quarantined: u64,
-    mailbox: u64,
-    restarts: u64,
+    pub id: String,
+    pub parent: String,
+    pub role: &'static str,
+    pub count: u64,
+    pub running: u64,
+    pub hibernated: u64,
+    pub restarting: u64,
+    pub quarantined: u64,
+    pub mailbox: u64,
+    pub restarts: u64,
 }
 
 impl Shard {

@@ -82,7 +82,7 @@ impl Sampler {
                 self.state.send_replace(Bytes::new());
                 let _ = timeout_at(began + IDLE_INTERVAL, self.live.reader_came.notified()).await;
             } else {
-                let mut state = backend.nodes().await;
+                let mut state = outpost_api::to_json(&backend.nodes().await);
                 state["point"] = json!(point);
                 self.state.send_replace(event("state", &state));
                 sleep_until(began + INTERVAL).await;

@@ -11,8 +11,9 @@ use actix_web::web::{self, Data, Query, ReqData, ServiceConfig};
 use actix_web::{HttpRequest, HttpResponse};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+use outpost_api::console::{TailBatch, TailMessage};
 use outpost_model::TopicFilter;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::readers::Reader;
 use super::{Live, event};
@@ -94,9 +95,7 @@ fn respond(live: &Live, reader: Reader, first: Bytes, next: NextEvent) -> HttpRe
 }
 
 fn filters(query: &[(String, String)]) -> Result<Vec<TopicFilter>, ApiError> {
-    if !(1..=TAIL_FILTERS_MAX).contains(&query.len())
-        || query.iter().any(|(key, _)| key != "filter")
-    {
+    if !(1..=TAIL_FILTERS_MAX).contains(&query.len()) {
         return Err(ApiError::bad_request(format!(
             "a tail takes 1 to {TAIL_FILTERS_MAX} topic filters, such as filter=plant/%23"
         )));
@@ -112,28 +111,28 @@ fn messages(live: &Live, tails: &[Arc<Tail>]) -> Bytes {
     let batches = tails.iter().map(|tail| {
         let batch = tail.take();
         live.readers.skipped.fetch_add(batch.skipped, Relaxed);
-        let messages: Vec<Value> = batch.messages.iter().map(shown).collect();
-        json!({ "filter": tail.filter.to_string(), "messages": messages, "skipped": batch.skipped })
+        let messages = batch.messages.iter().map(shown).collect();
+        TailBatch { filter: tail.filter.to_string(), messages, skipped: batch.skipped }
     });
-    event("messages", &batches.collect())
+    event("messages", &outpost_api::to_json(&batches.collect::<Vec<_>>()))
 }
 
-fn shown(message: &Excerpt) -> Value {
-    let mut shown = json!(message);
-    let is_cut = message.payload.len() < message.payload_bytes;
-    shown["truncated"] = is_cut.into();
-    match std::str::from_utf8(&message.payload) {
-        Ok(text) => shown["payload"] = text.into(),
+fn shown(message: &Excerpt) -> TailMessage {
+    let &Excerpt { wall_ms, ref topic, qos, retain, payload_bytes, payload: ref bytes } = message;
+    let truncated = bytes.len() < payload_bytes;
+    let payload = match std::str::from_utf8(bytes) {
+        Ok(text) => Some(text.to_owned()),
         // The cut has split a character.
-        Err(error) if is_cut && error.error_len().is_none() => {
-            shown["payload"] =
-                String::from_utf8_lossy(&message.payload[..error.valid_up_to()]).into();
+        Err(error) if truncated && error.error_len().is_none() => {
+            Some(String::from_utf8_lossy(&bytes[..error.valid_up_to()]).into_owned())
         }
-        Err(_) => {
-            let mut hex = String::new();
-            message.payload.iter().for_each(|byte| _ = write!(hex, "{byte:02x}"));
-            shown["payload_hex"] = hex.into();
-        }
-    }
-    shown
+        Err(_) => None,
+    };
+    let payload_hex = payload.is_none().then(|| {
+        let mut hex = String::new();
+        bytes.iter().for_each(|byte| _ = write!(hex, "{byte:02x}"));
+        hex
+    });
+    let topic = topic.clone();
+    TailMessage { wall_ms, topic, qos, retain, payload_bytes, truncated, payload, payload_hex }
 }

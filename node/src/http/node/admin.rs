@@ -6,12 +6,27 @@ use base64ct::{Base64, Encoding};
 use bytes::Bytes;
 use outpost_actors::broker::Broker;
 use outpost_actors::shard::{LocalPublish, Shard, TRACES_MAX, TraceTarget};
+use outpost_api::Route;
+use outpost_api::aws_iot::{GetRetainedMessage, RetainedMessage};
+use outpost_api::clients::{
+    DrainQueue, GetClient, GetQueue, KickClient, ListClients, ListQueuedMessages,
+};
+use outpost_api::cluster::{EvictMember, ForgetMember};
+use outpost_api::drain::{GetDrain, StartDrain};
+use outpost_api::messages::{ClearRetained, ListRetained, RetainedCleared};
+use outpost_api::tracing::{
+    ListTraces, ReadTrace, StartTrace, StopTrace, Trace, TraceLines, TraceList, TraceStarted,
+    TraceStopped,
+};
+use outpost_api::why::Explain;
 use outpost_mqtt::packet::ReasonCode;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::auth::gate::NodeGate;
+use crate::http::convert::IntoApi;
 use crate::http::node::NodeBackend;
+use crate::http::typed::value;
 use crate::http::{AdminError, AdminRequest};
 use crate::mqtt::data_thread::Unavailable;
 use crate::telemetry::traces::Traces;
@@ -29,51 +44,58 @@ impl NodeBackend {
     pub(crate) async fn administer(&self, request: AdminRequest) -> Answer {
         let data_thread = &self.data_thread;
         match request {
-            AdminRequest::Clients(filter) => {
-                body(data_thread.with(move |shard, now| shard.clients(&filter, now)).await)
-            }
+            AdminRequest::Clients(filter) => body::<ListClients>(
+                data_thread.with(move |shard, now| shard.clients(&filter, now)).await,
+            ),
             AdminRequest::Client(id) => {
                 let of = id.clone();
-                of_client(&of, data_thread.with(move |shard, now| shard.client(&id, now)).await)
+                of_client::<GetClient>(
+                    &of,
+                    data_thread.with(move |shard, now| shard.client(&id, now)).await,
+                )
             }
             AdminRequest::Kick(id, end_session) => {
                 let of = id.clone();
                 let kick = move |shard: &mut Shard, now| shard.kick(&id, end_session, now);
-                of_client(&of, data_thread.with_durable(kick).await)
+                of_client::<KickClient>(&of, data_thread.with_durable(kick).await)
             }
-            AdminRequest::Redirection => self.drain_progress().await,
-            AdminRequest::Redirect(to) => self.redirect(to).await,
-            AdminRequest::Drain(request) => self.drain(request).await,
+            AdminRequest::Redirection => Ok(value::<GetDrain>(&self.drain_progress().await?)),
+            AdminRequest::Redirect(to) => Ok(value::<GetDrain>(&self.redirect(to).await?)),
+            AdminRequest::Drain(request) => Ok(value::<StartDrain>(&self.drain(request).await?)),
             AdminRequest::Move(id, to) => {
                 let of = id.clone();
                 let send = move |shard: &mut Shard, now| shard.move_client(&id, &to, now);
-                of_client(&of, data_thread.with_durable(send).await)
+                of_client::<KickClient>(&of, data_thread.with_durable(send).await)
             }
             AdminRequest::Queue(id) => {
                 let of = id.clone();
-                of_client(&of, data_thread.with(move |shard, _| shard.queue(&id)).await)
+                of_client::<GetQueue>(&of, data_thread.with(move |shard, _| shard.queue(&id)).await)
             }
             AdminRequest::QueueMessages(id, after) => {
                 let of = id.clone();
                 let page =
                     data_thread.with(move |shard, now| shard.queue_page(&id, after, now)).await;
-                of_client(&of, page)
+                of_client::<ListQueuedMessages>(&of, page)
             }
             AdminRequest::QueueDrain(id, upto) => {
                 let of = id.clone();
                 let drain = move |shard: &mut Shard, now| shard.queue_drain(&id, upto, now);
-                of_client(&of, data_thread.with_durable(drain).await)
+                of_client::<DrainQueue>(&of, data_thread.with_durable(drain).await)
             }
-            AdminRequest::Retained(filter, after, limit) => body(
+            AdminRequest::Retained(filter, after, limit) => body::<ListRetained>(
                 data_thread
                     .with(move |shard, now| shard.retained_page(&filter, &after, limit, now))
                     .await,
             ),
             AdminRequest::RetainedMessage(topic) => self.retained_message(topic).await,
             AdminRequest::RetainedRemove(topic) => self.remove_retained(topic).await,
-            AdminRequest::ForgetPeer(name) => self.forget_peer(&name).await,
-            AdminRequest::Evict { node, list, force } => self.evict(node, list, force).await,
-            AdminRequest::Why(name, topic) => self.why(name, topic).await,
+            AdminRequest::ForgetPeer(name) => {
+                Ok(value::<ForgetMember>(&self.forget_peer(&name).await?))
+            }
+            AdminRequest::Evict { node, list, force } => {
+                Ok(value::<EvictMember>(&self.evict(node, list, force).await?))
+            }
+            AdminRequest::Why(name, topic) => Ok(value::<Explain>(&self.why(name, topic).await?)),
             AdminRequest::Traces => self.traces().await,
             AdminRequest::TraceStart { target, for_s, payload } => {
                 self.trace_start(target, for_s, payload).await
@@ -81,7 +103,7 @@ impl NodeBackend {
             AdminRequest::TraceStop(id) => {
                 let stopped = data_thread.with(move |shard, _| shard.trace_stop(id)).await;
                 if stopped.map_err(unavailable)? {
-                    Ok(json!({ "stopped": true }))
+                    Ok(value::<StopTrace>(&TraceStopped { stopped: true }))
                 } else {
                     Err(AdminError::NotFound(format!("no trace {id} runs")))
                 }
@@ -103,12 +125,12 @@ impl NodeBackend {
             user.iter().map(|(name, value)| json!({ &**name: &**value })).collect();
         let user = (!pairs.is_empty())
             .then(|| Base64::encode_string(Value::from(pairs).to_string().as_bytes()));
-        Ok(json!({
-            "topic": topic,
-            "payload": Base64::encode_string(&message.payload),
-            "qos": message.qos as u8,
-            "lastModifiedTime": message.accepted_wall_ms,
-            "userProperties": user,
+        Ok(value::<GetRetainedMessage>(&RetainedMessage {
+            topic,
+            payload: Base64::encode_string(&message.payload),
+            qos: message.qos as u8,
+            last_modified_time: message.accepted_wall_ms,
+            user_properties: user,
         }))
     }
 
@@ -133,7 +155,7 @@ impl NodeBackend {
                     ""
                 }
             ))),
-            _ => Ok(json!({ "removed": true })),
+            _ => Ok(value::<ClearRetained>(&RetainedCleared { removed: true })),
         }
     }
 }
@@ -143,15 +165,15 @@ impl NodeBackend {
         let running = self.data_thread.with(|shard, now| shard.trace_list(now)).await;
         let running = running.map_err(unavailable)?;
         let kept = self.on_disk(Traces::list).await?;
-        let kept: Vec<Value> = kept
+        let traces = kept
             .into_iter()
             .map(|(id, bytes)| {
                 let file = self.admin.traces.path(id).display().to_string();
                 let run = running.iter().find(|trace| trace.id == id);
-                json!({ "id": id, "bytes": bytes, "file": file, "running": run })
+                Trace { id, bytes, file, running: run.cloned().into_api() }
             })
             .collect();
-        Ok(json!({ "traces": kept }))
+        Ok(value::<ListTraces>(&TraceList { traces }))
     }
 
     async fn trace_start(&self, target: TraceTarget, for_s: u64, payload: bool) -> Answer {
@@ -169,7 +191,7 @@ impl NodeBackend {
             )));
         }
         let file = self.admin.traces.path(id).display().to_string();
-        Ok(json!({ "id": id, "file": file }))
+        Ok(value::<StartTrace>(&TraceStarted { id, file }))
     }
 
     async fn trace_read(&self, id: u64, offset: u64) -> Answer {
@@ -177,7 +199,7 @@ impl NodeBackend {
         let running = self.data_thread.with(|shard, now| shard.trace_list(now)).await;
         let running = running.map_err(unavailable)?.iter().any(|trace| trace.id == id);
         match self.on_disk(move |traces| traces.read(id, offset)).await? {
-            Some((lines, next)) => Ok(json!({ "lines": lines, "next": next, "running": running })),
+            Some((lines, next)) => Ok(value::<ReadTrace>(&TraceLines { lines, next, running })),
             None => Err(AdminError::NotFound(format!("there is no trace {id}"))),
         }
     }
@@ -197,14 +219,18 @@ impl NodeBackend {
     }
 }
 
-fn body<T: Serialize>(answer: Result<T, Unavailable>) -> Answer {
-    let answer = answer.map_err(unavailable)?;
-    serde_json::to_value(answer).map_err(|error| AdminError::Unavailable(error.to_string()))
+fn body<R: Route<Answer: Serialize>>(
+    answer: Result<impl IntoApi<Api = R::Answer>, Unavailable>,
+) -> Answer {
+    Ok(value::<R>(&answer.map_err(unavailable)?.into_api()))
 }
 
-fn of_client<T: Serialize>(client_id: &str, answer: Result<Option<T>, Unavailable>) -> Answer {
+fn of_client<R: Route<Answer: Serialize>>(
+    client_id: &str,
+    answer: Result<Option<impl IntoApi<Api = R::Answer>>, Unavailable>,
+) -> Answer {
     match answer.map_err(unavailable)? {
-        Some(found) => body(Ok(found)),
+        Some(found) => Ok(value::<R>(&found.into_api())),
         None => Err(AdminError::NotFound(format!("no client {client_id:?} has a session here"))),
     }
 }

@@ -5,13 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outpost_actors::shard::{Drain, DrainPhase, Leave, Redirect, Remaining, Shard, Wait};
+use outpost_api::drain::DrainProgress;
 use outpost_cluster::MemberStatus;
 use outpost_model::{NodeId, Now};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::timeout;
 
 use super::NodeBackend;
 use crate::http::AdminError;
+use crate::http::convert::IntoApi;
 use crate::mqtt::data_thread::Unavailable;
 
 /// Time for load balancers to notice that `/healthz` fails, while clients are still served.
@@ -41,7 +43,7 @@ pub struct DrainRequest {
 }
 
 impl NodeBackend {
-    pub(super) async fn drain(&self, request: DrainRequest) -> Result<Value, AdminError> {
+    pub(super) async fn drain(&self, request: DrainRequest) -> Result<DrainProgress, AdminError> {
         let DrainRequest { to, grace_s, rate, leave, heir, force } = request;
         let heirs = if leave { Some(self.heirs(heir.as_deref())?) } else { None };
         let start = move |shard: &mut Shard, now| {
@@ -54,7 +56,7 @@ impl NodeBackend {
     }
 
     /// `None` ends a drain and a leave.
-    pub(super) async fn redirect(&self, to: Option<Redirect>) -> Result<Value, AdminError> {
+    pub(super) async fn redirect(&self, to: Option<Redirect>) -> Result<DrainProgress, AdminError> {
         let has_left = self.links.departures().phase() == DrainPhase::Left;
         if to.is_some() {
             return self.change_drain(move |shard, now| drop(shard.redirect(to, now))).await;
@@ -66,7 +68,7 @@ impl NodeBackend {
         Ok(answer)
     }
 
-    pub(super) async fn drain_progress(&self) -> Result<Value, AdminError> {
+    pub(super) async fn drain_progress(&self) -> Result<DrainProgress, AdminError> {
         self.change_drain(|_, _| ()).await
     }
 
@@ -106,7 +108,7 @@ impl NodeBackend {
     async fn change_drain(
         &self,
         change: impl FnOnce(&mut Shard, Now) + Send + 'static,
-    ) -> Result<Value, AdminError> {
+    ) -> Result<DrainProgress, AdminError> {
         let departures = Arc::clone(self.links.departures());
         let change = move |shard: &mut Shard, now| {
             let before = shard.drain_phase();
@@ -121,13 +123,13 @@ impl NodeBackend {
         if is_changed {
             self.data_thread.with_durable(|_, _| ()).await.map_err(unavailable)?;
         }
-        Ok(self.with_left_behind(&remaining).await)
+        Ok(self.with_left_behind(remaining).await)
     }
 
-    async fn with_left_behind(&self, remaining: &Remaining) -> Value {
-        let mut progress = json!(remaining);
-        if remaining.leave {
-            progress["left_behind"] = json!(left_behind(&self.figures().await));
+    async fn with_left_behind(&self, remaining: Remaining) -> DrainProgress {
+        let mut progress = remaining.into_api();
+        if progress.leave {
+            progress.left_behind = Some(left_behind(&self.figures().await).into_api());
         }
         progress
     }
@@ -234,6 +236,8 @@ fn count(figures: &Value, path: &str) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]

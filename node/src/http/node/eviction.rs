@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use outpost_api::cluster::{ClusterStatus, Evicted, Eviction};
 use outpost_model::NodeId;
 use outpost_security::eviction::Evictions;
-use serde_json::{Value, json};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -21,7 +21,11 @@ impl NodeBackend {
         name: String,
         list: Option<String>,
         force: bool,
-    ) -> Result<Value, AdminError> {
+    ) -> Result<Evicted, AdminError> {
+        if !self.cluster.is_configured() {
+            let text = "this node is not part of a cluster; ask a node of that cluster";
+            return Err(AdminError::Refused(text.to_owned()));
+        }
         let unavailable = |why: &str| AdminError::Unavailable(why.to_owned());
         let cluster = self.cluster.running();
         let cluster =
@@ -41,7 +45,7 @@ impl NodeBackend {
         evicted.map_err(|why| AdminError::Refused(why.to_string()))?;
         let generation = evictions.borrow().generation(&name);
         let dropped = self.until_evicted(name, generation).await?;
-        Ok(json!({ "generation": generation, "dropped": dropped }))
+        Ok(Evicted { generation, dropped })
     }
 
     async fn was_peer(&self, name: &str) -> bool {
@@ -68,21 +72,14 @@ impl NodeBackend {
 }
 
 /// Moves evicted nodes from `members` to `evicted`.
-pub(super) fn add_evictions(status: &mut Value, evictions: &Evictions) {
-    if let Some(members) = status["members"].as_array_mut() {
-        members.retain(|member| {
-            member["reachable"] == true
-                || !evictions.excludes(member["name"].as_str().unwrap_or_default())
-        });
-    }
-    let listed = evictions.all().map(|eviction| {
-        json!({
-            "name": eviction.name(),
-            "generation": eviction.generation(),
-            "since_wall_ms": eviction.issued_s().saturating_mul(1_000),
-            "replaced": eviction.is_replaced(),
-            "crl": eviction.to_pem(),
-        })
+pub(super) fn add_evictions(status: &mut ClusterStatus, evictions: &Evictions) {
+    status.members.retain(|member| member.reachable || !evictions.excludes(&member.name));
+    let listed = evictions.all().map(|eviction| Eviction {
+        name: eviction.name().to_owned(),
+        generation: eviction.generation(),
+        since_wall_ms: eviction.issued_s().saturating_mul(1_000),
+        replaced: eviction.is_replaced(),
+        crl: eviction.to_pem(),
     });
-    status["evicted"] = listed.collect();
+    status.evicted = Some(listed.collect());
 }

@@ -1,8 +1,8 @@
 //! The request to forget a node, and the parts beside the shard that forget it too.
 
 use outpost_actors::shard::{DrainPhase, Forgotten, Shard};
+use outpost_api::cluster;
 use outpost_model::NodeId;
-use serde_json::{Value, json};
 
 use super::NodeBackend;
 use crate::http::AdminError;
@@ -11,7 +11,7 @@ use crate::shadow::ShadowCommand;
 impl NodeBackend {
     /// Refused while the peer has a link here, because it would get everything again at once. Succeeds without an
     /// effect when the order of another node came first.
-    pub(super) async fn forget_peer(&self, name: &str) -> Result<Value, AdminError> {
+    pub(super) async fn forget_peer(&self, name: &str) -> Result<cluster::Forgotten, AdminError> {
         if self.links.departures().phase() == DrainPhase::Left {
             let text = "this node has left the cluster, so all other nodes only seem to be away";
             return Err(AdminError::Refused(text.to_owned()));
@@ -45,7 +45,7 @@ impl NodeBackend {
             let text = "the shadow service is restarting, and forgets the node when it is back";
             return Err(AdminError::Unavailable(text.to_owned()));
         }
-        Ok(json!({ "dropped": dropped, "held": held, "spreads": spreads }))
+        Ok(cluster::Forgotten { dropped, held, spreads })
     }
 
     /// Tells membership and shadow hub. The registry keeps nothing about a node without a link. False when the hub is

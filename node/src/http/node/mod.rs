@@ -18,13 +18,18 @@ use outpost_actors::broker::Broker;
 use outpost_actors::outages::Outages;
 use outpost_actors::shard::{ActorInfo, DrainPhase, LocalPublish};
 use outpost_actors::tree::TreeMsg;
+use outpost_api::cluster::{ClusterStatus, ShadowsQuarantined};
+use outpost_api::config::{Reloaded, ReloadedListener};
+use outpost_api::node::{ActorGroups, Health, Ledger};
+use outpost_api::shadows::{HistoryEntry, ValueOrigin};
+use outpost_api::views::NodeList;
+use outpost_api::{ErrorAnswer, to_json};
 use outpost_model::NodeId;
 use outpost_mqtt::packet::ReasonCode;
-use outpost_shadow::{Entry, Reason, RequestKind, ShadowKey};
+use outpost_shadow::{RequestKind, ShadowKey};
 use outpost_store::disk::DiskStore;
 use parking_lot::Mutex;
 use ractor::{ActorRef, ActorStatus};
-use serde_json::json;
 
 use crate::cluster::ClusterPart;
 use crate::cluster::links::Links;
@@ -32,10 +37,11 @@ use crate::feature::{Features, ShadowForm};
 use crate::health::VITAL;
 use crate::health::certificates::Certificates;
 use crate::health::problems::{Problem, Problems};
+use crate::http::convert::IntoApi;
 use crate::http::node::admin::AdminAccess;
 use crate::http::{
-    AdminError, AdminRequest, Backend, BoxFuture, Guard, Health, LedgerPage, PublishError,
-    PublishRequest, ShadowRequest, ShadowResponse, ShadowsDown,
+    AdminError, AdminRequest, Backend, BoxFuture, Guard, PublishError, PublishRequest,
+    ShadowRequest, ShadowResponse, ShadowsDown,
 };
 use crate::mqtt::data_thread::SHARD;
 use crate::mqtt::data_thread::{Command, DataThreadHandle};
@@ -99,19 +105,19 @@ impl Backend for NodeBackend {
         self.features.iter().for_each(|feature| feature.last_routes(api));
     }
 
-    fn cluster(&self) -> BoxFuture<'_, Option<serde_json::Value>> {
+    fn cluster(&self) -> BoxFuture<'_, Option<ClusterStatus>> {
         Box::pin(async move {
-            let mut status = self.cluster.status()?;
-            self.add_backlogs(&mut status).await;
-            status["problems"] = json!(self.all_problems());
+            let running = self.cluster.running().map(|cluster| cluster.status().into_api());
+            let mut status = running.or_else(|| self.cluster.status_while_down())?;
+            self.add_backlogs(&mut status.members).await;
+            status.problems = self.all_problems();
             let stats = self.data_thread.ask(Command::Stats).await.unwrap_or_default();
             mark_same_rules(&mut status, &stats.rules_epochs);
             for quarantined in self.quarantined().await {
                 let id = quarantined.peer.to_string();
-                let mut members = status["members"].as_array_mut()?.iter_mut();
-                if let Some(member) = members.find(|member| member["id"] == *id) {
+                if let Some(member) = status.members.iter_mut().find(|member| member.id == id) {
                     let QuarantinedPeer { reason, left_s, .. } = quarantined;
-                    member["shadows_quarantined"] = json!({ "reason": reason, "left_s": left_s });
+                    member.shadows_quarantined = Some(ShadowsQuarantined { reason, left_s });
                 }
             }
             if let Some(cluster) = self.cluster.running() {
@@ -121,11 +127,11 @@ impl Backend for NodeBackend {
         })
     }
 
-    fn nodes(&self) -> BoxFuture<'_, serde_json::Value> {
+    fn nodes(&self) -> BoxFuture<'_, NodeList> {
         Box::pin(self.all_nodes())
     }
 
-    fn actor_groups(&self) -> BoxFuture<'_, serde_json::Value> {
+    fn actor_groups(&self) -> BoxFuture<'_, ActorGroups> {
         Box::pin(self.grouped_actors())
     }
 
@@ -137,17 +143,16 @@ impl Backend for NodeBackend {
         Box::pin(async move {
             let ShadowRequest { key, kind, payload } = request;
             if kind != RequestKind::Get && self.is_read_only() {
-                let body = json!({ "code": 503, "message": LEAVES }).to_string();
-                return ShadowResponse { status: 503, body: body.into() };
+                return shadows_unavailable(LEAVES);
             }
             let answer = self
                 .shadows
                 .ask(|reply| ShadowCommand::HttpRequest { key, kind, payload, reply })
                 .await;
-            let (status, body) = answer.unwrap_or_else(|| {
-                (503, b"{\"code\":503,\"message\":\"the shadow service is restarting\"}".to_vec())
-            });
-            ShadowResponse { status, body: body.into() }
+            match answer {
+                Some((status, body)) => ShadowResponse { status, body: body.into() },
+                None => shadows_unavailable("the shadow service is restarting"),
+            }
         })
     }
 
@@ -179,7 +184,7 @@ impl Backend for NodeBackend {
         &self,
         key: ShadowKey,
         limit: usize,
-    ) -> BoxFuture<'_, Result<Vec<Entry>, ShadowsDown>> {
+    ) -> BoxFuture<'_, Result<Vec<HistoryEntry>, ShadowsDown>> {
         Box::pin(self.past(key, limit))
     }
 
@@ -188,7 +193,7 @@ impl Backend for NodeBackend {
         key: ShadowKey,
         path: Vec<String>,
         limit: usize,
-    ) -> BoxFuture<'_, Result<Vec<Reason>, ShadowsDown>> {
+    ) -> BoxFuture<'_, Result<Vec<ValueOrigin>, ShadowsDown>> {
         Box::pin(self.reasons(key, path, limit))
     }
 
@@ -230,10 +235,10 @@ impl Backend for NodeBackend {
         Box::pin(self.figures())
     }
 
-    fn ledger(&self) -> BoxFuture<'_, Option<LedgerPage>> {
+    fn ledger(&self) -> BoxFuture<'_, Option<Ledger>> {
         Box::pin(async move {
             let stats = self.data_thread.ask(Command::Stats).await.ok();
-            stats.as_ref().map(LedgerPage::new)
+            stats.as_ref().map(super::routes::ledger::of)
         })
     }
 
@@ -241,16 +246,20 @@ impl Backend for NodeBackend {
         Box::pin(self.administer(request))
     }
 
-    fn reload(&self) -> BoxFuture<'_, serde_json::Value> {
+    fn reload(&self) -> BoxFuture<'_, Reloaded> {
         Box::pin(async move {
             let listeners = self.listeners.clone();
             let reloaded = tokio::task::spawn_blocking(move || listeners.reload()).await;
             let listeners: Vec<_> = reloaded
                 .unwrap_or_default()
                 .into_iter()
-                .map(|one| json!({ "name": one.listener, "reloaded": one.outcome.is_ok(), "why": one.outcome.err() }))
+                .map(|one| ReloadedListener {
+                    name: one.listener,
+                    reloaded: one.outcome.is_ok(),
+                    why: one.outcome.err(),
+                })
                 .collect();
-            json!({ "listeners": listeners, "config": self.reloader.reload().await })
+            Reloaded { listeners, config: Some(self.reloader.reload().await.into_api()) }
         })
     }
 
@@ -340,15 +349,17 @@ impl NodeBackend {
     }
 }
 
+fn shadows_unavailable(message: &str) -> ShadowResponse {
+    let error = ErrorAnswer { code: 503, message: message.to_owned(), ..ErrorAnswer::default() };
+    ShadowResponse { status: 503, body: to_json(&error).to_string().into() }
+}
+
 /// Marks the peers with the same access rules as this node.
-fn mark_same_rules(status: &mut serde_json::Value, epochs: &[(NodeId, u64)]) {
+fn mark_same_rules(status: &mut ClusterStatus, epochs: &[(NodeId, u64)]) {
     let epochs: BTreeMap<String, u64> =
         epochs.iter().map(|(node, epoch)| (node.to_string(), *epoch)).collect();
-    let of = |id: &serde_json::Value| epochs.get(id.as_str()?).copied();
-    let Some(ours) = of(&status["id"]) else { return };
-    for member in status["members"].as_array_mut().into_iter().flatten() {
-        if let Some(theirs) = of(&member["id"]) {
-            member["same_rules"] = json!(theirs == ours);
-        }
+    let Some(ours) = epochs.get(&status.id) else { return };
+    for member in &mut status.members {
+        member.same_rules = epochs.get(&member.id).map(|theirs| theirs == ours);
     }
 }

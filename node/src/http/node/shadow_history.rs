@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use outpost_shadow::{Entry, Reason, ShadowKey};
+use outpost_api::shadows::{HistoryEntry, ShadowChange, ValueOrigin};
+use outpost_shadow::{Change, Entry, Reason, ShadowKey};
 
 use crate::http::ShadowsDown;
+use crate::http::convert::word;
 use crate::http::node::NodeBackend;
 use crate::shadow::ShadowCommand;
 
@@ -13,12 +15,10 @@ impl NodeBackend {
         &self,
         key: ShadowKey,
         limit: usize,
-    ) -> Result<Vec<Entry>, ShadowsDown> {
-        let asked = self.shadows.ask(|reply| ShadowCommand::History { key, limit, reply }).await;
-        let mut entries = asked.ok_or(ShadowsDown)?;
-        let names = self.names();
-        entries.iter_mut().for_each(|entry| name_entry(entry, &names));
-        Ok(entries)
+    ) -> Result<Vec<HistoryEntry>, ShadowsDown> {
+        let ask = |reply| ShadowCommand::History { key: key.clone(), limit, reply };
+        let entries = self.shadows.ask(ask).await.ok_or(ShadowsDown)?;
+        Ok(self.names().history(&key, entries))
     }
 
     pub(crate) async fn reasons(
@@ -26,36 +26,54 @@ impl NodeBackend {
         key: ShadowKey,
         path: Vec<String>,
         limit: usize,
-    ) -> Result<Vec<Reason>, ShadowsDown> {
-        let asked = self.shadows.ask(|reply| ShadowCommand::Why { key, path, limit, reply }).await;
-        let mut reasons = asked.ok_or(ShadowsDown)?;
+    ) -> Result<Vec<ValueOrigin>, ShadowsDown> {
+        let ask = |reply| ShadowCommand::Why { key: key.clone(), path, limit, reply };
+        let reasons = self.shadows.ask(ask).await.ok_or(ShadowsDown)?;
         let names = self.names();
-        for reason in &mut reasons {
-            name(&mut reason.node, &names);
-            reason.history.iter_mut().for_each(|entry| name_entry(entry, &names));
-        }
-        Ok(reasons)
+        let origin = |Reason { path, value, written_ms, node, history }| {
+            let history = names.history(&key, history);
+            ValueOrigin { path, value, written_ms, node: names.of(node), history }
+        };
+        Ok(reasons.into_iter().map(origin).collect())
     }
 
-    /// Known names of nodes by their ids.
-    fn names(&self) -> BTreeMap<String, String> {
+    fn names(&self) -> Names {
         let own = outpost_model::NodeId::from_name(&self.name).to_string();
         let cluster = self.cluster.running();
         let members = cluster.map(|cluster| cluster.status().members).unwrap_or_default();
         let members = members.into_iter().map(|member| (member.id, member.name));
-        members.chain([(own, self.name.clone())]).collect()
+        Names(members.chain([(own, self.name.clone())]).collect())
     }
 }
 
-fn name_entry(entry: &mut Entry, names: &BTreeMap<String, String>) {
-    if let Some(from) = &mut entry.from {
-        name(from, names);
-    }
-    entry.changes.iter_mut().for_each(|change| name(&mut change.node, names));
-}
+/// Known names of nodes by their ids.
+struct Names(BTreeMap<String, String>);
 
-fn name(node: &mut String, names: &BTreeMap<String, String>) {
-    if let Some(known) = names.get(node) {
-        node.clone_from(known);
+impl Names {
+    fn history(&self, key: &ShadowKey, entries: Vec<Entry>) -> Vec<HistoryEntry> {
+        let change = |Change { path, value, written_ms, node, replaced, conflict }| ShadowChange {
+            path,
+            value,
+            written_ms,
+            node: self.of(node),
+            replaced,
+            conflict,
+        };
+        let entry = |entry: Entry| HistoryEntry {
+            thing: key.thing.clone(),
+            name: key.name.clone(),
+            at_ms: entry.at_ms,
+            version: entry.version,
+            what: word(&entry.what),
+            client: entry.client,
+            from: entry.from.map(|id| self.of(id)),
+            changes: entry.changes.into_iter().map(change).collect(),
+            left_out: entry.left_out,
+        };
+        entries.into_iter().map(entry).collect()
+    }
+
+    fn of(&self, id: String) -> String {
+        self.0.get(&id).cloned().unwrap_or(id)
     }
 }

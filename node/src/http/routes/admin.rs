@@ -6,28 +6,24 @@ use outpost_actors::shard::{
     CLIENTS_PAGE_MAX, ClientFilter, DRAIN_RATE_MAX, RETAINED_PAGE_MAX, Redirect, TRACE_MS_MAX,
     TraceTarget,
 };
+use outpost_api::Paging;
+use outpost_api::clients::{
+    ClientQuery, ClientsQuery, DrainQueueQuery, KickQuery, QueuedMessagesQuery,
+};
+use outpost_api::cluster::{EvictQuery, ForgetQuery};
+use outpost_api::drain::{DrainQuery, RedirectQuery};
+use outpost_api::messages::{RetainedQuery, TopicQuery};
+use outpost_api::tracing::{ReadTraceQuery, StartTraceQuery, TraceQuery};
+use outpost_api::why::ExplainQuery;
 use outpost_model::TopicFilter;
 use outpost_model::topic::check_name;
-use serde::Deserialize;
 use serde_json::Value;
 
 use crate::http::backend::{AdminRequest, DrainRequest};
 use crate::http::error::{self, ApiError, Body, BodyMax, within};
 use crate::http::server::Shared;
 
-pub(super) const PAGE_DEFAULT: usize = 100;
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub(super) struct ClientsQuery {
-    prefix: String,
-    connected: Option<bool>,
-    user: Option<String>,
-    listener: Option<String>,
-    queued: bool,
-    after: usize,
-    limit: Option<usize>,
-}
+const TRACE_DEFAULT_S: u64 = 600;
 
 /// `GET /api/v1/clients?prefix=&connected=&user=&listener=&queued=&after=&limit=`.
 pub(super) async fn clients(
@@ -36,7 +32,7 @@ pub(super) async fn clients(
 ) -> Result<HttpResponse, ApiError> {
     let query = query.into_inner();
     let filter = ClientFilter {
-        prefix: query.prefix,
+        prefix: query.prefix.unwrap_or_default(),
         connected: query.connected,
         user: query.user,
         listener: query.listener,
@@ -47,26 +43,12 @@ pub(super) async fn clients(
     answer(&backend, AdminRequest::Clients(filter)).await
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct IdQuery {
-    id: String,
-}
-
 /// `GET /api/v1/client?id=`.
 pub(super) async fn client(
     backend: Data<Shared>,
-    query: Query<IdQuery>,
+    query: Query<ClientQuery>,
 ) -> Result<HttpResponse, ApiError> {
     answer(&backend, AdminRequest::Client(query.into_inner().id)).await
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct KickQuery {
-    id: String,
-    #[serde(default)]
-    end_session: bool,
 }
 
 /// `POST /api/v1/client/kick?id=&end_session=`.
@@ -76,16 +58,6 @@ pub(super) async fn kick(
 ) -> Result<HttpResponse, ApiError> {
     let KickQuery { id, end_session } = query.into_inner();
     answer(&backend, AdminRequest::Kick(id, end_session)).await
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct RedirectQuery {
-    to: String,
-    #[serde(default)]
-    moved: bool,
-    /// One client. Left out: all clients.
-    id: Option<String>,
 }
 
 /// `GET /api/v1/redirect` and `GET /api/v1/drain`.
@@ -107,24 +79,12 @@ pub(super) async fn redirect(
     answer(&backend, request).await
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub(super) struct NodeDrainQuery {
-    to: Option<String>,
-    moved: bool,
-    grace_s: Option<u32>,
-    rate: Option<u32>,
-    leave: bool,
-    heir: Option<String>,
-    force: bool,
-}
-
 /// `POST /api/v1/drain?to=&moved=&grace_s=&rate=&leave=&heir=&force=`.
 pub(super) async fn drain(
     backend: Data<Shared>,
-    query: Query<NodeDrainQuery>,
+    query: Query<DrainQuery>,
 ) -> Result<HttpResponse, ApiError> {
-    let NodeDrainQuery { to, moved, grace_s, rate, leave, heir, force } = query.into_inner();
+    let DrainQuery { to, moved, grace_s, rate, leave, heir, force } = query.into_inner();
     let rate = rate.unwrap_or(DRAIN_RATE_MAX);
     if !(1..=DRAIN_RATE_MAX).contains(&rate) {
         return Err(ApiError::bad_request(format!("rate is 1 to {DRAIN_RATE_MAX}, not {rate}")));
@@ -142,26 +102,12 @@ pub(super) async fn serve_again(backend: Data<Shared>) -> Result<HttpResponse, A
     answer(&backend, AdminRequest::Redirect(None)).await
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct NodeQuery {
-    node: String,
-}
-
 /// `DELETE /api/v1/cluster/member?node=`.
 pub(super) async fn forget_peer(
     backend: Data<Shared>,
-    query: Query<NodeQuery>,
+    query: Query<ForgetQuery>,
 ) -> Result<HttpResponse, ApiError> {
     answer(&backend, AdminRequest::ForgetPeer(query.into_inner().node)).await
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct EvictQuery {
-    node: String,
-    #[serde(default)]
-    force: bool,
 }
 
 /// `POST /api/v1/cluster/evict?node=&force=`.
@@ -180,57 +126,27 @@ pub(super) async fn evict(
 /// `GET /api/v1/client/queue?id=`.
 pub(super) async fn queue(
     backend: Data<Shared>,
-    query: Query<IdQuery>,
+    query: Query<ClientQuery>,
 ) -> Result<HttpResponse, ApiError> {
     answer(&backend, AdminRequest::Queue(query.into_inner().id)).await
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct PlaceQuery {
-    id: String,
-    #[serde(default)]
-    after: u64,
 }
 
 /// `GET /api/v1/client/queue/messages?id=&after=`.
 pub(super) async fn queue_messages(
     backend: Data<Shared>,
-    query: Query<PlaceQuery>,
+    query: Query<QueuedMessagesQuery>,
 ) -> Result<HttpResponse, ApiError> {
-    let PlaceQuery { id, after } = query.into_inner();
+    let QueuedMessagesQuery { id, after } = query.into_inner();
     answer(&backend, AdminRequest::QueueMessages(id, after)).await
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct DrainQuery {
-    id: String,
-    #[serde(default)]
-    upto: u64,
 }
 
 /// `POST /api/v1/client/queue/drain?id=&upto=`.
 pub(super) async fn queue_drain(
     backend: Data<Shared>,
-    query: Query<DrainQuery>,
+    query: Query<DrainQueueQuery>,
 ) -> Result<HttpResponse, ApiError> {
-    let DrainQuery { id, upto } = query.into_inner();
+    let DrainQueueQuery { id, upto } = query.into_inner();
     answer(&backend, AdminRequest::QueueDrain(id, upto)).await
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct RetainedQuery {
-    #[serde(default = "every_topic")]
-    filter: String,
-    #[serde(default)]
-    after: String,
-    limit: Option<usize>,
-}
-
-fn every_topic() -> String {
-    "#".to_owned()
 }
 
 /// `GET /api/v1/retained?filter=&after=&limit=`.
@@ -239,15 +155,10 @@ pub(super) async fn retained(
     query: Query<RetainedQuery>,
 ) -> Result<HttpResponse, ApiError> {
     let RetainedQuery { filter, after, limit } = query.into_inner();
-    let parsed = checked_filter(&filter)?;
-    let limit = checked_limit(limit, RETAINED_PAGE_MAX)?;
-    answer(&backend, AdminRequest::Retained(parsed, after, limit)).await
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct TopicQuery {
-    topic: String,
+    let parsed = checked_filter(filter.as_deref().unwrap_or("#"))?;
+    let Paging { after, limit } =
+        Paging::new(after, limit, RETAINED_PAGE_MAX).map_err(ApiError::bad_request)?;
+    answer(&backend, AdminRequest::Retained(parsed, after.unwrap_or_default(), limit)).await
 }
 
 /// `GET /api/v1/retained/message?topic=`. A proxy may merge the slashes of a topic in a path, but leaves a query alone.
@@ -271,19 +182,12 @@ pub(super) async fn retained_remove(
     answer(&backend, AdminRequest::RetainedRemove(topic)).await
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct WhyQuery {
-    name: String,
-    topic: Option<String>,
-}
-
 /// `GET /api/v1/why?name=&topic=`.
 pub(super) async fn why(
     backend: Data<Shared>,
-    query: Query<WhyQuery>,
+    query: Query<ExplainQuery>,
 ) -> Result<HttpResponse, ApiError> {
-    let WhyQuery { name, topic } = query.into_inner();
+    let ExplainQuery { name, topic } = query.into_inner();
     answer(&backend, AdminRequest::Why(name, topic)).await
 }
 
@@ -292,51 +196,28 @@ pub(super) async fn traces(backend: Data<Shared>) -> Result<HttpResponse, ApiErr
     answer(&backend, AdminRequest::Traces).await
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct TraceQuery {
-    client: Option<String>,
-    topic: Option<String>,
-    #[serde(default = "ten_minutes")]
-    for_s: u64,
-    #[serde(default)]
-    payload: bool,
-}
-
-fn ten_minutes() -> u64 {
-    600
-}
-
 /// `POST /api/v1/traces?client=|topic=&for_s=&payload=`.
 pub(super) async fn trace_start(
     backend: Data<Shared>,
-    query: Query<TraceQuery>,
+    query: Query<StartTraceQuery>,
 ) -> Result<HttpResponse, ApiError> {
-    let TraceQuery { client, topic, for_s, payload } = query.into_inner();
+    let StartTraceQuery { client, topic, for_s, payload } = query.into_inner();
     let target = match (client, topic) {
         (Some(id), None) => TraceTarget::Client(id),
         (None, Some(filter)) => TraceTarget::Topic(checked_filter(&filter)?),
         _ => return Err(ApiError::bad_request("give either client or topic")),
     };
-    let for_s_max = TRACE_MS_MAX / 1000;
+    let (for_s, for_s_max) = (for_s.unwrap_or(TRACE_DEFAULT_S), TRACE_MS_MAX / 1000);
     if !(1..=for_s_max).contains(&for_s) {
         return Err(ApiError::bad_request(format!("for_s is 1 to {for_s_max}, not {for_s}")));
     }
     answer(&backend, AdminRequest::TraceStart { target, for_s, payload }).await
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct TraceReadQuery {
-    id: u64,
-    #[serde(default)]
-    offset: u64,
-}
-
 /// `GET /api/v1/trace?id=&offset=`.
 pub(super) async fn trace_read(
     backend: Data<Shared>,
-    query: Query<TraceReadQuery>,
+    query: Query<ReadTraceQuery>,
 ) -> Result<HttpResponse, ApiError> {
     answer(&backend, AdminRequest::TraceRead(query.id, query.offset)).await
 }
@@ -344,7 +225,7 @@ pub(super) async fn trace_read(
 /// `DELETE /api/v1/trace?id=`. The trace ends, and its file stays.
 pub(super) async fn trace_stop(
     backend: Data<Shared>,
-    query: Query<TraceReadQuery>,
+    query: Query<TraceQuery>,
 ) -> Result<HttpResponse, ApiError> {
     answer(&backend, AdminRequest::TraceStop(query.id)).await
 }
@@ -371,9 +252,5 @@ pub(super) async fn ask(backend: &Shared, request: AdminRequest) -> Result<Value
 }
 
 pub(super) fn checked_limit(limit: Option<usize>, limit_max: usize) -> Result<usize, ApiError> {
-    let limit = limit.unwrap_or(PAGE_DEFAULT);
-    if (1..=limit_max).contains(&limit) {
-        return Ok(limit);
-    }
-    Err(ApiError::bad_request(format!("limit is 1 to {limit_max}, not {limit}")))
+    Ok(Paging::new(None, limit, limit_max).map_err(ApiError::bad_request)?.limit)
 }

@@ -2,31 +2,31 @@
 
 use actix_web::HttpResponse;
 use actix_web::web::{Data, Query};
-use serde::Deserialize;
-use serde_json::json;
+use outpost_api::audit::{
+    AcceptAuditLoss, AuditChain, AuditCheck, AuditHeads, AuditHeadsQuery, AuditHeadsRemoved,
+    AuditLines, AuditQuery, ListAuditHeads, ListAuditLines, VerifyAudit,
+};
 
 use super::admin::checked_limit;
 use crate::audit::heads::Heads;
 use crate::audit::{Chain, files};
+use crate::http::convert::IntoApi;
 use crate::http::error::{ApiError, within};
+use crate::http::typed::answer;
 use crate::http::{AuditDetail, Guard};
 
 /// Audit lines in one answer. Lower: more requests; higher: larger answers.
 pub const AUDIT_PAGE_MAX: usize = 1_000;
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub(super) struct PageQuery {
-    chain: Chain,
-    before: Option<u64>,
-    limit: Option<usize>,
-}
-
 pub(super) async fn list(
     guard: Data<Guard>,
-    query: Query<PageQuery>,
+    query: Query<AuditQuery>,
 ) -> Result<HttpResponse, ApiError> {
-    let PageQuery { chain, before, limit } = query.into_inner();
+    let AuditQuery { chain, before, limit } = query.into_inner();
+    let chain = match chain {
+        AuditChain::Acts => Chain::Acts,
+        AuditChain::Events => Chain::Events,
+    };
     let (limit, folder) =
         (checked_limit(limit, AUDIT_PAGE_MAX)?, guard.node.audit.folder().to_owned());
     let read = tokio::task::spawn_blocking(move || {
@@ -34,30 +34,21 @@ pub(super) async fn list(
     });
     let lines = within(read).await?.map_err(failed)?.map_err(failed)?;
     let next = lines.last().filter(|_| lines.len() == limit).map(|line| line.seq);
-    Ok(HttpResponse::Ok().json(json!({ "lines": lines, "next": next })))
+    Ok(answer::<ListAuditLines>(&AuditLines { lines: lines.into_api(), next }))
 }
 
 pub(super) async fn verify(guard: Data<Guard>) -> Result<HttpResponse, ApiError> {
-    let mut answer = json!({ "intact": true });
-    for heads in heads_of(&guard, None) {
-        let report = within(heads.verify(&guard.node.audit)).await?.map_err(failed)?;
-        if !report.findings.is_empty() {
-            answer["intact"] = false.into();
-        }
-        answer[heads.chain.to_string()] = json!(report);
-    }
-    Ok(HttpResponse::Ok().json(answer))
+    let [acts, events] = heads_of(&guard, None);
+    let acts = within(acts.verify(&guard.node.audit)).await?.map_err(failed)?.into_api();
+    let events = within(events.verify(&guard.node.audit)).await?.map_err(failed)?.into_api();
+    let intact = acts.findings.is_empty() && events.findings.is_empty();
+    Ok(answer::<VerifyAudit>(&AuditCheck { intact, acts, events }))
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct NodeQuery {
-    node: Option<String>,
-}
-
-pub(super) async fn heads(guard: Data<Guard>, query: Query<NodeQuery>) -> HttpResponse {
-    let [acts, events] = heads_of(&guard, query.node.as_deref()).map(|heads| heads.all());
-    HttpResponse::Ok().json(json!({ "acts": acts, "events": events }))
+pub(super) async fn heads(guard: Data<Guard>, query: Query<AuditHeadsQuery>) -> HttpResponse {
+    let [acts, events] =
+        heads_of(&guard, query.node.as_deref()).map(|heads| heads.all().into_api());
+    answer::<ListAuditHeads>(&AuditHeads { acts, events })
 }
 
 /// Removes the heads of lines that this node has lost. The audit line of this request names them.
@@ -68,8 +59,9 @@ pub(super) async fn accept_loss(guard: Data<Guard>) -> Result<HttpResponse, ApiE
         heads.remove(|head| lost.contains(head)).await.map_err(failed)?;
         removed.extend(lost.iter().map(|head| format!("{} seq {}", heads.chain, head.seq)));
     }
-    let mut response = HttpResponse::Ok().json(json!({ "removed": removed }));
-    response.extensions_mut().insert(AuditDetail(removed.join(", ")));
+    let detail = AuditDetail(removed.join(", "));
+    let mut response = answer::<AcceptAuditLoss>(&AuditHeadsRemoved { removed });
+    response.extensions_mut().insert(detail);
     Ok(response)
 }
 

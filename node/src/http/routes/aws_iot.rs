@@ -5,9 +5,16 @@ use actix_web::web::{Data, Path, Query};
 use actix_web::{HttpRequest, HttpResponse};
 use base64ct::{Base64, Encoding};
 use outpost_actors::shard::RETAINED_PAGE_MAX;
+use outpost_api::PAGE_DEFAULT;
+use outpost_api::aws_iot::{
+    AwsPublish, AwsPublishQuery, AwsPublished, ConnectionDeleted, DeleteConnection,
+    DeleteConnectionQuery, GetRetainedMessage, ListRetainedMessages, RetainedMessage,
+    RetainedMessages, RetainedMessagesQuery, RetainedTopic,
+};
+use outpost_api::clients::Kicked;
+use outpost_api::messages::{Retained, RetainedList};
 use outpost_model::{MessageProperties, TopicFilter};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::admin;
 use super::publish::{Wanted, checked_name, send};
@@ -16,21 +23,10 @@ use crate::http::backend::PublishRequest;
 use crate::http::error::{self, ApiError, Body, BodyMax};
 use crate::http::guard::TopicRules;
 use crate::http::server::Shared;
+use crate::http::typed::{answer, read};
 
 /// Bytes of a text in a property. Its length has two bytes on the wire (MQTT 5, §1.5.4).
 const PROPERTY_BYTES_MAX: usize = 65_535;
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub(super) struct TopicQuery {
-    #[serde(default)]
-    qos: u8,
-    #[serde(default)]
-    retain: bool,
-    content_type: Option<String>,
-    response_topic: Option<String>,
-    message_expiry: Option<u32>,
-}
 
 /// `POST /topics/{topic}?qos=&retain=&contentType=&responseTopic=&messageExpiry=`. The body is the payload. The other
 /// MQTT 5 properties are headers.
@@ -38,14 +34,14 @@ pub(super) async fn publish(
     backend: Data<Shared>,
     rules: TopicRules,
     topic: Path<String>,
-    query: Query<TopicQuery>,
+    query: Query<AwsPublishQuery>,
     request: HttpRequest,
     max: Data<BodyMax>,
     payload: Body,
 ) -> Result<HttpResponse, ApiError> {
     let payload = error::body(payload, **max)?;
     let query = query.into_inner();
-    let TopicQuery { qos, retain, message_expiry, .. } = query;
+    let AwsPublishQuery { qos, retain, message_expiry, .. } = query;
     let properties = properties(query, &request)?;
     let wanted = Wanted { topic: topic.into_inner(), qos, retain };
     let message = PublishRequest {
@@ -54,11 +50,11 @@ pub(super) async fn publish(
         ..wanted.with(payload)?
     };
     send(&backend, &rules, message).await?;
-    Ok(HttpResponse::Ok().json(json!({ "message": "OK" })))
+    Ok(answer::<AwsPublish>(&AwsPublished { message: "OK".to_owned() }))
 }
 
 fn properties(
-    query: TopicQuery,
+    query: AwsPublishQuery,
     request: &HttpRequest,
 ) -> Result<Option<Box<MessageProperties>>, ApiError> {
     let header = |name: &str| {
@@ -127,21 +123,13 @@ fn user_properties(json: &[u8]) -> Result<Vec<(String, String)>, ApiError> {
     Ok(user)
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub(super) struct RetainedQuery {
-    max_results: Option<usize>,
-    #[serde(default)]
-    next_token: String,
-}
-
 /// `GET /retainedMessage?maxResults=&nextToken=`.
 pub(super) async fn list_retained(
     backend: Data<Shared>,
-    query: Query<RetainedQuery>,
+    query: Query<RetainedMessagesQuery>,
 ) -> Result<HttpResponse, ApiError> {
-    let RetainedQuery { max_results, next_token } = query.into_inner();
-    let limit = max_results.unwrap_or(admin::PAGE_DEFAULT);
+    let RetainedMessagesQuery { max_results, next_token } = query.into_inner();
+    let limit = max_results.unwrap_or(PAGE_DEFAULT);
     if !(1..=RETAINED_PAGE_MAX).contains(&limit) {
         return Err(ApiError::bad_request(format!(
             "maxResults is 1 to {RETAINED_PAGE_MAX}, not {limit}"
@@ -149,22 +137,16 @@ pub(super) async fn list_retained(
     }
     let every = TopicFilter::new("#".to_owned())
         .map_err(|why| ApiError::new(500, format!("the filter # {why}")))?;
-    let page = admin::ask(&backend, AdminRequest::Retained(every, next_token, limit)).await?;
-    let summary = |entry: &Value| {
-        json!({
-            "topic": entry["topic"],
-            "payloadSize": entry["payload_bytes"],
-            "qos": entry["qos"],
-            "lastModifiedTime": entry["accepted_wall_ms"],
-        })
+    let request = AdminRequest::Retained(every, next_token.unwrap_or_default(), limit);
+    let page: RetainedList = read(&admin::ask(&backend, request).await?);
+    let summary = |entry: Retained| RetainedTopic {
+        topic: entry.topic,
+        payload_size: entry.payload_bytes,
+        qos: entry.qos,
+        last_modified_time: entry.accepted_wall_ms,
     };
-    let topics: Vec<Value> =
-        page["retained"].as_array().into_iter().flatten().map(summary).collect();
-    let mut body = json!({ "retainedTopics": topics });
-    if let Value::String(next) = &page["next"] {
-        body["nextToken"] = json!(next);
-    }
-    Ok(HttpResponse::Ok().json(body))
+    let retained_topics = page.retained.into_iter().map(summary).collect();
+    Ok(answer::<ListRetainedMessages>(&RetainedMessages { retained_topics, next_token: page.next }))
 }
 
 /// `GET /retainedMessage/{topic}`.
@@ -179,36 +161,26 @@ pub(super) async fn retained(
     // A device does not see its mount point.
     let unmounted =
         |error: ApiError| ApiError::new(error.code, error.message.replace(&whole, &topic));
-    let mut message = admin::ask(&backend, AdminRequest::RetainedMessage(whole.clone()))
+    let message = admin::ask(&backend, AdminRequest::RetainedMessage(whole.clone()))
         .await
         .map_err(unmounted)?;
-    message["topic"] = topic.into();
-    Ok(HttpResponse::Ok().json(message))
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "camelCase")]
-pub(super) struct ConnectionQuery {
-    #[serde(default)]
-    clean_session: bool,
-    #[serde(default)]
-    prevent_will_message: bool,
+    Ok(answer::<GetRetainedMessage>(&RetainedMessage { topic, ..read(&message) }))
 }
 
 /// `DELETE /connections/{clientId}?cleanSession=&preventWillMessage=`.
 pub(super) async fn disconnect(
     backend: Data<Shared>,
     client: Path<String>,
-    query: Query<ConnectionQuery>,
+    query: Query<DeleteConnectionQuery>,
 ) -> Result<HttpResponse, ApiError> {
-    let ConnectionQuery { clean_session, prevent_will_message } = query.into_inner();
+    let DeleteConnectionQuery { clean_session, prevent_will_message } = query.into_inner();
     if prevent_will_message {
         return Err(ApiError::bad_request("the will of a disconnected client is always published"));
     }
     let client = client.into_inner();
     let done = admin::ask(&backend, AdminRequest::Kick(client.clone(), clean_session)).await?;
-    if done["disconnected"] == json!(false) && !clean_session {
+    if !read::<Kicked>(&done).disconnected && !clean_session {
         return Err(ApiError::new(404, format!("{client:?} is not connected")));
     }
-    Ok(HttpResponse::Ok().json(json!({})))
+    Ok(answer::<DeleteConnection>(&ConnectionDeleted {}))
 }

@@ -2,18 +2,12 @@
 
 use actix_web::HttpResponse;
 use actix_web::web::{self, Data, Query, ServiceConfig};
-use serde::Deserialize;
-use serde_json::json;
+use outpost_api::config::{PushConfig, PushQuery, Pushed};
 
 use crate::http::error::{self, ApiError, Body, BodyMax, method_not_allowed, within};
 use crate::http::server::Shared;
+use crate::http::typed;
 use crate::reload::{PushError, Reloader};
-
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct PushQuery {
-    force: bool,
-}
 
 pub(in crate::http) fn routes(api: &mut ServiceConfig, reloader: &Reloader) {
     api.app_data(Data::new(reloader.clone()))
@@ -30,8 +24,7 @@ pub(in crate::http) fn routes(api: &mut ServiceConfig, reloader: &Reloader) {
 
 async fn status(reloader: Data<Reloader>, backend: Data<Shared>) -> Result<HttpResponse, ApiError> {
     let cluster = within(backend.cluster()).await?.unwrap_or_default();
-    let members = cluster["members"].as_array().into_iter().flatten();
-    let peers = members.filter_map(|one| Some((one["name"].as_str()?, one["reachable"] == true)));
+    let peers = cluster.members.iter().map(|member| (member.name.as_str(), member.reachable));
     Ok(HttpResponse::Ok().json(reloader.overview(peers)))
 }
 
@@ -55,7 +48,7 @@ async fn withdraw(
 }
 
 fn answer(result: Result<String, PushError>) -> Result<HttpResponse, ApiError> {
-    result.map(|id| HttpResponse::Ok().json(json!({ "push": id }))).map_err(|why| {
+    result.map(|push| typed::answer::<PushConfig>(&Pushed { push })).map_err(|why| {
         let code = if matches!(why, PushError::Invalid(_)) { 400 } else { 503 };
         ApiError::new(code, why.to_string())
     })

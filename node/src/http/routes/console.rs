@@ -1,4 +1,4 @@
-//! The files of the console. They hold no data of the node.
+//! The files of the console, and the OpenAPI document. They hold no data of the node.
 
 use std::io::Read;
 
@@ -21,15 +21,24 @@ struct File {
 }
 
 static FILES: &[File] = include!(concat!(env!("OUT_DIR"), "/console.rs"));
+static OPENAPI: File = include!(concat!(env!("OUT_DIR"), "/openapi.rs"));
 
 pub(super) fn routes(api: &mut ServiceConfig) {
     let only_get = || error::method_not_allowed("GET");
     api.service(web::resource("/").get(serve).default_service(only_get()))
-        .service(web::resource("/console/{file:.*}").get(serve).default_service(only_get()));
+        .service(web::resource("/console/{file:.*}").get(serve).default_service(only_get()))
+        .service(web::resource("/api/v1/openapi.json").get(openapi).default_service(only_get()));
 }
 
 async fn serve(request: HttpRequest) -> Result<HttpResponse, ApiError> {
-    let file = find(request.match_info().get("file"))?;
+    Ok(respond(&request, find(request.match_info().get("file"))?))
+}
+
+async fn openapi(request: HttpRequest) -> HttpResponse {
+    respond(&request, &OPENAPI)
+}
+
+fn respond(request: &HttpRequest, file: &'static File) -> HttpResponse {
     let has = |name: header::HeaderName, part: &str| {
         let mut values = request.headers().get_all(name);
         values.any(|value| value.to_str().is_ok_and(|value| value.contains(part)))
@@ -48,14 +57,14 @@ async fn serve(request: HttpRequest) -> Result<HttpResponse, ApiError> {
         response.insert_header(header);
     }
     if has(header::IF_NONE_MATCH, file.etag) {
-        return Ok(response.status(StatusCode::NOT_MODIFIED).finish());
+        return response.status(StatusCode::NOT_MODIFIED).finish();
     }
     if has(header::ACCEPT_ENCODING, "gzip") {
-        return Ok(response.insert_header((header::CONTENT_ENCODING, "gzip")).body(file.gzip));
+        return response.insert_header((header::CONTENT_ENCODING, "gzip")).body(file.gzip);
     }
     let mut plain = Vec::new();
     flate2::read::GzDecoder::new(file.gzip).read_to_end(&mut plain).expect("build.rs wrote it");
-    Ok(response.body(plain))
+    response.body(plain)
 }
 
 fn find(path: Option<&str>) -> Result<&'static File, ApiError> {

@@ -3,14 +3,17 @@
 use actix_web::HttpResponse;
 use actix_web::http::header::CACHE_CONTROL;
 use actix_web::web::{Data, Query, ReqData};
+use outpost_api::access::{
+    self, AddKey, AddKeyQuery, ApiKeys, KeyQuery, KeyRemoved, ListKeys, NewApiKey, RemoveKey,
+};
 use outpost_security::api::ApiRole;
 use outpost_security::api::keys::{self, ApiKey};
 use outpost_security::digest::sha256;
-use serde::Deserialize;
-use serde_json::{Value, json};
 
 use crate::auth::api_keys;
+use crate::http::convert::IntoApi;
 use crate::http::error::ApiError;
+use crate::http::typed::{self, answer};
 use crate::http::{Caller, Guard};
 use crate::system::random;
 
@@ -21,50 +24,39 @@ const LIFETIME_DEFAULT_S: u32 = 90 * 86_400;
 
 pub(super) async fn list(guard: Data<Guard>) -> HttpResponse {
     let all = api_keys::all(&guard.node.registry);
-    let keys: Vec<Value> = all.iter().map(|(name, key)| shown(&guard, name, key)).collect();
-    HttpResponse::Ok().json(json!({ "keys": keys }))
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct AddQuery {
-    name: String,
-    role: ApiRole,
-    /// 0: the key does not expire.
-    expires_in_s: Option<u32>,
+    let keys = all.iter().map(|(name, key)| shown(&guard, name, key)).collect();
+    answer::<ListKeys>(&ApiKeys { keys })
 }
 
 pub(super) async fn add(
     guard: Data<Guard>,
     caller: ReqData<Caller>,
-    query: Query<AddQuery>,
+    query: Query<AddKeyQuery>,
 ) -> Result<HttpResponse, ApiError> {
-    let AddQuery { name, role, expires_in_s } = query.into_inner();
+    let AddKeyQuery { name, role, expires_in_s } = query.into_inner();
     check_new(&guard, &name)?;
     let (text, wall_ms) = (keys::text(&name, &random::secret()), guard.node.clock.now_ms());
     let lifetime_ms = u64::from(expires_in_s.unwrap_or(LIFETIME_DEFAULT_S)) * 1_000;
     let key = ApiKey {
         sha256: sha256(&text),
-        role,
+        role: match role {
+            access::ApiRole::Viewer => ApiRole::Viewer,
+            access::ApiRole::Operator => ApiRole::Operator,
+            access::ApiRole::Admin => ApiRole::Admin,
+        },
         created_wall_ms: wall_ms,
         created_by: caller.name.clone(),
         expires_wall_ms: (lifetime_ms > 0).then_some(wall_ms + lifetime_ms),
     };
     api_keys::set(&guard.node.registry, &name, Some(&key)).await.map_err(ApiError::unavailable)?;
-    let mut answer = shown(&guard, &name, &key);
-    answer["key"] = text.into();
+    let answer =
+        typed::value::<AddKey>(&NewApiKey { about: shown(&guard, &name, &key), key: text });
     Ok(HttpResponse::Ok().insert_header((CACHE_CONTROL, "no-store")).json(answer))
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct NameQuery {
-    name: String,
 }
 
 pub(super) async fn remove(
     guard: Data<Guard>,
-    query: Query<NameQuery>,
+    query: Query<KeyQuery>,
 ) -> Result<HttpResponse, ApiError> {
     let (registry, name) = (&guard.node.registry, &query.name);
     if api_keys::get(registry, name).is_none() {
@@ -74,7 +66,7 @@ pub(super) async fn remove(
         ));
     }
     api_keys::set(registry, name, None).await.map_err(ApiError::unavailable)?;
-    Ok(HttpResponse::Ok().json(json!({ "removed": name })))
+    Ok(answer::<RemoveKey>(&KeyRemoved { removed: name.clone() }))
 }
 
 fn check_new(guard: &Guard, name: &str) -> Result<(), ApiError> {
@@ -99,13 +91,13 @@ fn check_new(guard: &Guard, name: &str) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn shown(guard: &Guard, name: &str, key: &ApiKey) -> Value {
-    json!({
-        "name": name,
-        "role": key.role,
-        "created_wall_ms": key.created_wall_ms,
-        "created_by": key.created_by,
-        "expires_wall_ms": key.expires_wall_ms,
-        "expired": key.is_expired(guard.node.clock.now_ms()),
-    })
+fn shown(guard: &Guard, name: &str, key: &ApiKey) -> access::ApiKey {
+    access::ApiKey {
+        name: name.to_owned(),
+        role: key.role.into_api(),
+        created_wall_ms: key.created_wall_ms,
+        created_by: key.created_by.clone(),
+        expires_wall_ms: key.expires_wall_ms,
+        expired: key.is_expired(guard.node.clock.now_ms()),
+    }
 }

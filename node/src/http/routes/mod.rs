@@ -6,7 +6,7 @@ mod aws_iot;
 pub(super) mod config;
 mod console;
 mod keys;
-mod ledger;
+pub(super) mod ledger;
 mod publish;
 mod session;
 mod shadows;
@@ -16,8 +16,6 @@ mod views;
 use actix_web::web;
 
 use super::error;
-pub use ledger::LedgerPage;
-pub(super) use status::actor_json;
 
 pub(super) fn all(app: &mut web::ServiceConfig) {
     let only_get = || error::method_not_allowed("GET");

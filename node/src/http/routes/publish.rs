@@ -4,24 +4,14 @@ use actix_web::HttpResponse;
 use actix_web::web::{Bytes, Data, Query};
 use outpost_actors::ports::Action;
 use outpost_actors::reserved::{refusal, shadow_refusal};
+use outpost_api::messages::{Publish, PublishQuery, Published};
 use outpost_model::{QoS, topic::check_name};
-use serde::Deserialize;
-use serde_json::json;
 
 use crate::http::backend::{PublishError, PublishRequest};
 use crate::http::error::{self, ApiError, Body, BodyMax, within};
 use crate::http::guard::TopicRules;
 use crate::http::server::Shared;
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct PublishQuery {
-    topic: String,
-    #[serde(default)]
-    qos: u8,
-    #[serde(default)]
-    retain: bool,
-}
+use crate::http::typed::answer;
 
 /// Answers 200 once the message is as durable as a PUBACK promises.
 pub(super) async fn publish(
@@ -34,7 +24,7 @@ pub(super) async fn publish(
     let payload = error::body(payload, **max)?;
     let PublishQuery { topic, qos, retain } = query.into_inner();
     send(&backend, &rules, Wanted { topic, qos, retain }.with(payload)?).await?;
-    Ok(HttpResponse::Ok().json(json!({ "published": true })))
+    Ok(answer::<Publish>(&Published { published: true }))
 }
 
 /// An unchecked message of a request.

@@ -3,31 +3,22 @@
 use actix_web::http::header::{CACHE_CONTROL, SET_COOKIE};
 use actix_web::web::{Data, ReqData};
 use actix_web::{HttpRequest, HttpResponse};
+use outpost_api::access::{
+    self, CreateLink, Credentials, GetSession, SignIn, SignInLink, SignOut, SignedOut,
+};
 use outpost_security::api::sessions::{Basis, LINK_MS_MAX, SIGN_IN_MS_MAX, Session};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::audit::Chain;
+use crate::http::convert::IntoApi;
 use crate::http::error::{self, ApiError, Body, BodyMax};
 use crate::http::guard::{COOKIE_NAME, bearer, session_cookie};
+use crate::http::typed::{self, answer, value};
 use crate::http::{Caller, Guard};
 use crate::system::{clock, random};
 
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum SignIn {
-    Password {
-        #[serde(alias = "username")]
-        name: String,
-        password: String,
-    },
-    Link {
-        code: String,
-    },
-}
-
 pub(super) async fn show(caller: ReqData<Caller>) -> HttpResponse {
-    HttpResponse::Ok().json(shown(&caller))
+    answer::<GetSession>(&shown(&caller))
 }
 
 pub(super) async fn sign_in(
@@ -37,20 +28,25 @@ pub(super) async fn sign_in(
     body: Body,
 ) -> Result<HttpResponse, ApiError> {
     // The parser's message could quote the password.
-    let given = serde_json::from_slice(&error::body(body, **max)?)
-        .map_err(|_| ApiError::bad_request(r#"the body is not {"name": "…", "password": "…"}"#))?;
+    let given = typed::json(&error::body(body, **max)?).unwrap_or_default();
     let (caller, basis) = match given {
-        SignIn::Password { name, password } => {
+        Credentials { name: Some(name), password: Some(password), code: None } => {
             let (role, hash) = guard.check_password(&name, password, visitor.from).await?;
             (Caller::with_role(&name, "session", visitor.from, role), Basis::PasswordHash(hash))
         }
-        SignIn::Link { code } => redeem(&guard, &code, &visitor).await?,
+        Credentials { name: None, password: None, code: Some(code) } => {
+            redeem(&guard, &code, &visitor).await?
+        }
+        _ => {
+            let message = r#"the body is not {"name": "…", "password": "…"} or {"code": "…"}, without other fields"#;
+            return Err(ApiError::bad_request(message));
+        }
     };
     // A node with a failing disk needs its administrator. The line then waits in memory.
     let _ = guard.node.audit.record_in(Chain::Events, caller.act("session.open", "")).await;
     let cookie = random::secret();
     guard.sessions.lock().open(&cookie, session(&caller, basis));
-    Ok(with_cookie(&cookie, SIGN_IN_MS_MAX / 1_000, &shown(&caller)))
+    Ok(with_cookie(&cookie, SIGN_IN_MS_MAX / 1_000, &value::<SignIn>(&shown(&caller))))
 }
 
 /// A session gets no link, or it could renew itself for ever.
@@ -66,17 +62,16 @@ pub(super) async fn link(
     })?;
     let code = random::secret();
     guard.sessions.lock().offer(&code, session(&caller, Basis::Token(token.to_owned())));
-    Ok(HttpResponse::Ok().insert_header((CACHE_CONTROL, "no-store")).json(json!({
-        "code": code,
-        "expires_in_s": LINK_MS_MAX / 1_000,
-        "public_url": guard.config().listen.http.public_url,
-    })))
+    let public_url = guard.config().listen.http.public_url.clone();
+    let link =
+        value::<CreateLink>(&SignInLink { code, expires_in_s: LINK_MS_MAX / 1_000, public_url });
+    Ok(HttpResponse::Ok().insert_header((CACHE_CONTROL, "no-store")).json(link))
 }
 
 pub(super) async fn sign_out(guard: Data<Guard>, request: HttpRequest) -> HttpResponse {
     let closed =
         session_cookie(request.head()).and_then(|cookie| guard.sessions.lock().close(cookie));
-    with_cookie("", 0, &json!({ "signed_out": closed.is_some() }))
+    with_cookie("", 0, &value::<SignOut>(&SignedOut { signed_out: closed.is_some() }))
 }
 
 async fn redeem(guard: &Guard, code: &str, visitor: &Caller) -> Result<(Caller, Basis), ApiError> {
@@ -92,8 +87,12 @@ fn session(caller: &Caller, basis: Basis) -> Session {
     Session { user: caller.name.clone(), basis, since_mono_ms: clock::now().mono_ms }
 }
 
-fn shown(caller: &Caller) -> Value {
-    json!({ "name": caller.name, "how": caller.how, "role": caller.role() })
+fn shown(caller: &Caller) -> access::Caller {
+    access::Caller {
+        name: caller.name.clone(),
+        how: caller.how.to_owned(),
+        role: caller.role().into_api(),
+    }
 }
 
 fn with_cookie(value: &str, lifetime_s: u64, body: &Value) -> HttpResponse {

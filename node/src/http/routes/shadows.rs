@@ -6,48 +6,44 @@ use actix_web::HttpResponse;
 use actix_web::body::MessageBody;
 use actix_web::http::StatusCode;
 use actix_web::web::{Bytes, Data, Path, Query};
+use outpost_api::shadows::{
+    ExplainShadow, ExplainShadowQuery, GetShadow, GetShadowHistory, GetShadowQuery, HistoryQuery,
+    ListNamedShadows, ListShadows, ListedShadow, MoveShadow, MoveShadowQuery, NamedShadows,
+    NamedShadowsQuery, Shadow, ShadowExplanation, ShadowHistory, ShadowHome, ShadowList,
+    ShadowName, ShadowQuery, ShadowsQuery,
+};
+use outpost_api::{ErrorAnswer, Page, Paging, to_json};
 use outpost_shadow::{RequestKind, ShadowKey};
-use serde::Deserialize;
-use serde_json::{Value, json};
 
 use crate::feature::ShadowForm;
+use super::admin::checked_limit;
 use crate::http::backend::ShadowRequest;
 use crate::http::error::{self, ApiError, Body, BodyMax, ERROR_TYPE, exception, within};
 use crate::http::guard::TopicRules;
 use crate::http::server::Shared;
 use crate::http::{HISTORY_PAGE_MAX, SHADOWS_PAGE_MAX};
+use crate::http::{input, typed};
 
 /// Named shadows on one page, as in AWS IoT. Lower: more requests; higher: one request blocks the hub for longer.
 pub const NAMED_PAGE_MAX: usize = 100;
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct NameQuery {
-    name: Option<String>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct GetQuery {
-    name: Option<String>,
-    form: Option<String>,
-}
+/// The default page of AWS IoT Greengrass.
+const NAMED_PAGE_DEFAULT: usize = 25;
 
 /// `GET /things/{thing}/shadow?name=&form=`.
 pub(super) async fn get(
     backend: Data<Shared>,
     rules: TopicRules,
     thing: Path<String>,
-    query: Query<GetQuery>,
+    query: Query<GetShadowQuery>,
 ) -> Result<HttpResponse, ApiError> {
-    let GetQuery { name, form } = query.into_inner();
+    let GetShadowQuery { name, form } = query.into_inner();
     let unknown = || {
         let build = crate::this_build::note_on_routes();
         ApiError::bad_request(format!("the only form is name=lwm2m&form=nordic{build}"))
     };
     let find = |form: String| backend.shadow_form(name.as_deref()?, &form);
     let form = form.map(|form| find(form).ok_or_else(unknown)).transpose()?;
-    let query = Query(NameQuery { name });
+    let query = Query(ShadowQuery { name });
     let response = request(&backend, &rules, thing, query, RequestKind::Get, Bytes::new()).await?;
     Ok(match form {
         Some(form) if response.status().is_success() => in_form(response, form),
@@ -57,12 +53,11 @@ pub(super) async fn get(
 
 fn in_form(response: HttpResponse, form: ShadowForm) -> HttpResponse {
     let body = response.into_body().try_into_bytes().unwrap_or_default();
-    let shadow: Value = serde_json::from_slice(&body).unwrap_or_default();
-    let sections = shadow["state"].as_object().into_iter().flatten();
-    let state: Value = sections.map(|(name, section)| (name, form(section))).collect();
-    HttpResponse::Ok().json(
-        json!({ "state": state, "version": shadow["version"], "timestamp": shadow["timestamp"] }),
-    )
+    let Shadow { state, version, timestamp, .. } =
+        serde_json::from_slice(&body).unwrap_or_default();
+    let sections = state.as_object().into_iter().flatten();
+    let state = sections.map(|(name, section)| (name, form(section))).collect();
+    typed::answer::<GetShadow>(&Shadow { state, version, timestamp, ..Shadow::default() })
 }
 
 /// `POST /things/{thing}/shadow?name=`; the body is the document, `{"state": {"desired": …}}`.
@@ -70,35 +65,39 @@ pub(super) async fn update(
     backend: Data<Shared>,
     rules: TopicRules,
     thing: Path<String>,
-    query: Query<NameQuery>,
+    query: Query<ShadowQuery>,
     max: Data<BodyMax>,
     body: Body,
 ) -> Result<HttpResponse, ApiError> {
     request(&backend, &rules, thing, query, RequestKind::Update, error::body(body, **max)?).await
 }
 
-/// `DELETE /things/{thing}/shadow?name=`.
+/// `DELETE /things/{thing}/shadow?name=`. A body may have the `version`, as over MQTT.
 pub(super) async fn delete(
     backend: Data<Shared>,
     rules: TopicRules,
     thing: Path<String>,
-    query: Query<NameQuery>,
+    query: Query<ShadowQuery>,
+    max: Data<BodyMax>,
+    body: Body,
 ) -> Result<HttpResponse, ApiError> {
-    request(&backend, &rules, thing, query, RequestKind::Delete, Bytes::new()).await
+    let body = Some(error::body(body, **max)?).filter(|body| !input::is_empty(body));
+    request(&backend, &rules, thing, query, RequestKind::Delete, body.unwrap_or_default()).await
 }
 
 async fn request(
     backend: &Shared,
     rules: &TopicRules,
     thing: Path<String>,
-    query: Query<NameQuery>,
+    query: Query<ShadowQuery>,
     kind: RequestKind,
     payload: Bytes,
 ) -> Result<HttpResponse, ApiError> {
     let key = ShadowKey { thing: thing.into_inner(), name: query.into_inner().name };
     if let Some(why) = key.wrong_name() {
-        let body = json!({ "code": 400, "message": why, "timestamp": now_s() }).to_string();
-        return Ok(answer(400, body.into()));
+        let (message, timestamp) = (why.to_owned(), Some(now_s()));
+        let error = ErrorAnswer { code: 400, message, timestamp, ..ErrorAnswer::default() };
+        return Ok(answer(400, to_json(&error).to_string().into()));
     }
     match kind {
         RequestKind::Get => {
@@ -120,78 +119,34 @@ fn answer(status: u16, body: Bytes) -> HttpResponse {
     answer.content_type("application/json").body(body)
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct NamedQuery {
-    #[serde(rename = "pageSize", default = "named_page_default")]
-    page_size: usize,
-    #[serde(rename = "nextToken")]
-    next_token: Option<String>,
-}
-
-/// AWS IoT Greengrass's default page.
-fn named_page_default() -> usize {
-    25
-}
-
 /// `GET /api/things/shadow/ListNamedShadowsForThing/{thing}?pageSize=&nextToken=`.
 pub(super) async fn list_named(
     backend: Data<Shared>,
     thing: Path<String>,
-    query: Query<NamedQuery>,
+    query: Query<NamedShadowsQuery>,
 ) -> Result<HttpResponse, ApiError> {
-    let (thing, size) = (thing.into_inner(), query.page_size);
+    let (thing, size) = (thing.into_inner(), query.page_size.unwrap_or(NAMED_PAGE_DEFAULT));
     if !(1..=NAMED_PAGE_MAX).contains(&size) {
         return Err(ApiError::bad_request(format!(
             "pageSize is 1 to {NAMED_PAGE_MAX}, not {size}"
         )));
     }
-    let after = ShadowKey { thing: thing.clone(), name: query.into_inner().next_token };
-    if let Some(why) = after.wrong_name() {
-        return Err(ApiError::bad_request(why));
-    }
+    let paging = Paging { after: query.into_inner().next_token, limit: size };
+    let after = checked_key(thing.clone(), paging.after.clone())?;
     let found = within(backend.shadow_list(thing.clone(), Some(after), size + 1)).await??;
-    let mut names: Vec<String> = found
-        .into_iter()
-        .map(|(key, _)| key)
-        .take_while(|key| key.thing == thing)
-        .filter_map(|key| key.name)
-        .collect();
-    let more = names.len() > size;
-    names.truncate(size);
-    let mut body = json!({ "results": names, "timestamp": now_s() });
-    if let (true, Some(last)) = (more, names.last()) {
-        body["nextToken"] = json!(last);
-    }
-    Ok(HttpResponse::Ok().json(body))
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct ListQuery {
-    #[serde(default)]
-    prefix: String,
-    after_thing: Option<String>,
-    after_name: Option<String>,
-    #[serde(default = "list_page_default")]
-    limit: usize,
-}
-
-fn list_page_default() -> usize {
-    100
+    let keys = found.into_iter().map(|(key, _)| key).take_while(|key| key.thing == thing);
+    let Page { items, next } = paging.cut(keys.filter_map(|key| key.name), String::clone);
+    let page = NamedShadows { results: items, timestamp: now_s(), next_token: next };
+    Ok(typed::answer::<ListNamedShadows>(&page))
 }
 
 /// `GET /api/v1/shadows?prefix=&limit=&after_thing=&after_name=`.
 pub(super) async fn list(
     backend: Data<Shared>,
-    query: Query<ListQuery>,
+    query: Query<ShadowsQuery>,
 ) -> Result<HttpResponse, ApiError> {
-    let ListQuery { prefix, after_thing, after_name, limit } = query.into_inner();
-    if !(1..=SHADOWS_PAGE_MAX).contains(&limit) {
-        return Err(ApiError::bad_request(format!(
-            "limit is 1 to {SHADOWS_PAGE_MAX}, not {limit}"
-        )));
-    }
+    let ShadowsQuery { prefix, after_thing, after_name, limit } = query.into_inner();
+    let limit = checked_limit(limit, SHADOWS_PAGE_MAX)?;
     let after = match (after_thing, after_name) {
         (Some(thing), name) => Some(ShadowKey { thing, name }),
         (None, None) => None,
@@ -200,26 +155,11 @@ pub(super) async fn list(
     let mut found = within(backend.shadow_list(prefix, after, limit + 1)).await??;
     let more = found.len() > limit;
     found.truncate(limit);
-    let place = |(key, _): &(ShadowKey, u64)| json!({ "thing": key.thing, "name": key.name });
-    let next = if more { found.last().map(place) } else { None };
-    let entry = |(key, version): &(ShadowKey, u64)| json!({ "thing": key.thing, "name": key.name, "version": version });
-    let shadows: Vec<_> = found.iter().map(entry).collect();
-    Ok(HttpResponse::Ok().json(json!({ "shadows": shadows, "next": next })))
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct HistoryQuery {
-    thing: String,
-    name: Option<String>,
-    /// For `why`: `desired` or `reported` and the keys below it, separated by dots.
-    path: Option<String>,
-    #[serde(default = "past_page_default")]
-    limit: usize,
-}
-
-fn past_page_default() -> usize {
-    100
+    let last = found.last().filter(|_| more);
+    let next = last.map(|(key, _)| ShadowName { thing: key.thing.clone(), name: key.name.clone() });
+    let listed = |(ShadowKey { thing, name }, version)| ListedShadow { thing, name, version };
+    let shadows = found.into_iter().map(listed).collect();
+    Ok(typed::answer::<ListShadows>(&ShadowList { shadows, next }))
 }
 
 /// `GET /api/v1/shadow/history?thing=&name=&limit=`.
@@ -227,68 +167,44 @@ pub(super) async fn history(
     backend: Data<Shared>,
     query: Query<HistoryQuery>,
 ) -> Result<HttpResponse, ApiError> {
-    let (key, path, limit) = checked_past(query)?;
-    if path.is_some() {
-        return Err(ApiError::bad_request("a history has no path; ask .../why"));
-    }
+    let HistoryQuery { thing, name, limit } = query.into_inner();
+    let (limit, key) = (checked_limit(limit, HISTORY_PAGE_MAX)?, checked_key(thing, name)?);
     let history = within(backend.shadow_history(key, limit)).await??;
-    Ok(HttpResponse::Ok().json(json!({ "history": history })))
+    Ok(typed::answer::<GetShadowHistory>(&ShadowHistory { history }))
 }
 
 /// `GET /api/v1/shadow/why?thing=&name=&path=&limit=`.
 pub(super) async fn why(
     backend: Data<Shared>,
-    query: Query<HistoryQuery>,
+    query: Query<ExplainShadowQuery>,
 ) -> Result<HttpResponse, ApiError> {
-    let (key, path, limit) = checked_past(query)?;
-    let path = path.unwrap_or_default();
+    let ExplainShadowQuery { thing, name, path, limit } = query.into_inner();
+    let (limit, key) = (checked_limit(limit, HISTORY_PAGE_MAX)?, checked_key(thing, name)?);
     let path =
         if path.is_empty() { Vec::new() } else { path.split('.').map(str::to_owned).collect() };
     let why = within(backend.shadow_why(key, path, limit)).await??;
-    Ok(HttpResponse::Ok().json(json!({ "why": why })))
-}
-
-/// The shadow, the path and the page size of a query.
-fn checked_past(
-    query: Query<HistoryQuery>,
-) -> Result<(ShadowKey, Option<String>, usize), ApiError> {
-    let HistoryQuery { thing, name, path, limit } = query.into_inner();
-    if !(1..=HISTORY_PAGE_MAX).contains(&limit) {
-        return Err(ApiError::bad_request(format!(
-            "limit is 1 to {HISTORY_PAGE_MAX}, not {limit}"
-        )));
-    }
-    let key = ShadowKey { thing, name };
-    match key.wrong_name() {
-        Some(why) => Err(ApiError::bad_request(why)),
-        None => Ok((key, path, limit)),
-    }
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct MoveQuery {
-    thing: String,
-    name: Option<String>,
-    #[serde(default)]
-    gone: bool,
+    Ok(typed::answer::<ExplainShadow>(&ShadowExplanation { why }))
 }
 
 /// `POST /api/v1/shadows/home?thing=&name=&gone=`.
 pub(super) async fn move_home(
     backend: Data<Shared>,
-    query: Query<MoveQuery>,
+    query: Query<MoveShadowQuery>,
 ) -> Result<HttpResponse, ApiError> {
-    let MoveQuery { thing, name, gone } = query.into_inner();
-    let key = ShadowKey { thing, name };
-    if let Some(why) = key.wrong_name() {
-        return Err(ApiError::bad_request(why));
-    }
-    match within(backend.shadow_move(key, gone)).await?? {
+    let MoveShadowQuery { thing, name, gone } = query.into_inner();
+    match within(backend.shadow_move(checked_key(thing, name)?, gone)).await?? {
         Some((node, sure)) => {
-            Ok(HttpResponse::Ok().json(json!({ "home": node.to_string(), "sure": sure })))
+            Ok(typed::answer::<MoveShadow>(&ShadowHome { home: node.to_string(), sure }))
         }
         None => Err(ApiError::new(404, "there is no such shadow, or it has no home yet")),
+    }
+}
+
+fn checked_key(thing: String, name: Option<String>) -> Result<ShadowKey, ApiError> {
+    let key = ShadowKey { thing, name };
+    match key.wrong_name() {
+        Some(why) => Err(ApiError::bad_request(why)),
+        None => Ok(key),
     }
 }
 

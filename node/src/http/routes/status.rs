@@ -2,38 +2,32 @@
 
 use actix_web::HttpResponse;
 use actix_web::web::{Data, Query, ReqData};
-use outpost_actors::shard::ActorInfo;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use outpost_api::cluster::GetCluster;
+use outpost_api::config::Reload;
+use outpost_api::node::{ActorList, ActorsQuery, BriefHealth, GetStats, HealthAnswer, ListActors};
 
 use crate::http::Caller;
+use crate::http::convert::IntoApi;
 use crate::http::error::{ApiError, within};
 use crate::http::metrics;
 use crate::http::server::Shared;
+use crate::http::typed::answer;
 
 /// `GET /healthz`: 200 while devices are served as promised, else 503. Only an API role gets more than the status.
 pub(super) async fn healthz(backend: Data<Shared>, caller: ReqData<Caller>) -> HttpResponse {
     let health = backend.health();
     let mut response =
         if health.is_ok() { HttpResponse::Ok() } else { HttpResponse::ServiceUnavailable() };
-    if caller.role().is_some() {
-        response.json(health)
-    } else {
-        response.json(json!({ "status": health.status }))
-    }
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub(super) struct ActorQuery {
-    role: Option<String>,
-    state: Option<String>,
+    response.json(match caller.role() {
+        Some(_) => HealthAnswer::Full(health),
+        None => HealthAnswer::Brief(BriefHealth { status: health.status }),
+    })
 }
 
 /// `GET /api/v1/actors?role=&state=`.
 pub(super) async fn actors(
     backend: Data<Shared>,
-    query: Query<ActorQuery>,
+    query: Query<ActorsQuery>,
 ) -> Result<HttpResponse, ApiError> {
     let mut actors = within(backend.actors()).await?;
     if let Some(role) = &query.role {
@@ -42,36 +36,13 @@ pub(super) async fn actors(
     if let Some(state) = &query.state {
         actors.retain(|actor| actor.state == *state);
     }
-    let actors: Vec<Value> = actors.iter().map(actor_json).collect();
-    Ok(HttpResponse::Ok().json(json!({ "actors": actors })))
-}
-
-/// An actor in the fields of the API. `cause` and `detail` are left out when there is none.
-pub(in crate::http) fn actor_json(actor: &ActorInfo) -> Value {
-    let mut json = json!({
-        "id": actor.id,
-        "parent": actor.parent,
-        "kind": actor.weight,
-        "role": actor.role,
-        "name": actor.name,
-        "state": actor.state,
-        "mailbox": actor.mailbox,
-        "mailbox_max": actor.mailbox_max,
-        "restarts": actor.restarts,
-    });
-    if let Some(cause) = &actor.cause {
-        json["cause"] = cause.as_str().into();
-    }
-    if !actor.detail.is_empty() {
-        json["detail"] = actor.detail.as_str().into();
-    }
-    json
+    Ok(answer::<ListActors>(&ActorList { actors: actors.into_api() }))
 }
 
 /// `GET /api/v1/cluster`.
 pub(super) async fn cluster(backend: Data<Shared>) -> Result<HttpResponse, ApiError> {
     match within(backend.cluster()).await? {
-        Some(status) => Ok(HttpResponse::Ok().json(status)),
+        Some(status) => Ok(answer::<GetCluster>(&status)),
         None => Err(ApiError::new(
             404,
             "this node is not in a cluster; add [cluster] to its configuration",
@@ -81,12 +52,12 @@ pub(super) async fn cluster(backend: Data<Shared>) -> Result<HttpResponse, ApiEr
 
 /// `GET /api/v1/stats`.
 pub(super) async fn stats(backend: Data<Shared>) -> Result<HttpResponse, ApiError> {
-    Ok(HttpResponse::Ok().json(within(backend.stats()).await?))
+    Ok(answer::<GetStats>(&within(backend.stats()).await?))
 }
 
 /// `POST /api/v1/reload`.
 pub(super) async fn reload(backend: Data<Shared>) -> Result<HttpResponse, ApiError> {
-    Ok(HttpResponse::Ok().json(within(backend.reload()).await?))
+    Ok(answer::<Reload>(&within(backend.reload()).await?))
 }
 
 /// `GET /metrics`, for Prometheus.

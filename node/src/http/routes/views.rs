@@ -2,11 +2,14 @@
 
 use actix_web::HttpResponse;
 use actix_web::web::{self, Data, Query, ServiceConfig};
+use outpost_api::node::ListActorGroups;
+use outpost_api::shadows::HistoryQuery;
+use outpost_api::tracing::{WatchQuery, WaysQuery};
+use outpost_api::views::{ClusterClientQuery, ClusterClientsQuery, ListNodes};
 use outpost_model::TopicFilter;
 use outpost_shadow::ShadowKey;
 use outpost_telemetry::context::TraceId;
 use outpost_telemetry::ways::{Search, WAYS_MAX};
-use serde::Deserialize;
 
 use super::admin::checked_limit;
 use crate::http::error::{ApiError, method_not_allowed, within};
@@ -14,6 +17,7 @@ use crate::http::node::views::{
     ClientSearch, PEER_HISTORY_MAX, TOP_CLIENTS_MAX, View, WATCH_S_MAX,
 };
 use crate::http::server::Shared;
+use crate::http::typed::answer;
 
 type Answer = Result<HttpResponse, ApiError>;
 
@@ -35,11 +39,11 @@ pub(super) fn routes(app: &mut ServiceConfig) {
 }
 
 async fn nodes(backend: Data<Shared>) -> Answer {
-    Ok(HttpResponse::Ok().json(within(backend.nodes()).await?))
+    Ok(answer::<ListNodes>(&within(backend.nodes()).await?))
 }
 
 async fn actors(backend: Data<Shared>) -> Answer {
-    Ok(HttpResponse::Ok().json(within(backend.actor_groups()).await?))
+    Ok(answer::<ListActorGroups>(&within(backend.actor_groups()).await?))
 }
 
 async fn keys(backend: Data<Shared>) -> Answer {
@@ -50,7 +54,8 @@ async fn access(backend: Data<Shared>) -> Answer {
     show(&backend, View::Access).await
 }
 
-async fn clients(backend: Data<Shared>, Query(search): Query<ClientSearch>) -> Answer {
+async fn clients(backend: Data<Shared>, Query(query): Query<ClusterClientsQuery>) -> Answer {
+    let search = ClientSearch::from(query);
     if !(1..=TOP_CLIENTS_MAX).contains(&search.top) {
         return Err(ApiError::bad_request(format!(
             "top is 1 to {TOP_CLIENTS_MAX}, not {}",
@@ -60,23 +65,8 @@ async fn clients(backend: Data<Shared>, Query(search): Query<ClientSearch>) -> A
     show(&backend, View::Clients(search)).await
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ClientQuery {
-    node: String,
-    id: String,
-}
-
-async fn client(backend: Data<Shared>, Query(query): Query<ClientQuery>) -> Answer {
+async fn client(backend: Data<Shared>, Query(query): Query<ClusterClientQuery>) -> Answer {
     show(&backend, View::Client { node: query.node, id: query.id }).await
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct HistoryQuery {
-    thing: String,
-    name: Option<String>,
-    limit: Option<usize>,
 }
 
 async fn history(backend: Data<Shared>, Query(query): Query<HistoryQuery>) -> Answer {
@@ -86,15 +76,6 @@ async fn history(backend: Data<Shared>, Query(query): Query<HistoryQuery>) -> An
         Some(why) => Err(ApiError::bad_request(why)),
         None => show(&backend, View::History(key, limit)).await,
     }
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct WaysQuery {
-    topic: String,
-    trace_id: String,
-    failed: bool,
-    limit: Option<usize>,
 }
 
 async fn ways(backend: Data<Shared>, Query(query): Query<WaysQuery>) -> Answer {
@@ -107,13 +88,6 @@ async fn ways(backend: Data<Shared>, Query(query): Query<WaysQuery>) -> Answer {
     let topic = (!query.topic.is_empty()).then(|| filter(&query.topic)).transpose()?;
     let limit = checked_limit(query.limit.or(Some(20)), WAYS_MAX)?;
     show(&backend, View::Ways(Search { topic, trace_id, failed: query.failed, limit })).await
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct WatchQuery {
-    topic: Option<String>,
-    for_s: Option<u64>,
 }
 
 async fn watch(backend: Data<Shared>, Query(query): Query<WatchQuery>) -> Answer {

@@ -8,8 +8,12 @@ use std::sync::Mutex;
 use bytes::Bytes;
 use outpost_actors::ports::OpenGate;
 use outpost_actors::shard::ActorInfo;
+use outpost_api::cluster::ClusterStatus;
+use outpost_api::config::{DiskStatus, Reloaded};
+use outpost_api::node::{Health, Ledger};
+use outpost_api::shadows::{HistoryEntry, ValueOrigin};
 use outpost_model::NodeId;
-use outpost_shadow::{Entry, Reason, RequestKind, ShadowKey};
+use outpost_shadow::{RequestKind, ShadowKey};
 use serde_json::{Value, json};
 
 use super::*;
@@ -17,9 +21,8 @@ use crate::audit::Audit;
 use crate::auth::{devices::Devices, jwt::Tokens};
 use crate::config::Config;
 use crate::http::GuardParts;
-use crate::http::LedgerPage;
 use crate::http::{
-    AdminError, AdminRequest, BoxFuture, Health, PublishError, PublishRequest, ShadowRequest,
+    AdminError, AdminRequest, BoxFuture, PublishError, PublishRequest, ShadowRequest,
     ShadowResponse, ShadowsDown,
 };
 use crate::registry::Registry;
@@ -60,11 +63,11 @@ impl Backend for SmallNode {
         Box::pin(async move { actors })
     }
 
-    fn cluster(&self) -> BoxFuture<'_, Option<Value>> {
+    fn cluster(&self) -> BoxFuture<'_, Option<ClusterStatus>> {
         Box::pin(async { None })
     }
 
-    fn ledger(&self) -> BoxFuture<'_, Option<LedgerPage>> {
+    fn ledger(&self) -> BoxFuture<'_, Option<Ledger>> {
         Box::pin(async { None })
     }
 
@@ -120,7 +123,7 @@ impl Backend for SmallNode {
         &self,
         _: ShadowKey,
         _: usize,
-    ) -> BoxFuture<'_, Result<Vec<Entry>, ShadowsDown>> {
+    ) -> BoxFuture<'_, Result<Vec<HistoryEntry>, ShadowsDown>> {
         let answer = if self.ill { Err(ShadowsDown) } else { Ok(Vec::new()) };
         Box::pin(async move { answer })
     }
@@ -130,7 +133,7 @@ impl Backend for SmallNode {
         _: ShadowKey,
         _: Vec<String>,
         _: usize,
-    ) -> BoxFuture<'_, Result<Vec<Reason>, ShadowsDown>> {
+    ) -> BoxFuture<'_, Result<Vec<ValueOrigin>, ShadowsDown>> {
         let answer = if self.ill { Err(ShadowsDown) } else { Ok(Vec::new()) };
         Box::pin(async move { answer })
     }
@@ -158,10 +161,8 @@ impl Backend for SmallNode {
         })
     }
 
-    fn reload(&self) -> BoxFuture<'_, Value> {
-        Box::pin(async {
-            json!({ "listeners": [{ "name": "tls", "reloaded": true, "why": null }] })
-        })
+    fn reload(&self) -> BoxFuture<'_, Reloaded> {
+        Box::pin(async { Reloaded::default() })
     }
 
     fn health(&self) -> Health {
@@ -169,7 +170,7 @@ impl Backend for SmallNode {
             status: if self.ill { "store_failed" } else { "ok" }.into(),
             node: "edge-1".into(),
             version: "0.1.0".into(),
-            config_disk: crate::reload::DiskStatus::default(),
+            config_disk: DiskStatus::default(),
             config_sha256: "00".into(),
             uptime_s: 1,
             store: "ok".into(),

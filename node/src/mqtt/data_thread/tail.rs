@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use outpost_model::{Message, TopicFilter};
 use parking_lot::Mutex;
-use serde::Serialize;
 
 /// Messages of a filter in one event of a tail. Further ones are skipped. Metric: `outpost_http_tail_skipped_total`.
 pub const TAIL_MESSAGES_MAX: usize = 250;
@@ -28,14 +27,13 @@ pub struct Batch {
 }
 
 /// A copy, because a reference would keep the whole packet in memory.
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 pub struct Excerpt {
-    wall_ms: u64,
-    topic: String,
-    qos: u8,
-    retain: bool,
+    pub wall_ms: u64,
+    pub topic: String,
+    pub qos: u8,
+    pub retain: bool,
     pub payload_bytes: usize,
-    #[serde(skip)]
     pub payload: Vec<u8>,
 }
 

@@ -3,13 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_actors::shard::{ClientFilter, ClientMeasures, ClientOrder};
+use outpost_api::clients::{Client, ClientDetail};
+use outpost_api::views::{
+    ClientSort, ClusterClient, ClusterClients, ClusterClientsQuery, ListedClient, UnlistedClient,
+};
 use outpost_model::NodeId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::Value;
 
 use super::{NodeBackend, Query};
 use crate::http::AdminError;
+use crate::http::convert::IntoApi;
+use crate::http::typed::read;
 use crate::system::clock;
 
 /// Clients in the list of all nodes, and in the last list kept of each peer. Higher: more memory, and more bytes on the links.
@@ -18,6 +24,7 @@ pub const TOP_CLIENTS_MAX: usize = 500;
 /// By node: the time of its last unfiltered list, and that list as JSON, which is smaller than a tree.
 pub(super) type LastClients = Mutex<BTreeMap<String, (u64, String)>>;
 
+/// Its JSON form is part of the wire between nodes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ClientSearch {
@@ -30,48 +37,68 @@ pub struct ClientSearch {
 
 impl Default for ClientSearch {
     fn default() -> Self {
-        Self { top: 50, sort: ClientOrder::Id, prefix: String::new(), node: None, connected: None }
+        ClusterClientsQuery::default().into()
     }
 }
 
-#[derive(Default, Serialize, Deserialize)]
-pub(super) struct List {
-    rows: Vec<Row>,
+impl From<ClusterClientsQuery> for ClientSearch {
+    fn from(
+        ClusterClientsQuery { top, sort, prefix, node, connected }: ClusterClientsQuery,
+    ) -> Self {
+        let sort = match sort {
+            ClientSort::Id => ClientOrder::Id,
+            ClientSort::Queued => ClientOrder::Queued,
+            ClientSort::QueuedBytes => ClientOrder::QueuedBytes,
+            ClientSort::Bytes => ClientOrder::Bytes,
+            ClientSort::Rate => ClientOrder::Rate,
+            ClientSort::Dropped => ClientOrder::Dropped,
+            ClientSort::Refused => ClientOrder::Refused,
+        };
+        Self { top: top.unwrap_or(50), sort, prefix, node, connected }
+    }
+}
+
+/// Clients with the measures that they are sorted by. Between nodes it travels with rows of [`Client`].
+#[derive(Serialize, Deserialize)]
+pub(super) struct List<R> {
+    rows: Vec<(ClientMeasures, R)>,
     total: usize,
 }
 
-#[derive(Serialize, Deserialize)]
-struct Row(ClientMeasures, Map<String, Value>);
+trait Row {
+    fn id(&self) -> &str;
+}
 
 impl NodeBackend {
-    pub(super) async fn all_clients(&self, search: ClientSearch) -> Value {
+    pub(super) async fn all_clients(&self, search: ClientSearch) -> ClusterClients {
         let mut names = self.node_names().await;
         self.last_seen.clients.lock().retain(|name, _| names.contains(name));
         names.retain(|name| search.node.as_ref().is_none_or(|node| node == name));
         let (answers, unanswered) = self.ask_each(names, &Query::Clients(search.clone())).await;
-        let mut all = List::default();
+        let mut all = List::<ClusterClient>::default();
         for (node, answer) in answers {
             if node != self.name && search.prefix.is_empty() && search.connected.is_none() {
                 let last = (clock::now().mono_ms, answer.to_string());
                 self.last_seen.clients.lock().insert(node.clone(), last);
             }
-            let mut list: List = serde_json::from_value(answer).unwrap_or_default();
-            for row in &mut list.rows {
-                row.label(&node, if row.is_connected() { "connected" } else { "away" }, Some(0));
-            }
-            all.merge(list, &search);
+            let List { rows, total } = read::<List<Client>>(&answer);
+            let rows = rows.into_iter().map(|(measures, client)| {
+                let state = if client.connection.is_some() { "connected" } else { "away" };
+                listed(measures, client, &node, state, 0)
+            });
+            all.merge(List { rows: rows.collect(), total }, &search);
         }
         if search.connected != Some(true) {
-            let present = all.rows.iter().map(|row| row.id().to_owned()).collect();
+            let present = all.rows.iter().map(|(_, row)| row.id().to_owned()).collect();
             for node in &unanswered {
                 all.merge(self.last_clients(node, &search, &present).await, &search);
             }
         }
-        let clients: Value = all.rows.into_iter().map(|row| row.1).collect();
-        json!({ "clients": clients, "total": all.total, "unanswered": unanswered })
+        let clients = all.rows.into_iter().map(|row| row.1).collect();
+        ClusterClients { clients, total: all.total, unanswered }
     }
 
-    pub(super) async fn client_at(&self, node: &str, id: &str) -> Result<Value, AdminError> {
+    pub(super) async fn client_at(&self, node: &str, id: &str) -> Result<ClientDetail, AdminError> {
         if !self.node_names().await.contains(node) {
             return Err(AdminError::NotFound(format!("no node {node:?} is known here")));
         }
@@ -80,12 +107,12 @@ impl NodeBackend {
             Some(Value::Null) => {
                 Err(AdminError::NotFound(format!("client {id:?} has no session on {node:?}")))
             }
-            Some(client) => Ok(client.clone()),
+            Some(client) => Ok(read(client)),
         }
     }
 
     /// Page by page, so that the data thread serves devices in between.
-    pub(super) async fn own_clients(&self, search: &ClientSearch) -> Option<List> {
+    pub(super) async fn own_clients(&self, search: &ClientSearch) -> Option<List<Client>> {
         let (mut all, mut next, order) = (List::default(), Some(0), search.sort);
         while let Some(after) = next {
             let filter = ClientFilter {
@@ -98,7 +125,7 @@ impl NodeBackend {
             let page =
                 self.data_thread.with(move |shard, now| shard.top_clients(&filter, order, now));
             let page = page.await.ok()?;
-            let rows = page.clients.iter().map(|(measures, info)| Row::new(*measures, json!(info)));
+            let rows = page.clients.into_iter().map(|(measures, info)| (measures, info.into_api()));
             all.merge(List { rows: rows.collect(), total: page.matched }, search);
             next = page.next;
         }
@@ -111,7 +138,7 @@ impl NodeBackend {
         node: &str,
         search: &ClientSearch,
         present: &BTreeSet<String>,
-    ) -> List {
+    ) -> List<ClusterClient> {
         let state = if node != self.name && self.links.queries().is_lost(node) {
             "unreachable"
         } else {
@@ -120,58 +147,66 @@ impl NodeBackend {
         let (id, prefix, top) = (NodeId::from_name(node), search.prefix.clone(), search.top);
         let kept = self.data_thread.with(move |shard, _| shard.sessions_at(id, &prefix, top)).await;
         let (seen_ms, text) = self.last_seen.clients.lock().get(node).cloned().unwrap_or_default();
-        let mut rows = serde_json::from_str::<List>(&text).unwrap_or_default().rows;
+        let last = serde_json::from_str::<List<Client>>(&text).unwrap_or_default().rows.into_iter();
         let age_ms = clock::now().mono_ms.saturating_sub(seen_ms);
-        rows.iter_mut().for_each(|row| row.label(node, state, Some(age_ms)));
-        for (client_id, user) in kept.unwrap_or_default() {
-            let mut row = Row::new(
-                ClientMeasures::default(),
-                json!({ "client_id": client_id, "user": user }),
-            );
-            row.label(node, state, None);
-            rows.push(row);
-        }
-        let mut listed = present.clone();
-        rows.retain(|row| {
-            row.id().starts_with(&search.prefix) && listed.insert(row.id().to_owned())
+        let last = last.map(|(measures, client)| listed(measures, client, node, state, age_ms));
+        let others = kept.unwrap_or_default().into_iter().map(|(client_id, user)| {
+            let row =
+                UnlistedClient { client_id, user, node: node.to_owned(), state: state.to_owned() };
+            (ClientMeasures::default(), ClusterClient::Unlisted(row))
+        });
+        let (mut rows, mut ids): (Vec<_>, _) = (last.chain(others).collect(), present.clone());
+        rows.retain(|(_, row)| {
+            row.id().starts_with(&search.prefix) && ids.insert(row.id().to_owned())
         });
         List { total: rows.len(), rows }
     }
 }
 
-impl List {
-    fn merge(&mut self, other: Self, search: &ClientSearch) {
+impl<R> Default for List<R> {
+    fn default() -> Self {
+        Self { rows: Vec::new(), total: 0 }
+    }
+}
+
+impl<R> List<R> {
+    fn merge(&mut self, other: Self, search: &ClientSearch)
+    where
+        R: Row,
+    {
         self.total = self.total.saturating_add(other.total);
         self.rows.extend(other.rows);
-        self.rows
-            .sort_by(|a, b| (a.0.rank(search.sort), a.id()).cmp(&(b.0.rank(search.sort), b.id())));
+        self.rows.sort_by(|a, b| {
+            (a.0.rank(search.sort), a.1.id()).cmp(&(b.0.rank(search.sort), b.1.id()))
+        });
         self.rows.truncate(search.top.min(TOP_CLIENTS_MAX));
     }
 }
 
-impl Row {
-    fn new(measures: ClientMeasures, fields: Value) -> Self {
-        Self(measures, serde_json::from_value(fields).unwrap_or_default())
-    }
-
+impl Row for Client {
     fn id(&self) -> &str {
-        self.1.get("client_id").and_then(Value::as_str).unwrap_or_default()
+        &self.client_id
     }
+}
 
-    fn is_connected(&self) -> bool {
-        self.1.get("connection").is_some_and(Value::is_object)
-    }
-
-    /// `age_ms` is `None` for a row without figures.
-    fn label(&mut self, node: &str, state: &str, age_ms: Option<u64>) {
-        let Self(measures, fields) = self;
-        fields.insert("node".into(), node.into());
-        fields.insert("state".into(), state.into());
-        if let Some(age_ms) = age_ms {
-            fields.insert("age_ms".into(), age_ms.into());
-            fields
-                .insert("rate".into(), ((measures.per_hour as f64 / 3.6).round() / 1_000.0).into());
-            fields.insert("refused".into(), measures.refused.into());
+impl Row for ClusterClient {
+    fn id(&self) -> &str {
+        match self {
+            Self::Listed(row) => &row.client.client_id,
+            Self::Unlisted(row) => &row.client_id,
         }
     }
+}
+
+fn listed(
+    measures: ClientMeasures,
+    client: Client,
+    node: &str,
+    state: &str,
+    age_ms: u64,
+) -> (ClientMeasures, ClusterClient) {
+    let (node, state) = (node.to_owned(), state.to_owned());
+    let rate = (measures.per_hour as f64 / 3.6).round() / 1_000.0;
+    let row = ListedClient { client, node, state, age_ms, rate, refused: measures.refused };
+    (measures, ClusterClient::Listed(row))
 }

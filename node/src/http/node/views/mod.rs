@@ -10,6 +10,13 @@ use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 use outpost_actors::shard::Shard;
+use outpost_api::access::GetAccess;
+use outpost_api::config::{ConfigKeys, ListConfigKeys};
+use outpost_api::node::ActorGroups;
+use outpost_api::tracing::{ListWays, WatchStarted, WatchWays};
+use outpost_api::views::{
+    ClusterHistory, GetClusterClient, GetClusterShadowHistory, ListClusterClients, NodeHistory,
+};
 use outpost_model::{MessageId, NodeId};
 use outpost_shadow::ShadowKey;
 use outpost_telemetry::ways::Search;
@@ -21,7 +28,8 @@ pub use ways::WATCH_S_MAX;
 
 use super::NodeBackend;
 use crate::cluster::queries::Responder;
-use crate::http::routes::actor_json;
+use crate::http::convert::IntoApi;
+use crate::http::typed::{read, value};
 use crate::http::{AdminError, BoxFuture};
 use crate::mqtt::data_thread::SHARD;
 use crate::system::clock;
@@ -67,37 +75,46 @@ type Answers = (Vec<(String, Value)>, Vec<String>);
 impl NodeBackend {
     pub(super) async fn show(&self, view: View) -> Result<Value, AdminError> {
         Ok(match view {
-            View::Clients(search) => self.all_clients(search).await,
-            View::Client { node, id } => self.client_at(&node, &id).await?,
-            View::History(key, limit) => self.all_histories(key, limit).await,
-            View::Ways(search) => self.ways(search).await,
+            View::Clients(search) => value::<ListClusterClients>(&self.all_clients(search).await),
+            View::Client { node, id } => {
+                value::<GetClusterClient>(&self.client_at(&node, &id).await?)
+            }
+            View::History(key, limit) => {
+                value::<GetClusterShadowHistory>(&self.all_histories(key, limit).await)
+            }
+            View::Ways(search) => value::<ListWays>(&self.ways(search).await),
             View::Watch { topic, for_s } => {
-                json!({ "unanswered": self.ask_all(&Query::Watch { topic, for_s }).await.1 })
+                let (_, unanswered) = self.ask_all(&Query::Watch { topic, for_s }).await;
+                value::<WatchWays>(&WatchStarted { unanswered })
             }
             View::ConfigKeys => {
                 let reloader = self.reloader.clone();
                 let keys = tokio::task::spawn_blocking(move || reloader.keys()).await;
-                json!({ "keys": keys.map_err(|why| AdminError::Unavailable(why.to_string()))? })
+                let keys = keys.map_err(|why| AdminError::Unavailable(why.to_string()))?;
+                value::<ListConfigKeys>(&ConfigKeys { keys })
             }
             View::Access => {
                 let config = self.reloader.live().borrow().clone();
-                access::overview(&config, &self.admin.gate.dynsec())
+                value::<GetAccess>(&access::overview(&config, &self.admin.gate.dynsec()))
             }
         })
     }
 
-    pub(super) async fn grouped_actors(&self) -> Value {
+    pub(super) async fn grouped_actors(&self) -> ActorGroups {
         let cells = self.data_thread.with(|shard, _| shard.actor_groups(SHARD)).await;
         let (groups, failed) = cells.unwrap_or_default();
-        let actors: Value = self.actors_with(failed).await.iter().map(actor_json).collect();
-        json!({ "actors": actors, "groups": groups })
+        ActorGroups { actors: self.actors_with(failed).await.into_api(), groups: groups.into_api() }
     }
 
-    async fn all_histories(&self, ShadowKey { thing, name }: ShadowKey, limit: usize) -> Value {
+    async fn all_histories(
+        &self,
+        ShadowKey { thing, name }: ShadowKey,
+        limit: usize,
+    ) -> ClusterHistory {
         let (answers, unanswered) = self.ask_all(&Query::History { thing, name, limit }).await;
         let nodes =
-            answers.iter().map(|(name, history)| json!({ "name": name, "history": history }));
-        json!({ "nodes": nodes.collect::<Value>(), "unanswered": unanswered })
+            answers.into_iter().map(|(name, all)| NodeHistory { name, history: read(&all) });
+        ClusterHistory { nodes: nodes.collect(), unanswered }
     }
 
     /// This node and its peers, also those that have been away since the start.
@@ -140,7 +157,7 @@ impl NodeBackend {
             Query::Clients(search) => json!(self.own_clients(&search).await?),
             Query::Client(id) => {
                 let client = thread.with(move |shard, now| shard.client(&id, now)).await.ok()?;
-                json!({ "client": client })
+                json!({ "client": client.into_api() })
             }
             Query::History { thing, name, limit } => {
                 let key =
@@ -156,7 +173,7 @@ impl NodeBackend {
                 json!(spans.await.ok()?)
             }
             Query::Why { client_id, topic } => {
-                self.own_why(&client_id, topic.as_deref()).await.ok()?
+                json!(self.own_why(&client_id, topic.as_deref()).await.ok()?)
             }
             Query::Watch { topic, for_s } => self.start_watch(topic, for_s).await?,
         })

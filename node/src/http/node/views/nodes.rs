@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use outpost_actors::shard::Shard;
+use outpost_api::views::{ClusterNode, NodeList, NodeMetrics, NodeRates, Owed};
 use outpost_cluster::MemberStatus;
 use outpost_model::NodeId;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::task::JoinHandle;
 
 use super::{NodeBackend, Query};
-use crate::health::problems::Problem;
 use crate::http::Backend;
+use crate::http::convert::IntoApi;
 use crate::system::{clock, memory};
 
 /// Problems in the figures of a node. Higher: more bytes on a watched link.
@@ -27,46 +27,17 @@ const ANSWER_WAIT: Duration = Duration::from_millis(200);
 
 pub(super) type LastFigures = Arc<Mutex<BTreeMap<String, Seen>>>;
 
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct Figures {
-    status: String,
-    version: String,
-    uptime_s: u64,
-    /// The node's monotonic clock, so that delays on the link do not change rates.
-    mono_ms: u64,
-    connections: usize,
-    sessions: usize,
-    received: u64,
-    sent: u64,
-    dropped: u64,
-    queued: u64,
-    outbox: usize,
-    missing: i64,
-    resident_bytes: Option<u64>,
-    owed: BTreeMap<String, Owed>,
-    /// Peers that leave its pings unanswered.
-    silent: Vec<String>,
-    problems: Vec<Problem>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-struct Owed {
-    messages: u64,
-    bytes: u64,
-}
-
 #[derive(Default)]
 pub(super) struct Seen {
     next_query_ms: u64,
     is_asking: bool,
     arrived_ms: Option<u64>,
-    figures: Option<Figures>,
-    rates: Option<Value>,
+    figures: Option<NodeMetrics>,
+    rates: Option<NodeRates>,
 }
 
 impl NodeBackend {
-    pub(in crate::http) async fn all_nodes(&self) -> Value {
+    pub(in crate::http) async fn all_nodes(&self) -> NodeList {
         let names = self.node_names().await;
         self.refresh_figures(&names).await;
         let status = self.cluster.running().map(|cluster| cluster.status());
@@ -86,22 +57,22 @@ impl NodeBackend {
             }
         };
         links.retain(|[a, b]| !misses(a, b) && !misses(b, a));
-        json!({
-            "cluster": cluster,
-            "node": self.name,
-            "wall_ms": clock::now().wall_ms,
-            "nodes": last.iter().map(node).collect::<Value>(),
-            "links": links,
-            "changes": self.links.queries().changes(),
-        })
+        NodeList {
+            cluster,
+            node: self.name.clone(),
+            wall_ms: clock::now().wall_ms,
+            nodes: last.iter().map(node).collect(),
+            links,
+            changes: self.links.queries().changes(),
+        }
     }
 
-    pub(super) async fn own_figures(&self) -> Option<Figures> {
+    pub(super) async fn own_figures(&self) -> Option<NodeMetrics> {
         let of_shard =
-            self.data_thread.with(|shard, now| Figures::of(shard, now.mono_ms)).await.ok()?;
+            self.data_thread.with(|shard, now| shard_metrics(shard, now.mono_ms)).await.ok()?;
         let mut health = self.health();
         health.problems.truncate(PROBLEMS_SENT_MAX);
-        Some(Figures {
+        Some(NodeMetrics {
             status: health.status,
             version: health.version,
             uptime_s: health.uptime_s,
@@ -146,7 +117,7 @@ impl NodeBackend {
         member: Option<&MemberStatus>,
         silent: &[String],
         seen: &Seen,
-    ) -> Value {
+    ) -> ClusterNode {
         let (now, own) = (clock::now(), *name == self.name);
         let started_ms = now.wall_ms.saturating_sub(self.started.elapsed().as_millis() as u64);
         let away = MemberStatus::away(name.clone(), String::new(), started_ms);
@@ -156,20 +127,20 @@ impl NodeBackend {
             (true, true) => "silent",
             (false, _) => "down",
         };
-        json!({
-            "name": name,
-            "own": own,
-            "state": state,
-            "since_wall_ms": member.since_wall_ms,
-            "linked": member.linked,
-            "via": member.via,
-            "legacy": member.legacy,
-            "transport": member.transport,
-            "rtt_ms": member.rtt_ms,
-            "age_ms": seen.arrived_ms.map(|ms| now.mono_ms.saturating_sub(ms)),
-            "figures": seen.figures,
-            "rates": seen.rates,
-        })
+        ClusterNode {
+            name: name.clone(),
+            own,
+            state: state.to_owned(),
+            since_wall_ms: member.since_wall_ms,
+            linked: member.linked,
+            via: member.via.clone(),
+            legacy: member.legacy,
+            transport: member.transport.into_api(),
+            rtt_ms: member.rtt_ms,
+            age_ms: seen.arrived_ms.map(|ms| now.mono_ms.saturating_sub(ms)),
+            figures: seen.figures.clone(),
+            rates: seen.rates.clone(),
+        }
     }
 }
 
@@ -183,43 +154,41 @@ impl Seen {
         is_due
     }
 
-    fn update(&mut self, figures: Option<Figures>) {
+    fn update(&mut self, figures: Option<NodeMetrics>) {
         self.is_asking = false;
         let Some(figures) = figures else { return };
-        self.rates = self.figures.as_ref().and_then(|before| figures.rates_since(before));
+        self.rates = self.figures.as_ref().and_then(|before| rates(before, &figures));
         (self.figures, self.arrived_ms) = (Some(figures), Some(clock::now().mono_ms));
     }
 }
 
-impl Figures {
-    fn of(shard: &Shard, mono_ms: u64) -> Self {
-        let stats = shard.stats();
-        let backlogs = stats.backlogs.iter().filter(|backlog| backlog.messages > 0);
-        let owed = backlogs
-            .map(|to| (shard.peer_name(to.peer), Owed { messages: to.messages, bytes: to.bytes }));
-        Self {
-            mono_ms,
-            connections: stats.connections,
-            sessions: stats.sessions,
-            received: stats.totals.messages.received.iter().sum(),
-            sent: stats.totals.messages.sent.iter().sum(),
-            dropped: stats.ledger.dropped_all(),
-            queued: stats.queued,
-            outbox: stats.outbox,
-            missing: stats.missing(),
-            owed: owed.collect(),
-            ..Self::default()
-        }
+fn shard_metrics(shard: &Shard, mono_ms: u64) -> NodeMetrics {
+    let stats = shard.stats();
+    let backlogs = stats.backlogs.iter().filter(|backlog| backlog.messages > 0);
+    let owed = backlogs
+        .map(|to| (shard.peer_name(to.peer), Owed { messages: to.messages, bytes: to.bytes }));
+    NodeMetrics {
+        mono_ms,
+        connections: stats.connections,
+        sessions: stats.sessions,
+        received: stats.totals.messages.received.iter().sum(),
+        sent: stats.totals.messages.sent.iter().sum(),
+        dropped: stats.ledger.dropped_all(),
+        queued: stats.queued,
+        outbox: stats.outbox,
+        missing: stats.missing(),
+        owed: owed.collect(),
+        ..NodeMetrics::default()
     }
+}
 
-    /// `None` across a restart.
-    fn rates_since(&self, before: &Self) -> Option<Value> {
-        let ms = self.mono_ms.checked_sub(before.mono_ms).filter(|ms| *ms > 0)?;
-        let rate = |count: u64| (count as f64 * 10_000.0 / ms as f64).round() / 10.0;
-        Some(json!({
-            "received": rate(self.received.checked_sub(before.received)?),
-            "sent": rate(self.sent.checked_sub(before.sent)?),
-            "dropped": rate(self.dropped.saturating_sub(before.dropped)),
-        }))
-    }
+/// `None` across a restart.
+fn rates(before: &NodeMetrics, after: &NodeMetrics) -> Option<NodeRates> {
+    let ms = after.mono_ms.checked_sub(before.mono_ms).filter(|ms| *ms > 0)?;
+    let rate = |count: u64| (count as f64 * 10_000.0 / ms as f64).round() / 10.0;
+    Some(NodeRates {
+        received: rate(after.received.checked_sub(before.received)?),
+        sent: rate(after.sent.checked_sub(before.sent)?),
+        dropped: rate(after.dropped.saturating_sub(before.dropped)),
+    })
 }

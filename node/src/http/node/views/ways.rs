@@ -1,18 +1,20 @@
 //! The ways of messages, joined from the spans of all nodes.
 
+use outpost_api::tracing::{Watch, Way, WayList};
 use outpost_model::TopicFilter;
 use outpost_telemetry::Span;
 use outpost_telemetry::ways::{self, Found, Search};
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::{NodeBackend, Query};
+use crate::http::typed::read;
 
 /// Seconds of a watch. Higher: a forgotten watch keeps all messages off the fast path.
 pub const WATCH_S_MAX: u64 = 3_600;
 
 impl NodeBackend {
-    pub(super) async fn ways(&self, search: Search) -> Value {
+    pub(super) async fn ways(&self, search: Search) -> WayList {
         let limit = search.limit;
         let (answers, mut unanswered) = self.ask_all(&Query::Search(search)).await;
         let ids = ways::newest(found(&answers), limit).into_iter().map(|(id, _)| id).collect();
@@ -21,10 +23,10 @@ impl NodeBackend {
         unanswered.extend(missing);
         let watch = self.data_thread.with(|shard, now| {
             let (filter, left_ms) = shard.watch(now.mono_ms)?;
-            Some(json!({ "topic": filter.as_str(), "left_s": left_ms.div_ceil(1_000) }))
+            Some(Watch { topic: filter.as_str().to_owned(), left_s: left_ms.div_ceil(1_000) })
         });
         let watch = watch.await.unwrap_or_default();
-        json!({ "ways": joined(&answers), "watch": watch, "unanswered": unanswered })
+        WayList { ways: joined(&answers), watch, unanswered }
     }
 
     pub(super) async fn start_watch(&self, topic: String, for_s: u64) -> Option<Value> {
@@ -41,10 +43,10 @@ fn found(answers: &[(String, Value)]) -> impl Iterator<Item = Found> {
     answers.iter().flat_map(|(_, found)| Vec::<Found>::deserialize(found).unwrap_or_default())
 }
 
-fn joined(answers: &[(String, Value)]) -> Vec<Value> {
+fn joined(answers: &[(String, Value)]) -> Vec<Way> {
     let spans = answers.iter().flat_map(|(node, spans)| {
         let spans = spans.as_array().into_iter().flatten();
         spans.filter_map(move |span| Some((node.as_str(), Span::deserialize(span).ok()?)))
     });
-    ways::join(spans.collect())
+    ways::join(spans.collect()).iter().map(read).collect()
 }

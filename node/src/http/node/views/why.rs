@@ -7,66 +7,68 @@ use std::net::{IpAddr, SocketAddr};
 use outpost_actors::ports::{Action, Gate, Identity};
 use outpost_actors::reserved::{DYNSEC_REQUESTS, refusal, shadow_refusal};
 use outpost_actors::shard::{Login, Source};
+use outpost_api::why::{ClientExplanation, ClientLogin, Explanation};
 use outpost_model::topic::check_name;
 use outpost_model::{NodeId, TopicFilter};
-use serde_json::{Value, json};
 
 use super::{NodeBackend, Query};
-use crate::http::AdminError;
+use crate::http::typed::read;
+use crate::http::{AdminError, IntoApi};
 use crate::mqtt::data_thread::Unavailable;
 
 /// Rules listed for one client.
 const RULES_SHOWN_MAX: usize = 100;
-
-const ACTIONS: [(&str, Action); 2] =
-    [("publish", Action::Publish), ("subscribe", Action::Subscribe)];
 
 impl NodeBackend {
     pub(in crate::http::node) async fn why(
         &self,
         name: String,
         topic: Option<String>,
-    ) -> Result<Value, AdminError> {
+    ) -> Result<Explanation, AdminError> {
         let unavailable = |error: Unavailable| AdminError::Unavailable(error.to_string());
         let client = self.why_client(&name, topic.as_deref()).await.map_err(unavailable)?;
-        let whole = client["whole_topic"].as_str().map(str::to_owned);
-        let asked = whole.or(topic).unwrap_or_else(|| name.clone());
-        let mut answer = json!({ "name": name, "client": client });
+        let asked = client.whole_topic.clone().or(topic).unwrap_or_else(|| name.clone());
+        let mut answer = Explanation { name: name.clone(), client, ..Explanation::default() };
         let thread = &self.data_thread;
         if let Some(ip) = address_in(&name) {
             let found = thread.with(move |shard, now| shard.why_source(Source::Address(ip), now));
-            answer["address"] = json!(found.await.map_err(unavailable)?);
+            answer.address = Some(found.await.map_err(unavailable)?.into_api());
         }
         let found = thread.with(move |shard, now| shard.why_source(Source::User(&name), now));
-        answer["user"] = json!(found.await.map_err(unavailable)?);
+        answer.user = found.await.map_err(unavailable)?.into_api();
         if check_name(&asked).is_ok() {
             let of = asked.clone();
             let found = thread.with(move |shard, now| shard.why_topic(&of, now));
-            answer["topic"] = json!(found.await.map_err(unavailable)?);
-            answer["topic"]["name"] = json!(asked);
-            self.add_paths(&mut answer["topic"]).await;
+            let topic = answer.topic.insert(found.await.map_err(unavailable)?.into_api());
+            topic.name = asked;
+            self.add_paths(topic).await;
         }
         Ok(answer)
     }
 
-    /// What this node knows about a client id. `login` is null when the node has not seen the client lately.
+    /// What this node knows about a client id. `login` is `None` when the node has not seen the client lately.
     pub(super) async fn own_why(
         &self,
         client_id: &str,
         topic: Option<&str>,
-    ) -> Result<Value, Unavailable> {
+    ) -> Result<ClientExplanation, Unavailable> {
         let id = client_id.to_owned();
         let found = self.data_thread.with(move |shard, now| {
             (shard.login_of(&id), shard.client(&id, now), shard.refusals_about(&id))
         });
         let (login, session, recent) = found.await?;
-        let mut client = json!({ "session": session, "recent": recent, "topic": topic });
+        let mut client = ClientExplanation {
+            session: session.into_api(),
+            recent: recent.into_api(),
+            topic: topic.map(str::to_owned),
+            ..ClientExplanation::default()
+        };
         if let Some(login) = login {
-            client["login"] = json!({
-                "node": self.name,
-                "user": login.identity.user.as_deref(),
-                "roles": self.admin.gate.roles_of(&login.identity),
-                "ended_wall_ms": login.ended_wall_ms,
+            client.login = Some(ClientLogin {
+                node: self.name.clone(),
+                user: login.identity.user.as_deref().map(str::to_owned),
+                roles: self.admin.gate.roles_of(&login.identity),
+                ended_wall_ms: login.ended_wall_ms,
             });
             self.judge(&mut client, &login, topic, "");
         }
@@ -74,40 +76,48 @@ impl NodeBackend {
     }
 
     /// The answer of the node with the newest login of a client id.
-    async fn why_client(&self, client_id: &str, topic: Option<&str>) -> Result<Value, Unavailable> {
+    async fn why_client(
+        &self,
+        client_id: &str,
+        topic: Option<&str>,
+    ) -> Result<ClientExplanation, Unavailable> {
         let mut client = self.own_why(client_id, topic).await?;
-        if client["session"]["connection"].is_object() {
+        if is_connected(&client) {
             return Ok(client);
         }
         let mut peers = self.node_names().await;
         peers.remove(&self.name);
         let query = Query::Why { client_id: client_id.to_owned(), topic: topic.map(str::to_owned) };
         let (answers, unanswered) = self.ask_each(peers, &query).await;
-        for (node, mut theirs) in answers {
-            if theirs.is_object() && rank(&theirs) > rank(&client) {
-                theirs["node"] = node.into();
+        for (node, theirs) in answers {
+            let theirs = ClientExplanation { node: Some(node), ..read(&theirs) };
+            if rank(&theirs) > rank(&client) {
                 client = theirs;
             }
         }
         let id = client_id.to_owned();
         let place = self.data_thread.with(move |shard, _| shard.node_of(&id)).await?;
         let silent = unanswered.iter().find(|name| Some(NodeId::from_name(name)) == place);
-        if let Some(node) = silent.filter(|_| !client["session"]["connection"].is_object()) {
-            client = json!({ "session": null, "recent": client["recent"], "topic": topic });
-            client["node"] = json!(node);
+        if let Some(node) = silent.filter(|_| !is_connected(&client)) {
             let reason = format!("the client was last at node {node}, which does not answer");
-            for (key, _) in ACTIONS.iter().filter(|_| topic.is_some()) {
-                client[key] = format!("no verdict: {reason}").into();
+            client = ClientExplanation {
+                recent: client.recent,
+                topic: topic.map(str::to_owned),
+                node: Some(node.clone()),
+                ..ClientExplanation::default()
+            };
+            if topic.is_some() {
+                set_verdicts(&mut client, |_| format!("no verdict: {reason}"));
             }
-        } else if let Some(topic) = topic.filter(|_| client["login"].is_null()) {
+        } else if let Some(topic) = topic.filter(|_| client.login.is_none()) {
             self.judge_without_login(&mut client, client_id, topic);
         }
-        client["unanswered"] = json!(unanswered);
+        client.unanswered = Some(unanswered);
         Ok(client)
     }
 
     /// Judges an account of this name and says so. Other names get only a verdict that holds for every login.
-    fn judge_without_login(&self, client: &mut Value, name: &str, topic: &str) {
+    fn judge_without_login(&self, client: &mut ClientExplanation, name: &str, topic: &str) {
         let gate = &self.admin.gate;
         let unknown = |identity| Login { identity, is_bridge: false, ended_wall_ms: None };
         if let Some(identity) = gate.identity_of_account(name) {
@@ -116,40 +126,44 @@ impl NodeBackend {
             return self.judge(client, &unknown(identity), Some(topic), &assumed);
         }
         let anybody = unknown(Identity { client_id: name.into(), user: None, roles: Vec::new() });
-        for (key, action) in ACTIONS {
+        set_verdicts(client, |action| {
             let is_same_for_all = gate.allows_all()
                 || !topic.starts_with(DYNSEC_REQUESTS)
                     && self.reserved(&anybody, action, topic).is_some();
-            client[key] = if is_same_for_all {
-                self.verdict(&anybody, action, topic).into()
+            if is_same_for_all {
+                self.verdict(&anybody, action, topic)
             } else {
                 let advice = "ask again when the client has connected";
-                format!("no verdict: no recent login had the client id {name:?}; {advice}").into()
-            };
-        }
+                format!("no verdict: no recent login had the client id {name:?}; {advice}")
+            }
+        });
     }
 
     /// Adds the rules about a login, and the verdicts on a topic. Each verdict ends with `remark`.
-    fn judge(&self, client: &mut Value, login: &Login, topic: Option<&str>, remark: &str) {
+    fn judge(
+        &self,
+        client: &mut ClientExplanation,
+        login: &Login,
+        topic: Option<&str>,
+        remark: &str,
+    ) {
         let (gate, who) = (&self.admin.gate, &login.identity);
-        client["rules"] = json!(gate.rules_about(who, RULES_SHOWN_MAX));
+        client.rules = Some(gate.rules_about(who, RULES_SHOWN_MAX));
         let Some(topic) = topic else { return };
         let whole = gate.mount_point(who).and_then(|mount| below_mount_point(&mount, topic));
         let mut remark = remark.to_owned();
         if let Some(whole) = &whole {
             remark = format!(", as {whole:?} below its mount point{remark}");
-            client["whole_topic"] = json!(whole);
+            client.whole_topic = Some(whole.clone());
         }
         let topic = whole.as_deref().unwrap_or(topic);
-        for (key, action) in ACTIONS {
-            client[key] = (self.verdict(login, action, topic) + &remark).into();
-        }
+        set_verdicts(client, |action| self.verdict(login, action, topic) + &remark);
         // The SUBACK does not show that the rules withhold messages.
         if gate.allows(who, Action::Subscribe, topic)
             && !gate.allows(who, Action::Receive, topic)
             && check_name(topic).is_ok()
         {
-            client["receive"] = (gate.explain(who, Action::Receive, topic) + &remark).into();
+            client.receive = Some(gate.explain(who, Action::Receive, topic) + &remark);
         }
     }
 
@@ -185,13 +199,22 @@ impl NodeBackend {
 }
 
 /// Orders the answers of nodes: a connection, a persistent session, then the latest ended session or refusal.
-fn rank(client: &Value) -> (bool, bool, Option<u64>, Option<u64>) {
+fn rank(client: &ClientExplanation) -> (bool, bool, Option<u64>, Option<u64>) {
     (
-        client["session"]["connection"].is_object(),
-        client["session"].is_object(),
-        client["login"]["ended_wall_ms"].as_u64(),
-        client["recent"][0]["wall_ms"].as_u64(),
+        is_connected(client),
+        client.session.is_some(),
+        client.login.as_ref().and_then(|login| login.ended_wall_ms),
+        client.recent.first().map(|refusal| refusal.wall_ms),
     )
+}
+
+fn is_connected(client: &ClientExplanation) -> bool {
+    client.session.as_ref().is_some_and(|session| session.client.connection.is_some())
+}
+
+fn set_verdicts(client: &mut ClientExplanation, verdict: impl Fn(Action) -> String) {
+    client.publish = Some(verdict(Action::Publish));
+    client.subscribe = Some(verdict(Action::Subscribe));
 }
 
 /// The whole topic or filter for one as the client writes it. `None`: it is whole already.
