@@ -7,7 +7,7 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::within;
+use super::{api_document, within};
 
 pub async fn get(server: SocketAddr, path: &str) -> (u16, Value) {
     ask(server, "GET", path, "").await
@@ -48,7 +48,7 @@ impl Answer {
     }
 }
 
-/// One request. Each line of `headers` ends with CRLF.
+/// One request. Each line of `headers` ends with CRLF. An answer in JSON has to fit the OpenAPI document.
 pub async fn exchange(
     server: SocketAddr,
     method: &str,
@@ -78,6 +78,11 @@ pub async fn exchange(
         "chunks are not understood here"
     );
     let body = serde_json::from_str(body).unwrap_or_else(|_| Value::String(body.to_owned()));
+    if body.is_object()
+        && let Err(mistake) = api_document::check(method, path, status, &body)
+    {
+        panic!("{method} {path}: {mistake}; see core/api");
+    }
     Answer { status, head: head.to_owned(), body }
 }
 

@@ -1,6 +1,7 @@
 //! Helpers of the tests: nodes, clients, processes, and waiting for conditions.
 
 pub mod api;
+pub mod api_document;
 pub mod browser;
 pub mod burst;
 pub mod client;

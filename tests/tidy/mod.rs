@@ -8,6 +8,7 @@ use std::process::Command;
 mod install;
 mod limits;
 mod modules;
+mod openapi;
 mod reference;
 mod routes;
 mod walks;

@@ -10,10 +10,12 @@ routes! {
     SignIn = POST "/api/v1/session" {
         body: Credentials,
         answer: Caller,
+        public: true,
     }
     /// Signs out.
     SignOut = DELETE "/api/v1/session" {
         answer: SignedOut,
+        public: true,
     }
     /// Makes a code that signs in once, with the role of the caller's token.
     CreateLink = POST "/api/v1/session/link" {

@@ -9,6 +9,7 @@ routes! {
         answer: AnyFile,
         other: [304 => Nothing],
         tolerant: true,
+        public: true,
     }
     /// Returns a file of the console.
     GetConsoleFile = GET "/console/{file:.*}" {
@@ -16,6 +17,7 @@ routes! {
         other: [304 => Nothing],
         errors: [404],
         tolerant: true,
+        public: true,
     }
     /// Streams the state of all nodes. The answer does not end.
     /// The event `history` comes once. The event `state` comes every second, with the answer of `/api/v1/cluster/nodes`.

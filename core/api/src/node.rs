@@ -15,11 +15,13 @@ routes! {
         answer: HealthAnswer,
         status: [200, 503],
         tolerant: true,
+        public: true,
     }
     /// Checks the health of the node, by the status alone.
     CheckHealth = HEAD "/healthz" {
         status: [200, 503],
         tolerant: true,
+        public: true,
     }
     /// Shows all metrics in the text format of Prometheus.
     GetMetrics = GET "/metrics" {
@@ -48,6 +50,7 @@ routes! {
         answer: Value,
         other: [304 => Nothing],
         tolerant: true,
+        public: true,
     }
 }
 

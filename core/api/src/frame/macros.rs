@@ -13,6 +13,7 @@
 /// | `other` | statuses with another content | |
 /// | `errors` | statuses of errors beyond [`crate::COMMON_ERRORS`] | |
 /// | `tolerant` | see [`crate::Operation::tolerant`] | false |
+/// | `public` | the route needs no credentials | false |
 macro_rules! routes {
     ($title:literal; $(
         $(#[doc = $doc:literal])+
@@ -26,6 +27,7 @@ macro_rules! routes {
             $(other: [$($other_status:literal => $other:ty),+],)?
             $(errors: $errors:expr,)?
             $(tolerant: $tolerant:literal,)?
+            $(public: $public:literal,)?
         }
     )+) => {
         $(
@@ -56,6 +58,7 @@ macro_rules! routes {
                         status: &first_value!($($status,)? [200],),
                         other: &[$($(($other_status, $crate::openapi::Media::of::<$other>())),+)?],
                         errors: &first_value!($($errors,)? [],),
+                        public: first_value!($($public,)? false,),
                     },
                 };
             }

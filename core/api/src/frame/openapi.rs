@@ -26,6 +26,7 @@ pub struct Details {
     pub status: &'static [u16],
     pub other: &'static [(u16, Media)],
     pub errors: &'static [u16],
+    pub public: bool,
 }
 
 /// A [`Content`] as data.
@@ -59,7 +60,8 @@ pub fn document() -> Value {
         }
     }
     let mut tags: Vec<_> = crate::groups().map(|group| json!({ "name": group.title })).collect();
-    tags.dedup();
+    let mut seen = std::collections::BTreeSet::new();
+    tags.retain(|tag| seen.insert(tag.to_string()));
     json!({
         "openapi": "3.1.0",
         "info": {
@@ -152,6 +154,9 @@ fn describe(group: &Group, operation: &Operation, schemas: &mut Schemas) -> Valu
         "summary": lines[0],
         "responses": responses,
     });
+    if details.public {
+        described["security"] = json!([{}, { "bearer": [] }, { "basic": [] }]);
+    }
     if lines.len() > 1 {
         described["description"] = lines[1..].join("\n").trim().into();
     }

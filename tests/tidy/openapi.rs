@@ -1,0 +1,86 @@
+//! `docs/openapi.json` matches the types of `core/api`, and those match the table of policies.
+
+use std::collections::BTreeSet;
+
+use outpost_node::POLICIES;
+
+use super::Broken;
+use super::reference::golden;
+use crate::support::api_document::{DOCUMENT, described, operations, resolved};
+
+/// Parameters that show that a route pages.
+const PAGE_PARAMETERS: [&str; 10] = [
+    "after",
+    "after_thing",
+    "before",
+    "cursor",
+    "maxResults",
+    "nextToken",
+    "offset",
+    "page",
+    "pageSize",
+    "page_size",
+];
+
+/// Released routes that page in another way. Do not add to this list.
+const OTHER_PAGING: [&str; 12] = [
+    "/api/things/shadow/ListNamedShadowsForThing/{thing}",
+    "/api/v1/audit",
+    "/api/v1/client/queue/messages",
+    "/api/v1/clients",
+    "/api/v1/lwm2m",
+    "/api/v1/shadows",
+    "/api/v1/sinks/{name}/dead",
+    "/api/v1/trace",
+    "/jobs",
+    "/jobs/{job}/things",
+    "/retainedMessage",
+    "/things/{thing}/jobs",
+];
+
+#[test]
+fn the_document_is_generated_from_the_types() {
+    golden("docs/openapi.json", &format!("{:#}\n", *DOCUMENT));
+}
+
+#[test]
+fn every_route_is_in_the_document() {
+    let mut broken = Broken::default();
+    let mut routes: Vec<_> = operations().collect();
+    for policy in POLICIES.iter() {
+        let (method, path) = (policy.method, policy.path);
+        match routes.iter().position(|it| it.method == method && it.path == path) {
+            None => broken.add(format!("{method} {path} has a policy, and no type in core/api")),
+            Some(index) if routes.remove(index).details.public != policy.role.is_none() => {
+                broken.add(format!("{method} {path}: `public` differs from the policy"));
+            }
+            Some(_) => {}
+        }
+    }
+    for route in routes {
+        broken.add(format!("{} {} has two types, or no policy", route.method, route.path));
+    }
+    let mut names = BTreeSet::new();
+    for name in operations().map(|it| it.details.name).filter(|name| !names.insert(*name)) {
+        broken.add(format!("two routes have the name {name}"));
+    }
+    broken.finish("each route has one entry in core/api");
+}
+
+#[test]
+fn new_routes_page_in_one_way() {
+    let mut broken = Broken::default();
+    for route in operations().filter(|it| it.method == "GET" && !OTHER_PAGING.contains(&it.path)) {
+        let parameters = (route.parameters)();
+        if !parameters.iter().any(|name| PAGE_PARAMETERS.contains(name)) {
+            continue;
+        }
+        let answer = &described(route)["responses"]["200"]["content"]["application/json"];
+        let next = &resolved(&answer["schema"])["properties"]["next"];
+        let has_both = parameters.contains(&"after") && parameters.contains(&"limit");
+        if !has_both || next["type"] != serde_json::json!(["string", "null"]) {
+            broken.add(format!("{} pages in a way of its own", route.path));
+        }
+    }
+    broken.finish("a route pages with `after`, `limit` and `next`; see outpost_api::Paging");
+}
