@@ -15,7 +15,6 @@ use bytes::Bytes;
 use outpost_membership::wire::{self, DUPLICATE, Header, PROCESS};
 use quinn::crypto::rustls::HandshakeData;
 use quinn::{Connection, ConnectionError};
-use serde::Serialize;
 
 use crate::cluster::Context;
 use crate::links::wall_ms;
@@ -37,7 +36,7 @@ const PROBE_AGAIN: Duration = Duration::from_millis(200);
 const ANSWERS: u64 = 2;
 
 /// Two live nodes with one name.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DuplicateIdentity {
     pub name: String,
     /// Address of the linked node, if known.

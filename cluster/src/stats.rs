@@ -6,7 +6,6 @@ use std::sync::{Mutex, PoisonError};
 
 use outpost_membership::Lane;
 use outpost_model::{Meter, Observe};
-use serde::Serialize;
 
 use crate::duplicate_identity::DuplicateIdentity;
 use crate::usage::{Transport, Usage};
@@ -92,7 +91,7 @@ pub(crate) struct ClusterCounters {
 }
 
 /// The cluster as seen from this node.
-#[derive(Debug, Clone, PartialEq, Serialize)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct ClusterStatus {
     pub cluster: String,
     pub name: String,
@@ -111,16 +110,14 @@ pub struct ClusterStatus {
     /// The links of the cluster that occur in routes known here, by the names of their ends.
     pub links: Vec<[String; 2]>,
     /// Names used by two live nodes.
-    #[serde(rename = "twins")]
     pub duplicates: Vec<DuplicateIdentity>,
     /// Connections refused here because of a duplicate name.
-    #[serde(rename = "refused_twins")]
     pub refused_duplicates: u64,
     /// Counters since the start.
     pub counters: CounterStatus,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SeedStatus {
     /// `host:port`, as configured.
     pub seed: String,
@@ -157,7 +154,7 @@ impl Observe for RelayStatus {
 }
 
 /// One other node.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct MemberStatus {
     pub name: String,
     /// Its id, in hex.
@@ -193,7 +190,7 @@ pub struct MemberStatus {
 }
 
 /// One lane of one peer.
-#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct LaneStatus {
     /// `control`, `events`, `sync` or `express`.
     pub lane: &'static str,
@@ -207,7 +204,7 @@ pub struct LaneStatus {
 }
 
 /// Counters of the whole node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct CounterStatus {
     /// Connections refused for a certificate of another cluster or an invalid one.
     pub refused_handshakes: u64,

@@ -33,7 +33,7 @@ impl Transport {
 }
 
 /// IP bytes since this node started, with headers, acknowledgements and retransmissions.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Usage {
     pub bytes_out: u64,
     pub bytes_in: u64,
@@ -42,7 +42,7 @@ pub struct Usage {
 }
 
 /// IP bytes of one day in UTC.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DayUsage {
     /// Midnight, in milliseconds since 1970.
     pub start_wall_ms: u64,

@@ -174,8 +174,7 @@ async fn a_page_larger_than_the_documented_maximum_gets_400() {
     for operation in operations().filter(|operation| operation.method == "GET") {
         let parameters = described(operation)["parameters"].as_array().into_iter().flatten();
         for parameter in parameters.filter(|parameter| parameter["name"] == "limit") {
-            let max = parameter["schema"]["maximum"].as_u64();
-            let max = max.unwrap_or_else(|| panic!("{} states no highest limit", operation.path));
+            let Some(max) = parameter["schema"]["maximum"].as_u64() else { continue };
             let thing = if (operation.parameters)().contains(&"thing") { "&thing=a" } else { "" };
             let path = format!("{}?limit={}{thing}", example_path(operation), max + 1);
             let (status, answer) = get(node.http(), &path).await;

@@ -3,7 +3,6 @@
 use bytestring::ByteString;
 use outpost_model::Now;
 use outpost_mqtt::packet::{Connack, Disconnect, Packet, ReasonCode, Version};
-use serde::Serialize;
 
 use crate::shard::bridge::Kind;
 use crate::shard::connection::slot::Phase;
@@ -23,7 +22,7 @@ pub const DRAIN_RATE_MAX: u32 = 10 * MOVED_AT_ONCE_MAX as u32;
 pub const REFERENCE_BYTES_MAX: usize = 1_024;
 
 /// Another server for clients.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Redirect {
     /// The server reference: `host` or `host:port`, several separated by spaces.
     pub to: String,
@@ -72,7 +71,7 @@ pub(crate) struct Redirecting {
 }
 
 /// The redirection of all clients, as the HTTP interface shows it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RedirectInfo {
     /// The other server; absent: clients are served here, or drained without a server reference.
     pub redirect: Option<Redirect>,

@@ -5,7 +5,6 @@ use std::num::NonZeroU32;
 
 use outpost_model::Now;
 use outpost_mqtt::packet::{ReasonCode, Version};
-use serde::Serialize;
 
 use crate::ledger::DropReason;
 use crate::shard::Shard;
@@ -41,7 +40,7 @@ pub struct ClientFilter {
 }
 
 /// A page of clients, in no particular order.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone)]
 pub struct ClientPage {
     pub clients: Vec<ClientInfo>,
     /// The `after` of the next page, which may be empty.
@@ -49,7 +48,7 @@ pub struct ClientPage {
 }
 
 /// The connection of a client, with counters since its start.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone)]
 pub struct LinkInfo {
     pub address: String,
     pub listener: String,
@@ -74,7 +73,7 @@ pub struct LinkInfo {
     pub publishes_sent: [u64; 3],
 }
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone)]
 pub struct ClientInfo {
     pub client_id: String,
     /// Authenticated user name.
@@ -96,7 +95,7 @@ pub struct ClientInfo {
     pub dropped: BTreeMap<&'static str, u64>,
 }
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone)]
 pub struct SubscriptionInfo {
     /// Topic filter as the client wrote it.
     pub filter: String,
@@ -107,9 +106,8 @@ pub struct SubscriptionInfo {
     pub id: Option<u32>,
 }
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone)]
 pub struct ClientDetail {
-    #[serde(flatten)]
     pub info: ClientInfo,
     /// The first [`SUBSCRIPTIONS_SHOWN_MAX`] subscriptions.
     pub filters: Vec<SubscriptionInfo>,
@@ -121,7 +119,7 @@ pub struct ClientDetail {
     pub recent: Vec<Refusal>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Kicked {
     pub disconnected: bool,
     pub session_ended: bool,

@@ -5,7 +5,6 @@ use outpost_model::Now;
 use outpost_mqtt::packet::ReasonCode;
 use outpost_mqtt::window::{Delivery, HOT_MAX, Outbound};
 use outpost_store::Space;
-use serde::Serialize;
 
 use crate::ledger::DropReason;
 use crate::shard::clocks::Clocks;
@@ -22,7 +21,7 @@ pub const QUEUE_PAGE_BYTES_MAX: usize = 1024 * 1024;
 /// Deliveries dropped by one request. Lower: a long queue takes more requests; higher: one turn of the shard takes longer.
 pub const DRAIN_AT_ONCE_MAX: usize = 512;
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone)]
 pub struct QueueInfo {
     /// Queued QoS 1 and 2 deliveries.
     pub queued: u32,
@@ -35,14 +34,12 @@ pub struct QueueInfo {
     /// Deliveries in memory, in flight or waiting. Others are on disk only.
     pub in_memory: usize,
     /// Sequence number of the next delivery. Numbers count up for the life of the session.
-    #[serde(rename = "next_place")]
     pub next_seq: u64,
 }
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone)]
 pub struct QueuedMessage {
     /// Sequence number in the session.
-    #[serde(rename = "place")]
     pub seq: u64,
     /// `waiting`, `in_flight` or `on_disk`.
     pub state: &'static str,
@@ -51,25 +48,22 @@ pub struct QueuedMessage {
     pub retain: bool,
     /// Time of acceptance by this node, milliseconds since 1970.
     pub accepted_wall_ms: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_in_s: Option<u32>,
     /// A UTF-8 payload.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub payload: Option<String>,
     /// Any other payload, in hexadecimal.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub payload_hex: Option<String>,
 }
 
 /// A page of a queue, in order.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone)]
 pub struct QueuePage {
     pub messages: Vec<QueuedMessage>,
     /// The `after` of the next page.
     pub next: Option<u64>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Drained {
     pub drained: usize,
     /// The `upto` of the next request; absent when no delivery below it can be dropped.

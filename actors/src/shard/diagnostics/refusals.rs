@@ -55,32 +55,23 @@ impl RefusalKind {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
     /// Time, milliseconds since 1970.
     pub wall_ms: u64,
     pub kind: RefusalKind,
     /// Client id; empty before a CONNECT.
-    #[serde(serialize_with = "as_text")]
     pub client_id: ByteString,
     /// User name; for a refused CONNECT the claimed one.
-    #[serde(serialize_with = "as_text", skip_serializing_if = "str::is_empty")]
     pub user: ByteString,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub address: Option<SocketAddr>,
     /// Topic or filter, if the refusal is about one.
-    #[serde(serialize_with = "as_text")]
     pub topic: ByteString,
     /// Name of a reason code or of a [`DropReason`].
     pub reason: Cow<'static, str>,
-    #[serde(skip_serializing_if = "str::is_empty")]
     pub detail: Cow<'static, str>,
     /// Number of equal refusals within the second.
     pub count: u64,
-}
-
-fn as_text<S: serde::Serializer>(text: &ByteString, to: S) -> Result<S::Ok, S::Error> {
-    to.serialize_str(text)
 }
 
 #[derive(Debug, Default)]

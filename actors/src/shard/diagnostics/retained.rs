@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use outpost_model::{Message, Now, TopicFilter};
-use serde::Serialize;
 
 use crate::shard::Shard;
 
@@ -15,7 +14,7 @@ pub const RETAINED_PAGE_MAX: usize = 1_000;
 pub const RETAINED_SCANNED_MAX: usize = 20_000;
 
 /// One retained message, without its payload.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RetainedInfo {
     pub topic: String,
     /// QoS as published.
@@ -23,14 +22,13 @@ pub struct RetainedInfo {
     pub payload_bytes: usize,
     /// Time of acceptance, milliseconds since 1970 by the accepting node.
     pub accepted_wall_ms: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_in_s: Option<u32>,
     /// The accepting node.
     pub node: String,
 }
 
 /// A page of retained messages, in the order of topics.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone)]
 pub struct RetainedPage {
     pub retained: Vec<RetainedInfo>,
     /// The `after` of the next page, which may be empty.

@@ -40,7 +40,7 @@ pub enum TraceTarget {
     Topic(TopicFilter),
 }
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone)]
 pub struct TraceInfo {
     pub id: u64,
     /// The client id or topic filter, with `client` or `topic` before it.

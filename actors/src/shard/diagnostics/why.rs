@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use outpost_model::Now;
 use outpost_model::topic::pattern_matches;
 use outpost_shadow::{RequestKind, parse_topic};
-use serde::Serialize;
 
 use crate::shard::diagnostics::refusals::{Refusal, RefusalKind};
 use crate::shard::routing::channel::Recipient;
@@ -15,21 +14,20 @@ use crate::shard::{ClientInfo, REFUSALS_SHOWN_MAX, RetainedInfo, Shard};
 pub const RECEIVERS_SHOWN_MAX: usize = 200;
 
 /// A recipient of a message published now.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Receiver {
     /// `client`, `group`, `peer`, `service` or `node` (hardware, a program in the node).
     pub kind: &'static str,
     /// Client id, shared filter, or node id of the peer.
     pub name: String,
     /// Highest QoS of a delivery.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub qos: Option<u8>,
     /// Outcome for a message published now.
     pub fate: &'static str,
 }
 
 /// Recipients, retained message and refusals of a topic.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone)]
 pub struct TopicWhy {
     /// The first `RECEIVERS_SHOWN_MAX` recipients.
     pub receivers: Vec<Receiver>,
@@ -47,7 +45,7 @@ pub enum Source<'a> {
 }
 
 /// Sessions and refusals of a [`Source`].
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone)]
 pub struct SourceWhy {
     /// The first `RECEIVERS_SHOWN_MAX` sessions.
     pub clients: Vec<ClientInfo>,

@@ -19,7 +19,6 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 use outpost_model::{NodeId, Now};
 use outpost_store::{ReadError, Space};
-use serde::Serialize;
 
 pub use heir::INHERITED_AT_ONCE_MAX;
 pub use remaining::{Remaining, Wait};
@@ -64,8 +63,7 @@ pub struct Leave {
 }
 
 /// The progress of a drain; see the module.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DrainPhase {
     #[default]
     Serving,

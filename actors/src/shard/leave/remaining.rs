@@ -1,7 +1,6 @@
 //! The data that only a draining node has, and the reasons why its leave does not go on.
 
 use outpost_model::NodeId;
-use serde::Serialize;
 
 use crate::ports::{BRIDGE_CLIENTS, FEED_CLIENTS, is_bound_to_node};
 use crate::shard::Shard;
@@ -15,9 +14,8 @@ use crate::shard::session::slot::SessionSlot;
 const NAMED_CLIENTS_MAX: usize = 10;
 
 /// The progress of a drain, as the HTTP interface shows it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Remaining {
-    #[serde(flatten)]
     pub clients: RedirectInfo,
     pub phase: DrainPhase,
     /// Whether the node leaves the cluster.
@@ -37,7 +35,7 @@ pub struct Remaining {
 }
 
 /// Data on a draining node, or a reason to wait.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Wait {
     /// A word for programs, for example `sessions` or `member`.
     pub kind: &'static str,

@@ -15,8 +15,8 @@ use outpost_api::shadows::{
 use outpost_api::{ErrorAnswer, Page, Paging, to_json};
 use outpost_shadow::{RequestKind, ShadowKey};
 
-use crate::feature::ShadowForm;
 use super::admin::checked_limit;
+use crate::feature::ShadowForm;
 use crate::http::backend::ShadowRequest;
 use crate::http::error::{self, ApiError, Body, BodyMax, ERROR_TYPE, exception, within};
 use crate::http::guard::TopicRules;
