@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use utoipa::ToSchema;
 use utoipa::openapi::{RefOr, Schema};
 
-use super::content::Content;
+use super::content::{AnyFile, Binary, Content, Text};
 use super::operation::{COMMON_ERRORS, Group, Operation};
 use crate::ErrorAnswer;
 
@@ -99,6 +99,15 @@ impl Media {
         let media_type = self.media_type?;
         Some(json!({ media_type: { "schema": (self.schema)(schemas) } }))
     }
+
+    /// Offers the content as bytes too if it is of the kind `T`, which generators of clients do not support here.
+    fn content_or_bytes<T: Content>(self, schemas: &mut Schemas) -> Option<Value> {
+        let mut content = self.content(schemas)?;
+        if self.media_type == T::MEDIA_TYPE {
+            content[Binary::MEDIA_TYPE?] = json!({ "schema": Binary::schema(schemas) });
+        }
+        Some(content)
+    }
 }
 
 impl Schemas {
@@ -164,7 +173,7 @@ fn describe(group: &Group, operation: &Operation, schemas: &mut Schemas) -> Valu
     if !parameters.is_empty() {
         described["parameters"] = parameters.into();
     }
-    if let Some(content) = details.body.content(schemas) {
+    if let Some(content) = details.body.content_or_bytes::<Text>(schemas) {
         described["requestBody"] =
             json!({ "required": !details.body_optional, "content": content });
     }
@@ -216,7 +225,7 @@ fn remove_null(schema: &mut Value) {
 
 fn response(status: u16, media: Media, schemas: &mut Schemas) -> Value {
     let mut response = json!({ "description": meaning(status) });
-    if let Some(content) = media.content(schemas) {
+    if let Some(content) = media.content_or_bytes::<AnyFile>(schemas) {
         response["content"] = content;
     }
     response
