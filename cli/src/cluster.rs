@@ -123,14 +123,6 @@ pub(crate) fn fetch(api: &Api) -> Result<(ClusterStatus, Value), Failure> {
     Ok((reply.read()?, reply.json))
 }
 
-pub(crate) fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or("–")
-}
-
-pub(crate) fn list(value: &Value) -> impl Iterator<Item = &Value> {
-    value.as_array().into_iter().flatten()
-}
-
 fn table(status: &ClusterStatus, paint: Paint) -> String {
     let ClusterStatus { cluster, name, members, .. } = status;
     let mut out = match &status.address {

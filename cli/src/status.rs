@@ -7,6 +7,7 @@ use std::fmt::Write;
 use clap::Args;
 use outpost_api::Route;
 use outpost_api::cluster::ClusterStatus;
+use outpost_api::features::rules::{ListRules, RuleStatus};
 use outpost_api::node::{GetHealth, GetStats, Health};
 use serde_json::{Value, json};
 
@@ -56,7 +57,7 @@ pub struct Snapshot {
     health: Health,
     stats: Value,
     cluster: ClusterStatus,
-    rules: Value,
+    rules: Vec<RuleStatus>,
     /// The health and the cluster for `--json`.
     as_sent: [Value; 2],
 }
@@ -66,7 +67,7 @@ impl Snapshot {
         let stats = api.fetch(GetStats::call())?.json;
         let health = api.attempt(GetHealth::call())?.json;
         // A node whose rules do not answer still has a status.
-        let rules = api.get("/api/v1/rules").unwrap_or_default();
+        let rules = api.call(ListRules::call()).unwrap_or_default().rules;
         let (cluster, cluster_json) = cluster::fetch(api)?;
         Ok(Self { health: read(&health)?, stats, cluster, rules, as_sent: [health, cluster_json] })
     }

@@ -13,7 +13,6 @@ use serde_json::{Value, json};
 
 use super::machine::{LOCK, nearest_existing};
 use super::{Installation, or_ok};
-use crate::cluster::list;
 use crate::finding::Finding;
 use crate::local::shell_word;
 use crate::service_user;
@@ -147,7 +146,7 @@ fn collect_paths(
             Kind::Path => found.extend(value.as_str().map(|path| (key, path.into()))),
             Kind::Section(inner) => collect_paths(value, &inner(), &format!("{key}."), found),
             Kind::Entries(inner) => {
-                for (index, entry) in list(value).enumerate() {
+                for (index, entry) in value.as_array().into_iter().flatten().enumerate() {
                     collect_paths(entry, &inner(), &format!("{key}[{index}]."), found);
                 }
             }

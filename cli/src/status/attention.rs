@@ -2,7 +2,6 @@
 
 use super::Snapshot;
 use crate::cluster::path::{path, waiting};
-use crate::cluster::{list, text};
 use crate::finding::{Finding, Level, size};
 
 /// Below this the store soon refuses messages: twice the default of `limits.disk_reserve_bytes`.
@@ -100,9 +99,9 @@ impl Snapshot {
 
     /// The node reports a problem instead if a rule's node is forgotten, or serves the whole cluster.
     fn rules(&self) -> impl Iterator<Item = Finding> {
-        list(&self.rules["rules"]).filter_map(|rule| {
-            let part = format!("rule {}", text(&rule["name"]));
-            let absent: Vec<_> = list(&rule["absent_nodes"]).map(text).collect();
+        self.rules.iter().filter_map(|rule| {
+            let part = format!("rule {}", rule.name);
+            let absent = &rule.absent_nodes;
             let is_news = !absent.is_empty() && !self.has_problem(&part);
             let state = format!("{part}: its node {} is not reachable", absent.join(", "));
             let remedy = "if the node is gone for good: outpost rule set NAME --on NODE";
