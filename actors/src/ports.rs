@@ -221,6 +221,11 @@ pub trait Gate: Send + Sync + fmt::Debug {
         false
     }
 
+    /// Whether a client may connect with a will that it may not publish. The will is checked again when it is due.
+    fn admits_forbidden_wills(&self) -> bool {
+        false
+    }
+
     /// Whether [`Gate::allows`] permits everything and no client has a mount point, so that messages need no check.
     fn allows_all(&self) -> bool {
         false

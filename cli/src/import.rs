@@ -175,6 +175,10 @@ impl Files for Disk {
         Ok(bytes)
     }
 
+    fn is_same(&self, a: &Path, b: &Path) -> bool {
+        a.canonicalize().ok() == b.canonicalize().ok()
+    }
+
     fn list(&self, folder: &Path) -> Result<Vec<String>, String> {
         let name =
             |entry: io::Result<fs::DirEntry>| Ok(entry?.file_name().to_string_lossy().into_owned());

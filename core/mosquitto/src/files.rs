@@ -17,6 +17,10 @@ pub trait Files {
     fn read(&self, file: &Path) -> Result<Vec<u8>, String>;
     /// The names in a folder.
     fn list(&self, folder: &Path) -> Result<Vec<String>, String>;
+    /// Whether two paths lead to one file or folder.
+    fn is_same(&self, a: &Path, b: &Path) -> bool {
+        a == b
+    }
 }
 
 /// Files by their paths, for tests and fuzzing.
@@ -40,6 +44,9 @@ impl Files for MemoryFiles {
 
 /// Last parts of a path that are tried beside the configuration. Higher: more look-ups for each missing file.
 const TAIL_PARTS_MAX: usize = 8;
+
+/// The folder of an installed Mosquitto, whose paths are those of this machine.
+const INSTALLED: &str = "/etc/mosquitto";
 
 pub(crate) struct Reader<'a> {
     files: &'a dyn Files,
@@ -70,7 +77,23 @@ impl<'a> Reader<'a> {
 
     /// The place of a file or folder that the import cannot do without.
     pub fn required(&mut self, line: &Line) -> Option<PathBuf> {
-        self.find(line).map_err(|tried| self.note_missing(Kind::Refused, line, &tried)).ok()
+        let path =
+            self.find(line).map_err(|tried| self.note_missing(Kind::Refused, line, &tried)).ok()?;
+        let Some(other) = self.rival(&line.value, &path) else { return Some(path) };
+        let (written, other) = (&line.value, other.display());
+        let advice = format!(
+            "this path exists here, and so does {other} beside the configuration; choose with --map {written}={other} or --map {written}={written}"
+        );
+        self.notes.add(Kind::Refused, &line.at, advice);
+        None
+    }
+
+    /// A second candidate for an absolute path. A copy from another machine must not get the includes and users of this one.
+    fn rival(&self, written: &str, found: &Path) -> Option<PathBuf> {
+        let is_certain = self.folder == Path::new(INSTALLED)
+            || Path::new(written).is_relative()
+            || self.mapped(written).is_some();
+        self.guess(written).filter(|other| !is_certain && !self.files.is_same(other, found))
     }
 
     /// The place of a certificate or key, which the node reads where it is.

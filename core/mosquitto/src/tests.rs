@@ -186,6 +186,23 @@ fn paths_of_a_container_are_found_beside_the_configuration_or_by_a_map() {
 }
 
 #[test]
+fn a_copy_from_another_machine_never_gets_the_includes_of_this_one() {
+    let files = in_memory(&[
+        ("mosquitto.conf", "include_dir /etc/mosquitto/conf.d"),
+        ("conf.d/site.conf", "listener 1\nallow_anonymous true"),
+        ("/etc/mosquitto/conf.d/README", ""),
+    ]);
+    let notes = import(Path::new(MAIN), &Host::default(), &files).expect_err("two folders fit");
+    assert!(listing(&notes).contains("--map /etc/mosquitto/conf.d=/srv/mq/config/conf.d"));
+    let host =
+        Host { moved: vec![("/etc/mosquitto".into(), "/srv/mq/config".into())], ..Host::default() };
+    assert_eq!(
+        import(Path::new(MAIN), &host, &files).expect("mapped").listeners,
+        ["tcp 0.0.0.0:1"]
+    );
+}
+
+#[test]
 fn no_note_shows_a_secret() {
     let conf = "listener 1\npassword_file passwd\nremote_pasword hunter2\nconnection a\npassword hunter2\nlocal_password hunter2\n\
                 bridge_psk hunter2\nplugin mosquitto_persist_sqlite.so\nauth_opt_pass hunter2";
