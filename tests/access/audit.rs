@@ -81,6 +81,50 @@ async fn each_act_is_in_the_file_before_its_answer_and_no_secret_is() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_object_in_the_body_is_named_and_the_rest_of_the_body_is_not() {
+    let data = tempfile::tempdir().expect("a folder");
+    let node = start(config(data.path())).await;
+    let push = "[limits]\nsessions_max = 4321\n[security]\nresponse_information = \"canary\"";
+    for (method, path, body, object) in [
+        ("POST", "/api/v1/config/push", push, "[limits] [security]"),
+        ("POST", "/api/v1/devices/lamp", r#"{"roles": ["admin"]}"#, r#"roles=["admin"]"#),
+        (
+            "POST",
+            "/api/v1/rollouts",
+            r#"{"release": "os@9", "devices": ["lamp"], "groups": null}"#,
+            r#"release="os@9" devices=["lamp"]"#,
+        ),
+        ("PUT", "/jobs/j", r#"{"targets": ["lamp"], "document": "canary"}"#, r#"targets=["lamp"]"#),
+    ] {
+        http::ask(node.http(), method, path, body).await;
+        let acts = lines(data.path(), Chain::Acts);
+        let act = acts.iter().find(|act| act["did"] == format!("{method} {path}"));
+        assert_eq!(act.expect("a line")["on"], object);
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_of_the_device_file_names_its_devices() {
+    let data = tempfile::tempdir().expect("a folder");
+    let (mut config, file) = (config(data.path()), data.path().join("devices"));
+    let line = |name: &str, key: &str, rest: &str| {
+        format!("{name} {} {rest}\n", outpost_security::devices::KeyHash::of(key.as_bytes()))
+    };
+    let before = ["a", "b", "c", "d", "same"].map(|name| line(name, name, "device"));
+    fs::write(&file, before.concat()).expect("written");
+    config.security.devices_file = Some(file.clone());
+    let node = start(config).await;
+    let after =
+        [("b", "x", "device"), ("c", "c", "device off"), ("d", "d", "admin"), ("e", "e", "")];
+    let after = after.map(|(name, key, rest)| line(name, key, rest)).concat() + &before[4];
+    fs::write(&file, after).expect("written");
+    let object = "added: e; changed: d; disabled: c; new key: b; removed: a";
+    until(object, async || run(node.http(), "audit ls").await.stdout.contains(object)).await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_crash_leaves_an_intact_log_and_an_edit_does_not() {
     let data = tempfile::tempdir().expect("a folder");
     let dev = Dev::start(data.path()).await;

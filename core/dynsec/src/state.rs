@@ -161,6 +161,11 @@ impl State {
         self.anonymous_group.is_some()
     }
 
+    /// The group of anonymous clients, if no group has that name.
+    pub fn unknown_anonymous_group(&self) -> Option<&str> {
+        self.anonymous_group.as_deref().filter(|name| !self.groups.contains_key(*name))
+    }
+
     /// Takes in a stored row. An entry with an unreadable row is left out, and unreadable defaults refuse everything.
     pub fn apply_row(&mut self, key: &str, row: &[u8]) -> serde_json::Result<()> {
         match key.split_once('/').unwrap_or((key, "")) {

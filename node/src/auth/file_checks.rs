@@ -29,7 +29,14 @@ fn dynsec_file(config: &Config, checks: &mut Checks<'_>) {
     if !path.exists() {
         let message = "is missing; a start creates it, unless the store has dynsec changes";
         checks.warn("security.dynsec_file", format!("{} {message}", path.display()));
-    } else if let Err(why) = read_file(path) {
-        checks.absent("security.dynsec_file", why);
+        return;
+    }
+    match read_file(path).as_ref().map(outpost_dynsec::State::unknown_anonymous_group) {
+        Ok(Some(name)) => {
+            let message = format!("anonymousGroup is {name:?}, and the file has no such group");
+            checks.warn("security.dynsec_file", message);
+        }
+        Ok(None) => {}
+        Err(why) => checks.absent("security.dynsec_file", why),
     }
 }

@@ -133,8 +133,7 @@ impl Run<'_> {
             return self.query(&lowercase, command);
         };
         self.state.change_index = self.state.change_index.saturating_add(result.is_ok().into());
-        let on = [USER.0, GROUP.0, ROLE.0, "acltype", "topic"].map(|key| command.text(key));
-        let on = on.into_iter().flatten().collect::<Vec<_>>().join(" ");
+        let on = object_of(command);
         self.acts.push(Act { command: name.into(), on, error: result.clone().err() });
         result.map(|()| Value::Null)
     }
@@ -168,6 +167,24 @@ impl Run<'_> {
             _ => return None,
         })
     }
+}
+
+/// The names in a command, and the rights that it gives. Passwords and free texts stay out.
+fn object_of(command: Fields<'_>) -> String {
+    let names = |entry: Fields<'_>| {
+        let keys = [USER.0, GROUP.0, ROLE.0, "clientid", "acltype", "topic"];
+        let effect = entry.flag("allow").map(|allow| if allow { "allow" } else { "deny" });
+        keys.into_iter()
+            .filter_map(|key| entry.text(key))
+            .chain(effect)
+            .collect::<Vec<_>>()
+            .join(" ")
+    };
+    let lists = ["clients", "groups", "roles", "acls"].into_iter().filter_map(|key| {
+        Some(format!(" {key}=[{}]", command.list(key)?.map(names).collect::<Vec<_>>().join(", ")))
+    });
+    let object: String = [names(command)].into_iter().chain(lists).collect();
+    object.trim_start().to_owned()
 }
 
 fn entry<'a, T>(table: &'a Table<T>, name: &str, kind: &str) -> Parsed<&'a T> {

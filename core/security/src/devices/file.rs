@@ -1,12 +1,16 @@
 //! The checked content of a device file: names and records in two buffers, and an index sorted by name.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::{Attributes, DeviceError, KeyHash, KeyId, check_name, from_hex};
+use super::{Attributes, Device, DeviceError, KeyHash, KeyId, check_name, from_hex};
 
 /// Largest device file, about 2.9 million devices. Lower: a large fleet is refused; higher: a wrong path can fill the
 /// memory.
 pub const DEVICE_FILE_BYTES_MAX: usize = 256 << 20;
+
+/// Names for each kind of change in [`DeviceFile::changes_since`].
+const NAMES_SHOWN: usize = 10;
 
 /// A file with [`BEGIN`] and without [`END`] is cut off, even at the end of a line.
 pub(super) const BEGIN: &str = "#begin";
@@ -93,6 +97,26 @@ impl DeviceFile {
             .map(|entry| (self.name(entry), &self.records[wide(&entry.record)]))
     }
 
+    /// The devices that differ from an earlier file, in words for the audit log. Empty when there are none.
+    pub fn changes_since(&self, earlier: &Self) -> String {
+        let mut changes: BTreeMap<&str, (usize, Vec<&str>)> = BTreeMap::new();
+        let present = self.after("").filter_map(|(name, record)| {
+            let old = earlier.record(name);
+            (old != Some(record)).then(|| (name, change(old, record)))
+        });
+        let removed = earlier.after("").filter(|(name, _)| self.record(name).is_none());
+        for (name, change) in present.chain(removed.map(|(name, _)| (name, "removed"))) {
+            let (count, names) = changes.entry(change).or_default();
+            *count += 1;
+            names.extend((*count <= NAMES_SHOWN).then_some(name));
+        }
+        let words = changes.into_iter().map(|(change, (count, names))| match count - names.len() {
+            0 => format!("{change}: {}", names.join(" ")),
+            others => format!("{change}: {} and {others} others", names.join(" ")),
+        });
+        words.collect::<Vec<_>>().join("; ")
+    }
+
     pub fn revoked(&self) -> &[KeyId] {
         &self.revoked
     }
@@ -144,6 +168,16 @@ impl DeviceFile {
 
     fn name(&self, entry: &Entry) -> &str {
         &self.names[wide(&entry.name)]
+    }
+}
+
+fn change(old: Option<&[u8]>, new: &[u8]) -> &'static str {
+    match old.and_then(Device::from_record).zip(Device::from_record(new)) {
+        None => "added",
+        Some((old, new)) if old.key != new.key => "new key",
+        Some((old, new)) if old.off == new.off => "changed",
+        Some((_, new)) if new.off => "disabled",
+        Some(_) => "enabled",
     }
 }
 

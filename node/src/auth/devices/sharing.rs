@@ -1,4 +1,5 @@
-//! Copies the revocations of the device file into the registry and, in a cluster, its lines.
+//! Copies the revocations of the device file into the registry and, in a cluster, its lines. Records changes of the
+//! file in the audit log.
 
 use std::collections::BTreeSet;
 use std::error::Error;
@@ -8,9 +9,11 @@ use std::time::{Duration, Instant};
 use outpost_fleet::{Before, Change, Fleet};
 use outpost_security::devices::DeviceFile;
 use outpost_store::{DiskStore, Op, Space, Store as _};
+use tokio::task::{JoinError, spawn_blocking};
 use tracing::warn;
 
 use super::{DEVICES_PAGE_MAX, Devices, with_bytes};
+use crate::audit::{Act, Audit};
 use crate::registry::RegistryError;
 
 /// In `Space::Meta`: the node name under which the lines of this store's node are shared.
@@ -26,11 +29,14 @@ pub(crate) struct Sharing {
     shared: Arc<DeviceFile>,
     missing: BTreeSet<String>,
     is_owner_stored: bool,
+    audit: Audit,
+    /// The file as the audit log has it.
+    audited: Arc<DeviceFile>,
 }
 
 impl Sharing {
     /// Must precede the first link, see [`Fleet::missing_lines`].
-    pub fn new(devices: &Devices, store: &Arc<DiskStore>) -> Self {
+    pub fn new(devices: &Devices, store: &Arc<DiskStore>, audit: &Audit) -> Self {
         let stored = store.get(Space::Meta, OWNER_KEY).ok().flatten();
         let stored = stored.as_deref().and_then(|name| str::from_utf8(name).ok());
         let (file, node) = (devices.content().unwrap_or_default(), devices.node());
@@ -40,6 +46,8 @@ impl Sharing {
         Self {
             devices: devices.clone(),
             store: Arc::clone(store),
+            audit: audit.clone(),
+            audited: Arc::clone(&file),
             missing: stored.or(node).map(missing).unwrap_or_default(),
             // After a rename all lines count as new, and so get their new owner.
             shared: if is_renamed { Arc::default() } else { file },
@@ -64,6 +72,7 @@ impl Sharing {
 
     async fn pass(&mut self) -> Result<(), Box<dyn Error + Send + Sync>> {
         let Some(file) = self.devices.content() else { return Ok(()) };
+        self.record_changes(&file).await?;
         for ids in file.revoked().chunks(DEVICES_PAGE_MAX) {
             self.write(self.devices.with_file(&file, |fleet| fleet.revoke(ids))).await?;
         }
@@ -79,6 +88,20 @@ impl Sharing {
             }
         }
         (self.shared, self.missing) = (file, BTreeSet::new());
+        Ok(())
+    }
+
+    /// An editor or `outpost device` changes the file without a request that names the act.
+    async fn record_changes(&mut self, file: &Arc<DeviceFile>) -> Result<(), JoinError> {
+        let (earlier, file) =
+            (std::mem::replace(&mut self.audited, Arc::clone(file)), Arc::clone(file));
+        if !Arc::ptr_eq(&earlier, &file) {
+            let changes = spawn_blocking(move || file.changes_since(&earlier)).await?;
+            if !changes.is_empty() {
+                self.audit
+                    .note(Act { how: "file".into(), ..Act::of_node("devices.change", changes) });
+            }
+        }
         Ok(())
     }
 

@@ -38,7 +38,7 @@ impl FleetFeature {
         }
         Self {
             admin: Data::new(Admin::new(&devices, node.live)),
-            sharing: Arc::new(Mutex::new(Sharing::new(&devices, node.store))),
+            sharing: Arc::new(Mutex::new(Sharing::new(&devices, node.store, node.audit))),
             tasks: TaskGroup::default(),
             devices,
         }

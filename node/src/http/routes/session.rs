@@ -9,7 +9,7 @@ use outpost_api::access::{
 use outpost_security::api::sessions::{Basis, LINK_MS_MAX, SIGN_IN_MS_MAX, Session};
 use serde_json::Value;
 
-use crate::audit::Chain;
+use crate::audit::{Act, Chain};
 use crate::http::convert::IntoApi;
 use crate::http::error::{self, ApiError, Body, BodyMax};
 use crate::http::guard::{COOKIE_NAME, bearer, session_cookie};
@@ -68,9 +68,18 @@ pub(super) async fn link(
     Ok(HttpResponse::Ok().insert_header((CACHE_CONTROL, "no-store")).json(link))
 }
 
-pub(super) async fn sign_out(guard: Data<Guard>, request: HttpRequest) -> HttpResponse {
+pub(super) async fn sign_out(
+    guard: Data<Guard>,
+    visitor: ReqData<Caller>,
+    request: HttpRequest,
+) -> HttpResponse {
     let closed =
         session_cookie(request.head()).and_then(|cookie| guard.sessions.lock().close(cookie));
+    if let Some(session) = &closed {
+        let (who, how) = (session.user.clone(), "session".to_owned());
+        let act = Act { who, how, ..visitor.act("session.close", "") };
+        let _ = guard.node.audit.record_in(Chain::Events, act).await;
+    }
     with_cookie("", 0, &value::<SignOut>(&SignedOut { signed_out: closed.is_some() }))
 }
 
