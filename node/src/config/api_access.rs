@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use outpost_security::acl::Who;
 use outpost_security::api::ApiRole;
+use outpost_security::api::proxies::Network;
 use outpost_security::devices::{Device, DeviceFile};
 use outpost_security::jwt::is_algorithm;
 
@@ -130,6 +131,14 @@ pub(super) fn check(config: &Config, checks: &mut Checks<'_>) {
             "like \"https://outpost.example\"",
         );
     }
+    proxies("listen.http.trusted_proxies", &http.trusted_proxies, checks);
+    for (index, listener) in config.listener.iter().enumerate() {
+        let key = format!("listener[{index}].trusted_proxies");
+        proxies(&key, &listener.trusted_proxies, checks);
+        if !listener.trusted_proxies.is_empty() && !listener.transport.has_websocket() {
+            checks.wrong(&key, "only WebSocket has HTTP headers", "use proxy_protocol = true");
+        }
+    }
     for (index, jwt) in config.security.jwt.iter().enumerate() {
         let key = |name: &str| format!("security.jwt[{index}].{name}");
         let earlier = &config.security.jwt[..index];
@@ -148,6 +157,18 @@ pub(super) fn check(config: &Config, checks: &mut Checks<'_>) {
             if !checks.has_issue(&key(name)) {
                 checks.wrong(&key(name), message, help);
             }
+        }
+    }
+}
+
+fn proxies(key: &str, trusted: &[String], checks: &mut Checks<'_>) {
+    for text in trusted {
+        match text.parse::<Network>() {
+            Ok(network) if network.is_everybody() => {
+                checks.warn(key, format!("with {text:?}, every visitor can claim any address"));
+            }
+            Ok(_) => {}
+            Err(why) => checks.wrong(key, format!("{text:?} {why}"), ""),
         }
     }
 }

@@ -169,6 +169,9 @@ section! {
         /// Connections without it are closed. Open the port to the proxy only, because every sender of a header can
         /// claim any address.
         pub proxy_protocol: bool = false;
+        /// For `ws` and `wss`: addresses or networks of reverse proxies, such as `["127.0.0.1", "10.0.0.0/8"]`. Their
+        /// clients have the address from `X-Forwarded-For`. Each of these proxies must set that header.
+        pub trusted_proxies: Vec<String> = Vec::new();
         /// Connections of this listener at a time. Left out: only `limits.connections_max` applies, to all listeners
         /// together. Lower: devices are refused; higher: one listener can use up the connections of the others.
         /// Metrics: `outpost_mqtt_connections`, `outpost_mqtt_connections_refused_total`.
@@ -274,6 +277,10 @@ section! {
         /// Address of the API behind a reverse proxy, such as `https://outpost.example`. Pages of that origin may use
         /// sessions, and every route then needs a login, on loopback too.
         pub public_url: Option<String> = None, applies Now;
+        /// Addresses or networks of reverse proxies, such as `["127.0.0.1", "10.0.0.0/8"]`. For their requests, the audit
+        /// log and the count of wrong passwords use the visitor's address from `X-Forwarded-For`. Each of these proxies
+        /// must set that header. Every route then needs a login, as with `public_url`.
+        pub trusted_proxies: Vec<String> = Vec::new(), applies Now;
         /// Largest request body in bytes. Lower: large shadow updates and messages are refused; higher: each of
         /// `connections_max` clients can use that much memory.
         pub body_max_bytes: usize = 4_050_000, if Range(1_024, 64 << 20);

@@ -224,9 +224,10 @@ impl Observe for Guard {
 /// The middleware. Handlers get the caller as `ReqData<Caller>`.
 pub(super) async fn check(
     guard: Data<Guard>,
-    request: ServiceRequest,
+    mut request: ServiceRequest,
     next: Next<impl MessageBody>,
 ) -> Result<ServiceResponse<impl MessageBody>, actix_web::Error> {
+    site::unmask_visitor(&mut request, &guard.config().listen.http);
     let policy = policy_of(guard.node.policies, request.request());
     let route = policy.as_ref().ok().copied();
     let response = serve(&guard, policy, request, next).await;
@@ -237,13 +238,12 @@ pub(super) async fn check(
 async fn serve<B>(
     guard: &Guard,
     policy: Result<&'static Policy, ApiError>,
-    request: ServiceRequest,
+    mut request: ServiceRequest,
     next: Next<B>,
 ) -> Result<ServiceResponse<B>, actix_web::Error> {
     let (caller, policy) = guard.admit(request.request(), policy).await?;
-    let recording = policy
-        .is_audited()
-        .then(|| Recording::begin(&guard.node.audit, &caller, request.request()));
+    let recording =
+        policy.is_audited().then(|| Recording::begin(&guard.node.audit, &caller, &mut request));
     request.extensions_mut().insert(caller);
     let response = next.call(request).await?;
     if let Some(recording) = recording {

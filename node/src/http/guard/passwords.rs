@@ -63,7 +63,7 @@ impl Guard {
         if mono_ms >= *next_log_ms {
             *next_log_ms = mono_ms + LOG_INTERVAL_MS;
             warn!(
-                "delaying HTTP logins from {from} after wrong passwords (NAME_ATTEMPTS_MAX, ADDRESS_ATTEMPTS_MAX)"
+                "delaying HTTP logins from {from} after wrong passwords (NAME_ATTEMPTS_MAX, ADDRESS_ATTEMPTS_MAX); if that is a proxy, name it in listen.http.trusted_proxies"
             );
         }
         ApiError::new(429, message).with_header(RETRY_AFTER, wait_s.to_string())

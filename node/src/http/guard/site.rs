@@ -1,7 +1,9 @@
-//! Checks of `Host` and `Origin`, which keep foreign web pages from using a browser's access.
+//! Checks of `Host` and `Origin`, which keep foreign web pages from using a browser's access, and the address of a
+//! visitor behind a proxy.
 
-use actix_web::dev::RequestHead;
+use actix_web::dev::{RequestHead, ServiceRequest};
 use actix_web::http::header::{HOST, HeaderValue, ORIGIN};
+use outpost_security::api::proxies::{FORWARDED_FOR, visitor};
 
 use crate::config::ListenHttp;
 use crate::config::origins::{Origins, is_loopback};
@@ -11,7 +13,17 @@ const ADVICE: &str = "behind a reverse proxy set listen.http.public_url";
 
 /// Whether the API is meant for this machine only.
 pub(super) fn is_local(http: &ListenHttp) -> bool {
-    http.bind.ip().is_loopback() && http.public_url.is_none()
+    http.bind.ip().is_loopback() && http.public_url.is_none() && http.trusted_proxies.is_empty()
+}
+
+/// Puts the visitor's address in place of that of a trusted proxy.
+pub(super) fn unmask_visitor(request: &mut ServiceRequest, http: &ListenHttp) {
+    let Some(peer) = request.peer_addr().filter(|_| !http.trusted_proxies.is_empty()) else {
+        return;
+    };
+    let headers = request.headers().get_all(FORWARDED_FOR).map(HeaderValue::as_bytes);
+    let visitor = visitor(peer.ip(), &http.trusted_proxies, headers);
+    request.head_mut().peer_addr = Some((visitor, peer.port()).into());
 }
 
 /// Whether the API is open to this machine without a token. It then rejects requests for other hosts.

@@ -98,18 +98,20 @@ async fn handshakes(
     if listening.config.proxy_protocol {
         *remote = proxy::read(&mut stream).await?.unwrap_or(*remote);
     }
-    let remote = *remote;
     let Some(tls) = &listening.tls else {
-        return Ok((origin(listening, remote, None), framed(stream, listening).await?));
+        let stream = framed(stream, remote, listening).await?;
+        return Ok((origin(listening, *remote, None), stream));
     };
     let (mut stream, certificate) = tls::accept(tls, stream).await?;
     // A TLS session takes memory for the other half of the limit.
     stream.inner.get_mut().0.at_most(listening.limits.before_connect.bytes_max / 2);
-    Ok((origin(listening, remote, certificate), framed(stream, listening).await?))
+    let stream = framed(stream, remote, listening).await?;
+    Ok((origin(listening, *remote, certificate), stream))
 }
 
 async fn framed<S: ByteStream + 'static>(
     stream: S,
+    remote: &mut SocketAddr,
     listening: &Listening,
 ) -> Result<Stream, Refused> {
     if listening.config.transport.has_websocket() {
@@ -120,6 +122,7 @@ async fn framed<S: ByteStream + 'static>(
             config.path.as_deref(),
             origins,
             *message_bytes_max,
+            (remote, &config.trusted_proxies),
         ));
         return Ok(Box::new(accepting.await?).into());
     }

@@ -1,11 +1,13 @@
 //! MQTT in WebSocket frames (RFC 6455; MQTT 5, §6): the HTTP request, and the frames as a stream of bytes.
 
 use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
 use futures_util::{Sink, Stream};
+use outpost_security::api::proxies::{FORWARDED_FOR, visitor};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
@@ -28,7 +30,8 @@ const FRAME_BYTES: usize = 8 * 1024;
 const HEADERS_MAX: usize = 64;
 
 /// Reads the client's HTTP request, answers it, and continues in frames. A client's frame or message has at most
-/// `message_bytes_max` bytes, because it is buffered whole. Web pages outside `origins` are refused.
+/// `message_bytes_max` bytes, because it is buffered whole. Web pages outside `origins` are refused. Behind a trusted
+/// proxy, `remote` becomes the address of the client.
 ///
 /// # Errors
 /// The reason for refusing the request. The client has the answer already.
@@ -37,6 +40,7 @@ pub async fn accept<S: ByteStream>(
     path: Option<&str>,
     origins: &Origins,
     message_bytes_max: usize,
+    (remote, trusted_proxies): (&mut SocketAddr, &[String]),
 ) -> Result<Frames<S>, Refused> {
     let failed = |why: io::Error| Refused::new(Refusal::WebSocket, why);
     let mut head = Vec::with_capacity(1_024);
@@ -48,6 +52,9 @@ pub async fn accept<S: ByteStream>(
             break asked;
         }
     };
+    if !trusted_proxies.is_empty() {
+        remote.set_ip(visitor_of(&head, remote.ip(), trusted_proxies));
+    }
     match asked {
         Ok(request) => {
             stream.write_all(&request.answer()).await.map_err(failed)?;
@@ -118,6 +125,16 @@ impl From<origins::Refused> for NotServed {
         let text = format!("{page}; see the listener's key origins");
         Self { status: "403 Forbidden", why: Refusal::Origin, text }
     }
+}
+
+fn visitor_of(head: &[u8], peer: IpAddr, trusted_proxies: &[String]) -> IpAddr {
+    let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+    let mut request = httparse::Request::new(&mut headers);
+    if request.parse(head).is_err() {
+        return peer;
+    }
+    let lines = request.headers.iter().filter(|line| line.name.eq_ignore_ascii_case(FORWARDED_FOR));
+    visitor(peer, trusted_proxies, lines.map(|line| line.value))
 }
 
 /// `None`: the request is incomplete.
