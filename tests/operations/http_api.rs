@@ -43,7 +43,7 @@ async fn the_answers_of_a_node_in_use_fit_the_document() {
         (
             "PUT",
             "/api/v1/rules/copy",
-            r#"{"sql": "SELECT * FROM 'q'", "actions": [{"publish": {"topic": "r"}}]}"#,
+            r#"{"sql": "SELECT * FROM 'q'", "dialect": "aws", "actions": [{"publish": {"topic": "r"}}]}"#,
         ),
         ("POST", "/api/v1/reload", ""),
         ("POST", "/api/v1/session/link", ""),
