@@ -91,7 +91,7 @@ async fn each_listener_keeps_its_own_users_and_rules() {
         web(user("web-ann", 2, "ann")),
         web(user("web-both", 2, "both")),
         web(user("web-guest", 2, "guest")),
-        user("tenant", 3, "whoever"),
+        Login { is_mounted: true, ..user("tenant", 3, "whoever") },
     ];
     let topics = ["plant/temp", "plant/door", "wishes/guest", "wishes/both", "tenant/a"];
     set_up.compare(&logins, &["#", "$SYS/broker/version"], &topics).await.include(&[
@@ -104,6 +104,7 @@ async fn each_listener_keeps_its_own_users_and_rules() {
         "not staff-both gets plant/door from staff-ann",
         "local gets tenant/plant/temp from tenant",
         "tenant gets a from local",
+        "not tenant gets temp from local",
         "not tenant gets the version",
     ]);
 }

@@ -31,6 +31,8 @@ pub struct Login {
     pub password: Option<&'static str>,
     pub is_web: bool,
     pub is_tls: bool,
+    /// Only the last level of a delivered topic is recorded, because Mosquitto 2.0.11 leaves its mount point in the topic.
+    pub is_mounted: bool,
     pub certificate: Option<&'static str>,
 }
 
@@ -102,7 +104,7 @@ impl SetUp {
         for login in logins {
             if let Some(wire) = self.log_in(login).await {
                 seen.insert(format!("{} logs in", login.id));
-                clients.push(Client { id: login.id, wire });
+                clients.push(Client { id: login.id, is_mounted: login.is_mounted, wire });
             }
         }
         for client in &mut clients {
@@ -173,6 +175,7 @@ impl Decisions {
 
 struct Client {
     id: &'static str,
+    is_mounted: bool,
     wire: Wire,
 }
 
@@ -194,6 +197,8 @@ impl Client {
             if topic == "$SYS/broker/version" {
                 seen.insert(format!("{} gets the version", self.id));
             } else if !topic.starts_with("$SYS/") {
+                let last_level = topic.rsplit('/').next().filter(|_| self.is_mounted);
+                let topic = last_level.unwrap_or(&*topic);
                 seen.insert(format!("{} gets {topic} from {sender}", self.id));
             }
         }
