@@ -1,7 +1,7 @@
 //! Rows of the store, in CBOR with numbered fields, so that old and new releases can read each other's.
 
 use bytes::Bytes;
-use minicbor::bytes::ByteVec;
+use minicbor::bytes::{ByteSlice, ByteVec};
 use minicbor::{Decode, Encode};
 use outpost_membership::{RetainedEntry, RetainedMark};
 use outpost_model::age_clock::{AgeCorrection, SavedAges};
@@ -17,6 +17,9 @@ pub use custody::{AbsenceRecord, FormerRecord, HeirRecord, WantedRecord};
 pub use feed::{EntryRecord, FeedRecord};
 pub use retained_mark::decode_retained_mark;
 pub use session_part::{PartKind, SessionPart};
+
+/// From this size on, a payload is worth the effort of avoiding its copies.
+const LARGE_BYTES: usize = 64 << 10;
 
 /// A row cannot be decoded. Another program wrote it, or the disk has damaged it.
 #[derive(Debug, thiserror::Error)]
@@ -202,15 +205,15 @@ impl DeliveryRecord {
 }
 
 #[derive(Debug, Encode, Decode)]
-struct MessageRecord {
+struct MessageRecord<'a> {
     #[n(0)]
     node: u64,
     #[n(1)]
     seq: u64,
     #[n(2)]
     topic: String,
-    #[n(3)]
-    payload: ByteVec,
+    #[b(3)]
+    payload: &'a ByteSlice,
     #[n(4)]
     qos: u8,
     #[n(5)]
@@ -426,11 +429,11 @@ pub fn decode<'b, T: Decode<'b, ()>>(
 /// Encodes a message body (`Space::Messages`, key: message id).
 pub fn encode_message(message: &Message) -> Bytes {
     let properties = message.properties.as_deref();
-    encode(&MessageRecord {
+    let record = MessageRecord {
         node: message.id.node.0,
         seq: message.id.seq,
         topic: message.topic.to_string(),
-        payload: message.payload.to_vec().into(),
+        payload: message.payload[..].into(),
         qos: message.qos as u8,
         retain: message.retain,
         accepted_wall_ms: message.accepted_wall_ms,
@@ -444,11 +447,37 @@ pub fn encode_message(message: &Message) -> Bytes {
         user: properties.map_or_else(Vec::new, |p| {
             p.user.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect()
         }),
-    })
+    };
+    encode_large(&record, message.payload.len())
+}
+
+/// For a record around so many bytes. A buffer that grows would double at the fields behind them.
+fn encode_large<T: Encode<()>>(record: &T, bytes: usize) -> Bytes {
+    if bytes < LARGE_BYTES {
+        return encode(record);
+    }
+    let mut row = Vec::with_capacity(bytes + LARGE_BYTES);
+    minicbor::encode(record, &mut row).expect("writing to memory cannot fail");
+    row.into()
 }
 
 pub fn decode_message(bytes: &[u8]) -> Result<Message, RecordError> {
-    let record: MessageRecord = decode("message", bytes)?;
+    decode_message_with(bytes, Bytes::copy_from_slice)
+}
+
+/// A large payload shares the memory of its row.
+pub fn decode_message_row(row: &Bytes) -> Result<Message, RecordError> {
+    decode_message_with(row, |payload| match payload.len() {
+        ..LARGE_BYTES => Bytes::copy_from_slice(payload),
+        _ => row.slice_ref(payload),
+    })
+}
+
+fn decode_message_with(
+    bytes: &[u8],
+    keep: impl FnOnce(&[u8]) -> Bytes,
+) -> Result<Message, RecordError> {
+    let record: MessageRecord<'_> = decode("message", bytes)?;
     let properties = MessageProperties {
         payload_is_utf8: record.payload_is_utf8,
         content_type: record.content_type.map(Into::into),
@@ -459,7 +488,7 @@ pub fn decode_message(bytes: &[u8]) -> Result<Message, RecordError> {
     Ok(Message {
         id: MessageId { node: NodeId(record.node), seq: record.seq },
         topic: record.topic.into(),
-        payload: Vec::from(record.payload).into(),
+        payload: keep(record.payload),
         qos: QoS::from_bits(record.qos).unwrap_or(QoS::AtLeastOnce),
         retain: record.retain,
         properties: (properties != MessageProperties::default()).then(|| Box::new(properties)),
@@ -479,8 +508,10 @@ pub fn encode_marked_retained(
     mark: Option<RetainedMark>,
 ) -> Bytes {
     let (feed_seq, mark) = (seq, mark.map(Into::into));
-    let message = entry.message.as_ref().map(|m| encode_message(m).to_vec().into());
-    encode(&RetainedRecord { stamp: entry.stamp.0, node: entry.node.0, feed_seq, message, mark })
+    let message = entry.message.as_ref().map(|m| Vec::from(encode_message(m)).into());
+    let bytes = entry.message.as_ref().map_or(0, |message| message.payload.len());
+    let (stamp, node) = (entry.stamp.0, entry.node.0);
+    encode_large(&RetainedRecord { stamp, node, feed_seq, message, mark }, bytes)
 }
 
 /// Decodes a retained slot and its place in the feed.

@@ -9,7 +9,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
 use super::failure::Failure;
-use super::mqtt::format::Format;
+use super::mqtt::format::{Format, with_room};
 use super::mqtt::options::Target;
 use super::mqtt::remedy::{no_connection, not_acknowledged};
 use super::mqtt::{Broken, Connection, Event, Link, Outgoing, Received, Subscription};
@@ -333,8 +333,8 @@ impl Session {
                 Some(format!("{topic} (null)").into_bytes())
             }
             (_, true) => None,
-            (true, false) => Some([topic.as_bytes(), b" ", payload].concat()),
-            (false, false) => Some(payload.to_vec()),
+            (true, false) => Some(with_room(&[topic.as_bytes(), b" ", payload])),
+            (false, false) => Some(with_room(&[payload])),
         }
     }
 }

@@ -31,6 +31,9 @@ struct Pad {
     cut: Option<usize>,
 }
 
+/// Room behind a payload for the rest of its line.
+const LINE_END_BYTES: usize = 256;
+
 /// Largest width of a field. Lower: padded tables break; higher: a typing error fills the screen.
 pub const WIDTH_MAX: usize = 10_000;
 const LETTERS: &str = "AmtpqrlxXCDEFPRSIjJNU";
@@ -72,12 +75,27 @@ impl Format {
                 Piece::Field { letter: 'R', .. } if message.properties.response_topic.is_none() => {
                 }
                 Piece::Field { letter, pad } => {
-                    pad.put(&field(*letter, message, arrived, pretty)?, &mut out)
+                    let field = field(*letter, message, arrived, pretty)?;
+                    // The field may be a large payload, and then the end of the line must not double the buffer.
+                    if out.is_empty() && pad.width == 0 && pad.cut.is_none() {
+                        out = field;
+                    } else {
+                        out.reserve(field.len() + LINE_END_BYTES);
+                        pad.put(&field, &mut out);
+                    }
                 }
             }
         }
         Ok(out)
     }
+}
+
+/// Joins the parts of a line.
+pub fn with_room(parts: &[&[u8]]) -> Vec<u8> {
+    let bytes: usize = parts.iter().map(|part| part.len()).sum();
+    let mut line = Vec::with_capacity(bytes + LINE_END_BYTES);
+    parts.iter().for_each(|part| line.extend_from_slice(part));
+    line
 }
 
 fn parse_field(rest: &mut std::iter::Peekable<std::str::Chars<'_>>) -> Result<Piece, String> {
@@ -180,7 +198,7 @@ fn field(
     let number = |number: Option<u64>| number.map(|number| number.to_string()).unwrap_or_default();
     let text = match letter {
         't' => message.topic.clone(),
-        'p' => return Ok(message.payload.to_vec()),
+        'p' => return Ok(with_room(&[&message.payload[..]])),
         'x' => hex(&message.payload, false),
         'X' => hex(&message.payload, true),
         'l' => message.payload.len().to_string(),
@@ -214,12 +232,14 @@ fn field(
         'I' => arrived.format("%FT%T%z").to_string(),
         'N' => time('N', arrived),
         'U' => arrived.format("%s%.9f").to_string(),
-        'j' | 'J' if message.payload.is_empty() => json::message(message, arrived, "null", pretty),
-        'j' => json::message(message, arrived, &json::data(&message.payload), pretty),
+        'j' | 'J' if message.payload.is_empty() => {
+            json::message(message, arrived, "null".into(), pretty)
+        }
+        'j' => json::message(message, arrived, json::data(&message.payload), pretty),
         'J' => {
             let payload = json::compact(&message.payload)
                 .map_err(|why| format!("the payload is no JSON: {why}"))?;
-            json::message(message, arrived, &payload, pretty)
+            json::message(message, arrived, payload, pretty)
         }
         _ => return Err(format!("%{letter} is not known")),
     };

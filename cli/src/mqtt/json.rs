@@ -12,10 +12,13 @@ use super::properties::PublishProperties;
 /// Deeper levels get no more tabs, so that a nested payload cannot multiply the output.
 const INDENT_MAX: usize = 64;
 
-/// `payload` is a JSON text.
-pub fn message(message: &Received, arrived: Arrived, payload: &str, pretty: bool) -> String {
+/// Room for the fields around a payload, so that they seldom make a copy of it.
+const FIELDS_BYTES: usize = 1_024;
+
+/// `payload` is a JSON text. The result takes its memory.
+pub fn message(message: &Received, arrived: Arrived, payload: String, pretty: bool) -> String {
     let properties = properties(&message.properties);
-    let text = object([
+    let fields = object([
         ("tst", Some(arrived.to_utc().format("\"%FT%T%.6fZ\"").to_string())),
         ("topic", Some(json!(message.topic).to_string())),
         ("qos", Some(message.qos.to_string())),
@@ -23,18 +26,24 @@ pub fn message(message: &Received, arrived: Arrived, payload: &str, pretty: bool
         ("payloadlen", Some(message.payload.len().to_string())),
         ("mid", (message.qos > 0).then(|| message.packet_id.to_string())),
         ("properties", (properties != "{}").then_some(properties)),
-        ("payload", Some(payload.to_owned())),
+        ("payload", Some(String::new())),
     ]);
+    let (mut text, (head, end)) = (payload, fields.split_at(fields.len() - 1));
+    text.insert_str(0, head);
+    text.push_str(end);
     if pretty { indented(&text) } else { text }
 }
 
 /// A string, or an array of bytes for data that is not UTF-8.
 pub fn data(bytes: &[u8]) -> String {
-    let json = match std::str::from_utf8(bytes) {
-        Ok(text) => serde_json::to_string(text),
-        Err(_) => serde_json::to_string(bytes),
+    let escapes = bytes.iter().filter(|byte| b"\"\\\n".contains(byte));
+    let mut json = Vec::with_capacity(bytes.len() + escapes.count() + FIELDS_BYTES);
+    let written = match std::str::from_utf8(bytes) {
+        Ok(text) => serde_json::to_writer(&mut json, text),
+        Err(_) => serde_json::to_writer(&mut json, bytes),
     };
-    json.expect("texts and bytes have a JSON form")
+    written.expect("texts and bytes have a JSON form");
+    String::from_utf8(json).expect("JSON is UTF-8")
 }
 
 /// A JSON payload on one line, with its numbers and its order of keys unchanged.
@@ -45,7 +54,9 @@ pub fn compact(payload: &[u8]) -> Result<String, String> {
         let text = token.contains('\\').then(|| serde_json::from_str::<Value>(token).ok());
         text.flatten().map_or_else(|| token.to_owned(), |text| text.to_string())
     };
-    Ok(tokens(text).map(|(_, token)| unescaped(token)).collect())
+    let mut compact = String::with_capacity(text.len() + FIELDS_BYTES);
+    compact.extend(tokens(text).map(|(_, token)| unescaped(token)));
+    Ok(compact)
 }
 
 fn properties(given: &PublishProperties) -> String {

@@ -65,7 +65,7 @@ impl Envelope {
     }
 
     pub fn decode(json: &[u8]) -> Result<Self, TrustError> {
-        let envelope: Self = serde_json::from_slice(json).map_err(malformed)?;
+        let envelope: Self = outpost_json::parse(json).map_err(malformed)?;
         if envelope.signatures.len() > SIGNATURES_MAX {
             return Err(malformed(format!("it has more than {SIGNATURES_MAX} signatures")));
         }
@@ -87,7 +87,7 @@ impl Envelope {
 
     /// The release, checked for its form only.
     pub fn unverified(&self) -> Result<Release, TrustError> {
-        let release: Release = serde_json::from_slice(&self.payload()?).map_err(malformed)?;
+        let release: Release = outpost_json::parse(&self.payload()?).map_err(malformed)?;
         release.check().map_err(TrustError::Malformed)?;
         Ok(release)
     }

@@ -2,6 +2,7 @@
 //!
 //! serde_json alone rounds integers beyond 64 bits and fractions beyond 17 digits.
 
+pub use outpost_json::{tokens, without_bom};
 use serde_json::{Number, Value};
 
 /// serde_json reads a number of this length exactly, unless it has an exponent.
@@ -30,38 +31,6 @@ pub fn parse_exact(text: &str) -> Result<Value, JsonError> {
         }
     }
     Ok(value)
-}
-
-/// Removes a byte-order mark (RFC 8259, §8.1).
-pub fn without_bom(bytes: &[u8]) -> &[u8] {
-    bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)
-}
-
-/// The strings, numbers, words and punctuation marks of valid JSON, with their offsets.
-pub fn tokens(text: &str) -> impl Iterator<Item = (usize, &str)> {
-    let is_boundary = |byte: u8| b"{}[]:, \t\r\n".contains(&byte);
-    let mut rest = text;
-    std::iter::from_fn(move || {
-        rest = rest.trim_ascii_start();
-        let length = match rest.bytes().next()? {
-            b'"' => string_length(rest)?,
-            _ => rest.bytes().position(is_boundary).unwrap_or(rest.len()).max(1),
-        };
-        let (at, token) = (text.len() - rest.len(), &rest[..length]);
-        rest = &rest[length..];
-        Some((at, token))
-    })
-}
-
-fn string_length(text: &str) -> Option<usize> {
-    let mut at = 1;
-    loop {
-        match text.as_bytes().get(at)? {
-            b'"' => return Some(at + 1),
-            b'\\' => at += 2,
-            _ => at += 1,
-        }
-    }
 }
 
 fn is_number(token: &str) -> bool {

@@ -3,6 +3,7 @@
 //! Every node publishes them to its own subscribers when its copy of a shadow changes. Each version also has one origin,
 //! the node that assigned its number. Only the origin serves receivers that want a change once in the cluster.
 
+use outpost_json::Text;
 use outpost_model::{NodeId, Now};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -38,14 +39,19 @@ pub fn notification_id(topic: &str, payload: &[u8]) -> Option<u64> {
     if !is_notification(topic) {
         return None;
     }
-    let message: Value = serde_json::from_slice(payload).ok()?;
-    let current = message.get("current").unwrap_or(&message);
+    let message = Text::new(payload).ok()?;
+    let current = message.get("current").unwrap_or(message);
     let mut hash = Sha256::new();
     hash.update(topic);
-    hash.update(current.get("version")?.as_u64()?.to_be_bytes());
+    hash.update(current.get("version")?.as_str().parse::<u64>().ok()?.to_be_bytes());
     // A delta can change without a new version, and a shadow that was deleted begins with version 1 again.
-    hash.update(current.get("state")?.to_string());
-    hash.update(current.get("metadata")?.to_string());
+    for part in [current.get("state")?, current.get("metadata")?] {
+        // Ids travel between releases, so they come from the printed tree, unless that is too large.
+        match part.parse::<Value>() {
+            Ok(tree) => hash.update(tree.to_string()),
+            Err(_) => hash.update(part.as_str()),
+        }
+    }
     hash.finalize().first_chunk().copied().map(u64::from_be_bytes)
 }
 
@@ -155,6 +161,8 @@ mod tests {
         assert_ne!(id("lamp", delta(false, 7)), first);
         assert_ne!(id("fan", delta(true, 7)), first);
         assert_eq!(id("lamp", json!([1])), None);
+        let large = |n| json!({ "state": vec![n; 200_000], "metadata": {}, "version": 1 });
+        assert!(id("lamp", large(0)).is_some_and(|first| Some(first) != id("lamp", large(1))));
         assert_eq!(
             notification_id("plant/update/delta", delta(true, 7).to_string().as_bytes()),
             None

@@ -88,7 +88,7 @@ impl Discovery {
 
     fn handle_earlier(&mut self, message: &Message) {
         let (topic, old) =
-            (message.topic.clone(), serde_json::from_slice(&message.payload).unwrap_or_default());
+            (message.topic.clone(), outpost_json::parse(&message.payload).unwrap_or_default());
         match self.announced.get(&topic) {
             None => self.remove(topic),
             Some(new) if new["components"].is_object() => self.replace(topic, &old, new.clone()),

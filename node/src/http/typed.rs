@@ -33,7 +33,7 @@ pub(crate) fn read<T: DeserializeOwned + Default>(json: &Value) -> T {
 
 /// Reads the body of a request. An unknown field is an error, unless the type is of a foreign protocol.
 pub(crate) fn json<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
-    serde_json::from_slice(without_mark(body)).map_err(|why| unreadable(&why))
+    outpost_json::parse(without_mark(body)).map_err(|why| unreadable(&why))
 }
 
 /// Editors and PowerShell begin UTF-8 with a byte-order mark.

@@ -368,7 +368,7 @@ impl Shard {
                 return Err(ReadFailure::Later);
             }
         };
-        let Some(mut message) = body.and_then(|body| record::decode_message(&body).ok()) else {
+        let Some(mut message) = body.and_then(|body| record::decode_message_row(&body).ok()) else {
             let text = format!("the body of message {id:?} cannot be read; one delivery is lost");
             self.log(LogLevel::Warn, text);
             return Err(ReadFailure::Damaged(id, record.bytes.unwrap_or(0).into()));

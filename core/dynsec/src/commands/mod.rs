@@ -8,6 +8,7 @@ mod roles;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use outpost_json::Text;
 use serde_json::{Value, json};
 
 use crate::fields::{Fields, GROUP, Parsed, ROLE, USER};
@@ -65,19 +66,21 @@ impl Act {
 /// Runs the commands of a request on a copy of the state.
 pub fn execute(state: &State, request: &[u8], host: &dyn Host) -> Outcome {
     let failed = |why: &str| Outcome { response: failure(why), ..Outcome::default() };
-    let Ok(request) = serde_json::from_slice(request.strip_suffix(&[0]).unwrap_or(request)) else {
+    let Ok(request) = Text::new(request.strip_suffix(&[0]).unwrap_or(request)) else {
         return failed("Payload not valid JSON");
     };
-    let Some(commands) = Fields(&request).get("commands").and_then(Value::as_array) else {
+    let commands = request.members().find(|(key, _)| key.eq_ignore_ascii_case("commands"));
+    let Some((_, commands)) = commands.filter(|(_, commands)| commands.is_array()) else {
         return failed("Invalid/missing commands");
     };
-    if commands.len() > DYNSEC_COMMANDS_MAX {
+    if commands.items().nth(DYNSEC_COMMANDS_MAX).is_some() {
         return failed(&format!("More than {DYNSEC_COMMANDS_MAX} commands"));
     }
     let mut run = Run { state: state.clone(), host, acts: Vec::new(), response_bytes: 0 };
     let mut responses = Vec::new();
-    for command in commands {
-        let answer = run.answer(Fields(command));
+    for command in commands.items() {
+        let command = command.parse::<Value>().map_err(|why| unknown(&why.to_string()));
+        let answer = command.and_then(|command| run.answer(Fields(&command)));
         let (Ok(response) | Err(response)) = &answer;
         responses.push(response.to_string());
         run.response_bytes += responses.last().map_or(0, String::len);

@@ -17,7 +17,7 @@ impl Members {
         if payload.is_empty() {
             return Ok(Self(Map::new()));
         }
-        serde_json::from_slice(payload).map(Self).map_err(|why| {
+        outpost_json::parse(payload).map(Self).map_err(|why| {
             Rejection::new(
                 Code::InvalidJson,
                 format!("the request is no JSON object in UTF-8: {why}"),

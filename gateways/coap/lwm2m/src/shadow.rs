@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use outpost_coap::Code;
-use serde::Deserialize;
+use outpost_json::Text;
 use serde_json::{Value as Json, json};
 
 use crate::{Leaves, to_tree};
@@ -39,14 +39,27 @@ pub struct ShadowClient<W> {
     refresh_at_ms: u64,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
+/// The parts of a shadow's message that a client needs. `metadata` and `previous` are much larger than these.
 struct Document {
+    /// That of `current` in `update/documents`.
     state: Json,
-    current: Option<Box<Document>>,
     client_token: String,
     code: u16,
     message: String,
+}
+
+impl Document {
+    fn read(payload: &[u8], is_change: bool) -> Option<Self> {
+        let all = Text::new(payload).ok().filter(|all| all.is_object())?;
+        let state = if is_change { all.get("current")? } else { all }.get("state");
+        let text = |key| all.get(key).and_then(Text::string).unwrap_or_default().into_owned();
+        Some(Self {
+            state: state.map_or(Ok(Json::Null), Text::parse).ok()?,
+            client_token: text("clientToken"),
+            code: all.get("code").map_or(Ok(0), Text::parse).ok()?,
+            message: text("message"),
+        })
+    }
 }
 
 impl<W> ShadowClient<W> {
@@ -110,9 +123,9 @@ impl<W> ShadowClient<W> {
         if topic == "update/delta" {
             return None;
         }
-        let document: Document = serde_json::from_slice(payload).ok()?;
+        let document = Document::read(payload, topic == "update/documents")?;
         match (topic, document.code) {
-            ("update/documents", _) => Some(ShadowEvent::State(document.current?.state)),
+            ("update/documents", _) => Some(ShadowEvent::State(document.state)),
             ("delete/accepted", _) => Some(ShadowEvent::Deleted),
             _ if document.client_token.parse() != Ok(self.token) => None,
             ("update/accepted", _) => Some(ShadowEvent::Stored(self.finish())),

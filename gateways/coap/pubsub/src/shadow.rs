@@ -4,9 +4,10 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use outpost_coap::option::{CONTENT_FORMAT, MAX_AGE};
 use outpost_coap::{Code, Message, format};
+use outpost_json::Text;
 use outpost_model::QoS;
 use outpost_mqtt::packet::Publish;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use crate::request::bad;
 use crate::response::is_conditional;
@@ -67,17 +68,21 @@ impl Call {
         let text = str::from_utf8(&request.payload)
             .map_err(|_| Message::error(Code::UNSUPPORTED_FORMAT, "a shadow is UTF-8"))?;
         let text = text.trim_start_matches('\u{feff}').trim_end();
-        let fields: Map<String, Value> = serde_json::from_str(text).map_err(|error| {
-            bad(format!("Invalid JSON object at line {} column {}", error.line(), error.column()))
-        })?;
-        match fields.get(CLIENT_TOKEN) {
-            None if fields.is_empty() => {}
-            None | Some(Value::Null) => {
+        let invalid =
+            |line, column| bad(format!("Invalid JSON object at line {line} column {column}"));
+        let document =
+            Text::new(text.as_bytes()).map_err(|why| invalid(why.line(), why.column()))?;
+        if !document.is_object() {
+            return Err(invalid(1, 0));
+        }
+        match document.get(CLIENT_TOKEN).filter(|token| !token.is_null()).map(Text::string) {
+            None if document.members().next().is_none() => {}
+            None => {
                 self.body =
                     [&text.as_bytes()[..text.len() - 1], b",", &self.body[1..]].concat().into();
             }
-            Some(Value::String(token)) if token.len() <= CLIENT_TOKEN_BYTES => {
-                self.token.clone_from(token);
+            Some(Some(token)) if token.len() <= CLIENT_TOKEN_BYTES => {
+                self.token = token.into_owned();
                 (self.body, self.is_token_added) = (request.payload.clone(), false);
             }
             Some(_) => return Err(bad("Invalid clientToken")),
@@ -108,12 +113,11 @@ impl Call {
     pub fn response(&self, message: &Publish) -> Option<Message> {
         let is_accepted =
             self.answer_topics().iter().position(|topic| *topic == message.topic)? == 0;
-        let mut fields: Map<String, Value> = serde_json::from_slice(&message.payload).ok()?;
-        if *fields.get(CLIENT_TOKEN)? != self.token {
+        let answer = Text::new(&message.payload).ok()?;
+        if answer.get(CLIENT_TOKEN)?.string()? != self.token {
             return None;
         }
-        fields.retain(|name, _| !self.is_token_added || name != CLIENT_TOKEN);
-        let response = match fields.get("code").and_then(Value::as_u64) {
+        let response = match answer.get("code").and_then(|code| code.as_str().parse::<u64>().ok()) {
             _ if is_accepted => Message::new(self.success),
             Some(429) => Message::new(Code::TOO_MANY_REQUESTS).with_uint(MAX_AGE, 1),
             Some(status @ (400..=415 | 500..=504)) => {
@@ -121,7 +125,14 @@ impl Call {
             }
             _ => Message::new(Code::INTERNAL_ERROR),
         };
-        let document = Value::Object(fields).to_string();
+        let mut document = String::from("{");
+        for (key, value) in answer.members() {
+            if !self.is_token_added || key != CLIENT_TOKEN {
+                let comma = if document.len() > 1 { "," } else { "" };
+                document.extend([comma, &Value::from(key).to_string(), ":", value.as_str()]);
+            }
+        }
+        document.push('}');
         Some(response.with_uint(CONTENT_FORMAT, format::JSON.into()).with_payload(document))
     }
 }

@@ -126,7 +126,7 @@ async fn add(
 ) -> Answer {
     let body = error::body(body, **bytes_max)?;
     let new: NewDevice =
-        serde_json::from_slice(if body.is_empty() { b"{}" } else { &body }).map_err(invalid)?;
+        outpost_json::parse(if body.is_empty() { b"{}" } else { &body }).map_err(invalid)?;
     check_name(&name).map_err(invalid)?;
     check_no_user(&admin.live.borrow(), &name).map_err(|why| ApiError::new(409, why))?;
     let (key, roles) = (new_key(), new.roles.unwrap_or_else(|| vec![DEFAULT_ROLE.into()]));
