@@ -49,8 +49,10 @@ pub enum TreeMsg {
     Started(usize, Result<ActorCell, String>),
     /// From a timer: the wait of a child may be over.
     Timeout(usize),
-    /// From the node's start: one more child.
+    /// From the node's start: one more child, unless its role has a child of this name. Tasks may share a name.
     Add(ChildSpec),
+    /// From a reload: the children of this role are now these. A child whose name stays keeps running.
+    Replace(&'static str, Vec<ChildSpec>),
     /// From the HTTP interface: the children and their state.
     List(RpcReplyPort<Vec<ActorInfo>>),
 }
@@ -66,7 +68,9 @@ struct Child {
 }
 
 pub struct TreeState {
-    children: Vec<Child>,
+    /// By a number that is never used again.
+    children: BTreeMap<usize, Child>,
+    added: usize,
     by_actor: BTreeMap<u64, usize>,
     /// Causes of failures that came before the report of the start, by process id. At most one for each start under
     /// way.
@@ -99,7 +103,8 @@ impl Actor for Tree {
         (specs, policy, outages): Self::Arguments,
     ) -> Result<TreeState, ActorProcessingErr> {
         let mut state = TreeState {
-            children: Vec::new(),
+            children: BTreeMap::new(),
+            added: 0,
             by_actor: BTreeMap::new(),
             failed_early: BTreeMap::new(),
             policy: Arc::new(policy),
@@ -120,6 +125,7 @@ impl Actor for Tree {
             TreeMsg::Started(index, result) => state.handle_started(&myself, index, result),
             TreeMsg::Timeout(index) => state.handle_timeout(&myself, index),
             TreeMsg::Add(spec) => state.add(&myself, spec),
+            TreeMsg::Replace(role, specs) => state.replace(&myself, role, specs),
             // The caller may be gone, which must not fail the supervisor.
             TreeMsg::List(reply) => drop(reply.send(state.list())),
         }
@@ -150,13 +156,31 @@ impl Actor for Tree {
 
 impl TreeState {
     fn add(&mut self, myself: &ActorRef<TreeMsg>, spec: ChildSpec) {
+        let is_same =
+            |child: &Child| (child.spec.role, &child.spec.name) == (spec.role, &spec.name);
+        if spec.role != TASK_ROLE && self.children.values().any(is_same) {
+            return;
+        }
         let restarts = RestartState::new(Arc::clone(&self.policy));
-        self.children.push(Child { spec, actor: None, restarts });
-        self.start_child(myself, self.children.len() - 1);
+        self.added += 1;
+        self.children.insert(self.added, Child { spec, actor: None, restarts });
+        self.start_child(myself, self.added);
+    }
+
+    fn replace(&mut self, myself: &ActorRef<TreeMsg>, role: &'static str, specs: Vec<ChildSpec>) {
+        let is_gone = |_: &usize, child: &mut Child| {
+            child.spec.role == role && specs.iter().all(|spec| spec.name != child.spec.name)
+        };
+        for (index, child) in self.children.extract_if(.., is_gone) {
+            self.by_actor.retain(|_, other| *other != index);
+            self.outages.end(role, &child.spec.name);
+            child.actor.inspect(|actor| actor.stop(Some(STOPPED.to_owned())));
+        }
+        specs.into_iter().for_each(|spec| self.add(myself, spec));
     }
 
     fn start_child(&self, myself: &ActorRef<TreeMsg>, index: usize) {
-        let (start, myself) = (Arc::clone(&self.children[index].spec.start), myself.clone());
+        let (start, myself) = (Arc::clone(&self.children[&index].spec.start), myself.clone());
         tokio::spawn(async move {
             let result = start(myself.get_cell()).await;
             // The supervisor is gone only when the node is.
@@ -176,8 +200,10 @@ impl TreeState {
                 if let Some(cause) = self.failed_early.remove(&pid) {
                     return self.fail(myself, index, &cause);
                 }
+                let Some(child) = self.children.get_mut(&index) else {
+                    return actor.stop(Some(STOPPED.to_owned()));
+                };
                 self.by_actor.insert(pid, index);
-                let child = &mut self.children[index];
                 child.actor = Some(actor);
                 self.outages.end(child.spec.role, &child.spec.name);
             }
@@ -188,7 +214,6 @@ impl TreeState {
     fn handle_failed(&mut self, myself: &ActorRef<TreeMsg>, actor: &ActorCell, cause: &str) {
         let pid = actor.get_id().pid();
         if let Some(index) = self.by_actor.remove(&pid) {
-            self.children[index].actor = None;
             self.fail(myself, index, cause);
         } else {
             self.failed_early.insert(pid, cause.to_owned());
@@ -197,7 +222,8 @@ impl TreeState {
 
     fn fail(&mut self, myself: &ActorRef<TreeMsg>, index: usize, cause: &str) {
         let now_ms = self.now_ms();
-        let child = &mut self.children[index];
+        let Some(child) = self.children.get_mut(&index) else { return };
+        child.actor = None;
         let (role, name) = (child.spec.role, child.spec.name.clone());
         self.outages.begin(role, &name, cause);
         let wait_ms = match child.restarts.handle_failure(cause, now_ms) {
@@ -220,7 +246,7 @@ impl TreeState {
 
     fn handle_timeout(&mut self, myself: &ActorRef<TreeMsg>, index: usize) {
         let now_ms = self.now_ms();
-        let child = &mut self.children[index];
+        let Some(child) = self.children.get_mut(&index) else { return };
         if child.restarts.handle_timeout(now_ms) {
             info!("{} {} starts again", child.spec.role, child.spec.name);
             self.start_child(myself, index);
@@ -233,7 +259,7 @@ impl TreeState {
     }
 
     fn list(&self) -> Vec<ActorInfo> {
-        self.children.iter().map(Child::info).collect()
+        self.children.values().map(Child::info).collect()
     }
 
     fn now_ms(&self) -> u64 {

@@ -299,6 +299,8 @@ impl Node {
             listeners: listeners.clone(),
             problems: problems.clone(),
             registry: registry.clone(),
+            features: Arc::clone(&features),
+            tree: tree.clone(),
         };
         let tasks = Tasks::new(&tree, hooks.probe.clone());
         let reloader = Reloader::start(reloads, reloaded_parts, &tasks);

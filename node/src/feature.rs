@@ -17,10 +17,11 @@ use actix_web::HttpRequest;
 use actix_web::web::ServiceConfig;
 use futures_util::future::BoxFuture;
 use outpost_actors::shard::{ActorInfo, Probe, Service, ShardConfig};
-use outpost_actors::tree::ChildSpec;
+use outpost_actors::tree::{ChildSpec, TreeMsg};
 use outpost_model::Meter;
 use outpost_security::api::Policy;
 use outpost_store::disk::DiskStore;
+use ractor::ActorRef;
 
 use crate::audit::Audit;
 use crate::auth::devices::Devices;
@@ -110,6 +111,16 @@ pub trait Feature: Send + Sync + 'static {
     /// Actors that publish like devices. They start after all features are prepared, so that no bridge misses a message.
     fn late_children(&self) -> Vec<ChildSpec> {
         Vec::new()
+    }
+
+    /// Takes the configuration of a reload, before the reload returns. `None`: the shard is restarting, and the call will
+    /// be repeated. The feature may replace its children in `tree`.
+    fn reconfigure<'a>(
+        &'a self,
+        _config: &'a Config,
+        _tree: &'a ActorRef<TreeMsg>,
+    ) -> BoxFuture<'a, Option<()>> {
+        Box::pin(ready(Some(())))
     }
 
     /// Actors below its children, for the list of actors.

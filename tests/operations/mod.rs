@@ -2,6 +2,7 @@
 
 pub mod actors;
 pub mod http_api;
+pub mod large_messages;
 pub mod ledger;
 pub mod monitoring;
 pub mod overload;

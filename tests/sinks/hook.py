@@ -2,12 +2,16 @@
 
 It needs the token `pass word`. A body with `bad` gets 422, one with `crash` 500 and one with `busy` 503, until
 FOLDER/mended exists. Paths below /broken get 400 until then, with an answer that quotes the path and the body.
-The path /impatient closes each connection at its third request.
+The path /impatient closes each connection at its third request, and any path does so at the body `hang up`.
+The bodies `conflict` and `see other` get 409 and 303, and a path with `unknown` gets 404.
+The body `later` gets 429 with a date until that date.
 """
 
 import json
 import pathlib
 import sys
+import time
+from email.utils import formatdate
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 folder = pathlib.Path(sys.argv[2])
@@ -17,33 +21,46 @@ requests = open(folder / "requests", "ab", buffering=0)
 class Hook(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     served = 0
+    later = 0
 
     def do_POST(self):
-        length = int(self.headers["content-length"])
+        length = int(self.headers["content-length"] or 0)
         body = self.rfile.read(length).decode("latin-1")
         self.served += 1
-        if len(body) < length or self.path == "/impatient" and self.served > 2:
+        if len(body) < length or body == "hang up" or self.path == "/impatient" and self.served > 2:
             self.close_connection = True
             return
         status = self.status(body)
         request = {"status": status, "body": body, **{name.lower(): value for name, value in self.headers.items()}}
+        request.update(method=self.command, path=self.path)
         requests.write(json.dumps(request).encode() + b"\n")
         self.send_response_only(status)
         self.send_header("Location", "/")
+        if status == 429:
+            self.send_header("Retry-After", formatdate(Hook.later, usegmt=True))
         text = f"Cannot POST {self.path}: {body}".encode() if status == 400 else b""
         self.send_header("Content-Length", str(len(text)))
         self.end_headers()
         self.wfile.write(text)
+
+    do_PUT = do_GET = do_POST
 
     def status(self, body):
         if self.path == "/moved":
             return 302
         if self.headers["authorization"] != "Bearer pass word":
             return 401
+        if body == "later":
+            Hook.later = Hook.later or int(time.time()) + 3
+            return 429 if time.time() < Hook.later else 200
         if (folder / "mended").exists():
             return 200
         if self.path.startswith("/broken"):
             return 400
+        if "unknown" in self.path:
+            return 404
+        if body in ("conflict", "see other"):
+            return 409 if body == "conflict" else 303
         return 503 if "busy" in body else 500 if "crash" in body else 422 if "bad" in body else 200
 
 

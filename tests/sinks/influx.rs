@@ -1,11 +1,13 @@
 //! InfluxDB 1 with HTTPS and a password.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 
 use super::kills::{Server, each_message_is_stored_once};
 use super::site::Site;
+use crate::support::burst::burst;
 use crate::support::outpost::{Running, finish};
 use crate::support::port::free_port;
 use crate::support::tls::Pki;
@@ -79,7 +81,44 @@ async fn a_server_of_another_authority_gets_nothing() {
     assert_eq!(influx.stored().await, ["on"]);
 }
 
-struct Influx {
+#[tokio::test]
+async fn all_messages_wait_when_tls_is_switched_on_and_a_reload_follows_it() {
+    let mut influx = Influx::with_tls(false).await;
+    let plain = format!(
+        "kind = 'influxdb'\nurl = 'http://{}/write?db=plant'\nusername = 'edge'\npassword_file = 'secret'",
+        influx.addr
+    );
+    let site = Site::start(&plain).await;
+    let mut acknowledged = burst(site.mqtt, "plain", "plant/1", 10).await;
+    site.reaches("idle").await;
+    influx.kill_9().await;
+    influx.has_tls = true;
+    influx.start().await;
+    acknowledged.extend(burst(site.mqtt, "refused", "plant/1", 40).await);
+    let sink = site.fails_with("HTTP request to an HTTPS server").await;
+    assert_eq!(json!([sink["state"], sink["queued"], sink["rejected"]]), json!(["failing", 40, 0]));
+    site.reload(Some(&influx.keys(influx.addr))).await;
+    assert_eq!(site.reaches("idle").await["dead_letters"], 0);
+    assert_eq!(BTreeSet::from_iter(influx.stored().await), acknowledged);
+}
+
+#[tokio::test]
+async fn each_topic_has_its_measurement_with_its_own_types() {
+    let influx = Influx::new().await;
+    let site = Site::start(&(influx.keys(influx.addr) + "measurement = '${topic(3)}'")).await;
+    site.publish(&[
+        ("plant/1/oven", br#"{"v": 21}"#),
+        ("plant/short", br#"{"v": 1}"#),
+        ("plant/1/a b,t=1", br#"{"v": "open"}"#),
+    ])
+    .await;
+    site.reaches("idle").await;
+    assert_eq!(influx.query("SHOW MEASUREMENTS").await, Some(json!([["a b,t=1"], ["oven"]])));
+    assert_eq!(site.dead("cause").await, ["${topic(3)} is missing in the message"]);
+}
+
+pub struct Influx {
+    has_tls: bool,
     addr: SocketAddr,
     /// Its folder has the data too.
     pki: Pki,
@@ -87,8 +126,12 @@ struct Influx {
 }
 
 impl Influx {
-    async fn new() -> Self {
-        let mut influx = Self { addr: free_port(), pki: Pki::new(), process: None };
+    pub async fn new() -> Self {
+        Self::with_tls(true).await
+    }
+
+    async fn with_tls(has_tls: bool) -> Self {
+        let mut influx = Self { has_tls, addr: free_port(), pki: Pki::new(), process: None };
         influx.start().await;
         influx.query("CREATE USER edge WITH PASSWORD 'pass word' WITH ALL PRIVILEGES").await;
         influx.query("CREATE DATABASE plant").await;
@@ -108,7 +151,8 @@ impl Influx {
             &format!("q={query}"),
         ]);
         curl.arg("--cacert").arg(self.pki.path("ca.pem"));
-        curl.arg(format!("https://{}/query?db=plant&epoch=ms", self.addr));
+        let scheme = if self.has_tls { "https" } else { "http" };
+        curl.arg(format!("{scheme}://{}/query?db=plant&epoch=ms", self.addr));
         let answer: Value = finish(curl).await.stdout.parse().ok()?;
         Some(answer["results"][0]["series"][0]["values"].clone())
     }
@@ -131,9 +175,10 @@ impl Server for Influx {
         let config = format!(
             "reporting-disabled = true\nbind-address = '{}'\n[meta]\ndir = 'meta'\n[data]\ndir = 'data'\nwal-dir = 'wal'\n\
              [monitor]\nstore-enabled = false\n[http]\nbind-address = '{}'\nauth-enabled = true\nlog-enabled = false\n\
-             https-enabled = true\nhttps-certificate = 'server.pem'\nhttps-private-key = 'server.key'\n",
+             https-enabled = {}\nhttps-certificate = 'server.pem'\nhttps-private-key = 'server.key'\n",
             free_port(),
-            self.addr
+            self.addr,
+            self.has_tls
         );
         std::fs::write(self.pki.path("influxdb.conf"), config).expect("writable");
         let mut influxd = tool("influxd");

@@ -2,8 +2,11 @@
 
 mod influx;
 mod kills;
+mod memory;
 mod mistakes;
 mod nats;
+mod own_tables;
 mod postgres;
-mod site;
+mod reload;
+pub mod site;
 mod webhook;

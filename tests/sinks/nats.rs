@@ -5,6 +5,9 @@ use std::net::SocketAddr;
 use async_nats::ConnectOptions;
 use async_nats::jetstream::stream::{Config, DiscardPolicy};
 use async_nats::jetstream::{self, Context};
+use base64ct::{Base64UrlUnpadded, Encoding};
+use nkeys::KeyPair;
+use serde_json::{Value, json};
 
 use super::kills::{Server, each_message_is_stored_once};
 use super::site::Site;
@@ -16,7 +19,7 @@ use crate::support::tools::tool;
 #[tokio::test]
 async fn each_message_is_in_the_stream_once() {
     let mut nats = Nats::new().await;
-    nats.client().await.create_stream(stream()).await.expect("created");
+    nats.create_stream().await;
     each_message_is_stored_once(&mut nats).await;
 }
 
@@ -60,11 +63,88 @@ async fn messages_wait_for_a_missing_or_full_stream_and_oversized_ones_are_kept_
     site.fails_with("Permissions Violation").await;
 }
 
+#[tokio::test]
+async fn a_subject_outside_the_stream_does_not_block_the_others() {
+    let nats = Nats::new().await;
+    let narrow = Config { subjects: vec!["mqtt.plant.*".into()], ..stream() };
+    nats.client().await.create_stream(narrow).await.expect("created");
+    let site = Site::start(&nats.keys(nats.addr)).await;
+    site.publish(&[("plant/1/deep", b"a"), ("plant/2", b"b"), ("plant/3", b"c")]).await;
+    site.reaches("idle").await;
+    assert_eq!(nats.stored().await, ["b", "c"]);
+    assert_eq!(site.dead("topic").await, ["plant/1/deep"]);
+}
+
+#[tokio::test]
+async fn a_credentials_file_or_a_seed_logs_in() {
+    let (operator, user) = (KeyPair::new_operator(), KeyPair::new_user());
+    let [account, system] = [(); 2].map(|()| KeyPair::new_account());
+    let no_limits = json!({
+        "subs": -1, "data": -1, "payload": -1, "conn": -1, "imports": -1, "exports": -1, "wildcards": true,
+        "mem_storage": -1, "disk_storage": -1, "streams": -1, "consumer": -1,
+    });
+    let with_operator = format!(
+        "operator: {:?}\nsystem_account: {1}\nresolver: MEMORY\nresolver_preload: {{ {1}: {2:?}, {3}: {4:?} }}",
+        jwt(&operator, &operator, json!({ "type": "operator" })),
+        system.public_key(),
+        jwt(&operator, &system, json!({ "type": "account" })),
+        account.public_key(),
+        jwt(&operator, &account, json!({ "type": "account", "limits": no_limits })),
+    );
+    let token =
+        jwt(&account, &user, json!({ "type": "user", "subs": -1, "data": -1, "payload": -1 }));
+    let seed = user.seed().expect("it is private");
+    let creds = format!(
+        "-----BEGIN NATS USER JWT-----\n{token}\n------END NATS USER JWT------\n\n\
+         -----BEGIN USER NKEY SEED-----\n{seed}\n------END USER NKEY SEED------\n"
+    );
+    for (config, file, admin) in [
+        (with_operator, &creds, ConnectOptions::with_credentials(&creds).expect("valid")),
+        (
+            format!("authorization {{users: [{{nkey: {}}}]}}", user.public_key()),
+            &seed,
+            ConnectOptions::with_nkey(seed.clone()),
+        ),
+    ] {
+        let (addr, folder) = (free_port(), tempfile::tempdir().expect("a folder"));
+        std::fs::write(folder.path().join("nats.conf"), config).expect("writable");
+        let mut server = tool("nats-server");
+        server.args(format!("-js -sd . -a 127.0.0.1 -c nats.conf -p {}", addr.port()).split(' '));
+        server.current_dir(folder.path());
+        let mut server = Running::start(server);
+        server.logs("Server is ready").await;
+        let admin = jetstream::new(admin.connect(addr.to_string()).await.expect("connected"));
+        let mut created = admin.create_stream(stream()).await.expect("created");
+
+        let keys = format!("kind = 'nats'\nurl = 'nats://{addr}'\ncredentials_file = 'edge.creds'");
+        let site = Site::start(&keys).await;
+        site.publish(&[("plant/1", b"a")]).await;
+        site.fails_with("credentials_file").await;
+        let stranger = KeyPair::new_user().seed().expect("it is private");
+        site.write("edge.creds", &file.replace(&seed, &stranger));
+        site.fails_with("authorization violation").await;
+        site.write("edge.creds", &format!("\u{feff}{}", file.trim_end().replace('\n', "\r\n")));
+        site.reaches("idle").await;
+        assert_eq!(created.info().await.expect("it exists").state.messages, 1);
+        assert!(!site.public().await.contains(&seed));
+    }
+}
+
+fn jwt(issuer: &KeyPair, subject: &KeyPair, mut nats: Value) -> String {
+    nats["version"] = 2.into();
+    let claims = json!({ "jti": "a", "iat": 1, "iss": issuer.public_key(), "sub": subject.public_key(), "nats": nats });
+    let part = |json: Value| Base64UrlUnpadded::encode_string(json.to_string().as_bytes());
+    let signed =
+        format!("{}.{}", part(json!({ "typ": "JWT", "alg": "ed25519-nkey" })), part(claims));
+    let signature = issuer.sign(signed.as_bytes()).expect("it is private");
+    format!("{signed}.{}", Base64UrlUnpadded::encode_string(&signature))
+}
+
 fn stream() -> Config {
     Config { name: "plant".into(), subjects: vec!["mqtt.>".into()], ..Config::default() }
 }
 
-struct Nats {
+pub struct Nats {
     addr: SocketAddr,
     /// Its folder has the data too.
     pki: Pki,
@@ -72,7 +152,7 @@ struct Nats {
 }
 
 impl Nats {
-    async fn new() -> Self {
+    pub async fn new() -> Self {
         let mut nats = Self { addr: free_port(), pki: Pki::new(), process: None };
         nats.pki.issue_client("edge");
         let user = "{user: edge, password: 'pass word', permissions: {publish: {deny: 'mqtt.plant.denied'}}}";
@@ -80,6 +160,10 @@ impl Nats {
             .expect("writable");
         nats.start().await;
         nats
+    }
+
+    pub async fn create_stream(&self) {
+        self.client().await.create_stream(stream()).await.expect("created");
     }
 
     async fn client(&self) -> Context {

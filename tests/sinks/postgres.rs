@@ -3,6 +3,7 @@
 use std::fs::Permissions;
 use std::net::SocketAddr;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::path::PathBuf;
 
 use tokio::process::Command;
 
@@ -22,12 +23,12 @@ const NOBODY: u32 = 65_534;
 async fn each_message_is_one_row_even_without_synchronous_commit() {
     let mut postgres = Postgres::new().await;
     each_message_is_stored_once(&mut postgres).await;
-    postgres.process.take().expect("it runs").terminate().await;
+    postgres.stop().await;
 }
 
 #[tokio::test]
 async fn any_payload_is_stored_and_a_constraint_costs_only_its_message() {
-    let mut postgres = Postgres::new().await;
+    let postgres = Postgres::new().await;
     let table = "CREATE SCHEMA plant; CREATE TABLE plant.\"Log\" (time timestamptz, node text, seq bigint, topic text, \
         client_id text, payload jsonb, raw bytea, v real GENERATED ALWAYS AS ((payload->>'v')::real) STORED); \
         CREATE USER writer PASSWORD 'pass word'; GRANT USAGE ON SCHEMA plant TO writer; \
@@ -58,12 +59,12 @@ async fn any_payload_is_stored_and_a_constraint_costs_only_its_message() {
     site.publish(&[("plant/6", b"1")]).await;
     site.fails_with("password authentication failed").await;
     drop(site);
-    postgres.process.take().expect("it runs").terminate().await;
+    postgres.stop().await;
 }
 
 #[tokio::test]
 async fn a_missing_partition_costs_no_message_and_an_escape_that_jsonb_refuses_is_raw() {
-    let mut postgres = Postgres::with_encoding("SQL_ASCII").await;
+    let postgres = Postgres::with_encoding("SQL_ASCII").await;
     let table = "CREATE TABLE messages (time timestamptz, node text, seq bigint, topic text, client_id text, \
         payload jsonb, raw bytea, PRIMARY KEY (time, node, seq)) PARTITION BY RANGE (time)";
     postgres.query(table).await.expect("created");
@@ -78,10 +79,10 @@ async fn a_missing_partition_costs_no_message_and_an_escape_that_jsonb_refuses_i
         .await;
     assert_eq!(rows, Ok(format!("|{}\n1|\n|1e-99999\n2|\n", payloads[0])));
     drop(site);
-    postgres.process.take().expect("it runs").terminate().await;
+    postgres.stop().await;
 }
 
-struct Postgres {
+pub struct Postgres {
     addr: SocketAddr,
     /// Its folder has the data too.
     pki: Pki,
@@ -90,7 +91,7 @@ struct Postgres {
 }
 
 impl Postgres {
-    async fn new() -> Self {
+    pub async fn new() -> Self {
         Self::with_encoding("UTF8").await
     }
 
@@ -106,16 +107,24 @@ impl Postgres {
         let init = format!(
             "-D data -U edge -A scram-sha-256 --pwfile password -E {encoding} --no-locale --no-sync"
         );
-        let done = finish(postgres.as_owner("initdb", &init)).await;
+        let done = finish(postgres.as_owner(postgres_tool("initdb"), &init)).await;
         assert_eq!(done.code, Some(0), "{done:?}");
-        let only_tls = "hostssl all all 127.0.0.1/32 scram-sha-256";
+        let only_tls = "hostssl all all 127.0.0.1/32 scram-sha-256\nlocal all all scram-sha-256";
         std::fs::write(postgres.pki.path("data/pg_hba.conf"), only_tls).expect("writable");
         postgres.start().await;
         postgres
     }
 
-    fn as_owner(&self, name: &str, arguments: &str) -> Command {
-        let mut command = postgres_tool(name);
+    pub async fn stop(mut self) {
+        self.process.take().expect("it runs").terminate().await;
+    }
+
+    /// Its folder has the Unix socket.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.pki.path(name)
+    }
+
+    pub fn as_owner(&self, mut command: Command, arguments: &str) -> Command {
         command.args(arguments.split(' ')).current_dir(self.pki.folder.path());
         if let Some(owner) = self.owner {
             command.uid(owner).gid(owner);
@@ -123,17 +132,16 @@ impl Postgres {
         command
     }
 
-    async fn query(&self, sql: &str) -> Result<String, String> {
-        let mut psql = postgres_tool("psql");
-        psql.args([
-            "-XAt",
-            "-c",
-            sql,
-            &format!("postgresql://edge:pass%20word@{}/postgres", self.addr),
-        ]);
-        let done = finish(psql).await;
-        if done.code == Some(0) { Ok(done.stdout) } else { Err(done.stderr) }
+    pub async fn query(&self, sql: &str) -> Result<String, String> {
+        query_at(self.addr, sql).await
     }
+}
+
+pub async fn query_at(server: SocketAddr, sql: &str) -> Result<String, String> {
+    let mut psql = postgres_tool("psql");
+    psql.args(["-XAt", "-c", sql, &format!("postgresql://edge:pass%20word@{server}/postgres")]);
+    let done = finish(psql).await;
+    if done.code == Some(0) { Ok(done.stdout) } else { Err(done.stderr) }
 }
 
 impl Server for Postgres {
@@ -152,11 +160,12 @@ impl Server for Postgres {
     /// Without fsync, which only a power cut needs.
     async fn start(&mut self) {
         let options = format!(
-            "-D data -h 127.0.0.1 -p {} -F -l --unix_socket_directories= --synchronous_commit=off --wal_writer_delay=10s \
+            "-D data -h 127.0.0.1 -p {} -F -l -k {} --synchronous_commit=off --wal_writer_delay=10s \
              --ssl_cert_file=../server.pem --ssl_key_file=../server.key --dynamic_shared_memory_type=mmap",
-            self.addr.port()
+            self.addr.port(),
+            self.pki.folder.path().display()
         );
-        self.process = Some(Running::start(self.as_owner("postgres", &options)));
+        self.process = Some(Running::start(self.as_owner(postgres_tool("postgres"), &options)));
         until("PostgreSQL answers", async || self.query("SELECT").await.is_ok()).await;
     }
 

@@ -1,11 +1,13 @@
 //! A node as a process, with one sink named `out`.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::support::client::{Client, Options, Properties};
+use crate::support::memory::Peak;
 use crate::support::outpost::{Running, command, outpost_in};
 use crate::support::port::free_port;
 use crate::support::{http, until, within};
@@ -20,27 +22,48 @@ pub struct Site {
 impl Site {
     /// `keys` continue the sink's section.
     pub async fn start(keys: &str) -> Self {
+        Self::with_sections(&sink_section(keys)).await
+    }
+
+    /// A node without the sink.
+    pub async fn with_sections(sections: &str) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let mut site = Self { folder, mqtt: free_port(), http: free_port(), process: None };
         site.write("secret", "\u{feff}pass word\r\n");
-        site.configure(Some(keys));
+        site.write_config(sections);
         site.restart().await;
         site
     }
 
+    pub fn path(&self, file: &str) -> PathBuf {
+        self.folder.path().join(file)
+    }
+
     pub fn write(&self, file: &str, text: &str) {
-        std::fs::write(self.folder.path().join(file), text).expect("writable");
+        std::fs::write(self.path(file), text).expect("writable");
     }
 
     /// `None`: without the sink.
     pub fn configure(&self, keys: Option<&str>) {
+        self.write_config(&keys.map(sink_section).unwrap_or_default());
+    }
+
+    fn write_config(&self, sections: &str) {
         let Self { mqtt, http, .. } = self;
-        let sink = keys.map(|keys| {
-            format!("[[sink]]\nname = 'out'\ntopics = ['plant/#']\nretry_max_s = 1\n{keys}")
-        });
         let node =
             format!("node.name = 'edge'\nlisten.mqtt.bind = '{mqtt}'\nlisten.http.bind = '{http}'");
-        self.write("outpost.toml", &format!("{node}\n{}", sink.unwrap_or_default()));
+        self.write("outpost.toml", &format!("{node}\n{sections}"));
+    }
+
+    /// Returns when the section is in force.
+    pub async fn reload(&self, keys: Option<&str>) {
+        self.configure(keys);
+        let (status, outcome) = http::post(self.http, "/api/v1/reload", "").await;
+        assert!(status == 200 && outcome["restart"] == Value::Array(vec![]), "{outcome}");
+    }
+
+    pub fn peak(&self) -> Peak {
+        Peak::from_now(self.process.as_ref().expect("it runs").id())
     }
 
     /// Ends a running node with `kill -9`.
@@ -108,4 +131,22 @@ impl Site {
     pub async fn problems(&self) -> String {
         http::get(self.http, "/healthz").await.1["problems"].to_string()
     }
+
+    /// The log, `config show`, and the answers of the routes for viewers.
+    pub async fn public(&self) -> String {
+        let mut all = self.process.as_ref().expect("it runs").err.all();
+        all.push(self.config().await);
+        for path in
+            ["/healthz", "/metrics", "/api/v1/sinks", "/api/v1/config", "/api/v1/config/keys"]
+        {
+            let (status, answer) = http::get(self.http, path).await;
+            assert_ne!(status, 404, "{path}");
+            all.push(answer.to_string());
+        }
+        all.join("\n")
+    }
+}
+
+fn sink_section(keys: &str) -> String {
+    format!("[[sink]]\nname = 'out'\ntopics = ['plant/#']\nretry_max_s = 1\n{keys}")
 }

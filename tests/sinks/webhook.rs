@@ -104,8 +104,8 @@ async fn all_messages_wait_while_the_server_rejects_all_and_its_answer_stays_pri
     let sink = site.fails_with("HTTP 400").await;
     assert_eq!(json!([sink["state"], sink["queued"], sink["rejected"]]), json!(["failing", 4, 0]));
 
-    let (log, config) = (site.process.as_ref().expect("it runs").err.all(), site.config().await);
-    let public = format!("{sink} {log:?} {config}");
+    until("the problem", async || site.problems().await.contains("HTTP 400")).await;
+    let (public, config) = (site.public().await, site.config().await);
     assert!(
         config.contains("/…") && !public.contains("k7Qm2vXp") && !public.contains("pin="),
         "{public}"
@@ -240,14 +240,77 @@ async fn a_sink_gets_the_messages_of_its_own_node_or_of_all() {
     tokio::join!(a.stop(), b.stop());
 }
 
-struct Hook {
+#[tokio::test]
+async fn a_url_has_parts_of_the_message_and_an_unknown_device_blocks_no_other() {
+    let hook = Hook::new().await;
+    let with_url =
+        |rest: &str| hook.keys(hook.addr).replace("'\ntoken", &format!("{rest}'\ntoken"));
+    let url = with_url("/k7Qm2vXp/${topic(2)}?v=${payload.v}&sig=a%2Bb");
+    let site = Site::start(&format!("{url}method = 'PUT'")).await;
+    site.publish(&[
+        ("plant/unknown", br#"{"v": 0}"#),
+        ("plant/..", br#"{"v": 1}"#),
+        ("plant/@a b?", br#"{"v": "&sig=#\r\n"}"#),
+    ])
+    .await;
+    site.reaches("idle").await;
+    assert_eq!(site.dead("topic").await, ["plant/unknown", "plant/.."]);
+    assert!(!site.public().await.contains("k7Qm2vXp"));
+    site.reload(Some(&format!("{}method = 'GET'", with_url("/update?field1=${payload}")))).await;
+    site.publish(&[("plant/1", b"21.5")]).await;
+    site.reaches("idle").await;
+    let accepted = hook.requests().into_iter().filter(|request| request["status"] == 200);
+    let accepted: Vec<_> =
+        accepted.map(|one| json!([one["method"], one["path"], one["body"]])).collect();
+    let expected = [
+        json!([
+            "PUT",
+            "/k7Qm2vXp/%40a%20b%3F?v=%26sig%3D%23%0D%0A&sig=a%2Bb",
+            r#"{"v": "&sig=#\r\n"}"#
+        ]),
+        json!(["GET", "/update?field1=21.5", ""]),
+    ];
+    assert_eq!(accepted, expected);
+}
+
+#[tokio::test]
+async fn a_message_at_which_the_server_hangs_up_does_not_block_the_others() {
+    let hook = Hook::new().await;
+    let site = Site::start(&hook.keys(hook.addr)).await;
+    site.publish(&[("plant/1", b"hang up"), ("plant/1", b"a")]).await;
+    site.reaches("idle").await;
+    assert_eq!(site.dead("payload_text").await, ["hang up"]);
+    assert_eq!(hook.stored().await, ["a"]);
+}
+
+#[tokio::test]
+async fn a_conflict_and_a_date_are_waited_out_and_a_result_confirms() {
+    let hook = Hook::new().await;
+    let site = Site::start(&hook.keys(hook.addr)).await;
+    let count = |body: &str| hook.requests().iter().filter(|one| one["body"] == body).count();
+    site.publish(&[("plant/1", b"see other"), ("plant/1", b"conflict"), ("plant/1", b"a")]).await;
+    until("more than three tries", async || count("conflict") > 3).await;
+    let sink = site.fails_with("HTTP 409").await;
+    assert_eq!(json!([count("see other"), sink["queued"], sink["rejected"]]), json!([1, 2, 0]));
+    let metrics = http::get(site.http, "/metrics").await.1;
+    let name = "outpost_sink_oldest_seconds{sink=\"out\"} ";
+    let seconds = metrics.as_str().expect("text").lines().find_map(|line| line.strip_prefix(name));
+    assert!((0.1..60.0).contains(&seconds.expect("the metric").parse::<f64>().expect("a number")));
+
+    hook.mend();
+    site.publish(&[("plant/1", b"later")]).await;
+    assert_eq!(site.reaches("idle").await["delivered"], 4);
+    assert_eq!(count("later"), 2, "the second request has waited for the date");
+}
+
+pub struct Hook {
     addr: SocketAddr,
     folder: TempDir,
     process: Option<Running>,
 }
 
 impl Hook {
-    async fn new() -> Self {
+    pub async fn new() -> Self {
         let mut hook = Self {
             addr: free_port(),
             folder: tempfile::tempdir().expect("a folder"),

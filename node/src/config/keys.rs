@@ -41,7 +41,7 @@ section! {
         /// Bridges to other MQTT brokers. The names are those of mosquitto, without `bridge_`.
         pub bridge: Vec<Bridge> = Vec::new();
         /// Webhooks, databases and streams that get messages from durable queues.
-        pub sink: Vec<Sink> = Vec::new();
+        pub sink: Vec<Sink> = Vec::new(), applies Now;
         /// OpenTelemetry traces of messages.
         pub telemetry: Telemetry = Telemetry::default();
         /// Settings of all listeners with `transport = "mqtt-sn"`.

@@ -20,6 +20,8 @@ pub struct Files {
     pub(crate) ca: Option<PathBuf>,
     pub(crate) pair: Option<(PathBuf, PathBuf)>,
     pub(crate) insecure: bool,
+    /// Accepts a certificate from `ca` for any name.
+    pub(crate) ignores_name: bool,
 }
 
 pub struct Connector {
@@ -29,7 +31,7 @@ pub struct Connector {
 impl Files {
     pub(crate) fn of(bridge: &config::Bridge) -> Self {
         let pair = bridge.certfile.clone().zip(bridge.keyfile.clone());
-        Self { ca: bridge.cafile.clone(), pair, insecure: bridge.insecure }
+        Self { ca: bridge.cafile.clone(), pair, insecure: bridge.insecure, ignores_name: false }
     }
 
     /// Reads the files.
@@ -42,7 +44,10 @@ impl Files {
     ) -> Result<Connector, (&'static str, String)> {
         let trust =
             if self.insecure { Ok(Trust::anybody()) } else { Trust::of(self.ca.as_deref()) };
-        let trust = trust.map_err(|why| ("cafile", why.to_string()))?;
+        let mut trust = trust.map_err(|why| ("cafile", why.to_string()))?;
+        if self.ignores_name {
+            trust.ignore_names();
+        }
         let builder = trust.builder(Arc::new(clock.clone()), rustls::DEFAULT_VERSIONS);
         let config = match &self.pair {
             None => builder.with_no_client_auth(),

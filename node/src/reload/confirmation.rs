@@ -3,9 +3,10 @@
 //! TOML has no end mark, so the beginning of a file is often valid too. A writer that stalls or fills its disk must not
 //! open the node. See `docs/decisions/0022-reloads-and-half-written-files.md`.
 
-use toml::Value;
+use toml::{Table, Value};
 
 use super::candidate::{Snapshot, issue};
+use crate::config::sections::sink::Sink;
 use crate::config::{Acl, Config, Effect, File, Issue, Listener};
 
 /// Tables that an automatic reload accepts as deleted from the end of a file, such as a user with a rule. Lower: plain
@@ -76,7 +77,28 @@ fn lost_restriction(old: &Config, new: &Config) -> Option<String> {
     {
         return Some(format!("the roles of user {:?} are gone", user.name));
     }
-    shortened_list(old, new).map(|key| format!("an entry of {key} is gone"))
+    shortened_list(old, new)
+        .map(|key| format!("an entry of {key} is gone"))
+        .or_else(|| lost_sink(old, new))
+}
+
+/// Without its topics a sink would miss acknowledged messages, and without its other keys send them to a wrong place.
+fn lost_sink(old: &Config, new: &Config) -> Option<String> {
+    let table = |sink: &Sink| Table::try_from(sink).unwrap_or_default();
+    let usual = table(&Sink::default());
+    old.sink.iter().find_map(|old| {
+        let name = &old.name;
+        let Some(new) = new.sink.iter().find(|new| new.name == *name) else {
+            return Some(format!("the sink {name:?} is gone"));
+        };
+        let (has_fewer_columns, new) = (new.columns.len() < old.columns.len(), table(new));
+        let is_lost = |(key, value): &(String, Value)| {
+            (usual.get(key) != Some(value) && new.get(key) == usual.get(key))
+                || (key == "columns" && has_fewer_columns)
+        };
+        let (key, _) = table(old).into_iter().find(is_lost)?;
+        Some(format!("`{key}` of the sink {name:?} is gone or shorter"))
+    })
 }
 
 /// A list of policies that has lost an entry. A lost user, issuer or allowing rule only takes rights away.

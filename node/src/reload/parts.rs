@@ -4,13 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outpost_actors::shard::ShardConfig;
+use outpost_actors::tree::TreeMsg;
 use outpost_model::NodeId;
 use outpost_shadow::HubConfig;
+use ractor::ActorRef;
 
 use super::Outcome;
 use crate::audit::{Act, Audit};
 use crate::auth::access::Access;
 use crate::config::Config;
+use crate::feature::Features;
 use crate::health::problems::Problems;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::mqtt::listen::listeners::Listeners;
@@ -33,6 +36,8 @@ pub(crate) struct Parts {
     pub problems: Problems,
     pub registry: Registry,
     pub audit: Audit,
+    pub features: Features,
+    pub tree: ActorRef<TreeMsg>,
 }
 
 impl Parts {
@@ -55,15 +60,20 @@ impl Parts {
         self.audit.note(Act { how: how.into(), outcome, ..act });
     }
 
-    /// Sends the snapshot to the shard and the hub. `None`: one of them is restarting.
+    /// Sends the snapshot to the shard, the features and the hub. `None`: one of them is restarting.
     pub(super) async fn update(&self, config: Arc<Config>) -> Option<()> {
         let (node, store_id) = (NodeId::from_name(&config.node.name), self.store_id);
         let (hub, shard_config) = (Box::new((self.hub_config)(&config, node)), self.shard_config);
         // The default quotas depend on the size of the data directory.
-        let settings = tokio::task::spawn_blocking(move || shard_config(&config, node, store_id));
+        let shared = Arc::clone(&config);
+        let settings = tokio::task::spawn_blocking(move || shard_config(&shared, node, store_id));
         let settings = settings.await.ok()?;
         let shard = self.data_thread.with(|shard, now| shard.reconfigure(settings, now)).await;
+        let mut features = Some(());
+        for feature in &*self.features {
+            features = features.and(feature.reconfigure(&config, &self.tree).await);
+        }
         let hub = self.shadows.ask(|done| ShadowCommand::Reconfigure(hub, done));
-        shard.ok().and(tokio::time::timeout(HUB_TIMEOUT, hub).await.ok()?)
+        shard.ok().and(features).and(tokio::time::timeout(HUB_TIMEOUT, hub).await.ok()?)
     }
 }

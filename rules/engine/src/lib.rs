@@ -43,4 +43,4 @@ pub use trial::Trial;
 pub const SHADOW_FEED: &str = "rule-shadows";
 
 /// The prefix of the feeds of sinks.
-const SINK_FEEDS: &str = "sink/";
+pub const SINK_FEEDS: &str = "sink/";

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 
+use crate::postgres::{self, TlsMode};
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     Webhook,
@@ -42,16 +44,28 @@ pub enum AddressError {
     Login,
     #[error("has no valid host")]
     Host,
+    #[error("has ${{…}} in its host; only the path and the query can come from a message")]
+    VariableHost,
     #[error("has no valid port")]
     Port,
     #[error("has no path for writing points")]
     WritePath,
     #[error("sets a precision, but the sink writes nanoseconds")]
     Precision,
-    #[error("has no database name of letters, digits, _, - and .")]
+    #[error("has no database name")]
     Database,
-    #[error("has an option other than sslmode=disable, require or verify-full")]
+    #[error(
+        "has an option or a value that the sink does not support; it takes host, port, dbname, user, sslmode, \
+         sslrootcert, sslcert, sslkey, channel_binding, application_name, connect_timeout, options and \
+         target_session_attrs=read-write"
+    )]
     Option,
+    #[error("has options that are not -c name=value")]
+    Settings,
+    #[error(
+        "names a file by a relative path; write the whole path, or use cafile, certfile and keyfile"
+    )]
+    RelativeFile,
     #[error("has a path")]
     Path,
 }
@@ -59,13 +73,14 @@ pub enum AddressError {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Address {
     scheme: String,
-    /// Without the brackets of IPv6.
+    /// Without the brackets of IPv6. For PostgreSQL it is the first host.
     pub host: String,
     pub port: u16,
     pub has_tls: bool,
     /// Without its first slash.
     pub path: String,
     pub url: String,
+    pub postgres: Option<Box<postgres::Url>>,
 }
 
 impl Address {
@@ -75,23 +90,32 @@ impl Address {
         }
         let (scheme, rest) = url.split_once("://").ok_or(AddressError::Scheme)?;
         let scheme = scheme.to_ascii_lowercase();
+        if kind == Kind::Postgres && ["postgres", "postgresql"].contains(&&*scheme) {
+            let parsed = postgres::Url::parse(rest)?;
+            let postgres::Host { name: host, port } = parsed.hosts[0].clone();
+            let (has_tls, path) = (parsed.tls != TlsMode::Off, parsed.database.clone());
+            let postgres = Some(Box::new(parsed));
+            return Ok(Self { scheme, host, port, has_tls, path, url: url.into(), postgres });
+        }
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         let (usual_port, has_tls) = match (kind, &*scheme) {
             (Kind::Webhook | Kind::Influx, "http") => (80, false),
             (Kind::Webhook | Kind::Influx, "https") => (443, true),
-            (Kind::Postgres, "postgres" | "postgresql") => (5432, true),
             (Kind::Nats, "nats") => (4222, false),
             (Kind::Nats, "tls") => (4222, true),
             _ => return Err(AddressError::Scheme),
         };
         let (host, port) = host_and_port(authority, usual_port)?;
-        let address = Self { scheme, host, port, has_tls, path: path.into(), url: url.into() };
-        address.completed(kind, query)
+        let (path, url) = (path.into(), url.into());
+        Self { scheme, host, port, has_tls, path, url, postgres: None }.checked(kind, query)
     }
 
     pub fn is_loopback(&self) -> bool {
-        self.host == "localhost" || self.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+        match &self.postgres {
+            Some(url) => url.hosts.iter().all(|host| host.is_socket() || is_loopback(&host.name)),
+            None => is_loopback(&self.host),
+        }
     }
 
     /// The URL for a list of settings. Only the parts that never hold a secret are left.
@@ -108,7 +132,7 @@ impl Address {
         }
     }
 
-    fn completed(self, kind: Kind, query: &str) -> Result<Self, AddressError> {
+    fn checked(self, kind: Kind, query: &str) -> Result<Self, AddressError> {
         let is_coarse = |pair: &str| {
             let precision = pair.strip_prefix("precision=");
             precision.is_some_and(|unit| !["n", "ns", "nanosecond"].contains(&unit))
@@ -117,13 +141,6 @@ impl Address {
             Kind::Influx if self.path.is_empty() => Err(AddressError::WritePath),
             Kind::Influx if query.split('&').any(is_coarse) => Err(AddressError::Precision),
             Kind::Nats if !self.path.is_empty() || !query.is_empty() => Err(AddressError::Path),
-            Kind::Postgres if !is_word(&self.path) => Err(AddressError::Database),
-            Kind::Postgres => match query {
-                "" => Ok(Self { has_tls: !self.is_loopback(), ..self }),
-                "sslmode=disable" => Ok(Self { has_tls: false, ..self }),
-                "sslmode=require" | "sslmode=verify-full" => Ok(self),
-                _ => Err(AddressError::Option),
-            },
             _ => Ok(self),
         }
     }
@@ -133,14 +150,28 @@ impl Address {
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { scheme, host, port, .. } = self;
+        if let Some(url) = &self.postgres {
+            let hosts: Vec<_> = url.hosts.iter().map(ToString::to_string).collect();
+            return write!(f, "{scheme}://{}", hosts.join(","));
+        }
         let (open, close) = if host.contains(':') { ("[", "]") } else { ("", "") };
         write!(f, "{scheme}://{open}{host}{close}:{port}")
     }
 }
 
-fn host_and_port(authority: &str, usual_port: u16) -> Result<(String, u16), AddressError> {
+pub(crate) fn is_loopback(host: &str) -> bool {
+    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+}
+
+pub(crate) fn host_and_port(
+    authority: &str,
+    usual_port: u16,
+) -> Result<(String, u16), AddressError> {
     if authority.contains('@') {
         return Err(AddressError::Login);
+    }
+    if authority.contains("${") {
+        return Err(AddressError::VariableHost);
     }
     let (host, port) = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
         Some((host, port)) => (host, port.parse().ok().filter(|port| *port > 0)),

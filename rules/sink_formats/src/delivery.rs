@@ -40,6 +40,11 @@ const TRY_PAUSE_MS: u64 = 100;
 const FIRST_PROBES: u32 = 16;
 /// An unclear answer counts as an outage for this time, so that a short outage does not change the order of messages.
 const UNCLEAR_MS: u64 = 10_000;
+/// A timeout or HTTP 503 counts as an outage for this time. After it, only every eighth try is followed by probes: one
+/// repeat and one new message. So the end of an outage seldom falls on a probe, which would change the order.
+const STALLED_MS: u64 = 60_000;
+const STALLED_TRIES: u32 = 8;
+const STALLED_PROBES: u32 = 2;
 /// Tries have no pause for this time after a dead letter, so that a device with bad messages does not delay the others.
 const HURRY_MS: u64 = 10_000;
 
@@ -98,6 +103,7 @@ struct Search {
     is_repeating: bool,
     probes_left: u32,
     is_unclear: bool,
+    is_stalled: bool,
 }
 
 impl Delivery {
@@ -145,7 +151,9 @@ impl Delivery {
             self.batch = if blame == Blame::Unclear { 1 } else { failed.len().div_ceil(2).max(1) };
         }
         match (blame, failed) {
-            (Blame::Server, _) | (Blame::Unclear, [_, _, ..]) => self.wait(failure, random),
+            (Blame::Server, _) | (Blame::Stalled | Blame::Unclear, [_, _, ..]) => {
+                self.wait(failure, random)
+            }
             (Blame::Message, [_]) => Step::SetAside,
             (_, [single]) => self.judge(single.seq, source, failure, now_ms, random),
             _ => Step::Pause(0),
@@ -164,6 +172,9 @@ impl Delivery {
             }
             Some((seq, Err(failure))) => match self.search.handle_failure(seq) {
                 _ if failure.blame == Blame::Server => self.wait(&failure, random),
+                _ if failure.blame == Blame::Stalled && !self.search.is_stalled => {
+                    self.wait(&failure, random)
+                }
                 Some(after) => Step::Probe(after),
                 None => Step::Wait(self.backoff.handle_failure(random)),
             },
@@ -193,7 +204,12 @@ impl Delivery {
         self.suspect = Some(suspect);
 
         let has_witness = self.witness_letters > 0 && Some(seq) < self.witness;
-        let is_unclear = failure.blame == Blame::Unclear;
+        let is_due =
+            now_ms >= suspect.since_ms + STALLED_MS && suspect.tries.is_multiple_of(STALLED_TRIES);
+        if failure.blame == Blame::Stalled && !has_witness && !is_due {
+            return self.wait(failure, random);
+        }
+        let is_unclear = !failure.blame.is_rejection();
         let is_hurried = now_ms < self.hurry_until_ms;
         if is_unclear && !has_witness && !is_hurried && now_ms < suspect.since_ms + UNCLEAR_MS {
             return self.wait(failure, random);
@@ -204,11 +220,17 @@ impl Delivery {
         let is_explained = failure.blame == Blame::Content
             && self.letters_without_witness < LETTERS_WITHOUT_WITNESS_MAX;
         if has_witness {
-            self.witness_letters -= 1;
+            // A server that has stalled for long may have worked only for a moment.
+            let is_stalled = failure.blame == Blame::Stalled;
+            self.witness_letters = if is_stalled { 0 } else { self.witness_letters - 1 };
         } else if source == Source::Queue && is_explained {
             self.letters_without_witness += 1;
         } else if source == Source::Queue {
-            return Step::Probe(self.search.begin_round(seq, is_unclear, self.backoff.failures()));
+            return Step::Probe(self.search.begin_round(
+                seq,
+                failure.blame,
+                self.backoff.failures(),
+            ));
         }
         self.backoff.handle_success();
         (self.suspect, self.hurry_until_ms) = (None, now_ms + HURRY_MS);
@@ -218,14 +240,16 @@ impl Delivery {
 
 impl Search {
     /// Returns the number above which the first probe is.
-    fn begin_round(&mut self, suspect: u64, is_unclear: bool, pauses: u32) -> u64 {
+    fn begin_round(&mut self, suspect: u64, blame: Blame, pauses: u32) -> u64 {
+        (self.is_unclear, self.is_stalled) = (!blame.is_rejection(), blame == Blame::Stalled);
         self.failed_until = self.failed_until.max(suspect);
         if !(suspect..self.failed_until).contains(&self.repeated) {
             self.repeated = suspect;
         }
-        let doublings = if is_unclear { 0 } else { pauses.min(PROBES_MAX.ilog2()) };
-        self.probes_left = (FIRST_PROBES << doublings).min(PROBES_MAX);
-        (self.is_repeating, self.is_unclear) = (true, is_unclear);
+        let doublings = if self.is_unclear { 0 } else { pauses.min(PROBES_MAX.ilog2()) };
+        let probes = (FIRST_PROBES << doublings).min(PROBES_MAX);
+        self.probes_left = if self.is_stalled { STALLED_PROBES } else { probes };
+        self.is_repeating = true;
         self.repeated
     }
 

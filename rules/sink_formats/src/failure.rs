@@ -11,6 +11,8 @@ pub const CAUSE_CHARS_MAX: usize = 400;
 pub enum Blame {
     /// The server is unreachable, busy or wrongly configured.
     Server,
+    /// Nearly always an outage, unless it lasts for one message while others pass. Examples are a timeout and HTTP 503.
+    Stalled,
     /// Usually an outage, but one message can cause this answer too. An example is HTTP 500.
     Unclear,
     /// Usually a bad message, but a broken server gives this answer to all messages. An example is HTTP 400.
@@ -23,7 +25,7 @@ pub enum Blame {
 
 impl Blame {
     pub fn is_rejection(self) -> bool {
-        !matches!(self, Self::Server | Self::Unclear)
+        !matches!(self, Self::Server | Self::Stalled | Self::Unclear)
     }
 }
 

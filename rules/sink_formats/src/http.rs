@@ -27,9 +27,11 @@ const PHRASES: [&str; 11] = [
 /// Shorter words of a URL or header are too common to be hidden in an answer.
 const SECRET_WORD_BYTES: usize = 6;
 
-/// The body of a POST and the headers that depend on it.
+/// The parts of a request that depend on its messages.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
+    /// `None`: the sink's URL.
+    pub url: Option<String>,
     pub headers: Vec<(&'static str, String)>,
     pub body: Bytes,
 }
@@ -60,6 +62,7 @@ impl Response {
             // 409 also means that an earlier request with this idempotency key is still running.
             409 | 500 | 502 => (Blame::Unclear, ""),
             400..500 => (Blame::Rejected, ""),
+            503 | 504 => (Blame::Stalled, ""),
             _ => (Blame::Server, ""),
         };
         self.failure(if self.retry_after_s > 0 { Blame::Server } else { blame }, advice)
@@ -83,7 +86,9 @@ impl Secrets {
     /// Single words are hidden too, because servers escape the characters between them.
     pub fn new<'a>(address: &'a Address, header_values: impl Iterator<Item = &'a str>) -> Self {
         let query = address.url.split_once('?').map_or("", |(_, query)| query);
-        let texts = [&*address.path, query].into_iter().chain(header_values);
+        let pieces = [&*address.path, query].into_iter().flat_map(|text| text.split("${"));
+        let fixed = pieces.map(|piece| piece.split_once('}').map_or(piece, |(_, after)| after));
+        let texts = fixed.chain(header_values);
         let parts = texts.flat_map(|text| {
             [text].into_iter().chain(text.split(|c: char| !c.is_ascii_alphanumeric()))
         });

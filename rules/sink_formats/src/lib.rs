@@ -9,13 +9,15 @@
 mod address;
 mod dead_letter;
 mod delivery;
+mod device_time;
 mod failure;
 pub mod http;
 pub mod influx;
-mod json;
 pub mod nats;
+mod part;
 pub mod postgres;
 mod record;
+mod template;
 pub mod webhook;
 
 pub use address::{Address, AddressError, Kind};
@@ -23,9 +25,11 @@ pub use dead_letter::DeadLetter;
 pub use delivery::{Delivery, Source, Step, TRIES_MAX};
 pub use failure::{Blame, CAUSE_CHARS_MAX, Failure};
 pub use record::Record;
+pub use template::TEMPLATE_VALUE_BYTES_MAX;
 
 /// Passes bytes to every parser and format, for the fuzzer.
 pub fn exercise(bytes: &[u8]) {
+    outpost_json::exercise(bytes);
     let text = String::from_utf8_lossy(bytes);
     for kind in [Kind::Webhook, Kind::Influx, Kind::Postgres, Kind::Nats] {
         let _ = Address::parse(kind, &text);
@@ -39,7 +43,17 @@ pub fn exercise(bytes: &[u8]) {
     let points = influx::Points::new("m", vec!["a".into()], Some("t".into()));
     let records = [record];
     let _ = points.expect("the names are valid").lines("n", &records);
+    let _ = influx::Points::new(topic, vec![], None).map(|points| points.lines("n", &records));
+    let _ = webhook::Url::parse(topic).map(|url| url.of("n", &records[0]));
+    if let Ok(columns) = postgres::OwnColumns::new([("a", topic), ("b", "payload")]) {
+        let table = postgres::Table::parse("t").expect("the name is valid");
+        let types = [["a", "timestamptz", "D"], ["b", "jsonb", "U"]].map(|c| c.map(String::from));
+        let rows = columns.with_types(&table, &types).and_then(|own| own.rows("n", &records));
+        let is_json = |rows: String| serde_json::from_str::<serde::de::IgnoredAny>(&rows).is_ok();
+        assert!(rows.ok().is_none_or(is_json));
+    }
     let _ = nats::subject("p", topic);
+    let _ = nats::Keys::parse(&text);
     for body in [webhook::Body::Payload, webhook::Body::Lines] {
         let _ = body.request("n", &records);
     }

@@ -1,4 +1,4 @@
-//! Topics as subjects of NATS.
+//! Topics as subjects of NATS, and its credentials files.
 
 use crate::address::is_word;
 use crate::record::percent_encoded;
@@ -7,6 +7,24 @@ use crate::{Blame, Failure};
 /// Bytes of a NATS subject. A message with a longer one becomes a dead letter (`outpost_sink_rejected_total`). Higher:
 /// the server closes the connection at a line of 4,096 bytes.
 pub const SUBJECT_BYTES_MAX: usize = 2_048;
+
+/// The content of a `.creds` file, or of a file with only the seed of an NKey.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Keys {
+    pub jwt: Option<String>,
+    pub seed: String,
+}
+
+impl Keys {
+    /// All other lines are decoration. `None`: there is no seed of a user.
+    pub fn parse(text: &str) -> Option<Self> {
+        let line = |start: &str| {
+            let mut lines = text.lines().map(str::trim);
+            lines.find(|line| line.starts_with(start) && is_word(line)).map(str::to_owned)
+        };
+        Some(Self { jwt: line("eyJ"), seed: line("SU")? })
+    }
+}
 
 /// Whether subjects may begin with this text. It is never empty, so no topic reaches the server's own subjects.
 pub fn is_prefix(text: &str) -> bool {

@@ -4,9 +4,9 @@ use std::fmt::Write as _;
 
 use base64ct::{Base64, Encoding};
 use bytes::Bytes;
+use outpost_json::Text;
+pub(crate) use outpost_json::without_bom;
 use serde_json::Value;
-
-use crate::json;
 
 /// All fields are equal in each attempt, so that a server can recognize a repeat.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -28,7 +28,7 @@ impl Record {
     /// The payload's text, if it is JSON.
     pub fn json(&self) -> Option<&str> {
         let text = str::from_utf8(without_bom(&self.payload)).ok()?;
-        json::check(text).is_ok().then_some(text)
+        Text::new(text.as_bytes()).is_ok().then_some(text)
     }
 
     /// Appends a JSON object and a line break. A JSON payload keeps its digits and the order of its keys.
@@ -48,10 +48,16 @@ impl Record {
             out.extend(
                 json.bytes().map(|byte| if matches!(byte, b'\n' | b'\r') { b' ' } else { byte }),
             );
+        } else if let Ok(text) = str::from_utf8(&self.payload) {
+            out.extend(br#""payload_text":"#);
+            serde_json::to_writer(&mut *out, text).expect("a text is JSON");
         } else {
-            let (key, text) = self.payload_as_text();
-            out.extend(format!("\"{key}\":").bytes());
-            serde_json::to_writer(&mut *out, &text).expect("a text is JSON");
+            out.extend(br#""payload_base64":""#);
+            let (start, bytes) = (out.len(), Base64::encoded_len(&self.payload));
+            out.reserve(bytes + "\"}\n".len());
+            out.resize(start + bytes, 0);
+            Base64::encode(&self.payload, &mut out[start..]).expect("it has this length");
+            out.push(b'"');
         }
         out.extend(b"}\n");
     }
@@ -63,10 +69,6 @@ impl Record {
             Err(_) => ("payload_base64", Base64::encode_string(&self.payload)),
         }
     }
-}
-
-pub(crate) fn without_bom(bytes: &[u8]) -> &[u8] {
-    bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)
 }
 
 /// Writes `%`, all bytes outside visible ASCII, and the bytes in `reserved` as `%XX`.

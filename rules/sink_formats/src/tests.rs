@@ -32,13 +32,15 @@ fn wrong_addresses_have_a_cause() {
         (Kind::Webhook, "example.org/hook", AddressError::Scheme),
         (Kind::Webhook, "nats://example.org", AddressError::Scheme),
         (Kind::Webhook, "http://example.org/a b", AddressError::Character),
+        (Kind::Webhook, "http://a${topic}/b", AddressError::VariableHost),
+        (Kind::Webhook, "http://a:${topic}/b", AddressError::VariableHost),
         (Kind::Webhook, "http://:80", AddressError::Host),
         (Kind::Webhook, "http://a:70000", AddressError::Port),
         (Kind::Influx, "http://a:8086", AddressError::WritePath),
         (Kind::Influx, "http://a/write?db=a&precision=ms", AddressError::Precision),
         (Kind::Postgres, "postgres://ann:secret@a/b", AddressError::Login),
         (Kind::Postgres, "postgres://a", AddressError::Database),
-        (Kind::Postgres, "postgres://a/b?sslmode=prefer", AddressError::Option),
+        (Kind::Postgres, "postgres://a/b?sslmode=always", AddressError::Option),
         (Kind::Nats, "nats://a/b", AddressError::Path),
     ] {
         assert_eq!(Address::parse(kind, url), Err(error), "{url}");
@@ -65,7 +67,8 @@ fn influxdb_confirms_with_204_only() {
     assert_eq!(blame(204, ""), None);
     assert_eq!([400, 413, 422].map(|status| blame(status, "")), [Some(Blame::Rejected); 3]);
     assert_eq!([403, 409, 500, 502].map(|status| blame(status, "")), [Some(Blame::Unclear); 4]);
-    for status in [101, 200, 301, 303, 401, 404, 408, 429, 503] {
+    assert_eq!([503, 504].map(|status| blame(status, "")), [Some(Blame::Stalled); 2]);
+    for status in [101, 200, 301, 303, 401, 404, 408, 429] {
         assert_eq!(blame(status, ""), Some(Blame::Server), "{status}");
     }
     assert_eq!(blame(500, "writing points to database: field type conflict"), Some(Blame::Content));
@@ -92,6 +95,58 @@ fn a_web_page_or_a_redirect_to_a_login_is_no_confirmation_of_a_webhook() {
         let found = webhook::verdict(&response, &address, confirming).is_ok();
         assert_eq!(found, expected, "{status} {text} {location}");
     }
+}
+
+#[test]
+fn values_stay_text_in_a_url() {
+    let url = webhook::Url::parse("http://a/d/${topic(2)}/${payload.k}?t=${topic}&s=a%2Bb")
+        .expect("valid");
+    let of = |topic, key: &str| {
+        let payload = json!({ "k": key }).to_string();
+        url.of("n", &record(topic, payload.as_bytes())).map_err(|failure| failure.cause)
+    };
+    let expected =
+        "http://a/d/a%20%C3%BC/%40b%2F%3Fx%3D1%26%23%0D%0A%252e?t=p%2Fa%20%C3%BC&s=a%2Bb";
+    assert_eq!(of("p/a ü", "@b/?x=1&#\r\n%2e").as_deref(), Ok(expected));
+    for (topic, key, cause) in [
+        ("p/..", "a", "another path"),
+        ("p/", "a", "is empty"),
+        ("p/1", "a/../../admin", "another path"),
+        ("p/1", "..\\admin", "another path"),
+        ("p", "a", "${topic(2)} is missing"),
+        ("p/1", "undefined", "${payload.k} is missing"),
+        ("p/1", &"k".repeat(3_000), "TEMPLATE_VALUE_BYTES_MAX"),
+    ] {
+        assert!(of(topic, key).is_err_and(|found| found.contains(cause)), "{topic} {key}");
+    }
+    for wrong in ["http://a/${topic", "http://a/${device}", "http://a/${}"] {
+        assert!(webhook::Url::parse(wrong).is_err(), "{wrong}");
+    }
+}
+
+#[test]
+fn a_measurement_comes_from_the_topic_and_has_its_own_conflicts() {
+    let mut points =
+        influx::Points::new("m_${topic(2)}", vec![], Some("at.s".into())).expect("valid");
+    let payload = br#"{"state":"ON","at":{"s":1700000000}}"#;
+    let records = [record("p/a b,c", payload), record("p/d", payload)];
+    assert!(points.avoid_conflict("n", &records[1], &answer(400, "field type conflict: state")));
+    let expected = "m_a\\ b\\,c,node=n,topic=p/a\\ b\\,c state=\"ON\" 1700000000000000000\n\
+        m_d,node=n,topic=p/d state_text=\"ON\" 1700000000000000000\n";
+    assert_eq!(points.lines("n", &records).expect("valid").body, expected);
+    let points = influx::Points::new("${payload.m}", vec![], None).expect("valid");
+    for payload in [r##"{"m":"#a"}"##, r#"{"m":"a\nb v=1"}"#, r#"{"m":""}"#, r#"{"v":1}"#] {
+        assert!(points.lines("n", &[record("t", payload.as_bytes())]).is_err(), "{payload}");
+    }
+}
+
+#[test]
+fn a_credentials_file_has_a_seed_and_may_have_a_token() {
+    let file = "-----BEGIN NATS USER JWT-----\r\neyJh.b-c.d_e\r\n------END NATS USER JWT------\r\n\r\n\
+        SUCH keys are secret\r\n-----BEGIN USER NKEY SEED-----\r\n SUAB \r\n------END USER NKEY SEED------";
+    let parts = |text| nats::Keys::parse(text).map(|keys| (keys.jwt, keys.seed));
+    assert_eq!(parts(file), Some((Some("eyJh.b-c.d_e".into()), "SUAB".into())));
+    assert_eq!([parts("SUAB"), parts("eyJh.b.c\nUABC")], [Some((None, "SUAB".into())), None]);
 }
 
 #[test]
@@ -143,10 +198,10 @@ fn a_shared_field_gets_its_type_in_the_name_only_after_a_conflict() {
     let records = [record("t", br#"{"state":"ON","value":1}"#), record("t", b"true")];
     let conflict =
         |name| answer(400, &format!(r#"field type conflict: input field \"{name}\" is"#));
-    assert!(!points.avoid_conflict(&records[0], &conflict("temp")));
-    assert!(!points.avoid_conflict(&records[0], &answer(400, "bad state")));
-    assert!(points.avoid_conflict(&records[0], &conflict("state")));
-    assert!(!points.avoid_conflict(&records[0], &conflict("state")));
+    assert!(!points.avoid_conflict("n", &records[0], &conflict("temp")));
+    assert!(!points.avoid_conflict("n", &records[0], &answer(400, "bad state")));
+    assert!(points.avoid_conflict("n", &records[0], &conflict("state")));
+    assert!(!points.avoid_conflict("n", &records[0], &conflict("state")));
     let expected =
         "m,node=n,topic=t state_text=\"ON\",value=1 5000007\nm,node=n,topic=t state=true 5000007\n";
     assert_eq!(points.lines("n", &records).expect("valid").body, expected);
@@ -231,7 +286,19 @@ proptest! {
     }
 
     #[test]
-    fn no_text_panics(text in r"(http|postgres|tls)://[\[\]a:/?@=1.]{0,12}|(?s).{0,40}") {
+    fn no_value_changes_the_form_of_a_url(topic in r"(?s)([./\\?#@%&=:]|.){0,8}") {
+        let url = webhook::Url::parse("http://a/b/${topic}?c=${client_id}").expect("valid");
+        if let Ok(url) = url.of("n", &record(&topic, b"")) {
+            let address = Address::parse(Kind::Webhook, &url)?;
+            let (level, query) = (&address.path[2..], url.split_once("?c=").expect("a query").1);
+            prop_assert!(address.host == "a" && level == query && !["", ".", ".."].contains(&level));
+            prop_assert!(!level.contains(['/', '?', '&', '=', '#']));
+            prop_assert_eq!(&*percent_encoding::percent_decode_str(level).decode_utf8()?, &*topic);
+        }
+    }
+
+    #[test]
+    fn no_text_panics(text in r"(http|postgres|tls)://([\[\]a:/?@=1.,&]|%2F|host=|port=|options=-c|\$\{topic\}){0,12}|(?s).{0,40}") {
         exercise(text.as_bytes());
     }
 }

@@ -1,7 +1,10 @@
 //! Messages as requests to a webhook.
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
 use crate::http::{Request, Response};
 use crate::record::{percent_encoded, without_bom};
+use crate::template::Template;
 use crate::{Address, Blame, Failure, Kind, Record};
 
 /// Bytes of a topic or client id in a header. A longer one is left out, because servers reject large headers.
@@ -11,12 +14,78 @@ const HEADER_BYTES_MAX: usize = 2_048;
 const LOGIN_WORDS: [&str; 9] =
     ["login", "logon", "signin", "sign-in", "sign_in", "auth", "sso", "saml", "portal"];
 
+/// All but the unreserved characters of RFC 3986.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Webhook {
+    pub method: &'static str,
+    pub url: Url,
+    pub body: Body,
+    /// An answer that always counts as delivered.
+    pub confirming_status: Option<u16>,
+}
+
+/// A URL whose path and query may have parts of a message. [`Address::parse`] refuses such a part in the host.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Url(Template);
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Body {
     /// The payload of one message.
     Payload,
     /// A line of JSON for each message of a batch.
     Lines,
+}
+
+impl Webhook {
+    pub fn has_body(&self) -> bool {
+        !matches!(self.method, "GET" | "DELETE")
+    }
+
+    /// `records` is not empty, and has one message unless the body has lines.
+    pub fn request(&self, node: &str, records: &[Record]) -> Result<Request, Failure> {
+        let url = Some(self.url.of(node, &records[0])?);
+        let mut request = Request { url, ..self.body.request(node, records) };
+        if !self.has_body() {
+            request.body.clear();
+            request.headers.retain(|(name, _)| *name != "content-type");
+        }
+        Ok(request)
+    }
+
+    /// With a template, a wrong URL can be the fault of one message, such as that of an unknown device.
+    pub fn verdict(&self, response: &Response, address: &Address) -> Result<(), Failure> {
+        verdict(response, address, self.confirming_status).map_err(|failure| {
+            let blame = match response.status {
+                _ if self.url.is_fixed() || response.retry_after_s > 0 => failure.blame,
+                404 | 405 | 410 | 414 => Blame::Rejected,
+                200 | 300..=399 | 401 | 423 => Blame::Stalled,
+                _ => failure.blame,
+            };
+            Failure { blame, ..failure }
+        })
+    }
+}
+
+impl Url {
+    pub fn parse(url: &str) -> Result<Self, String> {
+        Template::parse(url).map(Self)
+    }
+
+    pub fn is_fixed(&self) -> bool {
+        self.0.is_fixed()
+    }
+
+    /// Each value stays one piece of text. Some servers decode `%2F` before they resolve `..`, so a value in the path
+    /// has no such level.
+    pub fn of(&self, node: &str, record: &Record) -> Result<String, Failure> {
+        self.0.render(node, record, |before, value| {
+            let climbs = value.split(['/', '\\']).any(|level| matches!(level, "." | ".."));
+            let is_safe = before.contains('?') || !(climbs || value.is_empty());
+            is_safe.then(|| utf8_percent_encode(value, ESCAPED).to_string())
+        })
+    }
 }
 
 impl Body {
@@ -36,7 +105,7 @@ impl Body {
 }
 
 /// The status `confirming` always counts as delivered.
-pub fn verdict(
+pub(crate) fn verdict(
     response: &Response,
     address: &Address,
     confirming: Option<u16>,
@@ -83,11 +152,15 @@ fn payload(record: &Record) -> Request {
     headers
         .extend(record.client_id.iter().map(|id| ("outpost-client-id", percent_encoded(id, b""))));
     headers.retain(|(_, value)| value.len() <= HEADER_BYTES_MAX);
-    Request { headers, body: record.payload.slice_ref(body) }
+    Request { url: None, headers, body: record.payload.slice_ref(body) }
 }
 
 fn lines(node: &str, records: &[Record]) -> Request {
     let mut body = Vec::new();
     records.iter().for_each(|record| record.write_line(node, &mut body));
-    Request { headers: vec![("content-type", "application/x-ndjson".into())], body: body.into() }
+    Request {
+        url: None,
+        headers: vec![("content-type", "application/x-ndjson".into())],
+        body: body.into(),
+    }
 }

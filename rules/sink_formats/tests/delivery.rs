@@ -72,6 +72,20 @@ fn a_message_that_crashes_the_server_is_set_aside_but_a_short_conflict_is_waited
 }
 
 #[test]
+fn messages_that_always_time_out_are_set_aside_but_an_outage_keeps_the_order() {
+    let mut sink = Sink::new(500, 500);
+    sink.run(HOUR_MS, |seq| (300..304).contains(&seq).then_some(Blame::Stalled));
+    assert_eq!((sink.stored.len(), sink.dead), (496, vec![300, 301, 302, 303]));
+    for outage_ms in [50_000, HOUR_MS] {
+        let mut sink = Sink::new(500, 500);
+        sink.run(outage_ms, |_| Some(Blame::Stalled));
+        assert!(sink.is_failing && sink.requests < 200, "{} requests", sink.requests);
+        sink.run(HOUR_MS, |_| None);
+        assert_eq!(sink.stored, (1..=500).collect::<Vec<_>>());
+    }
+}
+
+#[test]
 fn one_accepted_request_or_the_word_of_the_server_does_not_empty_the_queue() {
     let (mut sink, mut is_used) = (Sink::new(1_000, 1), false);
     sink.run(HOUR_MS, |seq| {
@@ -111,7 +125,7 @@ proptest! {
     fn an_outage_of_any_kind_makes_no_dead_letter_of_a_good_message(
         bad in prop::collection::btree_set(1..200_u64, 0..20),
         (begin, length) in (0..300_usize, 0..400_usize),
-        blame in prop::sample::select(vec![Blame::Server, Blame::Unclear, Blame::Rejected]),
+        blame in prop::sample::select(vec![Blame::Server, Blame::Stalled, Blame::Unclear, Blame::Rejected]),
         batch in 1..300_usize,
     ) {
         let mut sink = Sink { outage: (begin..begin + length, blame), ..Sink::new(200, batch) };

@@ -9,6 +9,11 @@ use outpost_sink_formats::{Failure, Record, influx, postgres, webhook};
 #[test]
 fn four_megabytes_of_json_take_less_than_twice_their_size_beside_the_payload() {
     let points = influx::Points::new("m", vec![], None).expect("valid");
+    let table = postgres::Table::parse("t").expect("valid");
+    let types = [["all", "jsonb", "U"], ["v", "int4", "N"]].map(|column| column.map(String::from));
+    let columns = postgres::OwnColumns::new([("all", "payload"), ("v", "payload.0.v")]);
+    let columns = columns.expect("valid").with_types(&table, &types).expect("they exist");
+    let url = webhook::Url::parse("http://a/${payload.a}").expect("valid");
     let many = |item: &str| vec![item; 4_000_000 / (item.len() + 1)].join(",");
     let arrays =
         [r#"{"v":1}"#, "0", "[]", "null", r#""\\""#].map(|item| format!("[{}]", many(item)));
@@ -26,6 +31,8 @@ fn four_megabytes_of_json_take_less_than_twice_their_size_beside_the_payload() {
         check("lines", &|| drop(webhook::Body::Lines.request("n", &records)));
         check("influxdb", &|| drop(points.lines("n", &records)));
         check("postgresql", &|| assert!(postgres::Columns::of(&records).payload[0].is_some()));
+        check("columns", &|| assert!(columns.rows("n", &records).is_ok()));
+        check("url", &|| drop(url.of("n", &records[0])));
         check("letter", &|| drop(Failure::unavailable("").letter(records[0].clone()).encode()));
     }
 }

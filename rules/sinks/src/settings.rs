@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outpost_actors::shard::FeedSpec;
-use outpost_sink_formats::{Address, Kind, influx, postgres, webhook};
+use outpost_sink_formats::{Address, Kind, influx, nats, postgres, webhook};
 use rustls::ClientConfig;
 
 #[derive(Clone)]
@@ -16,8 +16,6 @@ pub struct Settings {
     pub target: Target,
     /// Reads files, before each connection.
     pub credentials: Arc<dyn Fn() -> Result<Credentials, String> + Send + Sync>,
-    /// An answer of a webhook that always counts as delivered.
-    pub confirming_status: Option<u16>,
     pub timeout: Duration,
     pub longest_pause: Duration,
     pub batch_messages_max: usize,
@@ -27,9 +25,10 @@ pub struct Settings {
 
 #[derive(Debug, Clone)]
 pub enum Target {
-    Webhook(webhook::Body),
+    Webhook(webhook::Webhook),
     Influx(influx::Points),
-    Postgres(postgres::Table),
+    /// Without columns, the table has those that the sink creates.
+    Postgres(postgres::Table, Option<postgres::OwnColumns>),
     /// With the prefix of the subjects.
     Nats(String),
 }
@@ -44,7 +43,7 @@ impl Target {
         match self {
             Self::Webhook(_) => Kind::Webhook,
             Self::Influx(_) => Kind::Influx,
-            Self::Postgres(_) => Kind::Postgres,
+            Self::Postgres(..) => Kind::Postgres,
             Self::Nats(_) => Kind::Nats,
         }
     }
@@ -57,5 +56,6 @@ pub struct Credentials {
     pub username: Option<String>,
     pub password: String,
     pub token: Option<String>,
+    pub nats_keys: Option<nats::Keys>,
     pub headers: Vec<(String, String)>,
 }

@@ -9,7 +9,7 @@ use outpost_sink_formats::{DeadLetter, Failure, Record, Source};
 use outpost_store::{ReadError, SubmitError};
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tracing::warn;
+use tracing::{info, warn};
 
 use crate::dead_letters::DeadLetters;
 use crate::{FEED_PREFIX, Host, Settings};
@@ -27,9 +27,9 @@ pub enum Error {
     NoSink(String),
     #[error("the sink has no such dead letter; `outpost sink dead NAME` lists them")]
     NoLetter,
-    #[error("the sink is in the configuration; remove it there first, and restart the node")]
+    #[error("the sink is in the configuration; remove it there first")]
     Configured,
-    #[error("the sink is not in the configuration; add it there first, and restart the node")]
+    #[error("the sink is not in the configuration; add it there first")]
     Removed,
     #[error("the sink is not failing; nothing was skipped")]
     NotFailing,
@@ -46,7 +46,7 @@ pub enum Error {
 pub struct Sink {
     pub name: String,
     /// `None`: the configuration no longer has the sink, but messages are left.
-    pub(crate) settings: Option<Settings>,
+    pub(crate) settings: watch::Sender<Option<Arc<Settings>>>,
     pub(crate) host: Arc<dyn Host>,
     pub(crate) dead: DeadLetters,
     pub(crate) state: Mutex<State>,
@@ -63,8 +63,15 @@ pub(crate) struct State {
     pub(crate) delivered: u64,
     pub(crate) failures: u64,
     pub(crate) rejected: u64,
+    pub(crate) repeats: u64,
     pub(crate) letters_dropped: u64,
     notices: LimitNotices,
+}
+
+impl State {
+    pub(crate) fn forget_attempt(&mut self) {
+        (self.blocked, self.oldest_wall_ms) = (None, None);
+    }
 }
 
 impl Sink {
@@ -109,13 +116,13 @@ impl Sink {
         format!("{FEED_PREFIX}{}", self.name)
     }
 
-    pub(crate) fn settings(&self) -> Result<&Settings, Error> {
-        self.settings.as_ref().ok_or(Error::Removed)
+    pub(crate) fn settings(&self) -> Result<Arc<Settings>, Error> {
+        self.settings.borrow().clone().ok_or(Error::Removed)
     }
 
     /// A removed sink keeps its entries and gets no new ones.
     pub(crate) async fn open(&self) -> Result<(), Unavailable> {
-        let spec = self.settings.as_ref().map_or_else(FeedSpec::default, |s| s.feed.clone());
+        let spec = self.settings().map_or_else(|_| FeedSpec::default(), |s| s.feed.clone());
         let feed = self.feed();
         self.host.ask(move |shard, now| shard.open_feed(&feed, &spec, now)).await
     }
@@ -163,6 +170,18 @@ impl Sink {
     async fn acknowledge(&self, seq: u64) -> Result<(), Error> {
         let feed = self.feed();
         Ok(self.host.ask(move |shard, now| shard.ack_feed(&feed, seq, now)).await??)
+    }
+
+    pub(crate) fn count_repeats(&self, repeats: u64) {
+        let mut state = self.state.lock();
+        state.repeats += repeats;
+        if repeats > 0 && state.notices.admit("repeats", self.host.now().mono_ms) {
+            info!(
+                "sink {}: the server had messages with these keys already, and has kept the earlier ones (repeats: {}); \
+                 that is normal after an outage, and otherwise a sign of a unique key that is too narrow",
+                self.name, state.repeats
+            );
+        }
     }
 
     fn count_letter(&self, cause: &str, dropped: usize) {

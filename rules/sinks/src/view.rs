@@ -9,7 +9,8 @@ use crate::Sink;
 impl Sink {
     pub(crate) fn view(&self, feed: &FeedView) -> SinkStatus {
         let (state, letters) = (self.state.lock(), self.dead.index.lock());
-        let (settings, now_ms) = (self.settings.as_ref(), self.host.now().wall_ms);
+        let settings = self.settings().ok();
+        let (settings, now_ms) = (settings.as_deref(), self.host.now().wall_ms);
         let is_busy = state.oldest_wall_ms.is_some();
         SinkStatus {
             name: self.name.clone(),
@@ -29,6 +30,7 @@ impl Sink {
             delivered: state.delivered,
             failures: state.failures,
             rejected: state.rejected,
+            repeats: state.repeats,
             dropped: feed.dropped,
             dead_letters: letters.sizes.len() as u64,
             dead_letters_retrying: letters.retrying.len() as u64,
@@ -66,7 +68,14 @@ pub fn observe(views: &[SinkStatus], meter: &mut dyn Meter) {
     by_sink("sink.delivered_total", |view| view.delivered);
     by_sink("sink.failures_total", |view| view.failures);
     by_sink("sink.rejected_total", |view| view.rejected);
+    by_sink("sink.repeats_total", |view| view.repeats);
     by_sink("sink.dropped_total", |view| view.dropped);
     by_sink("sink.dead_letters", |view| view.dead_letters);
     by_sink("sink.dead_letters_dropped_total", |view| view.dead_letters_dropped);
+    let seconds = |view: &SinkStatus| view.oldest_ms.unwrap_or(0) as f64 / 1_000.0;
+    meter.set_by(
+        "sink.oldest_seconds",
+        "sink",
+        views.iter().map(|view| (&*view.name, seconds(view))),
+    );
 }

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outpost_actors::shard::FeedError;
-use outpost_sink_formats::{Delivery, Failure, Record, Source, Step};
+use outpost_sink_formats::{Blame, Delivery, Failure, Record, Source, Step};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
-use crate::server::Server;
+use crate::server::{Repeats, Server};
 use crate::{Error, Settings, Sink};
 
 /// Pause while the shard or the store does not work. Both report their own problems.
@@ -31,12 +31,30 @@ struct Worker<'a> {
 }
 
 impl Sink {
-    /// Delivers messages until the future is dropped.
+    /// Delivers messages until the future is dropped. New settings end an open request, and its batch is sent again.
     pub async fn run(self: Arc<Self>) {
-        let Some(settings) = &self.settings else { return };
+        let mut changes = self.settings.subscribe();
+        loop {
+            let settings = changes.borrow_and_update().clone();
+            self.state.lock().forget_attempt();
+            let work = async {
+                match &settings {
+                    Some(settings) => self.work(settings).await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                biased;
+                _ = changes.changed() => {}
+                () = work => {}
+            }
+        }
+    }
+
+    async fn work(&self, settings: &Settings) {
         let pause_ms = settings.longest_pause.as_millis() as u64;
         let mut worker = Worker {
-            sink: &self,
+            sink: self,
             settings,
             delivery: Delivery::new(settings.batch_messages_max, pause_ms),
             server: None,
@@ -79,7 +97,7 @@ impl Worker<'_> {
         let batch = self.delivery.batch(&self.waiting);
         let (sent, failure) = match batch {
             [] => (1, None),
-            _ => (batch.len(), send(&mut self.server, self.settings, batch).await.err()),
+            _ => (batch.len(), send(self.sink, &mut self.server, self.settings, batch).await.err()),
         };
         let accepted = failure.as_ref().map_or(sent, |failure| failure.accepted);
         self.sink.finish(&self.waiting[..accepted]).await?;
@@ -119,7 +137,9 @@ impl Worker<'_> {
     async fn probe(&mut self, after: u64) -> Result<Step, Error> {
         let found = self.sink.read_queue(after, 1).await?;
         let probe = match found.first() {
-            Some(record) => Some((record.seq, send(&mut self.server, self.settings, &found).await)),
+            Some(record) => {
+                Some((record.seq, send(self.sink, &mut self.server, self.settings, &found).await))
+            }
             None => None,
         };
         Ok(self.delivery.handle_probe(probe, self.sink.host.random()))
@@ -158,13 +178,16 @@ impl Worker<'_> {
 }
 
 async fn send(
+    sink: &Sink,
     kept: &mut Option<Server>,
     settings: &Settings,
     batch: &[Record],
 ) -> Result<(), Failure> {
     let limit = settings.timeout;
-    let late = |_| Failure::unavailable(format!("no answer in {} s (timeout_s)", limit.as_secs()));
-    timeout(limit, connect_and_send(kept, settings, batch)).await.map_err(late).flatten()
+    let late =
+        |_| Failure::new(Blame::Stalled, format!("no answer in {} s (timeout_s)", limit.as_secs()));
+    let sent = timeout(limit, connect_and_send(kept, settings, batch)).await;
+    sent.map_err(late).flatten().map(|repeats| sink.count_repeats(repeats))
 }
 
 /// The connection is kept only when the server has answered about the messages. A new one reads renewed secrets.
@@ -172,7 +195,7 @@ async fn connect_and_send(
     kept: &mut Option<Server>,
     settings: &Settings,
     batch: &[Record],
-) -> Result<(), Failure> {
+) -> Result<Repeats, Failure> {
     let mut server = match kept.take() {
         Some(server) if server.is_open() => server,
         _ => Server::connect(settings).await?,

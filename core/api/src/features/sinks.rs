@@ -73,6 +73,8 @@ answers! {
         pub delivered: u64,
         pub failures: u64,
         pub rejected: u64,
+        /// Delivered messages that the server had already, by their id or by a unique key.
+        pub repeats: u64,
         /// Messages that a full queue has dropped.
         pub dropped: u64,
         pub dead_letters: u64,

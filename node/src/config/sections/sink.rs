@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use serde_json::{Map, Value};
+
 use crate::config::schema::Rule::{Range, Required};
 use crate::config::schema::{choice, section};
 
@@ -14,8 +16,9 @@ section! {
         /// Kind of the server.
         pub kind: SinkKind = SinkKind::Webhook, if Required;
         /// Address of the server, such as `https://example.org/hook`, `http://localhost:8086/write?db=plant`,
-        /// `postgresql://db.example.org/plant`, `nats://localhost` or `tls://nats.example.org`. PostgreSQL on another
-        /// machine needs TLS, unless the URL ends with `?sslmode=disable`.
+        /// `postgresql://db.example.org/plant`, `nats://localhost` or `tls://nats.example.org`. The path and the query of a
+        /// webhook can have parts of the message, such as `${topic(2)}`. PostgreSQL takes the usual options of libpq,
+        /// and needs TLS on another machine unless `sslmode` says otherwise.
         pub url: String = String::new(), if Required;
         /// Topic filters whose messages the sink gets. Left out: only the results of rules.
         pub topics: Vec<String> = Vec::new();
@@ -24,12 +27,14 @@ section! {
         pub all_nodes: bool = false;
         /// Writes QoS 0 messages to disk too. `false`: fewer writes to a flash card, and a restart loses up to 4 MiB.
         pub store_qos0: bool = true;
-        /// User name at the server. PostgreSQL needs one.
+        /// User name at the server. PostgreSQL needs one, here or in `url`.
         pub username: Option<String> = None;
         /// File with the password in its first line. All files are read again after a failure.
         pub password_file: Option<PathBuf> = None;
         /// File with a token in its first line, for a webhook (`Bearer`), InfluxDB (`Token`) or NATS.
         pub token_file: Option<PathBuf> = None;
+        /// NATS: a `.creds` file, or a file with the seed of an NKey.
+        pub credentials_file: Option<PathBuf> = None;
         /// File with a line `Name: value` for each further header of a webhook or InfluxDB.
         pub headers_file: Option<PathBuf> = None;
         /// Trusted CA certificates (PEM). Left out: those of the system.
@@ -40,20 +45,25 @@ section! {
         pub keyfile: Option<PathBuf> = None;
         /// Accepts any certificate of the server. Anybody on the path can then read all messages. For tests only.
         pub insecure: bool = false;
+        /// Webhook: the method of a request. Left out: `POST`.
+        pub method: Option<SinkMethod> = None;
         /// Webhook: the body of a request. Left out: `payload`.
         pub body: Option<SinkBody> = None;
         /// Webhook: a status that always counts as delivered, such as 302, or 200 with a web page. Left out: 2xx without
         /// a web page, and 303 to a result on the same server.
         pub confirming_status: Option<u16> = None, if Range(200, 499);
-        /// InfluxDB: the measurement. Left out: `mqtt`.
+        /// InfluxDB: the measurement, which can have parts of the message, such as `${topic(3)}`. Left out: `mqtt`.
         pub measurement: Option<String> = None;
         /// InfluxDB: keys of the payload that become tags, beside `node` and `topic`.
         pub tags: Vec<String> = Vec::new();
         /// InfluxDB: key of the payload with the point's time, in RFC 3339 or in seconds, milliseconds, microseconds or
         /// nanoseconds since 1970. Left out: the arrival.
         pub time_key: Option<String> = None;
-        /// PostgreSQL: `table` or `schema.table`. A missing table is created. Left out: `messages`.
+        /// PostgreSQL: `table` or `schema.table`. A missing table is created, unless `columns` is set. Left out: `messages`.
         pub table: Option<String> = None;
+        /// PostgreSQL: the part of the message for each column of your own table, such as
+        /// `{ at = "time", device = "topic(2)", temp = "payload.temp" }`. Left out: the sink's columns.
+        pub columns: Map<String, Value> = Map::new();
         /// NATS: the first tokens of each subject, before the levels of the topic. Left out: `mqtt`.
         pub subject_prefix: Option<String> = None;
         /// Messages in one batch. A batch never waits to fill up. Lower: a backlog (`outpost_sink_queued`) takes more round
@@ -77,7 +87,7 @@ section! {
 choice! {
     /// The kind of a sink's server.
     pub enum SinkKind {
-        /// HTTP POST.
+        /// Requests over HTTP.
         #[default]
         Webhook = "webhook",
         /// The line protocol of InfluxDB over HTTP.
@@ -97,5 +107,22 @@ choice! {
         Payload = "payload",
         /// A batch, with a line of JSON for each message.
         Lines = "lines",
+    }
+}
+
+choice! {
+    /// The method of a request to a webhook.
+    pub enum SinkMethod {
+        /// With a body.
+        #[default]
+        Post = "POST",
+        /// With a body.
+        Put = "PUT",
+        /// With a body.
+        Patch = "PATCH",
+        /// Without a body, so the URL must have the data.
+        Get = "GET",
+        /// Without a body, so the URL must have the data.
+        Delete = "DELETE",
     }
 }

@@ -90,7 +90,8 @@ impl RuleFeature {
     /// Rejects a rule that this node would have to run, and cannot.
     fn check_here(&self, program: &Program) -> Result<(), ApiError> {
         if program.definition().runs_on(&self.0.live.borrow().node.name) {
-            program.check_sinks(&self.0.sinks).map_err(ApiError::bad_request)?;
+            let sinks = super::sink_names(&self.0.live.borrow());
+            program.check_sinks(&sinks).map_err(ApiError::bad_request)?;
             program.check_modules(&self.0.modules.borrow()).map_err(ApiError::bad_request)?;
         }
         Ok(())

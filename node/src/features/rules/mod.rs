@@ -54,8 +54,6 @@ struct Shared {
     editing: tokio::sync::Mutex<()>,
     /// Rules refused for `rules.rules_max`.
     refused: AtomicU64,
-    /// The names of the sinks, which change only with a restart.
-    sinks: BTreeSet<String>,
     live: LiveConfig,
     modules: watch::Receiver<Catalog>,
     registry: Registry,
@@ -77,14 +75,12 @@ impl Configured for RuleFeature {
 
 impl RuleFeature {
     pub(crate) fn new(node: &Context<'_>, modules: &modules::Modules) -> Self {
-        let sinks = node.config.sink.iter().map(|sink| sink.name.clone()).collect();
-        let engine = Engine::new(settings(node.config, &sinks));
+        let engine = Engine::new(settings(node.config));
         Self(Arc::new(Shared {
             running: Mutex::new(Running { engine, is_open: false, waiting: Vec::new() }),
             signal: node.data_thread.feed_signal(RULE_FEEDS),
             editing: tokio::sync::Mutex::default(),
             refused: AtomicU64::new(0),
-            sinks,
             live: node.live.clone(),
             modules: modules.catalog(),
             registry: node.registry.clone(),
@@ -187,11 +183,15 @@ impl RuleFeature {
     }
 }
 
-fn settings(config: &Config, sinks: &BTreeSet<String>) -> Settings {
+fn sink_names(config: &Config) -> BTreeSet<String> {
+    config.sink.iter().map(|sink| sink.name.clone()).collect()
+}
+
+fn settings(config: &Config) -> Settings {
     let limits = &config.rules;
     Settings {
         node: config.node.name.clone(),
-        sinks: sinks.clone(),
+        sinks: sink_names(config),
         state: StateLimits { bytes: limits.state_bytes_max, keys: limits.state_keys_max },
         message_cpu_ms_max: limits.message_cpu_ms_max as u64,
         message_bytes_max: config.listen.mqtt.packet_max_bytes as usize,

@@ -5,7 +5,8 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
-use outpost_rule_engine::{Engine, RULE_FEEDS};
+use outpost_actors::shard::{FeedSpec, Shard};
+use outpost_rule_engine::{Engine, RULE_FEEDS, SINK_FEEDS, Settings};
 use outpost_wasm::Catalog;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -65,7 +66,8 @@ impl RuleFeature {
 
     async fn open(&self, sources: &mut Sources) -> Result<(), Failure> {
         let feeds = self.0.data_thread.with_durable(|shard, _| shard.feeds(RULE_FEEDS)).await?;
-        let settings = settings(&sources.live.borrow_and_update(), &self.0.sinks);
+        let settings = settings(&sources.live.borrow_and_update());
+        self.open_sink_feeds(&settings).await?;
         let catalog = sources.modules.borrow_and_update().clone();
         self.blocking(move |shared| {
             // With `durability = "memory"` the last commit may not be readable yet.
@@ -82,7 +84,7 @@ impl RuleFeature {
     /// Returns the time of the next round.
     async fn round(&self, sources: &mut Sources) -> Result<Option<u64>, Failure> {
         let waiting = self.briefly(|running| std::mem::take(&mut running.waiting)).await;
-        self.follow(sources).await;
+        self.follow(sources).await?;
         let request = self.briefly(|running| running.engine.request(clock::now().mono_ms)).await;
         let input = self.0.data_thread.with(|shard, now| request.read(shard, now)).await?;
         let commit = if input.has_turns() {
@@ -108,9 +110,24 @@ impl RuleFeature {
         Ok(next_ms)
     }
 
-    async fn follow(&self, sources: &mut Sources) {
+    /// The engine may get a reload before the sinks do, and a result for a sink without a feed would be lost.
+    async fn open_sink_feeds(&self, settings: &Settings) -> Result<(), Failure> {
+        let wanted: Vec<_> =
+            settings.sinks.iter().map(|name| format!("{SINK_FEEDS}{name}")).collect();
+        let open = move |shard: &mut Shard, now| {
+            let present = shard.feeds(SINK_FEEDS);
+            for feed in wanted.iter().filter(|feed| present.iter().all(|one| *one.name != ***feed))
+            {
+                shard.open_feed(feed, &FeedSpec::default(), now);
+            }
+        };
+        Ok(self.0.data_thread.with(open).await?)
+    }
+
+    async fn follow(&self, sources: &mut Sources) -> Result<(), Failure> {
         if let Some(config) = news(&mut sources.live) {
-            let settings = settings(&config, &self.0.sinks);
+            let settings = settings(&config);
+            self.open_sink_feeds(&settings).await?;
             self.briefly(|running| running.engine.set_settings(settings)).await;
         }
         if let Some(catalog) = news(&mut sources.modules) {
@@ -120,6 +137,7 @@ impl RuleFeature {
             self.blocking(|shared| shared.running.lock().engine.set_rules(&shared.stored_rules()))
                 .await;
         }
+        Ok(())
     }
 
     async fn wait(&self, sources: &mut Sources, wait_ms: Option<u64>) {

@@ -8,10 +8,12 @@ use std::sync::Arc;
 
 use actix_web::web::{Data, ServiceConfig};
 use outpost_actors::broker::Answer;
-use outpost_actors::tree::ChildSpec;
+use outpost_actors::tree::{ChildSpec, TreeMsg};
 use outpost_api::features::sinks::SinkStatus;
 use outpost_model::{Meter, Now};
-use outpost_sinks::{Host, ShardWork, Sink, Sinks};
+use outpost_sinks::{Host, Settings, ShardWork, Sink, Sinks};
+use parking_lot::Mutex;
+use ractor::ActorRef;
 use tokio::sync::Notify;
 use tracing::warn;
 
@@ -22,18 +24,21 @@ use crate::health::certificates::Validity;
 use crate::http::BoxFuture;
 use crate::http::policy::Policy;
 use crate::mqtt::data_thread::DataThreadHandle;
-use crate::system::{clock, random};
+use crate::system::clock::{self, CertificateClock};
+use crate::system::random;
 
 const ROLE: &str = "sink";
 
-/// Sinks of one node. The configuration refuses more. Higher: each sink takes a connection, a batch in memory and ten
+/// Sinks of one node. The configuration refuses more. Higher: each sink takes a connection, a batch in memory and twelve
 /// metrics.
 pub const SINKS_MAX: usize = 32;
 
 #[derive(Clone)]
 pub struct SinkFeature {
     sinks: Arc<Sinks>,
-    config: Arc<[config::Sink]>,
+    /// The sections in force.
+    config: Arc<Mutex<Vec<config::Sink>>>,
+    clock: CertificateClock,
     node: String,
 }
 
@@ -59,7 +64,19 @@ impl SinkFeature {
         let host = Arc::new(node.data_thread.clone());
         let sinks = Sinks::new(host, node.store.clone(), configured.collect::<Result<_, _>>()?)
             .map_err(|why| format!("cannot load the dead letters of sinks: {why}"))?;
-        Ok(Self { sinks: Arc::new(sinks), config: config[..].into(), node: name.clone() })
+        let (config, clock) = (Arc::new(Mutex::new(config.clone())), node.clock.clone());
+        Ok(Self { sinks: Arc::new(sinks), config, clock, node: name.clone() })
+    }
+
+    /// The settings of each new or changed sink, and `None` for each removed one.
+    fn changes(&self, wanted: &[config::Sink]) -> Vec<(String, Option<Settings>)> {
+        let running = self.config.lock();
+        let removed = running.iter().filter(|old| wanted.iter().all(|new| new.name != old.name));
+        let changed = wanted.iter().filter(|new| !running.contains(new)).map(|new| {
+            let settings = new.settings(&self.node, &self.clock);
+            (new.name.clone(), Some(settings.expect("the configuration is checked")))
+        });
+        changed.chain(removed.map(|old| (old.name.clone(), None))).collect()
     }
 }
 
@@ -84,6 +101,25 @@ impl Feature for SinkFeature {
         self.sinks.configured().into_iter().map(child).collect()
     }
 
+    fn reconfigure<'a>(
+        &'a self,
+        config: &'a Config,
+        tree: &'a ActorRef<TreeMsg>,
+    ) -> BoxFuture<'a, Option<()>> {
+        Box::pin(async move {
+            let changes = self.changes(&config.sink);
+            // After an error the feeds may lack their filters, whatever the next configuration is.
+            if changes.is_empty() && !self.sinks.is_behind() {
+                return Some(());
+            }
+            self.config.lock().clone_from(&config.sink);
+            let changed = self.sinks.change(changes).await;
+            // The tree is gone only when the node is.
+            let _ = tree.cast(TreeMsg::Replace(ROLE, self.late_children()));
+            changed.ok()
+        })
+    }
+
     fn routes(&self, api: &mut ServiceConfig) {
         routes::all(api.app_data(Data::new(self.clone())));
     }
@@ -105,10 +141,11 @@ impl Feature for SinkFeature {
 
     fn validities(&self) -> Vec<Validity> {
         let validity = |sink: &config::Sink| {
-            let (from_s, until_s) = sink.tls_files().validity_s()?;
+            let (from_s, until_s) = sink.validity_s()?;
             Some(Validity { part: format!("{ROLE} {}", sink.name), from_s, until_s })
         };
-        self.config.iter().filter_map(validity).collect()
+        let sinks = self.config.lock().clone();
+        sinks.iter().filter_map(validity).collect()
     }
 }
 

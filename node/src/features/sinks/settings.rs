@@ -1,7 +1,7 @@
 //! Checks a `[[sink]]` and turns it into settings.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,9 +10,10 @@ use outpost_model::TopicFilter;
 use outpost_security::identity::is_node_name;
 use outpost_sink_formats::{Address, Kind, influx, nats, postgres, webhook};
 use outpost_sinks::{Credentials, Settings, Target};
+use outpost_system::files;
 
 use super::SINKS_MAX;
-use crate::config::sections::sink::{Sink, SinkBody, SinkKind};
+use crate::config::sections::sink::{Sink, SinkBody, SinkKind, SinkMethod};
 use crate::config::{Checks, Config, first_line};
 use crate::outbound::headers::read_headers;
 use crate::outbound::tls::Files;
@@ -35,6 +36,8 @@ pub(super) fn check(config: &Config, checks: &mut Checks<'_>) {
         match sink.settings(&config.node.name, &clock) {
             Err((wrong, why)) => checks.wrong(&key(wrong), why, ""),
             Ok(Settings { address, .. }) => {
+                let sink = sink.with_url_options(&address).unwrap_or_else(|_| sink.clone());
+                url_warnings(&address).into_iter().for_each(|why| checks.warn(&key("url"), why));
                 if let Err((file, why)) = sink.credentials(address.has_tls, &clock) {
                     checks.warn(&key(file), format!("{why}; the sink's messages wait"));
                 }
@@ -56,11 +59,20 @@ pub(super) fn check(config: &Config, checks: &mut Checks<'_>) {
     }
 }
 
+fn url_warnings(address: &Address) -> Vec<String> {
+    let Some(url) = &address.postgres else { return Vec::new() };
+    let idle =
+        |option| format!("has {option}, which has no effect; timeout_s finds dead connections");
+    let is_open = url.tls == postgres::TlsMode::Preferred && !address.is_loopback();
+    let open = "has an sslmode with which anybody on the path can read the messages; use sslmode=verify-full";
+    url.without_effect.iter().map(idle).chain(is_open.then(|| open.to_owned())).collect()
+}
+
 /// Removes the parts of the URLs in which services have their secret.
 pub(super) fn hide_secrets(config: &mut Config) {
     for sink in &mut config.sink {
         let shown = |kind| Some(Address::parse(kind, &sink.url).ok()?.without_secrets(kind));
-        sink.url = sink.target().ok().and_then(|target| shown(target.kind())).unwrap_or_default();
+        sink.url = shown(sink.kind()).unwrap_or_default();
     }
 }
 
@@ -73,27 +85,28 @@ impl Sink {
                 format!("{:?} is no sink name; use 1 to 63 of a-z, 0-9 and -", self.name),
             ));
         }
+        let kind = self.kind();
+        let address = Address::parse(kind, &self.url)
+            .map_err(|why| ("url", format!("{why}; like {:?}", kind.example())))?;
         let target = self.target()?;
-        let kind = target.kind();
         if !target.is_built_in() {
             return Err(("kind", "is not in the gateway build; use the full build".into()));
         }
-        let address = Address::parse(kind, &self.url)
-            .map_err(|why| ("url", format!("{why}; like {:?}", kind.example())))?;
         self.check_keys(kind)?;
-        self.check_login(kind, address.has_tls)?;
+        let sink = self.with_url_options(&address)?;
+        sink.check_login(kind, address.has_tls)?;
         let filters = self.topics.iter().map(|text| filter(text)).collect::<Result<_, _>>()?;
-        let (sink, has_tls, clock) = (self.clone(), address.has_tls, clock.clone());
+        let (has_tls, clock) = (address.has_tls, clock.clone());
         let read =
             move || sink.credentials(has_tls, &clock).map_err(|(key, why)| format!("{key}: {why}"));
-        let is_single = matches!(target, Target::Webhook(webhook::Body::Payload));
+        let is_single =
+            matches!(&target, Target::Webhook(hook) if hook.body == webhook::Body::Payload);
         Ok(Settings {
             node: node.to_owned(),
             feed: FeedSpec { filters, cluster: self.all_nodes, stores_qos0: self.store_qos0 },
             address,
             target,
             credentials: Arc::new(read),
-            confirming_status: self.confirming_status,
             timeout: Duration::from_secs(self.timeout_s.into()),
             longest_pause: Duration::from_secs(self.retry_max_s.into()),
             batch_messages_max: if is_single { 1 } else { self.batch_messages_max },
@@ -102,17 +115,92 @@ impl Sink {
         })
     }
 
-    pub(super) fn tls_files(&self) -> Files {
+    /// First and last second in which the client certificate is valid, since 1970.
+    pub(super) fn validity_s(&self) -> Option<(i64, i64)> {
+        let address = Address::parse(self.kind(), &self.url).ok()?;
+        self.with_url_options(&address).ok()?.tls_files().validity_s()
+    }
+
+    fn tls_files(&self) -> Files {
         let pair = self.certfile.clone().zip(self.keyfile.clone());
-        Files { ca: self.cafile.clone(), pair, insecure: self.insecure }
+        let url = Address::parse(self.kind(), &self.url).ok().and_then(|address| address.postgres);
+        // Anybody can get a certificate for some name from the system's CAs.
+        let ignores_name = url.is_some_and(|url| url.ignores_name) && self.cafile.is_some();
+        Files { ca: self.cafile.clone(), pair, insecure: self.insecure, ignores_name }
+    }
+
+    fn kind(&self) -> Kind {
+        match self.kind {
+            SinkKind::Webhook => Kind::Webhook,
+            SinkKind::Influx => Kind::Influx,
+            SinkKind::Postgres => Kind::Postgres,
+            SinkKind::Nats => Kind::Nats,
+        }
+    }
+
+    /// A copy that has the user and the files of a PostgreSQL URL in its own keys.
+    fn with_url_options(&self, address: &Address) -> Result<Self, Wrong> {
+        let mut sink = self.clone();
+        let Some(url) = &address.postgres else { return Ok(sink) };
+        let path = |file: &Option<String>| file.as_ref().map(PathBuf::from);
+        merge("username", &mut sink.username, url.user.clone())?;
+        merge("cafile", &mut sink.cafile, path(&url.cafile))?;
+        merge("certfile", &mut sink.certfile, path(&url.certfile))?;
+        merge("keyfile", &mut sink.keyfile, path(&url.keyfile))?;
+        // As in libpq. A check would protect nothing, since a false server could decline TLS.
+        sink.insecure |= url.tls == postgres::TlsMode::Preferred && sink.cafile.is_none();
+        Ok(sink)
+    }
+
+    fn webhook(&self) -> Result<webhook::Webhook, Wrong> {
+        let hook = webhook::Webhook {
+            method: match self.method.unwrap_or_default() {
+                SinkMethod::Post => "POST",
+                SinkMethod::Put => "PUT",
+                SinkMethod::Patch => "PATCH",
+                SinkMethod::Get => "GET",
+                SinkMethod::Delete => "DELETE",
+            },
+            url: webhook::Url::parse(&self.url).map_err(|why| ("url", why))?,
+            body: match self.body.unwrap_or_default() {
+                SinkBody::Payload => webhook::Body::Payload,
+                SinkBody::Lines => webhook::Body::Lines,
+            },
+            confirming_status: self.confirming_status,
+        };
+        if !hook.has_body() && self.body.is_some() {
+            return Err((
+                "body",
+                format!("has no effect with method = {:?}; remove it", hook.method),
+            ));
+        }
+        if !hook.has_body() && hook.url.is_fixed() {
+            let why =
+                "sends no body, so the url needs a part of the message, such as ?v=${payload}";
+            return Err(("method", why.into()));
+        }
+        if hook.body == webhook::Body::Lines && !hook.url.is_fixed() {
+            let why = "sends many messages to one URL; remove it, or remove ${…} from the url";
+            return Err(("body", why.into()));
+        }
+        Ok(hook)
+    }
+
+    fn own_columns(&self) -> Result<Option<postgres::OwnColumns>, String> {
+        if self.columns.is_empty() {
+            return Ok(None);
+        }
+        let mut names = Vec::new();
+        for (column, part) in &self.columns {
+            let wrong = || format!("{column} needs a text, like \"payload.{column}\"");
+            names.push((column.as_str(), part.as_str().ok_or_else(wrong)?));
+        }
+        postgres::OwnColumns::new(names).map(Some)
     }
 
     fn target(&self) -> Result<Target, Wrong> {
         match self.kind {
-            SinkKind::Webhook => Ok(Target::Webhook(match self.body.unwrap_or_default() {
-                SinkBody::Payload => webhook::Body::Payload,
-                SinkBody::Lines => webhook::Body::Lines,
-            })),
+            SinkKind::Webhook => self.webhook().map(Target::Webhook),
             SinkKind::Influx => {
                 let measurement = self.measurement.as_deref().unwrap_or("mqtt");
                 let points =
@@ -123,7 +211,8 @@ impl Sink {
                 let name = self.table.as_deref().unwrap_or("messages");
                 let wrong =
                     || ("table", format!("{name:?} is no table name; like \"plant.messages\""));
-                postgres::Table::parse(name).map(Target::Postgres).ok_or_else(wrong)
+                let table = postgres::Table::parse(name).ok_or_else(wrong)?;
+                Ok(Target::Postgres(table, self.own_columns().map_err(|why| ("columns", why))?))
             }
             SinkKind::Nats => match self.subject_prefix.as_deref().unwrap_or("mqtt") {
                 prefix if nats::is_prefix(prefix) => Ok(Target::Nats(prefix.to_owned())),
@@ -136,9 +225,12 @@ impl Sink {
 
     /// A key of another kind is a mistake, because it would have no effect.
     fn check_keys(&self, kind: Kind) -> Result<(), Wrong> {
-        let keys: [(_, _, &[Kind]); 9] = [
+        let keys: [(_, _, &[Kind]); 12] = [
             ("token_file", self.token_file.is_some(), &[Kind::Webhook, Kind::Influx, Kind::Nats]),
             ("headers_file", self.headers_file.is_some(), &[Kind::Webhook, Kind::Influx]),
+            ("credentials_file", self.credentials_file.is_some(), &[Kind::Nats]),
+            ("method", self.method.is_some(), &[Kind::Webhook]),
+            ("columns", !self.columns.is_empty(), &[Kind::Postgres]),
             ("body", self.body.is_some(), &[Kind::Webhook]),
             ("confirming_status", self.confirming_status.is_some(), &[Kind::Webhook]),
             ("measurement", self.measurement.is_some(), &[Kind::Influx]),
@@ -163,6 +255,11 @@ impl Sink {
             (kind == Kind::Postgres && !user, "username", "is missing; PostgreSQL needs a user"),
             (self.password_file.is_some() && !user, "username", "is missing beside password_file"),
             (self.token_file.is_some() && user, "token_file", "stands beside username; remove one"),
+            (
+                self.credentials_file.is_some() && (user || self.token_file.is_some()),
+                "credentials_file",
+                "stands beside username or token_file; remove one",
+            ),
             (cert && !key, "keyfile", "is missing beside certfile"),
             (key && !cert, "certfile", "is missing beside keyfile"),
             (
@@ -182,9 +279,30 @@ impl Sink {
             username: self.username.clone(),
             password: secret("password_file", self.password_file.as_deref())?.unwrap_or_default(),
             token: secret("token_file", self.token_file.as_deref())?,
+            nats_keys: self.credentials_file.as_deref().map(nats_keys).transpose()?,
             headers: headers.map_err(|why| ("headers_file", why))?.unwrap_or_default(),
         })
     }
+}
+
+fn merge<T: PartialEq>(
+    key: &'static str,
+    own: &mut Option<T>,
+    of_url: Option<T>,
+) -> Result<(), Wrong> {
+    if own.is_some() && of_url.is_some() && *own != of_url {
+        return Err((key, "differs from the value in the url; remove one".into()));
+    }
+    *own = own.take().or(of_url);
+    Ok(())
+}
+
+fn nats_keys(file: &Path) -> Result<nats::Keys, Wrong> {
+    let wrong = |why: String| ("credentials_file", why);
+    let text = files::read_text(file).map_err(|why| wrong(why.to_string()))?;
+    let no_seed =
+        || format!("{} has no seed of a user, a line that begins with SU", file.display());
+    nats::Keys::parse(&text).ok_or_else(|| wrong(no_seed()))
 }
 
 fn filter(text: &str) -> Result<TopicFilter, Wrong> {

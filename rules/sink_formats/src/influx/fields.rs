@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use outpost_json::Text;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
 
-use crate::json;
+use crate::part::MISSING;
 use crate::record::without_bom;
 
 /// Bytes of the fields of one point. A larger point becomes a dead letter (`outpost_sink_rejected_total`). Higher: a
@@ -18,9 +19,6 @@ pub const FIELDS_MAX: usize = 1_000;
 
 /// Keys of the payload with these names get a `_` at their end.
 const RESERVED: [&str; 3] = ["time", "topic", "node"];
-
-/// Rules in the dialect of EMQX write this text for a missing value. In a field of numbers it would be a conflict.
-const MISSING: &str = "undefined";
 
 #[derive(Default)]
 struct Fields {
@@ -35,7 +33,7 @@ struct Fields {
 /// A payload that is no object gets a field for its type, because a field has one type only.
 pub(super) fn of(payload: &[u8]) -> Result<BTreeMap<String, Value>, String> {
     let text = str::from_utf8(without_bom(payload)).map_err(|_| "the payload is not UTF-8")?;
-    let checked = json::check(text);
+    let checked = Text::new(text.as_bytes());
     let name = match (text.trim_start().bytes().next(), &checked) {
         (Some(b'{'), Err(why)) => return Err(format!("the payload is no valid JSON: {why}")),
         (Some(b'{'), _) => "",
@@ -45,14 +43,19 @@ pub(super) fn of(payload: &[u8]) -> Result<BTreeMap<String, Value>, String> {
     };
     let mut fields = Fields { name: name.into(), ..Fields::default() };
     let added = match checked {
-        Ok(()) => (&mut fields).deserialize(&mut serde_json::Deserializer::from_str(text)),
+        Ok(_) => (&mut fields).deserialize(&mut serde_json::Deserializer::from_str(text)),
         Err(_) => (&mut fields).visit_str(text),
     };
     added.map_err(|why| why.to_string())?;
     Ok(fields.values.into_iter().map(|(name, (_, value))| (name, value)).collect())
 }
 
-pub(super) fn column(key: &str) -> String {
+/// Removes the field of a configured key. `motor.rpm` names the field `motor_rpm` too.
+pub(super) fn take(fields: &mut BTreeMap<String, Value>, key: &str) -> Option<(String, Value)> {
+    fields.remove_entry(&column(key)).or_else(|| fields.remove_entry(&key.replace('.', "_")))
+}
+
+fn column(key: &str) -> String {
     if RESERVED.contains(&key) { format!("{key}_") } else { key.to_owned() }
 }
 

@@ -2,7 +2,6 @@
 //!
 //! A point replaces an earlier one with the same tags and time, so a repeat is harmless.
 
-mod device_time;
 mod fields;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,13 +9,17 @@ use std::fmt::Write as _;
 
 use serde_json::Value;
 
-use self::fields::column;
 pub use self::fields::{FIELDS_MAX, POINT_BYTES_MAX};
 use crate::http::{Request, Response};
-use crate::{Blame, Failure, Record};
+use crate::template::Template;
+use crate::{Blame, Failure, Record, device_time};
 
 /// Bytes of a request to InfluxDB. A larger batch is halved. Higher: a batch of small, nested payloads takes more memory.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
+
+/// Conflicts of types that a sink remembers. It then forgets all. Lower: with many measurements, more messages are sent
+/// twice; higher: more memory.
+const TYPED_NAMES_MAX: usize = 1_000;
 
 const NS_PER_MS: u64 = 1_000_000;
 /// The sink gives these field names to payloads that are no objects. Objects may have the same keys with other types.
@@ -24,25 +27,22 @@ const SHARED_NAMES: [&str; 3] = ["value", "state", "text"];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Points {
-    /// Escaped.
-    measurement: String,
+    measurement: Template,
     tags: Vec<String>,
     time_key: Option<String>,
-    /// Names such as `state_text`, for a type that the server has refused in the shared field.
-    typed_names: BTreeSet<String>,
+    /// Measurements with names such as `state_text`, for a type that the server has refused in the shared field.
+    typed_names: BTreeSet<(String, String)>,
 }
 
 impl Points {
-    /// `tags` and `time_key` name keys of the payload.
+    /// `measurement` is a template. `tags` and `time_key` name keys of the payload.
     pub fn new(
         measurement: &str,
         tags: Vec<String>,
         time_key: Option<String>,
     ) -> Result<Self, String> {
-        if measurement.starts_with('#') {
-            return Err(format!("{measurement:?} would begin a comment"));
-        }
-        let measurement = escaped(measurement, ", ")?;
+        let measurement = Template::parse(measurement)?;
+        escaped_measurement(&measurement.filled_with("x"))?;
         Ok(Self { measurement, tags, time_key, typed_names: BTreeSet::new() })
     }
 
@@ -52,36 +52,46 @@ impl Points {
             if body.len() > REQUEST_BYTES_MAX {
                 return Err(Failure::new(Blame::Message, "the batch is too large"));
             }
-            body += &self.line(node, record).map_err(|why| {
+            let measurement = self.measurement(node, record)?;
+            body += &self.line(&measurement, node, record).map_err(|why| {
                 Failure::new(Blame::Message, "the message is no valid point").with_detail(why)
             })?;
         }
         let headers = vec![("content-type", "text/plain; charset=utf-8".into())];
-        Ok(Request { headers, body: body.into() })
+        Ok(Request { url: None, headers, body: body.into() })
     }
 
     /// Moves the shared fields that a conflict of types names to fields for their type. `true`: send the message again.
-    pub fn avoid_conflict(&mut self, record: &Record, response: &Response) -> bool {
+    pub fn avoid_conflict(&mut self, node: &str, record: &Record, response: &Response) -> bool {
         if !is_type_conflict(response) {
             return false;
+        }
+        let Ok(measurement) = self.measurement(node, record) else { return false };
+        if self.typed_names.len() >= TYPED_NAMES_MAX {
+            self.typed_names.clear();
         }
         let (fields, known) =
             (fields::of(&record.payload).unwrap_or_default(), self.typed_names.len());
         let words = response.text.split(|c: char| c.is_whitespace() || "\"'\\".contains(c));
         let named = words.filter(|word| SHARED_NAMES.contains(word));
-        self.typed_names.extend(named.filter_map(|name| Some(typed_name(name, fields.get(name)?))));
+        let typed = named.filter_map(|name| Some(typed_name(name, fields.get(name)?)));
+        self.typed_names.extend(typed.map(|name| (measurement.clone(), name)));
         self.typed_names.len() > known
     }
 
-    fn line(&self, node: &str, record: &Record) -> Result<String, String> {
+    fn measurement(&self, node: &str, record: &Record) -> Result<String, Failure> {
+        self.measurement.render(node, record, |_, value| Some(value.to_owned()))
+    }
+
+    fn line(&self, measurement: &str, node: &str, record: &Record) -> Result<String, String> {
         let mut fields = fields::of(&record.payload)?;
         let time_ns = self.time_ns(record, &mut fields)?;
-        let mut line = self.measurement.clone();
+        let mut line = escaped_measurement(measurement)?;
         let mut tags = BTreeMap::from([
             ("node".to_owned(), node.into()),
             ("topic".into(), record.topic.clone()),
         ]);
-        for (key, value) in self.tags.iter().filter_map(|key| fields.remove_entry(&column(key))) {
+        for (key, value) in self.tags.iter().filter_map(|key| fields::take(&mut fields, key)) {
             tags.insert(key, value.as_str().map_or_else(|| value.to_string(), str::to_owned));
         }
         for (key, value) in tags.iter().filter(|(_, value)| !value.is_empty()) {
@@ -93,8 +103,10 @@ impl Points {
         for (index, (key, value)) in fields.iter().enumerate() {
             let separator = if index == 0 { ' ' } else { ',' };
             let typed = SHARED_NAMES.contains(&key.as_str()).then(|| typed_name(key, value));
-            let typed =
-                typed.filter(|name| self.typed_names.contains(name) && !fields.contains_key(name));
+            let typed = typed.filter(|name| {
+                self.typed_names.contains(&(measurement.to_owned(), name.clone()))
+                    && !fields.contains_key(name)
+            });
             let key = typed.as_ref().unwrap_or(key);
             let _ = write!(line, "{separator}{}={}", escaped(key, ", =")?, field_value(value));
         }
@@ -107,19 +119,14 @@ impl Points {
         record: &Record,
         fields: &mut BTreeMap<String, Value>,
     ) -> Result<u64, String> {
-        let own = self.time_key.as_ref().and_then(|key| fields.remove_entry(&column(key)));
+        let own = self.time_key.as_ref().and_then(|key| fields::take(fields, key));
         let Some((key, value)) = own else {
             return Ok(record
                 .wall_ms
                 .saturating_mul(NS_PER_MS)
                 .saturating_add(record.seq % NS_PER_MS));
         };
-        device_time::ns(&value).ok_or_else(|| {
-            format!(
-                "{key:?} is no time; use RFC 3339, or seconds, milliseconds, microseconds or nanoseconds since 1970 \
-                 for a time in the years 2000 to 2099"
-            )
-        })
+        device_time::ns(&value).ok_or_else(|| format!("{key:?} {}", device_time::WRONG))
     }
 }
 
@@ -157,6 +164,13 @@ fn field_value(value: &Value) -> String {
     let Value::String(text) = value else { return value.to_string() };
     let text = text.replace('\\', r"\\").replace('"', "\\\"");
     format!("\"{}\"", text.replace('\n', r"\n").replace('\r', r"\r"))
+}
+
+fn escaped_measurement(name: &str) -> Result<String, String> {
+    if name.starts_with('#') {
+        return Err(format!("{name:?} would begin a comment"));
+    }
+    escaped(name, ", ")
 }
 
 /// Servers disagree about a backslash before a separator, and none can escape a line break in a name.

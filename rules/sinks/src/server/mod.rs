@@ -16,11 +16,14 @@ use tokio::task::spawn_blocking;
 
 use crate::{Settings, Target};
 
+/// Messages of a batch that the server had already, by their id or by a unique key.
+pub(crate) type Repeats = u64;
+
 pub(crate) enum Server {
-    Webhook(http::Client, webhook::Body),
+    Webhook(http::Client, webhook::Webhook),
     Influx(http::Client, influx::Points),
     #[cfg(feature = "sink-clients")]
-    Postgres(postgres::Database),
+    Postgres(Box<postgres::Database>),
     #[cfg(feature = "sink-clients")]
     Nats(Box<nats::JetStream>),
 }
@@ -31,19 +34,21 @@ impl Server {
         let login = spawn_blocking(move || read()).await.map_err(unavailable)?;
         let login = login.map_err(Failure::unavailable)?;
         Ok(match &settings.target {
-            Target::Webhook(body) => {
-                Self::Webhook(http::Client::new(settings, login, "Bearer")?, *body)
+            Target::Webhook(webhook) => {
+                Self::Webhook(http::Client::new(settings, login, "Bearer")?, webhook.clone())
             }
             Target::Influx(points) => {
                 Self::Influx(http::Client::new(settings, login, "Token")?, points.clone())
             }
             #[cfg(not(feature = "sink-clients"))]
-            Target::Postgres(_) | Target::Nats(_) => {
+            Target::Postgres(..) | Target::Nats(_) => {
                 unreachable!("the configuration needs `Target::is_built_in`")
             }
             #[cfg(feature = "sink-clients")]
-            Target::Postgres(table) => {
-                Self::Postgres(postgres::Database::connect(settings, login, table).await?)
+            Target::Postgres(table, columns) => {
+                let database =
+                    postgres::Database::connect(settings, &login, table, columns.as_ref());
+                Self::Postgres(Box::new(database.await?))
             }
             #[cfg(feature = "sink-clients")]
             Target::Nats(prefix) => {
@@ -68,18 +73,18 @@ impl Server {
         &mut self,
         settings: &Settings,
         batch: &[Record],
-    ) -> Result<(), Failure> {
+    ) -> Result<Repeats, Failure> {
         let node = &*settings.node;
         match self {
-            Self::Webhook(client, body) => {
-                let response = client.post(body.request(node, batch)).await?;
-                webhook::verdict(&response, &settings.address, settings.confirming_status)
+            Self::Webhook(client, webhook) => {
+                let response = client.send(webhook.request(node, batch)?).await?;
+                webhook.verdict(&response, &settings.address).map(|()| 0)
             }
             // Each repeat renames one more of a few fields, so the loop ends.
             Self::Influx(client, points) => loop {
-                let response = client.post(points.lines(node, batch)?).await?;
-                if !matches!(batch, [single] if points.avoid_conflict(single, &response)) {
-                    return influx::verdict(&response);
+                let response = client.send(points.lines(node, batch)?).await?;
+                if !matches!(batch, [single] if points.avoid_conflict(node, single, &response)) {
+                    return influx::verdict(&response).map(|()| 0);
                 }
             },
             #[cfg(feature = "sink-clients")]

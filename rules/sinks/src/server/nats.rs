@@ -9,7 +9,7 @@ use async_nats::{ConnectOptions, Event};
 use outpost_sink_formats::{Blame, Failure, Record, nats};
 use tokio::sync::watch;
 
-use super::unavailable;
+use super::{Repeats, unavailable};
 use crate::{Credentials, Settings};
 
 pub(crate) struct JetStream {
@@ -44,6 +44,16 @@ impl JetStream {
         if let Some(token) = login.token {
             options = options.token(token);
         }
+        match login.nats_keys {
+            None => {}
+            Some(nats::Keys { jwt: None, seed }) => options = options.nkey(seed),
+            // The library wants these lines, each with its line break.
+            Some(nats::Keys { jwt: Some(jwt), seed }) => {
+                let file = format!("---JWT---\n{jwt}\n---END---\n---SEED---\n{seed}\n---END---\n");
+                let damaged = |_| Failure::unavailable("credentials_file: the seed is damaged");
+                options = options.credentials(&file).map_err(damaged)?;
+            }
+        }
         let client = options.connect(settings.address.to_string()).await.map_err(unavailable)?;
         let mut context = jetstream::new(client);
         context.set_timeout(settings.timeout);
@@ -54,7 +64,7 @@ impl JetStream {
         self.faults.has_changed().is_ok_and(|has_fault| !has_fault)
     }
 
-    pub(super) async fn publish(&self, node: &str, batch: &[Record]) -> Result<(), Failure> {
+    pub(super) async fn publish(&self, node: &str, batch: &[Record]) -> Result<Repeats, Failure> {
         let mut faults = self.faults.clone();
         tokio::select! {
             outcome = self.publish_all(node, batch) => outcome,
@@ -67,7 +77,7 @@ impl JetStream {
         }
     }
 
-    async fn publish_all(&self, node: &str, batch: &[Record]) -> Result<(), Failure> {
+    async fn publish_all(&self, node: &str, batch: &[Record]) -> Result<Repeats, Failure> {
         let mut answers = Vec::new();
         for record in batch {
             answers.push(self.send(node, record).await);
@@ -75,11 +85,13 @@ impl JetStream {
                 break;
             }
         }
+        let mut repeats = 0;
         for (accepted, answer) in answers.into_iter().enumerate() {
             let stored = async { answer?.await.map_err(|error| self.failure(error)) };
-            stored.await.map_err(|failure| Failure { accepted, ..failure })?;
+            let stored = stored.await.map_err(|failure| Failure { accepted, ..failure })?;
+            repeats += u64::from(stored.duplicate);
         }
-        Ok(())
+        Ok(repeats)
     }
 
     async fn send(&self, node: &str, record: &Record) -> Result<PublishAckFuture, Failure> {
@@ -97,10 +109,9 @@ impl JetStream {
             .and_then(|source| source.downcast_ref())
             .map(jetstream::Error::error_code);
         if error.kind() == PublishErrorKind::StreamNotFound {
-            return Failure::unavailable(format!(
-                "no stream has the subject; create one for {}.>",
-                self.prefix
-            ));
+            // A stream may have only some of the subjects.
+            let cause = format!("no stream has the subject; create one for {}.>", self.prefix);
+            return Failure::new(Blame::Unclear, cause);
         }
         let is_rejection = error.kind() == PublishErrorKind::MaxPayloadExceeded
             || code == Some(ErrorCode::STREAM_MESSAGE_EXCEEDS_MAXIMUM);

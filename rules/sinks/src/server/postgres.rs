@@ -1,72 +1,101 @@
-//! A connection to PostgreSQL. Each batch is one transaction.
+//! A connection to PostgreSQL. Each batch is one transaction, and no statement or setting outlives it.
 
-use outpost_sink_formats::postgres::{self, Columns, TRY_JSONB, Table};
-use outpost_sink_formats::{Failure, Record};
-use tokio::net::TcpStream;
+use std::future::poll_fn;
+use std::time::Duration;
+
+use outpost_sink_formats::postgres::{
+    self, APPLY_SETTINGS, COLUMN_TYPES, Columns, Host, IS_READ_ONLY, MAKE_DURABLE, OwnColumns,
+    TRY_JSONB, Table, TlsMode, Url,
+};
+use outpost_sink_formats::{Blame, Failure, Record};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
 use tokio::task::JoinSet;
-use tokio_postgres::config::SslMode;
+use tokio::time::timeout;
+use tokio_postgres::config::{ChannelBinding, SslMode};
 use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{Client, Config, Error};
+use tokio_postgres::{Client, Config, Error, Row};
 
 use super::postgres_tls::Tls;
-use super::unavailable;
+use super::{Repeats, unavailable};
 use crate::{Credentials, Settings};
 
+type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
+
 pub(crate) struct Database {
+    session: Session,
+    insert: String,
+    /// `None`: the table has the sink's columns.
+    own_columns: Option<OwnColumns>,
+}
+
+struct Session {
     client: Client,
     begin: String,
-    insert: String,
+    /// The names and the values of the URL's `options`.
+    settings: (Vec<String>, Vec<String>),
     /// Drives the socket, and closes it when dropped.
-    _connection: JoinSet<Result<(), Error>>,
+    _connection: JoinSet<()>,
 }
 
 impl Database {
     pub(super) async fn connect(
         settings: &Settings,
-        login: Credentials,
+        login: &Credentials,
         table: &Table,
+        own_columns: Option<&OwnColumns>,
     ) -> Result<Self, Failure> {
-        let address = &settings.address;
-        let socket =
-            TcpStream::connect((&*address.host, address.port)).await.map_err(unavailable)?;
-        socket.set_nodelay(true).map_err(unavailable)?;
-        let mut config = Config::new();
-        config.user(login.username.unwrap_or_default()).password(login.password);
-        config.dbname(&address.path).application_name("outpost");
-        config.ssl_mode(if address.has_tls { SslMode::Require } else { SslMode::Disable });
-        let tls = Tls { config: login.tls, host: address.host.clone() };
-        let (client, connection) = config.connect_raw(socket, tls).await.map_err(unavailable)?;
-        let mut task = JoinSet::new();
-        task.spawn(connection);
-        let begin = postgres::begin(settings.timeout.as_millis());
-        prepare(&client, &begin, table).await.map_err(unavailable)?;
-        Ok(Self { client, begin, insert: table.insert(), _connection: task })
+        let url = settings.address.postgres.as_deref().expect("the address has this kind");
+        let session = Session::with_primary(url, login, settings.timeout).await?;
+        let types = session.column_types(table).await.map_err(unavailable)?;
+        let Some(columns) = own_columns else {
+            // `IF NOT EXISTS` alone needs the right to create tables.
+            if types.is_empty() {
+                let create = table.create();
+                let created = session.transaction(session.client.batch_execute(&create)).await;
+                created.map_err(unavailable)?;
+            }
+            return Ok(Self { session, insert: table.insert(), own_columns: None });
+        };
+        let columns = columns.clone().with_types(table, &types)?;
+        Ok(Self { session, insert: columns.insert(table), own_columns: Some(columns) })
     }
 
     pub(super) fn is_open(&self) -> bool {
-        !self.client.is_closed()
+        !self.session.client.is_closed()
+    }
+
+    pub(super) async fn insert(&self, node: &str, batch: &[Record]) -> Result<Repeats, Failure> {
+        let inserted = match &self.own_columns {
+            Some(columns) => {
+                let rows = columns.rows(node, batch)?;
+                self.commit(&[(&rows, Type::TEXT)]).await?
+            }
+            None => self.insert_whole(node, batch).await?,
+        };
+        Ok((batch.len() as u64).saturating_sub(inserted))
     }
 
     /// A payload that this server's `jsonb` cannot hold goes into `raw`.
-    pub(super) async fn insert(&self, node: &str, batch: &[Record]) -> Result<(), Failure> {
-        let columns = Columns::of(batch);
-        let Err(failure) = self.commit(node, &columns).await else { return Ok(()) };
+    async fn insert_whole(&self, node: &str, batch: &[Record]) -> Result<u64, Failure> {
+        let (columns, client) = (Columns::of(batch), &self.session.client);
+        let outcome = self.commit_whole(node, &columns).await;
         if let [Some(json)] = columns.payload[..]
-            && failure.blame.is_rejection()
-            && let Err(error) = self.client.execute_typed(TRY_JSONB, &[(&json, Type::TEXT)]).await
+            && outcome.as_ref().is_err_and(|failure| failure.blame.is_rejection())
+            && let Err(error) = client.execute_typed(TRY_JSONB, &[(&json, Type::TEXT)]).await
         {
             return match failure_of(error) {
                 refusal if refusal.blame.is_rejection() => {
-                    self.commit(node, &Columns::all_raw(batch)).await
+                    self.commit_whole(node, &Columns::all_raw(batch)).await
                 }
                 outage => Err(outage),
             };
         }
-        Err(failure)
+        outcome
     }
 
-    async fn commit(&self, node: &str, columns: &Columns<'_>) -> Result<(), Failure> {
-        let parameters: [(&(dyn ToSql + Sync), Type); 7] = [
+    async fn commit_whole(&self, node: &str, columns: &Columns<'_>) -> Result<u64, Failure> {
+        let parameters: [Parameter<'_>; 7] = [
             (&node, Type::TEXT),
             (&columns.wall_ms, Type::INT8_ARRAY),
             (&columns.seq, Type::INT8_ARRAY),
@@ -75,16 +104,134 @@ impl Database {
             (&columns.payload, Type::TEXT_ARRAY),
             (&columns.raw, Type::BYTEA_ARRAY),
         ];
-        // The three are sent at once and in this order, so a batch takes one round trip. After an error, COMMIT rolls back.
-        let (begun, inserted, committed) = tokio::join!(
+        self.commit(&parameters).await
+    }
+
+    /// Returns the number of new rows.
+    async fn commit(&self, parameters: &[Parameter<'_>]) -> Result<u64, Failure> {
+        let insert = self.session.client.execute_typed(&self.insert, parameters);
+        self.session.transaction(insert).await.map_err(failure_of)
+    }
+}
+
+impl Session {
+    /// Tries the hosts in order. A single host is not asked for its role, because its answer to the insert names it.
+    async fn with_primary(
+        url: &Url,
+        login: &Credentials,
+        limit: Duration,
+    ) -> Result<Self, Failure> {
+        let count = url.hosts.len() as u32;
+        let share = (count > 1).then(|| limit / (count + 1));
+        let wait = url.connect_timeout_s.map(Duration::from_secs).or(share).unwrap_or(limit);
+        let mut causes = Vec::new();
+        for host in &url.hosts {
+            let attempt = async {
+                let session = Self::open(url, host, login, limit).await?;
+                if count > 1 && session.is_read_only().await.map_err(unavailable)? {
+                    return Err(Failure::unavailable("the server is read-only"));
+                }
+                Ok(session)
+            };
+            let late = |_| Failure::unavailable(format!("no connection in {} s", wait.as_secs()));
+            match timeout(wait, attempt).await.map_err(late).flatten() {
+                Err(failure) if count > 1 => causes.push(format!("{host}: {}", failure.cause)),
+                outcome => return outcome,
+            }
+        }
+        Err(Failure::unavailable(causes.join("; ")))
+    }
+
+    async fn open(
+        url: &Url,
+        host: &Host,
+        login: &Credentials,
+        limit: Duration,
+    ) -> Result<Self, Failure> {
+        let mut config = Config::new();
+        config.user(login.username.as_deref().unwrap_or_default()).password(&login.password);
+        config.dbname(&url.database);
+        config.application_name(url.application_name.as_deref().unwrap_or("outpost"));
+        config.ssl_mode(match url.tls {
+            _ if host.is_socket() => SslMode::Disable,
+            TlsMode::Off => SslMode::Disable,
+            TlsMode::Preferred => SslMode::Prefer,
+            TlsMode::Required => SslMode::Require,
+        });
+        // Only on request, because it fails behind a proxy that ends TLS.
+        config.channel_binding(if url.needs_channel_binding {
+            ChannelBinding::Require
+        } else {
+            ChannelBinding::Disable
+        });
+        let tls = Tls { config: login.tls.clone(), host: host.name.clone() };
+        let (client, connection) = if host.is_socket() {
+            let socket = UnixStream::connect(host.socket_file()).await.map_err(unavailable)?;
+            log_in(&config, socket, tls).await?
+        } else {
+            let socket = TcpStream::connect((&*host.name, host.port)).await.map_err(unavailable)?;
+            socket.set_nodelay(true).map_err(unavailable)?;
+            log_in(&config, socket, tls).await?
+        };
+        let begin = postgres::begin(limit.as_millis());
+        let settings = url.settings.iter().cloned().unzip();
+        Ok(Self { client, begin, settings, _connection: connection })
+    }
+
+    async fn is_read_only(&self) -> Result<bool, Error> {
+        Ok(self.client.execute_typed(IS_READ_ONLY, &[]).await? > 0)
+    }
+
+    /// Empty if the table is missing. A wrong setting of the URL fails here, so that no message is blamed for it.
+    async fn column_types(&self, table: &Table) -> Result<Vec<[String; 3]>, Error> {
+        let name = table.quoted();
+        let parameters: [Parameter<'_>; 1] = [(&name, Type::TEXT)];
+        let rows = self.transaction(self.client.query_typed(COLUMN_TYPES, &parameters)).await?;
+        let texts = |row: &Row| -> Result<[String; 3], Error> {
+            Ok([row.try_get(0)?, row.try_get(1)?, row.try_get(2)?])
+        };
+        rows.iter().map(texts).collect()
+    }
+
+    /// All statements are sent at once and in order, so they take one round trip. After an error, COMMIT rolls back.
+    async fn transaction<T>(
+        &self,
+        statement: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let (names, values) = &self.settings;
+        let parameters: [Parameter<'_>; 2] =
+            [(names, Type::TEXT_ARRAY), (values, Type::TEXT_ARRAY)];
+        let apply = async {
+            if names.is_empty() {
+                return Ok(0);
+            }
+            self.client.execute_typed(APPLY_SETTINGS, &parameters).await
+        };
+        let (begun, applied, outcome, made_durable, committed) = tokio::join!(
             biased;
             self.client.batch_execute(&self.begin),
-            self.client.execute_typed(&self.insert, &parameters),
+            apply,
+            statement,
+            self.client.batch_execute(MAKE_DURABLE),
             self.client.batch_execute("COMMIT"),
         );
-        begun.map_err(unavailable)?;
-        inserted.and(committed).map_err(failure_of)
+        let outcome = begun.and(applied).and(outcome)?;
+        made_durable.and(committed).map(|()| outcome)
     }
+}
+
+async fn log_in<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
+    config: &Config,
+    socket: S,
+    tls: Tls,
+) -> Result<(Client, JoinSet<()>), Failure> {
+    let (client, mut connection) = config.connect_raw(socket, tls).await.map_err(unavailable)?;
+    let mut task = JoinSet::new();
+    // As a future, the connection would log the server's notices, in which a trigger may quote a payload.
+    task.spawn(async move {
+        while let Some(Ok(_)) = poll_fn(|cx| connection.poll_message(cx)).await {}
+    });
+    Ok((client, task))
 }
 
 fn failure_of(error: Error) -> Failure {
@@ -92,16 +239,7 @@ fn failure_of(error: Error) -> Failure {
         Some(said) => {
             postgres::failure(said.code().code(), said.message(), said.detail().unwrap_or_default())
         }
-        None => unavailable(error),
+        // One row can end the server's process.
+        None => Failure { blame: Blame::Stalled, ..unavailable(error) },
     }
-}
-
-async fn prepare(client: &Client, begin: &str, table: &Table) -> Result<(), Error> {
-    // `IF NOT EXISTS` alone needs the right to create tables.
-    let name = table.quoted();
-    let missing = "SELECT WHERE to_regclass($1) IS NULL";
-    if client.execute_typed(missing, &[(&name, Type::TEXT)]).await? > 0 {
-        client.batch_execute(&format!("{begin}; {}; COMMIT", table.create())).await?;
-    }
-    Ok(())
 }

@@ -1,5 +1,10 @@
 //! Messages as rows of PostgreSQL. Their content is always a parameter, never a part of a statement.
 
+mod columns;
+mod url;
+
+pub use self::columns::{COLUMN_TYPES, OwnColumns};
+pub use self::url::{Host, TlsMode, Url};
 use crate::address::is_word;
 use crate::{Blame, Failure, Record};
 
@@ -80,14 +85,22 @@ impl<'a> Columns<'a> {
     }
 }
 
-/// Begins a transaction whose commit is on disk, and whose statements end even behind a lock. Both settings end with
-/// the transaction, because a pooler such as PgBouncer passes the session on to other programs.
+/// Applies the settings of the URL's `options`, whose names and values are the two parameters.
+pub const APPLY_SETTINGS: &str =
+    "SELECT set_config(name, value, true) FROM unnest($1, $2) AS setting (name, value)";
+
+/// Has a row on a server that takes no writes.
+pub const IS_READ_ONLY: &str = "SELECT WHERE current_setting('transaction_read_only') = 'on'";
+
+/// Begins a transaction whose statements end even behind a lock. All settings of a sink end with the transaction, because
+/// a pooler such as PgBouncer passes the session on to other programs.
 pub fn begin(timeout_ms: u128) -> String {
-    format!(
-        "BEGIN; SET LOCAL statement_timeout = {timeout_ms}; \
-         SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'"
-    )
+    format!("BEGIN; SET LOCAL statement_timeout = {timeout_ms}")
 }
+
+/// Makes the commit wait for the disk. It comes last, so that no other setting undoes it.
+pub const MAKE_DURABLE: &str = "SELECT set_config('synchronous_commit', 'on', true) \
+    WHERE current_setting('synchronous_commit') = 'off'";
 
 /// The meaning of an error of an insert. An error about a row may quote the row, so its text is only a detail.
 pub fn failure(state: &str, message: &str, detail: &str) -> Failure {
@@ -96,6 +109,8 @@ pub fn failure(state: &str, message: &str, detail: &str) -> Failure {
         "0A" | "22" | "23" | "44" | "54" | "P0" => (Blame::Rejected, true),
         // Row-level security refuses single rows with the code of a missing privilege.
         _ if state == "42501" => (Blame::Unclear, false),
+        // The statement has reached its time limit.
+        _ if state == "57014" => (Blame::Stalled, false),
         "08" | "25" | "28" | "3D" | "3F" | "40" | "42" | "53" | "55" | "57" | "58" => {
             (Blame::Server, false)
         }

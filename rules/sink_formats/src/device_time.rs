@@ -14,8 +14,12 @@ const NUMBERS_NS: Range<u64> = 946_684_800 * NS_PER_S..4_102_444_800 * NS_PER_S;
 /// From 1971 to the last time that InfluxDB can store.
 const DATES_NS: Range<u64> = 31_536_000 * NS_PER_S..i64::MAX as u64;
 
+/// Follows the name of a value for which [`ns`] has no time.
+pub(crate) const WRONG: &str = "is no time; use RFC 3339, or seconds, milliseconds, microseconds or nanoseconds since \
+    1970 for a time in the years 2000 to 2099";
+
 /// Nanoseconds since 1970, from RFC 3339 or from a number of seconds, milliseconds, microseconds or nanoseconds.
-pub(super) fn ns(value: &Value) -> Option<u64> {
+pub(crate) fn ns(value: &Value) -> Option<u64> {
     match value {
         Value::String(text) => of_decimal(text).or_else(|| of_date(text)),
         // Unlike JSON, `f64` is printed without an exponent.
@@ -23,6 +27,12 @@ pub(super) fn ns(value: &Value) -> Option<u64> {
         Value::Number(number) => of_decimal(&number.to_string()),
         _ => None,
     }
+}
+
+/// RFC 3339 in UTC.
+pub(crate) fn date(ns: u64) -> String {
+    let time = OffsetDateTime::from_unix_timestamp_nanos(ns.into());
+    time.ok().and_then(|time| time.format(&Rfc3339).ok()).expect("a u64 ends in the year 2554")
 }
 
 /// Reads the digits, because a float cannot hold nanoseconds.

@@ -1,0 +1,267 @@
+//! Messages as rows of a table with the user's own columns.
+//!
+//! A batch is one parameter: a JSON array with an object for each row. The server converts each value to the type of its
+//! column, as it would in an `INSERT`.
+
+use std::io::Write as _;
+
+use super::{NAME_BYTES, Table};
+use crate::part::{Found, Part, Parts};
+use crate::{Blame, Failure, Record, device_time};
+
+/// The name, the type and the category of the type, for each column of the table `$1`. A domain counts as its base.
+pub const COLUMN_TYPES: &str = "SELECT a.attname::text, base.typname::text, base.typcategory::text \
+    FROM pg_attribute a JOIN pg_type own ON own.oid = a.atttypid \
+    JOIN pg_type base ON base.oid = coalesce(nullif(own.typbasetype, 0), own.oid) \
+    WHERE a.attrelid = to_regclass($1) AND a.attnum > 0 AND NOT a.attisdropped";
+
+/// The part of a message for each column.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OwnColumns(Vec<Column>);
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Column {
+    name: String,
+    part: Part,
+    form: Form,
+}
+
+/// The form in which a column's type takes a value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Form {
+    Json,
+    /// An array or a composite type.
+    Nested,
+    Bytes,
+    Time,
+    Integer,
+    Text,
+}
+
+impl OwnColumns {
+    /// Takes the name of each column with that of its part. The part may stand in `${…}`, as in a template.
+    pub fn new<'a>(names: impl IntoIterator<Item = (&'a str, &'a str)>) -> Result<Self, String> {
+        let column = |(name, part): (&str, &str)| {
+            if name.is_empty() || name.len() > NAME_BYTES || name.contains(char::is_control) {
+                return Err(format!("{name:?} is no column name; use 1 to {NAME_BYTES} bytes"));
+            }
+            let bare = part.strip_prefix("${").and_then(|part| part.strip_suffix('}'));
+            let part = Part::parse(bare.unwrap_or(part)).map_err(|why| format!("{name}: {why}"))?;
+            Ok(Column { name: name.to_owned(), part, form: Form::Text })
+        };
+        names.into_iter().map(column).collect::<Result<_, _>>().map(Self)
+    }
+
+    /// Takes the rows of [`COLUMN_TYPES`].
+    pub fn with_types(mut self, table: &Table, types: &[[String; 3]]) -> Result<Self, Failure> {
+        let table = table.quoted();
+        if types.is_empty() {
+            return Err(Failure::unavailable(format!(
+                "the table {table} does not exist; create it, because the sink has its own columns"
+            )));
+        }
+        for Column { name, form, .. } in &mut self.0 {
+            let found = types.iter().find(|[column, ..]| column == name);
+            let [_, kind, category] = found.ok_or_else(|| {
+                let all: Vec<_> = types.iter().map(|[column, ..]| column.as_str()).collect();
+                let all = all.join(", ");
+                Failure::unavailable(format!("{table} has no column {name:?}; it has {all}"))
+            })?;
+            *form = match (&**kind, &**category) {
+                ("json" | "jsonb", _) => Form::Json,
+                ("bytea", _) => Form::Bytes,
+                ("timestamptz" | "timestamp" | "date", _) => Form::Time,
+                ("int2" | "int4" | "int8", _) => Form::Integer,
+                (_, "A" | "C") => Form::Nested,
+                _ => Form::Text,
+            };
+        }
+        Ok(self)
+    }
+
+    /// Its parameter is the text of [`OwnColumns::rows`]. A unique key of the table makes a repeat harmless.
+    pub fn insert(&self, table: &Table) -> String {
+        let quoted = |column: &Column| format!("\"{}\"", column.name.replace('"', "\"\""));
+        let (names, table) = (self.0.iter().map(quoted).collect::<Vec<_>>().join(", "), &table.0);
+        format!(
+            "INSERT INTO {table} ({names}) SELECT {names} FROM json_populate_recordset(NULL::{table}, $1::json) \
+             ON CONFLICT DO NOTHING"
+        )
+    }
+
+    pub fn rows(&self, node: &str, records: &[Record]) -> Result<String, Failure> {
+        let mut out = vec![b'['];
+        for (index, record) in records.iter().enumerate() {
+            out.extend((index > 0).then_some(b','));
+            let row = self.write_row(&Parts::of(node, record), &mut out);
+            // A typing error in the configuration would fail each message in this way.
+            row.map_err(|why| Failure::new(Blame::Content, why))?;
+        }
+        out.push(b']');
+        Ok(String::from_utf8(out).expect("it is made of texts"))
+    }
+
+    fn write_row(&self, parts: &Parts<'_>, out: &mut Vec<u8>) -> Result<(), String> {
+        let (mut wants_payload, mut has_payload) = (false, false);
+        for (index, column) in self.0.iter().enumerate() {
+            out.push(if index == 0 { b'{' } else { b',' });
+            write_text(&column.name, out);
+            out.push(b':');
+            let has_value = column.write_value(parts, out)?;
+            if !has_value {
+                out.extend(b"null");
+            }
+            let is_of_payload = matches!(column.part, Part::Payload | Part::Member(_));
+            wants_payload |= is_of_payload;
+            has_payload |= is_of_payload && has_value;
+        }
+        out.push(b'}');
+        if wants_payload && !has_payload {
+            return Err("the payload has no value for any of the sink's columns".into());
+        }
+        Ok(())
+    }
+}
+
+impl Column {
+    /// `false`: the message has no value, and nothing was written.
+    fn write_value(&self, parts: &Parts<'_>, out: &mut Vec<u8>) -> Result<bool, String> {
+        let (name, is_whole) = (&self.name, self.part == Part::Payload);
+        let value = match (self.form, parts.json) {
+            (Form::Bytes, _) if is_whole => {
+                write_bytes(&parts.record.payload, out);
+                return Ok(true);
+            }
+            (Form::Json | Form::Nested, Some(json)) if is_whole => Found::Json(json),
+            _ => match parts.get(&self.part) {
+                Some(value) => value,
+                None if is_whole => {
+                    return Err(format!("the payload is binary, and the column {name:?} no bytea"));
+                }
+                None => return Ok(false),
+            },
+        };
+        match (self.form, &value) {
+            (Form::Json | Form::Nested, Found::Json(json)) => {
+                reserve(json.as_str().len(), out);
+                out.extend(json.as_str().bytes());
+            }
+            (Form::Bytes, _) => write_bytes(value.as_str().as_bytes(), out),
+            (Form::Time, _) => {
+                let wrong = || format!("the value for the column {name:?} {}", device_time::WRONG);
+                write_text(&time(&value).ok_or_else(wrong)?, out);
+            }
+            (Form::Integer, _) => write_text(without_zero_fraction(value.as_str().trim()), out),
+            _ => write_text(value.as_str(), out),
+        }
+        Ok(true)
+    }
+}
+
+/// The server reads further dates, such as `2024-05-01 12:00`. It would also take `epoch`, which is 1970.
+fn time(value: &Found<'_>) -> Option<String> {
+    let text = value.as_str().trim();
+    let is_date = || text.split_once('-').is_some_and(|(year, _)| is_year(year));
+    let number = || serde_json::from_str(text).ok().map(serde_json::Value::Number);
+    let ns = device_time::ns(&number().unwrap_or_else(|| text.into()));
+    ns.map(device_time::date).or_else(|| is_date().then(|| text.to_owned()))
+}
+
+fn is_year(text: &str) -> bool {
+    text.len() == 4 && text.parse().is_ok_and(|year: u16| year > 1970)
+}
+
+/// Devices send both `21` and `21.0` for one value.
+fn without_zero_fraction(number: &str) -> &str {
+    let parts = number.split_once('.').filter(|(_, fraction)| fraction.bytes().all(|b| b == b'0'));
+    parts.map_or(number, |(whole, _)| whole)
+}
+
+fn write_text(text: &str, out: &mut Vec<u8>) {
+    reserve(text.len() + text.matches(['"', '\\', '\n']).count(), out);
+    serde_json::to_writer(out, text).expect("a text is JSON");
+}
+
+fn write_bytes(bytes: &[u8], out: &mut Vec<u8>) {
+    reserve(2 * bytes.len(), out);
+    out.extend(br#""\\x"#);
+    bytes.iter().for_each(|byte| _ = write!(out, "{byte:02x}"));
+    out.push(b'"');
+}
+
+/// With room for the rest of the row, which would otherwise double a large buffer.
+fn reserve(bytes: usize, out: &mut Vec<u8>) {
+    out.reserve(bytes + bytes / 16);
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn each_type_gets_its_form() {
+        let payload = r#"{"n": 21.0, "ts": 1700000000, "at": "2024-05-01 12:00", "l": [1, 2], "rh": "undefined"}"#;
+        for (part, kind, expected) in [
+            ("payload.n", "int4", json!("21")),
+            ("${payload.n}", "float8", json!("21.0")),
+            ("payload.ts", "timestamptz", json!("2023-11-14T22:13:20Z")),
+            ("payload.at", "timestamp", json!("2024-05-01 12:00")),
+            ("payload.l", "_int4", json!([1, 2])),
+            ("payload.l", "text", json!("[1, 2]")),
+            ("payload.l.1", "jsonb", json!(2)),
+            ("payload.l.1", "bytea", json!("\\x32")),
+            ("payload", "text", json!(payload)),
+            ("topic(2)", "text", json!("'); --")),
+            ("topic(3)", "text", Value::Null),
+            ("time", "timestamptz", json!("2023-11-14T22:13:20.005007Z")),
+        ] {
+            assert_eq!(value(part, kind, payload.as_bytes()), Ok(expected), "{part} as {kind}");
+        }
+        assert_eq!(value("payload", "jsonb", b"on"), Ok(json!("on")));
+        assert_eq!(value("payload", "bytea", b"\0\xff"), Ok(json!("\\x00ff")));
+    }
+
+    #[test]
+    fn a_row_never_loses_its_payload_or_gets_1970_in_silence() {
+        for (part, kind, payload, cause) in [
+            ("payload.v", "text", &br#"{"v": "undefined"}"#[..], "no value"),
+            ("payload.v", "text", b"on", "no value"),
+            ("payload", "text", b"\xff", "binary"),
+            ("payload", "timestamptz", b"86400", "is no time"),
+            ("payload", "timestamptz", b"epoch", "is no time"),
+            ("payload", "date", b"1970-01-01", "is no time"),
+        ] {
+            assert!(value(part, kind, payload).is_err_and(|why| why.contains(cause)), "{cause}");
+        }
+    }
+
+    #[test]
+    fn names_are_quoted_and_must_exist() {
+        let table = Table::parse("t").expect("valid");
+        let columns = OwnColumns::new([("a\"); --", "topic")]).expect("valid");
+        assert!(columns.insert(&table).starts_with(r#"INSERT INTO "t" ("a""); --") SELECT"#));
+        let missing = columns.with_types(&table, &[["a", "text", "S"].map(String::from)]);
+        assert!(missing.is_err_and(|failure| failure.cause.ends_with("it has a")));
+        for part in ["topic(0)", "payload.", "payload.a[0]", "temp"] {
+            assert!(OwnColumns::new([("a", part)]).is_err(), "{part}");
+        }
+    }
+
+    fn value(part: &str, kind: &str, payload: &[u8]) -> Result<Value, String> {
+        let category = if kind.starts_with('_') { "A" } else { "U" };
+        let (table, types) = (Table::parse("t").expect("valid"), ["c", kind, category]);
+        let columns =
+            OwnColumns::new([("c", part)])?.with_types(&table, &[types.map(String::from)]);
+        let record = Record {
+            seq: 1_007,
+            wall_ms: 1_700_000_000_005,
+            topic: "plant/'); --".into(),
+            client_id: None,
+            payload: payload.to_vec().into(),
+        };
+        let rows = columns.expect("it exists").rows("n", &[record]).map_err(|why| why.cause)?;
+        Ok(rows.parse::<Value>().expect("JSON")[0]["c"].take())
+    }
+}

@@ -1,0 +1,161 @@
+//! PostgreSQL as people run it: a table with its own columns, the URL of a provider, a Unix socket, and PgBouncer.
+
+use std::net::SocketAddr;
+
+use super::kills::{Server, each_message_is_stored_once};
+use super::postgres::{Postgres, query_at};
+use super::site::Site;
+use crate::support::outpost::Running;
+use crate::support::port::free_port;
+use crate::support::tools::tool;
+use crate::support::until;
+
+#[tokio::test]
+async fn each_column_gets_its_part_of_the_message_in_its_own_type() {
+    let postgres = Postgres::new().await;
+    let columns = r#"table = 'readings'
+        [sink.columns]
+        at = 'payload.ts'
+        'De"vice; --' = 'topic(2)'
+        temp = 'payload.temp'
+        rpm = 'payload.motor.rpm'
+        axis = 'payload.axis'
+        note = 'payload.note'"#;
+    let mut site = Site::start(&(postgres.keys(postgres.addr()) + columns)).await;
+    let first = br#"{"ts": 1700000000, "temp": 21.5, "motor": {"rpm": 900.0}, "axis": [1, 2], "note": "a'\"\\"}"#;
+    site.publish(&[
+        ("plant/'); DROP TABLE readings; --", first),
+        (
+            "plant/2",
+            br#"{"ts": "2023-11-14T23:13:21+01:00", "temp": "7", "motor": {"rpm": "undefined"}}"#,
+        ),
+        ("plant/2", br#"{"ts": 1700000001000, "temp": 8}"#),
+        ("plant/hot", br#"{"ts": 1700000002, "temp": "pin=4711"}"#),
+        ("plant/long", br#"{"ts": 1700000003, "note": "too long for it"}"#),
+        ("plant/uptime", br#"{"ts": 86400, "temp": 1}"#),
+        ("plant/text", b"on"),
+        ("plant/3", br#"{"ts": 1700000004}"#),
+    ])
+    .await;
+    site.fails_with("does not exist; create it").await;
+    let table = r#"CREATE TABLE readings (id bigserial, at timestamptz NOT NULL, "De""vice; --" text, temp real,
+        rpm integer, axis integer[], unit text DEFAULT 'C', UNIQUE (at, "De""vice; --"))"#;
+    postgres.query(table).await.expect("created");
+    assert_eq!(site.fails_with("has no column").await["queued"], 8);
+    postgres.query("ALTER TABLE readings ADD note varchar(8)").await.expect("added");
+    let sink = site.reaches("idle").await;
+    assert!(sink["repeats"].as_u64() >= Some(1), "{sink}");
+    let rows = r#"SELECT extract(epoch FROM at)::int, "De""vice; --", temp, rpm, axis, note, unit FROM readings ORDER BY at"#;
+    let expected = "1700000000|'); DROP TABLE readings; --|21.5|900|{1,2}|a'\"\\|C\n\
+        1700000001|2|7||||C\n1700000004|3|||||C\n";
+    assert_eq!(postgres.query(rows).await.as_deref(), Ok(expected));
+    assert_eq!(site.dead("topic").await, ["plant/hot", "plant/long", "plant/uptime", "plant/text"]);
+    assert!(
+        site.dead("cause").await[0].contains("pin=4711") && !site.public().await.contains("4711")
+    );
+    site.process.take().expect("it runs").kill_9().await;
+    postgres.stop().await;
+}
+
+#[tokio::test]
+async fn urls_of_libpq_reach_the_server() {
+    let postgres = Postgres::new().await;
+    let table = "CREATE SCHEMA plant; CREATE TABLE plant.own (v text, app text DEFAULT current_setting('application_name'), \
+        is_socket bool DEFAULT inet_client_addr() IS NULL)";
+    postgres.query(table).await.expect("created");
+    let (addr, nobody) = (postgres.addr(), free_port());
+    let [folder, ca] = ["", "ca.pem"].map(|name| postgres.path(name).display().to_string());
+    let (port, encoded_folder) = (addr.port(), folder.replace('/', "%2F"));
+    let cases = [
+        (format!("/postgres?user=edge&host={folder}&port={port}"), "outpost|t"),
+        (format!("edge@{encoded_folder}:{port}/postgres?application_name=a%20b"), "a b|t"),
+        (
+            format!("edge@{addr}/postgres?sslmode=prefer&connect_timeout=5&keepalives=1"),
+            "outpost|f",
+        ),
+        (
+            format!(
+                "edge@{addr}/postgres?sslmode=require&channel_binding=require&sslrootcert={ca}"
+            ),
+            "outpost|f",
+        ),
+        (
+            format!(
+                "edge@{nobody},{addr}/postgres?sslrootcert={ca}&target_session_attrs=read-write"
+            ),
+            "outpost|f",
+        ),
+        (
+            format!("edge@[::ffff:127.0.0.1]:{port}/postgres?sslmode=verify-ca&sslrootcert={ca}"),
+            "outpost|f",
+        ),
+    ];
+    for (url, expected) in cases {
+        let site = Site::start(&format!(
+            "kind = 'postgresql'\nurl = 'postgresql://{url}&options=-c%20search_path%3Dplant'\n\
+             password_file = 'secret'\ntable = 'own'\ncolumns.v = 'payload'"
+        ))
+        .await;
+        site.publish(&[("plant/1", b"on")]).await;
+        site.reaches("idle").await;
+        let rows =
+            postgres.query("WITH gone AS (DELETE FROM plant.own RETURNING *) TABLE gone").await;
+        assert_eq!(rows, Ok(format!("on|{expected}\n")), "{url}");
+    }
+    postgres.stop().await;
+}
+
+#[tokio::test]
+async fn pgbouncer_passes_each_message_once_and_no_setting_to_other_programs() {
+    let mut pooler = Pooler { addr: free_port(), postgres: Postgres::new().await, process: None };
+    pooler.start().await;
+    let session = "SELECT current_setting('statement_timeout'), current_setting('synchronous_commit'), \
+        current_setting('lock_timeout'), (SELECT count(*) FROM pg_prepared_statements)";
+    each_message_is_stored_once(&mut pooler).await;
+    assert_eq!(query_at(pooler.addr, session).await.as_deref(), Ok("0|off|0|0\n"));
+    pooler.kill_9().await;
+    pooler.postgres.stop().await;
+}
+
+/// In transaction mode, with one connection to the server, which all programs therefore share.
+struct Pooler {
+    addr: SocketAddr,
+    postgres: Postgres,
+    process: Option<Running>,
+}
+
+impl Server for Pooler {
+    fn addr(&self) -> SocketAddr {
+        self.addr
+    }
+
+    fn keys(&self, addr: SocketAddr) -> String {
+        format!(
+            "kind = 'postgresql'\nurl = 'postgresql://edge@{addr}/postgres?options=-c%20lock_timeout=7s'\n\
+             password_file = 'secret'\n"
+        )
+    }
+
+    async fn start(&mut self) {
+        let config = format!(
+            "[databases]\npostgres = host=127.0.0.1 port={}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {}\n\
+             unix_socket_dir =\nauth_type = scram-sha-256\nauth_file = users\npool_mode = transaction\n\
+             default_pool_size = 1\nserver_tls_sslmode = require\n",
+            self.postgres.addr().port(),
+            self.addr.port()
+        );
+        std::fs::write(self.postgres.path("pgbouncer.ini"), config).expect("writable");
+        std::fs::write(self.postgres.path("users"), "\"edge\" \"pass word\"\n").expect("writable");
+        let pgbouncer = self.postgres.as_owner(tool("pgbouncer"), "pgbouncer.ini");
+        self.process = Some(Running::start(pgbouncer));
+        until("PgBouncer answers", async || query_at(self.addr, "SELECT").await.is_ok()).await;
+    }
+
+    async fn kill_9(&mut self) {
+        self.process.take().expect("it runs").kill_9().await;
+    }
+
+    async fn stored(&self) -> Vec<String> {
+        self.postgres.stored().await
+    }
+}
