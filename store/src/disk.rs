@@ -71,6 +71,9 @@ use crate::{
     BACKLOG_BYTES_DEFAULT, Batch, Listener, Lsn, ReadError, Row, Space, Stall, Store, SubmitError,
 };
 
+/// A value of this size has a block of its own in the engine.
+const SHARED_VALUE_BYTES: usize = 256 << 10;
+
 pub const RESERVE_BYTES_DEFAULT: u64 = 16 * 1024 * 1024;
 
 /// Longest wait for a poisoned engine at closing. A healthy engine is awaited without a limit, as its backlog is
@@ -319,7 +322,11 @@ impl Store for DiskStore {
         let engine = self.engine.read();
         let engine = engine.as_ref().ok_or_else(|| closed(space))?;
         let value = engine.space(space).get(key).map_err(|cause| self.read_error(space, &cause))?;
-        Ok(value.map(|value| Bytes::copy_from_slice(&value)))
+        // A large value shares the engine's memory. A small one could keep its whole block alive.
+        Ok(value.map(|value| match value.len() {
+            ..SHARED_VALUE_BYTES => Bytes::copy_from_slice(&value),
+            _ => Bytes::from_owner(value),
+        }))
     }
 
     fn scan(
