@@ -106,6 +106,10 @@ impl Traces {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             file => file?,
         };
+        // The system refuses to seek far beyond the end.
+        if offset >= file.metadata()?.len() {
+            return Ok(Some((String::new(), offset)));
+        }
         file.seek(SeekFrom::Start(offset))?;
         let mut bytes = Vec::new();
         file.take(TRACE_PAGE_BYTES_MAX as u64).read_to_end(&mut bytes)?;
@@ -176,6 +180,7 @@ mod tests {
         fs::write(traces.path(19), "one\ntwo\nthr").expect("written");
         assert_eq!(traces.read(19, 0).expect("read"), Some(("one\ntwo\n".to_owned(), 8)));
         assert_eq!(traces.read(19, 8).expect("read"), Some((String::new(), 8)));
+        assert_eq!(traces.read(19, u64::MAX).expect("read"), Some((String::new(), u64::MAX)));
         assert_eq!(traces.read(1, 0).expect("read"), None);
     }
 }
