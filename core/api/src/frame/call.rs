@@ -41,7 +41,7 @@ impl<R: Route> Call<R> {
     where
         R::Query: Serialize,
     {
-        self.request.add_query(&to_json(query));
+        self.request.add_query((R::OPERATION.parameters)(), &to_json(query));
         self
     }
 
@@ -65,8 +65,10 @@ impl Request {
         self.target.replace_range(open..=close, &encoded(value));
     }
 
-    fn add_query(&mut self, query: &Value) {
-        for (name, value) in query.as_object().into_iter().flatten() {
+    /// Keeps the order of `names`, because people read the query in the audit log.
+    fn add_query(&mut self, names: &[&str], query: &Value) {
+        for &name in names {
+            let value = &query[name];
             for value in value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice) {
                 let text = match value {
                     Value::Null => continue,
@@ -95,4 +97,22 @@ pub fn encoded(text: &str) -> String {
         }
         out
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::console::{StreamMessages, TailQuery};
+    use crate::shadows::{GetShadowHistory, HistoryQuery, UpdateShadow};
+
+    #[test]
+    fn values_are_encoded_and_keep_the_order_of_their_fields() {
+        let query = HistoryQuery { thing: "a&b=c".to_owned(), name: None, limit: Some(2) };
+        let target = GetShadowHistory::call().query(&query).request.target;
+        assert_eq!(target, "/api/v1/shadow/history?thing=a%26b%3Dc&limit=2");
+        assert_eq!(UpdateShadow::call().at("{a}/b").request.target, "/things/%7Ba%7D%2Fb/shadow");
+        let query = TailQuery { filter: vec!["a/#".to_owned(), "+".to_owned()] };
+        let target = StreamMessages::call().query(&query).request.target;
+        assert_eq!(target, "/api/v1/tail?filter=a%2F%23&filter=%2B");
+    }
 }
