@@ -88,7 +88,7 @@ pub fn import(file: &Path, host: &Host, files: &dyn Files) -> Result<Import, Vec
     let limits = limits::translate(&mut conf.global, [&mut node, &mut mqtt], &mut reader.notes);
     let mut security = Table::new("[security]");
     accounts.dynsec_keys(&listeners.open, &mut security, &mut output);
-    rules::subscription_key(&listeners.open, &mut security);
+    rules::security_keys(&listeners.open, &mut security);
     let has_accounts = !users.is_empty() || accounts.dynsec.is_some();
     let fixed = [node, mqtt, listeners.http()].into_iter().chain(listeners.tables(has_accounts));
     let fixed = fixed.chain(limits).chain(bridges.tables).chain([security]);

@@ -77,8 +77,10 @@ pub(crate) fn translate(
     tables
 }
 
-/// Only dynsec refuses subscriptions in Mosquitto.
-pub(crate) fn subscription_key(listeners: &[Listener], security: &mut Table) {
+/// Mosquitto checks a will only when it is due, and only its dynsec refuses subscriptions.
+pub(crate) fn security_keys(listeners: &[Listener], security: &mut Table) {
+    security.comment("As in Mosquitto, a client with a forbidden will is admitted, and the will is not published.");
+    security.set("admit_forbidden_wills", true);
     if listeners.iter().any(|one| one.logins.acl.is_some() || !one.logins.has_dynsec) {
         security.comment("As in Mosquitto, every subscription is granted, and delivers only the topics that the rules allow.");
         security.set("grant_all_subscriptions", true);

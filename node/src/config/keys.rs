@@ -419,8 +419,12 @@ section! {
         /// addresses are refused.
         pub acl: Vec<Acl> = Vec::new();
         /// Grants a subscription even when the access rules allow none of its topics, as Mosquitto's `acl_file` does.
-        /// Such a subscription delivers nothing. `false`: the SUBACK refuses the subscription.
+        /// Such a subscription delivers nothing. In a cluster a shared subscription still needs the right to its whole
+        /// filter. `false`: the SUBACK refuses the subscription.
         pub grant_all_subscriptions: bool = false;
+        /// Admits a client whose will the access rules forbid, as Mosquitto does. Such a will is never published.
+        /// `false`: the client is refused at CONNECT.
+        pub admit_forbidden_wills: bool = false;
         /// Issuers whose JSON Web Tokens serve as MQTT passwords and as bearer tokens of the HTTP API.
         pub jwt: Vec<Jwt> = Vec::new();
         /// Prefix for response topics, sent to clients that request response information (MQTT 5) and may read below

@@ -30,6 +30,8 @@ async fn users_topics_patterns_and_denials_decide_alike() {
         user("gone", 0, "gone"),
         Login { password: Some("other"), ..user("wrong", 0, "old") },
         anonymous("d1", 0),
+        Login { will: Some("dev/w1/gone"), ..anonymous("w1", 0) },
+        Login { will: Some("dev/d1/gone"), ..anonymous("w2", 0) },
         anonymous("locked", 0),
     ];
     let topics = [
@@ -49,6 +51,9 @@ async fn users_topics_patterns_and_denials_decide_alike() {
     let filters = ["#", "nothing/here", "keys/+", "$x/#", "$SYS/broker/version"];
     set_up.compare(&logins, &filters, &topics).await.include(&[
         "old logs in",
+        "w2 logs in",
+        "ann gets dev/w1/gone from w1",
+        "not ann gets dev/d1/gone from w2",
         "not wrong logs in",
         "not plain logs in",
         "d1 publishes dev/d1/x",

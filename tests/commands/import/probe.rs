@@ -34,6 +34,8 @@ pub struct Login {
     /// Only the last level of a delivered topic is recorded, because Mosquitto 2.0.11 leaves its mount point in the topic.
     pub is_mounted: bool,
     pub certificate: Option<&'static str>,
+    /// The topic of a will. Such a client leaves with its will after the subscriptions.
+    pub will: Option<&'static str>,
 }
 
 /// Lines such as `ann logs in`, `ann subscribes to a/#`, `ann publishes a/b` and `bob gets a/b from ann`.
@@ -120,6 +122,15 @@ impl SetUp {
                 }
             }
         }
+        for login in logins.iter().filter(|login| login.will.is_some()) {
+            let Some(at) = clients.iter().position(|client| client.id == login.id) else {
+                continue;
+            };
+            let mut wire = clients.remove(at).wire;
+            // DISCONNECT with the reason 0x04, which asks for the will.
+            wire.send(&[0xe0, 1, 4]).await;
+            while wire.packet().await.is_some() {}
+        }
         for client in &mut clients {
             for topic in topics {
                 let publish =
@@ -148,8 +159,11 @@ impl SetUp {
             (_, true) => web(TcpStream::connect(address).await.ok()?).await,
             _ => Wire::open(address).await,
         };
-        let flags = if login.user.is_some() { 0xc2 } else { 0x02 };
+        let flags: u8 = 0x02 | login.user.map_or(0, |_| 0xc0) | login.will.map_or(0, |_| 0x04);
         let mut body = [&text("MQTT")[..], &[5, flags, 0, 60, 0], &text(login.id)].concat();
+        body.extend(
+            login.will.iter().flat_map(|topic| [vec![0], text(topic), text(login.id)]).flatten(),
+        );
         body.extend(
             login
                 .user

@@ -238,6 +238,10 @@ impl Gate for NodeGate {
         self.policy.read().settings.grants_partial_shares
     }
 
+    fn admits_forbidden_wills(&self) -> bool {
+        self.policy.read().settings.admits_forbidden_wills
+    }
+
     fn allows_all(&self) -> bool {
         let Policy { settings, dynsec } = &*self.policy.read();
         settings.acl.is_none() && settings.mounts.is_empty() && dynsec.clients().len() == 0

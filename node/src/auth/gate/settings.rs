@@ -26,6 +26,7 @@ pub(super) struct Settings {
     pub grants_all_subscriptions: bool,
     /// Never in a cluster, where peers choose the node for a share group without the rights of its members.
     pub grants_partial_shares: bool,
+    pub admits_forbidden_wills: bool,
     pub users: BTreeMap<String, UserEntry>,
     /// Users with SCRAM-SHA-256. Absent when there are none.
     pub scram: Option<Arc<ScramUsers>>,
@@ -91,6 +92,7 @@ impl Settings {
                 .collect(),
             grants_partial_shares: config.security.grant_all_subscriptions
                 && config.cluster.is_none(),
+            admits_forbidden_wills: config.security.admit_forbidden_wills,
             scram: ScramUsers::new(verifiers),
             acl: rules.as_ref().map(Acl::compile).transpose().map_err(|error| error.to_string())?,
             mounts: roles
