@@ -8,14 +8,11 @@ use serde_json::json;
 use crate::gateways::lwm2m::device::Device;
 use crate::sinks::site::Site;
 use crate::support::client::{Client, Options};
-use crate::support::memory::{LARGE_BYTES, Peak, large_array};
+use crate::support::memory::{COPIES_MAX, LARGE_BYTES, Peak, large_array};
 use crate::support::outpost::{Running, command, finish};
 use crate::support::port::free_port;
 use crate::support::tools::tool;
 use crate::support::{http, until};
-
-/// Copies of the message in a whole process: the socket's buffer, the message, its row and the store's own.
-const COPIES_MAX: usize = 8;
 
 #[tokio::test]
 async fn routes_refuse_a_large_array_without_building_it() {
@@ -189,6 +186,6 @@ async fn outpost_sub_prints_a_large_array_with_a_few_copies() {
         let peak = Peak::from_now(sub.id());
         client.publish("big", &large_array(r#"{"v":1}"#), 1).await;
         assert!(sub.says(":1}]").await.len() > LARGE_BYTES - 10);
-        peak.stays_below(format, 5);
+        peak.stays_below(format, 4);
     }
 }

@@ -6,7 +6,7 @@ use super::nats::Nats;
 use super::postgres::Postgres;
 use super::site::Site;
 use super::webhook::Hook;
-use crate::support::memory::large_array;
+use crate::support::memory::{COPIES_MAX, large_array};
 
 #[tokio::test]
 async fn a_large_array_takes_a_few_copies_on_its_way_to_each_server() {
@@ -30,7 +30,7 @@ async fn a_large_array_takes_a_few_copies_on_its_way_to_each_server() {
         let peak = site.peak();
         site.publish(&[("plant/1", large_array(r#"{"v":1}"#).as_bytes())]).await;
         assert_eq!(site.reaches("idle").await["dead_letters"], dead_letters, "{name}");
-        peak.stays_below(name, 8);
+        peak.stays_below(name, COPIES_MAX);
     }
     postgres.stop().await;
 }

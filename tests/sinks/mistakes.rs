@@ -21,7 +21,7 @@ fn each_mistake_has_its_key_and_a_remedy() {
         ("webhook", "http://localhost", "cafile = 'ca.pem'", "sink[0].url: is without TLS"),
         ("webhook", "http://localhost", "topics = ['a/#/b']", "sink[0].topics: the filter"),
         ("webhook", "http://localhost", "topics = ['$share/g/a']", "share group"),
-        ("influxdb", "http://localhost:8086", "", "like \"http://localhost:8086/write?db=plant\""),
+        ("influxdb", "http://localhost:8086", "", "like http://localhost:8086/write?db=plant"),
         ("postgresql", "postgres://ann:canary@localhost/a", "", "belongs into username"),
         ("postgresql", "postgres://localhost/a", "", "sink[0].username: is missing"),
         ("postgresql", "postgres://a@localhost/a?password=canary", "", "belongs into username"),

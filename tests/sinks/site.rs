@@ -59,7 +59,7 @@ impl Site {
     pub async fn reload(&self, keys: Option<&str>) {
         self.configure(keys);
         let (status, outcome) = http::post(self.http, "/api/v1/reload", "").await;
-        assert!(status == 200 && outcome["restart"] == Value::Array(vec![]), "{outcome}");
+        assert!(status == 200 && outcome["config"]["restart"] == Value::Array(vec![]), "{outcome}");
     }
 
     pub fn peak(&self) -> Peak {

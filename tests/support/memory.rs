@@ -3,6 +3,10 @@
 /// Just within the default limits of a packet and of an HTTP body.
 pub const LARGE_BYTES: usize = 3_900_000;
 
+/// Copies of a message in a whole node: the growing buffer of the socket, the message, its row, and those of the store.
+/// The allocator makes the figure vary between 2 and 7. A tree takes more than 80.
+pub const COPIES_MAX: usize = 10;
+
 /// A JSON array of [`LARGE_BYTES`].
 pub fn large_array(item: &str) -> String {
     format!("[{}]", vec![item; LARGE_BYTES / (item.len() + 1)].join(","))
@@ -29,10 +33,7 @@ impl Peak {
     pub fn stays_below(&self, what: &str, copies: usize) {
         let bytes = peak_bytes(self.process).saturating_sub(self.before_bytes);
         println!("{what}: {:.1} times the message", bytes as f64 / LARGE_BYTES as f64);
-        assert!(
-            bytes < copies * LARGE_BYTES || std::env::var_os("MEASURE").is_some(),
-            "{what} takes {bytes} bytes"
-        );
+        assert!(bytes < copies * LARGE_BYTES, "{what} takes {bytes} bytes");
     }
 }
 

@@ -87,7 +87,7 @@ impl Sink {
         }
         let kind = self.kind();
         let address = Address::parse(kind, &self.url)
-            .map_err(|why| ("url", format!("{why}; like {:?}", kind.example())))?;
+            .map_err(|why| ("url", format!("{why}; like {}", kind.example())))?;
         let target = self.target()?;
         if !target.is_built_in() {
             return Err(("kind", "is not in the gateway build; use the full build".into()));

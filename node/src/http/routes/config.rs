@@ -4,6 +4,7 @@ use actix_web::HttpResponse;
 use actix_web::web::{self, Data, Query, ServiceConfig};
 use outpost_api::config::{PushConfig, PushQuery, Pushed};
 
+use crate::config::FILE_BYTES_MAX;
 use crate::http::error::{self, ApiError, Body, BodyMax, method_not_allowed, within};
 use crate::http::server::Shared;
 use crate::http::typed;
@@ -35,6 +36,11 @@ async fn push(
     body: Body,
 ) -> Result<HttpResponse, ApiError> {
     let body = error::body(body, **bytes_max)?;
+    // Parsing takes a hundred times the memory of the text, and the registry could not store more anyway.
+    if body.len() as u64 > FILE_BYTES_MAX {
+        let why = format!("a push has at most {FILE_BYTES_MAX} bytes (FILE_BYTES_MAX)");
+        return Err(ApiError::new(413, why));
+    }
     let text = outpost_security::text::decode(&body)
         .map_err(|why| ApiError::bad_request(format!("cannot read the body: {why}")))?;
     answer(within(reloader.push(Some(text.into()), query.force)).await?)
