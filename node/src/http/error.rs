@@ -116,14 +116,6 @@ pub(crate) async fn within<T>(work: impl Future<Output = T>) -> Result<T, ApiErr
     })
 }
 
-#[allow(clippy::needless_pass_by_value)] // the signature is given by actix-web
-pub(super) fn query(
-    error: actix_web::error::QueryPayloadError,
-    _request: &HttpRequest,
-) -> actix_web::Error {
-    ApiError::bad_request(error.to_string()).into()
-}
-
 pub(super) fn not_found(request: &HttpRequest) -> ApiError {
     let page = crate::docs::url("reference/http.md");
     let build = crate::this_build::note_on_routes();

@@ -5,10 +5,11 @@
 
 use actix_web::body::BoxBody;
 use actix_web::dev::{ServiceRequest, ServiceResponse};
+use actix_web::error::QueryPayloadError;
 use actix_web::http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
 use actix_web::middleware::Next;
 use actix_web::web::Query;
-use actix_web::{HttpMessage, ResponseError};
+use actix_web::{HttpMessage, HttpRequest, ResponseError};
 use futures_util::StreamExt;
 use outpost_api::Operation;
 
@@ -29,6 +30,16 @@ pub(super) async fn check(
     }
 }
 
+/// The error for a parameter that is missing or has a wrong value.
+#[allow(clippy::needless_pass_by_value)] // the signature is given by actix-web
+pub(super) fn wrong_query(error: QueryPayloadError, request: &HttpRequest) -> actix_web::Error {
+    let mistake = error.to_string();
+    match operation_of(request) {
+        Some(operation) => refusal(operation, &mistake).into(),
+        None => ApiError::bad_request(mistake).into(),
+    }
+}
+
 async fn check_request(request: &mut ServiceRequest) -> Result<(), ApiError> {
     let headers = request.headers();
     let has_body = headers.contains_key(TRANSFER_ENCODING)
@@ -36,14 +47,18 @@ async fn check_request(request: &mut ServiceRequest) -> Result<(), ApiError> {
     if !has_body && request.query_string().is_empty() {
         return Ok(());
     }
-    let pattern = request.resource_map().match_pattern(request.match_info().as_str());
-    let operation = pattern.and_then(|it| outpost_api::operation(request.method().as_str(), &it));
-    let Some(operation) = operation.filter(|operation| !operation.tolerant) else { return Ok(()) };
+    let operation = operation_of(request.request()).filter(|operation| !operation.tolerant);
+    let Some(operation) = operation else { return Ok(()) };
     check_query(operation, request.query_string())?;
     if has_body && !operation.takes_body && !within(has_empty_body(request)).await? {
         return Err(refusal(operation, "this route takes no body"));
     }
     Ok(())
+}
+
+fn operation_of(request: &HttpRequest) -> Option<&'static Operation> {
+    let pattern = request.resource_map().match_pattern(request.match_info().as_str())?;
+    outpost_api::operation(request.method().as_str(), &pattern)
 }
 
 fn check_query(operation: &Operation, query: &str) -> Result<(), ApiError> {

@@ -15,7 +15,7 @@ use super::backend::Backend;
 use super::error::BodyMax;
 use super::guard::{self, Guard};
 use super::transport::Transport;
-use super::{error, input, routes};
+use super::{input, routes};
 use crate::config::ListenHttp;
 use crate::mqtt::listen::stored_sockets::{HTTP, StoredSockets};
 use crate::mqtt::listen::tls::{FilesError, Tls};
@@ -134,7 +134,7 @@ fn serve(
             .app_data(backend.clone())
             .app_data(PayloadConfig::new(body_max))
             .app_data(Data::new(BodyMax(body_max)))
-            .app_data(QueryConfig::default().error_handler(error::query))
+            .app_data(QueryConfig::default().error_handler(input::wrong_query))
             .wrap(from_fn(input::check))
             // The middleware that is added last runs first.
             .wrap(from_fn(guard::check))
