@@ -15,7 +15,7 @@ type Graph = BTreeMap<String, BTreeMap<String, String>>;
 fn the_modules_of_the_node_form_no_cycle() {
     let graph = graph(&node_files());
     assert!(graph["http"].contains_key("config"), "the imports are found");
-    assert!(graph["assembly"].contains_key("features::bridge"), "the features are found");
+    assert!(graph["features"].contains_key("features::bridge"), "the features are found");
     Broken(cycles(&graph)).finish("a module of node/src imports only from lower layers");
 }
 
@@ -48,6 +48,12 @@ fn a_cycle_is_found_in_each_form_of_import() {
     }
     let root = files(&[("assembly.rs", "use crate::a::A;"), ("a.rs", "use crate::Node;")]);
     assert_eq!(cycles(&graph(&root)), ["a (a.rs) -> assembly (assembly.rs) -> a"]);
+    let through_list = files(&[
+        ("assembly.rs", "use crate::features;"),
+        ("features/mod.rs", ""),
+        ("features/a/mod.rs", "use crate::Node;"),
+    ]);
+    assert_eq!(cycles(&graph(&through_list)).len(), 1);
     for harmless in ["// crate::a::A", "use super::a::A;", "pub(crate) fn a() {}", "my_crate::a()"]
     {
         let files = files(&[("a.rs", "use crate::b::B;"), ("b/x.rs", harmless)]);
@@ -104,7 +110,10 @@ fn visit<'g>(
 
 fn named_features(files: &[(String, String)], optional_crates: &[String]) -> Vec<String> {
     let mut found = Vec::new();
-    for (_, imports) in graph(files).iter().filter(|(module, _)| *module != "assembly") {
+    for (_, imports) in graph(files)
+        .iter()
+        .filter(|(module, _)| !["assembly", "features"].contains(&module.as_str()))
+    {
         let features = imports.iter().filter(|(to, _)| to.split(':').next() == Some("features"));
         found.extend(features.map(|(to, file)| format!("{file} names {to}")));
     }
@@ -132,6 +141,13 @@ fn graph(files: &[(String, String)]) -> Graph {
     let mut graph = Graph::new();
     for (file, text) in files {
         let from = module_of(&module_path(file));
+        if from.starts_with("features::") {
+            // An import of `features` reaches each of them.
+            graph
+                .entry("features".into())
+                .or_default()
+                .insert(from.clone(), "features/mod.rs".into());
+        }
         let imports = graph.entry(from.clone()).or_default();
         for to in paths_in(module_path(file), text).iter().map(|path| module_of(path)) {
             if to != from {
