@@ -1,13 +1,14 @@
 // Bridges and hardware: this node's links to other brokers, and the devices on its ports.
 
-import { get } from "../lib/api.js";
+import { absent, get } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { bytes, duration, number, seconds } from "../lib/format.js";
 import * as ui from "../lib/widgets.js";
 
 export async function load() {
-  const [{ bridges }, { devices }] = await Promise.all([get("bridges"), get("hardware")]);
-  return { bridges, devices };
+  // A build without hardware lacks that route.
+  const [{ bridges }, hardware] = await Promise.all([get("bridges"), get("hardware").catch(absent)]);
+  return { bridges, devices: hardware?.devices ?? [] };
 }
 
 export function render({ bridges, devices }) {

@@ -11,6 +11,7 @@ mod api_access;
 mod certificate_checks;
 mod changes;
 mod cross;
+mod digest;
 mod files;
 mod fixed_interest;
 pub(crate) mod folder;
@@ -165,11 +166,6 @@ impl Config {
             [] => self.to_whole_toml(),
             missing => missing_features::without_sections(self, missing).to_string(),
         }
-    }
-
-    /// A digest of the values. Equal values have equal digests, whatever their source, and in every build.
-    pub fn sha256(&self) -> String {
-        sha256(self.to_whole_toml().as_bytes())
     }
 
     fn to_whole_toml(&self) -> String {

@@ -1,0 +1,55 @@
+//! The digest of a configuration. Equal values have the same digest in every build, and after an upgrade.
+
+use super::{Config, sha256};
+
+/// The defaults of the keys that are younger than the digest. They do not count, so an unchanged file keeps its digest
+/// while the nodes of a cluster are upgraded one by one.
+const YOUNGER_DEFAULTS: [&str; 6] = [
+    "user_names = \"checked\"",
+    "grant_all_subscriptions = false",
+    "priority = 0",
+    "trusted_proxies = []",
+    "backlog_wait_s = 86400",
+    "[sink.columns]\n",
+];
+
+impl Config {
+    /// A digest of the values. Equal values have equal digests, whatever their source.
+    pub fn sha256(&self) -> String {
+        let without = |text: String, line: &&str| text.replace(&format!("\n{line}\n"), "\n");
+        sha256(YOUNGER_DEFAULTS.iter().fold(self.to_whole_toml(), without).as_bytes())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Has an entry of each list of tables.
+    const SAMPLE: &str = r#"
+node.data_dir = "/var/lib/outpost"
+listener = [{ name = "web", transport = "ws" }]
+limits.overload = [{ filter = "a/#", policy = "drop_old" }]
+limits.queue_full = [{ filter = "a/#", policy = "refuse" }]
+shadows.policy = [{ path = "on", policy = "reported_only" }]
+security.user = [{ name = "ann", password_file = "/ann" }]
+security.role = [{ name = "tenant" }]
+security.acl = [{ effect = "allow", filter = "a/#" }]
+security.jwt = [{ issuer = "https://a", audience = "b", jwks_file = "/keys" }]
+hardware.device = [{ name = "lamp", driver = "led", board = "simulated", line = 1 }]
+bridge = [{ name = "up", address = "a:1883", topic = [{ pattern = "a/#" }] }]
+sink = [{ name = "hook", kind = "webhook", url = "http://localhost/a" }]
+mqtt_sn.topic = [{ id = 1, name = "a" }]
+lwm2m.device = [{ endpoint = "a", awake_s = 5 }]
+cluster = { ca = "/ca", cert = "/cert", key = "/key", interest = [{ nodes = ["b"], filters = ["a/#"] }] }
+"#;
+
+    #[test]
+    fn a_file_has_the_digest_that_released_nodes_give_it() {
+        let mut config: Config = toml::from_str(SAMPLE).expect("known keys");
+        let released = "6ba3e1b341cba111de823dafaac44ef26055966c50a37edcf522ede677fc07ff";
+        assert_eq!(config.sha256(), released, "add the default of a new key to YOUNGER_DEFAULTS");
+        config.security.acl[0].priority = 1;
+        assert_ne!(config.sha256(), released, "a younger key counts when it is set");
+    }
+}
