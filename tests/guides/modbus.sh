@@ -1,5 +1,5 @@
 shown 'name = "meter"' >outpost.toml
-job env PYTHONPATH="$STAGE/peers/python" python3 "$REPO/tests/field/unit.py" tcp 1502
+job env PYTHONPATH="$STAGE/peers/python" python3 "$REPO/tests/wires/field/unit.py" tcp 1502
 eventually grep -q tcp:// "$JOB_OUT"
 start mosquitto_sub
 for value in 'voltage 230.1' 'pump true'; do eventually grep -q "$value" "$JOB_OUT"; done

@@ -201,7 +201,7 @@ async fn unit(kind: &str) -> (Running, String) {
 
 fn python(script: &str, arg: &str) -> Running {
     let mut python = python_with_field_peers();
-    python.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("field").join(script)).arg(arg);
+    python.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("wires/field").join(script)).arg(arg);
     Running::start(python)
 }
 
