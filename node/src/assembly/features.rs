@@ -73,6 +73,7 @@ impl Builder {
     #[allow(
         clippy::vec_init_then_push,
         clippy::unused_async,
+        clippy::unused_self,
         reason = "the entries depend on the build"
     )]
     pub async fn build(&self, node: &Context<'_>, hooks: &Hooks) -> Result<Features, String> {
