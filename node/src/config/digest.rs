@@ -4,10 +4,11 @@ use super::{Config, sha256};
 
 /// The defaults of the keys that are younger than the digest. They do not count, so an unchanged file keeps its digest
 /// while the nodes of a cluster are upgraded one by one.
-const YOUNGER_DEFAULTS: [&str; 6] = [
+const YOUNGER_DEFAULTS: [&str; 7] = [
     "user_names = \"checked\"",
     "grant_all_subscriptions = false",
     "priority = 0",
+    "admit_forbidden_wills = false",
     "trusted_proxies = []",
     "backlog_wait_s = 86400",
     "[sink.columns]\n",
