@@ -61,7 +61,7 @@ async fn each_column_gets_its_part_of_the_message_in_its_own_type() {
 async fn urls_of_libpq_reach_the_server() {
     let postgres = Postgres::new().await;
     let table = "CREATE SCHEMA plant; CREATE TABLE plant.own (v text, app text DEFAULT current_setting('application_name'), \
-        is_socket bool DEFAULT (inet_client_addr() IS NULL))";
+        is_socket bool DEFAULT (inet_client_addr() IS NULL), durable text DEFAULT current_setting('synchronous_commit'))";
     postgres.query(table).await.expect("created");
     let (addr, nobody) = (postgres.addr(), free_port());
     let [folder, ca] = ["", "ca.pem"].map(|name| postgres.path(name).display().to_string());
@@ -100,7 +100,7 @@ async fn urls_of_libpq_reach_the_server() {
         site.reaches("idle").await;
         let rows =
             postgres.query("WITH gone AS (DELETE FROM plant.own RETURNING *) TABLE gone").await;
-        assert_eq!(rows, Ok(format!("on|{expected}\n")), "{url}");
+        assert_eq!(rows, Ok(format!("on|{expected}|on\n")), "{url}");
     }
     postgres.stop().await;
 }

@@ -98,7 +98,7 @@ pub fn begin(timeout_ms: u128) -> String {
     format!("BEGIN; SET LOCAL statement_timeout = {timeout_ms}")
 }
 
-/// Makes the commit wait for the disk. It comes last, so that no other setting undoes it.
+/// Makes the commit wait for the disk. It follows the settings of the URL, so that they cannot undo it.
 pub const MAKE_DURABLE: &str = "SELECT set_config('synchronous_commit', 'on', true) \
     WHERE current_setting('synchronous_commit') = 'off'";
 

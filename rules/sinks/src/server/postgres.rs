@@ -207,16 +207,16 @@ impl Session {
             }
             self.client.execute_typed(APPLY_SETTINGS, &parameters).await
         };
-        let (begun, applied, outcome, made_durable, committed) = tokio::join!(
+        let (begun, applied, made_durable, outcome, committed) = tokio::join!(
             biased;
             self.client.batch_execute(&self.begin),
             apply,
-            statement,
             self.client.batch_execute(MAKE_DURABLE),
+            statement,
             self.client.batch_execute("COMMIT"),
         );
-        let outcome = begun.and(applied).and(outcome)?;
-        made_durable.and(committed).map(|()| outcome)
+        let outcome = begun.and(applied).and(made_durable).and(outcome)?;
+        committed.map(|()| outcome)
     }
 }
 
