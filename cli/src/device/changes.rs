@@ -1,21 +1,26 @@
 //! Changes of one device. The command edits the local device file, and the node changes everything else.
 
+use outpost_api::features::devices::{
+    AddDevice, DeviceWithKey, DisableDevice, EnableDevice, NewDevice, RemoveDevice,
+    RotateDeviceKey, ShowDevice,
+};
+use outpost_api::{Route as _, to_json};
 use outpost_fleet::{FleetError, Source};
 use outpost_node::auth::devices::{check_no_user, new_key};
 use outpost_node::config::read_psk_file;
 use outpost_node::features::fleet::describe;
 use outpost_security::devices::{Device, KeyHash};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::Add;
 use super::file::LockedFile;
-use super::target::{Target, warn, warnings_in};
-use crate::api::{Method, accepted};
+use super::target::{Target, warn};
+use crate::call::Reply;
 use crate::failure::Failure;
 use crate::output;
 
 impl Target {
-    /// Returns the device with its key.
+    /// Returns the JSON of a [`DeviceWithKey`].
     pub(super) fn add(&self, add: &Add) -> Result<Value, Failure> {
         let (name, key) = (&add.device.name, new_key());
         let device = Device::new(
@@ -26,11 +31,14 @@ impl Target {
         );
         let device = device.map_err(|why| Failure::usage(why.to_string()))?;
         let (Some(local), Some(path), false) = (&self.local, self.file(), add.store) else {
-            let body = json!({ "roles": add.role, "client_id": add.client_id, "until": add.until });
-            let added =
-                accepted(self.ask_about(name, Method::Post(body.to_string().as_bytes()), "")?)?;
-            warnings_in(&added).for_each(warn);
-            return Ok(added);
+            let new = NewDevice {
+                roles: Some(add.role.clone()),
+                client_id: add.client_id.clone(),
+                until: add.until.clone(),
+            };
+            let added = self.fetch_for(name, AddDevice::call().json(&new))?;
+            added.read()?.warnings.iter().for_each(|warning| warn(warning));
+            return Ok(added.json);
         };
         check_no_user(&local.config, name).map_err(Failure::new)?;
         let file = LockedFile::open(path, !self.node_has_read_devices())?;
@@ -42,17 +50,19 @@ impl Target {
             warn(&warning);
         }
         // An earlier device of this name may have been disabled.
-        if self.at_node(name).is_some_and(|device| device["state"] == "disabled")
-            && let Err(why) = self.post(name, "/enable")
+        if self.at_node(name).is_some_and(|device| device.state == "disabled")
+            && let Err(why) = self.fetch_for(name, EnableDevice::call())
         {
             warn(&format!("{name} is disabled: {why}"));
         }
         Ok(with_key(name, &device, key))
     }
 
-    /// Returns the device with its new key.
+    /// Returns the JSON of a [`DeviceWithKey`].
     pub(super) fn rotate(&self, name: &str) -> Result<Value, Failure> {
-        let Some((file, old)) = self.valid_line(name)? else { return self.post(name, "/rotate") };
+        let Some((file, old)) = self.valid_line(name)? else {
+            return Ok(self.fetch_for(name, RotateDeviceKey::call())?.json);
+        };
         let key = new_key();
         let device = Device { key: KeyHash::of(key.as_bytes()), ..old };
         self.save(file, name, Some(&device))?;
@@ -61,12 +71,12 @@ impl Target {
 
     pub(super) fn remove(&self, name: &str) -> Result<(), Failure> {
         // The node goes first: it also revokes keys that the line hides, and needs no writable file.
-        let removed = self.ask_about(name, Method::Delete, "");
-        let is_unknown = !self.has_node() || matches!(removed, Ok((404, _)));
+        let removed = self.attempt_for(name, RemoveDevice::call());
+        let is_unknown = !self.has_node() || matches!(removed, Ok(Reply { status: 404, .. }));
         let deleted = self
             .line(name)
             .and_then(|line| line.map(|(file, _)| self.save(file, name, None)).transpose());
-        match (removed.and_then(accepted), deleted) {
+        match (removed.and_then(Reply::accepted), deleted) {
             (Ok(_), Ok(_)) => {}
             (Ok(_), Err(why)) => {
                 warn(&format!("the key is revoked, but the file is as before: {why}"))
@@ -98,7 +108,7 @@ impl Target {
         let line = if is_member && self.has_node() { None } else { self.valid_line(name)? };
         match line {
             Some((file, old)) => self.save(file, name, Some(&Device { off: true, ..old }))?,
-            None => _ = self.post(name, "/disable")?,
+            None => _ = self.fetch_for(name, DisableDevice::call())?,
         }
         output::print(&format!("{name} is disabled\n"))
     }
@@ -118,7 +128,7 @@ impl Target {
             }
         }
         if needs_node {
-            self.post(name, "/enable")?;
+            self.fetch_for(name, EnableDevice::call())?;
         }
         output::print(&format!("{name} is enabled\n"))
     }
@@ -135,9 +145,11 @@ impl Target {
 
     /// Whether the node has read the locked file and ignores this line, after a removal or rotation elsewhere.
     fn is_line_revoked(&self, name: &str) -> bool {
-        let is_ignored = || match self.ask_about(name, Method::Get, "") {
-            Ok((200, device)) => device["source"] != "file",
-            answer => matches!(answer, Ok((404, _))),
+        let is_ignored = || match self.attempt_for(name, ShowDevice::call()) {
+            Ok(reply) if reply.status == 200 => {
+                reply.read().is_ok_and(|device| device.source != "file")
+            }
+            reply => matches!(reply, Ok(Reply { status: 404, .. })),
         };
         is_ignored() && self.reload(name).is_ok() && is_ignored()
     }
@@ -150,7 +162,6 @@ impl Target {
 }
 
 fn with_key(name: &str, device: &Device, key: String) -> Value {
-    let mut shown = describe(name, device, Source::File);
-    shown["key"] = key.into();
-    shown
+    let device = describe(name, device, Source::File);
+    to_json(&DeviceWithKey { device, key, warnings: Vec::new() })
 }

@@ -5,43 +5,38 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
+use outpost_api::Route as _;
+use outpost_api::features::devices::{ImportDevices, ImportDevicesQuery};
 use outpost_security::devices::{DEVICE_FILE_BYTES_MAX, Device, DeviceFile};
 use outpost_security::text;
 
 use super::file::{cannot, damaged};
-use super::target::{Target, warn, warnings_in};
-use crate::api::{Method, accepted};
+use super::target::{Target, warn};
 use crate::failure::Failure;
 use crate::output;
 
 /// The default of `listen.http.body_max_bytes`.
 const PART_BYTES: usize = 256 << 10;
 
-const COUNTS: [&str; 4] = ["stored", "unchanged", "revoked", "overridden"];
-
 impl Target {
     pub(super) fn import(&self, path: &Path, reinstate: bool) -> Result<(), Failure> {
         let file = read(path)?;
         let part_bytes =
             self.local.as_ref().map_or(PART_BYTES, |local| local.config.listen.http.body_max_bytes);
-        let (url, mut counts) = (format!("/api/v1/fleet/import?reinstate={reinstate}"), [0; 4]);
+        let (mut stored, mut unchanged, mut revoked, mut overridden) = (0, 0, 0, 0);
         let mut warnings = BTreeSet::new();
         for part in parts(&file, part_bytes.min(PART_BYTES)) {
-            let answer = self.ask(Method::Post(part.as_bytes()), &url).and_then(accepted).map_err(
-                |why| {
-                    Failure::new(format!(
-                        "{why}. Stored so far: {}; the import can be repeated",
-                        counts[0]
-                    ))
-                },
-            )?;
-            warnings.extend(warnings_in(&answer).map(str::to_owned));
-            for (count, name) in counts.iter_mut().zip(COUNTS) {
-                *count += answer[name].as_u64().unwrap_or_default();
-            }
+            let call = ImportDevices::call().query(&ImportDevicesQuery { reinstate }).bytes(part);
+            let answer = self.fetch(call).and_then(|reply| reply.read()).map_err(|why| {
+                Failure::new(format!("{why}. Stored so far: {stored}; the import can be repeated"))
+            })?;
+            stored += answer.stored;
+            unchanged += answer.unchanged;
+            revoked += answer.revoked;
+            overridden += answer.overridden;
+            warnings.extend(answer.warnings);
         }
         warnings.iter().for_each(|warning| warn(warning));
-        let [stored, unchanged, revoked, overridden] = counts;
         if revoked > 0 {
             warn("lines with a revoked key were skipped; --reinstate makes those keys valid again");
         }

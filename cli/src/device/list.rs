@@ -1,5 +1,9 @@
 //! Prints devices: as a table, as JSON, or as a device file.
 
+use outpost_api::features::devices::{
+    DeviceInfo, DevicePage, DevicePageQuery, ExportDevices, ListDevices, ShowDevice,
+};
+use outpost_api::{Route as _, to_json};
 use outpost_fleet::Source;
 use outpost_node::features::fleet::describe;
 use outpost_security::devices::{Device, DeviceFile, KeyId};
@@ -7,7 +11,7 @@ use serde_json::Value;
 
 use super::file;
 use super::target::{Target, warn};
-use crate::api::{Method, accepted, encoded};
+use crate::call::read;
 use crate::failure::Failure;
 use crate::output::{self, Paint};
 
@@ -22,13 +26,17 @@ enum Listing {
 impl Target {
     pub(super) fn list(&self, json: bool) -> Result<(), Failure> {
         let mut listing = Listing::new(json);
-        match self.file_without_node()? {
-            Some(file) => {
-                file.after("")
-                    .filter_map(|(name, _)| in_file(&file, name))
-                    .for_each(|device| listing.push(&device));
-            }
-            None => self.each("/api/v1/devices", |device| listing.push(device))?,
+        if let Some(file) = self.file_without_node()? {
+            let mut devices = file.after("").filter_map(|(name, _)| in_file(&file, name));
+            devices.try_for_each(|device| listing.push(&device))?;
+        } else {
+            each_page(|query| {
+                let reply = self.fetch(ListDevices::call().query(query))?;
+                DevicePage::entries(&reply.json)
+                    .iter()
+                    .try_for_each(|device| listing.push(device))?;
+                Ok(reply.read()?.next)
+            })?;
         }
         listing.print()
     }
@@ -36,17 +44,19 @@ impl Target {
     pub(super) fn show(&self, name: &str, json: bool) -> Result<(), Failure> {
         let device = match self.file_without_node()?.and_then(|file| in_file(&file, name)) {
             Some(device) => device,
-            None => accepted(self.ask_about(name, Method::Get, "")?)?,
+            None => self.fetch_for(name, ShowDevice::call())?.json,
         };
         let mut listing = Listing::new(json);
-        listing.push(&device);
+        listing.push(&device)?;
         listing.print()
     }
 
     pub(super) fn export(&self) -> Result<(), Failure> {
         let mut text = String::new();
-        self.each("/api/v1/fleet/export", |line| {
-            text.extend([line.as_str().unwrap_or_default(), "\n"])
+        each_page(|query| {
+            let page = self.fetch(ExportDevices::call().query(query))?.read()?;
+            page.devices.iter().for_each(|line| text.extend([line.as_str(), "\n"]));
+            Ok(page.next)
         })?;
         output::print(if text.is_empty() { "# no devices\n" } else { &text })
     }
@@ -56,16 +66,6 @@ impl Target {
         warn(&format!("the node does not answer; showing {} only", path.display()));
         file::read(path).map(Some)
     }
-
-    fn each(&self, path: &str, mut take: impl FnMut(&Value)) -> Result<(), Failure> {
-        let mut next = Some(String::new());
-        while let Some(after) = next {
-            let page = accepted(self.ask(Method::Get, &format!("{path}?after={after}"))?)?;
-            page["devices"].as_array().into_iter().flatten().for_each(&mut take);
-            next = page["next"].as_str().map(encoded);
-        }
-        Ok(())
-    }
 }
 
 impl Listing {
@@ -73,11 +73,13 @@ impl Listing {
         if json { Self::Json(String::new()) } else { Self::Table(vec![HEADING.map(str::to_owned)]) }
     }
 
-    fn push(&mut self, device: &Value) {
+    /// Takes the JSON of a [`DeviceInfo`].
+    fn push(&mut self, device: &Value) -> Result<(), Failure> {
         match self {
             Self::Json(text) => text.extend([device.to_string().as_str(), "\n"]),
-            Self::Table(rows) => rows.push(row(device)),
+            Self::Table(rows) => rows.push(row(read(device)?)),
         }
+        Ok(())
     }
 
     fn print(&self) -> Result<(), Failure> {
@@ -88,17 +90,33 @@ impl Listing {
     }
 }
 
-fn in_file(file: &DeviceFile, name: &str) -> Option<Value> {
-    let device = Device::from_record(file.record(name)?)?;
-    (!file.revokes(&KeyId::new(name, &device.key))).then(|| describe(name, &device, Source::File))
+/// `fetch` handles one page, and returns its `next`.
+fn each_page(
+    mut fetch: impl FnMut(&DevicePageQuery) -> Result<Option<String>, Failure>,
+) -> Result<(), Failure> {
+    let mut query = DevicePageQuery::default();
+    while let Some(next) = fetch(&query)? {
+        query.after = Some(next);
+    }
+    Ok(())
 }
 
-fn row(device: &Value) -> [String; 6] {
-    let text = |field: &str| device[field].as_str().unwrap_or("-").to_owned();
-    let roles: Vec<_> =
-        device["roles"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
-    let roles = if roles.is_empty() { "-".into() } else { roles.join(",") };
-    let source =
-        device["peer"].as_str().map_or_else(|| text("source"), |peer| format!("file of {peer}"));
-    [text("name"), text("state"), roles, text("client_id"), text("until"), source]
+fn in_file(file: &DeviceFile, name: &str) -> Option<Value> {
+    let device = Device::from_record(file.record(name)?)?;
+    (!file.revokes(&KeyId::new(name, &device.key)))
+        .then(|| to_json(&describe(name, &device, Source::File)))
+}
+
+fn row(device: DeviceInfo) -> [String; 6] {
+    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+    let roles = (!device.roles.is_empty()).then(|| device.roles.join(","));
+    let source = device.peer.map_or(device.source, |peer| format!("file of {peer}"));
+    [
+        device.name,
+        device.state,
+        or_dash(roles),
+        or_dash(device.client_id),
+        or_dash(device.until),
+        source,
+    ]
 }

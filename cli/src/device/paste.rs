@@ -6,6 +6,7 @@ use std::path::Path;
 
 use base64ct::{Base64, Encoding as _};
 use clap::Args;
+use outpost_api::features::devices::DeviceWithKey;
 use outpost_cluster::ca::CA_FILE;
 use outpost_node::config::{ClientCertificate, Listener, Transport};
 use outpost_security::{subject, text};
@@ -14,6 +15,7 @@ use rustls::pki_types::pem::PemObject as _;
 use serde_json::Value;
 
 use super::target::{Target, warn};
+use crate::call::read;
 use crate::failure::Failure;
 use crate::local::{Local, shell_word};
 use crate::output;
@@ -34,20 +36,20 @@ pub(super) struct Paste {
 }
 
 impl Paste {
-    pub fn print(&self, target: &Target, device: &Value) -> Result<(), Failure> {
-        if let Some(state @ ("disabled" | "expired")) = device["state"].as_str() {
+    pub fn print(&self, target: &Target, json: &Value) -> Result<(), Failure> {
+        let DeviceWithKey { device, key, .. } = read(json)?;
+        if let state @ ("disabled" | "expired") = device.state.as_str() {
             warn(&format!("the device is {state}, and cannot log in"));
         }
         if self.json {
-            return output::print(&format!("{device}\n"));
+            return output::print(&format!("{json}\n"));
         }
-        let field = |name: &str| device[name].as_str();
-        let (name, key) = (field("name").unwrap_or_default(), field("key").unwrap_or_default());
         if self.key_only {
             return output::print(&format!("{key}\n"));
         }
-        let (user, id) = (word(name), word(field("client_id").unwrap_or(name)));
-        let (key, topic) = (word(key), word(&format!("dev/{name}/hello")));
+        let name = device.name.as_str();
+        let (user, id) = (word(name), word(device.client_id.as_deref().unwrap_or(name)));
+        let (key, topic) = (word(&key), word(&format!("dev/{name}/hello")));
         // Standard output holds commands only, because an interactive zsh has no comments.
         warn(&format!("the key of {name} (after -P) is shown only now. Paste this on the device:"));
         let start = self.start(target.local.as_ref());

@@ -4,9 +4,13 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use serde_json::Value;
+use outpost_api::features::devices::{
+    DeviceInfo, ReloadDeviceFile, ReloadDeviceFileQuery, ShowDevice, ShowDeviceFile,
+};
+use outpost_api::{Call, Route};
 
-use crate::api::{Answer, Api, Method, accepted, encoded};
+use crate::api::Api;
+use crate::call::Reply;
 use crate::failure::Failure;
 use crate::local::{self, Local};
 use crate::output::Say;
@@ -50,34 +54,40 @@ impl Target {
         matches!(self.node, Ok(1..))
     }
 
-    pub fn ask(&self, method: Method<'_>, path: &str) -> Result<Answer, Failure> {
+    /// Sends a request. A refusal is a failure.
+    pub fn fetch<R: Route>(&self, call: Call<R>) -> Result<Reply<R::Answer>, Failure> {
         self.node.clone()?;
-        self.api.ask(method, path)
+        self.api.fetch(call)
     }
 
-    /// A request about one device. `action` is empty or begins with a slash.
-    pub fn ask_about(
+    /// Sends a request about one device. Returns any answer, whatever its status.
+    pub fn attempt_for<R: Route>(
         &self,
         name: &str,
-        method: Method<'_>,
-        action: &str,
-    ) -> Result<Answer, Failure> {
+        call: Call<R>,
+    ) -> Result<Reply<R::Answer>, Failure> {
         if let (Err(why), Some(file)) = (&self.node, self.file()) {
             let file = file.display();
             return Err(Failure::new(format!(
                 "{name} is not in {file}, and the store needs its node: {why}"
             )));
         }
-        self.ask(method, &format!("/api/v1/devices/{}{action}", encoded(name)))
+        self.node.clone()?;
+        self.api.attempt(call.at(name))
     }
 
-    pub fn post(&self, name: &str, action: &str) -> Result<Value, Failure> {
-        accepted(self.ask_about(name, Method::Post(b""), action)?)
+    /// Sends a request about one device. A refusal is a failure.
+    pub fn fetch_for<R: Route>(
+        &self,
+        name: &str,
+        call: Call<R>,
+    ) -> Result<Reply<R::Answer>, Failure> {
+        self.attempt_for(name, call)?.accepted()
     }
 
     /// The device as a running node has it.
-    pub fn at_node(&self, name: &str) -> Option<Value> {
-        self.ask_about(name, Method::Get, "").and_then(accepted).ok()
+    pub fn at_node(&self, name: &str) -> Option<DeviceInfo> {
+        self.fetch_for(name, ShowDevice::call()).ok()?.read().ok()
     }
 
     /// Returns when a running node has read the changed file.
@@ -87,7 +97,7 @@ impl Target {
     )]
     pub fn announce_file(&self, name: &str) {
         match self.reload(name) {
-            Ok(_) => {}
+            Ok(()) => {}
             Err(_) if self.is_stopped() => {
                 warn("the node is stopped; the change holds from its next start")
             }
@@ -99,10 +109,9 @@ impl Target {
     }
 
     /// The name is for the audit log.
-    pub fn reload(&self, name: &str) -> Result<Value, Failure> {
-        accepted(
-            self.ask(Method::Post(b""), &format!("/api/v1/fleet/reload?device={}", encoded(name)))?,
-        )
+    pub fn reload(&self, name: &str) -> Result<(), Failure> {
+        let query = ReloadDeviceFileQuery { device: Some(name.to_owned()) };
+        self.fetch(ReloadDeviceFile::call().query(&query)).map(drop)
     }
 
     fn is_stopped(&self) -> bool {
@@ -116,19 +125,15 @@ pub(super) fn warn(text: &str) {
     Say::new(false, false).warn(text);
 }
 
-pub(super) fn warnings_in(answer: &Value) -> impl Iterator<Item = &str> {
-    answer["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str)
-}
-
 /// Fails also for another node at the configured port, whose devices must stay untouched.
 fn devices_read(api: &Api, file: &Path) -> Result<u64, Failure> {
-    let answer = api.get("/api/v1/fleet")?;
+    let answer = api.call(ShowDeviceFile::call())?;
     let real = |path: &Path| -> Option<PathBuf> {
         Some(std::path::absolute(path).ok()?.parent()?.canonicalize().ok()?.join(path.file_name()?))
     };
-    let theirs = answer["file"].as_str().and_then(|path| real(Path::new(path)));
+    let theirs = answer.file.as_deref().and_then(|path| real(Path::new(path)));
     if theirs.is_none() || theirs != real(file) {
         return Err(Failure::new(format!("the running node does not use {}", file.display())));
     }
-    Ok(answer["file_devices"].as_u64().unwrap_or_default())
+    Ok(answer.file_devices)
 }

@@ -125,6 +125,9 @@ answers! {
         pub device: DeviceInfo,
         /// The password of the device. The node keeps only its hash.
         pub key: String,
+        /// Roles of a new device that no access rule names.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub warnings: Vec<String>,
     }
 
     pub struct DeviceLines {
@@ -148,6 +151,9 @@ answers! {
         pub revoked: u64,
         /// Devices for which the node's device file has another line. That line wins.
         pub overridden: u64,
+        /// Roles that no access rule names.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub warnings: Vec<String>,
     }
 
     /// The answer to the removal of a device, rule, module, sink, release or rollout.

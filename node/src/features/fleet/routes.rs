@@ -5,51 +5,32 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use actix_web::HttpResponse;
-use actix_web::web::{self, Data, Json, Path, Query, ServiceConfig};
+use actix_web::web::{self, Data, Path, Query, ServiceConfig};
+use outpost_api::features::devices::{
+    AddDevice, DeviceFileInfo, DeviceInfo, DeviceLines, DevicePage, DevicePageQuery, DeviceWithKey,
+    ExportDevices, ImportDevices, ImportDevicesQuery, ImportedDevices, ListDevices, NewDevice,
+    Removal, RemoveDevice, RotateDeviceKey, ShowDevice, ShowDeviceFile,
+};
 use outpost_fleet::{Change, Fleet, FleetError, Imported, Source};
 use outpost_security::devices::{Device, DeviceFile, KeyHash, check_name, format_date};
 use outpost_security::text;
-use serde::Deserialize;
-use serde_json::{Value, json};
 
 use crate::auth::devices::{
     DEFAULT_ROLE, DEVICES_PAGE_MAX, Devices, check_no_user, new_key, with_bytes,
 };
 use crate::http::AuditDetail;
 use crate::http::error::{self, ApiError, Body, BodyMax, method_not_allowed, within};
+use crate::http::typed::{self, answer};
 use crate::reload::LiveConfig;
 use crate::system::clock;
 
-type Answer = Result<Json<Value>, ApiError>;
+type Answer = Result<HttpResponse, ApiError>;
 
 pub(super) struct Admin {
     devices: Devices,
     live: LiveConfig,
     /// Held from a decision until its rows are written, so that two requests cannot add one name.
     deciding: tokio::sync::Mutex<()>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Page {
-    #[serde(default)]
-    after: String,
-    limit: Option<usize>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NewDevice {
-    roles: Option<Vec<String>>,
-    client_id: Option<String>,
-    until: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ImportOptions {
-    #[serde(default)]
-    reinstate: bool,
 }
 
 pub(super) fn all(api: &mut ServiceConfig) {
@@ -84,7 +65,7 @@ pub(super) fn all(api: &mut ServiceConfig) {
 }
 
 /// A device as the API shows it, without the hash of its key.
-pub fn describe(name: &str, device: &Device, source: Source<'_>) -> Value {
+pub fn describe(name: &str, device: &Device, source: Source<'_>) -> DeviceInfo {
     let state = match device.until_ms {
         _ if device.off => "disabled",
         Some(until_ms) if until_ms <= clock::now().wall_ms => "expired",
@@ -95,27 +76,29 @@ pub fn describe(name: &str, device: &Device, source: Source<'_>) -> Value {
         Source::Store => ("store", None),
         Source::Peer(peer) => ("peer", peer),
     };
-    json!({
-        "name": name,
-        "state": state,
-        "roles": device.roles.iter().map(|role| &**role).collect::<Vec<_>>(),
-        "client_id": device.client_id.as_deref(),
-        "until": device.until_ms.map(format_date),
-        "source": source,
-        "peer": peer,
-    })
+    DeviceInfo {
+        name: name.to_owned(),
+        state: state.to_owned(),
+        roles: device.roles.iter().map(ToString::to_string).collect(),
+        client_id: device.client_id.as_deref().map(str::to_owned),
+        until: device.until_ms.map(format_date),
+        source: source.to_owned(),
+        peer: peer.map(str::to_owned),
+    }
 }
 
-async fn list(admin: Data<Admin>, page: Query<Page>) -> Answer {
-    admin.page(&page, describe)
+async fn list(admin: Data<Admin>, page: Query<DevicePageQuery>) -> Answer {
+    let (devices, next) = admin.page(&page, describe)?;
+    Ok(answer::<ListDevices>(&DevicePage { devices, next }))
 }
 
-async fn export(admin: Data<Admin>, page: Query<Page>) -> Answer {
-    admin.page(&page, |name, device, _| device.line(name).into())
+async fn export(admin: Data<Admin>, page: Query<DevicePageQuery>) -> Answer {
+    let (devices, next) = admin.page(&page, |name, device, _| device.line(name))?;
+    Ok(answer::<ExportDevices>(&DeviceLines { devices, next }))
 }
 
 async fn show(admin: Data<Admin>, name: Path<String>) -> Answer {
-    admin.show(&name)
+    Ok(answer::<ShowDevice>(&admin.find(&name)?))
 }
 
 async fn add(
@@ -125,8 +108,7 @@ async fn add(
     bytes_max: Data<BodyMax>,
 ) -> Answer {
     let body = error::body(body, **bytes_max)?;
-    let new: NewDevice =
-        outpost_json::parse(if body.is_empty() { b"{}" } else { &body }).map_err(invalid)?;
+    let new: NewDevice = if body.is_empty() { NewDevice::default() } else { typed::json(&body)? };
     check_name(&name).map_err(invalid)?;
     check_no_user(&admin.live.borrow(), &name).map_err(|why| ApiError::new(409, why))?;
     let (key, roles) = (new_key(), new.roles.unwrap_or_else(|| vec![DEFAULT_ROLE.into()]));
@@ -138,37 +120,38 @@ async fn add(
     );
     let device = device.map_err(invalid)?;
     admin.change(|fleet| fleet.add(&name, &device)).await?;
-    let Json(added) = admin.show_with_key(&name, key)?;
     let warnings = admin.live.borrow().role_warnings(roles.iter().map(String::as_str));
-    Ok(Json(with_warnings(added, warnings)))
+    Ok(answer::<AddDevice>(&DeviceWithKey { device: admin.find(&name)?, key, warnings }))
 }
 
 async fn remove(admin: Data<Admin>, name: Path<String>) -> Answer {
     admin.change(|fleet| fleet.remove(&name)).await?;
-    Ok(Json(json!({ "removed": *name })))
+    Ok(answer::<RemoveDevice>(&Removal { removed: name.into_inner() }))
 }
 
 async fn disable(admin: Data<Admin>, name: Path<String>) -> Answer {
     admin.change(|fleet| fleet.disable(&name)).await?;
-    admin.show(&name)
+    show(admin, name).await
 }
 
 async fn enable(admin: Data<Admin>, name: Path<String>) -> Answer {
     admin.change(|fleet| fleet.enable(&name)).await?;
-    admin.show(&name)
+    show(admin, name).await
 }
 
 async fn rotate(admin: Data<Admin>, name: Path<String>) -> Answer {
     let key = new_key();
     admin.change(|fleet| fleet.rotate(&name, KeyHash::of(key.as_bytes()))).await?;
-    admin.show_with_key(&name, key)
+    let device = admin.find(&name)?;
+    Ok(answer::<RotateDeviceKey>(&DeviceWithKey { device, key, warnings: Vec::new() }))
 }
 
 async fn file(admin: Data<Admin>) -> Answer {
     let path = admin.live.borrow().security.devices_file.clone();
     let path =
         path.and_then(|path| std::path::absolute(path).ok()).map(|path| path.display().to_string());
-    Ok(Json(json!({ "file": path, "file_devices": admin.devices.file_devices() })))
+    let file_devices = admin.devices.file_devices() as u64;
+    Ok(answer::<ShowDeviceFile>(&DeviceFileInfo { file: path, file_devices }))
 }
 
 async fn reload(admin: Data<Admin>) -> Answer {
@@ -182,10 +165,10 @@ async fn reload(admin: Data<Admin>) -> Answer {
 
 async fn import(
     admin: Data<Admin>,
-    options: Query<ImportOptions>,
+    options: Query<ImportDevicesQuery>,
     body: Body,
     bytes_max: Data<BodyMax>,
-) -> Result<HttpResponse, ApiError> {
+) -> Answer {
     let body = error::body(body, **bytes_max)?;
     let file =
         DeviceFile::parse_complete(&text::decode(&body).map_err(invalid)?).map_err(invalid)?;
@@ -197,10 +180,15 @@ async fn import(
         admin.change(|fleet| fleet.import(lines, options.reinstate, &mut counts)).await?;
     }
     let Imported { stored, unchanged, revoked, overridden } = counts;
-    let answer = json!({ "stored": stored, "unchanged": unchanged, "revoked": revoked, "overridden": overridden });
     let config = Arc::clone(&admin.live.borrow());
-    let mut response =
-        HttpResponse::Ok().json(with_warnings(answer, config.role_warnings_of(&file)));
+    let warnings = config.role_warnings_of(&file);
+    let mut response = answer::<ImportDevices>(&ImportedDevices {
+        stored,
+        unchanged,
+        revoked,
+        overridden,
+        warnings,
+    });
     // The audit log cuts a long list.
     let names: Vec<&str> = lines.iter().take(DEVICES_PAGE_MAX).map(|(name, _)| *name).collect();
     let (revocations, names) = (file.revoked().len(), names.join(" "));
@@ -210,43 +198,35 @@ async fn import(
     Ok(response)
 }
 
-fn with_warnings(mut answer: Value, warnings: Vec<String>) -> Value {
-    if !warnings.is_empty() {
-        answer["warnings"] = warnings.into();
-    }
-    answer
-}
-
 impl Admin {
     pub fn new(devices: &Devices, live: &LiveConfig) -> Self {
         Self { devices: devices.clone(), live: live.clone(), deciding: tokio::sync::Mutex::new(()) }
     }
 
-    fn page(&self, page: &Page, entry: fn(&str, &Device, Source<'_>) -> Value) -> Answer {
+    /// The entries of a page, and `after` for the next page.
+    fn page<T>(
+        &self,
+        page: &DevicePageQuery,
+        entry: fn(&str, &Device, Source<'_>) -> T,
+    ) -> Result<(Vec<T>, Option<String>), ApiError> {
         let limit = page.limit.unwrap_or(DEVICES_PAGE_MAX);
         if !(1..=DEVICES_PAGE_MAX).contains(&limit) {
             return Err(invalid(format!("limit must be 1 to {DEVICES_PAGE_MAX}")));
         }
         self.read(|fleet| {
-            let names = fleet.names(&page.after, limit);
+            let names = fleet.names(page.after.as_deref().unwrap_or_default(), limit);
             let found =
                 |name: &&str| fleet.find(name).map(|(device, source)| entry(name, &device, source));
-            let devices: Value = names.iter().filter_map(found).collect();
-            Json(Value::from_iter([("devices", devices), ("next", json!(names.get(limit - 1)))]))
+            let next = names.get(limit - 1).map(|name| (*name).to_owned());
+            (names.iter().filter_map(found).collect(), next)
         })
     }
 
-    fn show(&self, name: &str) -> Answer {
+    fn find(&self, name: &str) -> Result<DeviceInfo, ApiError> {
         let found = self.read(|fleet| {
             fleet.find(name).map(|(device, source)| describe(name, &device, source))
         })?;
-        Ok(Json(found.ok_or_else(|| FleetError::Unknown(name.to_owned()))?))
-    }
-
-    fn show_with_key(&self, name: &str, key: String) -> Answer {
-        let mut device = self.show(name)?;
-        device["key"] = key.into();
-        Ok(device)
+        Ok(found.ok_or_else(|| FleetError::Unknown(name.to_owned()))?)
     }
 
     async fn change(
