@@ -153,16 +153,3 @@ pub fn accepted((status, body): Answer) -> Result<Value, Failure> {
     let message = body["message"].as_str().unwrap_or("no reason given");
     Err(Failure::new(format!("the node refused ({status}): {message}")))
 }
-
-/// Encodes a path segment or query value.
-pub fn encoded(text: &str) -> String {
-    use std::fmt::Write;
-    text.bytes().fold(String::new(), |mut out, byte| {
-        if byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) {
-            out.push(char::from(byte));
-        } else {
-            let _ = write!(out, "%{byte:02X}");
-        }
-        out
-    })
-}
