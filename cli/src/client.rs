@@ -65,7 +65,7 @@ struct Ls {
     api: Api,
 }
 
-/// Show one client: connection, figures, subscriptions, recent refusals and drops
+/// Show one client: connection, counts, subscriptions, recent refusals and drops
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  outpost client show sensor-7")]
 struct Show {

@@ -36,7 +36,7 @@ enum Verb {
     Evict(evict::Evict),
 }
 
-/// Remove a node that is gone for good; messages for it go to their receivers
+/// Remove a node that is permanently gone; messages for it go to their receivers
 ///
 /// Run this once, at any node. The other nodes follow, also those that are away now, unless they still have a link to
 /// the node. Nodes of an earlier release need the command themselves. Messages that waited for the node are held for 24

@@ -59,7 +59,7 @@ pub struct Drain {
     /// Clients disconnected in a second; left out: 1000, the highest rate
     #[arg(long, value_name = "CLIENTS")]
     rate: Option<u32>,
-    /// Leave the cluster for good, and wait until the disk may be deleted
+    /// Leave the cluster permanently, and wait until the disk may be deleted
     #[arg(long)]
     leave: bool,
     /// The node that takes the sessions; left out: the nearest node that can be dialled

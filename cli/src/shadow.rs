@@ -79,11 +79,11 @@ struct Rm {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
   outpost shadow move lamp
-  outpost shadow move lamp --gone      its home is gone for good")]
+  outpost shadow move lamp --gone      its home is permanently gone")]
 struct Move {
     #[command(flatten)]
     which: Which,
-    /// Do not ask the old home, which is gone for good
+    /// Do not ask the old home, which is permanently gone
     #[arg(long)]
     gone: bool,
     #[command(flatten)]

@@ -44,7 +44,7 @@ struct Salvage {
 /// Mark a data directory that was restored from a backup
 ///
 /// A node with peers detects this by itself. Without peers, a client may mistake a new message for one that it got
-/// after the backup. With the mark, each client with a kept session gets a new session once, and subscribes again.
+/// after the backup. With the mark, each client with a persistent session gets a new session once, and subscribes again.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  outpost store restored /var/lib/outpost")]
 struct Restored {
