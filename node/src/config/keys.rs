@@ -455,7 +455,7 @@ section! {
         /// The user's rights in the HTTP API, unrelated to `roles`. Left out: the user cannot use the API.
         pub api_role: Option<ApiRole> = None;
         /// Client ids that only this user may use, such as `meter-*`; `*` matches any characters. When this user
-        /// connects, kept sessions of other users under such an id end. Left out: such a client is refused until the
+        /// connects, persistent sessions of other users under such an id end. Left out: such a client is refused until the
         /// old session expires.
         pub client_ids: Vec<String> = Vec::new();
         /// Names of the listeners that take this user's password. Left out: all listeners.
