@@ -21,7 +21,7 @@ pub(crate) const HTTP_LISTENER: &str = "$http";
 /// opens every port, and metrics have a line for each.
 pub const LISTENERS_MAX: usize = 16;
 
-/// Longest name.
+/// Longest name of a listener.
 const NAME_BYTES_MAX: usize = 32;
 
 impl Config {

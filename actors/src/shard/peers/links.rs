@@ -34,7 +34,7 @@ pub const STALLED_BYTES_MAX: usize = 2 * PEER_WINDOW_BYTES;
 /// memory.
 pub const PEER_EARLY_MAX: usize = 4 * SEND_WINDOW_MAX;
 
-/// Time after the end of a circuit in which QoS 1 and 2 are kept even for subscribers without a kept session. Shorter: they
+/// Time after the end of a circuit in which QoS 1 and 2 are kept even for subscribers without a persistent session. Shorter: they
 /// miss messages while another path is found; longer: more messages wait for a node that is away.
 pub const REROUTE_MS_MAX: u64 = 10_000;
 
