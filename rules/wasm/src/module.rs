@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use outpost_release::PublicKey;
-use wasmi::{CompilationMode, Config, EnforcedLimits, Engine};
+use wasmi::{CompilationMode, Config, Engine};
 
 use crate::error::one_line;
 use crate::instance::Instance;
@@ -94,7 +94,6 @@ fn engine() -> Engine {
         .consume_fuel(true)
         // Lazy translation would run on the thread of the rules, and on the fuel of the first message.
         .compilation_mode(CompilationMode::Eager)
-        .enforced_limits(EnforcedLimits::strict())
         // A branch of 4 bytes that carries 32 values compiles to a kilobyte. Compilers return several values in memory.
         .wasm_multi_value(false)
         .ignore_custom_sections(true)

@@ -107,6 +107,13 @@ impl Runtime {
 
 impl Slot {
     fn call(&mut self, module: &Module, input: Input<'_>) -> Result<Reply, CallError> {
+        // Before the input is copied or wrapped, and before an allocator traps on it.
+        let (Input::Message { bytes, .. } | Input::Tick { bytes, .. }) = input;
+        if bytes.len() > module.limits.memory_bytes_max {
+            let cause =
+                format!("{} bytes exceed its memory (modules.memory_bytes_max)", bytes.len());
+            return Err(CallError::Rejected { module: module.manifest.name.clone(), cause });
+        }
         let instance = match &mut self.instance {
             Some(instance) => instance,
             none => none.insert(Instance::start(module).map_err(|why| CallError::Unavailable {

@@ -8,6 +8,17 @@ use crate::LoadError;
 /// functions is refused; higher: each start delays the rules for longer.
 const NAMES_MAX: u32 = 1_000;
 
+/// Functions of a WebAssembly module (`outpost_modules_refused_total`). Lower: large libraries are refused; higher: a small
+/// file takes long to compile.
+const FUNCTIONS_MAX: u32 = 10_000;
+
+/// Globals, data segments and element segments of a WebAssembly module, of each kind (`outpost_modules_refused_total`).
+/// Higher: each start delays the rules for longer.
+const SEGMENTS_MAX: u32 = 1_000;
+
+/// Parameters of a function of a WebAssembly module (`outpost_modules_refused_total`). Higher: a short call compiles to much code.
+const PARAMETERS_MAX: usize = 32;
+
 /// Entries in the table of a WebAssembly module (`outpost_modules_failures_total`). Lower: code with many function
 /// pointers is refused; higher: more memory for each module.
 pub(crate) const TABLE_ENTRIES_MAX: usize = 4_096;
@@ -31,7 +42,32 @@ pub(crate) fn check(code: &[u8]) -> Result<(), LoadError> {
             }
             Payload::ImportSection(all) => within(all.count(), NAMES_MAX, "imports (NAMES_MAX)")?,
             Payload::ExportSection(all) => within(all.count(), NAMES_MAX, "exports (NAMES_MAX)")?,
+            Payload::FunctionSection(all) => {
+                within(all.count(), FUNCTIONS_MAX, "functions (FUNCTIONS_MAX)")?
+            }
+            Payload::GlobalSection(all) => {
+                within(all.count(), SEGMENTS_MAX, "globals (SEGMENTS_MAX)")?
+            }
+            Payload::DataSection(all) => {
+                within(all.count(), SEGMENTS_MAX, "data segments (SEGMENTS_MAX)")?
+            }
+            Payload::TableSection(all) => {
+                within(all.count(), 1, "table; link it without further tables")?
+            }
+            Payload::MemorySection(all) => {
+                within(all.count(), 1, "memory; link it without further memories")?
+            }
+            Payload::TypeSection(all) => {
+                for function in all.into_iter_err_on_gc_types().map_while(Result::ok) {
+                    within(
+                        function.params().len(),
+                        PARAMETERS_MAX,
+                        "parameters of a function (PARAMETERS_MAX)",
+                    )?;
+                }
+            }
             Payload::ElementSection(all) => {
+                within(all.count(), SEGMENTS_MAX, "element segments (SEGMENTS_MAX)")?;
                 for segment in all.into_iter().map_while(Result::ok) {
                     table_entries += match segment.items {
                         ElementItems::Functions(items) => items.count(),

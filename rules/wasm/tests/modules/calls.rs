@@ -141,3 +141,17 @@ fn a_failure_quotes_the_last_log_line() {
 fn transform(fields: &str, body: &str) -> Runtime {
     running(&[&signed(1, Abi::Outpost, &text(fields, body))])
 }
+
+#[test]
+fn a_module_of_short_functions_runs() {
+    let accessors = "(func (param i32) (result i32) (i32.load8_u (local.get 0)))".repeat(500);
+    let mut runtime = running(&[&signed(1, Abi::Outpost, &text(&accessors, ECHO))]);
+    assert_eq!(answer(&mut runtime, "21.5"), "21.5");
+}
+
+#[test]
+fn an_input_beyond_the_memory_is_rejected_without_a_call() {
+    let mut runtime = running(&[&signed(1, Abi::Outpost, &text("", ECHO))]);
+    let found = answer(&mut runtime, &"0".repeat(4_000_000));
+    assert!(found.contains("rejected its input: 4000000 bytes exceed its memory"), "{found}");
+}

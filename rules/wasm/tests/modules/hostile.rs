@@ -172,15 +172,18 @@ fn hostile_declarations_are_refused() {
     refused("2 GB at the start", &memory("30000"), MEMORY);
     refused("memory64", &memory("i64 1"), "memory64");
     refused("shared memory", &memory("1 1 shared"), "threads");
-    refused("two memories", &with("(memory 16)"), "limit of 1 memories");
+    refused("two memories", &with("(memory 16)"), "more than 1 memory");
     refused("large table", &with("(table 9000000 funcref)"), "TABLE_ENTRIES_MAX");
     refused("many tables", &with(&"(table 4000 funcref)".repeat(99)), "tables");
     refused(
         "many globals",
         &with(&"(global i32 (i32.const 0))".repeat(1_001)),
-        "limit of 1000 global",
+        "more than 1000 globals",
     );
-    refused("many tiny functions", &with(&"(func)".repeat(2_000)), "bytes per function");
+    refused("many tiny functions", &with(&"(func)".repeat(10_001)), "FUNCTIONS_MAX");
+    let parameters = format!("(func (param {}))", "i32 ".repeat(33));
+    refused("many parameters", &with(&parameters), "PARAMETERS_MAX");
+    refused("many data segments", &with(&"(data \"a\")".repeat(1_001)), "data segments");
     refused(
         "many results",
         &with(&format!("(type (func (result {})))", "i32 ".repeat(999))),
