@@ -9,6 +9,7 @@ pub mod outages;
 pub mod ports;
 pub mod record;
 pub mod reserved;
+pub mod rules;
 pub mod shadow_driver;
 pub mod shard;
 pub mod tree;

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use outpost_shadow::parse_topic;
 
 use crate::ports::{Action, Identity};
+use crate::rules::INGEST_TOPICS;
 
 const SYS: &str = "$SYS/";
 
@@ -75,6 +76,7 @@ pub(crate) fn is_job_notification(topic: &str) -> bool {
 pub(crate) fn may_match_notifications(filter: &str) -> bool {
     let last_level = filter.rsplit('/').next();
     filter.starts_with("$aws/")
+        && !filter.starts_with(INGEST_TOPICS)
         && below_jobs(filter).is_none()
         && matches!(last_level, Some("#" | "+" | "delta" | "documents"))
 }

@@ -68,6 +68,7 @@ mod queue;
 mod rename;
 mod retained;
 mod rollout;
+#[cfg(feature = "rules")]
 mod rule;
 mod run;
 mod service_user;

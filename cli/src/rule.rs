@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use outpost_api::features::rules::{
     DisableRule, DropAside, EnableRule, ExplainRule, ExplainRuleQuery, ListAside, ListRules,
     PutRule, PutRuleQuery, RemoveRule, ResumeRule, RetryAside, RollBackRule, RollBackRuleQuery,
-    RuleTest, ShowRule, TestRule, TraceRule,
+    ShowRule, TestRule, TraceRule,
 };
 use outpost_api::{Call, Route};
 use serde::de::DeserializeOwned;
@@ -198,7 +198,7 @@ impl Edit {
 
     fn put(&self, stored: Option<&Value>, version: u64) -> Result<(), Failure> {
         // The author's JSON goes to the node as it is, so that the node can reject an unknown field by its name.
-        let body = self.source.definition(stored)?.to_string();
+        let body = self.source.definition(Some(&self.rule.name), stored)?.to_string();
         let call = PutRule::call().query(&PutRuleQuery { version: Some(version) }).bytes(body);
         self.rule.ask(call, show::changed).map_err(|failure| self.source.locate(failure))
     }
@@ -208,11 +208,12 @@ impl Test {
     fn run(&self) -> Result<(), Failure> {
         let fetch = |name| self.node.api.call(ShowRule::call().at(name));
         let stored = self.rule.as_deref().map(fetch).transpose()?.and_then(|one| one.status.rule);
-        let test = RuleTest {
-            rule: Some(self.source.definition(stored.as_ref())?),
-            messages: source::messages(&input::stdin_text()?)?,
-        };
-        let call = TestRule::call().at(self.rule.as_deref().unwrap_or("(new)")).json(&test);
+        let rule = self.source.definition(self.rule.as_deref(), stored.as_ref())?;
+        // A `RuleTest`, whose messages stay text because their payloads may be large.
+        let text = input::stdin_text()?;
+        let body =
+            format!(r#"{{"rule":{rule},"messages":[{}]}}"#, source::messages(&text)?.join(","));
+        let call = TestRule::call().at(self.rule.as_deref().unwrap_or("(new)")).bytes(body);
         self.node.ask(call, show::verdicts).map_err(|failure| self.source.locate(failure))
     }
 }

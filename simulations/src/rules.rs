@@ -65,6 +65,7 @@ impl Rules {
             message_cpu_ms_max: 100,
             message_bytes_max: 1 << 20,
             aside_messages_max: 1,
+            backlog_wait_ms: 86_400_000,
             takeover_ms: 10_000,
             is_public: false,
         };

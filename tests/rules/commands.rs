@@ -20,7 +20,7 @@ async fn a_mistake_is_refused_with_its_place_and_the_running_version_stays() {
     let shadow = json!([{ "shadow": { "thing": "fan", "section": "desired" } }]);
     for (rule, words) in [
         (json!({ "sql": "SELECT t\nFROM 'a' WHERE nope(t)" }), "line 2, column 16"),
-        (json!({ "sql": "SELECT * FROM \"$events/message_dropped\"" }), "no such event"),
+        (json!({ "sql": "SELECT * FROM \"$events/sys/alarm_activated\"" }), "no such event"),
         (json!({ "sql": "SELECT t FROM '$timer/5'" }), "such as $timer/10s"),
         (
             json!({ "sql": "SELECT t FROM '$aws/things/+/shadow/update/documents'", "actions": shadow }),
@@ -88,7 +88,11 @@ async fn files_as_people_save_them_become_versions_that_roll_back() {
     let args = json!({ "topic": "out/${clientid}", "qos": 0, "retain": false, "payload": "${payload}", "mqtt_properties": {} });
     let emqx = json!({ "id": "hot", "enable": true, "sql": "SELECT * FROM \"plant/+\"", "actions": [{ "function": "republish", "args": args }] });
     std::fs::write(folder.path().join("emqx.json"), emqx.to_string()).unwrap();
+    let stack = "Resources:\n  Hot:\n    Type: AWS::IoT::TopicRule\n    Properties:\n      TopicRulePayload:\n        \
+        Sql: !Sub SELECT * FROM 'plant/+'\n        Actions:\n        - Republish: {Topic: out/stack, RoleArn: !GetAtt Role.Arn}\n";
+    std::fs::write(folder.path().join("stack.yaml"), stack).unwrap();
     for (line, expected) in [
+        ("set hot stack.yaml", ["out/stack", "raw"]),
         ("set hot emqx.json", ["out/listener", "raw"]),
         ("set hot --publish out/lamp --payload on", ["out/lamp", "on"]),
     ] {

@@ -1,10 +1,13 @@
 //! Rules on whole nodes.
 
+mod backlog;
 mod commands;
+mod events;
 mod failures;
 mod modules;
 mod nodes;
 mod once;
+mod pasted;
 mod state;
 mod triggers;
 

@@ -39,10 +39,10 @@ async fn connects_and_disconnects_arrive_in_order_and_cannot_be_forged() {
     let _replaced = Client::connect(node.mqtt(), Options::v5("pump")).await;
     Client::connect(node.mqtt(), Options::v4("pump")).await.disconnect().await;
     for (event, reason) in [
-        ("connected", "undefined"),
-        ("disconnected", "takenover"),
-        ("connected", "undefined"),
-        ("disconnected", "normal"),
+        ("connected", None),
+        ("disconnected", Some("takenover")),
+        ("connected", None),
+        ("disconnected", Some("normal")),
     ] {
         let expected =
             json!({ "event": format!("client.{event}"), "clientid": "pump", "reason": reason });

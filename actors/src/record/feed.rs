@@ -1,5 +1,7 @@
 //! The parts of session and delivery rows that only feeds have.
 
+use std::net::SocketAddr;
+
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
@@ -25,4 +27,8 @@ pub struct EntryRecord {
     pub lineage: ByteVec,
     #[n(4)]
     pub arrived_ms: Option<u64>,
+    #[n(5)]
+    pub source: Option<u64>,
+    #[n(6)]
+    pub remote: Option<SocketAddr>,
 }

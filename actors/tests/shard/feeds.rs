@@ -136,7 +136,12 @@ fn results_pass_a_full_queue_that_refuses_publishers() {
     assert!(!world.shard(0).refuses_topic("t", "reader"));
     for payload in ["a", "b", "c"] {
         let (now, message) = (world.now(), LocalPublish::new("t", payload));
-        world.shard_mut(0).publish_result(message, Bytes::from("rule"), now).unwrap();
+        let origin = outpost_actors::rules::ResultOrigin {
+            lineage: Bytes::from("rule"),
+            wall_ms: now.wall_ms,
+            source: None,
+        };
+        world.shard_mut(0).publish_result(message, origin, now).unwrap();
     }
     world.sync();
     assert!(world.shard(0).refuses_topic("t", "reader") && world.shard(0).feed_refuses(FEED, "t"));

@@ -1,8 +1,10 @@
 //! A rule from a file and flags, and messages from lines of JSON.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
+use outpost_rule_sql::pasted::{self, Wanted};
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use crate::failure::Failure;
@@ -10,7 +12,7 @@ use crate::input;
 
 #[derive(Debug, Args)]
 pub struct Source {
-    /// A file with the SQL, or with the whole rule as JSON
+    /// A file with the SQL, or with the whole rule: as JSON, as an export of AWS IoT or EMQX, or in a CloudFormation template
     #[arg(conflicts_with = "sql")]
     file: Option<PathBuf>,
     /// The SQL
@@ -50,17 +52,25 @@ pub struct Source {
 
 impl Source {
     /// A JSON file replaces the stored rule. SQL and flags replace their parts of it.
-    pub fn definition(&self, stored: Option<&Value>) -> Result<Value, Failure> {
+    /// `name` chooses the rule in a file with several.
+    pub fn definition(&self, name: Option<&str>, stored: Option<&Value>) -> Result<Value, Failure> {
         let mut rule = stored.filter(|rule| rule.is_object()).cloned().unwrap_or_else(|| json!({}));
         if self.file.is_some() || self.sql.is_some() {
             // The node reads it from the new text, or keeps it.
             rule["dialect"] = Value::Null;
         }
         match (&self.file, &self.sql) {
-            (Some(path), _) => match input::file_text(path)? {
-                text if text.trim_start().starts_with('{') => rule = whole_rule(path, &text)?,
-                sql => rule["sql"] = sql.into(),
-            },
+            (Some(path), _) => {
+                let text = input::file_text(path)?;
+                match pasted::read(&text, Wanted { name, has_actions: !self.actions().is_empty() })
+                {
+                    Some(read) => {
+                        rule = read
+                            .map_err(|why| Failure::usage(format!("{}: {why}", path.display())))?
+                    }
+                    None => rule["sql"] = text.into(),
+                }
+            }
             (None, Some(sql)) => rule["sql"] = sql.as_str().into(),
             (None, None) if rule["sql"].is_null() => {
                 return Err(Failure::usage("give the rule as FILE or with --sql"));
@@ -113,71 +123,14 @@ impl Source {
 }
 
 /// One message for each line that is not blank.
-pub fn messages(text: &str) -> Result<Vec<Value>, Failure> {
+pub fn messages<'t>(text: &'t str) -> Result<Vec<&'t str>, Failure> {
     let lines = text.lines().zip(1..).filter(|(line, _)| !line.trim().is_empty());
-    let message = |(line, number): (&str, u32)| {
-        serde_json::from_str(line).map_err(|why: serde_json::Error| {
+    let message = |(line, number): (&'t str, u32)| {
+        serde_json::from_str::<IgnoredAny>(line).map(|_| line).map_err(|why: serde_json::Error| {
             let example = r#"{"topic":"a/b","payload":{"t":21}}"#;
             let column = why.column();
             Failure::usage(format!("standard input, line {number}, column {column}: not JSON; each line is like {example}"))
         })
     };
     lines.map(message).collect()
-}
-
-fn whole_rule(path: &Path, text: &str) -> Result<Value, Failure> {
-    let mut rule: Value = serde_json::from_str(text)
-        .map_err(|why| Failure::usage(format!("{}: {why}", path.display())))?;
-    if rule.get("errorAction").is_some() {
-        let advice =
-            "remove errorAction; `outpost rule aside` has the messages on which a rule fails";
-        return Err(Failure::usage(format!("{}: {advice}", path.display())));
-    }
-    from_aws(&mut rule);
-    from_emqx(&mut rule);
-    Ok(rule)
-}
-
-/// Accepts the file of `aws iot create-topic-rule`. Roles have no meaning here.
-fn from_aws(rule: &mut Value) {
-    let Some(members) = rule.as_object_mut() else { return };
-    if members.remove("awsIotSqlVersion").is_some() {
-        members.entry("dialect").or_insert("aws".into());
-    }
-    members.retain(|name, value| name != "ruleDisabled" || *value != false);
-    let actions = members.get_mut("actions").and_then(Value::as_array_mut).into_iter().flatten();
-    for republish in actions.filter_map(|action| action.get_mut("republish")?.as_object_mut()) {
-        republish.remove("roleArn");
-    }
-}
-
-/// Accepts a rule of EMQX's API. Members that are not understood stay, so the node rejects them by name.
-fn from_emqx(rule: &mut Value) {
-    let Some(members) = rule.as_object_mut() else { return };
-    let is_noise = |name: &str, value: &Value| match name {
-        "id" | "name" | "metadata" | "created_at" | "last_modified_at" | "from" => true,
-        "enable" => *value == true,
-        _ => false,
-    };
-    members.retain(|name, value| !is_noise(name, value));
-    let is_republish =
-        |action: &&mut Value| action["function"] == "republish" && action["args"].is_object();
-    let mut is_emqx = false;
-    for action in members
-        .get_mut("actions")
-        .and_then(Value::as_array_mut)
-        .into_iter()
-        .flatten()
-        .filter(is_republish)
-    {
-        let mut args = action["args"].take();
-        let is_default = |value: &Value| [json!(""), json!({}), json!(false)].contains(value);
-        args.as_object_mut()
-            .into_iter()
-            .for_each(|args| args.retain(|_, value| !is_default(value)));
-        (*action, is_emqx) = (json!({ "publish": args }), true);
-    }
-    if is_emqx {
-        members.entry("dialect").or_insert("emqx".into());
-    }
 }

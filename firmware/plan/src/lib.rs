@@ -25,7 +25,7 @@ pub use action::{
     Action, ActionKey, AttributeMode, Contact, DeviceError, Pairs, Progress, Report, Status,
 };
 pub use coordinator::{
-    BadRow, Command, CommandError, Coordinator, Counters, Facts, Limits, PREFIX, Row,
+    BadRow, Command, CommandError, Coordinator, Counters, Facts, JobEvent, Limits, PREFIX, Row,
 };
 pub use device::{Attributes, VERSION_ATTRIBUTES};
 pub use phase::{Class, Phase, Tally};

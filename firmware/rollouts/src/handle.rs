@@ -1,7 +1,7 @@
 //! The handle, and the state that its clones share.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use outpost_images::Images;
@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use crate::changes::Inbox;
 use crate::facts::NodeFacts;
 use crate::figures::Refusals;
-use crate::{Host, MemoryHost};
+use crate::{EventListener, Host, MemoryHost};
 
 /// Wait for the disk before a request fails (`outpost_rollout_refused_total`). Shorter: reports fail on a slow card.
 const STORE_WAIT_MAX: Duration = Duration::from_secs(9);
@@ -34,6 +34,7 @@ pub(crate) struct Shared {
     /// The groups whose members are enrolled. `None` after a change of the devices.
     pub enrolled: Mutex<Option<BTreeSet<String>>>,
     pub inboxes: Mutex<Vec<Weak<Inbox>>>,
+    pub listener: OnceLock<EventListener>,
     pub refusals: Refusals,
 }
 
@@ -62,6 +63,7 @@ impl Rollouts {
             peer_keys: Mutex::default(),
             enrolled: Mutex::default(),
             inboxes: Mutex::default(),
+            listener: OnceLock::new(),
             refusals: Refusals::default(),
         });
         let weak = Arc::downgrade(&shared);

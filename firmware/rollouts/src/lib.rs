@@ -7,6 +7,7 @@
 
 mod changes;
 mod devices;
+mod events;
 mod facts;
 mod figures;
 mod handle;
@@ -16,5 +17,6 @@ mod shadow;
 mod upkeep;
 
 pub use changes::Changes;
+pub use events::EventListener;
 pub use handle::Rollouts;
 pub use host::{Answer, Host, MemoryHost};

@@ -177,11 +177,12 @@ impl Rollouts {
             let mut coordinator = self.0.coordinator.lock();
             let (devices, decisions) =
                 (coordinator.take_changed_devices(), coordinator.take_decisions());
-            (devices.len() + decisions.len() > 0)
-                .then(|| (devices, decisions, coordinator.change()))
+            let events = coordinator.take_events();
+            (devices.len() + decisions.len() + events.len() > 0)
+                .then(|| (devices, decisions, events, coordinator.change()))
         };
         loop {
-            let (devices, decisions, change) = self.next(changed).await;
+            let (devices, decisions, events, change) = self.next(changed).await;
             for decision in decisions {
                 let (name, sentence) = (&decision.plan.name, &decision.sentence);
                 if matches!(decision.state, State::Stopped | State::Canceled) {
@@ -196,6 +197,7 @@ impl Rollouts {
                 .await
                 .expect("the handle holds the sender");
             self.notify(&devices);
+            self.raise(events).await;
         }
     }
 

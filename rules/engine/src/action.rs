@@ -5,17 +5,17 @@ use std::sync::Arc;
 use outpost_actors::ports::Action as Access;
 use outpost_actors::reserved::refusal;
 use outpost_actors::shard::LocalPublish;
-use outpost_model::QoS;
 use outpost_model::topic::check_name;
-use outpost_rule_sql::{Dialect, Value};
+use outpost_rule_sql::{Plan, Value};
 use outpost_shadow::{RequestKind, ShadowKey, parse_topic};
 
+use crate::publish::PublishStep;
 use crate::template::{Source, Template};
-use crate::{Action, Publish, Section, ShadowUpdate};
+use crate::{Action, Section, ShadowUpdate};
 
 #[derive(Debug)]
 pub(crate) enum Step {
-    Publish { topic: Template, payload: Option<Template>, qos: QoS, retain: bool },
+    Publish(Box<PublishStep>),
     Shadow { thing: Template, name: Option<Template>, section: Section },
     Sink(Arc<str>),
 }
@@ -34,38 +34,52 @@ pub(crate) enum Target {
 }
 
 impl Step {
-    pub fn compile(action: &Action, dialect: Dialect) -> Result<Self, String> {
+    pub fn compile(action: &Action, plan: &Plan) -> Result<Self, String> {
         match action {
-            Action::Publish(publish) => Self::publish(publish, dialect),
-            Action::Shadow(update) => Self::shadow(update, dialect),
+            Action::Publish(publish) => {
+                let step = PublishStep::compile(publish, plan)?;
+                check_topic(&step.topic.outline())?;
+                Ok(Self::Publish(Box::new(step)))
+            }
+            Action::Shadow(update) => Self::shadow(update, plan),
             Action::Sink(name) => Ok(Self::Sink(name.as_str().into())),
+        }
+    }
+
+    /// Rejects an action that would fail for every message.
+    pub fn check(&self, plan: &Plan) -> Result<(), String> {
+        match self {
+            Self::Publish(step) => step.check(plan),
+            Self::Shadow { thing, name, .. } => {
+                [thing].into_iter().chain(name).try_for_each(|one| one.check_name(plan))
+            }
+            Self::Sink(_) => Ok(()),
         }
     }
 
     pub fn writes_shadows(&self) -> bool {
         match self {
-            Self::Publish { topic, .. } => is_shadow_update(&topic.outline()),
+            Self::Publish(step) => is_shadow_update(&step.topic.outline()),
             Self::Shadow { .. } => true,
             Self::Sink(_) => false,
         }
     }
 
+    pub fn may_publish(&self, topic: &str) -> bool {
+        matches!(self, Self::Publish(step) if step.topic.may_give(topic))
+            || topic.starts_with("$aws/things/") && self.writes_shadows()
+    }
+
     pub fn output(&self, from: &mut Source<'_>, bytes_max: usize) -> Result<Output, String> {
         let (target, message) = match self {
-            Self::Publish { topic, payload, qos, retain } => {
-                let topic = text(topic, from)?;
+            Self::Publish(step) => {
+                let topic = text(&step.topic, from)?;
                 check_topic(&topic)?;
-                let payload = match payload {
-                    Some(payload) => {
-                        payload.render(from, bytes_max).map_err(|why| why.to_string())?
-                    }
-                    None => from.result.to_vec(),
-                };
-                if is_shadow_update(&topic) {
-                    (Target::Shadow, LocalPublish::new(topic, payload))
+                let message = step.message(topic, from, bytes_max)?;
+                if is_shadow_update(&message.topic) {
+                    (Target::Shadow, LocalPublish::new(message.topic, message.payload))
                 } else {
-                    let message = LocalPublish::new(topic, payload);
-                    (Target::Subscribers, LocalPublish { qos: *qos, retain: *retain, ..message })
+                    (Target::Subscribers, message)
                 }
             }
             Self::Shadow { thing, name, section } => {
@@ -74,7 +88,7 @@ impl Step {
                 (Target::Shadow, LocalPublish::new(topic, update(*section, from.result)?))
             }
             Self::Sink(name) => {
-                let message = LocalPublish::new(from.event.topic, from.result.to_vec());
+                let message = LocalPublish::new(from.event.topic, from.result.clone());
                 (Target::Sink(Arc::clone(name)), message)
             }
         };
@@ -86,25 +100,16 @@ impl Step {
         Ok(Output { target, message })
     }
 
-    fn publish(publish: &Publish, dialect: Dialect) -> Result<Self, String> {
-        let topic = Template::topic(&publish.topic, dialect)?;
-        check_topic(&topic.outline())?;
-        let payload = publish.payload.as_ref().map(|text| Template::payload(text, dialect));
-        let qos = QoS::from_bits(publish.qos).filter(|qos| *qos < QoS::ExactlyOnce);
-        let qos = qos.ok_or("qos is 0 or 1")?;
-        Ok(Self::Publish { topic, payload: payload.transpose()?, qos, retain: publish.retain })
-    }
-
-    fn shadow(update: &ShadowUpdate, dialect: Dialect) -> Result<Self, String> {
-        let thing = Template::topic(&update.thing, dialect)?;
-        let name = update.name.as_ref().map(|name| Template::topic(name, dialect)).transpose()?;
+    fn shadow(update: &ShadowUpdate, plan: &Plan) -> Result<Self, String> {
+        let thing = Template::topic(&update.thing, plan)?;
+        let name = update.name.as_ref().map(|name| Template::topic(name, plan)).transpose()?;
         shadow_topic(&thing.outline(), name.as_ref().map(Template::outline).as_deref())?;
         Ok(Self::Shadow { thing, name, section: update.section })
     }
 }
 
 fn text(template: &Template, from: &mut Source<'_>) -> Result<String, String> {
-    let bytes = template.render(from, u16::MAX.into()).map_err(|why| why.to_string())?;
+    let bytes = template.render(from, u16::MAX.into())?;
     Ok(String::from_utf8(bytes).expect("a topic's template writes only text"))
 }
 

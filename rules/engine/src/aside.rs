@@ -55,7 +55,12 @@ impl Aside {
         count_max: usize,
         commit: &mut Commit,
     ) -> u64 {
-        let row = minicbor::to_vec(kept).expect("a vector takes all bytes");
+        let Sample { topic, payload, client_id, .. } = &kept.message;
+        // A vector that grows would take twice the size of a large payload.
+        let mut row = Vec::with_capacity(
+            payload.len() + topic.len() + client_id.len() + kept.cause.len() + 256,
+        );
+        minicbor::encode(kept, &mut row).expect("a vector takes all bytes");
         let mut dropped = 0;
         while (self.len() >= count_max || self.bytes + row.len() > RULE_ASIDE_BYTES_MAX)
             && let Some(&oldest) = self.sizes.keys().next()

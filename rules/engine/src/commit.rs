@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use outpost_actors::rules::ResultOrigin;
 use outpost_actors::shard::{FeedEntry, FeedError, FeedSpec, LocalPublish, Shard};
 use outpost_model::{NodeId, Now, QoS};
 
@@ -19,8 +20,8 @@ pub struct Commit {
     pub(crate) cleared: Vec<Vec<u8>>,
     pub(crate) rows: Vec<(Vec<u8>, Option<Vec<u8>>)>,
     pub(crate) cursors: Vec<(Arc<str>, u64)>,
-    /// Each with the feed of its rule and its lineage.
-    pub(crate) outputs: Vec<(Arc<str>, Bytes, Output)>,
+    /// Each with the feed of its rule.
+    pub(crate) outputs: Vec<(Arc<str>, ResultOrigin, Output)>,
     /// Messages that return from aside to a feed.
     pub(crate) retries: Vec<(Arc<str>, Sample)>,
     /// Entries for the node that runs their rule.
@@ -67,8 +68,8 @@ impl Commit {
         self.forwards.iter().for_each(|(feed, to, entry)| shard.forward_entry(feed, *to, entry));
         self.roles.into_iter().for_each(|roles| shard.announce_roles(roles));
         let mut receipt = Receipt::default();
-        for (rule, lineage, output) in self.outputs {
-            receipt.deliver(shard, rule, lineage, output, now);
+        for (rule, origin, output) in self.outputs {
+            receipt.deliver(shard, rule, origin, output, now);
         }
         Ok(receipt)
     }
@@ -79,7 +80,7 @@ impl Receipt {
         &mut self,
         shard: &mut Shard,
         rule: Arc<str>,
-        lineage: Bytes,
+        origin: ResultOrigin,
         output: Output,
         now: Now,
     ) {
@@ -91,10 +92,12 @@ impl Receipt {
         };
         let (is_queued, topic) = (message.qos > QoS::AtMostOnce, message.topic.to_string());
         let delivered = match &feed {
-            None => shard.publish_result(message, lineage, now),
+            None => shard.publish_result(message, origin, now),
             Some(feed) => {
-                let origin = |entry: &mut FeedEntry| entry.client_id = Some((&*rule).into());
-                let is_open = shard.append_result(feed, message, origin, now);
+                let mark = |entry: &mut FeedEntry| {
+                    (entry.client_id, entry.wall_ms) = (Some((&*rule).into()), origin.wall_ms);
+                };
+                let is_open = shard.append_result(feed, message, mark, now);
                 is_open.then_some(()).ok_or("its queue is not open")
             }
         };

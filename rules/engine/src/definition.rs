@@ -1,5 +1,7 @@
 //! A rule as its author writes it.
 
+use std::collections::BTreeMap;
+
 use outpost_rule_sql::{Dialect, Plan};
 use serde::{Deserialize, Serialize};
 
@@ -30,6 +32,9 @@ pub struct Definition {
     /// One of the nodes runs the rule for the messages of all nodes. Another one takes over when that node is lost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub once: bool,
+    /// The rule is disabled when this definition is put in force, as its export says. The flag is not part of the version.
+    #[serde(default, skip_serializing)]
+    pub disabled: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -51,9 +56,42 @@ pub struct Publish {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payload: Option<String>,
     #[serde(default = "at_least_once")]
-    pub qos: u8,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub retain: bool,
+    pub qos: Setting<u8>,
+    #[serde(default, skip_serializing_if = "is_off")]
+    pub retain: Setting<bool>,
+    /// A template for each property of MQTT 5. A property whose template has no value is left out.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub properties: BTreeMap<Property, String>,
+}
+
+/// A value, or a template such as `${qos}`. A template without a value gives 0 or false.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(
+    untagged,
+    expecting = "qos is 0, 1 or 2, and retain is true or false, or each is a template"
+)]
+pub enum Setting<T> {
+    Fixed(T),
+    Template(String),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Property {
+    ContentType,
+    ResponseTopic,
+    CorrelationData,
+    /// `1` or `UTF8_DATA` for a text.
+    PayloadFormat,
+    ExpiryS,
+    /// A JSON object. An array as the value repeats its key.
+    User,
+}
+
+impl<T: Default> Default for Setting<T> {
+    fn default() -> Self {
+        Self::Fixed(T::default())
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -121,6 +159,10 @@ pub fn check_name(name: &str) -> Result<(), String> {
     ))
 }
 
-fn at_least_once() -> u8 {
-    1
+fn at_least_once() -> Setting<u8> {
+    Setting::Fixed(1)
+}
+
+fn is_off(retain: &Setting<bool>) -> bool {
+    *retain == Setting::Fixed(false)
 }

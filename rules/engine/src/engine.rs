@@ -18,7 +18,8 @@ use crate::rows::{self, Stored};
 use crate::rule::{Counts, Round, Rule};
 use crate::strikes::Strikes;
 use crate::{
-    Commit, History, Input, KeptAside, RULE_FEEDS, Receipt, Request, SHADOW_FEED, Surroundings,
+    Commit, History, Input, KeptAside, Program, RULE_FEEDS, Receipt, Request, SHADOW_FEED,
+    Surroundings,
 };
 
 /// Rules with a turn in one round. Further rules follow in the next round.
@@ -35,6 +36,8 @@ pub struct Settings {
     pub aside_messages_max: usize,
     /// Time for which the nodes await the absent runner of a rule that runs once.
     pub takeover_ms: u64,
+    /// Time for which a window awaits the backlog of a node that is away.
+    pub backlog_wait_ms: u64,
     /// Other nodes can dial this one, so it is preferred as a runner.
     pub is_public: bool,
 }
@@ -50,6 +53,8 @@ pub struct Engine {
     digests: BTreeMap<Arc<str>, u64>,
     /// The next turn of each rule that has one, by the monotonic clock.
     wakes: BTreeSet<(u64, Arc<str>)>,
+    /// The rules that read the events of single messages.
+    observers: Vec<Arc<Program>>,
     modules: Runtime,
     tokens: Tokens,
     stored: Stored,
@@ -81,6 +86,7 @@ impl Engine {
             retired: Counts::default(),
             digests: BTreeMap::new(),
             wakes: BTreeSet::new(),
+            observers: Vec::new(),
             modules: Runtime::default(),
             tokens: Tokens::default(),
             stored: Stored::default(),
@@ -124,6 +130,8 @@ impl Engine {
             rule.remove(&mut self.commit);
         }
         rules.iter().for_each(|(name, row)| self.set_rule(name, row));
+        let programs = self.rules.values().filter_map(|rule| rule.program.clone().ok());
+        self.observers = programs.filter(|program| program.plan.reads_message_events()).collect();
         self.cluster.review();
     }
 
@@ -197,6 +205,7 @@ impl Engine {
             Wish {
                 feed: Arc::clone(feed),
                 count: rule.batch,
+                looks_after: rule.strikes.looks_after(now_ms),
                 congestion: rule.congestion.clone(),
                 follows: rule.follows(),
                 has_stranded: rule.placement.as_ref().is_some_and(|one| one.has_stranded),
@@ -208,13 +217,14 @@ impl Engine {
 
     pub fn run(&mut self, mut input: Input, surroundings: &mut dyn Surroundings) -> Commit {
         let (now, readings) = (input.now, std::mem::take(&mut input.readings));
-        self.cluster.observe(input.nodes.take());
+        self.cluster.observe(input.nodes.take(), now.wall_ms);
         let judge = Judge { settings: &self.settings, modules: &mut self.modules, surroundings };
         let mut round = Round {
             judge,
             tokens: &mut self.tokens,
             commit: &mut self.commit,
             cluster: &self.cluster,
+            observers: &self.observers,
             now,
         };
         for (feed, reading) in readings {
@@ -229,7 +239,7 @@ impl Engine {
     /// [`Engine::run`] for an input without turns. It is short, and needs no surroundings.
     pub fn run_without_turns(&mut self, input: Input) -> Commit {
         let Input { now, ready, nodes, .. } = input;
-        self.cluster.observe(nodes);
+        self.cluster.observe(nodes, now.wall_ms);
         // After the turns, whose entries were read for the earlier roles.
         let (rules, node) = (self.rules.values_mut(), (&self.settings, &self.catalog));
         let moved = self.cluster.place(rules, node, now.mono_ms, &mut self.commit);
@@ -237,7 +247,7 @@ impl Engine {
             let runs = |rule: &&mut Rule| rule.active(&self.settings, &self.catalog).is_some();
             let Some(rule) = self.rules.get_mut(&feed).filter(runs) else { continue };
             // A rule that is due keeps its place in the order.
-            let earliest_ms = rule.strikes.paused_until_ms(now.mono_ms).unwrap_or(now.mono_ms);
+            let earliest_ms = rule.strikes.reads_at_ms(now.mono_ms);
             let wake_ms = rule.wake_ms.map_or(earliest_ms, |wake_ms| wake_ms.min(earliest_ms));
             wake(&mut self.wakes, rule, Some(wake_ms));
         }

@@ -52,7 +52,7 @@ impl History {
     /// Puts a program in force, unless it is already.
     pub fn push(&mut self, program: &Program, changed_by: &str, changed_ms: u64, random: u64) {
         let before = self.definition().ok();
-        if before.as_ref() == Some(program.definition()) {
+        if before == Some(Definition { disabled: false, ..program.definition().clone() }) {
             return;
         }
         let before = before.and_then(|definition| Program::compile(definition).ok());

@@ -2,9 +2,10 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use bytes::Bytes;
 use outpost_actors::cell::panic_text;
 use outpost_rule_sql::limits::{RESULT_BYTES_MAX, RESULTS_MAX};
-use outpost_rule_sql::{Closed, EvalError, Event, Host, State, Verdict};
+use outpost_rule_sql::{Closed, EvalError, Event, Host, Sources, State, Verdict};
 use outpost_wasm::{CallError, Input, Runtime};
 
 use crate::action::Output;
@@ -37,10 +38,18 @@ pub(crate) struct Judge<'a> {
     pub surroundings: &'a mut dyn Surroundings,
 }
 
+/// A window that has closed.
+pub(crate) struct Window {
+    /// The topic and the publisher of its last message, with the end of the window as the time.
+    pub last: Sample,
+    pub sources: Sources,
+    pub is_early: bool,
+}
+
 #[derive(Debug)]
 pub(crate) struct Judgement {
     pub verdict: Result<Verdict, Fault>,
-    pub results: Vec<Vec<u8>>,
+    pub results: Vec<Bytes>,
     pub outputs: Vec<Output>,
     /// The first action that has failed. The others were carried out.
     pub action_error: Option<String>,
@@ -69,22 +78,22 @@ impl Judge<'_> {
         judgement
     }
 
-    /// Closes one window that is due. The sample has the topic and the publisher of its last message.
+    /// Closes one window that is due, and whose sources have reached its end.
     pub fn window(
         &mut self,
         program: &Program,
         state: &mut State,
-        wall_ms: u64,
-    ) -> Option<(Sample, Judgement)> {
+        time: (u64, &dyn Fn(Sources) -> u64),
+    ) -> Option<(Window, Judgement)> {
         state.next_deadline_ms()?;
         let (began_us, mut results) = (self.surroundings.cpu_us(), Vec::new());
         let mut host = self.host(&Event::default());
-        let Closed { topic, client_id, end_ms, verdict } =
-            program.plan.close_window(state, wall_ms, &mut host, &mut results)?;
-        let window = Sample { topic, client_id, wall_ms: end_ms, ..Sample::default() };
-        let mut judgement = host.conclude(program, &window.event(), verdict, results);
+        let Closed { topic, client_id, end_ms, sources, is_early, verdict } =
+            program.plan.close_reached(state, time, &mut host, &mut results)?;
+        let last = Sample { topic, client_id, wall_ms: end_ms, ..Sample::default() };
+        let mut judgement = host.conclude(program, &last.event(), verdict, results);
         judgement.cpu_us = self.surroundings.cpu_us().saturating_sub(began_us);
-        Some((window, judgement))
+        Some((Window { last, sources, is_early }, judgement))
     }
 
     /// The reasons why an event has no result. The state of modules stays as it is.
@@ -162,12 +171,13 @@ impl EventHost<'_> {
         program: &Program,
         event: &Event<'_>,
         verdict: Result<Verdict, EvalError>,
-        mut results: Vec<Vec<u8>>,
+        results: Vec<Vec<u8>>,
     ) -> Judgement {
+        let mut results: Vec<Bytes> = results.into_iter().map(Bytes::from).collect();
         let (mut outputs, mut action_error) = (Vec::new(), None);
         let verdict = match verdict {
             Ok(verdict) => {
-                results.append(&mut self.emitted);
+                results.extend(self.emitted.drain(..).map(Bytes::from));
                 action_error = self.act(program, event, &results, &mut outputs);
                 self.modules.commit();
                 Ok(if results.is_empty() { verdict } else { Verdict::Fired })
@@ -190,7 +200,7 @@ impl EventHost<'_> {
         &mut self,
         program: &Program,
         event: &Event<'_>,
-        results: &[Vec<u8>],
+        results: &[Bytes],
         outputs: &mut Vec<Output>,
     ) -> Option<String> {
         let (mut error, mut bytes, bytes_max) = (None, 0, self.settings.message_bytes_max);

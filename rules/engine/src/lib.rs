@@ -9,14 +9,17 @@
 
 mod action;
 mod aside;
+mod backlog;
 mod commit;
 mod definition;
 mod engine;
+mod events;
 mod history;
 mod judge;
 mod lineage;
 mod placement;
 mod program;
+mod publish;
 mod request;
 mod rows;
 mod rule;
@@ -29,7 +32,9 @@ mod trial;
 
 pub use aside::{KeptAside, kept_aside};
 pub use commit::{Commit, Receipt};
-pub use definition::{Action, Definition, Publish, Section, ShadowUpdate, check_name};
+pub use definition::{
+    Action, Definition, Property, Publish, Section, Setting, ShadowUpdate, check_name,
+};
 pub use engine::{Engine, Settings};
 pub use history::{History, Version};
 pub use judge::{ShadowsDown, Surroundings};

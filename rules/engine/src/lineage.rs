@@ -66,7 +66,8 @@ impl Tokens {
         let Some(members) = text.strip_suffix('}').filter(|text| text.contains(':')) else {
             return;
         };
-        update.payload = format!(r#"{members},"clientToken":"rule-{token:x}"}}"#).into();
+        update.payload =
+            [members, &format!(r#","clientToken":"rule-{token:x}"}}"#)].concat().into();
         self.by_token.insert(token, Issued { lineage: lineage.clone(), answer: None });
         self.order.push_back(token);
         if self.order.len() > TOKENS_KEPT {

@@ -9,8 +9,9 @@ use outpost_rule_sql::once::{Announcement, Choice, Role, Traits, View};
 use outpost_wasm::Catalog;
 use tracing::info;
 
+use crate::backlog::Link;
 use crate::rule::{Condition, Rule};
-use crate::{Commit, Program, Settings, lineage};
+use crate::{Commit, Program, RULE_FEEDS, Settings, lineage};
 
 /// Interval at which the waits of the choice, and the start of a drain, are noticed.
 const LOOK_EVERY_MS: u64 = 250;
@@ -22,6 +23,10 @@ pub(crate) struct Cluster {
     /// Without the nodes of earlier releases, which take no part in the choice.
     peers: BTreeMap<NodeId, Option<Announcement>>,
     started_ms: Option<u64>,
+    /// By the number of each peer. Empty while no rule needs the view.
+    pub links: BTreeMap<u64, Link>,
+    /// The first look at the peers, by the wall clock.
+    pub first_look_ms: Option<u64>,
     /// The time at which the roles are chosen again, by the monotonic clock.
     pub due_ms: Option<u64>,
     /// A rule runs once or names nodes, so each round needs the view.
@@ -57,7 +62,10 @@ impl Cluster {
         (self.due_ms, self.is_needed) = (Some(0), true);
     }
 
-    pub fn observe(&mut self, view: Option<NodesView>) {
+    pub fn observe(&mut self, view: Option<NodesView>, wall_ms: u64) {
+        if let Some(view) = &view {
+            self.observe_links(view, wall_ms);
+        }
         let Some(view) = view.filter(|view| self.view.as_ref() != Some(view)) else { return };
         let peers = view.peers.iter().filter(|(_, peer)| !peer.is_old);
         self.peers = peers
@@ -105,6 +113,9 @@ impl Cluster {
             let part = rule.placement.as_ref().map(|placement| placement.choice.part());
             announcement.parts.extend(part.map(|part| (rule.number(), part)));
         }
+        if !self.is_needed {
+            self.links.clear();
+        }
         self.due_ms = (!announcement.parts.is_empty()).then_some(now_ms + LOOK_EVERY_MS);
         let roles = announcement.to_bytes();
         if roles != nodes.roles {
@@ -144,6 +155,24 @@ impl Cluster {
         let serves_all = definition.cluster || !program.timers.is_empty();
         (serves_all && absent.len() == definition.nodes.len())
             .then(|| format!("its node {} is not reachable; {remedy}", absent.join(", ")))
+    }
+
+    pub fn name(&self, node: u64) -> &str {
+        self.peer(NodeId(node)).map_or("", |peer| &peer.name)
+    }
+
+    fn observe_links(&mut self, view: &NodesView, wall_ms: u64) {
+        // A clock that was set back takes these times with it.
+        self.first_look_ms =
+            Some(self.first_look_ms.map_or(wall_ms, |first_ms| first_ms.min(wall_ms)));
+        self.links.retain(|node, _| view.peers.contains_key(&NodeId(*node)));
+        for (node, peer) in &view.peers {
+            let is_up = peer.is_linked;
+            let link = self.links.entry(node.0).or_insert(Link { is_up, since_ms: wall_ms });
+            if link.is_up != is_up || link.since_ms > wall_ms {
+                *link = Link { is_up, since_ms: wall_ms };
+            }
+        }
     }
 
     fn peer(&self, id: NodeId) -> Option<&NodeView> {
@@ -227,7 +256,7 @@ impl Rule {
         let is_runner = matches!(role, Role::Runs { .. }) || role == Role::Awaits(nodes.me.0);
         let cluster = is_runner && nodes.peers.values().any(|peer| peer.is_old);
         if placement.reads_old_nodes.replace(cluster) != Some(cluster) {
-            let spec = FeedSpec { cluster, ..program.feed() };
+            let spec = FeedSpec { cluster, ..program.feed(&self.feed[RULE_FEEDS.len()..]) };
             commit.feeds.push((Arc::clone(&self.feed), Some(spec)));
         }
     }

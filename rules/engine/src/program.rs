@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use outpost_actors::shard::{EVENT_TOPICS, FeedSpec, is_event_topic, is_of_each_node};
+use outpost_actors::rules::INGEST_TOPICS;
+use outpost_actors::shard::{FeedSpec, is_event_topic, is_of_each_node};
 use outpost_model::TopicFilter;
-use outpost_rule_sql::Plan;
+use outpost_rule_sql::{Dialect, Plan};
 use outpost_wasm::Catalog;
 
 use crate::action::Step;
 use crate::rule::Condition;
-use crate::{Definition, Settings};
+use crate::{Definition, Settings, events};
 
 /// Actions of a rule. A rule with more is refused at load.
 pub const RULE_ACTIONS_MAX: usize = 10;
@@ -39,7 +40,7 @@ impl Program {
         let plan = plan.map_err(|why| why.to_string())?;
         definition.dialect = Some(plan.dialect());
         let step = |(action, number)| {
-            Step::compile(action, plan.dialect()).map_err(|why| format!("action {number}: {why}"))
+            Step::compile(action, &plan).map_err(|why| format!("action {number}: {why}"))
         };
         let steps: Box<[Step]> =
             definition.actions.iter().zip(1..).map(step).collect::<Result<_, _>>()?;
@@ -51,6 +52,25 @@ impl Program {
             timers.extend(period_ms.map(|period_ms| (filter.as_str().into(), period_ms)));
         }
         Ok(Self { definition, plan, steps, timers: timers.into() })
+    }
+
+    /// Like [`Program::compile`], and also rejects a rule with a part that can never work. A stored rule is only compiled,
+    /// so it goes on as it has before an upgrade.
+    pub fn load(definition: Definition) -> Result<Self, String> {
+        let program = Self::compile(definition)?;
+        let Self { plan, steps, .. } = &program;
+        for (index, filter) in
+            plan.filters().iter().enumerate().filter(|_| plan.dialect() == Dialect::Emqx)
+        {
+            events::check_hook(filter.as_str())
+                .map_err(|why| plan.filter_error(index, why).to_string())?;
+        }
+        let check_column = |name: &str| events::check_column(plan.filters(), name);
+        plan.check_event_columns(check_column).map_err(|why| why.to_string())?;
+        for (step, number) in steps.iter().zip(1..) {
+            step.check(plan).map_err(|why| format!("action {number}: {why}"))?;
+        }
+        Ok(program)
     }
 
     pub fn definition(&self) -> &Definition {
@@ -117,17 +137,42 @@ impl Program {
     }
 
     pub(crate) fn filters(&self) -> String {
-        self.plan.filters().iter().map(TopicFilter::as_str).collect::<Vec<_>>().join(", ")
+        match self.plan.filters() {
+            [] => format!("{INGEST_TOPICS}NAME/#"),
+            filters => filters.iter().map(TopicFilter::as_str).collect::<Vec<_>>().join(", "),
+        }
     }
 
     pub(crate) fn mismatch(&self, topic: &str) -> String {
         format!("the topic {topic:?} does not match {}", self.filters())
     }
 
-    pub(crate) fn feed(&self) -> FeedSpec {
+    /// The topic of a message as the rule sees it. `None`: the message is not for the rule.
+    pub(crate) fn topic_for<'t>(&self, topic: &'t str) -> Option<&'t str> {
+        match ingested(topic).filter(|_| self.plan.dialect() == Dialect::Aws) {
+            Some(inner) if self.takes_ingest() || self.plan.matches(topic) => Some(inner),
+            _ => self.plan.matches(topic).then_some(topic),
+        }
+    }
+
+    pub(crate) fn feed(&self, name: &str) -> FeedSpec {
         let filters = self.plan.filters().iter().filter(|one| !one.as_str().starts_with(TIMERS));
-        let cluster = self.definition.cluster;
-        FeedSpec { filters: filters.cloned().collect(), cluster, stores_qos0: false }
+        let ingest = TopicFilter::new(format!("{INGEST_TOPICS}{name}/#")).ok();
+        let filters = filters.cloned().chain(ingest.filter(|_| self.takes_ingest())).collect();
+        FeedSpec { filters, cluster: self.definition.cluster, stores_qos0: false }
+    }
+
+    /// Whether an action may publish on this topic, also through a shadow.
+    pub(crate) fn may_publish(&self, topic: &str) -> bool {
+        self.steps.iter().any(|step| step.may_publish(topic))
+    }
+
+    /// AWS's Basic Ingest. A client must not stand in for an event, a timer or a shadow.
+    fn takes_ingest(&self) -> bool {
+        let is_of_clients = |filter: &TopicFilter| {
+            !filter.as_str().starts_with('$') || filter.as_str().starts_with(INGEST_TOPICS)
+        };
+        self.plan.dialect() == Dialect::Aws && self.plan.filters().iter().all(is_of_clients)
     }
 }
 
@@ -154,12 +199,7 @@ fn check_trigger(filter: &TopicFilter, writes_shadows: bool) -> Result<Option<u6
         let why = "a timer has a period from 100ms to 31d, such as $timer/10s";
         return Ok(Some(period_ms(period).ok_or(why)?));
     }
-    if is_event_topic(text) && !EVENT_TOPICS.iter().any(|topic| reads_event(filter, topic)) {
-        return Err(format!(
-            "no such event; there are {}",
-            EVENT_TOPICS.join(", ").replace("/,", "/+,")
-        ) + "+");
-    }
+    events::check_filter(text)?;
     // Each node publishes these for the writes of the others, so the rule would start itself for ever.
     let last = text.rsplit('/').next();
     if writes_shadows
@@ -172,9 +212,10 @@ fn check_trigger(filter: &TopicFilter, writes_shadows: bool) -> Result<Option<u6
     Ok(None)
 }
 
-fn reads_event(filter: &TopicFilter, topic: &str) -> bool {
-    let client = filter.as_str().rsplit('/').next().filter(|_| topic.ends_with('/'));
-    filter.matches(&[topic, client.unwrap_or_default()].concat())
+/// The topic behind `$aws/rules/NAME/`. The prefix stays where the rest is empty, or would pass for a topic of the node.
+fn ingested(topic: &str) -> Option<&str> {
+    let rest = topic.strip_prefix(INGEST_TOPICS)?.split_once('/').map(|(_, rest)| rest);
+    Some(rest.filter(|rest| !rest.is_empty() && !rest.starts_with('$')).unwrap_or(topic))
 }
 
 fn period_ms(text: &str) -> Option<u64> {
@@ -182,4 +223,33 @@ fn period_ms(text: &str) -> Option<u64> {
     let units = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
     let (_, unit_ms) = units.into_iter().find(|(name, _)| *name == unit)?;
     count.parse::<u64>().ok()?.checked_mul(unit_ms).filter(|ms| PERIODS_MS.contains(ms))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_stored_rule_still_compiles_when_a_new_one_would_be_refused() {
+        for (sql, topic) in [
+            ("SELECT sockname FROM '$events/client_connected'", "out"),
+            ("SELECT * FROM 'a'", "out/${serial}"),
+        ] {
+            let rule = json!({ "sql": sql, "dialect": "emqx", "actions": [{ "publish": { "topic": topic } }] });
+            let definition: Definition = serde_json::from_value(rule).unwrap();
+            assert!(
+                Program::compile(definition.clone()).is_ok() && Program::load(definition).is_err(),
+                "{sql}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_action_without_new_settings_is_stored_as_earlier_releases_read_it() {
+        let action = json!({ "publish": { "topic": "out", "qos": 0, "retain": true } });
+        let rule = json!({ "sql": "SELECT t FROM 'a'", "dialect": "aws", "actions": [action] });
+        assert_eq!(json!(serde_json::from_value::<Definition>(rule.clone()).unwrap()), rule);
+    }
 }

@@ -27,6 +27,8 @@ pub struct Request {
 pub(crate) struct Wish {
     pub feed: Arc<str>,
     pub count: usize,
+    /// The rule is quarantined, and only looks at the entries behind this one.
+    pub looks_after: Option<u64>,
     /// The rule reads on when this receiver has room.
     pub congestion: Option<Congestion>,
     /// The rule reads on when the outbox for this node has room.
@@ -61,6 +63,8 @@ pub(crate) enum Reading {
         entries: Vec<FeedEntry>,
         is_all: bool,
     },
+    /// Entries that a quarantined rule looks at.
+    Waiting(Vec<FeedEntry>),
     /// Entries from the outbox for this absent peer.
     Stranded {
         peer: NodeId,
@@ -79,7 +83,10 @@ impl Request {
                 break;
             }
             let reading = wish.read(shard);
-            if let Reading::Entries { entries, .. } | Reading::Stranded { entries, .. } = &reading {
+            if let Reading::Entries { entries, .. }
+            | Reading::Stranded { entries, .. }
+            | Reading::Waiting(entries) = &reading
+            {
                 count += entries.len();
             }
             input.readings.push((wish.feed, reading));
@@ -103,6 +110,10 @@ impl Wish {
         }
         if self.follows.is_some_and(|runner| !shard.may_forward(runner)) {
             return Reading::Congested;
+        }
+        if let Some(after) = self.looks_after {
+            let entries = shard.read_feed(&self.feed, after, ROUND_ENTRIES, READ_BYTES);
+            return entries.map_or_else(Reading::Unreadable, Reading::Waiting);
         }
         if self.has_stranded {
             match shard.stranded_entries(&self.feed, self.count.min(STRANDED_ENTRIES)) {

@@ -4,10 +4,22 @@ use std::fmt::Write as _;
 
 use minicbor::{Decode, Encode};
 use outpost_api::features::rules::{RuleMessage, RulePayload};
-use outpost_rule_sql::Event;
-use serde_json::Value;
+use outpost_rule_sql::{Event, Value as Raw};
+use serde_json::{Value, json};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+
+const MEMBERS: [&str; 9] = [
+    "topic",
+    "payload_hex",
+    "payloadlen",
+    "clientid",
+    "username",
+    "qos",
+    "retain",
+    "timestamp",
+    "tst",
+];
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Sample {
@@ -28,21 +40,49 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// Reads the form of [`Sample::shown`], and that of `mosquitto_sub -F %j` and `%J`. `wall_ms` stands in for a missing time.
-    pub fn from_json(json: &Value, wall_ms: u64) -> Result<Self, String> {
+    /// `line` is valid JSON. Reads the form of [`Sample::shown`], and that of `mosquitto_sub -F %j` and `%J`. `wall_ms` stands in for a missing time.
+    pub fn from_json(line: &str, wall_ms: u64) -> Result<Self, String> {
+        let (line, mut json, mut content) = (Raw::Json(line.trim().into()), json!({}), Raw::Null);
+        // Only single values go into the tree, as the payload may be large.
+        for (name, value) in line.members().into_iter().flatten() {
+            match value {
+                _ if name == "payload" => content = value,
+                _ if !MEMBERS.contains(&&*name) => {}
+                Raw::Json(_) => json[&*name] = json!([]),
+                _ => json[&*name] = serde_json::from_str(&value.to_json()).unwrap_or_default(),
+            }
+        }
         let topic = json["topic"]
             .as_str()
             .ok_or(r#"a message needs a topic, as in {"topic":"a/b","payload":{"t":21}}"#)?;
         outpost_model::topic::check_name(topic).map_err(|why| format!("the topic {why}"))?;
         Ok(Self {
             topic: topic.to_owned(),
-            payload: payload(json)?,
+            payload: payload(&json, &content)?,
             client_id: json["clientid"].as_str().unwrap_or_default().to_owned(),
             username: json["username"].as_str().map(str::to_owned),
             qos: json["qos"].as_u64().map_or(1, |qos| qos.min(2) as u8),
             retain: json["retain"] == true || json["retain"] == 1,
-            wall_ms: time_ms(json)?.unwrap_or(wall_ms),
+            wall_ms: time_ms(&json)?.unwrap_or(wall_ms),
         })
+    }
+
+    /// The `messages` in the body of a test, which is valid JSON. A message without a time has that of the one before it.
+    pub fn all_of(body: &str, mut wall_ms: u64) -> Result<Vec<Self>, String> {
+        let body = Raw::Json(body.trim().into());
+        let messages = body.members().into_iter().flatten().find(|(name, _)| name == "messages");
+        let sample = |(line, number): (Raw<'_>, u64)| {
+            let line = if let Raw::Json(line) = &line { &**line } else { "" };
+            let sample = Self::from_json(line, wall_ms).inspect(|sample| wall_ms = sample.wall_ms);
+            sample.map_err(|why| format!("message {number}: {why}"))
+        };
+        messages
+            .iter()
+            .filter_map(|(_, all)| all.elements())
+            .flatten()
+            .zip(1..)
+            .map(sample)
+            .collect()
     }
 
     /// The message as the API shows it.
@@ -107,20 +147,20 @@ pub(crate) fn beginning(bytes: &[u8], count: usize) -> Vec<u8> {
     }
 }
 
-fn payload(json: &Value) -> Result<Vec<u8>, String> {
+fn payload(json: &Value, content: &Raw<'_>) -> Result<Vec<u8>, String> {
     if let Some(hex) = json["payload_hex"].as_str() {
         let byte = |at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
         let bytes: Option<_> = (0..hex.len()).step_by(2).map(byte).collect();
         return bytes
             .ok_or_else(|| "payload_hex has two hexadecimal digits for each byte".to_owned());
     }
-    Ok(match &json["payload"] {
-        Value::Null => Vec::new(),
-        Value::String(text) => text.clone().into_bytes(),
-        Value::Array(bytes) if json["payloadlen"] == bytes.len() => {
-            bytes.iter().map(|byte| byte.as_u64().unwrap_or(0) as u8).collect()
+    Ok(match (content, content.elements()) {
+        (Raw::Null, _) => Vec::new(),
+        (Raw::Text(text), _) => text.as_bytes().to_vec(),
+        (_, Some(bytes)) if json["payloadlen"] == content.elements().map_or(0, Iterator::count) => {
+            bytes.map(|byte| byte.to_f64().unwrap_or(0.0) as u8).collect()
         }
-        other => other.to_string().into_bytes(),
+        (other, _) => other.to_json().into_bytes(),
     })
 }
 
@@ -148,7 +188,6 @@ fn parse_time_ms(text: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use serde_json::json;
 
     use super::*;
 
@@ -160,7 +199,7 @@ mod tests {
             "1970-01-01T01:00:01.500000Z+0100",
         ] {
             let line = json!({ "tst": tst, "topic": "t", "retain": 1, "payloadlen": 2, "payload": [255, 0] });
-            let sample = Sample::from_json(&line, 0).unwrap();
+            let sample = Sample::from_json(&line.to_string(), 0).unwrap();
             assert_eq!(
                 (sample.wall_ms, sample.retain, sample.payload),
                 (1_500, true, vec![255, 0])
@@ -172,14 +211,14 @@ mod tests {
         #[test]
         fn a_message_survives_its_json(payload: Vec<u8>, client_id: String, username: Option<String>) {
             let sample = Sample { topic: "a/b".into(), payload, client_id, username, wall_ms: 7, ..Sample::default() };
-            prop_assert_eq!(Sample::from_json(&json!(sample.shown()), 0), Ok(sample));
+            prop_assert_eq!(Sample::from_json(&json!(sample.shown()).to_string(), 0), Ok(sample));
         }
 
         #[test]
         fn other_times_and_bytes_are_rejected(text in "\\PC{0,9}[g-y]\\PC{0,9}") {
             for member in ["timestamp", "payload_hex"] {
                 let line = json!({ "topic": "t", member: text });
-                prop_assert!(Sample::from_json(&line, 0).is_err());
+                prop_assert!(Sample::from_json(&line.to_string(), 0).is_err());
             }
         }
     }

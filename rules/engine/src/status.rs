@@ -6,6 +6,7 @@ use std::sync::Arc;
 use outpost_actors::shard::FeedView;
 use outpost_api::features::rules::{RuleEvaluation, RuleExplanation, RuleStatus};
 use outpost_model::{Meter, Observe};
+use outpost_rule_sql::Event;
 use outpost_wasm::Runtime;
 use serde_json::json;
 
@@ -16,7 +17,7 @@ use crate::{Engine, Program, Sample, Surroundings};
 
 const VERDICTS: [&str; 6] = ["fired", "filtered", "collected", "not_json", "empty", "failed"];
 
-const INCIDENTS: [&str; 8] = [
+const INCIDENTS: [&str; 9] = [
     "forwarded",
     "takeovers",
     "own_results",
@@ -25,6 +26,7 @@ const INCIDENTS: [&str; 8] = [
     "aside_dropped",
     "state_evicted",
     "state_damaged",
+    "windows_incomplete",
 ];
 
 /// The sums over all rules.
@@ -162,14 +164,14 @@ impl Engine {
         message: &Sample,
         surroundings: &mut dyn Surroundings,
     ) -> Vec<String> {
-        if !program.plan.matches(&message.topic) {
+        let Some(topic) = program.topic_for(&message.topic) else {
             return vec![program.mismatch(&message.topic)];
-        }
+        };
         // Instances of their own, so that the running modules stay as they are.
         let mut modules = Runtime::default();
         modules.install(&self.catalog);
         let mut judge = Judge { settings: &self.settings, modules: &mut modules, surroundings };
-        let reasons = judge.explain(program, &rule.state, &message.event());
+        let reasons = judge.explain(program, &rule.state, &Event { topic, ..message.event() });
         if reasons.is_empty() {
             vec!["the rule accepts this message now".to_owned()]
         } else {

@@ -1,8 +1,14 @@
 //! Texts with `${expression}`, for topics, names and payloads. A value never changes the structure around it.
 
-use outpost_rule_sql::{Dialect, EvalError, Event, Expression, Host, Value};
+use bytes::Bytes;
+use outpost_actors::rules::INGEST_TOPICS;
+use outpost_model::TopicFilter;
+use outpost_rule_sql::{Event, Expression, Host, Plan, Slashes, Value};
+
+use crate::events::check_column;
 
 const NO_VALUE: &str = "has no value";
+const TOO_LARGE: &str = "is too large for the message";
 
 #[derive(Debug)]
 pub(crate) struct Template(Vec<Part>);
@@ -16,7 +22,7 @@ enum Part {
 /// The surroundings of a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Place {
-    Topic,
+    Topic(Slashes),
     Text,
     JsonValue,
     JsonString,
@@ -25,20 +31,24 @@ enum Place {
 /// The event and the result that a template reads.
 pub(crate) struct Source<'a> {
     pub event: &'a Event<'a>,
-    pub result: &'a [u8],
+    pub result: &'a Bytes,
     pub host: &'a mut dyn Host,
 }
 
 impl Template {
-    pub fn topic(text: &str, dialect: Dialect) -> Result<Self, String> {
+    pub fn topic(text: &str, plan: &Plan) -> Result<Self, String> {
         // AWS doubles the dollar sign of a reserved topic.
         let text = text.strip_prefix('$').filter(|rest| rest.starts_with("$a")).unwrap_or(text);
-        Self::compile(text, dialect, Place::Topic)
+        Self::compile(text, plan, Place::Topic(Slashes::Mixed))
     }
 
-    pub fn payload(text: &str, dialect: Dialect) -> Result<Self, String> {
+    pub fn payload(text: &str, plan: &Plan) -> Result<Self, String> {
         let is_json = text.trim_start().starts_with(['{', '[']);
-        Self::compile(text, dialect, if is_json { Place::JsonValue } else { Place::Text })
+        Self::compile(text, plan, if is_json { Place::JsonValue } else { Place::Text })
+    }
+
+    pub fn text(text: &str, plan: &Plan) -> Result<Self, String> {
+        Self::compile(text, plan, Place::Text)
     }
 
     /// The text with `x` for each value, for checks of its form.
@@ -46,32 +56,127 @@ impl Template {
         self.0.iter().map(|part| if let Part::Text(text) = part { text } else { "x" }).collect()
     }
 
-    /// Stops after the part that exceeds `bytes_max`.
-    pub fn render(&self, from: &mut Source<'_>, bytes_max: usize) -> Result<Vec<u8>, EvalError> {
+    /// Whether some values would give this text.
+    pub fn may_give(&self, mut text: &str) -> bool {
+        let mut is_open = false;
+        for (index, part) in self.0.iter().enumerate() {
+            let Part::Text(fixed) = part else {
+                is_open = true;
+                continue;
+            };
+            let rest = match (std::mem::take(&mut is_open), index + 1 == self.0.len()) {
+                (false, _) => text.strip_prefix(&**fixed),
+                (true, true) => text.ends_with(&**fixed).then_some(""),
+                (true, false) => text.split_once(&**fixed).map(|(_, rest)| rest),
+            };
+            let Some(rest) = rest else { return false };
+            text = rest;
+        }
+        is_open || text.is_empty()
+    }
+
+    /// Rejects a value that would fail for every message.
+    pub fn check(&self, plan: &Plan) -> Result<(), String> {
+        let is_column = |name: &str| check_column(plan.filters(), name).is_ok();
+        for (index, part) in self.0.iter().enumerate() {
+            let Part::Value { source, expression, place } = part else { continue };
+            let is_needed = matches!(place, Place::Topic(_) | Place::Text);
+            if let Some(why) = expression.absence(plan, &is_column).filter(|_| is_needed) {
+                return Err(format!("${{{source}}} never has a value: {why}"));
+            }
+            let why = match (place, expression.topic_part(plan)) {
+                (Place::Topic(Slashes::Mixed), _) => {
+                    "mixes slashes with values of a device; write each slash outside of ${…}, as in out/${topic()}/${id}"
+                }
+                (Place::Topic(_), Some(None | Some(1)))
+                    if index == 0 && every_filter(plan, |filter| filter.starts_with('$')) =>
+                {
+                    "begins with `$` for every message; begin the topic with a fixed text"
+                }
+                (_, Some(Some(level)))
+                    if is_needed && every_filter(plan, |filter| is_shorter(filter, level)) =>
+                {
+                    "never has a value: the topics after FROM have fewer levels"
+                }
+                _ => continue,
+            };
+            return Err(format!("${{{source}}} {why}"));
+        }
+        Ok(())
+    }
+
+    /// Like [`Template::check`], for the name of a thing or a shadow, which has one level.
+    pub fn check_name(&self, plan: &Plan) -> Result<(), String> {
+        for part in &self.0 {
+            if let Part::Value { source, expression, .. } = part
+                && expression.topic_part(plan) == Some(None)
+                && every_filter(plan, |filter| filter.trim_end_matches("/#").contains('/'))
+            {
+                return Err(format!(
+                    "${{{source}}} has a slash, and a name has none; take one level, as in ${{topic(2)}}"
+                ));
+            }
+        }
+        self.check(plan)
+    }
+
+    pub fn render(&self, from: &mut Source<'_>, bytes_max: usize) -> Result<Vec<u8>, String> {
+        self.fill(from, bytes_max, false).map(Option::unwrap_or_default)
+    }
+
+    /// `None`: a value is missing.
+    pub fn render_if_present(
+        &self,
+        from: &mut Source<'_>,
+        bytes_max: usize,
+    ) -> Result<Option<Vec<u8>>, String> {
+        self.fill(from, bytes_max, true)
+    }
+
+    fn fill(
+        &self,
+        from: &mut Source<'_>,
+        bytes_max: usize,
+        is_optional: bool,
+    ) -> Result<Option<Vec<u8>>, String> {
         let mut out = Vec::new();
+        let Source { event, result, host } = from;
         for part in &self.0 {
             match part {
-                _ if out.len() > bytes_max => break,
-                Part::Text(text) => out.extend_from_slice(text.as_bytes()),
+                Part::Text(text) => append(&mut out, text.as_bytes()),
                 Part::Value { source, expression, place } => {
-                    let value = expression.evaluate(from.event, from.result, from.host)?;
-                    place
-                        .write(&value, from.event.topic, &mut out)
-                        .map_err(|why| EvalError::Payload(complaint(source, why)))?;
+                    let written =
+                        expression.with_value(event, result, &mut **host, |value| match value {
+                            Value::Null if is_optional && *place == Place::Text => Err(NO_VALUE),
+                            _ if out.len().saturating_add(place.bytes(value)) > bytes_max => {
+                                Err(TOO_LARGE)
+                            }
+                            _ => place.write(value, event.topic, &mut out),
+                        });
+                    match written.map_err(|why| why.to_string())? {
+                        Err(NO_VALUE) if is_optional => return Ok(None),
+                        written => written.map_err(|why| complaint(source, why, bytes_max))?,
+                    }
                 }
             }
         }
-        Ok(out)
+        if is_optional && out.len() > bytes_max {
+            return Err(format!("a property exceeds {bytes_max} bytes"));
+        }
+        Ok(Some(out))
     }
 
-    fn compile(mut text: &str, dialect: Dialect, mut place: Place) -> Result<Self, String> {
+    fn compile(mut text: &str, plan: &Plan, mut place: Place) -> Result<Self, String> {
         let mut parts = Vec::new();
         while let Some((before, rest)) = text.split_once("${") {
             let end = closing_brace(rest).ok_or("`${` has no closing `}`")?;
             let source = &rest[..end];
-            let expression = Expression::compile(source, dialect)
+            let expression = Expression::of_rule(source, plan)
                 .map_err(|why| format!("in ${{{source}}}: {}", why.message))?;
-            place = place.after(before);
+            place = match place {
+                Place::Topic(_) => Place::Topic(expression.slashes(plan)),
+                other => other.after(before),
+            };
             parts.extend((!before.is_empty()).then(|| Part::Text(before.into())));
             parts.push(Part::Value { source: source.into(), expression, place });
             text = &rest[end + 1..];
@@ -96,36 +201,78 @@ impl Place {
         self
     }
 
+    /// About the bytes that a value takes here.
+    fn bytes(self, value: &Value<'_>) -> usize {
+        match (self, value) {
+            (Self::Topic(_) | Self::Text, _) => value.size_bytes(),
+            (Self::JsonValue, Value::Text(text)) if Value::parse(text.as_bytes()).is_some() => {
+                text.len()
+            }
+            (Self::JsonString, Value::Json(text)) => Value::from(&**text).json_bytes(),
+            _ => value.json_bytes(),
+        }
+    }
+
     fn write(self, value: &Value<'_>, topic: &str, out: &mut Vec<u8>) -> Result<(), &'static str> {
-        match self {
-            Self::Topic => {
+        match (self, value) {
+            (Self::Topic(slashes), _) => {
                 let text = value.to_text().ok_or(NO_VALUE)?;
-                if text.contains('/') && !topic.contains(&*text) {
+                let allowed = match slashes {
+                    Slashes::Any => usize::MAX,
+                    Slashes::Written(count) => count,
+                    Slashes::Mixed => 0,
+                };
+                if text.matches('/').count() > allowed && !topic.contains(&*text) {
                     return Err("has a slash, and is no part of the message's topic");
                 }
                 if out.is_empty() && text.starts_with('$') {
                     return Err("begins with `$`, and so would choose a reserved topic");
                 }
-                out.extend_from_slice(text.as_bytes());
+                append(out, text.as_bytes());
             }
-            Self::Text => out.extend_from_slice(&value.to_bytes().ok_or(NO_VALUE)?),
+            (Self::Text, Value::Null | Value::Json(_)) => value.write_json(out),
+            (Self::Text, _) => append(out, &value.to_bytes().ok_or(NO_VALUE)?),
             // EMQX holds a payload as text, and its templates insert that as JSON.
-            Self::JsonValue => match value {
-                Value::Text(text) => {
-                    Value::parse(text.as_bytes()).as_ref().unwrap_or(value).write_json(out)
-                }
-                _ => value.write_json(out),
-            },
-            Self::JsonString => {
-                let quoted = Value::Text(value.to_text().unwrap_or_default()).to_json();
-                out.extend_from_slice(&quoted.as_bytes()[1..quoted.len() - 1]);
+            (Self::JsonValue, Value::Text(text)) => {
+                Value::parse(text.as_bytes()).as_ref().unwrap_or(value).write_json(out)
+            }
+            (Self::JsonValue, _) => value.write_json(out),
+            (Self::JsonString, _) => {
+                let (start, text) = (out.len(), value.to_text().unwrap_or_default());
+                Value::Text(text).write_json(out);
+                out.pop();
+                out.remove(start);
             }
         }
         Ok(())
     }
 }
 
-fn complaint(source: &str, why: &str) -> String {
+/// A large text does not double its room.
+fn append(out: &mut Vec<u8>, bytes: &[u8]) {
+    if out.len() + bytes.len() > out.capacity() {
+        out.reserve_exact(bytes.len() + 64);
+    }
+    out.extend_from_slice(bytes);
+}
+
+/// `false` for a rule without `FROM`, which takes any topic.
+fn every_filter(plan: &Plan, test: impl Fn(&str) -> bool) -> bool {
+    let is_ingest = |filter: &str| filter.starts_with(INGEST_TOPICS);
+    let mut filters = plan.filters().iter().map(TopicFilter::as_str);
+    !plan.filters().is_empty() && filters.all(|filter| !is_ingest(filter) && test(filter))
+}
+
+fn is_shorter(filter: &str, level: usize) -> bool {
+    !filter.ends_with('#') && filter.split('/').count() < level
+}
+
+fn complaint(source: &str, why: &str, bytes_max: usize) -> String {
+    if why == TOO_LARGE {
+        return format!(
+            "with ${{{source}}}, the message exceeds {bytes_max} bytes (listen.mqtt.packet_max_bytes)"
+        );
+    }
     let is_function =
         why == NO_VALUE && ["clientid", "username", "topic", "timestamp"].contains(&source);
     let hint = if is_function {
@@ -154,7 +301,7 @@ fn closing_brace(text: &str) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use outpost_rule_sql::NoHost;
+    use outpost_rule_sql::{Dialect, NoHost};
     use proptest::prelude::*;
     use serde_json::json;
 
@@ -163,7 +310,7 @@ mod tests {
     #[test]
     fn a_value_fills_one_level_or_repeats_the_topic() {
         let check = |text: &str, payload: &str, expected: Result<&str, &str>| {
-            let found = render(&Template::topic(text, Dialect::Aws).unwrap(), payload);
+            let found = render(&Template::topic(text, &plan(Dialect::Aws)).unwrap(), payload);
             match expected {
                 Ok(topic) => assert_eq!(found.unwrap(), topic),
                 Err(words) => assert!(found.unwrap_err().contains(words), "{text}"),
@@ -181,7 +328,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_value_stays_one_member_of_a_json_payload(text in "\\PC*\"[\\\\\n\",:}]*") {
-            let template = Template::payload(r#"{"a\"":"<${v}>","b":[${n},${gone}]}"#, Dialect::Aws);
+            let template = Template::payload(r#"{"a\"":"<${v}>","b":[${n},${gone}]}"#, &plan(Dialect::Aws));
             let found = render(&template.unwrap(), &json!({ "v": text, "n": 1 }).to_string());
             let found: serde_json::Value = serde_json::from_str(&found.unwrap()).unwrap();
             let expected = json!({ "a\"": format!("<{text}>"), "b": [1, null] });
@@ -190,7 +337,7 @@ mod tests {
 
         #[test]
         fn a_text_without_values_is_kept_and_no_text_panics(text in "[${}'\"\\\\a(ü). ]{0,24}") {
-            if let Ok(template) = Template::payload(&text, Dialect::Emqx) {
+            if let Ok(template) = Template::payload(&text, &plan(Dialect::Emqx)) {
                 let found = render(&template, "{}");
                 let has_values = text.contains("${");
                 prop_assert!(has_values || found == Ok(text));
@@ -198,10 +345,15 @@ mod tests {
         }
     }
 
+    fn plan(dialect: Dialect) -> Plan {
+        Plan::compile("SELECT * FROM 'plant/+'", Some(dialect)).unwrap()
+    }
+
     fn render(template: &Template, payload: &str) -> Result<String, String> {
         let event = Event { topic: "plant/p7", payload: payload.as_bytes(), ..Event::default() };
-        let mut source = Source { event: &event, result: b"{}", host: &mut NoHost };
-        let bytes = template.render(&mut source, usize::MAX).map_err(|why| why.to_string())?;
+        let mut source =
+            Source { event: &event, result: &Bytes::from_static(b"{}"), host: &mut NoHost };
+        let bytes = template.render(&mut source, usize::MAX)?;
         Ok(String::from_utf8(bytes).unwrap())
     }
 }

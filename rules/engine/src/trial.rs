@@ -1,11 +1,12 @@
 //! Runs a rule over given messages with a node's shadows, modules and limits. Its state starts empty, and no action is carried out.
 
+use bytes::Bytes;
 use outpost_api::features::rules::{RuleOutput, RuleVerdict};
-use outpost_rule_sql::{Event, State};
+use outpost_rule_sql::{Event, Sources, State};
 use outpost_wasm::{Catalog, Runtime};
 
 use crate::action::{Output, Target};
-use crate::judge::{Judge, Judgement};
+use crate::judge::{Judge, Judgement, Window};
 use crate::sample::shown_payload;
 use crate::{Engine, Program, Sample, Settings, Surroundings};
 
@@ -69,9 +70,10 @@ impl Run<'_> {
             topic: event.topic.to_owned(),
             ..RuleVerdict::default()
         };
-        if !self.program.plan.matches(event.topic) {
+        let Some(topic) = self.program.topic_for(event.topic) else {
             return self.push(answer, "no_match", vec![self.program.mismatch(event.topic)]);
-        }
+        };
+        let event = &Event { topic, ..*event };
         // Before the evaluation, which changes the state.
         let is_stateful = self.program.plan.is_stateful() && self.program.plan.modules().is_empty();
         let early = is_stateful.then(|| self.judge.explain(self.program, &self.state, event));
@@ -91,7 +93,9 @@ impl Run<'_> {
     }
 
     fn close_window(&mut self, wall_ms: u64) -> Result<bool, String> {
-        let Some((window, judgement)) = self.judge.window(self.program, &mut self.state, wall_ms)
+        let time = (wall_ms, &(|_| wall_ms) as &dyn Fn(Sources) -> u64);
+        let Some((Window { last: window, .. }, judgement)) =
+            self.judge.window(self.program, &mut self.state, time)
         else {
             return Ok(false);
         };
@@ -113,8 +117,9 @@ impl Run<'_> {
             .outputs
             .iter()
             .map(|output| output.message.payload.len() + output.message.topic.len());
-        let sizes = judgement.results.iter().map(Vec::len).chain(payloads);
+        let sizes = judgement.results.iter().map(Bytes::len).chain(payloads);
         self.bytes += sizes.map(|size| size + ENTRY_BYTES).sum::<usize>();
+        self.check_limits()?;
         answer.results = Some(judgement.results.iter().map(|bytes| shown_payload(bytes)).collect());
         answer.outputs = Some(judgement.outputs.iter().map(output).collect());
         answer.log = Some(judgement.log.clone());
@@ -133,6 +138,10 @@ impl Run<'_> {
         self.bytes += ENTRY_BYTES + reasons.iter().map(String::len).sum::<usize>();
         (answer.verdict, answer.reasons) = (verdict.to_owned(), reasons);
         self.answers.push(answer);
+        self.check_limits()
+    }
+
+    fn check_limits(&mut self) -> Result<(), String> {
         if self.bytes > RULE_TEST_BYTES_MAX {
             return Err(format!(
                 "the results exceed {RULE_TEST_BYTES_MAX} bytes (RULE_TEST_BYTES_MAX); test fewer messages"

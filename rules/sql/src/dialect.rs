@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::event::{ABSENT_COLUMNS, COLUMNS, EVENTS};
+use crate::event::{ABSENT_COLUMNS, EVENTS, is_column};
 use crate::expr::{Expr, Op, Shape};
 use crate::operators::Arithmetic;
 use crate::syntax::Statement;
@@ -95,7 +95,7 @@ impl<'s> Signs<'s> {
 
     fn visit(&mut self, expr: &Expr) {
         match &expr.op {
-            Op::Name(name) if COLUMNS.contains(&&**name) || ABSENT_COLUMNS.contains(&&**name) => {
+            Op::Name(name) if is_column(name) || ABSENT_COLUMNS.contains(&&**name) => {
                 self.column = true;
                 self.payload |= &**name == "payload";
             }

@@ -7,7 +7,7 @@ use crate::event::{COLUMNS, EVENTS};
 use crate::expr::{Expr, Op, Span};
 use crate::functions::{Args, Function};
 use crate::json::{self, Object};
-use crate::limits::WORK_MAX;
+use crate::limits::{RESULT_BYTES_MAX, WORK_MAX};
 use crate::operators::{Arithmetic, Comparison};
 use crate::payload::{Payload, RECORDED};
 use crate::{Dialect, EvalError, Event, Host, Plan, Value};
@@ -60,6 +60,11 @@ impl<'a> Scope<'a> {
         self.work_left = 0;
     }
 
+    #[cold]
+    pub fn fail_for_size(&mut self) {
+        self.fail(EvalError::limit("RESULT_BYTES_MAX", RESULT_BYTES_MAX, "bytes of results"));
+    }
+
     /// Charges work, or fails the evaluation.
     #[inline]
     pub fn spend(&mut self, work: usize) -> Option<()> {
@@ -106,6 +111,10 @@ impl<'a> Scope<'a> {
             Op::Arithmetic(op) => self.arithmetic(*op, expr),
             _ => self.other_term(expr),
         };
+        if matches!(value, Value::TooLarge) {
+            self.fail_for_size();
+            return Value::Undefined;
+        }
         self.spend(TERM_WORK + value.size_bytes());
         value
     }
@@ -133,6 +142,10 @@ impl<'a> Scope<'a> {
             Op::Index => self.index(args).into(),
             Op::Array => json::array(args.iter().map(|arg| self.eval(arg))),
             Op::Object => self.object(args),
+            Op::Spread(name) => match self.container(&args[0]) {
+                whole if whole.is_undefined() || whole.members().is_some() => whole,
+                whole => json::object([(&**name, whole)]),
+            },
             Op::And | Op::Or | Op::Not | Op::Compare(_) | Op::In => self.truth(expr).into(),
             Op::Case { subject } => self.case(*subject, args).into(),
             Op::Call(function) => self.call(function, expr),
@@ -206,9 +219,11 @@ impl<'a> Scope<'a> {
 
     fn column(&mut self, name: &str) -> Value<'a> {
         if self.event.topic.starts_with(EVENTS) {
-            let value = self.document().member(name);
-            if !value.is_undefined() {
-                return value;
+            match self.document().member(name) {
+                Value::Undefined => {}
+                // An event writes null for a column without a value, as for the user of an anonymous client.
+                Value::Null => return Value::Undefined,
+                value => return value,
             }
         }
         self.event.column(name, self.host)
@@ -216,7 +231,9 @@ impl<'a> Scope<'a> {
 
     fn columns(&mut self) -> Value<'a> {
         if self.event.topic.starts_with(EVENTS) {
-            return self.document();
+            let mut event = Object::of(&self.document());
+            event.insert("node", &self.host.node().into());
+            return event.finish();
         }
         json::object(COLUMNS.map(|name| (name, self.event.column(name, self.host))))
     }
@@ -237,7 +254,7 @@ impl<'a> Scope<'a> {
         let mut object = Object::default();
         for [key, value] in args.as_chunks().0 {
             if let Value::Text(key) = self.eval(key) {
-                object.insert(key, self.eval(value));
+                object.insert(&key, &self.eval(value));
             }
         }
         object.finish()
@@ -259,6 +276,9 @@ impl<'a> Scope<'a> {
     #[inline(never)]
     fn arithmetic(&mut self, op: Arithmetic, expr: &'a Expr) -> Value<'a> {
         let (left, right) = (self.eval(&expr.args[0]), self.eval(&expr.args[1]));
+        if op == Arithmetic::Add && left.size_bytes() + right.size_bytes() > RESULT_BYTES_MAX {
+            return Value::TooLarge;
+        }
         op.apply(&left, &right, self.plan.dialect).unwrap_or_else(|| self.failed(expr))
     }
 

@@ -1,5 +1,7 @@
 //! The input of a plan: an event, and the host that provides everything else.
 
+use std::net::SocketAddr;
+
 use outpost_model::{Message, MessageId, MessageProperties};
 
 use crate::json::{self, Object};
@@ -14,10 +16,12 @@ pub struct Event<'a> {
     pub username: Option<&'a str>,
     pub qos: u8,
     pub retain: bool,
-    /// The time of arrival. All functions of time read it, so a replay gives the same result.
+    /// The time of arrival at the first node. All functions of time read it, so a replay gives the same result.
     pub wall_ms: u64,
-    /// The time of arrival at the first node, if that node has passed the message on. `timestamp` reads it instead.
-    pub accepted_ms: Option<u64>,
+    /// The node that has passed the message on. Such a message can come after newer ones.
+    pub source: Option<u64>,
+    /// The address of the publisher.
+    pub remote: Option<SocketAddr>,
     pub id: Option<MessageId>,
     pub properties: Option<&'a MessageProperties>,
 }
@@ -61,10 +65,12 @@ impl Host for NoHost {
 pub(crate) const EVENTS: &str = "$events/";
 
 /// The fields of a message in EMQX's dialect.
-pub(crate) const COLUMNS: [&str; 12] = [
+pub(crate) const COLUMNS: [&str; 14] = [
     "id",
     "clientid",
     "username",
+    "peerhost",
+    "peername",
     "topic",
     "qos",
     "payload",
@@ -76,9 +82,16 @@ pub(crate) const COLUMNS: [&str; 12] = [
     "event",
 ];
 
+/// Whether a message has a field of this name.
+pub fn is_column(name: &str) -> bool {
+    COLUMNS.contains(&name) || name == CLIENT_ATTRIBUTES
+}
+
 /// Fields of a message that EMQX has and an [`Event`] lacks.
-pub(crate) const ABSENT_COLUMNS: [&str; 5] =
-    ["peerhost", "peername", "headers", "client_attrs", "metadata"];
+pub(crate) const ABSENT_COLUMNS: [&str; 2] = ["headers", "metadata"];
+
+/// The attributes that EMQX's authentication can give a client. Clients have none here, so the object is empty.
+pub(crate) const CLIENT_ATTRIBUTES: &str = "client_attrs";
 
 impl<'a> Event<'a> {
     pub fn of(message: &'a Message, client_id: &'a str, username: Option<&'a str>) -> Self {
@@ -90,7 +103,8 @@ impl<'a> Event<'a> {
             qos: message.qos as u8,
             retain: message.retain,
             wall_ms: message.accepted_wall_ms,
-            accepted_ms: None,
+            source: None,
+            remote: None,
             id: Some(message.id),
             properties: message.properties.as_deref(),
         }
@@ -101,20 +115,19 @@ impl<'a> Event<'a> {
             "id" => self.id_bits().map(|bits| format!("{bits:032X}")).into(),
             "clientid" => self.client_id.into(),
             "username" => self.username.into(),
+            "peerhost" => self.remote.map(|remote| remote.ip().to_canonical().to_string()).into(),
+            "peername" => self.remote.map(|remote| remote.to_string()).into(),
+            CLIENT_ATTRIBUTES => json::object([]),
             "topic" => self.topic.into(),
             "qos" => Value::Int(self.qos.into()),
             "payload" => Value::bytes(self.payload),
             "flags" => json::object([("dup", false.into()), ("retain", self.retain.into())]),
             "pub_props" => self.publish_properties(),
-            "timestamp" | "publish_received_at" => Value::Int(self.timestamp_ms().into()),
+            "timestamp" | "publish_received_at" => Value::Int(self.wall_ms.into()),
             "node" => host.node().to_owned().into(),
             "event" => "message.publish".into(),
             _ => Value::Undefined,
         }
-    }
-
-    pub(crate) fn timestamp_ms(&self) -> u64 {
-        self.accepted_ms.unwrap_or(self.wall_ms)
     }
 
     pub(crate) fn id_bits(&self) -> Option<u128> {
@@ -128,7 +141,7 @@ impl<'a> Event<'a> {
 
     fn publish_properties(&self) -> Value<'a> {
         let mut user = Object::default();
-        self.user_properties().for_each(|(key, value)| user.insert(key.into(), value.into()));
+        self.user_properties().for_each(|(key, value)| user.insert(key, &value.into()));
         let user = ("User-Property", user.finish());
         let Some(all) = self.properties else { return json::object([user]) };
         let pair = |(key, value): (&str, &str)| json::entry(key.into(), value.into());

@@ -118,7 +118,7 @@ impl<'a> Scope<'a> {
     fn describe(&mut self, expr: &'a Expr) -> String {
         let (value, source) = (self.eval(expr), self.source(expr));
         match &expr.op {
-            _ if !value.is_undefined() => format!("{source} is {}", shorten(&value.to_json())),
+            _ if !value.is_undefined() => format!("{source} is {}", shown(&value)),
             Op::Field(index) => {
                 format!("{source} is missing{}", self.field_hint(&self.plan.fields[*index]))
             }
@@ -170,7 +170,7 @@ impl<'a> Scope<'a> {
 
 fn kind(value: &Value<'_>) -> Option<&'static str> {
     Some(match value {
-        Value::Undefined => return None,
+        Value::Undefined | Value::TooLarge => return None,
         Value::Null => "null",
         Value::Bool(_) => "a Boolean",
         Value::Int(_) | Value::Float(_) => "a number",
@@ -188,6 +188,16 @@ fn keys(object: &Value<'_>) -> String {
     } else {
         format!(" (present: {})", shorten(&keys.join(", ")))
     }
+}
+
+/// The beginning of a value as JSON.
+fn shown(value: &Value<'_>) -> String {
+    let room = 8 * SHOWN_CHARS;
+    shorten(&match value {
+        Value::Text(text) => Value::from(&text[..text.floor_char_boundary(room)]).to_json(),
+        Value::Bytes(bytes) => Value::Bytes(bytes[..bytes.len().min(room)].into()).to_json(),
+        other => other.to_json(),
+    })
 }
 
 /// The beginning of a text, without control characters.

@@ -56,6 +56,8 @@ pub(crate) enum Op {
     Array,
     /// Keys and values in turn.
     Object,
+    /// `a.b.*`: the members of an object. Any other value goes under this name.
+    Spread(Box<str>),
     And,
     Or,
     Not,

@@ -24,11 +24,13 @@ mod eval;
 mod event;
 mod explain;
 mod expr;
+mod expression;
 mod functions;
 mod json;
 pub mod limits;
 pub mod once;
 mod operators;
+pub mod pasted;
 mod pattern;
 mod payload;
 mod plan;
@@ -40,9 +42,10 @@ mod value;
 
 pub use dialect::Dialect;
 pub use error::{CompileError, EvalError};
-pub use event::{Event, Host, NoHost};
-pub use plan::{Expression, Plan, Verdict};
-pub use state::{Closed, State, StateFigures, StateLimits};
+pub use event::{Event, Host, NoHost, is_column};
+pub use expression::{Expression, Slashes};
+pub use plan::{Plan, Verdict};
+pub use state::{Closed, Sources, State, StateFigures, StateLimits};
 pub use value::Value;
 
 /// The names of all functions and windows, in lowercase. A name with two meanings comes twice.

@@ -1,13 +1,15 @@
-//! A compiled rule, and a compiled expression of a template.
+//! A compiled rule.
 
 use outpost_model::TopicFilter;
 
 use crate::eval::Scope;
-use crate::expr::{Each, Expr, Op, Query, Span};
+use crate::event::EVENTS;
+use crate::expr::{Each, Query, Span};
+use crate::functions::jq::Filter;
 use crate::pattern::Pattern;
-use crate::state::{Closed, Program, State, StateLimits};
+use crate::state::{Closed, Program, Sources, State, StateLimits};
 use crate::syntax::Reader;
-use crate::{CompileError, Dialect, EvalError, Event, Host, Value, dialect, planner};
+use crate::{CompileError, Dialect, EvalError, Event, Host, dialect, planner};
 
 /// The limits of a state that lasts for one event.
 const UNLIMITED: StateLimits = StateLimits { bytes: usize::MAX, keys: usize::MAX };
@@ -23,6 +25,9 @@ pub struct Plan {
     /// The outermost fields of the payload that the rule reads.
     pub(crate) fields: Vec<Box<str>>,
     pub(crate) patterns: Vec<Pattern>,
+    pub(crate) programs: Vec<Filter>,
+    /// The names that a rule on events reads.
+    pub(crate) event_columns: Vec<(Box<str>, Span)>,
     pub(crate) modules: Vec<Box<str>>,
     pub(crate) reads_shadows: bool,
     pub(crate) each: Option<Box<Each>>,
@@ -49,7 +54,7 @@ impl Plan {
     /// Compiles a rule. Without a dialect, the text must show which one it is in.
     pub fn compile(text: &str, dialect: Option<Dialect>) -> Result<Self, CompileError> {
         let mut reader = Reader::new(text)?;
-        let statement = reader.statement()?;
+        let statement = reader.statement(dialect == Some(Dialect::Aws))?;
         let plan = |dialect, statement| planner::rule(Self::empty(&reader, dialect), statement);
         if let Some(dialect) = dialect.or_else(|| dialect::detect(&statement, reader.text)) {
             return plan(dialect, statement);
@@ -78,6 +83,26 @@ impl Plan {
     /// An error at the place of one of the filters.
     pub fn filter_error(&self, index: usize, message: impl Into<String>) -> CompileError {
         self.error(self.filter_spans[index], message)
+    }
+
+    /// Checks each name that the rule reads from an event of EMQX.
+    pub fn check_event_columns(
+        &self,
+        check: impl Fn(&str) -> Result<(), String>,
+    ) -> Result<(), CompileError> {
+        let mut columns = self.event_columns.iter();
+        columns.try_for_each(|(name, span)| check(name).map_err(|why| self.error(*span, why)))
+    }
+
+    pub(crate) fn reads_events(&self) -> bool {
+        self.filters.iter().any(|filter| filter.as_str().starts_with(EVENTS))
+    }
+
+    /// Whether the rule reads events of single messages, such as their delivery.
+    pub fn reads_message_events(&self) -> bool {
+        let mut events =
+            self.filters.iter().filter_map(|filter| filter.as_str().strip_prefix(EVENTS));
+        events.any(|event| event.starts_with("message_") || event == "delivery_dropped")
     }
 
     /// A hash that may be stored. Space, comments and the case of keywords do not change it.
@@ -138,7 +163,24 @@ impl Plan {
         host: &mut dyn Host,
         results: &mut Vec<Vec<u8>>,
     ) -> Option<Closed> {
-        self.program.as_ref()?.close_window(self, state, wall_ms, host, results)
+        self.close_reached(state, (wall_ms, &|_| wall_ms), host, results)
+    }
+
+    /// Like [`Self::close_window`], where messages can be late. `reached_ms` gives the time before which all messages of
+    /// these sources have come. A window waits for that time.
+    pub fn close_reached(
+        &self,
+        state: &mut State,
+        (wall_ms, reached_ms): (u64, &dyn Fn(Sources) -> u64),
+        host: &mut dyn Host,
+        results: &mut Vec<Vec<u8>>,
+    ) -> Option<Closed> {
+        self.program.as_ref()?.close_window(self, state, (wall_ms, reached_ms), host, results)
+    }
+
+    /// Whether all messages of the rule go into the same windows, because `GROUP BY` has no keys.
+    pub fn has_one_group(&self) -> bool {
+        self.program.as_ref().is_some_and(|program| program.has_one_group())
     }
 
     /// Loads a row of [`State::take_changes`], in any order. Returns false for a damaged row.
@@ -173,7 +215,7 @@ impl Plan {
         CompileError::at(&self.text, span, message)
     }
 
-    fn empty(reader: &Reader<'_>, dialect: Dialect) -> Self {
+    pub(crate) fn empty(reader: &Reader<'_>, dialect: Dialect) -> Self {
         Self {
             text: reader.text.into(),
             dialect,
@@ -182,51 +224,13 @@ impl Plan {
             filter_spans: Box::default(),
             fields: Vec::new(),
             patterns: Vec::new(),
+            programs: Vec::new(),
+            event_columns: Vec::new(),
             modules: Vec::new(),
             reads_shadows: false,
             each: None,
             query: Query::default(),
             program: None,
         }
-    }
-}
-
-/// The expression between `${` and `}` in a template.
-///
-/// In AWS's dialect a name reads the payload, then the result. In EMQX's it reads the result, then the event. `.` is the result.
-#[derive(Debug)]
-pub struct Expression {
-    plan: Box<Plan>,
-    expr: Expr,
-}
-
-impl Expression {
-    pub fn compile(text: &str, dialect: Dialect) -> Result<Self, CompileError> {
-        let mut reader = Reader::new(text.trim_start().strip_prefix('.').unwrap_or(text))?;
-        let expr = match text.trim() {
-            "." => Expr::leaf(Op::Element(0), Span::default()),
-            _ => reader.expression()?,
-        };
-        reader.finish()?;
-        let mut plan = Box::new(Plan::empty(&reader, dialect));
-        let expr = planner::template(&mut plan, expr)?;
-        Ok(Self { plan, expr })
-    }
-
-    pub fn reads_shadows(&self) -> bool {
-        self.plan.reads_shadows
-    }
-
-    pub fn evaluate(
-        &self,
-        event: &Event<'_>,
-        result: &[u8],
-        host: &mut dyn Host,
-    ) -> Result<Value<'static>, EvalError> {
-        let mut scope = Scope::new(&self.plan, event, host);
-        let reads_result = self.expr.any(&|expr| matches!(expr.op, Op::Element(0)));
-        scope.elements.push(reads_result.then(|| Value::decode(result)).into());
-        let value = scope.eval(&self.expr).into_owned();
-        scope.check().map(|()| value)
     }
 }

@@ -27,7 +27,7 @@ impl<'a> Scope<'a> {
             None => results.extend(self.result()),
         }
         if results[before..].iter().map(Vec::len).sum::<usize>() > RESULT_BYTES_MAX {
-            self.fail(EvalError::limit("RESULT_BYTES_MAX", RESULT_BYTES_MAX, "bytes of results"));
+            self.fail_for_size();
         }
         let is_void = || self.is_emqx() || matches!(&results[before..], [only] if only == b"{}");
         if self.check().is_err() || self.payload.is_invalid() && is_void() {
@@ -83,9 +83,13 @@ impl<'a> Scope<'a> {
 
     fn foreach(&mut self, each: &'a Each, results: &mut Vec<Vec<u8>>) {
         let (array, before) = (self.container(&each.array), results.len());
+        let mut bytes = 0;
         self.for_elements(&array, &mut |scope| {
             if each.filter.as_ref().is_none_or(|filter| scope.holds(filter)) {
-                results.extend(scope.result());
+                results.extend(scope.result().inspect(|result| bytes += result.len()));
+            }
+            if bytes > RESULT_BYTES_MAX {
+                scope.fail_for_size();
             }
             if results.len() - before > RESULTS_MAX {
                 scope.fail(EvalError::limit("RESULTS_MAX", RESULTS_MAX, "results"));
@@ -95,10 +99,16 @@ impl<'a> Scope<'a> {
 
     fn result(&mut self) -> Option<Vec<u8>> {
         let query = &self.plan.query;
+        let is_too_large_as_json =
+            |value: &Value<'_>| query.shape != Shape::Raw && value.json_bytes() > RESULT_BYTES_MAX;
         self.fault = None;
         match self.row(query) {
             _ if self.fault.is_some() => None,
             Value::Undefined => None,
+            value if value.size_bytes() > RESULT_BYTES_MAX || is_too_large_as_json(&value) => {
+                self.fail_for_size();
+                None
+            }
             Value::Bytes(bytes) => Some(bytes.into_owned()),
             Value::Text(text) if query.shape == Shape::Raw => Some(text.into_owned().into_bytes()),
             Value::Json(text) if query.shape != Shape::Value => {
@@ -121,16 +131,22 @@ impl<'a> Scope<'a> {
     }
 
     fn merge(&mut self, items: &'a [Item]) -> Option<Value<'a>> {
-        let values: Vec<_> = items.iter().map(|item| self.item(item)).collect();
         let mut object = Object::default();
-        for (item, value) in items.iter().zip(&values).filter(|(_, value)| !value.is_undefined()) {
-            if item.path.is_empty() {
+        for item in items {
+            let value = self.item(item);
+            if value.is_undefined() {
+                continue;
+            }
+            if !item.path.is_empty() {
+                self.spend(object.insert_at(&item.path, &value).saturating_mul(MERGE_WORK))?;
+            } else if value.members().is_some() {
                 self.spend(value.size_bytes().saturating_mul(MERGE_WORK))?;
-                object.extend(value);
-            } else {
-                self.spend(
-                    object.insert_at(&item.path, value.borrowed()).saturating_mul(MERGE_WORK),
-                )?;
+                object.extend(&value);
+            } else if !self.elements.is_empty() {
+                object.insert("value", &value);
+            } else if value.as_str() != Some("") {
+                // `*` has no members to add, and the payload must not be lost.
+                object.insert("payload", &value);
             }
         }
         Some(object.finish())
@@ -139,7 +155,8 @@ impl<'a> Scope<'a> {
     fn item(&mut self, item: &'a Item) -> Value<'a> {
         self.spend(item.key_bytes());
         match self.eval(&item.expr) {
-            Value::Undefined if self.is_emqx() => "undefined".into(),
+            // EMQX holds the atom `undefined`, which its databases store as NULL.
+            Value::Undefined if self.is_emqx() && !item.path.is_empty() => Value::Null,
             value => value,
         }
     }

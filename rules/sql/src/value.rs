@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
 
 use base64ct::{Base64, Encoding};
 
@@ -25,6 +24,8 @@ pub enum Value<'a> {
     Bytes(Cow<'a, [u8]>),
     /// An array or object, as valid JSON without surrounding space.
     Json(Cow<'a, str>),
+    /// Stands for a value that was not built, because it would exceed a rule's results. The evaluation fails on it.
+    TooLarge,
 }
 
 impl<'a> Value<'a> {
@@ -63,6 +64,7 @@ impl<'a> Value<'a> {
         match self {
             Self::Undefined => Value::Undefined,
             Self::Null => Value::Null,
+            Self::TooLarge => Value::TooLarge,
             Self::Bool(truth) => Value::Bool(truth),
             Self::Int(int) => Value::Int(int),
             Self::Float(float) => Value::Float(float),
@@ -89,6 +91,21 @@ impl<'a> Value<'a> {
             Self::Text(text) | Self::Json(text) => text.len(),
             Self::Bytes(bytes) => bytes.len(),
             _ => 0,
+        }
+    }
+
+    /// The bytes of [`Value::write_json`] for a text, bytes, an array or an object. Space in the last two counts.
+    pub fn json_bytes(&self) -> usize {
+        let escaped = |byte| match byte {
+            b'"' | b'\\' | b'\n' | b'\r' | b'\t' | 8 | 12 => 2,
+            ..b' ' => 6,
+            _ => 1,
+        };
+        match self {
+            Self::Text(text) => 2 + text.bytes().map(escaped).sum::<usize>(),
+            Self::Bytes(bytes) => 2 + bytes.len().div_ceil(3) * 4,
+            Self::TooLarge => usize::MAX,
+            other => other.size_bytes(),
         }
     }
 
@@ -145,7 +162,7 @@ impl<'a> Value<'a> {
     /// A text as it is, and other values as JSON. Undefined, null and bytes have no text.
     pub fn to_text(&self) -> Option<Cow<'_, str>> {
         match self {
-            Self::Undefined | Self::Null | Self::Bytes(_) => None,
+            Self::Undefined | Self::Null | Self::Bytes(_) | Self::TooLarge => None,
             Self::Text(text) => Some(Cow::Borrowed(text)),
             other => Some(other.to_json().into()),
         }
@@ -168,8 +185,11 @@ impl<'a> Value<'a> {
 
     /// Appends compact JSON: `null` for Undefined, and base64 for bytes.
     pub fn write_json(&self, out: &mut Vec<u8>) {
+        // Small texts are not measured twice.
+        let is_large = self.size_bytes() > 1_024;
+        json::reserve(out, if is_large { self.json_bytes() } else { 6 * self.size_bytes() });
         match self {
-            Self::Undefined | Self::Null => out.extend_from_slice(b"null"),
+            Self::Undefined | Self::Null | Self::TooLarge => out.extend_from_slice(b"null"),
             Self::Bool(truth) => json::write(truth, out),
             Self::Int(int) => json::write(int, out),
             Self::Float(float) => json::write(float, out),
@@ -195,10 +215,12 @@ impl<'a> Value<'a> {
             return ours.all(|a| theirs.next().is_some_and(|b| a.equals(&b)))
                 && theirs.next().is_none();
         }
-        let (Some(ours), Some(theirs)) = (self.members(), other.members()) else { return false };
-        let (ours, theirs): (BTreeMap<_, _>, BTreeMap<_, _>) = (ours.collect(), theirs.collect());
-        ours.len() == theirs.len()
-            && ours.iter().zip(&theirs).all(|(a, b)| a.0 == b.0 && a.1.equals(b.1))
+        let (Some(mut ours), Some(mut theirs)) = (self.members_by_key(), other.members_by_key())
+        else {
+            return false;
+        };
+        ours.all(|a| theirs.next().is_some_and(|b| a.0 == b.0 && a.1.equals(&b.1)))
+            && theirs.next().is_none()
     }
 
     #[inline]
@@ -209,14 +231,19 @@ impl<'a> Value<'a> {
         }
     }
 
-    pub(crate) fn elements(&self) -> Option<impl Iterator<Item = Value<'_>>> {
+    pub fn elements(&self) -> Option<impl Iterator<Item = Value<'_>>> {
         let Self::Json(text) = self else { return None };
         Some(json::elements(text)?.map(json::value))
     }
 
-    pub(crate) fn members(&self) -> Option<impl Iterator<Item = (Cow<'_, str>, Value<'_>)>> {
+    pub fn members(&self) -> Option<impl Iterator<Item = (Cow<'_, str>, Value<'_>)>> {
         let Self::Json(text) = self else { return None };
         Some(json::members(text)?.map(|(key, raw)| (key, json::value(raw))))
+    }
+
+    pub(crate) fn members_by_key(&self) -> Option<impl Iterator<Item = (Cow<'_, str>, Value<'_>)>> {
+        let Self::Json(text) = self else { return None };
+        text.starts_with('{').then(|| json::members_by_key(text))
     }
 
     pub(crate) fn member(&self, key: &str) -> Self {

@@ -62,6 +62,32 @@ async fn each_message_meets_exactly_one_version_during_swaps() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_bad_frames_of_one_device_do_not_stop_the_rule_for_another() {
+    let traps_on_short_frames = r#"(module (memory (export "memory") 1)
+        (func (export "alloc") (param i32) (result i32) (i32.const 16))
+        (func (export "on_event") (param i32 i32) (result i64)
+          (if (i32.lt_u (local.get 1) (i32.const 4)) (then unreachable))
+          (i64.or (i64.const 0x1000000000) (i64.extend_i32_u (local.get 1)))))"#;
+    let operator = Operator::new().await;
+    let node = operator.node().await;
+    operator.add(node.http(), "m", traps_on_short_frames).await;
+    add_rule(node.http(), "m", "SELECT wasm('m', *) AS out FROM 'in/#'").await;
+    let mut reader = reader(node.mqtt(), "out/m").await;
+    let broken = Client::connect(node.mqtt(), Options::v4("broken")).await;
+    let good = Client::connect(node.mqtt(), Options::v4("good")).await;
+    for frame in [1234, 5678] {
+        for _ in 0..45 {
+            broken.publish("in/broken", "1", 1).await;
+        }
+        good.publish("in/good", &frame.to_string(), 1).await;
+        assert_eq!(result(&mut reader).await, frame);
+    }
+    let status = http::get(node.http(), "/api/v1/rules/m").await.1;
+    assert_eq!((&status["state"], &status["aside"]), (&json!("running"), &json!(90)));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_endless_loop_quarantines_only_its_rule_until_the_next_version() {
     let operator = Operator::new().await;
     let node = operator.node().await;

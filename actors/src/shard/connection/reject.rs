@@ -51,6 +51,7 @@ impl<'a> Cause<'a> {
 impl Shard {
     pub(crate) fn reject(&mut self, conn: ConnId, connect: &Connect, cause: Cause<'_>) {
         self.report(self.rejection(conn, connect, cause));
+        self.raise_rejected(conn, connect, cause.explained().0);
         self.refuse(conn, cause.explained().0);
     }
 

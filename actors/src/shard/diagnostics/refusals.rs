@@ -15,6 +15,7 @@ use crate::ledger::DropReason;
 use crate::ports::Action;
 use crate::reserved::refusal;
 use crate::shard::diagnostics::incident::{Incident, IncidentKind, canonical};
+use crate::shard::feed::Fate;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{LogLevel, Shard};
 
@@ -228,11 +229,17 @@ impl Shard {
 
     /// Drops a delivery to a session that the ledger already counts as owed.
     pub(crate) fn drop_message(&mut self, session: u32, why: DropReason, message: &Message) {
-        self.drop_for(session, why, Subject::of(message));
+        self.note_fate(Fate::Dropped(why), session, message, message.qos);
+        self.count_drop(session, why, Subject::of(message));
     }
 
     /// Like [`Shard::drop_message`], for a message that may be on disk only.
     pub(crate) fn drop_for(&mut self, session: u32, why: DropReason, subject: Subject<'_>) {
+        self.note_lost(session, why, &subject);
+        self.count_drop(session, why, subject);
+    }
+
+    fn count_drop(&mut self, session: u32, why: DropReason, subject: Subject<'_>) {
         self.ledger.drop(why, 1);
         self.note_drop(session, why, 1, subject.topic);
         self.span_dropped(Step::Deliver(Some(session)), subject, why);

@@ -1,53 +1,100 @@
-//! Events of devices, on the topics of EMQX and AWS IoT, and events of other nodes. Only feeds receive them, and no client can forge them.
+//! Events on the topics of EMQX and AWS IoT. Only feeds receive them, and no client can forge them.
 
 use bytes::Bytes;
-use outpost_model::Now;
+use outpost_model::topic::{check_name, pattern_matches};
+use outpost_model::{Now, QoS};
 use serde_json::{Value, json};
 
-use crate::shard::connection::Connection;
 use crate::shard::routing::channel::Recipient;
-use crate::shard::{ConnId, LocalPublish, Shard};
+use crate::shard::{LocalPublish, Shard};
 
-const CONNECTED: &str = "$events/client_connected";
-const DISCONNECTED: &str = "$events/client_disconnected";
+pub(super) const CONNECTED: &str = "$events/client_connected";
+pub(super) const DISCONNECTED: &str = "$events/client_disconnected";
+pub(super) const CONNACK: &str = "$events/client_connack";
+pub(super) const AUTHENTICATED: &str = "$events/client_check_authn_complete";
+pub(super) const AUTHORIZED: &str = "$events/client_check_authz_complete";
+pub(super) const SUBSCRIBED: &str = "$events/session_subscribed";
+pub(super) const UNSUBSCRIBED: &str = "$events/session_unsubscribed";
+pub(super) const DELIVERED: &str = "$events/message_delivered";
+pub(super) const ACKED: &str = "$events/message_acked";
+pub(super) const DROPPED: &str = "$events/message_dropped";
+pub(super) const DELIVERY_DROPPED: &str = "$events/delivery_dropped";
 const QUARANTINED: &str = "$events/device_quarantined";
-const AWS_CONNECTED: &str = "$aws/events/presence/connected/";
-const AWS_DISCONNECTED: &str = "$aws/events/presence/disconnected/";
 /// The new state of the node follows.
 pub(super) const NODE_EVENTS: &str = "$events/node_";
+pub(super) const AWS_EVENTS: &str = "$aws/events/";
 
-/// The topics of all events. Those with a final slash go on with a client id.
-pub const EVENT_TOPICS: [&str; 8] = [
+/// The topics of all events. `+` stands for a client id or a job id.
+pub const EVENT_TOPICS: [&str; 27] = [
     CONNECTED,
     DISCONNECTED,
+    CONNACK,
+    AUTHENTICATED,
+    AUTHORIZED,
+    SUBSCRIBED,
+    UNSUBSCRIBED,
+    DELIVERED,
+    ACKED,
+    DROPPED,
+    DELIVERY_DROPPED,
     QUARANTINED,
     "$events/node_up",
     "$events/node_down",
     "$events/node_forgotten",
-    AWS_CONNECTED,
-    AWS_DISCONNECTED,
+    "$aws/events/presence/connected/+",
+    "$aws/events/presence/disconnected/+",
+    "$aws/events/subscriptions/subscribed/+",
+    "$aws/events/subscriptions/unsubscribed/+",
+    "$aws/events/job/+/completed",
+    "$aws/events/job/+/canceled",
+    "$aws/events/job/+/deleted",
+    "$aws/events/jobExecution/+/succeeded",
+    "$aws/events/jobExecution/+/failed",
+    "$aws/events/jobExecution/+/rejected",
+    "$aws/events/jobExecution/+/canceled",
+    "$aws/events/jobExecution/+/timed_out",
 ];
+
+/// Events that each message or each stranger can raise. A feed gets them only if a filter names them without a wildcard.
+const FREQUENT: [&str; 7] =
+    [CONNACK, AUTHENTICATED, AUTHORIZED, DELIVERED, ACKED, DROPPED, DELIVERY_DROPPED];
 
 /// Whether feeds take this topic from the node only.
 pub fn is_event_topic(topic: &str) -> bool {
     topic.starts_with('$')
-        && ["$events/", "$aws/events/", "$timer/"].iter().any(|root| topic.starts_with(root))
+        && ["$events/", AWS_EVENTS, "$timer/"].iter().any(|root| topic.starts_with(root))
 }
 
-/// The reason of a disconnect, in the words of EMQX and of AWS IoT.
-pub(super) type Departure = [&'static str; 2];
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct Watched {
+    pub disconnects: bool,
+    /// An event of single messages, so no message takes a fast path.
+    pub messages: bool,
+}
 
-pub(super) const UNEXPLAINED: Departure = ["internal_error", "SERVER_ERROR"];
+impl Watched {
+    fn add(&mut self, filter: &str) {
+        self.disconnects |= pattern_matches(filter, DISCONNECTED);
+        self.messages |=
+            [AUTHORIZED, DELIVERED, ACKED, DROPPED, DELIVERY_DROPPED].contains(&filter);
+    }
+}
 
 impl Shard {
     /// A hardware device is paused or quarantined.
     pub fn hardware_quarantined(&mut self, device: &str, cause: &str, now: Now) {
         self.set_now(now);
-        self.raise(QUARANTINED.to_owned(), None, |_| quarantine(device, "hardware", cause));
+        self.raise(QUARANTINED, None, |_| quarantine(device, "hardware", cause));
+    }
+
+    /// An event of AWS IoT Jobs. `name` is its topic without `$aws/events/`.
+    pub fn raise_job(&mut self, name: &str, fields: Value, now: Now) {
+        self.set_now(now);
+        self.raise(&format!("{AWS_EVENTS}{name}"), None, |_| fields);
     }
 
     pub(crate) fn raise_quarantined(&mut self, session: u32, cause: &str) {
-        self.raise(QUARANTINED.to_owned(), Some(session), |shard| {
+        self.raise(QUARANTINED, Some(session), |shard| {
             quarantine(&shard.sessions[session].client_id, "client", cause)
         });
     }
@@ -55,88 +102,78 @@ impl Shard {
     /// Another node is now `up`, `down` or `forgotten`. Subscribers get the state below `$SYS`.
     pub(crate) fn raise_node(&mut self, name: &str, state: &'static str) {
         let event = |_: &Self| json!({ "event": format!("node.{state}"), "name": name });
-        self.raise(format!("{NODE_EVENTS}{state}"), None, event);
+        self.raise(&format!("{NODE_EVENTS}{state}"), None, event);
         self.publish_node_state(name, state);
     }
 
-    /// Keeps the reason for the event of the connection that ends next.
-    pub(crate) fn expect_disconnect(&mut self, reason: &str) {
-        self.feeds.departure = Some(match reason {
-            "Success" => ["normal", "CLIENT_INITIATED_DISCONNECT"],
-            "ConnectionLost" => ["tcp_closed", "CONNECTION_LOST"],
-            "KeepAliveTimeout" => ["keepalive_timeout", "MQTT_KEEP_ALIVE_TIMEOUT"],
-            "SessionTakenOver" => ["takenover", "DUPLICATE_CLIENTID"],
-            "NotAuthorized" => ["not_authorized", "AUTH_ERROR"],
-            "MalformedPacket" | "ProtocolError" => ["protocol_error", "CLIENT_ERROR"],
-            _ => ["kicked", "SERVER_INITIATED_DISCONNECT"],
-        });
+    /// A session has a new filter, also from the disk.
+    pub(crate) fn watch_events(&mut self, session: u32, filter: &str) {
+        if self.feeds.contains(session) {
+            self.feeds.watched.add(filter);
+        }
     }
 
-    pub(crate) fn raise_connected(&mut self, session: u32, conn: ConnId) {
-        if self.feeds.by_session.is_empty() {
+    pub(super) fn review_watched(&mut self) {
+        let before = std::mem::take(&mut self.feeds.watched);
+        if !before.disconnects && !before.messages {
             return;
         }
-        let remote = self.connection(conn).map(Connection::remote);
-        let version = self.connection(conn).map(|connection| connection.version() as u8);
-        self.raise(CONNECTED.to_owned(), Some(session), |shard| {
-            json!({ "event": "client.connected", "connected_at": shard.wall_ms(), "peername": remote, "proto_ver": version })
-        });
-        let topic = format!("{AWS_CONNECTED}{}", self.sessions[session].client_id);
-        self.raise(topic, Some(session), |shard| {
-            let mut event = shard.presence(session, "connected");
-            event["ipAddress"] = json!(remote.map(|remote| remote.ip().to_canonical()));
-            event
-        });
-    }
-
-    pub(crate) fn raise_disconnected(&mut self, session: u32) {
-        let [emqx, aws] = self.feeds.departure.take().unwrap_or(UNEXPLAINED);
-        if self.feeds.by_session.is_empty() {
-            return;
+        for session in self.feeds.by_session.keys() {
+            let filters = self.sessions[*session].subscriptions.iter();
+            filters.for_each(|(filter, _)| self.feeds.watched.add(filter));
         }
-        self.raise(DISCONNECTED.to_owned(), Some(session), |shard| {
-            json!({ "event": "client.disconnected", "disconnected_at": shard.wall_ms(), "reason": emqx })
-        });
-        let topic = format!("{AWS_DISCONNECTED}{}", self.sessions[session].client_id);
-        self.raise(topic, Some(session), |shard| {
-            let mut event = shard.presence(session, "disconnected");
-            event["clientInitiatedDisconnect"] = (emqx == "normal").into();
-            event["disconnectReason"] = aws.into();
-            event
-        });
     }
 
-    fn presence(&self, session: u32, kind: &str) -> Value {
-        let slot = &self.sessions[session];
-        json!({ "clientId": &*slot.client_id, "eventType": kind, "principalIdentifier": slot.user.as_deref() })
-    }
-
-    fn wall_ms(&self) -> u64 {
+    pub(super) fn wall_ms(&self) -> u64 {
         self.clocks.to_wall(self.now.wall_ms)
     }
 
     /// `fields` is called only if a feed has a filter for the topic.
-    fn raise(&mut self, topic: String, from: Option<u32>, fields: impl FnOnce(&Self) -> Value) {
-        if self.feeds.by_session.is_empty() || outpost_model::topic::check_name(&topic).is_err() {
-            return;
-        }
-        let feed =
-            |recipient| if let Recipient::Feed(feed) = recipient { Some(feed) } else { None };
-        let feeds: Vec<u32> = self.find_recipients(&topic).into_iter().filter_map(feed).collect();
+    pub(super) fn raise(
+        &mut self,
+        topic: &str,
+        from: Option<u32>,
+        fields: impl FnOnce(&Self) -> Value,
+    ) {
+        let feeds = self.readers_of(topic);
         if feeds.is_empty() {
             return;
         }
         let mut event = fields(self);
-        event["timestamp"] = self.wall_ms().into();
+        if event["timestamp"].is_null() {
+            event["timestamp"] = self.wall_ms().into();
+        }
         if let Some(slot) = from.filter(|_| topic.starts_with("$events/")) {
             let slot = &self.sessions[slot];
             event["clientid"] = (&*slot.client_id).into();
             event["username"] = slot.user.as_deref().into();
         }
-        let message = self.unrouted(LocalPublish::new(topic, Bytes::from(event.to_string())));
+        self.add_event(&feeds, (topic, event.to_string().into()), QoS::AtLeastOnce, from);
+    }
+
+    pub(super) fn readers_of(&self, topic: &str) -> Vec<u32> {
+        if self.feeds.by_session.is_empty() || check_name(topic).is_err() {
+            return Vec::new();
+        }
+        let feed =
+            |recipient| if let Recipient::Feed(feed) = recipient { Some(feed) } else { None };
+        let reads = |feed: &u32| {
+            !FREQUENT.contains(&topic) || self.sessions[*feed].subscriptions.get(topic).is_some()
+        };
+        self.find_recipients(topic).into_iter().filter_map(feed).filter(reads).collect()
+    }
+
+    pub(super) fn add_event(
+        &mut self,
+        feeds: &[u32],
+        (topic, json): (&str, Bytes),
+        qos: QoS,
+        from: Option<u32>,
+    ) {
+        let message = self.unrouted(LocalPublish { qos, ..LocalPublish::new(topic, json) });
         for feed in feeds {
-            let entry = self.new_entry(feed, &message, from);
-            self.add_entry(feed, entry, false);
+            let entry = self.new_entry(*feed, &message, from);
+            self.add_entry(*feed, entry, false);
         }
     }
 }

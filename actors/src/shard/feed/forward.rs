@@ -7,6 +7,7 @@
 //! An entry travels as the payload of a message below `$CONTROL`, where no client publishes or subscribes. The entry keeps its
 //! publisher, its lineage and its time.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -41,6 +42,8 @@ struct Parcel<'a> {
     user: Option<&'a str>,
     #[b(3)]
     lineage: &'a ByteSlice,
+    #[n(4)]
+    remote: Option<SocketAddr>,
 }
 
 /// Whether each node publishes this topic for itself. The node that runs a rule reads only its own messages there.
@@ -62,6 +65,7 @@ impl Shard {
             client_id: entry.client_id.as_deref(),
             user: entry.user.as_deref(),
             lineage: (&entry.lineage[..]).into(),
+            remote: entry.remote,
         });
         if payload.len() > BODY_BYTES_MAX - FRAME_BYTES {
             self.log_limit("BODY_BYTES_MAX", None, "a message does not reach the node of its rule");
@@ -129,7 +133,7 @@ impl Shard {
                 let message =
                     Message { id: self.next_message_id(), ..Message::clone(&sent.message) };
                 let seq = self.new_entry(session, &sent.message, None).seq;
-                let arrived_ms = Some(self.clocks.to_wall(self.now.wall_ms));
+                let arrived_ms = Some(self.wall_ms());
                 let entry = FeedEntry { seq, arrived_ms, message: Arc::new(message), ..sent };
                 self.add_entry(session, entry, true);
             }
@@ -147,7 +151,7 @@ impl Shard {
     }
 
     fn unpack(&self, parcel: &Message) -> Option<FeedEntry> {
-        let Parcel { message, client_id, user, lineage } =
+        let Parcel { message, client_id, user, lineage, remote } =
             record::decode("forwarded entry", &parcel.payload).ok()?;
         let mut message = record::decode_message(message).ok()?;
         topic::check_name(&message.topic).ok()?;
@@ -157,6 +161,8 @@ impl Shard {
             seq: parcel.id.seq,
             wall_ms: self.clocks.to_wall(parcel.accepted_wall_ms),
             arrived_ms: None,
+            source: Some(parcel.id.node),
+            remote,
             message: Arc::new(message),
             client_id: client_id.map(Into::into),
             user: user.map(Into::into),

@@ -6,26 +6,31 @@
 //! A feed is a durable session that never has a connection, with the queue, quota and ledger of any other. Access rules and
 //! message expiry do not apply to it.
 
+mod client_events;
 mod events;
 mod forward;
+mod message_events;
 mod read;
 mod results;
 pub(crate) mod shadow_readers;
 mod write;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use bytestring::ByteString;
-use outpost_model::{Message, Now, QoS, TopicFilter};
+use outpost_model::{Message, NodeId, Now, QoS, TopicFilter};
 
 pub use events::{EVENT_TOPICS, is_event_topic};
 pub use forward::is_of_each_node;
+pub(crate) use message_events::Fate;
 
 use crate::ledger::DropReason;
 use crate::ports::{FEED_CLIENTS, Identity};
 use crate::record::FeedRecord;
+use crate::rules::ResultOrigin;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::routing::subscribe::options_of;
 use crate::shard::session::slot::Deadline;
@@ -51,12 +56,16 @@ pub struct FeedEntry {
     pub seq: u64,
     /// Arrival at the accepting node, milliseconds since 1970. A later setting of the clock does not change it.
     pub wall_ms: u64,
-    /// Arrival at this node, if the feed of another node has forwarded the entry.
+    /// Arrival in this feed, if `wall_ms` is an earlier time: the entry is from another node, or the result of a rule.
     pub arrived_ms: Option<u64>,
+    /// The node that has sent such an entry. For the result of a message of this node, it is this node.
+    pub source: Option<NodeId>,
     pub message: Arc<Message>,
     /// The publisher. `None` for messages of the node itself, and for those of other nodes unless a feed has forwarded them.
     pub client_id: Option<ByteString>,
     pub user: Option<Arc<str>>,
+    /// The address of the publisher's connection.
+    pub remote: Option<SocketAddr>,
     /// The rules that have led to the message. The shard does not read it.
     pub lineage: Bytes,
 }
@@ -88,9 +97,14 @@ pub(crate) struct Feeds {
     unannounced: BTreeSet<u32>,
     /// Feeds with entries that were synced since the last [`Shard::take_ready_feeds`].
     ready: BTreeSet<Arc<str>>,
-    /// The lineage of the result that is being routed.
-    lineage: Bytes,
-    departure: Option<events::Departure>,
+    /// Of the result that is being routed.
+    result: Option<ResultOrigin>,
+    departure: Option<client_events::Departure>,
+    /// The events that a feed names, of those that cost work before they are raised.
+    watched: events::Watched,
+    /// By session, while a feed reads disconnects.
+    connects: BTreeMap<u32, client_events::Connected>,
+    messages: message_events::MessageEvents,
 }
 
 #[derive(Debug, Default)]
@@ -111,6 +125,10 @@ impl Feeds {
         self.by_session.contains_key(&session)
     }
 
+    pub(crate) fn has_any(&self) -> bool {
+        !self.by_session.is_empty()
+    }
+
     pub(crate) fn record(&self, session: u32) -> Option<FeedRecord> {
         self.by_session.get(&session).map(|feed| feed.record)
     }
@@ -125,7 +143,7 @@ impl Feeds {
     }
 
     pub(crate) fn is_routing_result(&self) -> bool {
-        !self.lineage.is_empty()
+        self.result.is_some()
     }
 
     pub(crate) fn names<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
@@ -153,6 +171,7 @@ impl Shard {
             self.write_session(session, None);
         }
         self.set_feed_filters(session, &spec.filters);
+        self.review_watched();
         self.expect_held_for_feed(session);
         self.announce_shadow_reader(name);
     }
@@ -167,6 +186,7 @@ impl Shard {
         self.feeds.by_name.remove(name);
         self.feeds.unannounced.remove(&session);
         self.feeds.ready.remove(name);
+        self.review_watched();
         self.announce_shadow_reader(name);
     }
 

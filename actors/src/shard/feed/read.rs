@@ -148,6 +148,8 @@ impl Shard {
             seq,
             wall_ms: entry.as_ref().map_or(message.accepted_wall_ms, |entry| entry.wall_ms),
             arrived_ms: entry.as_ref().and_then(|entry| entry.arrived_ms),
+            source: entry.as_ref().and_then(|entry| entry.source).map(NodeId),
+            remote: entry.as_ref().and_then(|entry| entry.remote),
             message,
             client_id: entry.as_ref().and_then(|entry| entry.client_id.as_deref()).map(Into::into),
             user: entry.as_ref().and_then(|entry| entry.user.as_deref()).map(Into::into),

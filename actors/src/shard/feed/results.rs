@@ -3,36 +3,46 @@
 //! Results are never refused for lack of room, since half a batch cannot be taken back. The reader asks for room before it
 //! reads on, so a queue exceeds its limit by one batch at most.
 
-use bytes::Bytes;
 use outpost_model::Now;
+use outpost_mqtt::packet::Publish;
 use outpost_store::Space;
 
 use super::FeedEntry;
 use crate::reserved::OF_DEVICE;
+use crate::rules::ResultOrigin;
 use crate::shard::routing::channel::Recipient;
 use crate::shard::routing::publish::Audience;
 use crate::shard::{LocalPublish, Shard};
 
 impl Shard {
-    /// Publishes a result. Feeds receive it with this lineage, which must not be empty.
+    /// Publishes a result.
     ///
     /// # Errors
     /// The reason; the message was not published.
     pub fn publish_result(
         &mut self,
         local: LocalPublish,
-        lineage: Bytes,
+        origin: ResultOrigin,
         now: Now,
     ) -> Result<(), &'static str> {
         self.set_now(now);
         if self.config.device_topics.contains(&local.topic) {
             return Err(OF_DEVICE);
         }
-        self.feeds.lineage = lineage;
+        self.feeds.result = Some(origin);
         let routed = self.route_local(local, Audience::All, 0);
-        self.feeds.lineage = Bytes::new();
+        self.feeds.result = None;
         self.settle();
         routed.map_err(|_| "the retained messages are at their limit (limits.retained_max)")
+    }
+
+    /// The time of acceptance of a message. A result has the time of its message, so the feeds of other nodes get that time
+    /// too. Expiry and retained messages count from now.
+    pub(crate) fn acceptance_ms(&self, publish: &Publish) -> u64 {
+        let result =
+            self.feeds.result.as_ref().filter(|_| !publish.retain && publish.expiry_s.is_none());
+        let age_ms = result.map_or(0, |result| self.wall_ms().saturating_sub(result.wall_ms));
+        self.now.wall_ms.saturating_sub(age_ms)
     }
 
     /// Adds a result to one feed. `false`: there is no such feed.
@@ -47,6 +57,7 @@ impl Shard {
         let Some(session) = self.feeds.find(feed) else { return false };
         let message = self.unrouted(local);
         let mut entry = self.new_entry(session, &message, None);
+        (entry.arrived_ms, entry.source) = (Some(entry.wall_ms), Some(self.config.node));
         origin(&mut entry);
         self.add_entry(session, entry, true);
         true

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use outpost_model::NodeId;
 
+use crate::rules::INGEST_TOPICS;
 use crate::shard::Shard;
 
 /// Prefix of the key of an entry; the node id and the feed's name follow. The value is empty.
@@ -28,7 +29,8 @@ impl Shard {
     pub(super) fn announce_shadow_reader(&mut self, name: &str) {
         let reads = self.feeds.find(name).is_some_and(|session| {
             // A wildcard in the first level matches no topic that begins with `$`.
-            self.sessions[session].subscriptions.iter().any(|(it, _)| it.starts_with("$aws/"))
+            let mut filters = self.sessions[session].subscriptions.iter();
+            filters.any(|(it, _)| it.starts_with("$aws/") && !it.starts_with(INGEST_TOPICS))
         });
         let key = key_of(self.config.node, name);
         if reads != self.cluster_state.get(&key).is_some() {

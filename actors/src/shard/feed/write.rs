@@ -56,14 +56,21 @@ impl Shard {
         self.sessions[session].next_seq = seq + 1;
         self.feeds.unannounced.insert(session);
         let from = from.and_then(|from| self.sessions.get(from));
+        let result = self.feeds.result.as_ref();
+        let is_passed_on = result.is_some() || message.id.node != self.config.node;
+        let accepted_ms = self.clocks.to_wall(message.accepted_wall_ms);
         FeedEntry {
             seq,
-            wall_ms: self.clocks.to_wall(message.accepted_wall_ms),
-            arrived_ms: None,
+            wall_ms: result.map_or(accepted_ms, |result| result.wall_ms),
+            arrived_ms: is_passed_on.then(|| self.wall_ms()),
+            source: result
+                .and_then(|result| result.source)
+                .or(is_passed_on.then_some(message.id.node)),
+            remote: from.and_then(|slot| Some(self.connection(slot.conn?)?.remote())),
             message: Arc::clone(message),
             client_id: from.map(SessionSlot::client_id),
             user: from.and_then(|slot| slot.user.clone()),
-            lineage: self.feeds.lineage.clone(),
+            lineage: result.map(|result| result.lineage.clone()).unwrap_or_default(),
         }
     }
 
@@ -105,6 +112,8 @@ impl Shard {
             entry: Some(Box::new(EntryRecord {
                 wall_ms: entry.wall_ms,
                 arrived_ms: entry.arrived_ms,
+                source: entry.source.map(|node| node.0),
+                remote: entry.remote,
                 client_id: entry.client_id.as_deref().map(Into::into),
                 user: entry.user.as_deref().map(Into::into),
                 lineage: entry.lineage.to_vec().into(),

@@ -37,6 +37,8 @@ pub struct NodeView {
     pub name: String,
     /// The node was reported as down, or has never had a link to this one.
     pub is_down: bool,
+    /// The node has a link now, with or without a relay.
+    pub is_linked: bool,
     /// The node has a link without a relay.
     pub is_direct: bool,
     /// The node runs a release that cannot run a rule once in the cluster.
@@ -81,7 +83,17 @@ impl Shard {
                 && (peer.shares_state() || !node.is_some_and(|node| node.has_roles));
             let is_down = !was_linked(peer) || node.is_some_and(|node| node.is_up == Some(false));
             let is_direct = peer.up && peer.relayed_until_ms == 0;
-            (id, NodeView { name: self.peer_name(id), is_down, is_direct, is_old, roles })
+            (
+                id,
+                NodeView {
+                    name: self.peer_name(id),
+                    is_down,
+                    is_linked: peer.up,
+                    is_direct,
+                    is_old,
+                    roles,
+                },
+            )
         };
         NodesView {
             me: self.config.node,

@@ -17,6 +17,7 @@ use crate::cell::{CellId, Turn};
 use crate::ledger::DropReason;
 use crate::shard::access::mount::unmounted;
 use crate::shard::connection::Connection;
+use crate::shard::feed::Fate;
 use crate::shard::memory::SHED_DIVISOR;
 use crate::shard::routing::channel::Recipient;
 use crate::shard::scheduler::CellMsg;
@@ -184,7 +185,11 @@ impl Shard {
         let Outgoing { message, qos, retain, ids, .. } = outgoing;
         let is_plain =
             qos == QoS::AtMostOnce && ids.is_empty() && !is_sampled(message.properties.as_deref());
-        if !is_plain || self.scheduler.is_probed() || self.diagnostics.is_tracing() {
+        if !is_plain
+            || self.scheduler.is_probed()
+            || self.diagnostics.is_tracing()
+            || self.feeds.watches_messages()
+        {
             return false;
         }
         if self.budget.pressure() >= Pressure::Shed {
@@ -323,6 +328,9 @@ impl Shard {
         }
         if is_written && self.diagnostics.is_tracing() {
             self.trace_delivery(session, outgoing, id, dup);
+        }
+        if is_written {
+            self.note_fate(Fate::Delivered, session, message, qos);
         }
         is_written
     }

@@ -159,7 +159,9 @@ impl Shard {
 
     /// Whether a client's messages may skip the ordinary path: no trace or probe runs, no cell has work, memory is not short.
     pub(super) fn is_fast_path_open(&self, session: u32) -> bool {
-        let is_watched = self.scheduler.is_probed() || self.diagnostics.is_tracing();
+        let is_watched = self.scheduler.is_probed()
+            || self.diagnostics.is_tracing()
+            || self.feeds.watches_messages();
         if is_watched || !self.scheduler.is_idle() || self.budget.pressure() >= Pressure::Shed {
             return false;
         }

@@ -12,6 +12,7 @@ use outpost_shadow::ChangeOrigin;
 use crate::ledger::DropReason;
 use crate::ports::{Action, Identity};
 use crate::reserved::{DYNSEC_REQUESTS, refusal, shadow_refusal};
+use crate::rules::INGEST_TOPICS;
 use crate::shard::access::mount::mounted_name;
 use crate::shard::bridge::{Kind, Taken};
 use crate::shard::diagnostics::sys_topics::is_sys;
@@ -126,13 +127,21 @@ impl Shard {
         {
             return;
         }
-        if !self.may_publish_now(session, conn, &publish.topic) {
+        let is_allowed = self.may_publish_now(session, conn, &publish.topic);
+        self.raise_authorized(session, "publish", &publish.topic, is_allowed);
+        if !is_allowed {
             self.ledger.drop_unqueued(DropReason::Denied, 1);
             self.note_publish_refused(session, &publish, ReasonCode::NotAuthorized);
             return self.answer(ack_to, ReasonCode::NotAuthorized);
         }
         if !self.fits_format(publish.properties.as_deref(), &publish.payload) {
             return self.refuse_format(session, conn, &publish, ack_to);
+        }
+        if publish.topic.starts_with(INGEST_TOPICS)
+            && self.find_recipients(&publish.topic).is_empty()
+        {
+            // As in AWS, the message is acknowledged, and the log names it.
+            self.note_publish_refused(session, &publish, ReasonCode::NoMatchingSubscribers);
         }
         let taken = self.judge_path(session, &mut publish, again);
         if matches!(taken, Taken::Not) || self.is_replayed_command(session, &publish) {
@@ -260,6 +269,7 @@ impl Shard {
         if service.is_some_and(|service| self.acks.requests(service) >= SERVICE_REQUESTS_MAX) {
             return Err((Box::new(publish), ReasonCode::QuotaExceeded));
         }
+        let accepted_wall_ms = self.acceptance_ms(&publish);
         let mut message = Message {
             id: self.next_message_id(),
             topic: publish.topic,
@@ -267,7 +277,7 @@ impl Shard {
             qos: publish.qos,
             retain: publish.retain,
             properties: publish.properties,
-            accepted_wall_ms: self.now.wall_ms,
+            accepted_wall_ms,
             expiry_s: publish.expiry_s,
         };
         self.span_accept(&mut message, from);
@@ -278,6 +288,9 @@ impl Shard {
         self.ledger.accept(is_wanted, message.retain, service.is_some());
         if self.diagnostics.is_tracing() {
             self.trace_accepted(from, &message);
+        }
+        if let Some(session) = from.filter(|_| self.feeds.watches_messages()) {
+            self.note_published(session, &message, &recipients);
         }
         if message.retain {
             let connected = match audience {

@@ -27,33 +27,38 @@ impl Shard {
     pub(crate) fn subscribe(&mut self, session: u32, request: Subscribe) {
         let (mut retained, mut announcement) = (Vec::new(), 0);
         let mut reasons = Vec::with_capacity(request.filters.len());
+        let mut added = Vec::new();
         for (filter, options) in request.filters {
             let filter = self.mounted_filter(session, filter);
             let options = self.options_of_bridge(session, options);
-            reasons.push(
-                match self.add_subscription(session, &filter, options, request.subscription_id) {
-                    Ok((filter, is_new)) => {
-                        announcement =
-                            announcement.max(self.peers.announcement_of(filter.as_str()));
-                        if filter.share_group().is_none()
-                            && wants_retained(options.retain_handling, is_new)
-                        {
-                            if is_new {
-                                self.note_subscribed(session, &filter);
-                            }
-                            if self.may_be_retained(&filter) {
-                                retained.push((filter, options, is_new));
-                            }
-                        }
-                        granted(options.qos)
-                    }
-                    Err(reason) => {
-                        self.note_subscribe_refused(session, &filter, reason);
-                        reason
-                    }
-                },
+            let outcome = self.add_subscription(session, &filter, options, request.subscription_id);
+            let is_denied = matches!(outcome, Err(ReasonCode::NotAuthorized));
+            self.raise_authorized(session, "subscribe", &filter, !is_denied);
+            added.extend(
+                (outcome.is_ok() && self.feeds.has_any()).then(|| (filter.clone(), options.qos)),
             );
+            reasons.push(match outcome {
+                Ok((filter, is_new)) => {
+                    announcement = announcement.max(self.peers.announcement_of(filter.as_str()));
+                    if filter.share_group().is_none()
+                        && wants_retained(options.retain_handling, is_new)
+                    {
+                        if is_new {
+                            self.note_subscribed(session, &filter);
+                        }
+                        if self.may_be_retained(&filter) {
+                            retained.push((filter, options, is_new));
+                        }
+                    }
+                    granted(options.qos)
+                }
+                Err(reason) => {
+                    self.note_subscribe_refused(session, &filter, reason);
+                    reason
+                }
+            });
         }
+        self.raise_subscriptions(session, &added, true);
         let Some(slot) = self.sessions.get(session) else { return };
         let unanswered = slot.conn.map(|_| request.packet_id);
         let suback = CellMsg::Subscribed(request.packet_id, reasons, false);
@@ -158,6 +163,7 @@ impl Shard {
             self.router.table.insert(&name, Route::Subscriber(cell));
         }
         self.count_sys_subscription(filter.pattern(), true);
+        self.watch_events(session, &name);
         self.router.receivers_changed();
         if self.sessions.has_full_queues() {
             self.connections.retry_held_publishes();
@@ -200,6 +206,7 @@ impl Shard {
 
     pub(crate) fn unsubscribe(&mut self, session: u32, request: Unsubscribe) {
         let mut reasons = Vec::with_capacity(request.filters.len());
+        let mut removed = Vec::new();
         for filter in request.filters {
             let filter = self.mounted_filter(session, filter);
             if !self.may_unsubscribe(session, &filter) {
@@ -209,12 +216,17 @@ impl Shard {
             if self.takeover.has_migrations() {
                 self.send_unsubscribed(session, &filter);
             }
+            let slot = self.sessions.get(session).filter(|_| self.feeds.has_any());
+            let found =
+                slot.and_then(|slot| self.subscription_of(slot.subscriptions.get(&filter)?));
+            removed.extend(found.map(|(options, _)| (filter.clone(), options.qos)));
             reasons.push(if self.remove_subscription(session, &filter) {
                 ReasonCode::Success
             } else {
                 ReasonCode::NoSubscriptionExisted
             });
         }
+        self.raise_subscriptions(session, &removed, false);
         let unsuback = CellMsg::Subscribed(request.packet_id, reasons, true);
         self.answer_when_confirmed(session, unsuback, 0);
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use outpost_model::Now;
+use outpost_model::{Now, QoS};
 use outpost_mqtt::packet::Packet;
 use outpost_mqtt::session::{Effect, End, Session, SessionLimits};
 use outpost_mqtt::window::Delivery;
@@ -10,6 +10,7 @@ use outpost_telemetry::Step;
 
 use crate::cell::{CellId, Turn};
 use crate::ledger::DropReason;
+use crate::shard::feed::Fate;
 use crate::shard::routing::channel::{Channel, Owner, Subscriber};
 use crate::shard::scheduler::{Cell, CellMsg};
 use crate::shard::{Probe, Shard};
@@ -27,7 +28,7 @@ impl Shard {
     pub(crate) fn settle(&mut self) {
         loop {
             self.run_cells();
-            if self.close_next_cut_off() || self.end_next_full() {
+            if self.close_next_cut_off() || self.end_next_full() || self.raise_noted() {
                 continue;
             }
             if !self.acks.is_empty() {
@@ -190,6 +191,9 @@ impl Shard {
             End::Delivered => {
                 self.ledger.delivered += 1;
                 self.delivery_latency.record_delivery(message, delivery.retain, self.now);
+                if delivery.qos > QoS::AtMostOnce {
+                    self.note_fate(Fate::Acked, session, message, delivery.qos);
+                }
             }
             End::Expired => self.drop_message(session, DropReason::Expired, message),
             End::Refused => self.drop_message(session, DropReason::Refused, message),

@@ -157,7 +157,7 @@ impl Shard {
         self.announce_live(session, false);
         self.connections.count_disconnected();
         self.send_connection_change(session, false);
-        self.raise_disconnected(session);
+        self.raise_disconnected(session, conn);
         self.bridge_left(session);
         let slot = &mut self.sessions[session];
         let cell = slot.cell;

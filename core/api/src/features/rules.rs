@@ -144,11 +144,12 @@ foreign! {
         pub topic: String,
         /// Left out: the rule's result.
         pub payload: Option<String>,
-        /// Left out: 1.
-        #[cfg_attr(feature = "openapi", schema(nullable = false, maximum = 2))]
-        pub qos: Option<u8>,
-        #[serde(default)]
-        pub retain: bool,
+        /// 0, 1, 2, or a template such as `${qos}`. Left out: 1.
+        pub qos: Option<Value>,
+        /// A Boolean, or a template. Left out: false.
+        pub retain: Option<Value>,
+        /// Templates for `content_type`, `response_topic`, `correlation_data`, `payload_format`, `expiry_s` and `user`.
+        pub properties: Option<Value>,
     }
 
     pub struct ShadowAction {

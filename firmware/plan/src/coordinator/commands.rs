@@ -1,6 +1,6 @@
 //! Commands of operators.
 
-use super::Coordinator;
+use super::{Coordinator, JobEvent};
 use crate::control::End;
 use crate::rollout::Rollout;
 use crate::wave::{self, SLOTS};
@@ -96,6 +96,7 @@ impl Coordinator {
             Err(CommandError::Conflict(format!("the rollout {name} is {state}; {why}")))
         };
         let control = &mut rollout.control;
+        let was_open = control.end.is_none();
         match command {
             Command::Cancel { force } if control.end != Some(End::Completed) => {
                 control.cancel(force, "Canceled by an operator.".to_owned());
@@ -117,6 +118,9 @@ impl Coordinator {
             Command::NextWave => control.waves_passed = next_wave,
         }
         self.store_control(number);
+        if was_open {
+            self.note_end(number);
+        }
         Ok(())
     }
 
@@ -133,8 +137,12 @@ impl Coordinator {
             timeout_s: plan.timeout_s,
             ..Plan::staged(undo.clone(), firmware, Targets::Undo(number))
         })?;
+        let was_open = self.rollouts[&number].control.end.is_none();
         self.rollout(number).control.cancel(true, reason);
         self.store_control(number);
+        if was_open {
+            self.note_end(number);
+        }
         Ok(undo)
     }
 
@@ -161,6 +169,7 @@ impl Coordinator {
                 )));
             }
         }
+        self.events.push(JobEvent::Removed(Box::new(self.rollouts[&number].summary())));
         self.drop_rollout(number);
         Ok(())
     }

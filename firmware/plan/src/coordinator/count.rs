@@ -52,7 +52,9 @@ impl Coordinator {
 
     /// Records a change that this node has made. A failure stops its rollout before any further offer.
     pub(super) fn commit(&mut self, index: usize, number: u64) {
+        let before = self.devices[index].entry(number).and_then(|entry| entry.phase);
         self.store_device(index);
+        self.note_execution(index, number, before);
         let phase = self.devices[index].entry(number).and_then(|entry| entry.phase);
         let (node, now, visits) = (self.node, self.now, self.sweep.visits);
         let rollout = self.rollout(number);

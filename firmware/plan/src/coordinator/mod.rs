@@ -5,6 +5,7 @@
 
 mod commands;
 mod count;
+mod events;
 mod offers;
 mod requests;
 mod review;
@@ -18,6 +19,7 @@ use hashbrown::HashMap;
 use outpost_model::Now;
 
 pub use commands::{Command, CommandError};
+pub use events::JobEvent;
 pub use rows::{BadRow, PREFIX, Row};
 
 use crate::device::Device;
@@ -80,6 +82,7 @@ pub struct Coordinator {
     changed_devices: BTreeSet<usize>,
     unread_shadows: BTreeSet<usize>,
     decisions: Vec<Summary>,
+    events: Vec<JobEvent>,
     counters: Counters,
 }
 
@@ -115,6 +118,7 @@ impl Coordinator {
             changed_devices: BTreeSet::new(),
             unread_shadows: BTreeSet::new(),
             decisions: Vec::new(),
+            events: Vec::new(),
             counters: Counters::default(),
         }
     }
@@ -240,6 +244,7 @@ impl Coordinator {
     fn announce(&mut self, number: u64) {
         self.decisions.push(self.rollouts[&number].summary());
         self.store_control(number);
+        self.note_end(number);
     }
 
     fn store_control(&mut self, number: u64) {

@@ -24,6 +24,9 @@ section! {
         /// Seconds for which the nodes wait for the absent node of a rule with `--once`, before another one takes over
         /// (`outpost_rules_takeovers_total`). Lower: a restart moves the rule, which loses its state; higher: results pause for longer.
         pub takeover_s: usize = 10, if Range(1, 86_400), applies Now;
+        /// Seconds for which a window waits for the absent node that its messages are from. The window then closes, and the
+        /// backlog gives a second result (`outpost_rules_windows_incomplete_total`). Higher: the last window of a lost site comes later.
+        pub backlog_wait_s: usize = 86_400, if Range(1, 31_622_400), applies Now;
     }
 }
 

@@ -26,7 +26,7 @@ impl RuleFeature {
     ) -> Result<Program, ApiError> {
         let earlier =
             self.history(name).ok().and_then(|history| history.definition().ok()?.dialect);
-        let compiled = self.blocking(move |_| Program::compile(definition.following(earlier)));
+        let compiled = self.blocking(move |_| Program::load(definition.following(earlier)));
         compiled.await.map_err(ApiError::bad_request)
     }
 
@@ -60,6 +60,7 @@ impl RuleFeature {
             _ => {}
         }
         history.push(&program, by, clock::now().wall_ms, random::random_u64());
+        history.enabled &= !program.definition().disabled;
         self.store(name, Some(&history)).await?;
         let is_cluster = self.0.live.borrow().cluster.is_some();
         Ok(program.advice_for_cluster().filter(|_| is_cluster))

@@ -196,6 +196,7 @@ fn settings(config: &Config) -> Settings {
         message_cpu_ms_max: limits.message_cpu_ms_max as u64,
         message_bytes_max: config.listen.mqtt.packet_max_bytes as usize,
         aside_messages_max: limits.aside_messages_max,
+        backlog_wait_ms: limits.backlog_wait_s as u64 * 1_000,
         takeover_ms: limits.takeover_s as u64 * 1_000,
         is_public: config.cluster.as_ref().is_some_and(|cluster| cluster.advertise.is_some()),
     }

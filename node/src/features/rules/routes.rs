@@ -6,12 +6,12 @@ use outpost_api::features::devices::Removal;
 use outpost_api::features::rules::{
     AsideDropped, AsideMessages, AsideRetried, ChangedRule, DropAside, ExplainRule,
     ExplainRuleQuery, ListAside, ListRules, PutRule, PutRuleQuery, RemoveRule, RetryAside,
-    RollBackRuleQuery, RuleDetails, RuleList, RuleMessage, RuleStatus, RuleTest, RuleTrace,
-    RuleVerdicts, RuleVersion, ShowRule, TestRule, TraceRule,
+    RollBackRuleQuery, RuleDetails, RuleList, RuleMessage, RuleStatus, RuleTrace, RuleVerdicts,
+    RuleVersion, ShowRule, TestRule, TraceRule,
 };
 use outpost_rule_engine::{Definition, Engine, KeptAside, Sample, Version, kept_aside};
-use serde::Deserialize as _;
-use serde::de::DeserializeOwned;
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 
 use super::RuleFeature;
@@ -25,6 +25,15 @@ use crate::system::clock;
 type Answer = Result<HttpResponse, ApiError>;
 type Rules = Data<RuleFeature>;
 type Name = Path<String>;
+
+/// A `RuleTest` whose messages stay text, as their payloads may be large.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Test {
+    rule: Option<Definition>,
+    #[serde(rename = "messages")]
+    _messages: Vec<IgnoredAny>,
+}
 
 pub(super) fn all(api: &mut ServiceConfig) {
     let only = method_not_allowed;
@@ -106,12 +115,15 @@ async fn resume(rules: Rules, name: Name) -> Answer {
 }
 
 async fn test(rules: Rules, name: Name, body: Body, bytes_max: Data<BodyMax>) -> Answer {
-    let RuleTest { rule, messages } = parse(&error::body(body, **bytes_max)?, "test")?;
+    let body = error::body(body, **bytes_max)?;
+    let Test { rule, .. } = parse(&body, "test")?;
     let definition = match rule {
-        Some(rule) => Definition::deserialize(rule).map_err(|why| unreadable("test", &why))?,
+        Some(definition) => definition,
         None => rules.history(&name)?.definition().map_err(|why| ApiError::new(409, why))?,
     };
-    let (program, messages) = (rules.compile(&name, definition).await?, samples(&messages)?);
+    let program = rules.compile(&name, definition).await?;
+    let text = String::from_utf8_lossy(outpost_shadow::json::without_bom(&body));
+    let messages = Sample::all_of(&text, clock::now().wall_ms).map_err(ApiError::bad_request)?;
     let trial = read(&rules, Engine::trial).await?;
     let answers = rules
         .blocking(move |shared| trial.run(&program, &messages, &mut NodeSurroundings::new(shared)));
@@ -129,7 +141,7 @@ async fn why(rules: Rules, name: Name, query: Query<ExplainRuleQuery>) -> Answer
     let ExplainRuleQuery { topic, payload, clientid } = query.into_inner();
     let given = (topic.is_some() || payload.is_some())
         .then(|| json!({ "topic": topic, "payload": payload, "clientid": clientid }));
-    let (rule, message) = (name.clone(), samples(given.as_slice())?.pop());
+    let (rule, message) = (name.clone(), given.map(|json| sample(&json)).transpose()?);
     within(rules.opened()).await?.map_err(ApiError::unavailable)?;
     let explanation = rules.blocking(move |shared| {
         shared.running.lock().engine.why(&rule, message, &mut NodeSurroundings::new(shared))
@@ -209,14 +221,8 @@ async fn settle<T: Send + 'static>(
     within(rules.settle(change)).await?.map_err(ApiError::unavailable)
 }
 
-/// A message without a time has that of the one before it.
-fn samples(messages: &[Value]) -> Result<Vec<Sample>, ApiError> {
-    let mut wall_ms = clock::now().wall_ms;
-    let sample = |(json, number)| {
-        let sample = Sample::from_json(json, wall_ms).inspect(|sample| wall_ms = sample.wall_ms);
-        sample.map_err(|why| ApiError::bad_request(format!("message {number}: {why}")))
-    };
-    messages.iter().zip(1..).map(sample).collect()
+fn sample(json: &Value) -> Result<Sample, ApiError> {
+    Sample::from_json(&json.to_string(), clock::now().wall_ms).map_err(ApiError::bad_request)
 }
 
 fn parse<T: DeserializeOwned>(body: &[u8], what: &str) -> Result<T, ApiError> {

@@ -1,6 +1,7 @@
 //! A rule on this node: the version in force, its state and its condition.
 
 mod turn;
+mod windows;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use tracing::warn;
 pub(crate) use turn::{Round, event_of};
 
 use crate::aside::Aside;
+use crate::backlog::Progress;
 use crate::placement::Placement;
 use crate::request::Congestion;
 use crate::rows::{self, StateRows};
@@ -43,6 +45,7 @@ pub(crate) struct Rule {
     /// The time of its next turn, by the monotonic clock.
     pub wake_ms: Option<u64>,
     pub strikes: Strikes,
+    progress: Progress,
     pub congestion: Option<Congestion>,
     /// The reason why the last turn could not read or evaluate.
     pub obstacle: Option<String>,
@@ -86,6 +89,7 @@ impl Rule {
             batch: BATCH_ENTRIES,
             wake_ms: None,
             strikes: Strikes::default(),
+            progress: Progress::default(),
             congestion: None,
             obstacle: None,
             aside,
@@ -129,7 +133,7 @@ impl Rule {
             Ok(program) => {
                 self.restore(&program, commit);
                 let reads = self.enabled && program.definition().runs_on(&settings.node);
-                let spec = if reads { program.feed() } else { FeedSpec::default() };
+                let spec = if reads { program.feed(self.name()) } else { FeedSpec::default() };
                 commit.feeds.push((Arc::clone(&self.feed), Some(spec)));
             }
             // The feed keeps its filters, so no message is missed until the node is upgraded.

@@ -1,12 +1,15 @@
 //! The turn of a rule in a round: its entries, timers and windows, in the order of their times.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use outpost_actors::rules::ResultOrigin;
 use outpost_actors::shard::{FeedEntry, is_of_each_node};
 use outpost_model::{NodeId, Now};
 use outpost_rule_sql::{Event, State, Verdict};
 use outpost_shadow::is_notification;
+use serde::Deserialize;
 use tracing::warn;
 
 use super::{BATCH_ENTRIES, Rule};
@@ -15,6 +18,7 @@ use crate::judge::{Fault, Judge, Judgement};
 use crate::lineage::{self, RULE_CHAIN_MAX, Tokens};
 use crate::placement::{Cluster, Origin};
 use crate::request::Reading;
+use crate::strikes::Publisher;
 use crate::{Commit, KeptAside, Program, Sample, rows};
 
 /// CPU time after which a turn takes no further event. Other rules wait that long.
@@ -27,6 +31,9 @@ const TURN_OUTPUT_BYTES: usize = 1 << 20;
 /// Wait of a rule that cannot read, evaluate or deliver now.
 const RETRY_MS: u64 = 50;
 
+/// Interval at which a window that has ended looks whether its sources have come as far.
+const HELD_MS: u64 = 250;
+
 /// Longest wait for a window or a timer, so that a set clock is noticed.
 const LOOK_EVERY_MS: u64 = 10_000;
 
@@ -36,13 +43,22 @@ pub(crate) struct Round<'a> {
     pub tokens: &'a mut Tokens,
     pub commit: &'a mut Commit,
     pub cluster: &'a Cluster,
+    /// The rules that read the events of single messages.
+    pub observers: &'a [Arc<Program>],
     pub now: Now,
 }
 
-struct Turn<'t, 'a> {
-    rule: &'t mut Rule,
-    program: &'t Program,
-    round: &'t mut Round<'a>,
+/// The column that names the message of an event.
+#[derive(Deserialize)]
+struct Subject<'a> {
+    #[serde(borrow)]
+    topic: Cow<'a, str>,
+}
+
+pub(super) struct Turn<'t, 'a> {
+    pub rule: &'t mut Rule,
+    pub program: &'t Program,
+    pub round: &'t mut Round<'a>,
     cpu_us: u64,
     outputs: usize,
     output_bytes: usize,
@@ -60,6 +76,7 @@ impl Rule {
         let (entries, is_all, stranded_at) = match reading {
             Reading::Entries { entries, is_all } => (entries, is_all, None),
             Reading::Stranded { peer, entries } => (entries, false, Some(peer)),
+            Reading::Waiting(entries) => return Some(self.look_at(program, &entries, now.mono_ms)),
             Reading::Congested => return Some(now.mono_ms + RETRY_MS),
             Reading::Unreadable(error) => {
                 self.obstacle = Some(error.to_string());
@@ -90,16 +107,27 @@ impl Rule {
         self.batch =
             if taken < entries.len() { 2 * taken } else { 2 * self.batch }.clamp(1, BATCH_ENTRIES);
         match self.strikes.paused_until_ms(now.mono_ms) {
-            Some(until_ms) => Some(until_ms),
+            Some(_) => Some(self.strikes.reads_at_ms(now.mono_ms)),
             None if self.obstacle.is_some() => Some(now.mono_ms + RETRY_MS),
             None if self.has_stale_state() => Some(now.mono_ms),
             None if is_done => self.due_ms().map(|due_ms| {
-                now.mono_ms + due_ms.saturating_sub(now.wall_ms).clamp(1, LOOK_EVERY_MS)
+                let wait_ms = due_ms.checked_sub(now.wall_ms).unwrap_or(HELD_MS);
+                now.mono_ms + wait_ms.clamp(1, LOOK_EVERY_MS)
             }),
             // The feed reports its unsynced entries after their sync.
             None if entries.is_empty() && !is_all => Some(now.mono_ms + LOOK_EVERY_MS),
             None => Some(now.mono_ms),
         }
+    }
+
+    /// Looks for the message of another device behind a quarantine. Returns the time of the next turn.
+    fn look_at(&mut self, program: &Program, entries: &[FeedEntry], now_ms: u64) -> u64 {
+        for entry in entries {
+            let topic = program.topic_for(&entry.message.topic).unwrap_or_default();
+            self.strikes
+                .handle_waiting(entry.seq, Publisher::of(&Event { topic, ..event_of(entry) }));
+        }
+        self.strikes.paused_until_ms(now_ms).filter(|_| entries.is_empty()).unwrap_or(now_ms)
     }
 
     /// Ticks fall on multiples of the period. A clock that was set back moves the next tick with it.
@@ -139,18 +167,18 @@ impl Rule {
 impl Turn<'_, '_> {
     /// `false`: the entry waits for another turn.
     fn take(&mut self, entry: &FeedEntry) -> bool {
+        self.note_progress(entry);
         if !self.advance(entry.arrived_ms.unwrap_or(entry.wall_ms)) || self.is_over() {
             return false;
         }
+        self.rule.strikes.handle_entry(entry.seq);
         // An earlier version of the rule may have had other filters.
-        if !self.program.plan.matches(&entry.message.topic) {
-            return true;
-        }
+        let Some(topic) = self.program.topic_for(&entry.message.topic) else { return true };
         if self.rule.placement.is_some() && self.is_left_to_others(entry) {
             return true;
         }
         let lineage = self.round.tokens.lineage_of(entry);
-        if lineage::contains(&lineage, lineage::mark(self.rule.name())) {
+        if lineage::contains(&lineage, lineage::mark(self.rule.name())) || self.is_echo(entry) {
             self.rule.counts.add("own_results", 1);
             return true;
         }
@@ -158,13 +186,13 @@ impl Turn<'_, '_> {
             self.forward(runner, FeedEntry { lineage, ..entry.clone() });
             return true;
         }
-        let event = event_of(entry);
+        let event = Event { topic, ..event_of(entry) };
         if lineage::is_full(&lineage) {
             let cause =
                 format!("the message has passed {RULE_CHAIN_MAX} rules already (RULE_CHAIN_MAX)");
             self.rule.counts.add("failed", 1);
             self.rule.report(&cause, self.round.now.mono_ms);
-            self.keep_aside(entry.seq, &event, cause);
+            self.keep_aside(entry, cause);
             return true;
         }
         let judgement = self.round.judge.event(self.program, &mut self.rule.state, &event);
@@ -177,8 +205,19 @@ impl Turn<'_, '_> {
         }
         let error = judgement.error().map(str::to_owned);
         self.settle(&event, judgement, &lineage);
-        error.into_iter().for_each(|cause| self.keep_aside(entry.seq, &event, cause));
+        error.into_iter().for_each(|cause| self.keep_aside(entry, cause));
         true
+    }
+
+    /// Whether an entry reports the delivery of a message that such a report may have caused. A delivery has no lineage, and may
+    /// happen on another node, so the topic decides.
+    fn is_echo(&self, entry: &FeedEntry) -> bool {
+        let (topic, observers) = (&*entry.message.topic, self.round.observers);
+        matches!(
+            topic,
+            "$events/message_delivered" | "$events/message_acked" | "$events/delivery_dropped"
+        ) && serde_json::from_slice::<Subject<'_>>(&entry.message.payload)
+            .is_ok_and(|subject| observers.iter().any(|rule| rule.may_publish(&subject.topic)))
     }
 
     /// Whether the runner gets the message of this entry by another way.
@@ -223,57 +262,53 @@ impl Turn<'_, '_> {
         self.close_windows(wall_ms)
     }
 
-    fn close_windows(&mut self, wall_ms: u64) -> bool {
-        while !self.is_over() {
-            let closed = self.round.judge.window(self.program, &mut self.rule.state, wall_ms);
-            let Some((window, judgement)) = closed else { return true };
-            self.settle(&window.event(), judgement, &[]);
-        }
-        false
-    }
-
-    fn is_over(&self) -> bool {
+    pub(super) fn is_over(&self) -> bool {
         self.cpu_us >= TURN_CPU_US
             || self.outputs >= TURN_OUTPUTS
             || self.output_bytes >= TURN_OUTPUT_BYTES
             || self.rule.strikes.paused_until_ms(self.round.now.mono_ms).is_some()
     }
 
-    fn settle(&mut self, event: &Event<'_>, judgement: Judgement, lineage: &[u8]) {
+    pub(super) fn settle(&mut self, event: &Event<'_>, judgement: Judgement, lineage: &[u8]) {
         self.cpu_us += judgement.cpu_us;
         self.rule.counts.add(judgement.name(), 1);
         self.rule.trace.record(event, &judgement, self.rule.version);
         if let Some(cause) = judgement.error() {
             self.rule.report(cause, self.round.now.mono_ms);
         }
-        self.count_strike(&judgement);
+        self.count_strike(event, &judgement);
         if judgement.outputs.is_empty() {
             return;
         }
         let lineage = Bytes::from([lineage, &lineage::mark(self.rule.name())].concat());
+        let origin =
+            ResultOrigin { lineage, wall_ms: event.wall_ms, source: event.source.map(NodeId) };
+        drop(judgement.results);
         for mut output in judgement.outputs {
             if output.target == Target::Shadow {
                 let token = self.round.judge.surroundings.random();
-                self.round.tokens.issue(&mut output.message, &lineage, token);
+                self.round.tokens.issue(&mut output.message, &origin.lineage, token);
             }
             self.outputs += 1;
             self.output_bytes += output.message.payload.len();
-            self.round.commit.outputs.push((Arc::clone(&self.rule.feed), lineage.clone(), output));
+            self.round.commit.outputs.push((Arc::clone(&self.rule.feed), origin.clone(), output));
         }
     }
 
-    /// A bad message is no strike, or one device could stop the rule for all.
-    fn count_strike(&mut self, judgement: &Judgement) {
+    /// A message that the rule or its module has rejected is no strike.
+    fn count_strike(&mut self, event: &Event<'_>, judgement: &Judgement) {
         let cause = match (&judgement.verdict, self.round.judge.settings.slowness(judgement.cpu_us))
         {
             (Err(Fault::Rule(cause)), _) => cause.clone(),
             (Ok(_), Some(cause)) => cause,
             // A filtered message may not have reached the part that fails.
             (Ok(Verdict::Filtered), None) if self.rule.strikes.cause().is_none() => return,
-            (Ok(_), None) => return self.rule.strikes.handle_success(),
+            (Ok(_), None) => return self.rule.strikes.handle_success(Publisher::of(event)),
             (Err(_), _) => return,
         };
-        if let Some(pause_ms) = self.rule.strikes.handle_failure(&cause, self.round.now.mono_ms) {
+        if let Some(pause_ms) =
+            self.rule.strikes.handle_failure(Publisher::of(event), &cause, self.round.now.mono_ms)
+        {
             self.rule.counts.add("quarantines", 1);
             let (name, seconds) = (self.rule.name(), pause_ms / 1_000);
             warn!(
@@ -283,7 +318,8 @@ impl Turn<'_, '_> {
         }
     }
 
-    fn keep_aside(&mut self, seq: u64, event: &Event<'_>, cause: String) {
+    fn keep_aside(&mut self, entry: &FeedEntry, cause: String) {
+        let (seq, event) = (entry.seq, &event_of(entry));
         let kept = KeptAside { seq, cause, message: Sample::of(event, usize::MAX) };
         let (name, count_max) =
             (self.rule.name().to_owned(), self.round.judge.settings.aside_messages_max);
@@ -301,8 +337,10 @@ impl Turn<'_, '_> {
 pub(crate) fn event_of(entry: &FeedEntry) -> Event<'_> {
     let client_id = entry.client_id.as_deref().unwrap_or_default();
     Event {
-        wall_ms: entry.arrived_ms.unwrap_or(entry.wall_ms),
-        accepted_ms: Some(entry.wall_ms),
+        // The clock of another node may be ahead.
+        wall_ms: entry.wall_ms.min(entry.arrived_ms.unwrap_or(u64::MAX)),
+        source: entry.arrived_ms.and(entry.source).map(|node| node.0),
+        remote: entry.remote,
         ..Event::of(&entry.message, client_id, entry.user.as_deref())
     }
 }

@@ -117,9 +117,11 @@ fn put<'a>(a: &mut Args<'_, 'a>, path: &[Box<str>]) -> Option<Value<'a>> {
     a.spend(path.len() * MERGE_WORK, a.values.iter().map(Value::size_bytes).sum())?;
     let before = a.container(2);
     let mut object = Object::of(&before);
-    object.insert_at(path, a.get(1).borrowed());
+    object.insert_at(path, if a.get(1).is_undefined() { &Value::Null } else { a.get(1) });
     // Keys from a payload could otherwise nest the value without bound.
     let after = object.finish();
-    Value::parse(&after.to_bytes()?)?;
+    if let Value::Json(text) = &after {
+        Value::parse(text.as_bytes())?;
+    }
     Some(after)
 }

@@ -4,7 +4,7 @@ use base64ct::{Base64, Base64Unpadded, Encoding};
 use sha2::Digest;
 
 use super::Parameter::{Any, Bytes, OneOf};
-use super::{Args, Function, POSITION, aws, both, collections, emqx, math};
+use super::{Args, Function, POSITION, aws, both, collections, emqx, math, text_within};
 use crate::Value;
 
 pub(super) const ALL: &[Function] = &[
@@ -19,12 +19,16 @@ pub(super) const ALL: &[Function] = &[
     emqx("base64_decode", &[Bytes], |a| {
         Some(Value::bytes(&from_base64(&a.text(0)?)?).into_owned())
     }),
-    emqx("json_encode", &[Any], |a| Some(a.get(0).to_json().into())),
+    emqx("json_encode", &[Any], |a| {
+        text_within(a.get(0).json_bytes(), || Some(a.get(0).to_json()))
+    }),
     emqx("json_decode map", &[Any], |a| match a.container(0) {
         Value::Bytes(_) => None,
         value => collections::defined(value),
     }),
-    emqx("bin2hexstr", &[Bytes], |a| Some(hex(&a.bytes(0)?).to_ascii_uppercase().into())),
+    emqx("bin2hexstr", &[Bytes], |a| {
+        text_within(2 * a.get(0).size_bytes(), || Some(hex(&a.bytes(0)?).to_ascii_uppercase()))
+    }),
     emqx("hexstr2bin", &[Bytes], |a| Some(Value::bytes(&from_hex(&a.bytes(0)?)?).into_owned())),
     both("md5", &[Bytes], hash::<md5::Md5>),
     both("sha1 sha", &[Bytes], hash::<sha1::Sha1>),
@@ -49,7 +53,7 @@ pub(super) const ALL: &[Function] = &[
 ];
 
 pub(super) fn base64(bytes: &[u8]) -> Value<'static> {
-    Base64::encode_string(bytes).into()
+    text_within(bytes.len().div_ceil(3) * 4, || Some(Base64::encode_string(bytes))).into()
 }
 
 fn from_base64(text: &str) -> Option<Vec<u8>> {

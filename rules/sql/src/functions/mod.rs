@@ -4,6 +4,7 @@ mod calendar;
 mod collections;
 mod context;
 mod encoding;
+pub(crate) mod jq;
 mod math;
 mod regexes;
 pub(crate) mod syntax;
@@ -15,9 +16,10 @@ use std::borrow::Cow;
 use std::iter;
 
 use crate::eval::Scope;
+use crate::limits::RESULT_BYTES_MAX;
 use crate::{Dialect, Value};
 
-const TABLES: [&[Function]; 8] = [
+const TABLES: [&[Function]; 9] = [
     context::ALL,
     math::ALL,
     text::ALL,
@@ -26,6 +28,7 @@ const TABLES: [&[Function]; 8] = [
     collections::ALL,
     encoding::ALL,
     time::ALL,
+    jq::ALL,
 ];
 
 #[derive(Debug)]
@@ -58,6 +61,8 @@ pub(crate) enum Parameter {
     Checked(fn(&Value<'_>) -> Result<(), String>),
     /// A literal regular expression. The function gets its index in the plan.
     Regex,
+    /// A literal program of jq. The function gets its index in the plan.
+    Jq,
     /// The literal name of a module.
     Module,
     /// The thing whose shadow is read.
@@ -77,8 +82,16 @@ pub(crate) fn vendor(name: &str) -> Option<Dialect> {
 /// The message for a name that [`find`] does not have.
 pub(crate) fn unknown(name: &str) -> String {
     let advice = match name {
-        "aws_lambda" | "machinelearning_predict" | "jq" | "schema_decode" | "schema_encode" => {
-            "use a module with wasm()"
+        "aws_lambda" | "machinelearning_predict" => "use a module with wasm()",
+        _ if ["schema_", "avro_", "sparkplug_", "spb_"]
+            .iter()
+            .any(|kind| name.starts_with(kind)) =>
+        {
+            "there is no registry of schemas; use a module with wasm()"
+        }
+        "mongo_date" => "use unix_ts_to_rfc3339()",
+        "getenv" | "get_secret" | "accountid" => {
+            "write the value into the rule, or a secret into the [[sink]]"
         }
         "get_dynamodb" | "get_registry_data" => {
             "keep the data in a shadow and read it with shadow()"
@@ -205,9 +218,18 @@ impl<'s, 'a> Args<'s, 'a> {
         self.get(index).clone().decoded()
     }
 
+    fn size_bytes(&self) -> usize {
+        self.values.iter().map(Value::size_bytes).sum()
+    }
+
     fn spend(&mut self, times: usize, work: usize) -> Option<()> {
         self.scope.spend(times.saturating_mul(work))
     }
+}
+
+/// Builds a text of about `bytes`, unless no result could hold it.
+fn text_within(bytes: usize, build: impl FnOnce() -> Option<String>) -> Option<Value<'static>> {
+    if bytes > RESULT_BYTES_MAX { Some(Value::TooLarge) } else { build().map(Value::from) }
 }
 
 /// Rejects a literal position of 0, which would never give a value.

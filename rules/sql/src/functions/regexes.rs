@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use super::Parameter::{Any, Regex};
 use super::{Args, Function, aws, emqx};
+use crate::limits::RESULT_BYTES_MAX;
 use crate::pattern::Pattern;
 use crate::{Value, json};
 
@@ -57,6 +58,9 @@ fn replace<'a>(a: &mut Args<'_, 'a>, group_sign: char) -> Option<Value<'a>> {
                 None => out.push(if c == '\\' { chars.next()? } else { c }),
             }
             a.scope.spend(1 + out.len() - before)?;
+            if out.len() > RESULT_BYTES_MAX {
+                return Some(Value::TooLarge);
+            }
         }
     }
     Some((out + &text[copied..]).into())

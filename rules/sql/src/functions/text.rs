@@ -1,9 +1,10 @@
 //! Functions of texts. Positions count characters.
 
 use super::Parameter::{Any, Bytes, Checked, OneOf};
-use super::{Args, Function, aws, both, emqx, types};
+use super::{Args, Function, aws, both, emqx, text_within, types};
 use crate::Value;
 use crate::json::{self, Writer};
+use crate::limits::RESULT_BYTES_MAX;
 
 pub(super) const ALL: &[Function] = &[
     both("lower", &[Any], |a| Some(a.text(0)?.to_lowercase().into())),
@@ -56,10 +57,10 @@ pub(super) const ALL: &[Function] = &[
     both("replace", &[Any, Any, Any, OneOf("all leading trailing")], replace).optional(1),
     emqx("reverse", &[Any], |a| Some(a.text(0)?.chars().rev().collect::<String>().into())),
     aws("lpad", &[Any, Any], |a| {
-        Some(format!("{}{}", " ".repeat(a.count(1)?.min(1000)), a.text(0)?).into())
+        Some([&*" ".repeat(a.count(1)?.min(1000)), &*a.text(0)?].concat().into())
     }),
     aws("rpad", &[Any, Any], |a| {
-        Some(format!("{}{}", a.text(0)?, " ".repeat(a.count(1)?.min(1000))).into())
+        Some([&*a.text(0)?, &*" ".repeat(a.count(1)?.min(1000))].concat().into())
     }),
     emqx("pad", &[Any, Any, OneOf("leading trailing both"), Any], pad).optional(2),
     aws("chr", &[Any], |a| {
@@ -103,7 +104,9 @@ fn concat<'a>(a: &mut Args<'_, 'a>) -> Option<Value<'a>> {
     if a.scope.is_emqx() {
         return joined(a, a.values.iter().map(Value::borrowed), "");
     }
-    Some(a.values.iter().map(Value::to_text).collect::<Option<String>>()?.into())
+    text_within(a.size_bytes(), || {
+        Some(a.values.iter().map(Value::to_text).collect::<Option<Vec<_>>>()?.concat())
+    })
 }
 
 /// The parts between all separators, or around the leading or trailing one.
@@ -148,13 +151,19 @@ fn joined<'v>(
     parts: impl Iterator<Item = Value<'v>>,
     separator: &str,
 ) -> Option<Value<'static>> {
-    let mut out = String::new();
+    let mut out = Vec::new();
     for (index, part) in parts.enumerate() {
         let part = types::string(&part)?;
         a.scope.spend(4 + separator.len() + part.len())?;
-        out.extend([if index > 0 { separator } else { "" }, &part]);
+        let separator = if index > 0 { separator } else { "" };
+        if out.len() + separator.len() + part.len() > RESULT_BYTES_MAX {
+            return Some(Value::TooLarge);
+        }
+        json::reserve(&mut out, separator.len() + part.len());
+        out.extend_from_slice(separator.as_bytes());
+        out.extend_from_slice(part.as_bytes());
     }
-    Some(out.into())
+    Some(json::into_text(out).into())
 }
 
 fn pad<'a>(a: &mut Args<'_, 'a>) -> Option<Value<'a>> {
@@ -166,7 +175,9 @@ fn pad<'a>(a: &mut Args<'_, 'a>) -> Option<Value<'a>> {
         "both" => missing / 2,
         _ => 0,
     };
-    Some(format!("{}{text}{}", filler.repeat(before), filler.repeat(missing - before)).into())
+    text_within(text.len() + missing * filler.len(), || {
+        Some([&*filler.repeat(before), &*text, &*filler.repeat(missing - before)].concat())
+    })
 }
 
 fn check_format(format: &Value<'_>) -> Result<(), String> {
@@ -176,7 +187,7 @@ fn check_format(format: &Value<'_>) -> Result<(), String> {
 }
 
 fn sprintf<'a>(a: &mut Args<'_, 'a>) -> Option<Value<'a>> {
-    Some(fill(&a.text(0)?, &mut a.values[1..].iter())?.into())
+    text_within(a.size_bytes(), || fill(&a.text(0)?, &mut a.values[1..].iter()))
 }
 
 fn fill(format: &str, values: &mut dyn Iterator<Item = &Value<'_>>) -> Option<String> {

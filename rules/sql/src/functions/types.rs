@@ -1,5 +1,7 @@
 //! Tests of a value's type, conversions and defaults.
 
+use std::borrow::Cow;
+
 use super::Parameter::Any;
 use super::{Args, Function, aws, both, emqx, math};
 use crate::Value;
@@ -18,7 +20,11 @@ pub(super) const ALL: &[Function] = &[
     emqx("is_num", &[Any], |a| Some(a.get(0).is_number().into())),
     emqx("is_map", &[Any], |a| Some(a.get(0).members().is_some().into())),
     emqx("is_array", &[Any], |a| Some(a.get(0).elements().is_some().into())),
-    emqx("str str_utf8", &[Any], |a| Some(string(a.get(0))?.into())),
+    emqx("str str_utf8", &[Any], |a| match a.get(0) {
+        // EMQX gives the text `undefined`, which a database would store.
+        Value::Undefined => Some(Value::Undefined),
+        value => Some(string(value)?.into_owned().into()),
+    }),
     emqx("int", &[Any], |a| math::whole(&lenient_number(a.get(0))?, f64::floor)),
     emqx("float", &[Any, Any], float).optional(1),
     emqx("float2str", &[Any, Any], |a| {
@@ -51,12 +57,12 @@ pub(super) fn number(value: &Value<'_>) -> Option<Value<'static>> {
 }
 
 /// A value as EMQX prints it.
-pub(super) fn string(value: &Value<'_>) -> Option<String> {
+pub(super) fn string<'v>(value: &'v Value<'_>) -> Option<Cow<'v, str>> {
     match value {
         Value::Undefined => Some("undefined".into()),
         Value::Null => Some("null".into()),
-        Value::Float(float) => Some(decimals(*float, 10)),
-        other => Some(other.to_text()?.into_owned()),
+        Value::Float(float) => Some(decimals(*float, 10).into()),
+        other => other.to_text(),
     }
 }
 

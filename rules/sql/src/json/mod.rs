@@ -4,6 +4,8 @@ mod read;
 mod validate;
 mod write;
 
-pub(crate) use read::{elements, member, members, value};
+pub(crate) use read::{elements, member, members, members_by_key, value};
 pub(crate) use validate::validate;
-pub(crate) use write::{Object, Writer, array, entry, into_text, object, write, write_compact};
+pub(crate) use write::{
+    Object, Writer, array, entry, into_text, object, reserve, write, write_compact,
+};

@@ -33,6 +33,46 @@ pub(crate) fn members(object: &str) -> Option<impl Iterator<Item = (Cow<'_, str>
     }))
 }
 
+/// The members in the order of their keys. Of equal keys, the last member counts.
+pub(crate) fn members_by_key(object: &str) -> impl Iterator<Item = (Cow<'_, str>, Value<'_>)> {
+    let mut offsets = offsets_by_key(object).into_iter().peekable();
+    iter::from_fn(move || {
+        let mut last = offsets.next()?;
+        while let Some(later) =
+            offsets.next_if(|next| key_at(object, *next) == key_at(object, last))
+        {
+            last = later;
+        }
+        member_at(object, last).map(|(key, raw)| (key, value(raw)))
+    })
+}
+
+/// The places of an object's members, by key and then by place. Four bytes for a member stand in for a tree.
+pub(super) fn offsets_by_key(object: &str) -> Vec<u32> {
+    let mut offsets = Vec::with_capacity(members(object).map_or(0, Iterator::count));
+    let mut at = 1;
+    while offsets.len() < offsets.capacity() {
+        let start = space(object.as_bytes(), at);
+        let value_at =
+            string(object.as_bytes(), start).and_then(|(end, _)| colon(object.as_bytes(), end));
+        let Some(value_at) = value_at else { break };
+        at = value_at;
+        take(object, &mut at);
+        offsets.push(start as u32);
+    }
+    offsets.sort_unstable_by_key(|offset| (key_at(object, *offset), *offset));
+    offsets
+}
+
+pub(super) fn key_at(object: &str, offset: u32) -> Option<Cow<'_, str>> {
+    Some(text(object, offset as usize)?.0)
+}
+
+pub(super) fn member_at(object: &str, offset: u32) -> Option<(Cow<'_, str>, &str)> {
+    let (key, end) = text(object, offset as usize)?;
+    Some((key, take(object, &mut colon(object.as_bytes(), end)?)?))
+}
+
 pub(crate) fn elements(array: &str) -> Option<impl Iterator<Item = &str>> {
     let mut at = 1;
     array.starts_with('[').then_some(iter::from_fn(move || take(array, &mut at)))
@@ -66,19 +106,26 @@ fn text(json: &str, at: usize) -> Option<(Cow<'_, str>, usize)> {
 /// Resolves valid escapes. A lone surrogate becomes U+FFFD.
 #[cold]
 pub(super) fn unescape(mut rest: &str) -> String {
-    let mut units = Vec::with_capacity(rest.len());
+    let unit = |hex: &str| u16::from_str_radix(&hex[..4], 16).expect("the escape is valid");
+    let mut out = String::with_capacity(rest.len());
     while let Some((plain, escape)) = rest.split_once('\\') {
-        let (unit, length) = match escape.as_bytes()[0] {
-            b'u' => (u16::from_str_radix(&escape[1..5], 16).expect("the escape is valid"), 5),
-            b'b' => (8, 1),
-            b't' => (9, 1),
-            b'n' => (10, 1),
-            b'f' => (12, 1),
-            b'r' => (13, 1),
+        let (found, length) = match escape.as_bytes()[0] {
+            b'u' => {
+                let next = escape[5..].strip_prefix("\\u").map(unit);
+                let found = char::decode_utf16(iter::once(unit(&escape[1..])).chain(next)).next();
+                let found = found.and_then(Result::ok).unwrap_or(char::REPLACEMENT_CHARACTER);
+                (found, 6 * found.len_utf16() - 1)
+            }
+            b'b' => ('\u{8}', 1),
+            b't' => ('\t', 1),
+            b'n' => ('\n', 1),
+            b'f' => ('\u{c}', 1),
+            b'r' => ('\r', 1),
             other => (other.into(), 1),
         };
-        units.extend(plain.encode_utf16().chain([unit]));
+        out += plain;
+        out.push(found);
         rest = &escape[length..];
     }
-    String::from_utf16_lossy(&units) + rest
+    out + rest
 }

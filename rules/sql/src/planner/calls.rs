@@ -2,6 +2,7 @@
 
 use super::{Context, Planned, Planner};
 use crate::expr::{Call, Clause, Expr, Op, Span};
+use crate::functions::jq::Filter;
 use crate::functions::{self, Parameter};
 use crate::limits::REGEXES_MAX;
 use crate::pattern::Pattern;
@@ -105,7 +106,7 @@ impl Planner<'_> {
                 }
                 arg.op = Op::constant(word);
             }
-            Parameter::Module if self.plan.filters.is_empty() => {
+            Parameter::Module if self.is_template => {
                 return Err("a template cannot call a module; select its output".into());
             }
             Parameter::Module => {
@@ -113,6 +114,10 @@ impl Planner<'_> {
                 if !self.plan.modules.contains(&module) {
                     self.plan.modules.push(module);
                 }
+            }
+            Parameter::Jq => {
+                self.plan.programs.push(Filter::parse(literal?)?);
+                arg.op = Op::constant(self.plan.programs.len() - 1);
             }
             Parameter::Regex if self.plan.patterns.len() == REGEXES_MAX => {
                 return Err(format!(

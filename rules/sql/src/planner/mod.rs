@@ -20,9 +20,15 @@ type Planned<T> = Result<T, CompileError>;
 
 pub(crate) fn rule(mut plan: Plan, statement: Statement) -> Planned<Plan> {
     let Statement { foreach, incase, query, topics, group_by, having } = statement;
-    plan.filters =
-        topics.iter().map(|(topic, span)| filter(&plan, topic, *span)).collect::<Planned<_>>()?;
+    let topics: Vec<_> = topics
+        .iter()
+        .flat_map(|(topic, span)| spellings(topic).into_iter().map(|topic| (topic, *span)))
+        .collect();
     plan.filter_spans = topics.iter().map(|(_, span)| *span).collect();
+    plan.filters = topics
+        .into_iter()
+        .map(|(topic, span)| filter(&plan, topic, span))
+        .collect::<Planned<_>>()?;
     if let Some(expr) = group_by.first().or(having.as_ref())
         && !foreach.is_empty()
     {
@@ -50,18 +56,41 @@ pub(crate) fn rule(mut plan: Plan, statement: Statement) -> Planned<Plan> {
     Ok(plan)
 }
 
-pub(crate) fn template(plan: &mut Plan, expr: Expr) -> Planned<Expr> {
-    Planner { context: Context::Template, loops: vec![None], ..Planner::new(plan) }.resolve(expr)
+/// `rule` is the rule whose action has the template.
+pub(crate) fn template(plan: &mut Plan, expr: Expr, rule: Option<&Plan>) -> Planned<Expr> {
+    let (context, loops) = (Context::Template, vec![None]);
+    Planner { context, loops, is_template: true, rule, ..Planner::new(plan) }.resolve(expr)
 }
 
-fn filter(plan: &Plan, topic: &str, span: Span) -> Planned<TopicFilter> {
-    // EMQX has two spellings of each event: `client/connected` and `client_connected`.
-    let topic = match topic.strip_prefix(EVENTS).and_then(|event| event.split_once('/')) {
-        Some((kind @ ("client" | "session" | "message"), name)) if !name.contains(['+', '#']) => {
-            format!("{EVENTS}{kind}_{name}")
-        }
-        _ => topic.to_owned(),
+/// The events of EMQX in groups: the level of the group, the level of the event, and the name that both stand for.
+const GROUPED_EVENTS: [(&str, &str, &str); 11] = [
+    ("client", "connected", "client_connected"),
+    ("client", "disconnected", "client_disconnected"),
+    ("client", "connack", "client_connack"),
+    ("auth", "check_authn_complete", "client_check_authn_complete"),
+    ("auth", "check_authz_complete", "client_check_authz_complete"),
+    ("session", "subscribed", "session_subscribed"),
+    ("session", "unsubscribed", "session_unsubscribed"),
+    ("message", "delivered", "message_delivered"),
+    ("message", "acked", "message_acked"),
+    ("message", "dropped", "message_dropped"),
+    ("message", "delivery_dropped", "delivery_dropped"),
+];
+
+/// The filters that a text after `FROM` stands for. `$events/session/+` stands for two.
+fn spellings(topic: &str) -> Vec<String> {
+    let levels = topic.strip_prefix(EVENTS).and_then(|event| event.split_once('/'));
+    let is_named = |(group, event, _): &&(&str, &str, &str)| {
+        levels.is_some_and(|(first, second)| {
+            [*group, "+"].contains(&first) && [*event, "+", "#"].contains(&second)
+        })
     };
+    let events = GROUPED_EVENTS.iter().filter(is_named).map(|(.., name)| format!("{EVENTS}{name}"));
+    let events: Vec<_> = events.collect();
+    if events.is_empty() { vec![topic.to_owned()] } else { events }
+}
+
+fn filter(plan: &Plan, topic: String, span: Span) -> Planned<TopicFilter> {
     if topic.starts_with("$bridges/") || topic.starts_with("$sources/") {
         return Err(
             plan.error(span, "bridges are not a source; name the local topics of the bridge")
@@ -78,6 +107,8 @@ fn filter(plan: &Plan, topic: &str, span: Span) -> Planned<TopicFilter> {
 
 struct Planner<'p> {
     plan: &'p mut Plan,
+    is_template: bool,
+    rule: Option<&'p Plan>,
     context: Context,
     clause: Clause,
     grouped: bool,
@@ -100,6 +131,8 @@ impl<'p> Planner<'p> {
     fn new(plan: &'p mut Plan) -> Self {
         Self {
             plan,
+            is_template: false,
+            rule: None,
             context: Context::Select,
             clause: Clause::Select,
             grouped: false,
@@ -225,7 +258,8 @@ impl<'p> Planner<'p> {
 
     fn default_path(&self, expr: &Expr) -> Vec<Box<str>> {
         match (&expr.op, expr.path()) {
-            (Op::Star, _) => Vec::new(),
+            (Op::Star | Op::Spread(_), _) => Vec::new(),
+            (Op::Object, _) if !self.is_emqx() => Vec::new(),
             (_, Some(path)) if self.is_emqx() => path,
             (Op::Name(name) | Op::Member(name) | Op::Named(name), _) => vec![name.clone()],
             (Op::Over { .. }, _) => self.default_path(&expr.args[0]),

@@ -1,11 +1,11 @@
 //! The meaning of a name in each dialect and context.
 
 use super::{Context, Planned, Planner};
-use crate::Value;
-use crate::event::{ABSENT_COLUMNS, COLUMNS, EVENTS};
+use crate::event::{ABSENT_COLUMNS, COLUMNS, is_column};
 use crate::expr::{Clause, Expr, Op, Span};
 use crate::functions::syntax;
 use crate::limits::ALIAS_TERMS_MAX;
+use crate::{Plan, Value};
 
 pub(crate) fn is_undefined(name: &str) -> bool {
     name.eq_ignore_ascii_case("undefined")
@@ -83,14 +83,23 @@ impl Planner<'_> {
     /// Replaces the payload as text by the payload as JSON, which is scanned only once.
     pub(super) fn container(&self, expr: Expr) -> Expr {
         match &expr.op {
-            Op::Column(name) if self.is_emqx() && &**name == "payload" => {
+            Op::Column(name) if self.is_emqx() && &**name == "payload" && !self.reads_wrapped() => {
                 Expr::leaf(Op::Document, expr.span)
             }
             _ => expr,
         }
     }
 
+    /// Whether the payload of a message is a column inside an event.
+    fn reads_wrapped(&self) -> bool {
+        self.rule.unwrap_or(&*self.plan).reads_message_events()
+    }
+
     fn placeholder(&mut self, name: Box<str>, span: Span) -> Expr {
+        // The result is JSON, which has a binary payload as base64.
+        if &*name == "payload" && self.rule.is_some_and(Plan::passes_payload_on) {
+            return Expr::leaf(Op::Column(name), span);
+        }
         let selected = self.member(self.element(span), name.clone(), span);
         let sources = if self.is_emqx() {
             vec![selected, Expr::leaf(Op::Column(name), span)]
@@ -100,10 +109,11 @@ impl Planner<'_> {
         Expr::new(Op::Call(&syntax::FIRST_DEFINED), sources, span)
     }
 
-    fn column(&self, name: Box<str>, span: Span) -> Planned<Expr> {
-        let reads_events =
-            self.plan.filters.iter().any(|filter| filter.as_str().starts_with(EVENTS));
-        if reads_events || COLUMNS.contains(&&*name) {
+    fn column(&mut self, name: Box<str>, span: Span) -> Planned<Expr> {
+        if self.plan.reads_events() {
+            self.plan.event_columns.push((name.clone(), span));
+        }
+        if self.plan.reads_events() || is_column(&name) {
             return Ok(Expr::leaf(Op::Column(name), span));
         }
         let hint = if ABSENT_COLUMNS.contains(&&*name) {

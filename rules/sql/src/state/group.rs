@@ -2,11 +2,24 @@
 
 use minicbor::{Decode, Encode};
 
-use super::aggregate::Total;
+use super::aggregate::{Aggregate, Total};
 use super::planning::Grouping;
-use super::row::{Kept, Row};
+use super::row::{Due, Kept, Row};
 use super::window::{Extent, LATEST_MS};
 use crate::Value;
+use crate::limits::WAITING_PANES_MAX;
+
+/// The nodes from which the messages of a group have come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub enum Sources {
+    /// Only messages without an [`Event::source`](crate::Event::source).
+    #[n(0)]
+    Local,
+    #[n(1)]
+    Node(#[n(0)] u64),
+    #[n(2)]
+    Several,
+}
 
 #[derive(Debug, Default, Encode, Decode)]
 pub(super) struct Group {
@@ -37,6 +50,23 @@ pub(super) struct Pane {
     /// One for each aggregate of the rule.
     #[n(3)]
     pub totals: Vec<Total>,
+    /// `None` is [`Sources::Local`].
+    #[n(4)]
+    pub sources: Option<Sources>,
+    /// Only if newer messages have come while a window of this pane was waiting.
+    #[n(5)]
+    pub last: Option<Last>,
+}
+
+/// The values that a window takes from its last message.
+#[derive(Debug, Clone, Encode, Decode)]
+pub(super) struct Last {
+    #[n(0)]
+    pub topic: String,
+    #[n(1)]
+    pub client_id: String,
+    #[n(2)]
+    pub carried: Vec<Kept>,
 }
 
 /// A complete window.
@@ -45,9 +75,34 @@ pub(super) struct Summary {
     pub end_ms: u64,
     /// One for each aggregate of the rule.
     pub results: Vec<Value<'static>>,
+    pub last: Last,
+}
+
+impl Sources {
+    fn and(self, other: Self) -> Self {
+        if self == other { self } else { Self::Several }
+    }
+}
+
+impl Pane {
+    fn sources(&self) -> Sources {
+        self.sources.unwrap_or(Sources::Local)
+    }
 }
 
 impl Group {
+    pub fn sources(&self) -> Sources {
+        self.panes.iter().map(Pane::sources).reduce(Sources::and).unwrap_or(Sources::Local)
+    }
+
+    fn last(&self) -> Last {
+        Last {
+            topic: self.topic.clone(),
+            client_id: self.client_id.clone(),
+            carried: self.carried.clone(),
+        }
+    }
+
     pub fn messages(&self) -> u64 {
         self.panes.iter().fold(0, |sum, pane| sum.saturating_add(pane.messages))
     }
@@ -59,6 +114,7 @@ impl Grouping {
         let group: Group = minicbor::decode(bytes).ok()?;
         let fits = |pane: &Pane| {
             pane.totals.len() == self.aggregates.len()
+                && pane.last.as_ref().is_none_or(|last| last.carried.len() == self.carried.len())
                 && pane.first_ms.max(pane.last_ms) <= LATEST_MS
         };
         let is_sound = group.carried.len() == self.carried.len()
@@ -70,31 +126,78 @@ impl Grouping {
 
     /// A group without messages has no row.
     pub(super) fn encode(&self, group: &Group) -> Option<Row> {
-        (!group.panes.is_empty()).then(|| Row::new(group, self.window.due_ms(group)))
+        (!group.panes.is_empty()).then(|| Row::new(group, self.due(group)))
     }
 
-    /// Adds the totals of one message.
-    pub(super) fn add(&self, group: &mut Group, totals: Vec<Total>, time_ms: u64) {
-        match group.panes.last_mut() {
-            Some(pane) if self.window.continues(pane, time_ms) => {
-                pane.last_ms = time_ms;
-                pane.messages = pane.messages.saturating_add(1);
-                self.merge(&mut pane.totals, &totals);
+    pub(super) fn due(&self, group: &Group) -> Option<Due> {
+        let extent = self.window.timed(group)?;
+        let may_wait = group.panes.len() - extent.panes <= WAITING_PANES_MAX;
+        Some((may_wait.then(|| group.sources()), extent.end_ms))
+    }
+
+    /// Adds the totals of one message at the place of its time.
+    pub(super) fn add(
+        &self,
+        group: &mut Group,
+        (totals, last): (Vec<Total>, Last),
+        time_ms: u64,
+        from: Sources,
+    ) {
+        let is_overdue = self.window.due_ms(group).is_some_and(|due_ms| due_ms <= time_ms);
+        let count = group.panes.len();
+        let (place, is_continued) = self.window.place(&group.panes, time_ms);
+        if is_continued {
+            self.continue_pane(&mut group.panes[place], totals, time_ms, from);
+        } else {
+            if place == count && is_overdue {
+                group.panes[count - 1].last = Some(group.last());
             }
-            _ => {
-                group.panes.push(Pane { first_ms: time_ms, last_ms: time_ms, messages: 1, totals })
-            }
+            let (first_ms, last_ms, sources) =
+                (time_ms, time_ms, Some(from).filter(|from| *from != Sources::Local));
+            group.panes.insert(
+                place,
+                Pane { first_ms, last_ms, messages: 1, totals, sources, last: None },
+            );
         }
+        if group.panes[place].last_ms > time_ms {
+            return;
+        }
+        if place + 1 < group.panes.len() {
+            group.panes[place].last = Some(last);
+        } else {
+            Last { topic: group.topic, client_id: group.client_id, carried: group.carried } = last;
+        }
+    }
+
+    fn continue_pane(&self, pane: &mut Pane, totals: Vec<Total>, time_ms: u64, from: Sources) {
+        let is_timed = self.window.is_timed();
+        for ((call, total), mut new) in self.aggregates.iter().zip(&mut pane.totals).zip(totals) {
+            let rival_ms =
+                if call.function == Aggregate::First { pane.first_ms } else { pane.last_ms };
+            if is_timed && time_ms < rival_ms {
+                std::mem::swap(total, &mut new);
+            }
+            call.function.merge(total, &new);
+        }
+        (pane.first_ms, pane.last_ms) = if is_timed {
+            (pane.first_ms.min(time_ms), pane.last_ms.max(time_ms))
+        } else {
+            (pane.first_ms, time_ms)
+        };
+        pane.messages = pane.messages.saturating_add(1);
+        pane.sources = Some(pane.sources().and(from)).filter(|sources| *sources != Sources::Local);
     }
 
     /// Sums up a window, and drops the panes that no later window needs.
     pub(super) fn close(&self, group: &mut Group, extent: Extent) -> Summary {
         let mut totals = vec![Total::default(); self.aggregates.len()];
         group.panes[..extent.panes].iter().for_each(|pane| self.merge(&mut totals, &pane.totals));
+        let kept = group.panes[..extent.panes].last().and_then(|pane| pane.last.clone());
+        let last = kept.unwrap_or_else(|| group.last());
         self.window.advance(group, extent);
         let calls = self.aggregates.iter().zip(totals);
         let results = calls.map(|(call, total)| call.function.result(total)).collect();
-        Summary { start_ms: extent.start_ms, end_ms: extent.end_ms, results }
+        Summary { start_ms: extent.start_ms, end_ms: extent.end_ms, results, last }
     }
 
     fn merge(&self, totals: &mut [Total], later: &[Total]) {

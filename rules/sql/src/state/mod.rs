@@ -17,6 +17,7 @@ mod series;
 mod table;
 mod window;
 
+pub use group::Sources;
 pub(crate) use planning::{Program, is_function, plan};
 pub use run::Closed;
 pub use table::{State, StateFigures, StateLimits};

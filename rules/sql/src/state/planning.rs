@@ -124,6 +124,20 @@ fn needs_window(subject: &str) -> String {
 }
 
 impl Program {
+    pub(crate) fn has_one_group(&self) -> bool {
+        self.grouping.as_ref().is_some_and(|grouping| grouping.keys.is_empty())
+    }
+
+    /// Whether the clock ends the windows, so that no message is at hand for the actions.
+    pub(crate) fn has_timed_window(&self) -> bool {
+        self.grouping.as_ref().is_some_and(|grouping| grouping.window.is_timed())
+    }
+
+    /// The term whose last value a slot holds.
+    pub(crate) fn carried(&self, slot: usize) -> Option<&Expr> {
+        self.grouping.as_ref()?.carried.get(slot.checked_sub(self.calls)?)
+    }
+
     fn sort(&mut self, slot: usize, call: Call) -> Sorted<()> {
         if series::NAMES.contains(&&*call.name) {
             return self.sort_series(slot, call);

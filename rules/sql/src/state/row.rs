@@ -6,6 +6,7 @@ use minicbor::data::Type;
 use minicbor::{Decode, Decoder, Encode, Encoder, decode, encode};
 use sha2::{Digest, Sha256};
 
+use super::Sources;
 use crate::Value;
 
 /// A kind, and a digest of the values that name the row. A device cannot find a name with the digest of another's.
@@ -25,6 +26,11 @@ impl Key {
         self
     }
 
+    /// The key of the group that takes the messages of one node which have missed their place in this group.
+    pub fn for_late(self, node: u64) -> Self {
+        Self::of(Self::GROUP, &[Value::Bytes(self.0[..].into()), Value::Int(node.into())])
+    }
+
     pub fn kind(self) -> u8 {
         self.0[0]
     }
@@ -33,16 +39,18 @@ impl Key {
 /// The memories of the calls whose partitions have the same values, by slot.
 pub(super) type Memories = BTreeMap<usize, Vec<Kept>>;
 
+/// The next window that time closes: the sources that it waits for, and its end. `None`: it waits for no source.
+pub(super) type Due = (Option<Sources>, u64);
+
 pub(super) struct Row {
     pub bytes: Box<[u8]>,
-    /// The end of the next window that time closes.
-    pub due_ms: Option<u64>,
+    pub due: Option<Due>,
 }
 
 impl Row {
-    pub fn new(content: &impl Encode<()>, due_ms: Option<u64>) -> Self {
+    pub fn new(content: &impl Encode<()>, due: Option<Due>) -> Self {
         let bytes = minicbor::to_vec(content).expect("a row can be written to memory");
-        Self { bytes: bytes.into(), due_ms }
+        Self { bytes: bytes.into(), due }
     }
 }
 
@@ -95,7 +103,7 @@ fn absorb(hash: &mut Sha256, value: &Value<'_>) {
         hash.update(bytes);
     };
     match value {
-        Value::Undefined => field(b'u', &[]),
+        Value::Undefined | Value::TooLarge => field(b'u', &[]),
         Value::Null => field(b'n', &[]),
         Value::Bool(truth) => field(b'b', &[(*truth).into()]),
         Value::Int(int) => field(b'i', &int.to_be_bytes()),
@@ -108,7 +116,7 @@ fn absorb(hash: &mut Sha256, value: &Value<'_>) {
         Value::Json(text) => {
             field(text.as_bytes()[0], &[]);
             value.elements().into_iter().flatten().for_each(|element| absorb(hash, &element));
-            for (key, member) in value.members().into_iter().flatten().collect::<BTreeMap<_, _>>() {
+            for (key, member) in value.members_by_key().into_iter().flatten() {
                 absorb(hash, &Value::Text(key));
                 absorb(hash, &member);
             }

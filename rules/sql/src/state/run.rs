@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::group::{Group, Summary};
+use super::group::{Group, Last, Sources, Summary};
 use super::planning::{Grouping, Program, SeriesCall};
 use super::row::{Kept, Key, Memories, Row};
 use super::series::Series;
@@ -20,6 +20,9 @@ pub struct Closed {
     pub topic: String,
     pub client_id: String,
     pub end_ms: u64,
+    pub sources: Sources,
+    /// The window has closed before its sources have reached its end, because too many panes were waiting.
+    pub is_early: bool,
     /// `Filtered` if `HAVING` is not true. After an error, too, the window is gone.
     pub verdict: Result<Verdict, EvalError>,
 }
@@ -45,36 +48,41 @@ impl Program {
         &self,
         plan: &Plan,
         state: &mut State,
-        wall_ms: u64,
+        (wall_ms, reached_ms): (u64, &dyn Fn(Sources) -> u64),
         host: &mut dyn Host,
         results: &mut Results,
     ) -> Option<Closed> {
         let grouping = self.grouping.as_ref()?;
-        let (window, [earliest, latest]) = (grouping.window, state.due()?);
+        let (window, latest) = (grouping.window, state.latest_due()?);
         let stranded = window.is_stranded(latest.0, wall_ms).then_some(latest.1);
-        let key = (earliest.0 <= wall_ms).then_some(earliest.1).or(stranded)?;
+        let key = state.earliest_due(wall_ms, reached_ms).or(stranded)?;
         let mut group = grouping.decode(state.get(key)?)?;
         let extent = window.timed(&group)?;
-        let (summary, end_ms) = (grouping.close(&mut group, extent), extent.end_ms);
-        if matches!(window, Window::Hopping { .. }) {
-            let reached_ms = end_ms.min(wall_ms).min(LATEST_MS);
-            state.set_closed_ms(window.steady_ms(reached_ms, state.closed_ms()));
+        let (sources, end_ms) = (group.sources(), extent.end_ms);
+        let is_early = (reached_ms(sources).saturating_add(1)..=wall_ms).contains(&end_ms);
+        let summary = grouping.close(&mut group, extent);
+        // An old window of a backlog is no sign of a clock that was set back.
+        if matches!(window, Window::Hopping { .. })
+            && (sources == Sources::Local || end_ms > state.closed_ms())
+        {
+            let passed_ms = end_ms.min(wall_ms).min(LATEST_MS);
+            state.set_closed_ms(window.steady_ms(passed_ms, state.closed_ms()));
         }
         state.write(vec![(key, grouping.encode(&group))]);
 
-        let Group { topic, client_id, carried, .. } = group;
+        let (topic, client_id) = (summary.last.topic.clone(), summary.last.client_id.clone());
         let event =
             Event { topic: &topic, client_id: &client_id, wall_ms: end_ms, ..Event::default() };
         let (mut run, before) =
             (Run::new(self, Scope::new(plan, &event, host), state), results.len());
-        run.summarize(grouping, key, carried, summary);
+        run.summarize(grouping, key, summary);
         let verdict = run.window_result(grouping, results);
         let outcome = run.finish(verdict).inspect_err(|_| results.truncate(before));
         let verdict = outcome.map(|(verdict, rows)| {
             state.write(rows);
             verdict
         });
-        Some(Closed { topic, client_id, end_ms, verdict })
+        Some(Closed { topic, client_id, end_ms, sources, is_early, verdict })
     }
 
     pub(crate) fn explain<'a>(&'a self, scope: Scope<'a>, state: &State) -> Vec<String> {
@@ -191,11 +199,9 @@ impl<'a, 's> Run<'a, 's> {
             return Err(Incomplete::Filtered);
         }
         let (key, event) = (self.key(Key::GROUP, &grouping.keys), self.scope.event);
-        let row = self.state.get(key);
-        let mut group = row.and_then(|row| grouping.decode(row)).unwrap_or_default();
-        event.topic.clone_into(&mut group.topic);
-        event.client_id.clone_into(&mut group.client_id);
-        group.carried = grouping.carried.iter().map(|expr| self.carry(expr)).collect();
+        let (key, mut group) = self.group(grouping, key);
+        let carried = grouping.carried.iter().map(|expr| self.carry(expr)).collect();
+        let last = Last { topic: event.topic.into(), client_id: event.client_id.into(), carried };
         let totals = grouping.aggregates.iter().map(|call| {
             let total = call.function.of(self.input(&call.value));
             self.check_size(&total.value.0);
@@ -205,25 +211,46 @@ impl<'a, 's> Run<'a, 's> {
         if self.scope.payload.is_invalid() {
             return Err(Incomplete::NotJson);
         }
-        let time_ms = grouping.window.time_ms(&group, event.wall_ms, self.state.closed_ms());
-        grouping.add(&mut group, totals, time_ms);
+        let time_ms = match event.source {
+            Some(_) if grouping.window.is_timed() => {
+                event.wall_ms.max(group.closed_ms).min(LATEST_MS)
+            }
+            _ => grouping.window.time_ms(&group, event.wall_ms, self.state.closed_ms()),
+        };
+        grouping.add(
+            &mut group,
+            (totals, last),
+            time_ms,
+            event.source.map_or(Sources::Local, Sources::Node),
+        );
         let extent = grouping.window.completed(&mut group);
         let summary = extent.map(|extent| grouping.close(&mut group, extent));
         self.rows.push((key, grouping.encode(&group)));
         let Some(summary) = summary else { return Err(Incomplete::Open(group)) };
-        self.summarize(grouping, key, group.carried, summary);
+        self.summarize(grouping, key, summary);
         Ok(())
     }
 
-    fn summarize(
-        &mut self,
-        grouping: &'a Grouping,
-        key: Key,
-        carried: Vec<Kept>,
-        summary: Summary,
-    ) {
+    /// The row for the message. If the group has gone past the message's time, a second row takes the backlog of its node.
+    fn group(&self, grouping: &Grouping, key: Key) -> (Key, Group) {
+        let read =
+            |key| self.state.get(key).and_then(|row| grouping.decode(row)).unwrap_or_default();
+        let (group, Event { source, wall_ms, .. }) = (read(key), *self.scope.event);
+        let is_passed = grouping.window.has_passed(&group, wall_ms);
+        let Some(node) = source.filter(|_| is_passed || wall_ms < self.state.closed_ms()) else {
+            return (key, group);
+        };
+        let late = read(key.for_late(node));
+        if is_passed || grouping.window.reaches(&late, wall_ms) {
+            (key.for_late(node), late)
+        } else {
+            (key, group)
+        }
+    }
+
+    fn summarize(&mut self, grouping: &'a Grouping, key: Key, summary: Summary) {
         let slots = &mut self.scope.slots;
-        slots.extend(carried.into_iter().map(|kept| kept.0));
+        slots.extend(summary.last.carried.into_iter().map(|kept| kept.0));
         for (call, result) in grouping.aggregates.iter().zip(summary.results) {
             slots[call.slot] = result;
         }
@@ -266,7 +293,7 @@ impl<'a, 's> Run<'a, 's> {
     fn carry(&mut self, expr: &'a Expr) -> Kept {
         let value = self.scope.eval(expr);
         self.check_size(&value);
-        Kept(value.into_owned())
+        Kept(if self.scope.check().is_ok() { value.into_owned() } else { Value::Undefined })
     }
 
     /// Rejects a value that would evict many keys, or that a row could not be read with.

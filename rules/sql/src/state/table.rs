@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use super::Program;
-use super::row::{Key, Memories, Row};
+use super::row::{Due, Key, Memories, Row};
 use super::window::LATEST_MS;
+use super::{Program, Sources};
 use crate::EvalError;
 
 const FORMAT: u8 = 1;
@@ -40,7 +40,7 @@ pub struct State {
     limits: StateLimits,
     entries: BTreeMap<Key, Entry>,
     by_use: BTreeSet<(u64, Key)>,
-    by_due: BTreeSet<(u64, Key)>,
+    by_due: BTreeMap<Option<Sources>, BTreeSet<(u64, Key)>>,
     /// Keys that are present or stored, so the set is bounded even if the changes are never taken.
     changed: BTreeMap<Key, Stored>,
     bytes: usize,
@@ -55,7 +55,7 @@ type Stored = bool;
 #[derive(Debug)]
 struct Entry {
     bytes: Box<[u8]>,
-    due_ms: Option<u64>,
+    due: Option<Due>,
     used: u64,
 }
 
@@ -65,7 +65,7 @@ impl State {
             limits,
             entries: BTreeMap::new(),
             by_use: BTreeSet::new(),
-            by_due: BTreeSet::new(),
+            by_due: BTreeMap::new(),
             changed: BTreeMap::new(),
             bytes: 0,
             evicted: 0,
@@ -86,7 +86,7 @@ impl State {
 
     /// The wall time at which the next window is due.
     pub fn next_deadline_ms(&self) -> Option<u64> {
-        self.by_due.first().map(|(due_ms, _)| *due_ms)
+        self.by_due.values().filter_map(|groups| Some(groups.first()?.0)).min()
     }
 
     /// The rows that have changed since the last call. `None` deletes a row. Keys have at most 16 bytes.
@@ -109,17 +109,17 @@ impl State {
             return Some(());
         }
         let key = Key(key.try_into().ok()?);
-        let due_ms = match key.kind() {
+        let due = match key.kind() {
             Key::SERIES => minicbor::decode::<Memories>(bytes).ok().map(|_| None)?,
             Key::GROUP => {
                 let grouping = program.grouping.as_ref()?;
-                grouping.window.due_ms(&grouping.decode(bytes)?)
+                grouping.due(&grouping.decode(bytes)?)
             }
             _ => return None,
         };
         self.unlink(key);
         self.changed.remove(&key);
-        self.link(key, Entry { bytes: bytes.into(), due_ms, used: number });
+        self.link(key, Entry { bytes: bytes.into(), due, used: number });
         self.evict();
         Some(())
     }
@@ -128,12 +128,24 @@ impl State {
         self.entries.get(&key).map(|entry| &*entry.bytes)
     }
 
-    /// The groups with the earliest and the latest deadline.
-    pub(super) fn due(&self) -> Option<[(u64, Key); 2]> {
-        Some([*self.by_due.first()?, *self.by_due.last()?])
+    /// The group with the earliest window that has ended, and whose sources have reached that end.
+    pub(super) fn earliest_due(
+        &self,
+        wall_ms: u64,
+        reached_ms: &dyn Fn(Sources) -> u64,
+    ) -> Option<Key> {
+        let due = |(sources, groups): (&Option<Sources>, &BTreeSet<(u64, Key)>)| {
+            let first = groups.first().copied().filter(|(end_ms, _)| *end_ms <= wall_ms)?;
+            sources.is_none_or(|sources| first.0 <= reached_ms(sources)).then_some(first)
+        };
+        self.by_due.iter().filter_map(due).min().map(|(_, key)| key)
     }
 
-    /// The end of the window that was closed last. A late message goes into the next one.
+    pub(super) fn latest_due(&self) -> Option<(u64, Key)> {
+        self.by_due.values().filter_map(|groups| groups.last().copied()).max()
+    }
+
+    /// The end of the window that was closed last. After a short step back of the clock, a message goes into the next one.
     pub(super) fn closed_ms(&self) -> u64 {
         self.closed_ms
     }
@@ -177,9 +189,9 @@ impl State {
     fn replace(&mut self, key: Key, row: Option<Row>) {
         let existed = self.unlink(key);
         let stored = *self.changed.entry(key).or_insert(existed);
-        if let Some(Row { bytes, due_ms }) = row {
+        if let Some(Row { bytes, due }) = row {
             let used = self.by_use.last().map_or(0, |(used, _)| used + 1);
-            self.link(key, Entry { bytes, due_ms, used });
+            self.link(key, Entry { bytes, due, used });
         } else if !stored {
             self.changed.remove(&key);
         }
@@ -188,7 +200,9 @@ impl State {
     fn link(&mut self, key: Key, entry: Entry) {
         self.bytes += size_bytes(&entry.bytes);
         self.by_use.insert((entry.used, key));
-        self.by_due.extend(entry.due_ms.map(|due_ms| (due_ms, key)));
+        if let Some((sources, due_ms)) = entry.due {
+            self.by_due.entry(sources).or_default().insert((due_ms, key));
+        }
         self.entries.insert(key, entry);
     }
 
@@ -196,8 +210,13 @@ impl State {
         let Some(entry) = self.entries.remove(&key) else { return false };
         self.bytes -= size_bytes(&entry.bytes);
         self.by_use.remove(&(entry.used, key));
-        if let Some(due_ms) = entry.due_ms {
-            self.by_due.remove(&(due_ms, key));
+        if let Some((sources, due_ms)) = entry.due
+            && let Some(groups) = self.by_due.get_mut(&sources)
+        {
+            groups.remove(&(due_ms, key));
+            if groups.is_empty() {
+                self.by_due.remove(&sources);
+            }
         }
         true
     }

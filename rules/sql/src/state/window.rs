@@ -2,6 +2,8 @@
 //!
 //! The wall clock may step. After a short step back, messages count in the oldest window that is still open. After a long one, the
 //! windows that lie ahead are closed, and new ones follow the clock.
+//!
+//! A message from another node counts at its own time, however late it is.
 
 use super::group::{Group, Pane};
 use crate::Value;
@@ -21,6 +23,9 @@ const UNITS: [(&str, u64); 5] =
 
 /// A step back is short if it is within the window's length and this time.
 const SHORT_STEP_MS: u64 = 60_000;
+
+/// A sliding window takes a message of another node that is older than its newest one by this much.
+const DISORDER_MS: u64 = 1_000;
 
 /// The panes of a sliding window. Messages that are closer than one pane leave the window together.
 const SLIDING_PANES: u64 = 100;
@@ -85,7 +90,52 @@ impl Window {
         }
     }
 
-    /// The time at which a message counts.
+    pub fn is_timed(self) -> bool {
+        matches!(self, Self::Hopping { .. } | Self::Session { .. })
+    }
+
+    /// Whether a group has gone past the time of a message from another node.
+    pub fn has_passed(self, group: &Group, time_ms: u64) -> bool {
+        match self {
+            Self::Hopping { .. } => time_ms < group.closed_ms,
+            Self::Sliding { .. } => group
+                .panes
+                .last()
+                .is_some_and(|pane| time_ms.saturating_add(DISORDER_MS) < pane.last_ms),
+            Self::Session { .. } | Self::Count { .. } => false,
+        }
+    }
+
+    /// Whether a time is in an open window of a group, or before one.
+    pub fn reaches(self, group: &Group, time_ms: u64) -> bool {
+        match (self, group.panes.last()) {
+            (Self::Hopping { length_ms, hop_ms }, Some(pane)) => {
+                time_ms < (pane.first_ms + length_ms) / hop_ms * hop_ms
+            }
+            _ => false,
+        }
+    }
+
+    /// The index of the pane for a message, and whether that pane exists.
+    pub fn place(self, panes: &[Pane], time_ms: u64) -> (usize, bool) {
+        let later = if self.is_timed() {
+            panes.partition_point(|pane| pane.first_ms <= time_ms)
+        } else {
+            panes.len()
+        };
+        if later > 0 && self.continues(&panes[later - 1], time_ms) {
+            return (later - 1, true);
+        }
+        let precedes = |pane: &Pane| match self {
+            Self::Session { length_ms, timeout_ms } => {
+                pane.first_ms < time_ms + timeout_ms && pane.last_ms < time_ms + length_ms
+            }
+            _ => self.continues(pane, time_ms),
+        };
+        (later, panes.get(later).is_some_and(precedes))
+    }
+
+    /// The time at which a message of this node counts.
     pub fn time_ms(self, group: &Group, wall_ms: u64, closed_ms: u64) -> u64 {
         let last_ms = group.panes.last().map_or(0, |pane| pane.last_ms);
         let time_ms = match self {
@@ -115,8 +165,8 @@ impl Window {
         due_ms.saturating_sub(wall_ms) > wait_ms + self.short_step_ms()
     }
 
-    /// Whether a message belongs to the newest pane.
-    pub fn continues(self, pane: &Pane, time_ms: u64) -> bool {
+    /// Whether a message belongs to a pane.
+    fn continues(self, pane: &Pane, time_ms: u64) -> bool {
         match self {
             Self::Hopping { length_ms, hop_ms } => {
                 let pane_ms = gcd(length_ms, hop_ms);

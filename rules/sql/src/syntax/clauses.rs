@@ -21,7 +21,8 @@ pub(crate) struct Statement {
 }
 
 impl Reader<'_> {
-    pub fn statement(&mut self) -> Parsed<Statement> {
+    /// `is_aws`: the author has stated that dialect, so the rule may lack `FROM`, or the quotes around its filter.
+    pub fn statement(&mut self, is_aws: bool) -> Parsed<Statement> {
         let mut statement = Statement::default();
         if self.accept("FOREACH") {
             statement.foreach = self.list(Self::item)?;
@@ -34,8 +35,11 @@ impl Reader<'_> {
         } else {
             return Err(self.unexpected(0, "SELECT or FOREACH"));
         }
-        self.expect("FROM")?;
-        statement.topics = self.list(Self::topic)?;
+        let is_at_end = *self.peek(0) == Token::EOF || self.is(0, "WHERE GROUP ;");
+        if !(is_aws && is_at_end) {
+            self.expect("FROM")?;
+            statement.topics = self.list(if is_aws { Self::bare_topic } else { Self::topic })?;
+        }
         statement.query.filter = self.condition("WHERE")?;
         statement.group_by = self.keys("GROUP")?;
         statement.having = self.condition("HAVING")?;
@@ -99,7 +103,13 @@ impl Reader<'_> {
     }
 
     fn item(&mut self) -> Parsed<Item> {
-        let expr = self.star().map_or_else(|| self.expression(), Ok)?;
+        let mut expr = self.star().map_or_else(|| self.expression(), Ok)?;
+        if self.is(1, "*") && self.accept(".") {
+            self.advance();
+            let (name, first) = (expr.path().and_then(|mut path| path.pop()), expr.span);
+            expr =
+                self.node(Op::Spread(name.unwrap_or_else(|| "value".into())), vec![expr], first)?;
+        }
         let mut path = Vec::new();
         while self.accept(if path.is_empty() { "AS" } else { "." }) {
             if path.len() == SQL_DEPTH_MAX {
@@ -116,6 +126,23 @@ impl Reader<'_> {
             Token::SingleQuotedString(_) | Token::DoubleQuotedString(_) => Ok((self.name()?, span)),
             _ => Err(self.unexpected(0, "a topic filter in quotes")),
         }
+    }
+
+    /// Examples of AWS write a filter with several levels without quotes.
+    fn bare_topic(&mut self) -> Parsed<(Box<str>, Span)> {
+        let mut last = 0;
+        while self.span(last).end == self.span(last + 1).start
+            && !matches!(self.peek(last + 1), Token::EOF | Token::Comma | Token::SemiColon)
+        {
+            last += 1;
+        }
+        let span = Span { start: self.span(0).start, end: self.span(last).end };
+        let topic = span.of(self.text);
+        if !topic.contains('/') || topic.contains(['\'', '"', '`', '‘', '’', '“', '”']) {
+            return self.topic();
+        }
+        (0..=last).for_each(|_| self.advance());
+        Ok((topic.into(), span))
     }
 
     fn condition(&mut self, keyword: &str) -> Parsed<Option<Expr>> {

@@ -114,6 +114,7 @@ impl Reader<'_> {
             Token::Word(_) if *before == Token::Period => name(),
             _ if quoted => name(),
             _ if *before == Token::Period => Token::EOF,
+            Token::Period if self.is(ahead + 1, "*") => Token::EOF,
             _ if is("SELECT") && *before == Token::LParen => Token::Placeholder("?".into()),
             _ if is("SELECT FROM WHERE") => Token::EOF,
             _ if is("DIV MOD") && ends_operand(before) => Token::Mod,

@@ -34,7 +34,7 @@ fn rules_of_aws() {
 #[test]
 fn rules_of_emqx() {
     table(
-        r#"SELECT clientid, payload.t, payload.no AS no FROM "t" => {"clientid":"pump-7","payload":{"t":40},"no":"undefined"}
+        r#"SELECT clientid, payload.t, payload.no AS no FROM "t" => {"clientid":"pump-7","payload":{"t":40},"no":null}
            SELECT payload.t AS t, t * 2 AS u FROM "t" WHERE u = 80 => {"t":40,"u":80}
            SELECT payload AS m FROM "t" WHERE m.e[1].v > 1 => Filtered
            SELECT uuid_v4() AS a, a = a AS same FROM "t" => {"a":"00000000-0000-4001-8000-000000000002","same":true}
@@ -76,7 +76,7 @@ fn both_dialects_read_events_and_timers() {
     table(
         r#"aws $events/client_connected SELECT clientid, keepalive FROM '$events/client_connected' => {"clientid":"c","keepalive":9}
            emqx $events/client_connected SELECT clientid, keepalive FROM "$events/client/connected" => {"clientid":"c","keepalive":9}
-           emqx $events/client_connected SELECT * FROM "$events/#" WHERE NOT topic =~ 't' => {"clientid":"c","keepalive":9}
+           emqx $events/client_connected SELECT * FROM "$events/#" WHERE NOT topic =~ 't' => {"clientid":"c","keepalive":9,"node":""}
            aws $aws/events/presence/connected/c SELECT topic(5) AS id FROM '$aws/events/presence/+/+' => {"id":"c"}
            emqx $aws/events/presence/connected/c SELECT payload.clientid AS id FROM "$aws/events/presence/#" => {"id":"c"}
            aws $timer/10s SELECT timestamp() AS at FROM '$timer/10s' => {"at":1700000000123}

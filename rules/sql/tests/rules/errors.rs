@@ -10,7 +10,7 @@ fn faults_of_syntax() {
            ¦DELETE FROM 't' => expected SELECT or FOREACH
            SELECT ¦FROM 't' => expected an expression
            SELECT a ¦b FROM 't' => expected FROM, found "b"
-           SELECT a¦ => expected FROM, found the end
+           SELECT a FROM¦ => expected a topic filter in quotes, found the end
            SELECT a FROM ¦t => expected a topic filter in quotes
            SELECT a FROM ¦‘t’ => expected a topic filter in quotes, found "‘"; use straight quotes
            SELECT a FROM ¦'t => unterminated string
@@ -54,7 +54,7 @@ fn faults_that_emqx_would_leave_silent() {
     check(
         Dialect::Emqx,
         r#"SELECT ¦t FROM "t" => a message has no field t: in the dialect emqx, a field of the payload is payload.t
-           SELECT ¦peerhost FROM "t" => a message has no field peerhost: Outpost does not record it
+           SELECT ¦headers FROM "t" => a message has no field headers: Outpost does not record it
            SELECT payload AS m FROM "t" WHERE m.devices[¦0].t < 30 => indexes count from 1
            FOREACH payload.e DO item.t AS t INCASE ¦t < 30 FROM "t" => a message has no field t
            SELECT * FROM ¦"$bridges/mqtt:a" => bridges are not a source

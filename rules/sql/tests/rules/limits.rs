@@ -40,7 +40,7 @@ fn a_message_beyond_a_limit_fails_without_results() {
         ("RESULTS_MAX", "FOREACH payload DO item"),
         ("RESULT_BYTES_MAX", "SELECT pad('', 5000000) AS a"),
         ("WORK_MAX", "SELECT pad('', 1e18) AS a"),
-        ("WORK_MAX", "SELECT replace(pad('', 9999), ' ', payload) AS a"),
+        ("RESULT_BYTES_MAX", "SELECT replace(pad('', 9999), ' ', payload) AS a"),
         ("WORK_MAX", "SELECT (SELECT VALUE wasm('echo', 1) FROM payload) AS a"),
     ] {
         let plan = compile(Dialect::Emqx, &format!("{sql} FROM 't'"));

@@ -1,16 +1,20 @@
 //! Rule SQL through its public API.
 
+mod backlog;
 mod clock;
 mod dialects;
 mod errors;
 mod explanations;
 mod functions;
+mod jq;
 mod limits;
 mod once;
+mod pasted;
 mod random_state;
 mod random_text;
 mod reference;
 mod series;
 mod storage;
 mod support;
+mod templates;
 mod windows;

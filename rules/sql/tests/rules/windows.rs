@@ -128,7 +128,14 @@ fn groups_close_one_by_one_with_the_fields_of_their_last_message() {
     let (mut results, Running { plan, state, host, .. }) = (Vec::new(), &mut rule);
     assert_eq!(plan.close_window(state, 9_999, host, &mut results), None);
     let (topic, client_id) = ("plant/p7/data".into(), "y".into());
-    let closed = Closed { topic, client_id, end_ms: 10_000, verdict: Ok(Verdict::Fired) };
+    let closed = Closed {
+        topic,
+        client_id,
+        end_ms: 10_000,
+        sources: outpost_rule_sql::Sources::Local,
+        is_early: false,
+        verdict: Ok(Verdict::Fired),
+    };
     assert_eq!(plan.close_window(state, 10_000, host, &mut results), Some(closed));
     assert_eq!(results, [br#"{"dev":1.0,"line":"p7","user":"ada","t":25.0}"#]);
 

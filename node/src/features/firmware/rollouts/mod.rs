@@ -13,12 +13,15 @@ use actix_web::web::{Data, ServiceConfig};
 use outpost_actors::tree::ChildSpec;
 use outpost_model::{Meter, Observe};
 use outpost_rollouts::Rollouts;
+use serde_json::Value;
+use tracing::warn;
 
 pub(crate) use host::open;
 
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
 use crate::http::policy::Policy;
+use crate::mqtt::data_thread::DataThreadHandle;
 use connections::Watcher;
 
 const ROLE: &str = "rollouts";
@@ -35,6 +38,8 @@ impl Configured for RolloutFeature {
 impl RolloutFeature {
     pub(crate) fn new(node: &Context<'_>, rollouts: &Rollouts) -> Self {
         node.registry.follow(outpost_rollout_plan::PREFIX, rollouts.peer_listener());
+        let data_thread = node.data_thread.clone();
+        rollouts.listen(Box::new(move |events| Box::pin(raise(data_thread.clone(), events))));
         Self { rollouts: rollouts.clone(), watcher: Arc::new(Watcher::new(node, rollouts)) }
     }
 }
@@ -67,5 +72,15 @@ impl Feature for RolloutFeature {
         self.rollouts.observe(meter);
         self.watcher.observe(meter);
         Box::pin(ready(()))
+    }
+}
+
+/// Gives the events of jobs to the rules and sinks that read them.
+async fn raise(data_thread: DataThreadHandle, events: Vec<(String, Value)>) {
+    let raised = data_thread.with(move |shard, now| {
+        events.into_iter().for_each(|(name, fields)| shard.raise_job(&name, fields, now));
+    });
+    if raised.await.is_err() {
+        warn!("events of jobs do not reach the rules: the data thread restarts");
     }
 }

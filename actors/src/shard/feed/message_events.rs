@@ -1,0 +1,215 @@
+//! EMQX's events of single messages. They happen in the middle of a delivery, so they are noted there and raised afterwards.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use base64ct::{Base64, Encoding};
+use bytestring::ByteString;
+use outpost_model::{Message, MessageId, QoS};
+use outpost_telemetry::Subject;
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+
+use super::Feeds;
+use super::client_events::with_peer;
+use super::events::{ACKED, DELIVERED, DELIVERY_DROPPED, DROPPED};
+use crate::ledger::DropReason;
+use crate::rules::INGEST_TOPICS;
+use crate::shard::Shard;
+use crate::shard::routing::channel::Recipient;
+
+/// Messages whose publisher is kept for `from_clientid` and `from_username`. The events of an older message have null there.
+const PUBLISHERS_KEPT: usize = 16_384;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fate {
+    Delivered,
+    Acked,
+    /// The message of a client has no subscriber.
+    Unwanted,
+    Dropped(DropReason),
+}
+
+#[derive(Debug, Default)]
+pub(super) struct MessageEvents {
+    /// Emptied whenever the shard settles.
+    noted: VecDeque<Noted>,
+    /// By the number of a message of this node.
+    publishers: BTreeMap<u64, Client>,
+}
+
+#[derive(Debug, Clone)]
+struct Client {
+    id: ByteString,
+    user: Option<Arc<str>>,
+}
+
+#[derive(Debug)]
+struct Noted {
+    fate: Fate,
+    /// The receiver; of an unwanted message, the publisher.
+    client: Client,
+    remote: Option<SocketAddr>,
+    id: MessageId,
+    /// Empty if it is unknown.
+    topic: ByteString,
+    /// `None`: the message is on disk only.
+    message: Option<Message>,
+}
+
+/// The payload is written once, and never copied into a tree.
+#[derive(Serialize)]
+struct WithPayload<'a> {
+    #[serde(flatten)]
+    columns: Value,
+    payload: Option<Cow<'a, str>>,
+}
+
+impl Feeds {
+    /// Whether a feed reads events of single messages.
+    #[inline]
+    pub(crate) fn watches_messages(&self) -> bool {
+        self.watched.messages
+    }
+}
+
+impl Shard {
+    /// The node has accepted a message of the client of this session.
+    #[cold]
+    pub(crate) fn note_published(
+        &mut self,
+        session: u32,
+        message: &Message,
+        recipients: &[Recipient],
+    ) {
+        let Some(client) = self.client_of(session) else { return };
+        let publishers = &mut self.feeds.messages.publishers;
+        publishers.insert(message.id.seq, client);
+        if publishers.len() > PUBLISHERS_KEPT {
+            publishers.pop_first();
+        }
+        // As in EMQX, a rule is no subscriber.
+        if recipients.iter().all(|recipient| matches!(recipient, Recipient::Feed(_)))
+            && self.config.service_of(&message.topic).is_none()
+            && !message.topic.starts_with(INGEST_TOPICS)
+        {
+            self.note_fate(Fate::Unwanted, session, message, message.qos);
+        }
+    }
+
+    /// `qos` is that of the delivery.
+    #[inline]
+    pub(crate) fn note_fate(&mut self, fate: Fate, session: u32, message: &Message, qos: QoS) {
+        if self.feeds.watches_messages() && !message.topic.starts_with("$SYS/") {
+            self.note_event(
+                fate,
+                session,
+                (message.id, message.topic.clone()),
+                Some(Message { qos, ..message.clone() }),
+            );
+        }
+    }
+
+    /// A session has lost a message. Of one on disk, only the subject is known.
+    #[inline]
+    pub(crate) fn note_lost(&mut self, session: u32, why: DropReason, subject: &Subject<'_>) {
+        if let Some(id) = subject.id.filter(|_| self.feeds.watches_messages()) {
+            self.note_event(Fate::Dropped(why), session, (id, subject.topic.into()), None);
+        }
+    }
+
+    #[cold]
+    fn note_event(
+        &mut self,
+        fate: Fate,
+        session: u32,
+        (id, topic): (MessageId, ByteString),
+        message: Option<Message>,
+    ) {
+        let Some(client) = self.client_of(session) else { return };
+        let remote = self.remote_of(session);
+        self.feeds.messages.noted.push_back(Noted { fate, client, remote, id, topic, message });
+    }
+
+    /// `false`: no event was noted.
+    #[inline]
+    pub(crate) fn raise_noted(&mut self) -> bool {
+        let Some(noted) = self.feeds.messages.noted.pop_front() else { return false };
+        self.raise_fate(&noted);
+        true
+    }
+
+    #[cold]
+    fn raise_fate(&mut self, noted: &Noted) {
+        let (topic, event, reason) = match noted.fate {
+            Fate::Delivered => (DELIVERED, "message.delivered", None),
+            Fate::Acked => (ACKED, "message.acked", None),
+            Fate::Unwanted => (DROPPED, "message.dropped", Some("no_subscribers")),
+            Fate::Dropped(why) => (DELIVERY_DROPPED, "delivery.dropped", Some(drop_reason(why))),
+        };
+        let feeds = self.readers_of(topic);
+        if feeds.is_empty() {
+            return;
+        }
+        let mut columns = self.columns(noted);
+        columns["event"] = event.into();
+        if let Some(reason) = reason {
+            columns["reason"] = reason.into();
+        }
+        let bytes = noted.message.as_ref().map(|message| &message.payload[..]);
+        let text = |bytes| {
+            str::from_utf8(bytes).map_or_else(|_| Base64::encode_string(bytes).into(), Cow::from)
+        };
+        let mut json =
+            Vec::with_capacity(bytes.map_or(0, |bytes| bytes.len() + bytes.len() / 8) + 512);
+        serde_json::to_writer(&mut json, &WithPayload { columns, payload: bytes.map(text) })
+            .expect("the columns are an object");
+        let qos = noted.message.as_ref().map_or(QoS::AtLeastOnce, |message| message.qos);
+        self.add_event(&feeds, (topic, json.into()), qos.min(QoS::AtLeastOnce), None);
+    }
+
+    fn columns(&self, noted: &Noted) -> Value {
+        let Noted { fate, client, remote, id, topic, message } = noted;
+        let message = message.as_ref();
+        let pairs = message
+            .and_then(|message| message.properties.as_ref())
+            .into_iter()
+            .flat_map(|all| &all.user);
+        let pairs = pairs.map(|(key, value)| (key.to_string(), Value::from(&**value)));
+        let mut columns = json!({
+            "id": format!("{:032X}", u128::from_be_bytes(id.to_bytes())),
+            "clientid": &*client.id,
+            "username": client.user.as_deref(),
+            "topic": Some(&**topic).filter(|topic| !topic.is_empty()),
+            "qos": message.map(|message| message.qos as u8),
+            "flags": { "dup": false, "retain": message.is_some_and(|message| message.retain) },
+            "pub_props": { "User-Property": pairs.collect::<Map<_, _>>() },
+            "publish_received_at": message.map(|message| self.clocks.to_wall(message.accepted_wall_ms)),
+            "timestamp": self.wall_ms(),
+        });
+        if *fate != Fate::Unwanted {
+            let from =
+                self.feeds.messages.publishers.get(&id.seq).filter(|_| id.node == self.config.node);
+            columns["from_clientid"] = from.map(|from| &*from.id).into();
+            columns["from_username"] = from.and_then(|from| from.user.as_deref()).into();
+        }
+        with_peer(columns, *remote)
+    }
+
+    /// `None` for a feed, whose drops must not raise further events.
+    fn client_of(&self, session: u32) -> Option<Client> {
+        let slot = self.sessions.get(session).filter(|_| !self.feeds.contains(session))?;
+        Some(Client { id: slot.client_id(), user: slot.user.clone() })
+    }
+}
+
+/// EMQX's word for the reason, if it has one.
+fn drop_reason(why: DropReason) -> &'static str {
+    match why {
+        DropReason::Offline => "qos0_msg",
+        DropReason::SlowClient | DropReason::QueueFull => "queue_full",
+        other => other.name(),
+    }
+}

@@ -1,0 +1,168 @@
+//! The time up to which the messages of each node have reached a rule. A window closes when its sources have passed its end.
+//!
+//! ```text
+//!  the node is           it has reached
+//!  away                  its last message, until the wait is over
+//!  sending a backlog     the last message of that backlog
+//!  up to date            its last message, and at least the time five seconds ago
+//! ```
+//! Links do not report their backlog, so a node counts as sending one while its messages arrive late. Topics without a backlog
+//! overtake the others, so a fresh message does not end that state. Times are by the wall clock, at the arrival of an entry.
+
+use std::collections::BTreeMap;
+
+use outpost_rule_sql::Sources;
+
+/// Time that a window of several nodes waits for one that is away, if `rules.backlog_wait_s` is not less. The backlog of that
+/// node then gives second results (`outpost_rules_windows_incomplete_total`). Higher: one lost site delays the results of all.
+pub const SHARED_WINDOW_WAIT_MS_MAX: u64 = 60_000;
+
+/// A message that takes longer from its node is part of a backlog.
+const TRANSIT_MS: u64 = 1_000;
+
+/// A backlog has ended after this time without a late message. A cut link with traffic is noticed within this time too.
+const QUIET_MS: u64 = 5_000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Link {
+    pub is_up: bool,
+    /// The time at which this node has first seen the link in this state.
+    pub since_ms: u64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Progress(BTreeMap<u64, Sender>);
+
+#[derive(Debug, Default, Clone, Copy)]
+struct Sender {
+    reached_ms: u64,
+    behind_until_ms: u64,
+}
+
+/// The other nodes, and the waits of one rule.
+pub(crate) struct Waits<'a> {
+    pub links: &'a BTreeMap<u64, Link>,
+    /// The rule gets the messages of other nodes.
+    pub reads_cluster: bool,
+    /// Any node may have messages for any group: the rule has one group, or this node has just started.
+    pub is_shared: bool,
+    /// The longest wait for a node that is away.
+    pub away_ms: &'a dyn Fn(u64) -> u64,
+}
+
+impl Progress {
+    pub fn handle_message(
+        &mut self,
+        node: u64,
+        wall_ms: u64,
+        arrived_ms: u64,
+        link: Option<&Link>,
+    ) {
+        let sender = self.0.entry(node).or_default();
+        if arrived_ms > wall_ms + TRANSIT_MS {
+            sender.behind_until_ms = arrived_ms + QUIET_MS;
+        } else if sender.is_behind(link, arrived_ms) {
+            return;
+        }
+        sender.reached_ms = wall_ms.saturating_sub(TRANSIT_MS);
+    }
+
+    pub fn reached_ms(&self, sources: Sources, now_ms: u64, waits: &Waits<'_>) -> u64 {
+        let own_ms = match sources {
+            Sources::Node(node) => self.of_node(node, now_ms, waits, u64::MAX),
+            Sources::Local | Sources::Several => now_ms,
+        };
+        let is_open = waits.reads_cluster && !waits.links.is_empty();
+        let is_shared = sources == Sources::Several || is_open && waits.is_shared;
+        let nodes =
+            waits.links.keys().filter(|_| is_open).chain(self.0.keys()).filter(|_| is_shared);
+        let others =
+            nodes.map(|node| self.of_node(*node, now_ms, waits, SHARED_WINDOW_WAIT_MS_MAX));
+        others
+            .fold(own_ms.min(now_ms.saturating_sub(if is_open { TRANSIT_MS } else { 0 })), u64::min)
+    }
+
+    /// A node that may still hold messages for a window of these sources.
+    pub fn absent(&self, sources: Sources, links: &BTreeMap<u64, Link>) -> Option<u64> {
+        let is_away = |node: &u64| links.get(node).is_some_and(|link| !link.is_up);
+        match sources {
+            Sources::Local => None,
+            Sources::Node(node) => Some(node).filter(is_away),
+            Sources::Several => self.0.keys().copied().find(is_away),
+        }
+    }
+
+    fn of_node(&self, node: u64, now_ms: u64, waits: &Waits<'_>, wait_ms: u64) -> u64 {
+        let (sender, link) =
+            (self.0.get(&node).copied().unwrap_or_default(), waits.links.get(&node));
+        let silent_ms = match link {
+            Some(Link { is_up: false, since_ms }) => {
+                let is_over = now_ms >= since_ms.saturating_add(wait_ms.min((waits.away_ms)(node)));
+                if is_over { now_ms } else { 0 }
+            }
+            // An entry from before the link tells nothing about the messages that the link will bring.
+            Some(link) if now_ms < link.since_ms => 0,
+            _ if sender.is_behind(link, now_ms) => 0,
+            Some(_) => now_ms.saturating_sub(QUIET_MS),
+            // This node, or one that is forgotten.
+            None => now_ms.saturating_sub(TRANSIT_MS),
+        };
+        sender.reached_ms.max(silent_ms)
+    }
+}
+
+impl Sender {
+    fn is_behind(self, link: Option<&Link>, now_ms: u64) -> bool {
+        // A clock that was set back must not lengthen the state.
+        let is_recent =
+            |until_ms: u64| (until_ms.saturating_sub(QUIET_MS)..until_ms).contains(&now_ms);
+        is_recent(self.behind_until_ms)
+            || link.is_some_and(|link| is_recent(link.since_ms + QUIET_MS))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SITE: u64 = 7;
+    const HOUR_MS: u64 = 3_600_000;
+
+    #[test]
+    fn the_windows_of_a_site_wait_for_it_and_follow_its_backlog() {
+        let (mut progress, site) = (Progress::default(), Sources::Node(SITE));
+        let (up, away) =
+            (Link { is_up: true, since_ms: 0 }, Link { is_up: false, since_ms: 103_000 });
+        progress.handle_message(SITE, 100_000, 100_020, Some(&up));
+        assert_eq!(reached(&progress, site, up, 100_020), 99_000);
+        assert_eq!(reached(&progress, site, away, HOUR_MS), 99_000);
+        assert_eq!(reached(&progress, Sources::Local, away, HOUR_MS), HOUR_MS - 1_000);
+
+        let back = Link { is_up: true, since_ms: HOUR_MS };
+        progress.handle_message(SITE, HOUR_MS, HOUR_MS + 5, Some(&back));
+        assert_eq!(
+            reached(&progress, site, back, HOUR_MS + 5),
+            99_000,
+            "this message has overtaken"
+        );
+        progress.handle_message(SITE, 200_000, HOUR_MS + 4_000, Some(&back));
+        assert_eq!(reached(&progress, site, back, HOUR_MS + 8_000), 199_000);
+        assert_eq!(reached(&progress, site, back, HOUR_MS + 9_000), HOUR_MS + 4_000);
+    }
+
+    #[test]
+    fn a_lost_site_holds_shared_windows_for_a_minute_and_its_own_for_the_whole_wait() {
+        let (progress, away) = (Progress::default(), Link { is_up: false, since_ms: 0 });
+        assert_eq!(reached(&progress, Sources::Several, away, 59_000), 0);
+        assert_eq!(reached(&progress, Sources::Several, away, 60_000), 59_000);
+        assert_eq!(reached(&progress, Sources::Node(SITE), away, 2 * HOUR_MS - 1), 0);
+        assert_eq!(reached(&progress, Sources::Node(SITE), away, 2 * HOUR_MS), 2 * HOUR_MS - 1_000);
+    }
+
+    fn reached(progress: &Progress, sources: Sources, link: Link, now_ms: u64) -> u64 {
+        let links = &BTreeMap::from([(SITE, link)]);
+        let waits =
+            Waits { links, reads_cluster: true, is_shared: false, away_ms: &|_| 2 * HOUR_MS };
+        progress.reached_ms(sources, now_ms, &waits)
+    }
+}

@@ -1,0 +1,78 @@
+//! The windows of a rule in a turn: when they close, and what an operator learns when one closes without a node's messages.
+
+use outpost_actors::shard::FeedEntry;
+use outpost_rule_sql::{Event, Sources};
+
+use super::turn::Turn;
+use crate::backlog::Waits;
+use crate::judge::Window;
+
+impl Turn<'_, '_> {
+    /// Notes how far the node of an entry has come.
+    pub(super) fn note_progress(&mut self, entry: &FeedEntry) {
+        if let Some((node, arrived_ms)) = entry.source.zip(entry.arrived_ms)
+            && self.program.plan.is_stateful()
+        {
+            let link = self.round.cluster.links.get(&node.0);
+            self.rule.progress.handle_message(
+                node.0,
+                entry.wall_ms.min(arrived_ms),
+                arrived_ms,
+                link,
+            );
+        }
+    }
+
+    /// Closes the windows that are due at a time of arrival. `false`: the turn was over first.
+    pub(super) fn close_windows(&mut self, wall_ms: u64) -> bool {
+        let (cluster, settings) = (self.round.cluster, self.round.judge.settings);
+        let (program, definition) = (self.program, self.program.definition());
+        // After the takeover, such a node has a runner of its own, and no backlog for this one.
+        let runs_itself = |node| definition.once && definition.runs_on(cluster.name(node));
+        let away_ms = |node| {
+            settings.backlog_wait_ms.min(if runs_itself(node) {
+                settings.takeover_ms
+            } else {
+                u64::MAX
+            })
+        };
+        let is_starting =
+            cluster.first_look_ms.is_some_and(|first_ms| wall_ms < first_ms + settings.takeover_ms);
+        let waits = Waits {
+            links: &cluster.links,
+            reads_cluster: definition.cluster || definition.once,
+            is_shared: is_starting || program.plan.has_one_group(),
+            away_ms: &away_ms,
+        };
+        // A former runner gets no more messages.
+        let is_last = self.rule.follows().is_some();
+        while !self.is_over() {
+            let progress = &self.rule.progress;
+            let reached_ms = |sources| {
+                if is_last { wall_ms } else { progress.reached_ms(sources, wall_ms, &waits) }
+            };
+            let closed =
+                self.round.judge.window(program, &mut self.rule.state, (wall_ms, &reached_ms));
+            let Some((Window { last, sources, is_early }, judgement)) = closed else { return true };
+            let absent = self.rule.progress.absent(sources, &cluster.links);
+            if let Some(node) = absent.filter(|node| !is_last && !runs_itself(*node)) {
+                let name = cluster.name(node);
+                self.count_incomplete(&format!(
+                    "while {name} is away (rules.backlog_wait_s, SHARED_WINDOW_WAIT_MS_MAX)"
+                ));
+            } else if is_early {
+                self.count_incomplete("before a backlog has reached its end (WAITING_PANES_MAX)");
+            }
+            let source = if let Sources::Node(node) = sources { Some(node) } else { None };
+            self.settle(&Event { source, ..last.event() }, judgement, &[]);
+        }
+        false
+    }
+
+    fn count_incomplete(&mut self, when: &str) {
+        self.rule.counts.add("windows_incomplete", 1);
+        let cause =
+            format!("a window has closed {when}; late messages give a second result for it");
+        self.rule.report(&cause, self.round.now.mono_ms);
+    }
+}
