@@ -25,6 +25,20 @@ async fn a_repeat_has_the_key_of_its_first_request() {
 }
 
 #[tokio::test]
+async fn a_result_has_the_time_of_its_message() {
+    let hook = Hook::new().await;
+    let site = Site::start(&hook.keys(hook.addr)).await;
+    let rule =
+        json!({ "sql": "SELECT VALUE timestamp() FROM 'in'", "actions": [{ "sink": "out" }] });
+    assert_eq!(http::ask(site.http, "PUT", "/api/v1/rules/at", &rule.to_string()).await.0, 200);
+    site.publish(&[("in", &b"1"[..]); 20]).await;
+    until("the results arrive", async || hook.stored().await.len() == 20).await;
+    for request in hook.requests() {
+        assert_eq!(request["outpost-time-ms"], request["body"]);
+    }
+}
+
+#[tokio::test]
 async fn the_results_of_a_rule_wait_out_an_outage_and_a_crash() {
     let mut hook = Hook::new().await;
     let mut site = Site::start(&hook.keys(hook.addr)).await;
