@@ -83,7 +83,9 @@ async fn the_report_of_a_delivery_causes_no_further_report_also_after_a_restart(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_queue_and_a_refused_client_have_their_events() {
-    let node = TestNode::start_with(|config| config.limits.queue_max = 2, Hooks::default()).await;
+    let node =
+        TestNode::start_with(|config| config.limits.queue_messages_max = Some(2), Hooks::default())
+            .await;
     let mut client = listener(node.mqtt(), "seen").await;
     let sql = r#"SELECT clientid, reason, reason_code FROM "$events/delivery_dropped", "$events/client_connack"
         WHERE reason = 'queue_full' OR reason_code = 'not_authorized'"#;
