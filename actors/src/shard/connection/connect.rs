@@ -160,6 +160,7 @@ impl Shard {
         self.take_bridge_will(conn, &mut connect);
         if let Some(will) = &connect.will
             && !self.may_publish(&identity, &will.topic)
+            && !self.gate.admits_forbidden_wills()
         {
             return self.reject(conn, &connect, Cause::Will);
         }

@@ -94,7 +94,8 @@ impl Shard {
             return Err(ReasonCode::UnspecifiedError);
         };
         // Other nodes choose among the nodes of a share group without the rights of its members.
-        let needed = if filter.share_group().is_some() { Coverage::Whole } else { Coverage::Part };
+        let needs_whole = filter.share_group().is_some() && !self.gate.grants_partial_shares();
+        let needed = if needs_whole { Coverage::Whole } else { Coverage::Part };
         if self.coverage(&slot.identity(), filter.pattern()) < needed {
             return Err(ReasonCode::NotAuthorized);
         }
