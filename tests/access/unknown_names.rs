@@ -43,7 +43,8 @@ async fn roles_and_users_in_files_are_checked() {
     let added = files.ok("outpost -c outpost.toml device add b --role sensro 2>&1").await;
     assert!(added.contains(WARNING), "{added}");
     let more = "[[security.role]]\nname = \"devcie\"\nmount_point = \"a/\"\n\
-                [[security.acl]]\neffect = \"deny\"\nwho = \"user:amdin\"\nfilter = \"x\"\n";
+                [[security.acl]]\neffect = \"deny\"\nwho = \"user:amdin\"\nfilter = \"x\"\n\
+                [[security.acl]]\neffect = \"deny\"\nwho = \"user:pmup-1\"\nfilter = \"x\"\n";
     std::fs::write(files.path("more"), more).expect("written");
     let edit = r#"cat more >>outpost.toml; sed -i 's/^roles = .*/roles = ["admni"]/' outpost.toml"#;
     let checked = files.ok(&format!("{edit}; outpost config check 2>&1")).await;
@@ -52,6 +53,7 @@ async fn roles_and_users_in_files_are_checked() {
         "security.user[0].roles: no access rule names the role \"admni\"",
         "security.role[0].name: no user and no rule has this role; did you mean \"device\"?",
         "did you mean \"user:admin\"?",
+        "is for \"user:pmup-1\", which fits no user and no device",
     ] {
         assert!(checked.contains(words), "{words} in {checked}");
     }

@@ -69,7 +69,7 @@ pub fn check_file(config: &Config) -> Result<(), Failure> {
     let Some(path) = config.security.devices_file.as_deref() else { return Ok(()) };
     let cause = match read_text(path).map(|text| DeviceFile::parse(&text)) {
         Ok(Ok(file)) => {
-            for warning in config.role_warnings_of(&file) {
+            for warning in [config.role_warnings_of(&file), config.rule_warnings(&file)].concat() {
                 eprintln!("warning: {}: {warning}", path.display());
             }
             return Ok(());

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use outpost_security::acl::Who;
 use outpost_security::api::ApiRole;
@@ -9,10 +10,11 @@ use outpost_security::api::proxies::Network;
 use outpost_security::devices::{Device, DeviceFile};
 use outpost_security::jwt::is_algorithm;
 
+use super::cross::who;
 use super::origins::{is_loopback, is_origin};
 use super::schema::Rule::{Range, Required};
 use super::schema::{Kind, Setting, section};
-use super::{Checks, Config, DEFAULT_ROLE, ListenHttp, User, closest};
+use super::{Acl, Checks, Config, DEFAULT_ROLE, ListenHttp, Listener, User, closest};
 
 /// Unknown roles with a warning each. A last warning counts the others.
 const ROLES_SHOWN: usize = 10;
@@ -95,10 +97,40 @@ impl Config {
 
     /// [`Config::role_warnings`] for all devices of a file.
     pub fn role_warnings_of(&self, file: &DeviceFile) -> Vec<String> {
-        let devices = file.after("").filter_map(|(_, record)| Device::from_record(record));
-        let mut roles = BTreeSet::new();
-        devices.for_each(|device| roles.extend(device.roles.iter().cloned()));
-        self.role_warnings(roles.iter().map(|role| &**role))
+        self.role_warnings(roles_in(file).iter().map(|role| &**role))
+    }
+
+    /// Warnings about access rules for a user or role that neither the configuration nor the device file has.
+    pub fn rule_warnings(&self, file: &DeviceFile) -> Vec<String> {
+        let security = &self.security;
+        let has_certified_names = self.listeners().iter().any(Listener::has_names);
+        let of_devices = roles_in(file);
+        let is_known = |who: &Who| match who {
+            _ if security.jwt.iter().any(|jwt| jwt.can_name(who)) => true,
+            Who::User(name) => {
+                has_certified_names
+                    || name.contains('*')
+                    || file.record(name).is_some()
+                    || security.user.iter().any(|user| user.name == *name)
+            }
+            Who::Role(name) => {
+                name == DEFAULT_ROLE
+                    || of_devices.contains(name.as_str())
+                    || security.role.iter().any(|role| role.name == *name)
+                    || security.user.iter().any(|user| user.roles.contains(name))
+            }
+            _ => true,
+        };
+        let rules = security.acl.iter().zip(1..);
+        let unknown = rules.filter(|(rule, _)| who(&rule.who).is_some_and(|who| !is_known(&who)));
+        let advice = "check the spelling, unless it is meant for devices in the store";
+        let warning = |(rule, number): (&Acl, usize)| {
+            format!(
+                "rule {number} is for {:?}, which fits no user and no device here; {advice}",
+                rule.who
+            )
+        };
+        unknown.map(warning).collect()
     }
 
     /// Whether the configuration has any credentials for the API.
@@ -159,6 +191,14 @@ pub(super) fn check(config: &Config, checks: &mut Checks<'_>) {
             }
         }
     }
+}
+
+fn roles_in(file: &DeviceFile) -> BTreeSet<Arc<str>> {
+    let mut roles = BTreeSet::new();
+    for device in file.after("").filter_map(|(_, record)| Device::from_record(record)) {
+        roles.extend(device.roles.iter().cloned());
+    }
+    roles
 }
 
 fn proxies(key: &str, trusted: &[String], checks: &mut Checks<'_>) {
