@@ -5,7 +5,7 @@ printed_key() { grep -oP -- '-P \K[0-9a-f]{64}' $OUT; }
 run 'add lamp-1' 'BEGIN CERTIFICATE'
 old=$(printed_key)
 run 'add pump-7' '^[0-9a-f]{64}$'
-pump=$(cat $OUT)
+pump=$(tail -n 1 $OUT) # a warning about the role stands before the key
 publish pump-7 "$pump"
 refused Refused publish pump-7 "$pump" another-id
 run 'device ls' 'pump-7 +enabled +device,pump +pump-7 +2040-01-01 +file'
