@@ -221,7 +221,7 @@ impl Node {
         hooks: Hooks,
     ) -> Result<Self, StartError> {
         config.check_features().map_err(|error| StartError::Part(error.to_string()))?;
-        let reloads = reload::State::new(config, sources, configuration::CONFIG_HOOKS);
+        let reloads = reload::State::new(config, sources.clone(), configuration::CONFIG_HOOKS);
         let live = reloads.live();
         let config = Arc::clone(&live.borrow());
         let (clock, outages) = (CertificateClock::default(), Outages::default());
@@ -254,7 +254,7 @@ impl Node {
             devices: &devices,
             probe: hooks.probe.as_ref(),
         };
-        let features = builder.build(&context, &hooks).await.map_err(StartError::Part)?;
+        let features = builder.build(&context, &sources, &hooks).await.map_err(StartError::Part)?;
 
         let data_thread_spec = DataThreadSpec {
             shard: shard_config(&config, id, store.store_id()),
@@ -365,6 +365,14 @@ impl Node {
     /// The data thread's handle, for tests.
     pub fn data_thread(&self) -> &DataThreadHandle {
         &self.data_thread
+    }
+
+    /// Runs a task of an embedding program until the node stops. The task begins again after it has panicked or returned.
+    pub fn supervise<F>(&self, name: String, begin: impl Fn() -> F + Send + Sync + 'static)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        self.tasks.start_endless("application", name, begin);
     }
 
     /// Stops the node. Acknowledged messages are on disk already.

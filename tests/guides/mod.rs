@@ -28,7 +28,7 @@ guides! {
     jobs
     hawkbit
     rules
-    failover one_broker seed_names
+    embedding failover one_broker seed_names
 }
 
 #[test]

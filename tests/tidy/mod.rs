@@ -16,7 +16,9 @@ mod walks;
 /// A longer file holds a second thing.
 const LINES_PER_FILE_MAX: usize = 600;
 
-const SOURCES: [&str; 15] = [
+const SOURCES: [&str; 17] = [
+    "embed",
+    "examples",
     "core",
     "system",
     "firmware",

@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 use outpost_actors::shard::ShardConfig;
 
 use super::Hooks;
-use crate::config::{Checks, Config};
+use crate::config::{Checks, Config, Sources};
 use crate::feature::{Configured, Context, Feature, Features};
 use crate::features;
 use crate::http::policy::{Policy, SHARED_POLICIES};
@@ -76,14 +76,23 @@ impl Builder {
         clippy::unused_self,
         reason = "the entries depend on the build"
     )]
-    pub async fn build(&self, node: &Context<'_>, hooks: &Hooks) -> Result<Features, String> {
+    pub async fn build(
+        &self,
+        node: &Context<'_>,
+        sources: &Sources,
+        hooks: &Hooks,
+    ) -> Result<Features, String> {
         #[cfg(feature = "firmware")]
         let images = outpost_images::Images::new(node.config.node.data_dir.join("firmware"));
         #[cfg(feature = "firmware")]
         let rollouts = features::firmware::rollouts::open(node, &images);
         let mut all: Vec<Arc<dyn Feature>> = Vec::new();
         #[cfg(feature = "hardware")]
-        all.push(Arc::new(features::hardware::Devices::new(node, &hooks.boards)?));
+        all.push(Arc::new(features::hardware::Devices::new(
+            node,
+            &hooks.boards,
+            &outpost_hardware::Drivers::with(&sources.drivers),
+        )?));
         all.push(Arc::new(features::bridge::Bridges::new(node)?));
         #[cfg(feature = "sinks")]
         all.push(Arc::new(features::sinks::SinkFeature::new(node)?));

@@ -81,6 +81,9 @@ pub struct Sources {
     pub env: Vec<(String, String)>,
     /// `key=value` texts.
     pub set: Vec<String>,
+    /// Drivers of an embedding program, which devices may name too.
+    #[cfg(feature = "hardware")]
+    pub drivers: Vec<outpost_hardware::DriverSpec>,
 }
 
 impl Sources {

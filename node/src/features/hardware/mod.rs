@@ -65,11 +65,15 @@ impl Configured for Devices {
 }
 
 impl Devices {
-    pub(crate) fn new(node: &Context<'_>, boards: &Boards) -> Result<Self, String> {
+    pub(crate) fn new(
+        node: &Context<'_>,
+        boards: &Boards,
+        drivers: &Drivers,
+    ) -> Result<Self, String> {
         let bus: SharedBus = Arc::new(HardwareBus(node.data_thread.clone()));
-        let ((config, faults), drivers) = (config::with_faults(node.config), Drivers::built_in());
+        let (config, faults) = config::with_faults(node.config);
         let hardware =
-            Hardware::new(&config, &drivers, boards, &bus, outpost_hardware::Policy::default());
+            Hardware::new(&config, drivers, boards, &bus, outpost_hardware::Policy::default());
         let mut hardware = hardware.map_err(|why| why.to_string())?;
         if let Some(probe) = node.probe.cloned() {
             hardware.set_probe(Arc::new(move || probe(ROLE, ROLE)));

@@ -1,0 +1,121 @@
+//! A node inside a program, through the crate `outpost`.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use outpost::driver::{
+    Driver, DriverError, DriverSpec, Open, PortKind, Readings, Resource, ValueType,
+};
+use outpost::{Builder, Error, Node};
+
+use crate::support::outpost::command;
+use crate::support::{until, within};
+
+const COUNTER: DriverSpec = DriverSpec {
+    name: "steps",
+    about: "Counts its readings",
+    port: PortKind::None,
+    settings: &[],
+    interval_ms: 20,
+    resources: |_| Ok(vec![Resource::new("count", ValueType::Integer, "")]),
+    open: Open::Driver(|_| Ok(Box::new(Steps(0)))),
+};
+
+struct Steps(i64);
+
+impl Driver for Steps {
+    fn read(&mut self, readings: &mut Readings) -> Result<(), DriverError> {
+        self.0 += 1;
+        readings.push("count", self.0);
+        Ok(())
+    }
+}
+
+fn builder(folder: &Path) -> Builder {
+    Node::builder()
+        .set("node.data_dir", &folder.join("data").display().to_string())
+        .set("listen.mqtt.bind", "127.0.0.1:0")
+        .set("listen.http.bind", "127.0.0.1:0")
+}
+
+async fn ask(node: &Node, words: &[&str]) -> String {
+    let url = format!("http://{}", node.http_address().unwrap());
+    let output = command().args(words).args(["--url", &url]).output().await.unwrap();
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[e2e]
+async fn an_own_driver_serves_a_device_that_a_changed_file_adds() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("outpost.toml");
+    let device = |name| format!("[[hardware.device]]\nname = '{name}'\ndriver = 'steps'\n");
+    std::fs::write(&file, device("a")).unwrap();
+    let Err(Error::Config(unknown)) = builder(folder.path()).file(&file).start().await else {
+        panic!("only a program with the driver accepts the file");
+    };
+    assert!(unknown.contains("steps"), "{unknown}");
+
+    let node = builder(folder.path()).file(&file).driver(COUNTER).start().await.unwrap();
+    let mut of_a = node.client().subscribe("hw/a/count").await.unwrap();
+    let mut of_b = node.client().subscribe("hw/b/count").await.unwrap();
+    assert_eq!(within("a reading", of_a.next()).await.unwrap().topic(), "hw/a/count");
+    std::fs::write(&file, device("a") + &device("b")).unwrap();
+    assert_eq!(within("the new device", of_b.next()).await.unwrap().payload(), b"1");
+    node.stop().await;
+}
+
+#[e2e]
+async fn an_own_actor_starts_again_after_a_panic_and_ends_with_the_node() {
+    let (folder, starts) = (tempfile::tempdir().unwrap(), Arc::new(AtomicU32::new(0)));
+    let counted = Arc::clone(&starts);
+    let node = builder(folder.path()).actor("echo", move |client| {
+        let starts = Arc::clone(&counted);
+        async move {
+            let mut requests = client.subscribe("in").await.unwrap();
+            starts.fetch_add(1, Ordering::SeqCst);
+            while let Some(request) = requests.next().await {
+                assert_ne!(request.payload(), b"poison", "a planted fault");
+                client.retain("out", request.payload().to_vec()).await.unwrap();
+            }
+        }
+    });
+    let node = node.start().await.unwrap();
+    let client = node.client().clone();
+    let mut answers = client.subscribe("out").await.unwrap();
+    until("the first start", async || starts.load(Ordering::SeqCst) == 1).await;
+    client.publish("in", "poison").await.unwrap();
+    until("the second start", async || starts.load(Ordering::SeqCst) == 2).await;
+    client.publish("in", "hello").await.unwrap();
+    assert_eq!(within("the answer", answers.next()).await.unwrap().payload(), b"hello");
+    let actors = ask(&node, &["actors"]).await;
+    assert!(actors.contains("echo") && actors.contains("a planted fault"), "{actors}");
+
+    node.stop().await;
+    assert_eq!(client.publish("in", "late").await, Err(Error::Unavailable));
+    assert_eq!(Arc::strong_count(&starts), 1, "the actor is gone");
+    let node = builder(folder.path()).start().await.unwrap();
+    let retained = ask(&node, &["retained", "ls"]).await;
+    assert!(retained.contains("out"), "{retained}");
+    node.stop().await;
+}
+
+#[e2e]
+async fn wrong_topics_and_large_payloads_are_refused_with_the_cause() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = builder(folder.path()).set("listen.mqtt.packet_max_bytes", "65536");
+    let node = node.start().await.unwrap();
+    let client = node.client();
+    for (topic, bytes, cause) in
+        [("a/#", 1, "wildcard"), ("$SYS/x", 1, "$SYS"), ("a", 65_537, "packet_max_bytes")]
+    {
+        let Err(Error::Refused(why)) = client.publish(topic, vec![0; bytes]).await else {
+            panic!("{topic} is refused");
+        };
+        assert!(why.contains(cause), "{why}");
+    }
+    for filter in ["a/#/b", "$share/g/a"] {
+        assert!(matches!(client.subscribe(filter).await, Err(Error::Refused(_))), "{filter}");
+    }
+    node.stop().await;
+}
