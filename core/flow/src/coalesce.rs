@@ -4,9 +4,9 @@
 //! each turn:
 //!
 //! ```text
-//!  Free ── a pause gains CLIENTS_WORTH ──▶ Resting ── every LOOK_EVERY ──▶ Free (one measurement)
+//!  Free ── a pause gains PACKETS_WORTH ──▶ Resting ── every LOOK_EVERY ──▶ Free (one measurement)
 //!   ▲                                         │
-//!   └──── AFTER_HARM ◀── the rate drops ──────┘  (clients wait for our answers: pauses slow them down)
+//!   └── AFTER_HARM_MS ◀── the rate drops ─────┘  (clients wait for our answers: pauses slow them down)
 //! ```
 //! The rate of clients is measured with and without pauses. Clients that send regardless of answers lose nothing by a
 //! pause; clients that wait for answers are soon served without. A quiet system never pauses.
@@ -14,8 +14,17 @@
 /// A pause that gains fewer clients is not taken.
 const CLIENTS_WORTH: u64 = 4;
 
+/// A pause ends when this many clients are expected. Higher: longer waits for little gain; lower: more wake-ups.
+const CLIENTS_ENOUGH: u64 = 8;
+
+/// After a turn that served this many clients there is no pause: work collects by itself.
+const CLIENTS_MANY: usize = 16;
+
 /// Shorter pauses are not worth a sleep.
 const REST_US_MIN: u64 = 50;
+
+/// Length of a measurement. Shorter: noise counts as a change; longer: a change is noticed later.
+const MEASURE_MS: u64 = 50;
 
 /// Measurements with pauses before one without, for comparison. Lower: more time without pauses; higher: clients that
 /// have begun to wait for answers are slowed for longer.
@@ -24,23 +33,12 @@ const LOOK_EVERY: u32 = 40;
 /// Below this percentage of the rate without pauses, the pauses slow clients down.
 const HARM_PERCENT: u64 = 75;
 
-/// Measurements without pauses after that.
-const AFTER_HARM: u64 = 40;
-
-/// The size of a loop's batches.
-#[derive(Debug, Clone, Copy)]
-pub struct Batches {
-    /// A pause ends when this many clients are expected. Higher: longer waits for little gain; lower: more wake-ups.
-    /// After a turn with twice as many there is no pause, because work collects by itself.
-    pub clients: u64,
-    /// Length of a measurement. Shorter: noise counts as a change; longer: a change is noticed later.
-    pub measure_ms: u64,
-}
+/// Time without pauses after that.
+const AFTER_HARM_MS: u64 = 2_000;
 
 #[derive(Debug, Clone)]
 pub struct Coalescer {
     rest_us_max: u64,
-    batches: Batches,
     /// Start of the current measurement.
     since_ms: Option<u64>,
     /// Clients served since then.
@@ -59,13 +57,9 @@ struct Resting {
 }
 
 impl Coalescer {
-    /// For pauses below a millisecond. 0 disables pauses.
+    /// 0 disables pauses.
     pub fn new(rest_us_max: u64) -> Self {
-        Self::with_batches(rest_us_max, Batches { clients: 8, measure_ms: 50 })
-    }
-
-    pub fn with_batches(rest_us_max: u64, batches: Batches) -> Self {
-        Self { rest_us_max, batches, since_ms: None, clients: 0, resting: None, free_until_ms: 0 }
+        Self { rest_us_max, since_ms: None, clients: 0, resting: None, free_until_ms: 0 }
     }
 
     /// Ends a turn that served `clients` clients. Returns the pause before the next turn in microseconds; 0: none.
@@ -76,13 +70,13 @@ impl Coalescer {
         self.clients += clients as u64;
         let since_ms = *self.since_ms.get_or_insert(now_ms);
         let measured_ms = now_ms.saturating_sub(since_ms);
-        if measured_ms >= self.batches.measure_ms {
+        if measured_ms >= MEASURE_MS {
             let rate = self.clients.saturating_mul(1_000) / measured_ms;
             (self.since_ms, self.clients) = (Some(now_ms), 0);
             self.handle_rate(rate, now_ms);
         }
         match self.resting {
-            Some(resting) if (clients as u64) < 2 * self.batches.clients => resting.rest_us,
+            Some(resting) if clients < CLIENTS_MANY => resting.rest_us,
             _ => 0,
         }
     }
@@ -92,14 +86,14 @@ impl Coalescer {
         let before = self.resting.take();
         let is_harm = |before: Resting| rate * 100 < before.free_rate * HARM_PERCENT;
         if before.is_some_and(is_harm) {
-            self.free_until_ms = now_ms + AFTER_HARM * self.batches.measure_ms;
+            self.free_until_ms = now_ms + AFTER_HARM_MS;
         }
         let is_worth = rate * self.rest_us_max >= CLIENTS_WORTH * 1_000_000;
         let is_time_to_look = before.is_some_and(|before| before.measurements == LOOK_EVERY);
         if now_ms < self.free_until_ms || !is_worth || is_time_to_look {
             return;
         }
-        let rest_us = self.rest_us_max.min(self.batches.clients * 1_000_000 / rate);
+        let rest_us = self.rest_us_max.min(CLIENTS_ENOUGH * 1_000_000 / rate);
         if rest_us >= REST_US_MIN.min(self.rest_us_max) {
             let (free_rate, measurements) =
                 before.map_or((rate, 0), |before| (before.free_rate, before.measurements + 1));
@@ -187,14 +181,6 @@ mod tests {
         let (rests, _) = open_loop(&mut gather, 3_000_000, 5, 1_000);
         assert_eq!(rests, 0);
         assert!(open_loop(&mut gather, 20_000_000, 2, 40).0 > 0, "and begins with the next");
-    }
-
-    #[test]
-    fn slow_traffic_gathers_in_longer_pauses_unless_its_clients_wait() {
-        let slow = || Coalescer::with_batches(50_000, Batches { clients: 32, measure_ms: 1_000 });
-        let (_, turns) = open_loop(&mut slow(), 0, 60, 1_500);
-        assert!(turns < 40_000 / 10, "{turns} turns");
-        assert!(closed_loop(&mut slow(), 1, 120) > 6_000_000 / 100 * 94);
     }
 
     #[test]

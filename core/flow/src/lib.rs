@@ -29,7 +29,7 @@ pub use adaptive_window::AdaptiveWindow;
 pub use admission::{Admission, AdmissionLimits};
 pub use backoff::Backoff;
 pub use budget::{Budget, Class, Pressure};
-pub use coalesce::{Batches, Coalescer};
+pub use coalesce::Coalescer;
 pub use fair_share::TurnShare;
 pub use histogram::Histogram;
 pub use link_rate::bytes_a_second;
