@@ -40,7 +40,7 @@ pub async fn refusal(caller: &Caller, policy: &Policy) -> Option<u16> {
     Some(answer.status).filter(|status| [401, 403].contains(status))
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn each_route_serves_its_role_and_the_higher_ones() {
     let node = node_with_users(behind_a_proxy).await;
     let api = node.http();
@@ -78,7 +78,7 @@ async fn each_route_serves_its_role_and_the_higher_ones() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn loopback_without_a_token_opens_only_the_released_routes() {
     let node = TestNode::start().await;
     let stranger = Caller::anonymous(node.http());
@@ -106,7 +106,7 @@ async fn loopback_without_a_token_opens_only_the_released_routes() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_local_token_serves_one_address_for_one_run() {
     let node = TestNode::start().await;
     let answer = Caller::anonymous(node.http()).ask("GET", SESSION, "").await;
@@ -130,7 +130,7 @@ async fn the_local_token_serves_one_address_for_one_run() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn probes_get_the_status_alone_and_the_token_follows_its_file() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, "the-first-long-token").expect("written");
@@ -147,7 +147,7 @@ async fn probes_get_the_status_alone_and_the_token_follows_its_file() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_session_serves_its_own_site_until_the_sign_out() {
     let node = node_with_users(behind_a_proxy).await;
     let visitor = Caller::anonymous(node.http());
@@ -178,7 +178,7 @@ async fn a_session_serves_its_own_site_until_the_sign_out() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_session_follows_the_role_and_the_password_in_force() {
     let node = node_with_users(|_| {}).await;
     let (viewer, operator, admin) = tokio::join!(
@@ -200,7 +200,7 @@ async fn a_session_follows_the_role_and_the_password_in_force() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn wrong_passwords_delay_that_name_by_either_way() {
     let node = node_with_users(behind_a_proxy).await;
     let (api, visitor) = (node.http(), Caller::anonymous(node.http()));
@@ -221,7 +221,7 @@ async fn wrong_passwords_delay_that_name_by_either_way() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn an_api_key_works_on_all_nodes_until_it_expires_or_is_removed() {
     let site = Site::new();
     let a = site.start("a", &[]).await;

@@ -42,7 +42,7 @@ async fn has_head(api: SocketAddr, node: &str, seq: u64) {
     until("the head is stored", async || has(http::get(api, &path).await.1)).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn each_act_is_in_the_file_before_its_answer_and_no_secret_is() {
     let data = tempfile::tempdir().expect("a folder");
     let mut config = config(data.path());
@@ -80,7 +80,7 @@ async fn each_act_is_in_the_file_before_its_answer_and_no_secret_is() {
     assert_eq!(finish(search).await.code, Some(1), "no file has a secret");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn an_object_in_the_body_is_named_and_the_rest_of_the_body_is_not() {
     let data = tempfile::tempdir().expect("a folder");
     let node = start(config(data.path())).await;
@@ -104,7 +104,7 @@ async fn an_object_in_the_body_is_named_and_the_rest_of_the_body_is_not() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_change_of_the_device_file_names_its_devices() {
     let data = tempfile::tempdir().expect("a folder");
     let (mut config, file) = (config(data.path()), data.path().join("devices"));
@@ -124,7 +124,7 @@ async fn a_change_of_the_device_file_names_its_devices() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_crash_leaves_an_intact_log_and_an_edit_does_not() {
     let data = tempfile::tempdir().expect("a folder");
     let dev = Dev::start(data.path()).await;
@@ -146,7 +146,7 @@ async fn a_crash_leaves_an_intact_log_and_an_edit_does_not() {
     expect_verdict(dev.http, "audit verify", 1, "the log begins at seq 4 instead of 1").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_peer_shows_a_cut_tail_even_when_the_store_is_gone_too() {
     let site = Site::new();
     let b = site.start("b", &[]).await;
@@ -181,7 +181,7 @@ async fn a_peer_shows_a_cut_tail_even_when_the_store_is_gone_too() {
     b.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_log_stays_within_its_size_and_intact() {
     let data = tempfile::tempdir().expect("a folder");
     let mut config = config(data.path());
@@ -203,7 +203,7 @@ async fn the_log_stays_within_its_size_and_intact() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn an_act_without_its_line_gets_no_200_and_the_line_follows() {
     let data = tempfile::tempdir().expect("a folder");
     let obstacle = data.path().join("audit");

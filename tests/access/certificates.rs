@@ -13,7 +13,7 @@ use crate::support::until;
 const SELF: &str = "self() { openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes \
     -keyout $1.key -out $1.pem -subj /CN=localhost \"${@:2}\"; }";
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn commands_and_bridges_trust_a_self_signed_certificate() {
     for flags in ["", "-addext subjectAltName=DNS:localhost"] {
         let files = Scratch::with(&format!("{SELF}; self server {flags}; self other")).await;
@@ -43,7 +43,7 @@ async fn commands_and_bridges_trust_a_self_signed_certificate() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_variables_of_openssl_name_the_cas_of_the_system() {
     let files = Scratch::with(
         "outpost cert ca --dir .; outpost cert server localhost --dir .; mkdir cas none; cp ca.pem cas/1a2b3c4d.0",
@@ -60,7 +60,7 @@ async fn the_variables_of_openssl_name_the_cas_of_the_system() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn local_commands_work_with_the_certificate_of_a_public_ca() {
     let files = Scratch::with(
         "outpost cert ca --dir .
@@ -87,7 +87,7 @@ async fn local_commands_work_with_the_certificate_of_a_public_ca() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_certificate_is_renewed_by_the_swapped_link_of_kubernetes() {
     let files = Scratch::with(&format!(
         "{SELF}; mkdir one two; self one/tls; self two/tls; touch -d 2020-01-01 one/* two/*

@@ -15,7 +15,7 @@ use crate::support::scratch::Scratch;
 use crate::support::tools::tool;
 use crate::support::{http, until};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_change_disconnects_only_the_clients_whose_login_has_ended() {
     let configure = |config: &mut Config| {
         config.security.user = ["stays", "changed", "removed"].map(|name| user(name, &[])).into();
@@ -47,7 +47,7 @@ async fn a_change_disconnects_only_the_clients_whose_login_has_ended() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_connected_device_follows_its_line_in_the_file() {
     let folder = tempfile::tempdir().expect("a folder");
     let (path, key) = (folder.path().join("devices"), KeyHash::of(PASSWORD.as_bytes()));
@@ -84,7 +84,7 @@ async fn a_connected_device_follows_its_line_in_the_file() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_revoked_certificate_loses_its_connection_also_after_a_panic_of_the_task() {
     const CA: &str = "openssl ca -config ca.cnf -cert ca.pem -keyfile ca.key";
     let files = Scratch::with(&format!(
@@ -137,7 +137,7 @@ async fn a_revoked_certificate_loses_its_connection_also_after_a_panic_of_the_ta
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn tenants_use_the_same_topics_and_see_nothing_of_each_other() {
     let configure = |config: &mut Config| {
         let role = |name: &str| Role { name: name.into(), mount_point: Some(name.into()) };
@@ -171,7 +171,7 @@ async fn tenants_use_the_same_topics_and_see_nothing_of_each_other() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn config_check_names_a_rule_that_never_decides_and_the_rule_that_hides_it() {
     let folder = tempfile::tempdir().expect("a folder");
     let rule = |effect, who| {

@@ -17,7 +17,7 @@ use crate::support::until;
 
 const REQUESTS: &str = "$CONTROL/dynamic-security/v1";
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn changes_reach_the_live_sessions_of_another_node_and_outlive_a_restart() {
     let (site, folder) = (Site::new(), tempfile::tempdir().expect("a folder"));
     let file = folder.path().join("dynamic-security.json");
@@ -93,7 +93,7 @@ async fn changes_reach_the_live_sessions_of_another_node_and_outlive_a_restart()
     b.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_rule_makes_an_administrator_and_no_bystander_sees_its_requests() {
     let configure = |config: &mut Config| {
         config.security.user = vec![user("admin", &[])];
@@ -118,7 +118,7 @@ async fn a_rule_makes_an_administrator_and_no_bystander_sees_its_requests() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_large_file_is_followed_and_half_of_it_changes_nothing() {
     let (folder, port, hash) =
         (tempfile::tempdir().expect("a folder"), free_port(), user("", &[]).password);
@@ -150,7 +150,7 @@ async fn a_large_file_is_followed_and_half_of_it_changes_nothing() {
     until("the new client logs in", async || logs_in("c10001").await).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_new_file_is_created_and_a_lost_one_is_not() {
     let folder = tempfile::tempdir().expect("a folder");
     let (file, password) = (folder.path().join("d.json"), folder.path().join("password"));

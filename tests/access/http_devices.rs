@@ -71,7 +71,7 @@ async fn statuses(caller: &Caller, thing: &str) -> Vec<u16> {
     statuses
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_device_reaches_its_own_topics_until_they_are_revoked() {
     let plant = Plant::start().await;
     for (name, device) in plant.devices() {
@@ -100,7 +100,7 @@ async fn a_device_reaches_its_own_topics_until_they_are_revoked() {
     plant.node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn revoked_and_borrowed_credentials_are_refused() {
     let plant = Plant::start().await;
     let (api, [(_, lamp), (_, pump)]) = (plant.node.http(), plant.devices());
@@ -114,7 +114,7 @@ async fn revoked_and_borrowed_credentials_are_refused() {
     plant.node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_tenant_stays_below_its_mount_point() {
     let plant = Plant::start().await;
     let tenant = |name: &str| Role { name: name.into(), mount_point: Some(format!("{name}/")) };
@@ -134,7 +134,7 @@ async fn a_tenant_stays_below_its_mount_point() {
     plant.node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn telemetry_operations_and_configuration_need_rising_roles() {
     let plant = Plant::start().await;
     let api = plant.node.http();

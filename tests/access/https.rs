@@ -15,7 +15,7 @@ fn secure(config: &mut Config, files: &Scratch) {
     config.listen.http.key = Some(files.path("old/server.key"));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_api_serves_https_and_takes_up_a_renewed_certificate() {
     let files = Scratch::with(TWO_CAS).await;
     let node = TestNode::start_with(|config| secure(config, &files), Hooks::default()).await;
@@ -42,7 +42,7 @@ async fn the_api_serves_https_and_takes_up_a_renewed_certificate() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_wrong_ca_name_or_scheme_gets_its_remedy() {
     let files = Scratch::with(TWO_CAS).await;
     let node = TestNode::start_with(|config| secure(config, &files), Hooks::default()).await;
@@ -61,7 +61,7 @@ async fn a_wrong_ca_name_or_scheme_gets_its_remedy() {
     plain.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn without_its_key_the_api_stays_closed_and_devices_are_served() {
     let files = Scratch::with(&format!("{TWO_CAS}; mv old/server.key .")).await;
     let mut config = config(&files.path("data"));

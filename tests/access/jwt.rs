@@ -31,7 +31,7 @@ async fn has_problem(node: &TestNode, words: &str) {
         .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_token_gives_its_own_identity_and_no_other() {
     let (folder, signer) = (tempfile::tempdir().expect("a folder"), Signer::new("k"));
     let node =
@@ -74,7 +74,7 @@ fn authentication(token: &str) -> Vec<u8> {
     framed(0, &properties).split_off(1)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_connection_ends_with_its_token_unless_it_is_renewed() {
     let (folder, signer) = (tempfile::tempdir().expect("a folder"), Signer::new("k"));
     let node =
@@ -110,7 +110,7 @@ async fn a_connection_ends_with_its_token_unless_it_is_renewed() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_new_key_is_fetched_once_and_serves_without_the_issuer() {
     let (old, new) = (Signer::new("old"), Signer::new("new"));
     let server = KeyServer::start(jwks(&[&old])).await;
@@ -134,7 +134,7 @@ async fn a_new_key_is_fetched_once_and_serves_without_the_issuer() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_missing_key_file_admits_no_token_and_a_damaged_one_changes_nothing() {
     let (folder, a, b) =
         (tempfile::tempdir().expect("a folder"), Signer::new("a"), Signer::new("b"));
@@ -166,7 +166,7 @@ async fn a_missing_key_file_admits_no_token_and_a_damaged_one_changes_nothing() 
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn config_check_names_the_mistakes_of_an_issuer() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("outpost.toml");

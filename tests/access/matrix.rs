@@ -25,7 +25,7 @@ enum Case {
 /// Declares a test for each path. A path returns the topic of the first message that arrives.
 macro_rules! matrix {
     ($($path:ident),+) => {$(
-        #[tokio::test(flavor = "multi_thread")]
+        #[e2e]
         async fn $path() {
             for case in [Case::Allowed, Case::NeverAllowed, Case::Revoked] {
                 let stage = Stage::new(case).await;

@@ -15,7 +15,7 @@ use crate::support::tools::tool;
 use crate::support::wire::{Wire, connect};
 use crate::support::{http, until};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn behind_nginx_wrong_passwords_delay_only_their_visitor() {
     let node = start(&["127.0.0.1"]).await;
     let (folder, front) = (tempfile::tempdir().expect("a folder"), free_port());
@@ -37,7 +37,7 @@ async fn behind_nginx_wrong_passwords_delay_only_their_visitor() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_header_of_any_other_peer_counts_for_nothing() {
     for trusted in [&[][..], &["127.0.0.2", "10.0.0.0/8"]] {
         let node = start(trusted).await;
@@ -52,7 +52,7 @@ async fn the_header_of_any_other_peer_counts_for_nothing() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_websocket_client_has_the_address_that_a_trusted_proxy_gives() {
     let listener = |name: &str, trusted: &str| Listener {
         name: name.into(),

@@ -12,7 +12,7 @@ use crate::support::tls::{Pki, quic, tls};
 use crate::support::tools::fail2ban_regex;
 use crate::support::wire::{Wire, connect};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn fail2ban_finds_the_address_of_wrong_logins_among_garbage() {
     for format in ["text", "json"] {
         let pki = Pki::new();
@@ -47,7 +47,7 @@ async fn fail2ban_finds_the_address_of_wrong_logins_among_garbage() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn why_takes_users_addresses_and_shadow_topics() {
     let pki = Pki::new();
     let (mut node, mqtt, http) = start(&pki, "text", |_| {}).await;
@@ -78,7 +78,7 @@ async fn why_takes_users_addresses_and_shadow_topics() {
     assert!(why(http, "$aws/things/lamp/jobs/update").await.contains("no receivers"));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn refused_certificates_are_logged_with_name_and_cause() {
     let (pki, strangers, at) = (Pki::new(), Pki::new(), free_port());
     pki.issue_expired_client("old");

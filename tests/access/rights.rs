@@ -24,7 +24,7 @@ fn only(levels: &'static [&'static str]) -> impl FnOnce(&mut Config) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_kept_session_gets_nothing_by_rules_of_yesterday() {
     let node = TestNode::start_with(only(&["open", "plans"]), Hooks::default()).await;
     let options = || Options::v5("reader").kept(3_600);
@@ -64,7 +64,7 @@ async fn subscribe(wire: &mut Wire, is_v5: bool, filter: &str) -> u8 {
     *wire.packet().await.expect("SUBACK").last().expect("a reason")
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn control_is_closed_without_a_rule_that_names_it() {
     let node = TestNode::start().await;
     let topic = "$CONTROL/dynamic-security/v1";

@@ -13,7 +13,7 @@ printf '[ca]\ndefault_ca=own\n[own]\ndatabase=index\ndefault_md=sha256\ndefault_
 (cat v1.cnf; echo crlnumber=number) > v2.cnf
 ";
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_listener_serves_from_marked_joined_binary_and_reversed_files() {
     let files = Scratch::with(PKI).await;
     files
@@ -39,7 +39,7 @@ async fn a_listener_serves_from_marked_joined_binary_and_reversed_files() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn secrets_and_configurations_from_notepad_keep_their_values() {
     let files = Scratch::with(
         r#"printf '\xef\xbb\xbfgrün 1\r\nsecond\r\n' > 8; iconv -f UTF-8 -t UTF-16LE 8 > 16
@@ -66,7 +66,7 @@ async fn secrets_and_configurations_from_notepad_keep_their_values() {
 
 const LISTENER: &str = "[[listener]]\nname='in'\ntransport='tls'\ncert='cert'\nkey='key'\nclient_ca='ca'\nclient_crl='crl'";
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_check_names_each_fault_of_a_listener() {
     let files = Scratch::with(PKI).await;
     valid_in(&files, 2020);
@@ -109,7 +109,7 @@ async fn the_check_names_each_fault_of_a_listener() {
     check(&files, LISTENER, sound, &faults).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_check_names_each_fault_of_a_bridge() {
     let bridge = "[[bridge]]\nname='up'\naddress='mqtts://localhost:1'\ncafile='ca'\ncertfile='cert'\nkeyfile='key'\n[[bridge.topic]]\npattern='a/#'";
     let sound = "cat bom ca.pem > ca; cat bom lamp.pem > cert; cat bom lamp.key > key";
@@ -124,7 +124,7 @@ async fn the_check_names_each_fault_of_a_bridge() {
     check(&files, bridge, sound, &faults).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_check_names_each_fault_of_a_cluster() {
     let files = Scratch::with(PKI).await;
     for folder in ["own", "foreign"] {

@@ -112,7 +112,7 @@ async fn log_in(node: &TestNode, name: &str, password: &str) -> Finished {
 }
 
 /// MQTT 5: 4.12.0-2, 4.12.0-4, 4.12.0-5, 4.12.1-2
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_client_and_the_node_prove_to_each_other_that_they_know_the_password() {
     let ann = user("ann", "correct horse").await;
     let hashed_only = User { scram: None, name: "bob".into(), ..ann.clone() };

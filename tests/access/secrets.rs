@@ -8,7 +8,7 @@ use crate::support::until;
 
 const SECRET: &str = "k7Qm2vXp9sLd4RwZ";
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn config_show_prints_secrets_only_on_request() {
     let hash = user("ann", "her password").await.password.expect("a hash");
     let files = Scratch::with("true").await;
@@ -26,7 +26,7 @@ async fn config_show_prints_secrets_only_on_request() {
     assert!(whole.matches(SECRET).count() == 7 && whole.contains(&hash), "{whole}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_mistaken_configuration_is_not_quoted_with_its_secret() {
     let files = Scratch::with("true").await;
     let bridge = |address: &str| {
@@ -46,7 +46,7 @@ async fn a_mistaken_configuration_is_not_quoted_with_its_secret() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn an_absent_issuer_or_collector_is_named_without_its_token() {
     let files = Scratch::with("true").await;
     std::fs::write(files.path("outpost.toml"), urls()).expect("written");

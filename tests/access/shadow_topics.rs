@@ -12,7 +12,7 @@ use crate::support::{coap, http, sn, until};
 
 const SHADOW: &str = "$aws/things/lamp/shadow";
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn no_protocol_takes_a_forged_answer() {
     let gateways = |config: &mut Config| config.listener = vec![coap::listener(), sn::listener()];
     let node = TestNode::start_with(gateways, Hooks::default()).await;
@@ -44,7 +44,7 @@ async fn no_protocol_takes_a_forged_answer() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_bridge_of_this_node_brings_answers_in() {
     let far = Mosquitto::start(OPEN).await;
     let inward = topic("$aws/things/+/shadow/update/delta", BridgeDirection::In, 1);
@@ -61,7 +61,7 @@ async fn a_bridge_of_this_node_brings_answers_in() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_bridge_of_another_broker_brings_in_all_answers_but_those_of_its_own_name() {
     let node = TestNode::start().await;
     let mut app = Client::connect(node.mqtt(), Options::v5("app")).await;

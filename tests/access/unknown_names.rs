@@ -11,7 +11,7 @@ use crate::support::scratch::Scratch;
 
 const WARNING: &str = "no access rule names the role \"sensro\"";
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn roles_of_devices_in_the_store_are_checked() {
     let rule = Acl { who: "role:sensor".into(), filter: "dev/%u/#".into(), ..Acl::default() };
     let with_rule = |config: &mut Config| config.security.acl = vec![rule];
@@ -36,7 +36,7 @@ async fn roles_of_devices_in_the_store_are_checked() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn roles_and_users_in_files_are_checked() {
     let files = Scratch::with("outpost init --dir .").await;
     assert!(!files.ok("outpost config check 2>&1").await.contains("warning"));

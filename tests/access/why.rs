@@ -16,7 +16,7 @@ use crate::support::{http, until};
 
 const PASSWORD: &str = "canary";
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_client_that_has_left_is_judged_with_its_last_login() {
     let (folder, signer) = (tempfile::tempdir().expect("a folder"), Signer::new("k"));
     let users = users().await;
@@ -52,7 +52,7 @@ async fn a_client_that_has_left_is_judged_with_its_last_login() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn without_a_login_nothing_is_guessed() {
     let users = users().await;
     let node = TestNode::start_with(|config| with_rules(config, users), Hooks::default()).await;
@@ -67,7 +67,7 @@ async fn without_a_login_nothing_is_guessed() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_topic_may_be_given_as_the_client_below_a_mount_point_writes_it() {
     let users = users().await;
     let node = TestNode::start_with(|config| with_rules(config, users), Hooks::default()).await;
@@ -82,7 +82,7 @@ async fn a_topic_may_be_given_as_the_client_below_a_mount_point_writes_it() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_node_of_a_client_judges_it_with_its_own_rules() {
     let site = Site::new();
     let a = site.start("a", &[]).await;

@@ -68,7 +68,7 @@ pub async fn all(client: &mut Client, wanted: &[&str]) -> Vec<String> {
     got
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn messages_cross_both_ways_with_other_names_their_qos_and_the_retain_flag() {
     let mosquitto = Mosquitto::start(OPEN).await;
     for protocol_version in [BridgeProtocol::Mqttv50, BridgeProtocol::Mqttv311] {
@@ -113,7 +113,7 @@ async fn messages_cross_both_ways_with_other_names_their_qos_and_the_retain_flag
     drop(mosquitto.process);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn one_publish_over_a_bridge_both_ways_is_one_copy_r3() {
     let mosquitto = Mosquitto::start(OPEN).await;
     for protocol_version in [BridgeProtocol::Mqttv50, BridgeProtocol::Mqttv311] {
@@ -134,7 +134,7 @@ async fn one_publish_over_a_bridge_both_ways_is_one_copy_r3() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_mosquitto_that_bridges_to_this_node_gets_one_copy_each_r3() {
     let node = node(Vec::new()).await;
     let config = format!(
@@ -161,7 +161,7 @@ async fn a_mosquitto_that_bridges_to_this_node_gets_one_copy_each_r3() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn two_outposts_that_bridge_to_each_other_twice_make_one_copy_r3() {
     let (at_a, at_b) = (free_port(), free_port());
     let start = async |at: SocketAddr, to: SocketAddr| {
@@ -211,7 +211,7 @@ async fn process(data: &Path, mqtt: SocketAddr, bridge: &str) -> Process {
     Process { running: process, mqtt, http }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn five_thousand_while_the_other_is_down_are_five_thousand_after_a_kill_9_r4() {
     let data = tempfile::tempdir().expect("a folder");
     let (far, near) = (free_port(), free_port());
@@ -239,7 +239,7 @@ async fn five_thousand_while_the_other_is_down_are_five_thousand_after_a_kill_9_
     assert!(node.running.terminate().await.success());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn qos_2_arrives_exactly_once_through_kill_9_of_the_node() {
     let data = tempfile::tempdir().expect("a folder");
     let mosquitto = Mosquitto::start(OPEN).await;
@@ -275,7 +275,7 @@ async fn qos_2_arrives_exactly_once_through_kill_9_of_the_node() {
     assert_eq!(got, (0..sent).collect::<Vec<_>>());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn what_the_other_kept_for_us_comes_when_the_link_is_back() {
     let mosquitto = Mosquitto::start(OPEN).await;
     let relay = Stall::in_front_of(mosquitto.addr).await;
@@ -305,7 +305,7 @@ async fn what_the_other_kept_for_us_comes_when_the_link_is_back() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_wrong_password_does_not_flood() {
     let folder = tempfile::tempdir().expect("a folder");
     let passwords = folder.path().join("passwords");
@@ -335,7 +335,7 @@ async fn a_wrong_password_does_not_flood() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_wrong_configuration_is_refused_with_its_place() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("outpost.toml");
@@ -354,7 +354,7 @@ async fn a_wrong_configuration_is_refused_with_its_place() {
     check(&file, "mqtts://").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_bridge_that_panics_starts_again_and_harms_nobody() {
     let mosquitto = Mosquitto::start(OPEN).await;
     let panics = std::sync::Arc::new(std::sync::atomic::AtomicU32::new(0));

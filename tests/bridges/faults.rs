@@ -37,7 +37,7 @@ async fn refused(http: SocketAddr) -> u64 {
     stats["messages"]["dropped_total"]["by_reason"]["refused"].as_u64().expect("a number")
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_message_that_the_broker_closes_the_link_for_is_given_up_and_the_rest_crosses() {
     let far = strict("ok/#").await;
     let link = Bridge {
@@ -83,7 +83,7 @@ async fn close_after_publish(stream: tokio::net::TcpStream) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_broker_that_closes_after_every_message_costs_none() {
     let broker = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let to = broker.local_addr().expect("bound");
@@ -108,7 +108,7 @@ async fn a_broker_that_closes_after_every_message_costs_none() {
     near.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn retained_messages_without_room_reach_subscribers_and_stay_at_the_broker() {
     let mosquitto = Mosquitto::start(OPEN).await;
     let there = Client::connect(mosquitto.addr, Options::v5("there")).await;
@@ -153,7 +153,7 @@ async fn retained_messages_without_room_reach_subscribers_and_stay_at_the_broker
     near.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_message_larger_than_this_node_takes_is_skipped() {
     let mosquitto = Mosquitto::start(OPEN).await;
     let link = Bridge {
@@ -183,7 +183,7 @@ async fn a_message_larger_than_this_node_takes_is_skipped() {
     near.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_refused_subscription_is_named_and_the_rest_crosses() {
     let far = strict("ok/#").await;
     for protocol_version in [BridgeProtocol::Mqttv50, BridgeProtocol::Mqttv311] {
@@ -217,7 +217,7 @@ async fn a_refused_subscription_is_named_and_the_rest_crosses() {
     far.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn two_nodes_of_one_configuration_have_a_client_id_each() {
     let mosquitto = Mosquitto::start(OPEN).await;
     let start = async || {
@@ -247,7 +247,7 @@ async fn two_nodes_of_one_configuration_have_a_client_id_each() {
     second.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn bridges_that_throw_each_other_out_say_why() {
     let far = strict("#").await;
     let start = async || {
@@ -292,7 +292,7 @@ fn slow_line(server: SocketAddr) -> SocketAddr {
     addr
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_large_message_crosses_a_slow_line() {
     let mosquitto = Mosquitto::start(OPEN).await;
     let line = slow_line(mosquitto.addr);

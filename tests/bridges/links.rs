@@ -12,7 +12,7 @@ use crate::support::tls::Pki;
 use crate::support::wire::Wire;
 use crate::support::{http, until, within};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn over_tls_both_sides_show_who_they_are() {
     let (pki, strangers) = (Pki::new(), Pki::new());
     pki.issue_client("edge-1");
@@ -62,7 +62,7 @@ async fn over_tls_both_sides_show_who_they_are() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_link_made_by_both_sides_at_once_makes_no_circle() {
     for protocol_version in [BridgeProtocol::Mqttv311, BridgeProtocol::Mqttv50] {
         let (near_at, far_at) = (free_port(), free_port());
@@ -110,7 +110,7 @@ async fn a_link_made_by_both_sides_at_once_makes_no_circle() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_link_is_up_when_it_is_subscribed_and_not_before() {
     let broker = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let to = broker.local_addr().expect("bound");
@@ -133,7 +133,7 @@ async fn a_link_is_up_when_it_is_subscribed_and_not_before() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_bridge_that_only_receives_stays_connected() {
     let mosquitto = Mosquitto::start(OPEN).await;
     let to = Bridge {

@@ -104,7 +104,7 @@ async fn until_retained(at: SocketAddr, prefix: &str, wanted: &[(&str, &str)]) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn what_changed_or_was_cleared_on_one_side_while_the_link_was_cut_crosses_afterwards() {
     for protocol_version in [BridgeProtocol::Mqttv50, BridgeProtocol::Mqttv311] {
         let pair =
@@ -131,7 +131,7 @@ async fn what_changed_or_was_cleared_on_one_side_while_the_link_was_cut_crosses_
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_bridge_that_begins_with_an_empty_session_there_loses_no_change() {
     let versions = [BridgeProtocol::Mqttv50, BridgeProtocol::Mqttv311];
     let winners = [(BridgeSide::Remote, "there"), (BridgeSide::Local, "here")];
@@ -165,7 +165,7 @@ async fn a_bridge_that_begins_with_an_empty_session_there_loses_no_change() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn what_was_cleared_stays_cleared_when_the_first_link_breaks_too() {
     for protocol_version in [BridgeProtocol::Mqttv50, BridgeProtocol::Mqttv311] {
         let change = |link: &mut Bridge| {
@@ -206,7 +206,7 @@ async fn what_was_cleared_stays_cleared_when_the_first_link_breaks_too() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_broker_that_restarts_for_the_first_time_has_kept_the_session() {
     let folder = tempfile::tempdir().expect("a folder");
     let place = folder.path().display();
@@ -230,7 +230,7 @@ async fn a_broker_that_restarts_for_the_first_time_has_kept_the_session() {
     pair.node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn where_both_sides_changed_a_setting_decides() {
     for (winner, text) in [(BridgeSide::Remote, "there"), (BridgeSide::Local, "here")] {
         let pair = Pair::start(BridgeDirection::Both, |link| link.retained_winner = winner).await;
@@ -250,7 +250,7 @@ async fn where_both_sides_changed_a_setting_decides() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_bridge_one_way_changes_nothing_the_other_way() {
     let pair = Pair::start(BridgeDirection::In, |_| {}).await;
     pair.far.retain("far/lamp", "off", 0).await;
@@ -265,7 +265,7 @@ async fn a_bridge_one_way_changes_nothing_the_other_way() {
     pair.node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn what_changed_while_the_node_was_stopped_crosses_when_it_is_back() {
     let mosquitto = Mosquitto::start(OPEN).await;
     let link = || bridge("cloud", mosquitto.addr, topic("site/#", BridgeDirection::Both, 1));
@@ -288,7 +288,7 @@ async fn what_changed_while_the_node_was_stopped_crosses_when_it_is_back() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn two_outposts_compare_and_come_to_rest() {
     let at = free_port();
     let cloud = |config: &mut Config| config.listen.mqtt.bind = at;

@@ -13,7 +13,7 @@ use crate::support::{http, until};
 
 const LAMP: &str = "/things/lamp/shadow";
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_drained_node_fails_its_health_check_and_names_what_remains() {
     let site = Site::new();
     let a = site.start("a", &[]).await;
@@ -40,7 +40,7 @@ async fn a_drained_node_fails_its_health_check_and_names_what_remains() {
     a.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn after_a_leave_the_other_nodes_have_sessions_queues_and_shadow_homes() {
     let site = Site::new();
     let [a, b, c] = Box::pin(three(&site)).await;
@@ -68,7 +68,7 @@ async fn after_a_leave_the_other_nodes_have_sessions_queues_and_shadow_homes() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_leave_names_an_absent_member_and_force_names_the_loss() {
     let site = Site::new();
     let [a, b, c] = Box::pin(three(&site)).await;
@@ -95,7 +95,7 @@ async fn a_leave_names_an_absent_member_and_force_names_the_loss() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_leave_waits_for_the_queue_of_a_bridge_and_takes_no_more_from_other_brokers() {
     let (site, far) = (Site::new(), TestNode::start().await);
     let b = site.start("b", &[]).await;
@@ -126,7 +126,7 @@ async fn a_leave_waits_for_the_queue_of_a_bridge_and_takes_no_more_from_other_br
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn one_command_forgets_a_node_everywhere_and_may_be_repeated_at_each_node() {
     let site = Site::new();
     let [lost, b, c] = Box::pin(three(&site)).await;

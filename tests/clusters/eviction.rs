@@ -9,7 +9,7 @@ use crate::support::client::{Client, Options};
 use crate::support::outpost::{Finished, outpost};
 use crate::support::{http, until};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_stolen_node_stays_out_after_a_crash_and_serves_its_own_devices() {
     let site = Site::new();
     let cloud = site.start_process("cloud", &[]).await;
@@ -34,7 +34,7 @@ async fn a_stolen_node_stays_out_after_a_crash_and_serves_its_own_devices() {
     device.expect_only_own("local").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_node_that_was_away_takes_the_eviction_up_and_ends_its_outbox() {
     let site = Site::new();
     let mut config = site.config("cloud", &[]);
@@ -66,7 +66,7 @@ async fn a_node_that_was_away_takes_the_eviction_up_and_ends_its_outbox() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn messages_wait_for_a_replacement_and_the_stolen_node_gets_none() {
     let site = Site::new();
     let cloud = site.start("cloud", &[]).await;
@@ -101,7 +101,7 @@ async fn messages_wait_for_a_replacement_and_the_stolen_node_gets_none() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_wrong_key_or_name_evicts_no_node() {
     let (site, foreign) = (Site::new(), Site::new());
     let cloud = site.start("cloud", &[]).await;

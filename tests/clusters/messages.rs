@@ -243,7 +243,7 @@ pub async fn interest_is_known(publisher: &Client, subscriber: &mut Client, topi
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn messages_reach_exactly_the_nodes_that_want_them_once() {
     let site = Site::new();
     let a = site.start("a", &[]).await;
@@ -294,7 +294,7 @@ async fn messages_reach_exactly_the_nodes_that_want_them_once() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_new_node_is_told_all_retained_messages_over_one_link() {
     let site = Site::new();
     let a = site.start("a", &[]).await;
@@ -315,7 +315,7 @@ async fn a_new_node_is_told_all_retained_messages_over_one_link() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_retained_message_is_on_every_node_and_the_newest_wins() {
     let site = Site::new();
     let a = site.start("a", &[]).await;
@@ -339,7 +339,7 @@ async fn a_retained_message_is_on_every_node_and_the_newest_wins() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_node_that_is_gone_for_good_is_forgotten_by_hand() {
     let site = Site::new();
     let a = site.start("a", &[]).await;
@@ -379,7 +379,7 @@ async fn a_node_that_is_gone_for_good_is_forgotten_by_hand() {
     a.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_node_that_stops_stops_nothing_on_the_others_and_comes_back_by_itself() {
     let site = Site::new();
     let a = site.start("a", &[]).await;
@@ -434,7 +434,7 @@ async fn a_node_that_stops_stops_nothing_on_the_others_and_comes_back_by_itself(
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_cut_cable_costs_nothing_on_either_side_and_what_was_owed_arrives_once() {
     let site = Site::new();
     let a = site.start_behind_a_relay("a", &[]).await;
@@ -470,7 +470,7 @@ async fn a_cut_cable_costs_nothing_on_either_side_and_what_was_owed_arrives_once
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn cluster_status_tells_the_same_story_on_every_node() {
     let site = Site::new();
     let a = site.start("a", &[]).await;
@@ -498,7 +498,7 @@ async fn cluster_status_tells_the_same_story_on_every_node() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_stranger_is_refused_with_one_clear_line() {
     let site = Site::new();
     let node = site.start_process("a", &[]).await;

@@ -7,7 +7,7 @@ use crate::support::outpost::outpost;
 use crate::support::port::free_port;
 use crate::support::until;
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn status_graph_and_why_name_the_relay() {
     let site = Site::new();
     let [cloud, a, b] = Box::pin(star(&site)).await;
@@ -21,7 +21,7 @@ async fn status_graph_and_why_name_the_relay() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_node_that_is_away_stays_listed_with_its_messages_until_it_is_forgotten() {
     let site = Site::new();
     let [cloud, a, b] = Box::pin(star(&site)).await;
@@ -45,7 +45,7 @@ async fn a_node_that_is_away_stays_listed_with_its_messages_until_it_is_forgotte
     a.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_site_evicts_another_behind_the_relay_and_reaches_its_replacement() {
     let site = Site::new();
     let [cloud, a, stolen] = Box::pin(star(&site)).await;
@@ -64,7 +64,7 @@ async fn a_site_evicts_another_behind_the_relay_and_reaches_its_replacement() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_forgotten_node_is_not_listed_until_it_returns() {
     let site = Site::new();
     let [cloud, a, b] = Box::pin(star(&site)).await;

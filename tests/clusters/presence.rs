@@ -38,7 +38,7 @@ async fn expect_status(watcher: &mut Client, status: &str) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn an_orderly_stop_sends_0x8b_and_the_wills_and_the_next_start_sends_none() {
     let site = Site::new();
     let (a, b, mut watcher) = two_nodes(&site).await;
@@ -56,7 +56,7 @@ async fn an_orderly_stop_sends_0x8b_and_the_wills_and_the_next_start_sends_none(
     watcher.expect_only(&sender, "status/sender", "last").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_killed_node_skips_the_wills_of_devices_that_have_moved() {
     let site = Site::new();
     let (a, b, mut watcher) = two_nodes(&site).await;

@@ -6,7 +6,7 @@ use crate::clusters::messages::{Member, Site, interest_is_known, linked, start};
 use crate::support::client::{Client, Options};
 use crate::support::{http, until};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_second_cloud_node_and_then_a_direct_link_take_over_without_loss() {
     let plant = Site::new();
     let first = plant.start("cloud-1", &[]).await;
@@ -46,7 +46,7 @@ async fn a_second_cloud_node_and_then_a_direct_link_take_over_without_loss() {
         .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_message_leaves_its_site_once_and_enters_only_sites_that_want_it() {
     let plant = Site::new();
     let cloud = plant.start("cloud", &[]).await;
@@ -76,7 +76,7 @@ async fn a_message_leaves_its_site_once_and_enters_only_sites_that_want_it() {
     assert!(bytes(&cloud, "idle", "bytes_out").await - before.1 < 10_000);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn sessions_share_groups_and_retained_messages_cross_a_relay() {
     let plant = Site::new();
     let cloud = plant.start("cloud", &[]).await;
@@ -105,7 +105,7 @@ async fn sessions_share_groups_and_retained_messages_cross_a_relay() {
     assert_eq!(truck.next().await.payload, "load gravel");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_home_of_a_shadow_numbers_the_writes_of_another_site() {
     const SHADOW: &str = "/things/valve/shadow";
     let plant = Site::new();
@@ -127,7 +127,7 @@ async fn the_home_of_a_shadow_numbers_the_writes_of_another_site() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_origin_keeps_a_message_while_the_relay_is_replaced() {
     let plant = Site::new();
     let cloud = plant.start("cloud", &[]).await;

@@ -20,7 +20,7 @@ fn files(site: &Site) -> [String; 3] {
         .map(|file| fs::read_to_string(site.path(file)).expect("readable"))
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn another_ca_changes_no_file() {
     let (site, foreign) = (Site::new(), Site::new());
     fs::write(site.path("edge.toml"), site.config("edge", &[]).to_toml()).expect("written");
@@ -30,7 +30,7 @@ async fn another_ca_changes_no_file() {
     assert_eq!(files(&site), before);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn relative_paths_start_at_the_folder_of_the_configuration() {
     let site = Site::new();
     let config = site.config("edge", &[]).to_toml().replace(&site.path("edge/"), "edge/");
@@ -41,7 +41,7 @@ async fn relative_paths_start_at_the_folder_of_the_configuration() {
     assert!(files(&site).iter().zip(&before).all(|(new, old)| new != old));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn each_of_two_nodes_with_one_name_shows_which_one_it_is() {
     let site = Site::new();
     let cloud = site.start("cloud", &[]).await;

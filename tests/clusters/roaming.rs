@@ -24,7 +24,7 @@ async fn wants(member: &Member, topic: &str) -> bool {
     why["topic"]["receivers"].as_array().is_some_and(|receivers| !receivers.is_empty())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_client_finds_its_subscriptions_and_its_messages_at_another_node() {
     let site = Site::new();
     let members = Box::pin(three(&site)).await;
@@ -58,7 +58,7 @@ async fn a_client_finds_its_subscriptions_and_its_messages_at_another_node() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn of_many_connects_at_three_nodes_at_once_one_stays_and_nothing_is_lost() {
     let site = Site::new();
     let members = Box::pin(three(&site)).await;

@@ -5,7 +5,7 @@ use std::fs;
 use crate::clusters::messages::{Site, start};
 use crate::support::outpost::outpost_in;
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_printed_configuration_is_valid_in_any_folder() {
     let folder = tempfile::tempdir().expect("a folder");
     let top = folder.path();
@@ -20,7 +20,7 @@ async fn the_printed_configuration_is_valid_in_any_folder() {
     assert_eq!(outpost_in(top, "ca issue n2 --seed gateway").await.code, Some(2));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_two_kinds_of_ca_are_not_mixed_up() {
     let folder = tempfile::tempdir().expect("a folder");
     let top = folder.path();
@@ -42,7 +42,7 @@ async fn the_two_kinds_of_ca_are_not_mixed_up() {
     assert_eq!(files(), before);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_failed_join_names_the_remedy() {
     let site = Site::new();
     let mut config = site.config("gateway", &[]);

@@ -9,7 +9,7 @@ use crate::support::until;
 
 const SHARED: &str = "$share/g/jobs";
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_group_on_two_nodes_gets_each_message_once_and_none_is_lost_with_a_member() {
     let site = Site::new();
     let a = site.start("a", &[]).await;

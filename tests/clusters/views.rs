@@ -13,7 +13,7 @@ use crate::support::node::TestNode;
 use crate::support::outpost::user;
 use crate::support::{http, until};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_site_shows_the_nodes_behind_its_relay_and_asks_only_on_request() {
     let site = Site::new();
     let [cloud, a, b] = Box::pin(star(&site)).await;
@@ -62,7 +62,7 @@ async fn a_site_shows_the_nodes_behind_its_relay_and_asks_only_on_request() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_viewer_sees_the_cut_of_an_idle_link_with_the_last_figures_and_the_backlog() {
     let site = Site::new();
     let rare_pings =
@@ -100,7 +100,7 @@ async fn a_viewer_sees_the_cut_of_an_idle_link_with_the_last_figures_and_the_bac
     tokio::join!(a.stop(), b.stop());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn cells_are_summed_and_wrong_queries_are_explained() {
     let probe = |role: &str, name: &str| assert!((role, name) != ("channel", "bomb"), "a defect");
     let hooks = Hooks { probe: Some(std::sync::Arc::new(probe)), ..Hooks::default() };
@@ -128,7 +128,7 @@ async fn cells_are_summed_and_wrong_queries_are_explained() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn keys_have_their_sources_and_no_view_has_a_secret() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("outpost.toml");

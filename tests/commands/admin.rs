@@ -23,7 +23,7 @@ async fn ask(node: &TestNode, args: &[&str]) -> String {
     done.stdout
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn clients_are_listed_shown_and_cut_off() {
     let node = TestNode::start().await;
     let mut sub = tool("mosquitto_sub");
@@ -70,7 +70,7 @@ async fn clients_are_listed_shown_and_cut_off() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_queue_is_dumped_then_drained_and_stays_empty_after_a_restart() {
     let node = TestNode::start().await;
     let away = Client::connect(node.mqtt(), Options::v4("away").kept(3600)).await;
@@ -107,7 +107,7 @@ async fn a_queue_is_dumped_then_drained_and_stays_empty_after_a_restart() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn retained_messages_are_listed_and_cleared_and_subscribers_hear_of_it() {
     let node = TestNode::start().await;
     let port = node.mqtt().port().to_string();
@@ -135,7 +135,7 @@ async fn retained_messages_are_listed_and_cleared_and_subscribers_hear_of_it() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_node_is_drained_and_serves_again() {
     let node = TestNode::start().await;
     let mut there = Wire::connected(node.mqtt(), "there").await;

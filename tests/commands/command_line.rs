@@ -9,7 +9,7 @@ use crate::support::outpost::{Dev, Finished, Running, address, binary, command, 
 use crate::support::tools::tool;
 use crate::support::{http, within};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn familiar_words_work_or_get_a_tip() {
     for (line, code, words) in [
         ("version", 0, "outpost 0."),
@@ -45,7 +45,7 @@ async fn familiar_words_work_or_get_a_tip() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn check_finds_the_local_file_and_set_takes_lists_in_both_forms() {
     let site = crate::clusters::messages::Site::new();
     std::fs::write(site.path("outpost.toml"), site.config("a", &[]).to_toml()).expect("written");
@@ -61,7 +61,7 @@ async fn check_finds_the_local_file_and_set_takes_lists_in_both_forms() {
     assert_eq!(toml.stdout, check("[::1]:1,127.0.0.1:2").await.stdout);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn closed_pipes_end_commands_with_their_own_exit_code() {
     let node = TestNode::start().await;
     for (line, code) in [
@@ -86,7 +86,7 @@ async fn closed_pipes_end_commands_with_their_own_exit_code() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn users_from_saved_and_typed_passwords_extend_config_show_and_log_in() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut text = outpost(&["config", "show"]).await.stdout;
@@ -118,7 +118,7 @@ async fn users_from_saved_and_typed_passwords_extend_config_show_and_log_in() {
     node.kill_9().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn shadow_set_refuses_values_that_only_resemble_json() {
     let node = TestNode::start().await;
     let set = async |value: &str, flags: &[&str]| {
@@ -164,7 +164,7 @@ async fn shadow_set_refuses_values_that_only_resemble_json() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn http_and_mqtt_keep_numbers_and_name_the_place_of_invalid_json() {
     let data = tempfile::tempdir().expect("a folder");
     let mut dev = Dev::start(data.path()).await;

@@ -11,7 +11,7 @@ use crate::support::outpost::{Dev, Finished, Running, binary, command, finish, o
 use crate::support::tools::{tool, with_path};
 use crate::support::{http, until};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn every_line_it_prints_works_as_it_stands() {
     let data = tempfile::tempdir().expect("a folder");
     let dev = Dev::start(data.path()).await;
@@ -63,7 +63,7 @@ fn shell(line: &str) -> Command {
     command
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_port_in_use_is_named_with_a_way_out() {
     let (one, two) =
         (tempfile::tempdir().expect("a folder"), tempfile::tempdir().expect("a folder"));
@@ -85,7 +85,7 @@ async fn a_port_in_use_is_named_with_a_way_out() {
     assert!(dev.process.terminate().await.success());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_store_of_another_process_is_left_alone_and_named() {
     let data = tempfile::tempdir().expect("a folder");
     let dev = Dev::start(data.path()).await;
@@ -107,7 +107,7 @@ async fn second_on(data: &Path) -> Finished {
     outpost(&["dev", "--mqtt-port", "0", "--http-port", "0", "--data-dir", folder]).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_damaged_store_starts_and_says_what_was_set_aside() {
     let data = tempfile::tempdir().expect("a folder");
     let dev = Dev::start(data.path()).await;
@@ -156,7 +156,7 @@ fn damage(folder: &Path) -> usize {
     count
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn every_mistake_in_a_configuration_is_named_with_its_place() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("outpost.toml");
@@ -185,7 +185,7 @@ async fn every_mistake_in_a_configuration_is_named_with_its_place() {
     assert!(missing.stderr.contains("no-such-file.toml"), "{}", missing.stderr);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn verbs_say_what_is_wrong_when_nobody_answers() {
     let nobody = "127.0.0.1:1";
     for args in [
@@ -206,7 +206,7 @@ async fn verbs_say_what_is_wrong_when_nobody_answers() {
 }
 
 /// MQTT 5: 3.1.4-2
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_user_with_a_password_and_rules() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut passwd = command();
@@ -254,7 +254,7 @@ async fn a_user_with_a_password_and_rules() {
     assert!(node.terminate().await.success());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn metrics_and_health_can_be_read_by_those_who_watch() {
     let data = tempfile::tempdir().expect("a folder");
     let dev = Dev::start(data.path()).await;

@@ -28,7 +28,7 @@ async fn assert_complete(folder: &Path) {
     assert_eq!(finish(verify).await.code, Some(0));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn files_are_private_and_further_runs_change_nothing() {
     let folder = tempfile::Builder::new().prefix("ann's \"node\" ").tempdir().expect("a folder");
     let folder = folder.path();
@@ -42,7 +42,7 @@ async fn files_are_private_and_further_runs_change_nothing() {
     assert_eq!(files(folder), before);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_killed_run_can_be_repeated() {
     for (call, number) in [("fsync", 1), ("linkat", 2), ("linkat", 6), ("linkat", 8)] {
         let folder = tempfile::tempdir().expect("a folder");
@@ -56,7 +56,7 @@ async fn a_killed_run_can_be_repeated() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn existing_files_are_never_replaced() {
     let edited = "node.data_dir = \"/var/lib/outpost\"\nnode.name = \"mine\"\n";
     for (name, code) in [("server.key", 1), ("ca.pem", 1), ("ca.key", 1), ("outpost.toml", 0)] {
@@ -68,7 +68,7 @@ async fn existing_files_are_never_replaced() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn an_existing_ca_outlives_bad_arguments_and_signs() {
     let folder = tempfile::tempdir().expect("a folder");
     let folder = folder.path();

@@ -7,7 +7,7 @@ use tokio::process::Command;
 
 use crate::support::outpost::{binary, finish, outpost};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn bash_completes_subcommands_and_their_flags() {
     let script = r#"source <("$0" completions bash)
         COMP_WORDS=(outpost shad) COMP_CWORD=1; _outpost outpost shad outpost; echo "${COMPREPLY[0]}"
@@ -18,7 +18,7 @@ async fn bash_completes_subcommands_and_their_flags() {
     assert_eq!(done.stdout, "shadow\n--config\n", "{}", done.stderr);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn subcommands_have_manual_pages_with_flags_and_examples() {
     let folder = tempfile::tempdir().expect("a folder");
     let pages = folder.path().join("man1");
@@ -31,7 +31,7 @@ async fn subcommands_have_manual_pages_with_flags_and_examples() {
     assert!(page.contains(".SH EXAMPLES\n.nf\n  outpost config check"), "{page}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_comments_of_the_sample_configuration_show_the_defaults() {
     let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/outpost.toml");
     let shown = outpost(&["config", "show", "-c", sample.to_str().expect("UTF-8")]).await;
@@ -41,7 +41,7 @@ async fn the_comments_of_the_sample_configuration_show_the_defaults() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn only_limits_of_memory_depend_on_the_word_size() {
     let disk = outpost(&["config", "show", "--set", "limits.outbox_bytes_max=8000000000"]).await;
     assert!(disk.stdout.contains("outbox_bytes_max = 8000000000"), "{}", disk.stderr);

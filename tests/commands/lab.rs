@@ -12,7 +12,7 @@ async fn outpost(args: &[&str]) -> Finished {
     finish_in(6 * DEADLINE, lab).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn it_ends_well_and_prints_what_each_side_held() {
     let done =
         outpost(&["lab", "cut", "--seconds", "0", "--messages", "50", "--things", "10"]).await;
@@ -28,7 +28,7 @@ async fn it_ends_well_and_prints_what_each_side_held() {
     assert!(done.stdout.contains("160 messages acknowledged, 160 delivered"), "{}", done.stdout);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn killed_while_it_is_cut_off_the_edge_loses_nothing() {
     let args =
         ["lab", "cut", "--kill", "--json", "--seconds", "0", "--messages", "50", "--things", "10"];

@@ -39,7 +39,7 @@ async fn output(working: &Path, args: &str) -> String {
     done.stdout
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_node_finds_its_store_from_any_folder() {
     let (_top, etc, work) = folders();
     configure(&etc);
@@ -57,7 +57,7 @@ async fn a_node_finds_its_store_from_any_folder() {
     assert!(!work.join("outpost-data").exists());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn store_and_files_below_the_working_folder_stay_in_use() {
     let (_top, etc, work) = folders();
     configure(&work);
@@ -75,7 +75,7 @@ async fn store_and_files_below_the_working_folder_stay_in_use() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn paths_of_drop_ins_start_at_the_main_file_and_arguments_do_not() {
     let (top, etc, _) = folders();
     configure(&etc);
@@ -87,7 +87,7 @@ async fn paths_of_drop_ins_start_at_the_main_file_and_arguments_do_not() {
     assert!(shown.contains("data_dir = \"d\""), "{shown}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_local_token_goes_to_the_local_node_only() {
     let (top, etc, work) = folders();
     let (own, other) = (configure(&etc), configure(&work));

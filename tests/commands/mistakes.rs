@@ -5,7 +5,7 @@ use crate::support::outpost::{Dev, outpost};
 use crate::support::scratch::Scratch;
 use crate::support::wire::{Wire, connect};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn config_check_warns_of_settings_that_would_be_ignored() {
     let files =
         Scratch::with("outpost init --dir .; mkdir -p conf.d; touch conf.d/a.toml.txt").await;
@@ -17,14 +17,14 @@ async fn config_check_warns_of_settings_that_would_be_ignored() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_data_moves_with_the_folder_of_init() {
     let files = Scratch::with("outpost init --dir old; mv old new; mkdir -p data/data").await;
     let shown = files.ok("outpost config show -c new/outpost.toml").await;
     assert!(shown.contains("/new/data\""), "{shown}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn why_has_the_details_of_the_log_and_mqtt_at_the_http_port_fills_no_log() {
     let data = tempfile::tempdir().expect("a folder");
     let mut node = Dev::start(data.path()).await;

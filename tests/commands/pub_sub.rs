@@ -17,7 +17,7 @@ use crate::support::tls::Pki;
 use crate::support::tools::tool;
 use crate::support::{http, until, within};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn sub_prints_the_bytes_of_mosquitto_sub() {
     for flags in [
         "-R",
@@ -35,7 +35,7 @@ async fn sub_prints_the_bytes_of_mosquitto_sub() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn json_is_that_of_mosquitto_sub_and_loses_nothing() {
     let without_times = |bytes: Vec<u8>| {
         let text = String::from_utf8(bytes).expect("UTF-8");
@@ -54,7 +54,7 @@ async fn json_is_that_of_mosquitto_sub_and_loses_nothing() {
     assert!(ours.ends_with(b"\"payload\":12345678901234567890123}\n"));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn pub_sends_each_line_at_once_however_long_it_runs() {
     let node = TestNode::start().await;
     let mut reader = Client::connect(node.mqtt(), Options::v5("reader")).await;
@@ -70,7 +70,7 @@ async fn pub_sends_each_line_at_once_however_long_it_runs() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn remove_retained_clears_many_topics_and_spares_those_filtered_out() {
     let node = TestNode::start().await;
     let publisher = Client::connect(node.mqtt(), Options::v5("publisher")).await;
@@ -85,7 +85,7 @@ async fn remove_retained_clears_many_topics_and_spares_those_filtered_out() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_signal_ends_sub_without_its_will() {
     let node = TestNode::start().await;
     let mut sub =
@@ -97,7 +97,7 @@ async fn a_signal_ends_sub_without_its_will() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn errors_name_the_flag_that_helps() {
     let (pki, foreign) = (Pki::new(), Pki::new());
     foreign.issue_client("lamp");

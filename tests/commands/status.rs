@@ -18,7 +18,7 @@ use crate::support::port::free_port;
 use crate::support::tls::Pki;
 use crate::support::{http, until};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_single_node_is_fine_until_a_queue_overflows() {
     let node = TestNode::start_with(
         |config| config.limits.queue_messages_max = Some(10),
@@ -56,7 +56,7 @@ async fn a_single_node_is_fine_until_a_queue_overflows() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn each_seed_shows_its_last_error_also_after_it_was_linked() {
     let site = Site::new();
     let a = site.start("a", &[]).await;
@@ -80,7 +80,7 @@ async fn each_seed_shows_its_last_error_also_after_it_was_linked() {
     b.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn doctor_passes_a_sound_installation_stopped_and_running() {
     let (pki, config) = installation();
     let words = [
@@ -99,7 +99,7 @@ async fn doctor_passes_a_sound_installation_stopped_and_running() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn doctor_finds_planted_faults() {
     let (pki, mut config) = installation();
     let _taken = TcpListener::bind(config.listen.mqtt.bind).expect("free");
@@ -128,7 +128,7 @@ async fn doctor_finds_planted_faults() {
     expect(&both, 1, &["log.levle", "ca.pem is not a usable folder"]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn doctor_finds_readable_pre_shared_keys_and_collector_headers() {
     let (pki, mut config) = installation();
     let secrets =

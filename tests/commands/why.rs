@@ -33,7 +33,7 @@ async fn ask(node: &TestNode, args: &[&str]) -> String {
     done.stdout
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn which_rule_refused_whom_and_who_would_get_it() {
     let node = TestNode::start_with(with_rules, Hooks::default()).await;
     let port = node.mqtt().port().to_string();
@@ -76,7 +76,7 @@ async fn which_rule_refused_whom_and_who_would_get_it() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_trace_follows_one_client_from_connect_to_kick() {
     let node = TestNode::start().await;
     let port = node.mqtt().port().to_string();

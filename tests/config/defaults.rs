@@ -14,7 +14,7 @@ use crate::support::outpost::{Dev, outpost};
 use crate::support::tls::{Pki, tls, web};
 use crate::support::wire::{Wire, connect, framed, named_connect};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn pictures_arrive_at_each_qos_queued_and_retained() {
     let node = TestNode::start().await;
     let away = Client::connect(node.mqtt(), Options::v5("away").kept(600)).await;
@@ -40,7 +40,7 @@ async fn pictures_arrive_at_each_qos_queued_and_retained() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_picture_passes_the_command_line() {
     let (node, file) = (TestNode::start().await, tempfile::NamedTempFile::new().expect("a file"));
     std::fs::write(&file, picture()).expect("written");
@@ -52,7 +52,7 @@ async fn a_picture_passes_the_command_line() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_large_connect_and_a_picture_pass_each_transport() {
     let pki = Pki::new();
     let all = [("tls", Transport::Tls), ("ws", Transport::Ws), ("wss", Transport::Wss)]
@@ -76,7 +76,7 @@ async fn a_large_connect_and_a_picture_pass_each_transport() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn pictures_cross_a_bridge_both_ways() {
     for protocol_version in [BridgeProtocol::Mqttv311, BridgeProtocol::Mqttv50] {
         let mosquitto = Mosquitto::start(OPEN).await;
@@ -98,7 +98,7 @@ async fn pictures_cross_a_bridge_both_ways() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn pictures_reach_another_node() {
     let site = Site::new();
     let mut config = site.config("a", &[]);
@@ -120,7 +120,7 @@ async fn pictures_reach_another_node() {
     b.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn one_subscribe_takes_three_topics_for_each_of_5000_entities() {
     let node = TestNode::start().await;
     let mut wire = Wire::connected_v4(node.mqtt(), "home-assistant").await;
@@ -130,7 +130,7 @@ async fn one_subscribe_takes_three_topics_for_each_of_5000_entities() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_keep_alive_of_a_client_holds() {
     let node = TestNode::start().await;
     for seconds in [0_u16, 14_400, 65_535] {
@@ -143,7 +143,7 @@ async fn the_keep_alive_of_a_client_holds() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_reached_limit_is_logged_once_with_its_key() {
     let data = tempfile::tempdir().expect("a folder");
     let limits = [

@@ -39,7 +39,7 @@ fn metrics(text: &str) -> BTreeSet<&str> {
     .collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn each_metric_that_is_named_is_there() {
     // Metrics with a label appear with their first sink or request.
     let (name, url) = ("out".to_owned(), format!("http://{}", free_port()));
@@ -88,7 +88,7 @@ fn each_limit_of_the_configuration_that_can_bite_names_its_metric() {
     assert!(silent.is_empty(), "no metric named: {silent:#?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn limits_that_make_connections_wait_name_their_keys() {
     let (data, mut node) = (tempfile::tempdir().expect("a folder"), command());
     let (mqtt, api) = (free_port(), free_port());

@@ -27,7 +27,7 @@ fn version(number: usize) -> String {
     format!("[limits]\nsubscriptions_max = {}\n{rules}", 10 + number)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_thousand_reloads_under_load_disconnect_no_client() {
     let node = Process::start(folder(&[(FILE, &version(0))]), &[]).await;
     let is_done = Cell::new(false);
@@ -69,7 +69,7 @@ async fn a_thousand_reloads_under_load_disconnect_no_client() {
     assert_eq!(http::get(node.http, "/api/v1/stats").await.1["config"]["reloads_total"], 900);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_swapped_link_and_a_new_drop_in_reload_by_themselves() {
     let folder = folder(&[("..1/c", &rule("allow", "a")), ("..2/c", &rule("allow", "b"))]);
     symlink("..1", folder.path().join("..data")).expect("a link");
@@ -86,7 +86,7 @@ async fn a_swapped_link_and_a_new_drop_in_reload_by_themselves() {
     until("c is allowed", async || client.try_publish("c", "", 1).await.is_ok()).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_missing_empty_or_cut_file_opens_nothing() {
     let mut node = Process::start(folder(&[(FILE, &version(0))]), &[]).await;
     let client = node.client("client").await;
@@ -108,7 +108,7 @@ async fn a_missing_empty_or_cut_file_opens_nothing() {
     assert!(acts.contains("security.acl") && acts.contains("rejected"), "{acts}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_password_file_changes_the_password_only_when_it_is_whole() {
     let hash = async |password| user("ann", password).await.password.expect("a hash") + "\n";
     let (old, new) = (hash("old password").await, hash("new password").await);
@@ -126,7 +126,7 @@ async fn a_password_file_changes_the_password_only_when_it_is_whole() {
     assert!(login("new password").await && !login("old password").await);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_cut_file_neither_shortens_nor_removes_the_token() {
     let (old, new) = ("0123456789abcdef0123456789\n", "fedcba9876543210fedcba9876\n");
     let config = "[listen.http]\ntoken_file = 'token'\n";
@@ -145,7 +145,7 @@ async fn a_cut_file_neither_shortens_nor_removes_the_token() {
     assert_eq!(Caller::anonymous(node.http).status("GET", "/metrics").await, 200);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn sighup_changes_the_log_level_and_keeps_variables_and_flags() {
     let variable = ("OUTPOST_LIMITS__SUBSCRIPTIONS_MAX", "1");
     let mut node = Process::start(folder(&[(FILE, &rule("allow", "a"))]), &[variable]).await;

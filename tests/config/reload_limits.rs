@@ -8,7 +8,7 @@ use crate::support::client::{Client, Options};
 use crate::support::node::{TestNode, refusing_at};
 use crate::support::{http, until};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_higher_quota_frees_publishers_and_a_lower_one_drops_nothing() {
     let node = TestNode::start_with(|config| refusing_at(config, 2), Hooks::default()).await;
     let kept = || Client::connect(node.mqtt(), Options::v5("away").kept(600));
@@ -35,7 +35,7 @@ async fn a_higher_quota_frees_publishers_and_a_lower_one_drops_nothing() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_limit_of_connections_applies_to_new_ones() {
     let node = TestNode::start_with(|c| c.limits.connections_max = 1, Hooks::default()).await;
     let connect = |id| Client::try_connect(node.mqtt(), Options::v5(id));
@@ -51,7 +51,7 @@ async fn the_limit_of_connections_applies_to_new_ones() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_restarted_data_thread_keeps_reloaded_limits() {
     let node = TestNode::start().await;
     node.reload(|config| config.limits.subscriptions_max = 1).await;
@@ -64,7 +64,7 @@ async fn a_restarted_data_thread_keeps_reloaded_limits() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn keys_that_need_a_restart_are_listed_and_keep_their_values() {
     let node = TestNode::start().await;
     let before = http::get(node.http(), "/healthz").await.1;
@@ -83,7 +83,7 @@ async fn keys_that_need_a_restart_are_listed_and_keep_their_values() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_changed_policy_reaches_stored_shadows() {
     const SHADOW: &str = "/things/lamp/shadow";
     let node = TestNode::start().await;

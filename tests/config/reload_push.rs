@@ -12,7 +12,7 @@ use crate::support::node::TestNode;
 use crate::support::outpost::{Finished, outpost, user};
 use crate::support::{http, until};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_push_reaches_a_node_that_was_away_survives_restarts_and_can_be_withdrawn() {
     let site = Site::new();
     let a = site.start("a", &[]).await;
@@ -50,7 +50,7 @@ async fn a_push_reaches_a_node_that_was_away_survives_restarts_and_can_be_withdr
     b.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_node_keeps_the_previous_push_until_the_new_one_is_valid_there() {
     let site = Site::new();
     let a = site.start("a", &[]).await;
@@ -79,7 +79,7 @@ async fn a_node_keeps_the_previous_push_until_the_new_one_is_valid_there() {
     b.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_damaged_push_and_local_files_leave_the_push_in_force() {
     let node = TestNode::start().await;
     assert_eq!(push(node.http(), &rule("allow", "one")).await.code, Some(0));

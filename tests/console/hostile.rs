@@ -35,7 +35,7 @@ const MARKUP: [&str; 20] = [
     r#"{"tag":"script"}"#,
 ];
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn two_hundred_hostile_texts_stay_text() {
     let texts: Vec<String> = ESCAPES
         .iter()

@@ -6,7 +6,7 @@ use crate::support::browser::Browser;
 use crate::support::client::{Client, Options};
 use crate::support::outpost::{Running, command};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_map_shows_the_cut_and_the_lanes_show_the_lost_value() {
     let mut lab = command();
     lab.args("lab cut --console --seconds 7 --things 3 --messages 20".split(' '));
@@ -40,7 +40,7 @@ async fn the_map_shows_the_cut_and_the_lanes_show_the_lost_value() {
     browser.shows("[role=alert]", "The node sends no live data").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_lost_node_keeps_its_last_figures_and_its_clients() {
     let site = Site::new();
     let near = site.start_behind_a_relay("near", &[]).await;

@@ -12,7 +12,7 @@ const NAMES: [&str; 3] = ["<script>hit=1<!--", "\"><svg><img>", "__proto__"];
 const DETAILS: &str = "</td><script>hit=1</script>";
 const VERSION: &str = "<a href=javascript:hit=1>";
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_rollout_is_steered_from_its_page_and_texts_of_devices_stay_text() {
     let plant = Plant::new().await;
     let node = TestNode::start_with(|config| plant.configure(config), Hooks::default()).await;

@@ -4,7 +4,7 @@ use super::{assert_accessible, signed_in, visit};
 use crate::support::client::{Client, Options};
 use crate::support::node::TestNode;
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_rule_is_added_edited_and_rolled_back() {
     let node = TestNode::start().await;
     let mut panel = Client::connect(node.mqtt(), Options::v5("panel")).await;

@@ -16,7 +16,7 @@ use crate::support::port::free_port;
 use crate::support::tools::tool;
 use crate::support::{http, until};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn behind_nginx_a_topic_with_a_doubled_slash_shows_its_own_payload() {
     let front = free_port();
     let url = format!("http://{front}/outpost/");
@@ -40,7 +40,7 @@ async fn behind_nginx_a_topic_with_a_doubled_slash_shows_its_own_payload() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn eight_tabs_behind_nginx_share_their_streams_and_their_session() {
     let (front, users) = (free_port(), users().await);
     let url = format!("http://{front}/outpost/");
@@ -83,7 +83,7 @@ async fn eight_tabs_behind_nginx_share_their_streams_and_their_session() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn without_a_login_a_browser_gets_no_data() {
     let node = TestNode::start().await;
     let (api, browser) = (node.http(), Browser::start().await);

@@ -12,7 +12,7 @@ use crate::support::client::{Client, Options};
 use crate::support::node::TestNode;
 use crate::support::{http, until, within};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn stalled_readers_cost_only_their_own_key() {
     let node = TestNode::start().await;
     let api = node.http();
@@ -47,7 +47,7 @@ async fn stalled_readers_cost_only_their_own_key() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_tail_marks_a_cut_payload_and_ends_with_its_shard() {
     let node = TestNode::start().await;
     let (api, key) = (node.http(), add_key(node.http(), "k --role operator").await);
@@ -72,7 +72,7 @@ async fn a_tail_marks_a_cut_payload_and_ends_with_its_shard() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_session_of_a_link_and_a_stream_end_with_their_key() {
     let node = TestNode::start().await;
     let (api, key) = (node.http(), add_key(node.http(), "wall --role viewer").await);
@@ -94,7 +94,7 @@ async fn the_session_of_a_link_and_a_stream_end_with_their_key() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_page_needs_no_gzip_and_is_revalidated() {
     let node = TestNode::start().await;
     let visitor = Caller::basic(node.http(), "proxy", "its password");

@@ -17,7 +17,7 @@ use crate::support::port::free_port;
 
 static IS_BROKEN: AtomicBool = AtomicBool::new(false);
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn each_view_works_by_keyboard_and_is_accessible() {
     let probe = |role: &str, name: &str| {
         assert!((role, name) != ("session", "broken") || !IS_BROKEN.load(SeqCst), "a defect");

@@ -116,7 +116,7 @@ async fn set_urls(node: &TestNode) {
     node.reload(change).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_device_downloads_over_coap_and_updates_across_a_restart_of_the_node() {
     fetched(&["coap-client-notls"]);
     let operator = Operator::new().await;
@@ -145,7 +145,7 @@ async fn a_device_downloads_over_coap_and_updates_across_a_restart_of_the_node()
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_failure_over_http_has_its_cause_and_the_next_download_can_be_canceled() {
     let operator = Operator::new().await;
     let node = node(&operator).await;
@@ -168,7 +168,7 @@ async fn a_failure_over_http_has_its_cause_and_the_next_download_can_be_canceled
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn an_update_without_a_url_is_a_problem_of_the_node() {
     let operator = Operator::new().await;
     let node = node(&operator).await;
@@ -182,7 +182,7 @@ async fn an_update_without_a_url_is_a_problem_of_the_node() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_registration_without_dtls_cannot_act_for_a_listed_device() {
     let operator = Operator::new().await;
     let node = node(&operator).await;

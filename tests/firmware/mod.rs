@@ -59,7 +59,7 @@ async fn reaches(api: SocketAddr, state: &str) {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn two_operators_sign_with_keys_of_openssl_and_a_removed_key_withdraws_the_release() {
     let operator = Operator::new().await;
     let keys = r"openssl pkey -in alice.key -pubout | cmp - alice.pub
@@ -86,7 +86,7 @@ async fn two_operators_sign_with_keys_of_openssl_and_a_removed_key_withdraws_the
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn bad_input_is_refused_with_its_reason_and_the_stored_release_stays() {
     let operator = Operator::new().await;
     let node = operator.node().await;
@@ -125,7 +125,7 @@ async fn bad_input_is_refused_with_its_reason_and_the_stored_release_stays() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn curl_resumes_with_a_ticket_and_gets_nothing_without() {
     let operator = Operator::new().await;
     let node = operator.node().await;
@@ -143,7 +143,7 @@ async fn curl_resumes_with_a_ticket_and_gets_nothing_without() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn swupdate_installs_a_zchunk_delta() {
     fetched(&["swupdate", "zck", "cpio"]);
     let operator = Operator::new().await;

@@ -6,7 +6,7 @@ use super::{ADD, IMAGE_BYTES, Operator, reaches};
 use crate::clusters::messages::{Site, linked, start};
 use crate::support::{http, until};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn an_image_crosses_to_a_site_once() {
     let (plant, operator) = (Site::new(), Operator::new().await);
     let at = |site: &str, mut config: Config| {
@@ -27,7 +27,7 @@ async fn an_image_crosses_to_a_site_once() {
         .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_fetch_over_a_relay_without_keys_resumes_after_a_restart() {
     let (plant, operator) = (Site::new(), Operator::new().await);
     let cloud = plant.start("cloud", &[]).await;

@@ -12,7 +12,7 @@ use crate::support::{http, until, within};
 
 const KEY: &str = "000102030405060708090a0b0c0d0e0f";
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn an_identity_is_a_user_until_its_key_is_removed() {
     let (node, pki) = start().await;
     assert_eq!(psk(&node, "ann", "ff").connect("a", CLEAN).await, b"");
@@ -44,7 +44,7 @@ async fn an_identity_is_a_user_until_its_key_is_removed() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_removed_device_loses_its_pre_shared_key_until_it_is_added_again() {
     let (node, _pki) = start().await;
     let change = async |method| http::ask(node.http(), method, "/api/v1/devices/ann", "").await.0;
@@ -59,7 +59,7 @@ async fn a_removed_device_loses_its_pre_shared_key_until_it_is_added_again() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn only_a_valid_certificate_of_the_ca_is_a_user() {
     let ((node, pki), foreign) = (start().await, Pki::new());
     pki.issue_client("ann");
@@ -84,7 +84,7 @@ async fn only_a_valid_certificate_of_the_ca_is_a_user() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn unfinished_handshakes_are_bounded_and_get_fewer_bytes_than_they_send() {
     let (node, _pki) = start().await;
     flood(&node).await;
@@ -97,7 +97,7 @@ async fn unfinished_handshakes_are_bounded_and_get_fewer_bytes_than_they_send() 
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_client_whose_cookie_takes_longer_than_a_flood_connects() {
     let (node, _pki) = start().await;
     let [near, far] = [UdpSocket::bind("127.0.0.1:0").await, UdpSocket::bind("127.0.0.1:0").await]

@@ -71,7 +71,7 @@ impl Reader {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_status_changes_once_and_survives_a_restart() {
     let node = TestNode::start_with(patient, Hooks::default()).await;
     let (api, mut client) = (node.http(), watcher(node.mqtt()).await);
@@ -105,7 +105,7 @@ async fn the_status_changes_once_and_survives_a_restart() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_device_beats_for_itself_under_the_access_rules() {
     let node = TestNode::start().await;
     let (api, own) = (node.http(), path("lamp"));
@@ -137,7 +137,7 @@ async fn a_device_beats_for_itself_under_the_access_rules() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn limits_name_their_key_and_a_time_to_retry() {
     let tight = |config: &mut Config| {
         (config.heartbeat.group_rate_max, config.heartbeat.tracked_max) = (1, 2)
@@ -161,7 +161,7 @@ async fn limits_name_their_key_and_a_time_to_retry() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn kept_connections_leave_room_for_other_callers() {
     let small = |config: &mut Config| {
         (config.heartbeat.accept_unknown, config.listen.http.connections_max) = (true, 8)
@@ -187,7 +187,7 @@ async fn kept_connections_leave_room_for_other_callers() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_kept_connection_is_checked_at_each_heartbeat_and_takes_other_requests_in_order() {
     let node = TestNode::start_with(patient, Hooks::default()).await;
     let key = add_key(node.http(), "proxy --role operator").await;
@@ -216,7 +216,7 @@ async fn a_kept_connection_is_checked_at_each_heartbeat_and_takes_other_requests
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn an_equal_heartbeat_on_a_kept_connection_follows_each_change_of_rights() {
     let node = TestNode::start().await;
     let (api, lamp) = (node.http(), "/api/v1/devices/lamp");
@@ -249,7 +249,7 @@ async fn an_equal_heartbeat_on_a_kept_connection_follows_each_change_of_rights()
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_node_gives_up_a_device_that_beats_elsewhere() {
     let site = Site::new();
     let with_beats = |mut config: Config| {

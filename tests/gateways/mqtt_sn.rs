@@ -14,7 +14,7 @@ use crate::support::port::free_port;
 use crate::support::sn::{CLEAN, CONNACK, DISCONNECT, PINGRESP, Sensor, listener};
 use crate::support::{http, until};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn messages_of_each_qos_reach_mqtt_once() {
     let node = start(|_| {}).await;
     let (mut watcher, mut sensor) = (watch(&node).await, connect(&node, "probe").await);
@@ -39,7 +39,7 @@ async fn messages_of_each_qos_reach_mqtt_once() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_sleeper_gets_everything_before_its_pingresp_also_on_a_new_port() {
     let node = start(|_| {}).await;
     let (sender, mut sensor) = (watch(&node).await, connect(&node, "sleepy").await);
@@ -68,7 +68,7 @@ async fn a_sleeper_gets_everything_before_its_pingresp_also_on_a_new_port() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn messages_that_a_sleeper_loses_are_in_the_ledger() {
     let node = start(|_| {}).await;
     let (sender, mut sensor) = (watch(&node).await, connect(&node, "sleepy").await);
@@ -89,7 +89,7 @@ async fn messages_that_a_sleeper_loses_are_in_the_ledger() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_message_for_a_sleeper_survives_kill_9() {
     let (folder, address) = (tempfile::tempdir().expect("a folder"), free_port());
     let config = format!(
@@ -119,7 +119,7 @@ async fn a_message_for_a_sleeper_survives_kill_9() {
     node.kill_9().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn rules_apply_to_wills_and_qos_minus_1_and_a_client_id_earns_no_rights() {
     let node = start(|config| {
         let allow =
@@ -147,7 +147,7 @@ async fn rules_apply_to_wills_and_qos_minus_1_and_a_client_id_earns_no_rights() 
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_panic_restarts_only_its_listener() {
     let is_armed = Arc::new(AtomicBool::new(false));
     let trigger = Arc::clone(&is_armed);
@@ -169,7 +169,7 @@ async fn a_panic_restarts_only_its_listener() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_flood_leaves_connections_and_turns_for_mqtt() {
     let node = start(|config| config.limits.connections_max = 16).await;
     let (mut honest, mut forger) =

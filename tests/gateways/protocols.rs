@@ -18,7 +18,7 @@ use crate::support::wire::{Wire, connect, framed};
 
 const FILTER: &str = "all/#";
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn topic_and_payload_are_the_same_for_every_pair_of_protocols() {
     let change = |config: &mut Config| {
         let ws = Listener { name: "ws".into(), transport: Transport::Ws, ..coap::listener() };

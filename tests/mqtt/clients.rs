@@ -13,7 +13,7 @@ use crate::support::{http, until};
 /// The versions as mosquitto's `-V` takes them.
 const VERSIONS: [&str; 2] = ["mqttv311", "mqttv5"];
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn mosquitto_sub_prints_what_mosquitto_pub_sends() {
     let node = TestNode::start().await;
     for version in VERSIONS {
@@ -38,7 +38,7 @@ async fn mosquitto_sub_prints_what_mosquitto_pub_sends() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn mosquitto_keeps_a_session_a_retained_message_and_a_will() {
     let node = TestNode::start().await;
     // With -E mosquitto_sub ends once it is subscribed; -c keeps its session.
@@ -69,7 +69,7 @@ async fn mosquitto_keeps_a_session_a_retained_message_and_a_will() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn paho_in_both_versions_and_all_qualities() {
     let node = TestNode::start().await;
     let mut python = python_with_paho();

@@ -10,7 +10,7 @@ fn expiring(seconds: u32) -> Properties {
     Properties { expiry_s: Some(seconds), ..Properties::default() }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_message_that_waited_too_long_is_not_delivered_and_others_say_what_is_left() {
     let node = TestNode::start().await;
     let away = Client::connect(node.mqtt(), Options::v5("away").kept(3600)).await;
@@ -44,7 +44,7 @@ async fn a_message_that_waited_too_long_is_not_delivered_and_others_say_what_is_
 }
 
 /// MQTT 5: 4.1.0-2
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_session_ends_when_its_time_is_over_and_not_before() {
     let node = TestNode::start().await;
     let publisher = Client::connect(node.mqtt(), Options::v5("publisher")).await;

@@ -83,7 +83,7 @@ async fn written_together(inject: &[&str]) -> (bool, u64) {
     (is_granted(folder.path()).await, together)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn many_are_written_to_in_one_call_and_nothing_is_lost_where_that_fails() {
     let all = u64::from(MESSAGES) * SUBSCRIBERS as u64;
     let (is_granted, together) = written_together(&[]).await;

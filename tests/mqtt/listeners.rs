@@ -51,7 +51,7 @@ async fn subscribe(wire: &mut Wire, filter: &str) -> u8 {
     *wire.packet().await.expect("SUBACK").last().expect("a reason")
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_client_certificate_is_the_user_name_rules_see_and_connect_cannot_change_it() {
     let pki = Pki::new();
     pki.issue_client("lamp-1");
@@ -74,7 +74,7 @@ async fn a_client_certificate_is_the_user_name_rules_see_and_connect_cannot_chan
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn who_shows_no_certificate_of_the_ca_does_not_come_in() {
     let (pki, strangers) = (Pki::new(), Pki::new());
     strangers.issue_client("lamp-1");
@@ -94,7 +94,7 @@ async fn who_shows_no_certificate_of_the_ca_does_not_come_in() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn an_optional_certificate_names_those_who_have_one() {
     let pki = Pki::new();
     pki.issue_client("lamp-1");
@@ -112,7 +112,7 @@ async fn an_optional_certificate_names_those_who_have_one() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn mosquitto_speaks_tls_with_us_in_both_versions() {
     let pki = Pki::new();
     pki.issue_client("lamp-1");
@@ -143,7 +143,7 @@ async fn mosquitto_speaks_tls_with_us_in_both_versions() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn pub_and_sub_go_every_way_mosquittos_flags_and_urls_say() {
     let pki = Pki::new();
     pki.issue_client("lamp-1");
@@ -188,7 +188,7 @@ async fn pub_and_sub_go_every_way_mosquittos_flags_and_urls_say() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn large_packets_pass_a_websocket_both_ways_plain_and_over_tls() {
     let pki = Pki::new();
     let node = start(|config| {
@@ -218,7 +218,7 @@ async fn pass(from: &mut Wire, to: &mut Wire) {
     assert_eq!(to.packet().await.expect("UNSUBACK")[0], 0xb0);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_client_over_quic_is_one_like_all_others() {
     let pki = Pki::new();
     pki.issue_client("lamp-1");
@@ -247,7 +247,7 @@ async fn a_client_over_quic_is_one_like_all_others() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_proxy_says_where_the_client_is() {
     let pki = Pki::new();
     let mut listener = pki.listener("proxied", Transport::Tcp);
@@ -267,7 +267,7 @@ async fn a_proxy_says_where_the_client_is() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_stranger_has_one_deadline_for_everything_and_so_many_bytes() {
     let pki = Pki::new();
     let node = start(|config| {
@@ -306,7 +306,7 @@ async fn a_stranger_has_one_deadline_for_everything_and_so_many_bytes() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn four_may_wait_at_a_listener_and_the_others_come_in_elsewhere() {
     let pki = Pki::new();
     let node = start(|config| {
@@ -333,7 +333,7 @@ async fn four_may_wait_at_a_listener_and_the_others_come_in_elsewhere() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_thousand_new_certificates_disconnect_nobody() {
     const SWAPS: usize = 1_000;
     let pki = Arc::new(Pki::new());
@@ -393,7 +393,7 @@ async fn enter(server: SocketAddr, config: &Arc<rustls::ClientConfig>, id: &str)
     wire
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn with_no_file_descriptors_left_new_clients_are_sent_away_and_the_others_served() {
     let folder = tempfile::tempdir().expect("a folder");
     let binary = crate::support::outpost::binary().display().to_string();
@@ -451,7 +451,7 @@ async fn ask_from(server: SocketAddr, origin: Option<&str>) -> u16 {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_web_page_from_elsewhere_does_not_reach_a_loopback_listener() {
     let ws = |name: &str, origins: Option<&[&str]>| Listener {
         name: name.to_owned(),

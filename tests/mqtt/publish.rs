@@ -9,7 +9,7 @@ use crate::support::outpost::Dev;
 use crate::support::until;
 use crate::support::wire::{Wire, connect, framed};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_message_reaches_every_matching_subscriber_of_either_version_once() {
     let node = TestNode::start().await;
     let filters = ["plant/7/temp", "plant/+/temp", "plant/#", "+/7/+", "+/#"];
@@ -43,7 +43,7 @@ async fn a_message_reaches_every_matching_subscriber_of_either_version_once() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn topics_that_begin_with_a_dollar_are_not_for_wildcards_at_the_start() {
     let node = TestNode::start().await;
     for version in BOTH {
@@ -60,7 +60,7 @@ async fn topics_that_begin_with_a_dollar_are_not_for_wildcards_at_the_start() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn an_unsubscribed_filter_brings_nothing_more() {
     let node = TestNode::start().await;
     for version in BOTH {
@@ -77,7 +77,7 @@ async fn an_unsubscribed_filter_brings_nothing_more() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn properties_arrive_as_they_were_sent_and_3_1_1_gets_the_message_without_them() {
     let node = TestNode::start().await;
     let mut five = Client::connect(node.mqtt(), Options::v5("five")).await;
@@ -103,7 +103,7 @@ async fn properties_arrive_as_they_were_sent_and_3_1_1_gets_the_message_without_
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn no_local_keeps_a_bridge_from_hearing_itself() {
     let node = TestNode::start().await;
     let mut bridge = Client::connect(node.mqtt(), Options::v5("bridge")).await;
@@ -117,7 +117,7 @@ async fn no_local_keeps_a_bridge_from_hearing_itself() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_large_message_goes_through_whole() {
     let node = TestNode::start().await;
     let payload = "0123456789abcdef".repeat(60_000);
@@ -144,7 +144,7 @@ fn broken() -> Vec<(&'static str, Vec<u8>, u8, &'static str)> {
     ]
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn broken_bytes_end_one_connection_with_its_code_and_one_line_in_the_log() {
     let data = tempfile::tempdir().expect("a folder");
     let dev = Dev::start_with(data.path(), &["--set", "log.level=info"]).await;
@@ -181,7 +181,7 @@ async fn broken_bytes_end_one_connection_with_its_code_and_one_line_in_the_log()
     assert!(dev.process.terminate().await.success());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn bytes_that_are_no_connect_are_refused_before_anything_else() {
     let data = tempfile::tempdir().expect("a folder");
     let dev = Dev::start_with(data.path(), &["--set", "log.level=info"]).await;

@@ -6,7 +6,7 @@ use crate::support::client::{BOTH, Client, Options, Properties};
 use crate::support::node::{TestNode, refusing_at};
 use crate::support::wire::{Wire, framed, kept_connect};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_message_comes_with_the_lower_of_both_qualities() {
     let node = TestNode::start().await;
     for version in BOTH {
@@ -23,7 +23,7 @@ async fn a_message_comes_with_the_lower_of_both_qualities() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn messages_of_one_publisher_keep_their_order() {
     let node = TestNode::start().await;
     for version in BOTH {
@@ -54,7 +54,7 @@ async fn messages_of_one_publisher_keep_their_order() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn what_was_not_acknowledged_comes_again_marked_as_such() {
     let node = TestNode::start().await;
     let publisher = Client::connect(node.mqtt(), Options::v5("publisher")).await;
@@ -90,7 +90,7 @@ async fn what_was_not_acknowledged_comes_again_marked_as_such() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_qos_2_publish_sent_twice_is_delivered_once() {
     let node = TestNode::start().await;
     let mut client = Client::connect(node.mqtt(), Options::v5("client")).await;
@@ -121,7 +121,7 @@ async fn a_qos_2_publish_sent_twice_is_delivered_once() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_queue_that_is_full_refuses_and_loses_nothing_it_acknowledged() {
     let node = TestNode::start_with(|config| refusing_at(config, 10), Hooks::default()).await;
     let away = Client::connect(node.mqtt(), Options::v5("away").kept(3600)).await;
@@ -146,7 +146,7 @@ async fn a_queue_that_is_full_refuses_and_loses_nothing_it_acknowledged() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_3_1_1_publisher_has_to_wait_for_a_full_queue_and_goes_on_when_there_is_room() {
     let node = TestNode::start_with(|config| refusing_at(config, 10), Hooks::default()).await;
     let away = Client::connect(node.mqtt(), Options::v5("away").kept(3600)).await;

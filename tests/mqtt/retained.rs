@@ -6,7 +6,7 @@ use rumqttc_v5::mqttbytes::v5::{RetainForwardRule, SubscribeFilter};
 use crate::support::client::{BOTH, Client, Options};
 use crate::support::node::TestNode;
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn who_comes_later_gets_the_last_message_of_each_topic() {
     let node = TestNode::start().await;
     for version in BOTH {
@@ -30,7 +30,7 @@ async fn who_comes_later_gets_the_last_message_of_each_topic() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn an_empty_payload_clears_it() {
     let node = TestNode::start().await;
     for version in BOTH {
@@ -46,7 +46,7 @@ async fn an_empty_payload_clears_it() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn it_survives_a_restart_of_the_node() {
     let mut node = TestNode::start().await;
     let client = Client::connect(node.mqtt(), Options::v5("client")).await;
@@ -67,7 +67,7 @@ async fn it_survives_a_restart_of_the_node() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn retain_handling_of_mqtt5_3_8_3_1() {
     let node = TestNode::start().await;
     let mut client = Client::connect(node.mqtt(), Options::v5("client")).await;

@@ -6,7 +6,7 @@ use crate::support::client::{BOTH, Client, Options};
 use crate::support::node::TestNode;
 use crate::support::wire::{Wire, framed, kept_connect};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn each_message_goes_to_one_member_and_to_every_group() {
     let node = TestNode::start().await;
     for version in BOTH {
@@ -42,7 +42,7 @@ async fn each_message_goes_to_one_member_and_to_every_group() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn what_a_member_did_not_acknowledge_goes_to_another_when_its_session_ends() {
     let node = TestNode::start().await;
     // Takes messages and never acknowledges them.
@@ -66,7 +66,7 @@ async fn what_a_member_did_not_acknowledge_goes_to_another_when_its_session_ends
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_member_that_is_away_does_not_hold_up_those_that_are_here() {
     let node = TestNode::start().await;
     let mut wire = Wire::open(node.mqtt()).await;

@@ -17,7 +17,7 @@ async fn start(listener: Listener) -> TestNode {
     TestNode::start_with(|config| config.listener.push(listener), Hooks::default()).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn version_1_serves_as_ca_and_server_and_a_client_gets_the_command_for_version_3() {
     // OpenSSL 3.2 and later make version 1 only on request.
     let files = Scratch::with(r#"v1=$(openssl req -help 2>&1 | grep -o -- -x509v1 | head -1)
@@ -44,7 +44,7 @@ async fn version_1_serves_as_ca_and_server_and_a_client_gets_the_command_for_ver
     node.kill_9().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn an_rsa_client_gets_records_as_short_as_it_asks_rfc6066_4() {
     let files =
         Scratch::with("outpost cert ca --rsa --dir .; outpost cert server localhost --dir .").await;
@@ -86,7 +86,7 @@ async fn an_rsa_client_gets_records_as_short_as_it_asks_rfc6066_4() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn every_end_of_a_session_has_close_notify_rfc8446_6_1() {
     let pki = Pki::new();
     let node = start(pki.listener("in", Transport::Tls)).await;
@@ -108,7 +108,7 @@ async fn every_end_of_a_session_has_close_notify_rfc8446_6_1() {
     within("the end", streams[3].read_to_end(&mut Vec::new())).await.expect("close_notify");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_proxy_header_of_version_1_gives_the_address() {
     let node =
         start(Listener { proxy_protocol: true, ..Pki::new().listener("in", Transport::Tcp) }).await;
@@ -134,7 +134,7 @@ async fn a_proxy_header_of_version_1_gives_the_address() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_websocket_answers_on_any_path_unless_one_is_set() {
     for (path, codes) in [(None, [0, 0, 0]), (Some("/ws".to_owned()), [1, 1, 0])] {
         let node = start(Listener { path, ..Pki::new().listener("in", Transport::Ws) }).await;
@@ -148,7 +148,7 @@ async fn a_websocket_answers_on_any_path_unless_one_is_set() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn dev_serves_every_loopback_address_of_the_machine() {
     let data = tempfile::tempdir().unwrap();
     let dev = Dev::start(data.path()).await;
@@ -160,7 +160,7 @@ async fn dev_serves_every_loopback_address_of_the_machine() {
     dev.process.kill_9().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_device_named_ca_does_not_replace_the_ca() {
     let files = Scratch::with("outpost cert ca; cp pki/ca.key before").await;
     assert_eq!(files.run("outpost cert device ca").await.code, Some(2));

@@ -9,7 +9,7 @@ use crate::support::node::TestNode;
 use crate::support::outpost::user;
 use crate::support::wire::{Wire, kept_connect};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_newer_connection_wins_and_the_older_is_told() {
     let node = TestNode::start().await;
     for version in BOTH {
@@ -30,7 +30,7 @@ async fn the_newer_connection_wins_and_the_older_is_told() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn nothing_is_lost_while_a_client_is_taken_over_again_and_again() {
     let node = TestNode::start().await;
     let publisher = Client::connect(node.mqtt(), Options::v5("publisher")).await;
@@ -70,7 +70,7 @@ async fn nothing_is_lost_while_a_client_is_taken_over_again_and_again() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_wills_of_the_older_and_the_newer_are_kept_apart() {
     let node = TestNode::start().await;
     let will = |payload: &str| Will {
@@ -102,7 +102,7 @@ async fn read_and_acknowledge(wire: &mut Wire) -> Vec<u8> {
     message[7..].to_vec()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_wrong_password_leaves_alone_who_has_the_client_id() {
     let ann = user("ann", "secret").await;
     let node =

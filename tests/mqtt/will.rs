@@ -7,7 +7,7 @@ fn will(delay_s: u32) -> Will {
     Will { topic: "status".into(), payload: "gone".into(), retain: true, delay_s }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn it_is_said_when_the_cable_breaks_and_retained_as_asked() {
     let node = TestNode::start().await;
     for version in BOTH {
@@ -26,7 +26,7 @@ async fn it_is_said_when_the_cable_breaks_and_retained_as_asked() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_good_bye_takes_it_back() {
     let node = TestNode::start().await;
     for version in BOTH {
@@ -42,7 +42,7 @@ async fn a_good_bye_takes_it_back() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn one_that_comes_back_within_the_delay_leaves_it_unsaid() {
     let node = TestNode::start().await;
     let mut watcher = Client::connect(node.mqtt(), Options::v5("watcher")).await;
@@ -59,7 +59,7 @@ async fn one_that_comes_back_within_the_delay_leaves_it_unsaid() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_end_of_the_session_says_it_before_the_delay_is_over() {
     let node = TestNode::start().await;
     let mut watcher = Client::connect(node.mqtt(), Options::v5("watcher")).await;
@@ -75,7 +75,7 @@ async fn the_end_of_the_session_says_it_before_the_delay_is_over() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_delayed_one_is_said_when_its_time_comes() {
     let node = TestNode::start().await;
     let mut watcher = Client::connect(node.mqtt(), Options::v5("watcher")).await;

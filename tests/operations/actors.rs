@@ -65,7 +65,7 @@ impl Bystanders {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_session_that_panics_costs_its_own_connection_and_no_message() {
     let bomb = Arc::new(Bomb::default());
     let node = TestNode::start_with(|_| {}, bomb.hooks("session", "device")).await;
@@ -99,7 +99,7 @@ async fn a_session_that_panics_costs_its_own_connection_and_no_message() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_tasks_of_a_node_are_listed_among_its_actors() {
     let node = TestNode::start().await;
     let url = format!("http://{}", node.http());
@@ -114,7 +114,7 @@ async fn the_tasks_of_a_node_are_listed_among_its_actors() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_channel_that_panics_again_and_again_is_put_aside_and_shown() {
     let bomb = Arc::new(Bomb::default());
     let node = TestNode::start_with(|_| {}, bomb.hooks("channel", "bad/topic")).await;
@@ -172,7 +172,7 @@ async fn a_channel_that_panics_again_and_again_is_put_aside_and_shown() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_supervisor_of_devices_that_ends_is_reported_and_started_again() {
     let bomb = Arc::new(Bomb::default());
     let hooks = bomb.hooks("hardware", "hardware");
@@ -212,7 +212,7 @@ async fn a_supervisor_of_devices_that_ends_is_reported_and_started_again() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_lamp_stays_on_and_takes_commands_after_a_restart_of_the_data_thread() {
     let hooks = Hooks::default();
     let board = hooks.boards.simulated().clone();

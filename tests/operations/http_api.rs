@@ -11,7 +11,7 @@ use crate::support::http::{ask, exchange, get, post};
 use crate::support::node::TestNode;
 use crate::support::wire::{Wire, framed};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_node_serves_the_document_without_credentials() {
     let node = TestNode::start().await;
     let answer = exchange(node.http(), "GET", "/api/v1/openapi.json", "", "").await;
@@ -20,7 +20,7 @@ async fn the_node_serves_the_document_without_credentials() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_answers_of_a_node_in_use_fit_the_document() {
     let node = TestNode::start().await;
     let _logger = with_queue(&node, "logger", 2).await;
@@ -91,7 +91,7 @@ fn an_answer_outside_the_document_is_noticed() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn options_in_the_wrong_place_leave_a_queue_alone() {
     let node = TestNode::start().await;
     let (http, drain) = (node.http(), "/api/v1/client/queue/drain?id=logger");
@@ -114,7 +114,7 @@ async fn options_in_the_wrong_place_leave_a_queue_alone() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn no_route_of_our_own_ignores_input() {
     let node = TestNode::start().await;
     let refusal = async |method, path: &str, body| {
@@ -139,7 +139,7 @@ async fn no_route_of_our_own_ignores_input() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn probes_scrapers_and_browsers_may_add_parameters() {
     let node = TestNode::start().await;
     for path in ["/healthz?source=balancer", "/metrics?module=outpost", "/?utm_source=mail"] {
@@ -148,7 +148,7 @@ async fn probes_scrapers_and_browsers_may_add_parameters() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_version_in_the_body_of_a_shadow_delete_counts() {
     let node = TestNode::start().await;
     let (http, path) = (node.http(), "/things/lamp/shadow");
@@ -159,7 +159,7 @@ async fn the_version_in_the_body_of_a_shadow_delete_counts() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_client_id_may_have_the_special_characters_of_urls() {
     let node = TestNode::start().await;
     let id = "7yz|securemode=3,a/b+c%2F&d#?{e} ü|";
@@ -171,7 +171,7 @@ async fn a_client_id_may_have_the_special_characters_of_urls() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_page_larger_than_the_documented_maximum_gets_400() {
     let node = TestNode::start().await;
     for operation in operations().filter(|operation| operation.method == "GET") {

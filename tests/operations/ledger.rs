@@ -40,7 +40,7 @@ async fn send(client: &Client, topic: &str, payload: &str, qos: u8, expiry_s: Op
     client.publish_with(topic, payload.to_owned(), qos, false, properties).await.await.is_ok()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn under_a_load_of_everything_every_message_is_accounted_for() {
     let change = |config: &mut outpost_node::config::Config| {
         refusing_at(config, QUEUE_MAX);
@@ -157,7 +157,7 @@ async fn under_a_load_of_everything_every_message_is_accounted_for() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn after_kill_9_what_is_durable_is_accounted_for_again() {
     let data = tempfile::tempdir().expect("a folder");
     let dev = Dev::start(data.path()).await;

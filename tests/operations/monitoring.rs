@@ -17,7 +17,7 @@ use crate::support::port::free_port;
 use crate::support::tools::tool;
 use crate::support::{http, until};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn histograms_count_each_acknowledgement_and_delivery_once() {
     let node = TestNode::start().await;
     let publisher = Client::connect(node.mqtt(), Options::v5("publisher")).await;
@@ -35,7 +35,7 @@ async fn histograms_count_each_acknowledgement_and_delivery_once() {
     sample_reaches(node.http(), r#"messages_ack_seconds_bucket{le="+Inf"}"#, "5").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_absence_of_a_subscriber_shows_as_delivery_time() {
     let node = TestNode::start().await;
     let reader = || Client::connect(node.mqtt(), Options::v5("reader").kept(600));
@@ -54,7 +54,7 @@ async fn the_absence_of_a_subscriber_shows_as_delivery_time() {
     assert!(stats["store"]["sync_seconds"]["sum"].as_f64() > Some(0.0));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn requests_count_by_pattern_and_never_by_the_text_of_a_client() {
     let node = TestNode::start().await;
     for path in ["/things/a/shadow", "/things/b/shadow", "/no/such/page", "/api/v1/ledger"] {
@@ -69,7 +69,7 @@ async fn requests_count_by_pattern_and_never_by_the_text_of_a_client() {
     }
 }
 
-#[tokio::test]
+#[e2e(flavor = "current_thread")]
 async fn each_alert_fires_for_its_fault_only() {
     let mut promtool = tool("promtool");
     promtool.args(["test", "rules"]).arg(deployed("alerts_test.yml"));
@@ -77,7 +77,7 @@ async fn each_alert_fires_for_its_fault_only() {
     assert!(done.status.success(), "{done:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn every_metric_has_a_help_text_and_every_query_finds_series() {
     let site = Site::new();
     let cloud = site.start("cloud", &[]).await;

@@ -65,7 +65,7 @@ async fn ledger(server: SocketAddr) -> Ledger {
     serde_json::from_value(body).expect("a ledger")
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_flood_to_one_that_reads_nothing_harms_nobody_else() {
     let size = size();
     let data = tempfile::tempdir().expect("a folder");
@@ -169,7 +169,7 @@ async fn storm(server: SocketAddr, fleet: usize) -> (Vec<Wire>, Duration) {
     (back, began.elapsed())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_fleet_that_comes_back_at_once_is_taken_in_turn_and_nobody_fails() {
     let fleet = if is_long() { 10_000 } else { 500 };
     let data = tempfile::tempdir().expect("a folder");

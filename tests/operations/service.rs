@@ -25,7 +25,7 @@ async fn told(socket: &UnixDatagram, words: &str) -> String {
     within(words, listen).await
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_service_says_when_it_serves_reloads_lives_and_stops() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("notify");
@@ -56,17 +56,17 @@ async fn a_service_says_when_it_serves_reloads_lives_and_stops() {
     assert!(stopped.success(), "{id}");
 }
 
-#[tokio::test]
+#[e2e(flavor = "current_thread")]
 async fn clients_wait_through_a_restart_and_a_crash() {
     restart_story("clients_wait").await;
 }
 
-#[tokio::test]
+#[e2e(flavor = "current_thread")]
 async fn all_waiting_clients_are_served_except_those_that_gave_up() {
     restart_story("crowd").await;
 }
 
-#[tokio::test]
+#[e2e(flavor = "current_thread")]
 async fn a_removed_changed_or_broken_listener_closes_its_stored_socket() {
     restart_story("changed_listeners").await;
 }

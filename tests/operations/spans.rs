@@ -15,7 +15,7 @@ use crate::support::{http, within};
 const TRACE: &str = "0123456789abcdef0123456789abcdef";
 const PARENT: &str = "00000000000000ab";
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_marked_message_is_one_trace_across_two_nodes_and_a_watch_changes_no_message() {
     let (site, collector) = (Site::new(), Collector::start(200).await);
     let a = site.start("a", &[]).await;
@@ -82,7 +82,7 @@ async fn a_marked_message_is_one_trace_across_two_nodes_and_a_watch_changes_no_m
     tokio::join!(a.stop(), b.stop());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn refused_and_dropped_messages_name_their_rule_without_sampling() {
     let collector = Collector::start(200).await;
     let node = exporting(&collector, |config| {
@@ -115,7 +115,7 @@ async fn refused_and_dropped_messages_name_their_rule_without_sampling() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_ratio_reaches_the_fast_path_and_costs_a_small_device_no_message() {
     let node =
         TestNode::start_with(|config| config.telemetry.sample_one_in = 5, Hooks::default()).await;
@@ -143,7 +143,7 @@ async fn the_ratio_reaches_the_fast_path_and_costs_a_small_device_no_message() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn spans_wait_for_the_collector_and_each_is_exported_or_counted() {
     let (collector, headers) =
         (Collector::start(503).await, tempfile::NamedTempFile::new().expect("a file"));

@@ -23,7 +23,7 @@ async fn is_healthy(http: SocketAddr) -> bool {
     health(http).await["status"] == "ok"
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_missing_cluster_certificate_keeps_no_device_out() {
     let site = Site::new();
     let config = site.config("edge", &[]);
@@ -60,7 +60,7 @@ fn taken() -> (TcpListener, SocketAddr) {
     (taken, address)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn taken_ports_and_missing_certificates_concern_their_listener_only() {
     let (pki, (other, address)) = (Pki::new(), taken());
     let (cert, aside) = (pki.path("server.pem"), pki.path("server.aside"));
@@ -88,7 +88,7 @@ async fn taken_ports_and_missing_certificates_concern_their_listener_only() {
     node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn without_its_port_for_http_a_node_serves_devices() {
     let (other, address) = taken();
     let data = tempfile::tempdir().expect("a folder");
@@ -104,7 +104,7 @@ async fn without_its_port_for_http_a_node_serves_devices() {
     node.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn what_is_missing_on_this_machine_is_a_warning_of_the_check() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("outpost.toml");

@@ -28,7 +28,7 @@ async fn tree(node: &TestNode, lines: usize) -> BTreeMap<String, String> {
     done.stdout.lines().filter_map(line).collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn mosquitto_sub_sees_the_figures_that_metrics_shows() {
     let one_interval = |config: &mut outpost_node::config::Config| {
         config.node.sys_interval_s = 3_600; // longer than this story on any machine
@@ -66,7 +66,7 @@ async fn mosquitto_sub_sees_the_figures_that_metrics_shows() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn values_come_again_when_they_change_and_the_heap_is_among_them() {
     let every_second = |config: &mut outpost_node::config::Config| config.node.sys_interval_s = 1;
     let node = TestNode::start_with(every_second, Hooks::default()).await;

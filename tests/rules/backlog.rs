@@ -13,7 +13,7 @@ use crate::support::until;
 const WINDOWS: &str = "SELECT topic(2) AS site, window_start() AS start, count(*) AS n, \
     min(timestamp()) AS first, max(timestamp()) AS last FROM 'plant/+' GROUP BY topic(2), TUMBLINGWINDOW(ms, 500)";
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_backlogs_of_two_sites_fall_into_their_own_windows_and_each_closes_once() {
     let site = Site::new();
     let cloud = site.start_behind_a_relay("cloud", &[]).await;
@@ -58,7 +58,7 @@ async fn the_backlogs_of_two_sites_fall_into_their_own_windows_and_each_closes_o
     assert!(windows.keys().filter(|(site, _)| site.contains("north")).count() >= 8, "{windows:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_result_has_the_time_of_its_message_in_the_next_feed() {
     let site = Site::new();
     let cloud = site.start_behind_a_relay("cloud", &[]).await;

@@ -12,7 +12,7 @@ use crate::support::outpost::{Finished, command, finish};
 
 const HOT: &str = "SELECT temp FROM 'plant/+' WHERE temp > 35";
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_mistake_is_refused_with_its_place_and_the_running_version_stays() {
     let node = TestNode::start().await;
     add(node.http(), "hot", HOT, "alarm").await;
@@ -52,7 +52,7 @@ async fn a_mistake_is_refused_with_its_place_and_the_running_version_stays() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn files_as_people_save_them_become_versions_that_roll_back() {
     let (node, folder) = (TestNode::start().await, tempfile::tempdir().unwrap());
     let rule = async |line: &str| rule(node.http(), folder.path(), line, "").await;
@@ -103,7 +103,7 @@ async fn files_as_people_save_them_become_versions_that_roll_back() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn test_trace_and_why_agree_with_the_running_rule_and_its_limits() {
     let node = TestNode::start().await;
     node.reload(|config| config.rules.state_keys_max = 1).await;

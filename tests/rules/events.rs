@@ -8,7 +8,7 @@ use crate::support::client::{Client, Options};
 use crate::support::http;
 use crate::support::node::TestNode;
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn each_column_that_a_rule_may_name_is_in_its_event() {
     let node = TestNode::start().await;
     let mut client = listener(node.mqtt(), "seen/#").await;
@@ -65,7 +65,7 @@ async fn each_column_that_a_rule_may_name_is_in_its_event() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_report_of_a_delivery_causes_no_further_report_also_after_a_restart() {
     let node = TestNode::start().await;
     let sql = r#"SELECT from_clientid AS sender, payload.n AS n FROM "$events/message/delivered""#;
@@ -81,7 +81,7 @@ async fn the_report_of_a_delivery_causes_no_further_report_also_after_a_restart(
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_full_queue_and_a_refused_client_have_their_events() {
     let node =
         TestNode::start_with(|config| config.limits.queue_messages_max = Some(2), Hooks::default())
@@ -105,7 +105,7 @@ async fn a_full_queue_and_a_refused_client_have_their_events() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn jobs_and_subscriptions_have_the_events_of_aws() {
     let node = TestNode::start().await;
     let mut client = listener(node.mqtt(), "seen").await;

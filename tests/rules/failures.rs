@@ -8,7 +8,7 @@ use crate::support::client::{Client, Options};
 use crate::support::node::{TestNode, refusing_at};
 use crate::support::{http, until};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn poison_is_kept_aside_within_a_limit_and_can_be_retried() {
     let node =
         TestNode::start_with(|config| config.rules.aside_messages_max = 6, Hooks::default()).await;
@@ -45,7 +45,7 @@ async fn poison_is_kept_aside_within_a_limit_and_can_be_retried() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_slow_rule_is_quarantined_alone_and_its_messages_wait() {
     let node =
         TestNode::start_with(|config| config.rules.message_cpu_ms_max = 1, Hooks::default()).await;
@@ -71,7 +71,7 @@ async fn a_slow_rule_is_quarantined_alone_and_its_messages_wait() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_rule_waits_for_a_full_queue_that_refuses_and_loses_nothing() {
     let node = TestNode::start_with(|config| refusing_at(config, 5), Hooks::default()).await;
     let reader = Options::v5("reader").kept(60);

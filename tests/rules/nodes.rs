@@ -6,7 +6,7 @@ use super::{add, listener, next_json, put, reaches, status};
 use crate::clusters::messages::{Site, linked};
 use crate::support::{http, until};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_rule_reaches_all_nodes_fires_once_and_reads_shadows_while_the_cloud_is_away() {
     let site = Site::new();
     let cloud = site.start_behind_a_relay("cloud", &[]).await;

@@ -16,7 +16,7 @@ const RISE: &str =
 
 const COPY: &str = "SELECT n FROM 'plant/+'";
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn one_node_follows_a_sensor_over_all_nodes_and_keeps_the_rule_over_its_restart() {
     let site = Site::new();
     let mut nodes = three(&site, 60).await;
@@ -42,7 +42,7 @@ async fn one_node_follows_a_sensor_over_all_nodes_and_keeps_the_rule_over_its_re
     assert_eq!(status(runner.http(), "hot").await["state"], "running");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn sites_run_the_rule_during_a_cut_give_it_back_and_each_message_fires_once() {
     let site = Site::new();
     let cloud = site.start_behind_a_relay("cloud", &[]).await;
@@ -78,7 +78,7 @@ async fn sites_run_the_rule_during_a_cut_give_it_back_and_each_message_fires_onc
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_drained_node_gives_the_rule_away_and_still_closes_its_open_window() {
     let site = Site::new();
     let nodes = three(&site, 60).await;
@@ -103,7 +103,7 @@ async fn a_drained_node_gives_the_rule_away_and_still_closes_its_open_window() {
     reaches(nodes[first].http(), "count", "/state_keys", 0).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_timer_ticks_on_one_node_and_moves_at_once_when_that_node_is_forgotten() {
     let site = Site::new();
     let mut nodes = three(&site, 3_600).await;
@@ -126,7 +126,7 @@ async fn a_timer_ticks_on_one_node_and_moves_at_once_when_that_node_is_forgotten
     expect_ticks(5).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_shadow_change_on_any_node_fires_once() {
     let site = Site::new();
     let nodes = three(&site, 60).await;
@@ -141,7 +141,7 @@ async fn a_shadow_change_on_any_node_fires_once() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_loss_of_the_runner_itself_is_one_event_for_its_rule() {
     let site = Site::new();
     let mut nodes = three(&site, 1).await;
@@ -160,7 +160,7 @@ async fn the_loss_of_the_runner_itself_is_one_event_for_its_rule() {
     assert_eq!(next_json(&mut events).await, json!({ "event": "node.up", "name": name }));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_commands_point_to_once_and_name_the_runner_and_a_node_that_is_gone() {
     let site = Site::new();
     let mut nodes = three(&site, 60).await;

@@ -9,7 +9,7 @@ use crate::support::client::{Client, Options};
 use crate::support::http;
 use crate::support::node::TestNode;
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn basic_ingest_reaches_only_its_rule_and_waits_over_a_restart() {
     let node = TestNode::start().await;
     let sum = "SELECT topic() AS topic, sum(t) AS t GROUP BY COUNTWINDOW(2)";
@@ -29,7 +29,7 @@ async fn basic_ingest_reaches_only_its_rule_and_waits_over_a_restart() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_access_rules_judge_the_whole_topic_of_basic_ingest() {
     let acl =
         ["$aws/rules/ingest/halls/%c", "halls/#", "out"].map(|filter| allow("everyone", filter));
@@ -43,7 +43,7 @@ async fn the_access_rules_judge_the_whole_topic_of_basic_ingest() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_template_has_the_slashes_of_its_author_or_is_refused_at_load() {
     let node = TestNode::start().await;
     let mut client = listener(node.mqtt(), "out/#").await;
@@ -80,7 +80,7 @@ async fn a_template_has_the_slashes_of_its_author_or_is_refused_at_load() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn qos_retain_and_properties_follow_their_templates() {
     let node = TestNode::start().await;
     let properties = json!({ "content_type": "${type}", "user": r#"{"site":"${clientid}"}"#, "response_topic": "${gone}" });
@@ -102,7 +102,7 @@ async fn qos_retain_and_properties_follow_their_templates() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_disabled_export_is_added_as_disabled() {
     let node = TestNode::start().await;
     let rule = json!({ "sql": "SELECT t FROM 'a'", "disabled": true });

@@ -10,7 +10,7 @@ use crate::support::outpost::Dev;
 
 const SUM: &str = "SELECT count(*) AS n, sum(v) AS total FROM 'in' GROUP BY COUNTWINDOW(200)";
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn after_kill_9_each_accepted_message_counts_once() {
     let data = tempfile::tempdir().unwrap();
     let mut node = Dev::start(data.path()).await;
@@ -30,7 +30,7 @@ async fn after_kill_9_each_accepted_message_counts_once() {
     assert_eq!(next_json(&mut client).await, json!({ "n": 200, "total": 20_100 }));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_window_closes_by_itself_also_after_a_crash_of_the_data_thread() {
     let node = TestNode::start().await;
     add(
@@ -63,7 +63,7 @@ async fn a_window_closes_by_itself_also_after_a_crash_of_the_data_thread() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn state_survives_new_actions_and_a_restart_but_not_new_sql_or_a_removal() {
     const LAG: &str = "SELECT v, lag(v) AS before FROM 'in'";
     let mut node = TestNode::start().await;
@@ -94,7 +94,7 @@ async fn state_survives_new_actions_and_a_restart_but_not_new_sql_or_a_removal()
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn each_message_meets_exactly_one_version_while_a_rule_is_replaced() {
     let node = TestNode::start().await;
     let version = async |number: u32| {

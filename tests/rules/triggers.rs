@@ -12,7 +12,7 @@ use crate::support::node::TestNode;
 use crate::support::outpost::user;
 use crate::support::{http, until};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_timer_fires_on_multiples_of_its_period() {
     let node = TestNode::start().await;
     let mut client = listener(node.mqtt(), "tick").await;
@@ -23,7 +23,7 @@ async fn a_timer_fires_on_multiples_of_its_period() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn connects_and_disconnects_arrive_in_order_and_cannot_be_forged() {
     let node = TestNode::start().await;
     let mut client = listener(node.mqtt(), "seen/#").await;
@@ -59,7 +59,7 @@ async fn connects_and_disconnects_arrive_in_order_and_cannot_be_forged() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_rule_reads_hardware_and_commands_it_but_cannot_forge_its_values() {
     let board = |config: &mut Config| {
         let led = |name: &str, line| Device {
@@ -90,7 +90,7 @@ async fn a_rule_reads_hardware_and_commands_it_but_cannot_forge_its_values() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_client_with_an_open_breaker_is_an_event() {
     let user = user("u", "p").await;
     let strict = |config: &mut Config| {
@@ -109,7 +109,7 @@ async fn a_client_with_an_open_breaker_is_an_event() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_rule_that_writes_the_shadow_it_reads_runs_once_for_each_update() {
     let node = TestNode::start().await;
     let sql = "SELECT version AS seen FROM '$aws/things/+/shadow/update/accepted'";
@@ -152,7 +152,7 @@ async fn a_rule_that_writes_the_shadow_it_reads_runs_once_for_each_update() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn rules_form_chains_but_no_loops() {
     let node = TestNode::start().await;
     add(node.http(), "there", "SELECT n + 1 AS n FROM 'ring/a'", "ring/b").await;

@@ -12,7 +12,7 @@ use crate::support::outpost::outpost;
 use crate::support::wire::{Wire, framed};
 use crate::support::{http, until};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn certificates_by_outpost_cert_open_a_listener_to_a_device() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = |file: &str| folder.path().join(file).display().to_string();
@@ -59,7 +59,7 @@ async fn certificates_by_outpost_cert_open_a_listener_to_a_device() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn requests_beyond_those_a_connection_may_have_under_way_are_429() {
     const ASKED: usize = 300;
     let node =
@@ -100,7 +100,7 @@ async fn requests_beyond_those_a_connection_may_have_under_way_are_429() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_will_does_not_reach_the_shadow_service() {
     let node = TestNode::start().await;
     let will = Will {
@@ -123,7 +123,7 @@ async fn a_will_does_not_reach_the_shadow_service() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_rest_twins_refuse_with_the_codes_and_bodies_of_the_topics() {
     let node = TestNode::start().await;
     let mut listener = Client::connect(node.mqtt(), Options::v5("listener")).await;
@@ -158,7 +158,7 @@ async fn the_rest_twins_refuse_with_the_codes_and_bodies_of_the_topics() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn named_shadows_are_listed_in_pages() {
     let node = TestNode::start().await;
     let mut wanted = Vec::new();
@@ -196,7 +196,7 @@ async fn named_shadows_are_listed_in_pages() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn what_an_application_made_for_aws_publishes_reads_and_cuts_off() {
     let node = TestNode::start().await;
     let mut lamp = Client::connect(node.mqtt(), Options::v5("lamp/1")).await;

@@ -28,7 +28,7 @@ async fn next_version(client: &mut Client) -> u64 {
     documents["current"]["version"].as_u64().expect("a version")
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_share_group_gets_each_change_once() {
     let site = Site::new();
     let nodes = three(&site).await;
@@ -50,7 +50,7 @@ async fn a_share_group_gets_each_change_once() {
 }
 
 /// The client is away during each change, so that no repeat of QoS 1 can explain a second copy.
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_session_that_moves_while_its_shadow_changes_gets_each_version_once() {
     let site = Site::new();
     let nodes = three(&site).await;
@@ -76,7 +76,7 @@ async fn a_session_that_moves_while_its_shadow_changes_gets_each_version_once() 
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn versions_count_by_one_after_their_home_is_forgotten() {
     let site = Site::new();
     let [a, b, c] = three(&site).await;

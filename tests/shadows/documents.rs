@@ -41,7 +41,7 @@ impl Device {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_life_of_a_shadow_by_mqtt() {
     let node = TestNode::start().await;
     for version in BOTH {
@@ -107,7 +107,7 @@ async fn the_life_of_a_shadow_by_mqtt() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_http_twin_and_mqtt_see_one_shadow() {
     let node = TestNode::start().await;
     let mut lamp = Device::connect(node.mqtt(), Options::v5("device"), "lamp/shadow").await;
@@ -132,7 +132,7 @@ async fn the_http_twin_and_mqtt_see_one_shadow() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn named_shadows_are_apart_and_listed_and_all_survive_a_restart() {
     let node = TestNode::start().await;
     let mut config =
@@ -161,7 +161,7 @@ async fn named_shadows_are_apart_and_listed_and_all_survive_a_restart() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn both_sides_of_a_cut_are_written_and_equal_after_healing() {
     let site = Site::new();
     let a = site.start_behind_a_relay("a", &[]).await;

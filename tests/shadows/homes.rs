@@ -61,7 +61,7 @@ async fn told(watcher: &mut Client, last: u64) -> Vec<u64> {
     versions
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_shadow_whose_home_is_out_of_reach_is_taken_over_and_the_old_home_gives_way() {
     let site = Site::new();
     let a = site.start_behind_a_relay("a", &[]).await;
@@ -137,7 +137,7 @@ async fn a_shadow_whose_home_is_out_of_reach_is_taken_over_and_the_old_home_give
 
 /// Another node takes over. Writes that the dead home acknowledged but never sent return with its
 /// disk.
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_home_of_a_shadow_is_killed_and_its_device_goes_on_at_another_node() {
     let site = Site::new();
     let b = site.start_process("b", &[]).await;
@@ -210,7 +210,7 @@ async fn report(device: &mut Device, reported: Value) -> u64 {
     version(&device.hear("update/accepted").await)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn strict_nodes_refuse_wishes_apart_from_the_home_and_take_the_device_s_word() {
     let site = Site::new();
     let strict = |config: &mut outpost_node::config::Config| config.shadows.strict = true;
@@ -274,7 +274,7 @@ impl PeerSink for Hostile {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_log_names_a_quarantined_peer() {
     let site = Site::new();
     let mut a = site.start_process("a", &[]).await;
@@ -285,7 +285,7 @@ async fn the_log_names_a_quarantined_peer() {
     assert_eq!(line.matches("peer stranger").count(), 2, "{line}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_hostile_peer_is_not_listened_to_and_people_see_why() {
     let site = Site::new();
     let a = site.start("a", &[]).await;

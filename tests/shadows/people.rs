@@ -16,7 +16,7 @@ async fn shadow(node: &TestNode, words: &[&str]) -> String {
     done.stdout
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_value_says_who_wrote_it_and_what_it_replaced_also_after_a_restart() {
     let node = TestNode::start().await;
     shadow(&node, &["set", "lamp", "desired.level=1", "desired.on=true"]).await;
@@ -49,7 +49,7 @@ async fn a_value_says_who_wrote_it_and_what_it_replaced_also_after_a_restart() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn diff_shows_the_shadows_that_differ_and_in_what() {
     let (a, b) = (TestNode::start().await, TestNode::start().await);
     let post = async |node: &TestNode, thing: &str, level: u64| {

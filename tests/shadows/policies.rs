@@ -32,7 +32,7 @@ async fn delta(node: &TestNode) -> Value {
     http::get(node.http(), RADIATOR).await.1["state"]["delta"].take()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn each_key_is_in_the_delta_as_its_policy_says_also_after_a_restart() {
     let node = start().await;
     write(&node, json!({ "desired": { "on": true } })).await;
@@ -64,7 +64,7 @@ async fn each_key_is_in_the_delta_as_its_policy_says_also_after_a_restart() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn what_was_turned_by_hand_stands_until_its_time_is_over() {
     let node = start().await;
     write(&node, json!({ "desired": { "scene": "day" } })).await;

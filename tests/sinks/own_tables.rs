@@ -10,7 +10,7 @@ use crate::support::port::free_port;
 use crate::support::tools::tool;
 use crate::support::until;
 
-#[tokio::test]
+#[e2e(flavor = "current_thread")]
 async fn each_column_gets_its_part_of_the_message_in_its_own_type() {
     let postgres = Postgres::new().await;
     let columns = r#"table = 'readings'
@@ -57,7 +57,7 @@ async fn each_column_gets_its_part_of_the_message_in_its_own_type() {
     postgres.stop().await;
 }
 
-#[tokio::test]
+#[e2e(flavor = "current_thread")]
 async fn urls_of_libpq_reach_the_server() {
     let postgres = Postgres::new().await;
     let table = "CREATE SCHEMA plant; CREATE TABLE plant.own (v text, app text DEFAULT current_setting('application_name'), \
@@ -105,7 +105,7 @@ async fn urls_of_libpq_reach_the_server() {
     postgres.stop().await;
 }
 
-#[tokio::test]
+#[e2e(flavor = "current_thread")]
 async fn pgbouncer_passes_each_message_once_and_no_setting_to_other_programs() {
     let mut pooler = Pooler { addr: free_port(), postgres: Postgres::new().await, process: None };
     pooler.start().await;

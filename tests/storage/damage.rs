@@ -26,7 +26,7 @@ async fn queued(dev: &Dev, expected: usize) -> usize {
     device.collect(expected).await.0.len()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_small_file_that_is_emptied_costs_no_message() {
     let data = tempfile::tempdir().expect("a folder");
     owing(data.path()).await;
@@ -39,7 +39,7 @@ async fn a_small_file_that_is_emptied_costs_no_message() {
     assert!(dev.process.terminate().await.success());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_journal_that_is_gone_is_named() {
     let data = tempfile::tempdir().expect("a folder");
     owing(data.path()).await;
@@ -53,7 +53,7 @@ async fn a_journal_that_is_gone_is_named() {
     assert!(dev.process.terminate().await.success());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_store_that_was_set_aside_gives_back_what_it_holds() {
     let data = tempfile::tempdir().expect("a folder");
     owing(data.path()).await;

@@ -7,7 +7,7 @@ use crate::support::client::{Client, Options};
 use crate::support::outpost::Dev;
 use crate::support::{http, until};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn five_thousand_for_one_that_is_away_are_five_thousand_when_it_is_back() {
     let data = tempfile::tempdir().expect("a folder");
     let dev = Dev::start(data.path()).await;
@@ -25,7 +25,7 @@ async fn five_thousand_for_one_that_is_away_are_five_thousand_when_it_is_back() 
     assert!(dev.process.terminate().await.success());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn one_retained_and_a_hundred_queued_survive_kill_9() {
     let data = tempfile::tempdir().expect("a folder");
     let dev = Dev::start(data.path()).await;
@@ -47,7 +47,7 @@ async fn one_retained_and_a_hundred_queued_survive_kill_9() {
     assert!(dev.process.terminate().await.success());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn kill_9_in_the_middle_of_a_burst_again_and_again_loses_nothing_acknowledged() {
     let data = tempfile::tempdir().expect("a folder");
     let mut acknowledged = BTreeSet::new();

@@ -10,7 +10,7 @@ use crate::support::api::run;
 use crate::support::http;
 use crate::support::node::config;
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn folders_are_closed_when_they_are_made_and_after_a_copy_without_modes() {
     let data = tempfile::tempdir().expect("a folder");
     set_mode(data.path(), 0o755);

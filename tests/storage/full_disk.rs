@@ -45,7 +45,7 @@ fn fill(disk: &Path) {
     while std::io::Write::write_all(&mut file, &chunk).is_ok() {}
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_full_disk_refuses_what_it_must_keep_and_recovers_by_itself() {
     let folder = tempfile::tempdir().expect("a folder");
     let (process, disk) = start(folder.path()).await;
@@ -121,7 +121,7 @@ async fn hold_disk(folder: &Path) -> (Running, PathBuf) {
     (holder, disk.into())
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_node_starts_on_a_full_disk_and_its_consumers_get_what_they_are_owed() {
     let folder = tempfile::tempdir().expect("a folder");
     let (_holder, disk) = hold_disk(folder.path()).await;

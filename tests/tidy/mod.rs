@@ -179,6 +179,18 @@ fn no_test_is_put_aside() {
 }
 
 #[test]
+fn async_tests_can_give_up() {
+    let mark = concat!("#[", "tokio::test");
+    let mut broken = Broken::default();
+    for (path, text) in sources().filter(|(path, _)| shown(path).starts_with("tests/")) {
+        if text.lines().any(|line| line.trim_start().starts_with(mark)) {
+            broken.add(shown(&path));
+        }
+    }
+    broken.finish("end-to-end tests carry #[e2e], so that a missing program gives NOT RUN");
+}
+
+#[test]
 fn no_file_holds_two_things() {
     let mut broken = Broken::default();
     for (path, text) in sources() {

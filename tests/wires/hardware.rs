@@ -17,7 +17,7 @@ use crate::support::node::TestNode;
 use crate::support::outpost::{Dev, outpost};
 use crate::support::{http, until, within};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_device_that_a_reload_adds_owns_its_topics() {
     let node = TestNode::start().await;
     let (topic, forger) =
@@ -48,7 +48,7 @@ async fn a_device_that_a_reload_adds_owns_its_topics() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_restart_repeats_neither_a_retained_command_nor_a_desired_one() {
     let with_pump = |config: &mut Config| {
         config.node.name = "edge".into();
@@ -86,7 +86,7 @@ async fn a_restart_repeats_neither_a_retained_command_nor_a_desired_one() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_bridge_does_not_repeat_a_retained_command_after_a_restart() {
     let mosquitto = Mosquitto::start(OPEN).await;
     let people = Client::connect(mosquitto.addr, Options::v5("people")).await;
@@ -116,7 +116,7 @@ async fn a_bridge_does_not_repeat_a_retained_command_after_a_restart() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_command_that_waited_for_a_link_is_rejected_and_a_wish_is_carried_out() {
     let site = Site::new();
     let pump = Device { command_expiry_s: 1, ..relay("pump") };
@@ -147,7 +147,7 @@ async fn a_command_that_waited_for_a_link_is_rejected_and_a_wish_is_carried_out(
     tokio::join!(edge.stop(), cloud.stop());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_simulated_board_has_a_lamp_a_button_and_a_thermometer() {
     let data = tempfile::tempdir().expect("a folder");
     let dev = Dev::start_with(data.path(), &["--board", "simulated"]).await;
@@ -170,7 +170,7 @@ async fn the_simulated_board_has_a_lamp_a_button_and_a_thermometer() {
     assert!(dev.process.terminate().await.success());
 }
 
-#[tokio::test]
+#[e2e(flavor = "current_thread")]
 async fn the_blinking_lamp_has_ten_lines_and_mistakes_in_it_are_named() {
     let example = include_str!("../../examples/blink.toml");
     assert!(example.lines().count() <= 10);
@@ -191,7 +191,7 @@ async fn the_blinking_lamp_has_ten_lines_and_mistakes_in_it_are_named() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn each_edge_arrives_in_order() {
     let rig = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = format!("tcp://{}", rig.local_addr().unwrap());

@@ -7,7 +7,7 @@ use crate::clusters::messages::{Member, Site};
 use crate::support::port::free_port;
 use crate::support::{http, until};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn any_node_changes_any_device() {
     let site = Site::new();
     let (a, first) = member(&site, "a", &[]).await;
@@ -35,7 +35,7 @@ async fn any_node_changes_any_device() {
     expect(&all, "fan", "by hand", false).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_restored_backup_revives_no_key_and_loses_no_device() {
     let site = Site::new();
     let (a, first) = member(&site, "a", &[]).await;
@@ -65,7 +65,7 @@ async fn a_restored_backup_revives_no_key_and_loses_no_device() {
     expect(&[&b, &a], "stored", &stored, false).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_renamed_node_keeps_its_devices_and_withdraws_deleted_lines() {
     let site = Site::new();
     let (a, first) = member(&site, "a", &[]).await;
@@ -83,7 +83,7 @@ async fn a_renamed_node_keeps_its_devices_and_withdraws_deleted_lines() {
         .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_fleet_reaches_sites_behind_a_relay() {
     let site = Site::new();
     let (_, cloud) = member(&site, "cloud", &[]).await;

@@ -14,7 +14,7 @@ use crate::support::outpost::{finish, outpost};
 use crate::support::port::free_port;
 use crate::support::{tools, until};
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_printed_lines_publish_over_tls_at_once() {
     let site = Site::new();
     let (mut config, tls) = (site.config("gw", &[]), site.path("tls"));
@@ -47,7 +47,7 @@ async fn the_printed_lines_publish_over_tls_at_once() {
     assert_eq!(node.figure("messages", "accepted_total").await, 3);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn each_command_holds_when_it_returns() {
     let site = Site::new();
     let gw = Machine::single(&site, "gw");
@@ -68,7 +68,7 @@ async fn each_command_holds_when_it_returns() {
     gw.fails("rm lamp", "there is no device").await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn parallel_commands_lose_no_line_and_keep_link_owner_and_mode() {
     let site = Site::new();
     let (gw, real) = (Arc::new(Machine::single(&site, "gw")), site.path("real"));
@@ -88,7 +88,7 @@ async fn parallel_commands_lose_no_line_and_keep_link_owner_and_mode() {
     assert!(access() == before && gw.devices.is_symlink());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_bad_file_changes_nothing_and_a_swapped_one_is_read() {
     let site = Site::new();
     let gw = Machine::single(&site, "gw");
@@ -124,7 +124,7 @@ async fn a_bad_file_changes_nothing_and_a_swapped_one_is_read() {
     assert!(!gw.admits("lamp", "one").await && !gw.has_problem("devices_file").await);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_row_stays_overridden_when_the_file_is_unreadable_at_the_start() {
     let site = Site::new();
     let gw = Machine::single(&site, "gw");
@@ -141,7 +141,7 @@ async fn a_row_stays_overridden_when_the_file_is_unreadable_at_the_start() {
     expect(&[&gw], "lamp", &stored, true).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_removal_at_a_stopped_node_reaches_the_imported_copy() {
     let site = Site::new();
     let gw = Machine::single(&site, "gw");

@@ -8,7 +8,7 @@ use crate::support::http;
 use crate::support::node::TestNode;
 use crate::support::outpost::{Dev, outpost};
 
-#[tokio::test]
+#[e2e(flavor = "current_thread")]
 async fn a_configuration_with_stored_devices_needs_no_user() {
     let file = tempfile::NamedTempFile::new().unwrap();
     for (role, code) in [("device", 0), ("devcie", 3)] {
@@ -20,7 +20,7 @@ async fn a_configuration_with_stored_devices_needs_no_user() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn answered_changes_survive_a_kill() {
     let data = tempfile::tempdir().unwrap();
     let node = Dev::start(data.path()).await;
@@ -39,7 +39,7 @@ async fn answered_changes_survive_a_kill() {
     assert_eq!(words, ["fan", "disabled", "device", "-", "-", "store"], "{listed:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn bad_requests_store_nothing_and_a_name_is_added_once() {
     let node = TestNode::start().await;
     for (path, body, cause) in [
@@ -58,7 +58,7 @@ async fn bad_requests_store_nothing_and_a_name_is_added_once() {
     assert_eq!((one.min(other), one.max(other)), (200, 409));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn an_export_equals_the_import_and_brings_no_revoked_key_back() {
     let site = Site::new();
     let (gw, import) = (Machine::single(&site, "gw"), format!("import {}", site.path("fleet")));
@@ -76,7 +76,7 @@ async fn an_export_equals_the_import_and_brings_no_revoked_key_back() {
     assert!(gw.admits("dev-000007", "key").await);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn salvage_brings_devices_and_revocations_back() {
     let site = Site::new();
     let gw = Machine::single(&site, "gw");

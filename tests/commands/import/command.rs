@@ -12,7 +12,7 @@ const VOLUMES: &str = "mkdir config secrets; mosquitto_passwd -c -b secrets/user
         'connection up' 'address 127.0.0.1:1' 'remote_username site' 'remote_password hunter2' 'topic # out' >config/mosquitto.conf
     printf '\\xef\\xbb\\xbfuser ann\\r\\ntopic #' >config/acl";
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_files_are_private_valid_and_replaced_only_on_request() {
     let folder = Scratch::with(VOLUMES).await;
     let listed = folder.ok(&format!("{IMPORT} --dry-run; test ! -e node")).await;
@@ -39,7 +39,7 @@ async fn the_files_are_private_valid_and_replaced_only_on_request() {
     folder.ok(&format!("mkdir node/conf.d; touch {stale}; {IMPORT} --force; grep ann node/outpost.toml; test ! -e {stale}")).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_file_that_is_not_found_stops_the_import_until_it_is_mapped() {
     let folder = Scratch::with(&format!("{VOLUMES}; mv secrets vault")).await;
     let stopped = folder.run(IMPORT).await;
@@ -55,7 +55,7 @@ async fn a_file_that_is_not_found_stops_the_import_until_it_is_mapped() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_file_of_mosquitto_is_never_replaced() {
     let folder = Scratch::with(
         "echo '{\"clients\":[]}' >dynsec.json
@@ -69,7 +69,7 @@ async fn a_file_of_mosquitto_is_never_replaced() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_result_without_a_listener_or_with_thousands_of_users_is_valid() {
     let folder = Scratch::with(
         "printf '%s\\n' 'listener 1883' 'auth_plugin go-auth.so' >closed.conf

@@ -7,7 +7,7 @@ use crate::support::missing::give_up;
 use crate::support::mosquitto::Mosquitto;
 use crate::support::tools::fetched;
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn users_topics_patterns_and_denials_decide_alike() {
     let set_up = SetUp::new(
         r#"add_user passwd ann; add_user passwd old -H sha512; add_user passwd former; add_user passwd site/7; add_user passwd 'a+b'
@@ -71,7 +71,7 @@ async fn users_topics_patterns_and_denials_decide_alike() {
     ]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn each_listener_keeps_its_own_users_and_rules() {
     let set_up = SetUp::new(
         r#"add_user staff ann; add_user staff both; add_user guests guest; grep both staff >>guests; mkdir conf.d
@@ -114,7 +114,7 @@ async fn each_listener_keeps_its_own_users_and_rules() {
     ]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn certificates_and_passwords_admit_the_same_clients() {
     let set_up = SetUp::new(
         r#"add_user passwd ann
@@ -152,7 +152,7 @@ async fn certificates_and_passwords_admit_the_same_clients() {
         ]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn without_a_password_file_the_rules_follow_any_name() {
     let set_up = SetUp::new(
         r#"printf '%s\n' "listener $P0 127.0.0.1" 'allow_anonymous true' 'acl_file acl' >mosquitto.conf
@@ -168,7 +168,7 @@ async fn without_a_password_file_the_rules_follow_any_name() {
     ]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_share_group_gets_the_topics_that_its_member_may_read() {
     let set_up = SetUp::new(
         r#"add_user passwd worker
@@ -187,7 +187,7 @@ async fn a_share_group_gets_the_topics_that_its_member_may_read() {
         ]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn dynsec_decides_only_at_its_listener() {
     let file = r#"{"defaultACLAccess": {"publishClientReceive": true, "unsubscribe": true}, "anonymousGroup": "public",
         "clients": [{"username": "pump", HASH, "roles": [{"rolename": "device"}, {"rolename": "gone"}]},
@@ -232,7 +232,7 @@ async fn dynsec_decides_only_at_its_listener() {
         ]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn an_imported_bridge_logs_in_and_maps_its_topics() {
     let remote = SetUp::new("add_user passwd site; touch mosquitto.conf").await;
     let passwords = remote.folder.path("passwd");

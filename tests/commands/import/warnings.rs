@@ -4,7 +4,7 @@ use crate::support::outpost::{Finished, outpost_in};
 
 const HASH: &str = "$6$aYvl5GtNTSzEQgqt$OXKYz+dzOgER6ApYz470pmAow6BSMqTPkJbmVqyVhUiH8/xat/0ekyJRNAQuyQUS8tODIJob63fLX0FKUNh1EQ==";
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_file_of_mosquitto_is_named_with_the_way_on() {
     for (text, kind) in [
         ("# old\r\nlistener 1883\r\nallow_anonymous false", "a configuration of Mosquitto"),
@@ -20,7 +20,7 @@ async fn a_file_of_mosquitto_is_named_with_the_way_on() {
     assert!(!checked("[listen.mqtt]\nport 1883\n").await.stderr.contains("Mosquitto"));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_rule_that_means_something_else_in_mosquitto_gets_a_warning() {
     let user = |name: &str| format!("[[security.user]]\nname = {name:?}\npassword = {HASH:?}\n");
     let rule = |effect: &str, who: &str, filter: &str| {
@@ -46,7 +46,7 @@ async fn a_rule_that_means_something_else_in_mosquitto_gets_a_warning() {
     assert!(mistyped.stderr.contains("no listener \"mqt\", only mqtt"), "{mistyped:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_rule_that_is_suggested_for_anonymous_clients_applies_to_them() {
     let open = checked("[listen.mqtt]\nbind = \"0.0.0.0:1883\"\nanonymous = true\n").await;
     assert!(open.stderr.contains("who = \"anonymous\", filter = \"devices/%c/#\""), "{open:?}");

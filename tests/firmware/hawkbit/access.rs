@@ -10,7 +10,7 @@ use crate::support::{http, until};
 
 const GATEWAY_TOKEN: &str = "0123456789abcdef";
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_token_acts_for_its_own_device_on_this_api_only() {
     let operator = Operator::new().await;
     let node = operator.node().await;
@@ -53,7 +53,7 @@ async fn a_token_acts_for_its_own_device_on_this_api_only() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn links_follow_the_host_or_the_proxy_and_topics_keep_their_routes() {
     let operator = Operator::new().await;
     let node = operator.node().await;
@@ -69,7 +69,7 @@ async fn links_follow_the_host_or_the_proxy_and_topics_keep_their_routes() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_client_certificate_names_the_device_until_it_is_revoked() {
     let operator = Operator::new().await;
     let ca = "openssl ca -config ca.cnf -cert ca.pem -keyfile ca.key";

@@ -70,7 +70,7 @@ fn path_of(link: &Value) -> String {
     href[href.find("/DEFAULT/").expect("the tenant")..].to_owned()
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn an_update_keeps_the_rules_of_all_clients() {
     let operator = Operator::new().await;
     let node = operator.node().await;
@@ -131,7 +131,7 @@ async fn an_update_keeps_the_rules_of_all_clients() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_newer_release_follows_the_cancellation_of_a_running_one() {
     let operator = Operator::new().await;
     let node = operator.node().await;
@@ -154,7 +154,7 @@ async fn a_newer_release_follows_the_cancellation_of_a_running_one() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn feedback_and_attributes_survive_kill_9() {
     let operator = Operator::new().await;
     let keys = format!("firmware.keys_file={}", operator.0.path("keys").display());

@@ -84,7 +84,7 @@ async fn relay(mut client: TcpStream, node: SocketAddr, cuts: Arc<AtomicU32>) {
     cuts.fetch_add((answers.limit() == 0).into(), Relaxed);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn swupdate_installs_over_50_cuts_and_reports_after_its_restart() {
     let plant = Plant::start().await;
     let (operator, api, cuts) = (&plant.operator, plant.node.http(), Arc::default());
@@ -100,7 +100,7 @@ async fn swupdate_installs_over_50_cuts_and_reports_after_its_restart() {
     plant.node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn swupdate_acknowledges_a_cancellation_in_mid_download() {
     let plant = Plant::start().await;
     let (operator, api) = (&plant.operator, plant.node.http());
@@ -116,7 +116,7 @@ async fn swupdate_acknowledges_a_cancellation_in_mid_download() {
     plant.node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn swupdate_reports_an_image_that_it_does_not_trust() {
     let plant = Plant::start().await;
     let device = plant.boot(plant.node.http(), "1.0", "other.pem", "");

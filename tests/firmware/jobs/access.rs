@@ -16,7 +16,7 @@ use crate::support::port::free_port;
 const KEY: &str = "sha256:ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
 const NOTIFY_NEXT: &str = "$aws/things/pump/jobs/notify-next";
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_device_reaches_only_its_own_jobs() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, format!("pump {KEY} device,pumps\nlamp {KEY} device\n"))
@@ -60,7 +60,7 @@ async fn a_device_reaches_only_its_own_jobs() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn no_client_forges_an_answer_unless_the_topics_are_left_to_another_program() {
     let node = TestNode::start().await;
     let client = Client::connect(node.mqtt(), Options::v5("anyone")).await;
@@ -77,7 +77,7 @@ async fn no_client_forges_an_answer_unless_the_topics_are_left_to_another_progra
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_bridge_that_brings_jobs_in_keeps_their_topics() {
     for (filter, is_bridged) in [
         ("$aws/things/pump/jobs/#", true),

@@ -112,7 +112,7 @@ impl Thing {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_device_works_through_its_jobs_with_the_messages_of_aws() {
     let node = TestNode::start().await;
     let aws = Aws::new(node.http(), "ci").await;
@@ -169,7 +169,7 @@ async fn a_device_works_through_its_jobs_with_the_messages_of_aws() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_gateway_is_notified_for_each_of_its_things_and_a_full_queue_loses_no_notification() {
     let change = |config: &mut Config| {
         refusing_at(config, 1);
@@ -199,7 +199,7 @@ async fn a_gateway_is_notified_for_each_of_its_things_and_a_full_queue_loses_no_
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_job_may_be_named_like_a_topic_and_its_details_may_hold_any_output() {
     let node = TestNode::start().await;
     let aws = Aws::new(node.http(), "ci").await;

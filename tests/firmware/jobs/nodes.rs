@@ -12,7 +12,7 @@ fn kept() -> Options {
     Options::v5("pump").kept(3_600)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn an_accepted_update_survives_kill_9_and_only_a_queued_job_is_announced_again() {
     let data = tempfile::tempdir().expect("a folder");
     let node = Dev::start(data.path()).await;
@@ -50,7 +50,7 @@ async fn an_accepted_update_survives_kill_9_and_only_a_queued_job_is_announced_a
     node.process.kill_9().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_device_is_notified_once_on_any_node_and_works_through_a_cut() {
     let site = Site::new();
     let a = site.start_behind_a_relay("a", &[]).await;

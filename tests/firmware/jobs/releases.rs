@@ -7,7 +7,7 @@ use crate::firmware::{ADD, Operator};
 use crate::support::client::Options;
 use crate::support::http;
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_rollout_reaches_a_jobs_client_once_the_node_can_give_a_link() {
     let operator = Operator::new().await;
     let node = operator.node().await;
@@ -37,7 +37,7 @@ async fn a_rollout_reaches_a_jobs_client_once_the_node_can_give_a_link() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_canceled_installation_takes_no_progress_but_its_result() {
     let operator = Operator::new().await;
     let node = operator.node().await;

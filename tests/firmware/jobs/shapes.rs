@@ -11,7 +11,7 @@ use crate::support::api::{Caller, add_key};
 use crate::support::described::described;
 use crate::support::node::TestNode;
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_types_of_the_api_describe_every_field_of_a_job() {
     let node = TestNode::start().await;
     let aws = Aws::new(node.http(), "ci").await;
@@ -48,7 +48,7 @@ async fn the_types_of_the_api_describe_every_field_of_a_job() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn input_of_a_job_takes_effect_or_is_refused() {
     let node = TestNode::start().await;
     let aws = Aws::new(node.http(), "ci").await;

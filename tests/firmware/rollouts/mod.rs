@@ -17,7 +17,7 @@ const EARLY: [&str; 4] = ["pump-0", "pump-1", "pump-3", "pump-4"];
 const LATE: [&str; 5] = ["pump-2", "pump-5", "pump-6", "pump-8", "pump-11"];
 const START: &str = "start os@2.0 --name os --waves 50,100 --soak 1s";
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_mistyped_device_or_role_gets_a_warning() {
     let plant = Plant::new().await;
     let node = TestNode::start_with(|config| plant.configure(config), Hooks::default()).await;
@@ -33,7 +33,7 @@ async fn a_mistyped_device_or_role_gets_a_warning() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_rollout_is_paused_stops_by_itself_and_is_undone_with_kills_in_between() {
     let plant = Plant::new().await;
     let dev = start_process(&plant).await;
@@ -76,7 +76,7 @@ async fn a_rollout_is_paused_stops_by_itself_and_is_undone_with_kills_in_between
     dev.process.kill_9().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn both_sides_of_a_cut_keep_the_wave_and_their_failures_add_up_afterwards() {
     let (plant, site) = (Plant::new().await, Site::new());
     let a = site.start_behind_a_relay_with("a", &[], |config| plant.configure(config)).await;
@@ -119,7 +119,7 @@ async fn both_sides_of_a_cut_keep_the_wave_and_their_failures_add_up_afterwards(
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn silence_and_reconnects_at_the_broker_stop_a_rollout_without_any_reported_failure() {
     let plant = Plant::new().await;
     let node = TestNode::start_with(|config| plant.configure(config), Hooks::default()).await;
@@ -144,7 +144,7 @@ async fn silence_and_reconnects_at_the_broker_stop_a_rollout_without_any_reporte
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn bad_input_is_refused_with_its_reason_and_the_running_rollout_is_untouched() {
     let plant = Plant::new().await;
     let node = TestNode::start_with(|config| plant.configure(config), Hooks::default()).await;

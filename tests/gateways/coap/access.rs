@@ -9,7 +9,7 @@ use crate::support::coap::Device;
 use crate::support::issuer::Signer;
 use crate::support::outpost::user;
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn every_request_needs_a_login_and_a_rule() {
     let (folder, signer) = (tempfile::tempdir().expect("a folder"), Signer::new("k"));
     let lamp = user("lamp", "canary").await;

@@ -10,7 +10,7 @@ use crate::support::outpost::{Running, command};
 use crate::support::port::free_port;
 use crate::support::until;
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn no_acknowledged_message_is_lost() {
     let kills = std::env::var("OUTPOST_KILLS").map_or(3, |text| text.parse().expect("a number"));
     let data = tempfile::tempdir().expect("a folder");

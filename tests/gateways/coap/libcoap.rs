@@ -9,7 +9,7 @@ use crate::support::tls::Pki;
 use crate::support::tools::tool;
 use crate::support::until;
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_large_message_travels_in_blocks_behind_an_echo() {
     let (node, _) = start(|_| ()).await;
     let uri = format!("coap://{}/ps/large", node.listener("coap"));
@@ -18,7 +18,7 @@ async fn a_large_message_travels_in_blocks_behind_an_echo() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_dtls_identity_is_the_user() {
     let pki = Pki::new();
     pki.issue_client("pump");

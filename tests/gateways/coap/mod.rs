@@ -15,7 +15,7 @@ use crate::support::coap::{Device, listener};
 use crate::support::http;
 use crate::support::node::TestNode;
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn requests_publish_once_with_their_qos_and_properties() {
     let (node, mut device) = start(|config| config.listen.mqtt.packet_max_bytes = 1_024).await;
     let mut reader = Client::connect(node.mqtt(), Options::v5("reader")).await;
@@ -49,7 +49,7 @@ async fn requests_publish_once_with_their_qos_and_properties() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_known_observer_gets_its_backlog_at_a_new_port() {
     let (node, mut asleep) = start(|_| ()).await;
     let writer = Client::connect(node.mqtt(), Options::v5("writer")).await;
@@ -69,7 +69,7 @@ async fn a_known_observer_gets_its_backlog_at_a_new_port() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_shadow_has_the_paths_and_documents_of_http() {
     const PATH: &str = "/things/lamp/shadow?name=light";
     let document =

@@ -49,7 +49,7 @@ async fn watcher(node: &TestNode, end: &str) -> Client {
     client
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn values_travel_between_device_and_shadow() {
     let node = TestNode::start_with(with_coap, Hooks::default()).await;
     let (mut status, mut events) =
@@ -86,7 +86,7 @@ async fn values_travel_between_device_and_shadow() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_registration_is_repeated_replaced_moved_and_ends_with_its_lifetime() {
     let node = TestNode::start_with(with_coap, Hooks::default()).await;
     let mut status = watcher(&node, "status").await;
@@ -109,7 +109,7 @@ async fn a_registration_is_repeated_replaced_moved_and_ends_with_its_lifetime() 
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_restarted_node_finds_its_device_again() {
     let node = TestNode::start_with(with_coap, Hooks::default()).await;
     let (mut device, token) = lamp(&node, "").await;
@@ -123,7 +123,7 @@ async fn a_restarted_node_finds_its_device_again() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn values_and_commands_wait_for_a_sleeper_over_restarts() {
     let node = TestNode::start_with(with_coap, Hooks::default()).await;
     let (mut device, _) = lamp(&node, "Q").await;
@@ -149,7 +149,7 @@ async fn values_and_commands_wait_for_a_sleeper_over_restarts() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn access_rules_and_limits_refuse_only_the_device_that_meets_them() {
     let strict = |config: &mut Config| {
         with_coap(config);

@@ -13,7 +13,7 @@ use crate::support::until;
 
 const SYNC: Duration = Duration::from_millis(150);
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_deregistration_takes_at_least_one_sync() {
     let (data, mqtt, coap) = (tempfile::tempdir().expect("a folder"), free_port(), free_port());
     let config = format!(

@@ -71,7 +71,7 @@ async fn reaches(api: SocketAddr, state: &str, version: impl Into<Value>) {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn bad_input_is_refused_with_its_reason_and_the_stored_version_stays() {
     let operator = Operator::new().await;
     let node = operator.node().await;
@@ -121,7 +121,7 @@ async fn bad_input_is_refused_with_its_reason_and_the_stored_version_stays() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn each_node_verifies_with_its_own_keys_and_limits() {
     let (plant, operator) = (Site::new(), Operator::new().await);
     let a = plant.start("a", &[]).await;
@@ -160,7 +160,7 @@ async fn each_node_verifies_with_its_own_keys_and_limits() {
         .await;
 }
 
-#[tokio::test]
+#[e2e(flavor = "current_thread")]
 async fn the_example_module_is_built_from_its_source() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/vibration");
     Scratch::with(&format!("cd '{folder}'; sha256sum --check SHA256SUMS")).await;

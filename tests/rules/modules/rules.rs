@@ -27,7 +27,7 @@ const COUNTER: &str = r#"(module
       (call $set (i32.const 4) (i32.const 1) (i32.const 0) (i32.const 4))
       (i64.const 4)))"#;
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn each_message_meets_exactly_one_version_during_swaps() {
     const LAST_TAG: u32 = 6;
     let operator = Operator::new().await;
@@ -61,7 +61,7 @@ async fn each_message_meets_exactly_one_version_during_swaps() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_bad_frames_of_one_device_do_not_stop_the_rule_for_another() {
     let traps_on_short_frames = r#"(module (memory (export "memory") 1)
         (func (export "alloc") (param i32) (result i32) (i32.const 16))
@@ -87,7 +87,7 @@ async fn the_bad_frames_of_one_device_do_not_stop_the_rule_for_another() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn an_endless_loop_quarantines_only_its_rule_until_the_next_version() {
     let operator = Operator::new().await;
     let node = operator.node().await;
@@ -118,7 +118,7 @@ async fn an_endless_loop_quarantines_only_its_rule_until_the_next_version() {
     node.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn messages_wait_on_a_second_node_until_it_trusts_the_module() {
     let (plant, operator) = (Site::new(), Operator::new().await);
     let a = plant.start("a", &[]).await;
@@ -142,7 +142,7 @@ async fn messages_wait_on_a_second_node_until_it_trusts_the_module() {
     assert_eq!(a.figure("modules", "calls_total").await, 0);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn the_state_counts_each_accepted_message_once_over_kills_and_swaps() {
     let operator = Operator::new().await;
     let keys = format!("modules.keys_file={}", operator.0.path("keys").display());
@@ -174,7 +174,7 @@ async fn the_state_counts_each_accepted_message_once_over_kills_and_swaps() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[e2e]
 async fn a_predicate_that_returns_one_above_its_threshold_filters_with_not() {
     let operator = Operator::new().await;
     let node = operator.node().await;

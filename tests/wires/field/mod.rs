@@ -32,17 +32,17 @@ const MORE: &str = "
 
 const SPARKPLUG: &str = "[hardware.sparkplug]\ngroup = 'plant'\nedge_node = 'edge'\nprimary_host = 'scada'\ncommands = true\n";
 
-#[tokio::test]
+#[e2e(flavor = "current_thread")]
 async fn registers_are_read_and_written_over_tcp() {
     read_and_write("tcp", "").await;
 }
 
-#[tokio::test]
+#[e2e(flavor = "current_thread")]
 async fn registers_are_read_and_written_over_a_serial_line() {
     read_and_write("rtu", "").await;
 }
 
-#[tokio::test]
+#[e2e(flavor = "current_thread")]
 async fn registers_are_read_and_written_through_a_serial_server() {
     read_and_write("rtu-over-tcp", "framing = 'rtu'").await;
 }
@@ -88,7 +88,7 @@ async fn read_and_write(kind: &str, keys: &str) {
     );
 }
 
-#[tokio::test]
+#[e2e(flavor = "current_thread")]
 async fn a_write_without_a_confirmation_is_reported_when_the_connection_ends() {
     use tokio::io::AsyncReadExt;
     let (gateway, folder) =
@@ -102,7 +102,7 @@ async fn a_write_without_a_confirmation_is_reported_when_the_connection_ends() {
     node.process.logs("not confirmed").await;
 }
 
-#[tokio::test]
+#[e2e(flavor = "current_thread")]
 async fn edgex_files_start_beside_a_fault_and_are_followed() {
     let ((_unit, port), folder) = (unit("tcp").await, tempfile::tempdir().unwrap());
     let (res, profile) =
@@ -127,7 +127,7 @@ async fn edgex_files_start_beside_a_fault_and_are_followed() {
     node.shows("hw/boiler/Pump", "OFF").await;
 }
 
-#[tokio::test]
+#[e2e(flavor = "current_thread")]
 async fn home_assistant_loses_a_device_that_was_deleted_while_the_node_was_down() {
     const ENABLED: &str = "hardware.home_assistant.enabled = true\n";
     const LAMP: &str =
@@ -157,7 +157,7 @@ async fn home_assistant_loses_a_device_that_was_deleted_while_the_node_was_down(
     until("the device is removed", async || !is_retained(&node).await).await;
 }
 
-#[tokio::test]
+#[e2e(flavor = "current_thread")]
 async fn a_sparkplug_host_on_the_node_reads_and_writes() {
     let ((unit, port), folder) = (unit("tcp").await, tempfile::tempdir().unwrap());
     let node = Node::start(folder.path(), &(meter(&port, "") + SPARKPLUG)).await;
@@ -169,7 +169,7 @@ async fn a_sparkplug_host_on_the_node_reads_and_writes() {
     host.says("NDEATH qos=1 seq=None {'bdSeq': 0}").await;
 }
 
-#[tokio::test]
+#[e2e(flavor = "current_thread")]
 async fn a_sparkplug_host_at_another_broker_gets_the_will_and_the_next_birth() {
     let ((_unit, port), folder) = (unit("tcp").await, tempfile::tempdir().unwrap());
     let broker = Mosquitto::start(OPEN).await;
