@@ -57,6 +57,12 @@ impl Content for Text {
 
 impl Content for EventStream {
     const MEDIA_TYPE: Option<&'static str> = Some("text/event-stream");
+
+    /// Has no type, because some tools apply the schema to the whole stream, and others to each event.
+    #[cfg(feature = "openapi")]
+    fn schema(_: &mut Schemas) -> Value {
+        serde_json::json!({ "description": "Server-sent events, each with JSON as its data." })
+    }
 }
 
 impl Content for AnyFile {
