@@ -30,7 +30,8 @@ async fn a_large_array_takes_a_few_copies_on_its_way_to_each_server() {
         let peak = site.peak();
         site.publish(&[("plant/1", large_array(r#"{"v":1}"#).as_bytes())]).await;
         assert_eq!(site.reaches("idle").await["dead_letters"], dead_letters, "{name}");
-        peak.stays_below(name, COPIES_MAX);
+        // A dead letter is a second row, with its own copies in the store.
+        peak.stays_below(name, COPIES_MAX + 3 * dead_letters);
     }
     postgres.stop().await;
 }

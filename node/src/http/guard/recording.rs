@@ -86,8 +86,11 @@ impl Drop for Recording {
 
 /// The [`OBJECT_MEMBERS`] of a JSON body, or the sections of a pushed configuration.
 fn object_in(body: &[u8]) -> Option<String> {
+    if body.len() >= AUDITED_BODY_BYTES_MAX {
+        return None;
+    }
     let text = outpost_security::text::decode(body).ok()?;
-    if let Ok(members) = serde_json::from_str::<Map<String, Value>>(&text) {
+    if let Ok(members) = outpost_json::parse::<Map<String, Value>>(text.as_bytes()) {
         let named = OBJECT_MEMBERS.iter().filter_map(|name| {
             Some(format!("{name}={}", members.get(*name).filter(|value| !value.is_null())?))
         });
