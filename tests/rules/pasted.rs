@@ -32,7 +32,7 @@ async fn basic_ingest_reaches_only_its_rule_and_waits_over_a_restart() {
 #[e2e]
 async fn the_access_rules_judge_the_whole_topic_of_basic_ingest() {
     let acl =
-        ["$aws/rules/ingest/halls/%c", "halls/#", "out"].map(|filter| allow("everyone", filter));
+        ["$aws/rules/ingest/halls/%c", "halls/#", "out"].map(|filter| allow("anonymous", filter));
     let node =
         TestNode::start_with(|config| config.security.acl = acl.into(), Hooks::default()).await;
     add(node.http(), "ingest", "SELECT topic(2) AS hall FROM 'halls/+'", "out").await;
