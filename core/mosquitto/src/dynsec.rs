@@ -43,6 +43,8 @@ impl Dynsec {
                 );
                 State::default()
             });
+        let advice = "the node checks a shared subscription by its filter without $share/GROUP/, and Mosquitto by the whole text; a client that may subscribe to a filter may also join its share groups";
+        reader.notes.add(Kind::Changed, &whole, advice);
         Self { path: path.to_owned(), content: content.unwrap_or_default(), state }
     }
 
