@@ -41,7 +41,7 @@ impl Builder {
     /// Adds a driver that `[[hardware.device]]` can name. It replaces a built-in driver of the same name.
     #[cfg(feature = "hardware")]
     pub fn driver(mut self, driver: crate::driver::DriverSpec) -> Self {
-        self.sources.drivers.push(driver);
+        self.sources.drivers.push(std::sync::Arc::new(driver));
         self
     }
 

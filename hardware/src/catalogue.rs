@@ -53,13 +53,6 @@ impl Drivers {
         all
     }
 
-    /// The built-in drivers and these.
-    pub fn with(own: &[DriverSpec]) -> Self {
-        let mut all = Self::built_in();
-        own.iter().for_each(|spec| all.register(*spec));
-        all
-    }
-
     /// Adds or replaces a driver.
     pub fn register(&mut self, spec: DriverSpec) {
         self.by_name.insert(spec.name, spec);

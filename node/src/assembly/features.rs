@@ -91,7 +91,7 @@ impl Builder {
         all.push(Arc::new(features::hardware::Devices::new(
             node,
             &hooks.boards,
-            &outpost_hardware::Drivers::with(&sources.drivers),
+            &sources.drivers,
         )?));
         all.push(Arc::new(features::bridge::Bridges::new(node)?));
         #[cfg(feature = "sinks")]

@@ -59,10 +59,8 @@ pub struct Checks<'a> {
 }
 
 impl Checks<'_> {
-    /// The drivers that devices may name.
-    #[cfg(feature = "hardware")]
-    pub fn drivers(&self) -> outpost_hardware::Drivers {
-        outpost_hardware::Drivers::with(&self.tree.drivers)
+    pub fn own_drivers(&self) -> &super::OwnDrivers {
+        &self.tree.drivers
     }
 
     pub fn wrong(&mut self, key: &str, message: impl Into<String>, help: impl Into<String>) {

@@ -71,6 +71,9 @@ pub use source::{ENV_PREFIX, FILE_BYTES_MAX};
 /// of their password files. A changed token file sends the snapshot again.
 pub type LiveConfig = watch::Receiver<Arc<Config>>;
 
+/// The drivers of an embedding program, which devices may name too. Only the feature `hardware` knows their type.
+pub type OwnDrivers = Vec<Arc<dyn std::any::Any + Send + Sync>>;
+
 #[derive(Debug, Clone, Default)]
 pub struct Sources {
     /// TOML that a command brings along. It is read before the file.
@@ -81,9 +84,7 @@ pub struct Sources {
     pub env: Vec<(String, String)>,
     /// `key=value` texts.
     pub set: Vec<String>,
-    /// Drivers of an embedding program, which devices may name too.
-    #[cfg(feature = "hardware")]
-    pub drivers: Vec<outpost_hardware::DriverSpec>,
+    pub drivers: OwnDrivers,
 }
 
 impl Sources {

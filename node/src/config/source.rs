@@ -27,15 +27,13 @@ pub(super) struct Tree {
     pub issues: Vec<Issue>,
     /// Things that are missing on this machine now. The node starts without them.
     pub warnings: Vec<Issue>,
-    #[cfg(feature = "hardware")]
-    pub drivers: Vec<outpost_hardware::DriverSpec>,
+    pub drivers: super::OwnDrivers,
 }
 
 impl Tree {
     /// Merges all layers, the weakest first.
     pub fn read(files: &[File], pushed: Option<&File>, sources: &Sources) -> Self {
         let (mut tree, fields) = (Self::default(), Config::fields());
-        #[cfg(feature = "hardware")]
         tree.drivers.clone_from(&sources.drivers);
         let preset = sources.preset.map(|text| File::of_text("preset", text));
         preset.iter().chain(files).for_each(|file| tree.read_file(file, &fields));

@@ -16,7 +16,7 @@ use crate::config::{Bias, Board, Checks, Config, Device, Parity, Serial, closest
 
 /// Checks each entry on its own, so that each issue has its place.
 pub(super) fn check(config: &Config, checks: &mut Checks<'_>) {
-    let drivers = checks.drivers();
+    let drivers = super::drivers_with(checks.own_drivers());
     let (mut names, mut things) = (BTreeSet::new(), BTreeMap::new());
     for (index, device) in config.hardware.device.iter().enumerate() {
         let key = format!("hardware.device[{index}]");

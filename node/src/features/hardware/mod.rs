@@ -23,7 +23,7 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
-use crate::config::{Checks, Config};
+use crate::config::{Checks, Config, OwnDrivers};
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
 use crate::http::policy::Policy;
@@ -68,12 +68,17 @@ impl Devices {
     pub(crate) fn new(
         node: &Context<'_>,
         boards: &Boards,
-        drivers: &Drivers,
+        own: &OwnDrivers,
     ) -> Result<Self, String> {
         let bus: SharedBus = Arc::new(HardwareBus(node.data_thread.clone()));
         let (config, faults) = config::with_faults(node.config);
-        let hardware =
-            Hardware::new(&config, drivers, boards, &bus, outpost_hardware::Policy::default());
+        let hardware = Hardware::new(
+            &config,
+            &drivers_with(own),
+            boards,
+            &bus,
+            outpost_hardware::Policy::default(),
+        );
         let mut hardware = hardware.map_err(|why| why.to_string())?;
         if let Some(probe) = node.probe.cloned() {
             hardware.set_probe(Arc::new(move || probe(ROLE, ROLE)));
@@ -96,6 +101,13 @@ impl Devices {
             tasks: TaskGroup::default(),
         })
     }
+}
+
+/// The built-in drivers, and those of an embedding program.
+fn drivers_with(own: &OwnDrivers) -> Drivers {
+    let mut drivers = Drivers::built_in();
+    own.iter().filter_map(|spec| spec.downcast_ref()).for_each(|spec| drivers.register(*spec));
+    drivers
 }
 
 impl Feature for Devices {
