@@ -61,7 +61,8 @@ async fn each_route_serves_its_role_and_the_higher_ones() {
         );
         assert!(
             policy.role.is_some()
-                || ["/healthz", SESSION, "/", "/console/{file:.*}"].contains(&policy.path),
+                || ["/healthz", SESSION, "/", "/console/{file:.*}", "/api/v1/openapi.json"]
+                    .contains(&policy.path),
             "{policy:?}"
         );
         for (role, caller) in &callers {

@@ -83,6 +83,7 @@ async fn a_device_reaches_its_own_topics_until_they_are_revoked() {
             "/",
             "/console/{file:.*}",
             "/healthz",
+            "/api/v1/openapi.json",
             SESSION,
             "/api/v1/publish",
         ];

@@ -66,7 +66,8 @@ pub fn document() -> Value {
         "openapi": "3.1.0",
         "info": {
             "title": "Outpost",
-            "version": env!("CARGO_PKG_VERSION"),
+            // The version of the API. The document is public, and the node's own version is not.
+            "version": "1",
             "description": "The HTTP API of an Outpost node. Later versions may add fields to answers.",
             "license": { "name": "MIT OR Apache-2.0", "identifier": "MIT OR Apache-2.0" },
         },
