@@ -159,7 +159,7 @@ async fn keys_have_their_sources_and_no_view_has_a_secret() {
         ("node.sys_interval_s", json!([7, "env", false]), "OUTPOST_NODE__SYS_INTERVAL_S"),
         ("limits.sessions_max", json!([9, "push", false]), ":1:23"),
         ("listen.mqtt.enabled", json!([true, "default", false]), "null"),
-        ("telemetry.otlp_endpoint", json!(["http://…@127.0.0.1:1/?…", "set", false]), "null"),
+        ("telemetry.otlp_endpoint", json!(["http://…@127.0.0.1:1/…", "set", false]), "null"),
         ("security.user[0].password", json!([null, "file", false]), "outpost.toml:6:"),
     ] {
         let row = row(&keys["keys"], "key", key);

@@ -50,7 +50,7 @@ pub fn with_path(command: &mut Command, names: &[&str]) {
     fetched(names);
     let mut folders: Vec<PathBuf> = std::env::split_paths(&path()).collect();
     if DEBIAN.mark().exists() {
-        folders.push(folder().join("usr/bin"));
+        folders.extend(["usr/bin", "bin"].map(|below| folder().join(below)));
         command.env("LD_LIBRARY_PATH", libraries());
     }
     command.env("PATH", std::env::join_paths(folders).expect("they were joined before"));
