@@ -88,7 +88,7 @@ async fn an_own_actor_starts_again_after_a_panic_and_ends_with_the_node() {
     until("the second start", async || starts.load(Ordering::SeqCst) == 2).await;
     client.publish("in", "hello").await.unwrap();
     assert_eq!(within("the answer", answers.next()).await.unwrap().payload(), b"hello");
-    let actors = ask(&node, &["actors"]).await;
+    let actors = ask(&node, &["actors", "--limit", "100", "--json"]).await;
     assert!(actors.contains("echo") && actors.contains("a planted fault"), "{actors}");
 
     node.stop().await;

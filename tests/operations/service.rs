@@ -74,7 +74,10 @@ async fn a_removed_changed_or_broken_listener_closes_its_stored_socket() {
 /// Runs a story under the stand-in for systemd.
 async fn restart_story(name: &str) {
     let mut python = tool("python3");
-    python.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/service/restarts.py")).arg(binary()).arg(name);
+    python
+        .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/operations/service/restarts.py"))
+        .arg(binary())
+        .arg(name);
     let done = finish_in(Duration::from_mins(3), python).await;
     assert_eq!(done.code, Some(0), "{}{}", done.stdout, done.stderr);
 }

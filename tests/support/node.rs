@@ -73,7 +73,7 @@ impl TestNode {
 
     /// Keeps the data.
     pub async fn restart(self) -> Self {
-        self.restart_with(|_| {}).await
+        Box::pin(self.restart_with(|_| {})).await
     }
 
     pub async fn restart_with(self, change: impl FnOnce(&mut Config)) -> Self {
