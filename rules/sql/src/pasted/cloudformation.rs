@@ -87,11 +87,12 @@ fn substituted(mut text: &str, variables: &Value, file: &Value) -> Result<String
     while let Some((before, rest)) = text.split_once("${") {
         let (name, rest) = rest.split_once('}').ok_or("`${` has no closing `}`")?;
         out += before;
-        out += &match (name.strip_prefix('!'), variables.get(name)) {
+        let value = match (name.strip_prefix('!'), variables.get(name)) {
             (Some(literal), _) => format!("${{{literal}}}"),
             (_, Some(value)) => text_of(value, file)?,
             _ => parameter(name, file)?,
         };
+        out += &value;
         if out.len() > crate::limits::SQL_BYTES_MAX {
             return Err("the text exceeds SQL_BYTES_MAX".into());
         }

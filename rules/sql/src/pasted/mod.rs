@@ -39,11 +39,11 @@ pub fn read(text: &str, wanted: Wanted<'_>) -> Option<Result<Value, String>> {
     } else {
         return None;
     };
-    Some(file.and_then(|file| convert(file, wanted)))
+    Some(file.and_then(|file| convert(&file, wanted)))
 }
 
-fn convert(file: Value, wanted: Wanted<'_>) -> Result<Value, String> {
-    let (rule, is_aws) = unwrapped(&file, wanted.name)?;
+fn convert(file: &Value, wanted: Wanted<'_>) -> Result<Value, String> {
+    let (rule, is_aws) = unwrapped(file, wanted.name)?;
     let Value::Object(mut members) = rule else { return Err("the rule is no JSON object".into()) };
     if wanted.has_actions {
         members.retain(|name, _| !["errorAction", "ErrorAction"].contains(&&**name));
@@ -54,7 +54,7 @@ fn convert(file: Value, wanted: Wanted<'_>) -> Result<Value, String> {
         members.retain(|name, _| !name.eq_ignore_ascii_case("actions"));
     }
     if is_aws {
-        members = aws::convert(cloudformation::resolved(members, &file)?)?;
+        members = aws::convert(cloudformation::resolved(members, file)?)?;
     } else {
         emqx::convert(&mut members, is_emqx)?;
     }
@@ -64,7 +64,7 @@ fn convert(file: Value, wanted: Wanted<'_>) -> Result<Value, String> {
 /// The rule, and whether its wrapper is one of AWS.
 fn unwrapped(file: &Value, name: Option<&str>) -> Result<(Value, bool), String> {
     if let Some(resources) = file["Resources"].as_object() {
-        return chosen(cloudformation::rules(resources), name).map(|rule| (rule, true));
+        return chosen(&cloudformation::rules(resources), name).map(|rule| (rule, true));
     }
     let mut wrapped = WRAPPERS.iter().flat_map(|key| [&file[*key], &file["Properties"][*key]]);
     if let Some(rule) = wrapped.find(|rule| rule.is_object()) {
@@ -81,15 +81,15 @@ fn unwrapped(file: &Value, name: Option<&str>) -> Result<(Value, bool), String> 
         return Err("this list has no SQL; export each rule with `aws iot get-topic-rule`".into());
     }
     let named = rules.iter().map(|rule| (["id", "name"].map(|key| rule[key].as_str()), rule));
-    chosen(named.collect(), name).map(|rule| (rule, false))
+    chosen(&named.collect::<Vec<_>>(), name).map(|rule| (rule, false))
 }
 
 /// The only rule, or the one with this id or name.
-fn chosen(rules: Vec<([Option<&str>; 2], &Value)>, name: Option<&str>) -> Result<Value, String> {
+fn chosen(rules: &[([Option<&str>; 2], &Value)], name: Option<&str>) -> Result<Value, String> {
     // EMQX 4 has ids such as `rule:12`, and the name of a rule here has no colon.
-    let is_wanted =
-        |own: &Option<&str>| own.is_some_and(|own| Some(&*own.replace(':', "_")) == name);
-    match rules.iter().find(|(names, _)| rules.len() == 1 || names.iter().any(is_wanted)) {
+    let is_wanted = |own: &&str| Some(&*own.replace(':', "_")) == name;
+    match rules.iter().find(|(names, _)| rules.len() == 1 || names.iter().flatten().any(is_wanted))
+    {
         Some((_, rule)) => Ok((*rule).clone()),
         None if rules.is_empty() => Err("the file has no rule".into()),
         None => {
