@@ -227,7 +227,7 @@ fn sample(json: &Value) -> Result<Sample, ApiError> {
 
 fn parse<T: DeserializeOwned>(body: &[u8], what: &str) -> Result<T, ApiError> {
     let body = outpost_shadow::json::without_bom(body);
-    serde_json::from_slice(body).map_err(|why| unreadable(what, &why))
+    outpost_json::parse(body).map_err(|why| unreadable(what, &why))
 }
 
 fn unreadable(what: &str, why: &serde_json::Error) -> ApiError {
