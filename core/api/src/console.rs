@@ -1,20 +1,20 @@
 //! The files of the console, and its live data as server-sent events.
 
-use crate::{AnyFile, EventStream, Nothing};
+use crate::{AnyFile, EventStream};
 
 routes! {
     "Console";
     /// Returns the page of the console.
     GetConsole = GET "/" {
         answer: AnyFile,
-        other: [304 => Nothing],
+        other: [304 => crate::Nothing],
         tolerant: true,
         public: true,
     }
     /// Returns a file of the console.
     GetConsoleFile = GET "/console/{file:.*}" {
         answer: AnyFile,
-        other: [304 => Nothing],
+        other: [304 => crate::Nothing],
         errors: [404],
         tolerant: true,
         public: true,

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use crate::Text;
 use crate::config::DiskStatus;
-use crate::{Nothing, Text};
 
 routes! {
     "Node";
@@ -48,7 +48,7 @@ routes! {
     /// Returns this document.
     GetOpenapiDocument = GET "/api/v1/openapi.json" {
         answer: Value,
-        other: [304 => Nothing],
+        other: [304 => crate::Nothing],
         tolerant: true,
         public: true,
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::{AnyFile, Nothing};
+use crate::AnyFile;
 
 routes! {
     "hawkBit";
@@ -57,7 +57,7 @@ routes! {
         headers: ["Range", "If-Range", "If-Match", "If-None-Match"],
         answer: AnyFile,
         status: [200, 206],
-        other: [304 => Nothing, 412 => Nothing, 416 => Nothing],
+        other: [304 => crate::Nothing, 412 => crate::Nothing, 416 => crate::Nothing],
         errors: [404],
         tolerant: true,
     }
