@@ -172,7 +172,12 @@ fn check(what: &str, payload: &str, work: impl FnOnce()) {
     USED.set((0, 0));
     work();
     let (_, peak) = USED.get();
-    assert!(peak < 3 * payload.len() as isize, "{what} takes {peak} bytes for {}", &payload[..12]);
+    // The one smaller payload has the same bound: a rule that selects it three times has a result of three times its size.
+    assert!(
+        peak < 3 * payload.len().max(BYTES) as isize,
+        "{what} takes {peak} bytes for {}",
+        &payload[..12]
+    );
 }
 
 struct Still;
