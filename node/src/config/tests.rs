@@ -231,7 +231,7 @@ fn an_open_listener_needs_a_lock_and_certificates_that_fit() {
 #[test]
 fn a_websocket_that_any_page_can_use_without_a_name_is_a_warning() {
     let check = |keys: &str, expected: usize| {
-        let acl = "[[security.acl]]\neffect = \"allow\"\nfilter = \"a/#\"\n";
+        let acl = "[[security.acl]]\neffect = \"allow\"\nfilter = \"a/#\"\nwho = \"anonymous\"\n";
         let found = warnings(&format!("{acl}[[listener]]\nname = \"panel\"\n{keys}"));
         assert_eq!(found.len(), expected, "{keys}: {found:?}");
         assert!(found.iter().all(|text| text.contains("listener[0].origins: is left out")));

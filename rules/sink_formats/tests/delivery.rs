@@ -75,7 +75,9 @@ fn a_message_that_crashes_the_server_is_set_aside_but_a_short_conflict_is_waited
 fn messages_that_always_time_out_are_set_aside_but_an_outage_keeps_the_order() {
     let mut sink = Sink::new(500, 500);
     sink.run(HOUR_MS, |seq| (300..304).contains(&seq).then_some(Blame::Stalled));
-    assert_eq!((sink.stored.len(), sink.dead), (496, vec![300, 301, 302, 303]));
+    // After a stall each dead letter needs its own witness, so the server gets message 304 four times.
+    let stored: Vec<_> = (1..300).chain([304; 4]).chain(305..=500).collect();
+    assert_eq!((sink.stored, sink.dead), (stored, vec![300, 301, 302, 303]));
     for outage_ms in [50_000, HOUR_MS] {
         let mut sink = Sink::new(500, 500);
         sink.run(outage_ms, |_| Some(Blame::Stalled));

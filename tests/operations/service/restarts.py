@@ -14,7 +14,7 @@ import time
 import urllib.request
 from pathlib import Path
 
-UNIT = Path(__file__).parent / "../../deploy/systemd/outpost.service"
+UNIT = Path(__file__).parent / "../../../deploy/systemd/outpost.service"
 DEADLINE_S = 30
 # systemd closes a removed descriptor some time after the message.
 CLOSE_DELAY_S = 0.2

@@ -1,6 +1,6 @@
 //! Listeners for device protocols on UDP. They run on the data thread and call the shard directly.
 //!
-//! A protocol is a [`ProtocolSource`], which `assembly/features.rs` adds to the [`Doors`].
+//! A protocol is a `ProtocolSource`, which `assembly/features.rs` adds to the `Doors`.
 
 pub mod coap;
 mod host;
