@@ -248,7 +248,7 @@ impl NodeSink {
             let (waiting, links, to_data_thread, to_shadows) = shared.clone();
             async move {
                 let (waiting, has_run) = &mut *waiting.lock().await;
-                // After a panic, shard and hub may have missed a change. Each link starts anew and greets them.
+                // After a panic, shard and hub may have missed a change. Each link starts again and greets them.
                 if std::mem::replace(has_run, true) {
                     links.close_all("this node's task for links has restarted");
                 }

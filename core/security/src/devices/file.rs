@@ -76,7 +76,7 @@ impl DeviceFile {
         file.check_distinct(text).map(|()| file)
     }
 
-    /// Parses a text that nobody is still writing, such as an import. Its last line needs no line break.
+    /// Parses a complete text, such as an import. Its last line needs no line break.
     pub fn parse_complete(text: &str) -> Result<Self, FileError> {
         match Self::parse(text) {
             Err(FileError::Unterminated(_)) => Self::parse(&format!("{text}\n")),

@@ -65,7 +65,7 @@ impl Drop for NotifyOnPanic {
 }
 
 impl Shadows {
-    /// Ends all tasks, so that the next update starts them anew. The result reports their panics.
+    /// Ends all tasks, so that the next update starts them again. The result reports their panics.
     pub fn reset(&mut self) -> Arc<Notify> {
         self.running.clear();
         Arc::clone(&self.panicked)
