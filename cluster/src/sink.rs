@@ -31,10 +31,8 @@ pub trait PeerSink: Send + Sync + 'static {
     fn peer_down(&self, peer: NodeId);
     /// Handles a frame. No further frame of this lane and peer is read until the future is done.
     fn frame(&self, peer: NodeId, frame: PeerFrame) -> BoxFuture<'_, ()>;
-    /// Runs a task of the cluster side, and begins it again after a panic. By default the task runs once.
-    fn supervise(&self, _name: &str, begin: crate::BeginTask) {
-        tokio::spawn(begin());
-    }
+    /// Runs a task of the cluster side, and begins it again after a panic.
+    fn supervise(&self, name: &str, begin: crate::BeginTask);
 }
 
 /// The node at the other end of a link.

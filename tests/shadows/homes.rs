@@ -259,6 +259,10 @@ async fn strict_nodes_refuse_wishes_apart_from_the_home_and_take_the_device_s_wo
 struct Hostile;
 
 impl PeerSink for Hostile {
+    fn supervise(&self, _: &str, begin: outpost_cluster::BeginTask) {
+        tokio::spawn(begin());
+    }
+
     fn peer_up(&self, _: PeerInfo, link: LinkHandle) {
         let hello = Hello { store_id: 1, your_store_id: 0, events_seen: 0, retained_seen: 0 };
         let nonsense = Bytes::from_static(b"\x02\xff no frame of any hub");

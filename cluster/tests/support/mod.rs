@@ -68,6 +68,10 @@ impl Notes {
 }
 
 impl PeerSink for Notes {
+    fn supervise(&self, _: &str, begin: outpost_cluster::BeginTask) {
+        tokio::spawn(begin());
+    }
+
     fn peer_up(&self, peer: PeerInfo, link: LinkHandle) {
         link.try_send(PeerFrame::Hello(Hello {
             store_id: 1,
