@@ -3,7 +3,6 @@
 use std::net::TcpListener;
 
 use outpost_node::config::{Config, Sources};
-use outpost_node::monitor::watchdog;
 use outpost_node::mqtt::listen::descriptors;
 use outpost_node::system::systemd;
 use outpost_node::telemetry::log;
@@ -30,10 +29,9 @@ pub(super) fn run(config: Config, sources: Sources, up: impl FnOnce(&Node)) -> R
         let node = node.map_err(|why| Failure::new(chain(&why)))?;
         up(&node);
         systemd::ready(if node.listeners().all().is_empty() { WAITING } else { SERVING });
-        let alive = tokio::spawn(watchdog::alive(node.data_thread().clone()));
+        node.feed_watchdog();
         told_to_stop(&node, hang_up).await?;
         tracing::info!("stopping");
-        alive.abort();
         systemd::stopping();
         node.shutdown().await;
         Ok(())

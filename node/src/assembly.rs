@@ -367,6 +367,12 @@ impl Node {
         &self.data_thread
     }
 
+    /// Tells systemd's watchdog that the node is alive, for as long as the data thread answers.
+    pub fn feed_watchdog(&self) {
+        let data_thread = self.data_thread.clone();
+        self.tasks.start("watchdog", move || crate::monitor::watchdog::alive(data_thread.clone()));
+    }
+
     /// Runs a task of an embedding program until the node stops. The task begins again after it has panicked or returned.
     pub fn supervise<F>(&self, name: String, begin: impl Fn() -> F + Send + Sync + 'static)
     where
