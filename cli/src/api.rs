@@ -134,7 +134,7 @@ impl Endpoint {
     }
 
     fn no_answer(&self, why: &ureq::Error) -> Failure {
-        if let Some(failure) = https::failure(&self.url, why) {
+        if let Some(failure) = https::failure(self, why) {
             let Some(file) = &self.source else { return failure };
             return Failure::new(format!(
                 "{failure}\nThe URL is that of {}. A node that started before that file was written needs a restart",

@@ -31,7 +31,7 @@ pub fn config(endpoint: &Endpoint) -> Result<Option<Arc<ClientConfig>>, Failure>
         trust.add_file(file).map_err(|why| Failure::usage(format!("--cafile: {why}")))?;
     } else {
         trust.pin(&own);
-        // Without a usable CA the handshake fails, and its remedy names --cafile.
+        // Another CA may fit. If none does, `failure` names what is wrong with this file.
         if let Some(file) = local_ca {
             let _ = trust.add_file(file);
         }
@@ -43,18 +43,36 @@ pub fn config(endpoint: &Endpoint) -> Result<Option<Arc<ClientConfig>>, Failure>
 }
 
 /// `None`: the request failed for another reason than TLS.
-pub fn failure(url: &str, error: &ureq::Error) -> Option<Failure> {
+pub fn failure(endpoint: &Endpoint, error: &ureq::Error) -> Option<Failure> {
+    let url = &endpoint.url;
     let why = match http::tls_error(error)? {
-        Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
-            "no trusted CA has signed its certificate; name the node's ca.pem with --cafile or OUTPOST_CAFILE".to_owned()
+        Error::InvalidCertificate(
+            CertificateError::UnknownIssuer | CertificateError::BadSignature,
+        ) => {
+            let local_ca = endpoint.local_ca.as_deref().filter(|_| endpoint.cafile.is_none());
+            let unusable = local_ca.and_then(|file| Trust::default().add_file(file).err());
+            let cause = unusable.map(|why| format!(" ({why})")).unwrap_or_default();
+            format!(
+                "no trusted CA has signed its certificate{cause}; name the node's ca.pem with --cafile or OUTPOST_CAFILE"
+            )
         }
         Error::InvalidCertificate(why @ CertificateError::NotValidForNameContext { .. }) => {
-            format!("{why}; use one of its names in --url, or add the name with `outpost cert server`")
+            format!(
+                "{why}; use one of its names in --url, or add the name with `outpost cert server`"
+            )
         }
-        Error::InvalidCertificate(why @ (CertificateError::ExpiredContext { .. } | CertificateError::NotValidYetContext { .. })) => {
-            format!("{why}; check this machine's clock, or renew the certificate with `outpost cert server`")
+        Error::InvalidCertificate(
+            why @ (CertificateError::ExpiredContext { .. }
+            | CertificateError::NotValidYetContext { .. }),
+        ) => {
+            format!(
+                "{why}; check this machine's clock, or renew the certificate with `outpost cert server`"
+            )
         }
-        Error::InvalidMessage(_) => "the port does not serve HTTPS; use http://, or set listen.http.cert on the node".to_owned(),
+        Error::InvalidMessage(_) => {
+            "the port does not serve HTTPS; use http://, or set listen.http.cert on the node"
+                .to_owned()
+        }
         other => files::explain_version_1(other),
     };
     Some(Failure::new(format!("the TLS handshake with {url} failed: {why}")))

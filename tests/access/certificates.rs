@@ -84,6 +84,11 @@ async fn local_commands_work_with_the_certificate_of_a_public_ca() {
         let done = files.run(&configured(refused.0, refused.1)).await;
         assert!(done.stderr.contains("no trusted CA has signed"), "{refused:?}: {done:?}");
     }
+    files.ok("echo damaged > ca.pem").await;
+    let done = files.run(&configured("other/server.pem", "")).await;
+    let cause =
+        done.stderr.split_once("its certificate (").and_then(|(_, rest)| rest.split_once(';'));
+    assert!(cause.is_some_and(|(cause, _)| cause.contains("ca.pem")), "{done:?}");
     node.stop().await;
 }
 
