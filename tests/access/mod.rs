@@ -10,6 +10,7 @@ pub mod http_devices;
 pub mod https;
 pub mod jwt;
 pub mod matrix;
+pub mod people;
 pub mod proxies;
 pub mod refused_clients;
 pub mod rights;

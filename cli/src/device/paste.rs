@@ -1,17 +1,11 @@
 //! The lines to paste on a device: the CA as a here-document, and a first publish with the new key.
 
-use std::fs;
-use std::net::IpAddr;
 use std::path::Path;
 
-use base64ct::{Base64, Encoding as _};
 use clap::Args;
-use outpost_api::features::devices::DeviceWithKey;
+use outpost_api::features::devices::{DeviceEndpoint, DeviceWithKey};
 use outpost_cluster::ca::CA_FILE;
-use outpost_node::config::{ClientCertificate, Listener, Transport};
-use outpost_security::{subject, text};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject as _;
+use outpost_node::auth::devices::endpoint;
 use serde_json::Value;
 
 use super::target::{Target, warn};
@@ -58,80 +52,26 @@ impl Paste {
 
     /// The lines up to the credentials.
     fn start(&self, local: Option<&Local>) -> String {
-        let Some((local, listener)) = local.and_then(|local| Some((local, best_listener(local)?)))
-        else {
+        let found = local.and_then(|local| endpoint(&local.config, Some(&local.file)));
+        let Some(DeviceEndpoint { host, port, tls, ca }) = found else {
             warn("no local configuration has a listener for it; adjust -h, -p and --cafile");
             return format!(
                 "mosquitto_pub -h {}",
                 word(self.host.as_deref().unwrap_or("localhost"))
             );
         };
-        let chain = listener.cert.as_deref().map(certificates).unwrap_or_default();
-        let named = chain.first().map(|der| subject::hosts(der)).unwrap_or_default();
-        let host = self
-            .host
-            .clone()
-            .unwrap_or_else(|| best_host(listener.address().ip(), &named, &addresses()));
-        let command = format!("mosquitto_pub -h {} -p {}", word(&host), listener.address().port());
-        let Some(cert) = listener.cert.as_deref().filter(|_| listener.transport.has_tls()) else {
-            return command;
-        };
-        let cas = [cert, &local.file]
-            .into_iter()
-            .flat_map(|beside| certificates(&beside.with_file_name(CA_FILE)));
-        let is_root = |ca: &CertificateDer<'_>| {
-            chain.last().is_some_and(|last| subject::names_issuer(last, ca))
-        };
-        match cas.chain(chain.last().cloned()).find(is_root) {
-            Some(ca) => format!(
-                "cat > {PASTED_CA} <<'EOF'\n{}EOF\n{command} --cafile {PASTED_CA}",
-                pem(&ca)
-            ),
+        let host = word(self.host.as_deref().unwrap_or(&host));
+        let command = format!("mosquitto_pub -h {host} -p {port}");
+        match ca {
+            _ if !tls => command,
+            Some(ca) => {
+                format!("cat > {PASTED_CA} <<'EOF'\n{ca}EOF\n{command} --cafile {PASTED_CA}")
+            }
             None => format!(
                 "# No {CA_FILE} here has issued the certificate, so this assumes a public CA.\n{command} --capath /etc/ssl/certs"
             ),
         }
     }
-}
-
-/// Of the listeners that take a password from `mosquitto_pub`, one for the network, and with TLS if there is one.
-fn best_listener(local: &Local) -> Option<Listener> {
-    let usable = local.config.listeners().into_iter().filter(|listener| {
-        matches!(listener.transport, Transport::Tcp | Transport::Tls)
-            && listener.certificates() != ClientCertificate::Required
-            && !listener.proxy_protocol
-    });
-    usable.min_by_key(|listener| {
-        (listener.address().ip().is_loopback(), !listener.transport.has_tls())
-    })
-}
-
-/// The first host that reaches a listener from elsewhere: of those in its certificate, or else of this machine.
-fn best_host(bound: IpAddr, named: &[String], own: &[String]) -> String {
-    let reaches = |host: &&String| match host.parse::<IpAddr>() {
-        Ok(ip) if bound.is_unspecified() => !ip.is_loopback() && (ip.is_ipv4() || bound.is_ipv6()),
-        Ok(ip) => ip == bound,
-        Err(_) => !host.contains('*') && (*host == "localhost") == bound.is_loopback(),
-    };
-    let hosts = if named.is_empty() { own } else { named };
-    hosts.iter().find(reaches).or(named.first()).cloned().unwrap_or_else(|| "localhost".into())
-}
-
-fn addresses() -> Vec<String> {
-    let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
-    interfaces.iter().filter(|one| !one.is_link_local()).map(|one| one.ip().to_string()).collect()
-}
-
-fn certificates(file: &Path) -> Vec<CertificateDer<'static>> {
-    let bytes = fs::read(file).unwrap_or_default();
-    let text = text::decode(&bytes).unwrap_or_default();
-    CertificateDer::pem_slice_iter(text.as_bytes()).map_while(Result::ok).collect()
-}
-
-/// Encoded again, because the file may also hold a private key.
-fn pem(der: &[u8]) -> String {
-    let lines: Vec<_> = der.chunks(48).map(Base64::encode_string).collect();
-    format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", lines.join("\n"))
 }
 
 fn word(text: &str) -> String {

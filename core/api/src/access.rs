@@ -1,4 +1,4 @@
-//! Sessions of the console, API keys, and the overview of people and rules.
+//! Sessions of the console, API keys, people and access rules.
 
 routes! {
     "Access";
@@ -41,6 +41,46 @@ routes! {
     GetAccess = GET "/api/v1/access" {
         answer: AccessOverview,
     }
+    /// Adds a person for all nodes of the cluster.
+    AddPerson = POST "/api/v1/people" {
+        body: NewPerson,
+        answer: AccessChanged,
+        errors: [409],
+    }
+    /// Replaces the API role and the roles of a stored person.
+    SetPersonRights = PUT "/api/v1/people" {
+        query: PersonQuery,
+        body: PersonRights,
+        answer: AccessChanged,
+        errors: [404, 409],
+    }
+    /// Removes a stored person, and ends the person's sessions and connections.
+    RemovePerson = DELETE "/api/v1/people" {
+        query: PersonQuery,
+        answer: AccessChanged,
+        errors: [404, 409],
+    }
+    /// Changes the password of a stored person or of a user of the configuration.
+    /// Sessions and connections with the old password end.
+    SetPassword = POST "/api/v1/people/password" {
+        query: PersonQuery,
+        body: NewPassword,
+        answer: AccessChanged,
+        errors: [404, 409],
+    }
+    /// Adds an access rule for all nodes of the cluster.
+    AddAccessRule = POST "/api/v1/access/rules" {
+        query: AddAccessRuleQuery,
+        body: NewAccessRule,
+        answer: AccessChanged,
+        errors: [409],
+    }
+    /// Removes a stored access rule.
+    RemoveAccessRule = DELETE "/api/v1/access/rules" {
+        query: RemoveAccessRuleQuery,
+        answer: AccessChanged,
+        errors: [404, 409],
+    }
 }
 
 queries! {
@@ -50,6 +90,24 @@ queries! {
         pub role: ApiRole,
         /// Left out: 90 days. 0: the key does not expire.
         pub expires_in_s: Option<u32>,
+    }
+
+    pub struct PersonQuery {
+        pub name: String,
+    }
+
+    pub struct AddAccessRuleQuery {
+        /// Add the first rule of a node that has allowed everything so far.
+        #[serde(default)]
+        pub force: bool,
+    }
+
+    pub struct RemoveAccessRuleQuery {
+        /// The `id` of the rule in `/api/v1/access`.
+        pub id: String,
+        /// Remove the last rule of a node that then allows everything.
+        #[serde(default)]
+        pub force: bool,
     }
 
     pub struct KeyQuery {
@@ -65,6 +123,40 @@ requests! {
         pub password: Option<String>,
         pub code: Option<String>,
     }
+
+    pub struct NewPerson {
+        pub name: String,
+        /// At least 8 characters.
+        pub password: String,
+        /// Left out: the person cannot use the API or the console.
+        pub api_role: Option<ApiRole>,
+        /// Roles for access rules. Left out: none.
+        pub roles: Option<Vec<String>>,
+    }
+
+    pub struct PersonRights {
+        /// Left out: the person cannot use the API or the console.
+        pub api_role: Option<ApiRole>,
+        /// Roles for access rules.
+        pub roles: Vec<String>,
+    }
+
+    pub struct NewPassword {
+        /// At least 8 characters.
+        pub password: String,
+    }
+
+    /// The fields of `[[security.acl]]`.
+    pub struct NewAccessRule {
+        pub effect: RuleEffect,
+        /// `everyone`, `anonymous`, `user:NAME`, `client:ID` or `role:NAME`.
+        pub who: String,
+        pub access: RuleAccess,
+        /// A topic filter. `%c` stands for the client id, `%u` for the user name.
+        pub filter: String,
+        /// Left out: 0.
+        pub priority: Option<u8>,
+    }
 }
 
 choices! {
@@ -73,6 +165,19 @@ choices! {
         Viewer,
         Operator,
         Admin,
+    }
+
+    pub enum RuleEffect {
+        Allow,
+        #[default]
+        Deny,
+    }
+
+    pub enum RuleAccess {
+        #[default]
+        Read,
+        Write,
+        Readwrite,
     }
 }
 
@@ -123,6 +228,14 @@ answers! {
         pub removed: String,
     }
 
+    pub struct AccessChanged {
+        /// The name of the person, or the id of the rule.
+        pub changed: String,
+        /// Roles that no access rule names.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub warnings: Vec<String>,
+    }
+
     pub struct AccessOverview {
         /// No access rule applies.
         pub open: bool,
@@ -139,7 +252,7 @@ answers! {
         pub api_role: Option<ApiRole>,
         pub roles: Vec<String>,
         pub client_ids: Option<Vec<String>>,
-        /// `config` or `dynsec`.
+        /// `config`, `store` or `dynsec`.
         pub source: String,
     }
 
@@ -152,14 +265,20 @@ answers! {
     }
 
     pub struct AccessRule {
-        /// The place in the configuration, from 1. Null for a rule of dynsec.
+        /// The place in the configuration, from 1. Stored rules follow. Null for a rule of dynsec.
         pub number: Option<usize>,
+        /// Present for a stored rule.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub id: Option<String>,
         /// `allow` or `deny`.
         pub effect: String,
         pub who: String,
         pub access: String,
         pub filter: String,
-        /// `config` or `dynsec`.
+        /// Present when it is not 0.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub priority: Option<u8>,
+        /// `config`, `store` or `dynsec`.
         pub source: String,
     }
 

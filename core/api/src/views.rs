@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::clients::{Client, ClientDetail};
+use crate::clients::{Client, ClientDetail, Kicked};
 use crate::node::Problem;
 use crate::shadows::{HistoryEntry, HistoryQuery};
 
@@ -21,6 +21,12 @@ routes! {
     GetClusterClient = GET "/api/v1/cluster/client" {
         query: ClusterClientQuery,
         answer: ClientDetail,
+        errors: [404],
+    }
+    /// Disconnects a client of any node. Its will is published.
+    KickClusterClient = POST "/api/v1/cluster/client/kick" {
+        query: ClusterKickQuery,
+        answer: Kicked,
         errors: [404],
     }
     /// Shows the history of a shadow on each node.
@@ -43,6 +49,15 @@ queries! {
         /// Only the clients of this node.
         pub node: Option<String>,
         pub connected: Option<bool>,
+    }
+
+    pub struct ClusterKickQuery {
+        pub node: String,
+        /// The client id.
+        pub id: String,
+        /// End the session too, with its subscriptions and queue.
+        #[serde(default)]
+        pub end_session: bool,
     }
 
     pub struct ClusterClientQuery {

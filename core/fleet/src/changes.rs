@@ -1,5 +1,7 @@
 //! The rows that an administrative act writes. Nodes never write device files, so marks in the registry overrule them.
 
+use std::sync::Arc;
+
 use outpost_security::devices::{Device, KeyHash, KeyId};
 
 use crate::keys::{CONFLICT, DISABLED, REMOVED, REVOKED, SHARED, STORED, key, mark};
@@ -16,6 +18,10 @@ pub enum FleetError {
         "device {name:?} is `off` in the device file of {node}; run `outpost device enable` on that machine"
     )]
     OffInFile { name: String, node: String },
+    #[error(
+        "device {name:?} stands in the device file of {node}; change the roles in its line there"
+    )]
+    RolesInFile { name: String, node: String },
     #[error("the device file revokes the key of {0:?}; delete its line `#revoked:{1}` first")]
     RevokedInFile(String, KeyId),
 }
@@ -53,6 +59,20 @@ impl Fleet<'_> {
         let mut changes = self.revoke_all(name);
         changes.push(stored(name, &Device { key, ..device }));
         Ok(changes)
+    }
+
+    /// A line of a device file would hide the stored roles, at least on the node of that file.
+    pub fn set_roles(self, name: &str, roles: Arc<[Arc<str>]>) -> Result<Vec<Change>, FleetError> {
+        let (device, source) = self.entry(name).ok_or_else(|| unknown(name))?;
+        let shared = self.shared_line(name).filter(|line| !self.is_revoked(name, line.record));
+        let node = match source {
+            Source::File => Some(self.node.unwrap_or("this node")),
+            Source::Store | Source::Peer(_) => shared.and_then(|line| line.owner),
+        };
+        match node {
+            Some(node) => Err(FleetError::RolesInFile { name: name.into(), node: node.into() }),
+            None => Ok(vec![stored(name, &Device { roles, ..device })]),
+        }
     }
 
     pub fn disable(self, name: &str) -> Result<Vec<Change>, FleetError> {

@@ -23,6 +23,22 @@ fn a_line_holds_at_all_nodes_while_some_file_has_it() {
 }
 
 #[test]
+fn roles_change_in_the_store_and_never_behind_a_line_of_a_file() {
+    let mut site = Site::new();
+    let set = |site: &Site, node| site.at(node).set_roles("lamp", ["pump".into()].into());
+    site.import("lamp 3", false);
+    site.write(site.at(0).disable("lamp").unwrap());
+    site.write(set(&site, 1).unwrap());
+    site.write(site.at(0).enable("lamp").unwrap());
+    assert_eq!(site.keys(), "333");
+    assert_eq!(&*site.at(2).find("lamp").unwrap().0.roles[0], "pump");
+    site.edit(0, "lamp 1");
+    for at in 0..3 {
+        assert!(matches!(set(&site, at), Err(FleetError::RolesInFile { node, .. }) if node == "a"));
+    }
+}
+
+#[test]
 fn a_file_wins_at_its_node_and_a_removal_reaches_hidden_keys() {
     let mut site = Site::new();
     site.import("lamp 3", false);

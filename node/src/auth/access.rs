@@ -4,13 +4,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use outpost_actors::shard::Shard;
+use tracing::warn;
 
 use crate::audit::Audit;
 use crate::auth::devices::Devices;
 use crate::auth::dynsec::Dynsec;
 use crate::auth::gate::NodeGate;
 use crate::auth::jwt::Tokens;
-use crate::auth::revocations;
+use crate::auth::{revocations, stored};
 use crate::config::Config;
 use crate::config::HTTP_LISTENER;
 use crate::health::problems::Problems;
@@ -63,17 +64,28 @@ impl Access {
         }
     }
 
+    async fn refresh_stored(&self) {
+        let gate = Arc::clone(&self.gate);
+        let refreshed = tokio::task::spawn_blocking(move || gate.refresh_stored()).await;
+        if let Err(why) = refreshed.unwrap_or_else(|why| Err(why.to_string())) {
+            warn!("changes of stored people and access rules are not in force: {why}");
+        }
+    }
+
     async fn follow_accounts(self, data_thread: DataThreadHandle) {
         let (mut devices, mut dynsec) = (self.gate.devices().watch(), self.dynsec.watch());
         let mut tokens = self.gate.tokens().watch();
+        let mut people = self.gate.devices().registry().watch(stored::PREFIX);
         // Changes may have arrived before this task began, or while it was down.
         dynsec.mark_changed();
         devices.mark_changed();
+        people.mark_changed();
         loop {
             tokio::select! {
                 Ok(()) = devices.changed() => self.gate.changed(),
                 Ok(()) = tokens.changed() => self.gate.changed(),
                 Ok(()) = dynsec.changed() => self.dynsec.refresh().await,
+                Ok(()) = people.changed() => self.refresh_stored().await,
                 else => return,
             }
             // A shard that is restarting reads the gate at its start.

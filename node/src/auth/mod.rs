@@ -11,3 +11,4 @@ pub mod jwt;
 mod password_cache;
 mod revocations;
 mod scram;
+pub(crate) mod stored;

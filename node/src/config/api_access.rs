@@ -14,7 +14,7 @@ use super::cross::who;
 use super::origins::{is_loopback, is_origin};
 use super::schema::Rule::{Range, Required};
 use super::schema::{Kind, Setting, section};
-use super::{Acl, Checks, Config, DEFAULT_ROLE, ListenHttp, Listener, User, closest};
+use super::{Acl, Checks, Config, DEFAULT_ROLE, ListenHttp, Listener, closest};
 
 /// Unknown roles with a warning each. A last warning counts the others.
 const ROLES_SHOWN: usize = 10;
@@ -138,11 +138,6 @@ impl Config {
         self.listen.http.token_file.is_some()
             || !self.security.jwt.is_empty()
             || self.security.user.iter().any(|user| user.api_role.is_some())
-    }
-
-    pub fn api_user(&self, name: &str) -> Option<(&User, ApiRole)> {
-        let user = self.security.user.iter().find(|user| user.name == name)?;
-        Some((user, user.api_role?))
     }
 }
 

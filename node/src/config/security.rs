@@ -5,7 +5,7 @@ pub(super) use outpost_security::password::is_hash;
 use outpost_security::scram::Verifier;
 
 use super::cross::who;
-use super::keys::{Access, Config, Effect, Listener, Role, User};
+use super::keys::{Access, Acl, Config, Effect, Listener, Role, User};
 
 /// The role of a new device, unless others are given.
 pub const DEFAULT_ROLE: &str = "device";
@@ -30,25 +30,30 @@ impl Config {
         if self.security.acl.is_empty() && self.security.dynsec_file.is_none() && is_local {
             return None;
         }
-        let rules = self.security.acl.iter().filter_map(|rule| {
-            Some(Rule {
-                effect: match rule.effect {
-                    Effect::Allow => acl::Effect::Allow,
-                    Effect::Deny => acl::Effect::Deny,
-                },
-                // A checked configuration has valid entries only. Others are left out.
-                who: who(&rule.who)?,
-                access: match rule.access {
-                    Access::Read => acl::Access::Read,
-                    Access::Write => acl::Access::Write,
-                    Access::ReadWrite => acl::Access::ReadWrite,
-                },
-                filter: rule.filter.clone(),
-                priority: rule.priority,
-                listeners: rule.listeners.clone(),
-            })
-        });
+        // A checked configuration has valid entries only. Others are left out.
+        let rules = self.security.acl.iter().filter_map(Acl::as_rule);
         Some(AclConfig { anonymous: self.anonymous(), rules: rules.collect() })
+    }
+}
+
+impl Acl {
+    /// `None` for an invalid `who`.
+    pub(crate) fn as_rule(&self) -> Option<Rule> {
+        Some(Rule {
+            effect: match self.effect {
+                Effect::Allow => acl::Effect::Allow,
+                Effect::Deny => acl::Effect::Deny,
+            },
+            who: who(&self.who)?,
+            access: match self.access {
+                Access::Read => acl::Access::Read,
+                Access::Write => acl::Access::Write,
+                Access::ReadWrite => acl::Access::ReadWrite,
+            },
+            filter: self.filter.clone(),
+            priority: self.priority,
+            listeners: self.listeners.clone(),
+        })
     }
 }
 

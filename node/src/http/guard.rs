@@ -67,6 +67,8 @@ pub struct GuardParts {
 pub struct Guard {
     pub(super) node: GuardParts,
     pub(super) sessions: Mutex<Sessions>,
+    /// Held from a decision about people or rules until its rows are in force.
+    pub(super) deciding: tokio::sync::Mutex<()>,
     pub(super) requests: request_counts::RequestCounts,
     token_file: Mutex<TokenFile>,
     local_token: OnceLock<LocalToken>,
@@ -86,6 +88,7 @@ impl Guard {
         Self {
             node,
             sessions: Mutex::default(),
+            deciding: tokio::sync::Mutex::new(()),
             requests: request_counts::RequestCounts::default(),
             token_file: Mutex::default(),
             local_token: OnceLock::new(),

@@ -42,6 +42,17 @@ routes! {
         answer: DeviceWithKey,
         errors: [404, 409],
     }
+    /// Replace the roles of a stored device. Its key stays.
+    SetDeviceRoles = PUT "/api/v1/devices/{name}/roles" {
+        body: DeviceRoles,
+        answer: DeviceWithWarnings,
+        errors: [404, 409],
+    }
+    /// Show the host, port and CA with which a device connects to this node.
+    ShowDeviceEndpoint = GET "/api/v1/fleet/endpoint" {
+        answer: DeviceEndpoint,
+        errors: [404],
+    }
     /// Show which device file this node reads.
     ShowDeviceFile = GET "/api/v1/fleet" {
         answer: DeviceFileInfo,
@@ -88,6 +99,11 @@ queries! {
 }
 
 requests! {
+    pub struct DeviceRoles {
+        /// Roles for access rules.
+        pub roles: Vec<String>,
+    }
+
     pub struct NewDevice {
         /// Roles for access rules. Left out: `device`.
         pub roles: Option<Vec<String>>,
@@ -128,6 +144,23 @@ answers! {
         /// Roles of a new device that no access rule names.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub warnings: Vec<String>,
+    }
+
+    pub struct DeviceWithWarnings {
+        #[serde(flatten)]
+        pub device: DeviceInfo,
+        /// Roles that no access rule names.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub warnings: Vec<String>,
+    }
+
+    /// The best MQTT listener that takes a key: one for the network, and with TLS if there is one.
+    pub struct DeviceEndpoint {
+        pub host: String,
+        pub port: u16,
+        pub tls: bool,
+        /// The certificate of the listener's CA, as PEM. Null: a public CA, or no TLS.
+        pub ca: Option<String>,
     }
 
     pub struct DeviceLines {

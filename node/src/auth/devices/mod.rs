@@ -1,5 +1,6 @@
 //! The devices that may log in at this node: those of the device file and those of the registry.
 
+mod endpoint;
 mod file;
 pub(crate) mod sharing;
 
@@ -15,6 +16,7 @@ use crate::config::Config;
 use crate::registry::{Change, Registry};
 
 pub use crate::config::DEFAULT_ROLE;
+pub use endpoint::endpoint;
 pub use file::read_text;
 
 /// Devices in one page of a list, and in one write of an import. Lower: more requests and syncs; higher: logins wait
@@ -125,7 +127,9 @@ pub fn new_key() -> String {
 /// Refuses the name of a user for a new device, which would get that user's rules.
 pub fn check_no_user(config: &Config, name: &str) -> Result<(), String> {
     if config.security.user.iter().any(|user| user.name == name) {
-        return Err(format!("{name:?} is the name of a [[security.user]]; choose another name"));
+        return Err(format!(
+            "{name:?} is the name of a [[security.user]] or of a person; choose another name"
+        ));
     }
     Ok(())
 }

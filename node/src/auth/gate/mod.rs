@@ -1,4 +1,4 @@
-//! The node's [`Gate`]: logins and access decisions from the configuration, the devices and dynsec.
+//! The node's [`Gate`]: logins and access decisions from the configuration, stored people, the devices and dynsec.
 //!
 //! A name belongs to the first of these that has it. Each decision reads one version of the rules.
 
@@ -21,12 +21,13 @@ use outpost_actors::ports::{
 };
 use outpost_security::devices::Device;
 use outpost_security::{acl, scram};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use crate::auth::devices::Devices;
 use crate::auth::jwt::Tokens;
 use crate::auth::password_cache::PasswordCache;
 use crate::auth::scram::Scram;
+use crate::auth::stored;
 use crate::config::Config;
 use crate::system::random;
 use role_lists::RoleLists;
@@ -36,6 +37,8 @@ pub(super) use login::secret;
 
 pub struct NodeGate {
     policy: RwLock<Policy>,
+    /// The configuration below the stored people and rules. Locked while new settings are made.
+    config: Mutex<Config>,
     devices: Devices,
     tokens: Tokens,
     passwords: PasswordCache,
@@ -61,9 +64,11 @@ enum Account<'a> {
 impl NodeGate {
     /// Fails for an invalid rule.
     pub fn new(config: &Config, devices: Devices, tokens: Tokens) -> Result<Self, String> {
-        let policy = Policy { settings: Settings::new(config)?.into(), dynsec: Arc::default() };
+        let settings = Settings::new(&stored::over(config, devices.registry()))?;
+        let policy = Policy { settings: settings.into(), dynsec: Arc::default() };
         Ok(Self {
             policy: policy.into(),
+            config: Mutex::new(config.clone()),
             devices,
             tokens,
             passwords: PasswordCache::new(),
@@ -75,13 +80,31 @@ impl NodeGate {
 
     /// Replaces users, roles and rules. After an error the old ones stay.
     pub fn configure(&self, config: &Config) -> Result<(), String> {
-        let settings = Arc::new(Settings::new(config)?);
+        let mut current = self.config.lock();
+        let settings = Settings::new(&stored::over(config, self.devices.registry()))?;
         self.devices.set_file(config.security.devices_file.as_deref());
         self.tokens.configure(config);
-        // The old version is freed outside the lock.
-        let _old = std::mem::replace(&mut self.policy.write().settings, settings);
-        self.changed();
+        current.clone_from(config);
+        self.set_settings(settings);
         Ok(())
+    }
+
+    /// Puts the stored people, passwords and rules in force. Blocks.
+    pub(crate) fn refresh_stored(&self) -> Result<(), String> {
+        let config = self.config.lock();
+        self.set_settings(Settings::new(&stored::over(&config, self.devices.registry()))?);
+        Ok(())
+    }
+
+    /// Whether a user, a device or a client of dynsec has this name.
+    pub(crate) fn has_account(&self, name: &str) -> bool {
+        self.account(&self.policy.read(), name).is_some()
+    }
+
+    fn set_settings(&self, settings: Settings) {
+        // The old version is freed outside the lock.
+        let _old = std::mem::replace(&mut self.policy.write().settings, Arc::new(settings));
+        self.changed();
     }
 
     pub(crate) fn dynsec(&self) -> Arc<outpost_dynsec::State> {

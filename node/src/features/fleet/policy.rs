@@ -10,6 +10,8 @@ pub(super) const POLICIES: &[Policy] = &[
     admin("POST", "/api/v1/devices/{name}/disable"),
     admin("POST", "/api/v1/devices/{name}/enable"),
     admin("POST", "/api/v1/devices/{name}/rotate"),
+    admin("PUT", "/api/v1/devices/{name}/roles"),
+    viewer("GET", "/api/v1/fleet/endpoint"),
     viewer("GET", "/api/v1/fleet"),
     admin("POST", "/api/v1/fleet/reload"),
     admin("GET", "/api/v1/fleet/export"),

@@ -7,17 +7,20 @@ use std::sync::Arc;
 use actix_web::HttpResponse;
 use actix_web::web::{self, Data, Path, Query, ServiceConfig};
 use outpost_api::features::devices::{
-    AddDevice, DeviceFileInfo, DeviceInfo, DeviceLines, DevicePage, DevicePageQuery, DeviceWithKey,
-    ExportDevices, ImportDevices, ImportDevicesQuery, ImportedDevices, ListDevices, NewDevice,
-    Removal, RemoveDevice, RotateDeviceKey, ShowDevice, ShowDeviceFile,
+    AddDevice, DeviceFileInfo, DeviceInfo, DeviceLines, DevicePage, DevicePageQuery, DeviceRoles,
+    DeviceWithKey, DeviceWithWarnings, ExportDevices, ImportDevices, ImportDevicesQuery,
+    ImportedDevices, ListDevices, NewDevice, Removal, RemoveDevice, RotateDeviceKey,
+    SetDeviceRoles, ShowDevice, ShowDeviceEndpoint, ShowDeviceFile,
 };
 use outpost_fleet::{Change, Fleet, FleetError, Imported, Source};
 use outpost_security::devices::{Device, DeviceFile, KeyHash, check_name, format_date};
 use outpost_security::text;
 
 use crate::auth::devices::{
-    DEFAULT_ROLE, DEVICES_PAGE_MAX, Devices, check_no_user, new_key, with_bytes,
+    DEFAULT_ROLE, DEVICES_PAGE_MAX, Devices, check_no_user, endpoint, new_key, with_bytes,
 };
+use crate::auth::stored;
+use crate::config::Config;
 use crate::http::AuditDetail;
 use crate::http::error::{self, ApiError, Body, BodyMax, method_not_allowed, within};
 use crate::http::typed::{self, answer};
@@ -57,6 +60,14 @@ pub(super) fn all(api: &mut ServiceConfig) {
             web::resource("/api/v1/devices/{name}/rotate")
                 .post(rotate)
                 .default_service(only("POST")),
+        )
+        .service(
+            web::resource("/api/v1/devices/{name}/roles")
+                .put(set_roles)
+                .default_service(only("PUT")),
+        )
+        .service(
+            web::resource("/api/v1/fleet/endpoint").get(show_endpoint).default_service(only("GET")),
         )
         .service(web::resource("/api/v1/fleet").get(file).default_service(only("GET")))
         .service(web::resource("/api/v1/fleet/reload").post(reload).default_service(only("POST")))
@@ -110,7 +121,9 @@ async fn add(
     let body = error::body(body, **bytes_max)?;
     let new: NewDevice = if body.is_empty() { NewDevice::default() } else { typed::json(&body)? };
     check_name(&name).map_err(invalid)?;
-    check_no_user(&admin.live.borrow(), &name).map_err(|why| ApiError::new(409, why))?;
+    admin
+        .with_access(|config| check_no_user(config, &name))
+        .map_err(|why| ApiError::new(409, why))?;
     let (key, roles) = (new_key(), new.roles.unwrap_or_else(|| vec![DEFAULT_ROLE.into()]));
     let device = Device::new(
         KeyHash::of(key.as_bytes()),
@@ -120,7 +133,7 @@ async fn add(
     );
     let device = device.map_err(invalid)?;
     admin.change(|fleet| fleet.add(&name, &device)).await?;
-    let warnings = admin.live.borrow().role_warnings(roles.iter().map(String::as_str));
+    let warnings = admin.role_warnings(&roles);
     Ok(answer::<AddDevice>(&DeviceWithKey { device: admin.find(&name)?, key, warnings }))
 }
 
@@ -144,6 +157,30 @@ async fn rotate(admin: Data<Admin>, name: Path<String>) -> Answer {
     admin.change(|fleet| fleet.rotate(&name, KeyHash::of(key.as_bytes()))).await?;
     let device = admin.find(&name)?;
     Ok(answer::<RotateDeviceKey>(&DeviceWithKey { device, key, warnings: Vec::new() }))
+}
+
+async fn set_roles(
+    admin: Data<Admin>,
+    name: Path<String>,
+    body: Body,
+    bytes_max: Data<BodyMax>,
+) -> Answer {
+    let DeviceRoles { roles } = typed::json(&error::body(body, **bytes_max)?)?;
+    let checked = Device::new(KeyHash([0; 32]), &roles, None, None).map_err(invalid)?.roles;
+    let _deciding = within(admin.deciding.lock()).await?;
+    let changes = with_bytes(admin.read(|fleet| fleet.set_roles(&name, checked))??);
+    // An update loses to a new key from another node, which has revoked the key in this row.
+    admin.devices.registry().write(changes).await.map_err(ApiError::unavailable)?;
+    let (device, warnings) = (admin.find(&name)?, admin.role_warnings(&roles));
+    Ok(answer::<SetDeviceRoles>(&DeviceWithWarnings { device, warnings }))
+}
+
+async fn show_endpoint(admin: Data<Admin>) -> Answer {
+    let config = Arc::clone(&admin.live.borrow());
+    let found = within(web::block(move || endpoint(&config, None))).await?;
+    let found = found.map_err(ApiError::unavailable)?;
+    let none = || ApiError::new(404, "no listener of this node takes a key over TCP or TLS");
+    Ok(answer::<ShowDeviceEndpoint>(&found.ok_or_else(none)?))
 }
 
 async fn file(admin: Data<Admin>) -> Answer {
@@ -180,8 +217,7 @@ async fn import(
         admin.change(|fleet| fleet.import(lines, options.reinstate, &mut counts)).await?;
     }
     let Imported { stored, unchanged, revoked, overridden } = counts;
-    let config = Arc::clone(&admin.live.borrow());
-    let warnings = config.role_warnings_of(&file);
+    let warnings = admin.with_access(|config| config.role_warnings_of(&file));
     let mut response = answer::<ImportDevices>(&ImportedDevices {
         stored,
         unchanged,
@@ -201,6 +237,16 @@ async fn import(
 impl Admin {
     pub fn new(devices: &Devices, live: &LiveConfig) -> Self {
         Self { devices: devices.clone(), live: live.clone(), deciding: tokio::sync::Mutex::new(()) }
+    }
+
+    /// Reads the configuration with the stored people and rules.
+    fn with_access<T>(&self, read: impl FnOnce(&Config) -> T) -> T {
+        let config = Arc::clone(&self.live.borrow());
+        read(&stored::over(&config, self.devices.registry()))
+    }
+
+    fn role_warnings(&self, roles: &[String]) -> Vec<String> {
+        self.with_access(|config| config.role_warnings(roles.iter().map(String::as_str)))
     }
 
     /// The entries of a page, and `after` for the next page.

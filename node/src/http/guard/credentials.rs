@@ -11,6 +11,7 @@ use outpost_security::api::sessions::{Basis, Session};
 use outpost_security::api::{ApiRole, keys};
 use outpost_security::digest;
 
+use super::passwords::api_user;
 use super::{Caller, Guard, address, site};
 use crate::auth::api_keys;
 use crate::auth::jwt::Bearer;
@@ -45,7 +46,9 @@ impl Guard {
             return Ok(caller);
         }
         let is_device = |name: &str| self.node.devices.get(name).is_some();
-        let counts = |name: &str| !is_open || is_device(name) || config.api_user(name).is_some();
+        let counts = |name: &str| {
+            !is_open || is_device(name) || api_user(config, &self.node.registry, name).is_some()
+        };
         if let Some((name, secret)) = basic(request, is_device).filter(|(name, _)| counts(name)) {
             site::check_same_origin(request, &config.listen.http)?;
             if let Some(device) = self.by_device_key(&name, &secret, from) {
@@ -131,7 +134,7 @@ impl Guard {
     ) -> Option<Caller> {
         let role = match &session.basis {
             Basis::PasswordHash(hash) => {
-                let (user, role) = config.api_user(&session.user)?;
+                let (user, role) = api_user(config, &self.node.registry, &session.user)?;
                 user.password_hash().is_ok_and(|current| current == *hash).then_some(role)?
             }
             Basis::Token(token) => self.by_token(token, from, config).await.ok()??.role()?,

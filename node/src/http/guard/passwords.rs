@@ -12,8 +12,10 @@ use tokio::sync::Semaphore;
 use tracing::warn;
 
 use super::{Guard, Refusal};
-use crate::config::Config;
+use crate::auth::stored;
+use crate::config::{Config, User};
 use crate::http::error::{ApiError, within};
+use crate::registry::Registry;
 use crate::system::clock;
 
 /// Password checks of the API at a time. Further ones wait. Higher: sign-ins take CPU and memory from devices.
@@ -47,7 +49,9 @@ impl Guard {
         let begun = attempts.lock().begin(from, name, clock::now().mono_ms);
         begun.map_err(|wait_ms| self.too_many_attempts(from, name, wait_ms.div_ceil(1_000)))?;
         let (config, user) = (self.config(), name.to_owned());
-        let check = tokio::task::spawn_blocking(move || (verify(&config, &user, &password), turn));
+        let registry = self.node.registry.clone();
+        let check = move || (verify(&config, &registry, &user, &password), turn);
+        let check = tokio::task::spawn_blocking(check);
         let (verified, _turn) = check.await.map_err(ApiError::unavailable)?;
         let reason = "the name, password or key is wrong, or the user has no api_role";
         let verified = verified.ok_or_else(|| self.refuse_login(from, name, reason))?;
@@ -70,12 +74,30 @@ impl Guard {
     }
 }
 
+/// The user of the configuration or of the store with this name, if the user has an API role.
+pub(super) fn api_user(
+    config: &Config,
+    registry: &Registry,
+    name: &str,
+) -> Option<(User, ApiRole)> {
+    let user = stored::user(config, registry, name)?;
+    let role = user.api_role?;
+    Some((user, role))
+}
+
 /// An unknown name is checked against another user's hash, so that the time of the answer shows no names.
-fn verify(config: &Config, name: &str, password: &str) -> Option<(ApiRole, String)> {
-    let known = config.api_user(name);
-    let user = known
-        .map(|(user, _)| user)
-        .or_else(|| config.security.user.iter().find(|user| user.api_role.is_some()))?;
+fn verify(
+    config: &Config,
+    registry: &Registry,
+    name: &str,
+    password: &str,
+) -> Option<(ApiRole, String)> {
+    let known = api_user(config, registry, name);
+    let other = || {
+        let all = stored::over(config, registry);
+        all.security.user.iter().find(|user| user.api_role.is_some()).cloned()
+    };
+    let user = known.as_ref().map(|(user, _)| user.clone()).or_else(other)?;
     let hash = user.password_hash().ok()?;
     let is_right = password::verify(&hash, password.as_bytes()) == Ok(true);
     known.filter(|_| is_right).map(|(_, role)| (role, hash))

@@ -9,6 +9,7 @@ use outpost_actors::ports::{Action, Identity};
 use outpost_actors::shard::mounted_name;
 
 use super::{Caller, Guard, site};
+use crate::auth::stored;
 use crate::http::error::ApiError;
 
 /// Each check returns the topic below the device's mount point. An API role covers all topics.
@@ -43,7 +44,9 @@ impl TopicRules {
         let whole =
             whole.ok_or_else(|| ApiError::bad_request("the topic is too long or too deep"))?;
         // Without rules the gate allows everything, which is meant for this machine only.
-        let is_exposed = config.security.acl.is_empty() && !site::is_local(&config.listen.http);
+        let is_exposed = config.security.acl.is_empty()
+            && !site::is_local(&config.listen.http)
+            && !stored::has_rules(&guard.node.registry);
         if !is_exposed && gate.allows(device, action, &whole) {
             return Ok(whole.to_string());
         }

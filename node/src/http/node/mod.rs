@@ -92,6 +92,7 @@ impl Backend for NodeBackend {
     }
 
     fn routes(&self, api: &mut ServiceConfig) {
+        api.app_data(actix_web::web::Data::from(Arc::clone(&self.admin.gate)));
         super::routes::config::routes(api, &self.reloader);
         self.features.iter().for_each(|feature| feature.routes(api));
         super::live::routes(api, &self.live);

@@ -39,11 +39,7 @@ pub(super) async fn add(
     let lifetime_ms = u64::from(expires_in_s.unwrap_or(LIFETIME_DEFAULT_S)) * 1_000;
     let key = ApiKey {
         sha256: sha256(&text),
-        role: match role {
-            access::ApiRole::Viewer => ApiRole::Viewer,
-            access::ApiRole::Operator => ApiRole::Operator,
-            access::ApiRole::Admin => ApiRole::Admin,
-        },
+        role: api_role(role),
         created_wall_ms: wall_ms,
         created_by: caller.name.clone(),
         expires_wall_ms: (lifetime_ms > 0).then_some(wall_ms + lifetime_ms),
@@ -67,6 +63,14 @@ pub(super) async fn remove(
     }
     api_keys::set(registry, name, None).await.map_err(ApiError::unavailable)?;
     Ok(answer::<RemoveKey>(&KeyRemoved { removed: name.clone() }))
+}
+
+pub(super) fn api_role(role: access::ApiRole) -> ApiRole {
+    match role {
+        access::ApiRole::Viewer => ApiRole::Viewer,
+        access::ApiRole::Operator => ApiRole::Operator,
+        access::ApiRole::Admin => ApiRole::Admin,
+    }
 }
 
 fn check_new(guard: &Guard, name: &str) -> Result<(), ApiError> {

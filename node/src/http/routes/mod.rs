@@ -7,6 +7,7 @@ pub(super) mod config;
 mod console;
 mod keys;
 pub(super) mod ledger;
+mod people;
 mod publish;
 mod session;
 mod shadows;
@@ -20,6 +21,7 @@ use super::error;
 pub(super) fn all(app: &mut web::ServiceConfig) {
     let only_get = || error::method_not_allowed("GET");
     access_routes(app);
+    people::routes(app);
     admin_routes(app);
     views::routes(app);
     aws_iot_routes(app);

@@ -1,11 +1,11 @@
 //! Routes that sum up the cluster, the actors, the configuration and the access rules.
 
 use actix_web::HttpResponse;
-use actix_web::web::{self, Data, Query, ServiceConfig};
+use actix_web::web::{self, Data, Query, ReqData, ServiceConfig};
 use outpost_api::node::ListActorGroups;
 use outpost_api::shadows::HistoryQuery;
 use outpost_api::tracing::{WatchQuery, WaysQuery};
-use outpost_api::views::{ClusterClientQuery, ClusterClientsQuery, ListNodes};
+use outpost_api::views::{ClusterClientQuery, ClusterClientsQuery, ClusterKickQuery, ListNodes};
 use outpost_model::TopicFilter;
 use outpost_shadow::ShadowKey;
 use outpost_telemetry::context::TraceId;
@@ -14,10 +14,11 @@ use outpost_telemetry::ways::{Search, WAYS_MAX};
 use super::admin::checked_limit;
 use crate::http::error::{ApiError, method_not_allowed, within};
 use crate::http::node::views::{
-    ClientSearch, PEER_HISTORY_MAX, TOP_CLIENTS_MAX, View, WATCH_S_MAX,
+    ClientSearch, Kick, PEER_HISTORY_MAX, TOP_CLIENTS_MAX, View, WATCH_S_MAX,
 };
 use crate::http::server::Shared;
 use crate::http::typed::answer;
+use crate::http::{Caller, Guard};
 
 type Answer = Result<HttpResponse, ApiError>;
 
@@ -26,6 +27,9 @@ pub(super) fn routes(app: &mut ServiceConfig) {
     app.service(web::resource("/api/v1/cluster/nodes").get(nodes).default_service(only("GET")))
         .service(web::resource("/api/v1/cluster/clients").get(clients).default_service(only("GET")))
         .service(web::resource("/api/v1/cluster/client").get(client).default_service(only("GET")))
+        .service(
+            web::resource("/api/v1/cluster/client/kick").post(kick).default_service(only("POST")),
+        )
         .service(
             web::resource("/api/v1/cluster/shadow/history")
                 .get(history)
@@ -67,6 +71,16 @@ async fn clients(backend: Data<Shared>, Query(query): Query<ClusterClientsQuery>
 
 async fn client(backend: Data<Shared>, Query(query): Query<ClusterClientQuery>) -> Answer {
     show(&backend, View::Client { node: query.node, id: query.id }).await
+}
+
+async fn kick(
+    backend: Data<Shared>,
+    guard: Data<Guard>,
+    caller: ReqData<Caller>,
+    Query(ClusterKickQuery { node, id, end_session }): Query<ClusterKickQuery>,
+) -> Answer {
+    let (by, at) = (caller.name.clone(), guard.config().node.name.clone());
+    show(&backend, View::Kick { node, kick: Kick { id, end_session, by, at } }).await
 }
 
 async fn history(backend: Data<Shared>, Query(query): Query<HistoryQuery>) -> Answer {

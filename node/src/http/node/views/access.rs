@@ -4,13 +4,20 @@ use std::collections::BTreeSet;
 
 use outpost_api::access::{AccessOverview, AccessRole, AccessRule, Person, TokenIssuer};
 
+use crate::auth::stored;
 use crate::config::{Config, Role, Security};
 use crate::http::convert::{IntoApi, word};
+use crate::registry::Registry;
 
 /// Clients, roles and rules of dynsec in the overview, each. `mosquitto_ctrl` lists all. Higher: a larger answer.
 pub const DYNSEC_SHOWN_MAX: usize = 1_000;
 
-pub(super) fn overview(config: &Config, dynsec: &outpost_dynsec::State) -> AccessOverview {
+pub(super) fn overview(
+    own: &Config,
+    registry: &Registry,
+    dynsec: &outpost_dynsec::State,
+) -> AccessOverview {
+    let config = stored::over(own, registry);
     let security = &config.security;
     let members: Vec<_> = dynsec.roles_by_client().take(DYNSEC_SHOWN_MAX).collect();
     let issuers = security.jwt.iter().map(|jwt| TokenIssuer {
@@ -21,9 +28,9 @@ pub(super) fn overview(config: &Config, dynsec: &outpost_dynsec::State) -> Acces
     AccessOverview {
         open: config.acl().is_none() && members.is_empty(),
         anonymous: config.anonymous(),
-        people: people(security, dynsec, &members),
+        people: people(security, own.security.user.len(), dynsec, &members),
         roles: roles(security, dynsec, &members),
-        rules: rules(security, dynsec),
+        rules: rules(security, own.security.acl.len(), dynsec),
         issuers: issuers.collect(),
     }
 }
@@ -31,17 +38,23 @@ pub(super) fn overview(config: &Config, dynsec: &outpost_dynsec::State) -> Acces
 /// Clients of dynsec with their roles.
 type Members<'a> = [(&'a str, BTreeSet<&'a str>)];
 
+/// The stored entries follow the `configured` ones.
+fn source(index: usize, configured: usize) -> String {
+    if index < configured { "config" } else { "store" }.to_owned()
+}
+
 fn people(
     security: &Security,
+    configured: usize,
     dynsec: &outpost_dynsec::State,
     members: &Members<'_>,
 ) -> Vec<Person> {
-    let users = security.user.iter().map(|user| Person {
+    let users = security.user.iter().enumerate().map(|(index, user)| Person {
         name: user.name.clone(),
         api_role: user.api_role.into_api(),
         roles: user.roles.clone(),
         client_ids: Some(user.client_ids.clone()),
-        source: "config".to_owned(),
+        source: source(index, configured),
     });
     let clients = members.iter().map(|(name, roles)| Person {
         name: (*name).to_owned(),
@@ -78,22 +91,30 @@ fn roles(
     configured.chain(dynamic).collect()
 }
 
-fn rules(security: &Security, dynsec: &outpost_dynsec::State) -> Vec<AccessRule> {
-    let configured = security.acl.iter().zip(1..).map(|(rule, number)| AccessRule {
-        number: Some(number),
+fn rules(
+    security: &Security,
+    configured: usize,
+    dynsec: &outpost_dynsec::State,
+) -> Vec<AccessRule> {
+    let own = security.acl.iter().enumerate().map(|(index, rule)| AccessRule {
+        number: Some(index + 1),
+        id: (index >= configured).then(|| stored::rule_id(rule)),
+        priority: (rule.priority > 0).then_some(rule.priority),
         effect: word(&rule.effect),
         who: rule.who.clone(),
         access: word(&rule.access),
         filter: rule.filter.clone(),
-        source: "config".to_owned(),
+        source: source(index, configured),
     });
     let dynamic = dynsec.acls().take(DYNSEC_SHOWN_MAX).map(|(role, acl)| AccessRule {
         number: None,
+        id: None,
+        priority: None,
         effect: if acl["allow"] == true { "allow" } else { "deny" }.to_owned(),
         who: format!("role:{role}"),
         access: word(&acl["acltype"]),
         filter: word(&acl["topic"]),
         source: "dynsec".to_owned(),
     });
-    configured.chain(dynamic).collect()
+    own.chain(dynamic).collect()
 }

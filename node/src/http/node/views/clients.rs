@@ -2,17 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use outpost_actors::shard::{ClientFilter, ClientMeasures, ClientOrder};
-use outpost_api::clients::{Client, ClientDetail};
+use outpost_actors::shard::{ClientFilter, ClientMeasures, ClientOrder, Shard};
+use outpost_api::clients::{Client, ClientDetail, Kicked};
 use outpost_api::views::{
     ClientSort, ClusterClient, ClusterClients, ClusterClientsQuery, ListedClient, UnlistedClient,
 };
 use outpost_model::NodeId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{NodeBackend, Query};
+use crate::audit::Act;
 use crate::http::AdminError;
 use crate::http::convert::IntoApi;
 use crate::http::typed::read;
@@ -23,6 +24,17 @@ pub const TOP_CLIENTS_MAX: usize = 500;
 
 /// By node: the time of its last unfiltered list, and that list as JSON, which is smaller than a tree.
 pub(super) type LastClients = Mutex<BTreeMap<String, (u64, String)>>;
+
+/// The request to disconnect a client. Its JSON form is part of the wire between nodes.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Kick {
+    pub id: String,
+    pub end_session: bool,
+    /// The caller of the API.
+    pub by: String,
+    /// The node that the caller has asked.
+    pub at: String,
+}
 
 /// Its JSON form is part of the wire between nodes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -99,15 +111,47 @@ impl NodeBackend {
     }
 
     pub(super) async fn client_at(&self, node: &str, id: &str) -> Result<ClientDetail, AdminError> {
+        let silence = format!("node {node:?} does not answer");
+        Ok(read(&self.about_client(node, id, &Query::Client(id.to_owned()), silence).await?))
+    }
+
+    pub(super) async fn kick_at(&self, node: &str, kick: Kick) -> Result<Kicked, AdminError> {
+        let silence = format!(
+            "node {node:?} does not answer, or is too old for this request; the client may still be connected"
+        );
+        let id = kick.id.clone();
+        Ok(read(&self.about_client(node, &id, &Query::Kick(kick), silence).await?))
+    }
+
+    /// A request of another node is recorded here too, because the audit log of that node may be out of reach.
+    pub(super) async fn own_kick(&self, kick: Kick) -> Option<Value> {
+        let Kick { id, end_session, by, at } = kick;
+        let on = format!("id={id} end_session={end_session} through={at}");
+        let kick = move |shard: &mut Shard, now| shard.kick(&id, end_session, now);
+        let kicked = self.data_thread.with_durable(kick).await.ok()?;
+        if kicked.is_some() && at != self.name {
+            let act = Act { who: by, how: "peer".to_owned(), ..Act::of_node("client.kick", on) };
+            self.guard.node.audit.note(act);
+        }
+        Some(json!({ "client": kicked.into_api() }))
+    }
+
+    async fn about_client(
+        &self,
+        node: &str,
+        id: &str,
+        query: &Query,
+        silence: String,
+    ) -> Result<Value, AdminError> {
         if !self.node_names().await.contains(node) {
             return Err(AdminError::NotFound(format!("no node {node:?} is known here")));
         }
-        match self.ask(node, &Query::Client(id.to_owned())).await.get("client") {
-            None => Err(AdminError::Unavailable(format!("node {node:?} does not answer"))),
+        match self.ask(node, query).await.get("client") {
+            None => Err(AdminError::Unavailable(silence)),
             Some(Value::Null) => {
                 Err(AdminError::NotFound(format!("client {id:?} has no session on {node:?}")))
             }
-            Some(client) => Ok(read(client)),
+            Some(client) => Ok(client.clone()),
         }
     }
 

@@ -15,7 +15,8 @@ use outpost_api::config::{ConfigKeys, ListConfigKeys};
 use outpost_api::node::ActorGroups;
 use outpost_api::tracing::{ListWays, WatchStarted, WatchWays};
 use outpost_api::views::{
-    ClusterHistory, GetClusterClient, GetClusterShadowHistory, ListClusterClients, NodeHistory,
+    ClusterHistory, GetClusterClient, GetClusterShadowHistory, KickClusterClient,
+    ListClusterClients, NodeHistory,
 };
 use outpost_model::{MessageId, NodeId};
 use outpost_shadow::ShadowKey;
@@ -23,7 +24,7 @@ use outpost_telemetry::ways::Search;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-pub use clients::{ClientSearch, TOP_CLIENTS_MAX};
+pub use clients::{ClientSearch, Kick, TOP_CLIENTS_MAX};
 pub use ways::WATCH_S_MAX;
 
 use super::NodeBackend;
@@ -41,6 +42,7 @@ pub const PEER_HISTORY_MAX: usize = 200;
 pub enum View {
     Clients(ClientSearch),
     Client { node: String, id: String },
+    Kick { node: String, kick: Kick },
     History(ShadowKey, usize),
     Ways(Search),
     Watch { topic: String, for_s: u64 },
@@ -62,6 +64,7 @@ enum Query {
     Figures,
     Clients(ClientSearch),
     Client(String),
+    Kick(Kick),
     History { thing: String, name: Option<String>, limit: usize },
     Search(Search),
     Spans(Vec<MessageId>),
@@ -79,6 +82,9 @@ impl NodeBackend {
             View::Client { node, id } => {
                 value::<GetClusterClient>(&self.client_at(&node, &id).await?)
             }
+            View::Kick { node, kick } => {
+                value::<KickClusterClient>(&self.kick_at(&node, kick).await?)
+            }
             View::History(key, limit) => {
                 value::<GetClusterShadowHistory>(&self.all_histories(key, limit).await)
             }
@@ -95,7 +101,11 @@ impl NodeBackend {
             }
             View::Access => {
                 let config = self.reloader.live().borrow().clone();
-                value::<GetAccess>(&access::overview(&config, &self.admin.gate.dynsec()))
+                value::<GetAccess>(&access::overview(
+                    &config,
+                    &self.guard.node.registry,
+                    &self.admin.gate.dynsec(),
+                ))
             }
         })
     }
@@ -159,6 +169,7 @@ impl NodeBackend {
                 let client = thread.with(move |shard, now| shard.client(&id, now)).await.ok()?;
                 json!({ "client": client.into_api() })
             }
+            Query::Kick(kick) => self.own_kick(kick).await?,
             Query::History { thing, name, limit } => {
                 let key =
                     Some(ShadowKey { thing, name }).filter(|key| key.wrong_name().is_none())?;
