@@ -8,6 +8,7 @@ mod leaps;
 
 use std::sync::Arc;
 
+use outpost_bridge::age;
 use outpost_model::age_clock::{AgeClock, AgeCorrection, ClockSet, SavedAges};
 use outpost_model::{Hlc, HlcClock, Message, NodeId, Now};
 use outpost_store::{ReadError, Space};
@@ -219,10 +220,26 @@ impl Shard {
             && message.accepted_wall_ms > self.wall_now().wall_ms.saturating_add(EQUAL_MS)
     }
 
-    /// Milliseconds since this node or a peer accepted a delivered message.
+    /// Milliseconds since a delivered command was published, also beyond bridges. [`age::UNKNOWN`] if no clock tells.
     pub fn age_ms(&mut self, message: &Message, now: Now) -> u64 {
         self.set_now(now);
-        self.now.wall_ms.saturating_sub(message.accepted_wall_ms)
+        self.command_age_ms(message)
+    }
+
+    pub(crate) fn command_age_ms(&self, message: &Message) -> u64 {
+        if self.has_unknown_age(message) {
+            return age::UNKNOWN;
+        }
+        let here_ms = self.now.wall_ms.saturating_sub(message.accepted_wall_ms);
+        here_ms.saturating_add(age::earlier_ms(message.properties.as_deref()))
+    }
+
+    /// Whether a message has waited on disk for an unknown downtime, or has the stamp of a wrong clock.
+    fn has_unknown_age(&self, message: &Message) -> bool {
+        let lasting = || Message { expiry_s: Some(u32::MAX), ..message.clone() };
+        message.accepted_wall_ms > self.now.wall_ms.saturating_add(CLOCK_AHEAD_MS_MAX)
+            || (!self.clocks.ages.is_wall_right()
+                && self.clocks.ages.is_expiry_uncertain(&lasting(), self.wall_now()))
     }
 
     /// Converts a queued message.
@@ -236,7 +253,14 @@ impl Shard {
     }
 
     /// Released nodes support only wall-clock times.
-    pub(crate) fn for_peer(&self, id: NodeId, message: Arc<Message>) -> Arc<Message> {
+    pub(crate) fn for_peer(&self, id: NodeId, mut message: Arc<Message>) -> Arc<Message> {
+        if !self.clocks.ages.is_wall_right()
+            && age::is_command(&message.topic)
+            && self.has_unknown_age(&message)
+        {
+            let Message { topic, properties, .. } = Arc::make_mut(&mut message);
+            age::add(topic, properties, age::UNKNOWN);
+        }
         let has_age_offset = self.peers.get(id).is_some_and(|peer| peer.ages_ahead_ms().is_some());
         if has_age_offset { message } else { self.in_wall_time(&message) }
     }

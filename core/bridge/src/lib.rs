@@ -7,6 +7,7 @@
 //! session here; messages for this node wait in a session there. The relay forwards acknowledgements with their
 //! original packet ids, so each side drops a message only when the other has it.
 
+pub mod age;
 pub mod close_history;
 pub mod echo;
 pub mod path;

@@ -18,6 +18,7 @@ use outpost_model::QoS;
 use outpost_mqtt::error::DecodeError;
 use outpost_mqtt::packet::{Ack, Packet, PacketId, Publish, ReasonCode, Version};
 
+use crate::age;
 use crate::close_history::{CloseHistory, Sent};
 use crate::echo::Echo;
 use crate::retained_sync::RetainedSync;
@@ -226,8 +227,10 @@ impl<'a> Relay<'a> {
 
     /// Publishes retained messages of the foreign broker on this node.
     pub fn take_over(&mut self, retained: Vec<Publish>) {
-        let steps = retained.into_iter().map(|p| Step::ToLocal(Packet::Publish(Box::new(p))));
-        self.steps.extend(steps);
+        for mut publish in retained {
+            age::add(&publish.topic, &mut publish.properties, age::UNKNOWN);
+            self.steps.push_back(Step::ToLocal(Packet::Publish(Box::new(publish))));
+        }
     }
 
     /// Whether no message of this node is unanswered.

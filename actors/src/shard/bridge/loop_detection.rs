@@ -11,6 +11,7 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use bytestring::ByteString;
+use outpost_bridge::age::Flush;
 use outpost_bridge::echo::Echo;
 use outpost_mqtt::packet::Publish;
 
@@ -62,6 +63,9 @@ impl Shard {
         let Some(connection) = slot.conn.and_then(|conn| self.connection(conn)) else { return };
         let ip = connection.remote().ip().to_canonical();
         let is_own = slot.kind == Kind::Own;
+        if slot.kind == Kind::Foreign {
+            self.bridges.flushes.insert(session, Flush::new(self.now.mono_ms));
+        }
         if slot.kind == Kind::Client
             || ip.is_unspecified()
             || self.bridges.loops.links.len() >= LOOP_CHECKED_LINKS_MAX
@@ -83,6 +87,7 @@ impl Shard {
 
     pub(crate) fn unwatch_bridge(&mut self, session: u32) {
         self.bridges.loops.links.remove(&session);
+        self.bridges.flushes.remove(&session);
     }
 
     /// Remembers a message that is sent to a bridge for the first time.

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use bytestring::ByteString;
+use outpost_bridge::age::{self, Flush};
 use outpost_bridge::path::{self, BRIDGE_PROPERTY, PathCheck, SeenEvents};
 use outpost_model::{Message, MessageProperties, Now, QoS};
 use outpost_mqtt::packet::{Connect, PacketId, Publish, ReasonCode, SubscribeOptions, Version};
@@ -40,6 +41,8 @@ pub(crate) struct Bridges {
     /// Bridges of this node and of other brokers by name, and whether they are up.
     states: BTreeMap<String, bool>,
     loops: LoopDetection,
+    /// The connected bridges of other brokers, by session.
+    flushes: BTreeMap<u32, Flush>,
 }
 
 /// Topic of a bridge's state, before and after the bridge's name.
@@ -205,7 +208,28 @@ impl Shard {
         }
         let own = self.broker_name();
         let event = || format!("{own}-{:x}-{:x}", message.id.node.0 as u32, message.id.seq);
-        Some(path::extended(message.properties.as_deref(), &own, event))
+        let mut properties = path::extended(message.properties.as_deref(), &own, event);
+        if age::is_command(&message.topic) {
+            age::set(&mut properties, self.command_age_ms(message), &slot.client_id);
+        }
+        Some(properties)
+    }
+
+    /// Notes in a command how long it may have waited before it reached this node.
+    pub(crate) fn note_command_age(&mut self, session: u32, publish: &mut Publish) {
+        let Some(slot) = self.sessions.get(session) else { return };
+        match slot.kind {
+            // The client has sent it before, on a connection that ended at an unknown time.
+            Kind::Client if publish.dup => {
+                age::add(&publish.topic, &mut publish.properties, age::UNKNOWN)
+            }
+            Kind::Foreign => {
+                if let Some(flush) = self.bridges.flushes.get_mut(&session) {
+                    flush.handle_publish(publish, &slot.client_id, self.now.mono_ms);
+                }
+            }
+            Kind::Client | Kind::Own => {}
+        }
     }
 
     /// The message retained on a topic, with its path, for a bridge. `None` when the message has expired.
@@ -213,7 +237,11 @@ impl Shard {
         let mut message = self.retained_message(topic, now)?;
         let own = self.broker_name();
         let event = || format!("{own}-{:x}-{:x}", message.id.node.0 as u32, message.id.seq);
-        let properties = path::extended(message.properties.as_deref(), &own, event);
+        let mut properties = path::extended(message.properties.as_deref(), &own, event);
+        if age::is_command(topic) {
+            // It has changed at some time while the link was down.
+            age::set(&mut properties, age::UNKNOWN, "");
+        }
         message.expiry_s = message.expiry_left_s(now.wall_ms);
         message.properties = Some(Box::new(properties));
         Some(message)

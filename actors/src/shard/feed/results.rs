@@ -3,6 +3,7 @@
 //! Results are never refused for lack of room, since half a batch cannot be taken back. The reader asks for room before it
 //! reads on, so a queue exceeds its limit by one batch at most.
 
+use outpost_bridge::age;
 use outpost_model::Now;
 use outpost_mqtt::packet::Publish;
 use outpost_store::Space;
@@ -21,13 +22,18 @@ impl Shard {
     /// The reason; the message was not published.
     pub fn publish_result(
         &mut self,
-        local: LocalPublish,
+        mut local: LocalPublish,
         origin: ResultOrigin,
         now: Now,
     ) -> Result<(), &'static str> {
         self.set_now(now);
         if self.config.device_topics.contains(&local.topic) {
             return Err(OF_DEVICE);
+        }
+        if local.retain || local.expiry_s.is_some() {
+            // Such a result is accepted as new, and a command must still be as old as its cause.
+            let age_ms = self.wall_ms().saturating_sub(origin.wall_ms);
+            age::add(&local.topic, &mut local.properties, age_ms);
         }
         self.feeds.result = Some(origin);
         let routed = self.route_local(local, Audience::All, 0);

@@ -82,6 +82,7 @@ impl Shard {
             // The empty name is rejected in its turn, behind held publishes.
             publish.topic = mounted_name(mount, &publish.topic).unwrap_or_default();
         }
+        self.note_command_age(session, &mut publish);
         self.route_from_client(session, publish, false);
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use outpost_actors::broker::Attached;
 use outpost_actors::wire::{Moved, Unreadable, Wire, WireError};
+use outpost_bridge::age::{self, Backlog};
 use outpost_bridge::send_window::SendWindow;
 use outpost_bridge::{BrokerKnowledge, Relay, Step};
 use outpost_flow::Backoff;
@@ -55,6 +56,7 @@ struct Memory {
     first: bool,
     /// Knowledge from earlier links.
     knowledge: BrokerKnowledge,
+    backlog: Backlog,
 }
 
 pub(super) async fn run(spec: Spec) {
@@ -116,6 +118,7 @@ async fn attempt(
         && !memory.no_private;
     let options =
         ConnectOptions { clean_start: memory.is_new, private, receive_max: memory.receive_max };
+    let dialed_ms = now().mono_ms;
     let connected = remote::connect(settings, options).await;
     if let Err(why) = &connected
         && private
@@ -159,7 +162,9 @@ async fn attempt(
     let now_ms = now().mono_ms;
     let relay = relay.with_knowledge(std::mem::take(&mut memory.knowledge), now_ms);
     let keep_alive_s = connack.server_keep_alive_s.unwrap_or(settings.keep_alive_s);
+    memory.backlog.handle_up(session_present, dialed_ms, now_ms);
     let mut link = Link {
+        backlog: &mut memory.backlog,
         spec,
         near,
         far,
@@ -202,6 +207,7 @@ async fn prepare(spec: &Spec) -> Result<Memory, LinkError> {
         no_private: false,
         first: true,
         knowledge: BrokerKnowledge::default(),
+        backlog: Backlog::default(),
     })
 }
 
@@ -235,6 +241,7 @@ pub(super) struct Link<'a> {
     pub(super) relay: Relay<'a>,
     pub(super) rows: &'a Rows,
     pub(super) catching_up: CatchingUp,
+    backlog: &'a mut Backlog,
     /// SUBACKs that are still missing. Until all have come, messages may be missed, and the bridge does not report the
     /// link as up. `None` after that report.
     subacks_due: Option<u32>,
@@ -263,6 +270,7 @@ impl Link<'_> {
                 self.sent_ms = now_ms;
             }
             if far.read {
+                self.backlog.handle_read(self.ping_ms, now_ms);
                 (self.received_ms, self.alive_ms, self.looked) = (now_ms, now_ms, (now_ms, None));
             } else if far.freed {
                 self.alive_ms = now_ms;
@@ -274,7 +282,10 @@ impl Link<'_> {
                 self.relay.handle_unreadable(&publish, why);
             }
             if near.read {
-                while let Some(packet) = self.near.take()? {
+                while let Some(mut packet) = self.near.take()? {
+                    if let Packet::Publish(publish) = &mut packet {
+                        age::leave(publish, &self.spec.settings.remote_client_id);
+                    }
                     self.count_suback(&packet);
                     self.relay.handle_local(packet, now_ms);
                 }
@@ -287,16 +298,26 @@ impl Link<'_> {
         }
     }
 
-    fn handle_remote_packet(&mut self, packet: Packet, now_ms: u64) {
+    fn handle_remote_packet(&mut self, mut packet: Packet, now_ms: u64) {
         let may_solve = matches!(packet, Packet::Pingresp | Packet::Suback(_));
         if matches!(packet, Packet::Pingresp)
             && let Some(sent_ms) = self.ping_ms.take()
         {
             self.catching_up.handle_pong();
+            self.backlog.handle_pong();
             self.relay.handle_pong(now_ms.saturating_sub(sent_ms), now_ms);
         } else {
-            if matches!(packet, Packet::Publish(_)) {
-                self.catching_up.handle_message();
+            match &mut packet {
+                Packet::Publish(publish) => {
+                    self.catching_up.handle_message();
+                    self.backlog.handle_publish(
+                        publish,
+                        &self.spec.settings.remote_client_id,
+                        now_ms,
+                    );
+                }
+                Packet::Suback(_) => self.backlog.handle_subscribed(now_ms),
+                _ => {}
             }
             self.count_suback(&packet);
             self.relay.handle_remote(packet, now_ms);
@@ -341,7 +362,9 @@ impl Link<'_> {
         if now_ms >= self.alive_ms + timeout_ms {
             return Err(LinkError::Silent { side: SIDE, ms: now_ms - self.received_ms });
         }
-        let is_due = now_ms >= self.received_ms + timeout_ms / 3 || self.relay.wants_ping();
+        let is_due = now_ms >= self.received_ms + timeout_ms / 3
+            || self.relay.wants_ping()
+            || self.backlog.ping_due_ms().is_some_and(|due_ms| due_ms <= now_ms);
         if self.ping_ms.is_none() && is_due {
             self.ping(now_ms)?;
         }
@@ -371,6 +394,7 @@ impl Link<'_> {
         if self.ping_ms.is_none() {
             self.ping_ms = Some(now_ms);
             self.relay.handle_ping();
+            self.backlog.handle_ping(self.relay.is_settled(), now_ms);
             self.catching_up.handle_ping(self.relay.is_settled(), now_ms);
         }
         put(&mut self.far, &Packet::Pingreq)
@@ -384,6 +408,9 @@ impl Link<'_> {
         let timeout_ms = self.spec.settings.link_timeout_ms;
         let dead_ms = (self.alive_ms + timeout_ms).min(self.looked.0 + timeout_ms / 3);
         let ping_ms = self.ping_ms.map_or(self.received_ms + timeout_ms / 3, |_| dead_ms);
+        let drain_ms =
+            self.backlog.ping_due_ms().filter(|_| self.ping_ms.is_none() && self.reads_far());
+        let ping_ms = ping_ms.min(drain_ms.unwrap_or(u64::MAX));
         let relay_ms = self.relay.poll_timeout().unwrap_or(u64::MAX);
         let catch_up_ms = self.catch_up_due_ms();
         dead_ms.min(ping_ms).min(relay_ms).min(catch_up_ms).min(self.keep_alive_due_ms())
