@@ -90,6 +90,9 @@ struct Installation {
     /// A node has the data directory open.
     is_running: bool,
     answer: Result<Snapshot, Failure>,
+    /// The devices of the running node.
+    #[cfg(feature = "hardware")]
+    devices: Vec<outpost_api::features::hardware::HardwareDevice>,
 }
 
 impl Installation {
@@ -109,7 +112,16 @@ impl Installation {
         let issues = issues.into_iter().map(|issue| of_issue(issue, level)).collect();
         let answer = Snapshot::fetch(api);
         let is_running = machine::is_locked(&config.node.data_dir).unwrap_or(answer.is_ok());
-        Ok(Self { file, is_service, config, issues, is_running, answer })
+        Ok(Self {
+            #[cfg(feature = "hardware")]
+            devices: if is_running && answer.is_ok() { hardware::fetch(api) } else { Vec::new() },
+            file,
+            is_service,
+            config,
+            issues,
+            is_running,
+            answer,
+        })
     }
 
     fn issues_of(&self, subject: &str) -> Vec<Finding> {

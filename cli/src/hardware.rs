@@ -52,13 +52,22 @@ fn ls(api: &Api, json: bool) -> Result<(), Failure> {
         return reply.print();
     }
     let mut rows = vec![["NAME", "DRIVER", "PORT", "STATE", "DETAIL"].map(str::to_owned)];
+    let mut errors = String::new();
     for device in reply.read()?.devices {
         let cause = device.cause.filter(|cause| !cause.is_empty());
         let detail = cause.unwrap_or_else(|| values(&device.resources));
+        for HardwareResource { name, error, .. } in &device.resources {
+            errors.extend(
+                error
+                    .iter()
+                    .map(|error| one_line(&format!("{}/{name}: {error}", device.name)) + "\n"),
+            );
+        }
         let cells = [device.name, device.driver, device.port, device.state, detail];
         rows.push(cells.map(|cell| one_line(&cell)));
     }
-    output::print(&output::columns(&rows, Paint::for_stdout()))
+    let heading = if errors.is_empty() { "" } else { "\nWithout a value:\n" };
+    output::print(&format!("{}{heading}{errors}", output::columns(&rows, Paint::for_stdout())))
 }
 
 fn values(resources: &[HardwareResource]) -> String {

@@ -4,6 +4,7 @@ mod bluez;
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Instant;
 
 use outpost_formats::advertisement::{self, Error, Measurement};
 use outpost_formats::{bthome, hex};
@@ -172,9 +173,12 @@ fn open_bthome(device: &OpenDevice<'_>) -> Result<Box<dyn Driver>, DriverError> 
 fn bthome_decoder(config: &DeviceConfig) -> Result<Decode, String> {
     let mut decoder = bthome::Decoder::new(target(config)?.mac, key(config)?);
     let (wanted, mut unlogged) = (objects(config)?, Some(config.name.clone()));
+    let began = Instant::now();
     Ok(Box::new(move |data| {
-        let (kept, others): (Vec<_>, Vec<_>) =
-            decoder.decode(data)?.into_iter().partition(|each| wanted.contains(&each.name));
+        let (kept, others): (Vec<_>, Vec<_>) = decoder
+            .decode(data, began.elapsed().as_millis() as u64)?
+            .into_iter()
+            .partition(|each| wanted.contains(&each.name));
         if let Some(device) = unlogged.take_if(|_| !others.is_empty()) {
             let names: Vec<_> = others.into_iter().map(|each| each.name).collect();
             tracing::info!(

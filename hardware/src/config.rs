@@ -70,6 +70,8 @@ pub struct DeviceConfig {
     pub heartbeat_s: u64,
     pub command_expiry_s: u64,
     pub shadow: bool,
+    /// Each value is published as JSON, with the time of its reading.
+    pub timestamps: bool,
     /// A command for each start of the driver.
     pub on_start: Option<String>,
     /// The keys of [`DriverSpec::settings`].
@@ -102,6 +104,7 @@ impl Default for DeviceConfig {
             heartbeat_s: 60,
             command_expiry_s: 10,
             shadow: true,
+            timestamps: false,
             on_start: None,
             settings: serde_json::Map::new(),
         }

@@ -1,9 +1,10 @@
 //! The parts that all devices and ports of a node share.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use tokio::sync::broadcast;
 
@@ -22,6 +23,8 @@ pub(crate) struct Context {
     /// Allocated for the first exporter.
     pub events: OnceLock<broadcast::Sender<Event>>,
     pub counters: Counters,
+    /// The newest totals by `device/resource`. They outlive the devices, and the store lags behind them.
+    pub totals: parking_lot::Mutex<BTreeMap<String, i64>>,
 }
 
 #[derive(Default)]
@@ -31,6 +34,11 @@ pub(crate) struct Counters {
     pub readings_dropped: AtomicU64,
     pub unsafe_stops: AtomicU64,
     pub modbus: parking_lot::Mutex<outpost_modbus::Counts>,
+}
+
+/// Milliseconds since 1970.
+pub(crate) fn wall_ms() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
 }
 
 impl Context {

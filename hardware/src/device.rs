@@ -4,6 +4,7 @@
 
 mod inbox;
 mod topics;
+mod totals;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -35,6 +36,7 @@ pub(crate) struct Device {
     pub spec: DriverSpec,
     pub address: Address,
     context: Arc<Context>,
+    created_ms: u64,
     inner: Mutex<Inner>,
 }
 
@@ -52,6 +54,8 @@ struct Inner {
     commands: VecDeque<Command>,
     edges: Vec<Edge>,
     topics: Topics,
+    /// The time from which the store has lacked the newest totals.
+    unstored_since_ms: Option<u64>,
 }
 
 impl Device {
@@ -69,12 +73,14 @@ impl Device {
             commands: VecDeque::new(),
             edges: Vec::new(),
             topics: Topics::new(resources, config),
+            unstored_since_ms: None,
         });
         Self {
             config: Arc::new(config.clone()),
             spec,
             address,
             context: Arc::clone(context),
+            created_ms: context.now_ms(),
             inner,
         }
     }
@@ -95,6 +101,7 @@ impl Device {
             withdrawn: inner.topics.withdrawn(),
             commands_waiting: inner.commands.len(),
             resources: inner.topics.values(),
+            freshness: inner.topics.freshness(),
         }
     }
 

@@ -4,7 +4,9 @@
 //! [`DeviceConfig::deadline`] is cut off from the port.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+pub use outpost_modbus::Line;
 
 use crate::board::{BoardError, Edge, Edges, LineRequest};
 use crate::config::DeviceConfig;
@@ -28,6 +30,16 @@ pub trait Driver: Send {
     /// The cause, while a device that sends unasked is overdue. The device is offline, and the driver goes on reading.
     fn silence(&self) -> Option<String> {
         None
+    }
+
+    /// The time after a read at which the driver wants the next one, whatever the interval.
+    fn read_again_in(&self) -> Option<Duration> {
+        None
+    }
+
+    /// The resources that have lost their values since the last call, each with the cause. The device goes on.
+    fn take_invalid(&mut self) -> Vec<(String, String)> {
+        Vec::new()
     }
 
     /// Carries out a command. The resource is writable, and the value has its type.
@@ -107,7 +119,7 @@ pub type OpenProtocol = fn(Arc<dyn Stream>, &DeviceConfig) -> Box<dyn Protocol>;
 /// The number of a device on its port. A device gets a new number each time it is added.
 pub type DeviceId = u64;
 
-/// A protocol that schedules the devices of one stream by itself, such as Modbus. It lives as long as the stream.
+/// A protocol that schedules the devices of one stream by itself, such as Modbus. It lives as long as the port.
 pub trait Protocol: Send {
     /// Starts to poll a device: a new one, or one whose pause is over.
     fn add(&mut self, id: DeviceId, config: &DeviceConfig, now: Instant)
@@ -118,6 +130,33 @@ pub trait Protocol: Send {
 
     /// Queues a command. The resource is writable, and the value has its type.
     fn write(&mut self, id: DeviceId, resource: &str, value: &Value) -> Result<(), DriverError>;
+
+    /// Like [`Self::write`], for a protocol in which commands can wait. The command must not take effect after `expires`.
+    fn write_before(
+        &mut self,
+        id: DeviceId,
+        resource: &str,
+        value: &Value,
+        _expires: Instant,
+    ) -> Result<(), DriverError> {
+        self.write(id, resource, value)
+    }
+
+    /// The state in which the protocol wants its TCP connection, after a turn. In any state but `Open` the protocol has
+    /// dropped its stream. The devices stay as they are.
+    fn line(&self) -> Line {
+        Line::Open
+    }
+
+    /// Takes the result of an attempt for [`Line::Wanted`], which began at `began`. An error closes the port.
+    fn handle_dialed(
+        &mut self,
+        stream: Result<Arc<dyn Stream>, String>,
+        began: Instant,
+    ) -> Result<(), DriverError> {
+        let _ = began;
+        stream.map(drop).map_err(DriverError::Disconnected)
+    }
 
     /// The commands of a device that have no outcome yet.
     fn commands_waiting(&self, _id: DeviceId) -> usize {

@@ -42,6 +42,8 @@ pub enum Output {
         device: String,
         resource: String,
         payload: String,
+        /// The age by the command's own timestamp.
+        age_ms: u64,
     },
     /// A command was not carried out, for this reason.
     Rejected(String),

@@ -46,7 +46,7 @@ pub use device::COMMANDS_WAITING_MAX;
 pub use driver::{Driver, DriverError, OpenDevice, Readings};
 pub use port::{Port, PortKind};
 pub use resource::{Report, Resource, Value, ValueType};
-pub use status::{DeviceState, DeviceStatus, Event};
+pub use status::{DeviceState, DeviceStatus, Event, Freshness};
 pub use supervisor::{Hardware, Policy, Probe, STOPPED};
 
 /// The broker as hardware sees it; the node implements it with a session.
@@ -63,14 +63,27 @@ pub trait Bus: Send + Sync + 'static {
     fn quarantined(&self, device: &str, cause: &str) {
         let _ = (device, cause);
     }
+
+    /// The total that was last stored under this name, also by an earlier process.
+    fn total(&self, name: &str) -> Result<Option<i64>, String> {
+        let _ = name;
+        Ok(None)
+    }
+
+    /// Stores a total. Never waits. After [`BusFull`] the device tries again.
+    fn store_total(&self, name: &str, total: i64) -> Result<(), BusFull> {
+        let _ = (name, total);
+        Ok(())
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BusMessage {
     pub topic: String,
     pub payload: Bytes,
-    /// Time since a node accepted the message.
+    /// Time since the message was published. `u64::MAX` when that is not known.
     pub age_ms: u64,
+    pub is_retained: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use outpost_formats::lines::Lines;
+use outpost_formats::lines::{Discarded, Lines};
 
 use crate::port::Stream;
 use crate::{DeviceConfig, DriverError, Readings, Resource, Setting, ValueType};
@@ -35,10 +35,20 @@ pub struct Listener {
     device: String,
     decode: Decode,
     lines: Lines,
+    pause: Option<Pause>,
+    last_byte: Instant,
     silence_s: u32,
     received: Instant,
     discarded: u64,
     cause: Option<String>,
+}
+
+/// The silence after which the bytes so far are no part of the next line.
+#[derive(Clone, Copy)]
+pub struct Pause {
+    pub length: Duration,
+    /// The bytes are a whole message. Otherwise they are discarded.
+    pub ends_line: bool,
 }
 
 impl Listener {
@@ -54,6 +64,8 @@ impl Listener {
             device: config.name.clone(),
             decode,
             lines: Lines::default(),
+            pause: None,
+            last_byte: Instant::now(),
             silence_s: silence_s.unwrap_or(0),
             received: Instant::now(),
             discarded: 0,
@@ -61,8 +73,27 @@ impl Listener {
         }
     }
 
-    fn push(&mut self, byte: u8, readings: &mut Readings) -> Result<(), String> {
-        if let Some(line) = self.lines.push(byte).map_err(|error| error.to_string())? {
+    /// For messages without a checksum, of which no piece may pass. A byte within `quiet` may be the middle of a line.
+    pub fn for_whole_lines(
+        mut self,
+        quiet: Duration,
+        pause: Option<Pause>,
+    ) -> Result<Self, DriverError> {
+        let mut first = [0];
+        let length = self.stream.read(&mut first, quiet)?;
+        (self.lines, self.pause, self.last_byte) =
+            (Lines::with_frames(length == 0), pause, Instant::now());
+        // One byte completes no line.
+        first[..length].iter().for_each(|byte| _ = self.lines.push(*byte));
+        Ok(self)
+    }
+
+    fn take(
+        &mut self,
+        line: Result<Option<Vec<u8>>, Discarded>,
+        readings: &mut Readings,
+    ) -> Result<(), String> {
+        if let Some(line) = line.map_err(|error| error.to_string())? {
             (self.decode)(&line, readings)?;
             (self.received, self.cause) = (Instant::now(), None);
         }
@@ -87,10 +118,22 @@ impl crate::Driver for Listener {
         let mut buffer = [0; 1_024];
         let length = self.stream.read(&mut buffer, Duration::ZERO)?;
         for byte in &buffer[..length] {
-            self.push(*byte, readings).unwrap_or_else(|cause| self.discard(cause));
+            let line = self.lines.push(*byte);
+            self.take(line, readings).unwrap_or_else(|cause| self.discard(cause));
+        }
+        if length > 0 {
+            self.last_byte = Instant::now();
+        } else if let (Some(pause), Some(Duration::ZERO)) = (self.pause, self.read_again_in()) {
+            let line = self.lines.handle_pause(pause.ends_line);
+            self.take(line, readings).unwrap_or_else(|cause| self.discard(cause));
         }
         readings.push("discarded", self.discarded);
         Ok(())
+    }
+
+    fn read_again_in(&self) -> Option<Duration> {
+        let pause = self.pause.filter(|_| self.lines.is_open())?;
+        Some(pause.length.saturating_sub(self.last_byte.elapsed()))
     }
 
     fn silence(&self) -> Option<String> {

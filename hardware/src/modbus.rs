@@ -2,10 +2,11 @@
 
 mod settings;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use outpost_modbus::{Counts, Event, Failure, Kind, Poller};
+use outpost_modbus::{Connection, Counts, Event, Failure, Kind, Line, Poller};
 use outpost_model::Meter;
 
 use crate::catalogue::{DriverSpec, Open};
@@ -29,8 +30,12 @@ pub const DRIVER: DriverSpec = DriverSpec {
 const TURN_BYTES_MAX: usize = 16_384;
 
 struct Modbus {
-    stream: Arc<dyn Stream>,
-    is_connection: bool,
+    /// `None` while a TCP connection is closed.
+    stream: Option<Arc<dyn Stream>>,
+    /// `None` on a serial line.
+    connection: Option<Connection>,
+    /// The devices with `keep_open = false`.
+    releasing: BTreeSet<DeviceId>,
     poller: Poller,
     epoch: Instant,
     buffer: Vec<u8>,
@@ -46,6 +51,7 @@ pub(crate) fn observe(counts: Counts, meter: &mut dyn Meter) {
 
 fn resources(config: &DeviceConfig) -> Result<Vec<Resource>, String> {
     settings::framing(config)?;
+    settings::keeps_open(config)?;
     let profile = Profile::of(config)?;
     settings::device(config, &profile)?;
     Ok(profile.resources.iter().map(resource).collect())
@@ -69,8 +75,9 @@ fn resource(declared: &outpost_edgex::Resource) -> Resource {
 fn open(stream: Arc<dyn Stream>, config: &DeviceConfig) -> Box<dyn Protocol> {
     let framing = settings::framing(config).expect("the configuration was checked");
     Box::new(Modbus {
-        stream,
-        is_connection: settings::is_connection(config),
+        stream: Some(stream),
+        connection: settings::is_connection(config).then(Connection::opened),
+        releasing: BTreeSet::new(),
         poller: Poller::new(framing, Duration::ZERO),
         epoch: Instant::now(),
         buffer: vec![0; TURN_BYTES_MAX],
@@ -95,15 +102,56 @@ impl Protocol for Modbus {
         }
         let device = Profile::of(config).and_then(|profile| settings::device(config, &profile));
         self.poller.add(id, device.map_err(DriverError::Failed)?, now);
+        if settings::keeps_open(config) == Ok(false) {
+            self.releasing.insert(id);
+        }
         Ok(())
     }
 
     fn remove(&mut self, id: DeviceId) {
         self.poller.remove(id);
+        self.releasing.remove(&id);
     }
 
     fn write(&mut self, id: DeviceId, resource: &str, value: &Value) -> Result<(), DriverError> {
         self.poller.write(id, resource, &value.to_string()).map_err(DriverError::Rejected)
+    }
+
+    fn write_before(
+        &mut self,
+        id: DeviceId,
+        resource: &str,
+        value: &Value,
+        expires: Instant,
+    ) -> Result<(), DriverError> {
+        let expires = expires.saturating_duration_since(self.epoch);
+        self.poller
+            .write_before(id, resource, &value.to_string(), expires)
+            .map_err(DriverError::Rejected)
+    }
+
+    fn line(&self) -> Line {
+        let line = |connection: &Connection| connection.line(&self.poller, self.epoch.elapsed());
+        self.connection.as_ref().map_or(Line::Open, line)
+    }
+
+    fn handle_dialed(
+        &mut self,
+        stream: Result<Arc<dyn Stream>, String>,
+        began: Instant,
+    ) -> Result<(), DriverError> {
+        let (Some(connection), now) = (&mut self.connection, self.epoch.elapsed()) else {
+            return Ok(());
+        };
+        match stream {
+            Ok(stream) => {
+                self.stream = Some(stream);
+                connection.handle_dialed(&mut self.poller, now);
+            }
+            Err(_) if connection.handle_refused(began.duration_since(self.epoch), now) => {}
+            Err(cause) => return Err(DriverError::Disconnected(cause)),
+        }
+        Ok(())
     }
 
     fn commands_waiting(&self, id: DeviceId) -> usize {
@@ -119,23 +167,62 @@ impl Protocol for Modbus {
         _: Instant,
         outcomes: &mut Vec<(DeviceId, Outcome)>,
     ) -> Result<Option<Instant>, DriverError> {
-        if self.is_connection && self.poller.has_fallen_silent() {
-            return Err(DriverError::Disconnected("no unit answers any more".into()));
-        }
-        // The clock is read first: a late window may end only when all of its bytes have been taken.
-        let now = self.epoch.elapsed();
-        let len = self.stream.read(&mut self.buffer, Duration::ZERO)?;
-        if len > 0 {
-            self.poller.handle_input(&self.buffer[..len], now);
-        }
-        while let Some(frame) = self.poller.poll_transmit(now) {
-            self.stream.write_all(&frame)?;
-            self.poller.handle_written(self.epoch.elapsed());
+        let result = self.exchange().or_else(|error| self.handle_lost(error));
+        if self.line() != Line::Open {
+            self.stream = None;
         }
         while let Some((id, event)) = self.poller.poll_event() {
             outcomes.push((id, outcome(event)));
         }
-        Ok(self.poller.poll_timeout().map(|wake| self.epoch + wake))
+        let wake = match &self.connection {
+            Some(connection) => connection.poll_timeout(&self.poller),
+            None => self.poller.poll_timeout(),
+        };
+        result.map(|()| wake.map(|wake| self.epoch + wake))
+    }
+}
+
+impl Modbus {
+    fn exchange(&mut self) -> Result<(), DriverError> {
+        let Self { stream: Some(stream), connection, poller, buffer, epoch, releasing, .. } = self
+        else {
+            return Ok(());
+        };
+        // The clock is read first: a late window may end only when all of its bytes have been taken.
+        let now = epoch.elapsed();
+        let len = stream.read(buffer, Duration::ZERO)?;
+        match connection {
+            _ if len == 0 => {}
+            Some(connection) => connection.handle_input(poller, &buffer[..len], now),
+            None => poller.handle_input(&buffer[..len], now),
+        }
+        if let Some(connection) = connection {
+            // The devices of an empty poller are paused, and return to a new connection.
+            connection.is_released = !releasing.is_empty() || poller.is_empty();
+        }
+        loop {
+            let frame = match connection {
+                Some(connection) => connection.poll_transmit(poller, now),
+                None => poller.poll_transmit(now),
+            };
+            let Some(frame) = frame else { return Ok(()) };
+            stream.write_all(&frame)?;
+            poller.handle_written(epoch.elapsed());
+        }
+    }
+
+    /// The end of a TCP connection is no error, unless the unit ends each one.
+    fn handle_lost(&mut self, error: DriverError) -> Result<(), DriverError> {
+        let (Some(connection), DriverError::Disconnected(cause)) = (&mut self.connection, &error)
+        else {
+            return Err(error);
+        };
+        if connection.handle_closed(&mut self.poller, self.epoch.elapsed()) {
+            return Ok(());
+        }
+        Err(DriverError::Disconnected(format!(
+            "{cause}; the unit closes each connection, perhaps because it serves another client"
+        )))
     }
 }
 

@@ -48,6 +48,8 @@ pub struct Resource {
     pub deadband: f64,
     /// The inactive and the active word of a text with two states, such as `["off", "on"]`.
     pub states: Option<[&'static str; 2]>,
+    /// A whole number that outlives its driver and the node. A new driver gets it as a command before its first reading.
+    pub is_total: bool,
 }
 
 impl Resource {
@@ -61,6 +63,7 @@ impl Resource {
             report: Report::OnChange,
             deadband: 0.0,
             states: None,
+            is_total: false,
         }
     }
 

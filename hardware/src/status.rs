@@ -19,11 +19,34 @@ pub struct DeviceStatus {
     pub restarts: u64,
     pub failures: u64,
     pub last_cause: Option<String>,
-    /// The first resources that have lost their values, with the causes.
+    /// The first resources that have lost their values by a fault, with the causes.
     pub withdrawn: Option<String>,
     pub commands_waiting: usize,
     /// Each resource with its last published value.
     pub resources: Vec<(Resource, Option<Value>)>,
+    /// One entry for each of the resources.
+    pub freshness: Vec<Freshness>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Freshness {
+    /// The time of the last reading, in milliseconds since 1970.
+    pub read_ms: Option<u64>,
+    /// The value is from before the device went offline.
+    pub is_stale: bool,
+    /// The reason why the resource has no value.
+    pub error: Option<String>,
+}
+
+impl DeviceStatus {
+    /// The resources, without the values from before the device went offline.
+    pub fn current_values(&self) -> Vec<(Resource, Option<Value>)> {
+        let mut all = self.resources.clone();
+        for ((_, value), freshness) in all.iter_mut().zip(&self.freshness) {
+            value.take_if(|_| freshness.is_stale);
+        }
+        all
+    }
 }
 
 /// A change, from [`crate::Hardware::events`]. A receiver that lags starts again from [`crate::Hardware::devices`].

@@ -55,6 +55,7 @@ impl Hardware {
             epoch: Instant::now(),
             events: OnceLock::new(),
             counters: Counters::default(),
+            totals: Mutex::default(),
         });
         let roster = Arc::new(Mutex::new(Roster::new(Arc::clone(&context))));
         let drivers = Arc::new(drivers.clone());
@@ -112,11 +113,22 @@ impl Hardware {
 
     /// Queues a command, like a message on the resource's `set` topic.
     pub fn command(&self, device: &str, resource: &str, payload: &[u8]) -> Result<(), String> {
+        self.command_of_age(device, resource, payload, 0)
+    }
+
+    /// Queues a command that was published `age_ms` ago.
+    pub fn command_of_age(
+        &self,
+        device: &str,
+        resource: &str,
+        payload: &[u8],
+        age_ms: u64,
+    ) -> Result<(), String> {
         let found = self.roster.lock().get(device).cloned();
         found.ok_or_else(|| format!("there is no device {device:?}"))?.command(
             Some(resource),
             payload,
-            0,
+            age_ms,
         )
     }
 

@@ -103,7 +103,7 @@ async fn a_bridge_does_not_repeat_a_retained_command_after_a_restart() {
         up(node.http(), "cloud").await;
         until("a command crosses", async || {
             people.publish("hw/pump/set", "nonsense", 1).await;
-            reader.next_soon().await.is_some()
+            reader.next_soon().await.is_some_and(|error| error.payload.starts_with("expected"))
         })
         .await;
     };
@@ -113,6 +113,68 @@ async fn a_bridge_does_not_repeat_a_retained_command_after_a_restart() {
     let node = node.restart_with(bridged).await;
     settled(&node).await;
     assert_eq!(value(node.http(), 0).await, "off");
+    node.stop().await;
+}
+
+#[e2e]
+async fn commands_that_waited_at_a_bridged_broker_move_nothing() {
+    let mosquitto = Mosquitto::start(OPEN).await;
+    let cloud = TestNode::start().await;
+    for (broker, is_retained) in [
+        (mosquitto.addr, true),
+        (mosquitto.addr, false),
+        (cloud.mqtt(), true),
+        (cloud.mqtt(), false),
+    ] {
+        let name = format!("cloud-{is_retained}");
+        let bridged = |config: &mut Config| {
+            config.bridge.push(bridge(&name, broker, topic("hw/+/set", BridgeDirection::In, 1)));
+            config.hardware.device.push(Device { command_expiry_s: 1, ..relay("pump") });
+        };
+        let node = TestNode::start_with(bridged, Hooks::default()).await;
+        up(node.http(), &name).await;
+        let stopped = node.stop_to_restart().await;
+        let people = Client::connect(broker, Options::v5("people")).await;
+        if is_retained {
+            people.retain("hw/pump/set", "on", 1).await;
+        } else {
+            people.publish("hw/pump/set", "on", 1).await;
+        }
+        let sent = Instant::now();
+        until("the command has expired", async || sent.elapsed() > Duration::from_millis(1_100))
+            .await;
+        let node = stopped.start_with(bridged).await;
+        let mut reader = Client::connect(node.mqtt(), Options::v5("reader")).await;
+        reader.subscribe("hw/pump/error", 1).await;
+        // Commands keep their order.
+        until("a new command crosses", async || {
+            people.publish("hw/pump/set", "nonsense", 1).await;
+            reader.next_soon().await.is_some_and(|error| error.payload.starts_with("expected"))
+        })
+        .await;
+        assert_eq!(value(node.http(), 0).await, "off", "{broker} {is_retained}");
+        switch(&people, node.http(), "on").await;
+        people.retain("hw/pump/set", "", 1).await;
+        node.stop().await;
+    }
+    cloud.stop().await;
+}
+
+#[e2e]
+async fn a_counter_keeps_its_total_over_a_restart() {
+    let with_meter = |config: &mut Config| {
+        config.hardware.device.push(Device { driver: "counter".into(), ..relay("pump") });
+    };
+    let node = TestNode::start_with(with_meter, Hooks::default()).await;
+    let people = Client::connect(node.mqtt(), Options::v5("people")).await;
+    until("the dial is set", async || {
+        people.publish("hw/pump/set", "5000", 1).await;
+        value(node.http(), 0).await == 5_000
+    })
+    .await;
+    let node = node.restart_with(with_meter).await;
+    until("a first reading", async || !value(node.http(), 0).await.is_null()).await;
+    assert_eq!(value(node.http(), 0).await, 5_000);
     node.stop().await;
 }
 

@@ -1,9 +1,13 @@
-//! The check of each hardware device: its port exists, is open to the node's user, and is free.
+//! The check of each hardware device: its port exists, is open to the node's user, and is free. A running node adds the
+//! devices that do not work.
 
+use outpost_api::Route as _;
+use outpost_api::features::hardware::{HardwareDevice, ListHardware};
 use outpost_hardware::diagnosis::{self, Machine, User};
 use outpost_hardware::{DeviceConfig, Drivers, HardwareConfig};
 
 use super::{Installation, or_ok};
+use crate::api::Api;
 use crate::finding::{Finding, Level};
 use crate::service_user;
 
@@ -27,10 +31,38 @@ pub fn check(installation: &Installation) -> Vec<Finding> {
             "outpost doctor config",
         ));
     }
-    findings.extend(
-        hardware.device.iter().filter_map(|device| examine(&machine, &hardware, &drivers, device)),
-    );
+    for device in &hardware.device {
+        let Some(found) = examine(&machine, &hardware, &drivers, device) else { continue };
+        let running = installation.devices.iter().find(|running| running.name == device.name);
+        // An obstacle on this machine is the better explanation.
+        findings
+            .push(running.filter(|_| found.level != Level::Error).and_then(fault).unwrap_or(found));
+    }
     or_ok(findings, SUBJECT, "no devices are configured")
+}
+
+/// The check `node` reports a node that does not answer.
+pub fn fetch(api: &Api) -> Vec<HardwareDevice> {
+    api.call(ListHardware::call()).map(|list| list.devices).unwrap_or_default()
+}
+
+fn fault(device: &HardwareDevice) -> Option<Finding> {
+    let HardwareDevice { name, state, cause, resources, .. } = device;
+    if let Some(cause) = cause {
+        let (message, remedy) = (
+            format!("{name} is {state}: {cause}"),
+            format!("remove the cause; then: outpost hardware retry {name}"),
+        );
+        let is_retried = matches!(&**state, "starting" | "restarting");
+        return Some(if is_retried {
+            Finding::warning(SUBJECT, message, remedy)
+        } else {
+            Finding::error(SUBJECT, message, remedy)
+        });
+    }
+    let (resource, error) =
+        resources.iter().find_map(|one| Some((&one.name, one.error.as_ref()?)))?;
+    Some(Finding::warning(SUBJECT, format!("{name}/{resource}: {error}"), "outpost hardware ls"))
 }
 
 /// A device with wrong keys is among the issues of the configuration.

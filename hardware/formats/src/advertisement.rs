@@ -29,7 +29,9 @@ pub enum Error {
     KeyMissing,
     #[error("the advertisement is not encrypted with the key in `key_file`")]
     KeyWrong,
-    #[error("the advertisement's counter is not above the last one")]
+    #[error(
+        "the advertisement's counter is not above the last one; after a battery change the third packet counts"
+    )]
     Replayed,
 }
 

@@ -1,5 +1,7 @@
 //! BTHome version 2, plain and encrypted.
 
+use std::collections::VecDeque;
+
 use ccm::aead::{AeadInOut, KeyInit};
 use ccm::consts::{U4, U13};
 
@@ -11,6 +13,14 @@ const PACKET_ID: u8 = 0x00;
 /// The objects from 0x15 on.
 const FLAGS: &str = "battery_low charging carbon_monoxide cold connected door garage_door gas_detected heat light \
     unlocked wet motion moving occupancy plug presence problem running safe smoke sound tamper vibration window";
+
+/// A sensor starts its counter anew when it loses power. A lower counter is believed after this silence of the sensor,
+/// at the third packet in a row that counts upwards and has not been received before.
+const RESTART_SILENCE_MS: u64 = 10_000;
+const RESTART_PACKETS: u32 = 3;
+
+/// Encrypted BTHome packets of one sensor that are remembered, so that a replay of them is no restart of the sensor.
+const PACKETS_REMEMBERED_MAX: usize = 4_096;
 
 /// The encoding of an object. Numbers have a length in bytes and a divisor.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -27,18 +37,31 @@ pub struct Decoder {
     key: Option<[u8; 16]>,
     counter: Option<u32>,
     last: Vec<u8>,
+    accepted_ms: u64,
+    /// The counter and the number of the packets that may come from a restarted sensor.
+    restart: Option<(u32, u32)>,
+    /// Counter and tag of accepted packets, oldest first.
+    remembered: VecDeque<[u8; 8]>,
 }
 
 impl Decoder {
     /// With a key, plain advertisements are rejected.
     pub fn new(address: [u8; 6], key: Option<[u8; 16]>) -> Self {
-        Self { address, key, counter: None, last: Vec::new() }
+        Self {
+            address,
+            key,
+            counter: None,
+            last: Vec::new(),
+            accepted_ms: 0,
+            restart: None,
+            remembered: VecDeque::new(),
+        }
     }
 
     /// Decodes service data. A second object of one name gets the suffix `_2`.
     ///
     /// Sensors send each packet many times, so a repeated packet yields no events.
-    pub fn decode(&mut self, data: &[u8]) -> Result<Vec<Measurement>, Error> {
+    pub fn decode(&mut self, data: &[u8], now_ms: u64) -> Result<Vec<Measurement>, Error> {
         let (&flags, rest) = data.split_first().ok_or(Error::Length)?;
         if flags >> 5 != 2 {
             return Err(Error::Format(flags >> 5));
@@ -50,16 +73,39 @@ impl Decoder {
             (true, None) => return Err(Error::KeyMissing),
             (true, Some(key)) => {
                 let (plain, counter) = self.decrypt(key, flags, rest)?;
-                if !is_repeated && Some(counter) <= self.counter {
-                    return Err(Error::Replayed);
+                if !is_repeated {
+                    self.accept(counter, *rest.last_chunk().ok_or(Error::Length)?, now_ms)?;
                 }
-                self.counter = Some(counter);
                 objects(&plain)?
             }
         };
         measurements.retain(|each| !(is_repeated && matches!(each.value, Value::Event(_))));
         data.clone_into(&mut self.last);
         Ok(measurements)
+    }
+
+    fn accept(&mut self, counter: u32, mark: [u8; 8], now_ms: u64) -> Result<(), Error> {
+        if self.remembered.contains(&mark) {
+            return Err(Error::Replayed);
+        }
+        if Some(counter) <= self.counter {
+            let count = match self.restart {
+                Some((last, count)) if counter >= last => {
+                    count.saturating_add((counter > last).into())
+                }
+                _ => 1,
+            };
+            self.restart = Some((counter, count));
+            if count < RESTART_PACKETS || now_ms < self.accepted_ms + RESTART_SILENCE_MS {
+                return Err(Error::Replayed);
+            }
+        }
+        (self.counter, self.accepted_ms, self.restart) = (Some(counter), now_ms, None);
+        if self.remembered.len() >= PACKETS_REMEMBERED_MAX {
+            self.remembered.pop_front();
+        }
+        self.remembered.push_back(mark);
+        Ok(())
     }
 
     fn decrypt(&self, key: [u8; 16], flags: u8, data: &[u8]) -> Result<(Vec<u8>, u32), Error> {

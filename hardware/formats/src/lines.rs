@@ -3,31 +3,105 @@
 /// Longest line from a serial device. A longer line counts in the device's resource `discarded`.
 pub const SERIAL_LINE_BYTES_MAX: usize = 1_024;
 
+const STX: u8 = 0x02;
+const ETX: u8 = 0x03;
+
+/// A checksum after ETX has up to this many characters.
+const CHECKSUM_BYTES: usize = 4;
+
+/// The reason why bytes are no line.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "a line exceeds {SERIAL_LINE_BYTES_MAX} bytes (SERIAL_LINE_BYTES_MAX); check the baud rate"
-)]
-pub struct TooLong;
+pub enum Discarded {
+    #[error(
+        "a line exceeds {SERIAL_LINE_BYTES_MAX} bytes (SERIAL_LINE_BYTES_MAX); check the baud rate"
+    )]
+    TooLong,
+    #[error("the beginning of the line may be missing")]
+    NoBeginning,
+    #[error(
+        "the line has no end; if the device ends its messages with a pause, set settings.end = \"pause\""
+    )]
+    NoEnd,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Place {
+    #[default]
+    Line,
+    /// In a line whose beginning may be missing.
+    Piece,
+    /// In a line that has been reported as too long.
+    Overflow,
+    /// After STX.
+    Frame,
+    /// After the ETX of a frame.
+    Trailer,
+}
 
 /// A splitter for lines that end in CR, LF or both. Empty lines are skipped.
 #[derive(Debug, Default)]
 pub struct Lines {
     line: Vec<u8>,
-    is_discarding: bool,
+    place: Place,
+    has_frames: bool,
 }
 
 impl Lines {
+    /// A splitter that also takes the text between STX and ETX. `is_at_start`: the device is not in the middle of a line.
+    pub fn with_frames(is_at_start: bool) -> Self {
+        let place = if is_at_start { Place::Line } else { Place::Piece };
+        Self { line: Vec::new(), place, has_frames: true }
+    }
+
     /// Returns the line that this byte completes.
-    pub fn push(&mut self, byte: u8) -> Result<Option<Vec<u8>>, TooLong> {
-        if matches!(byte, b'\r' | b'\n') {
-            let Self { line, is_discarding } = std::mem::take(self);
-            return Ok((!is_discarding && !line.is_empty()).then_some(line));
+    pub fn push(&mut self, byte: u8) -> Result<Option<Vec<u8>>, Discarded> {
+        match byte {
+            b'\r' | b'\n' => self.end(Place::Line),
+            ETX if self.has_frames && self.place == Place::Frame => self.end(Place::Trailer),
+            ETX if self.has_frames => self.end(Place::Line),
+            STX if self.has_frames => match self.end(Place::Frame)? {
+                Some(before) if before.len() > CHECKSUM_BYTES => Err(Discarded::NoEnd),
+                _ => Ok(None),
+            },
+            // A line that is switched on or off yields these bytes.
+            0 | 0xff if self.has_frames && self.line.is_empty() => Ok(None),
+            _ if self.place == Place::Overflow => Ok(None),
+            _ if self.line.len() == SERIAL_LINE_BYTES_MAX => {
+                (self.line, self.place) = (Vec::new(), Place::Overflow);
+                Err(Discarded::TooLong)
+            }
+            _ => {
+                self.line.push(byte);
+                Ok(None)
+            }
         }
-        if self.line.len() == SERIAL_LINE_BYTES_MAX {
-            *self = Self { line: Vec::new(), is_discarding: true };
-            return Err(TooLong);
+    }
+
+    /// Whether a pause would end or discard bytes.
+    pub fn is_open(&self) -> bool {
+        !self.line.is_empty() || matches!(self.place, Place::Trailer | Place::Overflow)
+    }
+
+    /// The device has fallen silent. `ends_line`: the device has no other end for its lines.
+    pub fn handle_pause(&mut self, ends_line: bool) -> Result<Option<Vec<u8>>, Discarded> {
+        if ends_line
+            || self.line.is_empty()
+            || matches!(self.place, Place::Trailer | Place::Overflow)
+        {
+            return self.end(Place::Line);
         }
-        self.line.push(byte);
-        Ok(None)
+        // The next bytes may be the rest of this line.
+        (self.line, self.place) = (Vec::new(), Place::Piece);
+        Err(Discarded::NoEnd)
+    }
+
+    fn end(&mut self, next: Place) -> Result<Option<Vec<u8>>, Discarded> {
+        let line = std::mem::take(&mut self.line);
+        match std::mem::replace(&mut self.place, next) {
+            _ if line.is_empty() => Ok(None),
+            Place::Line | Place::Frame => Ok(Some(line)),
+            Place::Trailer if line.len() <= CHECKSUM_BYTES => Ok(None),
+            _ => Err(Discarded::NoBeginning),
+        }
     }
 }

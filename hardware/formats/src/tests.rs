@@ -5,7 +5,7 @@ use proptest::test_runner::RngSeed;
 
 use crate::advertisement::{self, Error, Measurement};
 use crate::firmata::{self, Report};
-use crate::lines::{Lines, SERIAL_LINE_BYTES_MAX, TooLong};
+use crate::lines::{Discarded, Lines, SERIAL_LINE_BYTES_MAX};
 use crate::{bthome, hex};
 
 const ADDRESS: [u8; 6] = [0xa4, 0xc1, 0x38, 0, 0, 1];
@@ -25,7 +25,7 @@ fn bthome_objects_keep_sign_scale_and_position() {
         ("20 0164", "Format(1)"),
         (SEVENTH, "KeyMissing"),
     ] {
-        assert_eq!(shown(bthome::Decoder::new(ADDRESS, None).decode(&bytes(packet))), expected);
+        assert_eq!(shown(bthome::Decoder::new(ADDRESS, None).decode(&bytes(packet), 0)), expected);
     }
 }
 
@@ -40,7 +40,70 @@ fn a_bthome_key_rejects_plain_forged_and_replayed_packets() {
         (SEVENTH, "Replayed"),
         (EIGHTH, ""),
     ] {
-        assert_eq!(shown(decoder.decode(&bytes(packet))), expected);
+        assert_eq!(shown(decoder.decode(&bytes(packet), 0)), expected);
+    }
+}
+
+#[test]
+fn a_bthome_sensor_returns_after_a_battery_change_and_a_replay_does_not() {
+    let mut decoder = bthome::Decoder::new(ADDRESS, Some([9; 16]));
+    let mut accepts = |counter: u32, battery: u8, now_ms| {
+        decoder.decode(&encrypted(counter, battery), now_ms).is_ok()
+    };
+    assert_eq!([900, 901, 902, 903].map(|counter| accepts(counter, 5, 0)), [true; 4]);
+    assert_eq!(
+        [900, 901, 902].map(|counter| accepts(counter, 5, 60_000)),
+        [false; 3],
+        "heard before"
+    );
+    assert_eq!(
+        [1, 2, 3].map(|counter| accepts(counter, 50, 9_000)),
+        [false; 3],
+        "the sensor is not silent"
+    );
+    assert!(accepts(904, 5, 9_000));
+    assert_eq!(
+        [1, 1, 2, 3, 4].map(|counter| accepts(counter, 100, 60_000)),
+        [false, false, false, true, true]
+    );
+    assert!(!accepts(903, 5, 60_000), "a packet of the old battery");
+}
+
+/// A packet with the battery's level.
+fn encrypted(counter: u32, battery: u8) -> Vec<u8> {
+    use ccm::aead::{AeadInOut, KeyInit};
+    let (counter, mut data) = (counter.to_le_bytes(), [0x01, battery]);
+    let nonce: [u8; 13] =
+        [&ADDRESS[..], &[0xd2, 0xfc, 0x41], &counter].concat().try_into().unwrap();
+    let tag = ccm::Ccm::<aes::Aes128, ccm::consts::U4, ccm::consts::U13>::new(&[9_u8; 16].into())
+        .encrypt_inout_detached(&nonce.into(), &[], data.as_mut_slice().into())
+        .unwrap();
+    [&[0x41_u8][..], &data, &counter, &tag[..]].concat()
+}
+
+#[test]
+fn only_whole_lines_and_frames_pass() {
+    // `|` is a pause, and `!` a discarded piece.
+    for (is_at_start, ends_at_pause, input, expected) in [
+        (false, false, "45.6 kg\r\n12345.6 kg\r\n", "!,12345.6 kg"),
+        (false, false, "\x02400\x03\x02401\x03", "400,401"),
+        (false, false, "00\x03\x02401\x03", "!,401"),
+        (true, false, "\x02400\x03X\r\n\x02401\r\n\x03|plain\n", "400,401,plain"),
+        (true, false, "\x0240063\x02401\x03", "!,401"),
+        (true, false, "123|45.6 kg\n7 kg\n", "!,!,7 kg"),
+        (true, false, "\0|7 kg\n", "7 kg"),
+        (true, false, "400|401|402|", "!,!,!"),
+        (false, true, "00|401|402|", "!,401,402"),
+    ] {
+        let mut lines = Lines::with_frames(is_at_start);
+        let found = input.bytes().filter_map(|byte| {
+            if byte == b'|' { lines.handle_pause(ends_at_pause) } else { lines.push(byte) }
+                .transpose()
+        });
+        let found: Vec<_> = found
+            .map(|line| line.map_or("!".into(), |line| String::from_utf8(line).unwrap()))
+            .collect();
+        assert_eq!(found.join(","), expected, "{input:?}");
     }
 }
 
@@ -65,7 +128,7 @@ fn no_part_of_a_long_line_passes() {
     let mut lines = Lines::default();
     let text = "x".repeat(SERIAL_LINE_BYTES_MAX + 9) + "\r\nnext\r\n";
     let found: Vec<_> = text.bytes().filter_map(|byte| lines.push(byte).transpose()).collect();
-    assert_eq!(found, [Err(TooLong), Ok(b"next".to_vec())]);
+    assert_eq!(found, [Err(Discarded::TooLong), Ok(b"next".to_vec())]);
 }
 
 proptest! {
@@ -75,8 +138,8 @@ proptest! {
     fn advertisements_never_panic_or_pass_without_the_key(noise in prop::collection::vec(0..0x70_u8, 0..32)) {
         let after = |first: u8| [&[first], &noise[..]].concat();
         let _ = (advertisement::ruuvi(&after(5)), advertisement::atc(&noise));
-        let _ = bthome::Decoder::new(ADDRESS, None).decode(&after(0x40));
-        prop_assert!(bthome::Decoder::new(ADDRESS, Some([9; 16])).decode(&after(0x41)).is_err());
+        let _ = bthome::Decoder::new(ADDRESS, None).decode(&after(0x40), 0);
+        prop_assert!(bthome::Decoder::new(ADDRESS, Some([9; 16])).decode(&after(0x41), 0).is_err());
     }
 
     #[test]
@@ -89,6 +152,14 @@ proptest! {
             Report::Analog { channel: 2, value: 1_023 },
             Report::Capabilities(vec![vec![], vec![[0, 1], [4, 14]]]),
         ]);
+    }
+
+    #[test]
+    fn a_frame_passes_after_any_noise(noise: Vec<u8>, is_at_start: bool) {
+        let mut lines = Lines::with_frames(is_at_start);
+        let input = [&noise[..], b"\x02whole\x03"].concat();
+        let last = input.into_iter().map(|byte| lines.push(byte)).collect::<Vec<_>>().pop();
+        prop_assert_eq!(last, Some(Ok(Some(b"whole".to_vec()))));
     }
 
     #[test]

@@ -1,4 +1,8 @@
 //! One polled device: its next request, and the meaning of each outcome.
+//!
+//! Silence can mean a dead unit or one bad register. After repeated failures the device therefore reads a *witness*,
+//! another block or a single register. A block that fails while witnesses are answered is split, until the bad register
+//! is alone and loses its value.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -16,6 +20,18 @@ pub const WRITES_MAX: usize = 64;
 const REPEATS_MAX: u32 = 5;
 
 const BUSY_WAIT: Duration = Duration::from_millis(200);
+
+/// The wait after a first failed read. It doubles three times.
+const RETRY_WAIT: Duration = Duration::from_millis(250);
+
+/// Failures of a block, each after an answer to another read, that show the block to be at fault.
+const OWN_FAILURES: u32 = 2;
+
+/// The wait before a register that the unit does not deliver is read again. Each attempt may cost a time-out.
+const BAD_REGISTER_WAIT: Duration = Duration::from_secs(30);
+
+/// Blocks that were split for silence are joined again after this time, because noise may have been the cause.
+const REJOIN_WAIT: Duration = Duration::from_hours(1);
 
 /// First reads are spread over this time, and later reads over their interval.
 const FIRST_READS: Duration = Duration::from_secs(1);
@@ -50,15 +66,22 @@ pub enum Event {
 #[derive(Debug)]
 pub(crate) struct Polled {
     pub unit: Unit,
-    /// The last request failed.
-    pub is_failing: bool,
+    /// Requests in a row that have failed.
+    failures: u32,
+    answers: u64,
     /// `None` before the first response.
     pub response_time: Option<Duration>,
     /// The end of the last request.
     pub served: Duration,
     registers: Vec<Register>,
+    joining: Joining,
     blocks: Vec<Block>,
-    writes: VecDeque<(usize, Patch)>,
+    rejoin_at: Option<Duration>,
+    /// The time at which a witness is to be read.
+    witness_at: Option<Duration>,
+    /// Counts the witnesses that have failed, so that the next one is another.
+    failed_witnesses: usize,
+    writes: VecDeque<Write>,
     causes: BTreeMap<usize, String>,
     added: Duration,
     phase: f64,
@@ -71,7 +94,26 @@ pub(crate) struct Polled {
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Job {
     Read(usize),
+    /// A block as a witness.
+    Witness(usize),
+    /// A single register as a witness.
+    Probe(usize),
     Write,
+}
+
+#[derive(Debug)]
+struct Write {
+    register: usize,
+    step: WriteStep,
+    /// The write must not be sent after this time.
+    expires: Duration,
+}
+
+#[derive(Debug)]
+enum WriteStep {
+    /// The value waits for the scale factor at this address.
+    Scale(u16, String),
+    Words(Patch),
 }
 
 impl Polled {
@@ -83,11 +125,16 @@ impl Polled {
         }
         Self {
             unit,
-            is_failing: false,
+            failures: 0,
+            answers: 0,
             response_time: None,
             served: now,
             registers,
+            joining,
             blocks,
+            rejoin_at: None,
+            witness_at: None,
+            failed_witnesses: 0,
             writes: VecDeque::new(),
             causes: BTreeMap::new(),
             added: now,
@@ -98,44 +145,106 @@ impl Polled {
         }
     }
 
+    /// The last request failed.
+    pub fn is_failing(&self) -> bool {
+        self.failures > 0
+    }
+
     pub fn is_working(&self) -> bool {
-        self.response_time.is_some() && !self.is_failing
+        self.response_time.is_some() && !self.is_failing()
+    }
+
+    /// The unit has never answered, and that is not the fault of one register.
+    pub fn seems_absent(&self) -> bool {
+        self.response_time.is_none() && (self.failures > 1 || self.witness_at.is_none())
     }
 
     pub fn writes_waiting(&self) -> usize {
         self.writes.len()
     }
 
-    pub fn write(&mut self, name: &str, value: &str) -> Result<(), String> {
+    pub fn write(&mut self, name: &str, value: &str, expires: Duration) -> Result<(), String> {
         let index = self.registers.iter().position(|register| register.name == name);
         let index = index.ok_or("the device has no such register")?;
         if self.writes.len() >= WRITES_MAX {
             return Err(format!("{WRITES_MAX} writes wait already (WRITES_MAX)"));
         }
-        self.writes.push_back((index, self.registers[index].encode(value)?));
+        let register = &self.registers[index];
+        let step = match register.scale_register {
+            Some(address) if register.writable => WriteStep::Scale(address, value.to_owned()),
+            _ => WriteStep::Words(register.encode(value)?),
+        };
+        self.writes.push_back(Write { register: index, step, expires });
         Ok(())
+    }
+
+    /// Gives up the next write if it has waited too long. No request of the device may be in flight.
+    pub fn take_expired(&mut self, now: Duration) -> Option<Event> {
+        let write = self.writes.pop_front_if(|write| write.expires < now)?;
+        if self.job == Job::Write {
+            self.resume_at = None;
+        }
+        Some(self.write_failed(&write, "the command is older than command_expiry_s".to_owned()))
     }
 
     /// The time of the next request. The device with the earliest time goes first.
     pub fn due(&self) -> Option<Duration> {
         let write = self.writes.front().map(|_| self.served);
-        let read = || Some(self.blocks.iter().map(|block| block.due).min()?.max(self.served));
-        self.resume_at.or(write).or_else(read)
+        let reads = self.blocks.iter().map(|block| block.due).chain(self.witness_at);
+        self.resume_at.or(write).or_else(|| Some(reads.min()?.max(self.served)))
     }
 
     /// Starts the request that is due. Writes and reads alternate, so neither starves.
     pub fn request(&mut self, now: Duration) -> Request {
         if self.resume_at.take().is_none() {
-            let due = self.blocks.iter().enumerate().filter(|(_, block)| block.due <= now);
-            let read = due.min_by_key(|(_, block)| block.due).map(|(index, _)| Job::Read(index));
             let is_turn_of_read = self.writes.is_empty() || self.job == Job::Write;
-            self.job = read.filter(|_| is_turn_of_read).unwrap_or(Job::Write);
+            self.job = is_turn_of_read.then(|| self.next_read(now)).flatten().unwrap_or(Job::Write);
             self.repeats = 0;
         }
         match self.job {
-            Job::Read(block) => self.blocks[block].request(&self.registers),
+            Job::Read(block) | Job::Witness(block) => self.blocks[block].request(&self.registers),
+            Job::Probe(register) => Block::of(register, now).request(&self.registers),
             Job::Write => self.write_request(),
         }
+    }
+
+    fn next_read(&mut self, now: Duration) -> Option<Job> {
+        let is_due = self.witness_at.is_some_and(|at| at <= now)
+            || self.blocks.iter().any(|block| block.due <= now);
+        if !is_due {
+            return None;
+        }
+        if self.witness_at.take().is_some() {
+            return self.witness();
+        }
+        if self.rejoin_at.is_some_and(|at| at <= now)
+            && self.blocks.iter().all(|block| block.failures == 0)
+        {
+            (self.blocks, self.rejoin_at) = (join(&self.registers, self.joining, now), None);
+        }
+        self.blocks
+            .iter()
+            .enumerate()
+            .min_by_key(|(_, block)| block.due)
+            .map(|(index, _)| Job::Read(index))
+    }
+
+    /// The read that is most likely to be answered. Bad addresses are often neighbours, so the choice jumps.
+    fn witness(&self) -> Option<Job> {
+        let rank = |block: &Block| (block.own_failures, block.failures > 0, !block.has_answered);
+        let best = self.blocks.iter().map(rank).min()?;
+        let mut candidates = Vec::new();
+        for (index, block) in
+            self.blocks.iter().enumerate().filter(|(_, block)| rank(block) == best)
+        {
+            match block.members[..] {
+                [_, _, ..] if block.failures > 0 => {
+                    candidates.extend(block.members.iter().map(|one| Job::Probe(*one)))
+                }
+                _ => candidates.push(Job::Witness(index)),
+            }
+        }
+        Some(candidates[[candidates.len() - 1, 0, candidates.len() / 2][self.failed_witnesses % 3]])
     }
 
     pub fn handle_outcome(
@@ -150,69 +259,147 @@ impl Polled {
             self.repeats += 1;
             return Vec::new();
         }
-        let failure = outcome.as_ref().err().copied().filter(|failure| !is_rejection(*failure));
-        self.is_failing = failure.is_some();
-        if !self.is_failing {
-            self.response_time = Some(now.saturating_sub(sent));
-        }
-        let mut events = match self.job {
-            Job::Read(block) => self.handle_read(block, outcome, sent),
-            Job::Write => self.handle_write(outcome, now),
+        let Some(failure) =
+            outcome.as_ref().err().copied().filter(|failure| !is_rejection(*failure))
+        else {
+            (self.failures, self.response_time) = (0, Some(now.saturating_sub(sent)));
+            self.answers += 1;
+            return match self.job {
+                Job::Read(block) | Job::Witness(block) => self.handle_answer(block, outcome, sent),
+                Job::Probe(register) => self.values(&Block::of(register, now), outcome),
+                Job::Write => self.handle_write(outcome, now),
+            };
         };
-        if let Some(failure) = failure {
-            events.extend(self.cancel_writes());
-            events.push(Event::Failed(failure));
+        let mut events = match self.job {
+            Job::Read(block) | Job::Witness(block) if self.is_own_failure(block) => {
+                return self.handle_own_failure(block, outcome, now);
+            }
+            Job::Write => self.handle_write(outcome, now),
+            _ => {
+                self.handle_silence(sent, now);
+                Vec::new()
+            }
+        };
+        self.failures = self.failures.saturating_add(1);
+        // No waiting write may take effect long after its command.
+        for write in std::mem::take(&mut self.writes) {
+            events.push(
+                self.write_failed(
+                    &write,
+                    "the device failed while the write was waiting".to_owned(),
+                ),
+            );
         }
+        events.push(Event::Failed(failure));
         events
     }
 
-    /// Gives up the waiting writes, so that none takes effect long after its command.
-    fn cancel_writes(&mut self) -> impl Iterator<Item = Event> {
-        self.writes.drain(..).map(|(index, _)| Event::WriteFailed {
-            register: self.registers[index].name.clone(),
-            cause: "the device failed while the write was waiting".to_owned(),
-        })
+    fn write_failed(&self, write: &Write, cause: String) -> Event {
+        Event::WriteFailed { register: self.registers[write.register].name.clone(), cause }
     }
 
     fn write_request(&self) -> Request {
-        let (index, Patch { words, kept }) = &self.writes[0];
-        let Register { table, address, write_multiple: multiple, .. } = self.registers[*index];
-        match kept {
-            Some(kept) => Request::Read { table, address, count: kept.len() as u16 },
-            None if table.holds_bits() => {
+        let Write { register, step, .. } = &self.writes[0];
+        let Register { table, address, write_multiple: multiple, .. } = self.registers[*register];
+        match step {
+            WriteStep::Scale(address, _) => Request::Read { table, address: *address, count: 1 },
+            WriteStep::Words(Patch { kept: Some(kept), .. }) => {
+                Request::Read { table, address, count: kept.len() as u16 }
+            }
+            WriteStep::Words(Patch { words, .. }) if table.holds_bits() => {
                 Request::WriteCoil { address, on: words[0] == 1, multiple }
             }
-            None => Request::WriteRegisters { address, words: words.clone(), multiple },
+            WriteStep::Words(Patch { words, .. }) => {
+                Request::WriteRegisters { address, words: words.clone(), multiple }
+            }
         }
     }
 
     /// Only "busy" proves that a write had no effect, so no other failure repeats one.
     fn repeat_at(&self, failure: Failure, now: Duration) -> Option<Duration> {
-        let is_read = self.job != Job::Write || self.writes[0].1.kept.is_some();
+        let is_read =
+            self.job != Job::Write || matches!(self.write_request(), Request::Read { .. });
         match failure {
             _ if self.repeats >= REPEATS_MAX => None,
             Failure::Ambiguous if is_read => Some(Duration::ZERO),
+            // The unit may have closed the connection just as the request left.
+            Failure::Closed if is_read && self.repeats == 0 => Some(Duration::ZERO),
             Failure::Exception(Exception::BUSY) => Some(now + BUSY_WAIT),
             Failure::Exception(Exception::ACKNOWLEDGE) if is_read => Some(now + BUSY_WAIT),
             _ => None,
         }
     }
 
-    fn handle_read(&mut self, block: usize, outcome: &Outcome, sent: Duration) -> Vec<Event> {
-        if outcome.as_ref().is_err_and(|failure| is_rejection(*failure))
-            && let Some(second) = self.blocks[block].split(&self.registers)
+    /// The unit has sent values, or has rejected the read.
+    fn handle_answer(&mut self, index: usize, outcome: &Outcome, sent: Duration) -> Vec<Event> {
+        let due = self.next_due(&self.blocks[index], sent);
+        let block = &mut self.blocks[index];
+        (block.failures, block.own_failures, block.has_answered) = (0, 0, true);
+        if outcome.is_err()
+            && let Some(second) = block.split(&self.registers)
         {
             self.blocks.push(second);
             return Vec::new();
         }
-        self.blocks[block].due = self.next_due(&self.blocks[block], sent);
-        let block = &mut self.blocks[block];
-        block.failures = if self.is_failing { block.failures.saturating_add(1) } else { 0 };
-        // The other blocks can keep the device online, so a block that keeps failing loses its own values.
-        if (1..=REPEATS_MAX).contains(&block.failures) {
-            return Vec::new();
+        block.due = if outcome.is_ok() { due } else { due.min(sent + BAD_REGISTER_WAIT) };
+        let block = block.clone();
+        self.values(&block, outcome)
+    }
+
+    /// Whether the unit works, as far as its other reads show, while this block fails again.
+    fn is_own_failure(&self, index: usize) -> bool {
+        let block = &self.blocks[index];
+        let is_known = |block: &Block| block.own_failures >= OWN_FAILURES;
+        let is_known_beside_others = is_known(block) && !self.blocks.iter().all(is_known);
+        let has_witness = block.failures > 0 && self.answers > block.answers_at_failure;
+        !self.is_failing() && (has_witness || is_known_beside_others)
+    }
+
+    fn handle_own_failure(&mut self, index: usize, outcome: &Outcome, now: Duration) -> Vec<Event> {
+        let block = &mut self.blocks[index];
+        block.own_failures = (block.own_failures + 1).min(OWN_FAILURES);
+        (block.answers_at_failure, block.due) = (self.answers, now + RETRY_WAIT);
+        if block.own_failures == OWN_FAILURES {
+            let Some(mut second) = block.split(&self.registers) else {
+                block.due = now + BAD_REGISTER_WAIT;
+                let block = block.clone();
+                // The first event would report an answer.
+                return self.values(&block, outcome).split_off(1);
+            };
+            (block.own_failures, second.own_failures) = (OWN_FAILURES - 1, OWN_FAILURES - 1);
+            self.blocks.push(second);
+            self.rejoin_at = Some(now + REJOIN_WAIT);
         }
-        let start = block.first(&self.registers).address;
+        self.witness_at = Some(now);
+        Vec::new()
+    }
+
+    /// A read has failed, and the unit may be gone. The next attempt does not wait for a long interval.
+    fn handle_silence(&mut self, sent: Duration, now: Duration) {
+        let retry_at = now + RETRY_WAIT * (1 << self.failures.min(3));
+        let mut wants_witness = self.is_failing() || self.response_time.is_none();
+        if let Job::Read(index) | Job::Witness(index) = self.job {
+            let due = self.next_due(&self.blocks[index], sent).min(retry_at);
+            let block = &mut self.blocks[index];
+            wants_witness |= block.failures > 0;
+            (block.failures, block.answers_at_failure) =
+                (block.failures.saturating_add(1), self.answers);
+            block.due = due;
+        } else {
+            // The block of a probe has failed too, and must not cut the wait short.
+            self.blocks
+                .iter_mut()
+                .filter(|block| block.failures > 0)
+                .for_each(|block| block.due = block.due.max(retry_at));
+        }
+        self.failed_witnesses += usize::from(!matches!(self.job, Job::Read(_)));
+        let has_choice = self.registers.iter().filter(|register| register.readable).count() > 1;
+        self.witness_at = (wants_witness && has_choice).then_some(retry_at);
+    }
+
+    /// The values of an answer, and then the registers that have newly lost theirs.
+    fn values(&mut self, block: &Block, outcome: &Outcome) -> Vec<Event> {
+        let start = block.first(&self.registers).start();
         let (mut events, mut values) = (Vec::new(), Vec::new());
         for &index in &block.members {
             let register = &self.registers[index];
@@ -228,9 +415,7 @@ impl Polled {
                 }
             }
         }
-        if !self.is_failing {
-            events.insert(0, Event::Values(values));
-        }
+        events.insert(0, Event::Values(values));
         events
     }
 
@@ -244,26 +429,38 @@ impl Polled {
     }
 
     fn handle_write(&mut self, outcome: &Outcome, now: Duration) -> Vec<Event> {
-        let (index, mut patch) = self.writes.pop_front().expect("a write was in flight");
-        if let (Ok(present), Some(kept)) = (outcome, patch.kept.take()) {
-            for (word, (present, kept)) in patch.words.iter_mut().zip(present.iter().zip(kept)) {
-                *word |= present & kept;
+        let mut write = self.writes.pop_front().expect("a write was in flight");
+        let next = match (outcome, &mut write.step) {
+            (Ok(present), WriteStep::Scale(_, value)) => {
+                let register = self.registers[write.register].with_exponent(present[0]);
+                Some(register.and_then(|register| register.encode(value)))
             }
-            self.writes.push_front((index, patch));
-            self.resume_at = Some(Duration::ZERO);
-            return Vec::new();
+            (Ok(present), WriteStep::Words(Patch { words, kept: Some(kept) })) => {
+                let kept = present.iter().zip(kept.iter()).map(|(present, kept)| present & kept);
+                let words = words.iter().zip(kept).map(|(word, kept)| word | kept).collect();
+                Some(Ok(Patch { words, kept: None }))
+            }
+            _ => None,
+        };
+        match next {
+            Some(Ok(patch)) => {
+                self.writes.push_front(Write { step: WriteStep::Words(patch), ..write });
+                (self.resume_at, self.repeats) = (Some(Duration::ZERO), 0);
+                return Vec::new();
+            }
+            Some(Err(cause)) => return vec![self.write_failed(&write, cause)],
+            None => {}
         }
         // The value is read back, because a unit may limit or ignore a write that it confirms.
-        for block in self.blocks.iter_mut().filter(|block| block.members.contains(&index)) {
+        for block in self.blocks.iter_mut().filter(|block| block.members.contains(&write.register))
+        {
             block.due = block.due.min(now);
         }
-        let register = self.registers[index].name.clone();
         vec![match outcome {
             Ok(_) => Event::Values(Vec::new()),
-            Err(failure) => Event::WriteFailed {
-                register,
-                cause: format!("the write was not confirmed: {failure}"),
-            },
+            Err(failure) => {
+                self.write_failed(&write, format!("the write was not confirmed: {failure}"))
+            }
         }]
     }
 }
@@ -278,5 +475,5 @@ fn value(register: &Register, start: u16, outcome: &Outcome) -> Result<Value, St
     let words = outcome
         .as_ref()
         .map_err(|failure| format!("address {address}, counted from 0: {failure}"))?;
-    register.decode(&words[usize::from(address - start)..][..register.count().into()])
+    register.decode_from(start, words)
 }

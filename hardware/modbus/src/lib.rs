@@ -7,6 +7,7 @@
 //!
 //! Every `now` is the time since an instant of the caller's choice.
 
+mod connection;
 mod copies;
 mod device;
 mod master;
@@ -15,11 +16,14 @@ mod plan;
 mod poller;
 mod register;
 mod rtu;
+mod spelling;
 mod tcp;
 
+pub use connection::{Connection, Line};
 pub use device::{Device, Event, WRITES_MAX};
 pub use master::{Counts, Failure, Framing, Master, Outcome, Unit};
 pub use pdu::{BITS_MAX, Exception, REGISTERS_MAX, Request, Table};
 pub use plan::Joining;
 pub use poller::Poller;
-pub use register::{Format, Kind, Register, Value};
+pub use register::{Format, Kind, NO_VALUE, Register, Value};
+pub use spelling::parse_integer;

@@ -66,6 +66,8 @@ pub enum Failure {
     /// Repeating the request settles the doubt.
     #[error("responses cannot be told from doubled or truncated frames")]
     Ambiguous,
+    #[error("the connection was closed before the response")]
+    Closed,
     #[error("{0}")]
     Exception(Exception),
 }
@@ -97,6 +99,8 @@ impl std::ops::AddAssign for Counts {
 pub struct Master {
     framing: Framing,
     opened: Duration,
+    /// The time at which a closed connection was opened again.
+    reopened: Option<Duration>,
     /// At most one request for each unit, in the order of sending.
     pending: Vec<Pending>,
     units: BTreeMap<u8, UnitState>,
@@ -111,6 +115,8 @@ pub struct Master {
     burst: (Duration, Duration),
     echo: Vec<u8>,
     adapter_echoes: bool,
+    /// A read has been sent, so an adapter that echoes has shown it.
+    has_read: bool,
     has_had_noise: bool,
     counts: Counts,
 }
@@ -147,6 +153,7 @@ impl Master {
         Self {
             framing,
             opened: now,
+            reopened: None,
             pending: Vec::new(),
             units: BTreeMap::new(),
             input: Vec::new(),
@@ -157,6 +164,7 @@ impl Master {
             burst: (now, now),
             echo: Vec::new(),
             adapter_echoes: false,
+            has_read: false,
             has_had_noise: false,
             counts: Counts::default(),
         }
@@ -190,6 +198,7 @@ impl Master {
         // The previous owner of a serial line may have left a request unanswered.
         let is_rtu = matches!(self.framing, Framing::Rtu { .. });
         let first = if is_rtu { self.opened + unit.late } else { self.opened };
+        let first = self.reopened.map_or(first, |reopened| first.max(reopened + unit.delay));
         let held = self.units.get(&unit.id).map_or(first, |state| state.held_until.max(first));
         self.pending.iter().all(|pending| pending.unit.id != unit.id).then_some(held)
     }
@@ -200,6 +209,7 @@ impl Master {
         let pdu = request.encode();
         let head = Head::of(&pdu);
         self.counts.requests += 1;
+        self.has_read |= head.is_read();
         self.transaction = self.transaction.checked_add(1).unwrap_or(1);
         let (mut deadline, mut overtaken_at) = (now + unit.timeout, None);
         let frame = match self.framing {
@@ -263,6 +273,30 @@ impl Master {
             self.counts.timeouts += 1;
             self.abandon(index, if is_garbled { Failure::Garbled } else { Failure::Timeout }, now);
         }
+    }
+
+    /// Ends the requests of a connection that is gone.
+    pub(crate) fn handle_closed(&mut self, now: Duration) {
+        self.counts.discarded_bytes += std::mem::take(&mut self.input).len() as u64;
+        while !self.pending.is_empty() {
+            match self.framing {
+                // A serial server passes a late response to the next connection.
+                Framing::Rtu { .. } => self.abandon(0, Failure::Closed, now),
+                Framing::Tcp { .. } => {
+                    let unit = self.dequeue(0, now).unit.id;
+                    self.outcomes.push_back((unit, Err(Failure::Closed)));
+                }
+            }
+        }
+    }
+
+    pub(crate) fn handle_reopened(&mut self, now: Duration) {
+        self.reopened = Some(now);
+    }
+
+    /// Whether the echo of a write could be taken for its confirmation.
+    pub(crate) fn may_echo_unnoticed(&self) -> bool {
+        matches!(self.framing, Framing::Rtu { .. }) && !self.has_read
     }
 
     /// The next finished request, with its unit id.

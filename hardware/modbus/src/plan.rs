@@ -27,28 +27,45 @@ pub(crate) struct Block {
     pub due: Duration,
     /// Failed reads in a row.
     pub failures: u32,
+    /// Those of the failures that came although the unit had answered since the failure before.
+    pub own_failures: u32,
+    /// The number of the unit's answers at the block's last failure.
+    pub answers_at_failure: u64,
+    pub has_answered: bool,
 }
 
 pub(crate) fn join(registers: &[Register], joining: Joining, due: Duration) -> Vec<Block> {
     let mut order: Vec<usize> = (0..registers.len()).filter(|n| registers[*n].readable).collect();
-    order.sort_by_key(|n| (registers[*n].interval, registers[*n].table, registers[*n].address));
+    order.sort_by_key(|n| (registers[*n].interval, registers[*n].table, registers[*n].start()));
     let mut blocks: Vec<Block> = Vec::new();
     for index in order {
         match blocks.last_mut().filter(|block| block.takes(registers, &registers[index], joining)) {
             Some(block) => block.members.push(index),
-            None => blocks.push(Block { members: vec![index], due, failures: 0 }),
+            None => blocks.push(Block::of(index, due)),
         }
     }
     blocks
 }
 
 impl Block {
+    pub fn of(register: usize, due: Duration) -> Self {
+        let members = vec![register];
+        Self {
+            members,
+            due,
+            failures: 0,
+            own_failures: 0,
+            answers_at_failure: 0,
+            has_answered: false,
+        }
+    }
+
     pub fn first<'a>(&self, registers: &'a [Register]) -> &'a Register {
         &registers[self.members[0]]
     }
 
     pub fn request(&self, registers: &[Register]) -> Request {
-        let &Register { table, address, .. } = self.first(registers);
+        let (table, address) = (self.first(registers).table, self.first(registers).start());
         Request::Read { table, address, count: (self.end(registers) - u32::from(address)) as u16 }
     }
 
@@ -57,7 +74,7 @@ impl Block {
         let member = |n: usize| &registers[self.members[n]];
         let len = self.members.len();
         let at = (1..len).max_by_key(|n| {
-            (u32::from(member(*n).address).saturating_sub(member(n - 1).end()), (len - n).min(*n))
+            (u32::from(member(*n).start()).saturating_sub(member(n - 1).end()), (len - n).min(*n))
         })?;
         Some(Self { members: self.members.split_off(at), ..*self })
     }
@@ -70,8 +87,8 @@ impl Block {
             joining.length.min(REGISTERS_MAX)
         };
         (first.table, first.interval) == (next.table, next.interval)
-            && u32::from(next.address) <= self.end(registers) + u32::from(joining.gap)
-            && next.end() - u32::from(first.address) <= u32::from(length)
+            && u32::from(next.start()) <= self.end(registers) + u32::from(joining.gap)
+            && next.end() - u32::from(first.start()) <= u32::from(length)
     }
 
     fn end(&self, registers: &[Register]) -> u32 {

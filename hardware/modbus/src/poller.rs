@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::device::{Device, Event, Polled};
 use crate::master::{Counts, Failure, Framing, Master, Unit};
+use crate::pdu::{Request, Table};
 
 /// Multiples of the golden ratio spread any number of devices evenly.
 const PHASE_STEP: f64 = 0.618_033_988_749_895;
@@ -14,6 +15,15 @@ const RETRY_MARGIN: Duration = Duration::from_millis(20);
 
 /// Time-outs in a row on a TCP connection without a working unit. The connection is then opened again.
 const TIMEOUTS_MAX: u32 = 3;
+
+/// A unit whose last answer is older than this does not show that the connection works.
+const ANSWER_PROVES: Duration = Duration::from_secs(5);
+
+/// A read for this reserved unit id precedes a first write, and shows whether the adapter echoes.
+const NO_UNIT: u8 = 251;
+
+/// The wait for the echo of that read.
+const ECHO_WAIT: Duration = Duration::from_millis(250);
 
 /// After each change, the caller drains [`Self::poll_transmit`] and [`Self::poll_event`].
 #[derive(Debug)]
@@ -25,8 +35,9 @@ pub struct Poller {
     events: VecDeque<(u64, Event)>,
     phase: f64,
     last_failure: Duration,
-    /// Time-outs since the last bytes. `None` before the first bytes.
-    timeouts: Option<u32>,
+    /// Time-outs since the last answer.
+    timeouts: u32,
+    last_answer: Duration,
 }
 
 impl Poller {
@@ -38,7 +49,8 @@ impl Poller {
             events: VecDeque::new(),
             phase: 0.0,
             last_failure: now,
-            timeouts: None,
+            timeouts: 0,
+            last_answer: now,
         }
     }
 
@@ -73,24 +85,81 @@ impl Poller {
 
     /// Queues a write of a value or label.
     pub fn write(&mut self, id: u64, register: &str, value: &str) -> Result<(), String> {
-        self.devices.get_mut(&id).ok_or("the device is not polled")?.write(register, value)
+        self.write_before(id, register, value, Duration::MAX)
+    }
+
+    /// Queues a write that fails instead of being sent after `expires`.
+    pub fn write_before(
+        &mut self,
+        id: u64,
+        register: &str,
+        value: &str,
+        expires: Duration,
+    ) -> Result<(), String> {
+        self.devices.get_mut(&id).ok_or("the device is not polled")?.write(register, value, expires)
     }
 
     pub fn handle_input(&mut self, bytes: &[u8], now: Duration) {
-        self.timeouts = Some(0);
         self.master.handle_input(bytes, now);
         self.take_outcomes(now);
     }
 
     /// Ends overdue requests and returns the next frame. All input up to `now` must have been handled.
     pub fn poll_transmit(&mut self, now: Duration) -> Option<Vec<u8>> {
-        self.master.handle_timeout(now);
-        self.take_outcomes(now);
-        let (id, _) = self.next_turn().filter(|(_, start)| *start <= now)?;
+        self.handle_timeout(now);
+        let id = loop {
+            let (id, _) = self.next_turn().filter(|(_, start)| *start <= now)?;
+            match self.devices.get_mut(&id)?.take_expired(now) {
+                Some(expired) => self.events.push_back((id, expired)),
+                None => break id,
+            }
+        };
         let unit = self.timing(&self.devices[&id], now);
+        if self.master.may_echo_unnoticed() && self.devices[&id].writes_waiting() > 0 {
+            let nobody = Unit {
+                id: NO_UNIT,
+                timeout: unit.timeout.min(ECHO_WAIT),
+                late: Duration::ZERO,
+                ..unit
+            };
+            return Some(self.master.send(
+                nobody,
+                &Request::Read { table: Table::Holding, address: 0, count: 1 },
+                now,
+            ));
+        }
         let request = self.devices.get_mut(&id)?.request(now);
         self.in_flight.insert(unit.id, (id, now));
         Some(self.master.send(unit, &request, now))
+    }
+
+    pub(crate) fn handle_timeout(&mut self, now: Duration) {
+        self.master.handle_timeout(now);
+        self.take_outcomes(now);
+    }
+
+    pub(crate) fn handle_closed(&mut self, now: Duration) {
+        self.master.handle_closed(now);
+        self.take_outcomes(now);
+        self.timeouts = 0;
+    }
+
+    pub(crate) fn handle_reopened(&mut self, now: Duration) {
+        self.master.handle_reopened(now);
+    }
+
+    /// The end of the first request in flight.
+    pub(crate) fn deadline(&self) -> Option<Duration> {
+        self.master.poll_timeout()
+    }
+
+    /// The time at which a device wants its next request, whatever holds that request up.
+    pub(crate) fn next_due(&self) -> Option<Duration> {
+        self.devices.values().filter_map(Polled::due).min()
+    }
+
+    pub(crate) fn last_answer(&self) -> Duration {
+        self.last_answer
     }
 
     /// See [`Master::handle_written`].
@@ -110,9 +179,10 @@ impl Poller {
         self.master.take_counts()
     }
 
-    /// The port has worked, and now no unit answers. A TCP connection in this state is probably half open.
+    /// No unit answers. A TCP connection in this state may be half open, or stuck in a gateway.
     pub fn has_fallen_silent(&self) -> bool {
-        self.timeouts >= Some(TIMEOUTS_MAX) && !self.devices.values().any(Polled::is_working)
+        let is_long = self.last_failure >= self.last_answer + ANSWER_PROVES;
+        self.timeouts >= TIMEOUTS_MAX && (is_long || !self.devices.values().any(Polled::is_working))
     }
 
     /// The longest-waiting device, and the time of its request. The line stays idle for that device's delay, which
@@ -132,11 +202,11 @@ impl Poller {
     /// its time-out moves into its late window.
     fn timing(&self, device: &Polled, now: Duration) -> Unit {
         let unit = device.unit;
-        if !device.is_failing || !self.is_serial() {
+        if !device.is_failing() || !self.is_serial() {
             return unit;
         }
         let others =
-            self.devices.values().filter(|other| !other.is_failing && other.unit.id != unit.id);
+            self.devices.values().filter(|other| !other.is_failing() && other.unit.id != unit.id);
         let Some(next) = others.filter_map(Polled::due).min() else { return unit };
         let needed = device.response_time.unwrap_or_default() * 2 + RETRY_MARGIN;
         let timeout = next.saturating_sub(now + RETRY_MARGIN).max(needed).min(unit.timeout);
@@ -149,15 +219,21 @@ impl Poller {
             let is_timeout = outcome == Err(Failure::Timeout);
             let held_up_others =
                 is_timeout && self.is_serial() && self.devices.values().any(Polled::is_working);
-            self.timeouts = self.timeouts.map(|count| count.saturating_add(is_timeout.into()));
+            match outcome {
+                Err(Failure::Timeout | Failure::Garbled) => {
+                    self.timeouts = self.timeouts.saturating_add(1)
+                }
+                Err(Failure::Closed) => {}
+                _ => (self.timeouts, self.last_answer) = (0, now),
+            }
             let device = self.devices.get_mut(&id).expect("a removed device has nothing in flight");
             let events = device.handle_outcome(&outcome, sent, now);
-            let is_absent = held_up_others && device.response_time.is_none();
+            let is_absent = held_up_others && device.seems_absent();
             self.events.extend(events.into_iter().map(|event| match event {
                 Event::Failed(_) if is_absent => (id, Event::Absent),
                 event => (id, event),
             }));
-            if device.is_failing {
+            if device.is_failing() {
                 self.last_failure = now;
             }
         }

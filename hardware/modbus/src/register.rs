@@ -1,11 +1,18 @@
 //! A named value in a unit's tables, and the arithmetic between its words and the value.
 //!
-//! Reading applies mask, shift, base, scale, offset and labels in this order. Writing goes backwards.
+//! Reading checks the markers for "no value", and applies mask, shift, base, scale, offset and labels in this order. Writing goes backwards.
 
 use std::fmt;
 use std::time::Duration;
 
-use crate::pdu::Table;
+use crate::pdu::{REGISTERS_MAX, Table};
+use crate::spelling::{self, parse_bool, parse_integer};
+
+/// The first words of the cause when a unit itself marks a value as missing.
+pub const NO_VALUE: &str = "the unit has no value";
+
+/// The exponents that a scale factor can have (SunSpec, type `sunssf`).
+const EXPONENTS: std::ops::RangeInclusive<i16> = -10..=10;
 
 #[derive(Debug, Clone, PartialEq)]
 pub enum Value {
@@ -47,7 +54,7 @@ pub enum Format {
     I64,
     F32,
     F64,
-    /// A text in this many registers, padded with NUL.
+    /// A text in this many registers. It is written with a padding of NUL.
     Text(u16),
 }
 
@@ -71,6 +78,26 @@ impl Format {
 
     pub fn bits(self) -> u32 {
         u32::from(self.words()) * 16
+    }
+
+    /// The contents by which makers mark a missing value: the ends of an integer's range, or the largest float.
+    pub fn usual_markers(self) -> Vec<u64> {
+        match self {
+            Self::U16 | Self::U32 | Self::U64 => vec![u64::MAX >> (64 - self.bits())],
+            Self::I16 | Self::I32 | Self::I64 => {
+                vec![1 << (self.bits() - 1), u64::MAX >> (65 - self.bits())]
+            }
+            Self::F32 => vec![f32::MIN.to_bits().into(), f32::MAX.to_bits().into()],
+            Self::F64 => vec![f64::MIN.to_bits(), f64::MAX.to_bits()],
+            Self::Bit(_) | Self::Text(_) => Vec::new(),
+        }
+    }
+
+    /// The content for a number, which is signed or not as a manual prints it. `None` if the number does not fit.
+    pub fn content(self, number: i128) -> Option<u64> {
+        let bits = Some(self).filter(|format| format.is_number())?.bits();
+        let fits = (-(1_i128 << (bits - 1))..1_i128 << bits).contains(&number);
+        fits.then(|| (number & ((1_i128 << bits) - 1)) as u64)
     }
 
     fn is_signed(self) -> bool {
@@ -100,6 +127,10 @@ pub struct Register {
     pub base: Option<f64>,
     pub scale: f64,
     pub offset: f64,
+    /// The address of a signed exponent: the scale is multiplied by ten to this power. Both are read in one request.
+    pub scale_register: Option<u16>,
+    /// The contents that mean "no value", before mask and shift. `None`: the usual ones, where no real value is likely.
+    pub no_value: Option<Vec<u64>>,
     /// The lowest value that may be written.
     pub minimum: Option<f64>,
     pub maximum: Option<f64>,
@@ -136,6 +167,8 @@ impl Register {
             base: None,
             scale: 1.0,
             offset: 0.0,
+            scale_register: None,
+            no_value: None,
             minimum: None,
             maximum: None,
             labels: Vec::new(),
@@ -187,6 +220,13 @@ impl Register {
             _ if !format.is_number() && self.is_scaled() => {
                 ("type", "scale and offset need a numeric type")
             }
+            _ if self.scale_register.is_some() && (in_bits || !format.is_number()) => {
+                ("scale_register", "it needs a number in holding or input registers")
+            }
+            _ if !in_bits && self.end() - u32::from(self.start()) > REGISTERS_MAX.into() => (
+                "scale_register",
+                "it must be within 125 registers of the value, because one request reads both",
+            ),
             _ if self.minimum.zip(self.maximum).is_some_and(|(low, high)| low > high) => {
                 ("minimum", "it must not exceed the maximum")
             }
@@ -208,7 +248,9 @@ impl Register {
     /// The lowest and the highest value of an integer register, after mask and scaling.
     pub fn range(&self) -> Option<(f64, f64)> {
         let ends = match self.format {
-            _ if !self.format.is_integer() || self.shift < 0 => return None,
+            _ if !self.format.is_integer() || self.shift < 0 || self.scale_register.is_some() => {
+                return None;
+            }
             format if format.is_signed() => {
                 [1 << (format.bits() - 1), u64::MAX >> (65 - format.bits())]
             }
@@ -226,14 +268,49 @@ impl Register {
         self.format.words() * if is_packed { 16 } else { 1 }
     }
 
+    /// The first address that a read of the value needs.
+    pub(crate) fn start(&self) -> u16 {
+        self.address.min(self.scale_register.unwrap_or(u16::MAX))
+    }
+
     pub(crate) fn end(&self) -> u32 {
-        u32::from(self.address) + u32::from(self.count())
+        let after_exponent = self.scale_register.map_or(0, |address| u32::from(address) + 1);
+        (u32::from(self.address) + u32::from(self.count())).max(after_exponent)
+    }
+
+    /// The value in the words of a read that began at `start`.
+    pub(crate) fn decode_from(&self, start: u16, words: &[u16]) -> Result<Value, String> {
+        let own = &words[usize::from(self.address - start)..][..self.count().into()];
+        match self.scale_register {
+            Some(address) => self.with_exponent(words[usize::from(address - start)])?.decode(own),
+            None => self.decode(own),
+        }
+    }
+
+    /// The register with the scale that this content of its scale register gives.
+    pub(crate) fn with_exponent(&self, word: u16) -> Result<Self, String> {
+        let exponent = if self.byte_swap { word.swap_bytes() } else { word }.cast_signed();
+        if exponent == i16::MIN {
+            return Err(format!("{NO_VALUE}: its scale factor is the marker 0x8000"));
+        }
+        if !EXPONENTS.contains(&exponent) {
+            return Err("the scale factor is not from -10 to 10; check scale_register".to_owned());
+        }
+        let power = 10_u64.pow(exponent.unsigned_abs().into()) as f64;
+        let scale = if exponent < 0 { self.scale / power } else { self.scale * power };
+        Ok(Self { scale, ..self.clone() })
     }
 
     /// The value of [`Self::count`] words.
     pub fn decode(&self, words: &[u16]) -> Result<Value, String> {
         let value = self.unlabelled(words)?;
-        if let Some(expected) = self.assertion.as_ref().filter(|text| !is_spelling(text, &value)) {
+        let label = self.labels.iter().find(|(text, _)| self.is_spelling(text, &value));
+        if let Some(marker) = self.marker(words).filter(|_| label.is_none()) {
+            return Err(format!("{NO_VALUE}: it sends the marker {marker:#X} (no_value)"));
+        }
+        if let Some(expected) =
+            self.assertion.as_ref().filter(|text| !self.is_spelling(text, &value))
+        {
             return Err(format!(
                 "the value {:?} fails the assertion {expected:?}",
                 value.to_string()
@@ -242,7 +319,6 @@ impl Register {
         if self.labels.is_empty() {
             return Ok(value);
         }
-        let label = self.labels.iter().find(|(text, _)| is_spelling(text, &value));
         Ok(Value::Text(label.map_or_else(|| value.to_string(), |(_, label)| label.clone())))
     }
 
@@ -258,12 +334,56 @@ impl Register {
                 return Ok(Patch { words: vec![parse_bool(text)?.into()], kept: None });
             }
             Format::Bit(bit) => (u64::from(parse_bool(text)?) << bit, Some(1 << bit)),
-            _ => (self.encode_number(text)?, self.written_bits()),
+            _ => {
+                let decimal = self.integer(text).map(|number| number.to_string());
+                (self.encode_number(decimal.as_deref().unwrap_or(text))?, self.written_bits())
+            }
         };
         let words = |raw: u64| {
             self.swapped((0..self.format.words()).rev().map(|n| (raw >> (n * 16)) as u16).collect())
         };
         Ok(Patch { words: words(raw), kept: mask.map(|mask| words(!mask)) })
+    }
+
+    /// The content of `words`, if it means "no value".
+    fn marker(&self, words: &[u16]) -> Option<u64> {
+        if self.table.holds_bits() || !self.format.is_number() {
+            return None;
+        }
+        let raw =
+            self.swapped(words.to_vec()).iter().fold(0, |raw, word| raw << 16 | u64::from(*word));
+        // A 16-bit counter or converter reaches its ends, and so do flags and settings. SunSpec excludes that.
+        let is_measured = self.format.words() > 1 && !self.writable;
+        let has_usual =
+            (is_measured || self.scale_register.is_some()) && self.written_bits().is_none();
+        match &self.no_value {
+            Some(markers) => markers.contains(&raw),
+            None => has_usual && self.format.usual_markers().contains(&raw),
+        }
+        .then_some(raw)
+    }
+
+    /// A whole number. In a signed register `0xFFFF` is -1.
+    fn integer(&self, text: &str) -> Option<i128> {
+        let number = parse_integer(text)?;
+        let is_content = text.parse::<i128>().is_err() && self.format.is_signed();
+        Some(if is_content && number >> self.format.bits() == 0 {
+            self.format.wrap(number)
+        } else {
+            number
+        })
+    }
+
+    fn is_spelling(&self, text: &str, value: &Value) -> bool {
+        match value {
+            Value::Bool(value) => parse_bool(text) == Ok(*value),
+            Value::Integer(value) => self.integer(text) == Some(*value),
+            Value::Float(value) => {
+                text.parse().ok().or_else(|| self.integer(text).map(|whole| whole as f64))
+                    == Some(*value)
+            }
+            Value::Text(value) => text.trim_end_matches(' ') == value,
+        }
     }
 
     fn unlabelled(&self, words: &[u16]) -> Result<Value, String> {
@@ -277,7 +397,7 @@ impl Register {
             Format::Bit(bit) => Ok(Value::Bool(raw >> bit & 1 == 1)),
             Format::Text(_) => {
                 let bytes: Vec<u8> = words.iter().flat_map(|word| word.to_be_bytes()).collect();
-                Ok(Value::Text(String::from_utf8_lossy(&bytes).trim_matches('\0').to_owned()))
+                Ok(Value::Text(spelling::text(&bytes)))
             }
             // A cast would turn 230.1 into 230.10000610351562.
             Format::F32 => {
@@ -329,6 +449,7 @@ impl Register {
         let is_whole = |number: f64| number.fract() == 0.0 && number.abs() < 1e15;
         self.format.is_integer()
             && self.base.is_none()
+            && self.scale_register.is_none()
             && is_whole(self.scale)
             && is_whole(self.offset)
     }
@@ -395,23 +516,6 @@ fn pack(bits: &[u16]) -> u16 {
 
 fn shift_right(number: i128, bits: i8) -> i128 {
     if bits < 0 { number << -bits } else { number >> bits }
-}
-
-fn is_spelling(text: &str, value: &Value) -> bool {
-    match value {
-        Value::Bool(value) => text.parse() == Ok(*value),
-        Value::Integer(value) => text.parse() == Ok(*value),
-        Value::Float(value) => text.parse() == Ok(*value),
-        Value::Text(value) => text == value,
-    }
-}
-
-fn parse_bool(text: &str) -> Result<bool, String> {
-    match text.to_ascii_lowercase().as_str() {
-        "true" | "on" | "1" => Ok(true),
-        "false" | "off" | "0" => Ok(false),
-        _ => Err(format!("{text:?} is neither true, false nor a label")),
-    }
 }
 
 #[cfg(test)]

@@ -25,10 +25,13 @@ const RESUBSCRIBE_PAUSE: Duration = Duration::from_millis(20);
 
 const EXPIRED: &str = "the command is older than command_expiry_s";
 
+const UNKNOWN_AGE: &str =
+    "the command has waited for an unknown time, so it counts as older than command_expiry_s";
+
 pub(crate) struct Command {
     pub resource: String,
     pub value: Value,
-    expires_ms: u64,
+    pub expires_ms: u64,
 }
 
 impl Device {
@@ -57,10 +60,19 @@ impl Device {
 
     fn handle_message(&self, message: &BusMessage, is_named: bool) {
         // An empty message deletes a retained command.
-        if !message.payload.is_empty() {
-            let resource = message.topic.rsplit('/').nth(1).filter(|_| is_named);
-            let _ = self.command(resource, &message.payload, message.age_ms); // published on `error`
+        if message.payload.is_empty() {
+            return;
         }
+        let lifetime_ms = self.context.now_ms().saturating_sub(self.created_ms);
+        if message.is_retained && (lifetime_ms + 1..self.expiry_ms()).contains(&message.age_ms) {
+            return self.reject("the retained command is from before the device's start");
+        }
+        let resource = message.topic.rsplit('/').nth(1).filter(|_| is_named);
+        let _ = self.command(resource, &message.payload, message.age_ms); // published on `error`
+    }
+
+    fn expiry_ms(&self) -> u64 {
+        self.config.command_expiry_s.saturating_mul(1_000)
     }
 
     /// Queues a command. Without a name, it goes to the only writable resource.
@@ -105,8 +117,8 @@ impl Device {
         if payload.len() > COMMAND_BYTES_MAX {
             return Err(format!("the command has more than {COMMAND_BYTES_MAX} bytes"));
         }
-        let expiry_ms = self.config.command_expiry_s.saturating_mul(1_000);
-        let left_ms = expiry_ms.checked_sub(age_ms).ok_or(EXPIRED)?;
+        let too_old = if age_ms == u64::MAX { UNKNOWN_AGE } else { EXPIRED };
+        let left_ms = self.expiry_ms().checked_sub(age_ms).ok_or(too_old)?;
         let resource = inner.topics.writable(resource)?;
         let value =
             resource.parse(payload).map_err(|form| format!("{} takes {form}", resource.name))?;

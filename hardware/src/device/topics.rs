@@ -9,7 +9,8 @@ use tracing::{error, warn};
 
 use super::{Device, Inner};
 use crate::config::check_resources;
-use crate::{DeviceConfig, DeviceState, Event, Readings, Report, Resource, Value};
+use crate::context::wall_ms;
+use crate::{DeviceConfig, DeviceState, Event, Freshness, Readings, Report, Resource, Value};
 
 const AVAILABILITY: &str = "availability";
 const CAUSES_SHOWN: usize = 5;
@@ -33,8 +34,9 @@ struct Slot {
     is_pending: bool,
     /// The next change confirms a command, so the dead-band does not apply to it.
     is_commanded: bool,
-    /// The name and the cause, while the resource has lost its value.
-    withdrawn: Option<String>,
+    /// The time of the reading `reported`, in milliseconds since 1970.
+    reported_ms: u64,
+    freshness: Freshness,
 }
 
 impl Topics {
@@ -50,7 +52,8 @@ impl Topics {
                 latest: None,
                 is_pending: false,
                 is_commanded: false,
-                withdrawn: None,
+                reported_ms: 0,
+                freshness: Freshness::default(),
             }
         };
         let slots = resources.into_iter().map(slot).collect();
@@ -61,11 +64,22 @@ impl Topics {
         self.slots.iter().map(|slot| (slot.resource.clone(), slot.reported.clone())).collect()
     }
 
+    pub fn freshness(&self) -> Vec<Freshness> {
+        self.slots.iter().map(|slot| slot.freshness.clone()).collect()
+    }
+
+    pub fn total_names(&self) -> Vec<String> {
+        self.resources().filter(|one| one.is_total).map(|one| one.name.clone()).collect()
+    }
+
     pub fn withdrawn(&self) -> Option<String> {
         let causes: Vec<_> = self
             .slots
             .iter()
-            .filter_map(|slot| slot.withdrawn.as_deref())
+            .filter_map(|slot| {
+                let cause = slot.freshness.error.as_deref().filter(|cause| is_fault(cause))?;
+                Some(format!("{}: {cause}", slot.resource.name))
+            })
             .take(CAUSES_SHOWN)
             .collect();
         (!causes.is_empty()).then(|| causes.join(" | "))
@@ -111,7 +125,22 @@ impl Topics {
     }
 }
 
+/// An inverter marks its values as missing each night, and nobody needs to mend that.
+fn is_fault(cause: &str) -> bool {
+    !cause.starts_with(outpost_modbus::NO_VALUE)
+}
+
 impl Slot {
+    /// The payload for `reported`. An empty one deletes the retained message.
+    fn payload(&self, has_timestamp: bool) -> String {
+        match &self.reported {
+            Some(value) if has_timestamp => {
+                format!(r#"{{"value":{},"time_ms":{}}}"#, value.to_json(), self.reported_ms)
+            }
+            value => value.as_ref().map(Value::to_string).unwrap_or_default(),
+        }
+    }
+
     fn is_retained(&self) -> bool {
         self.resource.report != Report::Event
     }
@@ -150,13 +179,18 @@ impl Device {
     }
 
     pub(super) fn publish_values(&self, inner: &mut Inner, values: Vec<(usize, Value)>) {
+        let read_ms = Some(wall_ms());
         for (index, value) in values {
             let slot = &mut inner.topics.slots[index];
-            slot.withdrawn = None;
+            slot.freshness = Freshness { read_ms, ..Freshness::default() };
             let is_news = slot.is_news(&value);
             slot.latest = slot.is_retained().then(|| value.clone());
+            slot.is_commanded &= !is_news;
+            if let Some(total) = value.as_i64().filter(|_| slot.resource.is_total) {
+                let name = slot.resource.name.clone();
+                self.handle_total(inner, &name, total, is_news);
+            }
             if is_news {
-                slot.is_commanded = false;
                 self.report(inner, index, value);
             }
         }
@@ -167,13 +201,16 @@ impl Device {
     pub fn withdraw(&self, resource: &str, cause: &str) {
         let inner = &mut *self.inner.lock();
         let Some(&index) = inner.topics.by_name.get(resource) else { return };
-        let (slot, text) = (&mut inner.topics.slots[index], format!("{resource}: {cause}"));
+        let slot = &mut inner.topics.slots[index];
         slot.is_pending = !self.publish(resource, String::new(), true);
-        self.publish("error", text.clone(), false);
-        (slot.latest, slot.withdrawn) = (None, Some(text));
+        (slot.latest, slot.freshness.error) = (None, Some(cause.to_owned()));
         if slot.reported.take().is_some() {
             self.context.emit(|| Event::Device(Arc::new(self.status_of(inner))));
         }
+        if !is_fault(cause) {
+            return;
+        }
+        self.publish("error", format!("{resource}: {cause}"), false);
         if inner.notices.admit("withdrawn", self.context.now_ms()) {
             warn!(device = self.config.name, resource, cause, "a resource has no value");
         }
@@ -198,17 +235,19 @@ impl Device {
 
     fn report(&self, inner: &mut Inner, index: usize, value: Value) {
         let slot = &mut inner.topics.slots[index];
-        let is_sent = self.publish(&slot.resource.name, value.to_string(), slot.is_retained());
+        (slot.reported, slot.reported_ms) =
+            (Some(value.clone()), slot.freshness.read_ms.unwrap_or(0));
+        let payload = slot.payload(self.config.timestamps);
+        let is_sent = self.publish(&slot.resource.name, payload, slot.is_retained());
         let is_lost = if slot.is_retained() { slot.is_pending } else { !is_sent };
         slot.is_pending = !is_sent && slot.is_retained();
         if inner.topics.announced == Some(true) {
             self.context.emit(|| Event::Reading {
                 device: Arc::clone(&self.config),
                 resource: slot.resource.name.clone(),
-                value: value.clone(),
+                value,
             });
         }
-        slot.reported = Some(value);
         if is_lost {
             self.context.counters.readings_dropped.fetch_add(1, Relaxed);
             if inner.notices.admit("readings", self.context.now_ms()) {
@@ -231,7 +270,9 @@ impl Device {
         }
         if inner.topics.announced.replace(is_online) != Some(is_online) {
             if !is_online {
-                inner.topics.slots.iter_mut().for_each(|slot| slot.latest = None);
+                for slot in &mut inner.topics.slots {
+                    (slot.latest, slot.freshness.is_stale) = (None, slot.reported.is_some());
+                }
             }
             self.context.emit(|| Event::Device(Arc::new(self.status_of(inner))));
         }
@@ -240,8 +281,9 @@ impl Device {
     /// Sends the heartbeat when it is due, and the messages that the bus had no room for.
     pub fn flush(&self) {
         let inner = &mut *self.inner.lock();
+        self.store_totals(inner, false);
         for slot in inner.topics.slots.iter_mut().filter(|slot| slot.is_pending) {
-            let payload = slot.reported.as_ref().map(Value::to_string).unwrap_or_default();
+            let payload = slot.payload(self.config.timestamps);
             slot.is_pending = !self.publish(&slot.resource.name, payload, true);
         }
         let (now_ms, period_ms) =
@@ -271,6 +313,7 @@ impl Device {
     pub fn finish(&self) {
         let inner = &mut *self.inner.lock();
         inner.health.stop();
+        self.store_totals(inner, true);
         self.announce(inner);
     }
 

@@ -1,4 +1,5 @@
-//! Counters of edges: the pulses of a meter, and the detents of a rotary encoder. A command sets the count.
+//! Counters of edges: the pulses of a meter, and the detents of a rotary encoder. A command sets the count,
+//! and so does the port's owner when it restores the total.
 
 use outpost_peripherals::quadrature::Quadrature;
 
@@ -51,7 +52,7 @@ struct Counter {
 }
 
 fn resources(name: &str) -> Vec<Resource> {
-    vec![Resource::new(name, ValueType::Integer, "").writable()]
+    vec![Resource { is_total: true, ..Resource::new(name, ValueType::Integer, "").writable() }]
 }
 
 fn encoder_settings(config: &DeviceConfig) -> Result<(u32, i8), String> {
@@ -114,6 +115,11 @@ impl Driver for Counter {
 
     fn handle_timeout(&mut self, now_ms: u64) -> Result<(), DriverError> {
         (self.reported, self.report_from_ms) = (self.count, now_ms + COUNT_REPORT_MS_MIN);
+        Ok(())
+    }
+
+    fn stop(&mut self) -> Result<(), DriverError> {
+        self.reported = self.count;
         Ok(())
     }
 }

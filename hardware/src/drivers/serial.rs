@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use outpost_formats::hex;
 
-use crate::listen::{self, Listener};
+use crate::listen::{self, Listener, Pause};
 use crate::port::Stream;
 use crate::{
-    Driver, DriverError, DriverSpec, Open, OpenDevice, PortKind, Readings, Report, Resource,
-    Setting, Value, ValueType,
+    DeviceConfig, Driver, DriverError, DriverSpec, Open, OpenDevice, PortKind, Readings, Report,
+    Resource, Setting, Value, ValueType,
 };
 
 pub const LINES: DriverSpec = DriverSpec {
@@ -20,12 +20,23 @@ pub const LINES: DriverSpec = DriverSpec {
         Setting {
             key: "newline",
             default: r#""\n""#,
-            about: "The end of each sent line. Received lines end in CR, LF or both.",
+            about: "The end of each sent line. Received lines end in CR, LF or both, or stand between STX and ETX.",
+        },
+        Setting {
+            key: "end",
+            default: r#""line""#,
+            about: "`\"pause\"` also ends a received message at a pause, for a device that sends no line end.",
+        },
+        Setting {
+            key: "pause_ms",
+            default: "2000",
+            about: "The pause after which a line without an end is discarded; 0: never. With `end = \"pause\"` the default is 100.",
         },
         SILENCE,
     ],
     interval_ms: 1_000,
     resources: |config| {
+        pause(config)?;
         config.setting::<String>("newline").and(listen::resources(config, vec![event("line")]))
     },
     open: Open::Driver(open),
@@ -43,6 +54,24 @@ pub const BYTES: DriverSpec = DriverSpec {
 
 const SILENCE: Setting = listen::silence("0");
 
+/// A device that is in the middle of a line sends its next byte within this time and ten characters.
+const QUIET: Duration = Duration::from_millis(100);
+
+fn pause(config: &DeviceConfig) -> Result<Option<Pause>, String> {
+    let ends_line = match config.setting::<String>("end")?.as_deref() {
+        None | Some("line") => false,
+        Some("pause") => true,
+        Some(other) => {
+            return Err(format!("settings.end is {other:?}; write \"line\" or \"pause\""));
+        }
+    };
+    match config.setting::<u32>("pause_ms")?.unwrap_or(if ends_line { 100 } else { 2_000 }) {
+        0 if ends_line => Err("settings.pause_ms must be above 0 with end = \"pause\"".into()),
+        0 => Ok(None),
+        ms => Ok(Some(Pause { length: Duration::from_millis(ms.into()), ends_line })),
+    }
+}
+
 fn event(name: &str) -> Resource {
     Resource { report: Report::Event, ..Resource::new(name, ValueType::Text, "").writable() }
 }
@@ -54,6 +83,9 @@ fn open(device: &OpenDevice<'_>) -> Result<Box<dyn Driver>, DriverError> {
         .map_err(DriverError::Failed)?
         .unwrap_or_else(|| "\n".into());
     let listener = Listener::new(device.config, SILENCE, device.port.stream()?, Box::new(decode));
+    let quiet = QUIET + Duration::from_secs(110) / device.config.serial.baud.max(1);
+    let pause = pause(device.config).map_err(DriverError::Failed)?;
+    let listener = listener.for_whole_lines(quiet.min(device.config.deadline() / 2), pause)?;
     Ok(Box::new(Text { listener, newline }))
 }
 
@@ -73,6 +105,10 @@ struct Text {
 impl Driver for Text {
     fn read(&mut self, readings: &mut Readings) -> Result<(), DriverError> {
         self.listener.read(readings)
+    }
+
+    fn read_again_in(&self) -> Option<Duration> {
+        self.listener.read_again_in()
     }
 
     fn silence(&self) -> Option<String> {

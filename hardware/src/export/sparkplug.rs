@@ -3,6 +3,8 @@
 pub(super) mod payload;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use prost::Message as _;
 
@@ -17,6 +19,9 @@ const REBIRTH: &str = "Node Control/Rebirth";
 /// A longer message to the Sparkplug edge node is rejected. Higher: decoding takes up to 60 times as much memory.
 const MESSAGE_BYTES_MAX: usize = 65_536;
 
+/// A timestamp before 2020 comes from a host without a clock, and says nothing about a command's age.
+const TIMESTAMP_FROM_MS: u64 = 1_577_836_800_000;
+
 #[derive(Debug, Clone)]
 pub struct Settings {
     pub group: String,
@@ -25,6 +30,8 @@ pub struct Settings {
     pub primary_host: Option<String>,
     /// DCMD may write to devices.
     pub commands: bool,
+    /// The newest timestamp of the primary host's state. It outlives the sessions, which end when that host goes offline.
+    pub host_timestamp: Arc<AtomicU64>,
 }
 
 type Values = Vec<(Resource, Option<Value>)>;
@@ -34,7 +41,6 @@ pub struct EdgeNode {
     bd_seq: u8,
     /// The next sequence number. `None` before the birth.
     seq: Option<u8>,
-    host_timestamp: u64,
     online: BTreeMap<String, Values>,
     outputs: Vec<Output>,
 }
@@ -42,14 +48,7 @@ pub struct EdgeNode {
 impl EdgeNode {
     /// `bd_seq` grows by one with each CONNECT.
     pub fn new(settings: Settings, bd_seq: u8) -> Self {
-        Self {
-            settings,
-            bd_seq,
-            seq: None,
-            host_timestamp: 0,
-            online: BTreeMap::new(),
-            outputs: Vec::new(),
-        }
+        Self { settings, bd_seq, seq: None, online: BTreeMap::new(), outputs: Vec::new() }
     }
 
     /// `device` is empty for a topic of the node.
@@ -100,7 +99,7 @@ impl EdgeNode {
     }
 
     fn handle_device(&mut self, status: &DeviceStatus, now_ms: u64) {
-        let (device, new) = (&status.config.name, &status.resources);
+        let (device, new) = (&status.config.name, &status.current_values());
         let is_alike = |old: &&Values| {
             old.iter().map(|(resource, _)| resource).eq(new.iter().map(|(resource, _)| resource))
         };
@@ -140,13 +139,16 @@ impl EdgeNode {
         let state = state["online"].as_bool().zip(state["timestamp"].as_u64());
         let (is_online, timestamp) =
             state.ok_or("the state needs the JSON fields online and timestamp")?;
+        let newest = self.settings.host_timestamp.fetch_max(timestamp, Relaxed);
         match (is_online, self.seq) {
-            _ if timestamp < self.host_timestamp => {}
-            (true, Some(_)) if timestamp == self.host_timestamp => {}
-            (true, _) => {
-                self.host_timestamp = timestamp;
-                self.publish_births(now_ms);
+            (true, None) if timestamp < newest => {
+                return Err(format!(
+                    "the timestamp is older than {newest}; check the host's clock"
+                ));
             }
+            _ if timestamp < newest => {}
+            (true, Some(_)) if timestamp == newest => {}
+            (true, _) => self.publish_births(now_ms),
             (false, Some(_)) => self.outputs.push(Output::Reconnect),
             (false, None) => {}
         }
@@ -154,8 +156,11 @@ impl EdgeNode {
     }
 
     fn handle_command(&mut self, message: &Message, now_ms: u64) -> Result<(), String> {
-        let metrics =
-            Payload::decode(&*message.payload).map_err(|error| error.to_string())?.metrics;
+        let Payload { timestamp, metrics, .. } =
+            Payload::decode(&*message.payload).map_err(|error| error.to_string())?;
+        let age_ms = timestamp
+            .filter(|at| *at >= TIMESTAMP_FROM_MS)
+            .map_or(0, |at| now_ms.saturating_sub(at));
         if message.topic == self.topic("NCMD", "") {
             let rebirth = metrics.iter().find(|metric| metric.name == REBIRTH);
             if rebirth.ok_or("the only command is Node Control/Rebirth")?.value
@@ -175,6 +180,7 @@ impl EdgeNode {
                 device: device.clone(),
                 payload: metric.command()?,
                 resource: metric.name,
+                age_ms,
             })
         });
         self.outputs
@@ -199,7 +205,8 @@ impl Exporter for EdgeNode {
 
     fn handle_devices(&mut self, devices: Vec<DeviceStatus>, now_ms: u64) {
         let online = devices.into_iter().filter(|device| device.is_online);
-        self.online = online.map(|device| (device.config.name.clone(), device.resources)).collect();
+        self.online =
+            online.map(|device| (device.config.name.clone(), device.current_values())).collect();
         if self.seq.is_some() || self.settings.primary_host.is_none() {
             self.publish_births(now_ms);
         }

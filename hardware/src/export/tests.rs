@@ -95,6 +95,41 @@ fn the_session_follows_the_primary_host() {
 }
 
 #[test]
+fn an_older_state_starts_no_birth_in_the_next_session() {
+    let settings = settings(Some("scada"), false);
+    let births = |timestamp: u64| {
+        let mut node = EdgeNode::new(settings.clone(), 0);
+        let payload = json!({ "online": true, "timestamp": timestamp }).to_string();
+        node.handle_message(&message("spBv1.0/STATE/scada", payload), true, 0);
+        matches!(node.take_outputs()[..], [Output::Publish(_)])
+    };
+    assert_eq!([2_000, 1_000, 2_000].map(births), [true, false, true]);
+}
+
+#[test]
+fn a_birth_has_no_value_from_before_an_outage() {
+    let mut status = device("d", REGISTERS);
+    (status.resources[0].1, status.resources[2].1) =
+        (Some(Value::Integer(7)), Some(Value::Bool(true)));
+    status.freshness[0].is_stale = true;
+    let mut node = EdgeNode::new(settings(None, false), 0);
+    node.handle_devices(vec![status], 0);
+    let metrics = Payload::decode(&*messages(&mut node)[1].payload).unwrap().metrics;
+    assert_eq!([metrics[0].is_null, metrics[2].is_null], [true, false]);
+}
+
+#[test]
+fn a_command_is_as_old_as_its_timestamp() {
+    const NOW_MS: u64 = 1_800_000_000_000;
+    let metrics =
+        vec![Metric { name: "target".into(), value: Some(Field::Int(1)), ..Metric::default() }];
+    let payload = Payload { timestamp: Some(NOW_MS - 60_000), metrics, seq: None }.encode_to_vec();
+    let mut node = edge_node(None, true);
+    node.handle_message(&message("spBv1.0/g/DCMD/n/d", payload), false, NOW_MS);
+    assert!(matches!(node.take_outputs().pop(), Some(Output::Command { age_ms: 60_000, .. })));
+}
+
+#[test]
 fn only_live_whole_and_allowed_commands_are_carried_out() {
     let metric = Metric {
         name: "target".into(),
@@ -108,8 +143,12 @@ fn only_live_whole_and_allowed_commands_are_carried_out() {
         node.handle_message(&message("spBv1.0/g/DCMD/n/d", payload.to_vec()), is_retained, 0);
         node.take_outputs().pop().unwrap()
     };
-    let command =
-        Output::Command { device: "d".into(), resource: "target".into(), payload: "-2".into() };
+    let command = Output::Command {
+        device: "d".into(),
+        resource: "target".into(),
+        payload: "-2".into(),
+        age_ms: 0,
+    };
     assert_eq!(outcome(true, false, &payload), command);
     let cut = (1..payload.len()).map(|len| outcome(true, false, &payload[..len]));
     let others = [
@@ -134,18 +173,23 @@ fn device(name: &str, registers: &str) -> DeviceStatus {
         last_cause: None,
         withdrawn: None,
         commands_waiting: 0,
+        freshness: vec![crate::Freshness::default(); resources.len()],
         resources: resources.into_iter().map(|resource| (resource, None)).collect(),
     }
 }
 
-fn edge_node(host: Option<&str>, commands: bool) -> EdgeNode {
-    let settings = Settings {
+fn settings(host: Option<&str>, commands: bool) -> Settings {
+    Settings {
         group: "g".into(),
         edge_node: "n".into(),
         primary_host: host.map(Into::into),
         commands,
-    };
-    let mut node = EdgeNode::new(settings, 0);
+        host_timestamp: Arc::default(),
+    }
+}
+
+fn edge_node(host: Option<&str>, commands: bool) -> EdgeNode {
+    let mut node = EdgeNode::new(settings(host, commands), 0);
     node.handle_devices(vec![device("d", REGISTERS)], 0);
     node
 }

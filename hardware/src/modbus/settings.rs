@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outpost_edgex::Resource;
-use outpost_modbus::{Device, Format, Framing, Joining, REGISTERS_MAX, Register, Table, Unit};
+use outpost_modbus::{
+    Device, Format, Framing, Joining, REGISTERS_MAX, Register, Table, Unit, parse_integer,
+};
 use serde::Deserialize;
 
 use crate::catalogue::Setting;
@@ -46,6 +48,16 @@ pub(super) const SETTINGS: &[Setting] = &[
         about: "RTU: replaces the 3.5 characters of silence before a request.",
     },
     Setting { key: "overtake", default: "true", about: "TCP: asks other units while one is slow." },
+    Setting {
+        key: "keep_open",
+        default: "true",
+        about: "TCP: `false` closes the connection between polls, so that other clients can reach the unit.",
+    },
+    Setting {
+        key: "no_value",
+        default: "",
+        about: "The markers for a missing value, for all registers without their own: `\"auto\"`, or numbers.",
+    },
 ];
 
 /// The registers of a device, from its settings or from an EdgeX profile.
@@ -67,7 +79,10 @@ impl Profile {
         )?;
         let interval_ms = config.interval_ms.unwrap_or(super::DRIVER.interval_ms);
         let resources = registers.iter().map(|(name, keys)| {
-            let resource = Keys::read(keys).and_then(|keys| keys.resource(name, interval_ms));
+            let resource = Keys::read(keys).and_then(|keys| {
+                let scale_register = keys.scale_register(registers)?;
+                keys.resource(name, interval_ms, scale_register)
+            });
             resource.map_err(|cause| format!("settings.registers.{name}: {cause}"))
         });
         Ok(Arc::new(Self { resources: resources.collect::<Result<_, _>>()?, ..Self::default() }))
@@ -76,6 +91,15 @@ impl Profile {
 
 pub(super) fn is_connection(config: &DeviceConfig) -> bool {
     config.port.starts_with("tcp://")
+}
+
+pub(super) fn keeps_open(config: &DeviceConfig) -> Result<bool, String> {
+    match config.setting("keep_open")? {
+        Some(false) if !is_connection(config) => {
+            Err("settings.keep_open needs a port with tcp://".into())
+        }
+        keeps_open => Ok(keeps_open.unwrap_or(true)),
+    }
 }
 
 pub(super) fn framing(config: &DeviceConfig) -> Result<Framing, String> {
@@ -117,8 +141,35 @@ pub(super) fn device(config: &DeviceConfig, profile: &Profile) -> Result<Device,
         gap: count("join_gap")?.unwrap_or(0),
         length: count("join_length")?.unwrap_or(REGISTERS_MAX),
     };
-    let registers = profile.resources.iter().map(|resource| resource.register.clone()).collect();
+    let mut registers: Vec<_> =
+        profile.resources.iter().map(|resource| resource.register.clone()).collect();
+    if let Some(all) = config.settings.get("no_value") {
+        for register in registers.iter_mut().filter(|register| register.no_value.is_none()) {
+            let found =
+                markers(all, register.format).map_err(|why| format!("settings.no_value: {why}"))?;
+            let fitting: Vec<_> = found.into_iter().flatten().collect();
+            // The bits of flags may all be set.
+            register.no_value = (register.mask.is_none() && register.shift == 0).then_some(fitting);
+        }
+    }
     Ok(Device { unit, joining, registers })
+}
+
+/// The contents for the markers in the key `no_value`. `None` for a number that the type cannot hold.
+fn markers(written: &serde_json::Value, format: Format) -> Result<Vec<Option<u64>>, String> {
+    let mut all = Vec::new();
+    for one in written.as_array().map_or(std::slice::from_ref(written), Vec::as_slice) {
+        let whole = one.as_str().and_then(parse_integer).or(one.as_i64().map(i128::from));
+        match (format, one.as_f64(), whole) {
+            _ if one == "auto" => all.extend(format.usual_markers().into_iter().map(Some)),
+            (Format::F32, Some(number), _) => all.push(Some((number as f32).to_bits().into())),
+            (Format::F64, Some(number), _) => all.push(Some(number.to_bits())),
+            (_, _, Some(whole)) => all.push(format.content(whole)),
+            (_, Some(_), _) => all.push(None),
+            _ => return Err(format!("{one} is neither a number nor \"auto\"")),
+        }
+    }
+    Ok(all)
 }
 
 fn number(
@@ -149,6 +200,8 @@ struct Keys {
     shift: i8,
     scale: Option<f64>,
     offset: f64,
+    scale_register: Option<serde_json::Value>,
+    no_value: Option<serde_json::Value>,
     labels: BTreeMap<String, String>,
     unit: String,
     writable: bool,
@@ -170,11 +223,45 @@ impl Keys {
         Self::deserialize(keys).map_err(|error| error.to_string())
     }
 
-    fn resource(self, name: &str, interval_ms: u64) -> Result<Resource, String> {
+    /// The address of the scale factor, which is given as such or by the name of its register.
+    fn scale_register(
+        &self,
+        registers: &serde_json::Map<String, serde_json::Value>,
+    ) -> Result<Option<u16>, String> {
+        let Some(written) = &self.scale_register else { return Ok(None) };
+        let named = written.as_str().and_then(|name| registers.get(name));
+        let is_in_table = |keys: &&serde_json::Value| {
+            keys["table"].as_str().unwrap_or("holding")
+                == self.table.as_deref().unwrap_or("holding")
+        };
+        let address = named.filter(is_in_table).map_or(written, |keys| &keys["address"]);
+        let address = address.as_u64().and_then(|address| u16::try_from(address).ok());
+        address.map(Some).ok_or_else(|| {
+            format!(
+                "scale_register: {written} is neither an address nor a register of the same table"
+            )
+        })
+    }
+
+    fn no_value(&self, format: Format) -> Result<Option<Vec<u64>>, String> {
+        let Some(written) = &self.no_value else { return Ok(None) };
+        let all = markers(written, format).map_err(|why| format!("no_value: {why}"))?;
+        let all: Option<Vec<_>> = all.into_iter().collect();
+        all.map(Some).ok_or_else(|| format!("no_value: {written} does not fit the register's type"))
+    }
+
+    fn resource(
+        self,
+        name: &str,
+        interval_ms: u64,
+        scale_register: Option<u16>,
+    ) -> Result<Resource, String> {
         let (table, address) =
             (self.table()?, self.address.ok_or("address is missing; it counts from 0")?);
         let plain = Register::new(name, table, address, self.format(table)?);
         let register = Register {
+            scale_register,
+            no_value: self.no_value(plain.format)?,
             byte_swap: self.byte_swap,
             word_swap: self.word_swap,
             mask: self.mask,
@@ -237,6 +324,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn markers_and_scale_factors_are_written_as_manuals_print_them() {
+        let config: DeviceConfig = toml::from_str(
+            "settings.no_value = 'auto'\n[settings.registers]
+            a = { address = 0, type = 'i16', no_value = [-32768, 0x7FFF], scale_register = 'b' }
+            b = { address = 1 }
+            c = { address = 2, type = 'f32', no_value = [-9999, '0x7F7FFFFF'] }
+            d = { address = 4, type = 'u32', no_value = [] }",
+        )
+        .unwrap();
+        let registers = device(&config, &Profile::of(&config).unwrap()).unwrap().registers;
+        let markers: Vec<_> = registers.iter().map(|one| one.no_value.clone().unwrap()).collect();
+        assert_eq!(
+            markers,
+            [vec![0x8000, 0x7fff], vec![0xffff], vec![0xc61c_3c00, 0x7f7f_ffff], vec![]]
+        );
+        assert_eq!(registers[0].scale_register, Some(1));
+    }
+
+    #[test]
     fn mistakes_name_register_and_key() {
         for (keys, expected) in [
             ("{}", "registers.a: address is missing"),
@@ -249,6 +355,11 @@ mod tests {
             ("{ address = 1, type = 'text' }", "length: a text has 1 to 123"),
             ("{ address = 1, type = 'u16', bit = 1 }", "bit needs"),
             ("{ address = 1, table = 'input', writable = true }", "only coils and holding"),
+            ("{ address = 1, no_value = 0x10000 }", "no_value: 65536 does not fit"),
+            ("{ address = 1, no_value = 'none' }", "neither a number nor"),
+            ("{ address = 1, scale_register = 'b' }", "scale_register: \"b\" is neither"),
+            ("{ address = 1, scale_register = 40085 }", "within 125 registers"),
+            ("{ address = 1 }\nsettings.keep_open = false", "tcp://"),
             ("{ address = 1 }\naddress = 0", "all units"),
             ("{ address = 1 }\nsettings.join_length = 126", "0 to 125"),
             ("{ address = 1 }\nsettings.framing = 'ascii'", "settings.framing"),

@@ -7,9 +7,10 @@ use outpost_peripherals::health::Fault;
 
 use super::Seat;
 use super::turn::settle;
-use super::worker::{Next, Worker, earliest};
+use super::worker::{Next, OPEN_DEADLINE, Worker, earliest};
 use crate::device::Device;
-use crate::driver::{DeviceId, OpenProtocol, Outcome, Protocol};
+use crate::driver::{DeviceId, Line, OpenProtocol, Outcome, Protocol};
+use crate::port::{Port, stream};
 
 impl Worker {
     pub(super) fn turn_of_protocol(&self, open: OpenProtocol, last_id: &mut DeviceId) -> Next {
@@ -22,6 +23,7 @@ impl Worker {
         }
         let Some(mut protocol) = protocol else { return Ok(None) };
         let next = self.exchange(&mut *protocol, last_id)?;
+        let next = earliest(next, self.follow_line(&mut *protocol)?);
         *owner.protocol.lock() = Some(protocol);
         Ok(next)
     }
@@ -47,6 +49,29 @@ impl Worker {
         }
         let due = result.map_err(|error| self.owner.disconnect(&error.to_string()));
         Ok(earliest(next, due.ok().flatten()))
+    }
+
+    /// Closes or opens a TCP connection as the protocol asks. The port stays claimed, and its devices notice nothing.
+    fn follow_line(&self, protocol: &mut dyn Protocol) -> Next {
+        let owner = &self.owner;
+        let line = self.call(None, self.deadline(), || protocol.line())?.unwrap_or(Line::Open);
+        if line == Line::Open || owner.is_closing() {
+            return Ok(None);
+        }
+        *owner.port.lock() = Some(Port::None);
+        if line == Line::Closed {
+            return Ok(None);
+        }
+        let began = Instant::now();
+        let dial = || stream::open(&owner.first.address, &owner.first.config).map(Port::Stream);
+        let Some(dialed) = self.call(None, OPEN_DEADLINE, dial)? else { return Ok(None) };
+        let stream = dialed.and_then(|port| {
+            let stream = owner.protocol_lease.lend(&port).stream();
+            *owner.port.lock() = Some(port);
+            stream.map_err(|error| error.to_string())
+        });
+        self.call_port(self.deadline(), || protocol.handle_dialed(stream, began))?;
+        Ok(Some(began))
     }
 
     pub(super) fn close_protocol(&self, mut protocol: Box<dyn Protocol>) {
@@ -76,7 +101,14 @@ impl Worker {
         }
         let Some(id) = *seat.id.lock() else { return self.add(protocol, seat, last_id) };
         if let Some(command) = device.take_command() {
-            let write = || settle(device, protocol.write(id, &command.resource, &command.value));
+            let expires =
+                self.owner.context.instant(command.expires_ms).unwrap_or_else(Instant::now);
+            let write = || {
+                settle(
+                    device,
+                    protocol.write_before(id, &command.resource, &command.value, expires),
+                )
+            };
             if let Some(Err(error)) = self.call(None, self.deadline(), write)? {
                 self.handle_error(device, &error);
             }

@@ -46,10 +46,13 @@ impl Worker {
         device.handle_attempt();
         let port = seat.lease.lock().insert(Lease::default()).lend(&self.port());
         let driver = self.call_driver(device, || {
-            let driver =
+            let mut driver =
                 open(&OpenDevice { config: &device.config, port: &port, edges: device.edges() })?;
             if let Some(resources) = driver.resources() {
                 device.set_resources(resources).map_err(DriverError::Failed)?;
+            }
+            for (resource, total) in device.totals().map_err(DriverError::Failed)? {
+                driver.write(&resource, &total, self.owner.context.now_ms())?;
             }
             Ok(driver)
         })?;
@@ -109,6 +112,11 @@ impl Worker {
         let running = seat.running.lock().take();
         if let Some(Running { mut driver, .. }) = running {
             let last = self.call(Some(device), limit, || {
+                // The last pulses of a meter belong to its total.
+                device
+                    .take_edges()
+                    .into_iter()
+                    .for_each(|edge| driver.handle_edge(edge, &mut Readings::default()));
                 // One disturbed transfer must not leave a valve open.
                 let stopped = driver.stop().or_else(|_| driver.stop());
                 stopped.map_err(|error| device.report_unsafe(&error.to_string())).ok()?;
@@ -150,7 +158,12 @@ impl Running {
         }
         self.driver.read(&mut readings)?;
         self.silence = self.driver.silence();
-        self.timeout_ms = self.driver.poll_timeout();
+        self.driver
+            .take_invalid()
+            .iter()
+            .for_each(|(resource, cause)| device.withdraw(resource, cause));
+        let again_ms = self.driver.read_again_in().map(|wait| now_ms + wait.as_millis() as u64 + 1);
+        self.timeout_ms = earliest(self.driver.poll_timeout(), again_ms);
         if let Some(due_ms) = self.read_ms.filter(|due_ms| *due_ms <= now_ms) {
             let interval_ms = device.config.interval_ms.unwrap_or(device.spec.interval_ms);
             self.read_ms = (interval_ms > 0).then(|| next_period_ms(due_ms, interval_ms, now_ms));

@@ -13,7 +13,7 @@ use crate::port::open::open;
 use crate::{DriverError, Open, Port};
 
 /// Time for finding, opening or closing a port. Linux gives a closing serial line 30 s to send its bytes.
-const OPEN_DEADLINE: Duration = Duration::from_secs(40);
+pub(super) const OPEN_DEADLINE: Duration = Duration::from_secs(40);
 
 pub(super) struct Worker {
     pub owner: Arc<Owner>,

@@ -9,3 +9,4 @@ mod protocols;
 mod site;
 mod topics;
 mod trials;
+mod units;

@@ -100,8 +100,12 @@ impl Site {
             let mut levels = filter.split('/').zip(topic.split('/'));
             let is_as_deep = filter.split('/').count() == topic.split('/').count();
             if is_as_deep && levels.all(|(wanted, level)| wanted == "+" || wanted == level) {
-                let message =
-                    BusMessage { topic: topic.into(), payload: payload.to_owned().into(), age_ms };
+                let message = BusMessage {
+                    topic: topic.into(),
+                    payload: payload.to_owned().into(),
+                    age_ms,
+                    is_retained: false,
+                };
                 let _ = subscriber.try_send(message); // a dropped subscriber stays in the list
             }
         }

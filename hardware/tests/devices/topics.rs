@@ -56,6 +56,35 @@ async fn an_old_command_is_rejected() {
 }
 
 #[tokio::test]
+async fn a_command_of_unknown_age_is_rejected() {
+    let site = lamp().await;
+    site.old_command("hw/porch/set", "on", u64::MAX);
+    assert!(site.next("hw/porch/error").await.contains("unknown time"));
+    assert_eq!(site.board.changes(17), 0);
+}
+
+#[tokio::test]
+async fn a_reading_keeps_its_time_while_it_waits_and_in_the_heartbeat() {
+    let site = Site::start(&(thermometer() + "timestamps=true\nheartbeat_s=1")).await;
+    let first = site.next("hw/room/temperature").await;
+    let read_ms = site.status("room").freshness[0].read_ms.expect("it was read");
+    assert_eq!(first, format!(r#"{{"value":21.0,"time_ms":{read_ms}}}"#));
+    site.expect("hw/room/temperature", &first).await;
+}
+
+#[tokio::test]
+async fn a_counter_keeps_its_total_and_its_last_pulses_over_an_edit() {
+    let meter = on_line("water", "counter", 4) + "debounce_ms=0\n";
+    let site = Site::start(&meter).await;
+    site.expect("hw/water/count", "0").await;
+    site.command("hw/water/set", "5000");
+    site.expect("hw/water/count", "5000").await;
+    [true, false].repeat(3).into_iter().for_each(|level| site.board.inject(4, level));
+    site.configure(&(meter + "topic_prefix='meters'"));
+    site.expect("meters/water/count", "5003").await;
+}
+
+#[tokio::test]
 async fn a_device_subscribes_and_publishes_its_state_again_after_a_restart_of_the_broker() {
     let site = lamp().await;
     switch(&site, "on").await;

@@ -4,12 +4,13 @@ use super::{Config, sha256};
 
 /// The defaults of the keys that are younger than the digest. They do not count, so an unchanged file keeps its digest
 /// while the nodes of a cluster are upgraded one by one.
-const YOUNGER_DEFAULTS: [&str; 7] = [
+const YOUNGER_DEFAULTS: &[&str] = &[
     "user_names = \"checked\"",
     "grant_all_subscriptions = false",
     "priority = 0",
     "admit_forbidden_wills = false",
     "trusted_proxies = []",
+    "timestamps = false",
     "backlog_wait_s = 86400",
     "[sink.columns]\n",
 ];

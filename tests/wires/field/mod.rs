@@ -60,6 +60,13 @@ async fn read_and_write(kind: &str, keys: &str) {
         node.shows(&format!("hw/meter/{name}"), value).await;
     }
     node.process.logs("illegal data address").await;
+    let cause = "meter/missing: address 18, counted from 0: exception 2";
+    for words in [["hardware", "ls"], ["doctor", "hardware"]] {
+        let url = format!("http://{}", node.http);
+        let mut asking = command();
+        asking.current_dir(folder.path()).args(words).args(["-c", "outpost.toml", "--url", &url]);
+        Running::start(asking).says(cause).await;
+    }
     let mut client = Client::connect(node.mqtt, Options::v5("operator")).await;
     for (name, value) in [
         ("target", "-0.3"),

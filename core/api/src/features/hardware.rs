@@ -43,6 +43,10 @@ answers! {
         pub unit: String,
         pub writable: bool,
         pub topic: String,
+        /// The reason why the resource has no value, such as a register that the unit rejects.
+        pub error: Option<String>,
+        /// The time of the last reading, in milliseconds since 1970.
+        pub read_ms: Option<u64>,
     }
 
     pub struct HardwareRetried {

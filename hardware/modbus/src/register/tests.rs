@@ -73,8 +73,85 @@ fn rounding_never_crosses_a_limit() {
     check(&Register { scale: 0.1, maximum: Some(0.3), ..plain(U16) }, &[3], "0.3");
 }
 
+#[test]
+fn a_text_ends_at_nul_or_erased_flash() {
+    for (bytes, expected) in [
+        (&b"EM24\0old"[..], "EM24"),
+        (b"BMS1\xff\xff\xff\xff", "BMS1"),
+        (b"\xff\xff", ""),
+        (b"\0old", ""),
+        (b"SDM 630   ", "SDM 630"),
+        (b"\0\0\x004711\0", "4711"),
+        (b"\0E\0M\0\0\0x", "EM"),
+        (b"m\xb3", "m³"),
+        ("°C\0".as_bytes(), "°C"),
+    ] {
+        let words: Vec<_> =
+            bytes.chunks(2).map(|two| u16::from_be_bytes([two[0], two[1]])).collect();
+        assert_eq!(
+            plain(Text(words.len() as u16)).decode(&words),
+            Ok(Value::Text(expected.into()))
+        );
+    }
+}
+
+#[test]
+fn labels_fit_bits_and_hexadecimal_keys() {
+    let labelled =
+        |key: &str, format| Register { labels: vec![(key.into(), "it".into())], ..plain(format) };
+    check(&Register { table: Table::Coil, ..labelled("1", Bit(0)) }, &[1], "it");
+    check(&labelled("0", Bit(3)), &[0], "it");
+    check(&labelled("on", Bit(3)), &[8], "it");
+    check(&labelled("0x10", U16), &[16], "it");
+    check(&labelled("0b101", U16), &[5], "it");
+    check(&labelled("0xFFFF", I16), &[0xffff], "it");
+    check(&labelled("0x2", F32), &[0x4000, 0], "it");
+}
+
+#[test]
+fn a_marker_is_no_value() {
+    let read = |format| Register { writable: false, ..plain(format) };
+    let is_missing = |register: &Register, words: &[u16]| {
+        register.decode(words).is_err_and(|cause| cause.starts_with(NO_VALUE))
+    };
+    assert!(is_missing(&read(I32), &[0x8000, 0]));
+    assert!(is_missing(&Register { word_swap: true, scale: 0.1, ..read(I32) }, &[0, 0x8000]));
+    assert!(is_missing(&read(U32), &[0xffff; 2]) && is_missing(&read(U64), &[0xffff; 4]));
+    assert!(is_missing(&read(F32), &[0xff7f, 0xffff]));
+    assert!(is_missing(&Register { no_value: Some(vec![0x8000]), ..read(I16) }, &[0x8000]));
+    assert!(!is_missing(&read(U16), &[0xffff]) && !is_missing(&read(I32), &[0xffff; 2]));
+    for real in [
+        Register { no_value: Some(Vec::new()), ..read(U32) },
+        Register { mask: Some(0xff), ..read(U32) },
+        Register { labels: vec![("0xFFFFFFFF".into(), "all".into())], ..read(U32) },
+        plain(U32),
+    ] {
+        assert!(real.decode(&[0xffff; 2]).is_ok(), "{real:?}");
+    }
+}
+
+#[test]
+fn a_scale_factor_is_a_power_of_ten() {
+    let power = Register { scale_register: Some(2), ..plain(I16) };
+    let read = |words: [u16; 3]| power.decode_from(0, &words).map(|value| value.to_string());
+    assert_eq!(read([12_345, 9, 0xfffe]), Ok("123.45".into()));
+    assert_eq!(read([0xfffd, 9, 3]), Ok("-3000".into()));
+    for missing in [[0x8000, 9, 0], [1, 9, 0x8000]] {
+        assert!(read(missing).unwrap_err().starts_with(NO_VALUE));
+    }
+    assert!(read([1, 9, 230]).unwrap_err().contains("check scale_register"));
+    assert!(Register { scale_register: Some(125), ..power }.check().is_err());
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 2_000, ..ProptestConfig::default() })]
+
+    #[test]
+    fn no_text_has_padding_and_no_label_panics(words in prop::collection::vec(any::<u16>(), 1..9), key in "(0[xb])?.{0,20}") {
+        let register = Register { labels: vec![(key, "it".into())], ..plain(Text(words.len() as u16)) };
+        prop_assert!(!register.decode(&words).unwrap().to_string().contains('\0'));
+        let _ = Register { format: I16, ..register }.encode("it");
+    }
 
     #[test]
     fn a_value_that_was_read_can_be_written(

@@ -70,6 +70,26 @@ fn an_echo_confirms_no_write() {
     assert_eq!(wire.count(|event| matches!(event, Event::WriteFailed { .. })), 1);
 }
 
+#[test]
+fn an_echo_confirms_no_write_to_a_unit_that_is_never_read() {
+    for (echoes, answers) in [(true, false), (true, true), (false, true)] {
+        let mut relay = device(1, &[10]);
+        relay.registers[0].readable = false;
+        let mut wire = Wire::new(rtu(), [relay]);
+        wire.poller.write(1, "10", "5").unwrap();
+        wire.run(1_000, |asked| {
+            let copies = [(1, echoes), (5, answers && asked.unit == 1)];
+            copies
+                .iter()
+                .filter(|(_, is_sent)| *is_sent)
+                .map(|(at, _)| (ms(*at), asked.frame.clone()))
+                .collect()
+        });
+        assert_eq!(wire.count(|event| matches!(event, Event::Failed(_))), usize::from(!answers));
+        assert_eq!(wire.asked.iter().filter(|asked| asked.unit == 1).count(), 1);
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 64, ..ProptestConfig::default() })]
 

@@ -67,6 +67,8 @@ section! {
         pub command_expiry_s: u64 = 10, if Range(1, 31_536_000);
         /// Keeps the shadow of the thing `<node>:<name>`.
         pub shadow: bool = true;
+        /// Publishes each value as `{"value":21.5,"time_ms":1790000000000}`, with the time of its reading.
+        pub timestamps: bool = false;
         /// A command for each start of the driver, such as `blink 1000`.
         pub on_start: Option<String> = None;
         /// The keys of the driver.

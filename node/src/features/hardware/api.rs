@@ -36,14 +36,19 @@ async fn retry(
 }
 
 fn describe(device: &DeviceStatus) -> HardwareDevice {
-    let resources = device.resources.iter().map(|(resource, value)| HardwareResource {
-        name: resource.name.clone(),
-        value_type: resource.value_type.name().to_owned(),
-        value: value.as_ref().map(outpost_hardware::Value::to_json).unwrap_or_default(),
-        unit: resource.unit.clone(),
-        writable: resource.writable,
-        topic: device.config.topic(&resource.name),
-    });
+    let resources =
+        device.resources.iter().zip(&device.freshness).map(|((resource, value), freshness)| {
+            HardwareResource {
+                error: freshness.error.clone(),
+                read_ms: freshness.read_ms,
+                name: resource.name.clone(),
+                value_type: resource.value_type.name().to_owned(),
+                value: value.as_ref().map(outpost_hardware::Value::to_json).unwrap_or_default(),
+                unit: resource.unit.clone(),
+                writable: resource.writable,
+                topic: device.config.topic(&resource.name),
+            }
+        });
     HardwareDevice {
         name: device.config.name.clone(),
         driver: device.config.driver.clone(),
@@ -66,7 +71,10 @@ pub(super) fn device_actor(device: DeviceStatus) -> ActorInfo {
         mailbox: device.commands_waiting,
         mailbox_max: COMMANDS_WAITING_MAX,
         restarts: device.restarts,
-        cause: device.last_cause,
+        cause: device
+            .withdrawn
+            .filter(|_| device.state == DeviceState::Running)
+            .or(device.last_cause),
         ..actor(DEVICE_ROLE, device.config.name.clone(), format!("driver {}", device.config.driver))
     }
 }

@@ -1,10 +1,14 @@
 //! The broker as the message bus of hardware devices.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use outpost_actors::broker::Broker;
 use outpost_actors::shard::LocalPublish;
 use outpost_hardware::{Bus, BusFull, BusMessage};
 use outpost_model::TopicFilter;
+use outpost_store::disk::DiskStore;
+use outpost_store::{Op, Space, Store};
 use tokio::sync::mpsc;
 use tracing::warn;
 
@@ -15,8 +19,11 @@ use crate::mqtt::data_thread::DataThreadHandle;
 /// old commands.
 pub const DEVICE_MESSAGES_MAX: usize = 64;
 
+/// The prefix of the rows of totals, in `Space::Meta`.
+const TOTALS: &str = "hardware_total/";
+
 #[derive(Clone)]
-pub struct HardwareBus(pub DataThreadHandle);
+pub struct HardwareBus(pub DataThreadHandle, pub Arc<DiskStore>);
 
 impl Bus for HardwareBus {
     fn publish(&self, topic: &str, payload: Bytes, retain: bool) -> Result<(), BusFull> {
@@ -36,6 +43,21 @@ impl Bus for HardwareBus {
                 "rules miss this device's quarantine: the data thread is busy (COMMANDS_MAX)"
             );
         }
+    }
+
+    fn total(&self, name: &str) -> Result<Option<i64>, String> {
+        let row = self.1.get(Space::Meta, format!("{TOTALS}{name}").as_bytes());
+        let row = row.map_err(|why| format!("cannot read the stored total: {why}"))?;
+        Ok(row.and_then(|row| row.first_chunk().copied()).map(i64::from_be_bytes))
+    }
+
+    fn store_total(&self, name: &str, total: i64) -> Result<(), BusFull> {
+        let row = Op::Put(
+            Space::Meta,
+            format!("{TOTALS}{name}").into_bytes().into(),
+            total.to_be_bytes().to_vec().into(),
+        );
+        self.1.submit(vec![row]).map(drop).map_err(|_| BusFull)
     }
 
     fn subscribe(&self, filter: &str) -> mpsc::Receiver<BusMessage> {
@@ -58,10 +80,12 @@ impl Bus for HardwareBus {
                 };
                 let Some(message) = message else { return };
                 let (topic, payload) = (message.topic.to_string(), message.payload.clone());
+                let is_retained = message.retain;
                 // The shard's clock of ages is independent of this machine's wall clock, and of a peer's.
                 let age = broker.with(move |shard, now| shard.age_ms(&message, now));
                 let Ok(age_ms) = age.await else { return };
-                if to_device.send(BusMessage { topic, payload, age_ms }).await.is_err() {
+                if to_device.send(BusMessage { topic, payload, age_ms, is_retained }).await.is_err()
+                {
                     return;
                 }
             }

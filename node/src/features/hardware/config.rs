@@ -137,6 +137,7 @@ pub(super) fn device_config(device: &Device) -> DeviceConfig {
         heartbeat_s: device.heartbeat_s,
         command_expiry_s: device.command_expiry_s,
         shadow: device.shadow,
+        timestamps: device.timestamps,
         on_start: device.on_start.clone(),
         settings: device.settings.clone(),
         profile: None,

@@ -70,7 +70,8 @@ impl Devices {
         boards: &Boards,
         own: &OwnDrivers,
     ) -> Result<Self, String> {
-        let bus: SharedBus = Arc::new(HardwareBus(node.data_thread.clone()));
+        let bus: SharedBus =
+            Arc::new(HardwareBus(node.data_thread.clone(), Arc::clone(node.store)));
         let (config, faults) = config::with_faults(node.config);
         let hardware = Hardware::new(
             &config,

@@ -47,7 +47,13 @@ pub(super) fn edge_node(config: &Config) -> Option<sparkplug::Settings> {
     let Sparkplug { group, edge_node, primary_host, commands, .. } =
         config.hardware.sparkplug.clone();
     let edge_node = edge_node.unwrap_or_else(|| config.node.name.clone());
-    Some(sparkplug::Settings { group: group?, edge_node, primary_host, commands })
+    Some(sparkplug::Settings {
+        group: group?,
+        edge_node,
+        primary_host,
+        commands,
+        host_timestamp: std::sync::Arc::default(),
+    })
 }
 
 /// The other broker of the edge node.

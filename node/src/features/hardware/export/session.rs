@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use outpost_actors::broker::Broker;
 use outpost_actors::ports::{BRIDGE_CLIENTS, Origin};
+use outpost_bridge::age;
 use outpost_hardware::Event;
 use outpost_hardware::export::{Exporter, Message, Output};
 use outpost_model::{MessageProperties, QoS};
@@ -41,7 +42,7 @@ pub(super) async fn run(
     }
     let wire = wire.map_err(|error| error.to_string())?;
     let mut session =
-        Session { export, exporter, wire, events: None, is_alive: true, is_over: false };
+        Session { export, exporter, wire, events: None, age_ms: 0, is_alive: true, is_over: false };
     session.serve(stopping).await.map_err(|error| error.to_string())?;
     let _ = timeout(FAREWELL, session.leave()).await; // the will remains
     Ok(())
@@ -90,6 +91,8 @@ struct Session<'a> {
     wire: RemoteWire,
     /// `None` until the broker has confirmed the subscriptions.
     events: Option<broadcast::Receiver<Event>>,
+    /// The time that the latest message has spent in this cluster and before its bridges.
+    age_ms: u64,
     /// Bytes have crossed the connection since the last ping.
     is_alive: bool,
     is_over: bool,
@@ -155,6 +158,7 @@ impl Session<'_> {
         }
         if let Packet::Publish(publish) = packet {
             self.acknowledge(&publish);
+            self.age_ms = age::earlier_ms(publish.properties.as_deref());
             let message = Message { topic: publish.topic.to_string(), payload: publish.payload };
             self.exporter.handle_message(&message, publish.retain, clock::now().wall_ms);
         }
@@ -197,10 +201,13 @@ impl Session<'_> {
         match output {
             Output::Publish(message) => self.put(&Packet::Publish(publish(message, false).into())),
             Output::Retain(message) => self.put(&Packet::Publish(publish(message, true).into())),
-            Output::Command { device, resource, payload } => {
-                if let Err(why) =
-                    self.export.hardware.command(&device, &resource, payload.as_bytes())
-                {
+            Output::Command { device, resource, payload, age_ms } => {
+                if let Err(why) = self.export.hardware.command_of_age(
+                    &device,
+                    &resource,
+                    payload.as_bytes(),
+                    age_ms.max(self.age_ms),
+                ) {
                     self.reject(&why);
                 }
             }
