@@ -114,7 +114,10 @@ impl Rm {
         if !self.release.contains('@') {
             return Err(Failure::usage("name the release with its version, like pump-os@1.0"));
         }
-        self.api.fetch(RemoveRelease::call().at(&self.release))?;
+        let removal = self.api.fetch(RemoveRelease::call().at(&self.release))?.read()?;
+        for warning in &removal.warnings {
+            eprintln!("warning: {}", printable(warning));
+        }
         output::print(&format!("removed {}\n", self.release))
     }
 }

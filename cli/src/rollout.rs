@@ -133,6 +133,9 @@ struct Start {
     /// Most offers in a minute
     #[arg(long, value_name = "N")]
     per_minute: Option<u32>,
+    /// Also update devices that run releases of another name
+    #[arg(long)]
+    any_name: bool,
     #[command(flatten)]
     node: Node,
 }
@@ -185,6 +188,7 @@ impl Start {
             failure_percent: self.tolerate,
             stop_after: self.stop_after,
             per_minute: self.per_minute,
+            any_name: self.any_name.then_some(true),
         };
         self.node.ask(StartRollout::call().json(&new), show::rollout)
     }

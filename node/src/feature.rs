@@ -88,6 +88,8 @@ pub enum Shown {
     Wrong(&'static str),
     /// The guard tries a client certificate and the usual logins. Without them, `needed` is the answer.
     Nothing { needed: &'static str },
+    /// Like `Nothing`, for clients that send Basic credentials only when the answer asks for them.
+    Challenge { needed: &'static str },
 }
 
 /// Converts `desired`, `reported` or `delta` of a shadow.

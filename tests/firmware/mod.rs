@@ -1,10 +1,12 @@
 //! Signed releases with the command line, openssl, curl and SWUpdate.
 
+mod esp;
 mod hawkbit;
 mod jobs;
 mod lwm2m;
 pub mod rollouts;
 mod sites;
+mod tasmota;
 
 use std::net::SocketAddr;
 

@@ -176,6 +176,14 @@ impl Catalog {
         Some((file, file.public || self.tickets(sha256).any(fits)))
     }
 
+    /// The newest trusted release in which a file has this ticket.
+    pub fn with_ticket(&self, ticket: &str) -> Option<Arc<Release>> {
+        let fits =
+            |valid: &str| verify_slices_are_equal(valid.as_bytes(), ticket.as_bytes()).is_ok();
+        let has_ticket = |file: &File| self.tickets(file.sha256).any(fits);
+        self.releases().into_iter().find(|release| release.files.iter().any(has_ticket))
+    }
+
     fn copies(&self, sha256: Digest) -> impl Iterator<Item = &File> {
         let releases = self.files.get(&sha256).into_iter().flatten();
         releases.flat_map(|release| &release.files).filter(move |file| file.sha256 == sha256)

@@ -7,6 +7,7 @@ mod digest;
 mod envelope;
 pub mod fetch;
 pub mod format;
+mod installed;
 mod keys;
 pub mod pace;
 pub mod range;
@@ -17,7 +18,7 @@ pub use digest::Digest;
 pub use envelope::{Envelope, Trust, TrustError};
 pub use keys::{PublicKey, SigningKey};
 pub use release::{File, PIECE_BYTES, Release, Unsuited};
-pub use version::compare_versions;
+pub use version::{compare_versions, without_build};
 
 #[cfg(test)]
 mod tests;

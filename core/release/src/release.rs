@@ -62,6 +62,14 @@ pub enum Unsuited {
     Installed,
     #[error("the device runs the later version {installed:?}")]
     Downgrade { installed: String },
+    #[error(
+        "the device runs releases named {name:?}; to change that, name the device with --device, or add --any-name"
+    )]
+    OtherName { name: String },
+    #[error(
+        "the release has no --for, and the device could also run {rival:?}; choose its devices with --device or --group, or add --any-name"
+    )]
+    UnknownName { rival: String },
 }
 
 impl Release {

@@ -5,8 +5,37 @@ use std::cmp::Ordering;
 /// Compares runs of digits as numbers, so 1.9 < 1.10, and ignores a leading `v`.
 ///
 /// A word after `-` or `~` marks a pre-release: 2.0-rc1 < 2.0. Any other suffix is later: 2.0 < 2.0-1 and 2.0 < 2.0a.
+/// A remark in brackets and MCUboot's build number 0 are no suffixes: `2.0(tasmota)` and `2.0+0` equal 2.0.
 pub fn compare_versions(a: &str, b: &str) -> Ordering {
-    parts(a).cmp(&parts(b))
+    let key = |version| {
+        let version = without_remark(version);
+        parts(version.strip_suffix("+0").unwrap_or(version))
+    };
+    key(a).cmp(&key(b))
+}
+
+/// A reported version without its build, unless the `wanted` version names a build too (SemVer, §10).
+pub fn without_build<'a>(reported: &'a str, wanted: &str) -> &'a str {
+    match reported.split_once('+') {
+        Some((plain, _)) if !wanted.contains('+') => plain,
+        _ => reported,
+    }
+}
+
+/// A reported version without the release's name in front, as in `pump-os-2.0`, and without a remark.
+pub(crate) fn without_name<'a>(reported: &'a str, name: &str) -> &'a str {
+    let named =
+        reported.split_at_checked(name.len()).filter(|(own, _)| own.eq_ignore_ascii_case(name));
+    let version = named.and_then(|(_, rest)| rest.strip_prefix(['-', '_', ' ', '@', '/']));
+    without_remark(version.unwrap_or(reported))
+}
+
+fn without_remark(version: &str) -> &str {
+    let version = version.trim_matches(|c: char| c == '\0' || c.is_whitespace());
+    match version.split_once(['(', '[']) {
+        Some((before, _)) if !before.is_empty() => before.trim_end(),
+        _ => version,
+    }
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]

@@ -18,6 +18,9 @@ use outpost_update_protocols::hawkbit::{
 };
 use serde_json::Value;
 
+/// A device that is asked for its version polls for its offer after this time.
+const OFFER_AFTER_S: u32 = 10;
+
 pub struct Hawkbit {
     rollouts: Rollouts,
     images: Images,
@@ -43,13 +46,14 @@ impl Hawkbit {
         wall_ms: u64,
     ) -> Result<Value, Refusal> {
         self.polls.fetch_add(1, Relaxed);
-        let pending = self.rollouts.poll(device, Contact::Poll { interval_s }).await?;
+        let pending = self.rollouts.poll(device, Contact::AskablePoll { interval_s }).await?;
+        let is_asked = self.rollouts.awaits_answer(device);
         let is_shown = |one: &&Action| one.status == Status::Canceling || self.release(one).is_ok();
         let poll = Poll {
             action: pending.iter().find(is_shown),
             has_attributes: self.rollouts.has_attributes(device),
-            awaits_version: self.rollouts.wants_attributes(device),
-            interval_s,
+            awaits_version: is_asked || self.rollouts.wants_attributes(device),
+            interval_s: if is_asked { interval_s.min(OFFER_AFTER_S) } else { interval_s },
             time_s: wall_ms / 1_000 + u64::from(wave::slot(device)),
         };
         Ok(poll.answer(links))
@@ -127,7 +131,7 @@ impl Hawkbit {
             let _ = self.rollouts.report(device, ActionKey::Id(action.id), start).await;
         }
         let (rollouts, device) = (self.rollouts.clone(), device.to_owned());
-        Ok(self.images.serve(request, file, Some(Box::new(move || rollouts.seen(&device)))))
+        Ok(self.images.serve(request, file, Some(Box::new(move |_| rollouts.seen(&device)))))
     }
 
     fn action(&self, device: &str, id: &str) -> Result<Action, DeviceError> {

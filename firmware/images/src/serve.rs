@@ -23,12 +23,13 @@ const RETRY_EVERY: Duration = Duration::from_millis(100);
 const LAST_MODIFIED: &str = "Sat, 01 Jan 2000 00:00:00 GMT";
 
 impl Images {
-    /// The caller has authenticated the request. `progress` is called with the first bytes, and then every 10 s.
+    /// The caller has authenticated the request. `progress` is called with the first bytes, then every 10 s, and
+    /// with `true` for the last byte of the file.
     pub fn serve(
         &self,
         request: &HttpRequest,
         file: &File,
-        progress: Option<Box<dyn FnMut()>>,
+        progress: Option<Box<dyn FnMut(bool)>>,
     ) -> HttpResponse {
         let text =
             |name| request.headers().get(name).map(|value| value.to_str().unwrap_or_default());
@@ -57,6 +58,7 @@ impl Images {
             let download = Download {
                 images: self.clone(),
                 file: file.sha256,
+                size: file.size,
                 segments,
                 progress,
                 reported: None,
@@ -110,8 +112,9 @@ impl Images {
 struct Download {
     images: Images,
     file: Digest,
+    size: u64,
     segments: VecDeque<Segment>,
-    progress: Option<Box<dyn FnMut()>>,
+    progress: Option<Box<dyn FnMut(bool)>>,
     reported: Option<Instant>,
 }
 
@@ -137,13 +140,14 @@ impl Download {
             .inspect_err(|why| self.images.note_cut(self.file, why))?;
         counters.served_bytes.fetch_add(bytes.len() as u64, Relaxed);
         range.start += bytes.len() as u64;
+        let is_end = range.start == self.size;
         if !range.is_empty() {
             self.segments.push_front(Segment::File(range));
         }
         if let Some(progress) = &mut self.progress
-            && self.reported.is_none_or(|at| at.elapsed() >= PROGRESS_EVERY)
+            && (is_end || self.reported.is_none_or(|at| at.elapsed() >= PROGRESS_EVERY))
         {
-            progress();
+            progress(is_end);
             self.reported = Some(Instant::now());
         }
         Ok(Some((bytes, self)))

@@ -57,6 +57,10 @@ pub enum ActionKey<'a> {
 pub enum Contact {
     /// A poll of a client that returns at this interval.
     Poll { interval_s: u32 },
+    /// A poll of a client that the answer can ask for its version. Firmware is offered only after that question.
+    AskablePoll { interval_s: u32 },
+    /// A poll of a client that names no interval. The interval is learned.
+    Check,
     /// Any other request, or progress of a download.
     Request,
 }
@@ -74,6 +78,8 @@ pub struct Report {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Progress {
     InProgress,
+    /// A client that reports no result begins a download. The version that the device has afterwards is the result.
+    Download,
     /// The image is written, and the result follows after a reboot.
     Installed,
     Succeeded,

@@ -20,6 +20,9 @@ pub(crate) struct Control {
     /// Grows with each halt, and outranks `waves_passed`. A halt thus takes back the waves that a cut-off node has opened.
     #[n(5)]
     epoch: u32,
+    /// The only device of the first wave, with the number of its choice. The greater pair wins.
+    #[n(6)]
+    pub pilot: Option<(u32, String)>,
 }
 
 /// The greater one wins, so the order of the fields matters.
@@ -75,6 +78,10 @@ impl Control {
         self.end.is_none() && self.halt().is_none()
     }
 
+    pub fn is_canceled(&self) -> bool {
+        matches!(self.end, Some(End::Canceled { .. }))
+    }
+
     pub fn is_forced(&self) -> bool {
         matches!(self.end, Some(End::Canceled { is_forced: true, .. }))
     }
@@ -105,6 +112,7 @@ impl Control {
             (self.epoch, self.waves_passed).max((other.epoch, other.waves_passed));
         self.accepted = self.accepted.max(other.accepted);
         self.end = self.end.take().max(other.end);
+        self.pilot = self.pilot.take().max(other.pilot);
         self.updated_ms = self.updated_ms.max(other.updated_ms);
         for (node, halt) in other.halts {
             if self.halts.get(&node) < Some(&halt) {

@@ -5,11 +5,18 @@ use std::sync::Arc;
 use minicbor::{Decode, Encode};
 
 use crate::execution::{Execution, ms};
+use crate::plan::DAY_S;
 use crate::{Pairs, Phase, Plan, wave};
 
 /// The attributes that may hold a device's version. The first one present counts.
 pub const VERSION_ATTRIBUTES: [&str; 5] =
     ["firmware_version", "firmwareVersion", "fw_version", "sw_version", "version"];
+
+/// The attribute with the name of the releases that a device runs.
+pub const NAME_ATTRIBUTE: &str = "release_name";
+
+/// Polls at which a device is asked for its version. A client that never answers then gets its offer.
+const VERSION_QUESTIONS: u8 = 2;
 
 /// Connects within the soak time that make a reconnect loop.
 const LOOP_CONNECTS: usize = 4;
@@ -64,6 +71,8 @@ pub(crate) struct Device {
     /// Some node has a row of the device. Without one, it is only a name among the targets.
     pub is_registered: bool,
     pub has_own_row: bool,
+    /// The wall time of the first row. 0 for a device that is older than this field.
+    pub registered_ms: u64,
     /// Offers of firmware wait until the shadow has been read.
     pub is_shadow_read: bool,
     pub is_downloading: bool,
@@ -79,6 +88,10 @@ pub(crate) struct Entry {
     pub rollout: u64,
     /// The phase in the rollout's tally. `None` until the rollout's own row has arrived.
     pub phase: Option<Phase>,
+    /// The wave in whose tally the device is counted.
+    pub wave: u8,
+    /// Whether this rollout keeps older rollouts of firmware away from the device.
+    pub supersedes: bool,
     pub execution: Option<Box<Execution>>,
 }
 
@@ -93,6 +106,22 @@ pub(crate) struct Presence {
     pub streak_ms: u64,
     /// The latest connects, oldest first.
     connects_ms: [u64; LOOP_CONNECTS],
+    /// The last poll of a client whose interval is learned.
+    checked_ms: u64,
+    pub question: Question,
+}
+
+/// The question for a device's version, which comes before an offer.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Question {
+    #[default]
+    Needless,
+    /// The device has stated its attributes since its last poll.
+    Answered,
+    /// An offer in this poll needs the question first. The device has ignored so many.
+    Due(u8),
+    /// The answer to this poll has the question, for the first or second time.
+    Asked(u8),
 }
 
 impl Device {
@@ -107,7 +136,10 @@ impl Device {
     pub fn entry_mut(&mut self, rollout: u64) -> &mut Entry {
         let at = self.position(rollout).unwrap_or_else(|at| {
             self.entries.reserve_exact(1);
-            self.entries.insert(at, Entry { rollout, phase: None, execution: None });
+            self.entries.insert(
+                at,
+                Entry { rollout, phase: None, wave: 0, supersedes: false, execution: None },
+            );
             at
         });
         &mut self.entries[at]
@@ -119,7 +151,12 @@ impl Device {
 
     /// Whether a verdict depends on the version that the device runs now.
     pub fn awaits_version(&self) -> bool {
+        let is_downloading = |entry: &Entry| {
+            matches!(entry.phase, Some(Phase::Running | Phase::Rebooting | Phase::Canceling))
+                && entry.execution.as_ref().is_some_and(|one| one.is_judged_by_version())
+        };
         self.is_in(&[Phase::Installed, Phase::Soaking, Phase::WrongVersion])
+            || self.entries.iter().any(is_downloading)
     }
 
     pub fn is_in(&self, phases: &[Phase]) -> bool {
@@ -139,6 +176,38 @@ impl Presence {
         }
         self.connects_ms.rotate_left(1);
         self.connects_ms[LOOP_CONNECTS - 1] = now_ms;
+    }
+
+    /// Call it before the poll counts as a sign of life.
+    pub fn add_askable_poll(&mut self, interval_s: u32, now_ms: u64) {
+        let is_recent = now_ms - self.seen_ms <= 3 * ms(interval_s.max(20));
+        self.interval_s = interval_s;
+        self.question = match self.question {
+            Question::Answered | Question::Asked(VERSION_QUESTIONS..) if is_recent => {
+                Question::Needless
+            }
+            Question::Asked(times) if is_recent => Question::Due(times),
+            _ => Question::Due(0),
+        };
+    }
+
+    /// The interval follows a longer gap at once, and a shorter gap slowly. The requests of an update do not shorten it.
+    pub fn add_check(&mut self, is_updating: bool, now_ms: u64) {
+        let last_ms = std::mem::replace(&mut self.checked_ms, now_ms);
+        let gap_s =
+            if last_ms == 0 { 0 } else { ((now_ms - last_ms) / 1_000).min(DAY_S.into()) as u32 };
+        let shortening_s =
+            if is_updating || last_ms == 0 { 0 } else { self.interval_s.div_ceil(4) };
+        self.interval_s = gap_s.max(self.interval_s - shortening_s).max(1);
+        self.question = Question::Needless;
+    }
+
+    /// Whether an offer must wait for the device's version. If so, the answer to this poll asks for the version.
+    pub fn ask_version(&mut self) -> bool {
+        if let Question::Due(times) = self.question {
+            self.question = Question::Asked(times + 1);
+        }
+        matches!(self.question, Question::Asked(_))
     }
 
     pub fn uses_sessions(&self) -> bool {

@@ -35,6 +35,12 @@ pub(crate) struct Record {
     pub was_unsteady: bool,
     #[n(10)]
     pub details: Pairs,
+    /// A newer rollout has asked the device to give up. Without that rollout, the device gets this offer again.
+    #[n(11)]
+    pub is_recalled: Option<bool>,
+    /// See [`Progress::Download`].
+    #[n(12)]
+    is_judged_by_version: Option<bool>,
 }
 
 /// Timers are never stored, so each one begins anew with the process.
@@ -65,6 +71,8 @@ impl Execution {
             previous: previous.map(Into::into),
             was_unsteady,
             details: Pairs::new(),
+            is_recalled: None,
+            is_judged_by_version: None,
         };
         Self::new(record, now.mono_ms)
     }
@@ -111,8 +119,12 @@ impl Execution {
             (Progress::Rejected, _) => Phase::Rejected,
             (Progress::Installed | Progress::CancelRejected, _) => Phase::Rebooting,
             (Progress::InProgress, phase @ (Phase::Canceling | Phase::Rebooting)) => phase,
-            (Progress::InProgress, _) => Phase::Running,
+            (Progress::Download, Phase::Canceling) => Phase::Canceling,
+            (Progress::InProgress | Progress::Download, _) => Phase::Running,
         };
+        if report.progress == Progress::Download {
+            self.record.is_judged_by_version = Some(true);
+        }
         self.enter(phase, node, now);
         self.progress_ms = now.mono_ms;
         self.record.reports = self.record.reports.saturating_add(1);
@@ -122,6 +134,22 @@ impl Execution {
         }
         if report.step_timeout_s.is_some() {
             (self.record.step_timeout_s, self.step_since_ms) = (report.step_timeout_s, now.mono_ms);
+        }
+    }
+
+    pub fn is_judged_by_version(&self) -> bool {
+        self.record.is_judged_by_version == Some(true)
+    }
+
+    /// Whether the device has given up only for the sake of a newer rollout.
+    pub fn has_made_way(&self) -> bool {
+        self.record.phase == Phase::Canceled && self.record.is_recalled == Some(true)
+    }
+
+    /// Forgets an earlier start, for another offer.
+    pub fn renew(&mut self) {
+        if self.record.started_ms.take().is_some() {
+            (self.record.is_recalled, self.record.details) = (None, Pairs::new());
         }
     }
 

@@ -25,9 +25,10 @@ pub use action::{
     Action, ActionKey, AttributeMode, Contact, DeviceError, Pairs, Progress, Report, Status,
 };
 pub use coordinator::{
-    BadRow, Command, CommandError, Coordinator, Counters, Facts, JobEvent, Limits, PREFIX, Row,
+    BadRow, Candidate, Command, CommandError, Coordinator, Counters, ExecutionCancellation, Facts,
+    JobEvent, Limits, NameCheck, PREFIX, Row, Standing,
 };
-pub use device::{Attributes, VERSION_ATTRIBUTES};
+pub use device::{Attributes, NAME_ATTRIBUTE, VERSION_ATTRIBUTES};
 pub use phase::{Class, Phase, Tally};
-pub use plan::{Abort, AbortKind, Firmware, Growth, Plan, Rate, Targets};
+pub use plan::{Abort, AbortKind, Amendment, Firmware, Growth, Plan, Rate, Targets};
 pub use summary::{State, Summary};

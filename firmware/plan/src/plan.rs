@@ -1,4 +1,4 @@
-//! The definition of a rollout. A plan never changes after its start.
+//! The definition of a rollout. After the start, only an [`Amendment`] changes a plan.
 
 use std::collections::BTreeSet;
 
@@ -56,6 +56,25 @@ pub struct Plan {
     pub abort: Vec<Abort>,
     #[n(13)]
     pub rate: Option<Rate>,
+    /// Grows with each change, and the greater one wins. Nodes of earlier releases drop this field and the next ones.
+    #[n(14)]
+    pub revision: Option<u32>,
+    /// Whether one device forms the first wave if that wave would have no device, or all devices.
+    #[n(15)]
+    pub has_pilot: Option<bool>,
+    /// Whether a release without requirements stays away from devices that run releases of another name.
+    #[n(16)]
+    pub checks_name: Option<bool>,
+}
+
+/// The parts of a plan that may change while it runs. `None` leaves a part as it is.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Amendment {
+    pub description: Option<String>,
+    pub timeout_s: Option<u32>,
+    pub abort: Option<Vec<Abort>>,
+    /// `Some(None)` removes the rate.
+    pub rate: Option<Option<Rate>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -163,6 +182,20 @@ impl Plan {
             stop_after: None,
             abort: Vec::new(),
             rate: None,
+            revision: Some(1),
+            has_pilot: Some(true),
+            checks_name: Some(true),
+        }
+    }
+
+    #[must_use]
+    pub fn amended(self, amendment: Amendment) -> Self {
+        Self {
+            description: amendment.description.or(self.description),
+            timeout_s: amendment.timeout_s.unwrap_or(self.timeout_s),
+            abort: amendment.abort.unwrap_or(self.abort),
+            rate: amendment.rate.unwrap_or(self.rate),
+            ..self
         }
     }
 
@@ -229,6 +262,13 @@ impl Plan {
             self.rate.is_none_or(Rate::is_valid),
             "a rate is at least 1 a minute, and its factor at least 1",
         )
+    }
+}
+
+impl Firmware {
+    /// The name of the release.
+    pub fn name(&self) -> &str {
+        self.release.split_once('@').map_or(&self.release, |(name, _)| name)
     }
 }
 

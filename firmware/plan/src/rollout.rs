@@ -7,6 +7,7 @@ use outpost_model::Now;
 
 use crate::census::Census;
 use crate::control::{Control, End};
+use crate::device::Device;
 use crate::evidence::{CHANCE, CHANCE_AT_WAVE_END, exceeds};
 use crate::execution::ms;
 use crate::summary::{causes, share};
@@ -34,6 +35,10 @@ pub(crate) struct Rollout {
     pub opened_ms: u64,
     /// The last time at which a device moved on, or was held back by this node.
     pub progress_ms: u64,
+    /// The time since which this node has seen the need for another pilot.
+    pub pilot_wanted_ms: Option<u64>,
+    /// The next search for a device that could replace an absent pilot.
+    pub pilot_search_ms: u64,
     /// The end of the rate's minute, and the devices notified before it began.
     minute: (u64, u32),
 }
@@ -53,6 +58,8 @@ impl Rollout {
             timed_wave: 0,
             opened_ms: now_ms,
             progress_ms: now_ms,
+            pilot_wanted_ms: None,
+            pilot_search_ms: 0,
             minute: (0, 0),
         }
     }
@@ -70,8 +77,31 @@ impl Rollout {
             .unwrap_or(last)
     }
 
-    pub fn wave_of(&self, slot: u16) -> usize {
-        wave::of_slot(&self.plan.waves, slot)
+    /// A pilot has the first wave to itself.
+    pub fn wave_of(&self, device: &Device) -> usize {
+        let wave = wave::of_slot(&self.plan.waves, device.slot);
+        match &self.control.pilot {
+            Some((_, pilot)) if **pilot == *device.name => 0,
+            Some(_) => wave.max(1).min(self.tallies.len() - 1),
+            None => wave,
+        }
+    }
+
+    /// Whether the first wave is ahead, and no device has an offer or a result.
+    pub fn may_choose_pilot(&self) -> bool {
+        self.plan.has_pilot == Some(true)
+            && self.control.waves_passed == 0
+            && self.tallies.len() > 1
+            && self.control.is_open()
+            && self.tally().notified() == 0
+    }
+
+    /// Whether the first wave has no device, or all devices. No offer is made then.
+    pub fn lacks_pilot(&self) -> bool {
+        self.may_choose_pilot() && {
+            let (first, all) = (self.tallies[0].eligible(), self.tally().eligible());
+            all > 0 && (first == 0 || (first == all && self.control.pilot.is_none()))
+        }
     }
 
     /// The interval at which the timers of an active device are checked.

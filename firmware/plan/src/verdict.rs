@@ -5,7 +5,8 @@
 //!     ▼          ▼           ▼                                      ▼
 //!  Missed   Lost, TimedOut   Silent, WrongVersion        Silent, RolledBack, Looping
 //! ```
-//! A device that returns after `Lost`, `Silent` or `WrongVersion` goes on.
+//! A device that returns after `Lost`, `Silent` or `WrongVersion` goes on. If the client reports no result, the new
+//! version alone leads from `Running` to `Soaking`.
 
 use crate::device::Presence;
 use crate::execution::{Execution, ms};
@@ -46,7 +47,7 @@ pub(crate) enum Symptom {
 
 impl Situation<'_> {
     pub fn verdict(&self) -> Option<Verdict> {
-        if let Some(phase) = self.withdrawal() {
+        if let Some(phase) = self.result_by_version().or_else(|| self.withdrawal()) {
             return Some(Verdict::Enter(phase));
         }
         let phase = self.execution.record.phase;
@@ -75,6 +76,23 @@ impl Situation<'_> {
         self.age_ms() >= ms(seconds) + grace_ms
     }
 
+    /// The result of a client that reports none.
+    fn result_by_version(&self) -> Option<Phase> {
+        if !(self.is_present && self.execution.is_judged_by_version()) {
+            return None;
+        }
+        let phase = self.execution.record.phase;
+        let is_open =
+            matches!(phase.status(), Status::InProgress | Status::Canceling | Status::TimedOut);
+        let is_overdue = phase == Phase::Rebooting && self.age_ms() >= self.patience_ms();
+        match self.has_version {
+            Some(true) if is_open => Some(Phase::Soaking),
+            Some(false) if is_overdue => Some(Phase::WrongVersion),
+            None if is_overdue && self.presence.is_connected => Some(Phase::Soaking),
+            _ => None,
+        }
+    }
+
     fn withdrawal(&self) -> Option<Phase> {
         let is_here = self.is_owner || self.is_present;
         let is_recalled = self.is_forced || self.is_overtaken;
@@ -85,6 +103,10 @@ impl Situation<'_> {
                 Some(Phase::Canceled)
             }
             Phase::Running if is_here && is_recalled => Some(Phase::Canceling),
+            // Such a client would fetch the image again after a failed boot.
+            Phase::Rebooting if is_here && is_recalled && self.execution.is_judged_by_version() => {
+                Some(Phase::Canceling)
+            }
             Phase::Installed | Phase::Soaking if is_here && self.is_overtaken => {
                 Some(Phase::Overtaken)
             }

@@ -4,11 +4,14 @@ use std::sync::Arc;
 
 use outpost_release::Release;
 use outpost_rollout_plan::{
-    Action, ActionKey, AttributeMode, Attributes, Contact, Coordinator, DeviceError, Pairs, Report,
+    Action, ActionKey, AttributeMode, Attributes, Contact, Coordinator, DeviceError, Pairs, Phase,
+    Progress, Report, Standing,
 };
 
 use crate::Rollouts;
 use crate::figures::Refusal;
+
+pub type StandingListener = Box<dyn Fn(&str, Standing) + Send + Sync>;
 
 impl Rollouts {
     /// Takes a sign of life, makes the offers that are due, and returns the pending actions, oldest first.
@@ -49,6 +52,18 @@ impl Rollouts {
         self.change(|coordinator| coordinator.handle_download(device));
     }
 
+    /// The last byte of the image has left for a client that reports no result.
+    pub fn sent_image(&self, device: &str, action: u32) {
+        let key = ActionKey::Id(action);
+        self.change(|coordinator| {
+            if coordinator.action(device, key).is_some_and(|action| action.phase == Phase::Running)
+            {
+                // A running action takes this report.
+                let _ = coordinator.handle_report(device, key, Progress::Installed.into());
+            }
+        });
+    }
+
     /// Like [`Rollouts::poll`], but no sign of life and without new offers.
     pub fn pending(&self, device: &str) -> Vec<Action> {
         self.read(|coordinator| coordinator.pending(device))
@@ -61,6 +76,20 @@ impl Rollouts {
 
     pub fn wants_attributes(&self, device: &str) -> bool {
         self.read(|coordinator| coordinator.wants_attributes(device))
+    }
+
+    /// Whether an offer waits for the device's answer to the question for its version.
+    pub fn awaits_answer(&self, device: &str) -> bool {
+        self.read(|coordinator| coordinator.awaits_answer(device))
+    }
+
+    pub fn standing(&self, device: &str) -> Standing {
+        self.read(|coordinator| coordinator.standing(device))
+    }
+
+    /// The listener gets each device after the start, and after each change. Only the first listener counts.
+    pub fn watch_standings(&self, listener: StandingListener) {
+        _ = self.0.standing_listener.set(listener);
     }
 
     /// Whether an update protocol has ever passed attributes of the device.

@@ -4,8 +4,9 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use outpost_images::Images;
-use outpost_release::{Unsuited, compare_versions};
-use outpost_rollout_plan::{Attributes, Facts, Firmware};
+use outpost_release::catalog::Catalog;
+use outpost_release::{Release, Unsuited, compare_versions};
+use outpost_rollout_plan::{Candidate, Facts, Firmware, NAME_ATTRIBUTE, NameCheck};
 use parking_lot::Mutex;
 
 use crate::Host;
@@ -19,16 +20,47 @@ pub(crate) struct NodeFacts {
 
 impl NodeFacts {
     /// `None` also while the release is unknown to this node.
-    pub fn unsuited(
-        &self,
-        firmware: &Firmware,
-        device: &Attributes,
-        is_undo: bool,
-    ) -> Option<Unsuited> {
-        let attribute = |name: &str| device.get(name).map(str::to_owned);
-        let verdict =
-            self.images.release(&firmware.release)?.suits(&attribute, device.version(), is_undo);
+    pub fn unsuited(&self, candidate: &Candidate<'_>) -> Option<Unsuited> {
+        let Candidate { firmware, attributes, is_undo, undone, .. } = *candidate;
+        let catalog = self.images.catalog();
+        let release = catalog.trusted(&firmware.release).ok()?;
+        let attribute = |name: &str| attributes.get(name).map(str::to_owned);
+        let installed = |firmware: &Firmware| {
+            Some(catalog.comparable(attributes.version()?, &firmware.release))
+        };
+        let may_go_down = is_undo
+            && undone.is_none_or(|undone| {
+                installed(undone).is_none_or(|own| compare_versions(own, &undone.version).is_le())
+            });
+        let verdict = check_name(&catalog, release, candidate)
+            .and_then(|()| release.suits(&attribute, installed(firmware), may_go_down));
         verdict.err().filter(|why| *why != Unsuited::Installed)
+    }
+}
+
+/// A release with requirements names its devices itself.
+fn check_name(
+    catalog: &Catalog,
+    release: &Release,
+    candidate: &Candidate<'_>,
+) -> Result<(), Unsuited> {
+    let Candidate { attributes, name_check, last_name, .. } = *candidate;
+    if name_check == NameCheck::None || !release.requires.is_empty() {
+        return Ok(());
+    }
+    let looks_further = name_check >= NameCheck::Known;
+    match attributes.get(NAME_ATTRIBUTE).or(last_name.filter(|_| looks_further)) {
+        Some(name) if name != release.name => Err(Unsuited::OtherName { name: name.to_owned() }),
+        None if looks_further => {
+            let attribute = |name: &str| attributes.get(name).map(str::to_owned);
+            catalog.check_name(
+                release,
+                &attribute,
+                attributes.version(),
+                name_check == NameCheck::Known,
+            )
+        }
+        _ => Ok(()),
     }
 }
 
@@ -41,12 +73,12 @@ impl Facts for NodeFacts {
         self.connections.lock().contains_key(device)
     }
 
-    fn suits(&self, firmware: &Firmware, device: &Attributes, is_undo: bool) -> bool {
-        self.unsuited(firmware, device, is_undo).is_none()
+    fn suits(&self, candidate: &Candidate<'_>) -> bool {
+        self.unsuited(candidate).is_none()
     }
 
-    fn is_same_version(&self, a: &str, b: &str) -> bool {
-        a == b || compare_versions(a, b).is_eq()
+    fn is_version_of(&self, reported: &str, release: &str) -> bool {
+        self.images.catalog().is_version_of(reported, release)
     }
 
     fn withheld(&self, firmware: &Firmware) -> Option<String> {

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use crate::changes::Inbox;
 use crate::facts::NodeFacts;
 use crate::figures::Refusals;
-use crate::{EventListener, Host, MemoryHost};
+use crate::{EventListener, Host, MemoryHost, StandingListener};
 
 /// Wait for the disk before a request fails (`outpost_rollout_refused_total`). Shorter: reports fail on a slow card.
 const STORE_WAIT_MAX: Duration = Duration::from_secs(9);
@@ -35,6 +35,7 @@ pub(crate) struct Shared {
     pub enrolled: Mutex<Option<BTreeSet<String>>>,
     pub inboxes: Mutex<Vec<Weak<Inbox>>>,
     pub listener: OnceLock<EventListener>,
+    pub standing_listener: OnceLock<StandingListener>,
     pub refusals: Refusals,
 }
 
@@ -64,6 +65,7 @@ impl Rollouts {
             enrolled: Mutex::default(),
             inboxes: Mutex::default(),
             listener: OnceLock::new(),
+            standing_listener: OnceLock::new(),
             refusals: Refusals::default(),
         });
         let weak = Arc::downgrade(&shared);

@@ -17,6 +17,7 @@ mod shadow;
 mod upkeep;
 
 pub use changes::Changes;
+pub use devices::StandingListener;
 pub use events::EventListener;
 pub use handle::Rollouts;
 pub use host::{Answer, Host, MemoryHost};

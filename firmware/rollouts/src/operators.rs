@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use outpost_images::Withheld;
 use outpost_release::Unsuited;
 use outpost_rollout_plan::{
-    Action, Class, Command, CommandError, Coordinator, Firmware, Phase, Plan, Summary, Targets,
+    Action, Amendment, Class, Command, CommandError, Coordinator, ExecutionCancellation, Firmware,
+    Phase, Plan, State, Summary, Targets,
 };
 
 use crate::Rollouts;
@@ -44,7 +45,7 @@ impl Rollouts {
         let (name, unknown) = (plan.name.clone(), self.unknown_targets(&plan.targets).await);
         self.execute(|coordinator| coordinator.start(plan)).await?;
         let mut summary = self.find(&name)?;
-        for warning in unknown {
+        for warning in unknown.into_iter().chain(self.name_warning(&summary.plan)) {
             tracing::warn!("rollout {name}: {warning}");
             summary.notes.push(format!("Warning: {warning}."));
         }
@@ -79,9 +80,40 @@ impl Rollouts {
         of_devices.into_iter().chain(of_groups).collect()
     }
 
+    /// A warning about a rollout to all devices, if some of these could run releases of another name.
+    fn name_warning(&self, plan: &Plan) -> Option<String> {
+        let is_guarded = plan.targets == Targets::All && plan.checks_name == Some(true);
+        let release =
+            self.images().release(&plan.firmware.as_ref().filter(|_| is_guarded)?.release)?;
+        let releases = self.images().releases();
+        let other = releases
+            .iter()
+            .find(|other| other.name != release.name && release.requires.is_empty())?;
+        Some(format!(
+            "{} has no --for, so the rollout skips devices that may run {:?}; `outpost rollout status {} --devices skipped` lists them",
+            release.id(),
+            other.name,
+            plan.name
+        ))
+    }
+
     pub async fn command(&self, name: &str, command: Command) -> Result<Summary, CommandError> {
+        let superseded = self.superseded();
         self.execute(|coordinator| coordinator.command(name, command)).await?;
-        self.find(name)
+        self.with_revivals(name, &superseded)
+    }
+
+    pub async fn amend(&self, name: &str, amendment: Amendment) -> Result<(), CommandError> {
+        self.execute(|coordinator| coordinator.amend(name, amendment)).await
+    }
+
+    pub async fn cancel_execution(
+        &self,
+        name: &str,
+        device: &str,
+        cancellation: ExecutionCancellation,
+    ) -> Result<(), CommandError> {
+        self.execute(|coordinator| coordinator.cancel_execution(name, device, cancellation)).await
     }
 
     /// Returns the touched devices to the release `to`, or else to the one that they ran before.
@@ -101,8 +133,23 @@ impl Rollouts {
             Some(to) => self.firmware(to)?,
             None => self.firmware(&self.previous_release(name, release)?)?,
         };
+        let superseded = self.superseded();
         let undo = self.execute(|coordinator| coordinator.undo(name, firmware)).await?;
-        self.find(&undo)
+        self.with_revivals(&undo, &superseded)
+    }
+
+    /// Sentences about the rollouts that will miss the release `NAME@VERSION` after its removal.
+    pub fn removal_warnings(&self, release: &str) -> Vec<String> {
+        self.read(|coordinator| {
+            let undos = coordinator.undos_to(release).into_iter().map(|name| {
+                format!("`outpost rollout undo {name}` needs {release}; add the release again before an undo")
+            });
+            let users = coordinator.open_plans().filter(|plan| plan.firmware.as_ref().is_some_and(|one| one.release == release));
+            let users = users.map(|plan| {
+                format!("the rollout {} can no longer offer {release} to devices that are new or return", plan.name)
+            });
+            undos.chain(users).collect()
+        })
     }
 
     pub async fn remove(&self, name: &str, force: bool) -> Result<(), CommandError> {
@@ -136,10 +183,12 @@ impl Rollouts {
 
     /// The reason why the plan's release does not suit a device.
     pub fn unsuited(&self, device: &str, plan: &Plan) -> Option<Unsuited> {
-        self.read(|coordinator| {
-            let (firmware, attributes) = (plan.firmware.as_ref()?, coordinator.attributes(device)?);
-            self.0.facts.unsuited(firmware, attributes, plan.is_undo())
-        })
+        self.read(|coordinator| self.0.facts.unsuited(&coordinator.candidate(device, plan)?))
+    }
+
+    /// The device's wave in a rollout, counted from 0.
+    pub fn wave_of(&self, device: &str, rollout: &str) -> Option<usize> {
+        self.read(|coordinator| coordinator.wave_of(device, rollout))
     }
 
     /// Rejects a plan that names only devices for which its release is known to be wrong.
@@ -185,10 +234,46 @@ impl Rollouts {
         self.list().into_iter().find(is_user).map(|one| one.plan.name.clone())
     }
 
+    /// The rollouts that have lost devices to newer ones, each with the number of these devices.
+    fn superseded(&self) -> Vec<(String, u32)> {
+        let counts = self
+            .list()
+            .into_iter()
+            .map(|one| (one.plan.name.clone(), one.tally.of(Phase::Superseded)));
+        counts.filter(|(_, count)| *count > 0).collect()
+    }
+
+    /// The rollout's summary, with a note about each other rollout that has got devices back.
+    fn with_revivals(
+        &self,
+        name: &str,
+        superseded: &[(String, u32)],
+    ) -> Result<Summary, CommandError> {
+        let mut summary = self.find(name)?;
+        for (other, before) in superseded {
+            let Some(now) = self.get(other).filter(|now| now.state != State::Canceled) else {
+                continue;
+            };
+            if let Some(count @ 1..) = before.checked_sub(now.tally.of(Phase::Superseded)) {
+                summary
+                    .notes
+                    .push(format!("The rollout {other} applies again to {count} of its devices."));
+            }
+        }
+        Ok(summary)
+    }
+
     fn previous_release(&self, name: &str, release: &str) -> Result<String, CommandError> {
         let product = release.split_once('@').map_or(release, |(product, _)| product);
+        let catalog = self.images().catalog();
         self.read(|coordinator| {
-            let why = match Vec::from_iter(coordinator.previous_versions(name))[..] {
+            // Devices write one version in several ways, such as 1.0 and 1.0+0.
+            let of_release = |version| {
+                catalog.installed(product, version).map_or(version, |one| one.version.as_str())
+            };
+            let versions: BTreeSet<&str> =
+                coordinator.previous_versions(name).into_iter().map(of_release).collect();
+            let why = match Vec::from_iter(versions)[..] {
                 [version] => return Ok(format!("{product}@{version}")),
                 [] => format!("no device has reported a version before it started {name}"),
                 [first, .., last] => format!(

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use outpost_rollout_plan::{Pairs, VERSION_ATTRIBUTES};
+use outpost_rollout_plan::{NAME_ATTRIBUTE, Pairs, VERSION_ATTRIBUTES};
 use serde_json::Value;
 
 use crate::Rollouts;
@@ -22,7 +22,8 @@ impl Rollouts {
         let releases = self.images().releases();
         let required =
             releases.iter().flat_map(|release| release.requires.keys().map(String::as_str));
-        let names: BTreeSet<&str> = required.chain(VERSION_ATTRIBUTES).collect();
+        let names: BTreeSet<&str> =
+            required.chain(VERSION_ATTRIBUTES).chain([NAME_ATTRIBUTE]).collect();
         names
             .into_iter()
             .filter_map(|name| Some((name.to_owned(), text(&reported[name])?)))

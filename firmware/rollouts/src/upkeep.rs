@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outpost_rollout_plan::{Coordinator, State, Targets};
+use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -36,6 +37,7 @@ impl Rollouts {
             self.merge_rows(),
             self.tick(),
             self.send_changes(),
+            self.send_standings(),
             self.read_shadows(),
             self.follow_releases()
         );
@@ -198,6 +200,16 @@ impl Rollouts {
                 .expect("the handle holds the sender");
             self.notify(&devices);
             self.raise(events).await;
+        }
+    }
+
+    async fn send_standings(&self) {
+        loop {
+            let (device, standing) = self.next(|| self.0.coordinator.lock().poll_standing()).await;
+            if let Some(listener) = self.0.standing_listener.get() {
+                listener(&device, standing);
+            }
+            consume_budget().await;
         }
     }
 

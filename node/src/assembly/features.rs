@@ -41,6 +41,8 @@ const DECLARED: &[Declared] = &[
     Declared::of::<features::firmware::jobs::JobsFeature>(),
     #[cfg(feature = "firmware")]
     Declared::of::<features::firmware::hawkbit::HawkbitFeature>(),
+    #[cfg(feature = "firmware")]
+    Declared::of::<features::firmware::esp::EspFeature>(),
     Declared::of::<features::fleet::FleetFeature>(),
 ];
 
@@ -121,6 +123,7 @@ impl Builder {
             all.push(Arc::new(firmware::rollouts::RolloutFeature::new(node, &rollouts)));
             all.push(Arc::new(jobs::JobsFeature::new(node, &rollouts, &images)));
             all.push(Arc::new(hawkbit::HawkbitFeature::new(node, &rollouts, &images)));
+            all.push(Arc::new(firmware::esp::EspFeature::new(node, &rollouts, &images)));
         }
         all.push(Arc::new(features::fleet::FleetFeature::new(node)));
         Ok(all.into())

@@ -67,3 +67,31 @@ async fn input_of_a_job_takes_effect_or_is_refused() {
     assert!(audit.contains("LEAK: the valve is open"), "{audit}");
     node.stop().await;
 }
+
+#[e2e]
+async fn a_job_is_updated_and_canceled_on_one_thing() {
+    let node = TestNode::start().await;
+    let aws = Aws::new(node.http(), "ci").await;
+    let job = json!({ "targets": ["arn:aws:iot:local:0:thing/pump", "arn:aws:iot:local:0:thing/lamp"], "document": "{}" });
+    described::<CreateJob>(&aws.0, "/jobs/a", &job.to_string()).await;
+    let change = r#"{"description":"flush","timeoutConfig":{"inProgressTimeoutInMinutes":5}}"#;
+    assert_eq!(aws.0.ask("PATCH", "/jobs/a", change).await.status, 200);
+    assert_eq!(aws.0.ask("PATCH", "/jobs/a", r#"{"presignedUrlConfig":{}}"#).await.status, 400);
+    let job = aws.ok("GET", "/jobs/a").await["job"].take();
+    assert_eq!(
+        (&job["description"], &job["timeoutConfig"]["inProgressTimeoutInMinutes"]),
+        (&json!("flush"), &json!(5))
+    );
+
+    let cancel =
+        async |body: &str| aws.0.ask("PUT", "/things/pump/jobs/a/cancel", body).await.status;
+    assert_eq!(cancel(r#"{"expectedVersion":9}"#).await, 409);
+    assert_eq!(
+        (cancel(r#"{"statusDetails":{"why":"retired"}}"#).await, cancel("").await),
+        (200, 409)
+    );
+    aws.sees("/things/pump/jobs/a", "/execution/status", "CANCELED").await;
+    aws.sees("/things/pump/jobs/a", "/execution/statusDetails/detailsMap/why", "retired").await;
+    aws.sees("/things/lamp/jobs/a", "/execution/status", "QUEUED").await;
+    node.stop().await;
+}

@@ -1,6 +1,7 @@
 //! `outpost rollout` on real nodes.
 
 pub mod plant;
+mod small;
 
 use outpost_node::Hooks;
 use serde_json::json;

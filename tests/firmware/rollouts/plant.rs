@@ -68,9 +68,13 @@ impl Pump {
         self.ask("PUT", "/configData", &json!({ "data": data })).await;
     }
 
-    /// Polls once, and returns the id of the offered action.
+    /// Polls, answers a question for its attributes, and returns the id of the offered action.
     pub async fn poll(&self) -> Option<String> {
-        let answer = self.ask("GET", "", &Value::Null).await;
+        let mut answer = self.ask("GET", "", &Value::Null).await;
+        if answer["_links"]["configData"].is_object() {
+            self.state(json!({})).await;
+            answer = self.ask("GET", "", &Value::Null).await;
+        }
         let link = answer["_links"]["deploymentBase"]["href"].as_str()?;
         link.rsplit('/').next().map(str::to_owned)
     }

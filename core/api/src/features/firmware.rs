@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::devices::Removal;
 use crate::{AnyFile, Binary};
 
 routes! {
@@ -24,7 +23,7 @@ routes! {
     /// Remove a release and its files from all nodes.
     /// The id is like `pump-os@2.0`.
     RemoveRelease = DELETE "/api/v1/firmware/releases/{id}" {
-        answer: Removal,
+        answer: RemovedRelease,
         errors: [404, 409, 507],
     }
     /// Upload a missing file of an announced release, or a part of the file.
@@ -118,6 +117,13 @@ answers! {
         pub public: bool,
         /// The path and query under which each node serves the file without credentials.
         pub path: String,
+    }
+
+    pub struct RemovedRelease {
+        pub removed: String,
+        /// One sentence for each rollout that will miss the release, for example in an undo.
+        #[serde(default)]
+        pub warnings: Vec<String>,
     }
 
     pub struct AnnouncedRelease {

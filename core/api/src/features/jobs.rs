@@ -25,6 +25,13 @@ routes! {
         answer: JobReceipt,
         errors: [404, 409, 410],
     }
+    /// Change a running job, like `aws iot update-job`.
+    UpdateJob = PATCH "/jobs/{job}" {
+        body: JobChange,
+        body_optional: true,
+        answer: Value,
+        errors: [404, 409],
+    }
     /// Remove a job, like `aws iot delete-job`.
     DeleteJob = DELETE "/jobs/{job}" {
         query: ForceJobQuery,
@@ -81,6 +88,14 @@ routes! {
         answer: UpdatedJobExecution,
         errors: [404, 409, 410],
         tolerant: true,
+    }
+    /// Cancel a job on one thing, like `aws iot cancel-job-execution`.
+    CancelJobExecution = PUT "/things/{thing}/jobs/{job}/cancel" {
+        query: ForceJobQuery,
+        body: JobExecutionCancellation,
+        body_optional: true,
+        answer: Value,
+        errors: [404, 409],
     }
 }
 
@@ -159,6 +174,21 @@ foreign! {
         pub job_executions_rollout_config: Option<BTreeMap<String, Value>>,
         pub abort_config: Option<BTreeMap<String, Value>>,
         pub timeout_config: Option<BTreeMap<String, Value>>,
+    }
+
+    /// Each field replaces that of the job. The node refuses other fields, unless they are null.
+    #[serde(rename_all = "camelCase")]
+    pub struct JobChange {
+        pub description: Option<String>,
+        pub job_executions_rollout_config: Option<BTreeMap<String, Value>>,
+        pub abort_config: Option<BTreeMap<String, Value>>,
+        pub timeout_config: Option<BTreeMap<String, Value>>,
+    }
+
+    #[serde(rename_all = "camelCase")]
+    pub struct JobExecutionCancellation {
+        pub expected_version: Option<Value>,
+        pub status_details: Option<BTreeMap<String, Value>>,
     }
 
     #[serde(rename_all = "camelCase")]

@@ -21,6 +21,7 @@ macro_rules! list_field {
 
 pub mod bridges;
 pub mod devices;
+pub mod esp;
 pub mod firmware;
 pub mod hardware;
 pub mod hawkbit;
@@ -45,6 +46,7 @@ pub const GROUPS: &[Group] = &[
     rollouts::GROUP,
     jobs::GROUP,
     hawkbit::GROUP,
+    esp::GROUP,
     lwm2m::GROUP,
     hardware::GROUP,
 ];

@@ -114,6 +114,8 @@ requests! {
         pub stop_after: Option<u32>,
         /// The most offers in a minute.
         pub per_minute: Option<u32>,
+        /// Also update devices that run releases of another name.
+        pub any_name: Option<bool>,
     }
 }
 

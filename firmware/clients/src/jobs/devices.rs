@@ -110,6 +110,12 @@ impl Jobs {
         let pending =
             self.rollouts.pending(thing).into_iter().find(|action| action.plan.name == job);
         let key = pending.as_ref().map_or(ActionKey::Name(&job), |action| ActionKey::Id(action.id));
+        // The shadow may have got a later version since the notification.
+        let is_offer =
+            |action: &Action| action.status == Status::Queued && action.plan.firmware.is_some();
+        if report.progress == Progress::InProgress && pending.as_ref().is_some_and(is_offer) {
+            self.poll(thing).await?;
+        }
         // A canceled installation takes no more progress. Its result still counts, because an undo depends on it.
         match (pending.filter(|action| action.status == Status::Canceling), report.progress) {
             (Some(action), Progress::InProgress) => {

@@ -2,7 +2,9 @@
 
 use outpost_rollout_plan::{Command, Firmware, Summary};
 use outpost_update_protocols::jobs::views::{self, Filter, Scope};
-use outpost_update_protocols::jobs::{Code, Link, NewJob, Rejection};
+use outpost_update_protocols::jobs::{
+    Code, Link, NewJob, Rejection, amendment, execution_cancellation,
+};
 use serde_json::json;
 use tokio::task::yield_now;
 
@@ -32,6 +34,16 @@ impl Jobs {
     pub async fn cancel(&self, scope: Scope<'_>, job: &str, force: bool) -> Json {
         let summary = self.rollouts.command(job, Command::Cancel { force }).await?;
         Ok(views::receipt(scope, &summary.plan))
+    }
+
+    pub async fn amend(&self, job: &str, body: &[u8]) -> Json {
+        self.rollouts.amend(job, amendment(body)?).await?;
+        Ok("{}".to_owned())
+    }
+
+    pub async fn cancel_execution(&self, thing: &str, job: &str, force: bool, body: &[u8]) -> Json {
+        self.rollouts.cancel_execution(job, thing, execution_cancellation(body, force)?).await?;
+        Ok("{}".to_owned())
     }
 
     pub async fn delete(&self, job: &str, force: bool) -> Json {

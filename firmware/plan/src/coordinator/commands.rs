@@ -1,10 +1,12 @@
 //! Commands of operators.
 
+use std::sync::Arc;
+
 use super::{Coordinator, JobEvent};
 use crate::control::End;
 use crate::rollout::Rollout;
 use crate::wave::{self, SLOTS};
-use crate::{ActionKey, Class, Firmware, Phase, Plan, Targets};
+use crate::{ActionKey, Amendment, Class, Firmware, Pairs, Phase, Plan, Status, Targets};
 
 /// Rollouts and jobs in a cluster, including ended ones. More are refused (`outpost_rollout_refused_total`). Higher:
 /// each report takes longer.
@@ -22,6 +24,16 @@ pub enum Command {
     },
 }
 
+/// The end of one device's part in a rollout.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ExecutionCancellation {
+    /// Also ask a device that has started to give up.
+    pub force: bool,
+    pub expected_version: Option<u32>,
+    /// Replaces the stored details.
+    pub details: Option<Pairs>,
+}
+
 /// Only after `Unavailable` may the command have had an effect.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
@@ -34,6 +46,9 @@ pub enum CommandError {
     /// The state of the rollout or release forbids the command.
     #[error("{0}")]
     Conflict(String),
+    /// The device has reported something since the operator looked.
+    #[error("{0}")]
+    Outdated(String),
     #[error("{0}")]
     Full(String),
     #[error("{0}")]
@@ -69,6 +84,77 @@ impl Coordinator {
         rollout.control.updated_ms = self.now.wall_ms;
         self.unstored.add_rollout(number);
         self.add_rollout(number, rollout);
+        self.choose_pilot(number, None);
+        Ok(())
+    }
+
+    pub(super) fn has_started(&self, number: u64) -> bool {
+        number % (1 << 20) == self.node >> 44
+    }
+
+    pub fn amend(&mut self, name: &str, amendment: Amendment) -> Result<(), CommandError> {
+        let number = self.find(name)?;
+        let rollout = self.rollout(number);
+        if rollout.control.end.is_some() {
+            let state = rollout.state().name();
+            return Err(CommandError::Conflict(format!(
+                "the rollout {name} is {state}; start a new one"
+            )));
+        }
+        let mut plan = Plan::clone(&rollout.plan).amended(amendment);
+        plan.check().map_err(CommandError::Invalid)?;
+        plan.revision = Some(plan.revision.unwrap_or(0).saturating_add(1));
+        rollout.plan = Arc::new(plan);
+        self.store_control(number);
+        Ok(())
+    }
+
+    pub fn cancel_execution(
+        &mut self,
+        name: &str,
+        device: &str,
+        cancellation: ExecutionCancellation,
+    ) -> Result<(), CommandError> {
+        let number = self.find(name)?;
+        let unknown =
+            || CommandError::Unknown(format!("the device {device:?} is no target of {name}"));
+        let index = self.index(device).ok_or_else(unknown)?;
+        self.count(index);
+        let action = self.action_at(index, number).ok_or_else(unknown)?;
+        let conflict =
+            |why: &str| Err(CommandError::Conflict(format!("the device {device:?} {why}")));
+        let phase = match action.phase.status() {
+            Status::Queued => Phase::Canceled,
+            Status::InProgress if !cancellation.force => {
+                return conflict("has started; add --force");
+            }
+            Status::InProgress if action.plan.firmware.is_some() => Phase::Canceling,
+            Status::InProgress => Phase::Canceled,
+            _ => {
+                return conflict(&format!("{}, so nothing is left to cancel", action.phase.text()));
+            }
+        };
+        if cancellation.expected_version.is_some_and(|expected| expected != action.version_number) {
+            let version = action.version_number;
+            return Err(CommandError::Outdated(format!(
+                "expectedVersion differs from the version {version}"
+            )));
+        }
+        super::requests::check_details(cancellation.details.as_ref())
+            .map_err(CommandError::Invalid)?;
+        if action.phase.status() == Status::Queued {
+            self.offer(index, number);
+        }
+        let (node, now) = (self.node, self.now);
+        let execution = self.execution(index, number);
+        execution.enter(phase, node, now);
+        execution.record.reports = execution.record.reports.saturating_add(1);
+        if let Some(details) = cancellation.details {
+            execution.record.details = details;
+        }
+        self.trim_details(index, number);
+        self.commit(index, number);
+        self.advance(index, false);
         Ok(())
     }
 

@@ -36,9 +36,9 @@ impl Coordinator {
     /// `before` is the phase of the device before its latest change.
     pub(super) fn note_execution(&mut self, index: usize, number: u64, before: Option<Phase>) {
         let device = &self.devices[index];
-        let Some(record) = device.started(number).map(|execution| &execution.record) else {
-            return;
-        };
+        let record =
+            device.entry(number).and_then(|entry| entry.execution.as_ref()).map(|one| &one.record);
+        let Some(record) = record else { return };
         let status = record.phase.status();
         if !status.is_pending() && before.map(Phase::status) != Some(status) {
             self.events.push(JobEvent::Execution {

@@ -7,9 +7,12 @@ mod commands;
 mod count;
 mod events;
 mod offers;
+mod phases;
+mod pilot;
 mod requests;
 mod review;
 mod rows;
+mod standing;
 mod views;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,14 +21,16 @@ use std::sync::Arc;
 use hashbrown::HashMap;
 use outpost_model::Now;
 
-pub use commands::{Command, CommandError};
+pub use commands::{Command, CommandError, ExecutionCancellation};
 pub use events::JobEvent;
+pub use phases::{Candidate, NameCheck};
 pub use rows::{BadRow, PREFIX, Row};
+pub use standing::Standing;
 
 use crate::device::Device;
 use crate::plan::DEVICE_NAME_BYTES;
 use crate::rollout::Rollout;
-use crate::{Attributes, Class, DeviceError, Firmware, Plan, Summary, Targets, wave};
+use crate::{Class, DeviceError, Firmware, Plan, Summary, Targets, wave};
 
 /// Devices in one step of a sweep. Lower: more steps; higher: polls wait longer while a rollout changes.
 const SWEEP_DEVICES_MAX: u64 = 1_000;
@@ -38,8 +43,9 @@ pub trait Facts: Send + Sync {
     fn is_member(&self, device: &str, groups: &BTreeSet<String>) -> bool;
     fn is_connected(&self, device: &str) -> bool;
     /// Whether a device may run the release, even if it does already. `true` while the release is unknown to this node.
-    fn suits(&self, firmware: &Firmware, device: &Attributes, is_undo: bool) -> bool;
-    fn is_same_version(&self, a: &str, b: &str) -> bool;
+    fn suits(&self, candidate: &Candidate<'_>) -> bool;
+    /// Whether a device that reports this version runs the release `NAME@VERSION`.
+    fn is_version_of(&self, reported: &str, release: &str) -> bool;
     /// The reason why this node may not offer the release now.
     fn withheld(&self, firmware: &Firmware) -> Option<String>;
 }
@@ -80,6 +86,9 @@ pub struct Coordinator {
     sweep: Sweep,
     unstored: rows::Unstored,
     changed_devices: BTreeSet<usize>,
+    changed_standings: BTreeSet<usize>,
+    /// Forgotten devices whose standing is still to be withdrawn.
+    forgotten: BTreeSet<Arc<str>>,
     unread_shadows: BTreeSet<usize>,
     decisions: Vec<Summary>,
     events: Vec<JobEvent>,
@@ -116,6 +125,8 @@ impl Coordinator {
             sweep: Sweep::default(),
             unstored: rows::Unstored::default(),
             changed_devices: BTreeSet::new(),
+            changed_standings: BTreeSet::new(),
+            forgotten: BTreeSet::new(),
             unread_shadows: BTreeSet::new(),
             decisions: Vec::new(),
             events: Vec::new(),
@@ -162,6 +173,9 @@ impl Coordinator {
                     self.sweep.position.checked_sub(1).unwrap_or(self.sweep.round - 1);
                 self.revisit(self.sweep.position);
                 self.sweep.visits += 1;
+                if self.sweep.visits == self.sweep.until {
+                    self.choose_pilots();
+                }
             } else if !self.review_next() {
                 return false;
             }
@@ -194,6 +208,7 @@ impl Coordinator {
     /// Whether rows, changed devices, shadows to read or a sweep wait for the driver.
     pub fn has_output(&self) -> bool {
         let is_idle = self.changed_devices.is_empty()
+            && self.changed_standings.is_empty()
             && self.unread_shadows.is_empty()
             && self.unstored.is_empty();
         !is_idle || self.sweep.visits < self.sweep.until
@@ -202,6 +217,7 @@ impl Coordinator {
     fn decide(&mut self, number: u64) {
         let (node, now, visits) = (self.node, self.now, self.sweep.visits);
         let withheld = self.withheld(&self.rollouts[&number].plan);
+        self.choose_pilot(number, None);
         let rollout = self.rollout(number);
         if visits < rollout.counted_at {
             return;
@@ -233,7 +249,7 @@ impl Coordinator {
         let mut members = self.devices.iter().filter(|device| {
             let phase = device.entry(number).and_then(|entry| entry.phase);
             device.is_registered
-                && rollout.wave_of(device.slot) == open
+                && rollout.wave_of(device) == open
                 && phase.is_some_and(|phase| phase.class() != Class::Skipped)
         });
         let is_own = members.clone().next().is_none() || members.any(|device| device.has_own_row);
@@ -279,6 +295,12 @@ impl Coordinator {
             }
             _ => {
                 self.handle_new_facts();
+                // Older rollouts may get their devices back. A part of these devices would open the wrong wave.
+                if self.rollouts[&number].control.is_canceled() {
+                    for (_, older) in self.rollouts.range_mut(..number) {
+                        older.counted_at = self.sweep.until;
+                    }
+                }
                 self.sweep.until
             }
         }

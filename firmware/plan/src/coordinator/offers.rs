@@ -11,8 +11,15 @@ impl Coordinator {
         let mut at = 0;
         while let Some(entry) = self.devices[index].entries.get(at) {
             let number = entry.rollout;
-            if entry.phase.map(Phase::class) == Some(Class::Waiting) && self.is_due(index, number) {
-                self.try_offer(index, number);
+            if entry.phase.map(Phase::class) == Some(Class::Waiting) && self.may_take(index, number)
+            {
+                self.choose_pilot(number, Some(index));
+                let rollout = &self.rollouts[&number];
+                if rollout.wave_of(&self.devices[index]) <= rollout.open_wave()
+                    && self.withheld(&rollout.plan).is_none()
+                {
+                    self.try_offer(index, number);
+                }
             }
             at += 1;
         }
@@ -34,11 +41,11 @@ impl Coordinator {
         let (node, now, device) = (self.node, self.now, &mut self.devices[index]);
         let was_unsteady = device.presence.is_unsteady(&self.rollouts[&number].plan, now.mono_ms);
         let offered = Execution::offered(node, device.attributes.version(), was_unsteady, now);
-        device.entry_mut(number).execution.get_or_insert_with(|| Box::new(offered)).enter(
-            Phase::Offered,
-            node,
-            now,
-        );
+        let previous = offered.record.previous.clone();
+        let execution = device.entry_mut(number).execution.get_or_insert_with(|| Box::new(offered));
+        execution.renew();
+        execution.record.previous = previous;
+        execution.enter(Phase::Offered, node, now);
     }
 
     /// A device gives up its place among the downloads when it makes no progress.
@@ -63,14 +70,12 @@ impl Coordinator {
         device.is_downloading = is_downloading;
     }
 
-    fn is_due(&self, index: usize, number: u64) -> bool {
+    fn may_take(&self, index: usize, number: u64) -> bool {
         let device = &self.devices[index];
         self.rollouts.get(&number).is_some_and(|rollout| {
             rollout.control.is_open()
-                && rollout.wave_of(device.slot) <= rollout.open_wave()
                 && (rollout.plan.firmware.is_none()
                     || (device.is_registered && !self.lacks_shadow(device)))
-                && self.withheld(&rollout.plan).is_none()
         })
     }
 
@@ -84,6 +89,11 @@ impl Coordinator {
         }
         // A device that changes to a newer rollout keeps its place.
         if self.has_room(number) || (self.devices[index].is_downloading && self.is_ready(number)) {
+            if self.rollouts[&number].plan.firmware.is_some()
+                && self.devices[index].presence.ask_version()
+            {
+                return;
+            }
             self.offer(index, number);
             self.counters.offers += 1;
             return self.commit(index, number);
@@ -104,6 +114,6 @@ impl Coordinator {
     fn is_ready(&mut self, number: u64) -> bool {
         let (visits, now_ms) = (self.sweep.visits, self.now.mono_ms);
         let rollout = self.rollout(number);
-        visits >= rollout.counted_at && rollout.is_within_rate(now_ms)
+        visits >= rollout.counted_at && !rollout.lacks_pilot() && rollout.is_within_rate(now_ms)
     }
 }

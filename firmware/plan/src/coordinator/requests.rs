@@ -1,7 +1,7 @@
 //! Requests and other signs of life of devices.
 
 use super::Coordinator;
-use crate::device::{List, bytes};
+use crate::device::{List, Question, bytes};
 use crate::execution::ms;
 use crate::{
     Action, ActionKey, AttributeMode, Class, Contact, DeviceError, Pairs, Phase, Progress, Report,
@@ -19,14 +19,24 @@ impl Coordinator {
     /// Registers a new device, and makes the offers that are due.
     pub fn handle_contact(&mut self, device: &str, contact: Contact) -> Result<(), DeviceError> {
         let index = self.admit(device)?;
+        let (device, now_ms) = (&mut self.devices[index], self.now.mono_ms);
+        match contact {
+            Contact::Poll { interval_s } => device.presence.interval_s = interval_s,
+            Contact::AskablePoll { interval_s } => {
+                device.presence.add_askable_poll(interval_s, now_ms)
+            }
+            Contact::Check => {
+                let is_updating = device.is_in(&[Phase::Offered]) || device.awaits_version();
+                device.presence.add_check(is_updating, now_ms);
+            }
+            Contact::Request => device.presence.question = Question::Needless,
+        }
         self.mark_seen(index);
         let device = &mut self.devices[index];
-        if let Contact::Poll { interval_s } = contact {
-            device.presence.interval_s = interval_s;
-        }
-        // The shadow may have changed in the device's favour. Polls of unsuited devices are too many for that.
-        let is_unsuited = contact == Contact::Request && device.is_in(&[Phase::Unsuited]);
-        device.is_shadow_read &= !(is_unsuited || device.awaits_version());
+        // The shadow may have another version by now. Polls with an interval are too many for that.
+        let is_undecided = matches!(contact, Contact::Request | Contact::Check)
+            && device.is_in(&[Phase::Unsuited, Phase::Waiting, Phase::Offered]);
+        device.is_shadow_read &= !(is_undecided || device.awaits_version());
         if !device.is_registered {
             self.store_device(index);
         } else if self.sweep.visits < self.sweep.until {
@@ -119,6 +129,7 @@ impl Coordinator {
             *stated = all;
             self.store_attributes(index);
         }
+        self.devices[index].presence.question = Question::Answered;
         self.advance(index, true);
         Ok(())
     }
@@ -175,6 +186,17 @@ impl Coordinator {
         let stamp = &mut self.devices[index].attributes.stamp;
         *stamp = stamp.saturating_add(1).max(self.now.wall_ms);
         self.store_device(index);
+        // An undo returns to the version that the device has when it starts.
+        let (node, now, device) = (self.node, self.now, &mut self.devices[index]);
+        let version = device.attributes.version();
+        for entry in device.entries.iter_mut().filter(|entry| entry.phase == Some(Phase::Offered)) {
+            if let Some(offer) =
+                entry.execution.as_mut().filter(|one| one.record.previous.as_deref() != version)
+            {
+                offer.record.previous = version.map(Into::into);
+                offer.enter(Phase::Offered, node, now);
+            }
+        }
     }
 
     fn check_report(&self, index: usize, number: u64, report: &Report) -> Result<(), DeviceError> {
@@ -187,7 +209,7 @@ impl Coordinator {
         let is_late_result =
             is_result && rollout.plan.firmware.is_some() && action.started_ms.is_none();
         let is_in_wave =
-            rollout.wave_of(device.slot) <= rollout.open_wave() && action.phase != Phase::Unsuited;
+            rollout.wave_of(device) <= rollout.open_wave() && action.phase != Phase::Unsuited;
         let may_start = action.status == Status::Queued
             && rollout.control.is_open()
             && rollout.plan.firmware.is_none();
@@ -204,15 +226,10 @@ impl Coordinator {
         if report.expected_version.is_some_and(|expected| expected != action.version_number) {
             return Err(DeviceError::VersionMismatch(action));
         }
-        if report.details.as_ref().is_some_and(|details| bytes(details) > DETAIL_BYTES_MAX) {
-            return Err(DeviceError::TooLarge(format!(
-                "status details have at most {DETAIL_BYTES_MAX} bytes (DETAIL_BYTES_MAX)"
-            )));
-        }
-        Ok(())
+        check_details(report.details.as_ref()).map_err(DeviceError::TooLarge)
     }
 
-    fn trim_details(&mut self, index: usize, kept: u64) {
+    pub(super) fn trim_details(&mut self, index: usize, kept: u64) {
         let mut total = bytes(&self.execution(index, kept).record.details);
         let others =
             self.devices[index].entries.iter_mut().rev().filter(|entry| entry.rollout != kept);
@@ -224,6 +241,15 @@ impl Coordinator {
             }
         }
     }
+}
+
+pub(super) fn check_details(details: Option<&Pairs>) -> Result<(), String> {
+    if details.is_some_and(|details| bytes(details) > DETAIL_BYTES_MAX) {
+        return Err(format!(
+            "status details have at most {DETAIL_BYTES_MAX} bytes (DETAIL_BYTES_MAX)"
+        ));
+    }
+    Ok(())
 }
 
 fn compact(pairs: Pairs) -> List {

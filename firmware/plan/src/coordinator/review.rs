@@ -2,10 +2,10 @@
 
 use super::Coordinator;
 use crate::census::Census;
-use crate::device::Device;
+use crate::device::{Device, Entry};
 use crate::execution::Execution;
 use crate::verdict::{Situation, Symptom, Verdict};
-use crate::{Class, Phase};
+use crate::{Class, Firmware, Phase, Status};
 
 impl Coordinator {
     /// `is_asking`: the device's update client waits for an answer.
@@ -114,7 +114,12 @@ impl Coordinator {
                 None => None,
             };
             if let Some(phase) = phase {
-                self.execution(index, number).enter(phase, node, now);
+                let is_forced = self.rollouts[&number].control.is_forced();
+                let execution = self.execution(index, number);
+                if phase == Phase::Canceling && !is_forced {
+                    execution.record.is_recalled = Some(true);
+                }
+                execution.enter(phase, node, now);
                 self.commit(index, number);
             }
             at += 1;
@@ -129,25 +134,44 @@ impl Coordinator {
             .filter(|one| one.record.phase.class() != Class::Succeeded)?;
         let rollout = self.rollouts.get(&entry.rollout)?;
         let firmware = rollout.plan.firmware.as_ref();
-        let is_firmware =
-            |number| self.rollouts.get(number).is_some_and(|newer| newer.plan.firmware.is_some());
+        let overtakes = |newer: &Entry| {
+            newer.execution.as_ref().is_some_and(|other| {
+                let has_installed_since = other.record.phase.status() == Status::Succeeded
+                    && other.record.started_ms >= execution.record.started_ms
+                    && self.firmware_of(newer.rollout).is_some();
+                newer.supersedes || has_installed_since
+            })
+        };
         let situation = Situation {
             plan: &rollout.plan,
             execution,
             presence: &device.presence,
             is_present,
             is_owner: execution.record.owner == self.node,
-            has_version: firmware.and_then(|one| {
-                Some(self.facts.is_same_version(device.attributes.version()?, &one.version))
-            }),
+            has_version: firmware.and_then(|one| self.has_version(device, execution, one)),
             is_forced: rollout.control.is_forced(),
-            is_overtaken: firmware.is_some()
-                && device.entries[at + 1..]
-                    .iter()
-                    .any(|newer| newer.execution.is_some() && is_firmware(&newer.rollout)),
+            is_overtaken: firmware.is_some() && device.entries[at + 1..].iter().any(overtakes),
             now_ms: self.now.mono_ms,
         };
         situation.verdict()
+    }
+
+    /// `None` if the device reports no version. A device may leave out the build if the rest of its version is new.
+    fn has_version(
+        &self,
+        device: &Device,
+        execution: &Execution,
+        firmware: &Firmware,
+    ) -> Option<bool> {
+        let own = device.attributes.version()?;
+        let is_new = !own.contains('+') && execution.record.previous.as_deref() != Some(own);
+        let plain = firmware.release.split_once('+').filter(|_| is_new).map(|(plain, _)| plain);
+        Some(
+            [&*firmware.release]
+                .into_iter()
+                .chain(plain)
+                .any(|release| self.facts.is_version_of(own, release)),
+        )
     }
 
     /// `None` until there is a census from after the symptom. A census visits all devices, so many verdicts share one.

@@ -7,6 +7,7 @@
 //! | `removed/0/NUMBER` | nothing |
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
 
@@ -48,6 +49,8 @@ struct DeviceRow {
     interval_s: u32,
     #[n(2)]
     records: Vec<(u64, Record)>,
+    #[n(3)]
+    registered_ms: Option<u64>,
 }
 
 #[derive(Default)]
@@ -171,8 +174,7 @@ impl Coordinator {
         let device = std::mem::take(&mut self.devices[index]);
         for entry in &device.entries {
             if let Some(rollout) = self.rollouts.get_mut(&entry.rollout) {
-                let wave = rollout.wave_of(device.slot);
-                rollout.tallies[wave].shift(entry.phase, None);
+                rollout.tallies[usize::from(entry.wave)].shift(entry.phase, None);
             }
         }
         self.counters.downloads -= usize::from(device.is_downloading);
@@ -180,11 +182,13 @@ impl Coordinator {
             &mut self.unstored.devices,
             &mut self.unstored.round.0,
             &mut self.changed_devices,
+            &mut self.changed_standings,
             &mut self.unread_shadows,
         ] {
             queue.remove(&index);
         }
         self.by_name.remove(&device.name);
+        self.forgotten.insert(device.name);
         self.vacant.push(index);
     }
 
@@ -218,6 +222,7 @@ impl Coordinator {
             attributes: device.attributes.clone(),
             interval_s: device.presence.interval_s,
             records: records.collect(),
+            registered_ms: Some(device.registered_ms),
         }
     }
 
@@ -226,11 +231,21 @@ impl Coordinator {
         if let Some(rollout) = self.rollouts.get_mut(&number) {
             let (before, was_open) = (rollout.control.clone(), rollout.control.is_open());
             rollout.control.merge(row.control);
+            let is_amended = is_amendment(&row.plan, &rollout.plan);
+            if is_amended {
+                rollout.plan = Arc::new(row.plan);
+            }
             // Each node repeats a halt in its own row, so that a node that catches up gets it with any row.
             if was_open && !rollout.control.is_open() {
                 self.unstored.add_rollout(number);
             }
-            if rollout.control != before {
+            let (has_changed, has_new_pilot) =
+                (rollout.control != before, rollout.control.pilot != before.pilot);
+            if has_new_pilot {
+                rollout.opened_ms = self.now.mono_ms;
+                self.sort_into_waves(number);
+            }
+            if has_changed || is_amended {
                 self.revisit_targets(number);
             }
         } else if !self.removed.contains(&number) {
@@ -245,6 +260,10 @@ impl Coordinator {
     fn merge_device(&mut self, name: &str, node: u64, row: DeviceRow) {
         let (index, now_ms) = (self.insert(name), self.now.mono_ms);
         let device = &mut self.devices[index];
+        let registered_ms = row.registered_ms.unwrap_or(0);
+        if !device.is_registered || registered_ms < device.registered_ms {
+            device.registered_ms = registered_ms;
+        }
         device.is_registered = true;
         device.has_own_row |= node == self.node;
         if row.attributes > device.attributes {
@@ -269,9 +288,17 @@ impl Coordinator {
         if device.presence.is_connected {
             self.schedule(index, now_ms + 1_000);
         }
+        self.changed_standings.insert(index);
         self.count(index);
         self.follow_up(index);
     }
+}
+
+/// Of two amendments on both sides of a cut, the one with the greater bytes wins.
+fn is_amendment(new: &Plan, own: &Plan) -> bool {
+    new.waves == own.waves
+        && new != own
+        && (new.revision, encode(new)) > (own.revision, encode(own))
 }
 
 fn key(kind: &str, node: u64, name: &str) -> String {

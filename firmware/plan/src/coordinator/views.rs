@@ -3,10 +3,10 @@
 use std::collections::{BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
-use super::{Coordinator, Counters};
-use crate::device::{Device, Entry};
+use super::{Candidate, Coordinator, Counters};
+use crate::device::{Device, Entry, Question};
 use crate::rollout::Rollout;
-use crate::{Action, ActionKey, Attributes, Class, Phase, Plan, Status, Summary};
+use crate::{Action, ActionKey, Attributes, Class, Phase, Plan, Status, Summary, Targets};
 
 impl Coordinator {
     /// The actions that a device should work on, oldest first.
@@ -72,6 +72,51 @@ impl Coordinator {
     pub fn wants_attributes(&self, device: &str) -> bool {
         self.device(device)
             .is_none_or(|device| device.attributes.stated.is_none() || device.awaits_version())
+    }
+
+    /// Whether an offer waits for the device's answer to the question for its version.
+    pub fn awaits_answer(&self, device: &str) -> bool {
+        self.device(device)
+            .is_some_and(|device| matches!(device.presence.question, Question::Asked(_)))
+    }
+
+    /// The facts that decide whether the plan's release suits a device. The plan need not have started.
+    pub fn candidate<'a>(&'a self, device: &str, plan: &'a Plan) -> Option<Candidate<'a>> {
+        self.candidate_in(self.device(device)?, plan)
+    }
+
+    /// The device's wave in a rollout, counted from 0.
+    pub fn wave_of(&self, device: &str, rollout: &str) -> Option<usize> {
+        Some(self.rollouts[&self.number(ActionKey::Name(rollout))?].wave_of(self.device(device)?))
+    }
+
+    /// The rollouts whose undo would return a device to the release `NAME@VERSION`.
+    pub fn undos_to(&self, release: &str) -> Vec<String> {
+        let name = release.split_once('@').map_or(release, |(name, _)| name);
+        let is_undone = |number: u64| {
+            self.rollouts.values().any(|one| one.plan.targets == Targets::Undo(number))
+        };
+        let returns = |device: &Device, number: u64| {
+            let version = match device.started(number) {
+                Some(_) if self.has_moved_on(device, number) => None,
+                Some(execution) => execution.record.previous.as_deref(),
+                None => {
+                    let phase = device.entry(number).and_then(|entry| entry.phase);
+                    device
+                        .attributes
+                        .version()
+                        .filter(|_| phase.is_some_and(|one| one.status().is_pending()))
+                }
+            };
+            version.is_some_and(|version| self.facts.is_version_of(version, release))
+        };
+        let needing = self.rollouts.iter().filter(|(number, rollout)| {
+            let firmware = rollout.plan.firmware.as_ref().filter(|_| !rollout.plan.is_undo());
+            firmware.is_some_and(|one| one.name() == name && one.release != release)
+                && !is_undone(**number)
+                && self.devices.iter().any(|device| returns(device, **number))
+        });
+        needing.map(|(_, rollout)| rollout.plan.name.clone()).collect()
     }
 
     pub fn summary(&self, name: &str) -> Option<Summary> {

@@ -6,7 +6,7 @@ use crate::bench::{DAY, MINUTE, Node, at_once, in_wave};
 use crate::support::{Dice, firmware, staged, tick};
 
 /// Exchanges rows until no node has news.
-fn heal(nodes: &mut [&mut Node]) {
+pub fn heal(nodes: &mut [&mut Node]) {
     loop {
         let rows: Vec<Row> = nodes.iter_mut().flat_map(|node| node.store()).collect();
         if rows.is_empty() {
@@ -20,7 +20,7 @@ fn heal(nodes: &mut [&mut Node]) {
 }
 
 /// Two nodes that share a rollout.
-fn pair(at_a: &[String], at_b: &[String], plan: Plan) -> (Node, Node) {
+pub fn pair(at_a: &[String], at_b: &[String], plan: Plan) -> (Node, Node) {
     let (mut a, mut b) = (Node::new("a"), Node::new("b"));
     a.add(at_a);
     b.add(at_b);
@@ -150,7 +150,12 @@ impl<'a> World<'a> {
         let places: Vec<usize> = devices.iter().map(|_| dice.pick(&[0, 1, 2])).collect();
         devices.iter().zip(&places).for_each(|(device, at)| nodes[*at].add(&[device]));
         heal(&mut nodes.each_mut());
-        nodes[0].begin(Plan { soak_s: 60, return_s: 120, ..staged("2") });
+        nodes[0].begin(Plan {
+            soak_s: 60,
+            return_s: 120,
+            has_pilot: Some(seed % 2 == 0),
+            ..staged("2")
+        });
         heal(&mut nodes.each_mut());
         Self { dice, nodes, devices, places }
     }
@@ -181,6 +186,7 @@ impl<'a> World<'a> {
             0 => node.undo("v2", firmware("1")).map(drop),
             1 => node.start(at_once("3")),
             2 => node.command("v2", Command::NextWave),
+            11 => node.command("v3", Command::Cancel { force: true }),
             3..6 => node.command("v2", Command::Pause),
             _ => node.command("v2", Command::Resume),
         };

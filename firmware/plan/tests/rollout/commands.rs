@@ -1,7 +1,8 @@
 //! Pause, newer rollouts, undo, removal and restart.
 
 use outpost_rollout_plan::{
-    ActionKey, AttributeMode, Command, CommandError, Phase, Plan, Progress, State, Status, Targets,
+    ActionKey, Amendment, AttributeMode, Command, CommandError, ExecutionCancellation, Phase, Plan,
+    Progress, Rate, State, Status, Targets,
 };
 
 use crate::bench::{MINUTE, Node, at_once, in_wave};
@@ -45,10 +46,8 @@ fn a_newer_rollout_supersedes_offers_and_recalls_downloads() {
     node.report("pump-1", Progress::Canceled);
     assert_eq!(node.status("v2").state, State::Superseded);
 
-    node.steer("v3", Command::Cancel { force: false });
-    assert_eq!(node.actions("pump-2"), [], "the older rollout stays superseded");
-    assert!(matches!(node.remove("v3", false), Err(CommandError::Conflict(_))));
-    node.remove("v2", false).and_then(|()| node.remove("v3", false)).expect("both have ended");
+    assert!(matches!(node.remove("v3", true), Err(CommandError::Conflict(_))));
+    node.remove("v2", false).and_then(|()| node.remove("v3", true)).expect("nothing can revive");
 }
 
 #[test]
@@ -133,6 +132,46 @@ fn a_restart_keeps_stops_results_ids_and_removals() {
     assert_eq!((node.summaries(), node.pending(&devices[1])), before);
     assert_eq!((before.0.len(), before.0[0].state), (1, State::Stopped));
     assert_eq!(node.poll(&devices[3]), []);
+}
+
+#[test]
+fn one_execution_is_canceled_and_stays_so_after_a_restart() {
+    let mut node = Node::with(&["pump-1", "pump-2", "pump-3"]);
+    node.begin(at_once("2"));
+    node.report("pump-2", Progress::InProgress);
+    let plain = ExecutionCancellation::default;
+    let stale = ExecutionCancellation { expected_version: Some(7), ..plain() };
+    assert!(matches!(node.cancel_execution("v2", "pump-1", stale), Err(CommandError::Outdated(_))));
+    assert!(matches!(
+        node.cancel_execution("v2", "pump-2", plain()),
+        Err(CommandError::Conflict(_))
+    ));
+    node.cancel_execution("v2", "pump-1", plain()).expect("it has not started");
+    node.cancel_execution("v2", "pump-2", ExecutionCancellation { force: true, ..plain() })
+        .expect("it is forced");
+    node.report("pump-2", Progress::Canceled);
+    node.steer("v2", Command::Pause);
+    node.steer("v2", Command::Resume);
+    node.store();
+    node.restart();
+    assert_eq!(["pump-1", "pump-2", "pump-3"].map(|device| node.poll(device).len()), [0, 0, 1]);
+    assert_eq!(node.status("v2").tally.of(Phase::Canceled), 2);
+}
+
+#[test]
+fn an_amendment_takes_effect_and_wins_on_other_nodes() {
+    let devices = in_wave(4, 5);
+    let (mut node, mut peer) = (Node::with(&devices), Node::new("b"));
+    node.begin(Plan { rate: Some(Rate { per_minute_max: 1, growth: None }), ..at_once("2") });
+    let first = node.store();
+    assert_eq!(node.offered(&devices), 1);
+    node.amend("v2", Amendment { rate: Some(None), ..Amendment::default() }).expect("it runs");
+    tick(&mut node);
+    assert_eq!(node.offered(&devices), 5);
+    first.iter().chain(&node.store()).chain(&first).for_each(|row| peer.receive(row));
+    assert_eq!(peer.status("v2").plan.rate, None);
+    let never = Amendment { timeout_s: Some(0), ..Amendment::default() };
+    assert!(matches!(node.amend("v2", never), Err(CommandError::Invalid(_))));
 }
 
 #[test]

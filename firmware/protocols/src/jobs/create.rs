@@ -1,13 +1,17 @@
-//! The request CreateJob as the plan of a rollout. A member without effect here is rejected by its name.
+//! The requests CreateJob, UpdateJob and CancelJobExecution in the terms of rollouts.
+//!
+//! A member without effect here is rejected by its name.
 
 use std::collections::BTreeSet;
 
-use outpost_rollout_plan::{Abort, AbortKind, Firmware, Growth, Plan, Rate, Targets};
+use outpost_rollout_plan::{
+    Abort, AbortKind, Amendment, ExecutionCancellation, Firmware, Growth, Plan, Rate, Targets,
+};
 use serde_json::Value;
 
 use super::document::{check_placeholders, release_in};
 use super::members::{Members, required};
-use super::request::WEEK_MINUTES;
+use super::request::{WEEK_MINUTES, details};
 use super::{Link, Rejection, check_thing};
 
 pub(super) const FAILURE_TYPES: [(&str, AbortKind); 4] = [
@@ -32,15 +36,8 @@ impl NewJob {
         let document =
             members.text("document")?.map(|it| it.trim_start_matches('\u{feff}').to_owned());
         let mut plan = Plan::job(job.to_owned(), document, targets(&mut members)?);
-        plan.description = members.text("description")?;
         plan.is_continuous = is_continuous(&mut members)?;
-        plan.rate = section(&mut members, "jobExecutionsRolloutConfig", rate)?.flatten();
-        plan.abort = section(&mut members, "abortConfig", criteria)?.unwrap_or_default();
-        let timeout = |it: &mut Members| it.number("inProgressTimeoutInMinutes", 1..=WEEK_MINUTES);
-        if let Some(minutes) = section(&mut members, "timeoutConfig", timeout)?.flatten() {
-            plan.timeout_s = minutes * 60;
-        }
-        members.finish()?;
+        let plan = plan.amended(settings(members)?);
         let document = required("document", plan.document.as_deref())?;
         plan.check().map_err(Rejection::invalid)?;
         Ok(Self { release: release_in(document)?, plan })
@@ -57,6 +54,36 @@ impl NewJob {
         check_placeholders(self.plan.document.as_deref().unwrap_or_default(), &links)?;
         Ok(Plan { firmware: Some(firmware), ..self.plan })
     }
+}
+
+/// The body of UpdateJob.
+pub fn amendment(body: &[u8]) -> Result<Amendment, Rejection> {
+    settings(Members::parse(body)?)
+}
+
+/// The body of CancelJobExecution.
+pub fn execution_cancellation(
+    body: &[u8],
+    force: bool,
+) -> Result<ExecutionCancellation, Rejection> {
+    let mut members = Members::parse(body)?;
+    let expected_version = members.number("expectedVersion", 0..=u32::MAX)?;
+    let details = details(&mut members)?;
+    members.finish().map(|()| ExecutionCancellation { force, expected_version, details })
+}
+
+/// Reads the last members of a request.
+fn settings(mut members: Members) -> Result<Amendment, Rejection> {
+    let timeout = |it: &mut Members| it.number("inProgressTimeoutInMinutes", 1..=WEEK_MINUTES);
+    let amendment = Amendment {
+        description: members.text("description")?,
+        rate: section(&mut members, "jobExecutionsRolloutConfig", rate)?,
+        abort: section(&mut members, "abortConfig", criteria)?,
+        timeout_s: section(&mut members, "timeoutConfig", timeout)?
+            .flatten()
+            .map(|minutes| minutes * 60),
+    };
+    members.finish().map(|()| amendment)
 }
 
 fn section<T>(

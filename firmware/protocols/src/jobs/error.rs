@@ -13,6 +13,8 @@ pub enum Code {
     InvalidStateTransition,
     ResourceNotFound,
     VersionMismatch,
+    /// `VersionMismatch` for operators.
+    VersionConflict,
     TerminalStateReached,
     /// Clients try again after this one.
     InternalError,
@@ -30,6 +32,7 @@ impl Code {
             | Self::VersionMismatch => (400, "InvalidRequestException"),
             Self::ResourceNotFound => (404, "ResourceNotFoundException"),
             Self::InvalidStateTransition => (409, "InvalidStateTransitionException"),
+            Self::VersionConflict => (409, "VersionConflictException"),
             Self::ResourceAlreadyExists => (409, "ResourceAlreadyExistsException"),
             Self::TerminalStateReached => (410, "TerminalStateException"),
             Self::LimitExceeded => (410, "LimitExceededException"),
@@ -104,6 +107,7 @@ impl From<CommandError> for Rejection {
             CommandError::Exists(_) => Code::ResourceAlreadyExists,
             CommandError::Invalid(_) => Code::InvalidRequest,
             CommandError::Conflict(_) => Code::InvalidStateTransition,
+            CommandError::Outdated(_) => Code::VersionConflict,
             CommandError::Full(_) => Code::LimitExceeded,
             CommandError::Unavailable(_) => Code::InternalError,
         };

@@ -22,7 +22,7 @@ mod topic;
 pub mod views;
 
 pub use answer::{Answer, Job, Transport};
-pub use create::NewJob;
+pub use create::{NewJob, amendment, execution_cancellation};
 pub use document::{Link, render};
 pub use error::{Code, Rejection};
 pub use notices::{Announced, Notices, queue};

@@ -101,11 +101,15 @@ fn progress(status: &str) -> Result<Progress, Rejection> {
     }
 }
 
-fn report(progress: Progress, members: &mut Members) -> Result<Report, Rejection> {
-    let details = members.read("statusDetails", "an object of strings", |value| {
+pub(super) fn details(members: &mut Members) -> Result<Option<Pairs>, Rejection> {
+    members.read("statusDetails", "an object of strings", |value| {
         let pairs = value.as_object()?.iter().filter(|(_, value)| !value.is_null());
         pairs.map(|(name, value)| Some((name.clone(), scalar(value)?))).collect::<Option<Pairs>>()
-    })?;
+    })
+}
+
+fn report(progress: Progress, members: &mut Members) -> Result<Report, Rejection> {
+    let details = details(members)?;
     // -1 ends the step timer.
     let step_timeout_s = members
         .number("stepTimeoutInMinutes", -1..=i64::from(WEEK_MINUTES))?

@@ -8,7 +8,7 @@
 
 mod commands;
 
-use outpost_release::compare_versions;
+use outpost_release::{compare_versions, without_build};
 use outpost_rollout_plan::{Action, Pairs, Progress, Report, Status};
 
 pub use commands::{Answer, Command, Reading, State, attributes};
@@ -96,7 +96,9 @@ impl Update<'_> {
 
     fn updating(&self) -> Vec<Step> {
         let versions = self.version.zip(self.action.plan.firmware.as_ref());
-        let is_new = versions.is_some_and(|(own, new)| compare_versions(own, &new.version).is_eq());
+        let is_new = versions.is_some_and(|(own, new)| {
+            compare_versions(without_build(own, &new.version), &new.version).is_eq()
+        });
         match (self.reading.state, self.reading.result) {
             (_, result @ 2..) => fail(&explain(result)),
             // Some devices lose the result in their reboot.

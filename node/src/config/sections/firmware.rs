@@ -16,6 +16,12 @@ section! {
         /// Address at which devices reach this node's HTTP port, such as `https://gateway.example:18080`. Links in job
         /// documents and for LwM2M begin with it.
         pub url: Option<String> = None, applies Now;
+        /// The `FullTopic` of Tasmota devices, such as `%prefix%/%topic%/`. The node then asks these devices for their
+        /// version, and sends them the commands of an update. Left out: Tasmota devices take no part in rollouts.
+        pub tasmota_topic: Option<String> = None, applies Now;
+        /// Address at which Tasmota devices reach this node's HTTP port. Tasmota on an ESP8266 needs `http://`. Left
+        /// out: `firmware.url`.
+        pub tasmota_url: Option<String> = None, applies Now;
         /// Name of the node's site. Only one node of a site fetches a file from outside. Left out: the site is the
         /// nodes without this key that have a direct link with a round trip below 5 ms.
         pub site: Option<String> = None, applies Now;

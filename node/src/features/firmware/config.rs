@@ -35,12 +35,15 @@ impl Firmware {
         }
         let is_base =
             |url: Uri| matches!(url.scheme_str(), Some("http" | "https")) && url.query().is_none();
-        if let Some(url) = self.url.as_ref().filter(|url| !url.parse().is_ok_and(is_base)) {
-            checks.wrong(
-                "firmware.url",
-                format!("{url:?} is no address of a server"),
-                "like \"https://gateway.example:18080\"",
-            );
+        for (key, url) in [("firmware.url", &self.url), ("firmware.tasmota_url", &self.tasmota_url)]
+        {
+            if let Some(url) = url.as_ref().filter(|url| !url.parse().is_ok_and(is_base)) {
+                checks.wrong(
+                    key,
+                    format!("{url:?} is no address of a server"),
+                    "like \"https://gateway.example:18080\"",
+                );
+            }
         }
         if self.site.as_ref().is_some_and(|site| !(1..=128).contains(&site.len())) {
             checks.wrong("firmware.site", "the name must have 1 to 128 bytes", "like \"plant-7\"");

@@ -1,6 +1,7 @@
 //! Attaches [`Images`] to the configuration, the registry, the links and the HTTP API.
 
 mod config;
+pub mod esp;
 pub mod hawkbit;
 pub mod jobs;
 mod link;

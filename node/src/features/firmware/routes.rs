@@ -8,13 +8,13 @@ use actix_web::http::header::{CONTENT_RANGE, ContentRangeSpec};
 use actix_web::web::{self, Data, Path, Payload, Query, ServiceConfig};
 use actix_web::{HttpRequest, HttpResponse};
 use futures_util::StreamExt as _;
-use outpost_api::features::devices::Removal;
 use outpost_api::features::firmware::{
     AddRelease, AnnouncedRelease, FirmwareSlice, ListReleases, MissingFile, ReleaseFile,
-    ReleaseInfo, ReleaseList, RemoveRelease, UploadFirmware, UploadedFirmware,
+    ReleaseInfo, ReleaseList, RemoveRelease, RemovedRelease, UploadFirmware, UploadedFirmware,
 };
 use outpost_images::{Change, Error, Images, Listed, Missing};
 use outpost_release::{Digest, File};
+use outpost_rollouts::Rollouts;
 
 use super::{Releases, wall_ms};
 use crate::http::error::{self, ApiError, Body, BodyMax, method_not_allowed};
@@ -151,10 +151,16 @@ async fn add(
     Ok(response)
 }
 
-async fn remove(releases: Data<Releases>, id: Path<String>) -> Result<HttpResponse, ApiError> {
+async fn remove(
+    releases: Data<Releases>,
+    rollouts: Data<Rollouts>,
+    id: Path<String>,
+) -> Result<HttpResponse, ApiError> {
     let _changing = releases.changing.lock().await;
+    let warnings = rollouts.removal_warnings(&id);
     write(&releases, releases.images.removal(&id).await).await?;
-    Ok(answer::<RemoveRelease>(&Removal { removed: id.into_inner() }))
+    warnings.iter().for_each(|warning| tracing::warn!("firmware: {warning}"));
+    Ok(answer::<RemoveRelease>(&RemovedRelease { removed: id.into_inner(), warnings }))
 }
 
 async fn upload(

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use actix_web::HttpRequest;
+use actix_web::http::header::WWW_AUTHENTICATE;
 use outpost_actors::ports::{
     Admission, Certificate, Credentials, Identity, Origin, Proof, Standing,
 };
@@ -24,7 +25,7 @@ impl Guard {
     ) -> Result<Caller, ApiError> {
         let from = address(request.head());
         let refuse = |reason| self.refuse_login(from, &device, reason);
-        let needed = match shown {
+        let (needed, asks) = match shown {
             Shown::Key { key, if_wrong } => {
                 return self.by_device_key(&device, &key, from).ok_or_else(|| refuse(if_wrong));
             }
@@ -34,14 +35,21 @@ impl Guard {
                 return self.by_proven_name(Arc::new(vouched), how, from);
             }
             Shown::Wrong(reason) => return Err(refuse(reason)),
-            Shown::Nothing { needed } => needed,
+            Shown::Nothing { needed } => (needed, false),
+            Shown::Challenge { needed } => (needed, true),
         };
         if let Some(certificate) = request.conn_data::<Arc<Certificate>>() {
             site::check_same_origin(request.head(), &config.listen.http)?;
             return self.by_proven_name(Arc::clone(certificate), "certificate", from);
         }
         let caller = self.identify(request.head(), config, false).await?;
-        if caller.rights == Rights::Anonymous { Err(refuse(needed)) } else { Ok(caller) }
+        match caller.rights {
+            // This is the first step of a login, and no failed one.
+            Rights::Anonymous if asks => Err(ApiError::new(401, needed)
+                .with_header(WWW_AUTHENTICATE, "Basic realm=\"outpost\"".to_owned())),
+            Rights::Anonymous => Err(refuse(needed)),
+            _ => Ok(caller),
+        }
     }
 
     /// The gate decides as for a CONNECT with a certificate. So a disabled, expired or removed device is refused.

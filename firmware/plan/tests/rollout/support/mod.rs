@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use outpost_model::Now;
 use outpost_rollout_plan::{
-    AttributeMode, Attributes, Coordinator, Facts, Firmware, Limits, Plan, Targets,
+    AttributeMode, Candidate, Coordinator, Facts, Firmware, Limits, NameCheck, Plan, Targets,
 };
 
 /// The longest step that the coordinator does not take for downtime.
@@ -23,12 +23,17 @@ impl Facts for Plant {
         false
     }
 
-    fn suits(&self, _: &Firmware, device: &Attributes, _: bool) -> bool {
-        device.get("model").is_none_or(|model| model == "P3")
+    fn suits(&self, candidate: &Candidate<'_>) -> bool {
+        let Candidate { firmware, attributes, is_undo, name_check, last_name, .. } = *candidate;
+        let is_downgrade = attributes.version().is_some_and(|own| own > firmware.version.as_str());
+        attributes.get("model").is_none_or(|model| model == "P3")
+            && (is_undo || !is_downgrade)
+            && (name_check < NameCheck::Known
+                || last_name.is_none_or(|name| name == firmware.name()))
     }
 
-    fn is_same_version(&self, a: &str, b: &str) -> bool {
-        a == b
+    fn is_version_of(&self, reported: &str, release: &str) -> bool {
+        release.split_once('@').is_some_and(|(_, version)| version == reported)
     }
 
     fn withheld(&self, firmware: &Firmware) -> Option<String> {
@@ -51,8 +56,13 @@ pub fn firmware(version: &str) -> Firmware {
 }
 
 /// The default rollout of a version, named `vVERSION`.
-pub fn staged(version: &str) -> Plan {
+pub fn with_pilot(version: &str) -> Plan {
     Plan::staged(format!("v{version}"), firmware(version), Targets::All)
+}
+
+/// The same rollout without a pilot, so that the names alone decide the waves.
+pub fn staged(version: &str) -> Plan {
+    Plan { has_pilot: None, ..with_pilot(version) }
 }
 
 pub fn state_version(coordinator: &mut Coordinator, device: &str, version: &str) {

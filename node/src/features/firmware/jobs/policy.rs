@@ -6,6 +6,7 @@ pub(super) const POLICIES: &[Policy] = &[
     viewer("GET", "/jobs"),
     viewer("GET", "/jobs/{job}"),
     operator("PUT", "/jobs/{job}"),
+    operator("PATCH", "/jobs/{job}"),
     operator("DELETE", "/jobs/{job}"),
     operator("PUT", "/jobs/{job}/cancel"),
     viewer("GET", "/jobs/{job}/job-document"),
@@ -14,4 +15,5 @@ pub(super) const POLICIES: &[Policy] = &[
     viewer("GET", "/things/{thing}/jobs/{job}").devices(),
     operator("PUT", "/things/{thing}/jobs/{job}").devices(),
     operator("POST", "/things/{thing}/jobs/{job}").devices(),
+    operator("PUT", "/things/{thing}/jobs/{job}/cancel"),
 ];

@@ -26,8 +26,9 @@ pub(super) fn all(api: &mut ServiceConfig) {
         web::resource("/jobs/{job}")
             .get(show)
             .put(create)
+            .patch(amend)
             .delete(delete)
-            .default_service(only("GET, PUT, DELETE")),
+            .default_service(only("GET, PUT, PATCH, DELETE")),
         web::resource("/jobs/{job}/cancel").put(cancel).default_service(only("PUT")),
         web::resource("/jobs/{job}/job-document").get(document).default_service(only("GET")),
         web::resource("/jobs/{job}/things").get(things).default_service(only("GET")),
@@ -37,6 +38,9 @@ pub(super) fn all(api: &mut ServiceConfig) {
             .put(start_next)
             .post(update)
             .default_service(only("GET, PUT, POST")),
+        web::resource("/things/{thing}/jobs/{job}/cancel")
+            .put(cancel_execution)
+            .default_service(only("PUT")),
     ]);
 }
 
@@ -62,6 +66,21 @@ async fn create(
     limit: Data<BodyMax>,
 ) -> Answer {
     reply(jobs.create(scope(&http), &job, &error::body(body, **limit)?).await)
+}
+
+async fn amend(jobs: Data<Jobs>, job: Path<String>, body: Body, limit: Data<BodyMax>) -> Answer {
+    reply(jobs.amend(&job, &error::body(body, **limit)?).await)
+}
+
+async fn cancel_execution(
+    jobs: Data<Jobs>,
+    path: Path<(String, String)>,
+    query: Query<ForceJobQuery>,
+    body: Body,
+    limit: Data<BodyMax>,
+) -> Answer {
+    let (thing, job) = &*path;
+    reply(jobs.cancel_execution(thing, job, query.force, &error::body(body, **limit)?).await)
 }
 
 async fn delete(jobs: Data<Jobs>, job: Path<String>, query: Query<ForceJobQuery>) -> Answer {

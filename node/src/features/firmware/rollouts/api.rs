@@ -29,6 +29,7 @@ pub(super) fn plan(new: NewRollout, rollouts: &Rollouts) -> Result<Plan, Command
         failure_percent: new.failure_percent.or(plan.failure_percent),
         stop_after: new.stop_after,
         rate: new.per_minute.map(|per_minute_max| Rate { per_minute_max, growth: None }),
+        checks_name: Some(new.any_name != Some(true)),
         ..plan
     })
 }
@@ -66,7 +67,7 @@ pub(super) fn device(rollouts: &Rollouts, name: &str, action: &Action) -> Rollou
     let unsuited = (action.phase == Phase::Unsuited).then(|| rollouts.unsuited(name, &action.plan));
     RolloutDevice {
         device: name.to_owned(),
-        wave: wave::of_slot(&action.plan.waves, wave::slot(name)) as u64 + 1,
+        wave: rollouts.wave_of(name, &action.plan.name).unwrap_or_default() as u64 + 1,
         phase: action.phase.name().to_owned(),
         text: action.phase.text().to_owned(),
         reason: unsuited.flatten().map(|why| why.to_string()),

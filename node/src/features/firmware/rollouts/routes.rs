@@ -124,7 +124,10 @@ impl From<CommandError> for ApiError {
         let code = match error {
             CommandError::Invalid(_) => 400,
             CommandError::Unknown(_) => 404,
-            CommandError::Exists(_) | CommandError::Conflict(_) | CommandError::Full(_) => 409,
+            CommandError::Exists(_)
+            | CommandError::Conflict(_)
+            | CommandError::Outdated(_)
+            | CommandError::Full(_) => 409,
             CommandError::Unavailable(_) => 503,
         };
         Self::new(code, error.to_string())

@@ -1,0 +1,149 @@
+//! Serves the fixed URL of a device to the updaters of ESP32 and ESP8266. The caller has authenticated the device.
+
+use std::sync::Arc;
+
+use actix_web::http::header::{self, HeaderName, HeaderValue};
+use actix_web::http::{ConnectionType, Method};
+use actix_web::{HttpRequest, HttpResponse};
+use outpost_images::Images;
+use outpost_release::{File, Release};
+use outpost_rollout_plan::{Action, ActionKey, AttributeMode, Contact, DeviceError};
+use outpost_rollouts::Rollouts;
+use outpost_update_protocols::esp::{Check, Step, manifest};
+
+pub struct Updaters {
+    rollouts: Rollouts,
+    images: Images,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Resource {
+    Image,
+    /// For `md5_url` of ESPHome's action `ota.http_request.flash`.
+    Md5,
+    /// For `source` of ESPHome's `update` platform.
+    Manifest,
+}
+
+impl Updaters {
+    pub fn new(rollouts: Rollouts, images: Images) -> Self {
+        Self { rollouts, images }
+    }
+
+    /// Returns when the device's version and the start of its download are on disk.
+    pub async fn answer(
+        &self,
+        device: &str,
+        resource: Resource,
+        request: &HttpRequest,
+        query: &[(String, String)],
+    ) -> Result<HttpResponse, DeviceError> {
+        let header = |name: &str| request.headers().get(name)?.to_str().ok();
+        let check = Check::new(&header, query, &self.images.catalog());
+        if let Some(attributes) = check.attributes.clone() {
+            self.rollouts.set_attributes(device, attributes, AttributeMode::Replace).await?;
+        }
+        let is_download = resource == Resource::Image && request.method() == Method::GET;
+        let offer = self.offer(device, &check, is_download).await?;
+        let mut response = match (resource, offer) {
+            (Resource::Manifest, offer) => {
+                let chip =
+                    query.iter().find(|(name, _)| name == "chip").map(|(_, chip)| chip.as_str());
+                let offer = offer.as_ref().map(|offer| (&*offer.release, &offer.file));
+                HttpResponse::Ok().json(manifest(offer, chip, request.query_string()))
+            }
+            // Old versions of ESP-IDF and ESPHome read the body of a 304, and wait for it unless it has a length.
+            (_, None) => {
+                let mut response = HttpResponse::NotModified()
+                    .insert_header((header::CONTENT_LENGTH, "0"))
+                    .finish();
+                response.head_mut().set_connection_type(ConnectionType::Close);
+                response
+            }
+            (Resource::Md5, Some(offer)) => {
+                HttpResponse::Ok().content_type("text/plain").body(offer.file.md5)
+            }
+            (Resource::Image, Some(offer)) if offer.must_restart => {
+                HttpResponse::RangeNotSatisfiable()
+                    .insert_header((header::CONTENT_RANGE, format!("bytes */{}", offer.file.size)))
+                    .finish()
+            }
+            (Resource::Image, Some(Offer { action, file, .. })) => {
+                let (rollouts, device) = (self.rollouts.clone(), device.to_owned());
+                let is_program = !check.wants_file_system();
+                let progress = move |is_end: bool| {
+                    rollouts.seen(&device);
+                    if is_end && is_program {
+                        rollouts.sent_image(&device, action);
+                    }
+                };
+                with_digests(self.images.serve(request, &file, Some(Box::new(progress))), &file)
+            }
+        };
+        // Unlike the bytes of other downloads, those behind this URL change.
+        response
+            .headers_mut()
+            .insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store, no-transform"));
+        response.headers_mut().remove(header::LAST_MODIFIED);
+        response.head_mut().set_camel_case_headers(true);
+        Ok(response)
+    }
+
+    async fn offer(
+        &self,
+        device: &str,
+        check: &Check,
+        is_download: bool,
+    ) -> Result<Option<Offer>, DeviceError> {
+        let mut pending = self.rollouts.poll(device, Contact::Check).await?;
+        // Each round ends an action.
+        while let Some((action, release)) = self.first(&pending) {
+            let offer = |file: &File, must_restart| {
+                Some(Offer {
+                    action: action.id,
+                    release: Arc::clone(&release),
+                    file: file.clone(),
+                    must_restart,
+                })
+            };
+            let (report, offer) = match check.step(action, &release) {
+                Step::NoUpdate => break,
+                Step::Restart(file) => return Ok(offer(file, true)),
+                Step::Serve { file, start: Some(start) } if is_download => {
+                    (start, offer(file, false))
+                }
+                Step::Serve { file, .. } => return Ok(offer(file, false)),
+                Step::End(report) => (report, None),
+            };
+            match self.rollouts.report(device, ActionKey::Id(action.id), report).await {
+                Ok(_) if offer.is_some() => return Ok(offer),
+                Ok(_) => pending = self.rollouts.poll(device, Contact::Request).await?,
+                // The rollout has stopped since the poll.
+                Err(DeviceError::Unknown | DeviceError::Finished(_)) => break,
+                Err(why) => return Err(why),
+            }
+        }
+        Ok(None)
+    }
+
+    fn first<'a>(&self, pending: &'a [Action]) -> Option<(&'a Action, Arc<Release>)> {
+        pending.iter().find_map(|action| Some((action, self.rollouts.release_of(action)?)))
+    }
+}
+
+struct Offer {
+    action: u32,
+    release: Arc<Release>,
+    file: File,
+    must_restart: bool,
+}
+
+/// Adds the digests that Arduino's updaters compare with the bytes that they have written.
+pub fn with_digests(mut response: HttpResponse, file: &File) -> HttpResponse {
+    for (name, digest) in [("x-md5", file.md5.clone()), ("x-sha256", file.sha256.to_string())] {
+        let value =
+            HeaderValue::try_from(digest).expect("a checked release has hexadecimal digests");
+        response.headers_mut().insert(HeaderName::from_static(name), value);
+    }
+    response
+}
