@@ -46,6 +46,8 @@ struct Inner {
     /// Wakes the owner of the port, while the device has one.
     owner: Option<Arc<Waker>>,
     is_retired: bool,
+    /// Only the connection has ended, so the next start of the driver is none for the device.
+    is_resuming: bool,
     attempts: u64,
     failures: u64,
     /// The state of the last warning. A device that stays down is logged once.
@@ -66,6 +68,7 @@ impl Device {
             hung: Arc::default(),
             owner: None,
             is_retired: false,
+            is_resuming: false,
             attempts: 0,
             failures: 0,
             warned: None,
@@ -170,6 +173,7 @@ impl Device {
         let inner = &mut *self.inner.lock();
         inner.health.handle_fault(fault, cause, self.context.now_ms());
         let state = inner.health.state();
+        inner.is_resuming = fault == Fault::Closed && inner.health.is_online();
         if inner.hung_threads() >= HUNG_THREADS_MAX {
             inner.health.quarantine();
         }

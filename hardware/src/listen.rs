@@ -76,11 +76,11 @@ impl Listener {
     /// For messages without a checksum, of which no piece may pass. A byte within `quiet` may be the middle of a line.
     pub fn for_whole_lines(
         mut self,
-        quiet: Duration,
+        quiet: Option<Duration>,
         pause: Option<Pause>,
     ) -> Result<Self, DriverError> {
         let mut first = [0];
-        let length = self.stream.read(&mut first, quiet)?;
+        let length = quiet.map_or(Ok(0), |quiet| self.stream.read(&mut first, quiet))?;
         (self.lines, self.pause, self.last_byte) =
             (Lines::with_frames(length == 0), pause, Instant::now());
         // One byte completes no line.

@@ -12,6 +12,7 @@ use outpost_model::Meter;
 use crate::catalogue::{DriverSpec, Open};
 use crate::config::DeviceConfig;
 use crate::driver::{DeviceId, DriverError, Outcome, Protocol, Readings};
+use crate::port::stream::{CLOSED, RESET};
 use crate::port::{PortKind, Stream};
 use crate::resource::{Report, Resource, Value, ValueType};
 pub use settings::Profile;
@@ -211,12 +212,15 @@ impl Modbus {
         }
     }
 
-    /// The end of a TCP connection is no error, unless the unit ends each one.
+    /// A unit may close its TCP connection, unless it answers on none. A connection that times out is an outage.
     fn handle_lost(&mut self, error: DriverError) -> Result<(), DriverError> {
         let (Some(connection), DriverError::Disconnected(cause)) = (&mut self.connection, &error)
         else {
             return Err(error);
         };
+        if !cause.ends_with(CLOSED) && !cause.ends_with(RESET) {
+            return Err(error);
+        }
         if connection.handle_closed(&mut self.poller, self.epoch.elapsed()) {
             return Ok(());
         }

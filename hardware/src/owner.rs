@@ -23,10 +23,14 @@ use crate::device::{Device, HungThreads};
 use crate::driver::{DeviceId, Protocol};
 use crate::port::address::{Address, Identity};
 use crate::port::lease::Lease;
+use crate::port::stream::CLOSED;
 use crate::{Open, Port, PortKind};
 use turn::Running;
 pub(crate) use waker::Waker;
 use worker::Worker;
+
+/// A server that closes a connection sooner than this is refusing it.
+const CONNECTION_LASTED: Duration = Duration::from_millis(500);
 
 /// The owners of a node. Locks are taken in the order: this list, a watch, the seats, a device.
 pub(crate) type Owners = Arc<Mutex<Vec<Arc<Owner>>>>;
@@ -36,6 +40,7 @@ pub(crate) struct Owner {
     owners: Owners,
     /// The device whose settings the port is opened with.
     first: Arc<Device>,
+    started: Instant,
     waker: Arc<Waker>,
     claim: OnceLock<Claim>,
     port: Mutex<Option<Port>>,
@@ -91,6 +96,7 @@ impl Owner {
             context: Arc::clone(context),
             owners: Arc::clone(owners),
             first: Arc::clone(&devices[0]),
+            started: Instant::now(),
             waker,
             claim: OnceLock::new(),
             port: Mutex::default(),
@@ -198,6 +204,17 @@ impl Owner {
     }
 
     fn disconnect(&self, cause: &str) {
+        // A serial server closes idle connections. A protocol redials by itself.
+        let is_serial_server = matches!(
+            (&self.first.address, self.first.spec.port, self.first.spec.open),
+            (Address::Tcp(_), PortKind::Stream, Open::Driver(_))
+        );
+        if is_serial_server
+            && cause.ends_with(CLOSED)
+            && self.started.elapsed() >= CONNECTION_LASTED
+        {
+            return self.fail(Fault::Closed, cause);
+        }
         let is_remote = matches!(self.first.address, Address::Tcp(_) | Address::Own { .. });
         self.fail(if is_remote { Fault::Unreachable } else { Fault::Unplugged }, cause);
     }

@@ -34,9 +34,9 @@ pub fn check(installation: &Installation) -> Vec<Finding> {
     for device in &hardware.device {
         let Some(found) = examine(&machine, &hardware, &drivers, device) else { continue };
         let running = installation.devices.iter().find(|running| running.name == device.name);
-        // An obstacle on this machine is the better explanation.
-        findings
-            .push(running.filter(|_| found.level != Level::Error).and_then(fault).unwrap_or(found));
+        let fault = running.and_then(fault);
+        findings.extend((found.level == Level::Error || fault.is_none()).then_some(found));
+        findings.extend(fault);
     }
     or_ok(findings, SUBJECT, "no devices are configured")
 }

@@ -12,7 +12,7 @@ pub const AGE_PROPERTY: &str = "outpost-age";
 /// An age that is not known. It exceeds every limit, and additions saturate at it.
 pub const UNKNOWN: u64 = u64::MAX;
 
-/// After this time on a new link the other broker's queue counts as empty, even if messages still arrive. Lower: a command
+/// Time for which commands over a bridge's new link count as queued, while messages keep arriving. Lower: a command
 /// at the end of a long queue counts as new; higher: a busy bridge carries no commands for longer.
 pub const DRAIN_MS_MAX: u64 = 60_000;
 

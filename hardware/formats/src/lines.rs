@@ -16,7 +16,9 @@ pub enum Discarded {
         "a line exceeds {SERIAL_LINE_BYTES_MAX} bytes (SERIAL_LINE_BYTES_MAX); check the baud rate"
     )]
     TooLong,
-    #[error("the beginning of the line may be missing")]
+    #[error(
+        "the beginning of the line may be missing; see settings.keep_first_line and settings.pause_ms"
+    )]
     NoBeginning,
     #[error(
         "the line has no end; if the device ends its messages with a pause, set settings.end = \"pause\""
@@ -63,8 +65,8 @@ impl Lines {
                 Some(before) if before.len() > CHECKSUM_BYTES => Err(Discarded::NoEnd),
                 _ => Ok(None),
             },
-            // A line that is switched on or off yields these bytes.
-            0 | 0xff if self.has_frames && self.line.is_empty() => Ok(None),
+            // Padding, or a device that is switched on.
+            0 if self.has_frames && self.line.is_empty() => Ok(None),
             _ if self.place == Place::Overflow => Ok(None),
             _ if self.line.len() == SERIAL_LINE_BYTES_MAX => {
                 (self.line, self.place) = (Vec::new(), Place::Overflow);
@@ -90,8 +92,9 @@ impl Lines {
         {
             return self.end(Place::Line);
         }
-        // The next bytes may be the rest of this line.
-        (self.line, self.place) = (Vec::new(), Place::Piece);
+        // The next bytes may be the rest of this line, unless the line is a glitch.
+        let is_glitch = self.line.iter().all(|byte| *byte == 0xff);
+        (self.line, self.place) = (Vec::new(), if is_glitch { Place::Line } else { Place::Piece });
         Err(Discarded::NoEnd)
     }
 

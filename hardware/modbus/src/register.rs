@@ -303,11 +303,15 @@ impl Register {
 
     /// The value of [`Self::count`] words.
     pub fn decode(&self, words: &[u16]) -> Result<Value, String> {
-        let value = self.unlabelled(words)?;
-        let label = self.labels.iter().find(|(text, _)| self.is_spelling(text, &value));
+        let value = self.unlabelled(words);
+        let label = self
+            .labels
+            .iter()
+            .find(|(text, _)| value.as_ref().is_ok_and(|value| self.is_spelling(text, value)));
         if let Some(marker) = self.marker(words).filter(|_| label.is_none()) {
             return Err(format!("{NO_VALUE}: it sends the marker {marker:#X} (no_value)"));
         }
+        let value = value?;
         if let Some(expected) =
             self.assertion.as_ref().filter(|text| !self.is_spelling(text, &value))
         {
@@ -356,8 +360,13 @@ impl Register {
         let is_measured = self.format.words() > 1 && !self.writable;
         let has_usual =
             (is_measured || self.scale_register.is_some()) && self.written_bits().is_none();
+        let is_nan = match self.format {
+            Format::F32 => f32::from_bits(raw as u32).is_nan(),
+            Format::F64 => f64::from_bits(raw).is_nan(),
+            _ => false,
+        };
         match &self.no_value {
-            Some(markers) => markers.contains(&raw),
+            Some(markers) => markers.contains(&raw) || (is_nan && !markers.is_empty()),
             None => has_usual && self.format.usual_markers().contains(&raw),
         }
         .then_some(raw)

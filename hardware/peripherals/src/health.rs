@@ -80,6 +80,8 @@ pub enum Fault {
     Unplugged,
     /// The port cannot be had now. Attempts back off.
     Unreachable,
+    /// The other side has closed a working connection. The device stays online for one attempt.
+    Closed,
 }
 
 #[derive(Debug)]
@@ -146,7 +148,7 @@ impl Health {
     pub fn handle_fault(&mut self, fault: Fault, cause: &str, now_ms: u64) {
         let keeps_waiting = match fault {
             Fault::Unplugged => self.crashes.poll_timeout().is_some(),
-            Fault::Unreachable => !self.state.takes_commands(),
+            Fault::Unreachable | Fault::Closed => !self.state.takes_commands(),
             _ => false,
         };
         if keeps_waiting && now_ms < self.due_ms {
@@ -156,6 +158,7 @@ impl Health {
             Fault::Failure => self.count_failures(1),
             Fault::Pause => self.count_failures(DEVICE_FAILURES_MAX),
             Fault::Crash => self.count_crash(cause, now_ms),
+            Fault::Closed => (DeviceState::Restarting, 0),
             Fault::Unplugged => {
                 self.failures = 0;
                 (DeviceState::Disconnected, 0)
@@ -168,7 +171,8 @@ impl Health {
             }
         };
         (self.state, self.due_ms) = (state, now_ms + wait_ms);
-        self.is_online &= fault == Fault::Failure && state == DeviceState::Restarting;
+        self.is_online &=
+            matches!(fault, Fault::Failure | Fault::Closed) && state == DeviceState::Restarting;
         self.cause = Some(cause[..cause.floor_char_boundary(CAUSE_BYTES_MAX)].to_owned());
     }
 

@@ -98,6 +98,9 @@ impl Device {
     pub fn queue_on_start(&self) {
         let Some(payload) = &self.config.on_start else { return };
         let inner = &mut *self.inner.lock();
+        if inner.is_resuming {
+            return;
+        }
         match self.admit(inner, None, payload.as_bytes(), 0) {
             Ok(command) => inner.commands.push_front(command),
             Err(why) => self.reject_in(inner, &format!("on_start: {why}")),

@@ -32,11 +32,17 @@ pub const LINES: DriverSpec = DriverSpec {
             default: "2000",
             about: "The pause after which a line without an end is discarded; 0: never. With `end = \"pause\"` the default is 100.",
         },
+        Setting {
+            key: "keep_first_line",
+            default: "false",
+            about: "Publishes a line that arrives right after the port opens, for a device that answers each new connection.",
+        },
         SILENCE,
     ],
     interval_ms: 1_000,
     resources: |config| {
         pause(config)?;
+        config.setting::<bool>("keep_first_line")?;
         config.setting::<String>("newline").and(listen::resources(config, vec![event("line")]))
     },
     open: Open::Driver(open),
@@ -85,7 +91,9 @@ fn open(device: &OpenDevice<'_>) -> Result<Box<dyn Driver>, DriverError> {
     let listener = Listener::new(device.config, SILENCE, device.port.stream()?, Box::new(decode));
     let quiet = QUIET + Duration::from_secs(110) / device.config.serial.baud.max(1);
     let pause = pause(device.config).map_err(DriverError::Failed)?;
-    let listener = listener.for_whole_lines(quiet.min(device.config.deadline() / 2), pause)?;
+    let keeps_first = device.config.setting("keep_first_line") == Ok(Some(true));
+    let quiet = (!keeps_first).then(|| quiet.min(device.config.deadline() / 2));
+    let listener = listener.for_whole_lines(quiet, pause)?;
     Ok(Box::new(Text { listener, newline }))
 }
 

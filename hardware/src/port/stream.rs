@@ -24,6 +24,12 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Silence after which TCP probes its peer. A gateway that loses power closes no connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 
+/// The last words of the cause when the other side has closed a stream.
+pub(crate) const CLOSED: &str = "the other side is gone";
+
+/// Likewise when the other side has closed a connection with unread bytes, or no longer knows it.
+pub(crate) const RESET: &str = "the other side has reset the connection";
+
 /// Opens the stream at a resolved address.
 pub fn open(address: &Address, device: &DeviceConfig) -> Result<Arc<dyn Stream>, String> {
     let fd = match address {
@@ -108,9 +114,14 @@ impl Descriptor {
         let mut began = None;
         loop {
             match attempt(&self.file) {
-                Ok(0) => return Err(self.lost("the other side is gone")),
+                Ok(0) => return Err(self.lost(CLOSED)),
                 Ok(count) => return Ok(count),
                 Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
+                Err(e)
+                    if matches!(e.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe) =>
+                {
+                    return Err(self.lost(RESET));
+                }
                 Err(error) => return Err(self.lost(&error.to_string())),
             }
             let left = timeout.saturating_sub(began.get_or_insert_with(Instant::now).elapsed());

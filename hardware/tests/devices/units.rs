@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use outpost_hardware::DeviceState::Disconnected;
+use outpost_hardware::Event;
 
 use crate::site::{Site, on_port, until};
 
@@ -90,6 +91,35 @@ async fn a_scale_that_is_already_sending_yields_no_piece_and_a_scanner_its_frame
     site.expect("hw/s/line", "4006").await;
     site.retains("hw/s/discarded", "2").await;
     drop(sender.join());
+}
+
+#[tokio::test]
+async fn a_serial_server_that_closes_when_idle_stays_online_and_gets_one_on_start() {
+    let server = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = format!("tcp://{}", server.local_addr().expect("an address"));
+    let sender = std::thread::spawn(move || {
+        [&b"1 kg\n"[..], b"2 kg\n"].map(|line| {
+            let ((mut link, _), mut received) = (server.accept().expect("the node"), String::new());
+            link.set_read_timeout(Some(Duration::from_millis(700))).expect("a socket");
+            link.write_all(line).expect("sent");
+            link.read_to_string(&mut received).expect_err("the node keeps the connection");
+            received
+        })
+    });
+    let site = Site::start(
+        &(on_port("s", "serial", &port) + "on_start='T'\nsettings.keep_first_line=true"),
+    )
+    .await;
+    let mut events = site.hardware.events();
+    site.expect("hw/s/line", "1 kg").await;
+    site.retains("hw/s/availability", "online").await;
+    while events.try_recv().is_ok() {}
+    site.expect("hw/s/line", "2 kg").await;
+    while let Ok(event) = events.try_recv() {
+        assert!(!matches!(event, Event::Device(status) if !status.is_online));
+    }
+    assert_eq!(sender.join().expect("no panic"), ["T\n", ""]);
+    site.reaches("s", Disconnected).await;
 }
 
 #[derive(Default)]

@@ -118,6 +118,10 @@ fn a_marker_is_no_value() {
     assert!(is_missing(&Register { word_swap: true, scale: 0.1, ..read(I32) }, &[0, 0x8000]));
     assert!(is_missing(&read(U32), &[0xffff; 2]) && is_missing(&read(U64), &[0xffff; 4]));
     assert!(is_missing(&read(F32), &[0xff7f, 0xffff]));
+    assert!(is_missing(
+        &Register { no_value: Some(F32.usual_markers()), ..read(F32) },
+        &[0x7fc0, 0]
+    ));
     assert!(is_missing(&Register { no_value: Some(vec![0x8000]), ..read(I16) }, &[0x8000]));
     assert!(!is_missing(&read(U16), &[0xffff]) && !is_missing(&read(I32), &[0xffff; 2]));
     for real in [
