@@ -102,7 +102,11 @@ impl Device {
             return;
         }
         match self.admit(inner, None, payload.as_bytes(), 0) {
-            Ok(command) => inner.commands.push_front(command),
+            // It describes the start, however long a crowded line makes it wait.
+            Ok(command) => inner.commands.push_front(Command {
+                expires_ms: command.expires_ms.saturating_add(u32::MAX.into()),
+                ..command
+            }),
             Err(why) => self.reject_in(inner, &format!("on_start: {why}")),
         }
     }
