@@ -12,6 +12,9 @@ use super::{config, output, run};
 
 const SIMULATED_BOARD: &str = include_str!("../../examples/simulated_board.toml");
 
+/// All topics of devices and hardware, and the updates of shadows.
+const HISTORY: &str = r##"history.topics=["#", "$aws/things/+/shadow/update/accepted", "$aws/things/+/shadow/name/+/update/accepted"]"##;
+
 /// Start a node on this machine to try things out: loopback only, no users, data in ./outpost-data
 #[derive(Debug, Args)]
 #[command(
@@ -57,6 +60,7 @@ impl Dev {
             "listen.mqtt.ipv6_loopback=true".to_owned(),
             "listen.http.ipv6_loopback=true".to_owned(),
             "log.level=info".to_owned(),
+            HISTORY.to_owned(),
         ];
         set.extend(self.set);
         let preset = self.board.map(|_| SIMULATED_BOARD);
@@ -98,6 +102,7 @@ Try it in another terminal:
   outpost shadow set lamp desired.on=true{url}
   outpost shadow get lamp{url}
   outpost shadow watch lamp{port}
+  outpost history 'plant/#'{url}
   outpost actors{url}
   curl http://{http}/healthz
   curl 'http://{http}/api/v1/publish?topic=plant/7/temp&qos=1' -d 21.5

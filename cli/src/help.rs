@@ -12,7 +12,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Find a problem", &["status", "console", "doctor", "why", "trace", "ledger", "actors"]),
     ("Access", &["device", "passwd", "key", "cert", "audit"]),
     ("Several nodes and brokers", &["cluster", "ca", "bridge", "lab"]),
-    ("Process and forward data", &["rule", "module", "sink"]),
+    ("Process and forward data", &["history", "rule", "module", "sink"]),
     ("Hardware and firmware", &["hardware", "driver", "firmware", "rollout"]),
     ("About this program", &["completions", "man", "help"]),
 ];

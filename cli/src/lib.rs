@@ -40,6 +40,7 @@ mod finding;
 mod firmware;
 mod hardware;
 mod help;
+mod history;
 mod https;
 mod import;
 mod init;
@@ -157,6 +158,8 @@ enum Verb {
     #[cfg(feature = "api-commands")]
     Retained(retained::Retained),
     #[cfg(feature = "api-commands")]
+    History(Box<history::History>),
+    #[cfg(feature = "api-commands")]
     Trace(trace::Trace),
     #[cfg(feature = "api-commands")]
     Why(why::Why),
@@ -248,6 +251,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Verb::Drain(verb)) => verb.run(),
         #[cfg(feature = "api-commands")]
         Some(Verb::Retained(verb)) => verb.run(),
+        #[cfg(feature = "api-commands")]
+        Some(Verb::History(verb)) => verb.run(),
         #[cfg(feature = "api-commands")]
         Some(Verb::Trace(verb)) => verb.run(),
         #[cfg(feature = "api-commands")]

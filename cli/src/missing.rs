@@ -9,7 +9,7 @@ const API: &str = "api-commands";
 const TOOLS: &str = "tools";
 
 /// The features that a command needs. The `cfg` of its variant names the same ones.
-const NEEDS: [(&str, &[&str]); 31] = [
+const NEEDS: &[(&str, &[&str])] = &[
     ("status", &[API]),
     ("console", &[API]),
     ("config reload", &[API]),
@@ -19,6 +19,7 @@ const NEEDS: [(&str, &[&str]); 31] = [
     ("client", &[API]),
     ("drain", &[API]),
     ("retained", &[API]),
+    ("history", &[API]),
     ("trace", &[API]),
     ("why", &[API]),
     ("key", &[API]),
@@ -114,7 +115,7 @@ impl Build {
     }
 
     fn missing_commands(&self) -> impl Iterator<Item = &'static str> {
-        NEEDS.into_iter().map(|(path, _)| path).filter(|path| !self.lacked_by(path).is_empty())
+        NEEDS.iter().map(|(path, _)| *path).filter(|path| !self.lacked_by(path).is_empty())
     }
 
     /// The features to add for this command. `client` stands for its two halves, unless the build has one of them.
@@ -203,7 +204,7 @@ mod tests {
     #[test]
     fn each_row_names_a_command() {
         let root = crate::command();
-        for path in NEEDS.map(|(path, _)| path).into_iter().filter(|_| Build::this().0.is_empty()) {
+        for path in NEEDS.iter().map(|(path, _)| *path).filter(|_| Build::this().0.is_empty()) {
             assert!(
                 path.split(' ')
                     .try_fold(&root, |parent, name| parent.find_subcommand(name))

@@ -28,6 +28,7 @@ use crate::auth::dynsec::Dynsec;
 use crate::auth::jwt::Tokens;
 use crate::cluster::ClusterPart;
 use crate::cluster::links::{LinkUser, Links};
+use crate::cluster::peers::Peers;
 use crate::config::{Config, Sources};
 use crate::feature::{Context, Feature, Features};
 use crate::health::problems::Problems;
@@ -247,6 +248,7 @@ impl Node {
             live: &live,
             data_thread: &data_thread,
             shadows: &shadows,
+            peers: &Peers::new(&links, &data_thread),
             store: &store,
             registry: &registry,
             audit: &audit,
@@ -449,7 +451,7 @@ async fn open_store(config: &Config) -> Result<Arc<DiskStore>, StartError> {
         Ok(Err(source)) => return Err(StartError::Store { path, source }),
         Err(error) => return Err(StartError::Part(format!("opening the store failed: {error}"))),
     };
-    for name in ["audit", "firmware", "traces", "pushed.toml"] {
+    for name in ["audit", "firmware", "history", "traces", "pushed.toml"] {
         outpost_store::disk::private::close_to_others(&path.join(name));
     }
     for aside in whole_stores(&path).unwrap_or_default() {

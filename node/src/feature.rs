@@ -26,6 +26,7 @@ use ractor::ActorRef;
 use crate::audit::Audit;
 use crate::auth::devices::Devices;
 use crate::cluster::links::LinkPart;
+use crate::cluster::peers::Peers;
 use crate::config::{Checks, Config, LiveConfig};
 use crate::health::certificates::Validity;
 use crate::mqtt::data_thread::{DataThreadHandle, Request};
@@ -42,6 +43,7 @@ pub struct Context<'a> {
     /// The shard, also as an [`outpost_actors::broker::Broker`].
     pub data_thread: &'a DataThreadHandle,
     pub shadows: &'a ShadowHandle,
+    pub peers: &'a Peers,
     pub store: &'a Arc<DiskStore>,
     pub registry: &'a Registry,
     pub audit: &'a Audit,

@@ -77,6 +77,8 @@ pub struct ShardConfig {
     pub queue_full: Vec<(TopicFilter, QueueFull)>,
     /// Refuse payloads wrongly declared as UTF-8 with 0x99 (MQTT 5, §3.3.2.3.2).
     pub payload_format_check: bool,
+    /// The topics whose messages are copied for the history.
+    pub recorded: Vec<TopicFilter>,
     pub device_topics: DeviceTopics,
     /// Whether the node owns the topics of AWS IoT Jobs.
     pub serves_jobs: bool,
@@ -133,6 +135,7 @@ impl ShardConfig {
             overload: Vec::new(),
             queue_full: Vec::new(),
             payload_format_check: false,
+            recorded: Vec::new(),
             device_topics: DeviceTopics::default(),
             serves_jobs: false,
             has_rules: true,

@@ -99,6 +99,9 @@ pub use peers::subacks::SUBACKS_WAITING_MAX;
 pub use presence::late_wills::WILL_HOLD_MS_MAX;
 pub use presence::predecessor::PREDECESSOR_WAIT_MS_MAX;
 pub use routing::publish::LocalPublish;
+pub use routing::recording::{
+    Missed, RECORDED_PAYLOAD_BYTES_MAX, RECORDING, RECORDING_BYTES_MAX, Recorded, Recording,
+};
 pub use routing::service::Service;
 pub use routing::share_groups::PASSING_MAX;
 pub use takeover::pending_connects::{TAKEOVER_ANSWERS_MAX, TAKEOVER_WAIT_MS_MAX};

@@ -20,7 +20,7 @@ impl Shard {
         if old.sys_interval_ms != self.config.sys_interval_ms {
             self.restart_sys_timer();
         }
-        if old.device_topics != self.config.device_topics {
+        if old.device_topics != self.config.device_topics || old.recorded != self.config.recorded {
             self.router.receivers_changed();
         }
         if old.redirect != self.config.redirect {

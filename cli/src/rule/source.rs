@@ -39,6 +39,12 @@ pub struct Source {
     /// Action: hand each result to this [[sink]] of the configuration, such as a webhook
     #[arg(long, value_name = "NAME", alias = "webhook")]
     sink: Vec<String>,
+    /// Action: close the connections of this device or client id, on any node, such as '${device}'
+    #[arg(long, value_name = "DEVICE")]
+    disconnect: Vec<String>,
+    /// Action: send the delta of this thing's shadow again, such as '${device}'
+    #[arg(long, value_name = "THING")]
+    resend_delta: Vec<String>,
     /// Run only on these nodes; with --once, on one of them
     #[arg(long, value_name = "NODE,...", value_delimiter = ',')]
     on: Vec<String>,
@@ -118,6 +124,10 @@ impl Source {
         actions.extend(self.desired.iter().map(shadow("desired")));
         actions.extend(self.reported.iter().map(shadow("reported")));
         actions.extend(self.sink.iter().map(|name| json!({ "sink": name })));
+        actions.extend(self.disconnect.iter().map(|device| json!({ "disconnect": device })));
+        actions.extend(
+            self.resend_delta.iter().map(|thing| json!({ "resend_delta": { "thing": thing } })),
+        );
         actions
     }
 }

@@ -36,6 +36,12 @@ routes! {
         answer: NamedShadows,
         tolerant: true,
     }
+    /// Sends the delta of a shadow to its device again.
+    ResendDelta = POST "/api/v1/shadow/resend" {
+        query: ResendDeltaQuery,
+        answer: DeltaResent,
+        errors: [404],
+    }
     /// Lists the shadows of all things.
     ListShadows = GET "/api/v1/shadows" {
         query: ShadowsQuery,
@@ -110,6 +116,11 @@ queries! {
         pub limit: Option<usize>,
     }
 
+    pub struct ResendDeltaQuery {
+        pub thing: String,
+        pub name: Option<String>,
+    }
+
     pub struct ExplainShadowQuery {
         pub thing: String,
         pub name: Option<String>,
@@ -163,6 +174,11 @@ foreign! {
 }
 
 answers! {
+    pub struct DeltaResent {
+        /// False: there is no delta, because the device reports all that is desired.
+        pub sent: bool,
+    }
+
     #[serde(rename_all = "camelCase")]
     pub struct Shadow {
         /// The sections `desired`, `reported` and `delta`.

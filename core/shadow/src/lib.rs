@@ -69,7 +69,7 @@ pub use hub::{Effect, Hub, HubConfig, HubStats, Limits, LoadError, Output, PeerE
 pub use in_flight::InFlight;
 pub use key::{RequestKind, ShadowKey, parse_topic};
 pub use leave::ShadowsLeft;
-pub use notify::{ChangeOrigin, is_notification, notification_id};
+pub use notify::{ChangeOrigin, is_notification, notification_id, resent_delta};
 pub use pace::{LOSSY_FRAME_BYTES_MAX, LinkQuality, PACE_BYTES_S_MAX, WINDOW_BYTES_MAX};
 pub use policy::{POLICIES_MAX, Policies, Policy, PolicyError, PolicyRule};
 pub use quarantine::Quarantine;

@@ -18,6 +18,9 @@ use crate::sync::Frame;
 const DELTA: &str = "update/delta";
 const DOCUMENTS: &str = "update/documents";
 
+/// The `clientToken` of a delta that is sent again on purpose.
+const RESENT: &str = "resend_delta";
+
 /// The node that made the change of a notification.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChangeOrigin {
@@ -40,6 +43,9 @@ pub fn notification_id(topic: &str, payload: &[u8]) -> Option<u64> {
         return None;
     }
     let message = Text::new(payload).ok()?;
+    if message.get("clientToken").and_then(Text::string).is_some_and(|token| token == RESENT) {
+        return None;
+    }
     let current = message.get("current").unwrap_or(message);
     let mut hash = Sha256::new();
     hash.update(topic);
@@ -53,6 +59,28 @@ pub fn notification_id(topic: &str, payload: &[u8]) -> Option<u64> {
         }
     }
     hash.finalize().first_chunk().copied().map(u64::from_be_bytes)
+}
+
+/// The `delta` message for a shadow's document, with a token that keeps nodes from dropping it as a second copy. `None`:
+/// there is no delta.
+pub fn resent_delta(document: &[u8]) -> Option<Vec<u8>> {
+    let document: Value = serde_json::from_slice(document).ok()?;
+    let delta = document["state"].get("delta")?;
+    let message = serde_json::json!({
+        "state": delta,
+        "metadata": metadata_of(delta, &document["metadata"]["desired"]),
+        "version": document["version"],
+        "timestamp": document["timestamp"],
+        "clientToken": RESENT,
+    });
+    Some(message.to_string().into_bytes())
+}
+
+fn metadata_of(delta: &Value, desired: &Value) -> Value {
+    let Some(members) = delta.as_object().filter(|members| !members.is_empty()) else {
+        return desired.clone();
+    };
+    members.iter().map(|(key, value)| (key.clone(), metadata_of(value, &desired[key]))).collect()
 }
 
 impl Hub {

@@ -25,6 +25,7 @@ const DECLARED: &[Declared] = &[
     Declared::of::<features::sinks::SinkFeature>(),
     Declared::of::<features::tracing::Exporter>(),
     Declared::of::<features::heartbeat::Heartbeats>(),
+    Declared::of::<features::history::HistoryFeature>(),
     #[cfg(feature = "gateways")]
     Declared::of::<features::gateways::mqtt_sn::MqttSn>(),
     #[cfg(feature = "gateways")]
@@ -100,6 +101,7 @@ impl Builder {
         all.push(Arc::new(features::sinks::SinkFeature::new(node)?));
         all.push(Arc::new(features::tracing::Exporter::new(node)));
         all.push(Arc::new(features::heartbeat::Heartbeats::new(node)));
+        all.push(Arc::new(features::history::HistoryFeature::new(node)));
         #[cfg(feature = "gateways")]
         {
             use features::gateways::{coap::Coap, mqtt_sn::MqttSn};

@@ -3,6 +3,7 @@
 pub mod departures;
 pub mod eviction;
 pub mod links;
+pub mod peers;
 pub(crate) mod queries;
 
 use std::net::SocketAddr;

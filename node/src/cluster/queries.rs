@@ -51,6 +51,8 @@ struct Change {
 #[derive(Default)]
 pub(crate) struct Queries {
     responder: OnceLock<Weak<dyn Responder>>,
+    /// The responders of features. A query for one of them is an object with the subject as its key.
+    subjects: Mutex<Vec<(&'static str, Weak<dyn Responder>)>>,
     peers: Mutex<BTreeMap<NodeId, Peer>>,
     changes: Mutex<VecDeque<Change>>,
     notices: Mutex<LimitNotices>,
@@ -69,6 +71,15 @@ struct Peer {
 impl Queries {
     pub(crate) fn set_responder(&self, responder: Weak<dyn Responder>) {
         let _ = self.responder.set(responder);
+    }
+
+    pub(super) fn add_subject(&self, subject: &'static str, responder: Weak<dyn Responder>) {
+        self.subjects.lock().push((subject, responder));
+    }
+
+    /// Names of the peers that have a link.
+    pub(super) fn linked(&self) -> Vec<String> {
+        self.peers.lock().values().map(|peer| peer.link.peer().name.clone()).collect()
     }
 
     /// Null without an answer.
@@ -171,8 +182,8 @@ impl Queries {
         };
         let (queries, link) = (Arc::clone(self), peer.link.clone());
         tokio::spawn(async move {
-            let answer = match queries.responder.get().and_then(Weak::upgrade) {
-                Some(node) => node.respond(link.peer().id, query).await,
+            let answer = match queries.responder_for(query) {
+                Some((responder, query)) => responder.respond(link.peer().id, query).await,
                 None => Value::Null,
             };
             if !queries.send(&link, &Frame::Answer(number, answer)) {
@@ -180,6 +191,15 @@ impl Queries {
             }
             drop(permit);
         });
+    }
+
+    fn responder_for(&self, mut query: Value) -> Option<(Arc<dyn Responder>, Value)> {
+        for (subject, responder) in &*self.subjects.lock() {
+            if let Some(inner) = query.get_mut(*subject) {
+                return Some((responder.upgrade()?, inner.take()));
+            }
+        }
+        Some((self.responder.get()?.upgrade()?, query))
     }
 
     fn send(&self, link: &LinkHandle, frame: &Frame) -> bool {

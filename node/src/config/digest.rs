@@ -12,6 +12,7 @@ const YOUNGER_DEFAULTS: &[&str] = &[
     "trusted_proxies = []",
     "timestamps = false",
     "backlog_wait_s = 86400",
+    "[history]\ntopics = []\nmessages_days = 30\nsummaries_days = 400\n",
     "[sink.columns]\n",
 ];
 

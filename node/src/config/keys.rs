@@ -14,6 +14,7 @@ use super::sections::firmware::{Firmware, Hawkbit, JobKeys, Rollout};
 use super::sections::gateways::{Lwm2m, MqttSn};
 use super::sections::hardware::Hardware;
 use super::sections::heartbeat::Heartbeat;
+use super::sections::history::History;
 use super::sections::rules::{Modules, Rules};
 use super::sections::sink::Sink;
 use super::sections::telemetry::Telemetry;
@@ -52,6 +53,8 @@ section! {
         pub lwm2m: Lwm2m = Lwm2m::default();
         /// Limits of rules. `outpost rule` adds the rules themselves.
         pub rules: Rules = Rules::default();
+        /// The history of chosen topics, for plots and `outpost history`.
+        pub history: History = History::default();
         /// Signed firmware releases and their files.
         pub firmware: Firmware = Firmware::default();
         /// Signed WebAssembly modules, which rules call with `wasm()`.

@@ -9,6 +9,7 @@ pub mod gateways;
 #[cfg(feature = "hardware")]
 pub mod hardware;
 pub mod heartbeat;
+pub mod history;
 #[cfg(feature = "rules")]
 pub mod rules;
 #[cfg(feature = "sinks")]

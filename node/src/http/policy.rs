@@ -70,6 +70,7 @@ pub(crate) const SHARED_POLICIES: &[Policy] = &[
     viewer("GET", "/api/v1/shadows").loopback(),
     viewer("GET", "/api/v1/shadow/history").loopback(),
     viewer("GET", "/api/v1/shadow/why").loopback(),
+    operator("POST", "/api/v1/shadow/resend"),
     operator("POST", "/api/v1/shadows/home").loopback(),
     // Console
     Policy::public("GET", CONSOLE_FILES[0]),

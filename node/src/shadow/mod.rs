@@ -3,6 +3,7 @@
 mod actor;
 mod handle;
 mod links;
+mod resend;
 mod rows;
 mod thread;
 
@@ -10,4 +11,5 @@ pub use actor::{ShadowActor, ShadowMsg, ShadowSpec};
 pub use handle::{HttpResponse, QuarantinedPeer, ShadowCommand, ShadowHandle};
 pub use links::HubLinks;
 pub use outpost_shadow::ShadowsLeft;
+pub use resend::Resent;
 pub use thread::REQUESTS_MAX;

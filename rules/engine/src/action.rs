@@ -11,13 +11,18 @@ use outpost_shadow::{RequestKind, ShadowKey, parse_topic};
 
 use crate::publish::PublishStep;
 use crate::template::{Source, Template};
-use crate::{Action, Section, ShadowUpdate};
+use crate::{Action, Remedy, Section, ShadowName, ShadowUpdate};
+
+/// A longer name or client id is a mistake of the rule.
+const DEVICE_BYTES: usize = 1_024;
 
 #[derive(Debug)]
 pub(crate) enum Step {
     Publish(Box<PublishStep>),
     Shadow { thing: Template, name: Option<Template>, section: Section },
     Sink(Arc<str>),
+    Disconnect(Template),
+    ResendDelta { thing: Template, name: Option<Template> },
 }
 
 #[derive(Debug, Clone)]
@@ -31,6 +36,7 @@ pub(crate) enum Target {
     Subscribers,
     Shadow,
     Sink(Arc<str>),
+    Remedy,
 }
 
 impl Step {
@@ -43,6 +49,14 @@ impl Step {
             }
             Action::Shadow(update) => Self::shadow(update, plan),
             Action::Sink(name) => Ok(Self::Sink(name.as_str().into())),
+            Action::Disconnect(device) if device.is_empty() => {
+                Err("disconnect needs the name of a device, such as ${device}".to_owned())
+            }
+            Action::Disconnect(device) => Ok(Self::Disconnect(Template::text(device, plan)?)),
+            Action::ResendDelta(ShadowName { thing, name }) => {
+                let (thing, name) = shadow_templates(thing, name.as_deref(), plan)?;
+                Ok(Self::ResendDelta { thing, name })
+            }
         }
     }
 
@@ -50,7 +64,8 @@ impl Step {
     pub fn check(&self, plan: &Plan) -> Result<(), String> {
         match self {
             Self::Publish(step) => step.check(plan),
-            Self::Shadow { thing, name, .. } => {
+            Self::Disconnect(device) => device.check(plan),
+            Self::Shadow { thing, name, .. } | Self::ResendDelta { thing, name } => {
                 [thing].into_iter().chain(name).try_for_each(|one| one.check_name(plan))
             }
             Self::Sink(_) => Ok(()),
@@ -61,13 +76,22 @@ impl Step {
         match self {
             Self::Publish(step) => is_shadow_update(&step.topic.outline()),
             Self::Shadow { .. } => true,
-            Self::Sink(_) => false,
+            Self::Sink(_) | Self::Disconnect(_) | Self::ResendDelta { .. } => false,
         }
+    }
+
+    /// Whether the action leads to a shadow's `delta` or `documents`.
+    pub fn notifies_shadows(&self) -> bool {
+        self.writes_shadows() || matches!(self, Self::ResendDelta { .. })
+    }
+
+    pub fn is_remedy(&self) -> bool {
+        matches!(self, Self::Disconnect(_) | Self::ResendDelta { .. })
     }
 
     pub fn may_publish(&self, topic: &str) -> bool {
         matches!(self, Self::Publish(step) if step.topic.may_give(topic))
-            || topic.starts_with("$aws/things/") && self.writes_shadows()
+            || topic.starts_with("$aws/things/") && self.notifies_shadows()
     }
 
     pub fn output(&self, from: &mut Source<'_>, bytes_max: usize) -> Result<Output, String> {
@@ -84,12 +108,23 @@ impl Step {
             }
             Self::Shadow { thing, name, section } => {
                 let name = name.as_ref().map(|name| text(name, from)).transpose()?;
-                let topic = shadow_topic(&text(thing, from)?, name.as_deref())?;
+                let topic = shadow_key(&text(thing, from)?, name.as_deref())?.topic("update");
                 (Target::Shadow, LocalPublish::new(topic, update(*section, from.result)?))
             }
             Self::Sink(name) => {
                 let message = LocalPublish::new(from.event.topic, from.result.clone());
                 (Target::Sink(Arc::clone(name)), message)
+            }
+            Self::Disconnect(device) => {
+                let device = String::from_utf8(device.render(from, DEVICE_BYTES)?).ok();
+                let device = device.filter(|name| !name.is_empty());
+                let device = device.ok_or("the name of the device is empty, or no text")?;
+                (Target::Remedy, Remedy::Disconnect(device).message())
+            }
+            Self::ResendDelta { thing, name } => {
+                let name = name.as_ref().map(|name| text(name, from)).transpose()?;
+                let key = shadow_key(&text(thing, from)?, name.as_deref())?;
+                (Target::Remedy, Remedy::ResendDelta(key).message())
             }
         };
         if message.topic.len() + message.payload.len() > bytes_max {
@@ -101,11 +136,20 @@ impl Step {
     }
 
     fn shadow(update: &ShadowUpdate, plan: &Plan) -> Result<Self, String> {
-        let thing = Template::topic(&update.thing, plan)?;
-        let name = update.name.as_ref().map(|name| Template::topic(name, plan)).transpose()?;
-        shadow_topic(&thing.outline(), name.as_ref().map(Template::outline).as_deref())?;
+        let (thing, name) = shadow_templates(&update.thing, update.name.as_deref(), plan)?;
         Ok(Self::Shadow { thing, name, section: update.section })
     }
+}
+
+fn shadow_templates(
+    thing: &str,
+    name: Option<&str>,
+    plan: &Plan,
+) -> Result<(Template, Option<Template>), String> {
+    let thing = Template::topic(thing, plan)?;
+    let name = name.map(|name| Template::topic(name, plan)).transpose()?;
+    shadow_key(&thing.outline(), name.as_ref().map(Template::outline).as_deref())?;
+    Ok((thing, name))
 }
 
 fn text(template: &Template, from: &mut Source<'_>) -> Result<String, String> {
@@ -123,9 +167,9 @@ fn is_shadow_update(topic: &str) -> bool {
     topic.starts_with('$') && matches!(parse_topic(topic), Some((_, RequestKind::Update)))
 }
 
-fn shadow_topic(thing: &str, name: Option<&str>) -> Result<String, String> {
+fn shadow_key(thing: &str, name: Option<&str>) -> Result<ShadowKey, String> {
     let key = name.map_or_else(|| ShadowKey::classic(thing), |name| ShadowKey::named(thing, name));
-    key.wrong_name().map_or_else(|| Ok(key.topic("update")), |why| Err(why.to_owned()))
+    key.wrong_name().map_or(Ok(key), |why| Err(why.to_owned()))
 }
 
 fn update(section: Section, result: &[u8]) -> Result<Vec<u8>, String> {

@@ -10,7 +10,7 @@ use outpost_model::{NodeId, Now, QoS};
 
 use crate::action::{Output, Target};
 use crate::request::Congestion;
-use crate::{SHADOW_FEED, SINK_FEEDS, Sample};
+use crate::{REMEDY_FEED, SHADOW_FEED, SINK_FEEDS, Sample};
 
 #[derive(Debug, Default)]
 pub struct Commit {
@@ -88,6 +88,7 @@ impl Receipt {
         let feed = match target {
             Target::Subscribers => None,
             Target::Shadow => Some(SHADOW_FEED.to_owned()),
+            Target::Remedy => Some(REMEDY_FEED.to_owned()),
             Target::Sink(name) => Some(format!("{SINK_FEEDS}{name}")),
         };
         let (is_queued, topic) = (message.qos > QoS::AtMostOnce, message.topic.to_string());

@@ -38,7 +38,7 @@ pub struct Definition {
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "snake_case")]
 pub enum Action {
     #[serde(alias = "republish")]
     Publish(Publish),
@@ -46,6 +46,9 @@ pub enum Action {
     /// The name of a `[[sink]]`. A rule never names an address.
     #[serde(alias = "webhook")]
     Sink(String),
+    /// Closes the connections of a device, on any node. The template gives its name or its client id.
+    Disconnect(String),
+    ResendDelta(ShadowName),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -92,6 +95,14 @@ impl<T: Default> Default for Setting<T> {
     fn default() -> Self {
         Self::Fixed(T::default())
     }
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an object with `thing`, and `name` for a named shadow")]
+pub struct ShadowName {
+    pub thing: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

@@ -18,8 +18,8 @@ use crate::rows::{self, Stored};
 use crate::rule::{Counts, Round, Rule};
 use crate::strikes::Strikes;
 use crate::{
-    Commit, History, Input, KeptAside, Program, RULE_FEEDS, Receipt, Request, SHADOW_FEED,
-    Surroundings,
+    Commit, History, Input, KeptAside, Program, REMEDY_FEED, RULE_FEEDS, Receipt, Request,
+    SHADOW_FEED, Surroundings,
 };
 
 /// Rules with a turn in one round. Further rules follow in the next round.
@@ -294,6 +294,9 @@ impl Engine {
         rule.configure(&history, state, &self.settings, &mut self.commit);
         if rule.program.as_ref().is_ok_and(|program| program.writes_shadows()) {
             self.commit.feeds.push((SHADOW_FEED.into(), Some(FeedSpec::default())));
+        }
+        if rule.program.as_ref().is_ok_and(|program| program.has_remedies()) {
+            self.commit.feeds.push((REMEDY_FEED.into(), Some(FeedSpec::default())));
         }
         wake(&mut self.wakes, &mut rule, Some(0));
         self.digests.insert(Arc::clone(&rule.feed), digest);

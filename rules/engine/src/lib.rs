@@ -20,6 +20,7 @@ mod lineage;
 mod placement;
 mod program;
 mod publish;
+mod remedy;
 mod request;
 mod rows;
 mod rule;
@@ -33,19 +34,23 @@ mod trial;
 pub use aside::{KeptAside, kept_aside};
 pub use commit::{Commit, Receipt};
 pub use definition::{
-    Action, Definition, Property, Publish, Section, Setting, ShadowUpdate, check_name,
+    Action, Definition, Property, Publish, Section, Setting, ShadowName, ShadowUpdate, check_name,
 };
 pub use engine::{Engine, Settings};
 pub use history::{History, Version};
 pub use judge::{ShadowsDown, Surroundings};
 pub use outpost_actors::shard::RULE_FEEDS;
 pub use program::Program;
+pub use remedy::Remedy;
 pub use request::{Input, Request};
 pub use sample::Sample;
 pub use trial::Trial;
 
 /// The feed with the shadow updates of all rules. The client id of an entry is the feed of its rule.
 pub const SHADOW_FEED: &str = "rule-shadows";
+
+/// The feed with the [`Remedy`] actions of all rules. The client id of an entry is the feed of its rule.
+pub const REMEDY_FEED: &str = "rule-remedies";
 
 /// The prefix of the feeds of sinks.
 pub const SINK_FEEDS: &str = "sink/";

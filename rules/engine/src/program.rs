@@ -44,7 +44,7 @@ impl Program {
         };
         let steps: Box<[Step]> =
             definition.actions.iter().zip(1..).map(step).collect::<Result<_, _>>()?;
-        let writes_shadows = steps.iter().any(Step::writes_shadows);
+        let writes_shadows = steps.iter().any(Step::notifies_shadows);
         let mut timers = Vec::new();
         for (index, filter) in plan.filters().iter().enumerate() {
             let period_ms = check_trigger(filter, writes_shadows)
@@ -132,6 +132,10 @@ impl Program {
         self.check_modules(modules).map_err(Condition::Waiting)
     }
 
+    pub(crate) fn has_remedies(&self) -> bool {
+        self.steps.iter().any(Step::is_remedy)
+    }
+
     pub(crate) fn writes_shadows(&self) -> bool {
         self.steps.iter().any(Step::writes_shadows)
     }
@@ -207,7 +211,7 @@ fn check_trigger(filter: &TopicFilter, writes_shadows: bool) -> Result<Option<u6
         && !is_event_topic(text)
         && matches!(last, Some("documents" | "delta" | "+" | "#"))
     {
-        return Err("a rule that writes shadows cannot read `documents` or `delta`; read …/shadow/update/accepted".into());
+        return Err("a rule that writes shadows or resends deltas cannot read `documents` or `delta`; read …/shadow/update/accepted".into());
     }
     Ok(None)
 }

@@ -163,6 +163,11 @@ fn output(Output { target, message }: &Output) -> RuleOutput {
         Target::Subscribers => ("publish", &*message.topic),
         Target::Shadow => ("shadow", &*message.topic),
         Target::Sink(name) => ("sink", &**name),
+        Target::Remedy => {
+            let (action, to) =
+                (message.topic.to_string(), String::from_utf8_lossy(&message.payload));
+            return RuleOutput { action, to: to.into_owned(), content: shown_payload(&[]) };
+        }
     };
     RuleOutput {
         action: action.to_owned(),

@@ -12,6 +12,7 @@ mod pacing;
 mod protection;
 pub(crate) mod redirect;
 pub(crate) mod reject;
+mod remedy;
 mod slot;
 pub(crate) mod stop;
 pub(crate) mod traffic;

@@ -77,7 +77,7 @@ pub(super) struct ChannelEntry {
     pub(super) cell: CellId,
     epoch: u64,
     pub(super) recipients: Arc<[Recipient]>,
-    /// There are recipients, and all of them are sessions. `false` on the topic of a hardware device.
+    /// There are recipients, and all of them are sessions. `false` on a recorded topic, and on that of a hardware device.
     pub(super) only_sessions: bool,
     pub(super) used_ms: u64,
 }
@@ -134,6 +134,7 @@ impl Shard {
         let is_session = |recipient| matches!(recipient, &Recipient::Session { .. });
         let only_sessions = !recipients.is_empty()
             && recipients.iter().all(is_session)
+            && !self.config.records(topic)
             && !self.config.device_topics.contains(topic);
         if let Some(entry) = self.router.channels.get_mut(&**topic) {
             (entry.epoch, entry.recipients) = (self.router.epoch, Arc::clone(&recipients));

@@ -10,6 +10,7 @@ mod fast_path_guard;
 pub(crate) mod fast_path_qos1;
 mod local_groups;
 pub(crate) mod publish;
+pub(crate) mod recording;
 pub(crate) mod service;
 mod shadow_audience;
 pub(crate) mod share_groups;
@@ -48,6 +49,7 @@ pub(crate) struct Router {
     node_filters: Vec<Arc<str>>,
     acl_cache: AclCache,
     last_frame: LastFrame,
+    recording: recording::Recording,
 }
 
 impl Router {

@@ -26,6 +26,7 @@ pub mod firmware;
 pub mod hardware;
 pub mod hawkbit;
 pub mod heartbeats;
+pub mod history;
 pub mod jobs;
 pub mod lwm2m;
 pub mod modules;
@@ -39,6 +40,7 @@ pub const GROUPS: &[Group] = &[
     devices::GROUP,
     heartbeats::GROUP,
     bridges::GROUP,
+    history::GROUP,
     rules::GROUP,
     modules::GROUP,
     sinks::GROUP,

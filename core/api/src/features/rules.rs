@@ -137,6 +137,11 @@ foreign! {
         /// The name of a `[[sink]]` in the configuration.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub sink: Option<String>,
+        /// The name of a device or a client id, such as `${device}`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub disconnect: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub resend_delta: Option<ResendDeltaAction>,
     }
 
     pub struct PublishAction {
@@ -150,6 +155,13 @@ foreign! {
         pub retain: Option<Value>,
         /// Templates for `content_type`, `response_topic`, `correlation_data`, `payload_format`, `expiry_s` and `user`.
         pub properties: Option<Value>,
+    }
+
+    pub struct ResendDeltaAction {
+        /// Such as `${device}`.
+        pub thing: String,
+        /// A named shadow of the thing.
+        pub name: Option<String>,
     }
 
     pub struct ShadowAction {
@@ -302,9 +314,9 @@ answers! {
 
     /// The message that an action would send.
     pub struct RuleOutput {
-        /// `publish`, `shadow` or `sink`.
+        /// `publish`, `shadow`, `sink`, `disconnect` or `resend_delta`.
         pub action: String,
-        /// The topic, or the name of the sink.
+        /// The topic, or the name of the sink or the device.
         pub to: String,
         #[serde(flatten)]
         pub content: RulePayload,

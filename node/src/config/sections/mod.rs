@@ -8,6 +8,7 @@ pub mod firmware;
 pub mod gateways;
 pub mod hardware;
 pub mod heartbeat;
+pub mod history;
 pub mod rules;
 pub mod sink;
 pub mod telemetry;

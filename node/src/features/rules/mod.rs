@@ -3,11 +3,13 @@
 //! ```text
 //!  routes ─▶ registry ◀─▶ peers
 //!               └─▶ rounds: engine ◀─▶ shard ─▶ shadow_writer ─▶ hub
+//!                                         └─▶ remedies ─▶ devices, here and at peers
 //! ```
 
 mod edit;
 pub mod modules;
 mod policy;
+mod remedies;
 mod rounds;
 mod routes;
 mod shadow_writer;
@@ -29,6 +31,7 @@ use outpost_wasm::Catalog;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 
+use crate::cluster::peers::Peers;
 use crate::config::Config;
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
@@ -59,6 +62,7 @@ struct Shared {
     registry: Registry,
     data_thread: DataThreadHandle,
     shadows: ShadowHandle,
+    peers: Peers,
     store: Arc<DiskStore>,
 }
 
@@ -76,7 +80,7 @@ impl Configured for RuleFeature {
 impl RuleFeature {
     pub(crate) fn new(node: &Context<'_>, modules: &modules::Modules) -> Self {
         let engine = Engine::new(settings(node.config));
-        Self(Arc::new(Shared {
+        let shared = Arc::new(Shared {
             running: Mutex::new(Running { engine, is_open: false, waiting: Vec::new() }),
             signal: node.data_thread.feed_signal(RULE_FEEDS),
             editing: tokio::sync::Mutex::default(),
@@ -86,8 +90,11 @@ impl RuleFeature {
             registry: node.registry.clone(),
             data_thread: node.data_thread.clone(),
             shadows: node.shadows.clone(),
+            peers: node.peers.clone(),
             store: Arc::clone(node.store),
-        }))
+        });
+        node.peers.serve(remedies::DISCONNECT, Arc::<Shared>::downgrade(&shared));
+        Self(shared)
     }
 }
 
@@ -101,7 +108,7 @@ impl Feature for RuleFeature {
         let task = ChildSpec::task(ROLE, move || {
             let rules = rules.clone();
             async move {
-                tokio::join!(rules.run_rounds(), rules.write_shadows());
+                tokio::join!(rules.run_rounds(), rules.write_shadows(), rules.apply_remedies());
             }
         });
         vec![task.with_role(ROLE)]

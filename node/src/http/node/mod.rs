@@ -96,6 +96,7 @@ impl Backend for NodeBackend {
         super::routes::config::routes(api, &self.reloader);
         self.features.iter().for_each(|feature| feature.routes(api));
         super::live::routes(api, &self.live);
+        super::routes::resend::routes(api, &self.shadows, &self.data_thread);
     }
 
     fn shadow_form(&self, name: &str, form: &str) -> Option<ShadowForm> {

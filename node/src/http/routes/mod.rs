@@ -9,6 +9,7 @@ mod keys;
 pub(super) mod ledger;
 mod people;
 mod publish;
+pub(super) mod resend;
 mod session;
 mod shadows;
 mod status;

@@ -45,7 +45,9 @@ fn action_of(mut action: Value) -> Result<Value, String> {
         action.as_object().and_then(|members| members.keys().next().cloned()).unwrap_or_default();
     let nearest = match &*kind {
         "republish" => return Ok(json!({ "publish": republish(action["republish"].take()) })),
-        "" | "publish" | "shadow" | "sink" | "webhook" => return Ok(action),
+        "" | "publish" | "shadow" | "sink" | "webhook" | "disconnect" | "resend_delta" => {
+            return Ok(action);
+        }
         "dynamoDB" | "dynamoDBv2" | "openSearch" | "elasticsearch" => "postgres",
         "timestream" | "cloudwatchMetric" | "iotSiteWise" | "iotAnalytics" => "influxdb",
         "kafka" | "kinesis" | "firehose" | "sqs" | "sns" => "nats",

@@ -1,0 +1,128 @@
+//! Copies of the accepted messages on chosen topics, for the history.
+//!
+//! The recording is no subscriber. It changes no reason code, draws no message from a peer, and makes nothing wait for the
+//! disk. Its reader takes it in batches, and what does not fit meanwhile is counted.
+
+use outpost_flow::Pressure;
+use outpost_model::{Message, QoS};
+
+use crate::reserved::is_control;
+use crate::shard::{Event, Shard, ShardConfig};
+
+/// The name in the [`Event::Feed`] that announces the first message of a batch.
+pub const RECORDING: &str = "recording";
+
+/// Messages that wait for the history. Further ones are left out of the history, which shows a gap. Metric:
+/// `outpost_history_messages_lost_total`.
+pub const RECORDING_BYTES_MAX: usize = 8 << 20;
+
+/// Payload of a recorded message. A larger message is left out of the history, which shows a gap. Metric:
+/// `outpost_history_messages_lost_total`.
+pub const RECORDED_PAYLOAD_BYTES_MAX: usize = 64 << 10;
+
+/// A batch. Its bytes are copies, because a reference would keep the whole read buffer of a connection in memory.
+#[derive(Debug, Default)]
+pub struct Recording {
+    heads: Vec<Head>,
+    texts: String,
+    payloads: Vec<u8>,
+    pub overload: Option<Missed>,
+    pub too_large: Option<Missed>,
+}
+
+#[derive(Debug)]
+struct Head {
+    wall_ms: u64,
+    /// Of topic, client id, user and payload.
+    lengths: [u32; 4],
+    qos: QoS,
+    retain: bool,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Recorded<'a> {
+    pub wall_ms: u64,
+    pub topic: &'a str,
+    /// Empty for a message of the node itself.
+    pub client_id: &'a str,
+    /// Empty without a login.
+    pub user: &'a str,
+    pub qos: QoS,
+    pub retain: bool,
+    pub payload: &'a [u8],
+}
+
+#[derive(Debug, Clone, Copy)]
+pub struct Missed {
+    pub since_ms: u64,
+    pub until_ms: u64,
+    pub messages: u64,
+}
+
+impl Recording {
+    pub fn messages(&self) -> impl Iterator<Item = Recorded<'_>> {
+        let (mut texts, mut payloads) = (&self.texts[..], &self.payloads[..]);
+        self.heads.iter().map(move |head| {
+            let [topic, client_id, user] = [0, 1, 2].map(|index| {
+                let text;
+                (text, texts) = texts.split_at(head.lengths[index] as usize);
+                text
+            });
+            let payload;
+            (payload, payloads) = payloads.split_at(head.lengths[3] as usize);
+            let Head { wall_ms, qos, retain, .. } = *head;
+            Recorded { wall_ms, topic, client_id, user, qos, retain, payload }
+        })
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.heads.is_empty() && self.overload.is_none() && self.too_large.is_none()
+    }
+
+    fn bytes(&self) -> usize {
+        self.heads.len() * size_of::<Head>() + self.texts.len() + self.payloads.len()
+    }
+}
+
+impl ShardConfig {
+    pub(crate) fn records(&self, topic: &str) -> bool {
+        self.recorded.iter().any(|filter| filter.matches(topic)) && !is_control(topic)
+    }
+}
+
+impl Shard {
+    pub fn take_recording(&mut self) -> Recording {
+        std::mem::take(&mut self.router.recording)
+    }
+
+    /// `from` is the publishing session.
+    pub(super) fn record(&mut self, message: &Message, from: Option<u32>) {
+        if !self.config.records(&message.topic) {
+            return;
+        }
+        let (wall_ms, is_short) =
+            (self.wall_now().wall_ms, self.budget.pressure() >= Pressure::Shed);
+        let batch = &mut self.router.recording;
+        if batch.is_empty() {
+            self.events.push_back(Event::Feed(RECORDING.into()));
+        }
+        let is_large = message.payload.len() > RECORDED_PAYLOAD_BYTES_MAX;
+        if is_large || is_short || batch.bytes() >= RECORDING_BYTES_MAX {
+            let missed = if is_large { &mut batch.too_large } else { &mut batch.overload };
+            let missed =
+                missed.get_or_insert(Missed { since_ms: wall_ms, until_ms: wall_ms, messages: 0 });
+            missed.until_ms = missed.until_ms.max(wall_ms);
+            missed.messages += 1;
+            return;
+        }
+        let slot = from.and_then(|session| self.sessions.get(session));
+        let client_id = slot.map_or("", |slot| &*slot.client_id);
+        let user = slot.and_then(|slot| slot.user.as_deref()).unwrap_or_default();
+        let lengths = [message.topic.len(), client_id.len(), user.len(), message.payload.len()];
+        let (lengths, qos, retain) =
+            (lengths.map(|length| length as u32), message.qos, message.retain);
+        batch.heads.push(Head { wall_ms, lengths, qos, retain });
+        batch.texts.extend([&*message.topic, client_id, user]);
+        batch.payloads.extend_from_slice(&message.payload);
+    }
+}

@@ -1,0 +1,208 @@
+//! Merges the parts of all nodes into the answers of the API. Each node records only what it has accepted itself, so no
+//! message comes twice.
+
+use std::collections::BTreeSet;
+
+use outpost_api::features::history::{
+    DevicePlot, HistoryCoverage, HistoryFields, HistoryGap, HistoryOverview, HistoryPlot,
+    LastValues, RecordedMessages, Series,
+};
+
+use crate::plot::Plot;
+use crate::query::{Cursor, Part, Query, Question, Selection};
+use crate::snapshot::{PAGE_BYTES, rank};
+
+/// The outcome of a query at all nodes that were asked.
+pub struct Parts {
+    pub query: Query,
+    /// By the names of their nodes.
+    pub parts: Vec<(String, Part)>,
+    pub unanswered: Vec<String>,
+}
+
+impl Parts {
+    pub fn messages(mut self) -> RecordedMessages {
+        let (limit, newest_first) = match self.query.question {
+            Question::Messages { limit, newest_first, .. } => (limit, newest_first),
+            _ => (0, false),
+        };
+        let has_any = self.parts.iter().any(|(_, part)| !part.messages.is_empty());
+        let coverage = self.coverage((!has_any).then(|| self.why_empty()));
+        let (mut all, mut ends) = (Vec::new(), Vec::new());
+        for (node, part) in &mut self.parts {
+            let last = part.messages.last().filter(|_| part.has_more);
+            ends.extend(last.map(|(stamp, _)| (rank(*stamp, newest_first), node.clone())));
+            all.append(&mut part.messages);
+        }
+        all.sort_by_cached_key(|(stamp, message)| {
+            (rank(*stamp, newest_first), message.node.clone())
+        });
+        // Behind the end of a node's part, that node's messages would be missing.
+        let (end, mut bytes) = (ends.into_iter().min(), 0);
+        let fitting = all.iter().take(limit).take_while(|(stamp, message)| {
+            let has_room = bytes <= PAGE_BYTES;
+            bytes +=
+                message.payload.as_ref().or(message.payload_hex.as_ref()).map_or(0, String::len);
+            let place = (rank(*stamp, newest_first), &message.node);
+            has_room && end.as_ref().is_none_or(|(rank, node)| place <= (*rank, node))
+        });
+        let count = fitting.count();
+        let has_more = end.is_some() || count < all.len();
+        all.truncate(count);
+        let next = all.last().filter(|_| has_more);
+        let next =
+            next.map(|(stamp, last)| Cursor { stamp: *stamp, node: last.node.clone() }.to_string());
+        RecordedMessages {
+            messages: all.into_iter().map(|(_, message)| message).collect(),
+            next,
+            coverage,
+        }
+    }
+
+    pub fn last_values(mut self) -> LastValues {
+        let limit = if let Question::Last { limit, .. } = self.query.question { limit } else { 0 };
+        let has_any = self.parts.iter().any(|(_, part)| !part.last.is_empty());
+        let HistoryCoverage { nodes, unanswered, note, .. } =
+            self.coverage((!has_any).then(|| self.why_empty()));
+        let (mut values, mut ends) = (Vec::new(), Vec::new());
+        for (_, part) in &mut self.parts {
+            ends.extend(part.last.last().filter(|_| part.has_more).map(|last| last.topic.clone()));
+            values.append(&mut part.last);
+        }
+        values.sort_by_cached_key(|value| (value.topic.clone(), !value.timestamp));
+        values.dedup_by(|older, newer| older.topic == newer.topic);
+        let end = ends.into_iter().min();
+        let count = limit.min(
+            values.partition_point(|value| end.as_ref().is_none_or(|end| value.topic <= *end)),
+        );
+        let has_more = end.is_some() || count < values.len();
+        values.truncate(count);
+        let next = values.last().filter(|_| has_more).map(|last| last.topic.clone());
+        LastValues { values, next, nodes, unanswered, note }
+    }
+
+    /// The error names a field that the messages do not have.
+    pub fn plot(mut self) -> Result<HistoryPlot, String> {
+        let mut coverage = self.coverage(None);
+        let (plot, step_ms) = (self.merged(0), self.step_ms());
+        let series = plot.series(coverage.since_ms, step_ms);
+        if let Question::Plots { fields, .. } = &self.query.question
+            && let Some(unknown) =
+                fields.iter().find(|field| series.iter().all(|one| one.about.field != **field))
+            && plot.more() == 0
+            && !(series.is_empty() && plot.others.is_empty())
+        {
+            let known = series.iter().map(|one| &one.about.field).chain(&plot.others);
+            let known: Vec<_> =
+                known.map(String::as_str).collect::<BTreeSet<_>>().into_iter().collect();
+            return Err(format!(
+                "unknown field `{unknown:.200}`: no message of this time has a number there; the messages have {}",
+                known.join(", ")
+            ));
+        }
+        coverage.note = series.is_empty().then(|| match plot.messages {
+            0 => self.why_empty(),
+            1 => "1 message is kept, but it is no JSON with a number to plot".to_owned(),
+            count => format!("{count} messages are kept, but none is JSON with a number to plot"),
+        });
+        Ok(HistoryPlot { step_ms, series, more: plot.more(), coverage })
+    }
+
+    pub fn fields(self) -> Result<HistoryFields, String> {
+        let HistoryPlot { series, more, coverage, .. } = self.plot()?;
+        Ok(HistoryFields {
+            fields: series.into_iter().map(|one| one.about).collect(),
+            more,
+            coverage,
+        })
+    }
+
+    /// For each device, the first of its series that moves.
+    pub fn overview(mut self) -> HistoryOverview {
+        let (coverage, step_ms) = (self.coverage(None), self.step_ms());
+        let mut devices = Vec::new();
+        for (place, device) in self.query.selection.devices.clone().into_iter().enumerate() {
+            let dullness = |one: &Series| (one.about.min >= one.about.max, one.about.held);
+            let series = self
+                .merged(place)
+                .series(coverage.since_ms, step_ms)
+                .into_iter()
+                .min_by_key(dullness);
+            devices.push(DevicePlot { device, series });
+        }
+        HistoryOverview { step_ms, devices, coverage }
+    }
+
+    fn step_ms(&self) -> u64 {
+        let points =
+            if let Question::Plots { points, .. } = self.query.question { points } else { 1 };
+        self.query.selection.step_ms(points)
+    }
+
+    fn merged(&mut self, place: usize) -> Plot {
+        let series_max =
+            if let Question::Plots { series, .. } = self.query.question { series } else { 0 };
+        let mut plot = Plot::default();
+        for theirs in self.parts.iter_mut().filter_map(|(_, part)| part.plots.get_mut(place)) {
+            plot.merge(std::mem::take(theirs), series_max);
+        }
+        plot
+    }
+
+    fn coverage(&self, note: Option<String>) -> HistoryCoverage {
+        let Selection { since_ms, until_ms, .. } = self.query.selection;
+        let (mut nodes, mut gaps) = (Vec::new(), Vec::new());
+        for (node, part) in &self.parts {
+            if !part.messages.is_empty()
+                || !part.last.is_empty()
+                || part.plots.iter().any(Plot::has_data)
+            {
+                nodes.push(node.clone());
+            }
+            gaps.extend(part.gaps.iter().map(|gap| HistoryGap {
+                since_ms: gap.since_ms,
+                until_ms: gap.until_ms,
+                node: node.clone(),
+                cause: gap.cause.word().to_owned(),
+                messages: gap.messages,
+            }));
+        }
+        HistoryCoverage {
+            since_ms,
+            until_ms,
+            nodes,
+            unanswered: self.unanswered.clone(),
+            gaps,
+            note,
+        }
+    }
+
+    fn why_empty(&self) -> String {
+        let mut chosen = self.parts.iter().flat_map(|(_, part)| &part.chosen);
+        let topic = self.query.selection.topic.as_deref();
+        if !self.unanswered.is_empty() {
+            format!("no message was found, and {} did not answer", self.unanswered.join(", "))
+        } else if chosen.any(|filter| topic.is_none_or(|topic| overlap(filter, topic))) {
+            "no message was recorded in this time".to_owned()
+        } else if let Some(topic) = topic {
+            format!("{topic:?} is not recorded; add it to history.topics in the configuration")
+        } else {
+            "no topic is recorded; choose some with history.topics in the configuration".to_owned()
+        }
+    }
+}
+
+/// Whether a topic can match both filters.
+fn overlap(a: &str, b: &str) -> bool {
+    if a.starts_with('$') != b.starts_with('$') {
+        return false;
+    }
+    let (mut a, mut b) = (a.split('/'), b.split('/'));
+    loop {
+        match (a.next(), b.next()) {
+            (Some("#"), _) | (_, Some("#")) | (None, None) => return true,
+            (Some(a), Some(b)) if a == b || a == "+" || b == "+" => {}
+            _ => return false,
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! The history of chosen topics, in appended files. Files are reached through [`Folder`], and time is an argument.
+//!
+//! ```text
+//!  History::record ─▶ pending ─ each minute ─▶ N.log ─ each hour ─┬▶ N.messages   sorted by topic, with an index
+//!                        └▶ last values                           └▶ N.hours      minimum, mean and maximum
+//!
+//!  Query ─▶ History::snapshot ─▶ Snapshot::answer ─▶ Part (one for each node) ─▶ answers ─▶ types of the API
+//! ```
+
+pub mod answers;
+mod bytes;
+mod csv;
+mod files;
+mod gaps;
+mod hours;
+mod last;
+mod log;
+mod numbers;
+mod plot;
+mod query;
+mod recorder;
+mod sealed;
+mod snapshot;
+mod source;
+mod summary;
+mod tracks;
+mod values;
+mod when;
+
+pub use bytes::MAGIC;
+pub use csv::Csv;
+pub use files::{Folder, Room, Settings};
+pub use gaps::{Cause, Gap};
+pub use query::{
+    Cursor, HISTORY_DEVICES_MAX, HISTORY_FIELDS_MAX, HISTORY_PAGE_MAX, PLOT_POINTS_MAX, Part,
+    Query, Question, Selection, series_for,
+};
+pub use recorder::{Figures, History, Notice};
+pub use snapshot::Snapshot;
+pub use source::Incoming;
+pub use when::{parse_time_ms, utc};
+
+/// Passes bytes to every reader, for the fuzzer. Checksums would stop nearly all of them, so the readers behind the
+/// checksums get the bytes too.
+pub fn exercise(input: &[u8]) {
+    let _ = bytes::take_frame(&mut &*input);
+    let _ = bytes::inflate(input);
+    let _ = log::read_block(input, &mut Vec::new(), &mut sealed::Everything::default());
+    let _ = sealed::Index::read(input);
+    let _ = hours::read_rows(input, &mut |_| true, &mut |_, _, _| ());
+    values::numbers("a", input, &mut |_, _, _| ());
+    let text = String::from_utf8_lossy(input);
+    let _ = (parse_time_ms(&text, 1), Cursor::parse(&text), Part::from_wire(&text));
+    let mut found = Vec::new();
+    let (shape, mut joined) = (numbers::split(input, &mut found), Vec::new());
+    numbers::join(&shape, &mut found.into_iter(), &mut joined);
+    assert_eq!(joined, input, "a payload survives its split");
+}

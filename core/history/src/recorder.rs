@@ -1,0 +1,455 @@
+//! Writes a history. A failure of the disk costs messages, which are counted and marked as a gap, and never more.
+
+use std::io;
+use std::sync::Arc;
+
+use outpost_model::Now;
+
+use crate::bytes::{BLOCK_BYTES, MAGIC};
+use crate::files::{DAY_MS, File, Files, Folder, Kind, PERIOD_MS, Settings};
+use crate::gaps::{self, Cause, Gap};
+use crate::hours::{HOUR_MS, Rows};
+use crate::last::{LastValues, Restorer};
+use crate::log::{self, Log, Pending};
+use crate::query::{Query, Question};
+use crate::sealed::{self, Everything};
+use crate::snapshot::Snapshot;
+use crate::source::{Entry, Incoming, ORDER_BITS};
+
+/// The longest time that a message stays only in memory. The rest of the minute is for the disk.
+const FLUSH_MS: u64 = 50_000;
+
+/// Pending messages that are written before their time.
+const PENDING_BYTES: usize = 1 << 20;
+
+/// Messages after which a log is rewritten before the end of its hour. They are in memory during the rewrite.
+const LOG_MESSAGE_BYTES: usize = 8 << 20;
+
+/// The interval of the look at the free space. Longer: the store meets a full disk before history has yielded.
+const WATCH_MS: u64 = 2_000;
+
+/// A clock that steps back by less does not reorder messages.
+const SMOOTHED_MS: u64 = 2_000;
+
+/// The newest files of messages from which a start restores the last values.
+const RESTORED_FILES: usize = 168;
+
+pub struct History {
+    files: Files,
+    /// The files of earlier runs are known. Until then nothing is written, because numbers could clash.
+    is_listed: bool,
+    log: Log,
+    pending: Pending,
+    /// Not on disk yet.
+    gaps: Vec<Gap>,
+    last: LastValues,
+    stamp: u64,
+    /// The hour of the messages in the log and of the pending ones.
+    hour: u64,
+    /// The number of the file of summaries that this run appends to. Those of earlier runs may be torn.
+    hours_number: Option<u64>,
+    flush_ms: Option<u64>,
+    /// A failed rewrite is not repeated before this time.
+    retry_ms: u64,
+    watched: Now,
+    /// The last leap of the wall clock, or the start.
+    leapt_ms: u64,
+    limit_bytes: u64,
+    figures: Figures,
+    notices: Vec<Notice>,
+}
+
+/// Counts begin at the start.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Figures {
+    pub recorded: u64,
+    /// In the order of [`Cause::ALL`].
+    pub lost: [u64; Cause::ALL.len()],
+    pub written_bytes: u64,
+    pub bytes: u64,
+    pub limit_bytes: u64,
+    pub files: u64,
+    pub oldest_ms: Option<u64>,
+    pub removed_for_size: u64,
+    pub removed_for_disk: u64,
+    pub unsummarized: u64,
+    pub last_evicted: u64,
+    /// The reason why nothing is written now.
+    pub problem: Option<String>,
+}
+
+/// A line for the log. The driver limits the lines of each subject.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Notice {
+    pub subject: &'static str,
+    pub text: String,
+}
+
+impl History {
+    /// Rewrites the log of the last run, and restores the last values.
+    pub fn open(folder: Arc<dyn Folder>, settings: Settings, now: Now) -> Self {
+        let limit_bytes = settings.bytes_on(folder.room());
+        let all = Vec::new();
+        let mut history = Self {
+            files: Files { folder, settings, all, removed_for_size: 0, removed_for_disk: 0 },
+            is_listed: false,
+            log: Log::new(1),
+            pending: Pending::default(),
+            gaps: Vec::new(),
+            last: LastValues::default(),
+            stamp: 0,
+            hour: now.wall_ms / HOUR_MS,
+            hours_number: None,
+            flush_ms: None,
+            retry_ms: 0,
+            watched: now,
+            leapt_ms: now.mono_ms,
+            limit_bytes,
+            figures: Figures::default(),
+            notices: Vec::new(),
+        };
+        if let Err(error) = history.recover() {
+            history.fail(&error);
+        }
+        history.restore_last_values(now);
+        history.watch(now);
+        history
+    }
+
+    pub fn set_settings(&mut self, settings: Settings, now: Now) {
+        if self.files.settings != settings {
+            self.files.settings = settings;
+            self.watch(now);
+        }
+    }
+
+    pub fn record(&mut self, message: &Incoming<'_>, now: Now) {
+        let own = message.wall_ms << ORDER_BITS;
+        let is_in_order = own > self.stamp || self.stamp - own > SMOOTHED_MS << ORDER_BITS;
+        self.stamp = if is_in_order { own } else { self.stamp + 1 };
+        self.enter_hour((self.stamp >> ORDER_BITS) / HOUR_MS, now);
+        let source = self.pending.add(message, self.stamp);
+        self.last.set(source, self.stamp, message.payload);
+        self.figures.recorded += 1;
+        self.flush_ms.get_or_insert(now.mono_ms + FLUSH_MS);
+        if self.pending.bytes as u64 >= (PENDING_BYTES as u64).min(self.limit_bytes / 16) {
+            self.flush(now);
+        }
+    }
+
+    /// Messages were lost before they reached the history.
+    pub fn handle_loss(&mut self, gap: Gap, now: Now) {
+        self.figures.lost[gap.cause as usize] += gap.messages;
+        gaps::add(&mut self.gaps, gap);
+        self.flush_ms.get_or_insert(now.mono_ms + FLUSH_MS);
+    }
+
+    /// The time for [`History::handle_timeout`], by the monotonic clock. An empty history needs none.
+    pub fn poll_timeout(&self) -> Option<u64> {
+        let has_files = !self.files.all.is_empty() || self.log.file_bytes > 0;
+        let watches = has_files || self.figures.problem.is_some();
+        self.flush_ms.into_iter().chain(watches.then_some(self.watched.mono_ms + WATCH_MS)).min()
+    }
+
+    pub fn handle_timeout(&mut self, now: Now) {
+        if self.flush_ms.is_some_and(|due_ms| due_ms <= now.mono_ms) {
+            self.flush(now);
+        }
+        if now.mono_ms >= self.watched.mono_ms + WATCH_MS {
+            // The last messages of an hour may still be on their way.
+            if now.wall_ms % HOUR_MS >= 2 * WATCH_MS {
+                self.enter_hour(now.wall_ms / HOUR_MS, now);
+            }
+            self.watch(now);
+        }
+    }
+
+    /// Writes the pending messages now, as for a stop.
+    pub fn flush(&mut self, now: Now) {
+        self.flush_ms = None;
+        let pending = std::mem::take(&mut self.pending);
+        if pending.tracks.is_empty() && self.gaps.is_empty() {
+            return;
+        }
+        match self.append(&pending, now) {
+            Ok(()) => self.figures.problem = None,
+            Err(error) => {
+                let (cause, times) = (self.fail(&error), || pending.entries().map(Entry::wall_ms));
+                if let Some((since_ms, until_ms)) = times().min().zip(times().max()) {
+                    let messages = times().count() as u64;
+                    self.handle_loss(Gap { since_ms, until_ms, cause, messages }, now);
+                }
+                self.flush_ms = Some(now.mono_ms + FLUSH_MS);
+            }
+        }
+        if self.log.message_bytes >= LOG_MESSAGE_BYTES
+            || self.log.file_bytes >= self.limit_bytes / 8
+        {
+            self.end_log(now);
+        }
+    }
+
+    /// All that a query needs, so that it can read while the history is written. `node` is this node's name.
+    pub fn snapshot(&self, query: Query, node: &str, now: Now) -> Snapshot {
+        let settings = &self.files.settings;
+        let kept = self.files.all.iter().filter(|file| !settings.is_expired(file, now.wall_ms));
+        let mut snapshot = Snapshot::new(Arc::clone(&self.files.folder), query, node);
+        if let Question::Last { after, limit } = snapshot.query.question.clone() {
+            let oldest_ms = now.wall_ms.saturating_sub(u64::from(settings.messages_days) * DAY_MS);
+            let all = self.last.after(after.as_deref());
+            let all = all.filter(|last| last.stamp >> ORDER_BITS >= oldest_ms);
+            let selected = all.filter(|last| snapshot.selects(&last.source));
+            snapshot.last = selected.take(limit.saturating_add(1)).cloned().collect();
+            return snapshot;
+        }
+        let selected = self.pending.tracks.values().filter(|(source, _)| snapshot.selects(source));
+        snapshot.pending = selected.cloned().collect();
+        snapshot.files = kept.cloned().collect();
+        snapshot.blocks.clone_from(&self.log.blocks);
+        snapshot.gaps.clone_from(&self.gaps);
+        snapshot
+    }
+
+    pub fn figures(&self) -> Figures {
+        let messages = self.files.all.iter().filter(|file| file.kind == Kind::Messages);
+        let is_open = !self.log.blocks.is_empty() || !self.pending.tracks.is_empty();
+        Figures {
+            bytes: self.files.bytes() + self.log.file_bytes,
+            limit_bytes: self.limit_bytes,
+            files: self.files.all.len() as u64 + u64::from(self.log.file_bytes > 0),
+            oldest_ms: messages
+                .map(File::first_ms)
+                .chain(is_open.then_some(self.hour * HOUR_MS))
+                .min(),
+            removed_for_size: self.files.removed_for_size,
+            removed_for_disk: self.files.removed_for_disk,
+            last_evicted: self.last.evicted,
+            ..self.figures.clone()
+        }
+    }
+
+    pub fn take_notices(&mut self) -> Vec<Notice> {
+        std::mem::take(&mut self.notices)
+    }
+
+    fn recover(&mut self) -> io::Result<()> {
+        if !self.is_listed {
+            let listed = self.files.folder.list()?;
+            self.files.all =
+                listed.iter().filter_map(|(name, bytes)| File::of(name, *bytes)).collect();
+            self.files.all.sort();
+            self.log = Log::new(self.next_number());
+            self.is_listed = true;
+        }
+        while self.log.file_bytes == 0
+            && let Some(index) = self.files.all.iter().position(|file| file.kind == Kind::Log)
+        {
+            let file = self.files.all.remove(index);
+            let length = file.bytes.min(BLOCK_BYTES as u64) as usize;
+            let bytes = self.files.folder.read(&file.name(), 0, length);
+            let has_rest;
+            (self.log, has_rest) = Log::recover(file.number, bytes.as_deref().unwrap_or(b"?"));
+            if has_rest {
+                let (name, count) = (file.name(), self.log.blocks.len());
+                let text = format!(
+                    "history/{name} is torn or damaged, as after a power cut; its first {count} blocks are kept"
+                );
+                self.notice("torn", text);
+            }
+            self.seal()?;
+        }
+        Ok(())
+    }
+
+    fn next_number(&self) -> u64 {
+        self.files.all.iter().map(|file| file.number).fold(self.log.number, u64::max) + 1
+    }
+
+    fn restore_last_values(&mut self, now: Now) {
+        log::read(&self.log.blocks, &mut Restorer { table: &mut self.last, until_ms: u64::MAX });
+        let Files { all, settings, folder, .. } = &self.files;
+        let is_kept =
+            |file: &&File| file.kind == Kind::Messages && !settings.is_expired(file, now.wall_ms);
+        for file in all.iter().rev().filter(is_kept).take(RESTORED_FILES) {
+            let mut restorer = Restorer { table: &mut self.last, until_ms: file.last_ms() };
+            // The queries that need a damaged file report it.
+            let _ = sealed::read(&**folder, file, &mut restorer);
+        }
+    }
+
+    fn enter_hour(&mut self, hour: u64, now: Now) {
+        if hour != self.hour {
+            self.flush(now);
+            self.end_log(now);
+            self.hour = hour;
+        }
+    }
+
+    fn append(&mut self, pending: &Pending, now: Now) -> io::Result<()> {
+        if self.log.is_closed {
+            self.end_log(now);
+        }
+        if self.log.is_closed {
+            let is_full = !self.make_room(0);
+            return Err(if is_full {
+                disk_full()
+            } else {
+                io::Error::other("the last log is not rewritten yet")
+            });
+        }
+        self.recover()?;
+        let block = self.log.block(pending, &self.gaps);
+        let bytes = self.log.framed(&block);
+        self.make_room(bytes.len() as u64).then_some(()).ok_or_else(disk_full)?;
+        self.log.file_bytes += bytes.len() as u64;
+        let written = self.write(&File::log(self.log.number), &bytes);
+        self.log.is_closed = written.is_err();
+        written?;
+        self.log.appended(block, pending);
+        self.gaps.clear();
+        Ok(())
+    }
+
+    fn end_log(&mut self, now: Now) {
+        if self.log.file_bytes == 0 && !self.log.is_closed {
+            return;
+        }
+        self.log.is_closed = true;
+        if now.mono_ms >= self.retry_ms
+            && let Err(error) = self.seal()
+        {
+            self.retry_ms = now.mono_ms + FLUSH_MS / 2;
+            self.fail(&error);
+        }
+    }
+
+    /// Rewrites the log by topic, and appends its summaries. The log is deleted last, so after a power cut all steps are
+    /// repeated. Readers skip a repeated frame of summaries.
+    fn seal(&mut self) -> io::Result<()> {
+        let (number, mut messages) = (self.log.number, Everything::default());
+        let gaps = log::read(&self.log.blocks, &mut messages);
+        let times = || {
+            let of_gaps = gaps.iter().flat_map(|gap| [gap.since_ms, gap.until_ms]);
+            messages.0.values().flatten().map(Entry::wall_ms).chain(of_gaps).map(|ms| ms / 1_000)
+        };
+        if let Some((first_s, last_s)) = times().min().zip(times().max()) {
+            let (bytes, rows) = (sealed::write(&messages, &gaps), Rows::of(&messages));
+            let file =
+                File { number, kind: Kind::Messages, first_s, last_s, bytes: bytes.len() as u64 };
+            let summaries = rows.frame(file.key());
+            let is_earlier_try =
+                |other: &File| other.number == number && other.kind == Kind::Messages;
+            while let Some(index) = self.files.all.iter().position(is_earlier_try) {
+                self.files.remove(&self.files.all[index])?;
+                self.files.all.remove(index);
+            }
+            self.files.remove(&file)?;
+            let needed = bytes.len() + summaries.as_ref().map_or(0, Vec::len);
+            self.make_room(needed as u64).then_some(()).ok_or_else(disk_full)?;
+            let written = self.write(&file, &bytes).and_then(|()| {
+                summaries.map_or(Ok(()), |frame| self.append_summaries(&file, &frame))
+            });
+            let done = written.and_then(|()| self.files.remove(&File::log(number)));
+            done.inspect_err(|_| _ = self.files.remove(&file))?;
+            self.files.all.push(file);
+            self.files.all.sort();
+            self.figures.unsummarized += rows.left_out;
+            if rows.left_out > 0 {
+                let text = "SUMMARY_FIELDS_MAX is reached: further fields get no hourly summary; choose fewer history.topics";
+                self.notice("summaries", text.to_owned());
+            }
+        } else {
+            self.files.remove(&File::log(number))?;
+        }
+        self.log = Log::new(self.next_number());
+        Ok(())
+    }
+
+    fn append_summaries(&mut self, of: &File, frame: &[u8]) -> io::Result<()> {
+        let first_s = of.first_ms() / PERIOD_MS * PERIOD_MS / 1_000;
+        let last_s = (of.last_ms() / PERIOD_MS + 1) * PERIOD_MS / 1_000 - 1;
+        let (open, limit) = (self.hours_number.take(), self.limit_bytes / 32);
+        let fits = |file: &File| {
+            (file.kind, Some(file.number), file.first_s, file.last_s)
+                == (Kind::Hours, open, first_s, last_s)
+                && file.bytes < limit
+        };
+        let (index, magic) = if let Some(index) = self.files.all.iter().position(fits) {
+            (index, &[][..])
+        } else {
+            let number = self.next_number();
+            self.files.all.push(File { number, kind: Kind::Hours, first_s, last_s, bytes: 0 });
+            (self.files.all.len() - 1, MAGIC)
+        };
+        let (file, bytes) = (self.files.all[index].clone(), [magic, frame].concat());
+        self.write(&file, &bytes)?;
+        self.files.all[index].bytes += bytes.len() as u64;
+        self.hours_number = Some(file.number);
+        Ok(())
+    }
+
+    fn write(&mut self, file: &File, bytes: &[u8]) -> io::Result<()> {
+        self.files.folder.append(&file.name(), bytes)?;
+        self.figures.written_bytes += bytes.len() as u64;
+        Ok(())
+    }
+
+    /// Applies retention, and gives way when the disk is nearly full.
+    fn watch(&mut self, now: Now) {
+        let expected_ms = self.watched.wall_ms + now.mono_ms.saturating_sub(self.watched.mono_ms);
+        if now.wall_ms.abs_diff(expected_ms) > HOUR_MS {
+            self.leapt_ms = now.mono_ms;
+        }
+        self.watched = now;
+        self.limit_bytes = self.files.settings.bytes_on(self.files.folder.room());
+        self.files.expire(now, now.mono_ms >= self.leapt_ms + DAY_MS);
+        if self.make_room(0) {
+            self.figures.problem.take_if(|problem| problem.contains(DISK_FULL));
+        } else if self.log.file_bytes > 0 && self.files.remove(&File::log(self.log.number)).is_ok()
+        {
+            self.files.removed_for_disk += 1;
+            self.log = Log::new(self.next_number());
+            self.fail(&disk_full());
+        }
+    }
+
+    fn make_room(&mut self, needed: u64) -> bool {
+        let before = (self.files.removed_for_size, self.files.removed_for_disk);
+        let has_room = self.files.make_room(needed, self.log.file_bytes);
+        if self.files.removed_for_size > before.0 {
+            let limit = self.limit_bytes;
+            let text = format!(
+                "history.bytes_max ({limit}) is reached: the oldest files of history are deleted before their time"
+            );
+            self.notice("size", text);
+        }
+        if self.files.removed_for_disk > before.1 {
+            let text = "the disk is nearly full: the oldest files of history are deleted, to leave room for the store";
+            self.notice("yield", text.to_owned());
+        }
+        has_room
+    }
+
+    fn fail(&mut self, error: &io::Error) -> Cause {
+        let text = format!("history is not written now, and devices are served as before: {error}");
+        self.figures.problem = Some(text.clone());
+        self.notice("write", text);
+        if error.kind() == io::ErrorKind::StorageFull {
+            Cause::DiskFull
+        } else {
+            Cause::WriteFailed
+        }
+    }
+
+    fn notice(&mut self, subject: &'static str, text: String) {
+        if self.notices.iter().all(|notice| notice.subject != subject) {
+            self.notices.push(Notice { subject, text });
+        }
+    }
+}
+
+const DISK_FULL: &str = "the disk is nearly full";
+
+fn disk_full() -> io::Error {
+    io::Error::new(io::ErrorKind::StorageFull, format!("{DISK_FULL}; free some space"))
+}

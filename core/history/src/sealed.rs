@@ -1,0 +1,115 @@
+//! A file of messages: a log, rewritten by topic. A query reads only the chunks with its topics.
+//!
+//! ```text
+//!  magic │ chunk │ chunk │ … │ index: gaps, and the length and the sources of each chunk │ length of the index
+//! ```
+
+use std::collections::BTreeMap;
+use std::io;
+
+use crate::bytes::{self, MAGIC, Put as _, Reader};
+use crate::files::{File, Folder};
+use crate::gaps::{self, Gap};
+use crate::source::{Entry, Source, Visitor};
+use crate::tracks::{Packer, Unpacker};
+
+/// Payloads after which a chunk ends. Lower: deflate finds less to share; higher: a plot inflates more foreign topics.
+const CHUNK_BYTES: usize = 128 << 10;
+
+/// Collects all messages by source.
+#[derive(Default)]
+pub(crate) struct Everything(pub BTreeMap<Source, Vec<Entry>>);
+
+pub(crate) struct Index {
+    gaps: Vec<Gap>,
+    chunks: Vec<(usize, Vec<Source>)>,
+}
+
+impl Visitor for Everything {
+    fn wants(&mut self, _: &Source) -> bool {
+        true
+    }
+
+    fn visit(&mut self, source: &Source, mut entries: Vec<Entry>) {
+        match self.0.get_mut(source) {
+            Some(earlier) => earlier.append(&mut entries),
+            None => _ = self.0.insert(source.clone(), entries),
+        }
+    }
+}
+
+pub(crate) fn write(messages: &Everything, gaps: &[Gap]) -> Vec<u8> {
+    let (mut file, mut index) = (MAGIC.to_vec(), Vec::new());
+    gaps::write(gaps, &mut index);
+    let mut tracks = messages.0.iter().peekable();
+    while tracks.peek().is_some() {
+        let (mut packer, mut sources, mut payload_bytes) = (Packer::default(), Vec::new(), 0);
+        while let Some((source, entries)) = tracks.next_if(|_| payload_bytes < CHUNK_BYTES) {
+            packer.add(entries);
+            source.write(&mut sources);
+            payload_bytes += entries.iter().map(|entry| entry.payload.len() + 1).sum::<usize>();
+        }
+        let chunk = bytes::frame(&packer.finish(&[]));
+        index.put(chunk.len() as u64);
+        index.put_bytes(&sources);
+        file.extend(chunk);
+    }
+    let index = bytes::frame(&bytes::deflate(&[&index]));
+    file.extend(&index);
+    file.extend((index.len() as u32).to_le_bytes());
+    file
+}
+
+/// Visits the wanted messages, and returns the file's gaps. Checksums come first, so a damaged file visits nothing.
+pub(crate) fn read(
+    folder: &dyn Folder,
+    file: &File,
+    visitor: &mut dyn Visitor,
+) -> io::Result<Vec<Gap>> {
+    let damaged = || io::Error::other("its checksum or its format is wrong");
+    let name = file.name();
+    let frame_at = |at: u64, length: usize| {
+        let is_inside = at.saturating_add(length as u64) <= file.bytes;
+        let frame = folder.read(&name, at, is_inside.then_some(length).ok_or_else(damaged)?)?;
+        bytes::take_frame(&mut &frame[..]).map(<[u8]>::to_vec).ok_or_else(damaged)
+    };
+    let end = file.bytes.checked_sub(4).ok_or_else(damaged)?;
+    let length = folder.read(&name, end, 4)?.try_into().map_err(|_| damaged())?;
+    let length = u32::from_le_bytes(length);
+    let index = frame_at(end.checked_sub(length.into()).ok_or_else(damaged)?, length as usize)?;
+    let index = bytes::inflate(&index).and_then(|index| Index::read(&index)).ok_or_else(damaged)?;
+    let (mut wanted, mut at) = (Vec::new(), MAGIC.len() as u64);
+    for (length, sources) in &index.chunks {
+        if let Some(last) = sources.iter().rposition(|source| visitor.wants(source)) {
+            wanted.push((frame_at(at, *length)?, &sources[..=last]));
+        }
+        at = at.saturating_add(*length as u64);
+    }
+    for (chunk, sources) in wanted {
+        let chunk = bytes::inflate(&chunk).ok_or_else(damaged)?;
+        let (_, mut tracks) = Unpacker::new(&chunk).ok_or_else(damaged)?;
+        for source in sources {
+            let entries = tracks.next_track(visitor.wants(source)).ok_or_else(damaged)?;
+            if !entries.is_empty() {
+                visitor.visit(source, entries);
+            }
+        }
+    }
+    Ok(index.gaps)
+}
+
+impl Index {
+    pub fn read(inflated: &[u8]) -> Option<Self> {
+        let [mut from] = Reader(inflated).sections()?;
+        let mut index = Self { gaps: gaps::read(&mut from)?, chunks: Vec::new() };
+        while !from.0.is_empty() {
+            let (length, mut list, mut sources) =
+                (from.count()?, Reader(from.bytes()?), Vec::new());
+            while !list.0.is_empty() {
+                sources.push(Source::read(&mut list)?);
+            }
+            index.chunks.push((length, sources));
+        }
+        Some(index)
+    }
+}

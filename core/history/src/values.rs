@@ -1,0 +1,129 @@
+//! The fields of a JSON payload, by dotted paths such as `motor.temp` and `phases.0`. Other payloads have no fields.
+
+use std::fmt::Write as _;
+
+use outpost_json::{Text, tokens, without_bom};
+
+/// Values of one message that count as fields, for plots, summaries and CSV columns. The payload keeps all of them.
+pub const MESSAGE_FIELDS_MAX: usize = 256;
+
+/// Longer paths are no fields.
+const PATH_BYTES: usize = 200;
+
+/// The field of a payload that is a single value.
+const SINGLE: &str = "value";
+
+/// Whether a topic has the accepted updates of a shadow. Only their `state` has fields, such as `reported.speed`.
+pub(crate) fn is_shadow(topic: &str) -> bool {
+    topic.starts_with("$aws/things/") && topic.ends_with("/update/accepted")
+}
+
+/// Visits each field with its JSON text.
+pub(crate) fn fields(topic: &str, payload: &[u8], visit: &mut dyn FnMut(&str, &str)) {
+    let whole = Text::new(without_bom(payload)).ok();
+    let Some(text) =
+        (if is_shadow(topic) { whole.and_then(|all| all.get("state")) } else { whole })
+    else {
+        return;
+    };
+    // For each open bracket: the length of its path, and the next index of an array.
+    let mut open: Vec<(usize, Option<usize>)> = Vec::new();
+    let (mut path, mut is_key, mut count) = (String::new(), false, 0);
+    for (_, token) in tokens(text.as_str()) {
+        match token {
+            ":" => {}
+            "," => is_key = matches!(open.last(), Some((_, None))),
+            "}" | "]" => {
+                open.pop();
+                is_key = false;
+            }
+            key if is_key => {
+                descend(&mut path, open.last().map_or(0, |(length, _)| *length));
+                path.push_str(&unquoted(key).unwrap_or_default());
+                is_key = false;
+            }
+            value => {
+                if let Some((length, Some(index))) = open.last_mut() {
+                    descend(&mut path, *length);
+                    let _ = write!(path, "{index}");
+                    *index += 1;
+                }
+                is_key = value == "{";
+                if is_key || value == "[" {
+                    open.push((path.len(), (!is_key).then_some(0)));
+                } else if path.len() <= PATH_BYTES {
+                    visit(if path.is_empty() { SINGLE } else { &path }, value);
+                    count += 1;
+                    if count == MESSAGE_FIELDS_MAX {
+                        return;
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Visits each field that can be plotted, with its value and whether that is a flag. Many devices put numbers in quotes.
+pub(crate) fn numbers(topic: &str, payload: &[u8], visit: &mut dyn FnMut(&str, f64, bool)) {
+    fields(topic, payload, &mut |field, json| match json.trim_matches('"') {
+        "true" | "on" | "ON" | "On" => visit(field, 1.0, true),
+        "false" | "off" | "OFF" | "Off" => visit(field, 0.0, true),
+        // A leading zero marks a code, such as a serial number.
+        text if matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..]) => {}
+        text => {
+            if let Some(value) = text.parse().ok().filter(|value: &f64| value.is_finite()) {
+                visit(field, value, false);
+            }
+        }
+    });
+}
+
+/// The content of a JSON string.
+pub(crate) fn unquoted(json: &str) -> Option<std::borrow::Cow<'_, str>> {
+    match json.strip_prefix('"')?.strip_suffix('"')? {
+        plain if !plain.contains('\\') => Some(plain.into()),
+        _ => serde_json::from_str::<String>(json).ok().map(Into::into),
+    }
+}
+
+fn descend(path: &mut String, parent_length: usize) {
+    path.truncate(parent_length);
+    if parent_length > 0 {
+        path.push('.');
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_and_flags_have_dotted_paths() {
+        let json =
+            r#"{"a":{"b":-1.5e1,"c":{}},"l":[1,[],{"x":true}],"s":"2.5","é\u0021":"OFF","n":null}"#;
+        check("t", json, "a.b=-15 l.0=1 l.2.x=1 s=2.5 é!=0 ");
+        check("t", "\u{feff} 21.5\r\n", "value=21.5 ");
+        check("t", r#"{"serial":"007","t":"NaN","u":"inf","v":"unavailable"}"#, "");
+    }
+
+    #[test]
+    fn a_payload_that_is_no_json_has_no_fields() {
+        for payload in ["", "21,5", "t=21", "{\"t\":21", "ON", "{\"t\":nan}"] {
+            check("t", payload, "");
+        }
+    }
+
+    #[test]
+    fn a_shadow_update_has_only_the_fields_of_its_state() {
+        let json = r#"{"state":{"desired":{"speed":9}},"metadata":{"desired":{"speed":{"timestamp":1}}},"version":2}"#;
+        check("$aws/things/p/shadow/update/accepted", json, "desired.speed=9 ");
+    }
+
+    fn check(topic: &str, payload: &str, expected: &str) {
+        let mut found = String::new();
+        numbers(topic, payload.as_bytes(), &mut |field, value, _| {
+            _ = write!(found, "{field}={value} ")
+        });
+        assert_eq!(found, expected, "{payload}");
+    }
+}

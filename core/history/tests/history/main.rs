@@ -1,0 +1,1 @@
+//! A history on a disk in memory, under a virtual clock.

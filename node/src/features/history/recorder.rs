@@ -1,0 +1,123 @@
+//! Drives the [`History`]: takes the shard's batches, and keeps its time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use outpost_actors::shard::{Missed, Recorded, Recording, Shard};
+use outpost_history::{Cause, Gap, History, Incoming, Notice, Settings};
+use outpost_model::Now;
+use outpost_store::disk::own_bytes;
+use tokio::time::{sleep, timeout};
+use tracing::warn;
+
+use super::Shared;
+use super::folder::DiskFolder;
+use crate::config::Config;
+use crate::system::clock;
+
+/// The time in which a batch grows. Shorter: more wake-ups; longer: a burst fills the batch.
+const GATHER: Duration = Duration::from_millis(100);
+
+/// The longest wait of a stop for the disk.
+const STOP_WAIT: Duration = Duration::from_secs(5);
+
+impl Shared {
+    pub(super) async fn run(self: Arc<Self>) {
+        let mut live = self.live.clone();
+        loop {
+            let due_ms = self.with_history(|history, now| {
+                history.handle_timeout(now);
+                history.poll_timeout()
+            });
+            let due_ms =
+                due_ms.await.expect("the history does not panic, or is restarted with this task");
+            let wait_ms = due_ms.map(|due_ms| due_ms.saturating_sub(clock::now().mono_ms));
+            tokio::select! {
+                () = self.signal.notified() => sleep(GATHER).await,
+                () = sleep(Duration::from_millis(wait_ms.unwrap_or(0))), if wait_ms.is_some() => {}
+                Ok(()) = live.changed() => {}
+            }
+        }
+    }
+
+    /// Writes the last messages, for a stop.
+    pub(super) async fn finish(&self) {
+        if timeout(STOP_WAIT, self.with_history(History::flush)).await.is_err() {
+            warn!("the disk is too slow: the history may lack the last minute before this stop");
+        }
+    }
+
+    /// Runs `work` on a blocking thread, after all messages that the node has accepted so far are recorded. `None`: it has
+    /// panicked, and the next use opens the history again from its files.
+    pub(super) async fn with_history<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut History, Now) -> T + Send + 'static,
+    ) -> Option<T> {
+        let mut slot = Arc::clone(&self.history).lock_owned().await;
+        let batch = self.data_thread.with(|shard: &mut Shard, _| shard.take_recording()).await;
+        let (batch, config) = (batch.unwrap_or_default(), Arc::clone(&self.live.borrow()));
+        self.report_losses(&batch);
+        let done = tokio::task::spawn_blocking(move || {
+            let mut history = brought_up_to_date(slot.take(), &config, &batch);
+            let result = work(&mut history, clock::now());
+            let news = (history.figures(), history.take_notices());
+            *slot = Some(history);
+            (result, news)
+        });
+        let (result, (figures, notices)) = match done.await {
+            Ok(done) => done,
+            Err(why) if why.is_panic() => return None,
+            // The runtime is shutting down.
+            Err(_) => std::future::pending().await,
+        };
+        *self.figures.lock() = figures;
+        for Notice { subject, text } in notices {
+            self.warn(subject, &text);
+        }
+        Some(result)
+    }
+
+    /// At most one line an hour for each subject.
+    pub(super) fn warn(&self, subject: &'static str, text: &str) {
+        if self.notices.lock().admit(subject, clock::now().mono_ms) {
+            warn!("{text}");
+        }
+    }
+
+    fn report_losses(&self, batch: &Recording) {
+        if batch.overload.is_some() {
+            let text = "RECORDING_BYTES_MAX is reached, or memory is short: the history leaves out messages, which are still delivered; choose fewer history.topics";
+            self.warn("overload", text);
+        }
+        if batch.too_large.is_some() {
+            let text = "RECORDED_PAYLOAD_BYTES_MAX is reached: the history leaves out payloads above 64 KiB, which are still delivered";
+            self.warn("too_large", text);
+        }
+    }
+}
+
+fn brought_up_to_date(history: Option<History>, config: &Config, batch: &Recording) -> History {
+    let (keys, data_dir, now) = (&config.history, &config.node.data_dir, clock::now());
+    let settings = Settings {
+        bytes: keys.bytes_max,
+        messages_days: keys.messages_days,
+        summaries_days: keys.summaries_days,
+        reserve_bytes: own_bytes(data_dir, config.limits.disk_reserve_bytes),
+    };
+    let open =
+        || History::open(Arc::new(DiskFolder::below(data_dir.clone())), settings.clone(), now);
+    let mut history = history.unwrap_or_else(open);
+    history.set_settings(settings, now);
+    for Recorded { wall_ms, topic, client_id, user, qos, retain, payload } in batch.messages() {
+        history.record(
+            &Incoming { wall_ms, topic, client_id, user, qos: qos as u8, retain, payload },
+            now,
+        );
+    }
+    for (missed, cause) in [(batch.overload, Cause::Overload), (batch.too_large, Cause::TooLarge)] {
+        if let Some(Missed { since_ms, until_ms, messages }) = missed {
+            history.handle_loss(Gap { since_ms, until_ms, cause, messages }, now);
+        }
+    }
+    history
+}
