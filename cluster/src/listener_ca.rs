@@ -117,6 +117,11 @@ impl ListenerCa {
                 Err(_) => return Err(bad(host)),
             });
         }
+        // Mbed TLS before 3.5 compares an address only with DNS names. Other clients find their entries first.
+        for address in hosts.iter().filter(|host| host.parse::<IpAddr>().is_ok()) {
+            let name = address.as_str().try_into().map_err(|_| bad(address))?;
+            params.subject_alt_names.push(SanType::DnsName(name));
+        }
         self.issue(&params)
     }
 
@@ -222,7 +227,8 @@ mod tests {
         let hosts = ["gw.plant.example", "*.edge.example", "10.0.0.7", "::1"].map(str::to_owned);
         let (names_of, server, client) =
             names(&ca.issue_server(&hosts, YEAR).expect("issued").cert_pem);
-        assert_eq!((names_of.len(), server, client), (4, true, false), "{names_of:?}");
+        assert_eq!((names_of.len(), server, client), (6, true, false), "{names_of:?}");
+        assert_eq!(names_of[4..], ["DNSName(10.0.0.7)", "DNSName(::1)"], "for Mbed TLS 2.28");
         assert!(names_of[0].contains("gw.plant.example"), "{names_of:?}");
         let (names_of, server, client) =
             names(&ca.issue_device("lamp:1", YEAR).expect("issued").cert_pem);
