@@ -43,6 +43,39 @@ async fn the_api_serves_https_and_takes_up_a_renewed_certificate() {
 }
 
 #[e2e]
+async fn a_slow_device_has_the_connect_timeout_for_its_handshake_and_for_its_request() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpStream;
+
+    let pki = crate::support::tls::Pki::new();
+    let start = async |timeout_s| {
+        let change = |config: &mut Config| {
+            config.listen.http.cert = Some(pki.path("server.pem"));
+            config.listen.http.key = Some(pki.path("server.key"));
+            config.limits.connect_timeout_s = timeout_s;
+        };
+        TestNode::start_with(change, Hooks::default()).await
+    };
+    let (patient, usual) = (start(60).await, start(5).await);
+    let connector = tokio_rustls::TlsConnector::from(pki.client(None));
+    let dial = async |node: &TestNode| TcpStream::connect(node.http()).await.expect("it listens");
+    let secure = async |socket: TcpStream| {
+        connector.connect("localhost".try_into().expect("a name"), socket).await.expect("TLS")
+    };
+    let (before_hello, before_head) = (dial(&patient).await, secure(dial(&patient).await).await);
+    // The usual node ends a silent connection after 5 s. The two others are older.
+    assert_eq!(dial(&usual).await.read(&mut [0]).await.ok(), Some(0));
+    for mut stream in [secure(before_hello).await, before_head] {
+        let (request, mut status) = (b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n", [0; 12]);
+        stream.write_all(request).await.expect("it is sent");
+        stream.read_exact(&mut status).await.expect("an answer");
+        assert_eq!(&status, b"HTTP/1.1 200");
+    }
+    patient.stop().await;
+    usual.stop().await;
+}
+
+#[e2e]
 async fn a_wrong_ca_name_or_scheme_gets_its_remedy() {
     let files = Scratch::with(TWO_CAS).await;
     let node = TestNode::start_with(|config| secure(config, &files), Hooks::default()).await;

@@ -197,12 +197,18 @@ impl Node {
     }
 
     async fn start_http(&mut self, config: &Config, backend: Arc<dyn Backend>, guard: Arc<Guard>) {
+        let timeout = std::time::Duration::from_secs(config.limits.connect_timeout_s.into());
         let (config, http) = (config.listen.http.clone(), Arc::clone(&self.http));
         let listeners = self.listeners.clone();
         let attempt = move || {
             let stored = listeners.stored_sockets();
-            let started =
-                HttpServer::start(&config, Arc::clone(&backend), Arc::clone(&guard), stored);
+            let started = HttpServer::start(
+                &config,
+                Arc::clone(&backend),
+                Arc::clone(&guard),
+                stored,
+                timeout,
+            );
             let started = started.inspect(|server| listeners.set_https(server.tls()));
             std::future::ready(started.map(|server| *http.lock() = Some(server)))
         };

@@ -13,7 +13,8 @@ section! {
         /// refused; higher: unauthenticated clients can hold more sockets. Metrics:
         /// `outpost_listener_connections_pending`, `outpost_listener_refused_total`.
         pub pending_connect_max: usize = 1_024, if Range(1, 1_000_000), applies Restart;
-        /// Seconds from accept to CONNECT, including TLS and WebSocket handshakes. Lower: clients on slow radio links
+        /// Seconds from accept to CONNECT, including TLS and WebSocket handshakes. An HTTP client has as long, but at
+        /// least 5 s, for its TLS handshake and again for the head of its request. Lower: clients on slow radio links
         /// are cut off; higher: slow-loris attacks are easier.
         pub connect_timeout_s: u16 = 5, if Range(1, 300), applies Restart;
         /// Bytes read from a connection until its CONNECT is complete, including TLS and WebSocket handshakes. After a

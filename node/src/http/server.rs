@@ -24,7 +24,7 @@ use crate::system::clock::CertificateClock;
 /// The backend as handlers see it.
 pub(super) type Shared = Arc<dyn Backend>;
 
-/// Time for the head of a request. Slower clients would occupy connections for nothing.
+/// Time for the head of a request, unless `limits.connect_timeout_s` is longer. Slower clients would occupy connections for nothing.
 pub const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// An idle connection is closed after this time.
 pub const KEEP_ALIVE: Duration = Duration::from_secs(30);
@@ -63,6 +63,7 @@ impl HttpServer {
         backend: Arc<dyn Backend>,
         guard: Arc<Guard>,
         stored: &StoredSockets,
+        connect_timeout: Duration,
     ) -> Result<Self, HttpError> {
         guard.prepare()?;
         let bind = config.bind;
@@ -76,8 +77,12 @@ impl HttpServer {
             sockets.extend(stored.open_ipv6_loopback(HTTP, bind, address));
         }
         guard.write_local_token(sockets.iter().flat_map(TcpListener::local_addr));
-        let transport =
-            Transport { sockets, tls: tls.clone(), connections: config.connections_max };
+        let transport = Transport {
+            sockets,
+            tls: tls.clone(),
+            connections: config.connections_max,
+            connect_timeout: connect_timeout.max(HEAD_TIMEOUT),
+        };
         let config = config.clone();
         let (started, starting) = mpsc::sync_channel(1);
         let thread = std::thread::Builder::new()

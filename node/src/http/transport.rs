@@ -18,7 +18,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 use super::connection::{Connection, Places, Stream};
-use super::server::{HEAD_TIMEOUT, KEEP_ALIVE};
+use super::server::KEEP_ALIVE;
 use crate::mqtt::listen::tls::Tls;
 use crate::mqtt::listen::tls_session;
 
@@ -39,6 +39,8 @@ pub(super) struct Transport {
     pub sockets: Vec<TcpListener>,
     pub tls: Option<Arc<Tls>>,
     pub connections: usize,
+    /// Time for the TLS handshake, and again for the head of the first request.
+    pub connect_timeout: Duration,
 }
 
 impl Transport {
@@ -62,7 +64,11 @@ impl Transport {
             .max_concurrent_connections(self.connections)
             .shutdown_timeout(SHUTDOWN_S)
             .disable_signals();
-        let entrance = Entrance { tls: self.tls, places: Places::new(self.connections) };
+        let entrance = Entrance {
+            tls: self.tls,
+            places: Places::new(self.connections),
+            timeout: self.connect_timeout,
+        };
         for socket in self.sockets {
             let (app, entrance, stopping) =
                 (app.clone(), entrance.clone(), server.graceful_shutdown_signal());
@@ -76,7 +82,7 @@ impl Transport {
                     .graceful_shutdown_signal(stopped)
                     .on_connect_ext(connection_data(entrance.tls.clone()))
                     .keep_alive(KEEP_ALIVE)
-                    .client_request_timeout(HEAD_TIMEOUT)
+                    .client_request_timeout(entrance.timeout)
                     .client_disconnect_timeout(DISCONNECT_TIMEOUT)
                     .finish(map_config(app(), |()| AppConfig::default()));
                 fn_service(move |socket| entrance.clone().establish(socket)).and_then(http)
@@ -103,6 +109,7 @@ fn connection_data(tls: Option<Arc<Tls>>) -> impl Fn(&Connection, &mut Extension
 struct Entrance {
     tls: Option<Arc<Tls>>,
     places: Arc<Places>,
+    timeout: Duration,
 }
 
 impl Entrance {
@@ -116,7 +123,7 @@ impl Entrance {
         #[cfg(target_os = "linux")]
         let _ = socket2::SockRef::from(&socket).set_tcp_user_timeout(Some(SEND_STALL_MAX));
         let stream = match &self.tls {
-            Some(tls) => Box::pin(secure(socket, tls, remote)).await?,
+            Some(tls) => Box::pin(secure(socket, tls, remote, self.timeout)).await?,
             None => Box::new(socket),
         };
         Ok((Connection::new(stream, self.places), Protocol::Http1, remote))
@@ -127,9 +134,12 @@ async fn secure(
     socket: TcpStream,
     tls: &Tls,
     remote: Option<SocketAddr>,
+    timeout: Duration,
 ) -> io::Result<Box<dyn Stream>> {
-    let outcome = tokio::time::timeout(HEAD_TIMEOUT, handshake(socket, tls)).await;
-    let outcome = outcome.unwrap_or_else(|elapsed| Err(elapsed.into()));
+    let outcome = tokio::time::timeout(timeout, handshake(socket, tls)).await;
+    let outcome = outcome.unwrap_or_else(|_| {
+        Err(io::Error::new(io::ErrorKind::TimedOut, "it took longer than limits.connect_timeout_s"))
+    });
     outcome.inspect_err(|why| tracing::debug!(?remote, "HTTPS handshake failed: {why}"))
 }
 

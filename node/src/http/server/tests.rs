@@ -197,7 +197,13 @@ fn start(http: &ListenHttp, node: Arc<SmallNode>) -> Result<HttpServer, HttpErro
         features: Arc::default(),
         policies: crate::http::policy::SHARED_POLICIES,
     });
-    HttpServer::start(http, node, Arc::new(guard), &StoredSockets::default())
+    HttpServer::start(
+        http,
+        node,
+        Arc::new(guard),
+        &StoredSockets::default(),
+        std::time::Duration::ZERO,
+    )
 }
 
 /// A listener on a free port, with its backend.
