@@ -336,7 +336,7 @@ const ROW_SHADOW: u8 = b's';
 /// Thing, 0, name: neither contains a 0.
 pub(crate) fn row_key(key: &ShadowKey) -> Vec<u8> {
     let name = key.name.as_deref().unwrap_or("");
-    [&[ROW_SHADOW], key.thing.as_bytes(), b"\0", name.as_bytes()].concat()
+    [&[ROW_SHADOW], key.spelled().as_bytes(), b"\0", name.as_bytes()].concat()
 }
 
 /// The shadow of a row key; `None` for other rows.
@@ -345,8 +345,8 @@ pub(crate) fn read_row_key(key: &[u8]) -> Result<Option<ShadowKey>, WireError> {
     let text = std::str::from_utf8(rest).map_err(|_| WireError::Range("row key"))?;
     let (thing, name) = text.split_once('\0').ok_or(WireError::Range("row key"))?;
     let key =
-        ShadowKey { thing: thing.to_owned(), name: (!name.is_empty()).then(|| name.to_owned()) };
-    if key.is_valid() { Ok(Some(key)) } else { Err(WireError::Range("row key")) }
+        ShadowKey::from_spelled(thing.to_owned(), (!name.is_empty()).then(|| name.to_owned()));
+    key.map(Some).ok_or(WireError::Range("row key"))
 }
 
 fn bytes_of(key: &ShadowKey) -> usize {

@@ -238,7 +238,7 @@ impl Hub {
 
 fn rendezvous(key: &ShadowKey, node: NodeId) -> [u8; 32] {
     let mut hash = Sha256::new();
-    hash.update(key.thing.as_bytes());
+    hash.update(key.spelled().as_bytes());
     hash.update([0]);
     hash.update(key.name.as_deref().unwrap_or("").as_bytes());
     hash.update(node.0.to_be_bytes());

@@ -1,14 +1,19 @@
 //! Names of shadows, and their AWS topics.
 
+use std::borrow::Cow;
+
 /// The longest thing name AWS IoT allows.
 pub const THING_BYTES_MAX: usize = 128;
 /// The longest shadow name AWS IoT allows.
 pub const NAME_BYTES_MAX: usize = 64;
 
+/// The beginning of a [spelled](ShadowKey::spelled) thing name.
+const SPELLED: &str = "_:_:";
+
 /// One shadow: a thing's classic shadow, or one of its named ones.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShadowKey {
-    /// The thing, 1 to 128 of `[a-zA-Z0-9:_-]`.
+    /// The thing, 1 to 128 of `[a-zA-Z0-9:_.@-]`. AWS IoT allows no `.` and `@`.
     pub thing: String,
     /// `None` is the classic shadow; else 1 to 64 of `[$a-zA-Z0-9:_-]`.
     pub name: Option<String>,
@@ -64,8 +69,14 @@ impl ShadowKey {
     }
 
     pub fn wrong_name(&self) -> Option<&'static str> {
-        if !is_name(&self.thing, THING_BYTES_MAX, "") {
-            Some("Invalid thing name: it has 1 to 128 of a-z A-Z 0-9 : _ -")
+        if !is_name(&self.thing, THING_BYTES_MAX, ".@") {
+            Some("Invalid thing name: it has 1 to 128 of a-z A-Z 0-9 : _ - . @")
+        } else if self.spelled().len() > THING_BYTES_MAX {
+            Some(
+                "Invalid thing name: with . or @ it has 124 characters at most, and each . @ : counts twice",
+            )
+        } else if self.thing.starts_with('.') || unspelled(&self.thing).is_some() {
+            Some("Invalid thing name: it begins with . or with _:_:")
         } else if self.name.as_deref().is_some_and(|name| !is_name(name, NAME_BYTES_MAX, "$")) {
             Some("Invalid shadow name: it has 1 to 64 of $ a-z A-Z 0-9 : _ -")
         } else {
@@ -81,6 +92,21 @@ impl ShadowKey {
         }
     }
 
+    /// The thing as it stands in rows, frames and hashes. Earlier releases reject `.` and `@`, so `a.b@c` is spelled
+    /// `_:_:a:db:ac`. These releases then store and pass on the shadow like any other.
+    pub(crate) fn spelled(&self) -> Cow<'_, str> {
+        if !self.thing.contains(['.', '@']) {
+            return Cow::Borrowed(&self.thing);
+        }
+        let body = self.thing.replace(':', "::").replace('.', ":d").replace('@', ":a");
+        Cow::Owned(format!("{SPELLED}{body}"))
+    }
+
+    /// The key of a [spelled](Self::spelled) thing. `None`: the names are invalid.
+    pub(crate) fn from_spelled(thing: String, name: Option<String>) -> Option<Self> {
+        Some(Self { thing: unspelled(&thing).unwrap_or(thing), name }).filter(Self::is_valid)
+    }
+
     /// The name in AWS error messages.
     pub(crate) fn aws_name(&self) -> String {
         match &self.name {
@@ -88,6 +114,21 @@ impl ShadowKey {
             Some(name) => format!("{}~{name}", self.thing),
         }
     }
+}
+
+/// `None`: the text is not the spelling of another name.
+fn unspelled(text: &str) -> Option<String> {
+    let (mut rest, mut thing) = (text.strip_prefix(SPELLED)?.chars(), String::new());
+    while let Some(next) = rest.next() {
+        thing.push(match (next == ':').then(|| rest.next()) {
+            None => next,
+            Some(Some(':')) => ':',
+            Some(Some('d')) => '.',
+            Some(Some('a')) => '@',
+            Some(_) => return None,
+        });
+    }
+    (thing.contains(['.', '@']) && !thing.starts_with('.')).then_some(thing)
 }
 
 fn is_name(text: &str, max: usize, more: &str) -> bool {
@@ -134,6 +175,20 @@ mod tests {
         assert!(!ShadowKey::classic(&"t".repeat(129)).is_valid());
         assert!(!ShadowKey::named("t", &"n".repeat(65)).is_valid());
         assert!(ShadowKey::named(&"t".repeat(128), &"n".repeat(64)).is_valid());
+    }
+
+    #[test]
+    fn a_dot_and_an_at_are_spelled_as_earlier_releases_accept_it() {
+        for thing in ["a.b@c", "urn:dev:a.d", "@", "_:_:a:db.", "_:_:x", "a:d", &"a.".repeat(41)] {
+            let key = ShadowKey::named(thing, "lwm2m");
+            let spelled = key.spelled().into_owned();
+            assert!(is_name(&spelled, THING_BYTES_MAX, ""), "{spelled}");
+            assert_eq!(ShadowKey::from_spelled(spelled, key.name.clone()), Some(key));
+        }
+        assert_eq!(ShadowKey::classic("a.b@c").spelled(), "_:_:a:db:ac");
+        for wrong in ["_:_:a:db:ac", ".", "..", &"a.".repeat(42)] {
+            assert!(!ShadowKey::classic(wrong).is_valid(), "{wrong}");
+        }
     }
 
     #[test]

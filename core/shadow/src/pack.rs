@@ -214,13 +214,14 @@ impl Packer {
     }
 
     fn key(&mut self, key: &ShadowKey) {
-        let shared = self.thing.bytes().zip(key.thing.bytes()).take_while(|(a, b)| a == b).count();
+        let thing = key.spelled();
+        let shared = self.thing.bytes().zip(thing.bytes()).take_while(|(a, b)| a == b).count();
         self.out.varint(shared as u64);
-        self.out.bytes(&key.thing.as_bytes()[shared..]);
+        self.out.bytes(&thing.as_bytes()[shared..]);
         if let Some(name) = &key.name {
             self.out.bytes(name.as_bytes());
         }
-        self.thing.clone_from(&key.thing);
+        (*thing).clone_into(&mut self.thing);
     }
 
     /// Writes a hybrid time as its distance from the latest one.
@@ -381,8 +382,7 @@ impl<'a> Unpacker<'a> {
         let thing = format!("{kept}{rest}");
         let name = if named { Some(self.from.text(64)?.to_owned()) } else { None };
         self.thing.clone_from(&thing);
-        let key = ShadowKey { thing, name };
-        if key.is_valid() { Ok(key) } else { Err(WireError::Range("shadow name")) }
+        ShadowKey::from_spelled(thing, name).ok_or(WireError::Range("shadow name"))
     }
 
     pub fn moment(&mut self) -> Result<Hlc, WireError> {

@@ -332,7 +332,7 @@ fn member(salt: &[u8; 16], key: &ShadowKey, digest: &[u8; 16]) -> u64 {
     let mut hash = Sha256::new();
     hash.update(salt);
     hash.update(digest);
-    hash.update(key.thing.as_bytes());
+    hash.update(key.spelled().as_bytes());
     hash.update([0]);
     hash.update(key.name.as_deref().unwrap_or("").as_bytes());
     u64::from_be_bytes(hash.finalize()[..8].try_into().expect("a digest has 32 bytes"))

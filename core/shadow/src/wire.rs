@@ -63,7 +63,7 @@ impl Writer {
     }
 
     pub fn key(&mut self, key: &ShadowKey) {
-        self.bytes(key.thing.as_bytes());
+        self.bytes(key.spelled().as_bytes());
         self.bytes(key.name.as_deref().unwrap_or("").as_bytes());
     }
 
@@ -202,8 +202,8 @@ impl<'a> Reader<'a> {
         self.charge(256)?;
         let thing = self.text(128)?.to_owned();
         let name = self.text(64)?;
-        let key = ShadowKey { thing, name: (!name.is_empty()).then(|| name.to_owned()) };
-        if key.is_valid() { Ok(key) } else { Err(WireError::Range("shadow name")) }
+        let key = ShadowKey::from_spelled(thing, (!name.is_empty()).then(|| name.to_owned()));
+        key.ok_or(WireError::Range("shadow name"))
     }
 }
 

@@ -341,7 +341,7 @@ rules! {
 #[test]
 fn names_that_are_not_allowed_are_400_on_their_own_topic() {
     for (key, message) in [
-        (ShadowKey::classic("a b"), "Invalid thing name: it has 1 to 128 of a-z A-Z 0-9 : _ -"),
+        (ShadowKey::classic("a b"), "Invalid thing name: it has 1 to 128 of a-z A-Z 0-9 : _ - . @"),
         (
             ShadowKey::named("a", "b.c"),
             "Invalid shadow name: it has 1 to 64 of $ a-z A-Z 0-9 : _ -",

@@ -12,6 +12,18 @@ fn write(net: &mut Net, node: usize, n: usize, section: &str, value: u64) {
     net.update(node, &key(n), &json!({"state": {section: {"level": value}}}));
 }
 
+#[test]
+fn a_name_with_a_dot_and_an_at_is_stored_and_exchanged() {
+    let (mut net, key) = (Net::meshed(2, &Limits::default()), ShadowKey::named("a.b@c", "lwm2m"));
+    for node in 0..2 {
+        net.update(node, &key, &json!({"state": {"reported": {format!("from{node}"): 1}}}));
+        net.settle();
+    }
+    net.crash(1);
+    let state = net.document(1, &key).expect("it is on disk")["state"].take();
+    assert_eq!(state, json!({"reported": {"from0": 1, "from1": 1}}));
+}
+
 /// Two hubs with `count` shadows and void positions in each other's feed.
 fn strangers(count: usize) -> Net {
     let mut net = Net::meshed(2, &Limits::default());

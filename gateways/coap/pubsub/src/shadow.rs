@@ -23,7 +23,7 @@ pub(crate) fn prefix(thing: &str, name: Option<&str>) -> Result<ByteString, Mess
         !text.is_empty() && !text.contains(|c: char| c.is_control() || "/+#".contains(c))
     };
     if !is_level(thing) || !name.is_none_or(is_level) {
-        return Err(bad("invalid name; use a-z A-Z 0-9 : _ -"));
+        return Err(bad("invalid name; use a-z A-Z 0-9 : _ - . @"));
     }
     let name = name.map(|name| format!("/name/{name}")).unwrap_or_default();
     Ok(format!("$aws/things/{thing}/shadow{name}").into())
