@@ -3,12 +3,15 @@
 #![no_main]
 
 use outpost_security::api::proxies;
-use outpost_security::{client_hello, dtls_record, pem, proxy_line, psk, text};
+use outpost_security::{client_hello, pem, proxy_line, psk, text};
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let _ = (pem::parse(bytes), text::decode(bytes), proxy_line::parse(bytes));
-    let _ = (dtls_record::classify(bytes), psk::PskTable::parse(&String::from_utf8_lossy(bytes)));
-    let _ = (dtls_record::second_hello(bytes), dtls_record::issued_cookie(bytes));
+    let _ = (outpost_dtls::record::classify(bytes), psk::PskTable::parse(&String::from_utf8_lossy(bytes)));
+    let mut hellos = outpost_dtls::Hellos::default();
+    for record in outpost_dtls::record::records(bytes) {
+        let _ = hellos.add(([127, 0, 0, 1], 5684).into(), record.bytes);
+    }
     let trusted = [String::from_utf8_lossy(bytes).into_owned(), "127.0.0.0/8".into()];
     let _ = proxies::visitor([127, 0, 0, 1].into(), &trusted, [bytes]);
     assert!(client_hello::record_limit(bytes).is_none_or(|limit| (63..1 << 14).contains(&limit)));

@@ -87,10 +87,14 @@ async fn only_a_valid_certificate_of_the_ca_is_a_user() {
 #[e2e]
 async fn unfinished_handshakes_are_bounded_and_get_fewer_bytes_than_they_send() {
     let (node, _pki) = start().await;
-    flood(&node).await;
-    assert!(
-        (1..=512).contains(&figure(&node, "dtls_handshakes").await.as_u64().expect("a number"))
+    flood(&node, false).await;
+    assert_eq!(
+        figure(&node, "dtls_handshakes").await,
+        0,
+        "a hello without a cookie leaves no state"
     );
+    flood(&node, true).await;
+    assert_eq!(figure(&node, "dtls_handshakes").await, 512);
     assert_eq!(psk(&node, "ann", KEY).connect("a", CLEAN).await, CONNACK);
     Sensor::udp(node.listener("sn")).await.send(b"\x04\x04\x01\0\0a").await;
     until("plain UDP is refused", async || dropped(&node, "not_dtls").await == 1).await;
@@ -113,7 +117,7 @@ async fn a_client_whose_cookie_takes_longer_than_a_flood_connects() {
                     // A flood precedes each hello with a cookie, but not its repeats.
                     if (up[0], up[4], up[13]) == (22, 0, 1) && up[18] > hello_number {
                         hello_number = up[18];
-                        flood(&node).await;
+                        flood(&node, false).await;
                     }
                     far.send(&up[..length]).await.expect("it is sent");
                 }
@@ -130,20 +134,32 @@ async fn a_client_whose_cookie_takes_longer_than_a_flood_connects() {
     node.stop().await;
 }
 
-/// More first hellos than a listener has room for, each from another address.
-async fn flood(node: &TestNode) {
-    let head = b"\x16\xfe\xfd\0\0\0\0\0\0\0\0\0\x36\x01\0\0\x2a\0\0\0\0\0\0\0\x2a\xfe\xfd";
-    let mut hello = [&head[..], &[7; 32], b"\0\0\0\x02\xc0\xa8\x01\0"].concat();
+/// A hello with the extended master secret.
+fn hello_with(cookie: &[u8]) -> Vec<u8> {
+    let (length, number) = (48 + cookie.len() as u8, u8::from(!cookie.is_empty()));
+    let record = [22, 0xfe, 0xfd, 0, 0, 0, 0, 0, 0, 0, number, 0, length + 12];
+    let head = [1, 0, 0, length, 0, number, 0, 0, 0, 0, 0, length, 0xfe, 0xfd];
+    let offer = b"\0\x02\xc0\xa8\x01\0\0\x04\0\x17\0\0";
+    [&record[..], &head, &[7; 32], &[0, cookie.len() as u8], cookie, offer].concat()
+}
+
+/// More hellos than a listener has room for, each from another address.
+async fn flood(node: &TestNode, returns_cookies: bool) {
+    let (mut hello, mut answer) = (hello_with(b""), [0; 999]);
     for number in 0..800 {
         hello[2] = [0xfd, 0xff, 0][number % 3]; // record versions that clients use
         let forger = UdpSocket::bind(format!("127.1.{}.{}:0", number % 200, 1 + number / 200))
             .await
             .expect("loopback");
         forger.send_to(&hello, node.listener("sn")).await.expect("it is sent");
-        assert!(
-            within("a cookie", forger.recv(&mut [0; 999])).await.expect("it arrives")
-                <= hello.len()
-        );
+        let length = within("a cookie", forger.recv(&mut answer)).await.expect("it arrives");
+        assert!(length <= hello.len());
+        if returns_cookies {
+            let second = hello_with(&answer[28..length]);
+            forger.send_to(&second, node.listener("sn")).await.expect("it is sent");
+            within("a ServerHello", forger.recv(&mut answer)).await.expect("it arrives");
+            assert_eq!((answer[0], answer[13]), (22, 2));
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub mod coap;
 pub mod dtls;
+pub mod dtls_clients;
 pub mod heartbeats;
 pub mod lwm2m;
 pub mod mqtt_sn;

@@ -1,6 +1,7 @@
 //! An MQTT-SN client, packet by packet: on UDP, or on DTLS through `openssl s_client`.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::process::Stdio;
 
 use outpost_node::config::{Listener, Transport};
@@ -36,7 +37,13 @@ impl Sensor {
     }
 
     pub fn dtls(server: SocketAddr, options: &str) -> Self {
+        Self::dtls_with(server, options, None)
+    }
+
+    /// `settings` is a configuration file of OpenSSL.
+    pub fn dtls_with(server: SocketAddr, options: &str, settings: Option<&Path>) -> Self {
         let mut openssl = tool("openssl");
+        openssl.envs(settings.map(|file| ("OPENSSL_CONF", file)));
         openssl
             .args(["s_client", "-dtls1_2", "-quiet", "-connect", &server.to_string()])
             .args(options.split(' '));

@@ -6,7 +6,6 @@ pub mod audit;
 pub mod client_hello;
 pub mod devices;
 pub mod digest;
-pub mod dtls_record;
 pub mod eviction;
 pub mod identity;
 pub mod jwt;

@@ -4,6 +4,7 @@ use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::task::Context;
+use std::time::{Duration, Instant};
 
 use outpost_actors::shard::{ConnId, IncidentKind, Shard};
 use outpost_flow::log_limit::LimitNotices;
@@ -21,8 +22,8 @@ use crate::stats::{Stats, count};
 /// Datagrams read from one listener in a turn. Lower: more turns under load; higher: MQTT clients wait longer during a flood.
 const DATAGRAMS_AT_ONCE_MAX: usize = 128;
 
-/// A step of a DTLS handshake counts as so many datagrams.
-const HANDSHAKE_WEIGHT: usize = 32;
+/// Time for the close_notify of all DTLS clients to leave a full socket at a stop.
+const GOODBYE: Duration = Duration::from_secs(1);
 
 /// Room for the longest UDP datagram.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -56,7 +57,7 @@ impl Endpoint {
     ) -> Self {
         let (now, notices) = (host.now(), LimitNotices::default());
         Self {
-            link: Link { name, socket, host, stats, now, notices },
+            link: Link { name, socket, host, stats, now, notices, wait_until: None },
             dtls,
             sessions: Sessions::default(),
             datagram: Vec::new(),
@@ -139,6 +140,14 @@ impl Endpoint {
         self.sessions.end_all(&mut self.link);
     }
 
+    /// The node stops. DTLS clients get close_notify. This call may block for a moment.
+    pub fn stop(&mut self) {
+        if let Some(dtls) = &mut self.dtls {
+            self.link.wait_until = Some(Instant::now() + GOODBYE);
+            dtls.close_all(&mut self.link);
+        }
+    }
+
     /// Returns the work done, in datagrams.
     fn handle_datagram(
         &mut self,
@@ -151,9 +160,9 @@ impl Endpoint {
             protocol.handle_datagram(self, Peer::plain(from), datagram);
             return 1;
         };
-        let is_handshake = dtls.handle_datagram(&mut self.link, from, datagram);
+        let work = dtls.handle_datagram(&mut self.link, from, datagram);
         self.drain_dtls(protocol);
-        if is_handshake { HANDSHAKE_WEIGHT } else { 1 }
+        work as usize
     }
 
     fn drain_dtls(&mut self, protocol: &mut dyn Protocol) {

@@ -1,7 +1,9 @@
 //! The surroundings that sessions and DTLS share: socket, host, figures and log.
 
+use std::io::ErrorKind;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use outpost_flow::log_limit::LimitNotices;
 use outpost_model::Now;
@@ -16,11 +18,20 @@ pub(crate) struct Link {
     pub stats: Arc<Stats>,
     pub now: Now,
     pub notices: LimitNotices,
+    /// Until then, a datagram waits for room in the socket. Set only at a stop.
+    pub wait_until: Option<Instant>,
 }
 
 impl Link {
     pub fn send(&mut self, to: SocketAddr, datagram: &[u8]) {
-        match self.socket.send_to(datagram, to) {
+        let mut result = self.socket.send_to(datagram, to);
+        while result.as_ref().is_err_and(|why| why.kind() == ErrorKind::WouldBlock)
+            && self.wait_until.is_some_and(|end| Instant::now() < end)
+        {
+            std::thread::sleep(Duration::from_millis(1));
+            result = self.socket.send_to(datagram, to);
+        }
+        match result {
             Ok(_) => count(&self.stats.sent),
             Err(why) => {
                 if self.count_drop("send_failed") {

@@ -7,6 +7,8 @@ use super::{Config, sha256};
 const YOUNGER_DEFAULTS: &[&str] = &[
     "user_names = \"checked\"",
     "grant_all_subscriptions = false",
+    "dtls_allow_cbc = false",
+    "dtls_allow_no_ems = false",
     "priority = 0",
     "admit_forbidden_wills = false",
     "trusted_proxies = []",

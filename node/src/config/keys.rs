@@ -149,6 +149,12 @@ section! {
         /// Pre-shared keys for DTLS, a line `identity:hexadecimal key` for each device. The identity is the user name. A
         /// changed file is loaded automatically, and clients of removed keys are disconnected.
         pub psk_file: Option<PathBuf> = None;
+        /// Admits DTLS clients that offer only CBC suites, as LwM2M 1.0 devices and some modems do. Such suites have a
+        /// history of timing attacks. Other clients keep their stronger suites.
+        pub dtls_allow_cbc: bool = false;
+        /// Admits DTLS clients without the extended master secret (RFC 7627), such as Zephyr's by default. Their keys
+        /// are not bound to the whole handshake. Other clients keep the extension.
+        pub dtls_allow_no_ems: bool = false;
         /// CA certificates (PEM) for checking client certificates. Every client with a certificate of these CAs is
         /// admitted.
         pub client_ca: Option<PathBuf> = None;

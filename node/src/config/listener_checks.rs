@@ -318,6 +318,14 @@ impl Checks<'_> {
                 useless(name, format!("a {word} listener has no certificates"), help);
             }
         }
+        for (name, is_set) in [
+            ("dtls_allow_cbc", listener.dtls_allow_cbc),
+            ("dtls_allow_no_ems", listener.dtls_allow_no_ems),
+        ] {
+            if is_set && !listener.has_dtls() {
+                useless(name, format!("this {word} listener has no DTLS"), "leave it out");
+            }
+        }
         let asks = listener.certificates() != ClientCertificate::Off;
         if asks && listener.client_ca.is_none() {
             let why = "client certificates cannot be checked without client_ca";

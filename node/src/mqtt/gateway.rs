@@ -49,6 +49,8 @@ pub(crate) trait Served {
     fn deliver(&mut self, signals: &[(ConnId, Signal)]);
     /// Runs the timers that are due. Returns the time of the next one.
     fn run_timers(&mut self, now_ms: u64) -> u64;
+    /// The last call of an orderly stop.
+    fn stop(&mut self);
 }
 
 /// All gateways of a data thread.
@@ -78,6 +80,10 @@ impl ServedGateways {
         worker.take_signals(&mut self.signals);
         self.all.iter_mut().for_each(|one| one.deliver(&self.signals));
         self.signals.clear();
+    }
+
+    pub fn stop(&mut self) {
+        self.all.iter_mut().for_each(|one| one.stop());
     }
 
     #[inline]

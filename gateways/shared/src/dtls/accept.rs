@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use outpost_actors::ports::Certificate;
 use outpost_actors::shard::IncidentKind;
-use outpost_security::dtls_record::{self, Hello};
+use outpost_dtls::record::{CID_BYTES, Cid, HANDSHAKE_FAILURE};
+use outpost_dtls::{Config, Hello, Input, Output, Policy, Refusal, TooLong};
 
-use super::engine::{Claim, Input, Output};
-use super::handshakes::{DTLS_HANDSHAKES_MAX, Handshake, victim};
-use super::{Association, Event, Login, Server, report};
+use super::associations::Association;
+use super::handshakes::{Claim, DTLS_HANDSHAKES_MAX, Handshake, victim};
+use super::{Event, Login, Server, Work, report};
 use crate::link::Link;
 use crate::protocol::Peer;
 
@@ -28,119 +29,171 @@ impl Server {
         self.sweep_ms = now_ms + SWEEP_EVERY_MS;
         for handshake in std::mem::take(&mut self.handshakes) {
             if handshake.is_late(now_ms) {
-                fail(link, &handshake, None, "the client did not complete the handshake in time");
-            } else if handshake.is_proved {
-                self.advance(link, handshake, Input::Timeout);
+                let why = "the client did not complete the handshake within HANDSHAKE_MS_MAX";
+                fail(link, &handshake, None, why);
             } else {
-                self.handshakes.push_back(handshake);
+                self.advance(link, handshake, Input::Timeout);
             }
         }
         self.publish_figures(link);
     }
 
-    pub(super) fn take_handshake(&mut self, address: SocketAddr) -> Option<Handshake> {
-        self.handshakes.remove(self.handshakes.iter().rposition(|one| one.address == address)?)
-    }
-
-    /// `None`: the hello is a late copy, or there is no room.
-    pub(super) fn handshake_for(
-        &mut self,
-        link: &mut Link,
-        address: SocketAddr,
-        hello: Hello,
-    ) -> Option<Handshake> {
-        let random = hello.random;
-        if self.associations.get(&address).is_some_and(|one| one.random == random) {
-            return None;
-        }
-        if let Some(begun) = self.take_handshake(address).filter(|one| one.random == random) {
-            return Some(begun);
-        }
-        self.begin(link, address, hello)
-    }
-
-    /// A new handshake for a client that returns the cookie of a displaced one.
-    ///
-    /// The library accepts only its own cookie, so the client gets a second request (RFC 6347, §4.2.1).
-    pub(super) fn revive(
+    /// A hello without a valid cookie gets one, and leaves no state.
+    pub(super) fn handle_hello(
         &mut self,
         link: &mut Link,
         address: SocketAddr,
         datagram: &[u8],
-    ) -> Option<Handshake> {
-        let (hello, cookie) = dtls_record::second_hello(datagram)?;
-        let fingerprint = self.cookies.fingerprint(address, cookie);
-        if !self.cookies.redeem(fingerprint) {
-            return None;
-        }
-        let Some(mut handshake) = self.begin(link, address, hello) else {
-            self.cookies.keep(fingerprint);
-            return None;
+    ) -> Work {
+        let hello = match self.hellos.add(address, datagram) {
+            Ok(Some(hello)) => hello,
+            Ok(None) if self.hellos.take_displaced() => {
+                link.limit_reached("PARTIAL_HELLOS_MAX", "a DTLS hello in fragments is dropped");
+                return Work::Cookie;
+            }
+            Ok(None) => return Work::Cookie,
+            Err(TooLong) => {
+                link.limit_reached(
+                    "DTLS_HELLO_BYTES_MAX",
+                    "a DTLS hello is too long and is dropped",
+                );
+                return Work::Cookie;
+            }
         };
-        let first = Input::Datagram(dtls_record::FIRST_HELLO);
-        handshake.engine.step(first, link.now.mono_ms, &mut self.buffer, &mut |_| ()).ok()?;
-        Some(Handshake { is_proved: true, ..handshake })
-    }
-
-    fn begin(&mut self, link: &mut Link, address: SocketAddr, hello: Hello) -> Option<Handshake> {
-        let began_ms = link.now.mono_ms;
-        if self.handshakes.len() >= DTLS_HANDSHAKES_MAX {
-            link.limit_reached("DTLS_HANDSHAKES_MAX", "unfinished handshakes are dropped");
-            let displaced = self.handshakes.remove(victim(&self.handshakes, address, began_ms)?)?;
-            if let Some(cookie) = displaced.cookie.filter(|_| !displaced.is_proved) {
-                self.cookies.keep(cookie);
+        if self.associations.find(address, None).is_some_and(|one| one.random == hello.random) {
+            return Work::Cookie;
+        }
+        if let Err(request) = self.cookies.check(address, &hello, link.now.mono_ms) {
+            link.send(address, &request);
+            return Work::Cookie;
+        }
+        let begun = self.take_handshake(address, None).filter(|one| one.random == hello.random);
+        match begun.map_or_else(|| self.begin(link, address, &hello), |begun| Ok(Some(begun))) {
+            Ok(Some(handshake)) => self.advance(link, handshake, Input::Datagram(&hello.record)),
+            Ok(None) => Work::Cookie,
+            Err(Refusal { reason, detail }) => {
+                link.send(address, &HANDSHAKE_FAILURE);
+                report(link, IncidentKind::HandshakeFailed, address, "", reason, &detail);
+                Work::Cookie
             }
         }
-        let certificate =
-            link.host.certificate().filter(|_| !(hello.offers_psk && self.keys.is_some()));
-        let engine = self.library.accept(certificate.as_deref(), began_ms);
-        Some(Handshake {
-            address,
-            engine,
-            random: hello.random,
-            claim: None,
-            cookie: None,
-            is_proved: false,
-            received: 0,
-            sent: 0,
-            began_ms,
-        })
     }
 
-    pub(super) fn advance(&mut self, link: &mut Link, mut handshake: Handshake, input: Input<'_>) {
+    /// A datagram with a Connection ID belongs only to the handshake that has given out that id.
+    pub(super) fn take_handshake(
+        &mut self,
+        address: SocketAddr,
+        cid: Option<Cid>,
+    ) -> Option<Handshake> {
+        let is_meant =
+            |one: &Handshake| one.address == address && (cid.is_none() || one.cid == cid);
+        self.handshakes.remove(self.handshakes.iter().rposition(is_meant)?)
+    }
+
+    pub(super) fn advance(
+        &mut self,
+        link: &mut Link,
+        mut handshake: Handshake,
+        input: Input<'_>,
+    ) -> Work {
+        let work = if handshake.uses_curves { Work::Curves } else { Work::Handshake };
         if let Input::Datagram(datagram) = input {
             handshake.received += datagram.len();
         }
         if handshake.is_too_long() {
-            return link
-                .limit_reached("HELLO_BYTES_MAX", "a DTLS handshake is too long and is dropped");
+            link.limit_reached(
+                "HANDSHAKE_BYTES_MAX",
+                "a DTLS handshake is too long and is dropped",
+            );
+            return Work::Record;
         }
-        let (mut flight, mut early_data, mut is_connected) = (Vec::new(), Vec::new(), false);
-        let result =
-            handshake.engine.step(input, link.now.mono_ms, &mut self.buffer, &mut |output| {
-                match output {
-                    Output::Datagram(datagram) => flight.push(datagram.to_vec()),
-                    Output::Data(data) => early_data.push(data.to_vec()),
-                    Output::Claim(claim) => handshake.claim = Some(claim),
-                    Output::Connected => is_connected = true,
-                    Output::Closed => {}
-                }
-            });
+        let (keys, claim, mut outputs) = (&self.keys, &mut handshake.claim, Vec::new());
+        let mut key_of = |identity: &[u8]| {
+            let key = str::from_utf8(identity).ok().and_then(|name| keys.as_ref()?.get(name));
+            let identity = String::from_utf8_lossy(identity).into_owned();
+            *claim = Some(Claim::Psk { identity, key: key.clone() });
+            key
+        };
+        let result = handshake.engine.step(input, link.now.mono_ms, &mut key_of, &mut outputs);
+        if let Some(leaf) = handshake.engine.peer_certificate() {
+            handshake.claim = Some(Claim::Certificate(leaf.to_vec()));
+        }
         // The last flight leaves only after the certificate is verified.
-        match result.and_then(|()| is_connected.then(|| self.verify(link, &handshake)).transpose())
-        {
-            Err(why) => fail(link, &handshake, handshake.claim.as_ref(), &why),
-            Ok(login) => {
-                if let Some(cookie) = flight.first().and_then(|one| dtls_record::issued_cookie(one))
-                {
-                    handshake.cookie = Some(self.cookies.fingerprint(handshake.address, cookie));
-                }
-                send_flight(link, &mut handshake, &flight);
-                let Some(login) = login else { return self.handshakes.push_back(handshake) };
-                let peer = self.establish(link, handshake, login);
-                self.events.extend(early_data.into_iter().map(|data| Event::Data(peer, data)));
+        let login = result.map_err(|why| why.to_string()).and_then(|()| {
+            handshake.engine.is_connected().then(|| self.verify(link, &handshake)).transpose()
+        });
+        let address = handshake.address;
+        let peer = match login {
+            Ok(Some(login)) => Some(self.establish(link, handshake, login)),
+            Ok(None) => {
+                self.handshakes.push_back(handshake);
+                None
+            }
+            Err(why) => {
+                fail(link, &handshake, handshake.claim.as_ref(), &why);
+                return work;
+            }
+        };
+        for output in outputs {
+            match output {
+                Output::Datagram(datagram) => link.send(address, &datagram),
+                Output::Data(data) => self.events.extend(peer.map(|peer| Event::Data(peer, data))),
             }
         }
+        work
+    }
+
+    /// `None`: there is no room.
+    fn begin(
+        &mut self,
+        link: &mut Link,
+        address: SocketAddr,
+        hello: &Hello,
+    ) -> Result<Option<Handshake>, Refusal> {
+        let failed = |why: outpost_dtls::Error| Refusal { reason: "dtls", detail: why.to_string() };
+        let (policy, config) = self.config(link).map_err(failed)?;
+        let (suite, began_ms) = (policy.judge(hello)?, link.now.mono_ms);
+        if self.handshakes.len() >= DTLS_HANDSHAKES_MAX {
+            link.limit_reached("DTLS_HANDSHAKES_MAX", "unfinished handshakes are dropped");
+            let Some(index) = victim(&self.handshakes, address, began_ms) else { return Ok(None) };
+            self.handshakes.remove(index);
+        }
+        let mut cid = Cid::default();
+        loop {
+            cid.copy_from_slice(&link.host.random().to_le_bytes()[..CID_BYTES]);
+            if self.associations.find(address, Some(cid)).is_none() {
+                break;
+            }
+        }
+        Ok(Some(Handshake {
+            address,
+            engine: outpost_dtls::Association::new(&config, cid).map_err(failed)?,
+            random: hello.random,
+            cid: hello.offers_cid.then_some(cid),
+            claim: None,
+            uses_curves: suite.uses_curves(),
+            received: 0,
+            began_ms,
+        }))
+    }
+
+    /// The library's configuration for the listener's present certificate.
+    fn config(&mut self, link: &Link) -> Result<(Policy, Config), outpost_dtls::Error> {
+        let certificate = link.host.certificate();
+        let policy = Policy {
+            has_keys: self.keys.is_some(),
+            has_certificate: certificate.is_some(),
+            allows_cbc: self.options.allows_cbc,
+            allows_no_ems: self.options.allows_no_ems,
+        };
+        if let Some((_, config)) = self.config.as_ref().filter(|(of, _)| *of == certificate) {
+            return Ok((policy, config.clone()));
+        }
+        let suites: Vec<_> = policy.suites().map(|suite| suite.id).collect();
+        let pair = certificate.as_deref().map(|one| (&one.certificate[..], &one.key[..]));
+        let config = Config::server(&suites, pair, self.options.asks_for_certificate)?;
+        self.config = Some((certificate, config.clone()));
+        Ok((policy, config))
     }
 
     fn verify(&self, link: &Link, handshake: &Handshake) -> Result<Login, String> {
@@ -157,7 +210,7 @@ impl Server {
                     Certificate { user: Some(identity.as_str().into()), ..Certificate::default() };
                 Ok(Login { certificate: Some(Arc::new(certificate)), key: present })
             }
-            None if self.asks_for_certificate => {
+            None if self.options.asks_for_certificate => {
                 Err("the listener requires a client certificate".to_owned())
             }
             None => Ok(Login { certificate: None, key: None }),
@@ -165,43 +218,21 @@ impl Server {
     }
 
     fn establish(&mut self, link: &mut Link, handshake: Handshake, login: Login) -> Peer {
-        let Handshake { address, engine, random, .. } = handshake;
-        let number = self.last_number.checked_add(1).unwrap_or(1);
-        self.last_number = number;
-        if number.is_multiple_of(TRIM_EVERY) {
+        let Handshake { address, engine, random, cid, .. } = handshake;
+        let peer = Peer { address, association: self.associations.next_number() };
+        if peer.association.is_multiple_of(TRIM_EVERY) {
             self.trim(link);
         }
-        let new = Association {
-            number,
-            engine,
-            random,
-            login: Arc::new(login),
-            used_ms: link.now.mono_ms,
-        };
-        if let Some(old) = self.associations.insert(address, new) {
-            self.events.push_back(Event::Closed(Peer { address, association: old.number }));
-        }
-        Peer { address, association: number }
-    }
-}
-
-fn send_flight(link: &mut Link, handshake: &mut Handshake, flight: &[Vec<u8>]) {
-    for datagram in flight {
-        handshake.is_proved |= dtls_record::is_server_hello(datagram);
-        if handshake.is_proved || handshake.sent + datagram.len() <= 3 * handshake.received {
-            handshake.sent += datagram.len();
-            link.send(handshake.address, datagram);
-        }
+        let (login, used_ms) = (Arc::new(login), link.now.mono_ms);
+        let new = Association { peer, address, engine, random, cid, newest: 0, login, used_ms };
+        self.events.extend(self.associations.insert(new).map(Event::Closed));
+        peer
     }
 }
 
 /// Reports a failed handshake. An unknown identity and a wrong key get the same alert.
 fn fail(link: &mut Link, handshake: &Handshake, rejected: Option<&Claim>, why: &str) {
-    if handshake.sent + dtls_record::HANDSHAKE_FAILURE.len() <= 3 * handshake.received
-        || handshake.is_proved
-    {
-        link.send(handshake.address, &dtls_record::HANDSHAKE_FAILURE);
-    }
+    link.send(handshake.address, &HANDSHAKE_FAILURE);
     let (user, reason, detail) = match rejected {
         Some(Claim::Psk { identity, key: None }) => {
             (&**identity, "unknown_psk_identity", "the identity is not in psk_file".to_owned())

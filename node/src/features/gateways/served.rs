@@ -6,7 +6,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Context;
-use std::time::Instant;
 
 use futures_util::task::{ArcWake, waker_ref};
 use outpost_actors::cell::panic_text;
@@ -51,9 +50,12 @@ impl ServedDoor {
         let mut watch = Watch::new(worker.reactor());
         watch.drained(&socket)?;
         let keys = gateway.psk_file.as_ref().map(|file| Arc::clone(&file.keys));
-        let dtls = config
-            .has_dtls()
-            .then(|| dtls::Server::new(keys, config.client_ca.is_some(), Instant::now()));
+        let options = dtls::Options {
+            asks_for_certificate: config.client_ca.is_some(),
+            allows_cbc: config.dtls_allow_cbc,
+            allows_no_ems: config.dtls_allow_no_ems,
+        };
+        let dtls = config.has_dtls().then(|| dtls::Server::new(keys, options));
         let dtls = dtls.transpose().map_err(io::Error::other)?;
         let in_shard = Rc::default();
         let host =
@@ -126,6 +128,10 @@ impl Served for ServedDoor {
             self.run(&mut |endpoint, protocol| endpoint.handle_timeout(protocol));
         }
         self.due_ms.max(now_ms + 1)
+    }
+
+    fn stop(&mut self) {
+        self.endpoint.stop();
     }
 }
 

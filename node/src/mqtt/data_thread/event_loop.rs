@@ -187,6 +187,7 @@ impl EventLoop {
                 Poll::Ready(Some(Command::Stop(done))) => {
                     data_thread.end_turn(&self.worker);
                     self.gateways.borrow_mut().deliver(&self.worker);
+                    self.gateways.borrow_mut().stop();
                     // The receiver is gone when the node is.
                     let _ = done.send(());
                     return ControlFlow::Break(());
