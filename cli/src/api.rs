@@ -13,8 +13,8 @@ use super::https;
 
 /// Longer than the node's own time limit, so that its error message arrives.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// For requests that carry firmware, or make the node read a whole image.
-const FIRMWARE_TIMEOUT: Duration = Duration::from_mins(5);
+/// For requests that carry firmware, make the node read a whole image, or wait for an LwM2M device.
+const LONG_TIMEOUT: Duration = Duration::from_mins(5);
 /// Larger answers are refused.
 const ANSWER_BYTES_MAX: u64 = 256 << 20;
 
@@ -88,8 +88,8 @@ impl Endpoint {
         token: Option<String>,
     ) -> Result<Answer, Failure> {
         let url = format!("{}{path}", self.url);
-        let timeout =
-            if path.starts_with("/api/v1/firmware/") { FIRMWARE_TIMEOUT } else { TIMEOUT };
+        let is_long = path.starts_with("/api/v1/firmware/") || path.starts_with("/api/v1/lwm2m/");
+        let timeout = if is_long { LONG_TIMEOUT } else { TIMEOUT };
         let agent = outpost_system::http::agent(timeout, https::config(self)?);
         let token = token.map(|token| format!("Bearer {token}"));
         let answer = match (method, token) {

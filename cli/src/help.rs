@@ -8,7 +8,7 @@ use crate::missing::Build;
 
 const GROUPS: [(&str, &[&str]); 8] = [
     ("Run a node", &["dev", "init", "import", "node", "config", "drain", "store"]),
-    ("Messages and shadows", &["pub", "sub", "retained", "shadow", "client"]),
+    ("Messages and shadows", &["pub", "sub", "retained", "shadow", "client", "lwm2m"]),
     ("Find a problem", &["status", "console", "doctor", "why", "trace", "ledger", "actors"]),
     ("Access", &["device", "passwd", "key", "cert", "audit"]),
     ("Several nodes and brokers", &["cluster", "ca", "bridge", "lab"]),

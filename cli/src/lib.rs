@@ -53,6 +53,7 @@ mod lab;
 mod ledger;
 mod local;
 mod local_login;
+mod lwm2m;
 #[cfg(feature = "tools")]
 mod man;
 mod missing;
@@ -183,6 +184,8 @@ enum Verb {
     Bridge(bridge::Bridge),
     #[cfg(all(feature = "sinks", feature = "api-commands"))]
     Sink(sink::Sink),
+    #[cfg(all(feature = "gateways", feature = "api-commands"))]
+    Lwm2m(lwm2m::Lwm2m),
     Store(store::Store),
     #[cfg(feature = "tools")]
     Lab(lab::Lab),
@@ -277,6 +280,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Verb::Bridge(verb)) => verb.run(),
         #[cfg(all(feature = "sinks", feature = "api-commands"))]
         Some(Verb::Sink(verb)) => verb.run(),
+        #[cfg(all(feature = "gateways", feature = "api-commands"))]
+        Some(Verb::Lwm2m(verb)) => verb.run(),
         Some(Verb::Store(verb)) => verb.run(),
         #[cfg(feature = "tools")]
         Some(Verb::Lab(verb)) => verb.run(),

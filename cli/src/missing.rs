@@ -30,6 +30,7 @@ const NEEDS: &[(&str, &[&str])] = &[
     ("bridge", &[API]),
     ("rule", &["rules", API]),
     ("module", &["rules", API]),
+    ("lwm2m", &["gateways", API]),
     ("sink", &["sinks", API]),
     ("firmware", &["firmware", API]),
     ("rollout", &["firmware", API]),

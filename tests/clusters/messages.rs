@@ -160,6 +160,10 @@ impl Member {
         self.node.http_addr().expect("it is open")
     }
 
+    pub fn listener(&self, name: &str) -> SocketAddr {
+        self.node.listeners().named(name).expect("it is configured").address
+    }
+
     pub fn address(&self) -> SocketAddr {
         let cluster = self.config.cluster.as_ref().expect("a member");
         cluster.advertise.unwrap_or(cluster.bind)

@@ -1,5 +1,6 @@
 //! LwM2M devices at a whole node: shadow, commands, access rules and restarts.
 
+mod cluster;
 pub mod device;
 mod slow_disk;
 

@@ -7,7 +7,10 @@ use crate::format::CONTENT_BYTES_MAX;
 use crate::{Objects, Path, Record, Value};
 
 /// The fields of a command beside `data`, which every answer repeats. More get 4.00.
-const COMMAND_HEAD_BYTES_MAX: usize = 512;
+pub(crate) const COMMAND_HEAD_BYTES_MAX: usize = 512;
+
+/// The field that numbers a command from inside the process. Its answer is not published.
+pub const INTERNAL: &str = "rollout";
 
 const ATTRIBUTES: [&str; 7] = ["pmin", "pmax", "gt", "lt", "st", "epmin", "epmax"];
 
@@ -27,6 +30,17 @@ pub(crate) enum Action {
 impl Action {
     pub fn is_repeatable(&self) -> bool {
         !matches!(self, Self::Execute(_) | Self::Create(_))
+    }
+}
+
+/// Finds the mistakes of a command that no device and no object definition could make right.
+pub fn check_command(payload: &[u8]) -> Result<(), String> {
+    let (head, data) = split(payload)?;
+    let path: Path = target(&data).parse()?;
+    match head["msgType"].as_str() {
+        Some("write") if path.depth() < 3 => Err("a Write needs a path like /1/0/1".to_owned()),
+        Some("write") => Ok(()),
+        _ => parse(&head, &data, &Objects::default()).map(drop),
     }
 }
 

@@ -38,13 +38,14 @@ pub fn exercise(input: &[u8]) {
             let state: Json = serde_json::from_slice(input).unwrap_or_default();
             nordic_form(&state["desired"]);
             device.handle_shadow(&state);
+            device.handle_shared(input);
             device.handle_command(input, Receipt::default());
             response.code = [Code::CHANGED, Code::NOT_ACCEPTABLE, Code::NOT_FOUND][input.len() % 3];
         }
     }
     for _ in 0..100 + 10 * input.len() {
         match device.poll_effect(0) {
-            Some(Effect::Request(request)) => {
+            Some(Effect::Request(request) | Effect::Rest(request, _)) => {
                 device.handle_response(request.token, Ok(response.clone()), 0)
             }
             Some(Effect::Report(leaves)) => _ = to_tree(&leaves),

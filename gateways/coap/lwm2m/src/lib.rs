@@ -20,6 +20,7 @@ mod traffic;
 mod tree;
 mod value;
 
+pub use command::{INTERNAL, check_command};
 pub use device::{Device, Effect, Receipt, Saved};
 pub use exercise::exercise;
 pub use nordic::nordic_form;

@@ -25,6 +25,9 @@ pub struct Registration {
     pub root: String,
     /// Objects and instances, sorted.
     pub links: Vec<Path>,
+    /// The content formats that the object list announces with `ct`.
+    #[serde(default)]
+    pub formats: Vec<u16>,
 }
 
 impl Registration {
@@ -39,9 +42,8 @@ impl Registration {
                 format!("this DTLS identity must register with ep={bound}"),
             ));
         }
-        let is_allowed = |c: char| c.is_ascii_alphanumeric() || ":_-".contains(c);
-        if !(1..=128).contains(&endpoint.len()) || !endpoint.chars().all(is_allowed) {
-            return Err(bad("ep must have 1 to 128 of a-z A-Z 0-9 : _ -"));
+        if !outpost_shadow::ShadowKey::classic(endpoint).is_valid() {
+            return Err(bad("ep must have 1 to 128 of a-z A-Z 0-9 : _ - . @"));
         }
         let version = parameter("lwm2m").unwrap_or("1.0");
         let [b'1', b'.', b'0' | b'1', patch @ ..] = version.as_bytes() else {
@@ -61,6 +63,7 @@ impl Registration {
             queue_mode: false,
             root: String::new(),
             links: Vec::new(),
+            formats: Vec::new(),
         };
         defaults.updated(request)
     }
@@ -139,6 +142,12 @@ impl Registration {
             }
             root.trim_end_matches('/').clone_into(&mut self.root);
         }
+        let of_root = links.iter().filter(|(target, _)| target.trim_end_matches('/') == self.root);
+        let formats: Vec<_> =
+            of_root.flat_map(|(_, attributes)| formats_in(attributes)).take(16).collect();
+        if !formats.is_empty() {
+            self.formats = formats;
+        }
         let paths = links.iter().filter_map(|(target, _)| {
             target.strip_prefix(&self.root).unwrap_or(target).parse::<Path>().ok()
         });
@@ -159,6 +168,12 @@ pub(crate) fn split_links(text: &str) -> impl Iterator<Item = &str> {
         c == ',' && !is_quoted
     };
     text.split(is_separator).map(str::trim).filter(|link| !link.is_empty())
+}
+
+/// Devices write `;ct=110`, `;ct="110 112"` and `;ct=110;ct=112`.
+fn formats_in(attributes: &str) -> impl Iterator<Item = u16> {
+    let lists = attributes.split(';').filter_map(|one| one.trim().strip_prefix("ct="));
+    lists.flat_map(|list| list.split(['"', ' ', ','])).filter_map(|number| number.parse().ok())
 }
 
 fn bad(why: &str) -> Message {

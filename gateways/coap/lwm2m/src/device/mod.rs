@@ -2,6 +2,7 @@
 //!
 //! Work stays in its list until the device has answered, so an interrupted request is planned again with the newest values.
 
+mod blocks;
 mod commands;
 mod desired;
 mod observations;
@@ -9,6 +10,7 @@ mod operation;
 mod reach;
 mod reported;
 mod requests;
+mod shared;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -26,12 +28,16 @@ const LIFETIME_GRACE_MS: u64 = 2_000;
 #[derive(Debug, PartialEq)]
 pub enum Effect {
     Request(Message),
+    /// A request, and the first block of its response. Only the further blocks are fetched.
+    Rest(Message, Box<Message>),
     /// Stop repeating a request.
     Cancel(Token),
     /// Change `reported`.
     Report(Leaves),
     /// Publish below `lwm2m/ENDPOINT/`.
     Publish(&'static str, Json),
+    /// Retain this list as `lwm2m/ENDPOINT/observed`, for [`Device::handle_shared`].
+    Share(Json),
     /// Acknowledge the command with this packet id.
     Acknowledge(u16),
     /// Store [`Device::saved`].
@@ -65,6 +71,9 @@ pub struct Device {
     last_request: u16,
     commands: VecDeque<commands::Command>,
     reads: BTreeSet<Path>,
+    /// One at most for each observation.
+    unfinished: Vec<blocks::Unfinished>,
+    lists: shared::Lists,
     reported: BTreeMap<Path, reported::Known>,
     desired: BTreeMap<Path, desired::Desired>,
     /// Keys of `desired` that name no resource, and have had their event.
@@ -109,6 +118,8 @@ impl Device {
             last_request: 0,
             commands: VecDeque::new(),
             reads: BTreeSet::new(),
+            unfinished: Vec::new(),
+            lists: shared::Lists::default(),
             reported: BTreeMap::new(),
             desired: BTreeMap::new(),
             strays: Vec::new(),
@@ -140,6 +151,7 @@ impl Device {
     /// A Register with unchanged parameters. The device may have lost its observations and its values.
     pub fn handle_register(&mut self, now_ms: u64) {
         self.interrupt();
+        self.unfinished.clear();
         self.renew(now_ms);
         self.saved.observations.iter_mut().for_each(observations::Observation::renew);
         self.reported.values_mut().for_each(|known| known.kind = None);
@@ -157,6 +169,7 @@ impl Device {
         self.retry_desired(has_new_links);
         self.retry_observations();
         if has_new_links {
+            self.lists.read = 0;
             self.plan_observations();
             self.plan_reads(&before.links);
             self.remove_unregistered();

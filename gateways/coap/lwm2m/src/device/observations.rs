@@ -1,7 +1,7 @@
 //! Observations and their notifications (RFC 7641).
 
 use outpost_coap::option::{BLOCK2, OBSERVE};
-use outpost_coap::{Code, Message, Token};
+use outpost_coap::{Block, Code, Message, Token};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
@@ -10,19 +10,18 @@ use super::{Device, Effect};
 use crate::{Leaves, Path, command};
 
 /// Observations of one LwM2M device. Further instances are only read, and further commands get 5.03.
-const DEVICE_OBSERVATIONS_MAX: usize = 256;
+pub(super) const DEVICE_OBSERVATIONS_MAX: usize = 256;
 
 /// After this time any sequence number counts as newer (RFC 7641, §3.4).
 const REORDER_MS: u64 = 128_000;
-const MORE_BLOCKS: u32 = 8;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Observation {
-    path: Path,
+    pub path: Path,
     /// The end of its token.
     number: u16,
     /// The head of the command that has asked for it.
-    command: Option<Json>,
+    pub command: Option<Json>,
     #[serde(skip)]
     state: State,
 }
@@ -55,7 +54,7 @@ impl Device {
             .observations
             .iter()
             .position(|one| self.token(one.number) == message.token)?;
-        let Observation { path, command, state, .. } = &mut self.saved.observations[index];
+        let Observation { path, state, .. } = &mut self.saved.observations[index];
         let seq = message.uint(OBSERVE).filter(|_| message.code.is_success());
         match (*state, seq) {
             (State::Active { seq: last, at_ms }, Some(seq))
@@ -66,12 +65,12 @@ impl Device {
             (_, Some(seq)) => *state = State::Active { seq, at_ms: now_ms },
             (_, None) => *state = State::Ended,
         }
-        let (path, mut head) =
-            (*path, command.clone().filter(Json::is_object).unwrap_or_else(|| json!({})));
-        if message.uint(BLOCK2).is_some_and(|block| block & MORE_BLOCKS != 0) {
-            self.reads.insert(path);
+        let path = *path;
+        if message.code.is_success() && Block::of(message, BLOCK2).is_some_and(|block| block.more) {
+            self.begin_blocks(path, seq, message);
             return Some(Leaves::new());
         }
+        self.drop_blocks(path);
         let (code, detail, leaves) =
             match message.code.is_success().then(|| self.decode(path, message)) {
                 Some(Ok(records)) => {
@@ -87,13 +86,24 @@ impl Device {
                     (message.code, "the device has ended the observation".into(), Leaves::new())
                 }
             };
+        self.publish_notification(path, seq, code, detail);
+        Some(leaves)
+    }
+
+    pub(super) fn publish_notification(
+        &mut self,
+        path: Path,
+        seq: Option<u32>,
+        code: Code,
+        detail: Json,
+    ) {
+        let observation = self.saved.observations.iter().find(|one| one.path == path);
+        let head = observation.and_then(|one| one.command.clone());
+        let mut head = head.filter(Json::is_object).unwrap_or_else(|| json!({}));
         head["msgType"] = "notify".into();
         head["seqNum"] = seq.into();
-        self.effects.push_back(Effect::Publish(
-            "up/notify",
-            command::answer(head, &path.to_string(), code, detail),
-        ));
-        Some(leaves)
+        let event = command::answer(head, &path.to_string(), code, detail);
+        self.effects.push_back(Effect::Publish("up/notify", event));
     }
 
     /// The server has answered a notification with a reset.

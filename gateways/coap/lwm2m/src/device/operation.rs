@@ -4,13 +4,14 @@ use outpost_coap::format::LINK_FORMAT;
 use outpost_coap::option::{ACCEPT, CONTENT_FORMAT, OBSERVE};
 use outpost_coap::{Code, Message};
 
+use super::blocks::Sequence;
 use crate::command::Action;
 use crate::format::{self, CBOR, JSON, OPAQUE, SENML_CBOR, SENML_JSON, TEXT, TLV};
-use crate::{Path, Record};
+use crate::{Path, Record, Registration};
 
-const WRITE_ORDER: [u16; 5] = [TEXT, TLV, SENML_CBOR, SENML_JSON, CBOR];
+const WRITE_ORDER: [u16; 4] = [TLV, SENML_CBOR, SENML_JSON, CBOR];
 /// Formats with types come first, as they need no object definition.
-const READ_ORDER: [u16; 5] = [SENML_CBOR, SENML_JSON, JSON, TLV, TEXT];
+const STRUCTURED: [u16; 4] = [SENML_CBOR, SENML_JSON, JSON, TLV];
 
 /// The formats that have worked with a device.
 #[derive(Debug, Default)]
@@ -25,13 +26,23 @@ pub(super) struct Formats {
 pub(super) struct Operation {
     pub path: Path,
     pub action: Action,
+    /// The Read completes this notification.
+    pub seq: Option<Sequence>,
+    /// The notification's first block, until the request for the others is made.
+    pub first: Option<Box<Message>>,
     /// The last one is under way. `None` is a request without a format.
     tried: Vec<Option<u16>>,
+    is_rest: bool,
 }
 
 impl Operation {
     pub fn new(path: Path, action: Action) -> Self {
-        Self { path, action, tried: Vec::new() }
+        Self { path, action, seq: None, first: None, tried: Vec::new(), is_rest: false }
+    }
+
+    /// Whether the request under way continues a first block.
+    pub fn is_rest(&self) -> bool {
+        self.is_rest
     }
 
     pub fn is_read(&self) -> bool {
@@ -44,7 +55,21 @@ impl Operation {
     }
 
     /// `None`: all formats were tried.
-    pub fn next_request(&mut self, root: &str, formats: &Formats) -> Option<Message> {
+    pub fn next_request(
+        &mut self,
+        registration: &Registration,
+        formats: &Formats,
+        first: Option<&Message>,
+    ) -> Option<Message> {
+        let root = &registration.root;
+        self.is_rest = first.is_some();
+        if let Some(first) = first {
+            return self.request(root, first.content_format());
+        }
+        // CBOR carries one value only.
+        let is_single = self.path.depth() > 2;
+        let announced = STRUCTURED.into_iter().chain(is_single.then_some(CBOR));
+        let announced = announced.filter(|format| registration.formats.contains(format));
         let candidates: Vec<Option<u16>> = match self.action {
             Action::Write(_) | Action::Create(_) => {
                 let known = if self.path.depth() > 2 {
@@ -52,10 +77,15 @@ impl Operation {
                 } else {
                     formats.write_several.or(formats.last_seen)
                 };
-                [OPAQUE].into_iter().chain(known).chain(WRITE_ORDER).map(Some).collect()
+                let first = [OPAQUE].into_iter().chain(known).chain([TEXT]);
+                first.chain(announced).chain(WRITE_ORDER).map(Some).collect()
             }
             _ if self.is_read() => {
-                [formats.accept].into_iter().chain(READ_ORDER.map(Some)).collect()
+                let named = formats.accept.into_iter().chain(announced).map(Some);
+                // Without Accept, the device chooses. An announced format need not fit every path.
+                let is_open = formats.accept.is_none() || !registration.formats.is_empty();
+                let unnamed = is_open.then_some(None);
+                named.chain(unnamed).chain(STRUCTURED.map(Some)).chain([Some(TEXT)]).collect()
             }
             _ => vec![None],
         };
@@ -68,7 +98,7 @@ impl Operation {
 
     /// Notes the formats of a successful exchange.
     pub fn remember(&self, response: &Message, formats: &mut Formats) {
-        let has_structure = |format: &u16| matches!(*format, TLV | SENML_CBOR | SENML_JSON | JSON);
+        let has_structure = |format: &u16| STRUCTURED.contains(format);
         formats.last_seen = response.content_format().filter(has_structure).or(formats.last_seen);
         match self.format() {
             None | Some(OPAQUE) => {}

@@ -3,6 +3,7 @@
 use outpost_coap::{Code, Failure, Message, Token};
 use serde_json::Value as Json;
 
+use super::blocks::Sequence;
 use super::operation::Operation;
 use super::{Device, Effect, Saved};
 use crate::command::{self, Action, BAD_GATEWAY};
@@ -31,6 +32,10 @@ impl Device {
         self.under_way.as_ref().map(|request| request.token)
     }
 
+    pub(super) fn operation_under_way(&self) -> Option<&Operation> {
+        self.under_way.as_ref().map(|request| &request.operation)
+    }
+
     /// A small request that shows whether the device is still there. `None`: the device may not be asked.
     pub fn probe(&self) -> Option<Message> {
         let Saved { registration, is_proven, .. } = &self.saved;
@@ -47,6 +52,9 @@ impl Device {
             Err(Failure::Blocks) => {
                 Message::error(BAD_GATEWAY, "the blocks of the response do not fit")
             }
+            Err(Failure::Limit) => {
+                Message::error(BAD_GATEWAY, "the response exceeds listen.mqtt.packet_max_bytes")
+            }
             Err(_) => return self.handle_silence(&request, now_ms),
         };
         self.reach.handle_message(now_ms);
@@ -61,7 +69,9 @@ impl Device {
         let is_unusable = values
             .as_ref()
             .map_or(true, |values| self.needs_other_format(operation, &response, values));
-        if is_unusable && self.send(&mut request, now_ms) {
+        // The device may have dropped or changed the value since its first block.
+        let is_cut_off = operation.is_rest() && !response.code.is_success();
+        if (is_unusable || is_cut_off) && self.send(&mut request, now_ms) {
             self.under_way = Some(request);
             return;
         }
@@ -89,6 +99,7 @@ impl Device {
     pub(super) fn interrupt(&mut self) {
         let Some(request) = self.under_way.take() else { return };
         self.effects.push_back(Effect::Cancel(request.token));
+        self.postpone_blocks(&request.operation);
         if !request.operation.action.is_repeatable() {
             self.give_up(&request);
         }
@@ -124,6 +135,9 @@ impl Device {
         if let Some(command) = self.next_command(now_ms) {
             return Some((command, true));
         }
+        if let Some(blocks) = self.next_blocks() {
+            return Some((blocks, false));
+        }
         let observe = self.next_observation().map(|path| Operation::new(path, Action::Observe));
         let read = || self.reads.first().copied().or_else(|| self.next_check());
         Some((observe.or_else(|| Some(Operation::new(read()?, Action::Read)))?, false))
@@ -132,8 +146,9 @@ impl Device {
     /// `false`: no format is left.
     fn send(&mut self, request: &mut UnderWay, now_ms: u64) -> bool {
         let operation = &mut request.operation;
-        let Some(message) = operation.next_request(&self.saved.registration.root, &self.formats)
-        else {
+        let first = operation.first.take();
+        let (registration, formats) = (&self.saved.registration, &self.formats);
+        let Some(message) = operation.next_request(registration, formats, first.as_deref()) else {
             return false;
         };
         self.last_request = self.last_request.wrapping_add(1) | SINGLE;
@@ -141,7 +156,11 @@ impl Device {
         let number = self.observation_number(operation.path).filter(|_| is_observation);
         (request.token, request.sent_ms) =
             (self.token(number.unwrap_or(self.last_request)), now_ms);
-        self.effects.push_back(Effect::Request(message.with_token(request.token)));
+        let message = message.with_token(request.token);
+        self.effects.push_back(match first {
+            Some(first) => Effect::Rest(message, first),
+            None => Effect::Request(message),
+        });
         true
     }
 
@@ -152,6 +171,7 @@ impl Device {
         values: &[Record],
     ) -> bool {
         match (response.code, operation.format()) {
+            _ if operation.is_rest() => false,
             (Code::NOT_ACCEPTABLE | Code::UNSUPPORTED_FORMAT, _) => true,
             // A wordy format may overflow the device's buffer.
             (
@@ -175,6 +195,8 @@ impl Device {
         if !can_wait || self.reach.ignored >= IGNORED_TRIES_MAX {
             self.reach.ignored = 0;
             self.give_up(request);
+        } else {
+            self.postpone_blocks(&request.operation);
         }
     }
 
@@ -207,14 +229,19 @@ impl Device {
         if operation.action == Action::Read || operation.is_read() && code.is_success() {
             self.finish_read(path, code.is_success().then_some(values));
         }
-        if request.is_command {
-            let detail = match operation.action {
-                _ if code.is_success() && operation.is_read() => command::content(values),
-                _ if response.payload.is_empty() => Json::Null,
-                Action::Discover if code.is_success() => split_links(&text()).collect(),
-                _ => format!("{:.200}", text()).into(),
-            };
-            self.finish_command(code, detail);
+        if matches!(operation.action, Action::Observe | Action::CancelObserve) {
+            self.share();
+        }
+        let detail = || match operation.action {
+            _ if code.is_success() && operation.is_read() => command::content(values),
+            _ if response.payload.is_empty() => Json::Null,
+            Action::Discover if code.is_success() => split_links(&text()).collect(),
+            _ => format!("{:.200}", text()).into(),
+        };
+        if let Some(Sequence(seq)) = operation.seq {
+            self.publish_notification(path, seq, code, detail());
+        } else if request.is_command {
+            self.finish_command(code, detail());
         }
     }
 }

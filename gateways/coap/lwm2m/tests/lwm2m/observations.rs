@@ -2,7 +2,7 @@
 
 use outpost_coap::option::{BLOCK2, CONTENT_FORMAT, OBSERVE};
 use outpost_coap::{Code, Failure, Message, Token};
-use outpost_lwm2m::{Settings, to_tree};
+use outpost_lwm2m::{Leaves, Receipt, Settings, to_tree};
 use serde_json::{Value, json};
 
 use crate::rig::{Rig, content, register};
@@ -39,11 +39,100 @@ fn an_overtaken_notification_changes_nothing() {
     assert_eq!(notify(2, 9.into()), None);
 }
 
+/// The first of several blocks of 16 bytes.
+fn notify_in_blocks(rig: &mut Rig, token: Token, seq: u32) {
+    let first = content(110, [b' '; 16]).with_uint(OBSERVE, seq).with_uint(BLOCK2, 8);
+    assert_eq!(rig.device.handle_notification(&first.with_token(token), 0), Some(Leaves::new()));
+}
+
+/// Takes the events, each as its sequence number and its first value.
+fn notified(rig: &mut Rig) -> Value {
+    rig.drain();
+    let short = |event: Value| json!([event["seqNum"], event["data"]["content"][0]["value"]]);
+    rig.events.drain(..).map(short).collect()
+}
+
 #[test]
-fn a_notification_in_blocks_is_read_whole() {
+fn a_notification_in_blocks_is_completed_published_and_reported() {
     let (mut rig, token) = observing();
-    rig.device.handle_notification(&temperature(1.0, 1).with_uint(BLOCK2, 8).with_token(token), 0);
-    assert_eq!(rig.asked(), "GET /3303/0");
+    notify_in_blocks(&mut rig, token, 1);
+    rig.exchange("GET /3303/0 accept=110 rest", temperature(21.5, 0));
+    assert_eq!(notified(&mut rig), json!([[1, 21.5]]));
+    assert_eq!(rig.tree(), json!({ "3303": { "0": { "5700": 21.5 } } }));
+}
+
+#[test]
+fn a_notification_whose_blocks_are_gone_is_read_from_its_beginning() {
+    let (mut rig, token) = observing();
+    let gone = [Ok(Message::new(Code::INCOMPLETE)), Err(Failure::Blocks), Ok(content(110, "[{"))];
+    for (seq, result) in (1..).zip(gone.into_iter().chain([Err(Failure::Timeout)])) {
+        notify_in_blocks(&mut rig, token, seq);
+        rig.end_request(result);
+        rig.update("");
+        rig.exchange("GET /3303/0", temperature(22.5, 0));
+        assert_eq!(notified(&mut rig), json!([[seq, 22.5]]));
+    }
+}
+
+#[test]
+fn a_newer_notification_is_not_overwritten_by_the_blocks_of_an_older_one() {
+    let (mut rig, token) = observing();
+    notify_in_blocks(&mut rig, token, 1);
+    rig.drain();
+    notify_in_blocks(&mut rig, token, 2);
+    rig.exchange("GET /3303/0 accept=110 rest", temperature(1.5, 0));
+    rig.device.handle_notification(&temperature(3.5, 3).with_token(token), 0);
+    assert_eq!(rig.asked(), "");
+    assert_eq!(notified(&mut rig), json!([[1, 1.5], [3, 3.5]]));
+}
+
+#[test]
+fn reads_use_the_formats_that_the_device_has_announced() {
+    for (root, accepts) in [
+        (r#"</>;rt="oma.lwm2m";ct=110"#, &[" accept=110", ""][..]),
+        (r#"</>;ct="60 11542 11544 112""#, &[" accept=112", " accept=11542", ""]),
+        ("</>;ct=11543;ct=110", &[" accept=110", " accept=11543", ""]),
+        ("</>;ct=11544,</3>;ct=110", &["", " accept=112"]),
+    ] {
+        let mut rig = registered(&format!("{root},</4/0>"));
+        for accept in accepts {
+            rig.answer(&format!("GET /4/0{accept}"), Code::NOT_ACCEPTABLE);
+        }
+    }
+    let mut rig = registered("</>;ct=112,</3303/0>");
+    rig.exchange("GET /3303/0 observe=0 accept=112", temperature(1.0, 1));
+    rig.update("</3303/0>,</4/0>");
+    assert_eq!(rig.asked(), "GET /4/0 accept=112");
+}
+
+#[test]
+fn observations_by_command_follow_the_shared_list() {
+    let command = |rig: &mut Rig, head: &str, verb: &str, path: &str| {
+        let text = format!(r#"{{{head},"msgType":"{verb}","data":{{"path":"{path}"}}}}"#);
+        rig.device.handle_command(text.as_bytes(), Receipt::default());
+        rig.end_request(Ok(content(0, "1").with_uint(OBSERVE, 1)));
+    };
+    let (mut here, mut there) = (Rig::quiet(""), Rig::quiet(""));
+    command(&mut here, r#""rollout":1"#, "observe", "/3/0/3");
+    assert!(here.shared.is_empty(), "the node's own observations are not shared");
+    command(&mut here, r#""reqID":7"#, "observe", "/3/0/9");
+    let list = here.shared.pop().unwrap();
+    assert_eq!(
+        list,
+        json!([{ "path": "/3/0/9", "command": { "reqID": 7, "msgType": "observe" } }])
+    );
+
+    there.device.handle_shared(list.to_string().as_bytes());
+    there.exchange("GET /3/0/9 observe=0", content(0, "1").with_uint(OBSERVE, 1));
+    assert!(there.shared.is_empty());
+    command(&mut there, r#""reqID":8"#, "cancel-observe", "/3/0/9");
+    there.device.handle_shared(list.to_string().as_bytes());
+    assert_eq!((there.asked(), &there.shared[..]), (String::new(), &[json!([])][..]));
+
+    for (payload, left) in [("nonsense", 2), ("[]", 1)] {
+        here.device.handle_shared(payload.as_bytes());
+        assert_eq!(here.device.observed().len(), left);
+    }
 }
 
 #[test]

@@ -14,6 +14,8 @@ pub struct Rig {
     pub reported: Leaves,
     pub events: Vec<Value>,
     pub acknowledged: Vec<u16>,
+    /// The published lists of observations.
+    pub shared: Vec<Value>,
 }
 
 pub fn register(query: &str, links: &str) -> Message {
@@ -39,6 +41,7 @@ impl Rig {
             reported: Leaves::new(),
             events: Vec::new(),
             acknowledged: Vec::new(),
+            shared: Vec::new(),
         };
         rig.drain();
         rig.events.clear();
@@ -58,6 +61,10 @@ impl Rig {
                 Effect::Request(request) => {
                     assert_eq!(self.request.replace(request), None, "one at a time")
                 }
+                Effect::Rest(request, _) => {
+                    assert_eq!(self.request.replace(request.with_payload("rest")), None)
+                }
+                Effect::Share(list) => self.shared.push(list),
                 Effect::Cancel(token) => assert_eq!(self.request.take().unwrap().token, token),
                 Effect::Report(leaves) => self.reported.extend(leaves),
                 Effect::Publish(_, event) => self.events.push(event),

@@ -17,7 +17,7 @@ pub enum Event {
         token: Token,
         result: Result<Message, Failure>,
     },
-    /// A response without an open request. It needs a call of `accept` or `reject`. Further blocks are not fetched.
+    /// A response without an open request. It needs a call of `accept` or `reject`. `request_rest` fetches further blocks.
     Notification {
         exchange: Exchange,
         message: Message,

@@ -126,6 +126,12 @@ impl Endpoint {
         token
     }
 
+    /// Like [`Endpoint::request`] for a request with a token, when the `first` block of its response came as a notification.
+    pub fn request_rest(&mut self, peer: Peer, request: Message, first: Message, now_ms: u64) {
+        let rest = Transfer::rest(&mut self.shared, request.clone(), first);
+        self.enqueue(peer, rest.unwrap_or_else(|| Transfer::request(request)), now_ms);
+    }
+
     /// Sends a confirmable notification, which has its token. It is delivered when the peer has all its blocks.
     pub fn notify(&mut self, peer: Peer, resource: Resource, notification: Message, now_ms: u64) {
         let transfer = Transfer::notification(&self.shared, resource, notification);

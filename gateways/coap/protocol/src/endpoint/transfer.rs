@@ -49,6 +49,12 @@ impl Transfer {
         Self::new(Purpose::Request(None), whole, current)
     }
 
+    /// `None`: `first` is no first block with more to come.
+    pub fn rest(shared: &mut Shared, request: Message, first: Message) -> Option<Self> {
+        let mut transfer = Self::request(request);
+        matches!(transfer.take_response(shared, first), Ok(None)).then_some(transfer)
+    }
+
     pub fn notification(shared: &Shared, resource: Resource, whole: Message) -> Self {
         let (first, length) = (Block::FIRST.shrunk(resource.exponent), whole.payload.len());
         if length <= first.size() || !whole.code.is_success() {

@@ -245,6 +245,14 @@ impl Client {
         std::mem::swap(&mut self.shadow, &mut old.shadow);
     }
 
+    /// Sets up the observations that commands have asked for, at this node or at another one.
+    pub fn follow_observed(&mut self, io: &mut Io<'_>) {
+        let session = self.session.as_mut().filter(|_| self.phase == Phase::Active);
+        if let Some(list) = session.and_then(|session| session.observed(io.door)) {
+            self.device.handle_shared(&list);
+        }
+    }
+
     /// Publishes the last values and the end of the registration.
     pub fn end(&mut self, io: &mut Io<'_>, reason: &str) {
         if let Some(session) = &mut self.session {
@@ -324,6 +332,11 @@ impl Client {
                 self.count(&request, io.now_ms);
                 io.endpoint.request(self.peer, request, io.now_ms);
             }
+            (Effect::Rest(request, first), _) => {
+                self.count(&request, io.now_ms);
+                io.endpoint.request_rest(self.peer, request, *first, io.now_ms);
+            }
+            (Effect::Share(list), Some(session)) => session.publish_observed(io.door, &list),
             (Effect::Cancel(token), _) => io.endpoint.cancel(self.peer, token, io.now_ms),
             (Effect::Report(leaves), _) => self.report(io, leaves, None),
             (Effect::Save, _) => self.is_unsaved = true,
@@ -339,7 +352,7 @@ impl Client {
             (Effect::Acknowledge(id), Some(session)) => {
                 session.acknowledge(io.door, PacketId::new(id))
             }
-            (Effect::Acknowledge(_), None) => {}
+            (Effect::Acknowledge(_) | Effect::Share(_), None) => {}
         }
     }
 

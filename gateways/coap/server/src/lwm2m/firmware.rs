@@ -8,7 +8,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use outpost_coap::option::{BLOCK2, CONTENT_FORMAT, SIZE2};
 use outpost_coap::{Block, Code, Exchange, Message};
-use outpost_lwm2m::Receipt;
+use outpost_lwm2m::{INTERNAL, Receipt};
 use serde_json::Value as Json;
 use tokio::sync::oneshot;
 
@@ -21,9 +21,6 @@ const BLOCK_READS_MAX: usize = 4_096;
 
 const FIRMWARE_OBJECT: u16 = 5;
 const OCTET_STREAM: u32 = 42;
-
-/// The field that numbers a command from inside the process. Its answer is not published.
-const NUMBER: &str = "rollout";
 
 type Pending<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
@@ -118,7 +115,7 @@ impl View {
         let client = server.clients.get_mut(server.by_name.get(endpoint)?)?;
         let (firmware, (sender, answer)) = (&mut server.firmware, oneshot::channel());
         firmware.last_command += 1;
-        command[NUMBER] = firmware.last_command.into();
+        command[INTERNAL] = firmware.last_command.into();
         client.asker = Some((firmware.last_command, sender));
         client.device.handle_command(command.to_string().as_bytes(), Receipt::default());
         firmware.commanded.push(client.id());
@@ -143,7 +140,8 @@ impl Client {
                 }
             }
             _ => {
-                if let Some((_, asker)) = self.asker.take_if(|(number, _)| event[NUMBER] == *number)
+                if let Some((_, asker)) =
+                    self.asker.take_if(|(number, _)| event[INTERNAL] == *number)
                 {
                     let _ = asker.send(event);
                     return None;

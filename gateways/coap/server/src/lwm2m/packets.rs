@@ -83,6 +83,7 @@ impl Server {
         (client.phase, client.probes) = (Phase::Active, 0);
         client.is_unsaved |= before != Some(id);
         client.shadow.start(io.now_ms);
+        client.follow_observed(io);
         if let Some(session) = &mut client.session {
             session.publish_status(io.door, "online");
         }

@@ -130,6 +130,8 @@ impl Server {
         client.device.handle_update(request, io.now_ms)?;
         client.is_unsaved |= client.restored_ms.take().is_some();
         client.shadow.refresh(io.now_ms);
+        // After a cut between nodes, the list may arrive later than the device.
+        client.follow_observed(io);
         client.respond_when_stored(exchange, Message::new(Code::CHANGED), io.now_ms);
         Ok(())
     }

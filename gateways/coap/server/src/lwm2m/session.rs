@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
 use outpost_coap::Peer;
 use outpost_gateway::{Busy, Door, SessionId};
 use outpost_lwm2m::Registration;
@@ -33,6 +34,8 @@ pub(super) struct Session {
     unsent_acks: Vec<PacketId>,
     backlog: VecDeque<Publish>,
     backlog_bytes: usize,
+    /// The access rules have not denied the topic `observed`.
+    may_read_observed: bool,
 }
 
 impl Session {
@@ -52,6 +55,7 @@ impl Session {
             unsent_acks: Vec::new(),
             backlog: VecDeque::new(),
             backlog_bytes: 0,
+            may_read_observed: true,
         };
         let lifetime_s = (registration.lifetime_ms() / 1_000) as u32;
         let will = Will {
@@ -80,6 +84,26 @@ impl Session {
 
     pub fn publish_event(&mut self, door: &mut dyn Door, end: &str, event: &Json) {
         self.publish(door, self.topic(end), event.to_string(), false);
+    }
+
+    /// A waiting list is replaced, because only the last one counts.
+    pub fn publish_observed(&mut self, door: &mut dyn Door, list: &Json) {
+        let topic = self.topic("observed");
+        let index = self.backlog.iter().position(|waiting| *waiting.topic == *topic);
+        if let Some(old) = index.and_then(|index| self.backlog.remove(index)) {
+            self.backlog_bytes -= old.payload.len();
+        }
+        self.publish(door, topic, list.to_string(), true);
+    }
+
+    /// The retained list of observations. `None` also while a newer list may be on its way to the broker.
+    pub fn observed(&mut self, door: &mut dyn Door) -> Option<Bytes> {
+        if !self.may_read_observed || !self.backlog.is_empty() || !self.unacknowledged.is_empty() {
+            return None;
+        }
+        let found = door.retained(self.id, &self.topic("observed"));
+        self.may_read_observed = found.is_ok();
+        Some(found.ok()??.payload)
     }
 
     pub fn ask_shadow(&mut self, door: &mut dyn Door, end: &str, request: &Json) {

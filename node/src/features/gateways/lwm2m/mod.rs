@@ -1,5 +1,6 @@
 //! The LwM2M servers of the node, one for each CoAP listener.
 
+mod commands;
 mod config;
 mod directory;
 pub(super) mod policy;
@@ -9,7 +10,7 @@ mod updates;
 
 use std::sync::Arc;
 
-use actix_web::web::ServiceConfig;
+use actix_web::web::{Data, ServiceConfig};
 use outpost_actors::tree::ChildSpec;
 use outpost_gateway_coap::Guest;
 use outpost_gateway_coap::lwm2m::{Lwm2m, News, Slice, View};
@@ -41,6 +42,7 @@ pub struct Lwm2mServers {
     pub fault: Option<String>,
     directory: NodeDirectory,
     views: routes::Views,
+    commands: Data<commands::Commands>,
     has_listener: bool,
 }
 
@@ -62,6 +64,7 @@ impl Lwm2mServers {
             fault: faults.pop(),
             directory,
             views,
+            commands: Data::new(commands::Commands(node.data_thread.clone())),
             has_listener: node.config.listener.iter().any(is_coap),
         }
     }
@@ -91,6 +94,7 @@ impl Lwm2mServers {
 
     pub fn routes(&self, api: &mut ServiceConfig) {
         routes::all(api.app_data(self.views.clone()));
+        commands::all(api.app_data(self.commands.clone()));
     }
 }
 

@@ -70,6 +70,7 @@ fn shown(listener: &str, device: Description) -> Registration {
         expires_in_s: device.expires_in_ms / 1_000,
         awake: device.is_awake,
         objects: registration.links.into_iter().map(String::from).collect(),
+        formats: registration.formats,
         observed: device.observed.into_iter().map(String::from).collect(),
         writes_waiting: device.writes_waiting as u64,
         commands_waiting: device.commands_waiting as u64,
