@@ -14,6 +14,16 @@ fn cargo_install_finds_one_package_with_a_binary() {
     assert!(read("fuzz/Cargo.toml").contains("\ncargo-features"), "a stable cargo skips fuzz/");
 }
 
+/// systemd looks a name such as `char-ttyUSB` up in /proc/devices when the service starts, and never again.
+#[test]
+fn the_unit_allows_adapters_whose_module_loads_later_and_no_disk() {
+    let unit = read("deploy/systemd/outpost.service");
+    let allowed: Vec<_> =
+        unit.lines().filter_map(|line| line.strip_prefix("DeviceAllow=")).collect();
+    assert_eq!(allowed, ["char-* rw"]);
+    assert!(unit.contains("\nDevicePolicy=closed\n") && !unit.contains("\nPrivateDevices="));
+}
+
 #[test]
 fn messages_point_to_existing_pages_through_one_address() {
     let mut broken = Broken::default();

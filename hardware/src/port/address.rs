@@ -135,6 +135,10 @@ pub fn cannot_open(path: &Path, error: &io::Error) -> String {
             "; enable the bus, and see `outpost doctor hardware`"
         }
         io::ErrorKind::NotFound => "; plug it in, and pass it to a container",
+        // Missing rights give EACCES, and the device filter of a control group gives EPERM.
+        _ if error.raw_os_error() == Some(rustix::io::Errno::PERM.raw_os_error()) => {
+            "; allow it with DeviceAllow in the systemd unit, or with --device for a container"
+        }
         io::ErrorKind::PermissionDenied => "; add the user to the group of this file",
         _ => "",
     };
