@@ -3,6 +3,8 @@
 //! The retained messages of an earlier run arrive by subscription, so devices and resources that were deleted meanwhile
 //! are removed too.
 
+mod quantity;
+
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
@@ -15,21 +17,8 @@ use crate::config::DeviceConfig;
 use crate::modbus::Profile;
 use crate::resource::{Resource, ValueType};
 use crate::status::{DeviceStatus, Event};
-
-/// Device classes with the units that imply them.
-const CLASSES: [(&str, &[&str]); 11] = [
-    ("temperature", &["°C", "°F", "K"]),
-    ("voltage", &["V", "mV"]),
-    ("current", &["A", "mA"]),
-    ("power", &["W", "kW"]),
-    ("apparent_power", &["VA"]),
-    ("reactive_power", &["var"]),
-    ("energy", &["Wh", "kWh", "MWh"]),
-    ("frequency", &["Hz", "kHz"]),
-    ("pressure", &["Pa", "hPa", "kPa", "bar", "mbar", "psi"]),
-    ("illuminance", &["lx"]),
-    ("signal_strength", &["dBm"]),
-];
+pub use quantity::{Entities, entities};
+use quantity::{Entity, Quantity};
 
 /// The range of a number without limits. Home Assistant's own default is 1 to 100.
 const UNLIMITED: f64 = 4_294_967_296.0;
@@ -37,6 +26,7 @@ const UNLIMITED: f64 = 4_294_967_296.0;
 pub struct Discovery {
     prefix: String,
     node: String,
+    entities: Entities,
     /// The message of each device by topic. Null while its resources are unknown.
     announced: BTreeMap<String, Json>,
     outputs: Vec<Output>,
@@ -47,9 +37,14 @@ impl Discovery {
         Self {
             prefix: prefix.into(),
             node: node.into(),
+            entities: Entities::new(),
             announced: BTreeMap::new(),
             outputs: Vec::new(),
         }
+    }
+
+    pub fn with_entities(self, entities: Entities) -> Self {
+        Self { entities, ..self }
     }
 
     fn topic(&self, level: &str) -> String {
@@ -60,7 +55,7 @@ impl Discovery {
         let topic = self.topic(&identifier(&device.config.name));
         let old = self.announced.entry(topic.clone()).or_default().clone();
         if !device.resources.is_empty() {
-            self.replace(topic, &old, message(&self.node, device));
+            self.replace(topic, &old, message(&self.node, &self.entities, device));
         }
     }
 
@@ -151,17 +146,22 @@ fn identifier(name: &str) -> String {
     })
 }
 
-fn message(node: &str, status: &DeviceStatus) -> Json {
+fn message(node: &str, entities: &Entities, status: &DeviceStatus) -> Json {
     let config = &status.config;
     let (id, profile) =
         (format!("outpost/{node}/{}", config.name), Profile::of(config).unwrap_or_default());
     let mut components = Map::new();
     for (resource, _) in &status.resources {
         let mut registers = profile.resources.iter().map(|declared| &declared.register);
-        let (platform, mut keys) =
-            component(config, resource, registers.find(|one| one.name == resource.name));
-        keys["unique_id"] = format!("{id}/{}", resource.name).into();
-        components.insert(format!("{platform}-{}", identifier(&resource.name)), keys);
+        let register = registers.find(|one| one.name == resource.name);
+        let entity = entities.get(&format!("{}/{}", config.name, resource.name));
+        for (platform, mut keys) in platforms(config, resource, register, entity) {
+            let scale = entity.and_then(|entity| entity.scale).filter(|_| platform == "sensor");
+            add_topics(&mut keys, platform, config, resource, register);
+            add_template(&mut keys, platform, register, scale);
+            keys["unique_id"] = format!("{id}/{}", resource.name).into();
+            components.insert(format!("{platform}-{}", identifier(&resource.name)), keys);
+        }
     }
     let mut device = json!({ "identifiers": [id], "name": config.name, "model": config.driver });
     for (key, text) in [("manufacturer", &profile.manufacturer), ("model", &profile.model)] {
@@ -177,25 +177,59 @@ fn message(node: &str, status: &DeviceStatus) -> Json {
     })
 }
 
-fn component(
+fn add_topics(
+    keys: &mut Json,
+    platform: &str,
     config: &DeviceConfig,
     resource: &Resource,
     register: Option<&Register>,
-) -> (&'static str, Json) {
-    let (platform, mut keys) = platform(resource, register);
+) {
     keys["platform"] = platform.into();
     keys["name"] = json!((resource.name != "state").then_some(&resource.name));
     if register.is_none_or(|register| register.readable) {
         keys["state_topic"] = config.topic(&resource.name).into();
-        // An empty payload withdraws a value. Home Assistant would ignore it and show the old one.
-        if register.is_some() && platform != "text" {
-            keys["value_template"] = "{{ value or None }}".into();
-        }
     }
-    if resource.writable {
+    if resource.writable && platform != "sensor" {
         keys["command_topic"] = config.set_topic(&resource.name).into();
     }
-    (platform, keys)
+}
+
+/// An empty payload withdraws a value. Home Assistant would ignore it and show the old one.
+fn add_template(keys: &mut Json, platform: &str, register: Option<&Register>, scale: Option<f64>) {
+    keys["value_template"] = match scale {
+        _ if keys.get("state_topic").is_none() => return,
+        Some(scale) => {
+            format!("{{{{ ((value | float) * {scale}) | round(9) if value else None }}}}").into()
+        }
+        None if register.is_some() && platform != "text" => "{{ value or None }}".into(),
+        None => return,
+    };
+}
+
+/// The energy dashboard takes only sensors, so a meter that can be set is a sensor beside its number.
+fn platforms(
+    config: &DeviceConfig,
+    resource: &Resource,
+    register: Option<&Register>,
+    entity: Option<&Entity>,
+) -> Vec<(&'static str, Json)> {
+    if !matches!(resource.value_type, ValueType::Integer | ValueType::Float) {
+        return vec![platform(resource, register)];
+    }
+    let (plain, names) = (Entity::default(), [&*resource.name, &*config.name]);
+    let quantity = Quantity::of(names, &resource.unit, register, entity.unwrap_or(&plain));
+    let is_meter = entity.is_some() || quantity.state_class != "measurement";
+    let mut all = Vec::new();
+    if !resource.writable || (is_meter && register.is_none_or(|register| register.readable)) {
+        let mut keys = unit_and_class(&quantity);
+        keys["state_class"] = quantity.state_class.into();
+        all.push(("sensor", keys));
+    }
+    if resource.writable {
+        let own = Quantity::of(names, &resource.unit, register, &plain);
+        all.push(("number", number(unit_and_class(&own), resource, register)));
+    }
+    all
 }
 
 fn platform(resource: &Resource, register: Option<&Register>) -> (&'static str, Json) {
@@ -206,25 +240,17 @@ fn platform(resource: &Resource, register: Option<&Register>) -> (&'static str, 
     }
     let labels: Vec<_> =
         register.iter().flat_map(|one| &one.labels).map(|(_, label)| label).collect();
-    match (resource.value_type, resource.writable) {
-        (ValueType::Integer | ValueType::Float, true) => ("number", number(resource, register)),
-        (ValueType::Integer | ValueType::Float, false) => {
-            let mut keys = quantity(resource);
-            let is_total = keys["device_class"] == "energy";
-            keys["state_class"] = if is_total { "total" } else { "measurement" }.into();
-            ("sensor", keys)
-        }
-        (_, true) if labels.is_empty() => ("text", json!({})),
-        (_, true) => ("select", json!({ "options": labels })),
-        (_, false) => ("sensor", json!({})),
+    match resource.writable {
+        true if labels.is_empty() => ("text", json!({})),
+        true => ("select", json!({ "options": labels })),
+        false => ("sensor", json!({})),
     }
 }
 
-fn number(resource: &Resource, register: Option<&Register>) -> Json {
+fn number(mut keys: Json, resource: &Resource, register: Option<&Register>) -> Json {
     let usual_step = if resource.value_type == ValueType::Integer { 1.0 } else { 0.001 };
     let step =
         register.filter(|one| one.format.is_integer()).map_or(usual_step, |one| one.scale.abs());
-    let mut keys = quantity(resource);
     let (low, high) = register.and_then(Register::range).unwrap_or((-UNLIMITED, UNLIMITED));
     keys["min"] = register.and_then(|one| one.minimum).unwrap_or(low).into();
     keys["max"] = register.and_then(|one| one.maximum).unwrap_or(high).into();
@@ -232,16 +258,13 @@ fn number(resource: &Resource, register: Option<&Register>) -> Json {
     keys
 }
 
-/// Unit and device class.
-fn quantity(resource: &Resource) -> Json {
-    let (unit, is_humidity) = match &*resource.unit.to_lowercase() {
-        "" => return json!({}),
-        "degrees celsius" | "celsius" | "degc" | "cel" | "℃" => ("°C", false),
-        "degrees fahrenheit" | "fahrenheit" | "degf" => ("°F", false),
-        "%rh" => ("%", true),
-        "%" => ("%", resource.name.to_lowercase().contains("humidity")),
-        _ => (&*resource.unit, false),
-    };
-    let class = CLASSES.iter().find(|(_, units)| units.contains(&unit)).map(|(class, _)| *class);
-    json!({ "unit_of_measurement": unit, "device_class": class.or(is_humidity.then_some("humidity")) })
+fn unit_and_class(quantity: &Quantity<'_>) -> Json {
+    let mut keys = json!({});
+    if !quantity.unit.is_empty() {
+        keys["unit_of_measurement"] = quantity.unit.into();
+    }
+    if let Some(class) = quantity.device_class {
+        keys["device_class"] = class.into();
+    }
+    keys
 }

@@ -24,13 +24,28 @@ fn resources_become_entities() {
     let [sent] = &messages(&mut discovery)[..] else { panic!() };
     assert_eq!(sent.topic, "homeassistant/device/outpost-gw/K_c3_bcche_201/config");
     let all = components(sent);
-    assert_eq!(all["sensor-energy"]["state_class"], "total");
+    assert_eq!(all["sensor-energy"]["state_class"], "total_increasing");
     assert_eq!(all["select-mode"]["options"], json!(["cool", "heat"]));
     assert_eq!(all["switch-pump"]["command_topic"], "hw/Küche 1/pump/set");
     let target = ["min", "step", "device_class"].map(|key| &all["number-target"][key]);
     assert_eq!(json!(target), json!([5.0, 0.5, "temperature"]));
     discovery.handle_message(&message("homeassistant/status", "online"), false, 0);
     assert_eq!(messages(&mut discovery), std::slice::from_ref(sent));
+}
+
+#[test]
+fn a_meter_that_can_be_set_is_also_a_sensor_with_its_own_scale() {
+    let table = json!({ "cellar/count": { "device_class": "gas", "unit": "m3", "scale": 0.01 } });
+    let entities = super::home_assistant::entities(table.as_object().unwrap()).unwrap();
+    let mut discovery = Discovery::new("ha", "gw").with_entities(entities);
+    discovery.handle_devices(vec![device("cellar", "count = { address = 0, writable = true }")], 0);
+    let all = components(&messages(&mut discovery)[0]);
+    let keys = ["device_class", "state_class", "unit_of_measurement", "command_topic"];
+    let sensor = keys.map(|key| &all["sensor-count"][key]);
+    assert_eq!(json!(sensor), json!(["gas", "total_increasing", "m³", null]));
+    assert!(all["sensor-count"]["value_template"].as_str().unwrap().contains("* 0.01"));
+    let number = keys.map(|key| &all["number-count"][key]);
+    assert_eq!(json!(number), json!([null, null, null, "hw/cellar/count/set"]));
 }
 
 #[test]

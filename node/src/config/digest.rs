@@ -13,6 +13,7 @@ const YOUNGER_DEFAULTS: &[&str] = &[
     "admit_forbidden_wills = false",
     "trusted_proxies = []",
     "timestamps = false",
+    "[hardware.home_assistant.entities]\n",
     "backlog_wait_s = 86400",
     "[history]\ntopics = []\nmessages_days = 30\nsummaries_days = 400\n",
     "[sink.columns]\n",

@@ -89,7 +89,8 @@ section! {
         pub parity: Parity = Parity::None;
         /// Stop bits of a character.
         pub stop_bits: u8 = 1, if Range(1, 2);
-        /// Lets the kernel switch an RS-485 transceiver with RTS. Most USB adapters switch by themselves.
+        /// Lets the kernel switch an RS-485 transceiver with RTS, with the polarity and delays of the board. Most USB
+        /// adapters switch by themselves.
         pub rs485: bool = false;
     }
 }
@@ -153,6 +154,9 @@ section! {
         pub enabled: bool = false;
         /// The discovery prefix of Home Assistant.
         pub prefix: String = "homeassistant".into();
+        /// The `device_class`, `state_class`, `unit` and `scale` of numbers whose name and unit do not show them:
+        /// `{ "cellar/count" = { device_class = "gas", unit = "m³", scale = 0.01 } }`.
+        pub entities: Map<String, Value> = Map::new();
     }
 }
 

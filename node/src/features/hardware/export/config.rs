@@ -1,10 +1,12 @@
 //! Checks the sections `[hardware.home_assistant]` and `[hardware.sparkplug]`.
 
-use outpost_hardware::export::sparkplug;
+use outpost_hardware::Drivers;
+use outpost_hardware::export::{home_assistant, sparkplug};
 use outpost_model::topic::check_name;
 
 use crate::config::sections::hardware::Sparkplug;
 use crate::config::{Bridge, Checks, Config};
+use crate::features::hardware::hardware_config;
 use crate::outbound::broker::{RemoteBroker, SettingsError};
 
 pub(in crate::features::hardware) fn check(config: &Config, checks: &mut Checks<'_>) {
@@ -16,6 +18,7 @@ pub(in crate::features::hardware) fn check(config: &Config, checks: &mut Checks<
             "write it without + # $ and a final /",
         );
     }
+    check_entities(config, checks);
     let (keys, key) =
         (&config.hardware.sparkplug, |name: &str| format!("hardware.sparkplug.{name}"));
     if keys.group.is_none() && *keys != Sparkplug::default() {
@@ -40,6 +43,37 @@ pub(in crate::features::hardware) fn check(config: &Config, checks: &mut Checks<
             wrong.into_iter().for_each(|one| checks.wrong(&key(&one.key), one.why, one.help))
         }
         None => {}
+    }
+}
+
+fn check_entities(config: &Config, checks: &mut Checks<'_>) {
+    const KEY: &str = "hardware.home_assistant.entities";
+    let entities = match home_assistant::entities(&config.hardware.home_assistant.entities) {
+        Ok(entities) if entities.is_empty() => return,
+        Ok(entities) => entities,
+        Err(cause) => return checks.wrong(KEY, cause, ""),
+    };
+    let (devices, drivers) = (hardware_config(config).device, Drivers::built_in());
+    for (key, entity) in &entities {
+        let (name, wanted) = key.split_once('/').unwrap_or_default();
+        let Some(device) = devices.iter().find(|device| device.name == name) else {
+            checks.warn(KEY, format!("{key:?} is unused, because there is no device {name:?}"));
+            continue;
+        };
+        // Some drivers find their resources only on the device.
+        let resources = device.check(&drivers).map(|checked| checked.resources).unwrap_or_default();
+        match resources.iter().find(|resource| resource.name == wanted) {
+            Some(resource) => {
+                entity
+                    .check_unit(&resource.unit)
+                    .unwrap_or_else(|cause| checks.wrong(KEY, format!("{key:?}: {cause}"), ""));
+            }
+            None if resources.is_empty() => {}
+            None => checks.warn(
+                KEY,
+                format!("{key:?} is unused, because the device has no resource {wanted:?}"),
+            ),
+        }
     }
 }
 

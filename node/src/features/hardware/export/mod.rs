@@ -11,7 +11,7 @@ use outpost_flow::backoff::Backoff;
 use outpost_flow::log_limit::LimitNotices;
 use outpost_hardware::Hardware;
 use outpost_hardware::export::Exporter;
-use outpost_hardware::export::home_assistant::Discovery;
+use outpost_hardware::export::home_assistant::{self, Discovery, Entities};
 use outpost_hardware::export::sparkplug::{self, EdgeNode};
 use outpost_model::Meter;
 use outpost_store::disk::DiskStore;
@@ -51,7 +51,7 @@ struct Export {
 }
 
 enum Kind {
-    HomeAssistant { prefix: String, node: String },
+    HomeAssistant { prefix: String, node: String, entities: Entities },
     Sparkplug(sparkplug::Settings, Arc<DiskStore>),
 }
 
@@ -78,11 +78,16 @@ impl Exports {
             })
         };
         let mut all = Vec::new();
-        if let HomeAssistant { enabled: true, prefix } = node.config.hardware.home_assistant.clone()
+        if let HomeAssistant { enabled: true, prefix, entities } =
+            node.config.hardware.home_assistant.clone()
         {
             all.push(export(
                 "home_assistant",
-                Kind::HomeAssistant { prefix, node: node.config.node.name.clone() },
+                Kind::HomeAssistant {
+                    prefix,
+                    node: node.config.node.name.clone(),
+                    entities: home_assistant::entities(&entities)?,
+                },
                 None,
             ));
         }
@@ -154,7 +159,9 @@ impl Export {
 
     fn exporter(&self) -> Box<dyn Exporter> {
         match &self.kind {
-            Kind::HomeAssistant { prefix, node } => Box::new(Discovery::new(prefix, node)),
+            Kind::HomeAssistant { prefix, node, entities } => {
+                Box::new(Discovery::new(prefix, node).with_entities(entities.clone()))
+            }
             Kind::Sparkplug(settings, store) => {
                 Box::new(EdgeNode::new(settings.clone(), bd_seq(store)))
             }
