@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::document::Node;
 use crate::fault::{Fault, Faults};
-use crate::profile::{Profile, Profiles};
+use crate::profile::{self, Profile, Profiles};
 use crate::resource::Resource;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,13 +40,13 @@ pub enum Parity {
 /// `None` for a locked device.
 pub(crate) fn read(
     entry: &Node,
-    profiles: &Profiles,
+    profiles: &mut Profiles,
     faults: &mut Faults<'_>,
 ) -> Result<Option<Device>, Fault> {
     faults.unknown_keys(
         entry,
-        "name profileName protocols autoEvents adminState operatingState serviceName description labels location \
-         tags properties parent id created modified",
+        "name profileName profile protocols autoEvents adminState operatingState serviceName description labels location \
+         tags properties parent id created modified origin service lastConnected lastReported notify apiVersion nodePool managed",
     );
     let name = entry.need("name")?;
     if let Some(state) = entry.get("adminState")
@@ -55,12 +55,12 @@ pub(crate) fn read(
         faults.warn(state, "the device is not started; write UNLOCKED to start it");
         return Ok(None);
     }
-    let profile = profile(entry.need("profileName")?, profiles)?;
-    let (protocol, link) = link(entry.need("protocols")?)?;
+    let profile = profile(entry.need_or("profileName", "profile")?, profiles, faults)?;
+    let (protocol, link) = link(entry.need("protocols")?, faults)?;
     faults.unknown_keys(
         protocol,
         "Address Port UnitID BaudRate DataBits StopBits Parity Timeout IdleTimeout LinkRecoveryTimeout \
-         ProtocolRecoveryTimeout ConnectDelay",
+         ProtocolRecoveryTimeout ConnectDelay RequestTimeout",
     );
     // Unit 0 is the broadcast address of a serial line.
     let lowest_unit = i128::from(matches!(link, Link::Rtu { .. }));
@@ -72,21 +72,43 @@ pub(crate) fn read(
         model: profile.model.clone(),
         link,
         unit: protocol.need("UnitID")?.integer(lowest_unit..=255)? as u8,
-        timeout: protocol.optional("Timeout", timeout)?.unwrap_or(TIMEOUT),
+        timeout: protocol
+            .optional("Timeout", timeout)?
+            .or(protocol.optional("RequestTimeout", milliseconds)?)
+            .unwrap_or(TIMEOUT),
         resources: resources(entry, profile, faults)?,
     }))
 }
 
-fn profile<'a>(name: &Node, profiles: &'a Profiles) -> Result<&'a Profile, Fault> {
-    let (wanted, known) = (name.text()?, profiles.keys());
+/// The REST API of EdgeX 1 has an object here, with the name or with the whole profile.
+fn profile<'a>(
+    given: &Node,
+    profiles: &'a mut Profiles,
+    faults: &mut Faults<'_>,
+) -> Result<&'a Profile, Fault> {
+    let name = given.get("name").unwrap_or(given);
+    let wanted = name.text()?;
+    if given.get("deviceResources").is_some() && !profiles.contains_key(&wanted) {
+        profile::add(given.clone(), profiles, faults)?;
+    }
+    let known = profiles.keys();
     let missing = || {
         name.fault(format!("there is no profile {wanted:?}; add its file or use one of {known:?}"))
     };
     profiles.get(&wanted).ok_or_else(missing)
 }
 
-fn link(protocols: &Node) -> Result<(&Node, Link), Fault> {
-    match (protocols.get("modbus-tcp"), protocols.get("modbus-rtu")) {
+fn link<'a>(protocols: &'a Node, faults: &mut Faults<'_>) -> Result<(&'a Node, Link), Fault> {
+    let find = |key: &str| protocols.get(key).or_else(|| protocols.get(&key.replace('-', "_")));
+    match (find("modbus-tcp"), find("modbus-rtu")) {
+        // The tutorial of EdgeX 2 has a serial line under this key.
+        (Some(tcp), None)
+            if tcp.has("BaudRate") && tcp.need("Address")?.text()?.starts_with('/') =>
+        {
+            faults
+                .warn(tcp, "has the keys of a serial line, and is taken as one; write modbus-rtu");
+            Ok((tcp, serial_line(tcp)?))
+        }
         (Some(tcp), None) => {
             let host = tcp.need("Address")?.text()?.trim().to_owned();
             Ok((tcp, Link::Tcp { host, port: tcp.need("Port")?.integer(1..=65_535)? as u16 }))
@@ -106,6 +128,9 @@ fn serial_line(rtu: &Node) -> Result<Link, Fault> {
             ("N", Parity::None),
             ("E", Parity::Even),
             ("O", Parity::Odd),
+            ("None", Parity::None),
+            ("Even", Parity::Even),
+            ("Odd", Parity::Odd),
         ])?,
         stop_bits: rtu.need("StopBits")?.integer(1..=2)? as u8,
     })
@@ -118,7 +143,10 @@ fn resources(
 ) -> Result<Vec<Resource>, Fault> {
     let mut chosen = BTreeMap::new();
     for event in faults.keep(entry.list("autoEvents")).unwrap_or_default() {
-        faults.unknown_keys(event, "interval onChange onChangeThreshold sourceName retention");
+        faults.unknown_keys(
+            event,
+            "interval onChange onChangeThreshold sourceName retention frequency resource",
+        );
         faults.keep(add_auto_event(event, profile, &mut chosen));
     }
     for index in &profile.visible {
@@ -126,7 +154,7 @@ fn resources(
     }
     if chosen.is_empty() {
         return Err(entry
-            .need("profileName")?
+            .need_or("profileName", "profile")?
             .fault("all resources of the profile are faulty or hidden; correct the profile"));
     }
     Ok(chosen.into_values().collect())
@@ -138,11 +166,11 @@ fn add_auto_event(
     profile: &Profile,
     chosen: &mut BTreeMap<usize, Resource>,
 ) -> Result<(), Fault> {
-    let name = event.need("sourceName")?;
+    let name = event.need_or("sourceName", "resource")?;
     let members = profile.sources.get(&name.text()?);
     let members =
         members.ok_or_else(|| name.expected("the name of a resource or command of the profile"))?;
-    let interval = event.need("interval")?;
+    let interval = event.need_or("interval", "frequency")?;
     let interval = duration(interval, &interval.text()?)?;
     let threshold = event.optional("onChangeThreshold", Node::number)?.unwrap_or(0.0).max(0.0);
     let threshold = event.flag("onChange")?.then_some(threshold);
@@ -165,6 +193,10 @@ fn timeout(node: &Node) -> Result<Duration, Fault> {
         Ok(seconds) => duration(node, &format!("{seconds}s")),
         Err(_) => duration(node, &node.text()?),
     }
+}
+
+fn milliseconds(node: &Node) -> Result<Duration, Fault> {
+    duration(node, &format!("{}ms", node.number()?))
 }
 
 fn duration(node: &Node, text: &str) -> Result<Duration, Fault> {

@@ -14,7 +14,7 @@ use crate::fault::Fault;
 /// The key of the root, for messages.
 const ROOT: &str = "file";
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Node {
     /// Items have the key of their list.
     pub key: String,
@@ -22,7 +22,7 @@ pub(crate) struct Node {
     pub content: Content,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) enum Content {
     /// Null or the empty text, which exported profiles have for unset fields.
     Empty,
@@ -34,12 +34,14 @@ pub(crate) enum Content {
 }
 
 impl Node {
-    pub fn parse(file: &str, text: &str) -> Result<Self, Fault> {
+    /// The documents of a file. Only YAML can have several.
+    pub fn parse(file: &str, text: &str) -> Result<Vec<Self>, Fault> {
         let is_toml = file.rsplit('.').next().is_some_and(|end| end.eq_ignore_ascii_case("toml"));
-        let content = if is_toml { parse_toml(text) } else { parse_yaml(text) };
+        let content =
+            if is_toml { parse_toml(text).map(|one| vec![one]) } else { parse_yaml(text) };
         let fault =
             |(line, cause)| Fault::at(line, ROOT, format!("{cause}; {}", remedy(text, line)));
-        Ok(Self::new(ROOT, 1, content.map_err(fault)?))
+        Ok(content.map_err(fault)?.into_iter().map(|one| Self::new(ROOT, 1, one)).collect())
     }
 
     pub fn fault(&self, message: impl Into<String>) -> Fault {
@@ -64,6 +66,11 @@ impl Node {
         let missing =
             || Fault::at(self.line, key, format!("is missing; add it to this {:?}", self.key));
         self.get(key).ok_or_else(missing)
+    }
+
+    /// Like [`Self::need`], for a key that had another name in EdgeX 1.
+    pub fn need_or(&self, key: &str, old: &str) -> Result<&Self, Fault> {
+        self.need(key).or_else(|missing| self.get(old).ok_or(missing))
     }
 
     pub fn optional<T>(
@@ -197,7 +204,7 @@ fn from_toml(value: &DeValue<'_>, line: &dyn Fn(usize) -> usize) -> Content {
     }
 }
 
-fn parse_yaml(text: &str) -> Result<Content, (usize, String)> {
+fn parse_yaml(text: &str) -> Result<Vec<Content>, (usize, String)> {
     // `Parity: N` and the label `ON` are texts.
     let options = serde_saphyr::options! {
         strict_booleans: true,
@@ -205,7 +212,7 @@ fn parse_yaml(text: &str) -> Result<Content, (usize, String)> {
         with_snippet: false,
         budget: serde_saphyr::budget! { max_depth: 16 },
     };
-    serde_saphyr::from_str_with_options(text, options).map_err(|error| {
+    serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
         let line = error.location().map_or(1, |location| location.line() as usize);
         (line, error.render_with_formatter(&UserMessageFormatter))
     })

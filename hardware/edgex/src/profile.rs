@@ -1,11 +1,12 @@
 //! A device profile: resources, and the commands that group them and give them labels.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::document::{Content, Node};
 use crate::fault::{Fault, Faults};
 use crate::resource::{self, Resource};
+use crate::version_1;
 
 pub(crate) type Profiles = BTreeMap<String, Profile>;
 
@@ -22,10 +23,11 @@ pub(crate) struct Profile {
 }
 
 pub(crate) fn add(
-    root: &Node,
+    mut root: Node,
     profiles: &mut Profiles,
     faults: &mut Faults<'_>,
 ) -> Result<(), Fault> {
+    let origins = version_1::upgrade(&mut root, faults);
     let name = root.need("name")?;
     let profile = match profiles.entry(name.text()?) {
         Entry::Vacant(place) => {
@@ -40,13 +42,13 @@ pub(crate) fn add(
     };
     [profile.manufacturer, profile.model] = ["manufacturer", "model"]
         .map(|key| faults.keep(root.optional(key, Node::text)).flatten().unwrap_or_default());
-    for entry in root.list("deviceResources")? {
-        let added = profile.add_resource(entry, faults);
+    for (entry, origin) in root.list("deviceResources")?.iter().zip(origins) {
+        let added = profile.add_resource(entry, origin, faults);
         faults.keep(added);
     }
-    let mut commands = Vec::new();
+    let mut commands = BTreeMap::new();
     for entry in root.list("deviceCommands")? {
-        let command = profile.read_command(entry, faults);
+        let command = profile.read_command(entry, &commands, faults);
         commands.extend(faults.keep(command));
     }
     profile.sources.extend(commands);
@@ -54,14 +56,19 @@ pub(crate) fn add(
 }
 
 impl Profile {
-    fn add_resource(&mut self, entry: &Node, faults: &mut Faults<'_>) -> Result<(), Fault> {
+    fn add_resource(
+        &mut self,
+        entry: &Node,
+        origin: u16,
+        faults: &mut Faults<'_>,
+    ) -> Result<(), Fault> {
         let name = entry.need("name")?;
         let Entry::Vacant(source) = self.sources.entry(name.text()?) else {
             return Err(name.expected("a name that no earlier resource has"));
         };
         let source = source.insert(Vec::new());
         let (is_hidden, index) = (entry.flag("isHidden")?, self.resources.len());
-        self.resources.push(resource::read(entry, faults)?);
+        self.resources.push(resource::read(entry, origin, faults)?);
         source.push(index);
         self.visible.extend((!is_hidden).then_some(index));
         Ok(())
@@ -70,19 +77,29 @@ impl Profile {
     fn read_command(
         &mut self,
         entry: &Node,
+        earlier: &BTreeMap<String, Vec<usize>>,
         faults: &mut Faults<'_>,
     ) -> Result<(String, Vec<usize>), Fault> {
         let name = entry.need("name")?.text()?;
-        let mut members = Vec::new();
+        let mut members = BTreeSet::new();
         for operation in entry.need("resourceOperations")?.items()? {
             faults.unknown_keys(operation, "deviceResource defaultValue mappings");
+            // A command of EdgeX 1 can include another command.
+            let source = operation.get("deviceResource").and_then(|name| name.text().ok());
+            if let Some(included) = source
+                .filter(|name| !self.sources.contains_key(name))
+                .and_then(|name| earlier.get(&name))
+            {
+                members.extend(included.iter().copied());
+                continue;
+            }
             let member = self.read_operation(operation, faults);
             members.extend(faults.keep(member).flatten());
         }
         if !entry.flag("isHidden")? {
             self.visible.extend(&members);
         }
-        Ok((name, members))
+        Ok((name, members.into_iter().collect()))
     }
 
     fn read_operation(

@@ -32,6 +32,21 @@ const TYPES: [(&str, Format); 10] = [
     ("Float64", Format::F64),
 ];
 
+/// EdgeX takes the first three from `attributes` and the others from `properties`. Other services, such as those of
+/// IOTech, have them on the other side, so both sides count.
+const ARITHMETIC: [&str; 10] = [
+    "rawType",
+    "isByteSwap",
+    "isWordSwap",
+    "scale",
+    "offset",
+    "base",
+    "mask",
+    "shift",
+    "minimum",
+    "maximum",
+];
+
 const ACCESS: [(&str, (bool, bool)); 4] =
     [("R", (true, false)), ("W", (false, true)), ("RW", (true, true)), ("WR", (true, true))];
 
@@ -43,22 +58,32 @@ pub struct Resource {
     pub threshold: Option<f64>,
 }
 
-pub(crate) fn read(entry: &Node, faults: &mut Faults<'_>) -> Result<Resource, Fault> {
+/// `origin` is the number of the first address.
+pub(crate) fn read(entry: &Node, origin: u16, faults: &mut Faults<'_>) -> Result<Resource, Fault> {
     let (attributes, properties) = (entry.need("attributes")?, entry.need("properties")?);
-    reject_version_1(attributes, properties)?;
-    reject_typos(attributes, &["rawType", "isByteSwap", "isWordSwap"])?;
-    reject_typos(properties, &["scale", "offset", "base", "mask", "shift", "minimum", "maximum"])?;
+    if let Some(old) = attributes.get("HoldingRegister").filter(|_| !attributes.has("primaryTable"))
+    {
+        return Err(old.fault(
+            "belongs to the Java service before EdgeX 1; give primaryTable, a startingAddress that counts from 1, and a type such as Int16",
+        ));
+    }
+    for map in [attributes, properties] {
+        reject_typos(map, &ARITHMETIC)?;
+    }
     faults.unknown_keys(entry, "name description isHidden tag tags attributes properties");
+    let arithmetic = ARITHMETIC.join(" ");
     faults.unknown_keys(
         attributes,
-        "primaryTable startingAddress rawType isByteSwap isWordSwap stringRegisterSize",
+        &format!("primaryTable startingAddress stringRegisterSize stringEncoding boolIndex scaleType {arithmetic}"),
     );
     faults.unknown_keys(
         properties,
-        "valueType readWrite units minimum maximum defaultValue mask shift scale offset base assertion mediaType optional",
+        &format!(
+            "valueType readWrite units defaultValue assertion mediaType optional {arithmetic}"
+        ),
     );
     let value_type = properties.need("valueType")?.choice(&TYPES)?;
-    let mut reader = Reader { attributes, properties, value_type, faults };
+    let mut reader = Reader { attributes, properties, value_type, origin, faults };
     let mut register = reader.place(&entry.need("name")?.text()?)?;
     reader.access(&mut register)?;
     if value_type.is_number() {
@@ -84,25 +109,11 @@ fn reject_typos(map: &Node, keys: &[&str]) -> Result<(), Fault> {
     Ok(())
 }
 
-/// Version 1 counts addresses from 1. Read as a later version, each value would come from its neighbour.
-fn reject_version_1(attributes: &Node, properties: &Node) -> Result<(), Fault> {
-    let Some(value) = properties.get("value").filter(|_| !properties.has("valueType")) else {
-        return Ok(());
-    };
-    let address = match attributes.need("startingAddress").and_then(|node| node.integer(1..=65_536))
-    {
-        Ok(old) => format!("change startingAddress from {old} to {}", old - 1),
-        Err(_) => "give primaryTable and a startingAddress that counts from 0".to_owned(),
-    };
-    Err(value.fault(format!(
-        "belongs to EdgeX 1 or older; move its keys into properties, rename type to valueType, make units a text, and {address}"
-    )))
-}
-
 struct Reader<'a, 'b> {
     attributes: &'a Node,
     properties: &'a Node,
     value_type: Format,
+    origin: u16,
     faults: &'a mut Faults<'b>,
 }
 
@@ -140,12 +151,15 @@ impl<'a> Reader<'a, '_> {
         if bit > 0 && self.value_type != Format::Bit(0) {
             self.faults.warn(node, "the bit is ignored; remove it or use valueType Bool");
         }
-        Ok((node.parse_integer(address, 0..=65_535)? as u16, bit))
+        let index = self.attributes.optional("boolIndex", |index| index.integer(0..=15))?;
+        let origin = i128::from(self.origin);
+        let address = node.parse_integer(address, origin..=65_535 + origin)? - origin;
+        Ok((address as u16, index.map_or(bit, |index| index as u8)))
     }
 
     fn raw_type(&mut self) -> Result<Format, Fault> {
         use Format::{F32, F64, I16, I32, U16};
-        let Some(node) = self.attributes.get("rawType") else { return Ok(self.value_type) };
+        let Some(node) = self.term("rawType") else { return Ok(self.value_type) };
         let raw = node.choice(&TYPES[2..])?;
         match (self.value_type, raw) {
             (F32 | F64, I16 | U16) | (F64, I32) => {}
@@ -166,7 +180,11 @@ impl<'a> Reader<'a, '_> {
     }
 
     fn access(&mut self, register: &mut Register) -> Result<(), Fault> {
-        let node = self.properties.need("readWrite")?;
+        let Some(node) = self.properties.get("readWrite") else {
+            self.faults
+                .warn(self.properties, "has no readWrite, so the resource is read-only; add it");
+            return Ok(());
+        };
         (register.readable, register.writable) = node.choice(&ACCESS)?;
         let is_packed = register.table.holds_bits() && register.format.is_number();
         if register.readable && register.writable && (is_packed || !register.table.is_writable()) {
@@ -182,7 +200,8 @@ impl<'a> Reader<'a, '_> {
         for (key, swap) in
             [("isByteSwap", &mut register.byte_swap), ("isWordSwap", &mut register.word_swap)]
         {
-            let is_set = self.attributes.flag(key)?;
+            let side = if self.attributes.has(key) { self.attributes } else { self.properties };
+            let is_set = side.flag(key)?;
             *swap = is_set && words > 1;
             match words {
                 1 if is_set => self.warn(key, "is ignored for 16 bits, as in EdgeX; remove it"),
@@ -194,11 +213,8 @@ impl<'a> Reader<'a, '_> {
     }
 
     fn bits(&mut self, register: &mut Register) -> Result<(), Fault> {
-        let mask = self
-            .properties
-            .optional("mask", |node| node.integer(0..=u64::MAX.into()))?
-            .unwrap_or(0);
-        let shift = self.properties.optional("shift", |node| node.integer(-63..=63))?.unwrap_or(0);
+        let mask = self.term("mask").map_or(Ok(0), |node| node.integer(0..=u64::MAX.into()))?;
+        let shift = self.term("shift").map_or(Ok(0), |node| node.integer(-63..=63))?;
         if !self.value_type.is_integer() {
             for (key, _) in
                 [("mask", mask), ("shift", shift)].into_iter().filter(|(_, value)| *value != 0)
@@ -230,11 +246,20 @@ impl<'a> Reader<'a, '_> {
     }
 
     fn scaling(&mut self, register: &mut Register) -> Result<(), Fault> {
-        let number = |key| self.properties.optional(key, Node::number);
+        let mut number = |key| self.term(key).map(Node::number).transpose();
         register.base = number("base")?.filter(|base| *base != 0.0);
         register.scale = number("scale")?.unwrap_or(1.0);
         register.offset = number("offset")?.unwrap_or(0.0);
         (register.minimum, register.maximum) = (number("minimum")?, number("maximum")?);
+        // IOTech's services can scale one direction only.
+        let sides = self.attributes.optional("scaleType", |node| node.choice(&ACCESS))?;
+        match sides {
+            Some((true, false)) => register.write_scale = Some(1.0),
+            Some((false, true)) if register.scale.is_normal() => {
+                register.write_scale = Some(std::mem::replace(&mut register.scale, 1.0));
+            }
+            _ => {}
+        }
         let terms = [
             ("base", register.base.unwrap_or(0.0)),
             ("scale", register.scale),
@@ -246,6 +271,26 @@ impl<'a> Reader<'a, '_> {
             }
         }
         Ok(())
+    }
+
+    /// A key of [`ARITHMETIC`]. Exported profiles repeat a key with the value that changes nothing, which does not count.
+    fn term(&mut self, key: &str) -> Option<&'a Node> {
+        let (Some(first), Some(second)) = (self.properties.get(key), self.attributes.get(key))
+        else {
+            return self.properties.get(key).or(self.attributes.get(key));
+        };
+        let is_neutral = |node: &Node| node.number() == Ok(if key == "scale" { 1.0 } else { 0.0 });
+        let (usual, other) = if key == "rawType" { (second, first) } else { (first, second) };
+        if is_neutral(usual) {
+            return Some(other);
+        }
+        if !is_neutral(other) {
+            self.faults.warn(
+                other,
+                format!("is ignored, because line {} has this key too; remove one", usual.line),
+            );
+        }
+        Some(usual)
     }
 
     fn warn(&mut self, field: &str, message: &str) {

@@ -1,5 +1,8 @@
 //! The sample files, their faults, and the arithmetic of profiles.
 
+use std::time::Duration;
+
+use outpost_modbus::{Framing, Joining, Poller, Register, Unit};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
@@ -52,10 +55,10 @@ fn a_fault_names_its_place_and_remedy_while_the_rest_loads() {
         ("R, scale", "R, scael", "boiler.yaml:7: scael", "write scale", 4),
         ("valueType: Bool, ", "", "boiler.yaml:14: valueType", "add it", 4),
         (
-            "valueType: Uint16",
-            "value: { type: UINT16 }",
-            "boiler.yaml:18: value",
-            "from 90 to 89",
+            "startingAddress: 90",
+            "startingAddress: 90, scalle: 2",
+            "boiler.yaml:17: scalle",
+            "write scale",
             6,
         ),
         (
@@ -129,6 +132,122 @@ fn the_direction_of_a_shift_follows_the_version() {
 }
 
 #[test]
+fn a_scale_among_the_attributes_applies_to_readings_and_commands() {
+    for (keys, reading, written) in [
+        ("scale: 0.1", "50", 500),
+        ("scale: 0.1, scaleType: RW", "50", 500),
+        ("scale: 0.1, scaleType: R", "50", 50),
+        ("scale: 0.1, scaleType: W", "500", 500),
+        ("scale: 0.1, offset: 10", "60", 400),
+    ] {
+        let profile = format!(
+            "name: Boiler\ndeviceResources:\n- name: x\n  properties: {{ valueType: Float32, readWrite: RW, scale: 1 }}\n  \
+             attributes: {{ primaryTable: HOLDING_REGISTERS, startingAddress: 0, rawType: UINT16, {keys} }}"
+        );
+        let Loaded { devices, faults } =
+            load(&[("p".into(), profile), ("d".into(), device("profileName: Boiler"))]);
+        assert_eq!(faults, []);
+        let register = &devices[0].resources[0].register;
+        assert_eq!(register.decode(&[500]).unwrap().to_string(), reading, "{keys}");
+        let mut poller = Poller::new(Framing::Tcp { overtake: false }, Duration::ZERO);
+        let registers = vec![Register { readable: false, ..register.clone() }];
+        poller.add(
+            1,
+            outpost_modbus::Device { unit: Unit::new(1), joining: Joining::default(), registers },
+            Duration::ZERO,
+        );
+        poller.write(1, "x", "50").unwrap();
+        assert_eq!(
+            poller.poll_transmit(Duration::ZERO).unwrap()[10..],
+            u16::to_be_bytes(written),
+            "{keys}"
+        );
+    }
+    check("0, boolIndex: 7", "Bool", &[1 << 7], "true", "");
+    check("0", "Int32, isWordSwap: true", &[7, 0], "7", "");
+}
+
+const OLD_PROFILE: &str = r#"
+name: Old
+deviceResources:
+- name: Flow
+  attributes: { primaryTable: INPUT_REGISTERS, startingAddress: "4", rawType: INT16 }
+  properties:
+    value: { type: FLOAT32, readWrite: R, size: "1", scale: "0.1", mask: "0x00", floatEncoding: eNotation }
+    units: { type: String, readWrite: R, defaultValue: °C }
+- name: Pump
+  attributes: { primaryTable: COILS, startingAddress: "1" }
+  properties: { value: { type: BOOL, readWrite: RW } }
+deviceCommands:
+- name: Switch
+  set: [{ index: "1", operation: set, object: Pump, parameter: Pump, mappings: { "ON": "true", "OFF": "false" } }]
+- name: All
+  get: [{ operation: get, deviceResource: Flow }, { operation: get, deviceCommand: Switch }]
+coreCommands: [{ name: All, get: { path: "/api/v1/device/{deviceId}/All" } }]
+"#;
+
+#[test]
+fn edgex_1_counts_from_1_and_lists_its_devices_in_the_configuration() {
+    let service = "[Service]\nPort = 49991\n[Device]\nMaxCmdOps = 128\n[[DeviceList]]\nName = 'old'\nProfile = 'Old'\n\
+        Protocols.modbus-tcp = { Address = 'plc', Port = '502', UnitID = '1' }\n\
+        AutoEvents = [{ Frequency = '20s', OnChange = false, Resource = 'All' }]";
+    let files = [
+        ("res/configuration.toml", service),
+        ("res/configuration.yaml", "Service: ["),
+        ("old.yml", OLD_PROFILE),
+    ];
+    let Loaded { devices, faults } = load(&files.map(|(file, text)| (file.into(), text.into())));
+    assert_eq!(faults, []);
+    let [flow, pump] = &devices[0].resources[..] else { panic!("{devices:?}") };
+    assert_eq!((flow.register.address, pump.register.address, &*flow.unit), (3, 0, "°C"));
+    assert_eq!(flow.register.decode(&[303]).unwrap().to_string(), "30.3");
+    assert_eq!(
+        (pump.register.decode(&[1]).unwrap().to_string(), pump.register.interval.as_secs()),
+        ("ON".into(), 20)
+    );
+
+    let from_zero = OLD_PROFILE.replace("Address: \"1\"", "Address: \"0\"");
+    let Loaded { devices, faults } =
+        load(&[("p".into(), from_zero), ("d".into(), device("profile: Old"))]);
+    assert_eq!(
+        (devices[0].resources[0].register.address, faults[0].severity),
+        (4, Severity::Warning)
+    );
+}
+
+#[test]
+fn devices_and_profiles_load_in_the_forms_of_the_rest_api_and_of_kubernetes() {
+    let one = device("profileName: Old");
+    let unnamed = one.replace("name: d, ", "");
+    let nested = OLD_PROFILE.replace('\n', "\n    ");
+    for list in [
+        one.clone(),
+        device("profile: { name: Old }"),
+        format!("[{{ apiVersion: v3, device: {one} }}]"),
+        format!("{{ apiVersion: v2, statusCode: 200, devices: [{one}] }}"),
+        format!("devices: {{ d: {unnamed} }}"),
+        format!("d: {unnamed}"),
+        format!("kind: ConfigMap\n---\nkind: Device\nmetadata: {{ name: d }}\nspec: {unnamed}"),
+    ] {
+        for profile in [
+            OLD_PROFILE.to_owned(),
+            format!("profiles:\n  - {nested}"),
+            format!("- profile:{nested}"),
+        ] {
+            let Loaded { devices, faults } =
+                load(&[("d".into(), list.clone()), ("p".into(), profile)]);
+            assert_eq!(
+                (faults, &*devices[0].name, devices[0].resources.len()),
+                (vec![], "d", 2),
+                "{list}"
+            );
+        }
+    }
+    let exported = format!("- name: d\n  protocols: {PROTOCOLS}\n  profile:{nested}");
+    assert_eq!(load(&[("d".into(), exported)]).devices[0].resources.len(), 2);
+}
+
+#[test]
 fn deep_nesting_is_a_fault() {
     for (file, start) in [("a.yaml", "a: "), ("a.toml", "a = ")] {
         let text = format!("{start}{}{}", "[".repeat(200), "]".repeat(200));
@@ -146,6 +265,12 @@ proptest! {
             prop_assert!(device.resources.iter().all(|resource| resource.register.check().is_ok()));
         }
     }
+}
+
+const PROTOCOLS: &str = "{ modbus-tcp: { Address: plc, Port: 502, UnitID: 1 } }";
+
+fn device(keys: &str) -> String {
+    format!("{{ name: d, {keys}, protocols: {PROTOCOLS} }}")
 }
 
 fn edited(old: &str, new: &str) -> Loaded {

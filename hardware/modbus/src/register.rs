@@ -125,6 +125,8 @@ pub struct Register {
     pub shift: i8,
     /// The value is `base` to the power of the number.
     pub base: Option<f64>,
+    /// The scale of writes, where it differs from that of readings.
+    pub write_scale: Option<f64>,
     pub scale: f64,
     pub offset: f64,
     /// The address of a signed exponent: the scale is multiplied by ten to this power. Both are read in one request.
@@ -165,6 +167,7 @@ impl Register {
             mask: None,
             shift: 0,
             base: None,
+            write_scale: None,
             scale: 1.0,
             offset: 0.0,
             scale_register: None,
@@ -328,6 +331,9 @@ impl Register {
 
     /// The words for a value or label. A value that the register cannot hold is rejected, never cut.
     pub(crate) fn encode(&self, text: &str) -> Result<Patch, String> {
+        if let Some(scale) = self.write_scale {
+            return Self { scale, write_scale: None, ..self.clone() }.encode(text);
+        }
         if !self.writable {
             return Err("the register is read-only".to_owned());
         }

@@ -1,7 +1,6 @@
 //! The section `[hardware.edgex]`: a folder of EdgeX profiles and device lists.
 
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use outpost_hardware::DeviceConfig;
@@ -19,7 +18,7 @@ pub(super) type Faults = Arc<parking_lot::Mutex<Vec<Fault>>>;
 
 pub(super) fn add_devices(config: &Config, devices: &mut Vec<DeviceConfig>) -> Vec<Fault> {
     let Edgex { dir: Some(dir), settings } = &config.hardware.edgex else { return Vec::new() };
-    let paths = match paths(dir) {
+    let paths = match folder::files(dir) {
         Ok(paths) => paths,
         Err(cause) => return vec![unreadable(dir, &cause.to_string())],
     };
@@ -71,13 +70,6 @@ pub(super) fn problem(faults: &[Fault]) -> Option<(String, String)> {
     let cause =
         format!("{} (1 of {}; see `outpost config check`)", errors.next()?, errors.count() + 1);
     Some((format!("{} files of EdgeX", super::DEVICE_ROLE), cause))
-}
-
-/// The `configuration` file of a device service is neither a profile nor a device list.
-fn paths(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut paths = folder::files(dir)?;
-    paths.retain(|path| path.with_extension("") != dir.join("configuration"));
-    Ok(paths)
 }
 
 fn unreadable(path: &Path, cause: &str) -> Fault {
