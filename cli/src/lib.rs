@@ -57,6 +57,8 @@ mod lwm2m;
 #[cfg(feature = "tools")]
 mod man;
 mod missing;
+#[cfg(all(feature = "hardware", feature = "api-commands"))]
+mod modbus;
 #[cfg(feature = "rules")]
 mod module;
 #[cfg(feature = "tools")]
@@ -168,6 +170,8 @@ enum Verb {
     Rule(rule::Rule),
     #[cfg(all(feature = "hardware", feature = "api-commands"))]
     Hardware(hardware::Hardware),
+    #[cfg(all(feature = "hardware", feature = "api-commands"))]
+    Modbus(Box<modbus::Modbus>),
     #[cfg(all(feature = "firmware", feature = "api-commands"))]
     Rollout(rollout::Rollout),
     #[cfg(feature = "api-commands")]
@@ -264,6 +268,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Verb::Rule(verb)) => verb.run(),
         #[cfg(all(feature = "hardware", feature = "api-commands"))]
         Some(Verb::Hardware(verb)) => verb.run(),
+        #[cfg(all(feature = "hardware", feature = "api-commands"))]
+        Some(Verb::Modbus(verb)) => verb.run(),
         #[cfg(all(feature = "firmware", feature = "api-commands"))]
         Some(Verb::Rollout(verb)) => verb.run(),
         #[cfg(feature = "api-commands")]

@@ -35,6 +35,7 @@ const NEEDS: &[(&str, &[&str])] = &[
     ("firmware", &["firmware", API]),
     ("rollout", &["firmware", API]),
     ("hardware", &["hardware", API]),
+    ("modbus", &["hardware", API]),
     ("driver", &["hardware"]),
     ("driver test", &[TOOLS]),
     ("shadow watch", &[TOOLS]),

@@ -163,6 +163,9 @@ pub trait Protocol: Send {
         0
     }
 
+    /// Queues a single request of `outpost modbus`. Other protocols drop it, which its caller notices.
+    fn inquire(&mut self, _inquiry: crate::modbus::Inquiry) {}
+
     /// The traffic since the last call.
     fn take_counts(&mut self) -> outpost_modbus::Counts {
         outpost_modbus::Counts::default()

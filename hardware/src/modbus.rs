@@ -1,5 +1,6 @@
 //! The driver `modbus`: a [`Poller`] on a serial line or a TCP connection.
 
+mod inquiry;
 mod settings;
 
 use std::collections::BTreeSet;
@@ -15,6 +16,7 @@ use crate::driver::{DeviceId, DriverError, Outcome, Protocol, Readings};
 use crate::port::stream::{CLOSED, RESET};
 use crate::port::{PortKind, Stream};
 use crate::resource::{Report, Resource, Value, ValueType};
+pub use inquiry::{DirectPort, Inquiry, InquiryError};
 pub use settings::Profile;
 
 pub const DRIVER: DriverSpec = DriverSpec {
@@ -40,6 +42,7 @@ struct Modbus {
     poller: Poller,
     epoch: Instant,
     buffer: Vec<u8>,
+    inquiries: inquiry::Inquiries,
 }
 
 pub(crate) fn observe(counts: Counts, meter: &mut dyn Meter) {
@@ -82,6 +85,7 @@ fn open(stream: Arc<dyn Stream>, config: &DeviceConfig) -> Box<dyn Protocol> {
         poller: Poller::new(framing, Duration::ZERO),
         epoch: Instant::now(),
         buffer: vec![0; TURN_BYTES_MAX],
+        inquiries: inquiry::Inquiries::default(),
     })
 }
 
@@ -103,6 +107,7 @@ impl Protocol for Modbus {
         }
         let device = Profile::of(config).and_then(|profile| settings::device(config, &profile));
         self.poller.add(id, device.map_err(DriverError::Failed)?, now);
+        self.inquiries.were_used = false;
         if settings::keeps_open(config) == Ok(false) {
             self.releasing.insert(id);
         }
@@ -159,6 +164,11 @@ impl Protocol for Modbus {
         self.poller.writes_waiting(id)
     }
 
+    fn inquire(&mut self, inquiry: Inquiry) {
+        self.inquiries.were_used = true;
+        self.inquiries.waiting.push_back(inquiry);
+    }
+
     fn take_counts(&mut self) -> Counts {
         self.poller.take_counts()
     }
@@ -168,7 +178,9 @@ impl Protocol for Modbus {
         _: Instant,
         outcomes: &mut Vec<(DeviceId, Outcome)>,
     ) -> Result<Option<Instant>, DriverError> {
+        self.inquiries.serve(&mut self.poller, self.epoch.elapsed());
         let result = self.exchange().or_else(|error| self.handle_lost(error));
+        self.inquiries.serve(&mut self.poller, self.epoch.elapsed());
         if self.line() != Line::Open {
             self.stream = None;
         }
@@ -185,6 +197,7 @@ impl Protocol for Modbus {
 
 impl Modbus {
     fn exchange(&mut self) -> Result<(), DriverError> {
+        let were_used = self.inquiries.were_used;
         let Self { stream: Some(stream), connection, poller, buffer, epoch, releasing, .. } = self
         else {
             return Ok(());
@@ -199,7 +212,7 @@ impl Modbus {
         }
         if let Some(connection) = connection {
             // The devices of an empty poller are paused, and return to a new connection.
-            connection.is_released = !releasing.is_empty() || poller.is_empty();
+            connection.is_released = !releasing.is_empty() || (poller.is_empty() && !were_used);
         }
         loop {
             let frame = match connection {

@@ -6,6 +6,7 @@
 //! ```
 //! An owner serves one opening of its port. Its state lies outside its thread, so a new thread continues when one hangs.
 
+mod inquiries;
 mod protocol;
 mod turn;
 mod waker;
@@ -46,6 +47,7 @@ pub(crate) struct Owner {
     port: Mutex<Option<Port>>,
     protocol: Mutex<Option<Box<dyn Protocol>>>,
     protocol_lease: Lease,
+    inquiries: inquiries::Mailbox,
     seats: Mutex<Vec<Arc<Seat>>>,
     is_closing: AtomicBool,
     /// The watch of the current thread. `None` when a thread is to be started.
@@ -102,6 +104,7 @@ impl Owner {
             port: Mutex::default(),
             protocol: Mutex::default(),
             protocol_lease: Lease::default(),
+            inquiries: inquiries::Mailbox::default(),
             seats: Mutex::default(),
             is_closing: AtomicBool::new(false),
             watch: Mutex::default(),

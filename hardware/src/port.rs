@@ -3,6 +3,8 @@
 pub mod address;
 pub(crate) mod lease;
 pub mod open;
+#[cfg(target_os = "linux")]
+mod rs485;
 pub mod stream;
 pub mod usb;
 

@@ -2,6 +2,8 @@
 //!
 //! The supervisor never waits for hardware. Devices keep running while it restarts.
 
+mod inquiries;
+
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};

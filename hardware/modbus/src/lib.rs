@@ -14,6 +14,7 @@ mod master;
 mod pdu;
 mod plan;
 mod poller;
+pub mod raw;
 mod register;
 mod rtu;
 mod spelling;

@@ -1,5 +1,7 @@
 //! Gives the devices of one line or connection their turns.
 
+mod inquiry;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -29,6 +31,7 @@ const ECHO_WAIT: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub struct Poller {
     master: Master,
+    inquiry: inquiry::Inquiry,
     devices: BTreeMap<u64, Polled>,
     /// Device and time of each pending request, by unit id.
     in_flight: BTreeMap<u8, (u64, Duration)>,
@@ -44,6 +47,7 @@ impl Poller {
     pub fn new(framing: Framing, now: Duration) -> Self {
         Self {
             master: Master::new(framing, now),
+            inquiry: inquiry::Inquiry::None,
             devices: BTreeMap::new(),
             in_flight: BTreeMap::new(),
             events: VecDeque::new(),
@@ -107,6 +111,9 @@ impl Poller {
     /// Ends overdue requests and returns the next frame. All input up to `now` must have been handled.
     pub fn poll_transmit(&mut self, now: Duration) -> Option<Vec<u8>> {
         self.handle_timeout(now);
+        if let Some(frame) = self.transmit_inquiry(now) {
+            return Some(frame);
+        }
         let id = loop {
             let (id, _) = self.next_turn().filter(|(_, start)| *start <= now)?;
             match self.devices.get_mut(&id)?.take_expired(now) {
@@ -116,21 +123,21 @@ impl Poller {
         };
         let unit = self.timing(&self.devices[&id], now);
         if self.master.may_echo_unnoticed() && self.devices[&id].writes_waiting() > 0 {
-            let nobody = Unit {
-                id: NO_UNIT,
-                timeout: unit.timeout.min(ECHO_WAIT),
-                late: Duration::ZERO,
-                ..unit
-            };
-            return Some(self.master.send(
-                nobody,
-                &Request::Read { table: Table::Holding, address: 0, count: 1 },
-                now,
-            ));
+            return Some(self.probe_echo(unit, now));
         }
         let request = self.devices.get_mut(&id)?.request(now);
         self.in_flight.insert(unit.id, (id, now));
         Some(self.master.send(unit, &request, now))
+    }
+
+    fn probe_echo(&mut self, unit: Unit, now: Duration) -> Vec<u8> {
+        let timeout = unit.timeout.min(ECHO_WAIT);
+        let nobody = Unit { id: NO_UNIT, timeout, late: Duration::ZERO, ..unit };
+        self.master.send(
+            nobody,
+            &Request::Read { table: Table::Holding, address: 0, count: 1 },
+            now,
+        )
     }
 
     pub(crate) fn handle_timeout(&mut self, now: Duration) {
@@ -155,7 +162,7 @@ impl Poller {
 
     /// The time at which a device wants its next request, whatever holds that request up.
     pub(crate) fn next_due(&self) -> Option<Duration> {
-        self.devices.values().filter_map(Polled::due).min()
+        self.devices.values().filter_map(Polled::due).chain(self.inquiry_since()).min()
     }
 
     pub(crate) fn last_answer(&self) -> Duration {
@@ -168,7 +175,12 @@ impl Poller {
     }
 
     pub fn poll_timeout(&self) -> Option<Duration> {
-        self.next_turn().map(|(_, start)| start).into_iter().chain(self.master.poll_timeout()).min()
+        self.next_turn()
+            .map(|(_, start)| start)
+            .into_iter()
+            .chain(self.master.poll_timeout())
+            .chain(self.inquiry_turn())
+            .min()
     }
 
     pub fn poll_event(&mut self) -> Option<(u64, Event)> {
@@ -195,6 +207,9 @@ impl Poller {
             Some((since, due, *id))
         });
         let (since, .., id) = waiting.min()?;
+        if self.inquiry_precedes(since) {
+            return None;
+        }
         Some((id, self.master.ready_at(&self.devices[&id].unit)?.max(since)))
     }
 
@@ -215,6 +230,9 @@ impl Poller {
 
     fn take_outcomes(&mut self, now: Duration) {
         while let Some((unit, outcome)) = self.master.poll_outcome() {
+            if self.answer_inquiry(unit, &outcome, now) {
+                continue;
+            }
             let Some((id, sent)) = self.in_flight.remove(&unit) else { continue };
             let is_timeout = outcome == Err(Failure::Timeout);
             let held_up_others =

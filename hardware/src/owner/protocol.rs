@@ -30,6 +30,7 @@ impl Worker {
 
     fn exchange(&self, protocol: &mut dyn Protocol, last_id: &mut DeviceId) -> Next {
         let (seats, mut next) = (self.owner.seats(), None);
+        self.owner.pass_inquiries(protocol);
         for seat in &seats {
             next = earliest(next, self.attend(protocol, seat, last_id)?);
             if self.owner.is_closing() {

@@ -69,7 +69,7 @@ fn open_serial(path: &Path, config: SerialConfig) -> io::Result<OwnedFd> {
     port.set_configuration(&settings)?;
     #[cfg(target_os = "linux")]
     if config.rs485 {
-        port.set_rs4xx_mode(serial2::rs4xx::Rs485Config::new()).map_err(|error| {
+        super::rs485::enable(port.as_fd()).map_err(|error| {
             io::Error::other(format!(
                 "{error}; remove serial.rs485 if the adapter switches by itself"
             ))

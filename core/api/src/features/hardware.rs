@@ -24,6 +24,8 @@ answers! {
         pub name: String,
         pub driver: String,
         pub port: String,
+        /// The I2C address or the Modbus unit id, as configured.
+        pub address: Option<u8>,
         /// Such as `running`, `paused` or `quarantined`.
         pub state: String,
         /// The reason why the device is not running.

@@ -29,6 +29,7 @@ pub mod heartbeats;
 pub mod history;
 pub mod jobs;
 pub mod lwm2m;
+pub mod modbus;
 pub mod modules;
 pub mod rollouts;
 pub mod rules;
@@ -51,4 +52,5 @@ pub const GROUPS: &[Group] = &[
     esp::GROUP,
     lwm2m::GROUP,
     hardware::GROUP,
+    modbus::GROUP,
 ];

@@ -53,6 +53,7 @@ fn describe(device: &DeviceStatus) -> HardwareDevice {
         name: device.config.name.clone(),
         driver: device.config.driver.clone(),
         port: device.port.clone(),
+        address: device.config.address,
         state: device.state.name().to_owned(),
         cause: device.last_cause.clone().filter(|_| device.state != DeviceState::Running),
         restarts: device.restarts,

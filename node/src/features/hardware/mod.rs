@@ -6,6 +6,7 @@ mod config;
 mod edgex;
 mod export;
 mod policy;
+mod registers;
 mod shadow;
 
 use std::collections::BTreeMap;
@@ -151,6 +152,7 @@ impl Feature for Devices {
 
     fn routes(&self, api: &mut ServiceConfig) {
         api::routes(&self.hardware, api);
+        registers::routes(&self.hardware, api);
     }
 
     fn owns_topic(&self, topic: &str) -> Option<&'static str> {

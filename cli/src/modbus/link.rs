@@ -1,0 +1,265 @@
+//! The way to a unit: the port itself, or the running node that owns it.
+
+use std::path::Path;
+
+use clap::Args;
+use outpost_api::Route as _;
+use outpost_api::features::hardware::{HardwareDevice, ListHardware};
+use outpost_api::features::modbus::{
+    ModbusFailure, ReadRegisters, RegisterReadQuery, RegisterWriteQuery, WriteRegisters,
+};
+use outpost_hardware::config::{Parity, SerialConfig};
+use outpost_hardware::modbus::{DRIVER, DirectPort};
+use outpost_hardware::port::address::Address;
+use outpost_hardware::{DeviceConfig, HardwareConfig, PortKind};
+use outpost_modbus::{Exception, Failure as UnitFailure, Outcome, Request, Table, raw};
+
+use crate::api::Api;
+use crate::failure::Failure;
+
+pub const PARITIES: [(&str, Parity); 3] =
+    [("none", Parity::None), ("even", Parity::Even), ("odd", Parity::Odd)];
+
+#[derive(Debug, Args)]
+pub struct Target {
+    /// A port such as tcp://10.0.0.7:502, /dev/ttyUSB0 or usb:0403:6001, or the name of a running node's device
+    pub port: String,
+    /// Bits a second; `scan` tries several, as in 9600,19200 [default: 9600]
+    #[arg(long, value_delimiter = ',', value_parser = clap::value_parser!(u32).range(50..=12_000_000))]
+    baud: Vec<u32>,
+    /// none, even or odd; `scan` tries several [default: none]
+    #[arg(long, value_delimiter = ',', value_parser = |name: &str| raw::by_name(&PARITIES, name))]
+    parity: Vec<Parity>,
+    /// 1 or 2 [default: 1]
+    #[arg(long, value_name = "BITS", value_parser = clap::value_parser!(u8).range(1..=2))]
+    stop_bits: Option<u8>,
+    /// Let the kernel switch an RS-485 transceiver with RTS
+    #[arg(long)]
+    rs485: bool,
+    /// Send RTU frames over TCP, to a serial server
+    #[arg(long)]
+    rtu: bool,
+    /// Milliseconds that a unit has for its response [default: 1000; 200 in a scan for units]
+    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u32).range(10..=60_000))]
+    pub timeout_ms: Option<u32>,
+    /// Open the port without asking whether a node owns it
+    #[arg(long)]
+    direct: bool,
+    #[command(flatten)]
+    api: Api,
+}
+
+pub enum Link<'a> {
+    Direct(Box<DirectPort>),
+    Node { api: &'a Api, device: String, timeout_ms: Option<u32> },
+}
+
+impl Target {
+    /// Opens the link for one read or write.
+    pub fn open(&self) -> Result<Link<'_>, Failure> {
+        let [serial] = self.serials()[..] else {
+            return Err(Failure::usage("only `scan` takes several values of --baud or --parity"));
+        };
+        self.open_with(serial, self.timeout_ms, 100)
+    }
+
+    /// Each combination of the serial settings.
+    pub fn serials(&self) -> Vec<SerialConfig> {
+        let usual = SerialConfig::default();
+        let bauds = if self.baud.is_empty() { vec![usual.baud] } else { self.baud.clone() };
+        let parities =
+            if self.parity.is_empty() { vec![usual.parity] } else { self.parity.clone() };
+        let (stop_bits, rs485) = (self.stop_bits.unwrap_or(usual.stop_bits), self.rs485);
+        let with = |baud, parity| SerialConfig { baud, parity, stop_bits, rs485, ..usual };
+        bauds
+            .iter()
+            .flat_map(|baud| parities.iter().map(move |parity| with(*baud, *parity)))
+            .collect()
+    }
+
+    /// `late_ms` is the time after a time-out in which a response can still arrive. A node has its own setting.
+    pub fn open_with(
+        &self,
+        serial: SerialConfig,
+        timeout_ms: Option<u32>,
+        late_ms: u32,
+    ) -> Result<Link<'_>, Failure> {
+        let Some(port) = port_of(&self.port) else {
+            if self.direct {
+                return Err(Failure::usage("--direct needs a port, such as tcp://HOST:502"));
+            }
+            return self.through_node(&self.port, timeout_ms);
+        };
+        let mut refusal = None;
+        if !self.direct {
+            match self.owner(&port) {
+                Ok(Some(device)) => return self.through_node(&device, timeout_ms),
+                // A port of another machine must not be mistaken for the local one of that name.
+                Ok(None) if self.api.url.is_some() => {
+                    let cause = format!("the node has no Modbus device on {port}");
+                    return Err(
+                        Failure::new(cause).and("--direct opens the port from this machine")
+                    );
+                }
+                Err(failure) if self.api.url.is_some() => return Err(failure),
+                Ok(None) => {}
+                Err(failure) => refusal = Some(failure),
+            }
+        }
+        if port.starts_with("tcp://") && !self.rtu && self.has_line_flags() {
+            return Err(Failure::usage(format!(
+                "{port} takes no settings of a serial line; set those in the gateway"
+            )));
+        }
+        let mut device = DeviceConfig {
+            driver: DRIVER.name.into(),
+            port,
+            serial,
+            timeout_ms: timeout_ms.unwrap_or(1_000).into(),
+            ..DeviceConfig::default()
+        };
+        device.settings.insert("late_ms".into(), late_ms.into());
+        device.settings.extend(self.rtu.then(|| ("framing".into(), "rtu".into())));
+        let line = DirectPort::open(device).map_err(|cause| match refusal {
+            Some(refusal) if cause.contains("locked") => Failure::new(format!(
+                "{cause}\nIf it is a node, that node could not be asked: {refusal}"
+            )),
+            _ => Failure::new(cause),
+        });
+        line.map(|line| Link::Direct(Box::new(line)))
+    }
+
+    fn has_line_flags(&self) -> bool {
+        !self.baud.is_empty() || !self.parity.is_empty() || self.stop_bits.is_some() || self.rs485
+    }
+
+    fn through_node(&self, device: &str, timeout_ms: Option<u32>) -> Result<Link<'_>, Failure> {
+        if self.has_line_flags() || self.rtu {
+            return Err(Failure::usage(format!(
+                "a node owns this port, with the settings of its device {device}; leave out --baud, --parity, \
+                 --stop-bits, --rs485 and --rtu, or take the port's devices out of the configuration"
+            )));
+        }
+        Ok(Link::Node { api: &self.api, device: device.to_owned(), timeout_ms })
+    }
+
+    /// A Modbus device of the node on this port.
+    fn owner(&self, port: &str) -> Result<Option<String>, Failure> {
+        let resolved = resolve(port).filter(|_| self.api.url.is_none());
+        let is_owner = |device: &HardwareDevice| {
+            let is_alias = resolved.is_some() && resolve(&device.port) == resolved;
+            device.driver == DRIVER.name && (device.port == port || is_alias)
+        };
+        let devices = self.api.call(ListHardware::call())?.devices;
+        Ok(devices.into_iter().find(is_owner).map(|device| device.name))
+    }
+}
+
+impl Link<'_> {
+    pub fn read(
+        &mut self,
+        unit: u8,
+        table: Table,
+        address: u16,
+        count: u16,
+    ) -> Result<Outcome, Failure> {
+        let request = Request::Read { table, address, count };
+        request.check().map_err(Failure::usage)?;
+        // A second read settles whether a frame was doubled, or a request crossed the close of an idle connection.
+        match self.ask(unit, request.clone())? {
+            Err(UnitFailure::Ambiguous | UnitFailure::Closed) => self.ask(unit, request),
+            outcome => Ok(outcome),
+        }
+    }
+
+    /// The unit that a command means: `--unit`, else that of the named device, else 1.
+    pub fn unit(&self, target: &Target, given: Option<u8>) -> Result<u8, Failure> {
+        match (self, given) {
+            (_, Some(unit)) => Ok(unit),
+            (Self::Node { api, device, .. }, None) if *device == target.port => {
+                let devices = api.call(ListHardware::call())?.devices;
+                let found = devices.into_iter().find(|one| one.name == *device);
+                Ok(found.and_then(|one| one.address).unwrap_or(1))
+            }
+            _ => Ok(1),
+        }
+    }
+
+    /// Sends one request. An error is one of the port or of the node.
+    pub fn ask(&mut self, unit: u8, request: Request) -> Result<Outcome, Failure> {
+        let (api, device, timeout_ms) = match self {
+            Self::Direct(line) => return line.ask(unit, request).map_err(Failure::new),
+            Self::Node { api, device, timeout_ms } => (*api, device.as_str(), *timeout_ms),
+        };
+        let (unit, name) =
+            (Some(unit), |table| Some(raw::name_of(&raw::TABLES, &table).to_owned()));
+        let (table, address, words, multiple) = match request {
+            Request::Read { table, address, count } => {
+                let (table, count) = (name(table), Some(count));
+                let query = RegisterReadQuery { unit, table, address, count, timeout_ms };
+                let read = api.call(ReadRegisters::call().at(device).query(&query))?;
+                return Ok(match (read.failure, read.exception) {
+                    (None, _) => Ok(read.values),
+                    (_, Some(code)) => Err(UnitFailure::Exception(Exception(code))),
+                    (Some(ModbusFailure::Garbled), _) => Err(UnitFailure::Garbled),
+                    (Some(ModbusFailure::Ambiguous), _) => Err(UnitFailure::Ambiguous),
+                    (Some(ModbusFailure::Closed), _) => Err(UnitFailure::Closed),
+                    _ => Err(UnitFailure::Timeout),
+                });
+            }
+            Request::WriteCoil { address, on, multiple } => {
+                (Table::Coil, address, vec![on.into()], multiple)
+            }
+            Request::WriteRegisters { address, words, multiple } => {
+                (Table::Holding, address, words, multiple)
+            }
+        };
+        let values = words.iter().map(u16::to_string).collect::<Vec<_>>().join(",");
+        let query =
+            RegisterWriteQuery { unit, table: name(table), address, values, multiple, timeout_ms };
+        api.call(WriteRegisters::call().at(device).query(&query)).map(|_| Ok(Vec::new()))
+    }
+}
+
+/// A failure in the words of the command line.
+pub fn explain(failure: UnitFailure) -> String {
+    failure.to_string().replace("`timeout_ms`", "--timeout-ms")
+}
+
+/// The port as the configuration spells it. `None`: the word is the name of a device.
+pub fn port_of(word: &str) -> Option<String> {
+    if word.starts_with("usb:") || word.starts_with('/') {
+        return Some(word.to_owned());
+    }
+    if word.starts_with("./") {
+        return Some(std::path::absolute(Path::new(word)).ok()?.display().to_string());
+    }
+    let host = word.strip_prefix("tcp://").unwrap_or(word);
+    match host.rsplit_once(':') {
+        Some((_, number)) if !number.ends_with(']') => Some(format!("tcp://{host}")),
+        _ if host != word || host.parse::<std::net::Ipv4Addr>().is_ok() => {
+            Some(format!("tcp://{host}:502"))
+        }
+        _ => None,
+    }
+}
+
+fn resolve(port: &str) -> Option<Address> {
+    let HardwareConfig { sysfs_dir, dev_dir, .. } = HardwareConfig::default();
+    let device = DeviceConfig { port: port.to_owned(), ..DeviceConfig::default() };
+    Address::of(&device, PortKind::Stream).ok()?.resolve(&sysfs_dir, &dev_dir).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hosts_become_ports_and_other_words_are_devices() {
+        for word in ["10.0.0.7", "10.0.0.7:502", "tcp://10.0.0.7", "tcp://10.0.0.7:502"] {
+            assert_eq!(port_of(word).as_deref(), Some("tcp://10.0.0.7:502"));
+        }
+        assert_eq!(port_of("tcp://[::1]").as_deref(), Some("tcp://[::1]:502"));
+        assert_eq!(port_of("meter"), None);
+    }
+}

@@ -1,0 +1,277 @@
+//! The words and numbers in cells: types, tables, rights, byte orders, scales and labels.
+
+use outpost_modbus::raw::{ORDERS, Order};
+use outpost_modbus::{Format, Table};
+
+use crate::headings::{fold, has_part, is_one_of};
+
+/// The cell of a type.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Exact(Format),
+    /// `int` has 16 bits for a PLC and 32 bits in C.
+    Integer {
+        is_signed: bool,
+    },
+    /// 32 bits, unless the size says 64.
+    Float,
+    /// With the number of the cell, as in `STRING[8]`.
+    Text(Option<u16>),
+}
+
+const FORMATS: [(Format, &str); 8] = [
+    (Format::Bit(0), "bool boolean bit 1bit binary coil digital"),
+    (
+        Format::U16,
+        "word ushort unsignedshort byte uint8 u8 8bit enum bitfield bitmask bitmap flags",
+    ),
+    (Format::I16, "short signedshort sunssf"),
+    (Format::U32, "dword udint ulong unsignedlong"),
+    (Format::I32, "dint long signedlong"),
+    (Format::U64, "qword lword ulint ulonglong unsignedlonglong"),
+    (Format::I64, "lint longlong"),
+    (Format::F64, "double lreal"),
+];
+
+/// Stands for an empty cell.
+pub(crate) fn is_blank(cell: &str) -> bool {
+    cell.chars().all(|c| "-/—".contains(c))
+        || ["n/a", "na", "none", "null", "n.a."].contains(&&*cell.to_lowercase())
+}
+
+pub(crate) fn kind(cell: &str) -> Option<Kind> {
+    // The formats of Python's `struct`, as VOLTTRON has them.
+    if let Some(code) = cell.strip_prefix('>') {
+        let formats = [
+            Format::U16,
+            Format::I16,
+            Format::U32,
+            Format::I32,
+            Format::U64,
+            Format::I64,
+            Format::F32,
+            Format::F64,
+        ];
+        return ["H", "h", "I", "i", "Q", "q", "f", "d"]
+            .iter()
+            .position(|known| *known == code)
+            .map(|at| Kind::Exact(formats[at]));
+    }
+    let words = cell.split([' ', '_', '(', ')']).filter(|word| order(word).is_none());
+    let folded =
+        fold(&words.collect::<String>()).replace("ieee754", "float").replace("floatfloat", "float");
+    let exact = |name: &str| {
+        FORMATS
+            .iter()
+            .find(|(_, names)| is_one_of(name, names))
+            .map(|(format, _)| Kind::Exact(*format))
+    };
+    let (digits, letters): (String, String) = folded.chars().partition(char::is_ascii_digit);
+    let letters = letters.replace("bits", "").replace("bit", "");
+    let letters =
+        letters.strip_suffix('t').filter(|stem| stem.ends_with("int")).unwrap_or(&letters);
+    let by_width = |formats: [Format; 3]| {
+        ["16", "32", "64"]
+            .iter()
+            .position(|width| *width == digits)
+            .map(|at| Kind::Exact(formats[at]))
+    };
+    let is_unsigned =
+        is_one_of(letters, "u uint un unsigned unsignedint unsignedinteger uinteger intu");
+    let is_signed = is_one_of(letters, "i s int sint integer signed signedint signedinteger ints");
+    let is_pattern =
+        is_one_of(letters, "word enum field map mask flags acc hex") || folded.ends_with("bit");
+    match () {
+        () if exact(&folded).is_some() => exact(&folded),
+        () if is_one_of(letters, "string str text ascii char chars utf") => {
+            Some(Kind::Text(digits.parse().ok().filter(|_| letters != "utf")))
+        }
+        () if is_one_of(letters, "f fp float real single floatingpoint ieeefloat") => {
+            match &*digits {
+                "" => Some(Kind::Float),
+                _ => by_width([Format::U16, Format::F32, Format::F64]).filter(|_| digits != "16"),
+            }
+        }
+        // SINT alone has 8 bits.
+        () if digits.is_empty() => {
+            ((is_signed || is_unsigned) && letters.len() > 2 && letters != "sint")
+                .then_some(Kind::Integer { is_signed })
+        }
+        () if is_signed => by_width([Format::I16, Format::I32, Format::I64]),
+        () if is_unsigned || is_pattern => by_width([Format::U16, Format::U32, Format::U64]),
+        () => None,
+    }
+}
+
+/// A table by its name.
+pub(crate) fn named_table(cell: &str) -> Option<Table> {
+    let folded = fold(cell);
+    [
+        (Table::Holding, "h hr 4x 4xxxx", "holding halte maintien retencion 保持"),
+        (Table::Discrete, "di 1x 1xxxx", "discrete diskret inputstatus digitalinput 离散"),
+        (Table::Coil, "co 0x 0xxxx", "coil spule bobin 线圈"),
+        (
+            Table::Input,
+            "i ir input 3x 3xxxx",
+            "inputreg eingangsreg analoginput dentree deentrada 输入寄存器",
+        ),
+    ]
+    .into_iter()
+    .find(|(_, whole, parts)| is_one_of(&folded, whole) || has_part(&folded, parts))
+    .map(|(table, ..)| table)
+}
+
+/// A table by its name or by function codes, as in `03/06/16`, and whether a code writes.
+pub(crate) fn table(cell: &str) -> Option<(Table, bool)> {
+    if let Some(table) = named_table(cell) {
+        return Some((table, false));
+    }
+    let text = cell.to_lowercase().replace("0x", "");
+    let codes = text.split(|c: char| !c.is_ascii_digit()).filter_map(|code| code.parse().ok());
+    let codes: Vec<u8> = codes.collect();
+    let table = codes.iter().find_map(|code| match code {
+        1 | 5 | 15 => Some(Table::Coil),
+        2 => Some(Table::Discrete),
+        3 | 6 | 10 | 16 => Some(Table::Holding),
+        4 => Some(Table::Input),
+        _ => None,
+    });
+    let writes = codes.iter().any(|code| matches!(code, 5 | 6 | 10 | 15 | 16));
+    table
+        .filter(|_| text.chars().filter(|c| c.is_alphabetic()).count() <= 8)
+        .map(|table| (table, writes))
+}
+
+/// Whether a register can be read, and written. `heading` is folded.
+pub(crate) fn access(cell: &str, heading: &str) -> Option<(bool, bool)> {
+    let folded = fold(cell);
+    let is_flag = has_part(heading, "writable writeable schreibbar") || heading == "write";
+    let is_yes = is_one_of(&folded, "yes y true ja oui si x 1 wahr");
+    match () {
+        () if is_one_of(
+            &folded,
+            "r ro rd read readonly l lesen nurlesen lecture lectureseule lectura lettura leitura чтение 只读 读",
+        ) =>
+        {
+            Some((true, false))
+        }
+        () if is_one_of(
+            &folded,
+            "rw wr rww rrw readwrite readandwrite ls le lesenschreiben lectureecriture lecturaescritura letturascrittura leituraescrita чтениезапись 读写 可读写 可读可写",
+        ) =>
+        {
+            Some((true, true))
+        }
+        () if is_one_of(
+            &folded,
+            "w wo write writeonly schreiben ecriture escritura scrittura запись 只写 写",
+        ) =>
+        {
+            Some((is_flag && folded == "w", true))
+        }
+        () if !is_yes && !is_one_of(&folded, "no n false nein non 0 falsch") => None,
+        () if heading.contains("readonly") => Some((true, !is_yes)),
+        () => is_flag.then_some((true, is_yes)),
+    }
+}
+
+/// "Little-endian" alone is not among them, because makers mean CDAB or DCBA by it.
+pub(crate) fn order(cell: &str) -> Option<Order> {
+    let names = [
+        "abcd abcdefgh be big bigendian msbfirst mswfirst highwordfirst hilo",
+        "cdab ghefcdab sw swapped inverse wordswap wordswapped lswfirst lowwordfirst lohi",
+        "badc badcfehg byteswap byteswapped",
+        "dcba hgfedcba",
+    ];
+    let folded = fold(cell);
+    names.iter().position(|names| is_one_of(&folded, names)).map(|at| ORDERS[at].1)
+}
+
+/// The decimal mark that a number shows. `1,000` shows none.
+pub(crate) fn decimal_mark(cell: &str) -> Option<char> {
+    let at = cell.rfind(['.', ','])?;
+    let is_number = cell[at + 1..].starts_with(|c: char| c.is_ascii_digit());
+    (is_number && !is_grouped(cell)).then(|| char::from(cell.as_bytes()[at]))
+}
+
+/// Whether the mark of a number such as `1,000` or `1.000` may group thousands.
+pub(crate) fn is_grouped(cell: &str) -> bool {
+    let digits = cell.trim_matches(|c: char| !c.is_ascii_digit());
+    let Some((high, low)) = digits.split_once(['.', ',']) else { return false };
+    let is_digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
+    (1..=3).contains(&high.len())
+        && !high.starts_with('0')
+        && low.len() == 3
+        && is_digits(high)
+        && is_digits(low)
+}
+
+/// `decimal` decides only for numbers that are ambiguous.
+pub(crate) fn number(cell: &str, decimal: char) -> Option<f64> {
+    let mark = if cell.matches(['.', ',']).count() > 1 {
+        decimal
+    } else {
+        decimal_mark(cell).unwrap_or(decimal)
+    };
+    let kept = cell.chars().filter(|c| *c == mark || !".,'’ ".contains(*c));
+    kept.map(|c| if c == mark { '.' } else { c })
+        .collect::<String>()
+        .parse()
+        .ok()
+        .filter(|number: &f64| number.is_finite())
+}
+
+/// The factor of a cell that shows its own direction: `1/10`, `/10`, `10^-1` or `×0.1`.
+pub(crate) fn explicit_factor(cell: &str, decimal: char) -> Option<f64> {
+    if let Some(exponent) = cell.strip_prefix("10^") {
+        return power_of_ten(number(exponent.trim_matches(['(', ')']), decimal)?);
+    }
+    if let Some((one, divisor)) = cell.split_once(['/', '÷', ':']) {
+        let one = if one.trim().is_empty() { 1.0 } else { number(one, decimal)? };
+        return Some(one / number(divisor, decimal)?);
+    }
+    // "x10" also means that the register holds ten times the value.
+    number(cell.strip_prefix(['x', 'X', '×', '*'])?, decimal).filter(|factor| factor.abs() < 1.0)
+}
+
+/// The number of a scale whose direction the column gives.
+pub(crate) fn plain_factor(cell: &str, decimal: char) -> Option<f64> {
+    number(cell.trim_matches(['x', 'X', '×', '*']), decimal)
+        .filter(|_| explicit_factor(cell, decimal).is_none())
+}
+
+pub(crate) fn power_of_ten(exponent: f64) -> Option<f64> {
+    format!("1e{exponent}").parse().ok()
+}
+
+/// The scale and the unit of a cell such as `0.1 V`.
+pub(crate) fn unit(cell: &str, decimal: char) -> (Option<f64>, &str) {
+    let cell = cell.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(cell);
+    let rest = cell.trim_start_matches(|c: char| c.is_ascii_digit() || ".,".contains(c));
+    // "1/min" is a unit.
+    match number(&cell[..cell.len() - rest.len()], decimal).filter(|_| !rest.starts_with('/')) {
+        Some(scale) => (Some(scale), rest.trim_start_matches([' ', '*'])),
+        None => (None, cell),
+    }
+}
+
+/// The labels of a cell that is wholly a list such as `0=Off; 1=On`.
+pub(crate) fn labels(cell: &str) -> Option<Vec<(String, String)>> {
+    let entries = cell
+        .split(if cell.contains(';') { ';' } else { ',' })
+        .filter(|entry| !entry.trim().is_empty());
+    let label = |entry: &str| {
+        let (value, label) = entry.split_once(['=', ':'])?;
+        let [value, label] = [value, label].map(|text| text.trim_matches([' ', '"', '{', '}']));
+        let value = value
+            .strip_prefix("0x")
+            .map_or(value.parse(), |hex| i64::from_str_radix(hex, 16))
+            .ok()?;
+        (!label.is_empty() && !label.contains(['=', ':'])).then(|| (value, label.to_owned()))
+    };
+    let all: Vec<_> = entries.map(label).collect::<Option<_>>()?;
+    let count = all.len();
+    let unique: std::collections::BTreeMap<_, _> = all.into_iter().collect();
+    (count > 1 && unique.len() == count)
+        .then(|| unique.into_iter().map(|(value, label)| (value.to_string(), label)).collect())
+}

@@ -1,0 +1,364 @@
+//! Finds the rows of headings, gives each column its role, and turns the rows below into entries.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use outpost_modbus::Table;
+use outpost_modbus::raw::{self, name_of};
+
+use crate::address::Written;
+use crate::answers::{Answers, Question};
+use crate::headings::{self, ROLES, Role, fold, has_part};
+use crate::sheet::Row;
+use crate::{Map, Stop, cells};
+
+/// A row with an address.
+pub(crate) struct Entry {
+    pub row: Row,
+    pub address: Written,
+    /// The table that a title above the row names.
+    pub titled: Option<Table>,
+    layout: Rc<Layout>,
+}
+
+#[derive(Default)]
+struct Layout {
+    headings: Row,
+    /// Of several columns with one role, the first that has a text counts.
+    roles: BTreeMap<Role, Vec<usize>>,
+    /// A second column of addresses shows that the first counts from 0.
+    is_from_zero: bool,
+    /// That column, where it has references such as 40001.
+    references: Option<usize>,
+}
+
+impl Entry {
+    /// Empty for a missing column.
+    pub fn cell(&self, role: Role) -> &str {
+        self.column(role).map_or("", |column| self.row.cell(column))
+    }
+
+    pub fn heading(&self, role: Role) -> &str {
+        self.column(role).map_or("", |column| self.layout.headings.cell(column))
+    }
+
+    pub fn has_hex_heading(&self) -> bool {
+        is_hex_heading(self.heading(Role::Address))
+    }
+
+    pub fn is_from_zero(&self) -> bool {
+        self.layout.is_from_zero
+            || has_part(
+                &fold(self.heading(Role::Address)),
+                "0based zerobased base0 pdu protocol offset",
+            )
+    }
+
+    /// The table of the reference that stands beside the address.
+    pub fn referenced_table(&self) -> Option<Table> {
+        reference(self.row.cell(self.layout.references?)).map(|(table, _)| table)
+    }
+
+    fn column(&self, role: Role) -> Option<usize> {
+        self.layout
+            .roles
+            .get(&role)?
+            .iter()
+            .copied()
+            .find(|column| !cells::is_blank(self.row.cell(*column)))
+    }
+}
+
+pub(crate) fn entries(rows: &[Row], answers: &Answers, map: &mut Map) -> Result<Vec<Entry>, Stop> {
+    let starts = heading_rows(rows, answers)?;
+    let (mut entries, mut titled, mut said) = (Vec::new(), None, BTreeSet::new());
+    for row in &rows[..starts[0]] {
+        titled = title(row).or(titled);
+        map.notes.push(format!("line {}: stands above the headings: {}", row.line, row.excerpt()));
+    }
+    let ends = starts[1..].iter().copied().chain([rows.len()]);
+    for (start, end) in starts.iter().copied().zip(ends) {
+        let (headings, body) = headings_and_body(&rows[start..end]);
+        let layout = Rc::new(Layout::new(headings, body, answers)?);
+        map.notes.extend(layout.describe().into_iter().filter(|note| said.insert(note.clone())));
+        for row in body {
+            let cell = layout.roles[&Role::Address].first().map_or("", |column| row.cell(*column));
+            let filled = row.cells.iter().filter(|cell| !cell.is_empty()).count();
+            match Written::parse(cell) {
+                Some(_) if row.cells.len() > layout.headings.width => map.leave_out(
+                    row,
+                    "has more cells than there are headings; put a cell with the separator in quotes",
+                ),
+                Some(address) => entries.push(Entry { row: row.clone(), address, titled, layout: Rc::clone(&layout) }),
+                None if filled == 1 => {
+                    titled = title(row).or(titled);
+                    map.notes.push(format!("line {}: is a title or a remark: {}", row.line, row.excerpt()));
+                }
+                None => map.leave_out(row, "has no address"),
+            }
+        }
+    }
+    Ok(entries)
+}
+
+/// A map can have several tables, each with its own headings.
+fn heading_rows(rows: &[Row], answers: &Answers) -> Result<Vec<usize>, Stop> {
+    let named = answers.columns.get(&Role::Address).map(|heading| fold(heading));
+    let is_address =
+        |cell: &String| headings::role(cell) == Some(Role::Address) || Some(fold(cell)) == named;
+    let mut starts: Vec<usize> = Vec::new();
+    for (at, row) in rows.iter().enumerate() {
+        let is_second = starts.last().is_some_and(|last| last + 1 == at);
+        let least = if starts.is_empty() { 2 } else { 3 };
+        let has_headings = || {
+            headings::count(&row.cells) >= least
+                || (named.is_some() && starts.is_empty() && row.cells.len() > 1)
+        };
+        if !has_number(row) && row.cells.iter().any(is_address) && has_headings() {
+            // A title such as "Register map, Type B" can precede the headings.
+            if is_second && headings::count(&row.cells) > headings::count(&rows[at - 1].cells) + 1 {
+                starts.pop();
+                starts.push(at);
+            } else if !is_second {
+                starts.push(at);
+            }
+        }
+    }
+    // Headings in another language stand above the first row with a number.
+    let first_data = rows.iter().position(|row| row.cells.len() > 1 && has_number(row));
+    match (starts.is_empty(), first_data) {
+        (false, _) => Ok(starts),
+        (true, Some(at @ 1..)) if rows[at - 1].cells.len() > 1 => Ok(vec![at - 1]),
+        (true, Some(_)) => Err(Stop::Unusable(
+            "no row has headings; add a first row such as Address,Name,Type,Scale,Unit".to_owned(),
+        )),
+        (true, None) => Err(Stop::Unusable(
+            "no row has an address and a name, separated by comma, semicolon or tab".to_owned(),
+        )),
+    }
+}
+
+fn has_number(row: &Row) -> bool {
+    row.cells.iter().any(|cell| Written::parse(cell).is_some())
+}
+
+/// Headings can take two rows, such as "Address" above "Dec" and "Hex".
+fn headings_and_body(rows: &[Row]) -> (Row, &[Row]) {
+    let mut headings = rows[0].clone();
+    let is_second = |row: &&Row| {
+        !has_number(row)
+            && row.cells.iter().filter(|cell| headings::role(cell).is_some()).count() > 1
+    };
+    let Some(second) = rows.get(1).filter(is_second) else { return (headings, &rows[1..]) };
+    headings.width = headings.width.max(second.width);
+    headings.cells.resize(headings.cells.len().max(second.cells.len()), String::new());
+    for (upper, lower) in headings.cells.iter_mut().zip(&second.cells) {
+        if upper.is_empty() || headings::role(lower).is_some() {
+            upper.clone_from(lower);
+        }
+    }
+    (headings, &rows[2..])
+}
+
+fn title(row: &Row) -> Option<Table> {
+    let text = fold(&row.excerpt());
+    let is_both = text.contains("holding") && text.contains("input");
+    cells::named_table(&text).filter(|_| !is_both && text.len() > 3 && text.len() < 40)
+}
+
+impl Layout {
+    fn new(headings: Row, body: &[Row], answers: &Answers) -> Result<Self, Stop> {
+        let mut layout = Self { headings, ..Self::default() };
+        let mut chosen = BTreeMap::new();
+        for (role, name) in &answers.columns {
+            chosen.insert(*role, layout.column_named(name, *role)?);
+        }
+        for (column, heading) in layout.headings.cells.iter().enumerate() {
+            let is_chosen = chosen.values().flatten().any(|other| *other == column);
+            let role = role_of(heading, &column_cells(body, column)).filter(|_| !is_chosen);
+            role.into_iter().for_each(|role| layout.roles.entry(role).or_default().push(column));
+        }
+        // "Offset" is the address from 0 in some maps, and a term of the value in others.
+        if let Some(&[offset]) = layout.roles.get(&Role::Offset).map(Vec::as_slice) {
+            let addresses = layout.roles.get(&Role::Address).and_then(|columns| columns.first());
+            if addresses.is_none_or(|first| {
+                body.len() > 1 && layout.distance(body, *first, offset).is_some()
+            }) {
+                layout.roles.remove(&Role::Offset);
+                layout.roles.entry(Role::Address).or_default().push(offset);
+            }
+        }
+        layout.roles.extend(chosen);
+        if let Some(descriptions) = layout.roles.get(&Role::Description).cloned() {
+            layout.roles.entry(Role::Name).or_default().extend(descriptions);
+        }
+        layout.choose_address(body)?;
+        if !layout.roles.contains_key(&Role::Name) {
+            return Err(layout.ask(Role::Name, 0..layout.headings.cells.len(), body));
+        }
+        Ok(layout)
+    }
+
+    fn column_named(&self, name: &str, role: Role) -> Result<Vec<usize>, Stop> {
+        let cells = &self.headings.cells;
+        let numbered = name
+            .parse::<usize>()
+            .ok()
+            .and_then(|number| number.checked_sub(1))
+            .filter(|at| *at < self.headings.width);
+        match numbered.or_else(|| cells.iter().position(|cell| fold(cell) == fold(name))) {
+            Some(column) => Ok(vec![column]),
+            None if name == "none" && role != Role::Address => Ok(Vec::new()),
+            None => Err(Stop::Unusable(format!(
+                "line {}: there is no column {name:?}; there are {cells:?}",
+                self.headings.line
+            ))),
+        }
+    }
+
+    /// Several columns may hold one address in different forms. The form that counts from 0 is taken.
+    fn choose_address(&mut self, body: &[Row]) -> Result<(), Stop> {
+        let Some(columns) = self.roles.get(&Role::Address).cloned() else {
+            return Err(self.ask(Role::Address, 0..self.headings.cells.len(), body));
+        };
+        let mut best = columns[0];
+        for &other in &columns[1..] {
+            match self.distance(body, best, other) {
+                Some(0) if self.is_hex(body, other) => best = other,
+                Some(0) => {}
+                Some(distance) => {
+                    let (higher, lower) = if distance > 0 { (best, other) } else { (other, best) };
+                    self.references = self.references.or((distance.abs() > 1).then_some(higher));
+                    (best, self.is_from_zero) = (lower, true);
+                }
+                None => return Err(self.ask(Role::Address, columns.iter().copied(), body)),
+            }
+        }
+        self.roles.insert(Role::Address, vec![best]);
+        Ok(())
+    }
+
+    /// 0 for equal columns, 1 where the first counts from 1 and the second from 0, 2 where the first has the
+    /// references of the second, and the negative for the reverse.
+    fn distance(&self, body: &[Row], one: usize, other: usize) -> Option<i8> {
+        let [is_hex, is_other_hex] = [one, other].map(|column| self.is_hex(body, column));
+        let number = |row: &Row, column, is_hex| Written::parse(row.cell(column))?.number(is_hex);
+        let refers = |high: u32, low: u32| {
+            raw::dereference(high).is_some_and(|(_, address)| u32::from(address) == low)
+        };
+        let pairs: Vec<_> = body
+            .iter()
+            .filter_map(|row| number(row, one, is_hex).zip(number(row, other, is_other_hex)))
+            .collect();
+        let holds = |distance: &i8| {
+            pairs.iter().all(|&(a, b)| match distance {
+                0 => a == b,
+                1 => a.checked_sub(1) == Some(b),
+                -1 => b.checked_sub(1) == Some(a),
+                2 => refers(a, b),
+                _ => refers(b, a),
+            })
+        };
+        [0, 1, -1, 2, -2].into_iter().find(holds).filter(|_| !pairs.is_empty())
+    }
+
+    fn is_hex(&self, body: &[Row], column: usize) -> bool {
+        let is_hex = |written: Written| written.is_marked_hex || written.number(false).is_none();
+        is_hex_heading(self.headings.cell(column))
+            || body.iter().filter_map(|row| Written::parse(row.cell(column))).any(is_hex)
+    }
+
+    fn ask(&self, role: Role, columns: impl Iterator<Item = usize>, body: &[Row]) -> Stop {
+        let role = name_of(&ROLES, &role);
+        let choice = |column: usize| {
+            let example = column_cells(body, column).first().copied().unwrap_or_default();
+            (
+                (column + 1).to_string(),
+                format!("{:?}, such as {example:?}", self.headings.cell(column)),
+            )
+        };
+        let text = format!("Which column of line {} has the {role}?", self.headings.line);
+        Stop::Questions(vec![Question {
+            flag: "column",
+            subject: Some(role.to_owned()),
+            text,
+            choices: columns.map(choice).collect(),
+        }])
+    }
+
+    /// The notes on the columns that are used, and on the others.
+    fn describe(&self) -> Vec<String> {
+        let named = |(role, columns): (&Role, &Vec<usize>)| {
+            Some(format!("{} = {:?}", name_of(&ROLES, role), self.headings.cell(*columns.first()?)))
+        };
+        let used: Vec<_> = self.roles.iter().filter_map(named).collect();
+        let is_used = |column| {
+            self.references == Some(column)
+                || self.roles.values().flatten().any(|other| *other == column)
+        };
+        let cells = self.headings.cells.iter().enumerate();
+        let unused: Vec<_> = cells
+            .filter(|(column, cell)| !cell.is_empty() && !is_used(*column))
+            .map(|(_, cell)| cell)
+            .collect();
+        let unused = (!unused.is_empty()).then(|| {
+            format!("columns not used: {unused:?}; --column ROLE=HEADING gives one a role")
+        });
+        std::iter::once(format!("columns: {}", used.join(", "))).chain(unused).collect()
+    }
+}
+
+/// A heading such as "Type" or "Register" stands above tables in one map, and above types or rights in the next.
+fn role_of(heading: &str, cells: &[&str]) -> Option<Role> {
+    let role = headings::role(heading)?;
+    let mostly = |test: &dyn Fn(&str) -> bool| {
+        cells.iter().filter(|cell| test(cell)).count() * 2 > cells.len()
+    };
+    let is_number = mostly(&|cell| Written::parse(cell).is_some());
+    Some(match role {
+        Role::Type if cells.iter().any(|cell| cell.starts_with("FIX")) => Role::Decimals,
+        Role::Address if is_number || cells.is_empty() => role,
+        Role::Address | Role::Type | Role::Table
+            if !is_number
+                && mostly(&|cell| {
+                    cells::kind(cell).is_some() && cells::named_table(cell).is_none()
+                }) =>
+        {
+            Role::Type
+        }
+        Role::Address | Role::Type | Role::Access
+            if mostly(&|cell| cells::named_table(cell).is_some()) =>
+        {
+            Role::Table
+        }
+        Role::Type | Role::Table if mostly(&|cell| cells::access(cell, "").is_some()) => {
+            Role::Access
+        }
+        Role::Table if cells.is_empty() || mostly(&|cell| cells::table(cell).is_some()) => role,
+        Role::Size
+            if !cells.is_empty()
+                && !mostly(&|cell| cell.starts_with(|c: char| c.is_ascii_digit())) =>
+        {
+            Role::Description
+        }
+        Role::Address | Role::Table => Role::Description,
+        Role::Name | Role::Description if is_number => return None,
+        role => role,
+    })
+}
+
+/// The cells of a column that have a text, without those of titles.
+fn column_cells(body: &[Row], column: usize) -> Vec<&str> {
+    let rows =
+        body.iter().filter(|row| row.cells.iter().filter(|cell| !cell.is_empty()).count() > 1);
+    rows.map(|row| row.cell(column)).filter(|cell| !cells::is_blank(cell)).collect()
+}
+
+fn is_hex_heading(heading: &str) -> bool {
+    let heading = heading.to_lowercase();
+    has_part(&heading, "hex 0x (h) 十六进制") && !has_part(&heading, "(dec /dec dec/")
+}
+
+fn reference(cell: &str) -> Option<(Table, u16)> {
+    raw::dereference(Written::parse(cell)?.number(false)?)
+}

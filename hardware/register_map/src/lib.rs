@@ -1,0 +1,51 @@
+//! A maker's register map, as spreadsheets save it, becomes the registers of a Modbus device.
+//!
+//! ```text
+//!  bytes ─▶ encoding ─▶ sheet ─▶ columns ─▶ conventions ─▶ rows ─▶ Map
+//!                       cells    entries     or questions
+//! ```
+//! What the file leaves open is a [`Question`]. Each row that gives no register is named in the notes.
+
+mod address;
+mod answers;
+mod cells;
+mod columns;
+mod conventions;
+mod encoding;
+mod headings;
+mod map;
+mod row;
+mod sheet;
+
+pub use address::{NUMBERINGS, Numbering};
+pub use answers::{Answers, Question};
+pub use map::{Imported, Map, quoted};
+
+/// Bytes of a register map. The largest maps of makers have a tenth of this.
+pub const FILE_BYTES_MAX: usize = 4 << 20;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Stop {
+    /// The cause and the remedy.
+    Unusable(String),
+    /// Further questions can follow the answers.
+    Questions(Vec<Question>),
+}
+
+pub fn import(bytes: &[u8], answers: &Answers) -> Result<Map, Stop> {
+    if bytes.len() > FILE_BYTES_MAX {
+        return Err(Stop::Unusable(format!(
+            "the file has more than {FILE_BYTES_MAX} bytes (FILE_BYTES_MAX); save only the sheet with the registers"
+        )));
+    }
+    let mut map = Map::default();
+    let text = encoding::decode(bytes, answers.encoding, &mut map.notes).map_err(Stop::Unusable)?;
+    let entries =
+        columns::entries(&sheet::rows(&text).map_err(Stop::Unusable)?, answers, &mut map)?;
+    let conventions = conventions::settle(&entries, answers, &mut map.notes)?;
+    row::add_all(&entries, &conventions, answers, &mut map);
+    Ok(map)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,228 @@
+//! One map in each way that spreadsheets save it, the forms of other makers, and the questions.
+
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+
+use super::*;
+use crate::encoding::CODE_PAGES;
+
+const METER: &str = include_str!("../samples/meter.csv");
+
+const REGISTERS: &str = r#"[hardware.device.settings.registers]
+target_temperature = { address = 5, type = "i16", scale = 0.1, unit = "°C", writable = true }  # Température de consigne
+mode = { address = 6, type = "u16", writable = true }  # Heating, cooling or off
+voltage_l1 = { address = 10, type = "f32", unit = "V" }  # Phase to neutral
+active_energy = { address = 12, type = "i64", scale = 0.001, unit = "kWh" }
+label = { address = 16, type = "text", length = 2 }
+water = { table = "input", address = 7, type = "u16", scale = 0.01, unit = "m³" }  # Zählerstand
+"#;
+
+#[test]
+fn one_map_gives_the_same_registers_however_it_is_saved() {
+    let with =
+        |separator: &str| METER.replace(", ", "\0").replace(',', separator).replace('\0', ", ");
+    let german = with(";").replace("0.", "0,").replace("\n400", "\n40.0");
+    let quoted_commas = METER
+        .replace(",0.1,", ",\"0,1\",")
+        .replace(",0.001,", ",\"0,001\",")
+        .replace(",0.01,", ",1E-02,");
+    for text in [METER.to_owned(), with("\t"), format!("sep=;\n{german}"), german, quoted_commas] {
+        for text in
+            [text.replace('\n', "\r\n"), text.replace('\n', "\r"), text.trim_end().to_owned()]
+        {
+            let marked = format!("\u{feff}{text}");
+            let in_page = |page: &str| -> Vec<u8> {
+                text.chars()
+                    .map(|c| {
+                        page.chars()
+                            .position(|other| other == c)
+                            .map_or(c as u8, |at| at as u8 + 128)
+                    })
+                    .collect()
+            };
+            for bytes in [
+                marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+                marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+                in_page(CODE_PAGES[0].1),
+                in_page(CODE_PAGES[1].1),
+                marked.into_bytes(),
+                text.clone().into_bytes(),
+            ] {
+                let map = import(&bytes, &answers("order=ABCD")).unwrap();
+                assert_eq!((&*map.to_toml(), map.left_out), (REGISTERS, 1), "{text}");
+            }
+        }
+    }
+}
+
+#[test]
+fn code_pages_are_told_apart() {
+    assert!(CODE_PAGES.iter().all(|(_, page)| page.chars().count() == 128));
+    let imported =
+        |bytes: &[u8]| import(&[b"Address;Name;Type;Unit\n40001;", bytes].concat(), &answers(""));
+    assert_eq!(imported(b"K\x9fhler;u16;\xa1C").unwrap().registers[0].unit, "°C");
+    assert_eq!(
+        imported(b"\xd1\xea\xee\xf0\xee\xf1\xf2\xfc;u16;").unwrap().registers[0].register.name,
+        "скорость"
+    );
+    assert!(
+        matches!(imported(b"\xb5\xe7\xd1\xb9;u16;V"), Err(Stop::Unusable(cause)) if cause.contains("GBK"))
+    );
+}
+
+#[test]
+fn headings_of_other_languages_and_makers_are_known() {
+    let expected =
+        r#"u = { table = "input", address = 16, type = "i16", scale = 0.1, unit = "V" }"#;
+    for text in [
+        "Adresse;Bezeichnung;Datentyp;Faktor;Einheit;Registertyp\n0x10;U;S16;0,1;V;Eingangsregister",
+        "Adresse (hex);Désignation;Format;Résolution;Unité;Code fonction\n0010;U;INT16;0,1;V;04",
+        "Dirección,Nombre,Tipo,Escala,Unidad,Función\n0010h,U,signed 16 bit,1/10,V,0x04",
+        "Indirizzo;Nome;Tipo;Divisore;Unità\n3x0017;U;int16_t;10;V",
+        "寄存器地址,名称,数据类型,单位,功能码\n0x0010,U,Int16,0.1V,4",
+        "Адрес;Параметр;Тип;Множитель;Ед. изм.\n300017;U;short;0,1;V",
+        "Input registers\nRegister,Offset,Parameter,Format,Decimals,Units\n30017,16,U,I16,1,V\n30018,17,Reserved",
+        "Address,,Parameter,,,\nDec,Hex,Name,Type,Gain,Unit\n30017,0010,U,I16,x0.1,[V]",
+        "Register,Name,Type,Data format,Length (bytes),Scale,Unit\n0x10,U,Input,signed,2,10^-1,V",
+    ] {
+        assert_eq!(lines(text, ""), [expected], "{text}");
+    }
+}
+
+#[test]
+fn cells_give_bits_texts_labels_and_rights() {
+    for (row, keys) in [
+        ("40001.3,a,bool,,,R", "address = 0, bit = 3"),
+        ("40001-40004,a,ASCII,,,", r#"address = 0, type = "text", length = 4"#),
+        ("40001,a,Float CDAB,,,", r#"address = 0, type = "f32", word_swap = true"#),
+        (
+            "40001,a,u16,,0=Off;1=On,W",
+            r#"address = 0, type = "u16", labels = { 0 = "Off", 1 = "On" }, write_only = true"#,
+        ),
+        ("40001,a,u16,,1/min,", r#"address = 0, type = "u16", unit = "1/min""#),
+        (
+            "40001,a,i16,A_SF,,\n40009,A_SF,i16,,,",
+            r#"address = 0, type = "i16", scale_register = 8"#,
+        ),
+        ("00003,a,bit,,,RW\n40001,b,u16,,,", r#"table = "coil", address = 2, writable = true"#),
+    ] {
+        assert_eq!(
+            lines(&format!("Register,Name,Type,Scale,Unit,R/W\n{row}"), "")[0],
+            format!("a = {{ {keys} }}")
+        );
+    }
+}
+
+#[test]
+fn what_is_ambiguous_is_asked_and_the_answer_settles_it() {
+    for (text, answer, keys) in [
+        ("Address,Name,Type,FC\n7,a,u16,3", "numbering=1", "address = 6,"),
+        ("Address,Name,Type,FC\n0010,a,u16,3", "numbering=hex", "address = 16,"),
+        ("Address,Name,Type,FC\n40071,a,u16,3", "numbering=0", "address = 40071,"),
+        ("Address,Name,Type,FC\n40001,SunSpec id,u16,3", "numbering=1", "address = 40000,"),
+        ("Address,Name,Type\n0,a,u16", "table=input", "table = \"input\""),
+        ("Address,Name,Type\n40001,a,u32", "order=DCBA", "word_swap = true, byte_swap = true"),
+        ("Address,Name,Type,Gain\n40001,a,u16,100", "scale=divide", "scale = 0.01"),
+        ("Address,Name,Type,Scale\n40001,a,u16,-2", "scale=exponent", "scale = 0.01"),
+        ("Address;Name;Type;Multiplier\n40001;a;u16;1.000", "decimal=comma", "scale = 1000.0"),
+        ("Address,Name,Type\n40001,a,INT", "type=int=i16", "type = \"i16\""),
+        ("Address,Name\n40001,a", "type=i16", "type = \"i16\""),
+        ("Register,Address,Name,Type\n40001,40009,a,u16", "column=address=2", "address = 8,"),
+        ("Osoite,Name,Type\n40001,a,u16", "column=address=1", "address = 0,"),
+    ] {
+        let Err(Stop::Questions(questions)) = import(text.as_bytes(), &answers("")) else {
+            panic!("{text}")
+        };
+        let [Question { flag, choices, .. }] = &questions[..] else {
+            panic!("{text}: {questions:?}")
+        };
+        assert!(
+            answer.starts_with(flag)
+                && choices.iter().any(|(word, _)| answer.ends_with(&format!("={word}"))),
+            "{questions:?}"
+        );
+        assert!(lines(text, answer)[0].contains(keys), "{text}: {:?}", lines(text, answer));
+    }
+}
+
+#[test]
+fn each_row_without_a_register_is_named_with_its_line() {
+    for (row, cause) in [
+        ("40002,b,BCD,1", "--type bcd=u16"),
+        ("40002,b,u16,0,1", "more cells"),
+        ("40002,b,u16,see below", "neither a number"),
+        ("40002,,u16,1", "no name"),
+        ("TBD,b,u16,1", "no address"),
+        ("40002-40005,b,u16,1", "size of 4"),
+        ("40002,Reserved,,", "reserved"),
+    ] {
+        let text = format!("Address,Name,Type,Scale\n40001,\"a\nb\",u16,1\n\n{row}\n40009,c,u16,1");
+        let map = import(text.as_bytes(), &answers("")).unwrap();
+        assert!(
+            map.notes
+                .iter()
+                .any(|note| note.starts_with("line 5: left out") && note.contains(cause)),
+            "{:?}",
+            map.notes
+        );
+        assert_eq!((map.registers.len(), map.left_out), (2, 1));
+    }
+}
+
+#[test]
+fn names_stay_unique_and_texts_stay_texts() {
+    let text = "Address,Name,Type,Unit\n40001,Error,u16,\"\"\"}\\\"\n40002,a/#,u16,\n40003,A,u16,";
+    let map = import(text.as_bytes(), &answers("")).unwrap();
+    let names: Vec<_> = map.registers.iter().map(|one| &*one.register.name).collect();
+    assert_eq!(names, ["error_40001", "a", "a_40003"]);
+    let table: toml::Table = map.to_toml().parse().unwrap();
+    assert_eq!(
+        table["hardware"]["device"]["settings"]["registers"]["error_40001"]["unit"].as_str(),
+        Some("\"}\\")
+    );
+}
+
+#[test]
+fn other_files_are_refused_with_the_cause() {
+    let large = vec![b'a'; FILE_BYTES_MAX + 1];
+    for (bytes, cause) in [
+        (&b"PK\x03\x04"[..], "save the sheet as CSV"),
+        (b"", "no row has an address"),
+        (b"40001,a,u16", "no row has headings"),
+        (b"Address,Name,Type\n40001,\"a,u16\n40002,\"b\",u16\n", "line 2: a quotation mark"),
+        (&large[..], "FILE_BYTES_MAX"),
+    ] {
+        let result = import(bytes, &answers(""));
+        assert!(matches!(&result, Err(Stop::Unusable(text)) if text.contains(cause)), "{result:?}");
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 300, ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_damaged_map_gives_valid_toml_and_loses_no_row_unnamed(cell: prop::sample::Index, new in "[-0-9.x]{0,12}|[ -~µ³\n]{0,6}") {
+        let cells: Vec<_> = METER.split([',', '\n']).filter(|cell| !cell.is_empty()).collect();
+        let text = METER.replacen(cells[cell.index(cells.len())], &new, 1);
+        if let Ok(map) = import(text.as_bytes(), &answers("order=ABCD numbering=40001 scale=multiply type=u16")) {
+            prop_assert!(map.to_toml().parse::<toml::Table>().is_ok(), "{}", map.to_toml());
+            prop_assert!(map.registers.len() + map.left_out >= 7, "{map:?}");
+        }
+    }
+}
+
+fn answers(flags: &str) -> Answers {
+    let mut answers = Answers::default();
+    for (flag, value) in flags.split_whitespace().filter_map(|flag| flag.split_once('=')) {
+        answers.set(flag, value).unwrap();
+    }
+    answers
+}
+
+#[track_caller]
+fn lines(text: &str, flags: &str) -> Vec<String> {
+    let map =
+        import(text.as_bytes(), &answers(flags)).unwrap_or_else(|stop| panic!("{text}: {stop:?}"));
+    assert!(!map.registers.is_empty(), "{text}: {:?}", map.notes);
+    map.to_toml().lines().skip(1).map(str::to_owned).collect()
+}
