@@ -161,6 +161,27 @@ async fn commands_that_waited_at_a_bridged_broker_move_nothing() {
 }
 
 #[e2e]
+async fn the_queue_of_a_foreign_bridge_and_a_repeated_command_move_nothing() {
+    let with_pump = |config: &mut Config| config.hardware.device.push(relay("pump"));
+    let node = TestNode::start_with(with_pump, Hooks::default()).await;
+    let mut reader = Client::connect(node.mqtt(), Options::v5("reader")).await;
+    switch(&reader, node.http(), "on").await;
+    reader.subscribe("hw/pump/error", 1).await;
+    // Mosquitto marks a bridge in the protocol level, and 0x3a is a PUBLISH with DUP.
+    for (level, publish) in [(0x84_u8, 0x32_u8), (4, 0x3a)] {
+        let mut wire = tokio::net::TcpStream::connect(node.mqtt()).await.unwrap();
+        let connect = [&b"\x10\x0d\0\x04MQTT"[..], &[level], b"\x02\0\0\0\x01x"].concat();
+        wire.write_all(&connect).await.unwrap();
+        wire.write_all(&[&[publish][..], b"\x12\0\x0bhw/pump/set\0\x01off"].concat())
+            .await
+            .unwrap();
+        assert!(reader.next().await.payload.contains("unknown time"));
+    }
+    assert_eq!(value(node.http(), 0).await, "on");
+    node.stop().await;
+}
+
+#[e2e]
 async fn a_counter_keeps_its_total_over_a_restart() {
     let with_meter = |config: &mut Config| {
         config.hardware.device.push(Device { driver: "counter".into(), ..relay("pump") });

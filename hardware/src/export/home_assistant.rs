@@ -158,7 +158,7 @@ fn message(node: &str, entities: &Entities, status: &DeviceStatus) -> Json {
         for (platform, mut keys) in platforms(config, resource, register, entity) {
             let scale = entity.and_then(|entity| entity.scale).filter(|_| platform == "sensor");
             add_topics(&mut keys, platform, config, resource, register);
-            add_template(&mut keys, platform, register, scale);
+            add_template(&mut keys, platform, config, scale);
             keys["unique_id"] = format!("{id}/{}", resource.name).into();
             components.insert(format!("{platform}-{}", identifier(&resource.name)), keys);
         }
@@ -195,15 +195,22 @@ fn add_topics(
 }
 
 /// An empty payload withdraws a value. Home Assistant would ignore it and show the old one.
-fn add_template(keys: &mut Json, platform: &str, register: Option<&Register>, scale: Option<f64>) {
-    keys["value_template"] = match scale {
+fn add_template(keys: &mut Json, platform: &str, config: &DeviceConfig, scale: Option<f64>) {
+    /// Replaces a payload with a timestamp by the plain one.
+    const PLAIN: &str = "{% if value %}{% set value = value_json.value if value_json.value is string \
+        else value_json.value | tojson %}{% endif %}";
+    let can_withdraw = matches!(&*config.driver, "modbus" | "hwmon" | "iio");
+    let template = match scale {
         _ if keys.get("state_topic").is_none() => return,
         Some(scale) => {
-            format!("{{{{ ((value | float) * {scale}) | round(9) if value else None }}}}").into()
+            format!("{{{{ ((value | float) * {scale}) | round(9) if value else None }}}}")
         }
-        None if register.is_some() && platform != "text" => "{{ value or None }}".into(),
+        None if can_withdraw && platform != "text" => "{{ value or None }}".into(),
+        None if config.timestamps => "{{ value }}".into(),
         None => return,
     };
+    keys["value_template"] =
+        [if config.timestamps { PLAIN } else { "" }, template.as_str()].concat().into();
 }
 
 /// The energy dashboard takes only sensors, so a meter that can be set is a sensor beside its number.

@@ -64,6 +64,16 @@ fn a_number_has_the_range_of_its_register() {
 }
 
 #[test]
+fn an_entity_takes_its_value_out_of_a_payload_with_a_timestamp() {
+    let (mut discovery, mut status) = (Discovery::new("ha", "gw"), device("d", REGISTERS));
+    Arc::make_mut(&mut status.config).timestamps = true;
+    discovery.handle_devices(vec![status], 0);
+    for (_, entity) in components(&messages(&mut discovery)[0]).as_object().unwrap() {
+        assert!(entity["value_template"].as_str().unwrap().contains("value_json.value"));
+    }
+}
+
+#[test]
 fn entities_of_an_earlier_run_are_removed() {
     let [mut earlier, mut later] = [(); 2].map(|()| Discovery::new("ha", "gw"));
     earlier.handle_devices(vec![device("a", REGISTERS), device("b", REGISTERS)], 0);
@@ -175,8 +185,10 @@ fn only_live_whole_and_allowed_commands_are_carried_out() {
 }
 
 fn device(name: &str, registers: &str) -> DeviceStatus {
-    let config: DeviceConfig =
-        toml::from_str(&format!("name = '{name}'\n[settings.registers]\n{registers}")).unwrap();
+    let config: DeviceConfig = toml::from_str(&format!(
+        "name = '{name}'\ndriver = 'modbus'\n[settings.registers]\n{registers}"
+    ))
+    .unwrap();
     let resources = (crate::modbus::DRIVER.resources)(&config).unwrap();
     DeviceStatus {
         config: config.into(),
