@@ -14,6 +14,7 @@ mod console;
 mod firmware;
 mod gateways;
 mod guides;
+mod history;
 mod mqtt;
 mod operations;
 mod rules;

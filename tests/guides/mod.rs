@@ -25,6 +25,7 @@ guides! {
     edgex exporters modbus
     modules
     sinks
+    history
     jobs
     hawkbit
     rules

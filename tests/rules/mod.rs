@@ -8,6 +8,7 @@ mod modules;
 mod nodes;
 mod once;
 mod pasted;
+mod remedies;
 mod state;
 mod triggers;
 

@@ -24,7 +24,7 @@ const INTERNAL: &str = "tests/tidy/limits/internal.txt";
 const TRIALS: [&str; 5] = ["bench/", "simulations/", "tests/", "cli/src/lab/", "/tests"];
 
 /// The sections of the page. A limit belongs to the section with the longest matching beginning of its path.
-const SECTIONS: [(&str, &[&str]); 15] = [
+const SECTIONS: [(&str, &[&str]); 16] = [
     (
         "MQTT, sessions and listeners",
         &["core/mqtt/", "core/model/src/topic", "core/flow/", "actors/", "node/src/mqtt/"],
@@ -65,6 +65,10 @@ const SECTIONS: [(&str, &[&str]); 15] = [
     ("Bridges", &["core/bridge/", "actors/src/shard/bridge/", "node/src/features/bridge/"]),
     ("Rules and modules", &["rules/", "node/src/features/rules/"]),
     ("Sinks", &["rules/sink", "node/src/features/sinks/"]),
+    (
+        "History",
+        &["core/history/", "actors/src/shard/routing/recording", "node/src/features/history/"],
+    ),
     ("Firmware, rollouts and jobs", &["core/release/", "firmware/", "node/src/features/firmware/"]),
     ("CoAP, LwM2M and MQTT-SN", &["gateways/", "node/src/features/gateways/"]),
     ("Hardware", &["hardware/", "node/src/features/hardware/"]),

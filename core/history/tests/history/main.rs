@@ -1,1 +1,7 @@
 //! A history on a disk in memory, under a virtual clock.
+
+mod bench;
+mod disk;
+mod failures;
+mod plots;
+mod queries;

@@ -1,0 +1,79 @@
+//! Pages of messages: their order, their cursors, and the messages of a device.
+
+use outpost_history::{Question, Selection};
+
+use crate::bench::{Bench, HOUR, MINUTE, START, all_pages, ask, plots};
+use crate::disk::Dice;
+
+#[test]
+fn pages_have_each_message_of_two_nodes_once_and_in_the_order_of_arrival() {
+    let (mut nodes, mut dice) = ([Bench::new(), Bench { name: "yard", ..Bench::new() }], Dice(3));
+    let mut sent = [Vec::new(), Vec::new()];
+    for number in 0..400 {
+        let at = dice.below(2) as usize;
+        nodes[at].send(&format!("plant/{}", dice.below(5)), number.to_string());
+        sent[at].push(number.to_string());
+        // Most messages share their millisecond with others.
+        let pause_ms = [0, 0, 0, 1, 3 * MINUTE][dice.below(5) as usize];
+        nodes.iter_mut().for_each(|node| node.pass(pause_ms));
+    }
+    assert!(nodes[0].disk.names(".messages").len() >= 3);
+    let [hall, yard] = &nodes;
+    for (limit, newest_first) in [(7, false), (7, true), (10_000, false)] {
+        let mut all = all_pages(&[hall, yard], &hall.select("plant/+"), limit, newest_first);
+        if newest_first {
+            all.reverse();
+        }
+        assert!(all.is_sorted_by_key(|message| message.timestamp));
+        for (node, sent) in nodes.iter().zip(&sent) {
+            let own = all.iter().filter(|message| message.node == node.name);
+            assert_eq!(&own.flat_map(|message| message.payload.clone()).collect::<Vec<_>>(), sent);
+        }
+    }
+}
+
+#[test]
+fn large_binary_payloads_pass_the_wire_in_shorter_pages() {
+    let (hall, mut yard, mut dice) =
+        (Bench::new(), Bench { name: "yard", ..Bench::new() }, Dice(5));
+    for number in 0..12 {
+        let noise = (0..60_000).map(|_| dice.below(256) as u8);
+        yard.send("plant/camera", [0xff, number].into_iter().chain(noise).collect::<Vec<_>>());
+    }
+    let question = Question::Messages { after: None, limit: 100, newest_first: false };
+    assert!(ask(&[&hall, &yard], yard.select("#"), question).messages().next.is_some());
+    let all = all_pages(&[&hall, &yard], &yard.select("#"), 100, false);
+    let beginnings: Vec<_> =
+        all.iter().map(|one| one.payload_hex.as_ref().unwrap()[..4].to_owned()).collect();
+    assert_eq!(beginnings, (0..12).map(|number| format!("ff{number:02x}")).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_device_has_what_it_sent_and_the_topics_with_its_name() {
+    let mut bench = Bench::new();
+    bench.send_as("pump", "plant/7", "1");
+    bench.send("$aws/things/pump/shadow/update/accepted", "2");
+    bench.send_as("gateway", "zigbee/door", "3");
+    bench.send("hw/lamp/state", "4");
+    bench.send_as("pump-2", "plant/pumps", "5");
+    bench.pass(HOUR + MINUTE);
+    let of = |devices: &[&str]| Selection {
+        topic: None,
+        devices: devices.iter().map(|name| (*name).to_owned()).collect(),
+        since_ms: START,
+        until_ms: START + 2 * HOUR,
+    };
+    for (device, expected) in [("pump", "12"), ("door", "3"), ("hall:lamp", "4"), ("yard:lamp", "")]
+    {
+        let all = all_pages(&[&bench], &of(&[device]), 10, false);
+        assert_eq!(
+            all.into_iter().filter_map(|one| one.payload).collect::<String>(),
+            expected,
+            "{device}"
+        );
+    }
+    let overview = bench.ask(of(&["pump-2", "nobody", "door"]), plots(&[], 2)).overview();
+    let lasts: Vec<_> =
+        overview.devices.iter().map(|one| Some(one.series.as_ref()?.about.last)).collect();
+    assert_eq!(lasts, [Some(5.0), None, Some(3.0)]);
+}

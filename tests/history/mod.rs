@@ -1,0 +1,163 @@
+//! The history on whole nodes. `core/history/tests` has the files, the failures and the plots.
+
+use std::net::SocketAddr;
+
+use outpost_node::Hooks;
+use outpost_node::config::Config;
+use serde_json::{Value, json};
+
+use crate::clusters::messages::{Site, linked};
+use crate::support::api::{Caller, PASSWORD, run, users};
+use crate::support::client::{Client, Options};
+use crate::support::http;
+use crate::support::node::TestNode;
+use crate::support::outpost::{Dev, binary, finish};
+
+#[e2e]
+async fn the_command_exports_tests_and_replays_what_an_earlier_run_has_recorded() {
+    let data = tempfile::tempdir().expect("a folder");
+    let dev = Dev::start(data.path()).await;
+    let pump = Client::connect(dev.mqtt, Options::v5("pump")).await;
+    pump.publish("plant/7", r#"{"temp":-4.5,"note":"=1+1"}"#, 0).await;
+    pump.retain("plant/7", r#"{"temp":40}"#, 1).await;
+    pump.publish("plant/text", "@SUM(A1)", 2).await;
+    assert!(dev.process.terminate().await.success());
+    let dev = Dev::start(data.path()).await;
+
+    let csv = run(dev.http, "history plant/# --since 1h --csv").await.stdout;
+    let rows: Vec<_> = csv.lines().map(|row| row.split_once(',').expect("columns").1).collect();
+    let expected = [
+        "topic,client,temp,note,payload",
+        r#"plant/7,pump,-4.5,'=1+1,"{""temp"":-4.5,""note"":""=1+1""}""#,
+        r#"plant/7,pump,40,,"{""temp"":40}""#,
+        "plant/text,pump,,,'@SUM(A1)",
+    ];
+    assert_eq!(rows, expected);
+    let text = |answer: (u16, Value)| answer.1.as_str().map(str::to_owned);
+    assert_eq!(text(http::get(dev.http, "/api/v1/history/csv?topic=plant/%23").await), Some(csv));
+    let last = run(dev.http, "history --last --device pump").await.stdout;
+    assert!(last.lines().count() == 2 && last.contains(r#"plant/7  {"temp":40}"#), "{last}");
+    let unknown = run(dev.http, "history plant/7 --csv --field tmep").await;
+    assert!(unknown.code == Some(1) && unknown.stderr.contains("`tmep`"), "{unknown:?}");
+
+    let mut pipe = tokio::process::Command::new("sh");
+    let script = r#""$0" history plant/7 | "$0" rule test --dialect aws --sql "SELECT temp FROM 'plant/+' WHERE temp > 35""#;
+    pipe.args(["-c", script]).arg(binary()).env("OUTPOST_URL", format!("http://{}", dev.http));
+    let tested = finish(pipe).await.stdout;
+    assert!(
+        tested.contains("message 1, plant/7: filtered")
+            && tested.contains("message 2, plant/7: fired"),
+        "{tested}"
+    );
+
+    let mut watcher = Client::connect(dev.mqtt, Options::v5("watcher")).await;
+    watcher.subscribe("#", 1).await;
+    assert!(watcher.next().await.retain);
+    for prefix in ["/", "$aws", "hw", "a/#"] {
+        assert_eq!(
+            run(dev.http, &format!("history plant/7 --replay {prefix}")).await.code,
+            Some(2),
+            "{prefix}"
+        );
+    }
+    for _ in 0..2 {
+        assert_eq!(
+            run(dev.http, "history # --replay trial").await.stdout,
+            "messages replayed below trial/: 3\n"
+        );
+        for topic in ["trial/plant/7", "trial/plant/7", "trial/plant/text"] {
+            assert_eq!(watcher.next().await.topic, topic);
+        }
+    }
+    assert_eq!(get(dev.http, "retained?filter=trial/%23").await["retained"], json!([]));
+}
+
+#[e2e]
+async fn only_chosen_topics_are_recorded_and_only_operators_read_them() {
+    let users = users().await;
+    let with_users = |config: &mut Config| config.security.user = users;
+    let node = TestNode::start_with(with_users, Hooks::default()).await;
+    let operator = Caller::basic(node.http(), "operator", PASSWORD);
+    let read =
+        async |query: &str| operator.ask("GET", &format!("/api/v1/history/{query}"), "").await;
+    // With a subscriber, the second message of a topic would take the fast path.
+    let mut client = Client::connect(node.mqtt(), Options::v5("pump")).await;
+    client.subscribe("plant/#", 0).await;
+    for (topics, payload) in [("other", "1"), ("other", "2"), ("plant/+", "3"), ("plant/+", "4")] {
+        node.reload(|config| config.history.topics = vec![topics.to_owned()]).await;
+        client.publish("plant/7", payload, 0).await;
+        client.next().await;
+    }
+    client.publish("plant/7", &"x".repeat(70_000), 1).await;
+    let plot = read("series?topic=plant/7").await.body;
+    let series = &plot["series"][0];
+    assert_eq!(
+        [&series["count"], &series["min"], &series["max"]],
+        [&json!(2), &json!(3.0), &json!(4.0)]
+    );
+    assert_eq!(
+        [&plot["gaps"][0]["cause"], &plot["gaps"][0]["messages"]],
+        [&json!("too_large"), &json!(1)]
+    );
+    assert!(read("messages?topic=else").await.body["note"].to_string().contains("history.topics"));
+
+    let viewer = Caller::basic(node.http(), "viewer", PASSWORD);
+    assert_eq!(viewer.status("GET", "/api/v1/history").await, 200);
+    for route in ["messages", "csv", "series", "fields", "overview", "last"] {
+        let path = format!("/api/v1/history/{route}?device=pump");
+        assert_eq!(
+            [operator.status("GET", &path).await, viewer.status("GET", &path).await],
+            [200, 403],
+            "{route}"
+        );
+    }
+    for (query, named) in [
+        ("series?field=tmep", "`tmep`"),
+        ("series?sinse=1h", "`sinse`"),
+        ("series?since=6", "since: "),
+        ("series?points=0", "points is 1 to"),
+        ("messages?topic=a/%23/b", "topic filter"),
+        ("messages?since=1h&until=2h", "later than"),
+        ("messages?topic=a&topic=b", "twice"),
+        ("last?node=elsewhere", "no node"),
+    ] {
+        let refusal = read(query).await.body;
+        assert!(refusal["message"].to_string().contains(named), "{query}: {refusal}");
+    }
+}
+
+#[e2e]
+async fn a_device_s_history_is_read_from_another_node_and_a_site_keeps_its_own() {
+    let site = Site::new();
+    let cloud = site.start_behind_a_relay("cloud", &[]).await;
+    let hall = site.start("hall", &[&cloud]).await;
+    linked(&[&cloud, &hall]).await;
+    for node in [&cloud, &hall] {
+        let topics = ["dev/#", "$aws/things/+/shadow/update/accepted"];
+        node.reload(|config| config.history.topics = topics.map(String::from).into()).await;
+    }
+    let pump = Client::connect(hall.mqtt(), Options::v5("pump")).await;
+    pump.publish("dev/7", r#"{"bar":3.1}"#, 1).await;
+    http::post(cloud.http(), "/things/pump/shadow", r#"{"state":{"desired":{"speed":9}}}"#).await;
+    crate::support::until("both nodes have their part", async || {
+        get(cloud.http(), "history/series?device=pump").await["nodes"] == json!(["cloud", "hall"])
+    })
+    .await;
+    let series = &get(cloud.http(), "history/series?device=pump").await["series"];
+    assert_eq!([&series[0]["field"], &series[1]["field"]], ["bar", "desired.speed"]);
+    assert_eq!([&series[0]["count"], &series[1]["count"]], [1, 1]);
+
+    cloud.set_cut(true);
+    pump.publish("dev/7", r#"{"bar":3.2}"#, 1).await;
+    let own = get(hall.http(), "history/messages?device=pump&node=hall").await;
+    assert_eq!(own["messages"][1]["payload"], r#"{"bar":3.2}"#);
+    let partial = run(cloud.http(), "history --device pump").await;
+    assert!(
+        partial.code == Some(1) && partial.stderr.contains("node hall did not answer"),
+        "{partial:?}"
+    );
+}
+
+async fn get(api: SocketAddr, path: &str) -> Value {
+    http::get(api, &format!("/api/v1/{path}")).await.1
+}
