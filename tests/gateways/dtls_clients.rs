@@ -45,6 +45,7 @@ async fn usual_clients_connect_and_a_refusal_names_the_setting_for_a_weaker_one(
         // The hello, the certificates and their signatures come in fragments.
         bob("ALL") + " -mtu 256",
         psk("PSK-AES128-GCM-SHA256"),
+        psk("PSK-AES128-CCM8") + " -sigalgs RSA+SHA256 -curves P-521",
     ] {
         assert_eq!(connect("sn", &usual, true).await, CONNACK, "{usual}");
     }

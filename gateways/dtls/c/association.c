@@ -100,6 +100,15 @@ static int assume_usual_algorithms(mbedtls_ssl_context *ssl) {
     return 0;
 }
 
+/* build.rs has the server call this function in place of the library's. The library refuses a hello without a common
+ * signature algorithm, such as that of a modem with RSA only. A pre-shared key needs none. */
+int outpost_dtls_parse_signatures(mbedtls_ssl_context *ssl, const unsigned char *bytes, const unsigned char *end) {
+    int result = mbedtls_ssl_parse_sig_alg_ext(ssl, bytes, end);
+    if (result != MBEDTLS_ERR_SSL_HANDSHAKE_FAILURE) return result;
+    ssl->send_alert = 0;
+    return 0;
+}
+
 void outpost_dtls_config_free(config *all) {
     mbedtls_ssl_config_free(&all->ssl);
     mbedtls_x509_crt_free(&all->certificate);
