@@ -30,13 +30,21 @@ const WAITING_ANSWERS: usize = 64;
 pub(super) struct Commands(pub DataThreadHandle);
 
 pub(super) fn all(api: &mut ServiceConfig) {
-    let route = |verb: &str| {
-        web::resource(format!("/api/v1/lwm2m/{{endpoint}}/{verb}"))
-            .default_service(method_not_allowed("POST"))
-    };
-    api.service(route("read").post(read_resource))
-        .service(route("write").post(write_resource))
-        .service(route("execute").post(execute_resource));
+    api.service(
+        web::resource("/api/v1/lwm2m/{endpoint}/read")
+            .post(read_resource)
+            .default_service(method_not_allowed("POST")),
+    )
+    .service(
+        web::resource("/api/v1/lwm2m/{endpoint}/write")
+            .post(write_resource)
+            .default_service(method_not_allowed("POST")),
+    )
+    .service(
+        web::resource("/api/v1/lwm2m/{endpoint}/execute")
+            .post(execute_resource)
+            .default_service(method_not_allowed("POST")),
+    );
 }
 
 async fn read_resource(
