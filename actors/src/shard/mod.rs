@@ -44,6 +44,7 @@ mod retained;
 mod routing;
 mod scheduler;
 mod session;
+mod signs;
 mod takeover;
 
 pub use access::control::{ControlRequest, ControlTicket};
@@ -104,6 +105,7 @@ pub use routing::recording::{
 };
 pub use routing::service::Service;
 pub use routing::share_groups::PASSING_MAX;
+pub use signs::{Attendee, Parting, SIGNS_BYTES_MAX, SIGNS_SIGNAL, SensorMessage, Sign, Signs};
 pub use takeover::pending_connects::{TAKEOVER_ANSWERS_MAX, TAKEOVER_WAIT_MS_MAX};
 pub use takeover::receipts::NODE_RECEIPT_RUNS_MAX;
 pub use takeover::requests::{RECEIPTS_LINGER_MS, REQUEST_WAIT_MS_MAX};
@@ -189,6 +191,7 @@ pub struct Shard {
     presence: Presences,
     bridges: Bridges,
     feeds: Feeds,
+    signs: signs::Collector,
     scheduler: Scheduler,
     journal: Journal<AfterSync>,
     acks: Acks,
@@ -236,6 +239,7 @@ impl Shard {
             presence: Presences::default(),
             bridges: Bridges::default(),
             feeds: Feeds::default(),
+            signs: signs::Collector::default(),
             scheduler: Scheduler::new(config.restart.clone(), now.mono_ms),
             journal: Journal::new(store, !config.durable),
             acks: Acks::default(),

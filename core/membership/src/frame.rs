@@ -117,6 +117,8 @@ pub enum PeerFrame {
     Query(Bytes),
     /// A frame of the exchange of firmware files, in its own format.
     Firmware(Bytes),
+    /// A frame about the health of devices, in its own format. Older nodes skip it.
+    Health(Bytes),
 }
 
 /// The stream of a link on which a frame travels. Lanes do not wait for one another.
@@ -215,6 +217,7 @@ impl PeerFrame {
             | Self::StateComplete
             | Self::Registry(_)
             | Self::Firmware(_)
+            | Self::Health(_)
             | Self::Shadow(_) => Lane::Sync,
         }
     }

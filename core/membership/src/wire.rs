@@ -116,6 +116,7 @@ const REGISTRY: u8 = 40;
 const RULE_ROLES: u8 = 80;
 const QUERY: u8 = 41;
 const FIRMWARE: u8 = 42;
+const HEALTH: u8 = 90;
 
 #[derive(SchemaWrite, SchemaRead)]
 struct HelloBody {
@@ -251,6 +252,7 @@ pub fn encode(frame: &PeerFrame) -> Result<Bytes, FrameError> {
         PeerFrame::RuleRoles(bytes) => raw(RULE_ROLES, bytes),
         PeerFrame::Query(bytes) => raw(QUERY, bytes),
         PeerFrame::Firmware(bytes) => raw(FIRMWARE, bytes),
+        PeerFrame::Health(bytes) => raw(HEALTH, bytes),
     }
 }
 
@@ -346,6 +348,7 @@ pub fn decode_body(header: Header, body: &Bytes) -> Result<Option<PeerFrame>, Fr
         RULE_ROLES => PeerFrame::RuleRoles(body.clone()),
         QUERY => PeerFrame::Query(body.clone()),
         FIRMWARE => PeerFrame::Firmware(body.clone()),
+        HEALTH => PeerFrame::Health(body.clone()),
         _ => return Ok(None),
     }))
 }

@@ -438,6 +438,12 @@ impl Hub {
         Some(shadow.get_accepted(now.wall_s(), None).to_string().into_bytes())
     }
 
+    /// The state of a shadow and its delta, without metadata.
+    pub fn state_and_delta(&self, key: &ShadowKey) -> Option<[serde_json::Value; 2]> {
+        let shadow = self.shadows.get(key).filter(|shadow| shadow.exists())?;
+        Some([shadow.state(), shadow.delta().unwrap_or_default().0])
+    }
+
     /// Version and home node of a shadow, deleted ones included.
     pub fn version_and_home(&self, key: &ShadowKey) -> Option<(u64, Option<NodeId>)> {
         self.shadows.facts(key).map(|facts| (facts.version, facts.home.map(|home| home.node)))

@@ -12,7 +12,7 @@ const CLIENT: &str = "clientid username peerhost peername client_attrs";
 const MESSAGE: &str =
     "id clientid username peerhost peername topic qos payload flags pub_props publish_received_at";
 
-const COLUMNS: [(&str, [&str; 2]); 15] = [
+const COLUMNS: [(&str, [&str; 2]); 16] = [
     ("client_connected", [CONNECT, "is_bridge mountpoint receive_maximum client_attrs"]),
     ("client_connack", [CONNECT, "reason_code"]),
     (
@@ -34,6 +34,10 @@ const COLUMNS: [(&str, [&str; 2]); 15] = [
     ("message_dropped", [MESSAGE, "reason"]),
     ("delivery_dropped", [MESSAGE, "from_clientid from_username reason"]),
     ("device_quarantined", ["clientid username", "device kind cause"]),
+    (
+        "device_health",
+        ["clientid device kind", "state was cause text since parent attempt gave_up children"],
+    ),
     ("node_up", ["name", ""]),
     ("node_down", ["name", ""]),
     ("node_forgotten", ["name", ""]),

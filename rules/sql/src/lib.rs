@@ -18,6 +18,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+mod condition;
 mod dialect;
 mod error;
 mod eval;
@@ -40,6 +41,7 @@ mod state;
 mod syntax;
 mod value;
 
+pub use condition::Condition;
 pub use dialect::Dialect;
 pub use error::{CompileError, EvalError};
 pub use event::{Event, Host, NoHost, is_column};

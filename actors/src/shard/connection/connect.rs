@@ -284,6 +284,7 @@ impl Shard {
         self.connections.deadlines.set(conn.index, now_ms + self.config.connect_timeout_ms);
         self.connections.count_connected();
         self.send_connection_change(session, true);
+        self.sign_opened(session, conn);
         self.raise_connected((session, conn), &connect, kind, expiry_s);
         let slot = &mut self.sessions[session];
         // A QoS 2 id may be used again only when the end of its last use is durable. QoS 2 messages that are sent from now on

@@ -177,8 +177,11 @@ impl Shard {
     pub(crate) fn count_publish(&mut self, conn: ConnId, qos: QoS, count: u64, bytes: usize) {
         self.connections.totals.packets_received += count;
         self.connections.totals.messages.count_received(qos, count, bytes);
-        if let Some(connection) = self.note_activity(conn) {
-            connection.traffic.messages_mut().count_received(qos, count, bytes);
+        let now_ms = self.now.mono_ms;
+        if let Some(connection) = self.note_activity(conn)
+            && connection.traffic.count_received((qos, count, bytes), now_ms)
+        {
+            self.sign_data(conn);
         }
     }
 
@@ -263,6 +266,12 @@ impl Shard {
             remote: connection.remote(),
             certificate: connection.extras.certificate().cloned(),
         })
+    }
+
+    /// The transport of a client of another protocol, and whether a certificate has named the client's user.
+    pub(crate) fn entrance(&self, connection: &Connection) -> (Option<&'static str>, bool) {
+        let gateway = self.connections.listener_of(connection).and_then(|listener| listener.gateway);
+        (gateway, connection.extras.certificate().is_some_and(|shown| shown.user.is_some()))
     }
 
     /// Whether a connection belongs to a bridge of this node.

@@ -6,6 +6,7 @@ use outpost_model::QoS;
 
 use crate::shard::Shard;
 use crate::shard::connection::{Connection, Connections};
+use crate::shard::signs::SIGN_EVERY_MS;
 
 /// PUBLISH packets and the bytes of their payloads.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -58,7 +59,14 @@ pub(crate) struct Traffic {
     pub(crate) bytes_received: u64,
     pub(crate) bytes_sent: u64,
     /// Allocated for the first message.
-    messages: Option<Box<Messages>>,
+    messages: Option<Box<Counted>>,
+}
+
+#[derive(Debug, Default)]
+struct Counted {
+    messages: Messages,
+    /// The next message from this time on is a sign of life.
+    sign_due_ms: u64,
 }
 
 impl Traffic {
@@ -77,11 +85,23 @@ impl Traffic {
     }
 
     pub(crate) fn messages_mut(&mut self) -> &mut Messages {
-        self.messages.get_or_insert_default()
+        &mut self.messages.get_or_insert_default().messages
+    }
+
+    /// Counts received messages. `true`: they are the first ones for a while, and so a sign of life.
+    #[inline]
+    pub(crate) fn count_received(&mut self, (qos, count, bytes): (QoS, u64, usize), now_ms: u64) -> bool {
+        let counted = self.messages.get_or_insert_default();
+        counted.messages.count_received(qos, count, bytes);
+        let is_sign = now_ms >= counted.sign_due_ms;
+        if is_sign {
+            counted.sign_due_ms = now_ms + SIGN_EVERY_MS;
+        }
+        is_sign
     }
 
     pub(crate) fn messages(&self) -> Messages {
-        self.messages.as_deref().copied().unwrap_or_default()
+        self.messages.as_ref().map(|counted| counted.messages).unwrap_or_default()
     }
 }
 

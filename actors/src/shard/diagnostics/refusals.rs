@@ -306,6 +306,7 @@ impl Shard {
         detail: &'static str,
     ) {
         self.expect_disconnect(&reason);
+        self.signs.expect_parting(&reason);
         let subject = (self.client_id_of(session), "");
         let closing = self.diagnostics.refusals.closing.take().filter(|(id, _)| *id == subject.0);
         let detail = closing.map_or(detail.into(), |(_, detail)| detail.into());

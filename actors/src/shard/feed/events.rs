@@ -20,12 +20,13 @@ pub(super) const ACKED: &str = "$events/message_acked";
 pub(super) const DROPPED: &str = "$events/message_dropped";
 pub(super) const DELIVERY_DROPPED: &str = "$events/delivery_dropped";
 const QUARANTINED: &str = "$events/device_quarantined";
+const HEALTH: &str = "$events/device_health";
 /// The new state of the node follows.
 pub(super) const NODE_EVENTS: &str = "$events/node_";
 pub(super) const AWS_EVENTS: &str = "$aws/events/";
 
 /// The topics of all events. `+` stands for a client id or a job id.
-pub const EVENT_TOPICS: [&str; 27] = [
+pub const EVENT_TOPICS: [&str; 28] = [
     CONNECTED,
     DISCONNECTED,
     CONNACK,
@@ -38,6 +39,7 @@ pub const EVENT_TOPICS: [&str; 27] = [
     DROPPED,
     DELIVERY_DROPPED,
     QUARANTINED,
+    HEALTH,
     "$events/node_up",
     "$events/node_down",
     "$events/node_forgotten",
@@ -93,7 +95,15 @@ impl Shard {
         self.raise(&format!("{AWS_EVENTS}{name}"), None, |_| fields);
     }
 
+    /// Writes rows in `Space::Meta` and raises events about the health of devices, all in the batch of this turn.
+    pub fn write_health(&mut self, rows: Vec<(Vec<u8>, Option<Vec<u8>>)>, events: Vec<Value>, now: Now) {
+        self.set_now(now);
+        rows.into_iter().for_each(|(key, value)| self.write_reader_row(key, value));
+        events.into_iter().for_each(|event| self.raise(HEALTH, None, |_| event));
+    }
+
     pub(crate) fn raise_quarantined(&mut self, session: u32, cause: &str) {
+        self.sign_quarantined(session, cause);
         self.raise(QUARANTINED, Some(session), |shard| {
             quarantine(&shard.sessions[session].client_id, "client", cause)
         });

@@ -318,6 +318,7 @@ impl Shard {
             PeerFrame::Shadow(_)
             | PeerFrame::Registry(_)
             | PeerFrame::Query(_)
+            | PeerFrame::Health(_)
             | PeerFrame::Firmware(_) => {
                 return Err("the frame is not for the shard".to_owned());
             }

@@ -18,6 +18,7 @@ use crate::reserved::is_control;
 use crate::shard::Shard;
 use crate::shard::routing::Route;
 use crate::shard::routing::share_groups::ClusterGroup;
+use crate::shard::signs::SIGN_EVERY_MS;
 
 /// Idle milliseconds after which a channel is stopped when memory is reclaimed. Lower: each infrequent message restarts
 /// its channel; higher: unused topics cost memory.
@@ -80,6 +81,8 @@ pub(super) struct ChannelEntry {
     /// There are recipients, and all of them are sessions. `false` on a recorded topic, and on that of a hardware device.
     pub(super) only_sessions: bool,
     pub(super) used_ms: u64,
+    /// The next message from this time on is a sign of a sensor. `u64::MAX` on other topics.
+    pub(super) sign_due_ms: u64,
 }
 
 impl ChannelEntry {
@@ -136,9 +139,11 @@ impl Shard {
             && recipients.iter().all(is_session)
             && !self.config.records(topic)
             && !self.config.device_topics.contains(topic);
+        let sign_due_ms = if self.signs.is_of_sensor(topic) { 0 } else { u64::MAX };
         if let Some(entry) = self.router.channels.get_mut(&**topic) {
             (entry.epoch, entry.recipients) = (self.router.epoch, Arc::clone(&recipients));
             entry.only_sessions = only_sessions;
+            entry.sign_due_ms = sign_due_ms;
             return (entry.cell, recipients);
         }
         if self.router.channels.len() >= self.config.channels_max {
@@ -153,9 +158,17 @@ impl Shard {
             recipients: Arc::clone(&recipients),
             only_sessions,
             used_ms: now_ms,
+            sign_due_ms,
         };
         self.router.channels.insert(topic, entry);
         (cell, recipients)
+    }
+
+    /// Whether a message on this topic is a sensor's first one for a while.
+    pub(crate) fn take_sensor_turn(&mut self, topic: &str) -> bool {
+        let now_ms = self.now.mono_ms;
+        let entry = self.router.channels.get_mut(&NameBytes(topic.as_bytes())).filter(|entry| entry.sign_due_ms <= now_ms);
+        entry.map(|entry| entry.sign_due_ms = now_ms + SIGN_EVERY_MS).is_some()
     }
 
     pub(crate) fn find_recipients(&self, topic: &str) -> Vec<Recipient> {

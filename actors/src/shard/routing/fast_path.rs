@@ -173,7 +173,8 @@ impl Shard {
     /// The channel of a topic and its recipients, when these are up to date and all are sessions.
     pub(super) fn fast_path_channel(&mut self, topic: &[u8]) -> Option<(CellId, Arc<[Recipient]>)> {
         let entry = self.router.channels.get_mut(&NameBytes(topic))?;
-        if !entry.is_current(self.router.epoch) || !entry.only_sessions {
+        let is_sign = entry.sign_due_ms <= self.now.mono_ms;
+        if !entry.is_current(self.router.epoch) || !entry.only_sessions || is_sign {
             return None;
         }
         entry.used_ms = self.now.mono_ms;

@@ -284,6 +284,9 @@ impl Shard {
         self.span_accept(&mut message, from);
         let message = Arc::new(message);
         self.record(&message, from);
+        if self.signs.has_sensors() && audience == Audience::All {
+            self.sign_sensor(&message, from);
+        }
         let requester = self.unsubscribed_requester(audience, &message.topic, &recipients);
         let is_wanted = !recipients.is_empty() || requester.is_some();
         let has_receivers = is_wanted || service.is_some();

@@ -157,6 +157,7 @@ impl Shard {
         self.announce_live(session, false);
         self.connections.count_disconnected();
         self.send_connection_change(session, false);
+        self.sign_closed(session, conn);
         self.raise_disconnected(session, conn);
         self.bridge_left(session);
         let slot = &mut self.sessions[session];

@@ -34,11 +34,13 @@ pub mod modules;
 pub mod rollouts;
 pub mod rules;
 pub mod sinks;
+pub mod things;
 
 use crate::Group;
 
 pub const GROUPS: &[Group] = &[
     devices::GROUP,
+    things::GROUP,
     heartbeats::GROUP,
     bridges::GROUP,
     history::GROUP,

@@ -109,6 +109,7 @@ fn every_frame() -> Vec<PeerFrame> {
         PeerFrame::RuleRoles(Bytes::new()),
         PeerFrame::Query(Bytes::from_static(b"{}")),
         PeerFrame::Firmware(Bytes::from_static(b"chunk")),
+        PeerFrame::Health(Bytes::from_static(b"report")),
         PeerFrame::Registry(Bytes::from_static(b"opaque")),
     ]
 }

@@ -62,6 +62,19 @@ pub(crate) fn template(plan: &mut Plan, expr: Expr, rule: Option<&Plan>) -> Plan
     Planner { context, loops, is_template: true, rule, ..Planner::new(plan) }.resolve(expr)
 }
 
+/// A condition that stands alone. Its names are fields, as in AWS's `WHERE`.
+pub(crate) fn condition(plan: &mut Plan, expr: Expr) -> Planned<Expr> {
+    let mut planner = Planner { clause: Clause::Where, ..Planner::new(plan) };
+    let expr = planner.resolve(expr)?;
+    match planner.calls.first() {
+        Some(call) => {
+            let message = format!("{}() keeps state, which only a rule can", call.name);
+            Err(planner.plan.error(call.span, message))
+        }
+        None => Ok(expr),
+    }
+}
+
 /// The events of EMQX in groups: the level of the group, the level of the event, and the name that both stand for.
 const GROUPED_EVENTS: [(&str, &str, &str); 11] = [
     ("client", "connected", "client_connected"),

@@ -345,6 +345,10 @@ impl Client {
                 .door
                 .limit_reached(name, &format!("the LwM2M device {} gets no more", self.name())),
             (Effect::Publish(end, event), _) => {
+                if matches!(event["msgType"].as_str(), Some("register" | "update")) {
+                    let lifetime_s = self.device.saved().registration.lifetime_ms() / 1_000;
+                    io.directory.handle_lease(self.name(), self.user.as_deref(), lifetime_s as u32);
+                }
                 if let (Some(event), Some(session)) = (self.screen(io, event), &mut self.session) {
                     session.publish_event(io.door, end, &event);
                 }

@@ -44,6 +44,9 @@ pub trait Directory: Send {
     /// News of a device with object 5. The server is locked meanwhile.
     fn handle_news(&self, endpoint: &str, user: Option<&str>, news: News);
 
+    /// A device has registered or renewed its registration for so many seconds. 0: the device has signed off.
+    fn handle_lease(&self, _endpoint: &str, _user: Option<&str>, _lifetime_s: u32) {}
+
     /// Bytes of the file at `/fw/START/TICKET`. The work begins when the future is polled.
     fn read_firmware(&self, start: &str, ticket: &str, offset: u64, length: u64) -> Option<Slice>;
 }

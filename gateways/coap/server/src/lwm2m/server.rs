@@ -77,6 +77,9 @@ impl Server {
     pub fn end(&mut self, io: &mut Io<'_>, id: u64, reason: &str) -> Option<u64> {
         let mut client = self.remove(io, id)?;
         let write = client.last_write();
+        if reason != "expired" {
+            io.directory.handle_lease(client.name(), client.user.as_deref(), 0);
+        }
         client.end(io, reason);
         write
     }

@@ -1,0 +1,257 @@
+//! Devices by name, whatever they speak, with their health.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use super::devices::DeviceInfo;
+
+routes! {
+    "Health of devices";
+    /// List the devices with their health, the worst first.
+    /// A node, a bus or a gateway is in the list while it is not ok.
+    ListThings = GET "/api/v1/things" {
+        query: ThingsQuery,
+        answer: ThingPage,
+        errors: [501],
+    }
+    /// Show a device or a parent: its verdict, the remedy, and what has happened.
+    ShowThing = GET "/api/v1/things/{name}" {
+        answer: ThingDetail,
+        errors: [404],
+    }
+    /// Show a device whose name a proxy would change in a path.
+    GetThing = GET "/api/v1/thing" {
+        query: ThingQuery,
+        answer: ThingDetail,
+        errors: [404],
+    }
+    /// Pause the alarms of devices.
+    PauseThings = POST "/api/v1/things/pause" {
+        body: ThingPause,
+        answer: ThingsChanged,
+        errors: [404, 501],
+    }
+    /// End the pause of devices.
+    ResumeThings = POST "/api/v1/things/resume" {
+        body: ThingSelection,
+        answer: ThingsChanged,
+        errors: [404, 501],
+    }
+    /// Set or remove labels of devices.
+    LabelThings = POST "/api/v1/things/label" {
+        body: ThingLabels,
+        answer: ThingsChanged,
+        errors: [404, 501],
+    }
+    /// Make client ids devices, or set the limit of silence of devices.
+    WatchThings = POST "/api/v1/things/watch" {
+        body: ThingWatch,
+        answer: ThingsChanged,
+        errors: [501],
+    }
+    /// Drop the labels, the pause, the limit and all that was learned about devices.
+    ForgetThings = POST "/api/v1/things/forget" {
+        body: ThingSelection,
+        answer: ThingsChanged,
+        errors: [404, 501],
+    }
+}
+
+queries! {
+    pub struct ThingsQuery {
+        /// A condition in rule SQL, such as `health <> 'ok' AND reported.battery < 20`.
+        #[serde(rename = "where")]
+        pub condition: Option<String>,
+        /// A part of the name, in any case.
+        pub search: Option<String>,
+        /// Only the devices of this node, bus or gateway.
+        pub parent: Option<String>,
+        /// Show an unreachable parent in place of its devices.
+        pub fold: Option<bool>,
+        /// `next` of the page before.
+        pub after: Option<String>,
+        /// Rows on the page. Left out: 100.
+        #[cfg_attr(feature = "openapi", schema(minimum = 1, maximum = 1000))]
+        pub limit: Option<usize>,
+    }
+
+    pub struct ThingQuery {
+        pub name: String,
+    }
+}
+
+requests! {
+    /// Either `names` or `where`.
+    pub struct ThingSelection {
+        pub names: Option<Vec<String>>,
+        /// A condition in rule SQL.
+        #[serde(rename = "where")]
+        pub condition: Option<String>,
+    }
+
+    pub struct ThingPause {
+        pub names: Option<Vec<String>>,
+        /// A condition in rule SQL, in place of `names`.
+        #[serde(rename = "where")]
+        pub condition: Option<String>,
+        /// Left out: until the devices are resumed.
+        pub for_s: Option<u64>,
+        pub reason: Option<String>,
+    }
+
+    pub struct ThingLabels {
+        pub names: Option<Vec<String>>,
+        /// A condition in rule SQL, in place of `names`.
+        #[serde(rename = "where")]
+        pub condition: Option<String>,
+        /// Null removes a label. Other labels stay.
+        pub labels: BTreeMap<String, Option<String>>,
+    }
+
+    pub struct ThingWatch {
+        pub names: Option<Vec<String>>,
+        /// A condition in rule SQL, in place of `names`.
+        #[serde(rename = "where")]
+        pub condition: Option<String>,
+        /// The device is down after so many seconds without a message. 0: never. Left out: the limit is learned.
+        pub silent_after_s: Option<u32>,
+    }
+}
+
+answers! {
+    pub struct ThingPage {
+        /// The node that answers.
+        pub node: String,
+        /// All devices.
+        pub total: u64,
+        /// The devices that the query selects.
+        pub matched: u64,
+        /// All devices by their health.
+        pub counts: HealthCounts,
+        /// The devices whose health has changed in the last hour.
+        pub new_this_hour: HealthCounts,
+        /// The nodes that judge devices.
+        pub nodes: Vec<String>,
+        /// The nodes, buses and gateways whose outage makes devices unknown.
+        pub unreachable: Vec<String>,
+        pub things: Vec<Thing>,
+        /// `after` for the next page. Null: this page is the last one.
+        pub next: Option<String>,
+    }
+
+    pub struct HealthCounts {
+        pub down: u64,
+        pub degraded: u64,
+        pub unknown: u64,
+        pub ok: u64,
+        pub paused: u64,
+    }
+
+    /// Times are milliseconds since 1970.
+    pub struct Thing {
+        pub name: String,
+        /// `device`, or one of the parents `node`, `bus` and `gateway`.
+        pub kind: String,
+        /// `mqtt`, `mqtt-sn`, `coap`, `lwm2m`, `heartbeat`, `http`, `hardware`, `shadow`, or `topic` behind a gateway.
+        pub protocol: Option<String>,
+        /// `down`, `degraded`, `unknown`, `ok` or `paused`.
+        pub health: String,
+        /// Such as `lost`, `silent`, `flapping` or `stuck`. Null for `ok`.
+        pub cause: Option<String>,
+        /// The cause as a sentence.
+        pub text: String,
+        pub since_ms: u64,
+        pub last_message_ms: Option<u64>,
+        pub connected: bool,
+        /// The node that judges the device.
+        pub node: Option<String>,
+        pub parent: Option<String>,
+        /// The last known health, while a parent is unreachable.
+        pub was: Option<String>,
+        /// The devices that this row stands for.
+        pub folded: u64,
+        /// The repeats of its alarm.
+        pub attempt: u8,
+        pub gave_up: bool,
+        pub paused_until_ms: Option<u64>,
+        pub roles: Vec<String>,
+        pub labels: BTreeMap<String, String>,
+        pub firmware: Option<String>,
+        /// The worst health in each of the last 48 half hours: `o` ok, `d` degraded, `x` down, `u` none of these.
+        pub day: String,
+        /// The first number or flag that the device reports.
+        pub value: Option<ThingValue>,
+    }
+
+    pub struct ThingValue {
+        pub name: String,
+        pub value: Value,
+    }
+
+    pub struct ThingDetail {
+        #[serde(flatten)]
+        pub thing: Thing,
+        /// The health as a whole sentence.
+        pub verdict: String,
+        /// The next step for an operator. Empty for `ok`.
+        pub remedy: String,
+        pub next_attempt_ms: Option<u64>,
+        /// The last packet of any kind, also a ping.
+        pub last_seen_ms: Option<u64>,
+        /// The usual time between two messages.
+        pub pace_s: Option<f64>,
+        pub silent_after_s: Option<u64>,
+        /// The origin of that limit: `learned` or `configured`. Without a limit: `learning` or `irregular`.
+        pub limit: String,
+        /// The device has once held a connection for long, so a broken one counts.
+        pub steady: bool,
+        /// Connections that have ended in the last ten minutes.
+        pub breaks: u32,
+        pub parent_health: Option<String>,
+        pub children: u32,
+        /// The first children whose alarm has been repeated in vain.
+        pub given_up: Vec<String>,
+        /// The client ids of its connections.
+        pub client_ids: Vec<String>,
+        /// The topic filter of a sensor behind a gateway.
+        pub topic: Option<String>,
+        pub credential: Option<DeviceInfo>,
+        pub has_shadow: bool,
+        /// The desired values of its classic shadow that it has not applied.
+        pub waiting: Vec<WaitingValue>,
+        pub waiting_since_ms: Option<u64>,
+        pub facts: Vec<ThingFact>,
+        /// The last changes of its health, and the repeats of its alarms. The newest first.
+        pub events: Vec<ThingEvent>,
+    }
+
+    pub struct WaitingValue {
+        pub key: String,
+        pub desired: Value,
+        pub reported: Value,
+    }
+
+    pub struct ThingFact {
+        pub name: String,
+        pub text: String,
+    }
+
+    pub struct ThingEvent {
+        pub at_ms: u64,
+        pub health: String,
+        pub was: String,
+        pub cause: Option<String>,
+        pub text: String,
+        pub attempt: u8,
+        pub gave_up: bool,
+    }
+
+    pub struct ThingsChanged {
+        pub changed: u64,
+        /// The first hundred of these devices.
+        pub names: Vec<String>,
+    }
+}
+
+list_field!(ThingPage.things);

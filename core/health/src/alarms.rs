@@ -1,0 +1,135 @@
+//! Events with their repeats, and the batch that stores them together with the state.
+//!
+//! An event is made when its row is: from the difference between the verdict and the last announced one. A crash therefore
+//! either keeps both or neither, and no queue of events grows while the disk stalls.
+
+use std::collections::BTreeSet;
+
+use crate::entry::{DIRTY, HAS_ROW};
+use crate::table::NONE;
+use crate::{Cause, Health, Id, Kind, Ms, Second, State, Verdict};
+
+/// An event on `$events/device_health`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Alarm {
+    pub device: String,
+    pub kind: Kind,
+    pub verdict: Verdict,
+    /// The state of the event before.
+    pub was: State,
+    pub text: String,
+    /// Milliseconds since 1970.
+    pub since_ms: u64,
+    pub parent: Option<String>,
+    /// 0 for a change, and 1, 2, 3 for its repeats.
+    pub attempt: u8,
+    pub gave_up: bool,
+    /// The devices that this event stands for.
+    pub children: u32,
+    pub client_id: Option<String>,
+}
+
+/// Rows and events, which must become durable together.
+#[derive(Debug, Clone, Default)]
+pub struct Batch {
+    /// `None` deletes the row.
+    pub rows: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    pub alarms: Vec<Alarm>,
+}
+
+impl Health {
+    pub fn has_batch(&self) -> bool {
+        !self.dirty.is_empty()
+    }
+
+    /// The changes of up to `entries_max` entries. Call [`Health::handle_timeout`] first.
+    pub fn take_batch(&mut self, entries_max: usize) -> Batch {
+        let (mut batch, mut unused) = (Batch::default(), BTreeSet::new());
+        for _ in 0..entries_max {
+            let Some(id) = self.dirty.pop_front() else { break };
+            let alarm = self.take_alarm(id);
+            self.at_mut(id).set(DIRTY, false);
+            if self.at(id).sources == 0 {
+                self.delete_rows(id, &mut batch);
+                unused.extend((!self.at(id).name.is_empty()).then_some(id));
+            } else if self.at(id).site != NONE || self.at(id).is(HAS_ROW) {
+                self.write_rows(id, alarm.as_ref(), &mut batch);
+            }
+            batch.alarms.extend(alarm);
+        }
+        self.free_all(&unused);
+        if self.dirty.is_empty() {
+            self.dirty.shrink_to(64);
+        }
+        batch
+    }
+
+    pub(crate) fn schedule_repeat(&mut self, id: Id) {
+        match self.repeat_at(id) {
+            Some(at) if at <= self.now => self.mark_dirty(id),
+            Some(at) => self.wake_by(id, at),
+            None => {}
+        }
+    }
+
+    /// The time of the next repeat of a lasting failure.
+    pub(crate) fn repeat_at(&self, id: Id) -> Option<Ms> {
+        let (entry, settings) = (self.at(id), &self.settings);
+        if !entry.announced.is_failure() || self.to_announce(id) != Some(entry.announced) {
+            return None;
+        }
+        let wait_ms = match entry.attempt.cmp(&settings.repeats) {
+            std::cmp::Ordering::Less => settings.repeat_after_ms << (2 * entry.attempt),
+            std::cmp::Ordering::Equal => settings.give_up_after_ms,
+            std::cmp::Ordering::Greater => return None,
+        };
+        Some(entry.announced_at.ms() + wait_ms)
+    }
+
+    /// The verdict that this node's events must show. `None`: no event while the device is paused or unknown.
+    fn to_announce(&self, id: Id) -> Option<Verdict> {
+        let entry = self.at(id);
+        match entry.verdict.state {
+            // Its alarms are another node's now, or nobody's.
+            _ if entry.sources == 0 || (!entry.is_own() && entry.kind != Kind::Node) => Some(Verdict::OK),
+            State::Unknown | State::Paused => None,
+            _ if !entry.is_own() && entry.verdict.cause != Some(Cause::Lost) => Some(Verdict::OK),
+            _ => Some(entry.verdict),
+        }
+    }
+
+    fn take_alarm(&mut self, id: Id) -> Option<Alarm> {
+        let (verdict, now) = (self.to_announce(id)?, self.now);
+        let is_repeat = self.repeat_at(id).is_some_and(|at| at <= now);
+        let (repeats, reset_ms) = (self.settings.repeats, self.settings.give_up_after_ms);
+        let entry = self.at_mut(id);
+        let was = std::mem::replace(&mut entry.announced, verdict);
+        if was == verdict && !is_repeat {
+            return None;
+        }
+        if was == Verdict::OK && now - entry.announced_at.ms() >= reset_ms {
+            entry.attempt = 0;
+        }
+        entry.announced_at = Second::of(now);
+        entry.attempt += u8::from(is_repeat);
+        let attempt = if is_repeat { entry.attempt } else { 0 };
+        if is_repeat {
+            self.publish(id);
+        }
+        self.schedule_repeat(id);
+        let thing = self.view(id);
+        Some(Alarm {
+            device: thing.name().to_owned(),
+            kind: thing.kind(),
+            verdict,
+            was: was.state,
+            text: if verdict == Verdict::OK { thing.recovery() } else { thing.text() },
+            since_ms: if thing.verdict() == verdict { thing.since_ms() } else { self.wall(now) },
+            parent: thing.parent().map(|parent| parent.name().to_owned()),
+            attempt,
+            gave_up: attempt > repeats,
+            children: thing.affected(),
+            client_id: thing.client_ids().into_iter().next(),
+        })
+    }
+}

@@ -1,0 +1,265 @@
+//! The decision: deadlines become faults, and the worst fault becomes the verdict.
+
+use std::collections::BTreeSet;
+
+use crate::entry::{AWAITED, EXPECTED, FOLDED, HIDES, STEADY};
+use crate::table::{NONE, OWN, TICK_MS};
+use crate::{Cause, Health, Id, Kind, Ms, NEVER, Protocol, Second, Source, State, Verdict, Wire};
+
+/// After one lost heartbeat the next one comes right at the end of the lease, give or take the network's jitter.
+const LEASE_JITTER_MS: Ms = 400;
+
+/// A wired device from before a restart that no driver has mentioned by this time has left the configuration.
+const DRIVERS_START_MS: Ms = 30_000;
+
+/// Siblings whose deadlines are at most this far away count as failing together.
+pub(crate) const TOGETHER_MS: Ms = 60_000;
+
+/// The time at which the absence of a device becomes a fault.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Deadline {
+    pub at: Ms,
+    /// From this time on, the device is late.
+    pub late_from: Ms,
+    pub cause: Cause,
+}
+
+impl Health {
+    /// The time of the next [`Health::handle_timeout`], on the monotonic clock.
+    pub fn poll_timeout(&self) -> Option<u64> {
+        (self.next_due < u32::MAX).then(|| u64::from(self.next_due) * TICK_MS as u64)
+    }
+
+    /// Judges the devices that have news or a deadline. Report all messages up to now first.
+    pub fn handle_timeout(&mut self) {
+        let tick = (self.now / TICK_MS) as u32;
+        // A parent's verdict reaches its children in the next round.
+        while self.next_due <= tick {
+            let due = self.take_due(tick);
+            let missing: Vec<Id> = due.iter().copied().filter(|id| self.find_faults(*id)).collect();
+            self.fold_mass_failures(&missing);
+            let parents: BTreeSet<Id> = due.into_iter().filter(|id| self.decide(*id)).collect();
+            self.review_children(&parents);
+        }
+    }
+
+    /// The longest silence that is no fault.
+    pub(crate) fn limit_ms(&self, id: Id) -> Option<Ms> {
+        let entry = self.at(id);
+        match entry.profile.silent_after_s {
+            _ if entry.kind != Kind::Device || entry.protocol == Some(Protocol::Hardware) => None,
+            Some(0) => None,
+            Some(limit_s) => Some(Ms::from(limit_s) * 1_000),
+            None => Some(entry.pace.beat()?.limit_ms.max(self.settings.silent_after_ms_min)),
+        }
+    }
+
+    /// The next absence that would be a fault.
+    pub(crate) fn deadline(&self, id: Id) -> Option<Deadline> {
+        let (entry, settings) = (self.at(id), &self.settings);
+        let is_down = entry.has_fault(Cause::Lost) || entry.has_fault(Cause::Quarantined);
+        let is_down = is_down || entry.known == Verdict::new(State::Down, Cause::Silent);
+        if (is_down && entry.is_absent()) || entry.profile.is_disabled {
+            return None;
+        }
+        let deadline = |at, late_from, cause| Some(Deadline { at, late_from, cause });
+        let changed = entry.changed;
+        let wire = match entry.wire {
+            Some(Wire::Paused) => deadline(self.bus_settles(id), changed, Cause::Quarantined),
+            Some(Wire::Unplugged) => deadline(changed + settings.settle_ms(), changed, Cause::Lost),
+            _ => None,
+        };
+        let connection = deadline(changed + settings.lost_after_ms, changed, Cause::Lost);
+        let lease_ms = Ms::from(entry.lease_s) * 1_000;
+        let lease_end = entry.seen + lease_ms + LEASE_JITTER_MS;
+        let lease = deadline(lease_end, lease_end - (lease_ms / 2).min(TOGETHER_MS), Cause::Lost);
+        let has_lease =
+            lease_ms > 0 && !(entry.sessions > 0 && entry.protocol == Some(Protocol::Mqtt));
+        let limit_ms = self.limit_ms(id).filter(|_| !entry.has_fault(Cause::Silent));
+        let silence = limit_ms.and_then(|limit_ms| {
+            let at = entry.silence_from + limit_ms;
+            let cause = if entry.is_missed() { Cause::Lost } else { Cause::Silent };
+            deadline(at, at - (limit_ms * 2 / 3).min(TOGETHER_MS), cause)
+        });
+        let all = [wire, connection.filter(|_| entry.is_missed()), lease.filter(|_| has_lease), silence];
+        let late_from = all.iter().flatten().map(|one| one.late_from).min()?;
+        let first = all.into_iter().flatten().min_by_key(|one| one.at)?;
+        deadline(first.at.max(entry.hold_until.ms()), late_from, first.cause)
+    }
+
+    fn take_due(&mut self, tick: u32) -> Vec<Id> {
+        let (mut ids, mut next) = (Vec::new(), u32::MAX);
+        for (id, due) in self.due.iter_mut().enumerate() {
+            if *due <= tick {
+                *due = u32::MAX;
+                ids.push(id as Id);
+            }
+            next = next.min(*due);
+        }
+        self.next_due = next;
+        ids
+    }
+
+    /// Sets the faults whose time has come. `true`: the device has just gone missing.
+    fn find_faults(&mut self, id: Id) -> bool {
+        self.end_if_unused(id);
+        if self.at(id).kind == Kind::Node && id != OWN {
+            self.watch_site(id);
+        }
+        if !self.at(id).is_own() {
+            return false;
+        }
+        self.watch_connection(id);
+        self.watch_wishes(id);
+        self.watch_outage(id);
+        let (entry, now) = (self.at(id), self.now);
+        if entry.has_fault(Cause::Silent) {
+            // An operator has raised the limit.
+            let is_within = |limit_ms| entry.heard > NEVER && now - entry.heard < limit_ms;
+            if entry.profile.silent_after_s.is_some() && self.limit_ms(id).is_none_or(is_within) {
+                self.clear_fault(id, Cause::Silent);
+            }
+        }
+        if self.at(id).is(FOLDED) || self.is_parent_out(id) {
+            return false;
+        }
+        let Some(deadline) = self.deadline(id) else {
+            self.at_mut(id).set(AWAITED, false);
+            return false;
+        };
+        // The verdict about an absent gateway comes first.
+        let parent = self.at(id).parent;
+        let has_absent_gateway = parent != NONE && self.at(parent).is_missed();
+        let gateway = has_absent_gateway.then(|| self.deadline(parent)).flatten();
+        let at = gateway.map_or(deadline.at, |gateway| deadline.at.max(gateway.at + TICK_MS));
+        if at > now {
+            self.wake_by(id, at);
+            return false;
+        }
+        let note = self.note(id, Some(Cause::Quarantined)).to_owned();
+        self.at_mut(id).set(AWAITED, false);
+        self.set_fault(id, deadline.cause, &note);
+        true
+    }
+
+    /// Removes a parent without children, and a wired device that has left the configuration.
+    fn end_if_unused(&mut self, id: Id) {
+        let entry = self.at(id);
+        if id != OWN && entry.children == 0 && entry.kind != Kind::Device {
+            if entry.kind == Kind::Node {
+                self.end_site(id);
+            }
+            self.set_source(id, Source::Parent, false);
+        } else if entry.has_source(Source::Hardware) && entry.wire.is_none() {
+            if self.now >= self.started + DRIVERS_START_MS {
+                self.unwire(id);
+            } else {
+                self.wake_by(id, self.started + DRIVERS_START_MS);
+            }
+        }
+    }
+
+    /// Notes that a connection has held for long, and that flapping has ended.
+    fn watch_connection(&mut self, id: Id) {
+        let (entry, now) = (self.at(id), self.now);
+        let is_stream = matches!(entry.protocol, Some(Protocol::Mqtt | Protocol::MqttSn));
+        if entry.sessions > 0 && is_stream && !(entry.is(STEADY) && entry.is(EXPECTED)) {
+            let steady_at = entry.changed + self.settings.steady_after_ms;
+            if entry.is(STEADY) || now >= steady_at {
+                self.at_mut(id).set(STEADY | EXPECTED, true);
+                self.mark_dirty(id);
+            } else {
+                self.wake_by(id, steady_at);
+            }
+        }
+        if self.at(id).has_fault(Cause::Flapping) {
+            let calm_at = self.at(id).flaps.calm_from.ms() + self.settings.flapping_calm_ms;
+            if now >= calm_at {
+                self.at_mut(id).flaps = crate::sessions::Flaps::NONE;
+                self.clear_fault(id, Cause::Flapping);
+            } else {
+                self.wake_by(id, calm_at);
+            }
+        }
+    }
+
+    /// Sets the verdict. `true`: the entry has children, and has begun or ceased to hide them.
+    fn decide(&mut self, id: Id) -> bool {
+        let (now, hid_children) = (self.now, self.at(id).is(HIDES));
+        let entry = self.at(id);
+        let is_hidden = entry.is(FOLDED) || self.is_parent_out(id);
+        let is_hidden = is_hidden || (entry.is(AWAITED) && !entry.is_absent());
+        let known = match entry.site {
+            OWN if is_hidden => entry.known,
+            OWN => self.own_verdict(id),
+            _ => entry.known,
+        };
+        let is_site_lost = self.is_lost_site(id);
+        let verdict = match self.pause(id) {
+            Some(cause) => Verdict::new(State::Paused, cause),
+            None if is_site_lost => Verdict::new(State::Down, Cause::Lost),
+            None if is_hidden => Verdict::BEHIND_PARENT,
+            None => known,
+        };
+        let wall_ms = self.wall(now);
+        let entry = self.at_mut(id);
+        if std::mem::replace(&mut entry.known, known) != known {
+            entry.known_since = Second::of(now);
+        }
+        let was = std::mem::replace(&mut entry.verdict, verdict);
+        if was != verdict {
+            entry.day.note(was.state, verdict.state, wall_ms);
+            let is_reported = entry.is_remote() && verdict == known;
+            entry.since = if is_reported { entry.known_since.ms() } else { now };
+            // The rows of a lost site stay as they are, because its own row says enough.
+            if !entry.is_remote() || entry.kind == Kind::Node {
+                self.mark_dirty(id);
+            }
+            self.publish(id);
+        }
+        self.schedule_repeat(id);
+        let hides = self.is_out(id);
+        self.at_mut(id).set(HIDES, hides);
+        self.at(id).children > 0 && hides != hid_children
+    }
+
+    /// The verdict from the device's own faults.
+    fn own_verdict(&mut self, id: Id) -> Verdict {
+        let entry = self.at(id);
+        let down = [Cause::Quarantined, Cause::Lost, Cause::ManyDown];
+        if let Some(cause) = down.into_iter().find(|cause| entry.has_fault(*cause)) {
+            return Verdict::new(State::Down, cause);
+        }
+        if entry.has_fault(Cause::Silent) {
+            // A silent device that reconnects keeps its verdict until it has had time to send, or to come back.
+            let settled_at = (entry.changed + self.settings.lost_after_ms).max(entry.hold_until.ms());
+            let known = entry.known;
+            if known.cause.is_some_and(Cause::is_absence) && self.now < settled_at {
+                self.wake_by(id, settled_at);
+                return known;
+            }
+            let is_degraded = entry.sessions > 0 && entry.profile.silent_after_s.is_none();
+            return Verdict::new(if is_degraded { State::Degraded } else { State::Down }, Cause::Silent);
+        }
+        let degraded = [Cause::Flapping, Cause::Stuck, Cause::UpdateFailed, Cause::Check];
+        match degraded.into_iter().find(|cause| entry.has_fault(*cause)) {
+            Some(cause) => Verdict::new(State::Degraded, cause),
+            None if entry.wire.is_some() && entry.heard == NEVER => Verdict::NEVER_SEEN,
+            None => Verdict::OK,
+        }
+    }
+
+    fn pause(&mut self, id: Id) -> Option<Cause> {
+        let profile = &self.at(id).profile;
+        if profile.is_disabled {
+            return Some(Cause::Disabled);
+        }
+        let end = profile.pause.as_ref()?.until_ms.map(|until_ms| self.monotonic(until_ms));
+        match end {
+            Some(end) if end <= self.now => return None,
+            Some(end) => self.wake_by(id, end),
+            None => {}
+        }
+        Some(Cause::Paused)
+    }
+}

@@ -1,0 +1,64 @@
+//! The health of devices: a state and a cause for each name, from facts and time.
+//!
+//! ```text
+//!  sessions, facts, shadows ─▶ Health ─ handle_timeout ─▶ faults ─▶ verdicts ─┬─ take_batch ─▶ rows and events, written together
+//!  frames of other nodes ────▶                                                └─ poll_frame ─▶ nodes with an overview
+//! ```
+//! A driver sets the time, reports what has happened, calls [`Health::handle_timeout`], and takes the outputs. The node and
+//! the simulator are such drivers.
+
+mod alarms;
+mod columns;
+mod day;
+mod entry;
+mod facts;
+mod judge;
+mod mirror;
+mod pace;
+mod rows;
+mod sessions;
+mod settings;
+mod table;
+mod tree;
+mod verdict;
+mod view;
+mod watch;
+mod wishes;
+mod words;
+
+pub use alarms::{Alarm, Batch};
+pub use columns::{COLUMN_VALUE_BYTES_MAX, COLUMNS_MAX, Column};
+pub use entry::Source;
+pub use facts::{Fact, Wire};
+pub use mirror::FrameError;
+pub use rows::{CHANGES_KEPT_MAX, Change, STATE_ROWS, change_rows};
+pub use sessions::{Ending, Opened};
+pub use settings::{Pause, Profile, Settings};
+pub use table::{Health, Id, THING_NAME_BYTES_MAX};
+pub use verdict::{Cause, Kind, Protocol, State, Verdict};
+pub use view::{Limit, Thing};
+pub use watch::{TopicPattern, glob_matches, watch_key};
+pub use wishes::{Difference, differences};
+pub use words::duration;
+
+/// Milliseconds of the monotonic clock. Times from before the start of the node are negative.
+type Ms = i64;
+
+/// The time of something that has not happened.
+const NEVER: Ms = Ms::MIN / 4;
+
+/// A time in whole seconds, where that is exact enough.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Second(i32);
+
+impl Second {
+    const NEVER: Self = Self(i32::MIN);
+
+    fn of(ms: Ms) -> Self {
+        Self(ms.div_euclid(1_000).clamp(i32::MIN.into(), i32::MAX.into()) as i32)
+    }
+
+    fn ms(self) -> Ms {
+        Ms::from(self.0) * 1_000
+    }
+}

@@ -1,0 +1,449 @@
+//! The health of other nodes' devices, on a node with an overview.
+//!
+//! ```text
+//!  overview ── Want (what it has) ──▶ site
+//!           ◀─ Reports (the changes behind that, once there are any)
+//!           ── Moved (another node has heard these devices later) ──▶
+//! ```
+//! Each `Want` is answered once, so a slow link holds at most one frame. Without a change nothing is sent. Times travel as
+//! ages, so the clocks of the nodes need not agree.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use minicbor::{Decode, Encode};
+
+use crate::entry::{CONTESTED, UNCONFIRMED};
+use crate::rows::encoded;
+use crate::table::{NONE, OWN};
+use crate::{Cause, Health, Id, Kind, Ms, NEVER, Protocol, Second, Source, State, Verdict};
+
+/// Reports in one frame, and devices in one notice.
+const FRAME_REPORTS: usize = 250;
+
+/// Devices that have left this node and are remembered for peers that catch up. Beyond that, peers get all reports again.
+const WITHDRAWN_KEPT: usize = 4_096;
+
+/// A frame that does not follow the format. Frames of later releases count as such, and are skipped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FrameError;
+
+#[derive(Debug, Encode, Decode)]
+enum Frame {
+    #[n(0)]
+    Want(#[n(0)] Cursor),
+    #[n(1)]
+    Reports {
+        #[n(0)]
+        upto: Cursor,
+        #[n(1)]
+        reports: Vec<Report>,
+        /// Names that this node no longer judges.
+        #[n(2)]
+        withdrawn: Vec<String>,
+        /// No further changes wait.
+        #[n(3)]
+        is_last: bool,
+    },
+    /// Each name with the age of the later contact. `None`: an operator has asked to forget the device.
+    #[n(2)]
+    Moved(#[n(0)] Vec<(String, Option<u64>)>),
+}
+
+/// A place in the changes of a node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
+struct Cursor {
+    /// Differs after a restart, when the numbers begin again.
+    #[n(0)]
+    life: u64,
+    #[n(1)]
+    seq: u32,
+}
+
+#[derive(Debug, Clone, Encode, Decode)]
+struct Report {
+    #[n(0)]
+    name: String,
+    #[n(1)]
+    kind: Kind,
+    #[n(2)]
+    protocol: Option<Protocol>,
+    #[n(3)]
+    verdict: Verdict,
+    #[n(4)]
+    text: String,
+    #[n(5)]
+    parent: Option<(String, Kind)>,
+    /// The ages of the verdict, the last message and the last contact, in milliseconds.
+    #[n(6)]
+    ages: [Option<u64>; 3],
+    #[n(7)]
+    attempt: u8,
+}
+
+#[derive(Debug)]
+pub(crate) struct Mirror {
+    head: Cursor,
+    withdrawn: VecDeque<(u32, Box<str>)>,
+    has_overview: bool,
+    peers: BTreeMap<Box<str>, Peer>,
+    /// The report of the other node, for each contested device.
+    contested: BTreeMap<Id, (Box<str>, Report, Ms)>,
+}
+
+#[derive(Debug, Default)]
+struct Peer {
+    is_linked: bool,
+    /// What this node has of the peer's changes.
+    has: Cursor,
+    /// The peer has this node's `Want`, and owes an answer.
+    is_asked: bool,
+    /// The peer sends all reports again.
+    is_resending: bool,
+    /// The peer's unanswered `Want`.
+    wants: Option<Cursor>,
+    moved: Vec<(String, Option<Ms>)>,
+}
+
+impl Mirror {
+    pub fn new(seed: u64) -> Self {
+        Self {
+            head: Cursor { life: seed | 1, seq: 0 },
+            withdrawn: VecDeque::new(),
+            has_overview: false,
+            peers: BTreeMap::new(),
+            contested: BTreeMap::new(),
+        }
+    }
+}
+
+impl Health {
+    /// Whether this node asks its peers for the health of their devices.
+    pub fn set_overview(&mut self, has_overview: bool) {
+        self.mirror.has_overview = has_overview;
+        if !has_overview && self.has_sites() {
+            self.drop_reports(|_| true);
+            self.mirror.peers.values_mut().for_each(|peer| peer.has = Cursor::default());
+        }
+    }
+
+    /// Whether the table has devices of other nodes.
+    pub fn has_sites(&self) -> bool {
+        self.entries.iter().any(crate::entry::Entry::is_remote)
+    }
+
+    pub fn handle_link(&mut self, node: &str, is_linked: bool) {
+        let peer = self.mirror.peers.entry(node.into()).or_default();
+        if !peer.moved.is_empty() {
+            peer.has = Cursor::default(); // its next reports show again what has moved
+        }
+        *peer = Peer { is_linked, has: peer.has, is_resending: peer.is_resending, ..Peer::default() };
+        if let Some(id) = self.find_as(node, true).filter(|id| *id != OWN) {
+            let now = self.now;
+            let entry = self.at_mut(id);
+            (entry.changed, entry.hold_until) = (now, Second::NEVER);
+            self.touch(id);
+        }
+    }
+
+    /// The nodes for which `is_gone` holds have left the cluster for good.
+    pub fn forget_nodes(&mut self, is_gone: &dyn Fn(&str) -> bool) {
+        self.mirror.peers.retain(|name, peer| peer.is_linked || !is_gone(name));
+        let sites = (1..self.slots()).filter(|id| self.at(*id).kind == Kind::Node);
+        let gone: Vec<Id> = sites.filter(|id| is_gone(&self.at(*id).name)).collect();
+        self.drop_reports(|entry| gone.contains(&entry.site));
+    }
+
+    /// The next frame for a linked peer.
+    pub fn poll_frame(&mut self, node: &str) -> Option<Vec<u8>> {
+        let (head, now) = (self.mirror.head, self.now);
+        let peer = self.mirror.peers.get_mut(node).filter(|peer| peer.is_linked)?;
+        let frame = if !peer.moved.is_empty() {
+            let first = peer.moved.drain(..peer.moved.len().min(FRAME_REPORTS));
+            Frame::Moved(first.map(|(name, at)| (name, at.and_then(|at| age(at, now)))).collect())
+        } else if self.mirror.has_overview && !peer.is_asked {
+            peer.is_asked = true;
+            Frame::Want(peer.has)
+        } else {
+            let wants = peer.wants.take_if(|wants| *wants != head)?;
+            self.reports(if wants.life == head.life { wants.seq } else { 0 })
+        };
+        Some(encoded(&frame))
+    }
+
+    pub fn handle_frame(&mut self, node: &str, frame: &[u8]) -> Result<(), FrameError> {
+        let frame = minicbor::decode(frame).map_err(|_| FrameError)?;
+        let is_other = *self.at(OWN).name != *node;
+        let peer = self.mirror.peers.get_mut(node).filter(|peer| peer.is_linked && is_other);
+        let Some(peer) = peer else { return Ok(()) };
+        match frame {
+            Frame::Want(cursor) => peer.wants = Some(cursor),
+            Frame::Moved(moved) => {
+                moved.iter().for_each(|(name, age_ms)| self.handle_moved(name, *age_ms));
+            }
+            Frame::Reports { .. } if !self.mirror.has_overview => peer.is_asked = false,
+            Frame::Reports { upto, reports, withdrawn, is_last } => {
+                let begins_anew = std::mem::replace(&mut peer.has, upto).life != upto.life;
+                let ends_resending = is_last && (begins_anew || peer.is_resending);
+                (peer.is_asked, peer.is_resending) = (false, !is_last && (begins_anew || peer.is_resending));
+                self.handle_reports(node, reports, &withdrawn, (begins_anew, ends_resending));
+            }
+        }
+        Ok(())
+    }
+
+    /// Other nodes must learn the present state of this entry.
+    pub(crate) fn publish(&mut self, id: Id) {
+        if self.at(id).is_own() {
+            self.number_change(id);
+            self.mark_dirty(id);
+        }
+    }
+
+    pub(crate) fn number_change(&mut self, id: Id) {
+        self.at_mut(id).seq = self.next_seq();
+    }
+
+    /// This node no longer judges the entry.
+    pub(crate) fn withdraw(&mut self, id: Id) {
+        if self.mirror.withdrawn.len() == WITHDRAWN_KEPT {
+            self.mirror.withdrawn.clear();
+            self.mirror.head.life = self.mirror.head.life.wrapping_add(2);
+        }
+        let change = (self.next_seq(), self.at(id).name.clone());
+        self.mirror.withdrawn.push_back(change);
+        self.mirror.contested.remove(&id);
+    }
+
+    /// The node that has judged the device so far must know of a contact at this time.
+    pub(crate) fn tell_former_site(&mut self, id: Id, contact: Ms) {
+        self.tell_site(id, Some(contact));
+    }
+
+    pub(crate) fn ask_to_forget(&mut self, id: Id) {
+        self.tell_site(id, None);
+    }
+
+    /// A contested device has shown up here again.
+    pub(crate) fn keep_contested(&mut self, id: Id) {
+        self.at_mut(id).set(CONTESTED, false);
+        if let Some((node, report, _)) = self.mirror.contested.remove(&id) {
+            self.queue_moved(&node, report.name, Some(self.now));
+        }
+        self.publish(id);
+    }
+
+    /// The device goes on at another node.
+    pub(crate) fn give_way(&mut self, id: Id) {
+        let report = self.mirror.contested.remove(&id);
+        self.release(id);
+        if let Some((node, report, came)) = report {
+            self.handle_report_of(&node, report, came);
+        }
+    }
+
+    pub(crate) fn add_site(&mut self, node: &str) -> Option<Id> {
+        let id = self.add_as(node, Kind::Node, Source::Parent).filter(|id| *id != OWN)?;
+        if self.at(id).site == NONE {
+            let now = self.now;
+            let entry = self.at_mut(id);
+            (entry.site, entry.known, entry.changed) = (id, Verdict::OK, now);
+            self.touch(id);
+        }
+        Some(id)
+    }
+
+    /// A site without devices needs no entry.
+    pub(crate) fn end_site(&mut self, id: Id) {
+        self.release(id);
+    }
+
+    pub(crate) fn is_lost_site(&self, id: Id) -> bool {
+        let entry = self.at(id);
+        entry.kind == Kind::Node && entry.has_fault(Cause::Lost)
+    }
+
+    /// A site is lost when its link has been down for some seconds.
+    pub(crate) fn watch_site(&mut self, id: Id) {
+        let entry = self.at(id);
+        let lost_at = (entry.changed + self.settings.settle_ms()).max(entry.hold_until.ms());
+        if entry.sources == 0 || self.mirror.peers.get(&entry.name).is_some_and(|peer| peer.is_linked) {
+            self.clear_fault(id, Cause::Lost);
+        } else if self.now >= lost_at {
+            self.set_fault(id, Cause::Lost, "");
+        } else {
+            self.wake_by(id, lost_at);
+        }
+    }
+
+    fn next_seq(&mut self) -> u32 {
+        if self.mirror.head.seq == u32::MAX {
+            self.mirror.withdrawn.clear();
+            self.entries.iter_mut().zip(1..).for_each(|(entry, seq)| entry.seq = seq);
+            self.mirror.head = Cursor { life: self.mirror.head.life.wrapping_add(2), seq: self.slots() };
+        }
+        self.mirror.head.seq += 1;
+        self.mirror.head.seq
+    }
+
+    fn reports(&self, after: u32) -> Frame {
+        let changed = self.entries.iter().zip(0..).filter(|(entry, _)| entry.is_own() && entry.seq > after);
+        let mut changed: Vec<(u32, Id)> = changed.map(|(entry, id)| (entry.seq, id)).collect();
+        let mut upto = self.mirror.head;
+        if changed.len() > FRAME_REPORTS {
+            upto.seq = changed.select_nth_unstable(FRAME_REPORTS - 1).1.0;
+            changed.truncate(FRAME_REPORTS);
+        }
+        let withdrawn = self.mirror.withdrawn.iter().filter(|(seq, _)| *seq > after);
+        if let Some((seq, _)) = withdrawn.clone().nth(FRAME_REPORTS).filter(|(seq, _)| *seq < upto.seq) {
+            upto.seq = *seq;
+            changed.retain(|(seq, _)| *seq <= upto.seq);
+        }
+        let withdrawn = withdrawn.filter(|(seq, _)| *seq <= upto.seq);
+        Frame::Reports {
+            upto,
+            reports: changed.into_iter().map(|(_, id)| self.report(id)).collect(),
+            withdrawn: withdrawn.map(|(_, name)| name.to_string()).collect(),
+            is_last: upto == self.mirror.head,
+        }
+    }
+
+    fn report(&self, id: Id) -> Report {
+        let entry = self.at(id);
+        // Each node applies pauses by itself.
+        let verdict = if entry.verdict.state == State::Paused { entry.known } else { entry.verdict };
+        let parent = Some(entry.parent).filter(|id| *id != OWN && *id != NONE).map(|id| self.at(id));
+        Report {
+            name: entry.name.to_string(),
+            kind: entry.kind,
+            protocol: entry.protocol,
+            verdict,
+            text: self.view(id).text_of(verdict),
+            parent: parent.map(|parent| (parent.name.to_string(), parent.kind)),
+            ages: [entry.since, entry.heard, entry.contact()].map(|at| age(at, self.now)),
+            attempt: entry.attempt,
+        }
+    }
+
+    fn handle_reports(
+        &mut self,
+        node: &str,
+        reports: Vec<Report>,
+        withdrawn: &[String],
+        (begins_anew, ends_resending): (bool, bool),
+    ) {
+        let site = self.find_as(node, true).unwrap_or(OWN);
+        if begins_anew && site != OWN {
+            let theirs = self.entries.iter_mut().filter(|entry| entry.site == site);
+            theirs.for_each(|entry| entry.set(UNCONFIRMED, entry.kind != Kind::Node));
+            self.at_mut(site).known = Verdict::OK;
+            self.touch(site);
+        }
+        for name in withdrawn {
+            if let Some(id) = self.find(name).filter(|id| site != OWN && self.at(*id).site == site) {
+                self.drop_report(id);
+            }
+        }
+        reports.into_iter().for_each(|report| self.handle_report_of(node, report, self.now));
+        if ends_resending && site != OWN {
+            self.drop_reports(|entry| entry.site == site && entry.is(UNCONFIRMED));
+        }
+    }
+
+    /// `came` is the time at which the report arrived.
+    fn handle_report_of(&mut self, node: &str, report: Report, came: Ms) {
+        let [since, heard, contact] = report.ages.map(|age_ms| time_of(age_ms, came));
+        let Some(site) = self.add_site(node) else { return };
+        let id = if report.kind == Kind::Node {
+            site
+        } else {
+            let Some(id) = self.add_as(&report.name, report.kind, Source::Peer) else { return };
+            id
+        };
+        let entry = self.at(id);
+        if entry.site != site && entry.site != NONE {
+            if contact < entry.contact() || entry.wire.is_some() {
+                let ours = entry.contact();
+                return self.queue_moved(node, report.name, Some(ours));
+            }
+            if entry.is_own() && entry.sessions > 0 {
+                self.at_mut(id).set(CONTESTED, true);
+                self.mirror.contested.insert(id, (node.into(), report, came));
+                return;
+            }
+            self.tell_former_site(id, contact);
+            self.release(id);
+        }
+        if id != site {
+            let parent = report.parent.as_ref().filter(|(_, kind)| *kind != Kind::Node);
+            let parent = parent.and_then(|(name, kind)| self.add_as(name, *kind, Source::Peer));
+            self.at_mut(id).sources |= 1 << Source::Peer as u8;
+            self.at_mut(id).site = site;
+            self.set_parent(id, parent.filter(|parent| *parent != id).unwrap_or(site));
+        }
+        let entry = self.at_mut(id);
+        (entry.known, entry.known_since) = (report.verdict, Second::of(since.max(NEVER / 2)));
+        (entry.heard, entry.seen, entry.protocol) = (heard, contact, report.protocol);
+        if id != site {
+            entry.attempt = report.attempt;
+        }
+        entry.set(UNCONFIRMED, false);
+        self.set_note(id, None, &report.text);
+        self.touch(id);
+        self.mark_dirty(id);
+    }
+
+    fn handle_moved(&mut self, name: &str, age_ms: Option<u64>) {
+        let Some(id) = self.find(name).filter(|id| self.at(*id).is_own()) else { return };
+        let entry = self.at(id);
+        if age_ms.is_none() {
+            self.forget(id);
+        } else if entry.wire.is_some() || entry.kind != Kind::Device {
+            // A wire does not move.
+        } else if time_of(age_ms, self.now) < entry.contact() {
+            self.publish(id);
+        } else if entry.sessions > 0 {
+            self.at_mut(id).set(CONTESTED, true);
+        } else {
+            self.release(id);
+        }
+    }
+
+    fn tell_site(&mut self, id: Id, contact: Option<Ms>) {
+        let entry = self.at(id);
+        if entry.is_remote() {
+            let (node, name) = (self.at(entry.site).name.clone(), entry.name.to_string());
+            self.queue_moved(&node, name, contact);
+        }
+    }
+
+    fn queue_moved(&mut self, node: &str, name: String, contact: Option<Ms>) {
+        let Some(peer) = self.mirror.peers.get_mut(node) else { return };
+        if peer.is_linked && peer.moved.len() < self.settings.devices_max {
+            peer.moved.push((name, contact));
+        } else {
+            peer.has = Cursor::default(); // its next reports show again what has moved
+        }
+    }
+
+    fn drop_reports(&mut self, is_meant: impl Fn(&crate::entry::Entry) -> bool) {
+        for id in 1..self.slots() {
+            let entry = self.at(id);
+            if entry.is_remote() && entry.kind != Kind::Node && is_meant(entry) {
+                self.drop_report(id);
+            }
+        }
+    }
+
+    fn drop_report(&mut self, id: Id) {
+        self.release(id);
+        self.set_source(id, Source::Parent, false);
+    }
+}
+
+fn age(at: Ms, now: Ms) -> Option<u64> {
+    (at > NEVER).then(|| (now - at).max(0) as u64)
+}
+
+fn time_of(age_ms: Option<u64>, now: Ms) -> Ms {
+    age_ms.map_or(NEVER, |age_ms| now - age_ms.min(1 << 40) as Ms)
+}

@@ -1,0 +1,232 @@
+//! The rows of the store: the state of each judged entry, and a ring of its last changes.
+
+use minicbor::{Decode, Encode};
+
+use crate::day::Day;
+use crate::entry::{FOLDED, HAS_ROW, ROW_HAS_SILENCE, STORED_FLAGS, UNHEARD, UNSAVED};
+use crate::pace::Pace;
+use crate::table::{NONE, OWN};
+use crate::{Alarm, Batch, Cause, Health, Id, Kind, Ms, NEVER, Protocol, Second, Source, State, Verdict};
+
+/// The start of the keys that [`Health::restore`] takes.
+pub const STATE_ROWS: &[u8] = b"health/state/";
+const CHANGE_ROWS: &[u8] = b"health/change/";
+
+/// Changes and repeats that are kept for each device. A new one replaces the oldest.
+pub const CHANGES_KEPT_MAX: u8 = 32;
+
+/// A past change of a device's health, or a repeat of its alarm.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Change {
+    /// Milliseconds since 1970.
+    #[n(0)]
+    pub at_ms: u64,
+    #[n(1)]
+    pub verdict: Verdict,
+    #[n(2)]
+    pub was: State,
+    #[n(3)]
+    pub text: String,
+    #[n(4)]
+    pub attempt: u8,
+    #[n(5)]
+    pub gave_up: bool,
+}
+
+/// Times are milliseconds since 1970.
+#[derive(Debug, Encode, Decode)]
+struct Row {
+    #[n(0)]
+    kind: Kind,
+    #[n(1)]
+    protocol: Option<Protocol>,
+    /// The other node that judges the device.
+    #[n(2)]
+    site: Option<String>,
+    #[n(3)]
+    parent: Option<(String, Kind)>,
+    /// Shown, known, announced and logged.
+    #[n(4)]
+    verdicts: [Verdict; 4],
+    /// Heard, seen, and the begin of the shown, known and announced verdicts.
+    #[n(5)]
+    times: [Option<u64>; 5],
+    /// Sources, faults, attempt, naps and the slot of the next change.
+    #[n(6)]
+    counts: [u8; 5],
+    #[n(7)]
+    flags: u16,
+    #[n(8)]
+    gaps: Vec<u16>,
+    /// The running time without a message, if the device has not been heard since an outage.
+    #[n(9)]
+    silent_ms: u64,
+    #[n(10)]
+    lease_s: u32,
+    #[n(11)]
+    watch: u32,
+    #[n(12)]
+    day: ([u8; 12], u32),
+    #[n(13)]
+    notes: Vec<(Option<Cause>, String)>,
+    #[n(14)]
+    is_judged: bool,
+}
+
+impl Change {
+    pub fn decode(row: &[u8]) -> Option<Self> {
+        minicbor::decode(row).ok()
+    }
+}
+
+/// The start of the keys of an entry's changes.
+pub fn change_rows(name: &str, kind: Kind) -> Vec<u8> {
+    // The byte 0xff is in no name.
+    [&key(CHANGE_ROWS, name, kind)[..], &[0xff]].concat()
+}
+
+impl Health {
+    /// Loads a row whose key begins with [`STATE_ROWS`], in any order. `false`: the row is damaged, or the table is full.
+    pub fn restore(&mut self, key: &[u8], value: &[u8]) -> bool {
+        let name = key.get(STATE_ROWS.len() + 1..).and_then(|name| str::from_utf8(name).ok());
+        let row = minicbor::decode::<Row>(value).ok();
+        name.zip(row).and_then(|(name, row)| self.restore_row(name, &row)).is_some()
+    }
+
+    fn restore_row(&mut self, name: &str, row: &Row) -> Option<()> {
+        let id = self.add_as(name, row.kind, Source::Parent)?;
+        let site = match &row.site {
+            _ if id == OWN => OWN,
+            Some(site) => self.add_site(site)?,
+            // This node had another name.
+            None if row.kind == Kind::Node => self.add_site(name)?,
+            None if row.is_judged => OWN,
+            None => NONE,
+        };
+        let parent = row.parent.as_ref().and_then(|(name, kind)| self.add_as(name, *kind, Source::Parent));
+        let is_child = row.kind != Kind::Node && site != NONE;
+        self.set_parent(id, if is_child { parent.filter(|parent| *parent != id).unwrap_or(site) } else { NONE });
+        let (now, kept) = (self.now, Second::of(self.now));
+        let past = |wall_ms: Option<u64>| wall_ms.map_or(NEVER, |wall_ms| self.monotonic(wall_ms).min(now));
+        let [heard, seen, since, known_since, announced_at] = row.times.map(past);
+        let [sources, faults, attempt, naps, log_at] = row.counts;
+        let entry = self.at_mut(id);
+        [entry.verdict, entry.known, entry.announced, entry.logged] = row.verdicts;
+        (entry.heard, entry.seen, entry.since) = (heard, seen, since.max(NEVER / 2));
+        (entry.known_since, entry.announced_at) = (Second::of(known_since), Second::of(announced_at));
+        (entry.faults, entry.attempt, entry.naps, entry.log_at) = (faults, attempt, naps, log_at);
+        entry.sources = if id == OWN { entry.sources } else { sources };
+        entry.flags |= row.flags & STORED_FLAGS & !FOLDED | HAS_ROW;
+        (entry.site, entry.protocol, entry.changed) = (site, row.protocol, now);
+        (entry.lease_s, entry.watch, entry.pace) = (row.lease_s, row.watch, Pace::restored(&row.gaps));
+        entry.day = Day { bits: row.day.0, slot: row.day.1 };
+        entry.flaps.calm_from = kept;
+        row.notes.iter().for_each(|(cause, note)| self.set_note(id, *cause, note));
+        if row.protocol != Some(Protocol::Hardware) {
+            self.excuse(id);
+        }
+        // A device that has been silent over two restarts gets no second full limit.
+        let entry = self.at_mut(id);
+        entry.silence_from -= row.silent_ms.min(1 << 40) as Ms;
+        entry.set(ROW_HAS_SILENCE, row.silent_ms > 0);
+        if row.flags & FOLDED != 0 && entry.parent != NONE {
+            self.fold(id);
+        }
+        self.number_change(id);
+        self.touch(id);
+        Some(())
+    }
+
+    /// All rows are loaded. They need not be written again.
+    pub fn handle_restored(&mut self) {
+        for id in std::mem::take(&mut self.dirty) {
+            self.at_mut(id).set(crate::entry::DIRTY, false);
+        }
+        // A gateway whose row is missing was named only by its children.
+        for id in 1..self.slots() {
+            if self.at(id).kind == Kind::Device {
+                self.set_source(id, Source::Parent, false);
+            }
+            if self.at(id).sources == 0 {
+                self.mark_dirty(id);
+            }
+        }
+    }
+
+    pub(crate) fn write_rows(&mut self, id: Id, alarm: Option<&Alarm>, batch: &mut Batch) {
+        self.write_change(id, alarm.filter(|alarm| alarm.attempt > 0), batch);
+        let entry = self.at(id);
+        let name_of = |id: Id| self.at(id).name.to_string();
+        let is_unheard = entry.is_own() && entry.is(UNHEARD) && entry.heard > NEVER;
+        let silent_ms = if is_unheard { (self.now - entry.silence_from).max(0) as u64 } else { 0 };
+        let second = |at: Second| if at == Second::NEVER { NEVER } else { at.ms() };
+        let times = [entry.heard, entry.seen, entry.since, second(entry.known_since), second(entry.announced_at)];
+        let notes = self.notes.range((id, None)..=(id, Some(Cause::Paused)));
+        let has_parent = entry.parent != NONE && entry.parent != entry.site;
+        let row = Row {
+            kind: entry.kind,
+            protocol: entry.protocol,
+            site: entry.is_remote().then(|| name_of(entry.site)),
+            parent: has_parent.then(|| (name_of(entry.parent), self.at(entry.parent).kind)),
+            verdicts: [entry.verdict, entry.known, entry.announced, entry.logged],
+            times: times.map(|at| self.wall_if_ever(at)),
+            counts: [entry.sources, entry.faults, entry.attempt, entry.naps, entry.log_at],
+            flags: entry.flags & STORED_FLAGS,
+            gaps: entry.pace.stored(),
+            silent_ms,
+            lease_s: entry.lease_s,
+            watch: entry.watch,
+            day: (entry.day.bits, entry.day.slot),
+            notes: notes.map(|((_, cause), note)| (*cause, note.to_string())).collect(),
+            is_judged: entry.site != NONE,
+        };
+        batch.rows.push((key(STATE_ROWS, &entry.name, entry.kind), Some(encoded(&row))));
+        let entry = self.at_mut(id);
+        entry.set(HAS_ROW, true);
+        entry.set(UNSAVED, false);
+        entry.set(ROW_HAS_SILENCE, silent_ms > 0);
+    }
+
+    pub(crate) fn delete_rows(&mut self, id: Id, batch: &mut Batch) {
+        let entry = self.at(id);
+        if entry.is(HAS_ROW) {
+            batch.rows.push((key(STATE_ROWS, &entry.name, entry.kind), None));
+            let slots = 0..entry.log_at.min(CHANGES_KEPT_MAX);
+            batch.rows.extend(slots.map(|slot| (change_key(&entry.name, entry.kind, slot), None)));
+        }
+    }
+
+    fn write_change(&mut self, id: Id, repeat: Option<&Alarm>, batch: &mut Batch) {
+        let (entry, thing) = (self.at(id), self.view(id));
+        if entry.verdict == entry.logged && repeat.is_none() {
+            return;
+        }
+        let change = Change {
+            at_ms: if repeat.is_some() { self.wall(self.now) } else { thing.since_ms() },
+            verdict: entry.verdict,
+            was: entry.logged.state,
+            text: thing.text(),
+            attempt: repeat.map_or(0, |alarm| alarm.attempt),
+            gave_up: repeat.is_some_and(|alarm| alarm.gave_up),
+        };
+        let slot = entry.log_at % CHANGES_KEPT_MAX;
+        batch.rows.push((change_key(&entry.name, entry.kind, slot), Some(encoded(&change))));
+        let entry = self.at_mut(id);
+        entry.logged = entry.verdict;
+        // Once the ring is full, the count stays above its size.
+        let has_wrapped = entry.log_at >= CHANGES_KEPT_MAX - 1;
+        entry.log_at = (slot + 1) % CHANGES_KEPT_MAX + u8::from(has_wrapped) * CHANGES_KEPT_MAX;
+    }
+}
+
+fn key(prefix: &[u8], name: &str, kind: Kind) -> Vec<u8> {
+    [prefix, if kind == Kind::Node { b"n" } else { b"d" }, name.as_bytes()].concat()
+}
+
+fn change_key(name: &str, kind: Kind, slot: u8) -> Vec<u8> {
+    [change_rows(name, kind), vec![slot]].concat()
+}
+
+pub(crate) fn encoded(value: &impl Encode<()>) -> Vec<u8> {
+    minicbor::to_vec(value).expect("a vector takes any bytes")
+}

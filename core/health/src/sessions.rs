@@ -1,0 +1,321 @@
+//! Connections and messages: steady devices, sleepers and flapping.
+
+use crate::entry::{
+    AWAITED, CONTESTED, EXPECTED, FOLDED, ROW_HAS_SILENCE, SLEEPER, STEADY, UNHEARD, UNSAVED,
+    WISHED,
+};
+use crate::table::{NONE, OWN};
+use crate::{Cause, Health, Id, Kind, Ms, Protocol, Second, Source};
+
+/// Messages closer together are one report, for example on several topics.
+const SAME_REPORT_MS: Ms = 500;
+
+/// A connection that breaks or brings no message scores 4, and one that delivers and says goodbye scores 1.
+const FLAPPING_SCORE: u8 = 40;
+const SCORE_WINDOW_MS: Ms = 60_000;
+
+/// Broken connections of a steady device that count as flapping.
+const STEADY_BREAKS: u16 = 5;
+const BREAKS_WINDOW_MS: Ms = 600_000;
+
+/// A short connection with so many messages has filled the pace with gaps that say nothing about the next connection.
+const BURST: u8 = 8;
+
+/// A device that was lost so often after a short connection, and came back each time, has become a sleeper.
+const NAPS: u8 = 3;
+
+/// A connection of a device.
+#[derive(Debug, Clone, Copy)]
+pub struct Opened<'a> {
+    /// The index of the connection in the shard.
+    pub connection: u32,
+    pub client_id: &'a str,
+    pub protocol: Protocol,
+    /// Milliseconds of the monotonic clock.
+    pub at_ms: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ending {
+    /// The client has said goodbye.
+    Clean,
+    Broken,
+    /// This node has closed the connection, and expects the client back.
+    ByNode,
+    /// The client goes on at another node.
+    Moved,
+}
+
+/// The recent ends of connections.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Flaps {
+    score_from: Second,
+    /// The first of the counted ends.
+    pub from: Second,
+    /// The last end that was one too many.
+    pub calm_from: Second,
+    pub ends: u16,
+    breaks: u8,
+    score: u8,
+}
+
+impl Flaps {
+    pub const NONE: Self = Self {
+        score_from: Second::NEVER,
+        from: Second::NEVER,
+        calm_from: Second::NEVER,
+        ends: 0,
+        breaks: 0,
+        score: 0,
+    };
+
+    /// `true`: this end is one too many.
+    fn count(&mut self, score: u8, is_break: bool, is_flapping: bool, now: Ms) -> bool {
+        if now - self.score_from.ms() > SCORE_WINDOW_MS {
+            (self.score_from, self.score) = (Second::of(now), 0);
+        }
+        if !is_flapping && now - self.from.ms() > BREAKS_WINDOW_MS {
+            (self.from, self.ends, self.breaks) = (Second::of(now), 0, 0);
+        }
+        self.score = self.score.saturating_add(score);
+        self.ends = self.ends.saturating_add(1);
+        self.breaks = self.breaks.saturating_add(is_break.into());
+        let has_broken_often = is_break && (is_flapping || u16::from(self.breaks) >= STEADY_BREAKS);
+        self.score >= FLAPPING_SCORE || has_broken_often
+    }
+}
+
+impl Health {
+    /// The device of a connection.
+    pub fn device_at(&self, connection: u32) -> Option<Id> {
+        self.connections.get(connection as usize).copied().filter(|id| *id != NONE)
+    }
+
+    /// A repeated report of a connection changes nothing.
+    pub fn handle_opened(&mut self, id: Id, opened: Opened<'_>) {
+        let Opened { connection, client_id, protocol, at_ms } = opened;
+        if self.device_at(connection).is_some() {
+            return;
+        }
+        if self.connections.len() <= connection as usize {
+            self.connections.resize(connection as usize + 1, NONE);
+        }
+        self.connections[connection as usize] = id;
+        if *self.at(id).name != *client_id {
+            let client_id = &client_id[..client_id.floor_char_boundary(crate::THING_NAME_BYTES_MAX)];
+            self.aliases.insert((id, connection), client_id.into());
+        }
+        self.claim(id);
+        self.count_waiting(id);
+        let is_lwm2m = protocol == Protocol::Coap && self.at(id).protocol == Some(Protocol::Lwm2m);
+        if !is_lwm2m {
+            self.set_protocol(id, protocol);
+            self.come_back(id);
+        }
+        let entry = self.at_mut(id);
+        if entry.sessions == 0 {
+            (entry.changed, entry.burst) = (at_ms as Ms, 0);
+        }
+        entry.sessions = entry.sessions.saturating_add(1);
+        self.clear_fault(id, Cause::Quarantined);
+        self.touch(id);
+    }
+
+    pub fn handle_closed(&mut self, connection: u32, ending: Ending, at_ms: u64) {
+        let Some(id) = self.device_at(connection) else { return };
+        self.count_waiting(id);
+        self.connections[connection as usize] = NONE;
+        self.aliases.remove(&(id, connection));
+        self.touch(id);
+        let (at, settings) = (at_ms as Ms, &self.settings);
+        let entry = &mut self.entries[id as usize];
+        entry.sessions = entry.sessions.saturating_sub(1);
+        if !entry.is_own() || entry.sessions > 0 {
+            return;
+        }
+        if entry.is(CONTESTED) || ending == Ending::Moved {
+            return self.give_way(id);
+        }
+        let held_ms = at - std::mem::replace(&mut entry.changed, at);
+        // The gateway opens and closes sessions for CoAP as it needs them.
+        if matches!(entry.protocol, Some(Protocol::Coap | Protocol::Lwm2m)) {
+            return;
+        }
+        let flags_before = entry.flags;
+        entry.set(STEADY, entry.is(STEADY) || held_ms >= settings.steady_after_ms);
+        let is_short = held_ms < settings.silent_after_ms_min && !entry.is(STEADY);
+        if is_short && !entry.is(SLEEPER) && entry.burst >= BURST {
+            entry.pace = crate::pace::Pace::default();
+        }
+        entry.set(SLEEPER, is_short);
+        if held_ms >= settings.steady_after_ms {
+            entry.naps = 0;
+        }
+        let is_needed = entry.children > 0 && entry.naps < NAPS;
+        let is_expected = match ending {
+            Ending::Clean => is_needed && !is_short,
+            _ => is_needed || entry.is(STEADY),
+        };
+        entry.set(EXPECTED, is_expected);
+        if (entry.flags ^ flags_before) & (STEADY | EXPECTED) != 0 {
+            self.mark_dirty(id);
+        }
+        if ending != Ending::ByNode {
+            self.count_end(id, ending == Ending::Broken);
+        }
+    }
+
+    /// A connection has brought a message with data.
+    #[inline]
+    pub fn handle_data(&mut self, connection: u32, at_ms: u64) {
+        if let Some(id) = self.device_at(connection) {
+            self.handle_message(id, at_ms);
+        }
+    }
+
+    /// The node refuses the client of this connection for a while.
+    pub fn handle_quarantine(&mut self, connection: u32, cause: &str) {
+        if let Some(id) = self.device_at(connection) {
+            self.set_fault(id, Cause::Quarantined, cause);
+        }
+    }
+
+    /// A message of a sensor. `publisher` has sent it, unless it came by HTTP or from a rule.
+    pub fn handle_sensor(&mut self, id: Id, publisher: Option<Opened<'_>>, at_ms: u64) {
+        let known = publisher.and_then(|publisher| self.device_at(publisher.connection));
+        // A device with a credential is kept alive only by its own login.
+        if known == Some(id) || self.at(id).profile.has_credential {
+            return;
+        }
+        self.handle_message(id, at_ms);
+        if self.at(id).sessions > 0 {
+            return;
+        }
+        self.set_protocol(id, Protocol::Topic);
+        let gateway = known.or_else(|| self.add_gateway(id, publisher?));
+        // The tree has no loops, because a gateway has no gateway.
+        let fits = |gateway: &Id| self.at(*gateway).parent == OWN && self.at(id).children == 0;
+        let parent = gateway.filter(fits).unwrap_or(OWN);
+        self.set_parent(id, parent);
+    }
+
+    /// This node has missed connections or messages. The driver reports the open connections again.
+    pub fn handle_lost_track(&mut self) {
+        self.connections.clear();
+        self.aliases.clear();
+        for id in 0..self.slots() {
+            if self.at(id).kind != Kind::Node && self.at(id).sessions > 0 {
+                self.count_waiting(id);
+                let now = self.now;
+                let entry = self.at_mut(id);
+                (entry.sessions, entry.changed) = (0, now);
+            }
+        }
+        self.handle_own_outage();
+    }
+
+    /// A message with data, by any protocol.
+    pub fn handle_message(&mut self, id: Id, at_ms: u64) {
+        let at = at_ms as Ms;
+        let entry = self.at(id);
+        let is_news = CONTESTED | FOLDED | AWAITED | ROW_HAS_SILENCE | WISHED;
+        if !entry.is_own() || entry.is(is_news) || entry.faults != 0 {
+            self.handle_return(id, at);
+        }
+        let floor_ms = self.settings.silent_after_ms_min;
+        let entry = &mut self.entries[id as usize];
+        let gap_ms = at - entry.heard;
+        let is_in_nap =
+            entry.is(SLEEPER) && entry.burst > 0 && entry.sessions > 0 && at - entry.changed < floor_ms;
+        let counts = gap_ms >= SAME_REPORT_MS && !entry.is(UNHEARD) && !is_in_nap;
+        let has_learned = counts && entry.pace.add(gap_ms);
+        let was_held = entry.is(UNHEARD);
+        entry.heard = entry.heard.max(at);
+        (entry.silence_from, entry.burst) = (entry.heard, entry.burst.saturating_add(1));
+        entry.flags = entry.flags & !UNHEARD | UNSAVED;
+        if entry.lease_s == 0 {
+            entry.hold_until = Second::NEVER;
+        }
+        if has_learned {
+            self.mark_dirty(id);
+        }
+        self.wake_by(id, if was_held { at } else { at + floor_ms });
+    }
+
+    pub(crate) fn set_protocol(&mut self, id: Id, protocol: Protocol) {
+        if self.at_mut(id).protocol.replace(protocol) != Some(protocol) {
+            self.at_mut(id).set(UNSAVED, true);
+        }
+    }
+
+    #[cold]
+    fn handle_return(&mut self, id: Id, at: Ms) {
+        self.claim(id);
+        self.count_visit(id, at);
+        // The gateway publishes the end of a registration in the device's name.
+        if self.at(id).protocol != Some(Protocol::Lwm2m) {
+            self.come_back(id);
+        }
+        self.clear_fault(id, Cause::Silent);
+        if self.at(id).is(ROW_HAS_SILENCE) {
+            self.mark_dirty(id);
+        }
+        self.touch(id);
+    }
+
+    /// The device is reachable again, and gets time for its first message.
+    fn come_back(&mut self, id: Id) {
+        let entry = self.at(id);
+        if !entry.has_fault(Cause::Lost) && !entry.is(FOLDED | AWAITED) {
+            return;
+        }
+        let (now, is_nap) = (self.now, entry.has_fault(Cause::Lost) && entry.is_missed());
+        let hold_until = Second::of(now + self.settings.silent_after_ms_min);
+        self.unfold(id);
+        self.clear_fault(id, Cause::Lost);
+        let entry = self.at_mut(id);
+        entry.set(AWAITED, false);
+        (entry.hold_until, entry.lease_s) = (hold_until, 0);
+        entry.naps = entry.naps.saturating_add(is_nap.into());
+        // Without a connection there is none to miss.
+        entry.set(EXPECTED, false);
+        if entry.naps > NAPS {
+            entry.set(STEADY, false);
+        }
+        self.mark_dirty(id);
+    }
+
+    fn count_end(&mut self, id: Id, is_broken: bool) {
+        let now = self.now;
+        let entry = self.at_mut(id);
+        // A gateway that connects for each message does so for many sensors.
+        if entry.kind == Kind::Gateway && !entry.is(STEADY) {
+            return;
+        }
+        let score = if is_broken || entry.burst == 0 { 4 } else { 1 };
+        let (is_break, is_flapping) =
+            (is_broken && entry.is(STEADY), entry.has_fault(Cause::Flapping));
+        if entry.flaps.count(score, is_break, is_flapping, now) {
+            entry.flaps.calm_from = Second::of(now);
+            self.set_fault(id, Cause::Flapping, "");
+        }
+    }
+
+    /// Many gateways choose a new client id at each start. Such a client takes the place of the sensor's absent gateway.
+    fn add_gateway(&mut self, sensor: Id, publisher: Opened<'_>) -> Option<Id> {
+        let former = self.at(sensor).parent;
+        let is_vacant = self.at(former).kind == Kind::Gateway && self.at(former).sessions == 0;
+        let id = if is_vacant {
+            former
+        } else {
+            let name = format!("{}:{}", self.at(OWN).name, publisher.client_id);
+            self.add_as(&name, Kind::Gateway, Source::Parent)?
+        };
+        if self.at(id).kind != Kind::Gateway {
+            self.set_source(id, Source::Parent, false);
+            return None;
+        }
+        self.handle_opened(id, publisher);
+        Some(id)
+    }
+}

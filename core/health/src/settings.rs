@@ -1,0 +1,70 @@
+//! The thresholds of a node, and what operators have set for one device.
+
+use std::collections::BTreeMap;
+
+/// Times are milliseconds. The keys of `[fleet]` describe them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Settings {
+    pub lost_after_ms: i64,
+    pub steady_after_ms: i64,
+    pub silent_after_ms_min: i64,
+    pub stuck_after_ms: i64,
+    pub flapping_calm_ms: i64,
+    /// The wait for the first repeat of an alarm. Each further wait is four times as long.
+    pub repeat_after_ms: i64,
+    pub repeats: u8,
+    /// The wait after the last repeat, and the time of health that resets the count of repeats.
+    pub give_up_after_ms: i64,
+    pub devices_max: usize,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            lost_after_ms: 60_000,
+            steady_after_ms: 600_000,
+            silent_after_ms_min: 60_000,
+            stuck_after_ms: 900_000,
+            flapping_calm_ms: 600_000,
+            repeat_after_ms: 300_000,
+            repeats: 3,
+            give_up_after_ms: 3_600_000,
+            devices_max: 250_000,
+        }
+    }
+}
+
+impl Settings {
+    /// The time in which a link or a port may come back without an alarm.
+    pub(crate) fn settle_ms(&self) -> i64 {
+        self.lost_after_ms.min(10_000)
+    }
+
+    /// The least time for a return after an outage that was not the device's. Clients wait up to two minutes between attempts.
+    pub(crate) fn return_ms(&self) -> i64 {
+        self.lost_after_ms * 5 / 2
+    }
+}
+
+/// The facts about a name from credentials, the registry and `[[watch]]`. Devices with equal profiles share one.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Profile {
+    pub has_credential: bool,
+    pub is_disabled: bool,
+    /// A watch or an operator has made this name a device.
+    pub is_watched: bool,
+    pub roles: Vec<String>,
+    pub labels: BTreeMap<String, String>,
+    pub pause: Option<Pause>,
+    /// Replaces the learned limit. 0: the device may be silent for any time.
+    pub silent_after_s: Option<u32>,
+    /// The positions of the watches whose checks apply.
+    pub checks: Vec<usize>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Pause {
+    /// Milliseconds since 1970. `None`: until an operator ends the pause.
+    pub until_ms: Option<u64>,
+    pub reason: String,
+}

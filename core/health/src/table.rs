@@ -1,0 +1,472 @@
+//! The table of names, with the bookkeeping that all decisions share.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use hashbrown::HashTable;
+use outpost_model::Now;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::columns::Column;
+use crate::entry::{CONTESTED, DIRTY, Entry, STATED_VERSION, UNHEARD, UNSAVED};
+use crate::mirror::Mirror;
+use crate::tree::{Bus, Outage};
+use crate::wishes::Wishes;
+use crate::{Cause, Kind, Ms, NEVER, Profile, Settings, Source, Verdict};
+
+/// Longest name of a device. A longer client id or topic level names no device (`outpost_fleet_refused_total`).
+pub const THING_NAME_BYTES_MAX: usize = 512;
+
+/// Bytes of a text from outside in the sentence of a cause.
+const NOTE_BYTES: usize = 240;
+
+/// A smaller difference between the two clocks is jitter, and a larger one is a step of the wall clock.
+const CLOCK_STEP_MS: Ms = 2_000;
+
+/// The resolution of deadlines.
+pub(crate) const TICK_MS: Ms = 100;
+
+/// The place of a name in the table. The place of a removed name is used again.
+pub type Id = u32;
+
+/// The entry of this node.
+pub(crate) const OWN: Id = 0;
+pub(crate) const NONE: Id = Id::MAX;
+
+/// The health of all devices that a node knows.
+#[derive(Debug)]
+pub struct Health {
+    pub(crate) settings: Settings,
+    pub(crate) now: Ms,
+    pub(crate) started: Ms,
+    /// The wall clock less the monotonic one.
+    offset_ms: Ms,
+    seed: u64,
+    pub(crate) entries: Vec<Entry>,
+    index: HashTable<Id>,
+    free: Vec<Id>,
+    /// The tick at which each entry is judged again. A message leaves its deadline alone, which is renewed when it fires.
+    pub(crate) due: Vec<u32>,
+    pub(crate) next_due: u32,
+    pub(crate) dirty: VecDeque<Id>,
+    added: Vec<Id>,
+    refused: u64,
+    /// The entry of each connection of the shard, by the connection's index.
+    pub(crate) connections: Vec<Id>,
+    /// Client ids that differ from the device's name, by entry and connection.
+    pub(crate) aliases: BTreeMap<(Id, u32), Box<str>>,
+    /// The details of faults. The cause `None` has the sentence of another node.
+    pub(crate) notes: BTreeMap<(Id, Option<Cause>), Box<str>>,
+    pub(crate) wishes: BTreeMap<Id, Wishes>,
+    /// All shadows were read since the start.
+    pub(crate) has_shadows: bool,
+    pub(crate) outages: BTreeMap<Id, Outage>,
+    pub(crate) buses: BTreeMap<Id, Bus>,
+    pub(crate) mirror: Mirror,
+    pub(crate) columns: Vec<Column>,
+    /// The last JSON object of each sensor behind a gateway, which stands in for `reported`.
+    pub(crate) payloads: BTreeMap<Id, Box<[u8]>>,
+    profiles: BTreeSet<Arc<Profile>>,
+    versions: BTreeSet<Arc<String>>,
+}
+
+impl Health {
+    /// An empty table of the node with this name. `seed` must differ with each start.
+    pub fn new(node: &str, settings: Settings, seed: u64, now: Now) -> Self {
+        let mut health = Self {
+            settings,
+            now: now.mono_ms as Ms,
+            started: now.mono_ms as Ms,
+            offset_ms: now.wall_ms as Ms - now.mono_ms as Ms,
+            seed,
+            entries: Vec::new(),
+            index: HashTable::new(),
+            free: Vec::new(),
+            due: Vec::new(),
+            next_due: u32::MAX,
+            dirty: VecDeque::new(),
+            added: Vec::new(),
+            refused: 0,
+            connections: Vec::new(),
+            aliases: BTreeMap::new(),
+            notes: BTreeMap::new(),
+            wishes: BTreeMap::new(),
+            has_shadows: false,
+            outages: BTreeMap::new(),
+            buses: BTreeMap::new(),
+            mirror: Mirror::new(seed),
+            columns: Vec::new(),
+            payloads: BTreeMap::new(),
+            profiles: BTreeSet::new(),
+            versions: BTreeSet::new(),
+        };
+        health.insert(node, Kind::Node);
+        let own = health.at_mut(OWN);
+        (own.site, own.sources) = (OWN, 1 << Source::Parent as u8);
+        (own.verdict, own.known, own.logged) = (Verdict::OK, Verdict::OK, Verdict::OK);
+        health
+    }
+
+    pub fn set_time(&mut self, now: Now) {
+        self.now = self.now.max(now.mono_ms as Ms);
+        let offset_ms = now.wall_ms as Ms - now.mono_ms as Ms;
+        if (offset_ms - self.offset_ms).abs() > CLOCK_STEP_MS {
+            self.offset_ms = offset_ms;
+            self.touch_all(); // pauses end by the wall clock
+        }
+    }
+
+    pub fn set_settings(&mut self, settings: Settings) {
+        if settings != self.settings {
+            self.settings = settings;
+            self.touch_all();
+        }
+    }
+
+    /// The device, bus or gateway of this name.
+    pub fn find(&self, name: &str) -> Option<Id> {
+        self.find_as(name, false).filter(|id| self.at(*id).sources != 0)
+    }
+
+    /// Adds a device, or another source of it. `None`: the table is full, or the name does not fit.
+    pub fn add(&mut self, name: &str, source: Source) -> Option<Id> {
+        self.add_as(name, Kind::Device, source)
+    }
+
+    /// Adds a device that the watch with this key names.
+    pub fn add_watched(&mut self, name: &str, key: u32) -> Option<Id> {
+        let id = self.add(name, Source::Profile)?;
+        if std::mem::replace(&mut self.at_mut(id).watch, key) != key {
+            self.added.push(id);
+            self.mark_dirty(id);
+        }
+        Some(id)
+    }
+
+    /// The entries that need a profile, and whose client may be connected already.
+    pub fn take_added(&mut self) -> Vec<Id> {
+        std::mem::take(&mut self.added)
+    }
+
+    /// `true`: other checks apply from now on.
+    pub fn set_profile(&mut self, id: Id, profile: Profile) -> bool {
+        if self.at(id).sources == 0 {
+            return false;
+        }
+        let is_named = profile.has_credential || profile.is_watched;
+        let old = Arc::clone(&self.at(id).profile);
+        let has_other_checks = old.checks != profile.checks;
+        if profile.checks.is_empty() {
+            self.clear_fault(id, Cause::Check);
+        }
+        if old.is_disabled && !profile.is_disabled {
+            self.excuse(id);
+        }
+        // A removed device cannot log in any more, which is no failure.
+        if old.has_credential && !profile.has_credential && self.at(id).is_own() {
+            self.release(id);
+        }
+        if *old != profile {
+            self.at_mut(id).profile = shared(&mut self.profiles, profile);
+            self.touch(id);
+        }
+        self.set_source(id, Source::Profile, is_named);
+        has_other_checks
+    }
+
+    /// Drops all that was learned about a device. A device without a credential, a shadow or a wire leaves the table.
+    pub fn forget(&mut self, id: Id) {
+        if self.at(id).kind != Kind::Device {
+            return;
+        }
+        self.ask_to_forget(id);
+        self.release(id);
+        self.at_mut(id).heard = NEVER;
+        if self.at(id).sessions > 0 || self.at(id).wire.is_some() {
+            return self.claim(id);
+        }
+        let has_credential = self.at(id).profile.has_credential;
+        self.set_source(id, Source::Profile, has_credential);
+        self.set_source(id, Source::Certificate, false);
+    }
+
+    /// Names that found no room since the start.
+    pub fn refused(&self) -> u64 {
+        self.refused
+    }
+
+    /// The ids are below this number.
+    pub fn slots(&self) -> Id {
+        self.entries.len() as Id
+    }
+
+    /// Queues the rows whose times have changed. Call this once an hour, and before a stop.
+    pub fn save_times(&mut self) {
+        for id in 0..self.slots() {
+            let entry = self.at(id);
+            let grows = entry.is(UNHEARD) && !entry.is_absent() && self.limit_ms(id).is_some();
+            if entry.is_own() && (entry.is(UNSAVED) || grows) {
+                self.mark_dirty(id);
+            }
+        }
+        self.profiles.retain(|profile| Arc::strong_count(profile) > 1);
+        self.versions.retain(|version| Arc::strong_count(version) > 1);
+    }
+
+    pub(crate) fn at(&self, id: Id) -> &Entry {
+        &self.entries[id as usize]
+    }
+
+    pub(crate) fn at_mut(&mut self, id: Id) -> &mut Entry {
+        &mut self.entries[id as usize]
+    }
+
+    /// Nodes have names of their own, so that a device may be called like its node.
+    pub(crate) fn find_as(&self, name: &str, is_node: bool) -> Option<Id> {
+        let is_it = |id: &Id| {
+            let entry = self.at(*id);
+            *entry.name == *name && (entry.kind == Kind::Node) == is_node
+        };
+        self.index.find(xxh3_64_with_seed(name.as_bytes(), self.seed), is_it).copied()
+    }
+
+    pub(crate) fn add_as(&mut self, name: &str, kind: Kind, source: Source) -> Option<Id> {
+        let id = match self.find_as(name, kind == Kind::Node) {
+            Some(id) => id,
+            None if self.index.len() > self.settings.devices_max
+                || !(1..=THING_NAME_BYTES_MAX).contains(&name.len()) =>
+            {
+                self.refused += 1;
+                return None;
+            }
+            None => self.insert(name, kind),
+        };
+        if self.at(id).sources == 0 {
+            self.added.push(id);
+        }
+        self.at_mut(id).sources |= 1 << source as u8;
+        Some(id)
+    }
+
+    pub(crate) fn set_source(&mut self, id: Id, source: Source, is_on: bool) {
+        let entry = self.at_mut(id);
+        if entry.has_source(source) == is_on {
+            return;
+        }
+        entry.sources ^= 1 << source as u8;
+        if entry.sources == 0 {
+            self.release(id);
+        }
+        if !is_on {
+            self.mark_dirty(id);
+        }
+    }
+
+    /// This node has heard the device, and judges it from now on.
+    pub(crate) fn claim(&mut self, id: Id) {
+        if self.at(id).is(CONTESTED) {
+            self.keep_contested(id);
+        }
+        if self.at(id).is_own() {
+            return;
+        }
+        self.tell_former_site(id, self.now);
+        self.notes.remove(&(id, None));
+        let now = self.now;
+        let entry = self.at_mut(id);
+        (entry.site, entry.silence_from, entry.attempt) = (OWN, now, 0);
+        entry.sources &= !(1 << Source::Peer as u8);
+        entry.set(UNHEARD, true);
+        self.set_parent(id, OWN);
+        self.publish(id);
+        self.touch(id);
+    }
+
+    /// No node judges the device any more.
+    pub(crate) fn release(&mut self, id: Id) {
+        if self.at(id).site == NONE {
+            return;
+        }
+        if self.at(id).is_own() {
+            self.withdraw(id);
+        }
+        self.unfold(id);
+        self.set_wire(id, None);
+        self.set_parent(id, NONE);
+        self.outages.remove(&id);
+        self.notes.remove(&(id, None));
+        let faults = [Cause::Quarantined, Cause::Lost, Cause::ManyDown, Cause::Silent];
+        for cause in faults.into_iter().chain([Cause::Flapping, Cause::Stuck]) {
+            self.clear_fault(id, cause);
+        }
+        self.restart_wishes(id);
+        self.at_mut(id).reset();
+        self.touch(id);
+        self.mark_dirty(id);
+    }
+
+    pub(crate) fn set_parent(&mut self, id: Id, parent: Id) {
+        if self.at(id).parent == parent {
+            return;
+        }
+        self.unfold(id);
+        let old = std::mem::replace(&mut self.at_mut(id).parent, parent);
+        if parent != NONE {
+            self.at_mut(parent).children += 1;
+        }
+        if old != NONE {
+            self.at_mut(old).children -= 1;
+            if old != OWN && self.at(old).children == 0 {
+                self.touch(old);
+            }
+        }
+        self.publish(id);
+        self.touch(id);
+    }
+
+    pub(crate) fn set_fault(&mut self, id: Id, cause: Cause, note: &str) {
+        self.set_note(id, Some(cause), note);
+        if !self.at(id).has_fault(cause) {
+            self.at_mut(id).faults |= 1 << cause as u8;
+            self.touch(id);
+            self.mark_dirty(id);
+        }
+    }
+
+    pub(crate) fn clear_fault(&mut self, id: Id, cause: Cause) {
+        if self.at(id).has_fault(cause) {
+            self.at_mut(id).faults &= !(1 << cause as u8);
+            self.notes.remove(&(id, Some(cause)));
+            self.touch(id);
+            self.mark_dirty(id);
+        }
+    }
+
+    pub(crate) fn set_note(&mut self, id: Id, cause: Option<Cause>, note: &str) {
+        if note.is_empty() {
+            self.notes.remove(&(id, cause));
+        } else {
+            let bytes = if cause.is_some() { NOTE_BYTES } else { 2 * NOTE_BYTES };
+            let note = note[..note.floor_char_boundary(bytes)].replace(char::is_control, " ");
+            self.notes.insert((id, cause), note.into());
+        }
+    }
+
+    pub(crate) fn note(&self, id: Id, cause: Option<Cause>) -> &str {
+        self.notes.get(&(id, cause)).map_or("", |note| note)
+    }
+
+    pub(crate) fn set_version(&mut self, id: Id, version: Option<&str>, is_stated: bool) {
+        let entry = &mut self.entries[id as usize];
+        if is_stated {
+            entry.set(STATED_VERSION, version.is_some());
+        }
+        let Some(version) = version.filter(|_| is_stated || !entry.is(STATED_VERSION)) else {
+            return;
+        };
+        let version = &version[..version.floor_char_boundary(NOTE_BYTES)];
+        if entry.firmware.as_ref().is_none_or(|known| **known != version) {
+            let old = entry.firmware.replace(shared(&mut self.versions, version.to_owned()));
+            if let Some(old) = old.filter(|old| Arc::strong_count(old) == 2) {
+                self.versions.remove(&old);
+            }
+        }
+    }
+
+    /// Has the entry judged by the next [`Health::handle_timeout`].
+    pub(crate) fn touch(&mut self, id: Id) {
+        (self.due[id as usize], self.next_due) = (0, 0);
+    }
+
+    pub(crate) fn touch_all(&mut self) {
+        self.due.fill(0);
+        self.next_due = 0;
+    }
+
+    /// Has the entry judged at this time, or earlier.
+    pub(crate) fn wake_by(&mut self, id: Id, at: Ms) {
+        let tick = (at.saturating_add(TICK_MS - 1) / TICK_MS).clamp(0, u32::MAX.into()) as u32;
+        let due = &mut self.due[id as usize];
+        *due = tick.min(*due);
+        self.next_due = tick.min(self.next_due);
+    }
+
+    pub(crate) fn mark_dirty(&mut self, id: Id) {
+        let entry = &mut self.entries[id as usize];
+        if !entry.is(DIRTY) {
+            entry.set(DIRTY, true);
+            self.dirty.push_back(id);
+        }
+    }
+
+    /// Milliseconds since 1970.
+    pub(crate) fn wall(&self, at: Ms) -> u64 {
+        (at + self.offset_ms).max(0) as u64
+    }
+
+    pub(crate) fn wall_if_ever(&self, at: Ms) -> Option<u64> {
+        (at > NEVER).then(|| self.wall(at))
+    }
+
+    pub(crate) fn monotonic(&self, wall_ms: u64) -> Ms {
+        wall_ms.min(1 << 60) as Ms - self.offset_ms
+    }
+
+    /// Frees the slots of entries without a source.
+    pub(crate) fn free_all(&mut self, ids: &BTreeSet<Id>) {
+        if ids.iter().any(|id| self.at(*id).sessions > 0) {
+            self.connections.iter_mut().filter(|id| ids.contains(id)).for_each(|id| *id = NONE);
+            self.aliases.retain(|(id, _), _| !ids.contains(id));
+        }
+        if ids.iter().any(|id| self.at(*id).children > 0) {
+            for id in 0..self.slots() {
+                if ids.contains(&self.at(id).parent) {
+                    let site = self.at(id).site;
+                    self.set_parent(id, if ids.contains(&site) { NONE } else { site });
+                }
+            }
+        }
+        for &id in ids {
+            let hash = xxh3_64_with_seed(self.at(id).name.as_bytes(), self.seed);
+            if let Ok(found) = self.index.find_entry(hash, |other| *other == id) {
+                found.remove();
+            }
+            let profile = Arc::clone(&self.at(OWN).profile);
+            *self.at_mut(id) = Entry::new("", Kind::Device, profile, 0);
+            self.notes.extract_if((id, None)..=(id, Some(Cause::Paused)), |_, _| true).count();
+            self.columns.iter_mut().for_each(|column| column.set(id, None));
+            self.wishes.remove(&id);
+            self.buses.remove(&id);
+            self.payloads.remove(&id);
+            self.free.push(id);
+        }
+    }
+
+    fn insert(&mut self, name: &str, kind: Kind) -> Id {
+        let entry = Entry::new(name, kind, shared(&mut self.profiles, Profile::default()), self.now);
+        let id = self.free.pop().unwrap_or(self.slots());
+        if id == self.slots() {
+            // Doubling would waste as much as the entries take.
+            if self.entries.len() == self.entries.capacity() {
+                self.entries.reserve_exact(self.entries.len() / 16 + 16);
+                self.due.reserve_exact(self.entries.capacity() - self.due.len());
+            }
+            self.entries.push(entry);
+            self.due.push(u32::MAX);
+        } else {
+            *self.at_mut(id) = entry;
+        }
+        let (entries, seed) = (&self.entries, self.seed);
+        let hash = |id: &Id| xxh3_64_with_seed(entries[*id as usize].name.as_bytes(), seed);
+        self.index.insert_unique(hash(&id), id, hash);
+        id
+    }
+}
+
+fn shared<T: Ord>(all: &mut BTreeSet<Arc<T>>, value: T) -> Arc<T> {
+    all.get(&value).cloned().unwrap_or_else(|| {
+        let value = Arc::new(value);
+        all.insert(Arc::clone(&value));
+        value
+    })
+}

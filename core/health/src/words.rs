@@ -1,0 +1,152 @@
+//! The sentences about a device: its cause, and the remedy.
+
+use crate::{Cause, Kind, NEVER, Protocol, State, Thing, Verdict};
+
+impl Thing<'_> {
+    /// The cause as a sentence without its subject, such as "Has not applied speed 1200; reports 900". Empty for `ok`.
+    pub fn text(self) -> String {
+        self.text_of(self.entry.verdict)
+    }
+
+    /// The whole verdict, with the name and the time.
+    pub fn sentence(self) -> String {
+        let (name, state) = (self.name(), self.entry.verdict.state.word());
+        let (text, time) = (self.text(), duration(self.since_s() * 1_000));
+        let mut letters = text.chars();
+        match letters.next() {
+            Some(first) => {
+                format!("{name} {}{} ({state} for {time}).", first.to_lowercase(), letters.as_str())
+            }
+            None => format!("{name} has been {state} for {time}."),
+        }
+    }
+
+    /// The next step for an operator. Empty for `ok`.
+    pub fn remedy(self) -> &'static str {
+        let Some(cause) = self.entry.verdict.cause else { return "" };
+        let is_wired = self.entry.protocol == Some(Protocol::Hardware);
+        match cause {
+            Cause::Lost if self.entry.kind == Kind::Node => {
+                "Check the power and the network of the site. A site that runs goes on serving and judging its devices."
+            }
+            Cause::Lost if is_wired => "Check the adapter and the cable of its port.",
+            Cause::Lost => "Check its power and its network, and whether its login is refused.",
+            Cause::Quarantined if is_wired => {
+                "Check its power, its wiring and its address. The node tries again by itself."
+            }
+            Cause::Quarantined => "Correct the packets that it sends. A trace of its client shows them.",
+            Cause::Silent if self.entry.verdict.state == State::Degraded => {
+                "Its program may hang: disconnect it, or switch it off and on. If it rests on purpose, raise its limit of silence."
+            }
+            Cause::Silent => {
+                "Check its power or battery, and its network. If it rests on purpose, raise its limit of silence."
+            }
+            Cause::Flapping => "Check its signal and its power, and that no other device uses its client id.",
+            Cause::Stuck => "Send the desired values again, or withdraw them.",
+            Cause::UpdateFailed => "Look at its report in the rollout, and retry the update or roll back.",
+            Cause::Check => "Look at the device, or change the check in its [[watch]].",
+            Cause::ManyDown => "Check what these devices share: power, network, access point or cable.",
+            Cause::NeverSeen if is_wired => "Wait for its first answer, or check its wiring and its address.",
+            Cause::NeverSeen if self.entry.contact() > NEVER => "Ask a node with an overview (fleet.overview).",
+            Cause::NeverSeen => "Connect the device. If it has tried, look for its refused login.",
+            Cause::Parent => "Look at its parent first.",
+            Cause::Disabled => "Enable the device to let it log in again.",
+            Cause::Paused => "Resume the device to get its alarms again.",
+        }
+    }
+
+    pub(crate) fn text_of(self, verdict: Verdict) -> String {
+        let Some(cause) = verdict.cause else { return String::new() };
+        let (entry, health) = (self.entry, self.health);
+        let is_lost_site = health.is_lost_site(self.id);
+        let is_hidden = health.is_parent_out(self.id);
+        if entry.is_remote() && verdict == entry.known && !is_lost_site && !is_hidden {
+            return health.note(self.id, None).to_owned();
+        }
+        let note = health.note(self.id, Some(cause));
+        let with_note = |text: &str, note: &str| match note {
+            "" => text.to_owned(),
+            note => format!("{text}: {note}"),
+        };
+        let behind = match self.affected() {
+            0 => String::new(),
+            1 => "; 1 device behind it is unknown".to_owned(),
+            count => format!("; {count} devices behind it are unknown"),
+        };
+        match cause {
+            Cause::Lost if is_lost_site => format!("Is unreachable{behind}"),
+            Cause::Lost => {
+                let text = match entry.protocol {
+                    Some(Protocol::Hardware) => "Has lost its port",
+                    Some(Protocol::Lwm2m) => "Has let its LwM2M registration expire",
+                    _ if entry.lease_s > 0 && !entry.is_missed() => "Has stopped its heartbeats",
+                    _ => "Has lost its connection",
+                };
+                with_note(text, note) + &behind
+            }
+            Cause::Quarantined if entry.protocol == Some(Protocol::Hardware) => {
+                with_note("Does not answer", note)
+            }
+            Cause::Quarantined => with_note("Is quarantined", note) + &behind,
+            Cause::ManyDown => {
+                with_note(&format!("Has lost {} of {} devices together", self.affected(), entry.children), note)
+            }
+            Cause::Silent => self.silence(verdict.state),
+            Cause::Flapping if entry.flaps.ends == 0 => "Has reconnected too often".to_owned(),
+            Cause::Flapping => {
+                let time = duration((entry.flaps.calm_from.ms() - entry.flaps.from.ms()).max(1_000) as u64);
+                format!("Has reconnected {} times in {time}", entry.flaps.ends)
+            }
+            Cause::Stuck => format!("Has not applied {note}"),
+            Cause::UpdateFailed => format!("Has failed the update {note}"),
+            Cause::Check => format!("Fails the check {note}"),
+            Cause::NeverSeen if entry.wire.is_some() => "Has not answered yet".to_owned(),
+            Cause::NeverSeen if entry.contact() > NEVER => "Is no longer at this node".to_owned(),
+            Cause::NeverSeen => "Has not been seen yet".to_owned(),
+            Cause::Parent => self.parent_text(is_hidden),
+            Cause::Disabled => "Is disabled".to_owned(),
+            Cause::Paused => with_note("Is paused", entry.profile.pause.as_ref().map_or("", |pause| &pause.reason)),
+        }
+    }
+
+    /// The text of the event that ends an alarm.
+    pub(crate) fn recovery(self) -> String {
+        match self.node() {
+            _ if self.entry.sources == 0 => "Is no longer watched".to_owned(),
+            None => "Is no longer at this node".to_owned(),
+            Some(node) if self.entry.is_remote() && node.id != self.id => {
+                format!("Has moved to node {}", node.name())
+            }
+            Some(_) => "Is ok again".to_owned(),
+        }
+    }
+
+    fn silence(self, state: State) -> String {
+        let start = if state == State::Degraded { "Is connected, but silent" } else { "Is silent" };
+        match (self.entry.profile.silent_after_s, self.period_ms()) {
+            (Some(limit_s), _) => format!("{start} beyond its limit of {}", duration(u64::from(limit_s) * 1_000)),
+            (None, Some(period_ms)) => format!("{start}; expected every {}", duration(period_ms)),
+            (None, None) => start.to_owned(),
+        }
+    }
+
+    fn parent_text(self, is_hidden: bool) -> String {
+        let parent = if self.entry.is_remote() { self.node() } else { self.parent() };
+        let parent = parent.map_or("", Thing::name);
+        let was = self.was().map(|state| format!("; was {}", state.word())).unwrap_or_default();
+        if self.is_folded() {
+            format!("Went missing with most devices of {parent}{was}")
+        } else if is_hidden {
+            format!("Is behind {parent}, which is unreachable{was}")
+        } else {
+            format!("Has not shown up since {parent} came back{was}")
+        }
+    }
+}
+
+/// A length of time, rounded to its largest unit of which it has two.
+pub fn duration(ms: u64) -> String {
+    let units = [(86_400_000, "days"), (3_600_000, "h"), (60_000, "min")];
+    let (size, unit) = units.into_iter().find(|(size, _)| ms >= 2 * size).unwrap_or((1_000, "s"));
+    format!("{} {unit}", ms.saturating_add(size / 2) / size)
+}
