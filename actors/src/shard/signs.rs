@@ -33,9 +33,19 @@ const NAMED_SIGN_BYTES: usize = 160;
 pub enum Sign {
     Opened(Box<Attendee>),
     /// A PUBLISH. Pings and wills are no data.
-    Data { connection: u32, at_ms: u64 },
-    Closed { connection: u32, at_ms: u64, parting: Parting },
-    Quarantined { connection: u32, cause: Box<String> },
+    Data {
+        connection: u32,
+        at_ms: u64,
+    },
+    Closed {
+        connection: u32,
+        at_ms: u64,
+        parting: Parting,
+    },
+    Quarantined {
+        connection: u32,
+        cause: Box<String>,
+    },
     Sensor(Box<SensorMessage>),
 }
 
@@ -107,8 +117,13 @@ impl Collector {
             "Success" => Parting::Goodbye,
             "SessionTakenOver" => Parting::Replaced,
             "UseAnotherServer" | "ServerMoved" => Parting::Moved,
-            "ConnectionLost" | "KeepAliveTimeout" | "MalformedPacket" | "ProtocolError"
-            | "PacketTooLarge" | "ReceiveMaximumExceeded" | "TopicAliasInvalid"
+            "ConnectionLost"
+            | "KeepAliveTimeout"
+            | "MalformedPacket"
+            | "ProtocolError"
+            | "PacketTooLarge"
+            | "ReceiveMaximumExceeded"
+            | "TopicAliasInvalid"
             | "PayloadFormatInvalid" => Parting::Broken,
             _ => Parting::ByNode,
         };
@@ -124,7 +139,8 @@ impl Shard {
             self.signs.sensor_filters = sensor_filters;
             self.router.receivers_changed();
         }
-        let connected = self.sessions.iter().filter_map(|(session, slot)| Some((session, slot.conn?)));
+        let connected =
+            self.sessions.iter().filter_map(|(session, slot)| Some((session, slot.conn?)));
         let attendees = connected.filter_map(|(session, conn)| self.attendee(session, conn));
         // They are as many as the sessions, which have their own limit.
         let opened: Vec<Sign> = attendees.map(|attendee| Sign::Opened(attendee.into())).collect();
@@ -177,7 +193,8 @@ impl Shard {
 
     pub(crate) fn sign_quarantined(&mut self, session: u32, cause: &str) {
         if let Some(conn) = self.sessions.get(session).and_then(|slot| slot.conn) {
-            let sign = Sign::Quarantined { connection: conn.index(), cause: cause.to_owned().into() };
+            let sign =
+                Sign::Quarantined { connection: conn.index(), cause: cause.to_owned().into() };
             self.sign(sign, cause.len());
         }
     }

@@ -91,7 +91,9 @@ impl Health {
         let entry = self.at(id);
         match entry.verdict.state {
             // Its alarms are another node's now, or nobody's.
-            _ if entry.sources == 0 || (!entry.is_own() && entry.kind != Kind::Node) => Some(Verdict::OK),
+            _ if entry.sources == 0 || (!entry.is_own() && entry.kind != Kind::Node) => {
+                Some(Verdict::OK)
+            }
             State::Unknown | State::Paused => None,
             _ if !entry.is_own() && entry.verdict.cause != Some(Cause::Lost) => Some(Verdict::OK),
             _ => Some(entry.verdict),

@@ -32,7 +32,8 @@ impl Column {
     }
 
     pub(crate) fn set(&mut self, id: Id, value: Option<&Value>) {
-        let fitting = |json: String| if json.len() > COLUMN_VALUE_BYTES_MAX { String::new() } else { json };
+        let fitting =
+            |json: String| if json.len() > COLUMN_VALUE_BYTES_MAX { String::new() } else { json };
         if self.values.len() <= id as usize {
             if value.is_none() {
                 return;

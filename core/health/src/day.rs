@@ -30,7 +30,10 @@ impl Day {
     pub fn letters(mut self, state: State, wall_ms: u64) -> String {
         self.note(state, state, wall_ms);
         let bits = self.number();
-        (0..SLOTS).rev().map(|slot| ['u', 'o', 'd', 'x'][(bits >> (2 * slot) & 3) as usize]).collect()
+        (0..SLOTS)
+            .rev()
+            .map(|slot| ['u', 'o', 'd', 'x'][(bits >> (2 * slot) & 3) as usize])
+            .collect()
     }
 
     fn number(self) -> u128 {

@@ -101,7 +101,8 @@ impl Health {
             self.set_protocol(id, protocol);
         }
         let entry = self.at_mut(id);
-        let is_news = entry.is(AWAITED) || entry.lease_s != lifetime_s || entry.hold_until.ms() > at;
+        let is_news =
+            entry.is(AWAITED) || entry.lease_s != lifetime_s || entry.hold_until.ms() > at;
         (entry.seen, entry.lease_s, entry.hold_until) = (at, lifetime_s, Second::NEVER);
         entry.set(AWAITED | crate::entry::EXPECTED, false);
         entry.set(UNSAVED, true);

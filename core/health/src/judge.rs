@@ -81,7 +81,8 @@ impl Health {
             let cause = if entry.is_missed() { Cause::Lost } else { Cause::Silent };
             deadline(at, at - (limit_ms * 2 / 3).min(TOGETHER_MS), cause)
         });
-        let all = [wire, connection.filter(|_| entry.is_missed()), lease.filter(|_| has_lease), silence];
+        let all =
+            [wire, connection.filter(|_| entry.is_missed()), lease.filter(|_| has_lease), silence];
         let late_from = all.iter().flatten().map(|one| one.late_from).min()?;
         let first = all.into_iter().flatten().min_by_key(|one| one.at)?;
         deadline(first.at.max(entry.hold_until.ms()), late_from, first.cause)
@@ -232,14 +233,18 @@ impl Health {
         }
         if entry.has_fault(Cause::Silent) {
             // A silent device that reconnects keeps its verdict until it has had time to send, or to come back.
-            let settled_at = (entry.changed + self.settings.lost_after_ms).max(entry.hold_until.ms());
+            let settled_at =
+                (entry.changed + self.settings.lost_after_ms).max(entry.hold_until.ms());
             let known = entry.known;
             if known.cause.is_some_and(Cause::is_absence) && self.now < settled_at {
                 self.wake_by(id, settled_at);
                 return known;
             }
             let is_degraded = entry.sessions > 0 && entry.profile.silent_after_s.is_none();
-            return Verdict::new(if is_degraded { State::Degraded } else { State::Down }, Cause::Silent);
+            return Verdict::new(
+                if is_degraded { State::Degraded } else { State::Down },
+                Cause::Silent,
+            );
         }
         let degraded = [Cause::Flapping, Cause::Stuck, Cause::UpdateFailed, Cause::Check];
         match degraded.into_iter().find(|cause| entry.has_fault(*cause)) {

@@ -136,7 +136,8 @@ impl Health {
         if !peer.moved.is_empty() {
             peer.has = Cursor::default(); // its next reports show again what has moved
         }
-        *peer = Peer { is_linked, has: peer.has, is_resending: peer.is_resending, ..Peer::default() };
+        *peer =
+            Peer { is_linked, has: peer.has, is_resending: peer.is_resending, ..Peer::default() };
         if let Some(id) = self.find_as(node, true).filter(|id| *id != OWN) {
             let now = self.now;
             let entry = self.at_mut(id);
@@ -184,7 +185,8 @@ impl Health {
             Frame::Reports { upto, reports, withdrawn, is_last } => {
                 let begins_anew = std::mem::replace(&mut peer.has, upto).life != upto.life;
                 let ends_resending = is_last && (begins_anew || peer.is_resending);
-                (peer.is_asked, peer.is_resending) = (false, !is_last && (begins_anew || peer.is_resending));
+                (peer.is_asked, peer.is_resending) =
+                    (false, !is_last && (begins_anew || peer.is_resending));
                 self.handle_reports(node, reports, &withdrawn, (begins_anew, ends_resending));
             }
         }
@@ -266,7 +268,9 @@ impl Health {
     pub(crate) fn watch_site(&mut self, id: Id) {
         let entry = self.at(id);
         let lost_at = (entry.changed + self.settings.settle_ms()).max(entry.hold_until.ms());
-        if entry.sources == 0 || self.mirror.peers.get(&entry.name).is_some_and(|peer| peer.is_linked) {
+        if entry.sources == 0
+            || self.mirror.peers.get(&entry.name).is_some_and(|peer| peer.is_linked)
+        {
             self.clear_fault(id, Cause::Lost);
         } else if self.now >= lost_at {
             self.set_fault(id, Cause::Lost, "");
@@ -279,14 +283,16 @@ impl Health {
         if self.mirror.head.seq == u32::MAX {
             self.mirror.withdrawn.clear();
             self.entries.iter_mut().zip(1..).for_each(|(entry, seq)| entry.seq = seq);
-            self.mirror.head = Cursor { life: self.mirror.head.life.wrapping_add(2), seq: self.slots() };
+            self.mirror.head =
+                Cursor { life: self.mirror.head.life.wrapping_add(2), seq: self.slots() };
         }
         self.mirror.head.seq += 1;
         self.mirror.head.seq
     }
 
     fn reports(&self, after: u32) -> Frame {
-        let changed = self.entries.iter().zip(0..).filter(|(entry, _)| entry.is_own() && entry.seq > after);
+        let changed =
+            self.entries.iter().zip(0..).filter(|(entry, _)| entry.is_own() && entry.seq > after);
         let mut changed: Vec<(u32, Id)> = changed.map(|(entry, id)| (entry.seq, id)).collect();
         let mut upto = self.mirror.head;
         if changed.len() > FRAME_REPORTS {
@@ -294,7 +300,9 @@ impl Health {
             changed.truncate(FRAME_REPORTS);
         }
         let withdrawn = self.mirror.withdrawn.iter().filter(|(seq, _)| *seq > after);
-        if let Some((seq, _)) = withdrawn.clone().nth(FRAME_REPORTS).filter(|(seq, _)| *seq < upto.seq) {
+        if let Some((seq, _)) =
+            withdrawn.clone().nth(FRAME_REPORTS).filter(|(seq, _)| *seq < upto.seq)
+        {
             upto.seq = *seq;
             changed.retain(|(seq, _)| *seq <= upto.seq);
         }
@@ -310,8 +318,10 @@ impl Health {
     fn report(&self, id: Id) -> Report {
         let entry = self.at(id);
         // Each node applies pauses by itself.
-        let verdict = if entry.verdict.state == State::Paused { entry.known } else { entry.verdict };
-        let parent = Some(entry.parent).filter(|id| *id != OWN && *id != NONE).map(|id| self.at(id));
+        let verdict =
+            if entry.verdict.state == State::Paused { entry.known } else { entry.verdict };
+        let parent =
+            Some(entry.parent).filter(|id| *id != OWN && *id != NONE).map(|id| self.at(id));
         Report {
             name: entry.name.to_string(),
             kind: entry.kind,
@@ -339,7 +349,8 @@ impl Health {
             self.touch(site);
         }
         for name in withdrawn {
-            if let Some(id) = self.find(name).filter(|id| site != OWN && self.at(*id).site == site) {
+            if let Some(id) = self.find(name).filter(|id| site != OWN && self.at(*id).site == site)
+            {
                 self.drop_report(id);
             }
         }

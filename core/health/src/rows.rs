@@ -6,7 +6,9 @@ use crate::day::Day;
 use crate::entry::{FOLDED, HAS_ROW, ROW_HAS_SILENCE, STORED_FLAGS, UNHEARD, UNSAVED};
 use crate::pace::Pace;
 use crate::table::{NONE, OWN};
-use crate::{Alarm, Batch, Cause, Health, Id, Kind, Ms, NEVER, Protocol, Second, Source, State, Verdict};
+use crate::{
+    Alarm, Batch, Cause, Health, Id, Kind, Ms, NEVER, Protocol, Second, Source, State, Verdict,
+};
 
 /// The start of the keys that [`Health::restore`] takes.
 pub const STATE_ROWS: &[u8] = b"health/state/";
@@ -103,22 +105,30 @@ impl Health {
             None if row.is_judged => OWN,
             None => NONE,
         };
-        let parent = row.parent.as_ref().and_then(|(name, kind)| self.add_as(name, *kind, Source::Parent));
+        let parent =
+            row.parent.as_ref().and_then(|(name, kind)| self.add_as(name, *kind, Source::Parent));
         let is_child = row.kind != Kind::Node && site != NONE;
-        self.set_parent(id, if is_child { parent.filter(|parent| *parent != id).unwrap_or(site) } else { NONE });
+        self.set_parent(
+            id,
+            if is_child { parent.filter(|parent| *parent != id).unwrap_or(site) } else { NONE },
+        );
         let (now, kept) = (self.now, Second::of(self.now));
-        let past = |wall_ms: Option<u64>| wall_ms.map_or(NEVER, |wall_ms| self.monotonic(wall_ms).min(now));
+        let past = |wall_ms: Option<u64>| {
+            wall_ms.map_or(NEVER, |wall_ms| self.monotonic(wall_ms).min(now))
+        };
         let [heard, seen, since, known_since, announced_at] = row.times.map(past);
         let [sources, faults, attempt, naps, log_at] = row.counts;
         let entry = self.at_mut(id);
         [entry.verdict, entry.known, entry.announced, entry.logged] = row.verdicts;
         (entry.heard, entry.seen, entry.since) = (heard, seen, since.max(NEVER / 2));
-        (entry.known_since, entry.announced_at) = (Second::of(known_since), Second::of(announced_at));
+        (entry.known_since, entry.announced_at) =
+            (Second::of(known_since), Second::of(announced_at));
         (entry.faults, entry.attempt, entry.naps, entry.log_at) = (faults, attempt, naps, log_at);
         entry.sources = if id == OWN { entry.sources } else { sources };
         entry.flags |= row.flags & STORED_FLAGS & !FOLDED | HAS_ROW;
         (entry.site, entry.protocol, entry.changed) = (site, row.protocol, now);
-        (entry.lease_s, entry.watch, entry.pace) = (row.lease_s, row.watch, Pace::restored(&row.gaps));
+        (entry.lease_s, entry.watch, entry.pace) =
+            (row.lease_s, row.watch, Pace::restored(&row.gaps));
         entry.day = Day { bits: row.day.0, slot: row.day.1 };
         entry.flaps.calm_from = kept;
         row.notes.iter().for_each(|(cause, note)| self.set_note(id, *cause, note));
@@ -160,7 +170,13 @@ impl Health {
         let is_unheard = entry.is_own() && entry.is(UNHEARD) && entry.heard > NEVER;
         let silent_ms = if is_unheard { (self.now - entry.silence_from).max(0) as u64 } else { 0 };
         let second = |at: Second| if at == Second::NEVER { NEVER } else { at.ms() };
-        let times = [entry.heard, entry.seen, entry.since, second(entry.known_since), second(entry.announced_at)];
+        let times = [
+            entry.heard,
+            entry.seen,
+            entry.since,
+            second(entry.known_since),
+            second(entry.announced_at),
+        ];
         let notes = self.notes.range((id, None)..=(id, Some(Cause::Paused)));
         let has_parent = entry.parent != NONE && entry.parent != entry.site;
         let row = Row {

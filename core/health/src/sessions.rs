@@ -102,7 +102,8 @@ impl Health {
         }
         self.connections[connection as usize] = id;
         if *self.at(id).name != *client_id {
-            let client_id = &client_id[..client_id.floor_char_boundary(crate::THING_NAME_BYTES_MAX)];
+            let client_id =
+                &client_id[..client_id.floor_char_boundary(crate::THING_NAME_BYTES_MAX)];
             self.aliases.insert((id, connection), client_id.into());
         }
         self.claim(id);
@@ -225,8 +226,10 @@ impl Health {
         let floor_ms = self.settings.silent_after_ms_min;
         let entry = &mut self.entries[id as usize];
         let gap_ms = at - entry.heard;
-        let is_in_nap =
-            entry.is(SLEEPER) && entry.burst > 0 && entry.sessions > 0 && at - entry.changed < floor_ms;
+        let is_in_nap = entry.is(SLEEPER)
+            && entry.burst > 0
+            && entry.sessions > 0
+            && at - entry.changed < floor_ms;
         let counts = gap_ms >= SAME_REPORT_MS && !entry.is(UNHEARD) && !is_in_nap;
         let has_learned = counts && entry.pace.add(gap_ms);
         let was_held = entry.is(UNHEARD);

@@ -443,7 +443,8 @@ impl Health {
     }
 
     fn insert(&mut self, name: &str, kind: Kind) -> Id {
-        let entry = Entry::new(name, kind, shared(&mut self.profiles, Profile::default()), self.now);
+        let entry =
+            Entry::new(name, kind, shared(&mut self.profiles, Profile::default()), self.now);
         let id = self.free.pop().unwrap_or(self.slots());
         if id == self.slots() {
             // Doubling would waste as much as the entries take.

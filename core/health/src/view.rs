@@ -108,7 +108,8 @@ impl<'a> Thing<'a> {
 
     /// `None` also for a device of another node, unless the device is absent: its messages are not reported.
     pub fn silent_s(self) -> Option<u64> {
-        let is_exact = !self.entry.is_remote() || self.entry.known.cause.is_some_and(Cause::is_absence);
+        let is_exact =
+            !self.entry.is_remote() || self.entry.known.cause.is_some_and(Cause::is_absence);
         let silent_ms = self.health.now - self.heard();
         self.last_message_ms().filter(|_| is_exact).map(|_| silent_ms.max(0) as u64 / 1_000)
     }
@@ -161,7 +162,11 @@ impl<'a> Thing<'a> {
 
     /// The repeats of the present alarm.
     pub fn attempt(self) -> u8 {
-        if self.entry.known.is_failure() || self.entry.verdict.is_failure() { self.entry.attempt } else { 0 }
+        if self.entry.known.is_failure() || self.entry.verdict.is_failure() {
+            self.entry.attempt
+        } else {
+            0
+        }
     }
 
     pub fn has_given_up(self) -> bool {
@@ -200,12 +205,18 @@ impl<'a> Thing<'a> {
     /// Connections that have ended in the last ten minutes, or since the device began to flap.
     pub fn breaks(self) -> u32 {
         let is_recent = self.health.now - self.entry.flaps.from.ms() <= 600_000;
-        if is_recent || self.entry.has_fault(Cause::Flapping) { self.entry.flaps.ends.into() } else { 0 }
+        if is_recent || self.entry.has_fault(Cause::Flapping) {
+            self.entry.flaps.ends.into()
+        } else {
+            0
+        }
     }
 
     /// The begin of the wait for a desired value, without the times in which the device was away.
     pub fn waiting_since_ms(self) -> Option<u64> {
-        self.health.waited_ms(self.id).map(|waited_ms| self.health.wall(self.health.now - waited_ms))
+        self.health
+            .waited_ms(self.id)
+            .map(|waited_ms| self.health.wall(self.health.now - waited_ms))
     }
 
     /// The client ids of its connections at this node.

@@ -41,7 +41,10 @@ impl TopicPattern {
     /// The filter of one device.
     pub fn topic_of(&self, name: &str) -> String {
         let levels = self.filter.split('/').enumerate();
-        levels.map(|(at, level)| if at == self.level { name } else { level }).collect::<Vec<_>>().join("/")
+        levels
+            .map(|(at, level)| if at == self.level { name } else { level })
+            .collect::<Vec<_>>()
+            .join("/")
     }
 }
 

@@ -75,14 +75,17 @@ impl Health {
         let old: Vec<Wish> = wishes.keys.extract_if(.., |wish| wish.shadow == shadow).collect();
         let room = KEYS_OF_DEVICE - wishes.keys.len();
         wishes.keys.extend(differences.iter().take(room).map(|difference| {
-            let [desired, reported] = [difference.desired, difference.reported].map(Value::to_string);
+            let [desired, reported] =
+                [difference.desired, difference.reported].map(Value::to_string);
             let (key, values) = (digest(&difference.key), [digest(&desired), digest(&reported)]);
             // A device that follows a moving target changes both values.
             let is_same = |wish: &&Wish| {
                 wish.key == key && (wish.values[0] == values[0] || wish.values[1] == values[1])
             };
-            let (values, waited_ms) =
-                old.iter().find(is_same).map_or((values, waited_ms), |old| (old.values, old.waited_ms));
+            let (values, waited_ms) = old
+                .iter()
+                .find(is_same)
+                .map_or((values, waited_ms), |old| (old.values, old.waited_ms));
             let reported = if difference.reported.is_null() { "nothing" } else { cut(&reported) };
             let text = format!("{} {}; reports {reported}", cut(&difference.key), cut(&desired));
             Wish { shadow, key, values, waited_ms, text: text.into() }
@@ -163,7 +166,8 @@ impl Health {
         self.count_waiting(id);
         let keys = self.wishes.get(&id).into_iter().flat_map(|wishes| wishes.keys.iter().rev());
         let Some(oldest) = keys.max_by_key(|wish| wish.waited_ms) else { return };
-        let (left_ms, text) = (self.settings.stuck_after_ms - oldest.waited_ms, oldest.text.clone());
+        let (left_ms, text) =
+            (self.settings.stuck_after_ms - oldest.waited_ms, oldest.text.clone());
         if left_ms <= 0 {
             return self.set_fault(id, Cause::Stuck, &text);
         }

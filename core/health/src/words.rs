@@ -34,20 +34,32 @@ impl Thing<'_> {
             Cause::Quarantined if is_wired => {
                 "Check its power, its wiring and its address. The node tries again by itself."
             }
-            Cause::Quarantined => "Correct the packets that it sends. A trace of its client shows them.",
+            Cause::Quarantined => {
+                "Correct the packets that it sends. A trace of its client shows them."
+            }
             Cause::Silent if self.entry.verdict.state == State::Degraded => {
                 "Its program may hang: disconnect it, or switch it off and on. If it rests on purpose, raise its limit of silence."
             }
             Cause::Silent => {
                 "Check its power or battery, and its network. If it rests on purpose, raise its limit of silence."
             }
-            Cause::Flapping => "Check its signal and its power, and that no other device uses its client id.",
+            Cause::Flapping => {
+                "Check its signal and its power, and that no other device uses its client id."
+            }
             Cause::Stuck => "Send the desired values again, or withdraw them.",
-            Cause::UpdateFailed => "Look at its report in the rollout, and retry the update or roll back.",
+            Cause::UpdateFailed => {
+                "Look at its report in the rollout, and retry the update or roll back."
+            }
             Cause::Check => "Look at the device, or change the check in its [[watch]].",
-            Cause::ManyDown => "Check what these devices share: power, network, access point or cable.",
-            Cause::NeverSeen if is_wired => "Wait for its first answer, or check its wiring and its address.",
-            Cause::NeverSeen if self.entry.contact() > NEVER => "Ask a node with an overview (fleet.overview).",
+            Cause::ManyDown => {
+                "Check what these devices share: power, network, access point or cable."
+            }
+            Cause::NeverSeen if is_wired => {
+                "Wait for its first answer, or check its wiring and its address."
+            }
+            Cause::NeverSeen if self.entry.contact() > NEVER => {
+                "Ask a node with an overview (fleet.overview)."
+            }
             Cause::NeverSeen => "Connect the device. If it has tried, look for its refused login.",
             Cause::Parent => "Look at its parent first.",
             Cause::Disabled => "Enable the device to let it log in again.",
@@ -88,13 +100,16 @@ impl Thing<'_> {
                 with_note("Does not answer", note)
             }
             Cause::Quarantined => with_note("Is quarantined", note) + &behind,
-            Cause::ManyDown => {
-                with_note(&format!("Has lost {} of {} devices together", self.affected(), entry.children), note)
-            }
+            Cause::ManyDown => with_note(
+                &format!("Has lost {} of {} devices together", self.affected(), entry.children),
+                note,
+            ),
             Cause::Silent => self.silence(verdict.state),
             Cause::Flapping if entry.flaps.ends == 0 => "Has reconnected too often".to_owned(),
             Cause::Flapping => {
-                let time = duration((entry.flaps.calm_from.ms() - entry.flaps.from.ms()).max(1_000) as u64);
+                let time = duration(
+                    (entry.flaps.calm_from.ms() - entry.flaps.from.ms()).max(1_000) as u64,
+                );
                 format!("Has reconnected {} times in {time}", entry.flaps.ends)
             }
             Cause::Stuck => format!("Has not applied {note}"),
@@ -105,7 +120,10 @@ impl Thing<'_> {
             Cause::NeverSeen => "Has not been seen yet".to_owned(),
             Cause::Parent => self.parent_text(is_hidden),
             Cause::Disabled => "Is disabled".to_owned(),
-            Cause::Paused => with_note("Is paused", entry.profile.pause.as_ref().map_or("", |pause| &pause.reason)),
+            Cause::Paused => with_note(
+                "Is paused",
+                entry.profile.pause.as_ref().map_or("", |pause| &pause.reason),
+            ),
         }
     }
 
@@ -124,7 +142,9 @@ impl Thing<'_> {
     fn silence(self, state: State) -> String {
         let start = if state == State::Degraded { "Is connected, but silent" } else { "Is silent" };
         match (self.entry.profile.silent_after_s, self.period_ms()) {
-            (Some(limit_s), _) => format!("{start} beyond its limit of {}", duration(u64::from(limit_s) * 1_000)),
+            (Some(limit_s), _) => {
+                format!("{start} beyond its limit of {}", duration(u64::from(limit_s) * 1_000))
+            }
             (None, Some(period_ms)) => format!("{start}; expected every {}", duration(period_ms)),
             (None, None) => start.to_owned(),
         }

@@ -21,7 +21,9 @@ impl Condition {
         let mut plan = Box::new(Plan::empty(&reader, Dialect::Aws));
         let mut expr = planner::condition(&mut plan, expr)?;
         if plan.reads_shadows || !plan.modules.is_empty() {
-            return Err(plan.error(expr.span, "only a rule can call a module or get_thing_shadow()"));
+            return Err(
+                plan.error(expr.span, "only a rule can call a module or get_thing_shadow()")
+            );
         }
         let mut paths = Vec::new();
         number_paths(&mut expr, &plan.fields, &mut paths);
@@ -94,12 +96,15 @@ mod tests {
 
     #[test]
     fn the_caller_gives_one_value_for_each_path() {
-        let text = "health <> 'ok' AND 'pump' IN roles AND reported.a['b c'] < 20 AND health <> 'x'";
+        let text =
+            "health <> 'ok' AND 'pump' IN roles AND reported.a['b c'] < 20 AND health <> 'x'";
         let condition = Condition::compile(text).unwrap();
         let paths: Vec<String> = condition.paths().map(|path| path.join("/")).collect();
         assert_eq!(paths, ["health", "roles", "reported/a/b c"]);
         let truth = |battery| {
-            condition.truth(vec!["down".into(), Value::Json(r#"["pump"]"#.into()), battery]).unwrap()
+            condition
+                .truth(vec!["down".into(), Value::Json(r#"["pump"]"#.into()), battery])
+                .unwrap()
         };
         assert_eq!(truth(Value::Int(11)), Some(true));
         assert_eq!(truth(Value::Float(20.5)), Some(false));

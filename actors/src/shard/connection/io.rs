@@ -270,7 +270,8 @@ impl Shard {
 
     /// The transport of a client of another protocol, and whether a certificate has named the client's user.
     pub(crate) fn entrance(&self, connection: &Connection) -> (Option<&'static str>, bool) {
-        let gateway = self.connections.listener_of(connection).and_then(|listener| listener.gateway);
+        let gateway =
+            self.connections.listener_of(connection).and_then(|listener| listener.gateway);
         (gateway, connection.extras.certificate().is_some_and(|shown| shown.user.is_some()))
     }
 

@@ -90,7 +90,11 @@ impl Traffic {
 
     /// Counts received messages. `true`: they are the first ones for a while, and so a sign of life.
     #[inline]
-    pub(crate) fn count_received(&mut self, (qos, count, bytes): (QoS, u64, usize), now_ms: u64) -> bool {
+    pub(crate) fn count_received(
+        &mut self,
+        (qos, count, bytes): (QoS, u64, usize),
+        now_ms: u64,
+    ) -> bool {
         let counted = self.messages.get_or_insert_default();
         counted.messages.count_received(qos, count, bytes);
         let is_sign = now_ms >= counted.sign_due_ms;

@@ -96,7 +96,12 @@ impl Shard {
     }
 
     /// Writes rows in `Space::Meta` and raises events about the health of devices, all in the batch of this turn.
-    pub fn write_health(&mut self, rows: Vec<(Vec<u8>, Option<Vec<u8>>)>, events: Vec<Value>, now: Now) {
+    pub fn write_health(
+        &mut self,
+        rows: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+        events: Vec<Value>,
+        now: Now,
+    ) {
         self.set_now(now);
         rows.into_iter().for_each(|(key, value)| self.write_reader_row(key, value));
         events.into_iter().for_each(|event| self.raise(HEALTH, None, |_| event));

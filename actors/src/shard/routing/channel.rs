@@ -167,7 +167,11 @@ impl Shard {
     /// Whether a message on this topic is a sensor's first one for a while.
     pub(crate) fn take_sensor_turn(&mut self, topic: &str) -> bool {
         let now_ms = self.now.mono_ms;
-        let entry = self.router.channels.get_mut(&NameBytes(topic.as_bytes())).filter(|entry| entry.sign_due_ms <= now_ms);
+        let entry = self
+            .router
+            .channels
+            .get_mut(&NameBytes(topic.as_bytes()))
+            .filter(|entry| entry.sign_due_ms <= now_ms);
         entry.map(|entry| entry.sign_due_ms = now_ms + SIGN_EVERY_MS).is_some()
     }
 

@@ -1,0 +1,65 @@
+//! The keys of `[fleet]` and `[[watch]]`.
+
+use serde_json::{Map, Value};
+
+use crate::config::schema::Rule::Range;
+use crate::config::schema::{choice, section};
+
+section! {
+    /// The health of devices.
+    pub struct Fleet {
+        /// Seconds after which a steady device with a broken connection is lost. Lower: a reboot raises an alarm.
+        pub lost_after_s: u32 = 60, if Range(1, 604_800);
+        /// A device that has once held a connection for so many seconds is steady. Lower: devices that sleep without a
+        /// DISCONNECT raise alarms.
+        pub steady_after_s: u32 = 600, if Range(1, 604_800);
+        /// The shortest limit of silence that the node learns, in seconds. Lower: a short pause of a fast sender raises an alarm.
+        pub silent_after_s_min: u32 = 60, if Range(2, 604_800);
+        /// A device is stuck when it has been reachable for so many seconds and has not applied a desired value.
+        pub stuck_after_s: u32 = 900, if Range(1, 2_592_000);
+        /// Calm seconds after which a device no longer counts as flapping.
+        pub flapping_calm_s: u32 = 600, if Range(1, 604_800);
+        /// Seconds until the event of a lasting failure is repeated. Each further wait is four times as long.
+        pub repeat_after_s: u32 = 300, if Range(1, 604_800);
+        /// Repeats of that event before the node gives up.
+        pub repeats: u8 = 3, if Range(0, 8);
+        /// Seconds from the last repeat to the event with `gave_up`. So many seconds of health reset the count of repeats.
+        pub give_up_after_s: u32 = 3_600, if Range(1, 2_592_000);
+        /// Devices whose health this node keeps, in about 250 bytes each. Further ones are served without a health
+        /// (`outpost_fleet_refused_total`).
+        pub watched_max: usize = 250_000, if Range(0, 10_000_000);
+        /// Whether this node gets the health of other nodes' devices. `auto`: if the node has no seeds, or another node has
+        /// dialled it.
+        pub overview: Overview = Overview::Auto;
+    }
+}
+
+section! {
+    /// Makes clients or topics devices, and sets limits and checks. It has one of `topic`, `role` and `client`.
+    pub struct Watch {
+        /// A topic filter in which the level `{name}` names a sensor behind a gateway, such as `zigbee2mqtt/{name}`.
+        pub topic: Option<String> = None;
+        /// The devices with this role. Each client id of a user or token with this role becomes a device.
+        pub role: Option<String> = None;
+        /// The devices with such a name, where `*` stands for any characters. Each such client id becomes a device.
+        pub client: Option<String> = None;
+        /// The device is down after so many seconds without a message. 0: never. Left out: the limit is learned.
+        pub silent_after_s: Option<u32> = None;
+        /// Conditions in rule SQL on `reported` and `desired`, such as `{ battery = "reported.battery >= 15" }`. The device is
+        /// degraded while one is false. The last JSON message of a sensor counts as its `reported`.
+        pub checks: Map<String, Value> = Map::new();
+    }
+}
+
+choice! {
+    /// Whether a node gets the health of other nodes' devices.
+    pub enum Overview {
+        /// If other nodes dial it.
+        #[default]
+        Auto = "auto",
+        /// Always.
+        Yes = "yes",
+        /// Never.
+        No = "no",
+    }
+}

@@ -1,0 +1,150 @@
+//! Pauses, labels and limits of devices. They are rows of the registry, so they hold on all nodes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use outpost_api::features::things::{ThingLabels, ThingPause, ThingSelection, ThingWatch, ThingsChanged};
+use outpost_health::THING_NAME_BYTES_MAX;
+use serde_json::{Value, json};
+
+use super::Supervisor;
+use super::profiles::{LABELS, PAUSE, WATCH};
+use crate::auth::devices::DEVICES_PAGE_MAX;
+use crate::http::error::ApiError;
+use crate::registry::Change;
+use crate::system::clock;
+
+/// Labels of one device.
+pub const LABELS_MAX: usize = 32;
+
+/// Bytes of the name of a label, of its value, and of the reason for a pause.
+pub const LABEL_BYTES_MAX: usize = 128;
+
+/// Names in the answer to an act.
+const NAMES_SHOWN: usize = 100;
+
+/// Ten years. A longer pause is one without an end.
+const PAUSE_S: u64 = 315_360_000;
+
+type Outcome = Result<ThingsChanged, ApiError>;
+
+impl Supervisor {
+    pub(super) async fn pause(self: &Arc<Self>, ThingPause { names, condition, for_s, reason }: ThingPause) -> Outcome {
+        let reason = reason.unwrap_or_default();
+        check_text("the reason", &reason)?;
+        if let Some(for_s) = for_s.filter(|for_s| !(1..=PAUSE_S).contains(for_s)) {
+            return Err(wrong(&format!("for_s is 1 to {PAUSE_S}, not {for_s}; leave it out for a pause without an end")));
+        }
+        let pause = json!([for_s.map(|for_s| clock::now().wall_ms + for_s * 1_000), reason]);
+        let names = self.selected(names, condition, false).await?;
+        self.write_rows(names, &|name| vec![row(PAUSE, name, Some(&pause))]).await
+    }
+
+    pub(super) async fn resume(self: &Arc<Self>, ThingSelection { names, condition }: ThingSelection) -> Outcome {
+        let mut names = self.selected(names, condition, false).await?;
+        names.retain(|name| self.row::<Value>(PAUSE, name).is_some());
+        self.write_rows(names, &|name| vec![row(PAUSE, name, None)]).await
+    }
+
+    pub(super) async fn label(self: &Arc<Self>, ThingLabels { names, condition, labels }: ThingLabels) -> Outcome {
+        if labels.is_empty() || labels.contains_key("") {
+            return Err(wrong("labels needs at least one label, and each label needs a name"));
+        }
+        for (key, value) in &labels {
+            check_text("the name of a label", key)?;
+            check_text("the value of a label", value.as_deref().unwrap_or_default())?;
+        }
+        let names = self.selected(names, condition, false).await?;
+        let merged = |name: &str| {
+            let mut all: BTreeMap<String, Option<String>> = self.row(LABELS, name).unwrap_or_default();
+            all.extend(labels.clone());
+            all.retain(|_, value| value.is_some());
+            all
+        };
+        if let Some(name) = names.iter().find(|name| merged(name).len() > LABELS_MAX) {
+            return Err(wrong(&format!("{name:?} would have more than {LABELS_MAX} labels (LABELS_MAX)")));
+        }
+        let rows = |name: &str| {
+            let all = Some(merged(name)).filter(|all| !all.is_empty());
+            vec![row(LABELS, name, all.map(|all| json!(all)).as_ref())]
+        };
+        self.write_rows(names, &rows).await
+    }
+
+    pub(super) async fn watch(self: &Arc<Self>, ThingWatch { names, condition, silent_after_s }: ThingWatch) -> Outcome {
+        let names = self.selected(names, condition, true).await?;
+        self.write_rows(names, &|name| vec![row(WATCH, name, Some(&json!(silent_after_s)))]).await
+    }
+
+    pub(super) async fn forget(self: &Arc<Self>, ThingSelection { names, condition }: ThingSelection) -> Outcome {
+        let names = self.selected(names, condition, false).await?;
+        let rows = |name: &str| {
+            let present = [PAUSE, LABELS, WATCH].into_iter().filter(|kind| self.row::<Value>(kind, name).is_some());
+            present.map(|kind| row(kind, name, None)).collect()
+        };
+        let changed = self.write_rows(names.clone(), &rows).await?;
+        let mut health = self.health();
+        for name in &names {
+            if let Some(id) = health.find(name) {
+                health.forget(id);
+            }
+        }
+        health.handle_timeout();
+        self.things.wake();
+        Ok(changed)
+    }
+
+    async fn selected(
+        self: &Arc<Self>,
+        names: Option<Vec<String>>,
+        condition: Option<String>,
+        may_be_new: bool,
+    ) -> Result<Vec<String>, ApiError> {
+        let mut names = match (names, condition) {
+            (None, Some(condition)) => return self.names_where(&condition).await,
+            (Some(names), None) if !names.is_empty() => names,
+            _ => return Err(wrong("the request needs either `names` with at least one name, or `where`")),
+        };
+        names.sort_unstable();
+        names.dedup();
+        if names.iter().any(|name| !(1..=THING_NAME_BYTES_MAX).contains(&name.len())) {
+            return Err(wrong(&format!("a name has 1 to {THING_NAME_BYTES_MAX} bytes (THING_NAME_BYTES_MAX)")));
+        }
+        self.catch_up_profiles().await;
+        let unknown = names.iter().find(|name| !may_be_new && self.health().named(name).is_none());
+        match unknown {
+            Some(name) => Err(ApiError::new(404, format!("there is no device {name:?}; nothing was changed"))),
+            None => Ok(names),
+        }
+    }
+
+    /// Answers when the rows are durable, and in force at this node.
+    async fn write_rows(&self, mut names: Vec<String>, rows: &dyn Fn(&str) -> Vec<Change>) -> Outcome {
+        for page in names.chunks(DEVICES_PAGE_MAX) {
+            let changes = page.iter().flat_map(|name| rows(name)).collect();
+            let written = self.registry.write(changes).await;
+            self.profile_names(page.iter().map(String::as_str));
+            written.map_err(ApiError::unavailable)?;
+        }
+        self.health().handle_timeout();
+        let changed = names.len() as u64;
+        names.truncate(NAMES_SHOWN);
+        Ok(ThingsChanged { changed, names })
+    }
+}
+
+fn row(kind: &str, name: &str, value: Option<&Value>) -> Change {
+    (format!("{kind}{name}"), value.map(|value| Bytes::from(value.to_string())))
+}
+
+fn check_text(what: &str, text: &str) -> Result<(), ApiError> {
+    if text.len() > LABEL_BYTES_MAX || text.contains(char::is_control) {
+        return Err(wrong(&format!("{what} has at most {LABEL_BYTES_MAX} bytes (LABEL_BYTES_MAX), and no control characters")));
+    }
+    Ok(())
+}
+
+fn wrong(why: &str) -> ApiError {
+    ApiError::bad_request(format!("{why}; nothing was changed"))
+}

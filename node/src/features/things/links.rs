@@ -1,0 +1,106 @@
+//! Carries the frames of health over links and circuits, and answers the questions of other nodes.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use outpost_cluster::{BoxFuture, LinkFull, LinkHandle};
+use outpost_health::Health;
+use outpost_membership::PeerFrame;
+use outpost_model::NodeId;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tracing::{debug, warn};
+
+use super::Supervisor;
+use crate::cluster::links::LinkPart;
+use crate::cluster::queries::Responder;
+use crate::system::clock;
+
+/// The subject of the questions below.
+pub(super) const SUBJECT: &str = "things";
+
+/// Its JSON form is part of the wire between nodes.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Question {
+    /// For each name: the age of its last message in milliseconds, and whether it is connected.
+    Times(Vec<String>),
+    /// The page of a device that this node judges.
+    Detail(String),
+}
+
+impl Supervisor {
+    pub(super) fn send_frames(&self, health: &mut Health) {
+        self.links.lock().values().for_each(|link| self.send_to(link, health));
+    }
+
+    fn send_to(&self, link: &LinkHandle, health: &mut Health) {
+        while let Some(frame) = health.poll_frame(&link.peer().name) {
+            self.frames_sent.fetch_add(1, Relaxed);
+            match link.try_send(PeerFrame::Health(frame.into())) {
+                Ok(()) => {}
+                Err(LinkFull::Closed) => return,
+                Err(why) => {
+                    warn!("closing the link to {}: {why}; the next link catches up on the health of devices", link.peer().name);
+                    return link.close("the queue is full");
+                }
+            }
+        }
+    }
+}
+
+impl LinkPart for Supervisor {
+    fn peer_up(&self, link: &LinkHandle) {
+        let peer = link.peer();
+        if peer.legacy {
+            return;
+        }
+        self.is_dialled.fetch_or(!peer.dialled && peer.relay.is_none(), Relaxed);
+        let mut health = self.health();
+        health.handle_link(&peer.name, true);
+        self.links.lock().insert(peer.id, link.clone());
+        self.things.wake();
+    }
+
+    fn peer_down(&self, peer: NodeId) {
+        let mut health = self.health();
+        if let Some(link) = self.links.lock().remove(&peer) {
+            health.handle_link(&link.peer().name, false);
+            self.things.wake();
+        }
+    }
+
+    fn take_frame(&self, peer: NodeId, frame: &PeerFrame) -> bool {
+        let PeerFrame::Health(bytes) = frame else { return false };
+        let mut health = self.health();
+        if let Some(link) = self.links.lock().get(&peer) {
+            if health.handle_frame(&link.peer().name, bytes).is_err() {
+                debug!("skipping an unknown frame of {} about the health of devices", link.peer().name);
+            }
+            self.send_to(link, &mut health);
+            self.things.wake();
+        }
+        true
+    }
+}
+
+impl Responder for Supervisor {
+    fn respond(&self, _: NodeId, question: Value) -> BoxFuture<'_, Value> {
+        Box::pin(async move {
+            match serde_json::from_value(question) {
+                Ok(Question::Times(names)) => {
+                    let (health, now_ms) = (self.health(), clock::now().wall_ms);
+                    let times = |name: &String| {
+                        let thing = health.named(name)?;
+                        Some((thing.last_message_ms().map(|ms| now_ms.saturating_sub(ms)), thing.is_connected()?))
+                    };
+                    json!(names.iter().map(times).collect::<Vec<_>>())
+                }
+                Ok(Question::Detail(name)) => {
+                    let detail = self.own_detail(&name).await;
+                    json!(detail.filter(|detail| detail.thing.node.as_ref() == Some(&self.name)))
+                }
+                Err(_) => Value::Null,
+            }
+        })
+    }
+}

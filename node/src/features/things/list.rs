@@ -1,0 +1,263 @@
+//! Selects devices by a condition, and lists them with the worst first.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use outpost_api::Paging;
+use outpost_api::features::things::{self as api, HealthCounts, ThingPage, ThingValue, ThingsQuery};
+use outpost_health::{Cause, Health, Id, Kind, Protocol, Source, State, Thing};
+use outpost_shadow::ShadowKey;
+use serde_json::{Value, json};
+
+use super::Supervisor;
+use super::links::{Question, SUBJECT};
+use super::query::Query;
+use crate::http::error::ApiError;
+use crate::http::typed::read;
+use crate::shadow::Look;
+use crate::system::clock;
+
+/// Rows on one page of `/api/v1/things`.
+pub const THINGS_PAGE_MAX: usize = 1_000;
+
+/// Time for which one condition may be evaluated. A slower one is refused.
+pub const CONDITION_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// Time for which a query holds the table at once, so that devices are judged meanwhile.
+const TURN: Duration = Duration::from_millis(10);
+
+/// The wait for the times of other nodes' devices. The list is complete without them.
+const TIMES_WAIT: Duration = Duration::from_secs(1);
+
+/// A page, and the rows on it that need a value from the hub or times from another node.
+struct Draft {
+    page: ThingPage,
+    shadowed: Vec<usize>,
+    remote: BTreeMap<String, Vec<usize>>,
+}
+
+impl Supervisor {
+    /// The sorted names of the devices that meet a condition.
+    pub(super) async fn names_where(self: &Arc<Self>, condition: &str) -> Result<Vec<String>, ApiError> {
+        let ids = self.matching(condition).await?;
+        let health = self.health();
+        let things = ids.into_iter().filter_map(|id| health.thing(id)).filter(|thing| thing.kind() == Kind::Device);
+        let mut names: Vec<String> = things.map(|thing| thing.name().to_owned()).collect();
+        drop(health);
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    pub(super) async fn page(self: &Arc<Self>, query: ThingsQuery) -> Result<ThingPage, ApiError> {
+        let paging = Paging::new(query.after.clone(), query.limit, THINGS_PAGE_MAX).map_err(ApiError::bad_request)?;
+        if paging.after.as_deref().is_some_and(|after| place_of(after).is_none()) {
+            return Err(ApiError::bad_request("after is not the `next` of a page"));
+        }
+        let ids = match query.condition.as_deref().filter(|text| !text.trim().is_empty()) {
+            Some(condition) => Some(self.matching(condition).await?),
+            None => {
+                self.catch_up_profiles().await;
+                None
+            }
+        };
+        let supervisor = Arc::clone(self);
+        let draft = tokio::task::spawn_blocking(move || supervisor.draft(&query, ids, &paging));
+        let Draft { mut page, shadowed, remote } = draft.await.map_err(ApiError::unavailable)?;
+        let keys = shadowed.iter().map(|at| ShadowKey::classic(&page.things[*at].name)).collect();
+        let (glances, times) = tokio::join!(self.look(Look::At(keys)), self.times(&page.things, &remote));
+        for (at, glance) in shadowed.into_iter().zip(glances.unwrap_or_default()) {
+            let row = &mut page.things[at];
+            row.value = first_value(&glance.state).or(row.value.take());
+        }
+        let now_ms = clock::now().wall_ms;
+        for (at, (age_ms, is_connected)) in times {
+            let row = &mut page.things[at];
+            (row.last_message_ms, row.connected) = (age_ms.map(|ms| now_ms.saturating_sub(ms)), is_connected);
+        }
+        Ok(page)
+    }
+
+    async fn matching(self: &Arc<Self>, condition: &str) -> Result<Vec<Id>, ApiError> {
+        let query = Arc::new(Query::new(condition)?);
+        self.catch_up_profiles().await;
+        if !self.fill_columns(&query).await {
+            return Err(ApiError::unavailable("the shadow service is restarting"));
+        }
+        let supervisor = Arc::clone(self);
+        tokio::task::spawn_blocking(move || supervisor.evaluate(&query)).await.map_err(ApiError::unavailable)?
+    }
+
+    fn evaluate(&self, query: &Query) -> Result<Vec<Id>, ApiError> {
+        let (began, paths) = (Instant::now(), query.shadow_paths());
+        let (mut ids, mut next) = (Vec::new(), 0);
+        loop {
+            let (health, turn) = (self.health(), Instant::now());
+            let columns: Option<Vec<_>> = paths.iter().map(|path| health.column(path)).collect();
+            let columns = columns.ok_or_else(|| {
+                ApiError::unavailable("other queries have displaced the values of this one (COLUMNS_MAX)")
+            })?;
+            while next < health.slots() && (next % 32 != 0 || turn.elapsed() < TURN) {
+                if let Some(thing) = health.thing(next).filter(|thing| is_listed(*thing))
+                    && query.matches(thing, &columns).map_err(ApiError::bad_request)?
+                {
+                    ids.push(next);
+                }
+                next += 1;
+            }
+            if next >= health.slots() {
+                return Ok(ids);
+            }
+            if began.elapsed() > CONDITION_TIME_MAX {
+                let seconds = CONDITION_TIME_MAX.as_secs();
+                return Err(ApiError::bad_request(format!(
+                    "the condition takes more than {seconds} s for all devices (CONDITION_TIME_MAX); simplify it"
+                )));
+            }
+            drop(columns);
+            parking_lot::MutexGuard::unlock_fair(health);
+        }
+    }
+
+    /// `ids` meet the condition, if there is one.
+    fn draft(&self, query: &ThingsQuery, ids: Option<Vec<Id>>, paging: &Paging) -> Draft {
+        let health = self.health();
+        let mut page = self.summary(&health);
+        let ids = ids.unwrap_or_else(|| health.things().filter(|thing| is_listed(*thing)).map(|thing| thing.id).collect());
+        let search = query.search.as_deref().map(str::to_lowercase);
+        let is_child_of = |thing: Thing<'_>, parent: &str| {
+            [thing.parent(), thing.node()].iter().flatten().any(|up| up.name() == parent && up.id != thing.id)
+        };
+        let (mut rows, mut folded) = (Vec::new(), BTreeMap::<Id, u64>::new());
+        for thing in ids.into_iter().filter_map(|id| health.thing(id)) {
+            if search.as_ref().is_some_and(|part| !thing.name().to_lowercase().contains(part))
+                || query.parent.as_deref().is_some_and(|parent| !is_child_of(thing, parent))
+            {
+                continue;
+            }
+            page.matched += u64::from(thing.kind() == Kind::Device);
+            let parent = thing.hidden_by().filter(|_| query.fold == Some(true));
+            match parent.filter(|parent| Some(parent.name()) != query.parent.as_deref()) {
+                Some(parent) => *folded.entry(parent.id).or_default() += u64::from(thing.kind() == Kind::Device),
+                None => rows.push(thing),
+            }
+        }
+        rows.retain(|thing| !folded.contains_key(&thing.id));
+        rows.extend(folded.keys().filter_map(|id| health.thing(*id)));
+        let after = paging.after.as_deref().and_then(place_of);
+        let mut rows: Vec<_> = rows.into_iter().map(|thing| (place(thing), thing.id)).collect();
+        rows.retain(|(place, _)| after.is_none_or(|after| *place > after));
+        if rows.len() > paging.limit {
+            rows.select_nth_unstable(paging.limit);
+            rows.truncate(paging.limit + 1);
+        }
+        rows.sort_unstable();
+        let cut = paging.cut(rows.into_iter(), |((rank, name), _)| format!("{rank}:{name}"));
+        page.next = cut.next;
+        let mut draft = Draft { page, shadowed: Vec::new(), remote: BTreeMap::new() };
+        for (at, thing) in cut.items.iter().filter_map(|(_, id)| health.thing(*id)).enumerate() {
+            draft.shadowed.extend(thing.has_source(Source::Shadow).then_some(at));
+            if let Some(node) = thing.node().filter(|_| thing.is_remote() && thing.kind() == Kind::Device) {
+                draft.remote.entry(node.name().to_owned()).or_default().push(at);
+            }
+            let folded = folded.get(&thing.id).copied().unwrap_or_default();
+            draft.page.things.push(api::Thing { folded, ..describe(&health, thing) });
+        }
+        draft
+    }
+
+    /// The parts of a page that no query changes.
+    fn summary(&self, health: &Health) -> ThingPage {
+        let (mut all, mut new) = ([0; 5], [0; 5]);
+        let (mut nodes, mut unreachable) = (BTreeSet::new(), BTreeSet::new());
+        for thing in health.things() {
+            if thing.kind() == Kind::Node {
+                nodes.insert(thing.name());
+            } else if thing.kind() == Kind::Device {
+                let state = thing.verdict().state as usize;
+                all[state] += 1;
+                new[state] += u64::from(thing.since_s() < 3_600);
+                unreachable.extend(thing.hidden_by().map(|parent| parent.id));
+            }
+        }
+        let counts = |[down, degraded, unknown, ok, paused]: [u64; 5]| HealthCounts { down, degraded, unknown, ok, paused };
+        ThingPage {
+            node: self.name.clone(),
+            total: all.iter().sum(),
+            counts: counts(all),
+            new_this_hour: counts(new),
+            nodes: nodes.into_iter().map(str::to_owned).collect(),
+            unreachable: unreachable.into_iter().filter_map(|id| Some(health.thing(id)?.name().to_owned())).collect(),
+            ..ThingPage::default()
+        }
+    }
+
+    /// The age of the last message of other nodes' devices, and whether they are connected, by row.
+    async fn times(&self, rows: &[api::Thing], remote: &BTreeMap<String, Vec<usize>>) -> Vec<(usize, (Option<u64>, bool))> {
+        let mut asked = Vec::new();
+        for (node, places) in remote {
+            let question = json!(Question::Times(places.iter().map(|at| rows[*at].name.clone()).collect()));
+            let node = BTreeSet::from([node.clone()]);
+            asked.push(async move { tokio::time::timeout(TIMES_WAIT, self.peers.ask(node, SUBJECT, &question)).await });
+        }
+        let mut found = Vec::new();
+        for (places, answers) in remote.values().zip(join_all(asked).await) {
+            let answer = answers.ok().and_then(|mut answers| answers.pop()).unwrap_or_default().1;
+            let times: Vec<Option<(Option<u64>, bool)>> = read(&answer);
+            found.extend(places.iter().zip(times).filter_map(|(at, times)| Some((*at, times?))));
+        }
+        found
+    }
+}
+
+pub(super) fn describe(health: &Health, thing: Thing<'_>) -> api::Thing {
+    let (verdict, profile) = (thing.verdict(), thing.profile());
+    let name_of = |thing: Option<Thing<'_>>| thing.map(|thing| thing.name().to_owned());
+    let pause = profile.pause.as_ref().filter(|_| verdict.cause == Some(Cause::Paused));
+    api::Thing {
+        name: thing.name().to_owned(),
+        kind: thing.kind().word().to_owned(),
+        protocol: thing.protocol().map(Protocol::word).map(str::to_owned),
+        health: verdict.state.word().to_owned(),
+        cause: verdict.cause.map(Cause::word).map(str::to_owned),
+        text: thing.text(),
+        since_ms: thing.since_ms(),
+        last_message_ms: thing.silent_s().and(thing.last_message_ms()),
+        connected: thing.is_connected().unwrap_or(false),
+        node: name_of(thing.node()),
+        parent: name_of(thing.parent()),
+        was: thing.was().map(State::word).map(str::to_owned),
+        folded: 0,
+        attempt: thing.attempt(),
+        gave_up: thing.has_given_up(),
+        paused_until_ms: pause.and_then(|pause| pause.until_ms),
+        roles: profile.roles.clone(),
+        labels: profile.labels.clone(),
+        firmware: thing.firmware().map(str::to_owned),
+        day: thing.day(),
+        value: health.payload_state(thing.id).as_ref().and_then(first_value),
+    }
+}
+
+pub(super) fn first_value(state: &Value) -> Option<ThingValue> {
+    let reported = state.get("reported")?.as_object()?;
+    let number = reported.iter().find(|(_, value)| value.is_number());
+    let (name, value) = number.or_else(|| reported.iter().find(|(_, value)| value.is_boolean()))?;
+    Some(ThingValue { name: name.clone(), value: value.clone() })
+}
+
+/// A parent that is ok would only crowd the list.
+fn is_listed(thing: Thing<'_>) -> bool {
+    thing.kind() == Kind::Device || thing.verdict().is_failure() || thing.verdict().state == State::Paused
+}
+
+/// The order of the list. Within a state, nodes come first.
+fn place(thing: Thing<'_>) -> (u8, &str) {
+    (2 * thing.verdict().state as u8 + u8::from(thing.kind() != Kind::Node), thing.name())
+}
+
+fn place_of(cursor: &str) -> Option<(u8, &str)> {
+    let (rank, name) = cursor.split_once(':')?;
+    Some((rank.parse().ok()?, name))
+}

@@ -1,0 +1,211 @@
+//! The health of devices as a feature of the node. [`outpost_health`] decides, and this folder brings it the facts.
+//!
+//! ```text
+//!  shard (signs) ─ rounds ───┐            ┌─ writer ─▶ shard: rows and `$events/device_health` in one batch
+//!  shadow hub ──── shadows ──┤            ├─ links ──▶ nodes with an overview
+//!  registry ────── profiles ─┼─▶ Health ──┤
+//!  other features ─ Things ──┘            └─ list, detail, acts ◀─ HTTP
+//! ```
+
+mod acts;
+mod detail;
+mod links;
+mod list;
+mod policy;
+mod profiles;
+#[cfg_attr(not(feature = "rules"), path = "no_query.rs")]
+mod query;
+mod rounds;
+mod routes;
+mod shadows;
+mod watches;
+mod writer;
+
+use std::collections::BTreeMap;
+use std::future::ready;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
+
+use actix_web::web::{Data, ServiceConfig};
+use outpost_actors::tree::{ChildSpec, TaskGroup};
+use outpost_cluster::LinkHandle;
+use outpost_health::{Health, Kind, State};
+use outpost_model::{Meter, NodeId, Observe};
+use outpost_store::disk::DiskStore;
+use parking_lot::{Mutex, MutexGuard};
+
+use crate::auth::devices::Devices;
+use crate::cluster::links::LinkPart;
+use crate::cluster::peers::Peers;
+use crate::config::{Checks, Config};
+use crate::feature::{Configured, Context, Feature};
+use crate::http::BoxFuture;
+use crate::http::policy::Policy;
+use crate::mqtt::data_thread::DataThreadHandle;
+use crate::registry::Registry;
+use crate::reload::LiveConfig;
+use crate::shadow::ShadowHandle;
+use crate::system::{clock, random};
+use crate::things::{Fact, Judge, Things};
+use watches::Watches;
+
+pub(crate) struct ThingsFeature {
+    supervisor: Arc<Supervisor>,
+    tasks: TaskGroup,
+}
+
+/// The table of health with its sources.
+struct Supervisor {
+    name: String,
+    live: LiveConfig,
+    devices: Devices,
+    registry: Registry,
+    shard: DataThreadHandle,
+    shadows: ShadowHandle,
+    peers: Peers,
+    things: Things,
+    /// Weak, because links and requests may outlive the node.
+    store: Weak<DiskStore>,
+    /// Locked before the registry, and never across an await.
+    health: Mutex<Health>,
+    watches: Mutex<Arc<Watches>>,
+    links: Mutex<BTreeMap<NodeId, LinkHandle>>,
+    /// Another node has dialled this one, or had done so before a restart.
+    is_dialled: AtomicBool,
+    profiles: profiles::Progress,
+    reading: shadows::Reading,
+    writer: writer::Writer,
+    signs_lost: AtomicU64,
+    frames_sent: AtomicU64,
+}
+
+impl Configured for ThingsFeature {
+    const POLICIES: &'static [Policy] = policy::POLICIES;
+
+    fn check(config: &Config, checks: &mut Checks<'_>) {
+        watches::check(config, checks);
+    }
+}
+
+impl ThingsFeature {
+    pub fn new(node: &Context<'_>) -> Self {
+        let (name, settings) = (node.config.node.name.clone(), watches::settings(node.config));
+        let supervisor = Arc::new(Supervisor {
+            health: Mutex::new(Health::new(&name, settings, random::random_u64(), clock::now())),
+            name,
+            live: node.live.clone(),
+            devices: node.devices.clone(),
+            registry: node.registry.clone(),
+            shard: node.data_thread.clone(),
+            shadows: node.shadows.clone(),
+            peers: node.peers.clone(),
+            things: node.things.clone(),
+            store: Arc::downgrade(node.store),
+            watches: Mutex::new(Arc::new(Watches::new(node.config))),
+            links: Mutex::default(),
+            is_dialled: AtomicBool::new(false),
+            profiles: profiles::Progress::following(node.registry),
+            reading: shadows::Reading::default(),
+            writer: writer::Writer::default(),
+            signs_lost: AtomicU64::new(0),
+            frames_sent: AtomicU64::new(0),
+        });
+        node.things.set_judge(Arc::<Supervisor>::downgrade(&supervisor));
+        node.peers.serve(links::SUBJECT, Arc::<Supervisor>::downgrade(&supervisor));
+        Self { supervisor, tasks: TaskGroup::default() }
+    }
+}
+
+impl Feature for ThingsFeature {
+    fn name(&self) -> &'static str {
+        "things"
+    }
+
+    fn prepare(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            self.supervisor.restore();
+            let filters = self.supervisor.watches().filters();
+            // After a failure the first round asks again.
+            _ = self.supervisor.shard.with(move |shard, now| shard.collect_signs(filters, now)).await;
+        })
+    }
+
+    fn late_children(&self) -> Vec<ChildSpec> {
+        let supervisor = Arc::clone(&self.supervisor);
+        vec![self.tasks.task("device-health", move || {
+            let supervisor = Arc::clone(&supervisor);
+            async move {
+                tokio::join!(
+                    supervisor.run_rounds(),
+                    supervisor.follow_profiles(),
+                    supervisor.follow_shadows(),
+                    supervisor.write_batches(),
+                );
+            }
+        })]
+    }
+
+    fn stop(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            self.tasks.stop().await;
+            self.supervisor.save_all().await;
+        })
+    }
+
+    fn routes(&self, api: &mut ServiceConfig) {
+        routes::all(api.app_data(Data::from(Arc::clone(&self.supervisor))));
+    }
+
+    fn device_request(&self, device: &str, has_data: bool) {
+        self.supervisor.things.tell(device, Fact::Request { has_data });
+    }
+
+    fn link_part(&self) -> Option<Arc<dyn LinkPart>> {
+        Some(self.supervisor.clone())
+    }
+
+    fn observe<'a>(&'a self, meter: &'a mut (dyn Meter + Send)) -> BoxFuture<'a, ()> {
+        self.supervisor.observe(meter);
+        Box::pin(ready(()))
+    }
+}
+
+impl Supervisor {
+    /// The table at the present time.
+    fn health(&self) -> MutexGuard<'_, Health> {
+        let mut health = self.health.lock();
+        health.set_time(clock::now());
+        health
+    }
+
+    fn watches(&self) -> Arc<Watches> {
+        Arc::clone(&self.watches.lock())
+    }
+
+    fn config(&self) -> Arc<Config> {
+        Arc::clone(&self.live.borrow())
+    }
+}
+
+impl Judge for Supervisor {
+    fn select(self: Arc<Self>, condition: String) -> BoxFuture<'static, Result<Vec<String>, String>> {
+        Box::pin(async move { self.names_where(&condition).await.map_err(|why| why.message) })
+    }
+
+    fn client_ids(&self, name: &str) -> Vec<String> {
+        self.health().named(name).map(outpost_health::Thing::client_ids).unwrap_or_default()
+    }
+}
+
+impl Observe for Supervisor {
+    fn observe(&self, meter: &mut dyn Meter) {
+        let (health, mut counts) = (self.health(), [0_u64; 5]);
+        let devices = health.things().filter(|thing| thing.kind() == Kind::Device);
+        devices.for_each(|thing| counts[thing.verdict().state as usize] += 1);
+        meter.set_by("fleet.devices", "health", State::WORDS.iter().copied().zip(counts));
+        meter.set("fleet.refused_total", health.refused());
+        meter.set("fleet.events_total", self.writer.events.load(Relaxed));
+        meter.set("fleet.signs_lost_total", self.signs_lost.load(Relaxed) + self.things.dropped());
+        meter.set("fleet.frames_sent_total", self.frames_sent.load(Relaxed));
+    }
+}

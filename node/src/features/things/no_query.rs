@@ -1,0 +1,32 @@
+//! Conditions in a build without rule SQL: each is refused.
+
+use outpost_health::{Column, Thing};
+use serde_json::Value;
+
+use crate::http::error::ApiError;
+
+const MISSING: &str = "conditions need rule SQL, and this build lacks the feature `rules`";
+
+pub(super) struct Query(std::convert::Infallible);
+
+impl Query {
+    pub fn new(_: &str) -> Result<Self, ApiError> {
+        Err(ApiError::new(501, MISSING))
+    }
+
+    pub fn of_check(_: &str) -> Result<Self, String> {
+        Err(MISSING.to_owned())
+    }
+
+    pub fn shadow_paths(&self) -> Vec<&[String]> {
+        match self.0 {}
+    }
+
+    pub fn matches(&self, _: Thing<'_>, _: &[&Column]) -> Result<bool, String> {
+        match self.0 {}
+    }
+
+    pub fn failure(&self, _: &Value) -> Option<String> {
+        match self.0 {}
+    }
+}

@@ -1,0 +1,191 @@
+//! Joins credentials, watches, labels and pauses into the profile of each name.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use bytestring::ByteString;
+use outpost_health::{Health, Id, Kind, Pause, Profile, Source, glob_matches};
+use outpost_shadow::ShadowKey;
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use tokio::sync::Notify;
+
+use super::Supervisor;
+use super::watches::{Selector, Watch, Watches};
+use crate::auth::devices::DEVICES_PAGE_MAX;
+use crate::registry::Registry;
+
+/// The start of the registry's keys below. A name follows each of them, and the values are JSON.
+const PREFIX: &str = "thing/";
+/// An object of texts.
+pub(super) const LABELS: &str = "thing/labels/";
+/// The end in milliseconds since 1970 or null, and the reason.
+pub(super) const PAUSE: &str = "thing/pause/";
+/// The limit of silence in seconds, or null.
+pub(super) const WATCH: &str = "thing/watch/";
+
+#[derive(Default)]
+pub(super) struct Progress {
+    /// The version of the credentials at the last pass. Held during a pass.
+    passed: tokio::sync::Mutex<Option<u64>>,
+    must_start_over: AtomicBool,
+    changed: Arc<Changed>,
+    /// New devices whose client may be connected already.
+    newcomers: Mutex<Vec<ByteString>>,
+}
+
+/// Names whose rows a peer has changed.
+#[derive(Default)]
+struct Changed {
+    names: Mutex<BTreeSet<String>>,
+    wake: Notify,
+}
+
+impl Progress {
+    pub fn following(registry: &Registry) -> Self {
+        let progress = Self::default();
+        let changed = Arc::clone(&progress.changed);
+        let follower = move |key: &str| {
+            changed.names.lock().extend(key.splitn(3, '/').nth(2).map(str::to_owned));
+            changed.wake.notify_one();
+        };
+        registry.follow(PREFIX, Box::new(follower));
+        progress
+    }
+
+    /// The watches have changed.
+    pub fn start_over(&self) {
+        self.must_start_over.store(true, Relaxed);
+        self.changed.wake.notify_one();
+    }
+
+    pub fn take_newcomers(&self) -> Vec<ByteString> {
+        std::mem::take(&mut *self.newcomers.lock())
+    }
+}
+
+impl Supervisor {
+    pub(super) async fn follow_profiles(&self) {
+        let mut credentials = self.devices.watch();
+        loop {
+            let began = Instant::now();
+            self.catch_up_profiles().await;
+            // A pass visits every device, so a stream of changes may take a tenth of a core at most.
+            tokio::time::sleep((began.elapsed() * 10).clamp(Duration::from_millis(100), Duration::from_secs(10))).await;
+            tokio::select! {
+                Ok(()) = credentials.changed() => {}
+                () = self.profiles.changed.wake.notified() => {}
+            }
+        }
+    }
+
+    /// Returns when the table has all changes of credentials and of the registry up to now.
+    pub(super) async fn catch_up_profiles(&self) {
+        let mut passed = self.profiles.passed.lock().await;
+        let names = std::mem::take(&mut *self.profiles.changed.names.lock());
+        self.profile_names(names.iter().map(String::as_str));
+        let version = *self.devices.watch().borrow();
+        if self.profiles.must_start_over.swap(false, Relaxed) {
+            *passed = None;
+            self.reading.start_over();
+        }
+        // While the device file is unreadable, no device would seem to have a credential.
+        if *passed == Some(version) || self.devices.content().is_none() {
+            return;
+        }
+        let mut after = String::new();
+        while let Some(last) = self.add_credentials(&after) {
+            after = last;
+            tokio::task::yield_now().await;
+        }
+        let watched = self.registry.scan(WATCH, None, usize::MAX);
+        self.profile_names(watched.iter().map(|(key, _)| &key[WATCH.len()..]));
+        let slots = self.health().slots();
+        for first in (0..slots).step_by(DEVICES_PAGE_MAX) {
+            self.profile_ids(first..first + DEVICES_PAGE_MAX as Id);
+            tokio::task::yield_now().await;
+        }
+        *passed = Some(version);
+        self.things.wake();
+    }
+
+    /// Applies the rows of these names.
+    pub(super) fn profile_names<'a>(&self, names: impl Iterator<Item = &'a str>) {
+        let watches = self.watches();
+        for name in names {
+            let health = &mut *self.health();
+            if self.registry.get(&format!("{WATCH}{name}")).is_some() {
+                health.add(name, Source::Profile);
+            }
+            if let Some(id) = health.named(name).map(|thing| thing.id) {
+                self.profile(health, id, &watches);
+            }
+            self.things.wake();
+        }
+    }
+
+    /// Gives the new entries their profiles.
+    pub(super) fn profile_added(&self, health: &mut Health, watches: &Watches) {
+        for id in health.take_added() {
+            self.profile(health, id, watches);
+            let new = health.thing(id).filter(|thing| thing.kind() == Kind::Device && thing.is_connected() == Some(false));
+            let new = new.filter(|thing| !thing.profile().has_credential);
+            self.profiles.newcomers.lock().extend(new.map(|thing| thing.name().into()));
+        }
+    }
+
+    /// Returns the last name of the page.
+    fn add_credentials(&self, after: &str) -> Option<String> {
+        let mut names = self.devices.names(after);
+        let health = &mut *self.health();
+        for name in &names {
+            if health.find(name).is_none() && self.devices.get(name).is_some() {
+                health.add(name, Source::Profile);
+            }
+        }
+        self.profile_added(health, &self.watches());
+        names.pop()
+    }
+
+    fn profile_ids(&self, ids: std::ops::Range<Id>) {
+        let (watches, mut health) = (self.watches(), self.health());
+        ids.for_each(|id| self.profile(&mut health, id, &watches));
+    }
+
+    fn profile(&self, health: &mut Health, id: Id, watches: &Watches) {
+        let Some(thing) = health.thing(id).filter(|_| self.devices.content().is_some()) else { return };
+        let name = thing.name();
+        let pause = self.row(PAUSE, name).map(|(until_ms, reason)| Pause { until_ms, reason });
+        let mut profile = Profile { pause, labels: self.row(LABELS, name).unwrap_or_default(), ..Profile::default() };
+        if thing.kind() == Kind::Device {
+            if let Some(device) = self.devices.get(name) {
+                (profile.has_credential, profile.is_disabled) = (true, device.off);
+                profile.roles = device.roles.iter().map(ToString::to_string).collect();
+            }
+            let own: Option<Option<u32>> = self.row(WATCH, name);
+            (profile.is_watched, profile.silent_after_s) = (own.is_some(), own.flatten());
+            let applies = |watch: &Watch| match &watch.selector {
+                _ if watch.key == thing.watch_key() => true,
+                Selector::Topic(_) => false,
+                Selector::Role(role) => profile.roles.contains(role),
+                Selector::Client(pattern) => glob_matches(pattern, name),
+            };
+            let watches: Vec<_> = watches.all.iter().enumerate().filter(|(_, watch)| applies(watch)).collect();
+            for (at, watch) in watches {
+                profile.is_watched |= watch.key == thing.watch_key();
+                profile.silent_after_s = profile.silent_after_s.or(watch.silent_after_s);
+                profile.checks.extend(watch.has_checks().then_some(at));
+            }
+        }
+        let shadow = thing.has_source(Source::Shadow).then(|| ShadowKey::classic(name));
+        if let (true, Some(key)) = (health.set_profile(id, profile), shadow) {
+            self.shadows.changes().add(key, None);
+        }
+    }
+
+    pub(super) fn row<T: DeserializeOwned>(&self, kind: &str, name: &str) -> Option<T> {
+        self.registry.read(|table| serde_json::from_slice(table.get(&[kind, name].concat())?).ok())
+    }
+}

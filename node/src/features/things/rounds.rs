@@ -1,0 +1,219 @@
+//! The rounds of the judge: it takes signs and facts, judges, and hands the outcome to the writer and the links.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use outpost_actors::ports::is_bound_to_node;
+use outpost_actors::shard::{Attendee, Parting, SIGNS_SIGNAL, SensorMessage, Sign, Signs};
+use outpost_flow::log_limit::LimitNotices;
+use outpost_health::{Ending, Health, Id, Kind, Opened, Protocol, Source};
+use outpost_model::NodeId;
+use tokio::time::sleep;
+use tracing::warn;
+
+use super::watches::{self, Watches};
+use super::Supervisor;
+use crate::config::Config;
+use crate::config::sections::fleet::Overview;
+use crate::system::clock;
+
+/// The least time between two rounds, so that a round takes the signs of many messages.
+const GATHER: Duration = Duration::from_millis(200);
+
+/// A node that has not listened for longer, for example in a suspended machine, gives each device a full limit.
+const DEAF_MS: u64 = 5_000;
+
+/// The interval at which times and gaps are stored. Changes of health are stored at once.
+const SAVE_EVERY_MS: u64 = 3_600_000;
+
+/// The start of the client ids that the shard chooses.
+const ASSIGNED_IDS: &str = "auto-";
+
+#[derive(Default)]
+pub(super) struct Rounds {
+    config: Option<Arc<Config>>,
+    has_overview: Option<bool>,
+    /// The time by which the round was due.
+    due_ms: Option<u64>,
+    deaf_since_ms: Option<u64>,
+    save_ms: u64,
+    refused: u64,
+    notices: LimitNotices,
+}
+
+impl Supervisor {
+    pub(super) async fn run_rounds(&self) {
+        let (signal, mut live) = (self.shard.feed_signal(SIGNS_SIGNAL), self.live.clone());
+        let mut rounds = Rounds { save_ms: clock::now().mono_ms + SAVE_EVERY_MS, ..Rounds::default() };
+        self.catch_up_profiles().await;
+        loop {
+            let due_ms = self.round(&mut rounds).await;
+            sleep(GATHER).await;
+            tokio::select! {
+                () = signal.notified() => {}
+                () = self.things.woken() => {}
+                Ok(()) = live.changed() => {}
+                () = sleep(Duration::from_millis(due_ms.saturating_sub(clock::now().mono_ms))) => {}
+            }
+        }
+    }
+
+    /// Returns the time of the next round, unless news come earlier.
+    pub(super) async fn round(&self, rounds: &mut Rounds) -> u64 {
+        let config = self.config();
+        let is_new = rounds.config.replace(Arc::clone(&config)).is_none_or(|old| !Arc::ptr_eq(&old, &config));
+        let has_other_watches = is_new && !self.watches().is_of(&config);
+        if has_other_watches {
+            *self.watches.lock() = Arc::new(Watches::new(&config));
+            self.profiles.start_over();
+        }
+        let (watches, filters) = (self.watches(), self.watches().filters());
+        let taken = self.shard.with(move |shard, now| {
+            let signs = shard.take_signs();
+            if signs.is_none() || has_other_watches {
+                shard.collect_signs(filters, now);
+            }
+            signs
+        });
+        // Without the shard nothing is heard, so nothing is judged.
+        let Ok(signs) = taken.await else { return clock::now().mono_ms + 1_000 };
+        let (due_ms, newcomers) = self.judge(rounds, signs, &watches, &config);
+        if !newcomers.is_empty() {
+            _ = self.shard.with(move |shard, _| shard.repeat_signs(&newcomers)).await;
+        }
+        *rounds.due_ms.insert(due_ms.max(clock::now().mono_ms))
+    }
+
+    fn judge(
+        &self,
+        rounds: &mut Rounds,
+        signs: Option<Signs>,
+        watches: &Watches,
+        config: &Config,
+    ) -> (u64, Vec<bytestring::ByteString>) {
+        let (news, now_ms) = (self.things.take_news(), clock::now().mono_ms);
+        let health = &mut *self.health();
+        health.set_settings(watches::settings(config));
+        let has_overview = self.has_overview(config);
+        if rounds.has_overview.replace(has_overview) != Some(has_overview) {
+            health.set_overview(has_overview);
+        }
+        let Signs { signs, is_deaf } = signs.unwrap_or_else(|| {
+            self.signs_lost.fetch_add(1, Relaxed);
+            warn!("the data thread has restarted, or SIGNS_BYTES_MAX is reached: each device gets a full limit to show up");
+            health.handle_lost_track();
+            Signs::default()
+        });
+        if news.has_gaps {
+            warn!("FACTS_WAITING_MAX is reached: each device gets a full limit to show up");
+        }
+        let deaf_since_ms = rounds.deaf_since_ms.take().or(is_deaf.then_some(now_ms));
+        let was_away = rounds.due_ms.into_iter().chain(deaf_since_ms).any(|ms| now_ms > ms + DEAF_MS);
+        rounds.deaf_since_ms = deaf_since_ms.filter(|_| is_deaf && !was_away);
+        if was_away || news.has_gaps {
+            health.handle_own_outage();
+        }
+        // Before the signs, because a registration makes its client a device.
+        for (name, fact, at_ms) in news.facts {
+            if health.find(&name).is_none() && self.devices.get(&name).is_some() {
+                health.add(&name, Source::Profile);
+            }
+            health.handle_fact(&name, fact, at_ms);
+        }
+        signs.into_iter().for_each(|sign| self.handle_sign(health, sign, watches, config));
+        if !news.forgotten.is_empty() {
+            health.forget_nodes(&|name| news.forgotten.contains(&NodeId::from_name(name)));
+        }
+        self.profile_added(health, watches);
+        health.handle_timeout();
+        if now_ms >= rounds.save_ms {
+            rounds.save_ms = now_ms + SAVE_EVERY_MS;
+            health.save_times();
+        }
+        self.writer.take_batch(health);
+        self.send_frames(health);
+        let is_refusing = std::mem::replace(&mut rounds.refused, health.refused()) < health.refused();
+        if is_refusing && rounds.notices.admit("fleet.watched_max", now_ms) {
+            warn!("fleet.watched_max is reached, or a name exceeds THING_NAME_BYTES_MAX: a device is served without a health");
+        }
+        let recheck_ms = if is_deaf { now_ms + 1_000 } else { rounds.save_ms };
+        (health.poll_timeout().unwrap_or(u64::MAX).min(recheck_ms), self.profiles.take_newcomers())
+    }
+
+    fn has_overview(&self, config: &Config) -> bool {
+        let Some(cluster) = &config.cluster else { return false };
+        match config.fleet.overview {
+            Overview::Auto => cluster.seeds.is_empty() || self.is_dialled.load(Relaxed),
+            choice => choice == Overview::Yes,
+        }
+    }
+
+    fn handle_sign(&self, health: &mut Health, sign: Sign, watches: &Watches, config: &Config) {
+        match sign {
+            Sign::Data { connection, at_ms } => health.handle_data(connection, at_ms),
+            Sign::Opened(client) => {
+                if let Some(id) = self.device_of(health, &client, watches, config) {
+                    health.handle_opened(id, opened(&client));
+                }
+            }
+            Sign::Closed { connection, at_ms, parting } => {
+                let ending = match parting {
+                    Parting::Goodbye => Ending::Clean,
+                    Parting::Broken | Parting::Replaced => Ending::Broken,
+                    Parting::Moved => Ending::Moved,
+                    Parting::ByNode => Ending::ByNode,
+                };
+                health.handle_closed(connection, ending, at_ms);
+            }
+            Sign::Quarantined { connection, cause } => health.handle_quarantine(connection, &cause),
+            Sign::Sensor(message) => self.handle_sensor(health, &message, watches),
+        }
+    }
+
+    /// A device's own login counts under its name. Any other client is a device only if its client id is known as one.
+    fn device_of(&self, health: &mut Health, client: &Attendee, watches: &Watches, config: &Config) -> Option<Id> {
+        let (who, client_id) = (&client.identity, &*client.identity.client_id);
+        match who.user.as_deref() {
+            _ if is_bound_to_node(client_id) => return None,
+            Some(user) if self.devices.get(user).is_some() => return health.add(user, Source::Profile),
+            Some(user) if client.is_certified && config.security.user.iter().all(|one| one.name != user) => {
+                return health.add(user, Source::Certificate);
+            }
+            _ => {}
+        }
+        let known = health.find(client_id).and_then(|id| health.thing(id));
+        let known = known.filter(|thing| thing.kind() == Kind::Device && !thing.has_source(Source::Hardware));
+        let watch = watches.naming(who, config).filter(|_| !client_id.starts_with(ASSIGNED_IDS));
+        let is_proven_otherwise = known.is_some_and(|thing| thing.has_source(Source::Certificate));
+        if (known.is_none() && watch.is_none()) || is_proven_otherwise || self.devices.get(client_id).is_some() {
+            return None;
+        }
+        let known = known.map(|thing| thing.id);
+        watch.map_or(known, |key| health.add_watched(client_id, key))
+    }
+
+    fn handle_sensor(&self, health: &mut Health, message: &SensorMessage, watches: &Watches) {
+        let mut names = watches.patterns().filter_map(|(key, pattern)| Some((key, pattern.name_in(&message.topic)?)));
+        let Some(id) = names.next().and_then(|(key, name)| health.add_watched(name, key)) else { return };
+        self.profile_added(health, watches);
+        let publisher = message.publisher.as_ref().map(opened);
+        let is_own_login = publisher.and_then(|publisher| health.device_at(publisher.connection)) == Some(id);
+        if !is_own_login && health.thing(id).is_none_or(|thing| thing.profile().has_credential) {
+            return;
+        }
+        health.handle_sensor(id, publisher, message.at_ms);
+        if let Some(state) = health.handle_payload(id, &message.payload) {
+            super::shadows::run_checks(health, id, &state, watches);
+        }
+    }
+}
+
+fn opened(client: &Attendee) -> Opened<'_> {
+    let protocol = match client.gateway {
+        None => Protocol::Mqtt,
+        Some("mqtt-sn") => Protocol::MqttSn,
+        Some(_) => Protocol::Coap,
+    };
+    Opened { connection: client.connection, client_id: &client.identity.client_id, protocol, at_ms: client.opened_ms }
+}

@@ -1,0 +1,95 @@
+//! The way from other parts of the node to the health of devices. Parts report facts here, and select devices by a condition.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock, Weak};
+
+use futures_util::future::BoxFuture;
+pub use outpost_health::{Fact, Protocol, Wire};
+use outpost_model::NodeId;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use crate::system::clock;
+
+/// Facts about devices that wait for the judge of health. Further ones are dropped, and each device then gets a full limit
+/// (`outpost_fleet_signs_lost_total`).
+pub const FACTS_WAITING_MAX: usize = 262_144;
+
+/// The feature that judges devices.
+pub(crate) trait Judge: Send + Sync {
+    fn select(self: Arc<Self>, condition: String) -> BoxFuture<'static, Result<Vec<String>, String>>;
+    fn client_ids(&self, name: &str) -> Vec<String>;
+}
+
+/// Clones share the facts. No call waits for the judge, except [`Things::select`].
+#[derive(Clone, Default)]
+pub struct Things(Arc<Inner>);
+
+#[derive(Default)]
+struct Inner {
+    news: Mutex<News>,
+    dropped: AtomicU64,
+    wake: Notify,
+    judge: OnceLock<Weak<dyn Judge>>,
+}
+
+#[derive(Default)]
+pub(crate) struct News {
+    /// Each with the name of its device, and its time on the monotonic clock.
+    pub facts: Vec<(String, Fact, u64)>,
+    pub forgotten: Vec<NodeId>,
+    pub has_gaps: bool,
+}
+
+impl Things {
+    pub fn tell(&self, name: &str, fact: Fact) {
+        let mut news = self.0.news.lock();
+        if news.facts.len() < FACTS_WAITING_MAX {
+            news.facts.push((name.to_owned(), fact, clock::now().mono_ms));
+        } else {
+            news.has_gaps = true;
+            self.0.dropped.fetch_add(1, Relaxed);
+        }
+        self.wake();
+    }
+
+    /// The sorted names of the devices that meet a condition in rule SQL. The error is a sentence for the user.
+    pub async fn select(&self, condition: &str) -> Result<Vec<String>, String> {
+        self.judge().ok_or("the node is stopping")?.select(condition.to_owned()).await
+    }
+
+    /// The client ids of a device's connections at this node.
+    pub fn client_ids(&self, name: &str) -> Vec<String> {
+        self.judge().map(|judge| judge.client_ids(name)).unwrap_or_default()
+    }
+
+    /// A node has left the cluster for good.
+    pub(crate) fn forget_node(&self, node: NodeId) {
+        self.0.news.lock().forgotten.push(node);
+        self.wake();
+    }
+
+    pub(crate) fn wake(&self) {
+        self.0.wake.notify_one();
+    }
+
+    pub(crate) async fn woken(&self) {
+        self.0.wake.notified().await;
+    }
+
+    pub(crate) fn take_news(&self) -> News {
+        std::mem::take(&mut *self.0.news.lock())
+    }
+
+    pub(crate) fn dropped(&self) -> u64 {
+        self.0.dropped.load(Relaxed)
+    }
+
+    pub(crate) fn set_judge(&self, judge: Weak<dyn Judge>) {
+        _ = self.0.judge.set(judge);
+    }
+
+    fn judge(&self) -> Option<Arc<dyn Judge>> {
+        self.0.judge.get()?.upgrade()
+    }
+}
