@@ -126,7 +126,14 @@ impl Device {
                 paste.print(&target, &target.rotate(&device.name)?)
             }
             Verb::Ls { json, api } => Target::find(&api)?.list(json),
-            Verb::Show { device, json } => Target::find(&device.api)?.show(&device.name, json),
+            Verb::Show { device: Named { name, api }, json } => {
+                Target::find(&api)?.show(&name, json)?;
+                let health = (!json).then(|| crate::fleet::find(&api, &name)).flatten();
+                let paint = crate::output::Paint::for_stdout();
+                let lines =
+                    health.map(|device| format!("\n{}", crate::fleet::verdict(&device, paint)));
+                crate::output::print(&lines.unwrap_or_default())
+            }
             Verb::Rm(Named { name, api }) => Target::find(&api)?.remove(&name),
             Verb::Disable(Named { name, api }) => Target::find(&api)?.disable(&name),
             Verb::Enable(Named { name, api }) => Target::find(&api)?.enable(&name),

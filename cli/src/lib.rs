@@ -38,6 +38,7 @@ mod failure;
 mod finding;
 #[cfg(feature = "firmware")]
 mod firmware;
+mod fleet;
 mod hardware;
 mod help;
 mod history;
@@ -140,6 +141,8 @@ enum Verb {
     Cert(cert::Cert),
     Passwd(passwd::Passwd),
     Device(device::Device),
+    #[cfg(feature = "api-commands")]
+    Fleet(Box<fleet::Fleet>),
     #[cfg(feature = "hardware")]
     Driver(driver::Driver),
     #[cfg(all(feature = "firmware", feature = "api-commands"))]
@@ -264,6 +267,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Verb::Trace(verb)) => verb.run(),
         #[cfg(feature = "api-commands")]
         Some(Verb::Why(verb)) => verb.run(),
+        #[cfg(feature = "api-commands")]
+        Some(Verb::Fleet(verb)) => verb.run(),
         #[cfg(all(feature = "rules", feature = "api-commands"))]
         Some(Verb::Rule(verb)) => verb.run(),
         #[cfg(all(feature = "hardware", feature = "api-commands"))]

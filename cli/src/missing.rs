@@ -22,6 +22,7 @@ const NEEDS: &[(&str, &[&str])] = &[
     ("history", &[API]),
     ("trace", &[API]),
     ("why", &[API]),
+    ("fleet", &[API]),
     ("key", &[API]),
     ("audit", &[API]),
     ("actors", &[API]),

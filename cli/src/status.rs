@@ -8,6 +8,7 @@ use clap::Args;
 use outpost_api::Route;
 use outpost_api::cluster::ClusterStatus;
 use outpost_api::features::rules::{ListRules, RuleStatus};
+use outpost_api::features::things::{ListThings, ThingPage, ThingsQuery};
 use outpost_api::node::{GetHealth, GetStats, Health};
 use serde_json::{Value, json};
 
@@ -17,6 +18,9 @@ use crate::cluster;
 use crate::failure::Failure;
 use crate::finding::{self, duration, size};
 use crate::output::{self, Paint};
+
+/// Failing devices that get a line each. `outpost fleet` lists all.
+const DEVICES_SHOWN: usize = 10;
 
 /// Show a running node at one glance, with everything that needs attention
 #[derive(Debug, Args)]
@@ -58,6 +62,8 @@ pub struct Snapshot {
     stats: Value,
     cluster: ClusterStatus,
     rules: Vec<RuleStatus>,
+    /// The worst devices. Empty for a node of an older release.
+    fleet: ThingPage,
     /// The health and the cluster for `--json`.
     as_sent: [Value; 2],
 }
@@ -68,8 +74,18 @@ impl Snapshot {
         let health = api.attempt(GetHealth::call())?.json;
         // A node whose rules do not answer still has a status.
         let rules = api.call(ListRules::call()).unwrap_or_default().rules;
+        let worst =
+            ThingsQuery { fold: Some(true), limit: Some(DEVICES_SHOWN), ..ThingsQuery::default() };
+        let fleet = api.call(ListThings::call().query(&worst)).unwrap_or_default();
         let (cluster, cluster_json) = cluster::fetch(api)?;
-        Ok(Self { health: read(&health)?, stats, cluster, rules, as_sent: [health, cluster_json] })
+        Ok(Self {
+            health: read(&health)?,
+            stats,
+            cluster,
+            rules,
+            fleet,
+            as_sent: [health, cluster_json],
+        })
     }
 
     pub fn headline(&self) -> String {
@@ -95,6 +111,7 @@ impl Snapshot {
         );
         let rows = [
             ("node", self.headline()),
+            ("devices", crate::fleet::tally(&self.fleet)),
             ("clients", format!("{connected} connected, {away} away")),
             (
                 "listeners",

@@ -13,6 +13,7 @@ use super::api::Api;
 use super::client::{printable, recent, shown};
 use super::cluster::path::{owed, path};
 use super::failure::Failure;
+use super::fleet;
 use super::output::{self, Paint};
 
 /// Explain why a client is missing or a message does not arrive: the rule, limit, filter or drop
@@ -40,11 +41,17 @@ impl Why {
     /// [`Failure`] with the node's message.
     pub fn run(self) -> Result<(), Failure> {
         let query = ExplainQuery { name: self.name, topic: self.topic };
-        let reply = self.api.fetch(Explain::call().query(&query))?;
+        let mut reply = self.api.fetch(Explain::call().query(&query))?;
+        let device = fleet::find(&self.api, &query.name);
         if self.json {
+            if let Some(device) = &device {
+                reply.json["device"] = outpost_api::to_json(device);
+            }
             return reply.print();
         }
-        output::print(&explained(&reply.read()?, Paint::for_stdout()))
+        let paint = Paint::for_stdout();
+        let health = device.map(|device| fleet::verdict(&device, paint)).unwrap_or_default();
+        output::print(&(explained(&reply.read()?, paint) + &health))
     }
 }
 

@@ -46,6 +46,7 @@ use crate::shadow::{ShadowActor, ShadowCommand, ShadowHandle, ShadowSpec};
 use crate::system::clock::CertificateClock;
 use crate::system::tasks::Tasks;
 use crate::telemetry::traces::Traces;
+use crate::things::Things;
 
 mod configuration;
 mod core_settings;
@@ -109,6 +110,7 @@ struct Ports {
     shadows: ShadowHandle,
     /// Weak, because the features end before the data thread.
     features: Weak<[Arc<dyn Feature>]>,
+    things: Things,
     store: Arc<DiskStore>,
 }
 
@@ -167,6 +169,7 @@ impl DataThreadPorts for Ports {
 
     fn forgotten(&self, node: NodeId) {
         self.links.departures().add_forgotten(node);
+        self.things.forget_node(node);
     }
 
     fn drain_changed(&self) {
@@ -185,6 +188,7 @@ impl DataThreadPorts for Ports {
     fn started(&self, store_id: u64) {
         self.shadows.set_store_id(store_id);
         self.drain_changed();
+        self.things.wake();
         // The new shard has no links. Each link starts anew and greets it.
         self.links.close_all("this node's data thread has restarted");
     }
@@ -243,6 +247,7 @@ impl Node {
             (DataThreadHandle::default(), ShadowHandle::default(), Links::default());
         let store_failed = watch_store(&store, &data_thread, &shadows);
         let id = NodeId::from_name(&config.node.name);
+        let things = Things::default();
         let context = Context {
             config: &config,
             live: &live,
@@ -254,6 +259,7 @@ impl Node {
             audit: &audit,
             clock: &clock,
             devices: &devices,
+            things: &things,
             probe: hooks.probe.as_ref(),
         };
         let features = builder.build(&context, &sources, &hooks).await.map_err(StartError::Part)?;
@@ -269,6 +275,7 @@ impl Node {
                 links: links.clone(),
                 shadows: shadows.clone(),
                 features: Arc::downgrade(&features),
+                things,
                 store: Arc::clone(&store),
             }),
             handle: data_thread.clone(),

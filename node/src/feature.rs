@@ -33,6 +33,7 @@ use crate::mqtt::data_thread::{DataThreadHandle, Request};
 use crate::registry::Registry;
 use crate::shadow::ShadowHandle;
 use crate::system::clock::CertificateClock;
+use crate::things::Things;
 
 /// The node as a new feature finds it. Nothing runs yet.
 pub struct Context<'a> {
@@ -49,6 +50,8 @@ pub struct Context<'a> {
     pub audit: &'a Audit,
     pub clock: &'a CertificateClock,
     pub devices: &'a Devices,
+    /// The health of devices: it takes facts, and selects devices.
+    pub things: &'a Things,
     /// Called at each turn of a feature's actor. It may panic. For tests only.
     pub probe: Option<&'a Probe>,
 }
@@ -153,6 +156,9 @@ pub trait Feature: Send + Sync + 'static {
     fn device_login(&self, _policy: &Policy, _request: &HttpRequest) -> Option<DeviceLogin> {
         None
     }
+
+    /// A device has logged in for a request. A request that only reads has no data. The call must not wait.
+    fn device_request(&self, _device: &str, _has_data: bool) {}
 
     /// The receiver of its frames from other nodes.
     fn link_part(&self) -> Option<Arc<dyn LinkPart>> {

@@ -20,7 +20,7 @@
 //!  shadow, outbound
 //!  mqtt, telemetry
 //!  config, audit                  config has the keys of all features, as plain data
-//!  health, registry, this_build
+//!  health, registry, things, this_build
 //!  system, docs, signing_keys
 //! ```
 
@@ -59,6 +59,7 @@ pub mod shadow;
 pub mod signing_keys;
 pub mod system;
 pub mod telemetry;
+pub mod things;
 pub mod this_build;
 
 pub use assembly::features::POLICIES;

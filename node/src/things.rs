@@ -17,7 +17,10 @@ pub const FACTS_WAITING_MAX: usize = 262_144;
 
 /// The feature that judges devices.
 pub(crate) trait Judge: Send + Sync {
-    fn select(self: Arc<Self>, condition: String) -> BoxFuture<'static, Result<Vec<String>, String>>;
+    fn select(
+        self: Arc<Self>,
+        condition: String,
+    ) -> BoxFuture<'static, Result<Vec<String>, String>>;
     fn client_ids(&self, name: &str) -> Vec<String>;
 }
 

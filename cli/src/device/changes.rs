@@ -6,9 +6,9 @@ use outpost_api::features::devices::{
 };
 use outpost_api::{Route as _, to_json};
 use outpost_fleet::{FleetError, Source};
+use outpost_node::auth::devices::describe;
 use outpost_node::auth::devices::{check_no_user, new_key};
 use outpost_node::config::read_psk_file;
-use outpost_node::features::fleet::describe;
 use outpost_security::devices::{Device, KeyHash};
 use serde_json::Value;
 

@@ -5,7 +5,7 @@ use outpost_api::features::devices::{
 };
 use outpost_api::{Route as _, to_json};
 use outpost_fleet::Source;
-use outpost_node::features::fleet::describe;
+use outpost_node::auth::devices::describe;
 use outpost_security::devices::{Device, DeviceFile, KeyId};
 use serde_json::Value;
 

@@ -1,8 +1,11 @@
 //! The states of a running node that need attention, each with the command that helps.
 
+use outpost_api::features::things::Thing;
+
 use super::Snapshot;
 use crate::cluster::path::{path, waiting};
 use crate::finding::{Finding, Level, size};
+use crate::fleet;
 
 /// Below this the store soon refuses messages: twice the default of `limits.disk_reserve_bytes`.
 const FREE_BYTES_MIN: u64 = 32 << 20;
@@ -47,6 +50,7 @@ impl Snapshot {
         let mut all: Vec<_> = problems.map(|one| problem(&one.part, &one.cause)).collect();
         all.extend(self.store());
         all.extend(self.members());
+        all.extend(self.devices());
         all.extend(self.rules());
         // An expired certificate is among the problems.
         let certificates = self.by_label("/certificate_seconds_left/by_part");
@@ -95,6 +99,24 @@ impl Snapshot {
             };
             Some(Finding::warning("peers", format!("{name}: {state}"), remedy))
         })
+    }
+
+    /// A failing device is only a warning, because the node works.
+    fn devices(&self) -> Vec<Finding> {
+        let failing =
+            self.fleet.things.iter().filter(|thing| matches!(&*thing.health, "down" | "degraded"));
+        let line = |thing: &Thing| {
+            let Thing { name, health, text, .. } = thing;
+            let cause = thing.cause.as_deref().unwrap_or_default();
+            let remedy = format!("outpost fleet show {}", fleet::quoted(name));
+            Finding::warning("devices", format!("{name}: {health} ({cause}). {text}"), remedy)
+        };
+        let mut all: Vec<_> = failing.clone().map(line).collect();
+        let shown = failing.filter(|thing| thing.kind == "device").count() as u64;
+        let more = (self.fleet.counts.down + self.fleet.counts.degraded).saturating_sub(shown);
+        let others = format!("further devices that are down or degraded: {more}");
+        all.extend((more > 0).then(|| Finding::warning("devices", others, "outpost fleet")));
+        all
     }
 
     /// The node reports a problem instead if a rule's node is forgotten, or serves the whole cluster.

@@ -83,7 +83,8 @@ impl Health {
             std::cmp::Ordering::Equal => settings.give_up_after_ms,
             std::cmp::Ordering::Greater => return None,
         };
-        Some(entry.announced_at.ms() + wait_ms)
+        // After an outage of this node, a remedy waits until the device has had time to return.
+        Some((entry.announced_at.ms() + wait_ms).max(entry.hold_until.ms()))
     }
 
     /// The verdict that this node's events must show. `None`: no event while the device is paused or unknown.

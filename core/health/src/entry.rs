@@ -36,7 +36,7 @@ pub(crate) const FOLDED: u16 = 1 << 3;
 /// Has not shown up since an outage of its parent.
 pub(crate) const AWAITED: u16 = 1 << 4;
 /// The flags that a row keeps.
-pub(crate) const STORED_FLAGS: u16 = (1 << 5) - 1;
+pub(crate) const STORED_FLAGS: u16 = STEADY | EXPECTED | SLEEPER | FOLDED | AWAITED | HIDES;
 /// No message since an outage that was not the device's. The next gap says nothing about its pace.
 pub(crate) const UNHEARD: u16 = 1 << 5;
 /// Its row has a time of silence, which the next message makes wrong.

@@ -172,7 +172,7 @@ impl Health {
     }
 
     pub fn handle_frame(&mut self, node: &str, frame: &[u8]) -> Result<(), FrameError> {
-        let frame = minicbor::decode(frame).map_err(|_| FrameError)?;
+        let frame: Frame = minicbor::decode(frame).map_err(|_| FrameError)?;
         let is_other = *self.at(OWN).name != *node;
         let peer = self.mirror.peers.get_mut(node).filter(|peer| peer.is_linked && is_other);
         let Some(peer) = peer else { return Ok(()) };

@@ -415,7 +415,7 @@ impl Health {
     /// Frees the slots of entries without a source.
     pub(crate) fn free_all(&mut self, ids: &BTreeSet<Id>) {
         if ids.iter().any(|id| self.at(*id).sessions > 0) {
-            self.connections.iter_mut().filter(|id| ids.contains(id)).for_each(|id| *id = NONE);
+            self.connections.iter_mut().filter(|id| ids.contains(&**id)).for_each(|id| *id = NONE);
             self.aliases.retain(|(id, _), _| !ids.contains(id));
         }
         if ids.iter().any(|id| self.at(*id).children > 0) {

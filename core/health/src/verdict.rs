@@ -3,12 +3,12 @@
 use minicbor::{Decode, Encode};
 
 macro_rules! words {
-    ($($(#[$meta:meta])* $name:ident { $($(#[$doc:meta])* $number:tt $variant:ident $word:literal,)+ })+) => {$(
+    ($($(#[$meta:meta])* $name:ident { $($number:tt $variant:ident $word:literal,)+ })+) => {$(
         $(#[$meta])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
         #[cbor(index_only)]
         pub enum $name {
-            $($(#[$doc])* #[n($number)] $variant,)+
+            $(#[n($number)] $variant,)+
         }
 
         impl $name {
@@ -52,7 +52,7 @@ words! {
         0 Device "device",
         1 Node "node",
         2 Bus "bus",
-        /// A client that publishes for sensors, and is no device itself.
+        // A client that publishes for sensors, and is no device itself.
         3 Gateway "gateway",
     }
 
@@ -63,9 +63,9 @@ words! {
         3 Lwm2m "lwm2m",
         4 Heartbeat "heartbeat",
         5 Hardware "hardware",
-        /// A sensor behind a gateway.
+        // A sensor behind a gateway.
         6 Topic "topic",
-        /// Only updates of its shadow show the device.
+        // Only updates of its shadow show the device.
         7 Shadow "shadow",
         8 Http "http",
     }

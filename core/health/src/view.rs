@@ -223,7 +223,7 @@ impl<'a> Thing<'a> {
     pub fn client_ids(self) -> Vec<String> {
         let aliases = self.health.aliases.range((self.id, 0)..=(self.id, u32::MAX));
         let mut ids: Vec<String> = aliases.map(|(_, id)| id.to_string()).collect();
-        if ids.len() < self.entry.sessions.into() {
+        if ids.len() < usize::from(self.entry.sessions) {
             ids.insert(0, self.entry.name.to_string());
         }
         ids

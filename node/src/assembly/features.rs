@@ -45,6 +45,7 @@ const DECLARED: &[Declared] = &[
     #[cfg(feature = "firmware")]
     Declared::of::<features::firmware::esp::EspFeature>(),
     Declared::of::<features::fleet::FleetFeature>(),
+    Declared::of::<features::things::ThingsFeature>(),
 ];
 
 /// Builds the features of one node.
@@ -128,6 +129,7 @@ impl Builder {
             all.push(Arc::new(firmware::esp::EspFeature::new(node, &rollouts, &images)));
         }
         all.push(Arc::new(features::fleet::FleetFeature::new(node)));
+        all.push(Arc::new(features::things::ThingsFeature::new(node)));
         Ok(all.into())
     }
 }

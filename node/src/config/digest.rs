@@ -10,6 +10,9 @@ const YOUNGER_DEFAULTS: &[&str] = &[
     "dtls_allow_cbc = false",
     "dtls_allow_no_ems = false",
     "priority = 0",
+    "watch = []",
+    "[fleet]\nlost_after_s = 60\nsteady_after_s = 600\nsilent_after_s_min = 60\nstuck_after_s = 900\nflapping_calm_s = 600\n\
+     repeat_after_s = 300\nrepeats = 3\ngive_up_after_s = 3600\nwatched_max = 250000\noverview = \"auto\"\n",
     "admit_forbidden_wills = false",
     "trusted_proxies = []",
     "timestamps = false",
@@ -23,7 +26,9 @@ impl Config {
     /// A digest of the values. Equal values have equal digests, whatever their source.
     pub fn sha256(&self) -> String {
         let without = |text: String, line: &&str| text.replace(&format!("\n{line}\n"), "\n");
-        sha256(YOUNGER_DEFAULTS.iter().fold(self.to_whole_toml(), without).as_bytes())
+        // An empty list may be the first line, and the only one before the first table.
+        let text = format!("\n{}", self.to_whole_toml());
+        sha256(YOUNGER_DEFAULTS.iter().fold(text, without).trim_start_matches('\n').as_bytes())
     }
 }
 

@@ -11,6 +11,7 @@ use super::schema::Rule::{Range, Required};
 use super::schema::{choice, section};
 use super::sections::bridge::Bridge;
 use super::sections::firmware::{Firmware, Hawkbit, JobKeys, Rollout};
+use super::sections::fleet::{Fleet, Watch};
 use super::sections::gateways::{Lwm2m, MqttSn};
 use super::sections::hardware::Hardware;
 use super::sections::heartbeat::Heartbeat;
@@ -43,6 +44,10 @@ section! {
         pub bridge: Vec<Bridge> = Vec::new();
         /// Webhooks, databases and streams that get messages from durable queues.
         pub sink: Vec<Sink> = Vec::new(), applies Now;
+        /// The health of devices: when a device counts as lost, silent, flapping or stuck.
+        pub fleet: Fleet = Fleet::default(), applies Now;
+        /// Clients and topics that count as devices, with limits of silence and checks.
+        pub watch: Vec<Watch> = Vec::new(), applies Now;
         /// OpenTelemetry traces of messages.
         pub telemetry: Telemetry = Telemetry::default();
         /// Settings of all listeners with `transport = "mqtt-sn"`.

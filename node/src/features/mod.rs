@@ -14,4 +14,5 @@ pub mod history;
 pub mod rules;
 #[cfg(feature = "sinks")]
 pub mod sinks;
+pub mod things;
 pub mod tracing;

@@ -245,6 +245,10 @@ async fn serve<B>(
     next: Next<B>,
 ) -> Result<ServiceResponse<B>, actix_web::Error> {
     let (caller, policy) = guard.admit(request.request(), policy).await?;
+    if caller.rights == Rights::Device {
+        let has_data = policy.method == "POST";
+        guard.node.features.iter().for_each(|one| one.device_request(&caller.name, has_data));
+    }
     let recording =
         policy.is_audited().then(|| Recording::begin(&guard.node.audit, &caller, &mut request));
     request.extensions_mut().insert(caller);

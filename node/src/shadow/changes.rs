@@ -67,7 +67,10 @@ impl Look {
         let glance = |key: ShadowKey| {
             let [state, delta] = hub.state_and_delta(&key).unwrap_or_default();
             let has_shadow = !state.is_null()
-                || hub.list(&key.thing, None, 1).first().is_some_and(|other| other.thing == key.thing);
+                || hub
+                    .list(&key.thing, None, 1)
+                    .first()
+                    .is_some_and(|other| other.thing == key.thing);
             Glance { key, state, delta, has_shadow }
         };
         keys.into_iter().map(glance).collect()

@@ -11,6 +11,7 @@ use outpost_shadow::{
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
+use super::changes::{Changes, Glance, Look};
 use crate::mqtt::data_thread::{NewLink, Request};
 
 /// The answer to an HTTP request: status and body.
@@ -41,6 +42,8 @@ pub enum ShadowCommand {
     Document(ShadowKey, oneshot::Sender<Option<Vec<u8>>>),
     /// From a rule: an update, with the name for the shadow's history.
     Update { client: String, key: ShadowKey, payload: Bytes, reply: oneshot::Sender<HttpResponse> },
+    /// From the health of devices: the states and deltas of shadows.
+    Look(Look, oneshot::Sender<Vec<Glance>>),
     /// From HTTP: list shadows.
     List {
         prefix: String,
@@ -90,6 +93,7 @@ pub struct ShadowHandle {
     /// The queue of the hub that runs now.
     commands: Arc<Mutex<Option<mpsc::Sender<ShadowCommand>>>>,
     bytes: Arc<AtomicUsize>,
+    changes: Arc<Changes>,
     memory_is_short: Arc<AtomicBool>,
     /// The id by which peers know this node's store.
     store_id: Arc<AtomicU64>,
@@ -110,6 +114,11 @@ impl ShadowHandle {
 
     pub(super) fn store_id(&self) -> u64 {
         self.store_id.load(Ordering::Relaxed)
+    }
+
+    /// The shadows that have changed here or by a merge.
+    pub fn changes(&self) -> &Changes {
+        &self.changes
     }
 
     /// Bytes that the shadows occupy in memory, as last measured.

@@ -1,6 +1,7 @@
 //! The shadow hub on a thread of its own, and the way to it from other threads.
 
 mod actor;
+mod changes;
 mod handle;
 mod links;
 mod resend;
@@ -8,6 +9,7 @@ mod rows;
 mod thread;
 
 pub use actor::{ShadowActor, ShadowMsg, ShadowSpec};
+pub use changes::{Changes, Glance, Look};
 pub use handle::{HttpResponse, QuarantinedPeer, ShadowCommand, ShadowHandle};
 pub use links::HubLinks;
 pub use outpost_shadow::ShadowsLeft;

@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, oneshot};
 use tracing::{debug, info, warn};
 
 use super::actor::ShadowSpec;
+use super::changes::mentions_reported;
 use super::handle::{HttpResponse, QuarantinedPeer, ShadowCommand};
 use super::rows::StoredRows;
 use crate::mqtt::data_thread::{Command, Request};
@@ -170,8 +171,12 @@ impl HubThread {
         match command {
             ShadowCommand::Request(Request { topic, payload, client, request_id }) => {
                 self.driver.request(&topic, &payload, &client, request_id, now);
+                if let Some((key, kind)) = outpost_shadow::parse_topic(&topic) {
+                    self.note_report(&key, kind, &payload, now.mono_ms);
+                }
             }
             ShadowCommand::HttpRequest { key, kind, payload, reply } => {
+                self.note_report(&key, kind, &payload, now.mono_ms);
                 let id = self.driver.http_request(key, kind, &payload, now);
                 self.replies.insert(id, reply);
             }
@@ -187,6 +192,7 @@ impl HubThread {
                 let list = keys.into_iter().map(|key| (key.clone(), version(&key))).collect();
                 let _ = reply.send(list);
             }
+            ShadowCommand::Look(look, reply) => _ = reply.send(look.take(hub)),
             ShadowCommand::History { key, limit, reply } => {
                 let _ = reply.send(hub.history(&key, limit));
             }
@@ -231,6 +237,13 @@ impl HubThread {
             ShadowCommand::PeerFrame(peer, frame) => self.driver.peer_frame(peer, &frame, now),
             ShadowCommand::StoreFailed(cause) => self.driver.fail(&cause),
             ShadowCommand::Synced | ShadowCommand::Stop(_) => {}
+        }
+    }
+
+    /// The node that takes a request notes the report, even if the home of the shadow is another node.
+    fn note_report(&self, key: &ShadowKey, kind: RequestKind, payload: &[u8], now_ms: u64) {
+        if kind == RequestKind::Update && key.is_valid() && mentions_reported(payload) {
+            self.spec.handle.changes().add(key.clone(), Some(now_ms));
         }
     }
 
@@ -323,7 +336,10 @@ impl HubThread {
                     .data_thread
                     .try_with(move |shard, now| shard.shadows_caught_up(peer, number, now));
             }
-            Event::Written { .. } | Event::Merged { .. } => debug!("shadow: {event:?}"),
+            Event::Written { key, .. } | Event::Merged { key, .. } => {
+                debug!("shadow: {event:?}");
+                self.spec.handle.changes().add(key.clone(), None);
+            }
             event => info!("shadow: {event:?}"),
         }
     }

@@ -7,13 +7,15 @@ pub(crate) mod sharing;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
-use outpost_fleet::{Fleet, PREFIX};
-use outpost_security::devices::{Device, DeviceFile, key_from};
+use outpost_api::features::devices::DeviceInfo;
+use outpost_fleet::{Fleet, PREFIX, Source};
+use outpost_security::devices::{Device, DeviceFile, format_date, key_from};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use crate::config::Config;
 use crate::registry::{Change, Registry};
+use crate::system::clock;
 
 pub use crate::config::DEFAULT_ROLE;
 pub use endpoint::endpoint;
@@ -114,6 +116,29 @@ impl Devices {
         let old = std::mem::replace(&mut *self.0.content.write(), content.map(Arc::new));
         self.0.changed.send_modify(|count| *count += 1);
         drop(old);
+    }
+}
+
+/// A device as the API shows it, without the hash of its key.
+pub fn describe(name: &str, device: &Device, source: Source<'_>) -> DeviceInfo {
+    let state = match device.until_ms {
+        _ if device.off => "disabled",
+        Some(until_ms) if until_ms <= clock::now().wall_ms => "expired",
+        _ => "enabled",
+    };
+    let (source, peer) = match source {
+        Source::File => ("file", None),
+        Source::Store => ("store", None),
+        Source::Peer(peer) => ("peer", peer),
+    };
+    DeviceInfo {
+        name: name.to_owned(),
+        state: state.to_owned(),
+        roles: device.roles.iter().map(ToString::to_string).collect(),
+        client_id: device.client_id.as_deref().map(str::to_owned),
+        until: device.until_ms.map(format_date),
+        source: source.to_owned(),
+        peer: peer.map(str::to_owned),
     }
 }
 

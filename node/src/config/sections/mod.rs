@@ -5,6 +5,7 @@
 
 pub mod bridge;
 pub mod firmware;
+pub mod fleet;
 pub mod gateways;
 pub mod hardware;
 pub mod heartbeat;

@@ -17,7 +17,6 @@ use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
 use crate::http::policy::Policy;
 use routes::Admin;
-pub use routes::describe;
 
 pub(crate) struct FleetFeature {
     devices: Devices,

@@ -13,7 +13,7 @@ use outpost_api::features::devices::{
     SetDeviceRoles, ShowDevice, ShowDeviceEndpoint, ShowDeviceFile,
 };
 use outpost_fleet::{Change, Fleet, FleetError, Imported, Source};
-use outpost_security::devices::{Device, DeviceFile, KeyHash, check_name, format_date};
+use outpost_security::devices::{Device, DeviceFile, KeyHash, check_name};
 use outpost_security::text;
 
 use crate::auth::devices::{
@@ -25,7 +25,6 @@ use crate::http::AuditDetail;
 use crate::http::error::{self, ApiError, Body, BodyMax, method_not_allowed, within};
 use crate::http::typed::{self, answer};
 use crate::reload::LiveConfig;
-use crate::system::clock;
 
 type Answer = Result<HttpResponse, ApiError>;
 
@@ -73,29 +72,6 @@ pub(super) fn all(api: &mut ServiceConfig) {
         .service(web::resource("/api/v1/fleet/reload").post(reload).default_service(only("POST")))
         .service(web::resource("/api/v1/fleet/export").get(export).default_service(only("GET")))
         .service(web::resource("/api/v1/fleet/import").post(import).default_service(only("POST")));
-}
-
-/// A device as the API shows it, without the hash of its key.
-pub fn describe(name: &str, device: &Device, source: Source<'_>) -> DeviceInfo {
-    let state = match device.until_ms {
-        _ if device.off => "disabled",
-        Some(until_ms) if until_ms <= clock::now().wall_ms => "expired",
-        _ => "enabled",
-    };
-    let (source, peer) = match source {
-        Source::File => ("file", None),
-        Source::Store => ("store", None),
-        Source::Peer(peer) => ("peer", peer),
-    };
-    DeviceInfo {
-        name: name.to_owned(),
-        state: state.to_owned(),
-        roles: device.roles.iter().map(ToString::to_string).collect(),
-        client_id: device.client_id.as_deref().map(str::to_owned),
-        until: device.until_ms.map(format_date),
-        source: source.to_owned(),
-        peer: peer.map(str::to_owned),
-    }
 }
 
 async fn list(admin: Data<Admin>, page: Query<DevicePageQuery>) -> Answer {

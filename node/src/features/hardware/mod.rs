@@ -5,6 +5,7 @@ mod bus;
 mod config;
 mod edgex;
 mod export;
+mod health;
 mod policy;
 mod registers;
 mod shadow;
@@ -29,6 +30,7 @@ use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
 use crate::http::policy::Policy;
 use crate::reload::LiveConfig;
+use crate::things::Things;
 use bus::HardwareBus;
 pub use config::hardware_config;
 use export::Exports;
@@ -44,6 +46,7 @@ pub struct Devices {
     faults: edgex::Faults,
     live: LiveConfig,
     shadows: Arc<Mutex<Shadows>>,
+    things: Things,
     tasks: TaskGroup,
 }
 
@@ -100,6 +103,7 @@ impl Devices {
             faults,
             live: node.live.clone(),
             shadows,
+            things: node.things.clone(),
             tasks: TaskGroup::default(),
         })
     }
@@ -131,7 +135,9 @@ impl Feature for Devices {
         let settings = self.tasks.task("hardware-settings", move || {
             follow(live.clone(), hardware.clone(), Arc::clone(&shadows), Arc::clone(&faults))
         });
-        [settings, supervisor].into_iter().chain(self.exports.children()).collect()
+        let parts = (self.hardware.clone(), self.things.clone(), self.live.clone());
+        let health = self.tasks.task("hardware-health", move || health::report(parts.clone()));
+        [settings, supervisor, health].into_iter().chain(self.exports.children()).collect()
     }
 
     fn actors(&self) -> BoxFuture<'_, Vec<ActorInfo>> {

@@ -17,6 +17,7 @@ use crate::auth::devices::DEFAULT_ROLE;
 use crate::http::error::{ApiError, within};
 use crate::http::{Backend, ShadowRequest, TopicRules, is_crowded};
 use crate::system::clock;
+use crate::things::{Fact, Protocol};
 
 /// The body of a heartbeat. A larger one gets 413, and belongs in a request to the shadow.
 const BEAT_BODY_BYTES_MAX: usize = 1_024;
@@ -39,6 +40,7 @@ pub(super) async fn beat(
     };
     let body = body.map_err(too_large)?.map_err(|why| ApiError::bad_request(why.to_string()))?;
     if let Some(payload) = shadow_update(&body).map_err(ApiError::bad_request)? {
+        tracker.things.tell(&id, Fact::Request { has_data: true });
         update_shadow(&***backend, &rules, ShadowKey::classic(&id), payload).await?;
     }
     let mut response = HttpResponse::NoContent();
@@ -78,6 +80,10 @@ impl Tracker {
     fn record(&self, Sender { id, topic, group }: &Sender) -> Result<(), ApiError> {
         let (settings, now) = (&self.config().heartbeat, clock::now());
         self.received.fetch_add(1, Relaxed);
+        self.things.tell(
+            id,
+            Fact::Lease { protocol: Protocol::Heartbeat, lifetime_s: settings.timeout_s },
+        );
         let beat = self.presence.lock().handle_beat(id, topic, settings.tracked_max, now);
         match beat {
             Beat::Unchanged => {}

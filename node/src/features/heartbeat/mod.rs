@@ -35,6 +35,7 @@ use crate::http::policy::Policy;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::reload::LiveConfig;
 use crate::system::clock;
+use crate::things::Things;
 
 pub struct Heartbeats {
     tracker: Arc<Tracker>,
@@ -44,6 +45,7 @@ pub struct Heartbeats {
 struct Tracker {
     live: LiveConfig,
     devices: Devices,
+    things: Things,
     broker: DataThreadHandle,
     store: Arc<DiskStore>,
     presence: Mutex<Presence>,
@@ -81,6 +83,7 @@ impl Heartbeats {
         let tracker = Tracker {
             live: node.live.clone(),
             devices: node.devices.clone(),
+            things: node.things.clone(),
             broker: node.data_thread.clone(),
             store: Arc::clone(node.store),
             // Numbers from before a restart are out of range, and the new ones fit the 53 bits of JavaScript.

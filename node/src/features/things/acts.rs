@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use outpost_api::features::things::{ThingLabels, ThingPause, ThingSelection, ThingWatch, ThingsChanged};
+use outpost_api::features::things::{
+    ThingLabels, ThingPause, ThingSelection, ThingWatch, ThingsChanged,
+};
 use outpost_health::THING_NAME_BYTES_MAX;
 use serde_json::{Value, json};
 
@@ -30,24 +32,35 @@ const PAUSE_S: u64 = 315_360_000;
 type Outcome = Result<ThingsChanged, ApiError>;
 
 impl Supervisor {
-    pub(super) async fn pause(self: &Arc<Self>, ThingPause { names, condition, for_s, reason }: ThingPause) -> Outcome {
+    pub(super) async fn pause(
+        self: &Arc<Self>,
+        ThingPause { names, condition, for_s, reason }: ThingPause,
+    ) -> Outcome {
         let reason = reason.unwrap_or_default();
         check_text("the reason", &reason)?;
         if let Some(for_s) = for_s.filter(|for_s| !(1..=PAUSE_S).contains(for_s)) {
-            return Err(wrong(&format!("for_s is 1 to {PAUSE_S}, not {for_s}; leave it out for a pause without an end")));
+            return Err(wrong(&format!(
+                "for_s is 1 to {PAUSE_S}, not {for_s}; leave it out for a pause without an end"
+            )));
         }
         let pause = json!([for_s.map(|for_s| clock::now().wall_ms + for_s * 1_000), reason]);
         let names = self.selected(names, condition, false).await?;
         self.write_rows(names, &|name| vec![row(PAUSE, name, Some(&pause))]).await
     }
 
-    pub(super) async fn resume(self: &Arc<Self>, ThingSelection { names, condition }: ThingSelection) -> Outcome {
+    pub(super) async fn resume(
+        self: &Arc<Self>,
+        ThingSelection { names, condition }: ThingSelection,
+    ) -> Outcome {
         let mut names = self.selected(names, condition, false).await?;
         names.retain(|name| self.row::<Value>(PAUSE, name).is_some());
         self.write_rows(names, &|name| vec![row(PAUSE, name, None)]).await
     }
 
-    pub(super) async fn label(self: &Arc<Self>, ThingLabels { names, condition, labels }: ThingLabels) -> Outcome {
+    pub(super) async fn label(
+        self: &Arc<Self>,
+        ThingLabels { names, condition, labels }: ThingLabels,
+    ) -> Outcome {
         if labels.is_empty() || labels.contains_key("") {
             return Err(wrong("labels needs at least one label, and each label needs a name"));
         }
@@ -57,13 +70,16 @@ impl Supervisor {
         }
         let names = self.selected(names, condition, false).await?;
         let merged = |name: &str| {
-            let mut all: BTreeMap<String, Option<String>> = self.row(LABELS, name).unwrap_or_default();
+            let mut all: BTreeMap<String, Option<String>> =
+                self.row(LABELS, name).unwrap_or_default();
             all.extend(labels.clone());
             all.retain(|_, value| value.is_some());
             all
         };
         if let Some(name) = names.iter().find(|name| merged(name).len() > LABELS_MAX) {
-            return Err(wrong(&format!("{name:?} would have more than {LABELS_MAX} labels (LABELS_MAX)")));
+            return Err(wrong(&format!(
+                "{name:?} would have more than {LABELS_MAX} labels (LABELS_MAX)"
+            )));
         }
         let rows = |name: &str| {
             let all = Some(merged(name)).filter(|all| !all.is_empty());
@@ -72,15 +88,23 @@ impl Supervisor {
         self.write_rows(names, &rows).await
     }
 
-    pub(super) async fn watch(self: &Arc<Self>, ThingWatch { names, condition, silent_after_s }: ThingWatch) -> Outcome {
+    pub(super) async fn watch(
+        self: &Arc<Self>,
+        ThingWatch { names, condition, silent_after_s }: ThingWatch,
+    ) -> Outcome {
         let names = self.selected(names, condition, true).await?;
         self.write_rows(names, &|name| vec![row(WATCH, name, Some(&json!(silent_after_s)))]).await
     }
 
-    pub(super) async fn forget(self: &Arc<Self>, ThingSelection { names, condition }: ThingSelection) -> Outcome {
+    pub(super) async fn forget(
+        self: &Arc<Self>,
+        ThingSelection { names, condition }: ThingSelection,
+    ) -> Outcome {
         let names = self.selected(names, condition, false).await?;
         let rows = |name: &str| {
-            let present = [PAUSE, LABELS, WATCH].into_iter().filter(|kind| self.row::<Value>(kind, name).is_some());
+            let present = [PAUSE, LABELS, WATCH]
+                .into_iter()
+                .filter(|kind| self.row::<Value>(kind, name).is_some());
             present.map(|kind| row(kind, name, None)).collect()
         };
         let changed = self.write_rows(names.clone(), &rows).await?;
@@ -104,23 +128,35 @@ impl Supervisor {
         let mut names = match (names, condition) {
             (None, Some(condition)) => return self.names_where(&condition).await,
             (Some(names), None) if !names.is_empty() => names,
-            _ => return Err(wrong("the request needs either `names` with at least one name, or `where`")),
+            _ => {
+                return Err(wrong(
+                    "the request needs either `names` with at least one name, or `where`",
+                ));
+            }
         };
         names.sort_unstable();
         names.dedup();
         if names.iter().any(|name| !(1..=THING_NAME_BYTES_MAX).contains(&name.len())) {
-            return Err(wrong(&format!("a name has 1 to {THING_NAME_BYTES_MAX} bytes (THING_NAME_BYTES_MAX)")));
+            return Err(wrong(&format!(
+                "a name has 1 to {THING_NAME_BYTES_MAX} bytes (THING_NAME_BYTES_MAX)"
+            )));
         }
         self.catch_up_profiles().await;
         let unknown = names.iter().find(|name| !may_be_new && self.health().named(name).is_none());
         match unknown {
-            Some(name) => Err(ApiError::new(404, format!("there is no device {name:?}; nothing was changed"))),
+            Some(name) => {
+                Err(ApiError::new(404, format!("there is no device {name:?}; nothing was changed")))
+            }
             None => Ok(names),
         }
     }
 
     /// Answers when the rows are durable, and in force at this node.
-    async fn write_rows(&self, mut names: Vec<String>, rows: &dyn Fn(&str) -> Vec<Change>) -> Outcome {
+    async fn write_rows(
+        &self,
+        mut names: Vec<String>,
+        rows: &dyn Fn(&str) -> Vec<Change>,
+    ) -> Outcome {
         for page in names.chunks(DEVICES_PAGE_MAX) {
             let changes = page.iter().flat_map(|name| rows(name)).collect();
             let written = self.registry.write(changes).await;
@@ -140,7 +176,9 @@ fn row(kind: &str, name: &str, value: Option<&Value>) -> Change {
 
 fn check_text(what: &str, text: &str) -> Result<(), ApiError> {
     if text.len() > LABEL_BYTES_MAX || text.contains(char::is_control) {
-        return Err(wrong(&format!("{what} has at most {LABEL_BYTES_MAX} bytes (LABEL_BYTES_MAX), and no control characters")));
+        return Err(wrong(&format!(
+            "{what} has at most {LABEL_BYTES_MAX} bytes (LABEL_BYTES_MAX), and no control characters"
+        )));
     }
     Ok(())
 }

@@ -8,7 +8,9 @@ use outpost_api::clients::{ClientDetail, Refusal};
 use outpost_api::features::devices::DeviceInfo;
 use outpost_api::features::things::{ThingDetail, ThingEvent, ThingFact, WaitingValue};
 use outpost_api::why::SourceExplanation;
-use outpost_health::{CHANGES_KEPT_MAX, Cause, Change, Kind, Source, change_rows, differences, duration};
+use outpost_health::{
+    CHANGES_KEPT_MAX, Cause, Change, Kind, Source, change_rows, differences, duration,
+};
 use outpost_shadow::ShadowKey;
 use outpost_store::{Space, Store};
 use serde_json::json;
@@ -32,14 +34,18 @@ impl Supervisor {
     pub(super) async fn detail(&self, name: &str) -> Option<ThingDetail> {
         self.catch_up_profiles().await;
         let own = self.own_detail(name).await;
-        let mut nodes: BTreeSet<String> = self.links.lock().values().map(|link| link.peer().name.clone()).collect();
+        let mut nodes: BTreeSet<String> =
+            self.links.lock().values().map(|link| link.peer().name.clone()).collect();
         if let Some(judge) = own.as_ref().and_then(|own| own.thing.node.as_ref()) {
             nodes.retain(|node| node == judge && name != judge);
         }
         let question = json!(Question::Detail(name.to_owned()));
-        let answers = tokio::time::timeout(ANSWER_WAIT, self.peers.ask(nodes, SUBJECT, &question)).await;
+        let answers =
+            tokio::time::timeout(ANSWER_WAIT, self.peers.ask(nodes, SUBJECT, &question)).await;
         let answers = answers.unwrap_or_default().into_iter();
-        let theirs = answers.filter_map(|(_, answer)| serde_json::from_value::<Option<ThingDetail>>(answer).ok()?);
+        let theirs = answers.filter_map(|(_, answer)| {
+            serde_json::from_value::<Option<ThingDetail>>(answer).ok()?
+        });
         match (theirs.max_by_key(|theirs| theirs.last_seen_ms), own) {
             (Some(theirs), Some(own)) => Some(ThingDetail { credential: own.credential, ..theirs }),
             (theirs, own) => theirs.or(own),
@@ -57,7 +63,11 @@ impl Supervisor {
             detail.thing.value = first_value(&glance.state).or(detail.thing.value.take());
             let waiting = differences(&glance.delta, &glance.state["reported"]).into_iter();
             detail.waiting = waiting
-                .map(|one| WaitingValue { key: one.key, desired: one.desired.clone(), reported: one.reported.clone() })
+                .map(|one| WaitingValue {
+                    key: one.key,
+                    desired: one.desired.clone(),
+                    reported: one.reported.clone(),
+                })
                 .collect();
         }
         let (client_id, name) = (detail.client_ids.first().cloned(), name.to_owned());
@@ -66,7 +76,8 @@ impl Supervisor {
             (client, shard.why_source(Origin::User(&name), now), shard.refusals_about(&name))
         });
         if let Ok((client, of_user, of_client)) = found.await {
-            let (of_user, of_client): (SourceExplanation, Vec<Refusal>) = (of_user.into_api(), of_client.into_api());
+            let (of_user, of_client): (SourceExplanation, Vec<Refusal>) =
+                (of_user.into_api(), of_client.into_api());
             let client: Option<ClientDetail> = client.into_api();
             add_facts(&mut detail, client.as_ref(), of_user.recent.iter().chain(&of_client));
         }
@@ -78,7 +89,8 @@ impl Supervisor {
         let thing = health.named(name)?;
         let (limit, limit_ms) = thing.limit();
         let children = health.things().take(if thing.children() > 0 { usize::MAX } else { 0 });
-        let children = children.filter(|child| child.parent().is_some_and(|parent| parent.id == thing.id));
+        let children =
+            children.filter(|child| child.parent().is_some_and(|parent| parent.id == thing.id));
         let given_up = children.filter(|child| child.has_given_up()).take(NAMES_SHOWN);
         let pattern = watches.patterns().find(|(key, _)| *key == thing.watch_key());
         let detail = ThingDetail {
@@ -86,7 +98,9 @@ impl Supervisor {
             verdict: thing.sentence(),
             remedy: thing.remedy().to_owned(),
             next_attempt_ms: thing.next_attempt_ms(),
-            last_seen_ms: thing.silent_s().map_or(thing.last_seen_ms().filter(|_| !thing.is_remote()), |_| thing.last_seen_ms()),
+            last_seen_ms: thing
+                .last_seen_ms()
+                .filter(|_| !thing.is_remote() || thing.silent_s().is_some()),
             pace_s: thing.period_ms().map(|ms| ms as f64 / 1e3),
             silent_after_s: limit_ms.map(|ms| ms.div_ceil(1_000)),
             limit: limit.word().to_owned(),
@@ -112,8 +126,12 @@ impl Supervisor {
 
     fn events(&self, name: &str, kind: Kind) -> Vec<ThingEvent> {
         let prefix = change_rows(name, kind);
-        let rows = self.store.upgrade().and_then(|store| store.scan(Space::Meta, &prefix, &[], CHANGES_KEPT_MAX.into()).ok());
-        let mut changes: Vec<Change> = rows.iter().flatten().filter_map(|(_, row)| Change::decode(row)).collect();
+        let rows = self
+            .store
+            .upgrade()
+            .and_then(|store| store.scan(Space::Meta, &prefix, &[], CHANGES_KEPT_MAX.into()).ok());
+        let mut changes: Vec<Change> =
+            rows.iter().flatten().filter_map(|(_, row)| Change::decode(row)).collect();
         changes.sort_by_key(|change| change.at_ms);
         let event = |change: Change| ThingEvent {
             at_ms: change.at_ms,
@@ -128,16 +146,23 @@ impl Supervisor {
     }
 }
 
-fn add_facts<'a>(detail: &mut ThingDetail, client: Option<&ClientDetail>, refusals: impl Iterator<Item = &'a Refusal>) {
+fn add_facts<'a>(
+    detail: &mut ThingDetail,
+    client: Option<&ClientDetail>,
+    refusals: impl Iterator<Item = &'a Refusal>,
+) {
     let (mut facts, now_ms) = (Vec::new(), clock::now().wall_ms);
-    if let Some((client, link)) = client.and_then(|all| Some((&all.client, all.client.connection.as_ref()?))) {
+    if let Some((client, link)) =
+        client.and_then(|all| Some((&all.client, all.client.connection.as_ref()?)))
+    {
         let protocol = link.gateway.clone().unwrap_or_else(|| format!("MQTT {}", link.version));
         let time = duration(link.connected_s * 1_000);
         facts.push(("Connection", format!("{protocol} on listener {}, for {time}", link.listener)));
         facts.push(("Address", link.address.clone()));
         let dropped: u64 = client.dropped.values().sum();
         facts.push(("Queue", format!("{} waiting, {dropped} dropped", client.queued)));
-        detail.last_seen_ms = detail.last_seen_ms.max(Some(now_ms.saturating_sub(link.idle_s * 1_000)));
+        detail.last_seen_ms =
+            detail.last_seen_ms.max(Some(now_ms.saturating_sub(link.idle_s * 1_000)));
     }
     facts.extend(detail.thing.firmware.clone().map(|version| ("Firmware", version)));
     if let Some(credential) = &detail.credential {
@@ -147,11 +172,17 @@ fn add_facts<'a>(detail: &mut ThingDetail, client: Option<&ClientDetail>, refusa
     }
     facts.extend(detail.topic.clone().map(|topic| ("Topic", topic)));
     // Anybody can try a name, so a refused login explains a failure and never causes one.
-    let refused = refusals.filter(|refusal| refusal.kind == "connect_refused").max_by_key(|refusal| refusal.wall_ms);
+    let refused = refusals
+        .filter(|refusal| refusal.kind == "connect_refused")
+        .max_by_key(|refusal| refusal.wall_ms);
     if let Some(Refusal { wall_ms, reason, detail, address, .. }) = refused {
-        let (time, from) = (duration(now_ms.saturating_sub(*wall_ms)), address.as_deref().unwrap_or("an unknown address"));
+        let (time, from) = (
+            duration(now_ms.saturating_sub(*wall_ms)),
+            address.as_deref().unwrap_or("an unknown address"),
+        );
         let why = if detail.is_empty() { reason } else { detail };
         facts.push(("Refused login", format!("{time} ago from {from}: {why}")));
     }
-    detail.facts = facts.into_iter().map(|(name, text)| ThingFact { name: name.to_owned(), text }).collect();
+    detail.facts =
+        facts.into_iter().map(|(name, text)| ThingFact { name: name.to_owned(), text }).collect();
 }

@@ -40,7 +40,10 @@ impl Supervisor {
                 Ok(()) => {}
                 Err(LinkFull::Closed) => return,
                 Err(why) => {
-                    warn!("closing the link to {}: {why}; the next link catches up on the health of devices", link.peer().name);
+                    warn!(
+                        "closing the link to {}: {why}; the next link catches up on the health of devices",
+                        link.peer().name
+                    );
                     return link.close("the queue is full");
                 }
             }
@@ -74,7 +77,10 @@ impl LinkPart for Supervisor {
         let mut health = self.health();
         if let Some(link) = self.links.lock().get(&peer) {
             if health.handle_frame(&link.peer().name, bytes).is_err() {
-                debug!("skipping an unknown frame of {} about the health of devices", link.peer().name);
+                debug!(
+                    "skipping an unknown frame of {} about the health of devices",
+                    link.peer().name
+                );
             }
             self.send_to(link, &mut health);
             self.things.wake();
@@ -91,7 +97,10 @@ impl Responder for Supervisor {
                     let (health, now_ms) = (self.health(), clock::now().wall_ms);
                     let times = |name: &String| {
                         let thing = health.named(name)?;
-                        Some((thing.last_message_ms().map(|ms| now_ms.saturating_sub(ms)), thing.is_connected()?))
+                        Some((
+                            thing.last_message_ms().map(|ms| now_ms.saturating_sub(ms)),
+                            thing.is_connected()?,
+                        ))
                     };
                     json!(names.iter().map(times).collect::<Vec<_>>())
                 }

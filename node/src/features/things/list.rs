@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use outpost_api::Paging;
-use outpost_api::features::things::{self as api, HealthCounts, ThingPage, ThingValue, ThingsQuery};
+use outpost_api::features::things::{
+    self as api, HealthCounts, ThingPage, ThingValue, ThingsQuery,
+};
 use outpost_health::{Cause, Health, Id, Kind, Protocol, Source, State, Thing};
 use outpost_shadow::ShadowKey;
 use serde_json::{Value, json};
@@ -40,10 +42,16 @@ struct Draft {
 
 impl Supervisor {
     /// The sorted names of the devices that meet a condition.
-    pub(super) async fn names_where(self: &Arc<Self>, condition: &str) -> Result<Vec<String>, ApiError> {
+    pub(super) async fn names_where(
+        self: &Arc<Self>,
+        condition: &str,
+    ) -> Result<Vec<String>, ApiError> {
         let ids = self.matching(condition).await?;
         let health = self.health();
-        let things = ids.into_iter().filter_map(|id| health.thing(id)).filter(|thing| thing.kind() == Kind::Device);
+        let things = ids
+            .into_iter()
+            .filter_map(|id| health.thing(id))
+            .filter(|thing| thing.kind() == Kind::Device);
         let mut names: Vec<String> = things.map(|thing| thing.name().to_owned()).collect();
         drop(health);
         names.sort_unstable();
@@ -51,7 +59,8 @@ impl Supervisor {
     }
 
     pub(super) async fn page(self: &Arc<Self>, query: ThingsQuery) -> Result<ThingPage, ApiError> {
-        let paging = Paging::new(query.after.clone(), query.limit, THINGS_PAGE_MAX).map_err(ApiError::bad_request)?;
+        let paging = Paging::new(query.after.clone(), query.limit, THINGS_PAGE_MAX)
+            .map_err(ApiError::bad_request)?;
         if paging.after.as_deref().is_some_and(|after| place_of(after).is_none()) {
             return Err(ApiError::bad_request("after is not the `next` of a page"));
         }
@@ -66,7 +75,8 @@ impl Supervisor {
         let draft = tokio::task::spawn_blocking(move || supervisor.draft(&query, ids, &paging));
         let Draft { mut page, shadowed, remote } = draft.await.map_err(ApiError::unavailable)?;
         let keys = shadowed.iter().map(|at| ShadowKey::classic(&page.things[*at].name)).collect();
-        let (glances, times) = tokio::join!(self.look(Look::At(keys)), self.times(&page.things, &remote));
+        let (glances, times) =
+            tokio::join!(self.look(Look::At(keys)), self.times(&page.things, &remote));
         for (at, glance) in shadowed.into_iter().zip(glances.unwrap_or_default()) {
             let row = &mut page.things[at];
             row.value = first_value(&glance.state).or(row.value.take());
@@ -74,7 +84,8 @@ impl Supervisor {
         let now_ms = clock::now().wall_ms;
         for (at, (age_ms, is_connected)) in times {
             let row = &mut page.things[at];
-            (row.last_message_ms, row.connected) = (age_ms.map(|ms| now_ms.saturating_sub(ms)), is_connected);
+            (row.last_message_ms, row.connected) =
+                (age_ms.map(|ms| now_ms.saturating_sub(ms)), is_connected);
         }
         Ok(page)
     }
@@ -86,7 +97,9 @@ impl Supervisor {
             return Err(ApiError::unavailable("the shadow service is restarting"));
         }
         let supervisor = Arc::clone(self);
-        tokio::task::spawn_blocking(move || supervisor.evaluate(&query)).await.map_err(ApiError::unavailable)?
+        tokio::task::spawn_blocking(move || supervisor.evaluate(&query))
+            .await
+            .map_err(ApiError::unavailable)?
     }
 
     fn evaluate(&self, query: &Query) -> Result<Vec<Id>, ApiError> {
@@ -96,7 +109,9 @@ impl Supervisor {
             let (health, turn) = (self.health(), Instant::now());
             let columns: Option<Vec<_>> = paths.iter().map(|path| health.column(path)).collect();
             let columns = columns.ok_or_else(|| {
-                ApiError::unavailable("other queries have displaced the values of this one (COLUMNS_MAX)")
+                ApiError::unavailable(
+                    "other queries have displaced the values of this one (COLUMNS_MAX)",
+                )
             })?;
             while next < health.slots() && (next % 32 != 0 || turn.elapsed() < TURN) {
                 if let Some(thing) = health.thing(next).filter(|thing| is_listed(*thing))
@@ -124,10 +139,15 @@ impl Supervisor {
     fn draft(&self, query: &ThingsQuery, ids: Option<Vec<Id>>, paging: &Paging) -> Draft {
         let health = self.health();
         let mut page = self.summary(&health);
-        let ids = ids.unwrap_or_else(|| health.things().filter(|thing| is_listed(*thing)).map(|thing| thing.id).collect());
+        let ids = ids.unwrap_or_else(|| {
+            health.things().filter(|thing| is_listed(*thing)).map(|thing| thing.id).collect()
+        });
         let search = query.search.as_deref().map(str::to_lowercase);
         let is_child_of = |thing: Thing<'_>, parent: &str| {
-            [thing.parent(), thing.node()].iter().flatten().any(|up| up.name() == parent && up.id != thing.id)
+            [thing.parent(), thing.node()]
+                .iter()
+                .flatten()
+                .any(|up| up.name() == parent && up.id != thing.id)
         };
         let (mut rows, mut folded) = (Vec::new(), BTreeMap::<Id, u64>::new());
         for thing in ids.into_iter().filter_map(|id| health.thing(id)) {
@@ -139,7 +159,9 @@ impl Supervisor {
             page.matched += u64::from(thing.kind() == Kind::Device);
             let parent = thing.hidden_by().filter(|_| query.fold == Some(true));
             match parent.filter(|parent| Some(parent.name()) != query.parent.as_deref()) {
-                Some(parent) => *folded.entry(parent.id).or_default() += u64::from(thing.kind() == Kind::Device),
+                Some(parent) => {
+                    *folded.entry(parent.id).or_default() += u64::from(thing.kind() == Kind::Device)
+                }
                 None => rows.push(thing),
             }
         }
@@ -158,7 +180,9 @@ impl Supervisor {
         let mut draft = Draft { page, shadowed: Vec::new(), remote: BTreeMap::new() };
         for (at, thing) in cut.items.iter().filter_map(|(_, id)| health.thing(*id)).enumerate() {
             draft.shadowed.extend(thing.has_source(Source::Shadow).then_some(at));
-            if let Some(node) = thing.node().filter(|_| thing.is_remote() && thing.kind() == Kind::Device) {
+            if let Some(node) =
+                thing.node().filter(|_| thing.is_remote() && thing.kind() == Kind::Device)
+            {
                 draft.remote.entry(node.name().to_owned()).or_default().push(at);
             }
             let folded = folded.get(&thing.id).copied().unwrap_or_default();
@@ -181,25 +205,41 @@ impl Supervisor {
                 unreachable.extend(thing.hidden_by().map(|parent| parent.id));
             }
         }
-        let counts = |[down, degraded, unknown, ok, paused]: [u64; 5]| HealthCounts { down, degraded, unknown, ok, paused };
+        let counts = |[down, degraded, unknown, ok, paused]: [u64; 5]| HealthCounts {
+            down,
+            degraded,
+            unknown,
+            ok,
+            paused,
+        };
         ThingPage {
             node: self.name.clone(),
             total: all.iter().sum(),
             counts: counts(all),
             new_this_hour: counts(new),
             nodes: nodes.into_iter().map(str::to_owned).collect(),
-            unreachable: unreachable.into_iter().filter_map(|id| Some(health.thing(id)?.name().to_owned())).collect(),
+            unreachable: unreachable
+                .into_iter()
+                .filter_map(|id| Some(health.thing(id)?.name().to_owned()))
+                .collect(),
             ..ThingPage::default()
         }
     }
 
     /// The age of the last message of other nodes' devices, and whether they are connected, by row.
-    async fn times(&self, rows: &[api::Thing], remote: &BTreeMap<String, Vec<usize>>) -> Vec<(usize, (Option<u64>, bool))> {
+    async fn times(
+        &self,
+        rows: &[api::Thing],
+        remote: &BTreeMap<String, Vec<usize>>,
+    ) -> Vec<(usize, (Option<u64>, bool))> {
         let mut asked = Vec::new();
         for (node, places) in remote {
-            let question = json!(Question::Times(places.iter().map(|at| rows[*at].name.clone()).collect()));
+            let question =
+                json!(Question::Times(places.iter().map(|at| rows[*at].name.clone()).collect()));
             let node = BTreeSet::from([node.clone()]);
-            asked.push(async move { tokio::time::timeout(TIMES_WAIT, self.peers.ask(node, SUBJECT, &question)).await });
+            asked.push(async move {
+                tokio::time::timeout(TIMES_WAIT, self.peers.ask(node, SUBJECT, &question)).await
+            });
         }
         let mut found = Vec::new();
         for (places, answers) in remote.values().zip(join_all(asked).await) {
@@ -249,7 +289,9 @@ pub(super) fn first_value(state: &Value) -> Option<ThingValue> {
 
 /// A parent that is ok would only crowd the list.
 fn is_listed(thing: Thing<'_>) -> bool {
-    thing.kind() == Kind::Device || thing.verdict().is_failure() || thing.verdict().state == State::Paused
+    thing.kind() == Kind::Device
+        || thing.verdict().is_failure()
+        || thing.verdict().state == State::Paused
 }
 
 /// The order of the list. Within a state, nodes come first.

@@ -126,7 +126,11 @@ impl Feature for ThingsFeature {
             self.supervisor.restore();
             let filters = self.supervisor.watches().filters();
             // After a failure the first round asks again.
-            _ = self.supervisor.shard.with(move |shard, now| shard.collect_signs(filters, now)).await;
+            _ = self
+                .supervisor
+                .shard
+                .with(move |shard, now| shard.collect_signs(filters, now))
+                .await;
         })
     }
 
@@ -188,7 +192,10 @@ impl Supervisor {
 }
 
 impl Judge for Supervisor {
-    fn select(self: Arc<Self>, condition: String) -> BoxFuture<'static, Result<Vec<String>, String>> {
+    fn select(
+        self: Arc<Self>,
+        condition: String,
+    ) -> BoxFuture<'static, Result<Vec<String>, String>> {
         Box::pin(async move { self.names_where(&condition).await.map_err(|why| why.message) })
     }
 

@@ -73,7 +73,10 @@ impl Supervisor {
             let began = Instant::now();
             self.catch_up_profiles().await;
             // A pass visits every device, so a stream of changes may take a tenth of a core at most.
-            tokio::time::sleep((began.elapsed() * 10).clamp(Duration::from_millis(100), Duration::from_secs(10))).await;
+            tokio::time::sleep(
+                (began.elapsed() * 10).clamp(Duration::from_millis(100), Duration::from_secs(10)),
+            )
+            .await;
             tokio::select! {
                 Ok(()) = credentials.changed() => {}
                 () = self.profiles.changed.wake.notified() => {}
@@ -130,7 +133,9 @@ impl Supervisor {
     pub(super) fn profile_added(&self, health: &mut Health, watches: &Watches) {
         for id in health.take_added() {
             self.profile(health, id, watches);
-            let new = health.thing(id).filter(|thing| thing.kind() == Kind::Device && thing.is_connected() == Some(false));
+            let new = health.thing(id).filter(|thing| {
+                thing.kind() == Kind::Device && thing.is_connected() == Some(false)
+            });
             let new = new.filter(|thing| !thing.profile().has_credential);
             self.profiles.newcomers.lock().extend(new.map(|thing| thing.name().into()));
         }
@@ -155,10 +160,16 @@ impl Supervisor {
     }
 
     fn profile(&self, health: &mut Health, id: Id, watches: &Watches) {
-        let Some(thing) = health.thing(id).filter(|_| self.devices.content().is_some()) else { return };
+        let Some(thing) = health.thing(id).filter(|_| self.devices.content().is_some()) else {
+            return;
+        };
         let name = thing.name();
         let pause = self.row(PAUSE, name).map(|(until_ms, reason)| Pause { until_ms, reason });
-        let mut profile = Profile { pause, labels: self.row(LABELS, name).unwrap_or_default(), ..Profile::default() };
+        let mut profile = Profile {
+            pause,
+            labels: self.row(LABELS, name).unwrap_or_default(),
+            ..Profile::default()
+        };
         if thing.kind() == Kind::Device {
             if let Some(device) = self.devices.get(name) {
                 (profile.has_credential, profile.is_disabled) = (true, device.off);
@@ -172,7 +183,8 @@ impl Supervisor {
                 Selector::Role(role) => profile.roles.contains(role),
                 Selector::Client(pattern) => glob_matches(pattern, name),
             };
-            let watches: Vec<_> = watches.all.iter().enumerate().filter(|(_, watch)| applies(watch)).collect();
+            let watches: Vec<_> =
+                watches.all.iter().enumerate().filter(|(_, watch)| applies(watch)).collect();
             for (at, watch) in watches {
                 profile.is_watched |= watch.key == thing.watch_key();
                 profile.silent_after_s = profile.silent_after_s.or(watch.silent_after_s);

@@ -1,6 +1,8 @@
 //! A condition in rule SQL over devices, and its fields.
 
-use outpost_health::{COLUMN_VALUE_BYTES_MAX, COLUMNS_MAX, Cause, Column, Kind, Protocol, State, Thing};
+use outpost_health::{
+    COLUMN_VALUE_BYTES_MAX, COLUMNS_MAX, Cause, Column, Kind, Protocol, State, Thing,
+};
 use outpost_rule_sql::{Condition, Value};
 use serde_json::json;
 
@@ -51,14 +53,18 @@ pub(super) struct Query {
 
 impl Query {
     pub fn new(text: &str) -> Result<Self, ApiError> {
-        Self::compile(text).map_err(|why| ApiError::bad_request(format!("the condition is wrong at {why}")))
+        Self::compile(text)
+            .map_err(|why| ApiError::bad_request(format!("the condition is wrong at {why}")))
     }
 
     /// A check reads only the shadow, because only a change of the shadow runs it again.
     pub fn of_check(text: &str) -> Result<Self, String> {
         let query = Self::compile(text)?;
         match query.fields.iter().position(|field| *field != Field::Shadow) {
-            Some(at) => Err(query.condition.path_error(at, "a check reads only reported and desired").to_string()),
+            Some(at) => Err(query
+                .condition
+                .path_error(at, "a check reads only reported and desired")
+                .to_string()),
             None => Ok(query),
         }
     }
@@ -88,14 +94,20 @@ impl Query {
             values.push(json.and_then(|json| Value::parse(json.as_bytes())).into());
         }
         let truth = self.condition.truth(values);
-        truth.map(|truth| truth == Some(true)).map_err(|why| format!("for {:?}, {why}", thing.name()))
+        truth
+            .map(|truth| truth == Some(true))
+            .map_err(|why| format!("for {:?}, {why}", thing.name()))
     }
 
     /// The values for which a check is false. A check on a missing value does not fail.
     pub fn failure(&self, state: &serde_json::Value) -> Option<String> {
-        let find = |path: &[String]| path.iter().try_fold(state, |value, key| value.get(key)).map(ToString::to_string);
+        let find = |path: &[String]| {
+            path.iter().try_fold(state, |value, key| value.get(key)).map(ToString::to_string)
+        };
         let found: Vec<Option<String>> = self.condition.paths().map(find).collect();
-        let values = found.iter().map(|json| json.as_ref().and_then(|json| Value::parse(json.as_bytes())).into());
+        let values = found
+            .iter()
+            .map(|json| json.as_ref().and_then(|json| Value::parse(json.as_bytes())).into());
         match self.condition.truth(values.collect()) {
             Ok(Some(true) | None) => None,
             Ok(Some(false)) => {
@@ -114,10 +126,13 @@ impl Query {
             field_of(path, &|words| condition.wrong_text(at, &|text| !words.contains(&text)))
                 .map_err(|why| condition.path_error(at, why).to_string())
         };
-        let fields: Vec<Field> = condition.paths().enumerate().map(resolve).collect::<Result<_, _>>()?;
-        let mut of_shadows = fields.iter().enumerate().filter(|(_, field)| **field == Field::Shadow);
+        let fields: Vec<Field> =
+            condition.paths().enumerate().map(resolve).collect::<Result<_, _>>()?;
+        let mut of_shadows =
+            fields.iter().enumerate().filter(|(_, field)| **field == Field::Shadow);
         if let Some((at, _)) = of_shadows.nth(COLUMNS_MAX) {
-            let why = format!("a condition reads at most {COLUMNS_MAX} values of a shadow (COLUMNS_MAX)");
+            let why =
+                format!("a condition reads at most {COLUMNS_MAX} values of a shadow (COLUMNS_MAX)");
             return Err(condition.path_error(at, why).to_string());
         }
         Ok(Self { condition, fields })
@@ -125,14 +140,22 @@ impl Query {
 }
 
 /// `other_than` finds a text that the field is compared with, and that is none of these words.
-fn field_of<'a>(path: &[String], other_than: &dyn Fn(&[&str]) -> Option<&'a str>) -> Result<Field, String> {
+fn field_of<'a>(
+    path: &[String],
+    other_than: &dyn Fn(&[&str]) -> Option<&'a str>,
+) -> Result<Field, String> {
     let (name, names) = (path[0].as_str(), FIELDS.map(|(name, _)| name));
     let Some((_, field)) = FIELDS.iter().find(|(known, _)| *known == name) else {
         let hint = match closest(name, names) {
             Some(near) => format!("did you mean `{near}`?"),
-            None => format!("a value of the shadow is reported.{name:.64}, and a text needs single quotes."),
+            None => format!(
+                "a value of the shadow is reported.{name:.64}, and a text needs single quotes."
+            ),
         };
-        return Err(format!("unknown field `{name:.64}`; {hint} The fields are {}", names.join(", ")));
+        return Err(format!(
+            "unknown field `{name:.64}`; {hint} The fields are {}",
+            names.join(", ")
+        ));
     };
     let (depth_max, words) = match field {
         Field::Shadow => (usize::MAX, &[][..]),
@@ -144,10 +167,16 @@ fn field_of<'a>(path: &[String], other_than: &dyn Fn(&[&str]) -> Option<&'a str>
         _ => (1, &[][..]),
     };
     if path.len() > depth_max {
-        return Err(format!("unknown field `{:.64}`; `{}` has no parts", path.join("."), path[..depth_max].join(".")));
+        return Err(format!(
+            "unknown field `{:.64}`; `{}` has no parts",
+            path.join("."),
+            path[..depth_max].join(".")
+        ));
     }
     match other_than(words).filter(|_| !words.is_empty()) {
-        Some(text) => Err(format!("{name} is never '{text:.64}'; it is one of {}", words.join(", "))),
+        Some(text) => {
+            Err(format!("{name} is never '{text:.64}'; it is one of {}", words.join(", ")))
+        }
         None => Ok(*field),
     }
 }
@@ -167,7 +196,9 @@ fn value<'a>(thing: Thing<'a>, field: Field, path: &[String]) -> Value<'a> {
         Field::Connected => thing.is_connected().into(),
         Field::SilentS => thing.silent_s().map(seconds).into(),
         Field::SinceS => seconds(thing.since_s()),
-        Field::Roles => Value::Json(serde_json::to_string(&thing.profile().roles).unwrap_or_default().into()),
+        Field::Roles => {
+            Value::Json(serde_json::to_string(&thing.profile().roles).unwrap_or_default().into())
+        }
         Field::Labels => match path.get(1) {
             Some(key) => or_null(thing.profile().labels.get(key).map(String::as_str)),
             None => Value::Json(json!(thing.profile().labels).to_string().into()),

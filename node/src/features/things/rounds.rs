@@ -12,8 +12,8 @@ use outpost_model::NodeId;
 use tokio::time::sleep;
 use tracing::warn;
 
-use super::watches::{self, Watches};
 use super::Supervisor;
+use super::watches::{self, Watches};
 use crate::config::Config;
 use crate::config::sections::fleet::Overview;
 use crate::system::clock;
@@ -45,7 +45,8 @@ pub(super) struct Rounds {
 impl Supervisor {
     pub(super) async fn run_rounds(&self) {
         let (signal, mut live) = (self.shard.feed_signal(SIGNS_SIGNAL), self.live.clone());
-        let mut rounds = Rounds { save_ms: clock::now().mono_ms + SAVE_EVERY_MS, ..Rounds::default() };
+        let mut rounds =
+            Rounds { save_ms: clock::now().mono_ms + SAVE_EVERY_MS, ..Rounds::default() };
         self.catch_up_profiles().await;
         loop {
             let due_ms = self.round(&mut rounds).await;
@@ -62,7 +63,10 @@ impl Supervisor {
     /// Returns the time of the next round, unless news come earlier.
     pub(super) async fn round(&self, rounds: &mut Rounds) -> u64 {
         let config = self.config();
-        let is_new = rounds.config.replace(Arc::clone(&config)).is_none_or(|old| !Arc::ptr_eq(&old, &config));
+        let is_new = rounds
+            .config
+            .replace(Arc::clone(&config))
+            .is_none_or(|old| !Arc::ptr_eq(&old, &config));
         let has_other_watches = is_new && !self.watches().is_of(&config);
         if has_other_watches {
             *self.watches.lock() = Arc::new(Watches::new(&config));
@@ -109,7 +113,8 @@ impl Supervisor {
             warn!("FACTS_WAITING_MAX is reached: each device gets a full limit to show up");
         }
         let deaf_since_ms = rounds.deaf_since_ms.take().or(is_deaf.then_some(now_ms));
-        let was_away = rounds.due_ms.into_iter().chain(deaf_since_ms).any(|ms| now_ms > ms + DEAF_MS);
+        let was_away =
+            rounds.due_ms.into_iter().chain(deaf_since_ms).any(|ms| now_ms > ms + DEAF_MS);
         rounds.deaf_since_ms = deaf_since_ms.filter(|_| is_deaf && !was_away);
         if was_away || news.has_gaps {
             health.handle_own_outage();
@@ -133,9 +138,12 @@ impl Supervisor {
         }
         self.writer.take_batch(health);
         self.send_frames(health);
-        let is_refusing = std::mem::replace(&mut rounds.refused, health.refused()) < health.refused();
+        let is_refusing =
+            std::mem::replace(&mut rounds.refused, health.refused()) < health.refused();
         if is_refusing && rounds.notices.admit("fleet.watched_max", now_ms) {
-            warn!("fleet.watched_max is reached, or a name exceeds THING_NAME_BYTES_MAX: a device is served without a health");
+            warn!(
+                "fleet.watched_max is reached, or a name exceeds THING_NAME_BYTES_MAX: a device is served without a health"
+            );
         }
         let recheck_ms = if is_deaf { now_ms + 1_000 } else { rounds.save_ms };
         (health.poll_timeout().unwrap_or(u64::MAX).min(recheck_ms), self.profiles.take_newcomers())
@@ -172,21 +180,36 @@ impl Supervisor {
     }
 
     /// A device's own login counts under its name. Any other client is a device only if its client id is known as one.
-    fn device_of(&self, health: &mut Health, client: &Attendee, watches: &Watches, config: &Config) -> Option<Id> {
+    fn device_of(
+        &self,
+        health: &mut Health,
+        client: &Attendee,
+        watches: &Watches,
+        config: &Config,
+    ) -> Option<Id> {
         let (who, client_id) = (&client.identity, &*client.identity.client_id);
         match who.user.as_deref() {
             _ if is_bound_to_node(client_id) => return None,
-            Some(user) if self.devices.get(user).is_some() => return health.add(user, Source::Profile),
-            Some(user) if client.is_certified && config.security.user.iter().all(|one| one.name != user) => {
+            Some(user) if self.devices.get(user).is_some() => {
+                return health.add(user, Source::Profile);
+            }
+            Some(user)
+                if client.is_certified
+                    && config.security.user.iter().all(|one| one.name != user) =>
+            {
                 return health.add(user, Source::Certificate);
             }
             _ => {}
         }
         let known = health.find(client_id).and_then(|id| health.thing(id));
-        let known = known.filter(|thing| thing.kind() == Kind::Device && !thing.has_source(Source::Hardware));
+        let known = known
+            .filter(|thing| thing.kind() == Kind::Device && !thing.has_source(Source::Hardware));
         let watch = watches.naming(who, config).filter(|_| !client_id.starts_with(ASSIGNED_IDS));
         let is_proven_otherwise = known.is_some_and(|thing| thing.has_source(Source::Certificate));
-        if (known.is_none() && watch.is_none()) || is_proven_otherwise || self.devices.get(client_id).is_some() {
+        if (known.is_none() && watch.is_none())
+            || is_proven_otherwise
+            || self.devices.get(client_id).is_some()
+        {
             return None;
         }
         let known = known.map(|thing| thing.id);
@@ -194,11 +217,16 @@ impl Supervisor {
     }
 
     fn handle_sensor(&self, health: &mut Health, message: &SensorMessage, watches: &Watches) {
-        let mut names = watches.patterns().filter_map(|(key, pattern)| Some((key, pattern.name_in(&message.topic)?)));
-        let Some(id) = names.next().and_then(|(key, name)| health.add_watched(name, key)) else { return };
+        let mut names = watches
+            .patterns()
+            .filter_map(|(key, pattern)| Some((key, pattern.name_in(&message.topic)?)));
+        let Some(id) = names.next().and_then(|(key, name)| health.add_watched(name, key)) else {
+            return;
+        };
         self.profile_added(health, watches);
         let publisher = message.publisher.as_ref().map(opened);
-        let is_own_login = publisher.and_then(|publisher| health.device_at(publisher.connection)) == Some(id);
+        let is_own_login =
+            publisher.and_then(|publisher| health.device_at(publisher.connection)) == Some(id);
         if !is_own_login && health.thing(id).is_none_or(|thing| thing.profile().has_credential) {
             return;
         }
@@ -215,5 +243,10 @@ fn opened(client: &Attendee) -> Opened<'_> {
         Some("mqtt-sn") => Protocol::MqttSn,
         Some(_) => Protocol::Coap,
     };
-    Opened { connection: client.connection, client_id: &client.identity.client_id, protocol, at_ms: client.opened_ms }
+    Opened {
+        connection: client.connection,
+        client_id: &client.identity.client_id,
+        protocol,
+        at_ms: client.opened_ms,
+    }
 }

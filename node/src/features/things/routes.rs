@@ -2,7 +2,9 @@
 
 use actix_web::HttpResponse;
 use actix_web::web::{self, Data, Path, Query, ServiceConfig};
-use outpost_api::features::things::{GetThing, ListThings, PauseThings, ThingQuery, ThingsChanged, ThingsQuery};
+use outpost_api::features::things::{
+    GetThing, ListThings, PauseThings, ThingQuery, ThingsChanged, ThingsQuery,
+};
 use serde::de::DeserializeOwned;
 
 use super::Supervisor;
@@ -73,6 +75,10 @@ fn request<T: DeserializeOwned>(body: Body, bytes_max: BodyMax) -> Result<T, Api
 fn changed(outcome: &ThingsChanged) -> HttpResponse {
     let mut response = answer::<PauseThings>(outcome);
     let first: Vec<&str> = outcome.names.iter().take(5).map(String::as_str).collect();
-    response.extensions_mut().insert(AuditDetail(format!("{} devices: {}", outcome.changed, first.join(", "))));
+    response.extensions_mut().insert(AuditDetail(format!(
+        "{} devices: {}",
+        outcome.changed,
+        first.join(", ")
+    )));
     response
 }

@@ -109,7 +109,9 @@ impl Supervisor {
         let mut after: Option<ShadowKey> = None;
         loop {
             let _looking = self.reading.looking.lock().await;
-            let Some(mut glances) = self.look(Look::After(after, LOOK_SHADOWS)).await else { return false };
+            let Some(mut glances) = self.look(Look::After(after, LOOK_SHADOWS)).await else {
+                return false;
+            };
             self.handle_glances(glances.iter().map(|glance| (glance, None)));
             after = glances.pop().map(|glance| glance.key);
             if after.is_none() {
@@ -126,7 +128,11 @@ impl Supervisor {
     fn handle_glances<'a>(&self, glances: impl Iterator<Item = (&'a Glance, Option<u64>)>) {
         let (watches, mut health) = (self.watches(), self.health());
         for (Glance { key, state, delta, has_shadow }, reported_ms) in glances {
-            let id = if *has_shadow { health.add(&key.thing, Source::Shadow) } else { health.find(&key.thing) };
+            let id = if *has_shadow {
+                health.add(&key.thing, Source::Shadow)
+            } else {
+                health.find(&key.thing)
+            };
             let Some(id) = id else { continue };
             self.profile_added(&mut health, &watches);
             let name = key.name.as_deref();
@@ -134,7 +140,8 @@ impl Supervisor {
             if name.is_none() || (name == Some(LWM2M_SHADOW) && !state.is_null()) {
                 health.handle_values(id, state, name.is_some());
                 // The last message of a sensor counts unless its shadow reports something.
-                let payload = state.get("reported").is_none().then(|| health.payload_state(id)).flatten();
+                let payload =
+                    state.get("reported").is_none().then(|| health.payload_state(id)).flatten();
                 run_checks(&mut health, id, payload.as_ref().unwrap_or(state), &watches);
             }
             if let Some(at_ms) = reported_ms.filter(|_| !state.is_null()) {

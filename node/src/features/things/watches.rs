@@ -93,7 +93,8 @@ impl Watches {
 
     /// The first check that is false for this state of a shadow, with the values that it has read.
     pub fn failed_check(&self, watches: &[usize], state: &Value) -> Option<String> {
-        let mut checks = watches.iter().filter_map(|at| self.all.get(*at)).flat_map(|watch| &watch.checks);
+        let mut checks =
+            watches.iter().filter_map(|at| self.all.get(*at)).flat_map(|watch| &watch.checks);
         checks.find_map(|(name, query)| Some(format!("{name}: {}", query.failure(state)?)))
     }
 }
@@ -106,11 +107,17 @@ impl Watch {
     fn new(keys: &fleet::Watch) -> Result<Self, Mistake> {
         let (selector, text) = match (&keys.topic, &keys.role, &keys.client) {
             (Some(topic), None, None) => {
-                let wrong = |why| (".topic".to_owned(), why, "write it like \"zigbee2mqtt/{name}\"");
-                (Selector::Topic(TopicPattern::new(topic).map_err(wrong)?), format!("topic {topic}"))
+                let wrong =
+                    |why| (".topic".to_owned(), why, "write it like \"zigbee2mqtt/{name}\"");
+                (
+                    Selector::Topic(TopicPattern::new(topic).map_err(wrong)?),
+                    format!("topic {topic}"),
+                )
             }
             (None, Some(role), None) => (Selector::Role(role.clone()), format!("role {role}")),
-            (None, None, Some(client)) => (Selector::Client(client.clone()), format!("client {client}")),
+            (None, None, Some(client)) => {
+                (Selector::Client(client.clone()), format!("client {client}"))
+            }
             _ => {
                 let why = "a watch needs exactly one of topic, role and client".to_owned();
                 return Err((String::new(), why, "write a [[watch]] for each of them"));
@@ -119,7 +126,11 @@ impl Watch {
         let check = |(name, condition): (&String, &Value)| {
             let text = condition.as_str().ok_or_else(|| "a check is a text".to_owned());
             let query = text.and_then(Query::of_check).map_err(|why| {
-                (".checks".to_owned(), format!("{name}: {why}"), "write it like \"reported.battery >= 15\"")
+                (
+                    ".checks".to_owned(),
+                    format!("{name}: {why}"),
+                    "write it like \"reported.battery >= 15\"",
+                )
             });
             Ok((name.clone(), query?))
         };

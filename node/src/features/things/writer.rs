@@ -52,7 +52,11 @@ impl Writer {
         while pending.is_none() && health.has_batch() {
             let batch = health.take_batch(BATCH_ENTRIES);
             if !batch.rows.is_empty() || !batch.alarms.is_empty() {
-                *pending = Some(Pending { number: random::random_u64(), batch: Arc::new(batch), was_sent: false });
+                *pending = Some(Pending {
+                    number: random::random_u64(),
+                    batch: Arc::new(batch),
+                    was_sent: false,
+                });
                 self.wake.notify_one();
             }
         }
@@ -68,7 +72,9 @@ impl Supervisor {
             warn!("{why}; the health of devices is learned again");
         }
         if skipped > 0 {
-            warn!("{skipped} rows of device health are damaged, or beyond fleet.watched_max; their health is learned again");
+            warn!(
+                "{skipped} rows of device health are damaged, or beyond fleet.watched_max; their health is learned again"
+            );
         }
         health.handle_restored();
         self.is_dialled.store(health.has_sites(), Relaxed);
@@ -117,7 +123,12 @@ impl Supervisor {
             let mut rows = batch.rows.clone();
             rows.push((LAST_BATCH.to_vec(), Some(number.to_be_bytes().to_vec())));
             let events = batch.alarms.iter().map(event).collect();
-            if self.shard.with_durable(move |shard, now| shard.write_health(rows, events, now)).await.is_err() {
+            if self
+                .shard
+                .with_durable(move |shard, now| shard.write_health(rows, events, now))
+                .await
+                .is_err()
+            {
                 return false;
             }
         }

@@ -11,11 +11,13 @@ use super::Updater;
 use crate::auth::devices::Devices;
 use crate::config::Config;
 use crate::reload::LiveConfig;
+use crate::things::{Fact, Protocol, Things};
 
 #[derive(Clone)]
 pub(super) struct NodeDirectory {
     pub store: Weak<DiskStore>,
     pub devices: Devices,
+    pub things: Things,
     pub live: LiveConfig,
     pub prefix: String,
     /// `None` in a build without firmware.
@@ -95,6 +97,12 @@ impl Directory for NodeDirectory {
             self.updater.as_ref().zip(device_of(&self.devices, endpoint, user))
         {
             updater.handle_news(device, news);
+        }
+    }
+
+    fn handle_lease(&self, endpoint: &str, user: Option<&str>, lifetime_s: u32) {
+        if let Some(device) = device_of(&self.devices, endpoint, user) {
+            self.things.tell(device, Fact::Lease { protocol: Protocol::Lwm2m, lifetime_s });
         }
     }
 

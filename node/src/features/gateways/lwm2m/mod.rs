@@ -55,6 +55,7 @@ impl Lwm2mServers {
         let directory = NodeDirectory {
             store: Arc::downgrade(node.store),
             devices: node.devices.clone(),
+            things: node.things.clone(),
             live: node.live.clone(),
             prefix: String::new(),
             updater: None,

@@ -1,0 +1,205 @@
+//! Devices and their health in words: as a table, as CSV, and one by one.
+
+use std::fmt::Write;
+
+use outpost_api::features::things::{HealthCounts, Thing, ThingDetail, ThingPage};
+use outpost_node::system::clock::{now, utc};
+
+use crate::finding::duration;
+use crate::output::{Paint, columns, one_line};
+
+/// The devices by their health, such as `1 down, 41 ok`.
+pub fn tally(page: &ThingPage) -> String {
+    let HealthCounts { down, degraded, unknown, ok, paused } = page.counts;
+    let all = [
+        (down, "down"),
+        (degraded, "degraded"),
+        (unknown, "unknown"),
+        (ok, "ok"),
+        (paused, "paused"),
+    ];
+    let parts: Vec<_> = all
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, word)| format!("{count} {word}"))
+        .collect();
+    if parts.is_empty() { "none".to_owned() } else { parts.join(", ") }
+}
+
+/// A name as one word of a shell command. Devices choose their names, and people paste the command.
+pub fn quoted(name: &str) -> String {
+    let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.:/".contains(c));
+    let word = if is_plain {
+        name.to_owned()
+    } else {
+        format!("'{}'", one_line(name).replace('\'', "'\\''"))
+    };
+    if name.starts_with('-') { format!("-- {word}") } else { word }
+}
+
+/// The lines about a device's health that `why` and `device show` add.
+pub fn verdict(device: &ThingDetail, paint: Paint) -> String {
+    let mut out = format!("{}\n", paint.strong(&format!("health: {}", one_line(&device.verdict))));
+    if !device.remedy.is_empty() {
+        let _ = writeln!(out, "→ {}", one_line(&device.remedy));
+    }
+    if let Some(node) = &device.thing.node {
+        let last = device.thing.last_message_ms.map_or("none known".to_owned(), ago);
+        let _ = writeln!(out, "node: {}, last message: {last}", one_line(node));
+    }
+    out
+}
+
+pub(super) fn table(things: &[Thing], page: &ThingPage, paint: Paint) -> String {
+    if page.total == 0 {
+        return "no devices; `outpost device add NAME` adds one, and `outpost fleet watch CLIENT` makes a client one\n".to_owned();
+    }
+    let heading =
+        ["NAME", "HEALTH", "CAUSE", "FOR", "LAST MESSAGE", "NODE", "DETAIL"].map(str::to_owned);
+    let or_dash = |text: Option<&str>| one_line(text.unwrap_or("-"));
+    let row = |thing: &Thing| {
+        [
+            one_line(&thing.name),
+            thing.health.clone(),
+            or_dash(thing.cause.as_deref()),
+            since(thing.since_ms),
+            or_dash(thing.last_message_ms.map(ago).as_deref()),
+            or_dash(thing.node.as_deref()),
+            one_line(&thing.text),
+        ]
+    };
+    let rows: Vec<_> = std::iter::once(heading).chain(things.iter().map(row)).collect();
+    format!(
+        "{}\n{} of {} devices. In all: {}\n",
+        columns(&rows, paint),
+        page.matched,
+        page.total,
+        tally(page)
+    )
+}
+
+pub(super) fn csv(things: &[Thing]) -> String {
+    let mut out = "name,kind,health,cause,text,since,last_message,node,parent,protocol,firmware,roles,labels\r\n".to_owned();
+    for thing in things {
+        let labels: Vec<_> =
+            thing.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        let optional = |text: &Option<String>| text.clone().unwrap_or_default();
+        let cells = [
+            thing.name.clone(),
+            thing.kind.clone(),
+            thing.health.clone(),
+            optional(&thing.cause),
+            thing.text.clone(),
+            utc(thing.since_ms),
+            optional(&thing.last_message_ms.map(utc)),
+            optional(&thing.node),
+            optional(&thing.parent),
+            optional(&thing.protocol),
+            optional(&thing.firmware),
+            thing.roles.join(" "),
+            labels.join(" "),
+        ];
+        out.extend([cells.map(|text| cell(&text)).join(",").as_str(), "\r\n"]);
+    }
+    out
+}
+
+pub(super) fn detail(device: &ThingDetail, paint: Paint) -> String {
+    let thing = &device.thing;
+    let mut rows: Vec<(String, String)> = Vec::new();
+    let mut add = |name: &str, text: Option<String>| {
+        rows.extend(text.map(|text| (name.to_lowercase(), text)))
+    };
+    add("protocol", thing.protocol.clone());
+    add("last seen", device.last_seen_ms.map(ago));
+    add(
+        "usual pace",
+        device.pace_s.map(|pace_s| format!("every {}", duration(pace_s.round() as u64))),
+    );
+    let limit = match (device.silent_after_s, device.limit.as_str()) {
+        (Some(limit_s), origin) => format!("{}, {origin}", duration(limit_s)),
+        (None, "irregular") => {
+            "no limit, because its messages are irregular; `outpost fleet watch` sets one"
+                .to_owned()
+        }
+        (None, "learning") => "no limit yet; 17 messages show its pace".to_owned(),
+        (None, _) => "no limit".to_owned(),
+    };
+    add(
+        "silent after",
+        (thing.kind == "device" && thing.protocol.as_deref() != Some("hardware")).then_some(limit),
+    );
+    add("reconnects", (device.breaks > 0).then(|| device.breaks.to_string()));
+    add(
+        "parent",
+        thing
+            .parent
+            .as_ref()
+            .zip(device.parent_health.as_ref())
+            .map(|(name, health)| format!("{name}, {health}")),
+    );
+    add("children", (device.children > 0).then(|| device.children.to_string()));
+    add("given up", (!device.given_up.is_empty()).then(|| device.given_up.join(", ")));
+    add("paused until", thing.paused_until_ms.map(utc));
+    add("next repeat", device.next_attempt_ms.map(utc));
+    add("client ids", (!device.client_ids.is_empty()).then(|| device.client_ids.join(", ")));
+    for value in &device.waiting {
+        add(
+            "waiting",
+            Some(format!("{}: desired {}, reported {}", value.key, value.desired, value.reported)),
+        );
+    }
+    thing.labels.iter().for_each(|(key, value)| add("label", Some(format!("{key}={value}"))));
+    device.facts.iter().for_each(|fact| add(&fact.name, Some(fact.text.clone())));
+    let mut out = verdict(device, paint) + "\n";
+    for (name, text) in rows {
+        let _ = writeln!(out, "{:<15}{}", one_line(&name), one_line(&text));
+    }
+    out.push_str(if device.events.is_empty() { "" } else { "\n" });
+    for event in &device.events {
+        let repeat = match event.attempt {
+            0 => String::new(),
+            _ if event.gave_up => " (gave up)".to_owned(),
+            attempt => format!(" (repeat {attempt})"),
+        };
+        let line = format!("{}  {:<8}  {}{repeat}", utc(event.at_ms), event.health, event.text);
+        let _ = writeln!(out, "{}", one_line(line.trim_end()));
+    }
+    out
+}
+
+fn since(wall_ms: u64) -> String {
+    duration(now().wall_ms.saturating_sub(wall_ms) / 1_000)
+}
+
+fn ago(wall_ms: u64) -> String {
+    format!("{} ago", since(wall_ms))
+}
+
+/// A spreadsheet would run a cell that begins like a formula.
+fn cell(text: &str) -> String {
+    let text = one_line(text);
+    let guard = if text.trim_start().starts_with(['=', '+', '-', '@']) { "'" } else { "" };
+    // With `;` as the separator of a locale, a formula could also begin behind a semicolon.
+    let text = ['=', '+', '-', '@']
+        .iter()
+        .fold(text, |text, sign| text.replace(&format!(";{sign}"), &format!(";'{sign}")));
+    if text.contains([',', '"', ';']) {
+        format!("\"{guard}{}\"", text.replace('"', "\"\""))
+    } else {
+        format!("{guard}{text}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hostile_name_stays_text_in_a_shell_and_in_a_spreadsheet() {
+        assert_eq!(quoted("hall-1:boiler"), "hall-1:boiler");
+        assert_eq!(quoted("a'; reboot #"), r"'a'\''; reboot #'");
+        assert_eq!(cell("=cmd|' /C calc'!A0"), "'=cmd|' /C calc'!A0");
+        assert_eq!(cell("a;=1,\"b\""), "\"a;'=1,\"\"b\"\"\"");
+    }
+}

@@ -1,0 +1,55 @@
+//! Tells the health of devices about each wired device, and about the bus that it shares with others.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use outpost_hardware::{DeviceState, DeviceStatus, Hardware};
+
+use super::shadow::thing;
+use crate::reload::LiveConfig;
+use crate::things::{Fact, Things, Wire};
+
+/// The drivers have no event for a single failed attempt, and the first failures show that a whole bus is dying.
+const POLL: Duration = Duration::from_secs(1);
+
+pub(super) async fn report((hardware, things, mut live): (Hardware, Things, LiveConfig)) {
+    let node = live.borrow().node.name.clone();
+    let mut told = BTreeMap::new();
+    loop {
+        let facts = facts(&node, &hardware.devices());
+        for (name, fact) in &facts {
+            if told.remove(name).as_ref() != Some(fact) {
+                things.tell(name, fact.clone());
+            }
+        }
+        told.keys().for_each(|name: &String| things.tell(name, Fact::Unwired));
+        told = facts;
+        let has_none = {
+            let config = live.borrow_and_update();
+            config.hardware.device.is_empty() && config.hardware.edgex.dir.is_none()
+        };
+        if has_none && told.is_empty() {
+            _ = live.changed().await;
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+fn facts(node: &str, devices: &[DeviceStatus]) -> BTreeMap<String, Fact> {
+    let mut sharing = BTreeMap::<&str, usize>::new();
+    devices.iter().for_each(|device| *sharing.entry(&device.port).or_default() += 1);
+    let fact = |device: &DeviceStatus| {
+        let wire = match device.state {
+            DeviceState::Running => Wire::Up,
+            DeviceState::Starting | DeviceState::Restarting | DeviceState::Stopped => {
+                Wire::Doubtful
+            }
+            DeviceState::Paused | DeviceState::Quarantined => Wire::Paused,
+            DeviceState::Disconnected => Wire::Unplugged,
+        };
+        let bus = (sharing[&*device.port] > 1).then(|| format!("{node}:{}", device.port));
+        let cause = device.last_cause.clone().filter(|_| wire != Wire::Up).unwrap_or_default();
+        (thing(node, &device.config.name), Fact::Wired { bus, wire, cause })
+    };
+    devices.iter().map(fact).collect()
+}
