@@ -12,6 +12,7 @@ mod commands;
 mod config;
 mod console;
 mod firmware;
+mod fleet;
 mod gateways;
 mod guides;
 mod history;

@@ -4,7 +4,7 @@ use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
 use clap::Parser;
-use outpost_simulations::{Mutant, Options, run};
+use outpost_simulations::{Mutant, Options, fleet, run};
 
 /// Runs a cluster under one virtual clock, with faults drawn from a seed, and checks what they promise.
 #[derive(Debug, Parser)]
@@ -31,6 +31,9 @@ struct Arguments {
     /// Stop, drain and destroy nodes, and compare presence and new subscriptions with one broker.
     #[arg(long, conflicts_with_all = ["restore", "relay", "rules"])]
     maintain: bool,
+    /// Judge the health of devices that die, sleep and lose messages, and print its figures.
+    #[arg(long, conflicts_with_all = ["roam", "restore", "relay", "rules", "maintain", "nodes", "mutant"])]
+    fleet: bool,
     /// Number of nodes.
     #[arg(long, value_parser = clap::value_parser!(u8).range(3..=100))]
     nodes: Option<u8>,
@@ -71,10 +74,28 @@ fn main() -> ExitCode {
         Some(seed) => (seed, seed + 1),
         None => arguments.seeds,
     };
+    if arguments.fleet {
+        return run_fleet(from, to);
+    }
     let (failed, hash) = run_all(from, to, options, &arguments);
     if arguments.hash {
         println!("hash {hash:016x}");
     }
+    println!("{} passed, {failed} failed", to - from - failed);
+    ExitCode::from(u8::from(failed > 0))
+}
+
+fn run_fleet(from: u64, to: u64) -> ExitCode {
+    let mut failed = 0;
+    for (seed, first) in
+        (from..to).filter_map(|seed| Some((seed, fleet::run(seed).into_iter().next()?)))
+    {
+        println!("seed {seed} failed: {first}; again: cargo sim --fleet --replay {seed}");
+        failed += 1;
+    }
+    let fleet::Figures { false_alarms, flagged_ms_max } = fleet::figures(from, 1_000);
+    println!("a message every 10 s, 5 % lost: {false_alarms} false alarms in 1,000 device-days");
+    println!("flagged at most {:.1} s after the last message", flagged_ms_max as f64 / 1e3);
     println!("{} passed, {failed} failed", to - from - failed);
     ExitCode::from(u8::from(failed > 0))
 }

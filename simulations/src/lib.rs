@@ -14,6 +14,7 @@ pub mod client;
 pub mod clock;
 pub mod disk;
 pub mod faults;
+pub mod fleet;
 pub mod history;
 pub mod links;
 pub mod maintain;

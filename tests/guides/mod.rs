@@ -28,6 +28,7 @@ guides! {
     history
     jobs
     hawkbit
+    health
     rules
     embedding failover one_broker seed_names
 }

@@ -18,7 +18,8 @@ pub enum Source {
     /// A heartbeat or an LwM2M registration.
     Lease,
     Hardware,
-    FailedUpdate,
+    /// Rollouts know its version, or have failed to update it.
+    Update,
     /// Another node has reported the name.
     Peer,
     /// A node, a bus or a gateway that has children.

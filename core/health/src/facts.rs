@@ -50,16 +50,18 @@ impl Health {
                 }
             }
             (Fact::Unwired, Some(id)) => self.unwire(id),
-            (Fact::Update { version, failure: Some(failure) }, _) => {
-                if let Some(id) = self.add(name, Source::FailedUpdate) {
-                    self.set_version(id, version.as_deref(), true);
-                    self.set_fault(id, Cause::UpdateFailed, &failure);
-                }
-            }
-            (Fact::Update { version, failure: None }, Some(id)) => {
+            (Fact::Update { version, failure }, known) => {
+                let is_told = version.is_some() || failure.is_some();
+                let Some(id) = (if is_told { self.add(name, Source::Update) } else { known })
+                else {
+                    return;
+                };
                 self.set_version(id, version.as_deref(), true);
-                self.clear_fault(id, Cause::UpdateFailed);
-                self.set_source(id, Source::FailedUpdate, false);
+                match failure {
+                    Some(failure) => self.set_fault(id, Cause::UpdateFailed, &failure),
+                    None => self.clear_fault(id, Cause::UpdateFailed),
+                }
+                self.set_source(id, Source::Update, is_told);
             }
             (_, None) => {}
         }

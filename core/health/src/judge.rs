@@ -193,6 +193,10 @@ impl Health {
         let known = match entry.site {
             OWN if is_hidden => entry.known,
             OWN => self.own_verdict(id),
+            NONE if entry.has_fault(Cause::UpdateFailed) => {
+                Verdict::new(State::Degraded, Cause::UpdateFailed)
+            }
+            NONE => Verdict::NEVER_SEEN,
             _ => entry.known,
         };
         let is_site_lost = self.is_lost_site(id);

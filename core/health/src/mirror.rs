@@ -429,7 +429,7 @@ impl Health {
 
     fn queue_moved(&mut self, node: &str, name: String, contact: Option<Ms>) {
         let Some(peer) = self.mirror.peers.get_mut(node) else { return };
-        if peer.is_linked && peer.moved.len() < self.settings.devices_max {
+        if peer.is_linked && peer.moved.len() < self.settings.watched_max {
             peer.moved.push((name, contact));
         } else {
             peer.has = Cursor::default(); // its next reports show again what has moved

@@ -15,7 +15,7 @@ pub struct Settings {
     pub repeats: u8,
     /// The wait after the last repeat, and the time of health that resets the count of repeats.
     pub give_up_after_ms: i64,
-    pub devices_max: usize,
+    pub watched_max: usize,
 }
 
 impl Default for Settings {
@@ -29,7 +29,7 @@ impl Default for Settings {
             repeat_after_ms: 300_000,
             repeats: 3,
             give_up_after_ms: 3_600_000,
-            devices_max: 250_000,
+            watched_max: 250_000,
         }
     }
 }

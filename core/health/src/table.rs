@@ -188,6 +188,7 @@ impl Health {
         let has_credential = self.at(id).profile.has_credential;
         self.set_source(id, Source::Profile, has_credential);
         self.set_source(id, Source::Certificate, false);
+        self.set_source(id, Source::Update, false);
     }
 
     /// Names that found no room since the start.
@@ -233,7 +234,7 @@ impl Health {
     pub(crate) fn add_as(&mut self, name: &str, kind: Kind, source: Source) -> Option<Id> {
         let id = match self.find_as(name, kind == Kind::Node) {
             Some(id) => id,
-            None if self.index.len() > self.settings.devices_max
+            None if self.index.len() > self.settings.watched_max
                 || !(1..=THING_NAME_BYTES_MAX).contains(&name.len()) =>
             {
                 self.refused += 1;

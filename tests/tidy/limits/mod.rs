@@ -61,7 +61,17 @@ const SECTIONS: [(&str, &[&str]); 16] = [
             "node/src/telemetry/",
         ],
     ),
-    ("Heartbeats", &["core/fleet/", "node/src/features/heartbeat/"]),
+    (
+        "Heartbeats and the health of devices",
+        &[
+            "core/fleet/",
+            "core/health/",
+            "actors/src/shard/signs",
+            "node/src/things",
+            "node/src/features/things/",
+            "node/src/features/heartbeat/",
+        ],
+    ),
     ("Bridges", &["core/bridge/", "actors/src/shard/bridge/", "node/src/features/bridge/"]),
     ("Rules and modules", &["rules/", "node/src/features/rules/"]),
     ("Sinks", &["rules/sink", "node/src/features/sinks/"]),

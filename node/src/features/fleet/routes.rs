@@ -17,7 +17,7 @@ use outpost_security::devices::{Device, DeviceFile, KeyHash, check_name};
 use outpost_security::text;
 
 use crate::auth::devices::{
-    DEFAULT_ROLE, DEVICES_PAGE_MAX, Devices, check_no_user, endpoint, new_key, with_bytes,
+    DEFAULT_ROLE, DEVICES_PAGE_MAX, Devices, check_no_user, describe, endpoint, new_key, with_bytes,
 };
 use crate::auth::stored;
 use crate::config::Config;

@@ -41,7 +41,7 @@ pub(super) fn settings(config: &Config) -> Settings {
         repeat_after_ms: ms(keys.repeat_after_s),
         repeats: keys.repeats,
         give_up_after_ms: ms(keys.give_up_after_s),
-        devices_max: keys.watched_max,
+        watched_max: keys.watched_max,
     }
 }
 

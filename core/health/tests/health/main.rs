@@ -1,0 +1,8 @@
+//! Stories of devices under a virtual clock.
+
+mod devices;
+mod hostile;
+mod node;
+mod nodes;
+mod restarts;
+mod tree;

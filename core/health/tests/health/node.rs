@@ -1,0 +1,163 @@
+//! A node around the table: a clock, a disk, and the events so far.
+
+use std::collections::BTreeMap;
+
+use outpost_health::{
+    Alarm, Cause, Ending, Health, Id, Opened, Profile, Protocol, STATE_ROWS, Settings, Source,
+};
+use outpost_model::Now;
+
+pub const STEP_MS: u64 = 200;
+
+pub struct Node {
+    pub name: &'static str,
+    pub health: Health,
+    pub now: Now,
+    pub disk: BTreeMap<Vec<u8>, Vec<u8>>,
+    pub alarms: Vec<Alarm>,
+    pub profiles: BTreeMap<String, Profile>,
+    connections: BTreeMap<String, u32>,
+    starts: u64,
+}
+
+impl Node {
+    pub fn new(name: &'static str) -> Self {
+        let now = Now { mono_ms: 0, wall_ms: 1_800_000_000_000 };
+        Self {
+            name,
+            health: Health::new(name, Settings::default(), 0, now),
+            now,
+            disk: BTreeMap::new(),
+            alarms: Vec::new(),
+            profiles: BTreeMap::new(),
+            connections: BTreeMap::new(),
+            starts: 0,
+        }
+    }
+
+    pub fn id(&mut self, name: &str) -> Id {
+        self.health.add(name, Source::Profile).expect("there is room")
+    }
+
+    pub fn opened<'a>(&mut self, client_id: &'a str) -> Opened<'a> {
+        let next = self.connections.len() as u32;
+        let connection = *self.connections.entry(client_id.to_owned()).or_insert(next);
+        Opened { connection, client_id, protocol: Protocol::Mqtt, at_ms: self.now.mono_ms }
+    }
+
+    pub fn connect(&mut self, name: &str) {
+        let (id, opened) = (self.id(name), self.opened(name));
+        self.health.handle_opened(id, opened);
+    }
+
+    pub fn close(&mut self, name: &str, ending: Ending) {
+        self.health.handle_closed(self.connections[name], ending, self.now.mono_ms);
+    }
+
+    pub fn send(&mut self, name: &str) {
+        self.health.handle_data(self.connections[name], self.now.mono_ms);
+    }
+
+    /// Each of the devices sends so often, and the last messages come at the end.
+    pub fn send_every(&mut self, names: &[&str], period_s: u64, count: u32) {
+        for _ in 0..count {
+            self.wait(period_s);
+            names.iter().for_each(|name| self.send(name));
+        }
+    }
+
+    pub fn set_profile(&mut self, name: &str, profile: Profile) {
+        let (id, profile) = (self.id(name), Profile { is_watched: true, ..profile });
+        self.profiles.insert(name.to_owned(), profile.clone());
+        self.health.set_profile(id, profile);
+    }
+
+    pub fn wait(&mut self, seconds: u64) {
+        (0..seconds * 1_000 / STEP_MS).for_each(|_| self.step());
+    }
+
+    pub fn step(&mut self) {
+        self.health.handle_timeout();
+        self.now = Now { mono_ms: self.now.mono_ms + STEP_MS, wall_ms: self.now.wall_ms + STEP_MS };
+        self.health.set_time(self.now);
+        self.health.handle_timeout();
+        self.write();
+    }
+
+    pub fn write(&mut self) {
+        while self.health.has_batch() {
+            let batch = self.health.take_batch(500);
+            for (key, value) in batch.rows {
+                match value {
+                    Some(value) => self.disk.insert(key, value),
+                    None => self.disk.remove(&key),
+                };
+            }
+            self.alarms.extend(batch.alarms);
+        }
+    }
+
+    /// The process ends without writing anything more, and starts again after so many seconds.
+    pub fn crash(&mut self, down_s: u64) {
+        (self.starts, self.now) =
+            (self.starts + 2, Now { mono_ms: 0, wall_ms: self.now.wall_ms + down_s * 1_000 });
+        self.health = Health::new(self.name, Settings::default(), self.starts, self.now);
+        for (key, value) in self.disk.iter().filter(|(key, _)| key.starts_with(STATE_ROWS)) {
+            assert!(self.health.restore(key, value));
+        }
+        self.health.handle_restored();
+        self.profiles
+            .clone()
+            .into_iter()
+            .for_each(|(name, profile)| self.set_profile(&name, profile));
+    }
+
+    pub fn restart(&mut self, down_s: u64) {
+        self.health.save_times();
+        self.write();
+        self.crash(down_s);
+    }
+
+    /// Such as `degraded silent`.
+    pub fn verdict(&self, name: &str) -> String {
+        let verdict = self.health.named(name).expect("it is in the table").verdict();
+        words(verdict.state.word(), verdict.cause)
+    }
+
+    pub fn text(&self, name: &str) -> String {
+        self.health.named(name).expect("it is in the table").text()
+    }
+
+    /// The events since the last call, such as `pump down lost` or `pump down lost #1`.
+    pub fn events(&mut self) -> Vec<String> {
+        let line = |alarm: Alarm| {
+            let repeat = match alarm.attempt {
+                0 => String::new(),
+                _ if alarm.gave_up => " gave up".to_owned(),
+                attempt => format!(" #{attempt}"),
+            };
+            format!(
+                "{} {}{repeat}",
+                alarm.device,
+                words(alarm.verdict.state.word(), alarm.verdict.cause)
+            )
+        };
+        self.alarms.drain(..).map(line).collect()
+    }
+
+    /// The events of so many further seconds.
+    pub fn events_in(&mut self, seconds: u64) -> Vec<String> {
+        self.wait(seconds);
+        self.events()
+    }
+}
+
+pub const NONE: [&str; 0] = [];
+
+pub fn limit(seconds: u32) -> Profile {
+    Profile { silent_after_s: Some(seconds), ..Profile::default() }
+}
+
+fn words(state: &str, cause: Option<Cause>) -> String {
+    cause.map_or(state.to_owned(), |cause| format!("{state} {}", cause.word()))
+}

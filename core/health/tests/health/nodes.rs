@@ -1,0 +1,158 @@
+//! A cloud with an overview, and sites.
+
+use outpost_health::Ending;
+
+use crate::node::{NONE, Node, STEP_MS};
+
+struct Cluster {
+    cloud: Node,
+    sites: [Node; 2],
+    frames: u64,
+}
+
+impl Cluster {
+    fn new() -> Self {
+        let mut cluster =
+            Self { cloud: Node::new("cloud"), sites: ["quarry", "mill"].map(Node::new), frames: 0 };
+        // This site has no clock chip.
+        cluster.sites[1].now.wall_ms = 0;
+        cluster.cloud.health.set_overview(true);
+        (0..2).for_each(|site| cluster.link(site, true));
+        cluster
+    }
+
+    fn link(&mut self, site: usize, is_up: bool) {
+        self.cloud.health.handle_link(self.sites[site].name, is_up);
+        self.sites[site].health.handle_link("cloud", is_up);
+    }
+
+    fn wait(&mut self, seconds: u64) {
+        for _ in 0..seconds * 1_000 / STEP_MS {
+            self.cloud.step();
+            for site in &mut self.sites {
+                site.step();
+                while let Some(frame) = self.cloud.health.poll_frame(site.name) {
+                    site.health.handle_frame("cloud", &frame).unwrap();
+                    self.frames += 1;
+                }
+                while let Some(frame) = site.health.poll_frame("cloud") {
+                    self.cloud.health.handle_frame(site.name, &frame).unwrap();
+                    self.frames += 1;
+                }
+            }
+        }
+    }
+
+    fn node_of(&self, name: &str) -> Option<&str> {
+        Some(self.cloud.health.named(name)?.node()?.name())
+    }
+}
+
+#[test]
+fn a_cut_site_with_a_thousand_devices_gives_one_event_and_judges_them_meanwhile() {
+    let mut cluster = Cluster::new();
+    let names: Vec<String> = (0..1_000).map(|number| format!("d{number}")).collect();
+    names.iter().for_each(|name| cluster.sites[0].connect(name));
+    cluster.wait(601);
+    assert!(names.iter().all(|name| cluster.cloud.verdict(name) == "ok"));
+
+    cluster.link(0, false);
+    cluster.sites[0].close("d7", Ending::Broken);
+    cluster.wait(70);
+    assert_eq!(cluster.cloud.alarms[0].children, 1_000);
+    assert_eq!(cluster.cloud.events(), ["quarry down lost"]);
+    assert!(names.iter().all(|name| cluster.cloud.verdict(name) == "unknown parent"));
+    assert_eq!(cluster.cloud.text("d7"), "Is behind quarry, which is unreachable; was ok");
+    assert_eq!(cluster.sites[0].events(), ["d7 down lost"]);
+
+    cluster.cloud.crash(5);
+    cluster.cloud.health.set_overview(true);
+    cluster.wait(5);
+    assert_eq!(
+        (cluster.cloud.events().len(), &*cluster.cloud.verdict("d8")),
+        (0, "unknown parent")
+    );
+
+    cluster.link(0, true);
+    cluster.wait(5);
+    assert_eq!(cluster.cloud.events(), ["quarry ok"]);
+    assert_eq!([cluster.cloud.verdict("d7"), cluster.cloud.verdict("d8")], ["down lost", "ok"]);
+    assert_eq!(cluster.cloud.text("d7"), "Has lost its connection");
+}
+
+#[test]
+fn devices_that_send_and_sleep_cause_no_frames_and_a_short_cut_causes_no_event() {
+    let mut cluster = Cluster::new();
+    cluster.sites[0].connect("pump");
+    let run = |cluster: &mut Cluster| {
+        let before = cluster.frames;
+        for _ in 0..20 {
+            cluster.sites[0].send("pump");
+            cluster.sites[0].connect("meter");
+            cluster.sites[0].send("meter");
+            cluster.sites[0].close("meter", Ending::Broken);
+            cluster.wait(40);
+        }
+        cluster.frames - before
+    };
+    assert!(run(&mut cluster) > 0);
+    assert_eq!(run(&mut cluster), 0);
+    cluster.link(0, false);
+    cluster.wait(5);
+    cluster.link(0, true);
+    assert_eq!(run(&mut cluster), 1, "the cloud says what it has");
+    assert_eq!(cluster.cloud.events(), NONE);
+}
+
+#[test]
+fn a_device_that_moves_raises_no_alarm_at_its_former_site() {
+    let mut cluster = Cluster::new();
+    cluster.sites[0].connect("cart");
+    cluster.wait(601);
+    // The old connection is half open for a while.
+    cluster.sites[1].connect("cart");
+    cluster.wait(30);
+    cluster.sites[0].close("cart", Ending::Broken);
+    cluster.wait(700);
+    assert_eq!((cluster.sites[0].events().len(), cluster.node_of("cart")), (0, Some("mill")));
+
+    // A site that is cut off must raise the alarm, and ends it when it learns of the move.
+    cluster.link(1, false);
+    cluster.sites[1].close("cart", Ending::Broken);
+    cluster.cloud.connect("cart");
+    cluster.wait(70);
+    cluster.link(1, true);
+    cluster.wait(2);
+    assert_eq!(cluster.sites[1].events(), ["cart down lost", "cart ok"]);
+    assert_eq!((&*cluster.cloud.verdict("cart"), cluster.node_of("cart")), ("ok", Some("cloud")));
+}
+
+#[test]
+fn forgotten_devices_and_sites_leave_the_overview() {
+    let mut cluster = Cluster::new();
+    ["a", "b", "c"].iter().for_each(|name| cluster.sites[0].connect(name));
+    ["a", "b", "c"].iter().for_each(|name| cluster.sites[0].close(name, Ending::Clean));
+    cluster.wait(2);
+    let id = cluster.cloud.health.find("a").unwrap();
+    cluster.cloud.health.forget(id);
+    cluster.wait(2);
+    assert!(
+        cluster.sites[0].health.named("a").is_none() && cluster.cloud.health.named("a").is_none()
+    );
+
+    // The site's list of withdrawn names does not outlast its restart.
+    cluster.link(0, false);
+    let id = cluster.sites[0].id("b");
+    cluster.sites[0].health.forget(id);
+    cluster.sites[0].restart(1);
+    cluster.link(0, true);
+    cluster.wait(2);
+    assert_eq!([cluster.node_of("b"), cluster.node_of("c")], [None, Some("quarry")]);
+
+    cluster.link(0, false);
+    cluster.wait(20);
+    cluster.cloud.health.forget_nodes(&|name| name == "quarry");
+    cluster.wait(1);
+    assert_eq!(cluster.cloud.events(), ["quarry down lost", "quarry ok"]);
+    assert_eq!((cluster.cloud.health.things().count(), cluster.cloud.disk.len()), (1, 0));
+}
