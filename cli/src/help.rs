@@ -9,7 +9,10 @@ use crate::missing::Build;
 const GROUPS: [(&str, &[&str]); 8] = [
     ("Run a node", &["dev", "init", "import", "node", "config", "drain", "store"]),
     ("Messages and shadows", &["pub", "sub", "retained", "shadow", "client", "lwm2m"]),
-    ("Find a problem", &["status", "fleet", "console", "doctor", "why", "trace", "ledger", "actors"]),
+    (
+        "Find a problem",
+        &["status", "fleet", "console", "doctor", "why", "trace", "ledger", "actors"],
+    ),
     ("Access", &["device", "passwd", "key", "cert", "audit"]),
     ("Several nodes and brokers", &["cluster", "ca", "bridge", "lab"]),
     ("Process and forward data", &["history", "rule", "module", "sink"]),
