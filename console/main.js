@@ -1,16 +1,18 @@
 // Starts the console: the session, then the stream and the view.
 
-import { frame } from "./frame.js";
+import { countFailingIfDue, frame } from "./frame.js";
+import { showDialog } from "./lib/dialog.js";
 import { patch } from "./lib/dom.js";
 import { currentRoute } from "./lib/route.js";
 import { on, state } from "./lib/state.js";
 import { broadcast, startStream } from "./lib/stream.js";
-import { openPage, page, reloadPage, reloadPageIfDue } from "./page.js";
+import { openPage, page, refreshPage, reloadPageIfDue } from "./page.js";
 import { resumeSession, signInPage } from "./session.js";
 
 function draw() {
   if (document.hidden) return;
   patch(document.getElementById("root"), [state.session ? frame(page) : signInPage()]);
+  showDialog();
 }
 
 async function navigate() {
@@ -27,8 +29,9 @@ await resumeSession();
 if (state.session) {
   startStream();
   openPage();
-  on("reload", reloadPage);
+  on("reload", refreshPage);
   on("change", reloadPageIfDue);
+  on("change", countFailingIfDue);
   on("unauthorized", () => broadcast("signedOut"));
 }
 on("change", draw);

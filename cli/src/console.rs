@@ -29,7 +29,7 @@ pub struct Console {
 
 impl Console {
     pub fn run(self) -> Result<(), Failure> {
-        let link = link(&self.api)?;
+        let link = link(&self.api, "devices")?;
         output::print(&format!("{link}\n"))?;
         if !self.print && !open(&link) {
             eprintln!("Open this link in a browser. It works once, within two minutes.");
@@ -39,7 +39,7 @@ impl Console {
 }
 
 /// The code is in the fragment, which reaches no log of a proxy.
-pub fn link(api: &Api) -> Result<String, Failure> {
+pub fn link(api: &Api, section: &str) -> Result<String, Failure> {
     let answer = api.call(CreateLink::call())?;
     if answer.code.is_empty() {
         return Err(Failure::new("the node sent no link"));
@@ -49,7 +49,7 @@ pub fn link(api: &Api) -> Result<String, Failure> {
         Some(url) if api.url.is_none() => url.trim_end_matches('/').to_owned(),
         _ => api.endpoint()?.url,
     };
-    Ok(format!("{url}/#cluster?code={}", encoded(&answer.code)))
+    Ok(format!("{url}/#{section}?code={}", encoded(&answer.code)))
 }
 
 /// Whether a browser was started. It outlives this program and its Ctrl-C.

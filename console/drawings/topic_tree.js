@@ -1,8 +1,9 @@
-// The levels of the topics seen so far, each with the rate of its messages.
+// The levels of the topics seen so far, each with the rate of its messages and its last value.
 
 import { h } from "../lib/dom.js";
-import { number, rate, sum } from "../lib/format.js";
-import { empty, hint, muted, scroller } from "../lib/widgets.js";
+import { ago, number, rate, sum } from "../lib/format.js";
+import { hasRole, now } from "../lib/state.js";
+import { empty, hint, link, muted, payload, scroller } from "../lib/widgets.js";
 
 const BRANCHES_MAX = 1_000;
 const DEPTH_MAX = 12;
@@ -29,6 +30,23 @@ export class TopicTree {
     return path;
   }
 
+  /** Keeps the message as the last one of its topic, unless the tree has a newer one. */
+  remember(message) {
+    const branch = this.#leaf(message.topic);
+    if (branch && !(branch.last?.wall_ms > message.wall_ms)) branch.last = message;
+  }
+
+  /** Whether the tree has a place for this topic, and no message from this time or later. */
+  lacks(topic, wallMs) {
+    const branch = this.#leaf(topic);
+    return Boolean(branch) && !(branch.last?.wall_ms >= wallMs);
+  }
+
+  #leaf(topic) {
+    const path = this.add(topic);
+    return path.length === topic.split("/").length ? path.at(-1) : null;
+  }
+
   /** Counts the topics of one second. */
   count(topics) {
     for (const branch of this.#branches)
@@ -51,16 +69,23 @@ function level(branches) {
   return h("ul", {}, sorted.map(item));
 }
 
-function item({ name, children, counts }) {
+function item({ name, children, counts, last }) {
   const perSecond = sum(counts) / counts.length;
-  const label = [
-    name.trim() ? name : muted("(blank)"),
-    perSecond > 0 && h("small", {}, rate(perSecond)),
-  ];
-  if (children.size === 0) return h("li", {}, h("p", {}, label));
+  const title = name.trim() ? name : muted("(blank)");
+  const pace = perSecond > 0 && rate(perSecond);
+  if (children.size === 0) return h("li", {}, value(title, last, pace));
+  const summary = h("summary", {}, title, h("small", {}, pace));
+  const own = last && value(muted("(this topic)"), last, null);
+  return h("li", { key: name }, h("details", { open: true }, summary, own, level(children)));
+}
+
+function value(title, last, pace) {
+  const canPlot = last && hasRole("operator");
   return h(
-    "li",
-    { key: name },
-    h("details", { open: true }, h("summary", {}, label), level(children)),
+    "div.last",
+    {},
+    canPlot ? link(title, "plots", { topic: last.topic }) : h("span", {}, title),
+    h("div", {}, last && payload(last)),
+    h("small", {}, [last && ago(last.wall_ms, now()), pace].filter(Boolean).join(" · ")),
   );
 }

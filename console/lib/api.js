@@ -8,6 +8,7 @@ const TIMEOUT_MS = 15_000;
 
 export const get = (route, params) => request("GET", `api/v1/${route}`, params);
 export const post = (route, params, body) => request("POST", `api/v1/${route}`, params, body);
+export const put = (route, params, body) => request("PUT", `api/v1/${route}`, params, body);
 export const remove = (route, params) => request("DELETE", `api/v1/${route}`, params);
 
 /** The JSON of the answer. An error has the node's message and the `status`. */
@@ -26,6 +27,12 @@ export async function request(method, path, params, body) {
 /** For `catch`: turns a 404 into null. */
 export function absent(error) {
   if (error.status !== 404) throw error;
+  return null;
+}
+
+/** For `catch`: a part of a page does without an answer that the build, the role or a cut withholds. */
+export function optional(error) {
+  if (!error.status) throw error;
   return null;
 }
 

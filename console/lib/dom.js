@@ -26,12 +26,23 @@ export function h(selector, attributes = {}, ...children) {
 export function patch(parent, children) {
   const nodes = [...parent.childNodes];
   children.forEach((child, index) => {
+    if (child instanceof Description && child.key != null) bringUp(nodes, index, child.key);
     const old = nodes[index];
     const node = child instanceof Description ? element(parent, old, child) : text(old, child);
     if (!old) parent.append(node);
     else if (node !== old) old.replaceWith(node);
   });
   for (const surplus of nodes.slice(children.length)) surplus.remove();
+}
+
+// A row that changes its place keeps its focus.
+function bringUp(nodes, index, key) {
+  let at = index;
+  while (at < nodes.length && descriptions.get(nodes[at])?.key !== key) at += 1;
+  if (at === index || at >= nodes.length) return;
+  const parent = nodes[at].parentNode;
+  (parent.moveBefore ?? parent.insertBefore).call(parent, nodes[at], nodes[index]);
+  nodes.splice(index, 0, ...nodes.splice(at, 1));
 }
 
 // An absent child is an empty text, which keeps its siblings in their places.

@@ -30,13 +30,31 @@ export function select(label, name, options, chosen) {
   return h("label", {}, label, h("select", { name }, Object.entries(options).map(option)));
 }
 
+/** Names that are typed with commas or spaces between them. */
+export function names(text) {
+  return text.split(/[\s,]+/).filter(Boolean);
+}
+
 export function checkbox(label, name, checked) {
   const box = h("input", { type: "checkbox", name, value: "true", checked });
   return h("label.checkbox", {}, box, label);
 }
 
-export function button(text, action) {
-  return h("button", { type: "button", onclick: (event) => run(event.target, action) }, text);
+/** In a form, the action gets the values of the fields by name. */
+export function button(text, action, attributes = {}) {
+  const onclick = ({ currentTarget: control }) =>
+    run(control, () => action(Object.fromEntries(new FormData(control.form ?? undefined))));
+  return h("button", { type: "button", onclick, ...attributes }, text);
+}
+
+export function primaryButton(text, action) {
+  return button(text, action, { class: "primary" });
+}
+
+/** A switch. The action gets the wanted position. */
+export function toggle(label, isOn, action) {
+  const attributes = { role: "switch", "aria-checked": String(isOn), "aria-label": label };
+  return button("", () => action(!isOn), attributes);
 }
 
 /** The question names the object, because rows move while the page updates. */
@@ -45,7 +63,7 @@ export function dangerButton(text, question, action) {
   return h("button.bad", { type: "button", onclick }, text);
 }
 
-async function run(control, action) {
+export async function run(control, action) {
   if (busy.has(control)) return;
   busy.add(control);
   try {

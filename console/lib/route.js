@@ -1,13 +1,17 @@
-// The address of a view, such as `#clients?id=pump-7`.
+// The address of a view, such as `#diagnose/trace?id=7`.
 
-/** A query string without the empty values. */
+import { pathOf, viewAt } from "../sections.js";
+
+/** A query string without the empty values. A list repeats its parameter. */
 export function query(params = {}) {
-  const given = Object.entries(params).filter(([, value]) => value != null && value !== "");
+  const pairs = ([name, values]) => [values].flat().map((value) => [name, value]);
+  const all = Object.entries(params).flatMap(pairs);
+  const given = all.filter(([, value]) => value != null && value !== "");
   return given.length > 0 ? `?${new URLSearchParams(given)}` : "";
 }
 
 export function address(view, params) {
-  return `#${view}${query(params)}`;
+  return `#${pathOf(view)}${query(params)}`;
 }
 
 export function go(view, params) {
@@ -15,6 +19,13 @@ export function go(view, params) {
 }
 
 export function currentRoute() {
-  const [, view, search] = location.hash.match(/^#?([^?]*)(.*)$/);
-  return { view, params: Object.fromEntries(new URLSearchParams(search)) };
+  const [, path, search] = location.hash.match(/^#?([^?]*)(.*)$/);
+  return { view: viewAt(path), params: Object.fromEntries(new URLSearchParams(search)) };
+}
+
+/** Replaces an address of an earlier release by today's, and leaves the browser's history as it is. */
+export function redirect() {
+  const { view, params } = currentRoute();
+  const isCurrent = location.hash.split("?")[0] === address(view);
+  if (!isCurrent) history.replaceState(null, "", address(view, params));
 }

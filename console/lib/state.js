@@ -2,6 +2,7 @@
 
 const ROLES = ["viewer", "operator", "admin"];
 
+/** @type {Record<string, any>} */
 export const state = {
   /** The answer of `/api/v1/session`; null while signed out. */
   session: null,
@@ -13,6 +14,8 @@ export const state = {
   isPaused: false,
   /** The outcome of the last action: `{ text, tone }`. */
   notice: null,
+  /** The number of devices that are down or degraded. */
+  failing: 0,
 };
 
 const signals = new EventTarget();
@@ -29,6 +32,11 @@ export function on(name, listener) {
 export function update(changes = {}) {
   Object.assign(state, changes);
   signal("change");
+}
+
+/** The node's time. The browser's clock may differ. */
+export function now() {
+  return state.cluster?.wall_ms ?? Date.now();
 }
 
 /** Only hides controls. The node checks the role of each request. */

@@ -5,7 +5,7 @@ import { bytes, words } from "./format.js";
 import { address } from "./route.js";
 
 const TONES = {
-  good: /^(ok|up|connected|running|online|enabled|applied|allow|fired)$/,
+  good: /^(ok|up|connected|running|online|enabled|applied|allow|fired|idle|sending|succeeded)$/,
   warn: /^(degraded|pending|paused|restarting|connecting|waiting|unknown|expired)$/,
   bad: /down|silent|unreachable|quarantined|refused|dropped|rejected|deny|fail|full|lost|stall|offline|invalid/,
 };
@@ -25,6 +25,22 @@ export function columns(layout, ...children) {
 
 export function card(title, ...children) {
   return h("section.card", {}, h("h2", {}, title), children);
+}
+
+/** A card with controls at the right of its title. */
+export function cardWith(title, controls, ...children) {
+  return h("section.card", {}, h("header", {}, h("h2", {}, title), controls), children);
+}
+
+/** Links side by side, of which one is the current one. `kind` is `tabs` or `segments`. */
+export function links(kind, label, ...children) {
+  return h("nav", { class: kind, "aria-label": label }, children);
+}
+
+/** Labels with their values, one pair a line. Pairs without a value are left out. */
+export function pairs(entries) {
+  const pair = ([label, value]) => h("div", {}, h("dt", {}, label), h("dd", {}, value));
+  return h("dl.pairs", {}, entries.filter((entry) => entry?.[1]).map(pair));
 }
 
 export function banner(tone, ...text) {

@@ -1,35 +1,31 @@
-// Access: people, roles, rules, devices and API keys, and a check of one client's rights.
+// Access: rules and roles, and a check of one client's rights.
 
 import { get, post, remove } from "../lib/api.js";
-import { date } from "../lib/format.js";
-import { button, dangerButton, form, input } from "../lib/forms.js";
+import { dangerButton, form, input, select } from "../lib/forms.js";
 import { go } from "../lib/route.js";
 import { hasRole } from "../lib/state.js";
 import * as ui from "../lib/widgets.js";
 
 export const RELOAD_S = 10;
 
-export async function load({ name, topic, after }) {
-  const [fleet, why, access, keys] = await Promise.all([
-    get("devices", { after, limit: 250 }),
+const EFFECTS = { allow: "allow", deny: "deny" };
+const ACCESSES = { readwrite: "read and write", read: "read", write: "write" };
+
+export async function load({ name, topic }) {
+  const [why, access] = await Promise.all([
     name && topic && get("why", { name, topic }),
     hasRole("admin") && get("access"),
-    hasRole("admin") && get("keys"),
   ]);
-  return { fleet, why, access, keys };
+  return { why, access };
 }
 
-export function render({ fleet, why, access, keys }, params) {
-  if (!access) {
-    const hidden = ui.card("People, roles and keys", ui.needsRole("admin"));
-    return [check(why, params), devices(fleet), hidden];
-  }
+export function render({ why, access }, params) {
+  if (!access) return [check(why, params), ui.card("Rules and roles", ui.needsRole("admin"))];
   return [
     access.open && ui.banner("warn", "There are no access rules: each client may use any topic."),
-    check(why, params),
-    ui.columns("even", people(access), roles(access)),
     rules(access),
-    ui.columns("even", devices(fleet), apiKeys(keys)),
+    check(why, params),
+    roles(access),
   ];
 }
 
@@ -51,17 +47,6 @@ function check(why, { name, topic }) {
   return ui.card("May a client use a topic?", question, answer);
 }
 
-function people({ people, issuers }) {
-  const table = ui.table("users", people, {
-    Name: (user) => user.name,
-    "API role": (user) => user.api_role && ui.badge(user.api_role, "accent"),
-    Roles: (user) => listed(user.roles),
-    Source: (user) => user.source,
-  });
-  const trusted = listed(issuers.map(({ issuer }) => issuer));
-  return ui.card("People", table, trusted && ui.hint(`Tokens are accepted from ${trusted}.`));
-}
-
 function roles({ roles }) {
   const table = ui.table("roles", roles, {
     Role: (role) => role.name,
@@ -74,39 +59,55 @@ function roles({ roles }) {
 
 function rules({ rules }) {
   const table = ui.table("rules", rules, {
-    Rule: (rule) => rule.number ?? rule.source,
-    Effect: (rule) => ui.badge(rule.effect),
+    Rule: (rule) => rule.number,
+    Effect: (rule) => [
+      ui.badge(rule.effect),
+      rule.priority && ui.muted(` priority ${rule.priority}`),
+    ],
     Subject: (rule) => rule.who,
     Access: (rule) => rule.access,
     Filter: (rule) => ui.code(rule.filter),
+    Source: (rule) => rule.source,
+    Action: (rule) => rule.id && removal(rule),
   });
-  return ui.card("Rules", table);
+  const help =
+    "The most specific filter decides, and a topic without a rule is refused. " +
+    "%u stands for the user name, %c for the client id. A new rule holds on all nodes.";
+  return ui.card("Access rules", table, ruleForm(), ui.hint(help));
 }
 
-function devices({ devices, next }) {
-  const table = ui.table("devices", devices, {
-    Device: (device) => device.name,
-    State: (device) => ui.badge(device.state),
-    Roles: (device) => listed(device.roles),
-    Source: (device) => device.source,
-    Action: hasRole("admin") && deviceSwitch,
-  });
-  return ui.card("Devices", table, next && ui.link("Next page", "access", { after: next }));
+function ruleForm() {
+  const add = async (rule) => {
+    const body = JSON.stringify({ ...rule, priority: Number(rule.priority) });
+    const question =
+      "This is the first rule. Every topic that no rule allows will be refused. Add it?";
+    const isDone = await confirmed(question, (force) => post("access/rules", { force }, body));
+    return isDone && `The rule for ${rule.filter} is in force.`;
+  };
+  return form(
+    "Add rule",
+    add,
+    select("Effect", "effect", EFFECTS),
+    input("Subject", "who", { required: true, placeholder: "role:pump, user:ann or everyone" }),
+    select("Access", "access", ACCESSES),
+    input("Filter", "filter", { required: true, placeholder: "plant/%u/#" }),
+    input("Priority", "priority", { type: "number", min: 0, max: 255, placeholder: 0 }),
+  );
 }
 
-function deviceSwitch({ name, state }) {
-  const send = (verb) => () => post(`devices/${encodeURIComponent(name)}/${verb}`);
-  if (state === "disabled") return button("Enable", send("enable"));
-  return dangerButton("Disable", `Disable and disconnect ${name}?`, send("disable"));
+function removal({ id, effect, who, filter }) {
+  const question = "This is the last rule. Every client could then use every topic. Remove it?";
+  return dangerButton("Remove", `Remove the rule “${effect} ${filter} for ${who}”?`, () =>
+    confirmed(question, (force) => remove("access/rules", { id, force })),
+  );
 }
 
-function apiKeys({ keys }) {
-  const expiry = (key) => (key.expires_wall_ms ? date(key.expires_wall_ms) : "never");
-  const table = ui.table("API keys", keys, {
-    Key: (key) => key.name,
-    Role: (key) => ui.badge(key.role, "accent"),
-    Expires: (key) => (key.expired ? ui.badge("expired") : expiry(key)),
-    Action: ({ name }) => dangerButton("Revoke", `Revoke ${name}?`, () => remove("keys", { name })),
-  });
-  return ui.card("API keys", table);
+/** Repeats a request with `force` if the node asks for that, and the person agrees. */
+async function confirmed(question, send) {
+  try {
+    return await send(null);
+  } catch (error) {
+    if (error.status !== 409 || !error.message.includes("force=true")) throw error;
+    return confirm(question) && send(true);
+  }
 }

@@ -3,15 +3,19 @@
 import { post } from "../lib/api.js";
 import { bytes, counted, moment, number, seconds, sum } from "../lib/format.js";
 import { button, dangerButton } from "../lib/forms.js";
-import { go } from "../lib/route.js";
+import { currentRoute, go } from "../lib/route.js";
 import { hasRole, state } from "../lib/state.js";
 import * as ui from "../lib/widgets.js";
+import { watch } from "./device/changes.js";
 
 export function clientDetails(client, { id, node = state.cluster.node }) {
   const back = ui.row(ui.link("← All clients", "clients"));
   if (!client) return [back, ui.card(id, ui.empty(`${node} has no session of this client.`))];
+  return [back, sessionDetails(client, id, node)].flat();
+}
+
+export function sessionDetails(client, id, node) {
   return [
-    back,
     ui.card(id, session(client, node), hasRole("operator") && actions(id, node)),
     figures(client),
     ui.columns("wide-right", subscriptions(client), refusals(client)),
@@ -45,16 +49,26 @@ function figures({ connection, ...client }) {
 }
 
 function actions(id, node) {
+  const kick = dangerButton("Disconnect", `Disconnect ${id}?`, () => disconnect(id, node));
+  const watching = currentRoute().view === "clients" && button("Watch this", () => watch(id));
   if (node !== state.cluster.node) {
-    return ui.hint(`The console of ${node} can trace, disconnect and drain this client.`);
+    return ui.row(watching, kick, ui.hint(`The console of ${node} can trace and drain this client.`));
   }
-  const trace = async () => go("trace", { id: (await post("traces", { client: id })).id });
-  const kick = () => post("client/kick", { id }).then(() => `${id} is disconnected.`);
   return ui.row(
-    button("Trace it", trace),
-    dangerButton("Disconnect", `Disconnect ${id}?`, kick),
+    watching,
+    button("Trace it", () => trace(id)),
+    kick,
     dangerButton("Drain the queue", `Drop all queued messages of ${id}?`, () => drain(id)),
   );
+}
+
+export async function trace(client) {
+  go("trace", { id: (await post("traces", { client })).id });
+}
+
+export async function disconnect(id, node) {
+  const { disconnected } = await post("cluster/client/kick", { node, id });
+  return disconnected ? `${id} is disconnected.` : `${id} was not connected.`;
 }
 
 async function drain(id, upto, before = 0) {

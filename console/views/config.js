@@ -1,8 +1,8 @@
-// Configuration: each key in force with its source, and the audit log.
+// Configuration: each key in force with its source.
 
 import { get, post } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { counted, moment, words } from "../lib/format.js";
+import { counted, words } from "../lib/format.js";
 import { button, checkbox, form, input } from "../lib/forms.js";
 import { go } from "../lib/route.js";
 import { hasRole } from "../lib/state.js";
@@ -11,17 +11,16 @@ import * as ui from "../lib/widgets.js";
 export const RELOAD_S = 10;
 
 export async function load() {
-  const routes = hasRole("admin") ? ["config", "config/keys", "audit"] : ["config"];
-  const [status, settings, audit] = await Promise.all(routes.map((route) => get(route)));
-  return { status, keys: settings?.keys, acts: audit?.lines };
+  const routes = hasRole("admin") ? ["config", "config/keys"] : ["config"];
+  const [status, settings] = await Promise.all(routes.map((route) => get(route)));
+  return { status, keys: settings?.keys };
 }
 
-export function render({ status, keys, acts }, params) {
+export function render({ status, keys }, params) {
   return [
     status.error && ui.banner("bad", "The files are not in force: ", ui.code(status.error)),
     ui.card("In force", keys ? [controls(params), keyTable(keys, params)] : ui.needsRole("admin")),
     status.nodes.length > 0 && ui.card("Last push", pushTable(status.nodes)),
-    acts && ui.card("Audit log", auditTable(acts)),
   ];
 }
 
@@ -67,15 +66,5 @@ function pushTable(nodes) {
     State: (node) => ui.badge(node.state),
     Error: (node) => node.error,
     "Waiting for a restart": (node) => node.restart.join(", "),
-  });
-}
-
-function auditTable(acts) {
-  return ui.table("administrative acts", acts, {
-    Time: (act) => moment(new Date(act.at).getTime()),
-    Caller: (act) => [act.who, " ", ui.muted(act.from)],
-    Act: (act) => act.did,
-    Object: (act) => ui.code(act.on),
-    Outcome: (act) => ui.badge(act.outcome),
   });
 }

@@ -7,6 +7,7 @@ import { button, dangerButton, form, input, select, textarea } from "../lib/form
 import { go } from "../lib/route.js";
 import { hasRole } from "../lib/state.js";
 import * as ui from "../lib/widgets.js";
+import { forgetTrial, trial, trialFields, trialResult } from "./rule_trial.js";
 
 const DIALECTS = { "": "As the SQL shows", aws: "AWS IoT", emqx: "EMQX" };
 const NEW_RULE = { sql: "", actions: [{ publish: { topic: "alarm/${topic(2)}" } }] };
@@ -24,6 +25,8 @@ export async function load({ name }, previous) {
   const [{ trace }, why] = await Promise.all([get(path(name, "/trace")), get(path(name, "/why"))]);
   return { ...data, trace, why };
 }
+
+export const leave = forgetTrial;
 
 export function render({ rules, chosen, opened, trace, why }) {
   const list = ui.card("Rules", ruleTable(rules, chosen));
@@ -54,23 +57,33 @@ function problems({ cause, last_error: error }) {
 
 function editor(opened) {
   const { version, rule } = opened;
-  if (!hasRole("admin")) return version > 0 ? ui.code(rule?.sql) : ui.needsRole("admin");
-  const save = async ({ name = opened.name, sql, dialect, actions }) => {
-    const body = JSON.stringify({ ...rule, sql, dialect: dialect || null, actions: list(actions) });
+  if (!hasRole("operator")) return version > 0 ? ui.code(rule?.sql) : ui.needsRole("operator");
+  const edited = ({ sql, dialect, actions }) => ({
+    ...rule,
+    sql,
+    dialect: dialect || null,
+    actions: list(actions),
+  });
+  const test = (values) => trial(opened.name, edited(values), values);
+  const save = async ({ name = opened.name, ...values }) => {
+    const body = JSON.stringify(edited(values));
     const saved = await request("PUT", `api/v1/${path(name)}`, { version: String(version) }, body);
     opened.isOld = true;
     if (version === 0) go("rules", { name });
     return `Version ${saved.version} of ${name} is in force.`;
   };
+  const isAdmin = hasRole("admin");
   const fields = form(
-    version === 0 ? "Add" : "Save",
-    save,
+    !isAdmin ? "Test" : version === 0 ? "Add" : "Save",
+    isAdmin ? save : test,
     textarea("SQL", "sql", rule?.sql, { required: true }),
     textarea("Actions, as JSON", "actions", JSON.stringify(rule?.actions ?? []), { rows: 2 }),
-    version === 0 && input("Name", "name", { required: true }),
+    version === 0 && isAdmin && input("Name", "name", { required: true }),
     select("Dialect", "dialect", DIALECTS, rule?.dialect ?? ""),
+    trialFields(),
+    isAdmin && button("Test", test),
   );
-  return h("div", { key: `${opened.name} ${version}` }, fields);
+  return h("div.stack", { key: `${opened.name} ${version}` }, fields, trialResult(opened.name));
 }
 
 function list(actions) {

@@ -15,6 +15,10 @@ export async function load({ thing, name, prefix, after_thing, after_name }, pre
   const chosen = thing ? { thing, name } : (previous?.key ?? list.shadows[0]);
   if (!chosen) return { list };
   const key = { thing: chosen.thing, name: chosen.name ?? null };
+  return { list, ...(await loadShadow(key, previous)) };
+}
+
+export async function loadShadow(key, previous) {
   const [shadow, { nodes, unanswered }] = await Promise.all([
     shadowRequest("GET", key).catch(absent),
     get("cluster/shadow/history", { ...key, limit: 30 }),
@@ -22,7 +26,7 @@ export async function load({ thing, name, prefix, after_thing, after_name }, pre
   const lastSeen = (name) => previous?.nodes?.find((node) => node.name === name);
   nodes.push(...unanswered.map((name) => lastSeen(name) ?? { name, history: [] }));
   nodes.sort((a, b) => a.name.localeCompare(b.name));
-  return { list, key, shadow, nodes, unanswered };
+  return { key, shadow, nodes, unanswered };
 }
 
 export function render({ list, key, shadow, nodes, unanswered = [] }, params) {
@@ -39,7 +43,7 @@ export function render({ list, key, shadow, nodes, unanswered = [] }, params) {
   ];
 }
 
-function shadowRequest(method, { thing, name }, body) {
+export function shadowRequest(method, { thing, name }, body) {
   return request(method, `things/${encodeURIComponent(thing)}/shadow`, { name }, body);
 }
 
@@ -64,7 +68,7 @@ function chooser({ shadows, next }, key, params) {
   );
 }
 
-function documentCard(key, shadow) {
+export function documentCard(key, shadow) {
   if (!shadow) return ui.card("Document", ui.empty("This node has no such shadow."));
   const section = (name) => new Map(leaves(shadow.state[name] ?? {}));
   const [desired, reported, delta] = ["desired", "reported", "delta"].map(section);
@@ -82,7 +86,7 @@ function documentCard(key, shadow) {
 }
 
 /** Pairs of path and value, both as JSON, because a key may contain a dot. */
-function leaves(object, parents = []) {
+export function leaves(object, parents = []) {
   return Object.entries(object).flatMap(([key, value]) => {
     const path = [...parents, key];
     const isBranch = value instanceof Object && !Array.isArray(value);
@@ -90,7 +94,7 @@ function leaves(object, parents = []) {
   });
 }
 
-function desiredForm(key) {
+export function desiredForm(key) {
   const write = async ({ desired }) => {
     const isWhole = isUpdateDocument(desired);
     const body = isWhole ? desired : `{"state":{"desired":${desired}}}`;
@@ -112,7 +116,7 @@ function isUpdateDocument(text) {
   }
 }
 
-function conflicts(nodes) {
+export function conflicts(nodes) {
   const found = nodes.flatMap(({ name, history }) =>
     history.flatMap(({ at_ms, changes }) => changes.map((change) => ({ ...change, name, at_ms }))),
   );

@@ -1,7 +1,7 @@
-// Topics: the live messages of a filter, their tree, retained messages, and publishing.
+// Topics: their tree with the last values, the live messages of a filter, retained messages, and publishing.
 
 import { TopicTree } from "../drawings/topic_tree.js";
-import { get, post, remove } from "../lib/api.js";
+import { get, optional, post, remove } from "../lib/api.js";
 import { bytes, counted, exactTime, moment } from "../lib/format.js";
 import { button, checkbox, dangerButton, form, input, select } from "../lib/forms.js";
 import { currentRoute, go } from "../lib/route.js";
@@ -12,6 +12,9 @@ import * as ui from "../lib/widgets.js";
 export const RELOAD_S = 5;
 const MESSAGES_MAX = 250;
 const PAYLOAD_BYTES_MAX = 65_536;
+// Each retained payload takes a request. The next load fetches further ones.
+const FETCHED_MAX = 25;
+const FETCHED_BYTES_MAX = 4_096;
 
 let tail = null;
 let opened = null;
@@ -22,8 +25,27 @@ export async function load({ filter, after }) {
   const { view, params } = currentRoute();
   if (view !== "topics" || params.filter !== filter) return page;
   if (!tail || tail.filter !== filter) follow(filter);
-  for (const { topic } of page.retained) tail.tree.add(topic);
+  await fillTree(tail.tree, filter, page.retained);
   return page;
+}
+
+/** The history has the last values of recorded topics, also those of other nodes. */
+async function fillTree(tree, topic, retained) {
+  const last =
+    hasRole("operator") && (await get("history/last", { topic, limit: 1_000 }).catch(optional));
+  for (const { timestamp, bytes, ...message } of last?.values ?? []) {
+    tree.remember({ ...message, wall_ms: timestamp, payload_bytes: bytes });
+  }
+  const isMissing = ({ topic, accepted_wall_ms, payload_bytes }) =>
+    tree.lacks(topic, accepted_wall_ms) && payload_bytes <= FETCHED_BYTES_MAX;
+  const fetched = retained
+    .filter(isMissing)
+    .slice(0, FETCHED_MAX)
+    .map(async ({ topic }) => {
+      const answer = await get("retained/message", { topic });
+      tree.remember({ topic, wall_ms: answer.lastModifiedTime, ...decoded(atob(answer.payload)) });
+    });
+  await Promise.allSettled(fetched);
 }
 
 export function leave() {
@@ -32,12 +54,12 @@ export function leave() {
 }
 
 export function render(page, params) {
-  const tree = ui.card("Tree", tail.tree.render());
-  const filter = input("Topic filter", "filter", { value: params.filter ?? "#", required: true });
+  const tree = ui.card("Last values", tail.tree.render());
+  const filter = input("Filter", "filter", { value: params.filter ?? "#", required: true });
   const chooser = form("Follow", (values) => go("topics", values), filter);
   return [
+    ui.columns("even", tree, ui.card("Live messages", chooser, messages())),
     hasRole("operator") && ui.card("Publish", publishForm()),
-    ui.columns("wide-right", tree, ui.card("Live messages", chooser, messages())),
     retained(page, params),
   ];
 }
@@ -49,6 +71,7 @@ function follow(filter) {
     tail.skipped += skipped;
     tail.messages = [...messages.toReversed(), ...tail.messages].slice(0, MESSAGES_MAX);
     tail.tree.count(messages.map(({ topic }) => topic));
+    for (const message of messages) tail.tree.remember(message);
     update();
   });
 }

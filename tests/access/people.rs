@@ -86,7 +86,7 @@ async fn a_person_and_a_rule_hold_on_all_nodes_and_a_cut_brings_no_person_back()
 #[e2e]
 async fn a_stored_password_replaces_that_of_the_configuration_until_the_configuration_changes() {
     let users = users().await;
-    let configure = |config: &mut Config| config.security.user = users;
+    let configure = |config: &mut Config| config.security.user = users.clone();
     let node = TestNode::start_with(configure, Hooks::default()).await;
     let admin = Caller::signed_in(node.http(), "admin").await;
     let old = Client::connect(node.mqtt(), Options::v5("old").login("viewer", PASSWORD)).await;
@@ -95,7 +95,7 @@ async fn a_stored_password_replaces_that_of_the_configuration_until_the_configur
     old.ended().await;
     assert_eq!(admin.status("DELETE", "/api/v1/people?name=viewer").await, 409);
 
-    let node = node.restart().await;
+    let node = node.restart_with(configure).await;
     let visitor = Caller::anonymous(node.http());
     assert_eq!(visitor.sign_in("viewer", PASSWORD).await.status, 401);
     assert_eq!(visitor.sign_in("viewer", "another one").await.status, 200);

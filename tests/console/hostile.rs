@@ -101,8 +101,12 @@ async fn shows_all(browser: &Browser, selector: &str, texts: &[String]) {
             json!(visible)
         ))
         .await;
+    assert_only_text(browser);
+}
+
+pub(super) fn assert_only_text(browser: &Browser) {
     let foreign = "#root :is(script, img, iframe, style, base, meta, math, a:not([href^='#']))";
     let traces =
         browser.run(&format!("return ['hit' in window, document.querySelector({foreign:?})]"));
-    assert_eq!((traces, browser.errors()), (json!([false, null]), Vec::new()), "{selector}");
+    assert_eq!((traces, browser.errors()), (json!([false, null]), Vec::new()));
 }

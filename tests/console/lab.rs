@@ -48,6 +48,7 @@ async fn a_lost_node_keeps_its_last_figures_and_its_clients() {
     linked(&[&near, &far]).await;
     let _pump = Client::connect(far.mqtt(), Options::v5("pump").kept(60)).await;
     let browser = signed_in(near.http()).await;
+    visit(&browser, "cluster").await;
     browser.shows(".disc", "1 client").await;
     near.set_cut(true);
     far.set_cut(true);

@@ -1,5 +1,6 @@
 //! The console in a real Chromium, and its streams over plain sockets.
 
+mod devices;
 mod hostile;
 mod lab;
 mod rollouts;
@@ -7,6 +8,7 @@ mod rules;
 pub mod sessions;
 mod streams;
 mod views;
+mod work;
 
 use std::net::SocketAddr;
 
@@ -26,11 +28,11 @@ async fn link(api: SocketAddr) -> String {
 async fn signed_in(api: SocketAddr) -> Browser {
     let browser = Browser::start().await;
     browser.open(&link(api).await);
-    browser.shows("[data-view=cluster]", "Map").await;
+    browser.shows("[data-view=devices]", "").await;
     browser
 }
 
-/// Opens a route such as `clients?top=500`.
+/// Opens a view by its name, such as `clients?top=500`.
 async fn visit(browser: &Browser, route: &str) {
     browser.run(&format!("location.hash = {}", json!(route)));
     let view = route.split('?').next().expect("a name");

@@ -31,7 +31,7 @@ async fn behind_nginx_a_topic_with_a_doubled_slash_shows_its_own_payload() {
     }
     let browser = Browser::start().await;
     browser.open(&link(node.http()).await);
-    browser.shows("[data-view=cluster]", "Map").await;
+    browser.shows("[data-view=devices]", "").await;
     visit(&browser, "topics").await;
     for (_, payload) in messages {
         browser.press(&format!("Show {} B", payload.len())).await;
@@ -99,7 +99,7 @@ async fn without_a_login_a_browser_gets_no_data() {
     let link = link(api).await;
     browser.open(&link);
     browser.shows(".condition", "1 node up").await;
-    assert_eq!(browser.run("return location.hash + document.cookie"), "#cluster");
+    assert_eq!(browser.run("return location.hash + document.cookie"), "#devices");
     browser.press("Sign out").await;
     browser.shows("h2", "Sign in").await;
     browser.open(&link);

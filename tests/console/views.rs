@@ -29,7 +29,7 @@ async fn each_view_works_by_keyboard_and_is_accessible() {
     let browser = signed_in(node.http()).await;
 
     browser.keys(&format!("{TAB}{TAB}{TAB}{ENTER}"));
-    browser.shows("h1:focus", "Shadows").await;
+    browser.shows("h1:focus", "Data").await;
     shadows(&browser, &node).await;
     messages(&browser, &mut panel).await;
     clients(&browser, &panel).await;
@@ -119,15 +119,17 @@ async fn actors(browser: &Browser, node: &TestNode) {
 async fn settings(browser: &Browser, node: &TestNode) {
     add_key(node.http(), "grafana --role viewer").await;
     http::post(node.http(), "/api/v1/devices/pump-7", "").await;
-    for (route, texts) in [
-        ("hardware", ["uplink", "lamp"]),
-        ("config", ["4321", "POST /api/v1/client/kick"]),
-        ("access?name=panel&topic=a", ["grafana", "pump-7"]),
+    for (route, text) in [
+        ("bridges", "uplink"),
+        ("hardware", "lamp"),
+        ("config", "4321"),
+        ("audit", "POST /api/v1/cluster/client/kick"),
+        ("access?name=panel&topic=a", "there are no access rules"),
+        ("keys", "grafana"),
+        ("devices", "pump-7"),
     ] {
         visit(browser, route).await;
-        for text in texts {
-            browser.shows("main", text).await;
-        }
+        browser.shows("main", text).await;
         assert_accessible(browser);
     }
 }

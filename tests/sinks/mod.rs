@@ -9,4 +9,4 @@ mod own_tables;
 mod postgres;
 mod reload;
 pub mod site;
-mod webhook;
+pub mod webhook;

@@ -334,12 +334,17 @@ impl Hook {
         hook
     }
 
-    fn mend(&self) {
+    /// The keys of a sink that sends to this server.
+    pub fn sink_keys(&self) -> String {
+        self.keys(self.addr)
+    }
+
+    pub fn mend(&self) {
         std::fs::write(self.folder.path().join("mended"), "").expect("writable");
     }
 
     /// The last line may be incomplete.
-    fn requests(&self) -> Vec<Value> {
+    pub fn requests(&self) -> Vec<Value> {
         let text = std::fs::read_to_string(self.folder.path().join("requests")).expect("readable");
         text.lines().filter_map(|line| line.parse().ok()).collect()
     }

@@ -94,6 +94,14 @@ impl Browser {
         self.keys(&ENTER.to_string());
     }
 
+    /// Focuses the switch or field with this `aria-label`, types the keys over its text, and presses Enter.
+    pub async fn press_labelled(&self, label: &str, keys: &str) {
+        let found = format!("document.querySelector({})", json!(format!("[aria-label='{label}']")));
+        self.until(&found).await;
+        self.run(&format!("const control = {found}; control.focus(); control.select?.()"));
+        self.keys(&format!("{keys}{ENTER}"));
+    }
+
     pub async fn type_into(&self, label: &str, keys: &str) {
         self.shows("label", label).await;
         self.run(&format!(

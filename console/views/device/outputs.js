@@ -1,0 +1,111 @@
+// The outputs and the failing resources of a hardware device.
+
+import { post } from "../../lib/api.js";
+import { h } from "../../lib/dom.js";
+import { reading, time } from "../../lib/format.js";
+import { run, toggle } from "../../lib/forms.js";
+import { hasRole, now } from "../../lib/state.js";
+import * as ui from "../../lib/widgets.js";
+
+export const PROTOCOLS = {
+  mqtt: "MQTT",
+  "mqtt-sn": "MQTT-SN",
+  coap: "CoAP",
+  lwm2m: "LwM2M",
+  heartbeat: "heartbeat",
+  http: "HTTP",
+  hardware: "wired",
+  topic: "behind a gateway",
+  shadow: "shadow",
+};
+
+/** A command counts as waiting until the value changes, or for this long. */
+const COMMAND_MS = 30_000;
+
+/** The last command for each topic. Only a new value confirms a command. */
+const commands = new Map();
+
+/** The name of a hardware device in the fleet. */
+export function thingOf(node, { name }) {
+  return `${node}:${name}`.replace(/[^\w:-]/gu, "_");
+}
+
+/** The two values of a switch, the one for on first. Null for any other value. */
+export function positions(value) {
+  const all = [
+    [true, false],
+    ["on", "off"],
+    ["ON", "OFF"],
+    ["On", "Off"],
+  ];
+  return all.find((pair) => pair.some((one) => one === value)) ?? null;
+}
+
+/** One line of the card Controls. `send` gets the text of the field, or the position of the switch. */
+export function control(name, value, remark, isWaiting, send) {
+  const pair = positions(value);
+  const text = typeof value === "string" ? value : (JSON.stringify(value) ?? "");
+  const onsubmit = (event) => {
+    event.preventDefault();
+    run(event.target, () => send(new FormData(event.target).get("value")));
+  };
+  const field = h("input", {
+    name: "value",
+    value: text,
+    "aria-label": name,
+    autocomplete: "off",
+    autocapitalize: "off",
+    enterkeyhint: "send",
+  });
+  const editor = pair
+    ? toggle(name, value === pair[0], (isOn) => send(String(pair[isOn ? 0 : 1])))
+    : h("form", { onsubmit }, field, h("button", { "aria-label": `Set ${name}` }, "Set"));
+  return h(
+    "div.control",
+    { key: name, class: isWaiting && "warn waiting" },
+    h("p", {}, name, h("small", {}, remark)),
+    hasRole("operator") ? editor : ui.code(text),
+  );
+}
+
+export function outputs(unit) {
+  return unit.resources.filter(({ writable }) => writable).map(output);
+}
+
+/** The switch of a device that has one output, for its row in the list. */
+export function mainSwitch(unit) {
+  const [only, ...others] = unit?.resources.filter(({ writable }) => writable) ?? [];
+  const pair = only && others.length === 0 && hasRole("operator") && positions(only.value);
+  if (!pair) return null;
+  return toggle(unit.name, only.value === pair[0], (isOn) =>
+    command(only, String(pair[isOn ? 0 : 1])),
+  );
+}
+
+export function failingResources(unit) {
+  const failing = unit?.resources.filter(({ error }) => error) ?? [];
+  const line = ({ name, error }) => h("li", {}, h("b", {}, name), `: ${error}`);
+  return (
+    failing.length > 0 &&
+    h("ul.banner.warn.failing", { "aria-label": "Failing registers" }, failing.map(line))
+  );
+}
+
+function output(resource) {
+  const { name, value, unit, topic } = resource;
+  const sent = commands.get(topic);
+  const isWaiting =
+    sent?.before === value && sent.text !== String(value) && now() - sent.atMs < COMMAND_MS;
+  if (!isWaiting) commands.delete(topic);
+  const remark = isWaiting
+    ? `waiting for ${sent.text} since ${time(sent.atMs)}`
+    : value == null
+      ? "no value yet"
+      : `is ${reading(value)} ${unit}`;
+  return control(name, value ?? "", remark, isWaiting, (text) => command(resource, text));
+}
+
+async function command({ topic, value }, text) {
+  await post("publish", { topic: `${topic}/set`, qos: 1 }, text);
+  commands.set(topic, { text, before: value, atMs: now() });
+}

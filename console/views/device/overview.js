@@ -1,0 +1,185 @@
+// The first tab of a device: the verdict with its remedy, the plots, the controls and the events.
+
+import { healthSpans, shape, STATE_TONES, stateLabel } from "../../drawings/health.js";
+import { timeline } from "../../drawings/timeline.js";
+import { get, optional, post } from "../../lib/api.js";
+import { h } from "../../lib/dom.js";
+import { ago, duration, minute, number, reading, seconds } from "../../lib/format.js";
+import { button, dangerButton, primaryButton } from "../../lib/forms.js";
+import { csvButton, loadSeries, rangeChooser } from "../../lib/history.js";
+import { hasRole, now } from "../../lib/state.js";
+import * as ui from "../../lib/widgets.js";
+import { disconnect } from "../client.js";
+import { shadowRequest } from "../shadows.js";
+import { devicePath } from "./add.js";
+import { limitSilence, resume } from "./changes.js";
+import { controls, desire, unapplied } from "./controls.js";
+import { eventList, loadEvents } from "./events.js";
+import { failingResources, thingOf } from "./outputs.js";
+
+const EVENTS_SHOWN = 6;
+const DAY_MS = 86_400_000;
+
+export async function load(thing, { range }, previous) {
+  const { name, node } = thing;
+  const [history, shadow, hardware, events] = await Promise.all([
+    hasRole("operator") &&
+      loadSeries({ device: name }, range, previous?.history).catch(withoutSeries),
+    thing.has_shadow && shadowRequest("GET", { thing: name, name: null }).catch(optional),
+    thing.protocol === "hardware" && get("cluster/hardware", { node }).catch(optional),
+    loadEvents(thing),
+  ]);
+  const unit = (hardware?.devices ?? []).find((unit) => thingOf(node, unit) === name);
+  return { history, shadow: shadow || null, unit, ...events };
+}
+
+export function render(thing, { history, shadow, unit, rules, others }, params) {
+  const { name } = thing;
+  const toggled = { ...params, events: params.events ? null : "all" };
+  const events = ui.cardWith(
+    "What happened",
+    ui.link(params.events ? "Fewer events" : "All events", "device", toggled),
+    eventList(thing, others, params.events ? Infinity : EVENTS_SHOWN),
+  );
+  const facts = thing.facts.map((fact) => [fact.name, fact.text]);
+  const children = thing.children > 0 && [
+    "Devices",
+    ui.link(`${number(thing.children)} behind it`, "devices", { parent: name }),
+  ];
+  const readings = (unit?.resources ?? []).filter(({ value }) => value != null);
+  return [
+    verdict(thing, shadow, unit),
+    failingResources(unit),
+    h(
+      "div.overview",
+      {},
+      controls(thing, shadow, unit),
+      ui.stack(plots(thing, history, params), events),
+      ui.stack(
+        readings.length > 0 &&
+          ui.card(
+            "Readings",
+            ui.pairs(readings.map((one) => [one.name, `${reading(one.value, 6)} ${one.unit}`])),
+          ),
+        ui.card("Supervision", supervision(thing, rules)),
+        (facts.length > 0 || children) && ui.card("Details", ui.pairs([...facts, children])),
+      ),
+    ),
+  ];
+}
+
+function withoutSeries(error) {
+  if (!error.status) throw error;
+  return { problem: error.message };
+}
+
+function verdict(thing, shadow, unit) {
+  const { health, verdict, remedy, next_attempt_ms: nextMs } = thing;
+  const repeat = nextMs && ` The alarm repeats at ${minute(nextMs)}.`;
+  return h(
+    "section.banner.judgement",
+    { class: STATE_TONES[health] ?? "neutral", "aria-label": "Verdict" },
+    shape(health),
+    h("div", {}, h("b", {}, verdict), h("p", {}, remedy, repeat)),
+    hasRole("operator") && ui.row(remedies(thing, shadow, unit)),
+  );
+}
+
+function remedies({ name, cause, node, connected, client_ids: [id], waiting }, shadow, unit) {
+  const kick =
+    connected && id && dangerButton("Disconnect", `Disconnect ${id}?`, () => disconnect(id, node));
+  switch (cause) {
+    case "stuck": {
+      const withdraw = async () => {
+        for (const path of unapplied(shadow)) await desire(name, path, "null");
+      };
+      const resend = async () => {
+        const { sent } = await post("shadow/resend", { thing: name });
+        return sent
+          ? `The desired values are sent to ${name} again.`
+          : `${name} has applied all values.`;
+      };
+      const only = waiting.length === 1 && reading(waiting[0].desired, 15);
+      return [
+        button(`Withdraw ${only && only.length <= 12 ? only : "them"}`, withdraw),
+        primaryButton("Send again", resend),
+      ];
+    }
+    case "silent":
+      return kick;
+    case "flapping":
+    case "lost":
+      return ui.link("See its connection", "device", { name, tab: "connection" });
+    case "update_failed":
+      return ui.link("See its updates", "device", { name, tab: "updates" });
+    case "parent":
+      return ui.link("See the nodes", "cluster");
+    case "quarantined":
+      return (
+        unit &&
+        primaryButton("Retry now", () =>
+          post("cluster/hardware/retry", { node, name: unit.name }),
+        )
+      );
+    case "paused":
+      return primaryButton("Resume alarms", () => resume([name]));
+    case "disabled":
+      return hasRole("admin") && primaryButton("Enable", () => post(devicePath(name, "/enable")));
+    default:
+      return null;
+  }
+}
+
+function plots(thing, history, params) {
+  if (!history?.series) {
+    const note = history?.problem ?? "Values need the role operator.";
+    const day = { since_ms: now() - DAY_MS, until_ms: now(), series: [], note };
+    return ui.card("History", timeline(day, healthSpans(thing, now())));
+  }
+  const kept = history.nodes.length > 0 && h("small", {}, `kept at ${history.nodes.join(", ")}`);
+  const tools = ui.row(
+    rangeChooser("device", params, history.range),
+    csvButton("CSV", { device: thing.name, since: history.range }),
+  );
+  return ui.cardWith(
+    ["History ", kept],
+    tools,
+    timeline(history, healthSpans(thing, history.until_ms)),
+  );
+}
+
+function supervision(thing, rules) {
+  const { pace_s, limit, parent, parent_health } = thing;
+  const pace = pace_s
+    ? `every ${duration(1_000 * pace_s)}, learned`
+    : limit === "irregular"
+      ? "irregular"
+      : "still learning";
+  const change = hasRole("operator") && [
+    " · ",
+    button("change", () => limitSilence(thing), {
+      class: "link",
+      "aria-label": "change the limit of silence",
+    }),
+  ];
+  return ui.pairs([
+    ["Last message", ago(thing.last_message_ms, now())],
+    ["Usual pace", pace],
+    ["Silent after", [thing.silent_after_s ? seconds(thing.silent_after_s) : "no limit", change]],
+    ["Reconnects", `${number(thing.breaks)} in 10 minutes`],
+    [
+      "Parent",
+      parent && [
+        ui.link(parent, "device", { name: parent }),
+        " ",
+        parent_health && stateLabel(parent_health),
+      ],
+    ],
+    ["Given up", thing.given_up.length > 0 && linked(thing.given_up, "device")],
+    ["Rules", rules.length > 0 ? linked(rules, "rules") : "none reacts to health"],
+  ]);
+}
+
+function linked(names, view) {
+  return names.map((name, index) => [index > 0 && ", ", ui.link(name, view, { name })]);
+}

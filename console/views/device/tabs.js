@@ -1,0 +1,161 @@
+// The other tabs of a device. Each has a `load(thing, params, previous)` and a `render(thing, data, params)`.
+
+import { lanes } from "../../drawings/lanes.js";
+import { get, optional, post, put, remove, request } from "../../lib/api.js";
+import { h } from "../../lib/dom.js";
+import { moment } from "../../lib/format.js";
+import { button, dangerButton, form, input, names } from "../../lib/forms.js";
+import { csvButton } from "../../lib/history.js";
+import { go } from "../../lib/route.js";
+import { hasRole } from "../../lib/state.js";
+import * as ui from "../../lib/widgets.js";
+import { sessionDetails } from "../client.js";
+import { conflicts, desiredForm, documentCard, loadShadow } from "../shadows.js";
+import { devicePath, refusalSentence, showKey } from "./add.js";
+
+const SESSIONS_MAX = 3;
+const KEPT = "30d";
+
+export const messages = {
+  load: ({ name }, { after }) =>
+    hasRole("operator") &&
+    get("history/messages", { device: name, since: KEPT, order: "newest", after }),
+
+  render({ name }, page, params) {
+    if (!page) return [ui.card("Messages", ui.needsRole("operator"))];
+    const table = ui.table("messages", page.messages, {
+      Time: (message) => ui.muted(moment(message.timestamp)),
+      Topic: ({ topic }) => ui.link(topic, "plots", { topic }),
+      Payload: (message) => ui.payload({ ...message, payload_bytes: 0 }),
+      QoS: ui.numeric((message) => message.qos),
+    });
+    const older = page.next && ui.link("Older messages", "device", { ...params, after: page.next });
+    const csv = csvButton("Export CSV", { device: name, since: KEPT });
+    return [
+      ui.unanswered(page.unanswered),
+      ui.cardWith("Messages", csv, table, page.note && ui.hint(page.note), older),
+    ];
+  },
+};
+
+export const shadow = {
+  async load({ name: thing }, params, previous) {
+    if (!/^[\w:-]{1,128}$/.test(thing)) return null;
+    const [{ shadows }, own] = await Promise.all([
+      get("shadows", { prefix: thing }),
+      loadShadow({ thing, name: params.shadow ?? null }, previous),
+    ]);
+    return { ...own, named: shadows.filter((one) => one.thing === thing && one.name) };
+  },
+
+  render(_thing, data, params) {
+    if (!data)
+      return [
+        ui.card("Shadow", ui.empty("A shadow needs a name of letters, digits, colons, _ and -.")),
+      ];
+    const { key, shadow, nodes, named, unanswered } = data;
+    const choice = ({ name }) =>
+      ui.link(name ?? "Classic", "device", { ...params, shadow: name }, name === key.name);
+    const first = ui.card(
+      "Document",
+      ui.hint("A desired value creates the shadow."),
+      hasRole("operator") && desiredForm(key),
+    );
+    return [
+      ui.unanswered(unanswered),
+      named.length > 0 &&
+        ui.row(ui.links("segments", "Shadows", [{ name: null }, ...named].map(choice))),
+      shadow ? documentCard(key, shadow) : first,
+      shadow && ui.card("Writes and merges", lanes(nodes)),
+      shadow && conflicts(nodes),
+    ];
+  },
+};
+
+export const connection = {
+  async load({ name, node, client_ids }) {
+    const ids = !node ? [] : client_ids.length > 0 ? client_ids.slice(0, SESSIONS_MAX) : [name];
+    const session = (id) => get("cluster/client", { node, id }).catch(optional);
+    const [why, ...sessions] = await Promise.all([get("why", { name }), ...ids.map(session)]);
+    return { why, sessions: sessions.filter(Boolean) };
+  },
+
+  render({ node }, { why, sessions }) {
+    if (sessions.length > 0)
+      return sessions.flatMap((one) => sessionDetails(one, one.client_id, node));
+    const recent = why.user.recent.length > 0 ? why.user.recent : why.client.recent;
+    const table = ui.table("refusals", recent, {
+      Time: (one) => moment(one.wall_ms),
+      Event: refusalSentence,
+    });
+    return [
+      ui.card("Connection", ui.hint("No node that answers has a session of this device."), table),
+    ];
+  },
+};
+
+export const updates = {
+  load: ({ name }) =>
+    request("GET", `things/${encodeURIComponent(name)}/jobs`, { maxResults: 50 }).catch(optional),
+
+  render({ firmware }, answer) {
+    const table = ui.table("updates", answer?.executionSummaries ?? [], {
+      Rollout: ({ jobId: name }) => ui.link(name, "rollouts", { name }),
+      State: ({ jobExecutionSummary: { status } }) => ui.badge(status.toLowerCase()),
+      Changed: ({ jobExecutionSummary: { lastUpdatedAt } }) =>
+        moment(1_000 * lastUpdatedAt || null),
+    });
+    return [ui.card("Updates", ui.facts({ Firmware: firmware }), table)];
+  },
+};
+
+export const access = {
+  load: ({ name, credential }) => get("why", { name: credential?.client_id ?? name }),
+
+  render({ name, credential }, { client }) {
+    const rules = ui.table("rules about this device", client.rules ?? [], { Rule: ui.code });
+    const login = credential ? loginOf(credential) : ui.hint(`${name} has no key of its own.`);
+    return [
+      ui.card("Login", login),
+      ui.cardWith("Access rules", ui.link("All rules", "access"), rules),
+    ];
+  },
+};
+
+function loginOf({ name, state, roles, client_id, until, source, peer }) {
+  const facts = ui.facts({
+    State: ui.badge(state),
+    Roles: roles.join(", ") || null,
+    "Client id": client_id ?? "any",
+    "Valid until": until ?? "no end",
+    Source: peer ? `the device file of ${peer}` : source,
+  });
+  if (!hasRole("admin")) return facts;
+  const setRoles = async ({ roles }) => {
+    const answer = await put(
+      devicePath(name, "/roles"),
+      {},
+      JSON.stringify({ roles: names(roles) }),
+    );
+    return [`The roles of ${name} are changed.`, ...(answer.warnings ?? [])].join(" ");
+  };
+  const send = (verb) => () => post(devicePath(name, `/${verb}`));
+  const destroy = () => remove(devicePath(name)).then(() => go("devices"));
+  return [
+    facts,
+    h(
+      "div",
+      { key: name },
+      form("Save roles", setRoles, input("Roles", "roles", { value: roles.join(", ") })),
+    ),
+    ui.row(
+      dangerButton("New key", `Revoke the key of ${name}, and make a new one?`, () =>
+        send("rotate")().then(showKey),
+      ),
+      state === "disabled"
+        ? button("Enable", send("enable"))
+        : dangerButton("Disable", `Disable and disconnect ${name}?`, send("disable")),
+      dangerButton("Remove", `Remove ${name}, and revoke its key?`, destroy),
+    ),
+  ];
+}

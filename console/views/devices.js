@@ -1,0 +1,351 @@
+// Devices: the whole fleet, the worst first. The address holds the query.
+
+import { STATES, dayStrip, shape, stateLabel } from "../drawings/health.js";
+import { sparkline } from "../drawings/plot.js";
+import { get, optional } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { ago, brief, counted, number, reading, span } from "../lib/format.js";
+import { button, primaryButton } from "../lib/forms.js";
+import { download, withNumbers } from "../lib/history.js";
+import { address, go } from "../lib/route.js";
+import { hasRole, now, update } from "../lib/state.js";
+import * as ui from "../lib/widgets.js";
+import { addDevice } from "./device/add.js";
+import { label, pause, resume } from "./device/changes.js";
+import { PROTOCOLS, mainSwitch, thingOf } from "./device/outputs.js";
+import { loadWelcome, welcome } from "./device/welcome.js";
+
+export const RELOAD_S = 2;
+
+const ROWS = 50;
+const ROWS_MAX = 1_000;
+const SPARKS_MAX = 100;
+const SPARKS_EVERY_MS = 15_000;
+const DAY_MS = 86_400_000;
+
+const selected = new Set();
+/** The labels and versions that any page has had, so that a filter leaves the other choices in its menu. */
+const seen = { label: new Set(), firmware: new Set() };
+let sparks = { dueMs: 0, names: "", since_ms: 0, until_ms: 0, byName: new Map() };
+
+export async function load(params) {
+  const limit = Math.min(Number(params.rows) || ROWS, ROWS_MAX);
+  const page = {
+    ...selection(params),
+    fold: !params.parent && !params.q,
+    after: params.after,
+    limit,
+  };
+  const [fleet, hardware] = await Promise.all([
+    get("things", page).catch(withMistake),
+    get("hardware").catch(optional),
+  ]);
+  for (const { labels, firmware } of fleet.things) {
+    for (const pair of Object.entries(labels)) seen.label.add(pair.join("="));
+    if (firmware) seen.firmware.add(firmware);
+  }
+  const names = fleet.things.map(({ name }) => name);
+  for (const name of selected) if (!names.includes(name)) selected.delete(name);
+  loadSparks(fleet.things).catch(() => {});
+  update({ failing: fleet.counts.down + fleet.counts.degraded });
+  const units = new Map(hardware?.devices.map((unit) => [thingOf(fleet.node, unit), unit]));
+  return { ...fleet, units, limit, first: fleet.total === 0 && (await loadWelcome()) };
+}
+
+export function leave() {
+  selected.clear();
+}
+
+export function heading({ total, nodes, node }, params) {
+  return {
+    note: ui.muted(`${number(total)} at ${counted(nodes.length || 1, "node")}, seen from ${node}`),
+    actions: [
+      total > 0 && button("Export CSV", () => exportCsv(params)),
+      hasRole("admin") && primaryButton("Add device", addDevice),
+    ],
+  };
+}
+
+export function render(fleet, params) {
+  if (fleet.first) return welcome(fleet.first);
+  const mistake = h("div", { role: "alert" }, fleet.mistake && ui.banner("bad", fleet.mistake));
+  const list = [toolbar(fleet, params), mistake, bulk(), table(fleet), footer(fleet, params)];
+  return [tiles(fleet, params), h("section.card.fleet", { "aria-label": "Devices" }, list)];
+}
+
+/** A mistake in the condition leaves the search field on the page. */
+async function withMistake(error) {
+  if (error.status !== 400 && error.status !== 501) throw error;
+  return {
+    ...(await get("things", { limit: 1 })),
+    things: [],
+    matched: 0,
+    next: null,
+    mistake: error.message,
+  };
+}
+
+/** One word is a part of a name. Anything else is a condition in rule SQL, and the menus add to it. */
+function selection({ q = "", health = "", node = "", label = "", firmware = "", parent = "" }) {
+  const isName = !/[<>=]|\s(and|or|in|is|like|between|not)\s|^not\s|^(reported|desired)\./i.test(
+    q.trim(),
+  );
+  const quoted = (text) => `'${text.replaceAll("'", "''")}'`;
+  const [key, ...value] = label.split("=");
+  const menus = [
+    health && `health = ${quoted(health)}`,
+    node && `node = ${quoted(node)}`,
+    label && `labels[${quoted(key)}] = ${quoted(value.join("="))}`,
+    firmware && `firmware = ${quoted(firmware)}`,
+  ].filter(Boolean);
+  const own = isName ? [] : [menus.length > 0 ? `(${q})` : q];
+  return { search: isName ? q.trim() : null, where: [...own, ...menus].join(" AND "), parent };
+}
+
+/** The list does not wait for the history. Young history is stretched over the whole line. */
+async function loadSparks(things) {
+  const devices = things
+    .filter(({ folded }) => !folded)
+    .slice(0, SPARKS_MAX)
+    .map(({ name }) => name);
+  const names = JSON.stringify(devices.toSorted());
+  const isFresh = names === sparks.names && performance.now() < sparks.dueMs;
+  if (isFresh || devices.length === 0 || !hasRole("operator")) return;
+  sparks = { ...sparks, names, dueMs: performance.now() + SPARKS_EVERY_MS };
+  const oldestMs = (await get("history")).oldest_ms ?? now() - 60_000;
+  const since = Math.max(now() - DAY_MS, Math.min(oldestMs, now() - 30_000));
+  const byName = new Map();
+  let answer;
+  // A proxy refuses a long address.
+  for (const device of batches(devices, 3_000)) {
+    answer = await get("history/overview", { device, since });
+    for (const { device, series } of answer.devices)
+      if (series) byName.set(device, withNumbers(series));
+  }
+  sparks = { ...sparks, since_ms: answer.since_ms, until_ms: answer.until_ms, byName };
+  update();
+}
+
+function batches(names, charsMax) {
+  const all = [];
+  let chars = Infinity;
+  for (const name of names) {
+    const size = encodeURIComponent(name).length + "&device=".length;
+    if (chars + size > charsMax) {
+      all.push([]);
+      chars = 0;
+    }
+    all[all.length - 1].push(name);
+    chars += size;
+  }
+  return all;
+}
+
+function narrowed(params, changes) {
+  return { ...params, rows: null, after: null, ...changes };
+}
+
+function tiles({ counts, new_this_hour: fresh, total, unreachable, things }, params) {
+  const lately = (health) => fresh[health] > 0 && `${number(fresh[health])} new this hour`;
+  const endsMs = things.flatMap(({ paused_until_ms }) => paused_until_ms ?? []);
+  const remarks = {
+    unknown:
+      unreachable.length > 0 &&
+      `${number(unreachable.length)} unreachable parent${unreachable.length > 1 ? "s" : ""}`,
+    ok: `${Math.floor((1_000 * counts.ok) / total) / 10} %`,
+    paused:
+      endsMs.length > 0 && endsMs.length === counts.paused && `until ${brief(Math.max(...endsMs))}`,
+  };
+  const tile = ([health, title]) => {
+    const isChosen = params.health === health;
+    const href = address("devices", narrowed(params, { health: isChosen ? null : health }));
+    return h(
+      "a",
+      { href, "aria-current": isChosen },
+      h("span", {}, shape(health), title),
+      h("strong", {}, number(counts[health])),
+      h("small", {}, remarks[health] ?? lately(health)),
+    );
+  };
+  return h("nav.card.states", { "aria-label": "States" }, Object.entries(STATES).map(tile));
+}
+
+function toolbar({ nodes }, params) {
+  const search = h("input", {
+    name: "q",
+    type: "search",
+    value: params.q,
+    "aria-label": "A name or a condition",
+    placeholder: "A name, or a condition such as  reported.battery < 20",
+    autocomplete: "off",
+    autocapitalize: "off",
+    spellcheck: "false",
+    enterkeyhint: "search",
+  });
+  const apply = (form) => go("devices", narrowed(params, Object.fromEntries(new FormData(form))));
+  const onsubmit = (event) => {
+    event.preventDefault();
+    apply(event.target);
+  };
+  const menu = (title, name, values) => {
+    const chosen = params[name] ?? "";
+    const option = (value) =>
+      h("option", { value, key: value, selected: value === chosen }, value || title);
+    const all = [...new Set(["", ...values, chosen])].sort();
+    const onchange = ({ target }) => apply(target.form);
+    return h(
+      "select",
+      { name, "aria-label": title, class: chosen && "accent", onchange },
+      all.map(option),
+    );
+  };
+  const menus = [
+    menu("Node", "node", nodes),
+    menu("Label", "label", seen.label),
+    menu("Firmware", "firmware", seen.firmware),
+  ];
+  return h("form.toolbar", { role: "search", onsubmit }, h("div.search", {}, search), menus);
+}
+
+function bulk() {
+  const names = [...selected];
+  if (names.length === 0) return null;
+  return h(
+    "div.row.bulk",
+    {},
+    h("b", {}, `${counted(names.length, "device")} selected`),
+    button("Pause alarms", () => pause(names)),
+    button("Resume alarms", () => resume(names)),
+    button("Set a label", () => label(names)),
+  );
+}
+
+function table(fleet) {
+  const { things, mistake } = fleet;
+  if (things.length === 0) return !mistake && ui.empty("No device matches.");
+  const names = things.filter(({ folded }) => !folded).map(({ name }) => name);
+  const column = (kind, title, more = {}) => h("th", { scope: "col", class: kind, ...more }, title);
+  const head = h(
+    "tr",
+    {},
+    hasRole("operator") && column("pick", picker("Select all", names)),
+    column("name", "Device"),
+    column("verdict", "Health", { "aria-sort": "descending" }),
+    column("wide", "Last 24 hours"),
+    column("large", "Last message"),
+    column("large numeric", "Value"),
+    column("large", "Node"),
+    column("wide numeric", "Firmware"),
+  );
+  return h(
+    "table",
+    {},
+    h("thead", {}, head),
+    h(
+      "tbody",
+      {},
+      things.map((thing) => row(thing, fleet)),
+    ),
+  );
+}
+
+function picker(title, names) {
+  const checked = names.length > 0 && names.every((name) => selected.has(name));
+  const onchange = () => {
+    for (const name of names) selected[checked ? "delete" : "add"](name);
+    update();
+  };
+  return h("label", {}, h("input", { type: "checkbox", "aria-label": title, checked, onchange }));
+}
+
+function row(thing, { units }) {
+  const { name, health, folded, since_ms, last_message_ms } = thing;
+  const about = [...Object.values(thing.labels).slice(0, 2), PROTOCOLS[thing.protocol]];
+  const title = folded
+    ? [
+        ui.link(`${counted(folded, "device")} ›`, "devices", { parent: name }),
+        h("small", {}, "behind ", ui.link(name, "device", { name })),
+      ]
+    : [ui.link(name, "device", { name }), h("small", {}, about.filter(Boolean).join(" · "))];
+  const lasting = since_ms > 0 && ui.muted(` for ${span(now() - since_ms)}`);
+  return h(
+    "tr",
+    { key: `${thing.kind} ${name}`, class: folded > 0 && "folded" },
+    hasRole("operator") && h("td.pick", {}, !folded && picker(`Select ${name}`, [name])),
+    h("td.name", {}, title),
+    h("td.verdict", {}, h("p", {}, stateLabel(health), lasting), h("p.cause", {}, thing.text)),
+    h("td.wide", {}, dayStrip(thing.day)),
+    h("td.large.recency", {}, !(folded && !last_message_ms) && ago(last_message_ms, now())),
+    h("td.large.numeric", {}, value(thing, units.get(name))),
+    h("td.large.recency", {}, thing.node),
+    h("td.wide.numeric.muted", {}, !folded && (thing.firmware ?? "–")),
+  );
+}
+
+function value({ name, health, value }, unit) {
+  const series = sparks.byName.get(name);
+  const field = series?.field === "value" ? series.topic.split("/").at(-1) : series?.field;
+  const last = series && (series.kind === "flag" ? series.last > 0 : series.last);
+  const shown = series ? { name: field.replace(/^reported\./, ""), value: last } : value;
+  const text =
+    typeof shown?.value === "boolean" ? (shown.value ? "on" : "off") : reading(shown?.value);
+  return h(
+    "div.value",
+    { class: health === "down" || health === "unknown" ? "stale" : "accent" },
+    series && sparkline(series, sparks.since_ms, sparks.until_ms),
+    mainSwitch(unit) ?? (shown && h("p", {}, text, h("small", {}, shown.name))),
+  );
+}
+
+function footer({ things, matched, total, next, limit }, params) {
+  const count = things.reduce((sum, { folded }) => sum + (folded || 1), 0);
+  const isNarrowed = ["q", "health", "node", "label", "firmware", "parent"].some(
+    (name) => params[name],
+  );
+  const more = limit < ROWS_MAX ? { rows: Math.min(4 * limit, ROWS_MAX) } : { after: next };
+  const scope = isNarrowed
+    ? `${number(matched)} that match${params.parent ? ` behind ${params.parent}` : ""}`
+    : number(total);
+  return h(
+    "footer",
+    {},
+    ui.muted(`${number(count)} of ${scope}, worst first`),
+    isNarrowed && ui.link(`Show all ${number(total)}`, "devices"),
+    next && ui.link("Show more", "devices", { ...params, ...more }),
+  );
+}
+
+async function exportCsv(params) {
+  const time = (ms) => (ms ? new Date(ms).toISOString() : "");
+  const lines = [
+    ["name", "health", "cause", "text", "since", "last_message", "node", "firmware", "labels"],
+  ];
+  let after;
+  do {
+    const page = await get("things", { ...selection(params), after, limit: ROWS_MAX });
+    for (const one of page.things) {
+      const labels = Object.entries(one.labels)
+        .map((pair) => pair.join("="))
+        .join(" ");
+      lines.push([
+        one.name,
+        one.health,
+        one.cause,
+        one.text,
+        time(one.since_ms),
+        time(one.last_message_ms),
+        one.node,
+        one.firmware,
+        labels,
+      ]);
+    }
+    after = page.next;
+  } while (after);
+  // A spreadsheet runs a cell that begins like a formula.
+  const cell = (text) =>
+    `"${(text ?? "").replace(/^(?=\s*[=+\-@]|[\t\r])/, "'").replaceAll('"', '""')}"`;
+  const csv = `\ufeff${lines.map((line) => `${line.map(cell).join(",")}\r\n`).join("")}`;
+  const href = URL.createObjectURL(new Blob([csv], { type: "text/csv" }));
+  download(href, "devices.csv");
+  URL.revokeObjectURL(href);
+}
