@@ -16,7 +16,8 @@ use crate::support::port::free_port;
 use crate::support::tools::python_with_field_peers;
 
 const HISTORY: &str = "history.topics = ['#', '$aws/things/+/shadow/update/accepted']\n";
-const NAMES: &str = "[...document.querySelectorAll('td.name > a')].map(it => it.textContent).join()";
+const NAMES: &str =
+    "[...document.querySelectorAll('td.name > a')].map(it => it.textContent).join()";
 
 #[e2e]
 async fn the_first_visit_leads_past_two_refusals_to_a_plotted_value() {
@@ -56,7 +57,10 @@ async fn the_worst_device_is_first_and_its_page_has_the_remedy() {
     let mut clients = Vec::new();
     for (name, state) in [
         ("door", json!({ "reported": { "battery": 11 } })),
-        ("pump", json!({ "reported": { "speed": 900, "on": true }, "desired": { "speed": 1200, "on": true } })),
+        (
+            "pump",
+            json!({ "reported": { "speed": 900, "on": true }, "desired": { "speed": 1200, "on": true } }),
+        ),
     ] {
         let update = json!({ "state": state }).to_string();
         http::post(site.http, &format!("/things/{name}/shadow"), &update).await;
@@ -82,7 +86,9 @@ async fn the_worst_device_is_first_and_its_page_has_the_remedy() {
     browser.press("Show all 2").await;
     browser.until(&format!("{NAMES} == 'pump,door'")).await;
     browser.press("Degraded").await;
-    browser.until(&format!("{NAMES} == 'pump' && location.hash == '#devices?health=degraded'")).await;
+    browser
+        .until(&format!("{NAMES} == 'pump' && location.hash == '#devices?health=degraded'"))
+        .await;
 
     browser.press("pump").await;
     browser.shows(".judgement.warn", "pump has not applied speed 1200").await;
@@ -102,7 +108,9 @@ async fn the_worst_device_is_first_and_its_page_has_the_remedy() {
     pump.publish("$aws/things/pump/shadow/update", applied, 1).await;
     browser.shows(".overview:not(:has(.waiting)) .events", "OK again").await;
 
-    for (tab, text) in [("Messages", "dev/pump/data"), ("Shadow", "Writes"), ("Connection", "delta")] {
+    for (tab, text) in
+        [("Messages", "dev/pump/data"), ("Shadow", "Writes"), ("Connection", "delta")]
+    {
         browser.press(tab).await;
         browser.shows(&format!("[data-tab={}]", tab.to_lowercase()), text).await;
     }
@@ -166,7 +174,9 @@ async fn behind_nginx_a_hostile_name_and_any_topic_get_their_own_page_and_plot()
         let value = (70 + number).to_string();
         browser.shows(".topic-tree .last:has(a) code", &value).await;
         let leaves = "[...document.querySelectorAll('.last')]";
-        browser.run(&format!("{leaves}.find(it => it.textContent.includes(':{value}')).firstChild.click()"));
+        browser.run(&format!(
+            "{leaves}.find(it => it.textContent.includes(':{value}')).firstChild.click()"
+        ));
         browser.shows(".panel strong", &value).await;
         browser.shows("[aria-label^=numbers] td", topic).await;
     }

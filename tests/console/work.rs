@@ -90,7 +90,8 @@ async fn a_client_and_a_lamp_of_another_node_are_steered_and_old_addresses_lead_
     let near = site.start("near", &[]).await;
     let mut far = site.config("far", &[&near]);
     let (name, driver) = ("lamp".into(), "led".into());
-    far.hardware.device = vec![Device { name, driver, board: Board::Simulated, ..Device::default() }];
+    far.hardware.device =
+        vec![Device { name, driver, board: Board::Simulated, ..Device::default() }];
     let far = messages::start(far).await;
     linked(&[&near, &far]).await;
     let pump = Client::connect(far.mqtt(), Options::v5("pump").kept(60)).await;
@@ -105,7 +106,8 @@ async fn a_client_and_a_lamp_of_another_node_are_steered_and_old_addresses_lead_
     browser.press_labelled("state", "").await;
     browser.shows(".control:has([aria-checked=true])", "is on").await;
 
-    let entries = "return [...document.querySelectorAll('.sections a')].map(it => it.firstChild.data)";
+    let entries =
+        "return [...document.querySelectorAll('.sections a')].map(it => it.firstChild.data)";
     let seven = ["Devices", "Data", "Rules", "Updates", "Nodes", "Diagnose", "Settings"];
     assert_eq!(browser.run(entries), json!(seven));
     for (old, new) in [

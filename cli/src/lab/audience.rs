@@ -54,7 +54,11 @@ impl Audience {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?.to_string();
         self.tasks.spawn(front::serve(listener, cloud.ports.http, api(edge)));
-        Ok(console::link(&api(cloud), "nodes")?.replacen(&cloud.ports.http.to_string(), &address, 1))
+        Ok(console::link(&api(cloud), "nodes")?.replacen(
+            &cloud.ports.http.to_string(),
+            &address,
+            1,
+        ))
     }
 
     /// Sensors, and a panel that subscribes to those of both sites.

@@ -8,10 +8,34 @@ routes! {
     ListHardware = GET "/api/v1/hardware" {
         answer: HardwareList,
     }
+    /// List the hardware devices of any node.
+    ListNodeHardware = GET "/api/v1/cluster/hardware" {
+        query: NodeHardwareQuery,
+        answer: HardwareList,
+        errors: [404],
+    }
+    /// End the pause or quarantine of a hardware device of any node.
+    RetryNodeHardware = POST "/api/v1/cluster/hardware/retry" {
+        query: RetryNodeHardwareQuery,
+        answer: HardwareRetried,
+        errors: [404],
+    }
     /// End the pause or quarantine of a hardware device.
     RetryHardware = POST "/api/v1/hardware/{name}/retry" {
         answer: HardwareRetried,
         errors: [404],
+    }
+}
+
+queries! {
+    pub struct NodeHardwareQuery {
+        pub node: String,
+    }
+
+    pub struct RetryNodeHardwareQuery {
+        pub node: String,
+        /// The name of the device on that node.
+        pub name: String,
     }
 }
 

@@ -35,7 +35,7 @@ async fn retry(
     Ok(answer::<RetryHardware>(&HardwareRetried { retried: hardware.release(&name) }))
 }
 
-fn describe(device: &DeviceStatus) -> HardwareDevice {
+pub(super) fn describe(device: &DeviceStatus) -> HardwareDevice {
     let resources =
         device.resources.iter().zip(&device.freshness).map(|((resource, value), freshness)| {
             HardwareResource {

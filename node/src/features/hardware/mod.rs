@@ -8,6 +8,7 @@ mod export;
 mod health;
 mod policy;
 mod registers;
+mod remote;
 mod shadow;
 
 use std::collections::BTreeMap;
@@ -45,6 +46,7 @@ pub struct Devices {
     exports: Exports,
     faults: edgex::Faults,
     live: LiveConfig,
+    remote: Arc<remote::Remote>,
     shadows: Arc<Mutex<Shadows>>,
     things: Things,
     tasks: TaskGroup,
@@ -98,6 +100,7 @@ impl Devices {
         }));
         let (exports, faults) = (Exports::new(node, &hardware)?, Arc::new(faults.into()));
         Ok(Self {
+            remote: remote::Remote::new(node, &hardware),
             hardware,
             exports,
             faults,
@@ -157,6 +160,7 @@ impl Feature for Devices {
     }
 
     fn routes(&self, api: &mut ServiceConfig) {
+        remote::routes(&self.remote, api);
         api::routes(&self.hardware, api);
         registers::routes(&self.hardware, api);
     }
