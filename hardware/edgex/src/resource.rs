@@ -132,6 +132,7 @@ impl<'a> Reader<'a, '_> {
         Ok(Register {
             interval: INTERVAL,
             write_multiple,
+            skips_first_nul: true,
             ..Register::new(name, table, address, format)
         })
     }

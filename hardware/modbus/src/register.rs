@@ -120,6 +120,8 @@ pub struct Register {
     pub format: Format,
     pub byte_swap: bool,
     pub word_swap: bool,
+    /// One NUL in front of a text is padding, as for EdgeX. Otherwise it ends the text.
+    pub skips_first_nul: bool,
     pub mask: Option<u64>,
     /// To the right, or to the left if negative.
     pub shift: i8,
@@ -164,6 +166,7 @@ impl Register {
             format,
             byte_swap: false,
             word_swap: false,
+            skips_first_nul: false,
             mask: None,
             shift: 0,
             base: None,
@@ -412,7 +415,7 @@ impl Register {
             Format::Bit(bit) => Ok(Value::Bool(raw >> bit & 1 == 1)),
             Format::Text(_) => {
                 let bytes: Vec<u8> = words.iter().flat_map(|word| word.to_be_bytes()).collect();
-                Ok(Value::Text(spelling::text(&bytes)))
+                Ok(Value::Text(spelling::text(&bytes, self.skips_first_nul)))
             }
             // A cast would turn 230.1 into 230.10000610351562.
             Format::F32 => {

@@ -19,7 +19,7 @@ pub(crate) fn parse_bool(text: &str) -> Result<bool, String> {
 }
 
 /// The text in the bytes of registers. It ends at NUL or at 0xFF, which is erased flash, and old bytes may follow.
-pub(crate) fn text(bytes: &[u8]) -> String {
+pub(crate) fn text(bytes: &[u8], skips_first_nul: bool) -> String {
     let has_one_character_a_register = bytes.iter().step_by(2).all(|high| *high == 0);
     let mut bytes: Vec<u8> = if has_one_character_a_register {
         bytes.iter().skip(1).step_by(2).copied().collect()
@@ -28,7 +28,7 @@ pub(crate) fn text(bytes: &[u8]) -> String {
     };
     // One NUL in front is a cleared text. More are the padding of a text that is aligned to the right.
     let padding = bytes.iter().take_while(|byte| **byte == 0).count();
-    if padding > 1 || has_one_character_a_register {
+    if padding > 1 || skips_first_nul || has_one_character_a_register {
         bytes.drain(..padding);
     }
     let bytes = bytes.split(|byte| matches!(byte, 0 | 0xff)).next().unwrap_or_default();
