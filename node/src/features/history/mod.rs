@@ -11,7 +11,7 @@ mod readers;
 mod recorder;
 mod routes;
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use actix_web::web::{Data, ServiceConfig};
 use outpost_actors::shard::{RECORDING, ShardConfig};
@@ -37,6 +37,8 @@ pub const HISTORY_TOPICS_MAX: usize = 64;
 pub struct HistoryFeature(Arc<Shared>);
 
 struct Shared {
+    me: Weak<Self>,
+    runtime: tokio::runtime::Handle,
     node: String,
     /// Empty before the first use, and after a panic. Held from taking a batch until it is recorded, which keeps the order.
     history: Arc<tokio::sync::Mutex<Option<History>>>,
@@ -96,7 +98,9 @@ impl Configured for HistoryFeature {
 
 impl HistoryFeature {
     pub(crate) fn new(node: &Context<'_>) -> Self {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new_cyclic(|me| Shared {
+            me: Weak::clone(me),
+            runtime: tokio::runtime::Handle::current(),
             node: node.config.node.name.clone(),
             history: Arc::default(),
             figures: Mutex::default(),

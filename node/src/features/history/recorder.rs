@@ -7,6 +7,7 @@ use outpost_actors::shard::{Missed, Recorded, Recording, Shard};
 use outpost_history::{Cause, Gap, History, Incoming, Notice, Settings};
 use outpost_model::Now;
 use outpost_store::disk::own_bytes;
+use tokio::sync::OwnedMutexGuard;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
@@ -29,8 +30,8 @@ impl Shared {
                 history.handle_timeout(now);
                 history.poll_timeout()
             });
-            let due_ms =
-                due_ms.await.expect("the history does not panic, or is restarted with this task");
+            // After a panic the tree starts this task again.
+            let Some(due_ms) = due_ms.await else { return };
             let wait_ms = due_ms.map(|due_ms| due_ms.saturating_sub(clock::now().mono_ms));
             tokio::select! {
                 () = self.signal.notified() => sleep(GATHER).await,
@@ -53,7 +54,16 @@ impl Shared {
         &self,
         work: impl FnOnce(&mut History, Now) -> T + Send + 'static,
     ) -> Option<T> {
-        let mut slot = Arc::clone(&self.history).lock_owned().await;
+        let (slot, shared) = (Arc::clone(&self.history).lock_owned().await, self.me.upgrade()?);
+        // In a task of its own, because a caller that gives up must not take a batch with it.
+        self.runtime.spawn(async move { shared.with_slot(slot, work).await }).await.ok()?
+    }
+
+    async fn with_slot<T: Send + 'static>(
+        &self,
+        mut slot: OwnedMutexGuard<Option<History>>,
+        work: impl FnOnce(&mut History, Now) -> T + Send + 'static,
+    ) -> Option<T> {
         let batch = self.data_thread.with(|shard: &mut Shard, _| shard.take_recording()).await;
         let (batch, config) = (batch.unwrap_or_default(), Arc::clone(&self.live.borrow()));
         self.report_losses(&batch);
