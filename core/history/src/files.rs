@@ -13,6 +13,8 @@ pub(crate) const PERIOD_MS: u64 = 10 * DAY_MS;
 /// The size of a history without `history.bytes_max`, unless a twentieth of the disk is less.
 const USUAL_BYTES: u64 = 256_000_000;
 
+const FLOOD: &str = "flood.";
+
 /// A file system stores whole blocks.
 const BLOCK_BYTES: u64 = 4_096;
 
@@ -61,6 +63,8 @@ pub(crate) enum Kind {
 pub(crate) struct File {
     pub number: u64,
     pub kind: Kind,
+    /// The file has the messages or summaries of a [flood](crate::flood).
+    pub is_flood: bool,
     /// The file has nothing outside of these seconds since 1970. A log has no times.
     pub first_s: u64,
     pub last_s: u64,
@@ -91,12 +95,13 @@ impl Settings {
 
 impl File {
     pub fn log(number: u64) -> Self {
-        Self { number, kind: Kind::Log, first_s: 0, last_s: 0, bytes: 0 }
+        Self { number, kind: Kind::Log, is_flood: false, first_s: 0, last_s: 0, bytes: 0 }
     }
 
     /// `None` for a foreign file, which is left alone.
     pub fn of(name: &str, bytes: u64) -> Option<Self> {
         let (stem, ending) = name.split_once('.')?;
+        let (is_flood, ending) = (ending.starts_with(FLOOD), ending.trim_start_matches(FLOOD));
         let numbers: Option<Vec<u64>> = stem.split('-').map(|part| part.parse().ok()).collect();
         let (kind, [number, first_s, last_s]) = match (ending, &numbers?[..]) {
             ("log", &[number]) => (Kind::Log, [number, 0, 0]),
@@ -104,22 +109,23 @@ impl File {
             ("hours", &[number, first, last]) => (Kind::Hours, [number, first, last]),
             _ => return None,
         };
-        let file = Self { number, kind, first_s, last_s, bytes };
+        let file = Self { number, kind, is_flood, first_s, last_s, bytes };
         (file.name() == name && number.max(first_s).max(last_s) < 1 << 40).then_some(file)
     }
 
     pub fn name(&self) -> String {
         let Self { number, first_s, last_s, .. } = self;
+        let flood = if self.is_flood { FLOOD } else { "" };
         match self.kind {
             Kind::Log => format!("{number:010}.log"),
-            Kind::Messages => format!("{number:010}-{first_s}-{last_s}.messages"),
-            Kind::Hours => format!("{number:010}-{first_s}-{last_s}.hours"),
+            Kind::Messages => format!("{number:010}-{first_s}-{last_s}.{flood}messages"),
+            Kind::Hours => format!("{number:010}-{first_s}-{last_s}.{flood}hours"),
         }
     }
 
     /// Names a file of messages in its summaries. The number alone is used again after all files were deleted.
     pub fn key(&self) -> u64 {
-        self.first_s << 24 | self.number & 0xff_ffff
+        self.first_s << 24 | u64::from(self.is_flood) << 23 | self.number & 0x7f_ffff
     }
 
     pub fn first_ms(&self) -> u64 {
@@ -195,9 +201,15 @@ impl Files {
         true
     }
 
-    /// Returns the freed bytes.
+    /// Floods go first while they have more than half of the bytes. Returns the freed bytes.
     fn remove_oldest(&mut self, of_hours: bool) -> Option<u64> {
-        let index = self.all.iter().position(|file| (file.kind == Kind::Hours) == of_hours)?;
+        let is_meant = |file: &File| (file.kind == Kind::Hours) == of_hours;
+        let [calm, flood] = [false, true].map(|is_flood| {
+            let files = self.all.iter().filter(|file| is_meant(file) && file.is_flood == is_flood);
+            files.map(File::disk_bytes).sum::<u64>()
+        });
+        let index =
+            self.all.iter().position(|file| is_meant(file) && (file.is_flood || flood <= calm))?;
         self.remove(&self.all[index]).ok()?;
         Some(self.all.remove(index).disk_bytes())
     }

@@ -11,6 +11,7 @@ pub mod answers;
 mod bytes;
 mod csv;
 mod files;
+mod flood;
 mod gaps;
 mod hours;
 mod last;

@@ -7,6 +7,7 @@ use outpost_model::Now;
 
 use crate::bytes::{BLOCK_BYTES, MAGIC};
 use crate::files::{DAY_MS, File, Files, Folder, Kind, PERIOD_MS, Settings};
+use crate::flood;
 use crate::gaps::{self, Cause, Gap};
 use crate::hours::{HOUR_MS, Rows};
 use crate::last::{LastValues, Restorer};
@@ -46,8 +47,10 @@ pub struct History {
     stamp: u64,
     /// The hour of the messages in the log and of the pending ones.
     hour: u64,
-    /// The number of the file of summaries that this run appends to. Those of earlier runs may be torn.
-    hours_number: Option<u64>,
+    /// The files of summaries that this run appends to, without and with floods. Those of earlier runs may be torn.
+    hours_numbers: [Option<u64>; 2],
+    /// The first message of this run.
+    began_ms: Option<u64>,
     flush_ms: Option<u64>,
     /// A failed rewrite is not repeated before this time.
     retry_ms: u64,
@@ -99,7 +102,8 @@ impl History {
             last: LastValues::default(),
             stamp: 0,
             hour: now.wall_ms / HOUR_MS,
-            hours_number: None,
+            hours_numbers: [None; 2],
+            began_ms: None,
             flush_ms: None,
             retry_ms: 0,
             watched: now,
@@ -131,6 +135,7 @@ impl History {
         let source = self.pending.add(message, self.stamp);
         self.last.set(source, self.stamp, message.payload);
         self.figures.recorded += 1;
+        self.began_ms.get_or_insert(message.wall_ms);
         self.flush_ms.get_or_insert(now.mono_ms + FLUSH_MS);
         if self.pending.bytes as u64 >= (PENDING_BYTES as u64).min(self.limit_bytes / 16) {
             self.flush(now);
@@ -219,7 +224,7 @@ impl History {
             files: self.files.all.len() as u64 + u64::from(self.log.file_bytes > 0),
             oldest_ms: messages
                 .map(File::first_ms)
-                .chain(is_open.then_some(self.hour * HOUR_MS))
+                .chain(self.began_ms.filter(|_| is_open).map(|ms| ms.max(self.hour * HOUR_MS)))
                 .min(),
             removed_for_size: self.files.removed_for_size,
             removed_for_disk: self.files.removed_for_disk,
@@ -328,47 +333,65 @@ impl History {
     fn seal(&mut self) -> io::Result<()> {
         let (number, mut messages) = (self.log.number, Everything::default());
         let gaps = log::read(&self.log.blocks, &mut messages);
+        let packed: usize = self.log.blocks.iter().map(|block| block.len()).sum();
+        let hourly_bytes =
+            self.limit_bytes / (24 * u64::from(self.files.settings.messages_days.max(1)));
+        // A log takes about twice the bytes of its rewrite.
+        let is_crowded =
+            packed as u64 > 2 * hourly_bytes || flood::bytes_of(&messages) >= LOG_MESSAGE_BYTES;
+        let flood = if is_crowded { flood::take(&mut messages) } else { Everything::default() };
+        self.remove_rewrite(number)?;
+        let done = self
+            .write_messages(&messages, &gaps, false)
+            .and_then(|()| self.write_messages(&flood, &[], true))
+            .and_then(|()| self.files.remove(&File::log(number)));
+        self.files.all.sort();
+        done.inspect_err(|_| _ = self.remove_rewrite(number))?;
+        self.log = Log::new(self.next_number());
+        Ok(())
+    }
+
+    /// Removes the files of an earlier attempt. Queries must not find them beside the log, even if they cannot be deleted.
+    fn remove_rewrite(&mut self, number: u64) -> io::Result<()> {
+        let is_rewrite = |file: &mut File| file.number == number && file.kind == Kind::Messages;
+        let earlier: Vec<_> = self.files.all.extract_if(.., is_rewrite).collect();
+        earlier.iter().try_for_each(|file| self.files.remove(file))
+    }
+
+    fn write_messages(
+        &mut self,
+        messages: &Everything,
+        gaps: &[Gap],
+        is_flood: bool,
+    ) -> io::Result<()> {
         let times = || {
             let of_gaps = gaps.iter().flat_map(|gap| [gap.since_ms, gap.until_ms]);
             messages.0.values().flatten().map(Entry::wall_ms).chain(of_gaps).map(|ms| ms / 1_000)
         };
-        if let Some((first_s, last_s)) = times().min().zip(times().max()) {
-            let (bytes, rows) = (sealed::write(&messages, &gaps), Rows::of(&messages));
-            let file =
-                File { number, kind: Kind::Messages, first_s, last_s, bytes: bytes.len() as u64 };
-            let summaries = rows.frame(file.key());
-            let is_earlier_try =
-                |other: &File| other.number == number && other.kind == Kind::Messages;
-            while let Some(index) = self.files.all.iter().position(is_earlier_try) {
-                self.files.remove(&self.files.all[index])?;
-                self.files.all.remove(index);
-            }
-            self.files.remove(&file)?;
-            let needed = bytes.len() + summaries.as_ref().map_or(0, Vec::len);
-            self.make_room(needed as u64).then_some(()).ok_or_else(disk_full)?;
-            let written = self.write(&file, &bytes).and_then(|()| {
-                summaries.map_or(Ok(()), |frame| self.append_summaries(&file, &frame))
-            });
-            let done = written.and_then(|()| self.files.remove(&File::log(number)));
-            done.inspect_err(|_| _ = self.files.remove(&file))?;
-            self.files.all.push(file);
-            self.files.all.sort();
-            self.figures.unsummarized += rows.left_out;
-            if rows.left_out > 0 {
-                let text = "SUMMARY_FIELDS_MAX is reached: further fields get no hourly summary; choose fewer history.topics";
-                self.notice("summaries", text.to_owned());
-            }
-        } else {
-            self.files.remove(&File::log(number))?;
+        let Some((first_s, last_s)) = times().min().zip(times().max()) else { return Ok(()) };
+        let (bytes, rows) = (sealed::write(messages, gaps), Rows::of(messages));
+        let (number, kind) = (self.log.number, Kind::Messages);
+        let file = File { number, kind, is_flood, first_s, last_s, bytes: bytes.len() as u64 };
+        let summaries = rows.frame(file.key());
+        self.files.remove(&file)?;
+        let needed = bytes.len() + summaries.as_ref().map_or(0, Vec::len);
+        self.make_room(needed as u64).then_some(()).ok_or_else(disk_full)?;
+        self.files.all.push(file.clone());
+        self.write(&file, &bytes)?;
+        summaries.map_or(Ok(()), |frame| self.append_summaries(&file, &frame))?;
+        self.figures.unsummarized += rows.left_out;
+        if rows.left_out > 0 {
+            let text = "SUMMARY_FIELDS_MAX is reached: further fields get no hourly summary; choose fewer history.topics";
+            self.notice("summaries", text.to_owned());
         }
-        self.log = Log::new(self.next_number());
         Ok(())
     }
 
     fn append_summaries(&mut self, of: &File, frame: &[u8]) -> io::Result<()> {
         let first_s = of.first_ms() / PERIOD_MS * PERIOD_MS / 1_000;
         let last_s = (of.last_ms() / PERIOD_MS + 1) * PERIOD_MS / 1_000 - 1;
-        let (open, limit) = (self.hours_number.take(), self.limit_bytes / 32);
+        let (is_flood, limit) = (of.is_flood, self.limit_bytes / 32);
+        let open = self.hours_numbers[usize::from(is_flood)].take();
         let fits = |file: &File| {
             (file.kind, Some(file.number), file.first_s, file.last_s)
                 == (Kind::Hours, open, first_s, last_s)
@@ -378,13 +401,20 @@ impl History {
             (index, &[][..])
         } else {
             let number = self.next_number();
-            self.files.all.push(File { number, kind: Kind::Hours, first_s, last_s, bytes: 0 });
+            self.files.all.push(File {
+                number,
+                kind: Kind::Hours,
+                is_flood,
+                first_s,
+                last_s,
+                bytes: 0,
+            });
             (self.files.all.len() - 1, MAGIC)
         };
         let (file, bytes) = (self.files.all[index].clone(), [magic, frame].concat());
         self.write(&file, &bytes)?;
         self.files.all[index].bytes += bytes.len() as u64;
-        self.hours_number = Some(file.number);
+        self.hours_numbers[usize::from(is_flood)] = Some(file.number);
         Ok(())
     }
 
@@ -401,11 +431,16 @@ impl History {
             self.leapt_ms = now.mono_ms;
         }
         self.watched = now;
-        self.limit_bytes = self.files.settings.bytes_on(self.files.folder.room());
+        let room = self.files.folder.room();
+        self.limit_bytes = self.files.settings.bytes_on(room);
         self.files.expire(now, now.mono_ms >= self.leapt_ms + DAY_MS);
-        if self.make_room(0) {
+        let enough_bytes = self.files.settings.reserve_bytes.saturating_add(self.limit_bytes / 256);
+        if room.is_some_and(|room| room.free_bytes > enough_bytes) {
             self.figures.problem.take_if(|problem| problem.contains(DISK_FULL));
-        } else if self.log.file_bytes > 0 && self.files.remove(&File::log(self.log.number)).is_ok()
+        }
+        if !self.make_room(0)
+            && self.log.file_bytes > 0
+            && self.files.remove(&File::log(self.log.number)).is_ok()
         {
             self.files.removed_for_disk += 1;
             self.log = Log::new(self.next_number());

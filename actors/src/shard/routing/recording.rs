@@ -3,6 +3,8 @@
 //! The recording is no subscriber. It changes no reason code, draws no message from a peer, and makes nothing wait for the
 //! disk. Its reader takes it in batches, and what does not fit meanwhile is counted.
 
+use std::collections::BTreeMap;
+
 use outpost_flow::Pressure;
 use outpost_model::{Message, QoS};
 
@@ -12,8 +14,8 @@ use crate::shard::{Event, Shard, ShardConfig};
 /// The name in the [`Event::Feed`] that announces the first message of a batch.
 pub const RECORDING: &str = "recording";
 
-/// Messages that wait for the history. Further ones are left out of the history, which shows a gap. Metric:
-/// `outpost_history_messages_lost_total`.
+/// Messages that wait for the history. From half of this on, each sender may add only 64 KiB. Further messages are left out
+/// of the history, which shows a gap. Metric: `outpost_history_messages_lost_total`.
 pub const RECORDING_BYTES_MAX: usize = 8 << 20;
 
 /// Payload of a recorded message. A larger message is left out of the history, which shows a gap. Metric:
@@ -26,6 +28,8 @@ pub struct Recording {
     heads: Vec<Head>,
     texts: String,
     payloads: Vec<u8>,
+    /// The bytes of each session in the second half of the batch.
+    late_bytes: BTreeMap<Option<u32>, usize>,
     pub overload: Option<Missed>,
     pub too_large: Option<Missed>,
 }
@@ -79,6 +83,16 @@ impl Recording {
         self.heads.is_empty() && self.overload.is_none() && self.too_large.is_none()
     }
 
+    /// The second half is shared, so that one sender cannot push out the messages of all others.
+    fn admits(&mut self, from: Option<u32>, bytes: usize) -> bool {
+        if !(RECORDING_BYTES_MAX / 2..RECORDING_BYTES_MAX).contains(&self.bytes()) {
+            return self.bytes() < RECORDING_BYTES_MAX;
+        }
+        let own = self.late_bytes.entry(from).or_default();
+        *own = own.saturating_add(bytes);
+        *own <= RECORDED_PAYLOAD_BYTES_MAX
+    }
+
     fn bytes(&self) -> usize {
         self.heads.len() * size_of::<Head>() + self.texts.len() + self.payloads.len()
     }
@@ -107,7 +121,7 @@ impl Shard {
             self.events.push_back(Event::Feed(RECORDING.into()));
         }
         let is_large = message.payload.len() > RECORDED_PAYLOAD_BYTES_MAX;
-        if is_large || is_short || batch.bytes() >= RECORDING_BYTES_MAX {
+        if is_large || is_short || !batch.admits(from, message.cost_bytes()) {
             let missed = if is_large { &mut batch.too_large } else { &mut batch.overload };
             let missed =
                 missed.get_or_insert(Missed { since_ms: wall_ms, until_ms: wall_ms, messages: 0 });
@@ -124,5 +138,21 @@ impl Shard {
         batch.heads.push(Head { wall_ms, lengths, qos, retain });
         batch.texts.extend([&*message.topic, client_id, user]);
         batch.payloads.extend_from_slice(&message.payload);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_leaves_room_for_other_senders() {
+        let mut batch = Recording::default();
+        while batch.admits(Some(1), 1_000) {
+            batch.payloads.extend([0; 1_000]);
+        }
+        assert!(batch.bytes() > RECORDING_BYTES_MAX / 2 && batch.admits(Some(2), 1_000));
+        batch.payloads.resize(RECORDING_BYTES_MAX, 0);
+        assert!(!batch.admits(Some(3), 1));
     }
 }

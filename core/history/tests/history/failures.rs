@@ -145,6 +145,28 @@ fn the_files_stay_within_their_size_and_summaries_within_a_quarter() {
 }
 
 #[test]
+fn a_flood_shortens_only_its_own_history() {
+    let (mut bench, mut dice) = (Bench::with(|settings| settings.bytes = Some(1_000_000)), Dice(1));
+    for number in 0..60 {
+        bench.send_as("quiet", "plant/quiet", number.to_string());
+        bench.pass(20 * MINUTE);
+        for _ in 0..if number < 30 { 0 } else { 60 } {
+            let values: Vec<_> = (0..200).map(|_| dice.below(1 << 30).to_string()).collect();
+            bench.send_as(
+                "loud",
+                &format!("plant/loud/{}", dice.below(20)),
+                format!("[{}]", values.join(",")),
+            );
+        }
+    }
+    assert!(bench.history.figures().removed_for_size > 0 && bench.disk.bytes("") <= 1_000_000);
+    assert_eq!(bench.payloads("plant/quiet").len(), 60);
+    assert!((100..1_500).contains(&bench.payloads("plant/loud/+").len()));
+    bench.pass(31 * DAY);
+    assert_eq!(bench.plot("plant/quiet", 1).series[0].about.count, 60, "its summaries stay too");
+}
+
+#[test]
 fn messages_go_after_30_days_and_summaries_after_400() {
     let mut bench = three_hours();
     bench.pass(29 * DAY);
