@@ -1,4 +1,4 @@
-run "'plant/#' --since 6h" 'plant/7/data.*40\.5'
+run "'plant/#' --since 6h" '40\.5.*plant/7/data'
 run --summary 'motor\.rpm +2 +900 +1050 +1200'
 run --last 'plant/7/data  .*1200'
 run --field ',pump-7,40\.5,1200,'

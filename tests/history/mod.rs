@@ -1,5 +1,7 @@
 //! The history on whole nodes. `core/history/tests` has the files, the failures and the plots.
 
+mod demo;
+
 use std::net::SocketAddr;
 
 use outpost_node::Hooks;

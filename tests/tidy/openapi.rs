@@ -76,7 +76,10 @@ fn new_routes_page_in_one_way() {
             continue;
         }
         let answer = &described(route)["responses"]["200"]["content"]["application/json"];
-        let next = &resolved(&answer["schema"])["properties"]["next"];
+        // A type with a flattened part has its own fields in the last entry of `allOf`.
+        let schema = resolved(&answer["schema"]);
+        let own = schema["allOf"].as_array().and_then(|parts| parts.last()).unwrap_or(schema);
+        let next = &own["properties"]["next"];
         let has_both = parameters.contains(&"after") && parameters.contains(&"limit");
         if !has_both || next["type"] != serde_json::json!(["string", "null"]) {
             broken.add(format!("{} pages in a way of its own", route.path));

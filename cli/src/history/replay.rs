@@ -16,9 +16,10 @@ impl History {
         let prefix = checked(prefix).map_err(|why| {
             Failure::usage(format!("--replay: the prefix {prefix:?} {why}; use one that only your trial reads, such as replay"))
         })?;
-        let mut count = 0_u64;
+        let (mut count, mut skipped) = (0_u64, 0);
         let outcome = self.each_page(&mut |page| {
             // The messages of an earlier replay may have been recorded.
+            skipped += page.iter().filter(|message| message.topic.starts_with(&prefix)).count();
             for message in page.iter().filter(|message| !message.topic.starts_with(&prefix)) {
                 let query = PublishQuery {
                     topic: format!("{prefix}{}", message.topic),
@@ -34,6 +35,11 @@ impl History {
             }
             Ok(())
         });
+        if skipped > 0 {
+            eprintln!(
+                "outpost: messages left out, because they are below {prefix} already: {skipped}"
+            );
+        }
         output::print(&format!("messages replayed below {prefix}: {count}\n")).and(outcome)
     }
 }
