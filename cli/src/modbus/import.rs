@@ -50,7 +50,7 @@ pub struct Import {
     /// The type for a word of the file, as in INT=i32; without a word, for rows that name no type
     #[arg(long = "type", value_name = "[WORD=]TYPE")]
     types: Vec<String>,
-    /// The column for address, name, type, table, access, scale, offset, decimals, unit, size, order, bit, labels,
+    /// The column for address, end, name, type, table, access, scale, offset, decimals, unit, size, order, bit, labels,
     /// minimum, maximum, no_value or description, by heading or number; `none` uses no column
     #[arg(long = "column", value_name = "ROLE=COLUMN")]
     columns: Vec<String>,

@@ -1,6 +1,6 @@
 //! The words and numbers in cells: types, tables, rights, byte orders, scales and labels.
 
-use outpost_modbus::raw::{ORDERS, Order};
+use outpost_modbus::raw::{NUMBERS, ORDERS, Order};
 use outpost_modbus::{Format, Table};
 
 use crate::headings::{fold, has_part, is_one_of};
@@ -21,10 +21,7 @@ pub(crate) enum Kind {
 
 const FORMATS: [(Format, &str); 8] = [
     (Format::Bit(0), "bool boolean bit 1bit binary coil digital"),
-    (
-        Format::U16,
-        "word ushort unsignedshort byte uint8 u8 8bit enum bitfield bitmask bitmap flags",
-    ),
+    (Format::U16, "word ushort unsignedshort enum bitfield bitmask bitmap flags"),
     (Format::I16, "short signedshort sunssf"),
     (Format::U32, "dword udint ulong unsignedlong"),
     (Format::I32, "dint long signedlong"),
@@ -42,20 +39,13 @@ pub(crate) fn is_blank(cell: &str) -> bool {
 pub(crate) fn kind(cell: &str) -> Option<Kind> {
     // The formats of Python's `struct`, as VOLTTRON has them.
     if let Some(code) = cell.strip_prefix('>') {
-        let formats = [
-            Format::U16,
-            Format::I16,
-            Format::U32,
-            Format::I32,
-            Format::U64,
-            Format::I64,
-            Format::F32,
-            Format::F64,
-        ];
-        return ["H", "h", "I", "i", "Q", "q", "f", "d"]
+        let at = ["H", "h", "IL", "il", "f", "Q", "q", "d"]
             .iter()
-            .position(|known| *known == code)
-            .map(|at| Kind::Exact(formats[at]));
+            .position(|codes| code.len() == 1 && codes.contains(code));
+        return at.map(|at| Kind::Exact(NUMBERS[at].1));
+    }
+    if narrow_bits(cell).is_some() {
+        return Some(Kind::Exact(Format::U16));
     }
     let words = cell.split([' ', '_', '(', ')']).filter(|word| order(word).is_none());
     let folded =
@@ -103,9 +93,20 @@ pub(crate) fn kind(cell: &str) -> Option<Kind> {
     }
 }
 
+/// The bits of an unsigned type that is narrower than a register, such as `BYTE` or `4 bit`.
+pub(crate) fn narrow_bits(cell: &str) -> Option<u8> {
+    let folded = fold(cell);
+    if is_one_of(&folded, "byte uint8 uint8t u8 usint") {
+        return Some(8);
+    }
+    let (digits, rest) = folded.split_once("bit")?;
+    digits.parse().ok().filter(|bits| (2..16).contains(bits) && ["", "s", "flags"].contains(&rest))
+}
+
 /// A table by its name.
 pub(crate) fn named_table(cell: &str) -> Option<Table> {
-    let folded = fold(cell);
+    // `>H` is a type, and `H` is a table.
+    let folded = fold(Some(cell).filter(|cell| !cell.starts_with('>'))?);
     [
         (Table::Holding, "h hr 4x 4xxxx", "holding halte maintien retencion 保持"),
         (Table::Discrete, "di 1x 1xxxx", "discrete diskret inputstatus digitalinput 离散"),
@@ -150,14 +151,14 @@ pub(crate) fn access(cell: &str, heading: &str) -> Option<(bool, bool)> {
     match () {
         () if is_one_of(
             &folded,
-            "r ro rd read readonly l lesen nurlesen lecture lectureseule lectura lettura leitura чтение 只读 读",
+            "r ro rd read толькочтение readonly l lesen nurlesen lecture lectureseule lectura lettura leitura чтение 只读 读",
         ) =>
         {
             Some((true, false))
         }
         () if is_one_of(
             &folded,
-            "rw wr rww rrw readwrite readandwrite ls le lesenschreiben lectureecriture lecturaescritura letturascrittura leituraescrita чтениезапись 读写 可读写 可读可写",
+            "rw wr rww rrw readwrite readandwrite ls le lesenschreiben lectureecriture lecturaescritura letturascrittura leituraescrita чтениезапись чтениеизапись 读写 可读写 可读可写",
         ) =>
         {
             Some((true, true))
@@ -223,6 +224,10 @@ pub(crate) fn number(cell: &str, decimal: char) -> Option<f64> {
 
 /// The factor of a cell that shows its own direction: `1/10`, `/10`, `10^-1` or `×0.1`.
 pub(crate) fn explicit_factor(cell: &str, decimal: char) -> Option<f64> {
+    // VOLTTRON writes it so.
+    if let Some(factor) = cell.strip_prefix("scale(") {
+        return number(factor.strip_suffix(')')?, '.');
+    }
     if let Some(exponent) = cell.strip_prefix("10^") {
         return power_of_ten(number(exponent.trim_matches(['(', ')']), decimal)?);
     }

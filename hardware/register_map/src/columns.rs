@@ -42,6 +42,12 @@ impl Entry {
         self.column(role).map_or("", |column| self.layout.headings.cell(column))
     }
 
+    /// The registers of a range, or from the address to that in the column of ends.
+    pub fn span(&self, is_hex: bool) -> Option<u32> {
+        let last = Written::parse(self.cell(Role::End)).map(|end| end.digits);
+        Written { last: last.or(self.address.last.clone()), ..self.address.clone() }.span(is_hex)
+    }
+
     pub fn has_hex_heading(&self) -> bool {
         is_hex_heading(self.heading(Role::Address))
     }
@@ -114,7 +120,7 @@ fn heading_rows(rows: &[Row], answers: &Answers) -> Result<Vec<usize>, Stop> {
             headings::count(&row.cells) >= least
                 || (named.is_some() && starts.is_empty() && row.cells.len() > 1)
         };
-        if !has_number(row) && row.cells.iter().any(is_address) && has_headings() {
+        if !row.has_number() && row.cells.iter().any(is_address) && has_headings() {
             // A title such as "Register map, Type B" can precede the headings.
             if is_second && headings::count(&row.cells) > headings::count(&rows[at - 1].cells) + 1 {
                 starts.pop();
@@ -125,7 +131,7 @@ fn heading_rows(rows: &[Row], answers: &Answers) -> Result<Vec<usize>, Stop> {
         }
     }
     // Headings in another language stand above the first row with a number.
-    let first_data = rows.iter().position(|row| row.cells.len() > 1 && has_number(row));
+    let first_data = rows.iter().position(|row| row.cells.len() > 1 && row.has_number());
     match (starts.is_empty(), first_data) {
         (false, _) => Ok(starts),
         (true, Some(at @ 1..)) if rows[at - 1].cells.len() > 1 => Ok(vec![at - 1]),
@@ -138,15 +144,11 @@ fn heading_rows(rows: &[Row], answers: &Answers) -> Result<Vec<usize>, Stop> {
     }
 }
 
-fn has_number(row: &Row) -> bool {
-    row.cells.iter().any(|cell| Written::parse(cell).is_some())
-}
-
 /// Headings can take two rows, such as "Address" above "Dec" and "Hex".
 fn headings_and_body(rows: &[Row]) -> (Row, &[Row]) {
     let mut headings = rows[0].clone();
     let is_second = |row: &&Row| {
-        !has_number(row)
+        !row.has_number()
             && row.cells.iter().filter(|cell| headings::role(cell).is_some()).count() > 1
     };
     let Some(second) = rows.get(1).filter(is_second) else { return (headings, &rows[1..]) };

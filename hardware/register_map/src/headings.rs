@@ -3,6 +3,8 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Role {
     Address,
+    /// The last address of a value.
+    End,
     Name,
     Description,
     Type,
@@ -22,8 +24,9 @@ pub(crate) enum Role {
 }
 
 /// The roles by their names in `--column`.
-pub(crate) const ROLES: [(&str, Role); 17] = [
+pub(crate) const ROLES: [(&str, Role); 18] = [
     ("address", Role::Address),
+    ("end", Role::End),
     ("name", Role::Name),
     ("description", Role::Description),
     ("type", Role::Type),
@@ -43,11 +46,12 @@ pub(crate) const ROLES: [(&str, Role); 17] = [
 ];
 
 /// The first match wins. Each row has a role, whole headings, and parts of headings, all as [`fold`] writes them.
-const HEADINGS: [(Option<Role>, &str, &str); 18] = [
+const HEADINGS: [(Option<Role>, &str, &str); 19] = [
+    (Some(Role::End), "end ende", "addrend addressend endaddr endadr endreg lastaddr lastreg"),
     (
         None,
-        "end usertype",
-        "slave unitid station convention default initial details addrend endadd endreg servicename nameforid",
+        "usertype",
+        "slave unitid station convention default initial details servicename nameforid",
     ),
     (Some(Role::Order), "order", "byteorder wordorder endian swap reihenfolge ordredes 字节序"),
     (Some(Role::NoValue), "nan", "novalue invalid nanvalue"),
@@ -107,7 +111,7 @@ const HEADINGS: [(Option<Role>, &str, &str); 18] = [
 /// The role that a heading suggests. The cells below it have the last word.
 pub(crate) fn role(heading: &str) -> Option<Role> {
     // A remark in brackets counts only when the rest says nothing: "Address (function 3)".
-    let main = heading.split(['(', '[', '（']).next().unwrap_or_default();
+    let main = heading.split(['(', '[']).next().unwrap_or_default();
     let find = |heading: &str| {
         let folded = fold(heading);
         let is_heading = (1..=64).contains(&folded.len());
@@ -140,9 +144,9 @@ pub(crate) fn fold(text: &str) -> String {
 }
 
 pub(crate) fn is_one_of(folded: &str, words: &str) -> bool {
-    words.split_whitespace().any(|word| word == folded)
+    !folded.is_empty() && words.split_whitespace().any(|word| word == folded)
 }
 
 pub(crate) fn has_part(folded: &str, parts: &str) -> bool {
-    parts.split_whitespace().any(|part| folded.contains(part))
+    !folded.is_empty() && parts.split_whitespace().any(|part| folded.contains(part))
 }

@@ -73,6 +73,8 @@ impl Imported {
         }
         add("word_swap", flag(register.word_swap));
         add("byte_swap", flag(register.byte_swap));
+        add("mask", register.mask.map(|mask| format!("{mask:#x}")));
+        add("shift", (register.shift != 0).then(|| register.shift.to_string()));
         add("scale", Some(number(register.scale)).filter(|scale| scale != "1.0"));
         add("scale_register", self.scale_register.map(|address| address.to_string()));
         add("offset", (register.offset != 0.0).then(|| number(register.offset)));

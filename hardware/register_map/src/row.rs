@@ -27,11 +27,19 @@ pub(crate) fn add_all(
         Some((fold(entry.cell(Role::Name)), place(entry, conventions, answers).ok()?.1))
     };
     let addresses: BTreeMap<String, u16> = entries.iter().filter_map(is_placed).collect();
+    let parts = entries.iter().filter(|entry| entry.address.bit > Some(0));
+    let divided: BTreeSet<&str> = parts.map(|entry| &*entry.address.digits).collect();
     let mut taken = BTreeMap::new();
     for entry in entries {
         let (line, mut notes) = (entry.row.line, Vec::new());
-        let reader =
-            Reader { entry, conventions, answers, addresses: &addresses, notes: &mut notes };
+        let reader = Reader {
+            entry,
+            conventions,
+            answers,
+            addresses: &addresses,
+            divided: &divided,
+            notes: &mut notes,
+        };
         let mut imported = match reader.read() {
             Ok(imported) => imported,
             Err(cause) => {
@@ -47,7 +55,8 @@ pub(crate) fn add_all(
             register.name = own;
         }
         names.insert(register.name.clone());
-        let is_whole = !matches!(register.format, Format::Bit(_)) || register.table.holds_bits();
+        let is_whole = register.table.holds_bits()
+            || !(matches!(register.format, Format::Bit(_)) || register.mask.is_some());
         let covered =
             (register.address..=u16::MAX).take(if is_whole { register.count().into() } else { 0 });
         let others: Vec<usize> =
@@ -117,8 +126,7 @@ pub(crate) fn format(entry: &Entry, conventions: &Conventions) -> Result<Format,
     let (cell, is_hex) = (entry.cell(Role::Type), conventions.numbering == Numbering::Hex);
     let size_bits =
         if fold(entry.cell(Role::Size)).contains("byte") { 8 } else { conventions.size_bits };
-    let words =
-        entry.address.span(is_hex).or_else(|| Some((size(entry)? * size_bits).div_ceil(16)));
+    let words = entry.span(is_hex).or_else(|| Some((size(entry)? * size_bits).div_ceil(16)));
     let table = conventions
         .numbering
         .place(&entry.address, stated_table(entry))
@@ -128,13 +136,10 @@ pub(crate) fn format(entry: &Entry, conventions: &Conventions) -> Result<Format,
     if table.is_some_and(Table::holds_bits) {
         return Ok(Format::Bit(0));
     }
-    let bit = entry.cell(Role::Bit);
-    let own_bit = bit.trim_start_matches(char::is_alphabetic).trim().parse::<u8>().ok();
-    if own_bit.is_none() && !bit.is_empty() {
-        return Err(format!(
-            "the bit {bit:?} is not one number; declare this row with mask and shift"
-        ));
-    }
+    let own_bit = match stated_bits(entry)? {
+        Some((bit, 1)) => Some(bit),
+        _ => None,
+    };
     let answered = conventions.types.get(&fold(cell)).copied();
     let kind = match answered {
         Some(Format::Text(_)) => Some(Kind::Text(None)),
@@ -150,10 +155,12 @@ pub(crate) fn format(entry: &Entry, conventions: &Conventions) -> Result<Format,
         (_, _, Some(bit)) if is_flag && (bit > 0 || !cell.is_empty()) => {
             return Ok(Format::Bit(bit));
         }
-        (_, _, Some(1..)) => return Err(
-            "the address has a bit, but the type is no bool; declare this row with mask and shift"
-                .to_owned(),
-        ),
+        (_, _, Some(1..)) if cells::narrow_bits(cell).is_none() => {
+            return Err(
+                "the address has a bit, but the type is neither bool nor a part of a register"
+                    .to_owned(),
+            );
+        }
         (Some(Kind::Exact(format)), ..) => Some(format),
         (Some(Kind::Float), ..) => Some(if words == Some(4) { Format::F64 } else { Format::F32 }),
         (Some(Kind::Integer { is_signed: true }), ..) => {
@@ -185,12 +192,30 @@ pub(crate) fn format(entry: &Entry, conventions: &Conventions) -> Result<Format,
     }
 }
 
+/// The lowest bit and the number of bits in the column of bits, which has `3`, `Bit 3` or `4-7`.
+fn stated_bits(entry: &Entry) -> Result<Option<(u8, u8)>, String> {
+    let cell = entry.cell(Role::Bit);
+    let numbers = cell.split(|c: char| !c.is_ascii_digit()).filter(|digits| !digits.is_empty());
+    match numbers.map(|digits| digits.parse().ok().filter(|bit: &u8| *bit < 64)).collect::<Vec<_>>()
+        [..]
+    {
+        [] if cell.is_empty() => Ok(None),
+        [Some(bit)] => Ok(Some((bit, 1))),
+        [Some(one), Some(other)] if !cell.contains(',') => {
+            Ok(Some((one.min(other), one.abs_diff(other) + 1)))
+        }
+        _ => Err(format!("the bit {cell:?} is neither a number nor a range")),
+    }
+}
+
 struct Reader<'a> {
     entry: &'a Entry,
     conventions: &'a Conventions,
     answers: &'a Answers,
     /// The address of each folded name.
     addresses: &'a BTreeMap<String, u16>,
+    /// The addresses, as written, of which some row takes the higher bits.
+    divided: &'a BTreeSet<&'a str>,
     notes: &'a mut Vec<String>,
 }
 
@@ -206,8 +231,17 @@ impl Reader<'_> {
         }
         let (table, address) = place(entry, self.conventions, self.answers)?;
         let table = table.ok_or("has no table; see --table")?;
-        let format =
-            if table.holds_bits() { Format::Bit(0) } else { format(entry, self.conventions)? };
+        let format = match cells::kind(entry.cell(Role::Type)) {
+            _ if !table.holds_bits() => format(entry, self.conventions)?,
+            Some(Kind::Exact(format)) if format.words() == 1 => Format::Bit(0),
+            None | Some(Kind::Integer { .. }) => Format::Bit(0),
+            _ => {
+                return Err(
+                    "is a coil or discrete input, which its type does not fit; see --numbering"
+                        .to_owned(),
+                );
+            }
+        };
         let description =
             Some(entry.cell(Role::Description)).filter(|text| *text != entry.cell(Role::Name));
         let mut imported = Imported {
@@ -225,11 +259,31 @@ impl Reader<'_> {
                 .unwrap_or_default();
             (imported.register.word_swap, imported.register.byte_swap) =
                 (order.word_swap, order.byte_swap);
+            self.part(&mut imported.register)?;
             self.scaling(&mut imported)?;
             self.limits(&mut imported);
         }
         imported.register.check().map_err(|(key, reason)| format!("{key}: {reason}"))?;
         Ok(imported)
+    }
+
+    /// A byte that has its register to itself needs no mask, which would cost a read before each write.
+    fn part(&self, register: &mut Register) -> Result<(), String> {
+        let address = &self.entry.address;
+        let is_part = |bits: &u8| *bits != 8 || self.divided.contains(&*address.digits);
+        let of_type = cells::narrow_bits(self.entry.cell(Role::Type)).filter(is_part);
+        let Some((lowest, bits)) =
+            stated_bits(self.entry)?.or(of_type.map(|bits| (address.bit.unwrap_or(0), bits)))
+        else {
+            return Ok(());
+        };
+        if u32::from(lowest) + u32::from(bits) > register.format.bits() {
+            return Err("its bits lie outside its type".to_owned());
+        }
+        if u32::from(bits) < register.format.bits() {
+            (register.mask, register.shift) = (Some(((1 << bits) - 1) << lowest), lowest as i8);
+        }
+        Ok(())
     }
 
     fn access(&mut self, register: &mut Register) {
@@ -307,8 +361,10 @@ impl Reader<'_> {
             (None, _) => cells::explicit_factor(cell, decimal).or_else(with_unit),
         };
         if factor.is_none() {
-            let address =
-                self.addresses.get(&fold(cell)).filter(|_| imported.register.format.is_integer());
+            let address = self
+                .addresses
+                .get(&fold(cell.trim_start_matches("scale_reg_pow_10")))
+                .filter(|_| imported.register.format.is_integer());
             imported.scale_register = Some(*address.ok_or_else(|| {
                 format!("the scale {cell:?} is neither a number nor the name of a register")
             })?);

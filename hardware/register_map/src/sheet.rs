@@ -2,6 +2,7 @@
 
 use csv_core::{ReadFieldResult, ReaderBuilder};
 
+use crate::address::Written;
 use crate::headings;
 
 /// Cells in a row of a register map. Empty cells at the end do not count.
@@ -28,6 +29,11 @@ impl Row {
         self.cells.get(column).map_or("", String::as_str)
     }
 
+    /// A row of headings has none.
+    pub fn has_number(&self) -> bool {
+        self.cells.iter().any(|cell| Written::parse(cell).is_some())
+    }
+
     /// The start of the row's text, for a note.
     pub fn excerpt(&self) -> String {
         let cells: Vec<_> =
@@ -42,8 +48,13 @@ pub(crate) fn rows(text: &str) -> Result<Vec<Row>, String> {
     let merit = |separator: &u8| {
         let mut rows = Vec::new();
         let _ = split(head, *separator, &mut rows); // the rows before a fault suffice
-        let best = rows.iter().take(200).map(|row| headings::count(&row.cells)).max();
-        (best, rows.iter().filter(|row| row.cells.len() > 1).count())
+        let best = rows
+            .iter()
+            .take(200)
+            .filter(|row| !row.has_number())
+            .map(|row| headings::count(&row.cells))
+            .max();
+        (best.unwrap_or(0), rows.iter().filter(|row| row.cells.len() > 1).count())
     };
     let separator = [b'|', b',', b';', b'\t'].into_iter().max_by_key(merit).unwrap_or(b',');
     let mut rows = Vec::new();
@@ -101,11 +112,14 @@ fn has_stray_quote(spelled: &str) -> bool {
 fn clean(cell: &str) -> String {
     let words =
         cell.split(|c: char| c.is_whitespace() || c.is_control()).filter(|word| !word.is_empty());
-    let cell = words
-        .collect::<Vec<_>>()
-        .join(" ")
-        .replace(['\u{2212}', '\u{2013}'], "-")
-        .replace('\u{200b}', "");
+    let plain = |c: char| match c {
+        '\u{2212}' | '\u{2013}' => '-',
+        // The full-width forms of ASCII, which East Asian keyboards type.
+        '\u{ff01}'..='\u{ff5e}' => char::from((u32::from(c) - 0xfee0) as u8),
+        _ => c,
+    };
+    let cell = words.collect::<Vec<_>>().join(" ");
+    let cell: String = cell.chars().filter(|c| *c != '\u{200b}').map(plain).collect();
     let quoted =
         cell.strip_prefix("=\"").or(cell.strip_prefix('"')).and_then(|rest| rest.strip_suffix('"'));
     quoted.or(cell.strip_prefix('\'')).unwrap_or(&cell).trim().to_owned()

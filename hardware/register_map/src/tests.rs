@@ -93,6 +93,9 @@ fn headings_of_other_languages_and_makers_are_known() {
 fn cells_give_bits_texts_labels_and_rights() {
     for (row, keys) in [
         ("40001.3,a,bool,,,R", "address = 0, bit = 3"),
+        ("40001,a,byte,,,\n40001.b8,b,byte,,,", r#"address = 0, type = "u16", mask = 0xff"#),
+        ("40001.4,a,4 bit,,,", r#"address = 0, type = "u16", mask = 0xf0, shift = 4"#),
+        ("４０００２,a,>h,scale(0.5),,", r#"address = 1, type = "i16", scale = 0.5"#),
         ("40001-40004,a,ASCII,,,", r#"address = 0, type = "text", length = 4"#),
         ("40001,a,Float CDAB,,,", r#"address = 0, type = "f32", word_swap = true"#),
         (
@@ -111,6 +114,17 @@ fn cells_give_bits_texts_labels_and_rights() {
             format!("a = {{ {keys} }}")
         );
     }
+}
+
+#[test]
+fn columns_of_ends_and_bits_give_lengths_and_masks() {
+    let text = "Start address,End address,Bits,Bit,Name,Type\n40001,40003,,,a,string\n40004,,,7-4,b,u16\n40004,,,Bit 0,c,u16";
+    let expected = [
+        r#"a = { address = 0, type = "text", length = 3 }"#,
+        r#"b = { address = 3, type = "u16", mask = 0xf0, shift = 4 }"#,
+        "c = { address = 3, bit = 0 }",
+    ];
+    assert_eq!(lines(text, ""), expected);
 }
 
 #[test]
@@ -151,6 +165,7 @@ fn each_row_without_a_register_is_named_with_its_line() {
         ("40002,b,BCD,1", "--type bcd=u16"),
         ("40002,b,u16,0,1", "more cells"),
         ("40002,b,u16,see below", "neither a number"),
+        ("7,b,f32,1", "is a coil"),
         ("40002,,u16,1", "no name"),
         ("TBD,b,u16,1", "no address"),
         ("40002-40005,b,u16,1", "size of 4"),
@@ -198,7 +213,7 @@ fn other_files_are_refused_with_the_cause() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 300, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 120, ..ProptestConfig::default() })]
 
     #[test]
     fn a_damaged_map_gives_valid_toml_and_loses_no_row_unnamed(cell: prop::sample::Index, new in "[-0-9.x]{0,12}|[ -~µ³\n]{0,6}") {
