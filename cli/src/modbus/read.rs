@@ -42,7 +42,7 @@ impl Read {
             None => Format::U16,
         };
         let values = if matches!(format, Format::Text(_)) { 1 } else { self.count.unwrap_or(1) };
-        // The unit may end behind the register, or permit only whole values.
+        // The unit may end behind the register, or permit only whole values. Some units then stay silent.
         let fits = |count: &u16| address.checked_add(count - 1).is_some();
         let counts = if is_survey {
             [4, 2, 1].into_iter().filter(fits).collect()
@@ -52,7 +52,10 @@ impl Read {
         let mut outcome = Ok(Vec::new());
         for count in counts {
             outcome = link.read(unit, table, address, count)?;
-            if !matches!(outcome, Err(UnitFailure::Exception(Exception(2..=4)))) {
+            if !matches!(
+                outcome,
+                Err(UnitFailure::Exception(Exception(2..=4)) | UnitFailure::Timeout)
+            ) {
                 break;
             }
         }

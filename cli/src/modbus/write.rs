@@ -1,7 +1,7 @@
 //! `outpost modbus write`: writes registers or a coil once, and reads them back.
 
 use clap::Args;
-use outpost_modbus::{Format, Request, raw};
+use outpost_modbus::{Exception, Format, Request, raw};
 
 use super::link::{Target, explain};
 use super::place::{Place, describe};
@@ -61,8 +61,15 @@ impl Write {
         let mut link = self.target.open()?;
         let unit = link.unit(&self.target, self.place.unit)?;
         let place = format!("unit {unit}, {}", describe(table, address));
-        link.ask(unit, request)?.map_err(|failure| {
-            Failure::new(format!("{place}: the write was not confirmed: {}", explain(failure)))
+        let sent = link.ask(unit, request).and_then(|outcome| {
+            let cause =
+                |failure| format!("{place}: the write was not confirmed: {}", explain(failure));
+            outcome.map_err(|failure| Failure::new(cause(failure)))
+        });
+        sent.map_err(|failure| {
+            let is_single = !self.multiple && words.len() == 1;
+            let needs_flag = is_single && failure.to_string().contains(&Exception(1).to_string());
+            if needs_flag { failure.and("try --multiple") } else { failure }
         })?;
         output::print(&format!("{place}: the write is confirmed\n"))?;
         if self.no_read {

@@ -98,9 +98,11 @@ impl Connection {
 
     /// The unit has closed the connection. `false`: the port counts as lost.
     pub fn handle_closed(&mut self, poller: &mut Poller, now: Duration) -> bool {
+        // Some units close the connection when a scan asks for another unit id.
+        let is_provoked = poller.has_sent_inquiry();
         self.close(poller, now);
         if !self.has_bytes {
-            self.mute_connections += 1;
+            self.mute_connections += u32::from(!is_provoked);
             self.dial_from = now + REDIAL_WAIT;
         }
         self.mute_connections < MUTE_CONNECTIONS_MAX

@@ -27,7 +27,7 @@ impl Poller {
 
     /// Forgets the inquiry. `false`: the request is on the line, and its outcome will follow.
     pub fn withdraw_inquiry(&mut self) -> bool {
-        let is_sent = matches!(self.inquiry, Inquiry::Sent(_));
+        let is_sent = self.has_sent_inquiry();
         if !is_sent {
             self.inquiry = Inquiry::None;
         }
@@ -40,6 +40,10 @@ impl Poller {
             other => self.inquiry = other,
         }
         None
+    }
+
+    pub(crate) fn has_sent_inquiry(&self) -> bool {
+        matches!(self.inquiry, Inquiry::Sent(_))
     }
 
     pub(super) fn inquiry_since(&self) -> Option<Duration> {
@@ -140,6 +144,20 @@ mod tests {
             }
         }
         assert_eq!(poller.poll_answer(), Some(Err(Failure::Timeout)));
+    }
+
+    #[test]
+    fn a_unit_that_hangs_up_on_a_scan_keeps_its_port() {
+        let mut poller = Poller::new(Framing::Tcp { overtake: false }, Duration::ZERO);
+        let mut connection = crate::Connection::opened();
+        for id in 1..=20 {
+            let now = Duration::from_secs(id.into());
+            poller.inquire(Unit::new(id), READ, now);
+            connection.handle_dialed(&mut poller, now);
+            assert!(connection.poll_transmit(&mut poller, now).is_some());
+            assert!(connection.handle_closed(&mut poller, now));
+            assert_eq!(poller.poll_answer(), Some(Err(Failure::Closed)));
+        }
     }
 
     #[test]
