@@ -206,13 +206,17 @@ fn edgex_1_counts_from_1_and_lists_its_devices_in_the_configuration() {
         ("ON".into(), 20)
     );
 
-    let from_zero = OLD_PROFILE.replace("Address: \"1\"", "Address: \"0\"");
-    let Loaded { devices, faults } =
-        load(&[("p".into(), from_zero), ("d".into(), device("profile: Old"))]);
-    assert_eq!(
-        (devices[0].resources[0].register.address, faults[0].severity),
-        (4, Severity::Warning)
-    );
+    for from_zero in [
+        OLD_PROFILE.replace("Address: \"1\"", "Address: \"0\""),
+        format!("apiVersion: v2{OLD_PROFILE}"),
+    ] {
+        let Loaded { devices, faults } =
+            load(&[("p".into(), from_zero), ("d".into(), device("profile: Old"))]);
+        assert_eq!(
+            (devices[0].resources[0].register.address, faults[0].severity),
+            (4, Severity::Warning)
+        );
+    }
 }
 
 #[test]

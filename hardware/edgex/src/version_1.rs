@@ -15,13 +15,17 @@ pub(crate) fn upgrade(profile: &mut Node, faults: &mut Faults<'_>) -> Vec<u16> {
         origins.push(u16::from(is_old));
         zero = zero.or(address.filter(|address| is_old && address.number() == Ok(0.0)).cloned());
     }
+    // IOTech's XRT kept the old properties after it had begun to count from 0.
+    let version =
+        profile.get("apiVersion").filter(|version| version.text().is_ok_and(|text| text != "v1"));
+    let version = version.filter(|_| origins.contains(&1)).cloned();
     // Before 1.0 the commands had another name.
     if origins.contains(&1) && !profile.has("deviceCommands") {
         rename(profile, "resources", "deviceCommands");
     }
     items(profile, "deviceCommands").iter_mut().for_each(upgrade_command);
-    if let Some(zero) = &zero {
-        faults.warn(zero, "is 0, which EdgeX 1 does not have, so all addresses of this profile count from 0; check the values");
+    if let Some(sign) = zero.or(version) {
+        faults.warn(&sign, "does not occur so in EdgeX 1, so the addresses of this profile count from 0; check the values");
         origins.fill(0);
     }
     origins
