@@ -28,7 +28,7 @@ const CLASSES: [(&str, &[&str]); 13] = [
 const OTHER_TOTALS: [&str; 6] = ["varh", "kvarh", "Mvarh", "VAh", "kVAh", "MVAh"];
 
 /// Other spellings of units, in lower case and without spaces.
-const SPELLINGS: [(&str, &str); 11] = [
+const SPELLINGS: [(&str, &str); 12] = [
     ("°C", "degreescelsius degreecelsius celsius degc cel ℃ ºc"),
     ("°F", "degreesfahrenheit degreefahrenheit fahrenheit degf ℉ ºf"),
     ("Wh", "watthours watthour watt-hours w·h w.h"),
@@ -39,7 +39,8 @@ const SPELLINGS: [(&str, &str); 11] = [
     ("ft³", "ft3 ft^3 cuft cubicfeet"),
     ("m³/h", "m³/h m3/h m^3/h"),
     ("gal/min", "gpm"),
-    ("V", "volt volts"),
+    ("V", "volt volts vac vdc"),
+    ("A", "amp amps ampere amperes aac adc"),
 ];
 
 /// The units that Home Assistant accepts for the classes of its energy dashboard.
