@@ -22,7 +22,7 @@ guides! {
     monitoring packaging readme refused_clients renewal rollouts secure_node service shadow_history shadows sites
     console stolen_node three_nodes tracing upgrade
     drivers dtls mqtt_sn heartbeats lwm2m
-    edgex exporters modbus
+    commissioning edgex exporters modbus
     modules
     sinks
     history
@@ -44,7 +44,7 @@ fn every_guide_is_listed() {
 }
 
 fn run(name: &str) {
-    if name == "modbus" {
+    if matches!(name, "modbus" | "commissioning") {
         drop(python_with_field_peers());
     }
     let mut runner = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/guides/run"));
