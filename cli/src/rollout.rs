@@ -112,6 +112,9 @@ struct Start {
     /// Only devices with one of these roles, and those of --device
     #[arg(long, value_name = "ROLE,...", value_delimiter = ',')]
     group: Option<Vec<String>>,
+    /// Only devices that meet this condition of `outpost fleet`, such as "reported.battery > 50"
+    #[arg(long = "where", value_name = "CONDITION")]
+    condition: Option<String>,
     /// Rising shares of the devices; left out: 0.1,0.5,5,30,100
     #[arg(long, value_name = "PERCENT,...", value_delimiter = ',', value_parser = percent)]
     waves: Option<Vec<f64>>,
@@ -181,6 +184,7 @@ impl Start {
             name: self.name,
             devices: self.device,
             groups: self.group,
+            condition: self.condition,
             waves: self.waves,
             soak_s: self.soak,
             return_s: self.return_within,

@@ -27,7 +27,7 @@ guides! {
     sinks
     history
     jobs
-    hawkbit
+    hawkbit esp
     health
     rules
     embedding failover one_broker seed_names

@@ -45,6 +45,11 @@ pub fn rollout(one: &RolloutStatus) -> String {
         one.release.as_deref().unwrap_or("job")
     )];
     lines.push(one.sentence.clone());
+    lines.extend(
+        one.condition
+            .as_ref()
+            .map(|condition| format!("Only for devices where {}", cell(condition))),
+    );
     lines.extend(one.notes.iter().cloned());
     lines.push(format!("\n{}", waves(one, paint)));
     if state == "stopped" {

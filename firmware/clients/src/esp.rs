@@ -77,7 +77,7 @@ impl Updaters {
                         rollouts.sent_image(&device, action);
                     }
                 };
-                with_digests(self.images.serve(request, &file, Some(Box::new(progress))), &file)
+                with_md5(self.images.serve(request, &file, Some(Box::new(progress))), &file)
             }
         };
         // Unlike the bytes of other downloads, those behind this URL change.
@@ -138,12 +138,9 @@ struct Offer {
     must_restart: bool,
 }
 
-/// Adds the digests that Arduino's updaters compare with the bytes that they have written.
-pub fn with_digests(mut response: HttpResponse, file: &File) -> HttpResponse {
-    for (name, digest) in [("x-md5", file.md5.clone()), ("x-sha256", file.sha256.to_string())] {
-        let value =
-            HeaderValue::try_from(digest).expect("a checked release has hexadecimal digests");
-        response.headers_mut().insert(HeaderName::from_static(name), value);
-    }
+/// Adds the digest that Arduino's updaters compare with the bytes that they have written.
+pub fn with_md5(mut response: HttpResponse, file: &File) -> HttpResponse {
+    let md5 = HeaderValue::try_from(&file.md5).expect("a checked release has hexadecimal digests");
+    response.headers_mut().insert(HeaderName::from_static("x-md5"), md5);
     response
 }

@@ -90,7 +90,10 @@ impl Tasmota {
             }
             return;
         }
-        self.set_online(name, event != Event::Offline);
+        // An answer may be handled after the last will that has followed it.
+        if matches!(event, Event::Online | Event::Alive | Event::Offline) {
+            self.set_online(name, event != Event::Offline);
+        }
         self.advance(name, &event).await;
     }
 

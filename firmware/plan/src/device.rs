@@ -36,6 +36,9 @@ pub struct Attributes {
     pub(crate) stated: Option<List>,
     #[n(2)]
     pub(crate) shadow: List,
+    /// The numbers of the rollouts whose condition the device meets.
+    #[n(3)]
+    pub(crate) matches: Option<Vec<u64>>,
 }
 
 impl Attributes {
@@ -49,6 +52,10 @@ impl Attributes {
 
     pub fn is_stated(&self) -> bool {
         self.stated.is_some()
+    }
+
+    pub(crate) fn meets_condition_of(&self, rollout: u64) -> bool {
+        self.matches.as_ref().is_some_and(|numbers| numbers.contains(&rollout))
     }
 
     pub(crate) fn states_version(&self) -> bool {

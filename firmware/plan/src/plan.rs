@@ -104,6 +104,17 @@ pub enum Targets {
     /// The devices that have started the rollout with this number.
     #[n(2)]
     Undo(#[n(0)] u64),
+    /// The devices that have asked for updates, and meet a condition in rule SQL. If the sets name devices or groups,
+    /// only these are meant. Nodes of earlier releases cannot read such a plan, and so make no offers.
+    #[n(3)]
+    Matching {
+        #[n(0)]
+        condition: String,
+        #[n(1)]
+        devices: BTreeSet<String>,
+        #[n(2)]
+        groups: BTreeSet<String>,
+    },
 }
 
 /// A criterion of AWS's `abortConfig`. Meeting it cancels the rollout.
@@ -273,8 +284,40 @@ impl Firmware {
 }
 
 impl Targets {
+    /// The named devices and groups. `None` if the targets name neither.
+    pub fn names(&self) -> Option<(&BTreeSet<String>, &BTreeSet<String>)> {
+        match self {
+            Self::Named { devices, groups } => Some((devices, groups)),
+            Self::Matching { devices, groups, .. } if devices.len() + groups.len() > 0 => {
+                Some((devices, groups))
+            }
+            _ => None,
+        }
+    }
+
+    pub fn condition(&self) -> Option<&str> {
+        if let Self::Matching { condition, .. } = self { Some(condition) } else { None }
+    }
+
+    /// Narrows the targets of a new rollout.
+    ///
+    /// # Errors
+    /// The first rule that these targets break.
+    pub fn with_condition(self, condition: String) -> Result<Self, String> {
+        self.check()?;
+        let (devices, groups) = self
+            .names()
+            .map(|(devices, groups)| (devices.clone(), groups.clone()))
+            .unwrap_or_default();
+        Ok(Self::Matching { condition, devices, groups })
+    }
+
     fn check(&self) -> Result<(), String> {
-        let Self::Named { devices, groups } = self else { return Ok(()) };
+        require(
+            self.condition().is_none_or(|text| (1..=8_192).contains(&text.trim().len())),
+            "a condition has 1 to 8192 bytes",
+        )?;
+        let Some((devices, groups)) = self.names() else { return Ok(()) };
         require(
             (1..=TARGETS_MAX).contains(&(devices.len() + groups.len())),
             &format!("a rollout names 1 to {TARGETS_MAX} devices and groups (TARGETS_MAX)"),

@@ -39,6 +39,8 @@ pub(crate) struct Rollout {
     pub pilot_wanted_ms: Option<u64>,
     /// The next search for a device that could replace an absent pilot.
     pub pilot_search_ms: u64,
+    /// Whether each device has met the plan's condition in this node's last look, by the device's index.
+    pub verdicts: Vec<Option<bool>>,
     /// The end of the rate's minute, and the devices notified before it began.
     minute: (u64, u32),
 }
@@ -60,6 +62,7 @@ impl Rollout {
             progress_ms: now_ms,
             pilot_wanted_ms: None,
             pilot_search_ms: 0,
+            verdicts: Vec::new(),
             minute: (0, 0),
         }
     }
@@ -87,21 +90,30 @@ impl Rollout {
         }
     }
 
-    /// Whether the first wave is ahead, and no device has an offer or a result.
     pub fn may_choose_pilot(&self) -> bool {
         self.plan.has_pilot == Some(true)
             && self.control.waves_passed == 0
             && self.tallies.len() > 1
             && self.control.is_open()
-            && self.tally().notified() == 0
     }
 
-    /// Whether the first wave has no device, or all devices. No offer is made then.
+    /// Whether the device must wait for the pilot, even if it has been the pilot before.
+    pub fn is_behind_pilot(&self, device: &Device) -> bool {
+        self.control.waves_passed == 0
+            && self.control.pilot.as_ref().is_some_and(|(_, pilot)| **pilot != *device.name)
+    }
+
+    /// Whether the first wave has no device, or would begin with all devices. No offer is made then.
     pub fn lacks_pilot(&self) -> bool {
-        self.may_choose_pilot() && {
-            let (first, all) = (self.tallies[0].eligible(), self.tally().eligible());
-            all > 0 && (first == 0 || (first == all && self.control.pilot.is_none()))
+        if !self.may_choose_pilot() {
+            return false;
         }
+        let (first, all) = (self.tallies[0].eligible(), self.tally());
+        let is_lacking = match self.control.pilot {
+            Some(_) => first == 0,
+            None => all.notified() == 0 && (first == 0 || first == all.eligible()),
+        };
+        is_lacking && all.with_class(Class::Waiting) > 0
     }
 
     /// The interval at which the timers of an active device are checked.

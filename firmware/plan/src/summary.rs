@@ -117,6 +117,9 @@ impl Rollout {
                 "The release suits no device so far; `outpost rollout status {} --devices skipped` has the reasons.",
                 self.plan.name
             ),
+            _ if tally.devices() == 0 && self.plan.targets.condition().is_some() => {
+                "No device that has asked for updates meets the condition so far.".to_owned()
+            }
             _ if tally.eligible() == 0 => {
                 "No suitable device has asked for updates yet.".to_owned()
             }
@@ -127,12 +130,11 @@ impl Rollout {
     fn wave_sentence(&self) -> String {
         let (open, waves) = (self.open_wave(), &self.plan.waves);
         let phases = list(&Tally::sum(&self.tallies[..=open]), |class| class != Class::Skipped);
-        format!(
-            "Wave {} of {} ({} %) is open: {phases}.",
-            open + 1,
-            waves.len(),
-            wave::percent(waves[open])
-        )
+        let size = match &self.control.pilot {
+            Some((_, pilot)) if open == 0 => format!("only {}", pilot.escape_debug()),
+            _ => format!("{} %", wave::percent(waves[open])),
+        };
+        format!("Wave {} of {} ({size}) is open: {phases}.", open + 1, waves.len())
     }
 }
 

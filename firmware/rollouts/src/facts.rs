@@ -38,18 +38,16 @@ impl NodeFacts {
     }
 }
 
-/// A release with requirements names its devices itself.
+/// A release with requirements names its devices itself, so only a name that the device states counts against it.
 fn check_name(
     catalog: &Catalog,
     release: &Release,
     candidate: &Candidate<'_>,
 ) -> Result<(), Unsuited> {
     let Candidate { attributes, name_check, last_name, .. } = *candidate;
-    if name_check == NameCheck::None || !release.requires.is_empty() {
-        return Ok(());
-    }
-    let looks_further = name_check >= NameCheck::Known;
+    let looks_further = name_check >= NameCheck::Known && release.requires.is_empty();
     match attributes.get(NAME_ATTRIBUTE).or(last_name.filter(|_| looks_further)) {
+        _ if name_check == NameCheck::None => Ok(()),
         Some(name) if name != release.name => Err(Unsuited::OtherName { name: name.to_owned() }),
         None if looks_further => {
             let attribute = |name: &str| attributes.get(name).map(str::to_owned);

@@ -40,6 +40,9 @@ pub trait Host: Send + Sync + 'static {
     /// `reported` of the classic shadow, or null without one. `None`: it cannot be read now.
     fn reported<'a>(&'a self, device: &'a str) -> Answer<'a, Option<Value>>;
 
+    /// The sorted names of the devices that meet a condition in rule SQL. The error is a sentence for the operator.
+    fn select<'a>(&'a self, condition: &'a str) -> Answer<'a, Result<Vec<String>, String>>;
+
     /// Records a decision that no operator has made.
     fn audit(&self, decision: &Summary);
 }
@@ -106,6 +109,10 @@ impl Host for MemoryHost {
 
     fn reported<'a>(&'a self, device: &'a str) -> Answer<'a, Option<Value>> {
         Box::pin(ready(Some(self.reported.lock().get(device).cloned().unwrap_or_default())))
+    }
+
+    fn select<'a>(&'a self, _: &'a str) -> Answer<'a, Result<Vec<String>, String>> {
+        Box::pin(ready(Err("this host has no rule SQL".to_owned())))
     }
 
     fn audit(&self, _: &Summary) {}

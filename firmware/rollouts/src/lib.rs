@@ -6,6 +6,7 @@
 //! Callers change the coordinator under its lock, and then wait until the upkeep has stored the change.
 
 mod changes;
+mod conditions;
 mod devices;
 mod events;
 mod facts;

@@ -42,8 +42,20 @@ impl Rollouts {
         if let Targets::Named { groups, .. } = &plan.targets {
             self.enrol(groups).await;
         }
+        let has_condition = plan.targets.condition().is_some();
+        if let Some(condition) = plan.targets.condition() {
+            self.host().select(condition).await.map_err(CommandError::Invalid)?;
+        }
         let (name, unknown) = (plan.name.clone(), self.unknown_targets(&plan.targets).await);
         self.execute(|coordinator| coordinator.start(plan)).await?;
+        if has_condition {
+            self.judge_devices().await;
+            self.execute(|coordinator| {
+                coordinator.tick();
+                Ok(())
+            })
+            .await?;
+        }
         let mut summary = self.find(&name)?;
         for warning in unknown.into_iter().chain(self.name_warning(&summary.plan)) {
             tracing::warn!("rollout {name}: {warning}");
@@ -55,7 +67,7 @@ impl Rollouts {
     /// Warnings about named devices and roles that this node does not know. They are no errors, because a device with a
     /// certificate or a token is unknown until its first contact.
     async fn unknown_targets(&self, targets: &Targets) -> Vec<String> {
-        let Targets::Named { devices, groups } = targets else { return Vec::new() };
+        let Some((devices, groups)) = targets.names() else { return Vec::new() };
         let mut devices = devices.clone();
         self.read(|coordinator| devices.retain(|name| coordinator.attributes(name).is_none()));
         let mut groups: Vec<_> = groups.iter().map(|name| BTreeSet::from([name.clone()])).collect();
@@ -82,7 +94,7 @@ impl Rollouts {
 
     /// A warning about a rollout to all devices, if some of these could run releases of another name.
     fn name_warning(&self, plan: &Plan) -> Option<String> {
-        let is_guarded = plan.targets == Targets::All && plan.checks_name == Some(true);
+        let is_guarded = plan.targets.names().is_none() && plan.checks_name == Some(true);
         let release =
             self.images().release(&plan.firmware.as_ref().filter(|_| is_guarded)?.release)?;
         let releases = self.images().releases();

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outpost_rollout_plan::{Coordinator, State, Targets};
-use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 use tracing::{info, warn};
@@ -38,6 +37,7 @@ impl Rollouts {
             self.tick(),
             self.send_changes(),
             self.send_standings(),
+            self.follow_conditions(),
             self.read_shadows(),
             self.follow_releases()
         );
@@ -84,7 +84,7 @@ impl Rollouts {
         }
     }
 
-    async fn next<T>(&self, take: impl Fn() -> Option<T>) -> T {
+    pub(crate) async fn next<T>(&self, take: impl Fn() -> Option<T>) -> T {
         let mut news = self.0.news.subscribe();
         loop {
             if let Some(found) = take() {
@@ -203,13 +203,16 @@ impl Rollouts {
         }
     }
 
+    /// After a start, all devices are due at once. The pauses let the listener keep up.
     async fn send_standings(&self) {
-        loop {
+        for count in 1_u64.. {
             let (device, standing) = self.next(|| self.0.coordinator.lock().poll_standing()).await;
             if let Some(listener) = self.0.standing_listener.get() {
                 listener(&device, standing);
             }
-            consume_budget().await;
+            if count.is_multiple_of(4_096) {
+                sleep(TICK / 10).await;
+            }
         }
     }
 

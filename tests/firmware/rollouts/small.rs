@@ -6,6 +6,7 @@ use serde_json::json;
 use super::LATE;
 use super::plant::{Plant, Pump, offered, reaches};
 use crate::support::node::TestNode;
+use crate::support::{http, until};
 
 #[e2e]
 async fn three_devices_begin_with_one_and_an_undo_finds_its_release() {
@@ -62,5 +63,36 @@ async fn a_release_of_another_name_needs_a_word_and_a_cancel_revives_the_rollout
     let canceled = plant.rollout(api, "cancel meant").await;
     assert!(canceled.contains("The rollout os applies again to 1 of its devices."), "{canceled}");
     assert_eq!(pumps[0].poll().await, Some(own));
+    node.stop().await;
+}
+
+#[e2e]
+async fn a_condition_selects_devices_now_and_later() {
+    let plant = Plant::new().await;
+    let node = TestNode::start_with(|config| plant.configure(config), Hooks::default()).await;
+    let (api, pumps) = (node.http(), Pump::many(node.http(), &["full", "low"]).await);
+    let charge = async |name: &str, battery: u32| {
+        let state = json!({ "state": { "reported": { "battery": battery } } }).to_string();
+        assert_eq!(http::post(api, &format!("/things/{name}/shadow"), &state).await.0, 200);
+    };
+    charge("full", 90).await;
+    charge("low", 20).await;
+    plant.add_releases(api).await;
+    plant.0.refused(api, "outpost rollout start os@2.0 --where 'helth = 1'", "helth").await;
+    plant
+        .rollout(
+            api,
+            r#"start os@2.0 --waves 100 --where "reported.battery > 50 AND firmware = '1.0'""#,
+        )
+        .await;
+    until("the first offer", async || offered(&pumps).await == ["full"]).await;
+    charge("low", 80).await;
+    until("the second offer", async || offered(&pumps).await == ["full", "low"]).await;
+
+    pumps[0].fail("no room").await;
+    until("the failure in the fleet", async || {
+        http::get(api, "/api/v1/things/full").await.1["cause"] == "update_failed"
+    })
+    .await;
     node.stop().await;
 }

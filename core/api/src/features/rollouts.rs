@@ -100,6 +100,9 @@ requests! {
         pub devices: Option<Vec<String>>,
         /// Roles of devices.
         pub groups: Option<Vec<String>>,
+        /// Only devices that meet this condition in rule SQL, like `reported.battery > 50`.
+        #[serde(rename = "where")]
+        pub condition: Option<String>,
         /// Rising percentages of the devices, like `[10, 100]`.
         pub waves: Option<Vec<f64>>,
         /// The time for which an updated device must stay.
@@ -139,6 +142,9 @@ answers! {
         /// Milliseconds since 1970.
         pub updated_ms: u64,
         pub is_undo: bool,
+        /// The condition that devices must meet.
+        #[serde(rename = "where")]
+        pub condition: Option<String>,
         pub soak_s: u32,
         pub return_s: u32,
         pub timeout_s: u32,

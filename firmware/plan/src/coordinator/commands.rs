@@ -203,10 +203,7 @@ impl Coordinator {
             }
             Command::NextWave => control.waves_passed = next_wave,
         }
-        self.store_control(number);
-        if was_open {
-            self.note_end(number);
-        }
+        self.store_command(number, was_open);
         Ok(())
     }
 
@@ -225,10 +222,7 @@ impl Coordinator {
         })?;
         let was_open = self.rollouts[&number].control.end.is_none();
         self.rollout(number).control.cancel(true, reason);
-        self.store_control(number);
-        if was_open {
-            self.note_end(number);
-        }
+        self.store_command(number, was_open);
         Ok(undo)
     }
 
@@ -267,6 +261,17 @@ impl Coordinator {
         self.drop_device(self.index(device).ok_or_else(unknown)?);
         self.unstored.add_forgotten(device);
         Ok(())
+    }
+
+    /// The time of an ended rollout stays that of its end, because later devices do not count in the rollout.
+    fn store_command(&mut self, number: u64, was_open: bool) {
+        if was_open {
+            self.store_control(number);
+            self.note_end(number);
+        } else {
+            self.unstored.add_rollout(number);
+            self.revisit_targets(number);
+        }
     }
 
     fn find(&self, name: &str) -> Result<u64, CommandError> {

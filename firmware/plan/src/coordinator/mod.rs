@@ -4,6 +4,7 @@
 //! *sweep*, which visits all devices in small steps.
 
 mod commands;
+mod conditions;
 mod count;
 mod events;
 mod offers;

@@ -16,6 +16,7 @@ impl Coordinator {
                 self.choose_pilot(number, Some(index));
                 let rollout = &self.rollouts[&number];
                 if rollout.wave_of(&self.devices[index]) <= rollout.open_wave()
+                    && !rollout.is_behind_pilot(&self.devices[index])
                     && self.withheld(&rollout.plan).is_none()
                 {
                     self.try_offer(index, number);

@@ -89,12 +89,14 @@ impl Coordinator {
                 (self.firmware_of(*undone).filter(|_| !is_mislabeled), NameCheck::None)
             }
             (_, Some(false)) => (None, NameCheck::None),
-            (Targets::Named { devices, .. }, _) if devices.contains(&*device.name) => {
+            (Targets::Named { devices, .. } | Targets::Matching { devices, .. }, _)
+                if devices.contains(&*device.name) =>
+            {
                 (None, NameCheck::None)
             }
             (_, None) => (None, NameCheck::Stated),
-            (Targets::Named { .. }, _) => (None, NameCheck::Known),
-            (Targets::All, _) => (None, NameCheck::Possible),
+            (targets, _) if targets.names().is_some() => (None, NameCheck::Known),
+            _ => (None, NameCheck::Possible),
         };
         let installs = self
             .starts(device)
@@ -171,7 +173,7 @@ impl Coordinator {
             Some(End::Completed) => None,
             Some(End::Canceled { .. }) => Some(Phase::Canceled),
             None if is_superseded => Some(Phase::Superseded),
-            None if !control.is_open() => Some(Phase::Waiting),
+            None if !control.is_open() || rollout.is_behind_pilot(device) => Some(Phase::Waiting),
             None => offered.or(Some(Phase::Waiting)),
         }
     }
@@ -192,6 +194,11 @@ impl Coordinator {
                     || (!groups.is_empty()
                         && !is_late
                         && self.facts.is_member(&device.name, groups))
+            }
+            // An offer stays, because the device may be fetching the image without a report.
+            Targets::Matching { .. } => {
+                device.attributes.meets_condition_of(number)
+                    || entry.is_some_and(|entry| entry.execution.is_some())
             }
             Targets::Undo(undone) => {
                 device.started(*undone).is_some() && !self.has_moved_on(device, *undone)

@@ -1,7 +1,7 @@
 //! The *pilot* of a rollout: one device that forms the first wave if that wave would have no device, or all devices.
 //!
 //! The choice is part of the rollout's row. The node that has started the rollout chooses at once, and other nodes
-//! only if that choice fails to arrive. A pilot that stays away without an offer is replaced.
+//! only if that choice fails to arrive. A pilot that stays away, or ignores its offer, is replaced.
 
 use super::Coordinator;
 use super::phases::Place;
@@ -25,9 +25,9 @@ impl Coordinator {
         let rollout = &self.rollouts[&number];
         let is_counted = self.sweep.visits >= rollout.counted_at;
         let is_lacking = is_counted && rollout.lacks_pilot();
-        let absent = (is_counted && !is_lacking).then(|| self.absent_pilot(number)).flatten();
+        let idle = (is_counted && !is_lacking).then(|| self.idle_pilot(number)).flatten();
         let rollout = self.rollout(number);
-        if !is_lacking && absent.is_none() {
+        if !is_lacking && idle.is_none() {
             rollout.pilot_wanted_ms = None;
             return;
         }
@@ -37,7 +37,11 @@ impl Coordinator {
             return;
         }
         rollout.pilot_search_ms = now_ms + rollout.review_interval_ms();
-        if let Some(index) = asking.or_else(|| self.best_pilot(number, absent)) {
+        // A device that has ignored the offer before must wait for its turn.
+        let is_new = |index: &usize| {
+            self.devices[*index].entry(number).is_some_and(|entry| entry.execution.is_none())
+        };
+        if let Some(index) = asking.filter(is_new).or_else(|| self.best_pilot(number, idle)) {
             self.set_pilot(number, index);
         }
     }
@@ -57,45 +61,77 @@ impl Coordinator {
         }
     }
 
-    /// Only a node that the pilot has used can miss the pilot. A site that is cut off would otherwise go ahead alone.
-    fn absent_pilot(&self, number: u64) -> Option<usize> {
+    /// Only a node that the pilot has used can give up on it. A site that is cut off would otherwise go ahead alone.
+    fn idle_pilot(&self, number: u64) -> Option<usize> {
         let rollout = &self.rollouts[&number];
         let index =
             self.index(&rollout.control.pilot.as_ref().filter(|_| rollout.may_choose_pilot())?.1)?;
-        let Device { presence, is_registered, has_own_row, .. } = &self.devices[index];
-        let away_ms = self.now.mono_ms - presence.seen_ms.max(rollout.opened_ms);
-        let is_overdue = *has_own_row && away_ms >= presence.patience_ms(&rollout.plan);
-        (!presence.is_connected && (is_overdue || !is_registered)).then_some(index)
+        let device = &self.devices[index];
+        let (entry, presence) = (device.entry(number)?, &device.presence);
+        let is_overdue = |since_ms: u64| {
+            self.now.mono_ms - since_ms.max(rollout.opened_ms)
+                >= presence.patience_ms(&rollout.plan)
+        };
+        let is_idle = match &entry.execution {
+            Some(offer) if entry.phase == Some(Phase::Offered) => {
+                offer.record.owner == self.node && is_overdue(offer.since_ms)
+            }
+            _ if presence.is_connected || entry.phase?.class() != Class::Waiting => false,
+            _ => !device.is_registered || (device.has_own_row && is_overdue(presence.seen_ms)),
+        };
+        is_idle.then_some(index)
     }
 
-    /// The waiting device that is easiest to reach, and among those the one with the lowest slot.
-    fn best_pilot(&self, number: u64, absent: Option<usize>) -> Option<usize> {
+    /// The waiting device that is easiest to reach. Devices that have ignored the offer come last, in turn.
+    fn best_pilot(&self, number: u64, idle: Option<usize>) -> Option<usize> {
         let plan = &self.rollouts[&number].plan;
-        let distance = |device: &Device| {
-            let presence = &device.presence;
-            let is_seen = presence.seen_ms > 0 && !presence.is_absent(plan, self.now.mono_ms);
-            (!is_seen, !device.is_registered)
+        let is_seen = |device: &Device| {
+            device.presence.seen_ms > 0 && !device.presence.is_absent(plan, self.now.mono_ms)
         };
-        let to_beat = absent.map(|index| distance(&self.devices[index]));
-        let waiting = self.devices.iter().enumerate().filter(|(_, device)| {
-            let phase = device.entry(number).and_then(|entry| entry.phase);
-            phase.map(Phase::class) == Some(Class::Waiting)
-                && to_beat.is_none_or(|own| distance(device) < own)
+        let is_better = |device: &Device| {
+            idle.is_none_or(|idle| {
+                device.is_registered && (is_seen(device) || !self.devices[idle].is_registered)
+            })
+        };
+        let ranks = self.devices.iter().enumerate().filter_map(|(index, device)| {
+            let entry = device
+                .entry(number)
+                .filter(|entry| entry.phase.map(Phase::class) == Some(Class::Waiting))?;
+            let offered_ms = entry.execution.as_ref().map(|offer| offer.record.updated_ms);
+            (Some(index) != idle && is_better(device)).then(|| {
+                (
+                    !is_seen(device),
+                    !device.is_registered,
+                    offered_ms,
+                    device.slot,
+                    &device.name,
+                    index,
+                )
+            })
         });
-        waiting
-            .min_by_key(|&(_, device)| (distance(device), device.slot, &device.name))
-            .map(|(index, _)| index)
+        ranks.min().map(|(.., index)| index)
     }
 
     fn set_pilot(&mut self, number: u64, index: usize) {
         let (name, now_ms) = (self.devices[index].name.to_string(), self.now.mono_ms);
         let rollout = self.rollout(number);
-        let choice =
-            rollout.control.pilot.as_ref().map_or(0, |(choice, _)| choice.saturating_add(1));
-        rollout.control.pilot = Some((choice, name));
+        let before = rollout.control.pilot.take();
+        rollout.control.pilot =
+            Some((before.as_ref().map_or(0, |(choice, _)| choice.saturating_add(1)), name));
         (rollout.opened_ms, rollout.pilot_wanted_ms) = (now_ms, None);
         self.unstored.add_rollout(number);
         self.sort_into_waves(number);
+        if let Some(before) = before.and_then(|(_, name)| self.index(&name)) {
+            if self.devices[before]
+                .entry(number)
+                .is_some_and(|entry| entry.phase == Some(Phase::Offered))
+            {
+                let (node, now) = (self.node, self.now);
+                self.execution(before, number).enter(Phase::Missed, node, now);
+                self.store_device(before);
+            }
+            self.schedule(before, now_ms);
+        }
         self.schedule(index, now_ms);
     }
 }

@@ -182,7 +182,7 @@ impl Coordinator {
         }
     }
 
-    fn store_attributes(&mut self, index: usize) {
+    pub(super) fn store_attributes(&mut self, index: usize) {
         let stamp = &mut self.devices[index].attributes.stamp;
         *stamp = stamp.saturating_add(1).max(self.now.wall_ms);
         self.store_device(index);

@@ -177,6 +177,11 @@ impl Coordinator {
                 rollout.tallies[usize::from(entry.wave)].shift(entry.phase, None);
             }
         }
+        for verdict in
+            self.rollouts.values_mut().filter_map(|rollout| rollout.verdicts.get_mut(index))
+        {
+            *verdict = None;
+        }
         self.counters.downloads -= usize::from(device.is_downloading);
         for queue in [
             &mut self.unstored.devices,

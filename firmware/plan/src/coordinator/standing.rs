@@ -7,7 +7,7 @@ use crate::device::Device;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Standing {
     pub version: Option<String>,
-    /// A sentence about the last update, if that has failed and the device has not mended it by other means.
+    /// Words that follow "has failed the update", until the device has the version or starts another update.
     pub failure: Option<String>,
 }
 
@@ -33,9 +33,8 @@ impl Coordinator {
             let has_version =
                 version.is_some_and(|own| self.facts.is_version_of(own, &firmware.release));
             let is_mended = has_version && phase.status() != crate::Status::Succeeded;
-            (phase.class() == Class::Failed && !is_mended).then(|| {
-                format!("The update to {} failed: the device {}", firmware.release, phase.text())
-            })
+            (phase.class() == Class::Failed && !is_mended)
+                .then(|| format!("to {}: it {}", firmware.release, phase.text()))
         });
         Standing { version: version.map(str::to_owned), failure }
     }

@@ -63,6 +63,13 @@ impl Node {
         tick(self);
     }
 
+    /// Answers the requests for shadows, as if no device had one.
+    pub fn read_shadows(&mut self) {
+        while let Some(device) = self.poll_unread_shadow() {
+            self.handle_shadow(&device, Some([].into()), false);
+        }
+    }
+
     pub fn steer(&mut self, rollout: &str, command: Command) {
         self.command(rollout, command).expect("the state allows it");
         tick(self);

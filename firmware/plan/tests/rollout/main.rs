@@ -3,6 +3,7 @@
 mod bench;
 mod cluster;
 mod commands;
+mod conditions;
 mod fleet;
 mod pilots;
 mod revivals;

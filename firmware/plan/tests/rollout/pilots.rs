@@ -73,6 +73,20 @@ fn a_pilot_that_stays_away_or_needs_no_update_is_replaced() {
 }
 
 #[test]
+fn a_pilot_that_ignores_its_offer_hands_it_on() {
+    let devices = in_wave(4, 3);
+    let mut node = Node::with(&devices);
+    node.begin(with_pilot("2"));
+    let mut pilots = Vec::new();
+    for _ in 0..6 {
+        pilots.push(pilot(&node, &devices));
+        node.wait(16 * MINUTE);
+    }
+    assert_eq!(pilots[..3], pilots[3..]);
+    assert!(devices.iter().all(|device| pilots.contains(device)), "{pilots:?}");
+}
+
+#[test]
 fn all_nodes_have_one_pilot_and_a_site_that_is_cut_off_waits_for_it() {
     let devices = in_wave(4, 4);
     let (mut a, mut b) = pair(&devices[..2], &devices[2..], with_pilot("2"));

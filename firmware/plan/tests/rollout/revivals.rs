@@ -40,6 +40,7 @@ fn an_undo_revives_the_older_rollout_and_does_not_take_its_release_back() {
     node.wait(12 * MINUTE);
     node.undo("v3", firmware("1")).expect("it exists");
     tick(&mut node);
+    node.read_shadows();
     assert_eq!(
         (node.actions("updated"), node.actions("failed")),
         (offer_of("undo-v3").into(), offer_of("v2").into())
@@ -79,6 +80,7 @@ fn a_canceled_rollout_counts_no_later_device() {
     node.wait(MINUTE);
     node.add(&["pump-2", "pump-3"]);
     node.boot("pump-3", "2");
+    node.steer("v2", Command::Cancel { force: true });
     for _ in 0..2 {
         let tally = node.status("v2").tally;
         assert_eq!((tally.devices(), tally.with_class(Class::Skipped)), (1, 1));

@@ -61,6 +61,7 @@ fn a_release_of_another_name_reaches_only_a_named_device() {
     assert_eq!(node.phase(PUMP), Phase::Unsuited);
     let targets = Targets::Named { devices: [PUMP.into()].into(), groups: [].into() };
     node.begin(Plan { name: "named".into(), firmware: lamp, targets, ..at_once("5") });
+    node.read_shadows();
     assert_eq!(node.phase(PUMP), Phase::Offered);
 }
 

@@ -4,7 +4,7 @@ use actix_web::http::ConnectionType;
 use actix_web::web::{self, Data, Path, Query, ServiceConfig};
 use actix_web::{HttpRequest, HttpResponse};
 use outpost_security::devices::check_name;
-use outpost_update_clients::esp::{Resource, with_digests};
+use outpost_update_clients::esp::{Resource, with_md5};
 use outpost_update_clients::hawkbit::Refusal;
 use outpost_update_protocols::tasmota;
 
@@ -67,7 +67,7 @@ async fn tasmota_file(
     let file = tasmota::file(&release, name).ok_or_else(|| {
         ApiError::new(404, format!("{} has no such image; a device with little flash needs tasmota-minimal.bin.gz in it", release.id()))
     })?;
-    Ok(finish(with_digests(server.images.serve(&request, file, None), file), &request))
+    Ok(finish(with_md5(server.images.serve(&request, file, None), file), &request))
 }
 
 fn finish(mut response: HttpResponse, request: &HttpRequest) -> HttpResponse {

@@ -17,6 +17,10 @@ pub(super) fn plan(new: NewRollout, rollouts: &Rollouts) -> Result<Plan, Command
             groups: groups.into_iter().flatten().collect(),
         },
     };
+    let targets = match new.condition {
+        Some(condition) => targets.with_condition(condition).map_err(CommandError::Invalid)?,
+        None => targets,
+    };
     let name = new.name.unwrap_or_else(|| rollouts.free_name(&new.release));
     let plan = Plan::staged(name, rollouts.firmware(&new.release)?, targets);
     let shares =
@@ -51,6 +55,7 @@ pub(super) fn rollout(summary: &Summary) -> RolloutStatus {
         created_ms: summary.created_ms,
         updated_ms: summary.updated_ms,
         is_undo: plan.is_undo(),
+        condition: plan.targets.condition().map(str::to_owned),
         soak_s: plan.soak_s,
         return_s: plan.return_s,
         timeout_s: plan.timeout_s,

@@ -19,12 +19,14 @@ use crate::registry::{REGISTRY_BYTES_MAX, Registry};
 use crate::reload::LiveConfig;
 use crate::shadow::{ShadowCommand, ShadowHandle};
 use crate::system::clock::{self, CertificateClock};
+use crate::things::Things;
 
 struct NodeHost {
     live: LiveConfig,
     registry: Registry,
     devices: Devices,
     shadows: ShadowHandle,
+    things: Things,
     audit: Audit,
     clock: CertificateClock,
 }
@@ -36,6 +38,7 @@ pub(crate) fn open(node: &Context<'_>, images: &Images) -> Rollouts {
         registry: node.registry.clone(),
         devices: node.devices.clone(),
         shadows: node.shadows.clone(),
+        things: node.things.clone(),
         audit: node.audit.clone(),
         clock: node.clock.clone(),
     };
@@ -101,6 +104,10 @@ impl Host for NodeHost {
                 _ => None,
             }
         })
+    }
+
+    fn select<'a>(&'a self, condition: &'a str) -> Answer<'a, Result<Vec<String>, String>> {
+        Box::pin(self.things.select(condition))
     }
 
     fn audit(&self, decision: &Summary) {

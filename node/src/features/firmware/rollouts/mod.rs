@@ -12,6 +12,7 @@ use std::sync::Arc;
 use actix_web::web::{Data, ServiceConfig};
 use outpost_actors::tree::ChildSpec;
 use outpost_model::{Meter, Observe};
+use outpost_rollout_plan::Standing;
 use outpost_rollouts::Rollouts;
 use serde_json::Value;
 use tracing::warn;
@@ -22,6 +23,7 @@ use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
 use crate::http::policy::Policy;
 use crate::mqtt::data_thread::DataThreadHandle;
+use crate::things::Fact;
 use connections::Watcher;
 
 const ROLE: &str = "rollouts";
@@ -40,6 +42,10 @@ impl RolloutFeature {
         node.registry.follow(outpost_rollout_plan::PREFIX, rollouts.peer_listener());
         let data_thread = node.data_thread.clone();
         rollouts.listen(Box::new(move |events| Box::pin(raise(data_thread.clone(), events))));
+        let things = node.things.clone();
+        rollouts.watch_standings(Box::new(move |device, Standing { version, failure }| {
+            things.tell(device, Fact::Update { version, failure });
+        }));
         Self { rollouts: rollouts.clone(), watcher: Arc::new(Watcher::new(node, rollouts)) }
     }
 }
