@@ -18,9 +18,10 @@ import * as ui from "../lib/widgets.js";
 import { STATES } from "./health.js";
 import { curves, pointAt, scale, valueTicks } from "./plot.js";
 
-const HOUR_MS = 3_600_000;
-const DAY_MS = 24 * HOUR_MS;
-const TICKS_MS = [1 / 60, 1 / 6, 1, 4, 24, 24 * 61].map((hours) => hours * HOUR_MS);
+const DAY_MS = 86_400_000;
+const TICKS_MS = [0.25, 0.5, 1, 2, 5, 10, 30, 60, 240, 1_440, 61 * 1_440].map(
+  (minutes) => minutes * 60_000,
+);
 const TICKS_MAX = 7;
 const KEY_STEPS = { ArrowLeft: -1, ArrowRight: 1, PageDown: -10, PageUp: 10, Home: -100, End: 100 };
 
@@ -51,7 +52,10 @@ export function timeline(history, spans) {
     ui.hint(
       `${node} recorded nothing from ${brief(since_ms)} to ${brief(until_ms)}: ${words(cause)}.`,
     );
+  const shownPanels = panels(series, !spans);
+  const digits = shownPanels.flatMap(({ all }) => valueTicks(all).map(([, text]) => text.length));
   const attributes = {
+    style: { "--digits": Math.max(0, ...digits) },
     tabindex: 0,
     role: "group",
     "aria-label": "Plots. The arrow keys show the values at one time.",
@@ -65,7 +69,7 @@ export function timeline(history, spans) {
       "div.timeline",
       attributes,
       spans && healthBand(axis),
-      panels(series).map((panel, index) => plot(panel, index, axis)),
+      shownPanels.map((panel, index) => plot(panel, index, axis)),
       h("div.times", { "aria-hidden": "true" }, axis.ticks.map(label)),
     ),
     history.note && ui.empty(history.note),
@@ -102,7 +106,7 @@ function timeTicks(sinceMs, untilMs) {
   const ticks = [];
   for (let ms = Math.ceil((sinceMs - offset) / step) * step + offset; ms < untilMs; ms += step) {
     // At noon, because summer time moves midnight into the day before.
-    ticks.push([ms, step >= DAY_MS ? day(ms + DAY_MS / 2) : minute(ms)]);
+    ticks.push([ms, step >= DAY_MS ? day(ms + DAY_MS / 2) : step < 60_000 ? time(ms) : minute(ms)]);
   }
   return ticks;
 }
@@ -126,8 +130,8 @@ function healthBand({ spans, x, cursorMs }) {
   );
 }
 
-/** A desired value shares the panel of its reported value. */
-function panels(series) {
+/** A desired value shares the panel of its reported value. Such panels come first, and flags last. */
+function panels(series, hasTopics) {
   const byName = new Map();
   for (const one of series.filter(({ lines }) => lines.length > 0)) {
     const [, section, key] = (one.held && one.field.match(/^(reported|desired)\.(.*)$/s)) || [];
@@ -138,7 +142,11 @@ function panels(series) {
   }
   const all = [...byName.values()];
   const hasTwin = (panel) => all.some((other) => other !== panel && other.name === panel.name);
-  return all.map((panel) => ({ ...panel, topic: hasTwin(panel) && panel.topic }));
+  const isFlag = (panel) => panel.all[0].kind === "flag";
+  const rank = (panel) =>
+    isFlag(panel) ? 2 : panel.all.some(({ isDesired }) => isDesired) ? 0 : 1;
+  all.sort((a, b) => rank(a) - rank(b));
+  return all.map((panel) => ({ ...panel, topic: (hasTopics || hasTwin(panel)) && panel.topic }));
 }
 
 function plot({ name, topic, all }, index, axis) {
@@ -183,7 +191,7 @@ function plot({ name, topic, all }, index, axis) {
       { "aria-hidden": "true" },
       ticks.map(([, text]) => h("span", {}, text)),
     ),
-    h("div.canvas", {}, failures.map(shade), picture, crosshair(main, y, axis)),
+    h("div.canvas", { class: main.kind }, failures.map(shade), picture, crosshair(main, y, axis)),
   );
 }
 

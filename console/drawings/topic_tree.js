@@ -70,6 +70,11 @@ function level(branches) {
 }
 
 function item({ name, children, counts, last }) {
+  // Levels without a fork share one line.
+  if (children.size === 1 && !last) {
+    const [only] = children.values();
+    return item({ ...only, name: `${name}/${only.name}` });
+  }
   const perSecond = sum(counts) / counts.length;
   const title = name.trim() ? name : muted("(blank)");
   const pace = perSecond > 0 && rate(perSecond);

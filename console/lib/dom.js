@@ -61,7 +61,10 @@ function element(parent, old, wanted) {
   const node = fits ? old : document.createElementNS(namespace, wanted.tag);
   const before = fits ? known : { attributes: {}, style: {} };
   for (const [name, value] of changes(before.attributes, wanted.attributes)) {
-    setAttribute(node, name, value);
+    // A new value from a device must not replace what a person is typing.
+    const isTyped =
+      node === document.activeElement && node.value !== String(before.attributes.value ?? "");
+    if (name !== "value" || !isTyped) setAttribute(node, name, value);
   }
   for (const [name, value] of changes(before.style, wanted.style)) {
     node.style.setProperty(name, value ?? "");

@@ -44,8 +44,9 @@ export function ago(ms, nowMs) {
 export function reading(value, digits = 4) {
   if (typeof value !== "number") return typeof value === "string" ? value : JSON.stringify(value);
   const size = Math.abs(value);
-  const isWhole = size >= 10 ** digits && size < 1e15;
-  return String(isWhole ? Math.round(value) : Number(value.toPrecision(digits))).replace(/^-/, "−");
+  const rounded =
+    size >= 10 ** digits && size < 1e15 ? Math.round(value) : Number(value.toPrecision(digits));
+  return (size >= 1e15 ? rounded.toExponential() : String(rounded)).replace(/^-/, "−");
 }
 
 export function counted(count, noun) {

@@ -5,26 +5,24 @@ import { button } from "./forms.js";
 import { query } from "./route.js";
 import { link, links } from "./widgets.js";
 
-const MINUTE_MS = 60_000;
-const RANGES = { "5m": "5 min", "1h": "1 h", "6h": "6 h", "24h": "24 h", "7d": "7 d", "1y": "1 y" };
-const USUAL_RANGE = "6h";
+const RANGES = { "": "Auto", "1h": "1 h", "6h": "6 h", "24h": "24 h", "7d": "7 d", "1y": "1 y" };
+const AUTO_MS_MIN = 60_000;
+const AUTO_MS_MAX = 6 * 3_600_000;
 
 /**
- * The series of a topic filter or of a device, with their `range`. Without a chosen range, young
- * data gets a short one, in which the first values are more than a dot.
+ * The series of a topic filter or of a device. Without a chosen range they cover six hours, or
+ * begin with younger data, so that the first values are more than a dot.
  */
-export async function loadSeries(subject, chosen, previous) {
-  const read = async (range) => {
-    const answer = await get("history/series", { ...subject, since: range, points: 360 });
-    return { ...answer, range, series: answer.series.map(withNumbers) };
+export async function loadSeries(subject, range, previous) {
+  const read = async (since) => {
+    const answer = await get("history/series", { ...subject, since, points: 360 });
+    return { ...answer, series: answer.series.map(withNumbers) };
   };
-  if (chosen) return read(chosen);
-  const first = previous?.firstMs ? previous : await read(USUAL_RANGE);
-  const firstMs = first.firstMs ?? startOf(first.series);
-  const ageMs = first.until_ms - (firstMs ?? 0);
-  const range = ageMs < 5 * MINUTE_MS ? "5m" : ageMs < 60 * MINUTE_MS ? "1h" : USUAL_RANGE;
-  const isRead = first !== previous && range === USUAL_RANGE;
-  return { ...(isRead ? first : await read(range)), firstMs };
+  if (range) return read(range);
+  const before = previous?.series ? previous : await read(`${AUTO_MS_MAX / 1_000}s`);
+  const ageMs = before.until_ms - (startOf(before.series) ?? 0);
+  const spanMs = Math.min(Math.max(ageMs + before.step_ms, AUTO_MS_MIN), AUTO_MS_MAX);
+  return spanMs === AUTO_MS_MAX && before !== previous ? before : read(before.until_ms - spanMs);
 }
 
 /** The time of the oldest point. */
@@ -41,7 +39,8 @@ export function withNumbers(series) {
   return { ...series, ...Object.fromEntries(figures), lines };
 }
 
-export function rangeChooser(view, params, current) {
+export function rangeChooser(view, params) {
+  const current = params.range ?? "";
   const choice = ([range, text]) => link(text, view, { ...params, range }, range === current);
   return links("segments", "Range of time", Object.entries(RANGES).map(choice));
 }

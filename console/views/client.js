@@ -52,7 +52,11 @@ function actions(id, node) {
   const kick = dangerButton("Disconnect", `Disconnect ${id}?`, () => disconnect(id, node));
   const watching = currentRoute().view === "clients" && button("Watch this", () => watch(id));
   if (node !== state.cluster.node) {
-    return ui.row(watching, kick, ui.hint(`The console of ${node} can trace and drain this client.`));
+    return ui.row(
+      watching,
+      kick,
+      ui.hint(`The console of ${node} can trace and drain this client.`),
+    );
   }
   return ui.row(
     watching,

@@ -6,7 +6,7 @@ import { get, optional } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { ago, brief, counted, number, reading, span } from "../lib/format.js";
 import { button, primaryButton } from "../lib/forms.js";
-import { download, withNumbers } from "../lib/history.js";
+import { download, startOf, withNumbers } from "../lib/history.js";
 import { address, go } from "../lib/route.js";
 import { hasRole, now, update } from "../lib/state.js";
 import * as ui from "../lib/widgets.js";
@@ -21,7 +21,6 @@ const ROWS = 50;
 const ROWS_MAX = 1_000;
 const SPARKS_MAX = 100;
 const SPARKS_EVERY_MS = 15_000;
-const DAY_MS = 86_400_000;
 
 const selected = new Set();
 /** The labels and versions that any page has had, so that a filter leaves the other choices in its menu. */
@@ -112,18 +111,29 @@ async function loadSparks(things) {
   const isFresh = names === sparks.names && performance.now() < sparks.dueMs;
   if (isFresh || devices.length === 0 || !hasRole("operator")) return;
   sparks = { ...sparks, names, dueMs: performance.now() + SPARKS_EVERY_MS };
-  const oldestMs = (await get("history")).oldest_ms ?? now() - 60_000;
-  const since = Math.max(now() - DAY_MS, Math.min(oldestMs, now() - 30_000));
+  let lines = await readSparks(devices, "24h");
+  // Each step finds the start of young data more exactly.
+  for (let step = 0; step < 2; step += 1) {
+    const firstMs = startOf([...lines.byName.values()]) ?? lines.since_ms;
+    const ageMs = Math.max(lines.until_ms - firstMs, 30_000);
+    if (ageMs > 0.8 * (lines.until_ms - lines.since_ms)) break;
+    lines = await readSparks(devices, lines.until_ms - ageMs, 48);
+  }
+  sparks = { ...sparks, ...lines };
+  update();
+}
+
+async function readSparks(devices, since, points) {
   const byName = new Map();
   let answer;
   // A proxy refuses a long address.
   for (const device of batches(devices, 3_000)) {
-    answer = await get("history/overview", { device, since });
-    for (const { device, series } of answer.devices)
+    answer = await get("history/overview", { device, since, points });
+    for (const { device, series } of answer.devices) {
       if (series) byName.set(device, withNumbers(series));
+    }
   }
-  sparks = { ...sparks, since_ms: answer.since_ms, until_ms: answer.until_ms, byName };
-  update();
+  return { since_ms: answer.since_ms, until_ms: answer.until_ms, byName };
 }
 
 function batches(names, charsMax) {
@@ -261,12 +271,12 @@ function picker(title, names) {
 function row(thing, { units }) {
   const { name, health, folded, since_ms, last_message_ms } = thing;
   const about = [...Object.values(thing.labels).slice(0, 2), PROTOCOLS[thing.protocol]];
-  const title = folded
-    ? [
-        ui.link(`${counted(folded, "device")} ›`, "devices", { parent: name }),
-        h("small", {}, "behind ", ui.link(name, "device", { name })),
-      ]
-    : [ui.link(name, "device", { name }), h("small", {}, about.filter(Boolean).join(" · "))];
+  const behind =
+    folded > 0 && ui.link(`${counted(folded, "device")} behind it ›`, "devices", { parent: name });
+  const title = [
+    ui.link(name, "device", { name }),
+    h("small", {}, behind || about.filter(Boolean).join(" · ")),
+  ];
   const lasting = since_ms > 0 && ui.muted(` for ${span(now() - since_ms)}`);
   return h(
     "tr",
@@ -298,7 +308,8 @@ function value({ name, health, value }, unit) {
 }
 
 function footer({ things, matched, total, next, limit }, params) {
-  const count = things.reduce((sum, { folded }) => sum + (folded || 1), 0);
+  const rows = things.reduce((sum, { folded }) => sum + (folded || 1), 0);
+  const count = next || params.after ? rows : matched;
   const isNarrowed = ["q", "health", "node", "label", "firmware", "parent"].some(
     (name) => params[name],
   );

@@ -15,8 +15,8 @@ export async function load({ topic, field, range }, previous) {
   const status = await get("history");
   if (!hasRole("operator")) return { status };
   try {
-    const history = topic && (await loadSeries({ topic, field }, range, previous?.history));
-    const { fields, more } = await get("history/fields", { topic, since: history?.range });
+    const history = topic ? await loadSeries({ topic, field }, range, previous?.history) : null;
+    const { fields, more } = await get("history/fields", { topic, since: history?.since_ms });
     return { status, history, fields, more };
   } catch (error) {
     if (!(error instanceof Error && "status" in error && error.status === 400)) throw error;
@@ -34,8 +34,8 @@ export function render({ status, history, fields, more, mistake }, params) {
     input("Field", "field", { value: field, placeholder: "all numbers" }),
   );
   const controls = ui.row(
-    history && rangeChooser("plots", params, history.range),
-    csvButton("Export CSV", { topic, field, since: history?.range }),
+    history && rangeChooser("plots", params),
+    csvButton("Export CSV", { topic, field, since: history?.since_ms }),
   );
   return [
     ui.cardWith(

@@ -25,7 +25,7 @@ export async function load({ filter, after }) {
   const { view, params } = currentRoute();
   if (view !== "topics" || params.filter !== filter) return page;
   if (!tail || tail.filter !== filter) follow(filter);
-  await fillTree(tail.tree, filter, page.retained);
+  await fillTree(tail.tree, filter ?? "#", page.retained);
   return page;
 }
 
@@ -58,7 +58,11 @@ export function render(page, params) {
   const filter = input("Filter", "filter", { value: params.filter ?? "#", required: true });
   const chooser = form("Follow", (values) => go("topics", values), filter);
   return [
-    ui.columns("even", tree, ui.card("Live messages", chooser, messages())),
+    ui.columns(
+      params.filter ? "even" : "wide-left",
+      tree,
+      ui.card("Live messages", chooser, messages()),
+    ),
     hasRole("operator") && ui.card("Publish", publishForm()),
     retained(page, params),
   ];

@@ -102,6 +102,11 @@ async fn the_worst_device_is_first_and_its_page_has_the_remedy() {
     assert!(pump.next_text().await.1.contains(r#""on":false"#));
     browser.press_labelled("speed", "fast").await;
     browser.shows(".notice", "is no number").await;
+    // The typed text survives a change from elsewhere.
+    http::post(site.http, "/things/pump/shadow", r#"{"state":{"desired":{"speed":1100}}}"#).await;
+    assert!(pump.next_text().await.1.contains(r#""speed":1100"#));
+    browser.shows(".events", "from 1200 to 1100").await;
+    assert_eq!(browser.run("return document.activeElement.value"), "fast");
     browser.press_labelled("speed", "1000").await;
     assert!(pump.next_text().await.1.contains(r#""speed":1000"#));
     let applied = r#"{"state":{"reported":{"speed":1000,"on":false}}}"#;

@@ -54,6 +54,10 @@ async fn a_rollout_is_steered_from_its_page_and_texts_of_devices_stay_text() {
     browser.shows("h2", "Rollout undo-os-2-0").await;
     pumps[0].update("1.0").await;
 
+    visit(&browser, &format!("device?name={}&tab=updates", NAMES[1])).await;
+    browser.shows("[data-tab=updates] td", DETAILS).await;
+    assert_only_text(&browser);
+
     visit(&browser, &format!("rollouts?name={}", NAMES[0])).await;
     browser.shows(".banner", &format!("There is no rollout {}", NAMES[0])).await;
     assert_only_text(&browser);

@@ -130,7 +130,7 @@ export function refusalSentence({ kind, reason, detail, topic, user, address: fr
     publish_refused: `The message to ${topic} was refused`,
     subscribe_refused: `The subscription to ${topic} was refused`,
     subscription_revoked: `The subscription to ${topic} was revoked`,
-    disconnected: "The node closed the connection",
+    disconnected: "The connection ended",
     dropped: `A message to the device${topic ? ` on ${topic}` : ""} was dropped`,
   };
   return `${starts[kind] ?? kind}: ${cause}`;

@@ -27,6 +27,20 @@ export async function loadEvents({ name, has_shadow }) {
   return { rules, others: all.flat(2) };
 }
 
+/** A hardware device publishes the reason when it does not carry out a command. */
+export async function rejectedCommands(unit, node) {
+  const output = unit?.resources.find(({ writable }) => writable);
+  if (!output || !hasRole("operator")) return [];
+  const topic = `${output.topic.slice(0, -output.name.length)}error`;
+  const query = { topic, node, since: "1h", order: "newest", limit: 5 };
+  const page = await get("history/messages", query).catch(optional);
+  const event = ({ timestamp, payload }) => ({
+    atMs: timestamp,
+    text: `A command was rejected: ${payload}`,
+  });
+  return page?.messages.map(event) ?? [];
+}
+
 export function eventList({ events }, others, countMax) {
   const all = [...events.map(ofHealth), ...others].sort((a, b) => b.atMs - a.atMs);
   if (all.length === 0) return ui.empty("Nothing so far.");

@@ -47,7 +47,12 @@ export function control(name, value, remark, isWaiting, send) {
   const text = typeof value === "string" ? value : (JSON.stringify(value) ?? "");
   const onsubmit = (event) => {
     event.preventDefault();
-    run(event.target, () => send(new FormData(event.target).get("value")));
+    const form = event.target;
+    run(form, async () => {
+      await send(form.elements.value.value);
+      // The field follows the device again.
+      form.querySelector("button").focus();
+    });
   };
   const field = h("input", {
     name: "value",

@@ -4,7 +4,7 @@ import { healthSpans, shape, STATE_TONES, stateLabel } from "../../drawings/heal
 import { timeline } from "../../drawings/timeline.js";
 import { get, optional, post } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
-import { ago, duration, minute, number, reading, seconds } from "../../lib/format.js";
+import { ago, minute, number, reading, seconds } from "../../lib/format.js";
 import { button, dangerButton, primaryButton } from "../../lib/forms.js";
 import { csvButton, loadSeries, rangeChooser } from "../../lib/history.js";
 import { hasRole, now } from "../../lib/state.js";
@@ -14,7 +14,7 @@ import { shadowRequest } from "../shadows.js";
 import { devicePath } from "./add.js";
 import { limitSilence, resume } from "./changes.js";
 import { controls, desire, unapplied } from "./controls.js";
-import { eventList, loadEvents } from "./events.js";
+import { eventList, loadEvents, rejectedCommands } from "./events.js";
 import { failingResources, thingOf } from "./outputs.js";
 
 const EVENTS_SHOWN = 6;
@@ -30,7 +30,8 @@ export async function load(thing, { range }, previous) {
     loadEvents(thing),
   ]);
   const unit = (hardware?.devices ?? []).find((unit) => thingOf(node, unit) === name);
-  return { history, shadow: shadow || null, unit, ...events };
+  const others = [...events.others, ...(await rejectedCommands(unit, node))];
+  return { history, shadow: shadow || null, unit, rules: events.rules, others };
 }
 
 export function render(thing, { history, shadow, unit, rules, others }, params) {
@@ -75,7 +76,7 @@ function withoutSeries(error) {
 
 function verdict(thing, shadow, unit) {
   const { health, verdict, remedy, next_attempt_ms: nextMs } = thing;
-  const repeat = nextMs && ` The alarm repeats at ${minute(nextMs)}.`;
+  const repeat = nextMs > now() && ` The alarm repeats at ${minute(nextMs)}.`;
   return h(
     "section.banner.judgement",
     { class: STATE_TONES[health] ?? "neutral", "aria-label": "Verdict" },
@@ -85,7 +86,11 @@ function verdict(thing, shadow, unit) {
   );
 }
 
-function remedies({ name, cause, node, connected, client_ids: [id], waiting }, shadow, unit) {
+function remedies(
+  { name, cause, node, parent, connected, client_ids: [id], waiting },
+  shadow,
+  unit,
+) {
   const kick =
     connected && id && dangerButton("Disconnect", `Disconnect ${id}?`, () => disconnect(id, node));
   switch (cause) {
@@ -113,13 +118,11 @@ function remedies({ name, cause, node, connected, client_ids: [id], waiting }, s
     case "update_failed":
       return ui.link("See its updates", "device", { name, tab: "updates" });
     case "parent":
-      return ui.link("See the nodes", "cluster");
+      return ui.link(`See ${parent}`, "device", { name: parent });
     case "quarantined":
       return (
         unit &&
-        primaryButton("Retry now", () =>
-          post("cluster/hardware/retry", { node, name: unit.name }),
-        )
+        primaryButton("Retry now", () => post("cluster/hardware/retry", { node, name: unit.name }))
       );
     case "paused":
       return primaryButton("Resume alarms", () => resume([name]));
@@ -138,20 +141,25 @@ function plots(thing, history, params) {
   }
   const kept = history.nodes.length > 0 && h("small", {}, `kept at ${history.nodes.join(", ")}`);
   const tools = ui.row(
-    rangeChooser("device", params, history.range),
-    csvButton("CSV", { device: thing.name, since: history.range }),
+    rangeChooser("device", params),
+    csvButton("CSV", { device: thing.name, since: history.since_ms }),
   );
+  // The shadow of a hardware device repeats the values of its topics.
+  const isCopy = ({ topic }) => thing.protocol === "hardware" && topic.startsWith("$aws/");
+  const series = history.series.every(isCopy)
+    ? history.series
+    : history.series.filter((one) => !isCopy(one));
   return ui.cardWith(
     ["History ", kept],
     tools,
-    timeline(history, healthSpans(thing, history.until_ms)),
+    timeline({ ...history, series }, healthSpans(thing, history.until_ms)),
   );
 }
 
 function supervision(thing, rules) {
   const { pace_s, limit, parent, parent_health } = thing;
   const pace = pace_s
-    ? `every ${duration(1_000 * pace_s)}, learned`
+    ? `every ${seconds(Math.max(pace_s, 1))}, learned`
     : limit === "irregular"
       ? "irregular"
       : "still learning";

@@ -1,7 +1,7 @@
 // The other tabs of a device. Each has a `load(thing, params, previous)` and a `render(thing, data, params)`.
 
 import { lanes } from "../../drawings/lanes.js";
-import { get, optional, post, put, remove, request } from "../../lib/api.js";
+import { get, optional, post, put, remove } from "../../lib/api.js";
 import { h } from "../../lib/dom.js";
 import { moment } from "../../lib/format.js";
 import { button, dangerButton, form, input, names } from "../../lib/forms.js";
@@ -14,6 +14,7 @@ import { conflicts, desiredForm, documentCard, loadShadow } from "../shadows.js"
 import { devicePath, refusalSentence, showKey } from "./add.js";
 
 const SESSIONS_MAX = 3;
+const ROLLOUTS_MAX = 10;
 const KEPT = "30d";
 
 export const messages = {
@@ -95,19 +96,33 @@ export const connection = {
 };
 
 export const updates = {
-  load: ({ name }) =>
-    request("GET", `things/${encodeURIComponent(name)}/jobs`, { maxResults: 50 }).catch(optional),
+  async load({ name }) {
+    const rollouts = (await get("rollouts").catch(optional))?.rollouts ?? [];
+    const rowIn = async (rollout) => {
+      const path = `rollouts/${encodeURIComponent(rollout.name)}/devices`;
+      const page = await get(path, { after: justBefore(name), limit: 1 }).catch(optional);
+      return page?.devices[0]?.device === name ? [{ ...page.devices[0], rollout }] : [];
+    };
+    return (await Promise.all(rollouts.slice(0, ROLLOUTS_MAX).map(rowIn))).flat();
+  },
 
-  render({ firmware }, answer) {
-    const table = ui.table("updates", answer?.executionSummaries ?? [], {
-      Rollout: ({ jobId: name }) => ui.link(name, "rollouts", { name }),
-      State: ({ jobExecutionSummary: { status } }) => ui.badge(status.toLowerCase()),
-      Changed: ({ jobExecutionSummary: { lastUpdatedAt } }) =>
-        moment(1_000 * lastUpdatedAt || null),
+  render({ firmware }, rows) {
+    const table = ui.table(`updates in the last ${ROLLOUTS_MAX} rollouts`, rows, {
+      Rollout: ({ rollout: { name } }) => ui.link(name, "rollouts", { name }),
+      Release: ({ rollout }) => rollout.release ?? "job",
+      State: ({ phase, text }) => [ui.badge(phase), " ", text],
+      Report: ({ reason, details }) => reason ?? (Object.values(details).join("; ") || null),
+      Changed: ({ updated_ms }) => moment(updated_ms || null),
     });
     return [ui.card("Updates", ui.facts({ Firmware: firmware }), table)];
   },
 };
+
+/** The `after` of a page that begins with this name. */
+function justBefore(name) {
+  const points = [...name].map((character) => character.codePointAt(0));
+  return String.fromCodePoint(...points.slice(0, -1), points.at(-1) - 1, 0x10ffff);
+}
 
 export const access = {
   load: ({ name, credential }) => get("why", { name: credential?.client_id ?? name }),
