@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 run "'plant/#' --since 6h" '40\.5.*plant/7/data'
 run --summary 'motor\.rpm +2 +900 +1050 +1200'
 run --last 'plant/7/data  .*1200'

@@ -9,8 +9,9 @@ use crate::failure::Failure;
 
 pub const PRESET: &str = "";
 
-pub enum Demo {}
+pub struct Demo;
 
+#[allow(clippy::unused_self, clippy::ptr_arg, reason = "the signatures are those of the demo")]
 impl Demo {
     pub fn prepare(_: &Path, _: u16, _: &mut Vec<String>) -> Result<Self, Failure> {
         let remedy = this_build::remedy();
@@ -19,9 +20,7 @@ impl Demo {
         )))
     }
 
-    pub fn start(self, _: &Node, _: SocketAddr, _: SocketAddr) {
-        match self {}
-    }
+    pub fn start(self, _: &Node, _: SocketAddr, _: SocketAddr) {}
 
     pub fn story(_: &str) -> String {
         String::new()

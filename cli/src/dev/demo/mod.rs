@@ -14,12 +14,13 @@ use std::sync::Arc;
 
 use outpost_api::Route as _;
 use outpost_api::features::devices::{AddDevice, NewDevice, RotateDeviceKey};
+use outpost_api::features::things::{LabelThings, PauseThings, ThingLabels, ThingPause};
 use outpost_api::shadows::UpdateShadow;
 use outpost_node::Node;
 use serde_json::json;
 use tokio::task::{JoinSet, spawn_blocking};
 
-use crate::api::{self, Api, Method};
+use crate::api::Api;
 use crate::failure::Failure;
 use cast::{CAST, Fault, Member};
 use update::Signer;
@@ -105,18 +106,15 @@ fn register(api: &Api) -> Result<Vec<String>, Failure> {
 
 /// Does what an operator would: labels the devices, pauses one, and sets desired values.
 fn arrange(api: &Api) -> Result<(), Failure> {
-    let post = |act: &str, body: serde_json::Value| {
-        api::accepted(
-            api.ask(Method::Post(body.to_string().as_bytes()), &format!("/api/v1/things/{act}"))?,
-        )
-    };
     for member in &CAST {
-        post("label", json!({ "names": [member.name], "labels": { "room": member.room } }))?;
+        let names = Some(vec![member.name.to_owned()]);
+        let labels = [("room".to_owned(), Some(member.room.to_owned()))].into();
+        let labels = ThingLabels { names: names.clone(), labels, ..ThingLabels::default() };
+        api.fetch(LabelThings::call().json(&labels))?;
         if member.fault == Fault::Paused {
-            post(
-                "pause",
-                json!({ "names": [member.name], "for_s": 7_200, "reason": "maintenance" }),
-            )?;
+            let (for_s, reason) = (Some(7_200), Some("maintenance".to_owned()));
+            let pause = ThingPause { names, for_s, reason, ..ThingPause::default() };
+            api.fetch(PauseThings::call().json(&pause))?;
         }
         if let Some(desired) = member.desired() {
             let update = json!({ "state": { "desired": desired } }).to_string();
