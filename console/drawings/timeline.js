@@ -108,7 +108,9 @@ function timeTicks(sinceMs, untilMs) {
     // At noon, because summer time moves midnight into the day before.
     ticks.push([ms, step >= DAY_MS ? day(ms + DAY_MS / 2) : step < 60_000 ? time(ms) : minute(ms)]);
   }
-  return ticks;
+  // A label at the very edge would be cut.
+  const marginMs = (untilMs - sinceMs) / 20;
+  return ticks.filter(([ms]) => ms > sinceMs + marginMs && ms < untilMs - marginMs);
 }
 
 function across({ sinceMs, untilMs }, x) {
