@@ -12,6 +12,9 @@ const LEASE_JITTER_MS: Ms = 400;
 /// A wired device from before a restart that no driver has mentioned by this time has left the configuration.
 const DRIVERS_START_MS: Ms = 30_000;
 
+/// Rounds of one call. A fault, its parent, and the children of that parent each take one or two.
+const ROUNDS: usize = 16;
+
 /// Siblings whose deadlines are at most this far away count as failing together.
 pub(crate) const TOGETHER_MS: Ms = 60_000;
 
@@ -34,7 +37,10 @@ impl Health {
     pub fn handle_timeout(&mut self) {
         let tick = (self.now / TICK_MS) as u32;
         // A parent's verdict reaches its children in the next round.
-        while self.next_due <= tick {
+        for _ in 0..ROUNDS {
+            if self.next_due > tick {
+                break;
+            }
             let due = self.take_due(tick);
             let missing: Vec<Id> = due.iter().copied().filter(|id| self.find_faults(*id)).collect();
             self.fold_mass_failures(&missing);
@@ -77,7 +83,7 @@ impl Health {
             lease_ms > 0 && !(entry.sessions > 0 && entry.protocol == Some(Protocol::Mqtt));
         let limit_ms = self.limit_ms(id).filter(|_| !entry.has_fault(Cause::Silent));
         let silence = limit_ms.and_then(|limit_ms| {
-            let at = entry.silence_from + limit_ms;
+            let at = entry.silence_from.max(entry.heard) + limit_ms;
             let cause = if entry.is_missed() { Cause::Lost } else { Cause::Silent };
             deadline(at, at - (limit_ms * 2 / 3).min(TOGETHER_MS), cause)
         });

@@ -15,6 +15,7 @@ pub struct Settings {
     pub repeats: u8,
     /// The wait after the last repeat, and the time of health that resets the count of repeats.
     pub give_up_after_ms: i64,
+    /// Entries of the table. Lower: further devices have no health; higher: more memory.
     pub watched_max: usize,
 }
 

@@ -36,6 +36,18 @@ fn any_order_of_facts_with_damaged_frames_and_rows_leaves_a_table_that_can_be_sh
                 _ = other.health.handle_frame(node.name, &frame);
             }
             node.step();
+            // A removed parent leaves work for its children.
+            node.step();
+            node.health.handle_timeout();
+            let is_at_rest =
+                node.health.poll_timeout().is_none_or(|due_ms| due_ms > node.now.mono_ms);
+            let all = || {
+                node.health
+                    .things()
+                    .map(|thing| (thing.kind(), thing.sentence()))
+                    .collect::<Vec<_>>()
+            };
+            assert!(is_at_rest, "seed {seed}: {:?}", all());
             for thing in node.health.things() {
                 assert!(
                     thing.sentence().starts_with(thing.name()) && thing.day().len() == 48,

@@ -15,16 +15,15 @@ use crate::http::typed::{self, answer};
 type Answer = Result<HttpResponse, ApiError>;
 
 pub(super) fn all(api: &mut ServiceConfig) {
-    let get = |path| web::resource(path).default_service(method_not_allowed("GET"));
-    let post = |path| web::resource(path).default_service(method_not_allowed("POST"));
-    api.service(get("/api/v1/things").get(list))
-        .service(get("/api/v1/thing").get(by_query))
-        .service(post("/api/v1/things/pause").post(pause))
-        .service(post("/api/v1/things/resume").post(resume))
-        .service(post("/api/v1/things/label").post(label))
-        .service(post("/api/v1/things/watch").post(watch))
-        .service(post("/api/v1/things/forget").post(forget))
-        .service(get("/api/v1/things/{name}").get(by_path));
+    let only = method_not_allowed;
+    api.service(web::resource("/api/v1/things").get(list).default_service(only("GET")))
+        .service(web::resource("/api/v1/thing").get(by_query).default_service(only("GET")))
+        .service(web::resource("/api/v1/things/pause").post(pause).default_service(only("POST")))
+        .service(web::resource("/api/v1/things/resume").post(resume).default_service(only("POST")))
+        .service(web::resource("/api/v1/things/label").post(label).default_service(only("POST")))
+        .service(web::resource("/api/v1/things/watch").post(watch).default_service(only("POST")))
+        .service(web::resource("/api/v1/things/forget").post(forget).default_service(only("POST")))
+        .service(web::resource("/api/v1/things/{name}").get(by_path).default_service(only("GET")));
 }
 
 async fn list(supervisor: Data<Supervisor>, query: Query<ThingsQuery>) -> Answer {
