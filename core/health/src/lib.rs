@@ -10,6 +10,7 @@
 mod alarms;
 mod columns;
 mod day;
+mod entries;
 mod entry;
 mod facts;
 mod judge;

@@ -129,7 +129,7 @@ impl Health {
         self.aliases.remove(&(id, connection));
         self.touch(id);
         let (at, settings) = (at_ms as Ms, &self.settings);
-        let entry = &mut self.entries[id as usize];
+        let entry = self.entries.at_mut(id);
         entry.sessions = entry.sessions.saturating_sub(1);
         if !entry.is_own() || entry.sessions > 0 {
             return;
@@ -224,7 +224,7 @@ impl Health {
             self.handle_return(id, at);
         }
         let floor_ms = self.settings.silent_after_ms_min;
-        let entry = &mut self.entries[id as usize];
+        let entry = self.entries.at_mut(id);
         let gap_ms = at - entry.heard;
         let is_in_nap = entry.is(SLEEPER)
             && entry.burst > 0

@@ -8,6 +8,7 @@ use outpost_model::Now;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::columns::Column;
+use crate::entries::Entries;
 use crate::entry::{CONTESTED, DIRTY, Entry, STATED_VERSION, UNHEARD, UNSAVED};
 use crate::mirror::Mirror;
 use crate::tree::{Bus, Outage};
@@ -42,7 +43,7 @@ pub struct Health {
     /// The wall clock less the monotonic one.
     offset_ms: Ms,
     seed: u64,
-    pub(crate) entries: Vec<Entry>,
+    pub(crate) entries: Entries,
     index: HashTable<Id>,
     free: Vec<Id>,
     /// The tick at which each entry is judged again. A message leaves its deadline alone, which is renewed when it fires.
@@ -79,7 +80,7 @@ impl Health {
             started: now.mono_ms as Ms,
             offset_ms: now.wall_ms as Ms - now.mono_ms as Ms,
             seed,
-            entries: Vec::new(),
+            entries: Entries::default(),
             index: HashTable::new(),
             free: Vec::new(),
             due: Vec::new(),
@@ -198,7 +199,7 @@ impl Health {
 
     /// The ids are below this number.
     pub fn slots(&self) -> Id {
-        self.entries.len() as Id
+        self.entries.count()
     }
 
     /// Queues the rows whose times have changed. Call this once an hour, and before a stop.
@@ -215,11 +216,11 @@ impl Health {
     }
 
     pub(crate) fn at(&self, id: Id) -> &Entry {
-        &self.entries[id as usize]
+        self.entries.at(id)
     }
 
     pub(crate) fn at_mut(&mut self, id: Id) -> &mut Entry {
-        &mut self.entries[id as usize]
+        self.entries.at_mut(id)
     }
 
     /// Nodes have names of their own, so that a device may be called like its node.
@@ -358,7 +359,7 @@ impl Health {
     }
 
     pub(crate) fn set_version(&mut self, id: Id, version: Option<&str>, is_stated: bool) {
-        let entry = &mut self.entries[id as usize];
+        let entry = self.entries.at_mut(id);
         if is_stated {
             entry.set(STATED_VERSION, version.is_some());
         }
@@ -393,7 +394,7 @@ impl Health {
     }
 
     pub(crate) fn mark_dirty(&mut self, id: Id) {
-        let entry = &mut self.entries[id as usize];
+        let entry = self.entries.at_mut(id);
         if !entry.is(DIRTY) {
             entry.set(DIRTY, true);
             self.dirty.push_back(id);
@@ -448,18 +449,13 @@ impl Health {
             Entry::new(name, kind, shared(&mut self.profiles, Profile::default()), self.now);
         let id = self.free.pop().unwrap_or(self.slots());
         if id == self.slots() {
-            // Doubling would waste as much as the entries take.
-            if self.entries.len() == self.entries.capacity() {
-                self.entries.reserve_exact(self.entries.len() / 16 + 16);
-                self.due.reserve_exact(self.entries.capacity() - self.due.len());
-            }
             self.entries.push(entry);
             self.due.push(u32::MAX);
         } else {
             *self.at_mut(id) = entry;
         }
         let (entries, seed) = (&self.entries, self.seed);
-        let hash = |id: &Id| xxh3_64_with_seed(entries[*id as usize].name.as_bytes(), seed);
+        let hash = |id: &Id| xxh3_64_with_seed(entries.at(*id).name.as_bytes(), seed);
         self.index.insert_unique(hash(&id), id, hash);
         id
     }

@@ -31,7 +31,7 @@ impl Limit {
 impl Health {
     /// `None`: the slot is free.
     pub fn thing(&self, id: Id) -> Option<Thing<'_>> {
-        self.entries.get(id as usize).filter(|entry| entry.sources != 0).map(|_| self.view(id))
+        (id < self.slots() && self.at(id).sources != 0).then(|| self.view(id))
     }
 
     /// The device of this name, or else the node.

@@ -131,7 +131,7 @@ impl Health {
 
     /// Adds the time since the last call, if the device was connected. Call this before its connection changes.
     pub(crate) fn count_waiting(&mut self, id: Id) {
-        let entry = &self.entries[id as usize];
+        let entry = self.entries.at(id);
         let Some(wishes) = entry.is(WISHED).then(|| self.wishes.get_mut(&id)).flatten() else {
             return;
         };
@@ -144,7 +144,7 @@ impl Health {
 
     /// A device without a lasting connection was here, and could have fetched its delta.
     pub(crate) fn count_visit(&mut self, id: Id, at: Ms) {
-        let entry = &self.entries[id as usize];
+        let entry = self.entries.at(id);
         let is_lasting = entry.sessions > 0 && entry.burst > 0;
         if is_lasting && entry.protocol != Some(Protocol::Lwm2m) {
             return;

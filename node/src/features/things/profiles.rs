@@ -110,7 +110,9 @@ impl Supervisor {
             self.profile_ids(first..first + DEVICES_PAGE_MAX as Id);
             tokio::task::yield_now().await;
         }
-        *passed = Some(version);
+        if passed.replace(version).is_none() {
+            crate::system::allocator::give_back();
+        }
         self.things.wake();
     }
 
