@@ -48,7 +48,9 @@ function passwordForm() {
 
 function takeLinkCode() {
   const { view, params } = currentRoute();
-  if (params.code) history.replaceState(null, "", address(view, { ...params, code: null }));
+  // Each release of `outpost console` prints this address, and means the start page.
+  const target = location.hash.startsWith("#cluster?") ? "devices" : view;
+  if (params.code) history.replaceState(null, "", address(target, { ...params, code: null }));
   return params.code;
 }
 
