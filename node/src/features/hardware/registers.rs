@@ -93,7 +93,10 @@ async fn ask(
             InquiryError::NoDevice(_) => 404,
             InquiryError::Invalid(_) => 400,
             InquiryError::Closed(_) => 409,
-            InquiryError::Crowded => 429,
+            InquiryError::Crowded => {
+                tracing::warn!(device = name, limit = "INQUIRIES_MAX", "{error}");
+                429
+            }
         };
         ApiError::new(code, error.to_string())
     })?;
