@@ -57,9 +57,11 @@ fn choose(question: &str, flag: &str, choices: &[(String, String)]) -> Result<St
         if std::io::stdin().lock().read_line(&mut line)? == 0 {
             return Err(Failure::usage("the question has no answer; nothing was done"));
         }
-        match choices.iter().find(|(word, _)| word.eq_ignore_ascii_case(line.trim())) {
-            Some((word, _)) => return Ok(word.clone()),
-            None => eprintln!("type one of the words on the left"),
+        if let Some((word, _)) =
+            choices.iter().find(|(word, _)| word.eq_ignore_ascii_case(line.trim()))
+        {
+            return Ok(word.clone());
         }
+        eprintln!("type one of the words on the left");
     }
 }

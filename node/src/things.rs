@@ -21,7 +21,6 @@ pub(crate) trait Judge: Send + Sync {
         self: Arc<Self>,
         condition: String,
     ) -> BoxFuture<'static, Result<Vec<String>, String>>;
-    fn client_ids(&self, name: &str) -> Vec<String>;
 }
 
 /// Clones share the facts. No call waits for the judge, except [`Things::select`].
@@ -59,11 +58,6 @@ impl Things {
     /// The sorted names of the devices that meet a condition in rule SQL. The error is a sentence for the user.
     pub async fn select(&self, condition: &str) -> Result<Vec<String>, String> {
         self.judge().ok_or("the node is stopping")?.select(condition.to_owned()).await
-    }
-
-    /// The client ids of a device's connections at this node.
-    pub fn client_ids(&self, name: &str) -> Vec<String> {
-        self.judge().map(|judge| judge.client_ids(name)).unwrap_or_default()
     }
 
     /// A node has left the cluster for good.

@@ -54,7 +54,7 @@ impl Health {
     pub fn use_columns(&mut self, paths: &[&[String]]) -> bool {
         for path in paths {
             let known = self.columns.iter().position(|column| column.path == *path);
-            let column = known.map_or_else(|| self.new_column(path), |at| at);
+            let column = known.unwrap_or_else(|| self.new_column(path));
             self.columns[column..].rotate_left(1);
         }
         self.columns.drain(..self.columns.len().saturating_sub(COLUMNS_MAX));

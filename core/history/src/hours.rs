@@ -20,10 +20,12 @@ const FLAG: u8 = 0x80;
 /// Decimals of a row whose numbers are stored as floats.
 const FLOATS: u8 = 0x7f;
 
+type Fields = BTreeMap<String, Summary>;
+
 /// The rows of one log. A topic counts for the last of its senders.
 #[derive(Default)]
 pub(crate) struct Rows<'a> {
-    topics: BTreeMap<(u64, &'a str), (&'a Source, BTreeMap<String, Summary>)>,
+    topics: BTreeMap<(u64, &'a str), (&'a Source, Fields)>,
     pub left_out: u64,
 }
 

@@ -28,6 +28,10 @@ impl Link {
         while result.as_ref().is_err_and(|why| why.kind() == ErrorKind::WouldBlock)
             && self.wait_until.is_some_and(|end| Instant::now() < end)
         {
+            #[allow(
+                clippy::disallowed_methods,
+                reason = "the node stops, and its event loop has ended"
+            )]
             std::thread::sleep(Duration::from_millis(1));
             result = self.socket.send_to(datagram, to);
         }

@@ -98,7 +98,7 @@ impl Member {
         let time = second as f64;
         let wave = |period: f64| (time / period * std::f64::consts::TAU).sin();
         // Two waves without a common period look like the noise of a sensor.
-        let noise = (wave(2.3) + wave(3.7 + self.name.len() as f64 / 10.0)) / 2.0;
+        let noise = f64::midpoint(wave(2.3), wave(3.7 + self.name.len() as f64 / 10.0));
         let round = |value: f64| (value * 100.0).round() / 100.0;
         let number = |key: &str| state[key].as_f64().unwrap_or(0.0);
         let reading = match self.role {

@@ -27,7 +27,10 @@ fn pages_have_each_message_of_two_nodes_once_and_in_the_order_of_arrival() {
         assert!(all.is_sorted_by_key(|message| message.timestamp));
         for (node, sent) in nodes.iter().zip(&sent) {
             let own = all.iter().filter(|message| message.node == node.name);
-            assert_eq!(&own.flat_map(|message| message.payload.clone()).collect::<Vec<_>>(), sent);
+            assert_eq!(
+                &own.filter_map(|message| message.payload.clone()).collect::<Vec<_>>(),
+                sent
+            );
         }
     }
 }

@@ -153,7 +153,7 @@ impl<'a> World<'a> {
         nodes[0].begin(Plan {
             soak_s: 60,
             return_s: 120,
-            has_pilot: Some(seed % 2 == 0),
+            has_pilot: Some(seed.is_multiple_of(2)),
             ..staged("2")
         });
         heal(&mut nodes.each_mut());

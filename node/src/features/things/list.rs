@@ -64,12 +64,12 @@ impl Supervisor {
         if paging.after.as_deref().is_some_and(|after| place_of(after).is_none()) {
             return Err(ApiError::bad_request("after is not the `next` of a page"));
         }
-        let ids = match query.condition.as_deref().filter(|text| !text.trim().is_empty()) {
-            Some(condition) => Some(self.matching(condition).await?),
-            None => {
-                self.catch_up_profiles().await;
-                None
-            }
+        let condition = query.condition.as_deref().filter(|text| !text.trim().is_empty());
+        let ids = if let Some(condition) = condition {
+            Some(self.matching(condition).await?)
+        } else {
+            self.catch_up_profiles().await;
+            None
         };
         let supervisor = Arc::clone(self);
         let draft = tokio::task::spawn_blocking(move || supervisor.draft(&query, ids, &paging));

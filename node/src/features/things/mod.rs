@@ -198,10 +198,6 @@ impl Judge for Supervisor {
     ) -> BoxFuture<'static, Result<Vec<String>, String>> {
         Box::pin(async move { self.names_where(&condition).await.map_err(|why| why.message) })
     }
-
-    fn client_ids(&self, name: &str) -> Vec<String> {
-        self.health().named(name).map(outpost_health::Thing::client_ids).unwrap_or_default()
-    }
 }
 
 impl Observe for Supervisor {

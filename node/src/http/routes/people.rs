@@ -55,7 +55,7 @@ pub(super) fn routes(app: &mut ServiceConfig) {
 }
 
 async fn add(guard: Data<Guard>, gate: Data<NodeGate>, max: Data<BodyMax>, body: Body) -> Answer {
-    let NewPerson { name, password, api_role: role, roles } = parse(body, &max)?;
+    let NewPerson { name, password, api_role: role, roles } = parse(body, **max)?;
     if check_name(&name).is_err() || name.contains([':', '*', '?']) || name.starts_with('$') {
         return Err(invalid(
             "a name has 1 to 256 bytes, no spaces and none of / + # : * ?, and does not begin with $",
@@ -88,7 +88,7 @@ async fn set_rights(
     max: Data<BodyMax>,
     body: Body,
 ) -> Answer {
-    let PersonRights { api_role: role, roles } = parse(body, &max)?;
+    let PersonRights { api_role: role, roles } = parse(body, **max)?;
     let roles = checked_roles(roles)?;
     let _deciding = within(guard.deciding.lock()).await?;
     if stored::configured(&guard.config(), &name).is_some() {
@@ -120,7 +120,7 @@ async fn set_password(
     max: Data<BodyMax>,
     body: Body,
 ) -> Answer {
-    let NewPassword { password } = parse(body, &max)?;
+    let NewPassword { password } = parse(body, **max)?;
     let _deciding = within(guard.deciding.lock()).await?;
     let key = match stored::configured(&guard.config(), &name) {
         Some(user) => stored::password_key_of(user)
@@ -139,7 +139,7 @@ async fn add_rule(
     max: Data<BodyMax>,
     body: Body,
 ) -> Answer {
-    let rule = checked_rule(parse(body, &max)?)?;
+    let rule = checked_rule(parse(body, **max)?)?;
     let _deciding = within(guard.deciding.lock()).await?;
     let (registry, id) = (&guard.node.registry, stored::rule_id(&rule));
     let rules = stored::rules(registry);
@@ -184,8 +184,8 @@ async fn remove_rule(
     Ok(changed(id, Vec::new(), described(&row.rule)))
 }
 
-fn parse<T: DeserializeOwned>(body: Body, max: &BodyMax) -> Result<T, ApiError> {
-    typed::json(&error::body(body, *max)?)
+fn parse<T: DeserializeOwned>(body: Body, max: BodyMax) -> Result<T, ApiError> {
+    typed::json(&error::body(body, max)?)
 }
 
 /// People and devices have the same roles.
