@@ -9,7 +9,7 @@ import * as ui from "../lib/widgets.js";
 export const RELOAD_S = 10;
 
 const API_ROLES = {
-  viewer: "viewer: sees everything but messages",
+  viewer: "viewer: only reads",
   operator: "operator: also steers devices",
   admin: "admin: also changes access and rules",
   "": "none: MQTT only",
