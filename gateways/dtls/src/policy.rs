@@ -111,7 +111,7 @@ impl Policy {
                 "the client offers only CBC suites; to admit it, set dtls_allow_cbc = true for the listener",
             ),
             (None, Some(_), true) => refuse(
-                "dtls_cbc",
+                "dtls_cbc_no_ems",
                 "the client offers only CBC suites, and no extended master secret; to admit it, set dtls_allow_cbc = true and dtls_allow_no_ems = true for the listener",
             ),
             (None, None, _) if common(Self { has_keys: true, ..with_cbc }).is_some() => refuse(
