@@ -131,6 +131,13 @@ async fn no_route_of_our_own_ignores_input() {
             let message = refusal(method, &path, r#"{"force": true}"#).await;
             assert!(message.contains("takes no body"), "{method} {path}: {message}");
         } else if resolved(schema)["additionalProperties"] == false {
+            // A missing parameter would be refused before the body is read.
+            let parameters = described(operation)["parameters"].as_array().into_iter().flatten();
+            let required = parameters.filter(|one| one["in"] == "query" && one["required"] == true);
+            let query: Vec<_> = required
+                .map(|one| format!("{}=a", one["name"].as_str().expect("a name")))
+                .collect();
+            let path = format!("{path}?{}", query.join("&"));
             let message = refusal(method, &path, r#"{"mistyped": 1}"#).await;
             let is_named = message.contains("mistyped") || message.contains("other fields");
             assert!(is_named, "{method} {path}: {message}");
