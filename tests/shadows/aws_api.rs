@@ -153,7 +153,7 @@ async fn the_rest_twins_refuse_with_the_codes_and_bodies_of_the_topics() {
         (status, &refused["message"]),
         (404, &json!("No shadow exists with name: 'lamp~config'"))
     );
-    assert_eq!(http::get(node.http(), "/things/a.b/shadow").await.0, 400);
+    assert_eq!(http::get(node.http(), "/things/a!b/shadow").await.0, 400);
     assert_eq!(http::ask(node.http(), "PUT", path, "").await.0, 405);
     node.stop().await;
 }

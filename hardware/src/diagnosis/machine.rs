@@ -98,7 +98,7 @@ impl Machine {
                 format!("the container's device rules forbid {shown}"),
                 format!(
                     "docker run --device-cgroup-rule 'c {}:* rw'",
-                    rustix::fs::major(found.rdev())
+                    rustix::fs::major(found.rdev() as rustix::fs::Dev)
                 ),
             ),
             _ if is_member || found.gid() == 0 || found.mode() & 0o020 == 0 => obstacle(

@@ -25,7 +25,7 @@ section! {
         pub repeats: u8 = 3, if Range(0, 8);
         /// Seconds from the last repeat to the event with `gave_up`. So many seconds of health reset the count of repeats.
         pub give_up_after_s: u32 = 3_600, if Range(1, 2_592_000);
-        /// Devices whose health this node keeps, in about 250 bytes each. Further ones are served without a health
+        /// Devices whose health this node keeps, in about 330 bytes each. Further ones are served without a health
         /// (`outpost_fleet_refused_total`).
         pub watched_max: usize = 250_000, if Range(0, 10_000_000);
         /// Whether this node gets the health of other nodes' devices. `auto`: if the node has no seeds, or another node has
