@@ -121,6 +121,7 @@ fn unspelled(text: &str) -> Option<String> {
     let (mut rest, mut thing) = (text.strip_prefix(SPELLED)?.chars(), String::new());
     while let Some(next) = rest.next() {
         thing.push(match (next == ':').then(|| rest.next()) {
+            None if next == '.' || next == '@' => return None,
             None => next,
             Some(Some(':')) => ':',
             Some(Some('d')) => '.',
