@@ -15,7 +15,7 @@ use crate::shard::{ConnId, Event, Shard};
 /// The name of the [`Event::Feed`] that wakes the reader.
 pub const SIGNS_SIGNAL: &str = "$signs";
 
-/// Bytes of signs of life that wait for the judge of health. Beyond that the judge starts anew, and gives each device a full
+/// Bytes of signs of life that wait for the judge of health. Beyond that the judge restarts, and gives each device a full
 /// limit (`outpost_fleet_signs_lost_total`).
 pub const SIGNS_BYTES_MAX: usize = 32 << 20;
 

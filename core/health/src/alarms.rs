@@ -91,7 +91,7 @@ impl Health {
     fn to_announce(&self, id: Id) -> Option<Verdict> {
         let entry = self.at(id);
         match entry.verdict.state {
-            // Its alarms are another node's now, or nobody's.
+            // This node no longer raises the alarms of this entry.
             _ if entry.sources == 0 || (!entry.is_own() && entry.kind != Kind::Node) => {
                 Some(Verdict::OK)
             }

@@ -48,7 +48,7 @@ impl Health {
         }
     }
 
-    /// Starts the deadlines of a device anew.
+    /// Restarts the deadlines of a device.
     pub(crate) fn excuse(&mut self, id: Id) {
         let (now, return_ms) = (self.now, self.settings.return_ms());
         let entry = self.at_mut(id);

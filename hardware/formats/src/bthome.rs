@@ -14,7 +14,7 @@ const PACKET_ID: u8 = 0x00;
 const FLAGS: &str = "battery_low charging carbon_monoxide cold connected door garage_door gas_detected heat light \
     unlocked wet motion moving occupancy plug presence problem running safe smoke sound tamper vibration window";
 
-/// A sensor starts its counter anew when it loses power. A lower counter is believed after this silence of the sensor,
+/// A sensor restarts its counter when it loses power. A lower counter is believed after this silence of the sensor,
 /// at the third packet in a row that counts upwards and has not been received before.
 const RESTART_SILENCE_MS: u64 = 10_000;
 const RESTART_PACKETS: u32 = 3;

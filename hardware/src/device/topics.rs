@@ -125,7 +125,7 @@ impl Topics {
     }
 }
 
-/// An inverter marks its values as missing each night, and nobody needs to mend that.
+/// An inverter marks its values as missing each night, which is no fault.
 fn is_fault(cause: &str) -> bool {
     !cause.starts_with(outpost_modbus::NO_VALUE)
 }

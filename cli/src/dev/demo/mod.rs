@@ -1,6 +1,6 @@
 //! `outpost dev --demo`: a little plant of simulated devices, each with a fault of its own.
 //!
-//! The devices are ordinary MQTT clients with keys, and the plant is set up through the HTTP API. The node is told nothing
+//! The devices are ordinary MQTT clients with keys, and the plant is set up through the HTTP API. The node knows nothing
 //! about the faults, so every verdict is its own.
 
 mod cast;
