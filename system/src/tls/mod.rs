@@ -9,12 +9,23 @@ use std::sync::Arc;
 
 use outpost_security::subject;
 use rustls::client::WantsClientCert;
-use rustls::crypto::aws_lc_rs::default_provider;
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::aws_lc_rs::{default_provider, kx_group};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::time_provider::{DefaultTimeProvider, TimeProvider};
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore, SupportedProtocolVersion};
 
 use crate::files::{self, FileError};
+
+/// The ciphers and key exchanges of every TLS client and server.
+///
+/// The order of the key exchanges is fixed here, because any dependency can change the default order with a Cargo
+/// feature. A client that prefers the post-quantum exchange sends 1.2 kB more in each handshake.
+pub fn provider() -> Arc<CryptoProvider> {
+    let kx_groups =
+        vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1, kx_group::X25519MLKEM768];
+    Arc::new(CryptoProvider { kx_groups, ..default_provider() })
+}
 
 /// Reasons why there is nothing to trust. No connection is made.
 #[derive(Debug, thiserror::Error)]
@@ -123,7 +134,7 @@ impl Trust {
         clock: Arc<dyn TimeProvider>,
         versions: &[&'static SupportedProtocolVersion],
     ) -> ConfigBuilder<ClientConfig, WantsClientCert> {
-        let provider = Arc::new(default_provider());
+        let provider = provider();
         let verifier = verifier::Verifier {
             trust: self,
             algorithms: provider.signature_verification_algorithms,

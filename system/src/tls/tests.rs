@@ -125,7 +125,7 @@ fn check(trust: &Trust, server: &Server, name: &str, cause: &str) {
 fn handshake(client: ClientConfig, server: &Server, name: &str) -> Result<(), rustls::Error> {
     let key = any_supported_type(&server.key.serialize_der().try_into().unwrap())?;
     let resolver = SingleCertAndKey::from(CertifiedKey::new(vec![server.certificate.clone()], key));
-    let config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
+    let config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_cert_resolver(Arc::new(resolver));

@@ -190,7 +190,7 @@ impl Files {
 }
 
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(aws_lc_rs::default_provider())
+    outpost_system::tls::provider()
 }
 
 fn content(
