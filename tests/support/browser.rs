@@ -25,7 +25,10 @@ impl Browser {
     pub async fn start() -> Self {
         let profile = tempfile::tempdir().expect("a folder");
         let mut command = tool("chromedriver");
-        command.arg("--port=0").env("TMPDIR", profile.path());
+        // With port 0, chromedriver takes a free IPv6 port and exits when the same IPv4 port is in use.
+        command
+            .arg(format!("--port={}", super::port::free_port().port()))
+            .env("TMPDIR", profile.path());
         let mut driver = Running::start(command);
         let line = driver.says("started successfully on port").await;
         let port = line.trim_end_matches('.').rsplit(' ').next().expect("a port");
