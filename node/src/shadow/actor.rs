@@ -9,10 +9,11 @@ use outpost_store::disk::DiskStore;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
 
-use super::handle::ShadowHandle;
+use super::handle::{ShadowCommand, ShadowHandle};
 use super::links::HubLinks;
 use super::thread;
 use crate::mqtt::data_thread::DataThreadHandle;
+use crate::system::thread_guard::ThreadGuard;
 
 #[derive(Clone)]
 pub struct ShadowSpec {
@@ -46,14 +47,14 @@ impl ShadowActor {
 
 impl Actor for ShadowActor {
     type Msg = ShadowMsg;
-    type State = ();
+    type State = ThreadGuard<ShadowCommand>;
     type Arguments = ShadowSpec;
 
     async fn pre_start(
         &self,
         myself: ActorRef<ShadowMsg>,
         spec: ShadowSpec,
-    ) -> Result<(), ActorProcessingErr> {
+    ) -> Result<Self::State, ActorProcessingErr> {
         let (ready, is_ready) = oneshot::channel();
         let to_actor = myself.clone();
         std::thread::Builder::new().name("shadows".to_owned()).spawn(move || {
@@ -66,15 +67,14 @@ impl Actor for ShadowActor {
             // The actor is gone only when the node is.
             let _ = to_actor.cast(ShadowMsg::Ended(cause));
         })?;
-        is_ready.await.map_err(|_| "the hub's thread ended before it was ready")?;
-        Ok(())
+        Ok(is_ready.await.map_err(|_| "the hub's thread ended before it was ready")?)
     }
 
     async fn handle(
         &self,
         _: ActorRef<ShadowMsg>,
         message: ShadowMsg,
-        (): &mut (),
+        _: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
         let ShadowMsg::Ended(cause) = message;
         Err(cause.into())

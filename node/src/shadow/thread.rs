@@ -25,6 +25,7 @@ use super::rows::StoredRows;
 use crate::mqtt::data_thread::{Command, Request};
 use crate::system::clock::now;
 use crate::system::random;
+use crate::system::thread_guard::ThreadGuard;
 
 /// Requests that may wait for the hub. When the queue is full, a client gets PUBACK 0x97, and a QoS 0 request is dropped and
 /// counted in `outpost_shadows_requests_dropped_total`. Lower: bursts of requests are refused; higher: answers come later.
@@ -38,7 +39,10 @@ const MEASURE_LINKS_EVERY: Duration = Duration::from_millis(250);
 const MEASURE_MEMORY_EVERY: Duration = Duration::from_secs(5);
 
 /// Runs the hub until the node stops. Sends `ready` when requests are served.
-pub(super) fn run(spec: ShadowSpec, ready: oneshot::Sender<()>) -> Result<(), String> {
+pub(super) fn run(
+    spec: ShadowSpec,
+    ready: oneshot::Sender<ThreadGuard<ShadowCommand>>,
+) -> Result<(), String> {
     spec.store.sync_all().map_err(|error| error.to_string())?;
     let mut hub = HubThread::load(spec)?;
     let (done, is_done) = oneshot::channel();
@@ -48,10 +52,11 @@ pub(super) fn run(spec: ShadowSpec, ready: oneshot::Sender<()>) -> Result<(), St
         let _ = is_done.blocking_recv();
     }
     let (sender, mut commands) = mpsc::channel(REQUESTS_MAX);
+    let guard = ThreadGuard::new(&sender, ShadowCommand::Stop);
     hub.spec.handle.connect(sender);
     // The new hub has no links. Each link starts anew and greets it.
     hub.spec.links.close_all("this node's shadow hub has restarted");
-    let _ = ready.send(());
+    let _ = ready.send(guard);
     hub.write();
     hub.measure_memory();
     // The thread has a timer of its own: one of the node's runtime would wake two other threads for each tick.

@@ -6,3 +6,4 @@ pub mod memory;
 pub mod random;
 pub mod systemd;
 pub mod tasks;
+pub mod thread_guard;

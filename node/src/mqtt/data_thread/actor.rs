@@ -18,6 +18,7 @@ use super::thread::DataThread;
 use crate::mqtt::io_worker::reactor::{Reactor, ThreadWaker};
 use crate::mqtt::listen::listeners::Listeners;
 use crate::system::clock::now;
+use crate::system::thread_guard::ThreadGuard;
 
 /// The parts of a data thread. A restart uses them again.
 #[derive(Clone)]
@@ -58,14 +59,14 @@ impl DataThreadActor {
 
 impl Actor for DataThreadActor {
     type Msg = DataThreadMsg;
-    type State = ();
+    type State = ThreadGuard<Command>;
     type Arguments = DataThreadSpec;
 
     async fn pre_start(
         &self,
         myself: ActorRef<DataThreadMsg>,
         spec: DataThreadSpec,
-    ) -> Result<(), ActorProcessingErr> {
+    ) -> Result<Self::State, ActorProcessingErr> {
         let control = tokio::runtime::Handle::current();
         let (ready, is_ready) = oneshot::channel();
         let mut ready = Some(ready);
@@ -91,7 +92,7 @@ impl Actor for DataThreadActor {
         &self,
         _: ActorRef<DataThreadMsg>,
         message: DataThreadMsg,
-        (): &mut (),
+        _: &mut Self::State,
     ) -> Result<(), ActorProcessingErr> {
         let DataThreadMsg::Ended(cause) = message;
         Err(cause.into())
@@ -101,7 +102,7 @@ impl Actor for DataThreadActor {
 fn run_thread(
     spec: &DataThreadSpec,
     control: &tokio::runtime::Handle,
-    ready: &mut Option<oneshot::Sender<Result<(), String>>>,
+    ready: &mut Option<oneshot::Sender<Result<ThreadGuard<Command>, String>>>,
 ) -> Result<(), String> {
     // Batches of an earlier thread must be readable before this one reads. With a failed store the node still serves
     // QoS 0.
@@ -121,6 +122,7 @@ fn run_thread(
     let thread_waker = ThreadWaker::new(reactor.waker().map_err(|error| error.to_string())?);
     lower_timer_slack();
     let (sender, commands) = mpsc::channel::<Command>(COMMANDS_MAX);
+    let guard = ThreadGuard::new(&sender, Command::Stop);
     spec.handle.connect(sender);
     // Timers and other parts of the node's runtime wake this thread from here.
     let _control = control.enter();
@@ -140,7 +142,7 @@ fn run_thread(
     spec.ports.started(store_id);
     // This actor's own start waits for it.
     if let Some(ready) = ready.take() {
-        let _ = ready.send(Ok(()));
+        let _ = ready.send(Ok(guard));
     }
     event_loop
         .run()
