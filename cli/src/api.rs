@@ -1,5 +1,6 @@
 //! Requests to a running node over its HTTP API.
 
+use std::io::Read;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -15,6 +16,8 @@ use super::https;
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// For requests that carry firmware, make the node read a whole image, or wait for an LwM2M device.
 const LONG_TIMEOUT: Duration = Duration::from_mins(5);
+/// For the rows of a backup, which may go to a slow line.
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_hours(24);
 /// Larger answers are refused.
 const ANSWER_BYTES_MAX: u64 = 256 << 20;
 
@@ -41,6 +44,17 @@ pub enum Method<'a> {
     Delete,
     Post(&'a [u8]),
     Put(&'a [u8]),
+    /// A POST without a body. The body of a 200 goes to the function, and the answer is `null`.
+    Download(Download<'a>),
+}
+
+#[derive(Clone, Copy)]
+pub struct Download<'a>(pub &'a dyn Fn(&mut dyn Read) -> std::io::Result<()>);
+
+impl std::fmt::Debug for Download<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Download")
+    }
 }
 
 pub type Answer = (u16, Value);
@@ -89,7 +103,11 @@ impl Endpoint {
     ) -> Result<Answer, Failure> {
         let url = format!("{}{path}", self.url);
         let is_long = path.starts_with("/api/v1/firmware/") || path.starts_with("/api/v1/lwm2m/");
-        let timeout = if is_long { LONG_TIMEOUT } else { TIMEOUT };
+        let timeout = match method {
+            Method::Download(_) => DOWNLOAD_TIMEOUT,
+            _ if is_long => LONG_TIMEOUT,
+            _ => TIMEOUT,
+        };
         let agent = outpost_system::http::agent(timeout, https::config(self)?);
         let token = token.map(|token| format!("Bearer {token}"));
         let answer = match (method, token) {
@@ -103,6 +121,10 @@ impl Endpoint {
             (Method::Put(body), Some(token)) => {
                 agent.put(&url).header("Authorization", token).send(body)
             }
+            (Method::Download(_), None) => agent.post(&url).send_empty(),
+            (Method::Download(_), Some(token)) => {
+                agent.post(&url).header("Authorization", token).send_empty()
+            }
             (Method::Post(body), None) => agent.post(&url).send(body),
             (Method::Post(body), Some(token)) => {
                 agent.post(&url).header("Authorization", token).send(body)
@@ -110,6 +132,10 @@ impl Endpoint {
         };
         let mut answer = answer.map_err(|why| self.no_answer(&why))?;
         let status = answer.status().as_u16();
+        if let (200, Method::Download(Download(take))) = (status, method) {
+            take(&mut answer.body_mut().as_reader())?;
+            return Ok((status, Value::Null));
+        }
         let body = answer.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_vec();
         let body = body
             .map_err(|why| Failure::new(format!("{url} answered {status} and broke off: {why}")))?;

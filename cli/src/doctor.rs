@@ -22,6 +22,8 @@ use crate::status::Snapshot;
 
 type Check = fn(&Installation) -> Vec<Finding>;
 
+pub use machine::is_locked;
+
 /// Each row is a word after `outpost doctor`.
 const CHECKS: [(&str, Check); 8] = [
     ("config", configuration),

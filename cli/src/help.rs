@@ -7,7 +7,10 @@ use clap::Command;
 use crate::missing::Build;
 
 const GROUPS: [(&str, &[&str]); 8] = [
-    ("Run a node", &["dev", "init", "import", "node", "config", "drain", "store"]),
+    (
+        "Run a node",
+        &["dev", "init", "import", "node", "config", "drain", "backup", "restore", "store"],
+    ),
     ("Messages and shadows", &["pub", "sub", "retained", "shadow", "client", "lwm2m"]),
     (
         "Find a problem",

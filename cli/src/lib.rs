@@ -17,6 +17,7 @@ mod pipe;
 mod actors;
 mod api;
 mod audit;
+mod backup;
 mod bridge;
 mod ca;
 mod call;
@@ -26,6 +27,7 @@ mod cluster;
 #[cfg(feature = "tools")]
 mod completions;
 mod config;
+mod config_paths;
 mod console;
 mod dev;
 mod device;
@@ -71,6 +73,7 @@ mod passwd;
 mod publish;
 mod queue;
 mod rename;
+mod restore;
 mod retained;
 mod rollout;
 #[cfg(feature = "rules")]
@@ -193,6 +196,8 @@ enum Verb {
     Sink(sink::Sink),
     #[cfg(all(feature = "gateways", feature = "api-commands"))]
     Lwm2m(lwm2m::Lwm2m),
+    Backup(backup::Backup),
+    Restore(restore::Restore),
     Store(store::Store),
     #[cfg(feature = "tools")]
     Lab(lab::Lab),
@@ -293,6 +298,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Verb::Sink(verb)) => verb.run(),
         #[cfg(all(feature = "gateways", feature = "api-commands"))]
         Some(Verb::Lwm2m(verb)) => verb.run(),
+        Some(Verb::Backup(verb)) => verb.run(),
+        Some(Verb::Restore(verb)) => verb.run(),
         Some(Verb::Store(verb)) => verb.run(),
         #[cfg(feature = "tools")]
         Some(Verb::Lab(verb)) => verb.run(),

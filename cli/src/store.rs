@@ -68,7 +68,7 @@ impl Store {
 }
 
 /// Gives new files to the directory's owner. When root runs this for a service, the node could not read them otherwise.
-fn give_back(dir: &Path, owner: (u32, u32)) -> std::io::Result<()> {
+pub(super) fn give_back(dir: &Path, owner: (u32, u32)) -> std::io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let (entry, (uid, gid)) = (entry?, owner);
         let found = entry.metadata()?;

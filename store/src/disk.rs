@@ -34,6 +34,7 @@
 
 mod archive;
 mod bad_sectors;
+mod copy;
 mod disk_usage;
 mod filler_block;
 pub mod journal;
@@ -61,6 +62,7 @@ use fjall::{Database, Guard, Keyspace, LsmError, Readable};
 use outpost_flow::Histogram;
 use parking_lot::RwLock;
 
+pub use self::copy::{CopyError, Receipt};
 pub use self::disk_usage::{JOURNAL_SHARE, RESERVE_SHARE_MAX, own_bytes};
 pub use self::open::OpenError;
 pub use self::quarantine::{pieces_with_rows, whole_stores};

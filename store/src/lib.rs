@@ -11,6 +11,7 @@
 
 pub mod disk;
 pub mod memory;
+pub mod rows;
 #[cfg(any(test, feature = "suite"))]
 pub mod suite;
 

@@ -14,4 +14,4 @@ pub mod http;
 mod replace;
 pub mod tls;
 
-pub use replace::{replace_file, replace_file_as};
+pub use replace::{replace_file, replace_file_as, sync_folder};

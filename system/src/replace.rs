@@ -56,7 +56,7 @@ fn inherit_owner(fresh: &File, old: &Metadata) -> u32 {
 }
 
 /// Some file systems cannot sync a folder, and a folder may be writable but not readable.
-fn sync_folder(folder: &Path) -> io::Result<()> {
+pub fn sync_folder(folder: &Path) -> io::Result<()> {
     let impossible = [ErrorKind::InvalidInput, ErrorKind::Unsupported, ErrorKind::PermissionDenied];
     match File::open(folder).and_then(|folder| folder.sync_all()) {
         Err(why) if impossible.contains(&why.kind()) => Ok(()),

@@ -3,12 +3,13 @@ admin=(-u admin -P "$PASSWORD")
 keep logger 'plant/#' "${admin[@]}"
 mosquitto_pub "${admin[@]}" -q 1 -r -t plant/before -m 1
 outpost shadow set lamp desired.level=4711
-run 'systemctl start'
-prints '^600$' stat -c %a outpost-backup.tar.gz
+run '--check' 'is sound'
+prints '^600$' stat -c %a edge-1.tar.gz
 mosquitto_pub "${admin[@]}" -q 1 -r -t plant/after -m 2
-run 'sudo mv'
+run 'systemctl stop'
 rm -r /etc/outpost
 run 'retained ls' plant/before
 ! grep plant/after $OUT || fail 'the store is not that of the backup'
 gets logger 'plant/before 1' "${admin[@]}"
 prints 4711 outpost shadow get lamp
+outpost audit verify

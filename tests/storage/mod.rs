@@ -1,5 +1,6 @@
 //! What the disk keeps through kills, damage and lack of room.
 
+pub mod backups;
 pub mod damage;
 pub mod durability;
 pub mod file_modes;

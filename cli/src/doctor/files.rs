@@ -1,18 +1,17 @@
 //! Checks of the files that a configuration names: their permissions, and the lifetime of certificates.
 
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use outpost_node::config::{Config, Field, Kind};
 use outpost_node::system::clock;
 use outpost_security::subject::validity_s;
 use rustix::fs::Access;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use serde_json::{Value, json};
 
 use super::machine::{LOCK, nearest_existing};
 use super::{Installation, or_ok};
+use crate::config_paths::paths;
 use crate::finding::Finding;
 use crate::local::shell_word;
 use crate::service_user;
@@ -125,32 +124,4 @@ fn grants(path: &Path, (uid, gid): (u32, u32), right: u32) -> bool {
 
 fn is_among(key: &str, endings: &[&str]) -> bool {
     endings.iter().any(|ending| key.ends_with(ending))
-}
-
-/// Every path of the configuration, with its key.
-fn paths(config: &Config) -> Vec<(String, PathBuf)> {
-    let mut found = Vec::new();
-    collect_paths(&json!(config), &Config::fields(), "", &mut found);
-    found
-}
-
-fn collect_paths(
-    section: &Value,
-    fields: &[Field],
-    prefix: &str,
-    found: &mut Vec<(String, PathBuf)>,
-) {
-    for field in fields {
-        let (key, value) = (format!("{prefix}{}", field.key), &section[field.key]);
-        match field.kind {
-            Kind::Path => found.extend(value.as_str().map(|path| (key, path.into()))),
-            Kind::Section(inner) => collect_paths(value, &inner(), &format!("{key}."), found),
-            Kind::Entries(inner) => {
-                for (index, entry) in value.as_array().into_iter().flatten().enumerate() {
-                    collect_paths(entry, &inner(), &format!("{key}[{index}]."), found);
-                }
-            }
-            _ => {}
-        }
-    }
 }

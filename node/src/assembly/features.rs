@@ -20,6 +20,7 @@ pub static POLICIES: LazyLock<Vec<Policy>> = LazyLock::new(|| {
 const DECLARED: &[Declared] = &[
     #[cfg(feature = "hardware")]
     Declared::of::<features::hardware::Devices>(),
+    Declared::of::<features::backup::Backups>(),
     Declared::of::<features::bridge::Bridges>(),
     #[cfg(feature = "sinks")]
     Declared::of::<features::sinks::SinkFeature>(),
@@ -100,6 +101,7 @@ impl Builder {
         all.push(Arc::new(features::bridge::Bridges::new(node)?));
         #[cfg(feature = "sinks")]
         all.push(Arc::new(features::sinks::SinkFeature::new(node)?));
+        all.push(Arc::new(features::backup::Backups::new(node)));
         all.push(Arc::new(features::tracing::Exporter::new(node)));
         all.push(Arc::new(features::heartbeat::Heartbeats::new(node)));
         all.push(Arc::new(features::history::HistoryFeature::new(node)));

@@ -1,5 +1,6 @@
 //! The parts that a node can do without, one folder each. No feature names another one.
 
+pub mod backup;
 pub mod bridge;
 #[cfg(feature = "firmware")]
 pub mod firmware;

@@ -162,8 +162,10 @@ impl<'a> Recovery<'a> {
         }
     }
 
-    /// Starts a new journal when it is too long for the disk.
+    /// Starts a new journal when it is too long for the disk. That waits until a backup has copied the rows.
     fn tend_journal(&mut self) {
+        let writer = self.writer;
+        let Some(_no_copy) = writer.copying.tending.try_lock() else { return };
         let ready = self.with_engine(DiskUsage::tend_journal);
         if let Some(Ok(Some(number))) = ready {
             self.begin_journal_at(number);
@@ -261,7 +263,9 @@ impl<'a> Recovery<'a> {
     }
 
     fn reopen(&mut self, whole: bool) -> Result<(), Problem> {
+        self.writer.copying.must_end.store(true, Ordering::Release);
         let mut slot = self.slot.write();
+        self.writer.copying.must_end.store(false, Ordering::Release);
         if let Some(engine) = slot.take() {
             self.lists = Some(engine.close());
         }

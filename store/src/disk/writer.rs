@@ -12,6 +12,7 @@ use fjall::{AbstractTree, PersistMode};
 use outpost_flow::Histogram;
 use parking_lot::{Condvar, Mutex};
 
+use super::copy::Copying;
 use super::recovery::{Recovery, SPACE_POLL};
 use super::{CLOSE_TIMEOUT, Engine, Options, Slot};
 use crate::{Batch, Listener, Lsn, Op, Stall, StoreEvent, SubmitError, batch_bytes, check_keys};
@@ -48,6 +49,7 @@ pub(super) struct Writer {
     suspect: AtomicBool,
     /// Losses found since the store was opened.
     losses: Mutex<Vec<String>>,
+    pub(super) copying: Copying,
 }
 
 #[derive(Default)]
@@ -86,6 +88,7 @@ impl Writer {
             sync_times: Mutex::default(),
             suspect: AtomicBool::new(false),
             losses: Mutex::default(),
+            copying: Copying::default(),
             backlog: Mutex::default(),
             wake: Condvar::new(),
             progress: Condvar::new(),
@@ -252,6 +255,7 @@ impl Writer {
     fn commit(&self, slot: &Slot, batches: &[Batch]) -> Result<(), fjall::Error> {
         let engine = slot.read();
         let Some(engine) = engine.as_ref() else { return Err(fjall::Error::Poisoned) };
+        let _committing = self.copying.commit.lock();
         // The engine asserts on its own locks; a panic here must not look like a slow disk.
         catch_unwind(AssertUnwindSafe(|| commit(engine, batches)))
             .unwrap_or(Err(fjall::Error::Poisoned))?;

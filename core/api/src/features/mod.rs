@@ -19,6 +19,7 @@ macro_rules! list_field {
     };
 }
 
+pub mod backup;
 pub mod bridges;
 pub mod devices;
 pub mod esp;
@@ -55,4 +56,5 @@ pub const GROUPS: &[Group] = &[
     lwm2m::GROUP,
     hardware::GROUP,
     modbus::GROUP,
+    backup::GROUP,
 ];

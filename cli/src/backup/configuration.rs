@@ -1,0 +1,90 @@
+//! Chooses the files of a configuration for a backup.
+//!
+//! The folder of the service is copied whole. Any other folder may be a home directory, so only the node's files are
+//! taken from it: those that the configuration names, and those that `init` and `ca` create.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Component, Path, PathBuf};
+
+use outpost_backup::{Manifest, Place, Writer};
+use outpost_cluster::ca::{CA_FILE, CA_KEY_FILE};
+use outpost_node::config::Config;
+
+use crate::config_paths::paths;
+use crate::local::SYSTEM_FOLDER;
+
+/// Beside the configuration, or beside a file that it names.
+const NEIGHBOURS: [&str; 3] = [CA_FILE, CA_KEY_FILE, "evicted"];
+
+/// `own_files` are those of the backup itself.
+pub fn add(
+    writer: &mut Writer<'_>,
+    manifest: &Manifest,
+    config: &Config,
+    own_files: &[PathBuf],
+) -> io::Result<()> {
+    let folder = manifest.config_file.as_deref().and_then(Path::parent).map(without_dots);
+    let data_dir = without_dots(&manifest.data_dir);
+    let is_left_out = |path: &Path| {
+        path.starts_with(&data_dir)
+            || own_files.iter().any(|own| own == path)
+            || ["/dev", "/sys", "/proc"].iter().any(|top| path.starts_with(top))
+    };
+    let (mut added, mut parents) = (None::<PathBuf>, BTreeSet::new());
+    for path in chosen(manifest, config)? {
+        if added.as_ref().is_some_and(|added| path.starts_with(added)) || !path.exists() {
+            continue;
+        }
+        let (place, top) = match &folder {
+            Some(folder) if path.starts_with(folder) => (Place::Config, folder.as_path()),
+            _ => (Place::Other, Path::new("/")),
+        };
+        let below = path.strip_prefix(top).expect("the path is absolute");
+        if place == Place::Config && !is_left_out(&path) {
+            let above: Vec<_> = below.ancestors().skip(1).collect();
+            for parent in above.into_iter().rev().filter(|parent| parents.insert(top.join(parent)))
+            {
+                writer.add_one(place, top, parent)?;
+            }
+        }
+        writer.add_tree(place, top, below, &|path| is_left_out(&top.join(path)))?;
+        added = Some(path);
+    }
+    Ok(())
+}
+
+/// Absolute paths. A folder comes before its content.
+fn chosen(manifest: &Manifest, config: &Config) -> io::Result<BTreeSet<PathBuf>> {
+    // These keys name the machine's devices, or the data directory.
+    let is_file = |key: &str| {
+        !key.starts_with("node.") && !key.ends_with("sysfs_dir") && !key.ends_with("dev_dir")
+    };
+    let named = paths(config).into_iter().filter(|(key, _)| is_file(key)).map(|(_, path)| path);
+    let mut chosen = BTreeSet::new();
+    for path in named.chain(manifest.config_file.clone()) {
+        let path = without_dots(&std::path::absolute(path)?);
+        chosen.extend(NEIGHBOURS.map(|name| path.with_file_name(name)));
+        chosen.insert(path);
+    }
+    if let Some(file) = manifest.config_file.as_deref().map(without_dots) {
+        chosen.insert(file.with_file_name("conf.d"));
+        chosen.extend(
+            file.parent().filter(|folder| *folder == Path::new(SYSTEM_FOLDER)).map(Path::to_owned),
+        );
+    }
+    Ok(chosen)
+}
+
+/// Resolves `..` without following links, which a restore does not bring back.
+fn without_dots(path: &Path) -> PathBuf {
+    let mut plain = PathBuf::new();
+    for part in path.components() {
+        if part == Component::ParentDir {
+            plain.pop();
+        } else {
+            plain.push(part);
+        }
+    }
+    plain
+}

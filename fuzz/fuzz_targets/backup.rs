@@ -1,0 +1,11 @@
+//! A backup and its rows: reading never panics, and no row has an empty key.
+//! `cargo +nightly fuzz run backup`
+
+#![no_main]
+
+use outpost_store::rows::RowDecoder;
+
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
+    let _ = outpost_backup::read(&mut &*bytes, &mut ());
+    let _ = RowDecoder::default().feed(bytes, &mut |_, key, _| assert!(!key.is_empty()));
+});

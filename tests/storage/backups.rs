@@ -1,0 +1,105 @@
+//! `outpost backup` on a node under load, and `outpost restore` with sound and with damaged files.
+
+use std::cell::Cell;
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+
+use crate::support::client::{Client, Options};
+use crate::support::outpost::{Dev, Finished, outpost_in};
+use crate::support::{http, until};
+
+#[e2e]
+async fn a_backup_under_load_has_each_message_that_was_acknowledged_before() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (top, data) = (folder.path(), folder.path().join("outpost-data"));
+    let node = Dev::start(&data).await;
+    let logger = Client::connect(node.mqtt, Options::v5("logger").kept(3_600)).await;
+    logger.subscribe("plant/#", 1).await;
+    logger.disconnect().await;
+    let sensor = Client::connect(node.mqtt, Options::v5("sensor")).await;
+    let (acknowledged, is_done) = (Cell::new(0), Cell::new(false));
+    let load = async {
+        while !is_done.get() {
+            sensor.publish("plant/7", &acknowledged.get().to_string(), 1).await;
+            acknowledged.set(acknowledged.get() + 1);
+        }
+    };
+    let backup = async {
+        until("some messages wait", async || acknowledged.get() >= 50).await;
+        let before = acknowledged.get();
+        succeeds(top, &format!("backup copy --url http://{}", node.http)).await;
+        is_done.set(true);
+        before
+    };
+    let ((), before) = tokio::join!(load, backup);
+    assert_eq!(
+        fs::metadata(top.join("copy")).expect("written").permissions().mode() & 0o777,
+        0o600
+    );
+    assert_eq!(http::get(node.http, "/api/v1/stats").await.1["backup"]["copies_total"], 1);
+    fails(top, "restore copy", "a node uses it; stop the node first. Nothing was changed").await;
+    sensor.retain("after", "the backup", 1).await;
+    node.process.kill_9().await;
+
+    assert!(succeeds(top, "restore copy").await.stdout.contains("replaced-1"));
+    let node = Dev::start(&data).await;
+    let mut logger = Client::connect(node.mqtt, Options::v5("logger").kept(3_600)).await;
+    assert!(!logger.session_present, "the store is marked as restored");
+    for number in 0..before {
+        assert_eq!(logger.next().await.payload, number.to_string());
+    }
+    assert_eq!(http::get(node.http, "/retainedMessage/after").await.0, 404);
+    succeeds(top, &format!("audit verify --url http://{}", node.http)).await;
+}
+
+#[e2e]
+async fn a_restore_brings_the_configuration_back_and_a_damaged_file_changes_nothing() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let top = folder.path();
+    succeeds(top, "init --dir . --name edge-1").await;
+    fails(top, "backup copy", "has no store").await;
+    Dev::start(&top.join("data")).await.process.terminate().await;
+    fs::write(top.join("diary.txt"), "no file of the node").expect("written");
+    fails(top, "backup data/copy", "lies in the data directory").await;
+    succeeds(top, "backup copy").await;
+    assert!(succeeds(top, "restore copy --check").await.stdout.contains("is sound: node edge-1"));
+
+    let read = |name: &str| fs::read(top.join(name)).unwrap_or_else(|why| panic!("{name}: {why}"));
+    let (whole, config, key) = (read("copy"), read("outpost.toml"), read("ca.key"));
+    fs::write(top.join("outpost.toml"), "# changed").expect("written");
+    fs::create_dir_all(top.join("conf.d")).expect("a folder");
+    fs::write(top.join("conf.d/later.toml"), "").expect("written");
+    fs::remove_file(top.join("ca.key")).expect("removed");
+    fs::write(top.join("cut"), &whole[..whole.len() - 4]).expect("written");
+    fails(top, "restore cut", "it is cut off").await;
+    fails(top, "restore cut --dir drill", "Nothing was changed").await;
+    fails(top, "restore diary.txt", "not a file of `outpost backup`").await;
+    fails(top, "restore copy --data-dir conf.d", "is no data directory").await;
+    assert_eq!(read("outpost.toml"), b"# changed");
+    for name in ["data/replaced-1", "data/restoring", "drill/data", "ca.key"] {
+        assert!(!top.join(name).exists(), "{name}");
+    }
+
+    succeeds(top, "restore copy").await;
+    assert_eq!((read("outpost.toml"), read("ca.key")), (config, key.clone()));
+    assert_eq!(fs::metadata(top.join("ca.key")).expect("back").permissions().mode() & 0o077, 0);
+    assert_eq!(read("outpost.toml.before-restore"), b"# changed");
+    assert!(!top.join("conf.d/later.toml").exists());
+
+    succeeds(top, "restore copy --dir drill").await;
+    assert_eq!(read("drill/ca.key"), key);
+    assert!(!top.join("drill/diary.txt").exists());
+    succeeds(top, "config check -c drill/outpost.toml").await;
+}
+
+async fn succeeds(folder: &Path, args: &str) -> Finished {
+    let done = outpost_in(folder, args).await;
+    assert_eq!(done.code, Some(0), "{args}: {}{}", done.stdout, done.stderr);
+    done
+}
+
+async fn fails(folder: &Path, args: &str, cause: &str) {
+    let done = outpost_in(folder, args).await;
+    assert!(done.code != Some(0) && done.stderr.contains(cause), "{args}: {}", done.stderr);
+}
