@@ -10,6 +10,7 @@ use crate::output::Paint;
 const DAY_S: u64 = 24 * 3_600;
 /// The node's log warns from the same day on.
 const RENEW_BEFORE_S: i64 = 30 * DAY_S as i64;
+const CA_RENEW_BEFORE_S: i64 = 365 * DAY_S as i64;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -56,9 +57,15 @@ impl Finding {
     pub fn certificate(name: &str, left_s: i64) -> Self {
         let (subject, time) = ("certificates", duration(left_s.unsigned_abs()));
         let remedy = "replace the files; `outpost cert server` issues them for listeners, `outpost ca issue` for nodes";
+        // A new CA takes a visit to each node.
+        let (remedy, before_s) = if name == "cluster CA" {
+            ("make a new CA, as docs/guides/renewal.md describes", CA_RENEW_BEFORE_S)
+        } else {
+            (remedy, RENEW_BEFORE_S)
+        };
         match left_s {
             ..0 => Self::error(subject, format!("{name} expired {time} ago"), remedy),
-            0..RENEW_BEFORE_S => {
+            _ if left_s < before_s => {
                 Self::warning(subject, format!("{name} expires in {time}"), remedy)
             }
             _ => Self::ok(subject, format!("{name} expires in {time}")),

@@ -69,6 +69,7 @@ mod mqtt;
 mod node;
 mod output;
 mod passwd;
+mod proxy;
 #[cfg(feature = "tools")]
 mod publish;
 mod queue;

@@ -5,11 +5,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use outpost_cluster::join::{JoinError, JoinRequest, join};
+use outpost_cluster::join::{JoinError, JoinRequest, join_through};
 use outpost_node::config::has_store;
 
 use super::ca::{NODE_FILES, Reach, check_destination, cluster_section};
 use super::failure::Failure;
+use super::proxy::ProxyOptions;
 use super::rename::Rename;
 use super::{config, local, output, run, service_user};
 
@@ -61,6 +62,8 @@ struct Join {
     tls_port: Option<u16>,
     #[command(flatten)]
     reach: Reach,
+    #[command(flatten)]
+    proxy: ProxyOptions,
 }
 
 impl Node {
@@ -95,6 +98,7 @@ impl Node {
 impl Join {
     fn run(mut self) -> Result<(), Failure> {
         check_destination(&self.dir, None)?;
+        let dialer = self.proxy.dialer()?;
         let request = JoinRequest {
             at: self.at.clone(),
             tls_port: self.tls_port,
@@ -109,7 +113,7 @@ impl Join {
         std::fs::create_dir_all(&self.dir)
             .map_err(|why| Failure::new(format!("cannot create {}: {why}", self.dir.display())))?;
         let joined = output::runtime()?
-            .block_on(join(request, confirm))
+            .block_on(join_through(request, &dialer, confirm))
             .map_err(|why| Failure::new(self.explained(&why)))?;
         service_user::give_if_system(&self.dir, &NODE_FILES)?;
         // Standard output has only the configuration, so that `> outpost.toml` creates a valid file.
@@ -118,15 +122,15 @@ impl Join {
             joined.cluster, joined.name, joined.ca_fingerprint
         );
         self.reach.seed.insert(0, self.at);
-        output::print(&cluster_section(&joined.cluster, &joined.name, &self.dir, &self.reach)?)
+        let section = cluster_section(&joined.cluster, &joined.name, &self.dir, &self.reach)?;
+        let tls_port = self.tls_port.map(|port| format!("tls_port = {port}\n")).unwrap_or_default();
+        output::print(&format!("{section}{tls_port}{}", self.proxy.section()?))
     }
 
     /// The error with its remedy.
     fn explained(&self, error: &JoinError) -> String {
         match (error, &self.fingerprint) {
-            (JoinError::Unreachable { .. }, _) => format!(
-                "{error}; use HOST:PORT of `cluster.bind` there, by default UDP 17447, and open that port in the firewall"
-            ),
+            (JoinError::Unreachable { .. }, _) => format!("{error}; {}", self.proxy.advice()),
             // TLS alert 120: the node does not offer the protocol for joining.
             (JoinError::NotANode { at, why }, _) if why.contains("error 120") => format!(
                 "{at} admits no new nodes; set `cluster.ca_key` there, or create the certificate with `outpost ca issue`"

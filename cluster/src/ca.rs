@@ -4,6 +4,7 @@
 //! constraints (RFC 5280, §4.2.1.10) exclude every DNS name, IP address and e-mail address.
 
 pub(crate) mod revocation;
+mod successor;
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};

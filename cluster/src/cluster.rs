@@ -11,13 +11,15 @@ use outpost_membership::Member;
 use outpost_model::NodeId;
 use outpost_security::identity;
 use quinn::{ConnectionError, Endpoint, Incoming, MtuDiscoveryConfig, TransportConfig, VarInt};
+use quinn_proto::TransportErrorCode;
+use rustls::AlertDescription;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::timeout;
 
 use crate::ca;
 use crate::config::ClusterConfig;
-use crate::credentials::CurrentCredentials;
+use crate::credentials::{Credentials, CurrentCredentials};
 use crate::dial;
 use crate::duplicate_identity::DuplicateIdentities;
 use crate::eviction;
@@ -28,6 +30,7 @@ use crate::membership::{GOSSIP_QUEUE_MAX, Gossip, Members};
 use crate::mesh::MeshDriver;
 use crate::peer_up::PeerLocks;
 use crate::quic_tasks::QuicTasks;
+use crate::renewal;
 use crate::sink::{CLOSED_NOT_A_NODE, CLOSED_SHUTDOWN, PeerSink};
 use crate::stats::{ClusterCounters, ClusterStatus, LANES, RelayStatus, bump};
 use crate::status::status;
@@ -102,6 +105,7 @@ pub(crate) struct Context {
     pub(crate) members: Members,
     pub(crate) mesh: MeshDriver,
     pub(crate) peer_locks: PeerLocks,
+    pub(crate) renewal: renewal::State,
     pub(crate) counters: ClusterCounters,
     gossip: mpsc::Sender<Gossip>,
     pub(crate) diallers: Diallers,
@@ -161,6 +165,7 @@ impl Cluster {
                 config.limits.relay_queue_bytes_max > 0,
             ),
             peer_locks: PeerLocks::default(),
+            renewal: renewal::State::default(),
             counters: ClusterCounters::default(),
             gossip,
             diallers: Diallers::default(),
@@ -197,12 +202,7 @@ impl Cluster {
     pub fn reload_changed(&self) -> Option<Result<(), StartError>> {
         let context = &self.context;
         let reloaded = context.credentials.reload_changed(&context.config)?;
-        Some(reloaded.map(|current| {
-            let ca_der = &current.tls.ca_der;
-            context.evictions.send_modify(|all| Arc::make_mut(all).retain_signed_by(ca_der));
-            let server = server_config(&context.config, &current.tls);
-            context.endpoint.set_server_config(Some(server));
-        }))
+        Some(reloaded.map(|current| context.use_credentials(&current)))
     }
 
     /// Start and end of validity of this node's certificate, in seconds since 1970.
@@ -237,6 +237,13 @@ impl Drop for Cluster {
 }
 
 impl Context {
+    /// Applies certificates that were just loaded. Open links stay.
+    pub(crate) fn use_credentials(&self, current: &Credentials) {
+        let ca_der = &current.tls.ca_der;
+        self.evictions.send_modify(|all| Arc::make_mut(all).retain_signed_by(ca_der));
+        self.endpoint.set_server_config(Some(server_config(&self.config, &current.tls)));
+    }
+
     /// Passes an event to the membership task; drops it when the queue is full.
     pub(crate) fn gossip(&self, event: Gossip) {
         if self.gossip.try_send(event).is_err() {
@@ -267,6 +274,11 @@ impl Context {
         if eviction::is_cause(error) {
             eviction::note_own(self, addr);
         } else if dial::is_refusal(error) {
+            let expired = TransportErrorCode::crypto(AlertDescription::CertificateExpired.into());
+            if matches!(error, ConnectionError::ConnectionClosed(close) if close.error_code == expired)
+            {
+                self.renewal.note_rejection();
+            }
             self.refuse(addr, &refusal(error));
         } else {
             tracing::debug!(%addr, %error, "no connection");
@@ -355,6 +367,7 @@ pub(crate) async fn serve(context: Arc<Context>, connection: quinn::Connection) 
                 context.note_failure(addr, &reason);
             }
         }
+        (Some(renewal::ALPN), _) => renewal::serve(&context, connection).await,
         (Some(tls::ALPN_JOIN), Some(join_server)) => {
             join::serve(&context, join_server, connection).await
         }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use outpost_system::dial::Dialer;
 use rustls::time_provider::{DefaultTimeProvider, TimeProvider};
 
 /// Default UDP port.
@@ -28,6 +29,8 @@ pub struct ClusterConfig {
     pub tls_bind: Option<SocketAddr>,
     /// TCP port of peers that do not answer over UDP; 0 for none. Default: [`DEFAULT_TLS_PORT`], except on loopback.
     pub tls_port: Option<u16>,
+    /// Decides which nodes are reached through a proxy.
+    pub dialer: Dialer,
     /// Interval of pings on idle links. Default: the peer's setting.
     pub keep_alive: Option<Duration>,
     /// File for the addresses of linked peers, which are probed after a restart.
@@ -43,6 +46,8 @@ pub struct ClusterConfig {
     pub evictions: Vec<bytes::Bytes>,
     /// The CA's private key, on the node that accepts new nodes. Its folder also holds the join tokens.
     pub ca_key: Option<PathBuf>,
+    /// The renewal of this node's certificate, and of those of other nodes.
+    pub renewal: crate::renewal::Settings,
     /// Treats all links as lossy without measuring (BBR instead of CUBIC). On a full link this takes more than a fair share.
     pub lossy_links: bool,
     /// Time and size limits.
@@ -87,6 +92,7 @@ impl ClusterConfig {
             advertise: None,
             tls_bind: None,
             tls_port: None,
+            dialer: Dialer::default(),
             keep_alive: None,
             addresses_file: None,
             seeds: Vec::new(),
@@ -95,6 +101,7 @@ impl ClusterConfig {
             key_pem: folder.join(crate::ca::NODE_KEY_FILE),
             evictions: Vec::new(),
             ca_key: ca_key.exists().then_some(ca_key),
+            renewal: crate::renewal::Settings::default(),
             lossy_links: false,
             limits: LinkLimits::default(),
             clock: Arc::new(DefaultTimeProvider),

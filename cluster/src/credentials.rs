@@ -17,6 +17,8 @@ pub(crate) struct Credentials {
     pub(crate) client: quinn::ClientConfig,
     pub(crate) join_server: Option<Arc<join::JoinServer>>,
     pub(crate) ca_fingerprint: String,
+    /// Fingerprint of the configured certificate, which a renewed one may have replaced.
+    pub(crate) origin: String,
 }
 
 /// The latest [`Credentials`], and the state of its files.
@@ -27,13 +29,13 @@ pub(crate) struct CurrentCredentials {
 
 impl Credentials {
     fn load(config: &ClusterConfig) -> Result<Self, StartError> {
-        let tls = NodeTls::load(config)?;
+        let (tls, origin) = crate::renewal::load_in_force(config)?;
         let open = |key: &PathBuf| join::JoinServer::open(&config.ca_pem, key).map(Arc::new);
         let join_server = config.ca_key.as_ref().map(open).transpose()?;
         let mut client = quinn::ClientConfig::new(tls.client.clone());
         client.transport_config(Arc::new(transport(config.lossy_links)));
         let ca_fingerprint = ca::fingerprint(&tls.ca_der);
-        Ok(Self { tls, client, join_server, ca_fingerprint })
+        Ok(Self { tls, client, join_server, ca_fingerprint, origin })
     }
 }
 
@@ -46,6 +48,14 @@ impl CurrentCredentials {
 
     pub(crate) fn now(&self) -> Arc<Credentials> {
         Arc::clone(&self.now.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Reads the files at once. After an error the old certificates stay in use.
+    pub(crate) fn reload(&self, config: &ClusterConfig) -> Result<Arc<Credentials>, StartError> {
+        let mut follower = self.follower.lock().unwrap_or_else(PoisonError::into_inner);
+        let current = Arc::new(follower.load(&paths(config), || Credentials::load(config))?);
+        *self.now.lock().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&current);
+        Ok(current)
     }
 
     /// One poll of the files. `None`: none has changed, or one is still changing. After an error the old certificates stay in use.

@@ -39,6 +39,8 @@ const SELF_PAUSE: Duration = Duration::from_mins(10);
 const EVICTED_PAUSES_MS: (u64, u64) = (1_000, 60_000);
 /// Interval at which a task checks the address of its member.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
+/// Attempts through a proxy are this many times rarer, because each is a login and a line in the log of that proxy.
+const PROXY_PAUSE_FACTOR: u64 = 5;
 /// Longest wait for the answer to a probe.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(3);
 
@@ -150,9 +152,10 @@ impl Dialler {
     fn pauses(&self, transport: Transport) -> Pauses {
         let (config, ms) = (&self.context.config, |time: Duration| time.as_millis() as u64);
         let keep_alive_ms = config.keep_alive.map_or(0, ms).max(KEEP_ALIVE_MS);
+        let factor = self.target.proxied(&self.context).map_or(1, |_| PROXY_PAUSE_FACTOR);
         Pauses {
             first_ms: ms(config.limits.redial_min),
-            urgent_ms: ms(config.limits.redial_max),
+            urgent_ms: ms(config.limits.redial_max) * factor,
             probe_ms: match transport {
                 Transport::Udp => keep_alive_ms * 3 / 2,
                 Transport::Tls => keep_alive_ms * 6,

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 
 use outpost_membership::wire;
 use outpost_security::identity::{self, Identity, IdentityKind};
+use outpost_system::dial::Dialer;
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{Connection, Endpoint};
 use rcgen::{CertificateParams, KeyPair};
@@ -34,6 +35,7 @@ use wincode::{SchemaRead, SchemaWrite};
 use crate::ca::{self, CA_FILE, Ca, CaError, Issued};
 use crate::cluster::{Context, transport};
 use crate::dial::{self, SEED_ADDRESSES_MAX};
+use crate::proxy::{self, Proxied};
 use crate::sink::{CLOSED_BY_NODE, CLOSED_SHUTDOWN};
 use crate::stats::bump;
 use crate::tls::{self, ALPN_JOIN, SERVER_NAME};
@@ -229,10 +231,22 @@ pub async fn join(
     request: JoinRequest,
     confirm: impl FnOnce(&str) -> bool,
 ) -> Result<Joined, JoinError> {
+    join_through(request, &Dialer::default(), confirm).await
+}
+
+/// [`join`] from a site that may be behind a proxy.
+///
+/// # Errors
+/// [`JoinError`] tells how far it got.
+pub async fn join_through(
+    request: JoinRequest,
+    dialer: &Dialer,
+    confirm: impl FnOnce(&str) -> bool,
+) -> Result<Joined, JoinError> {
     if !identity::is_node_name(&request.name) {
         return Err(JoinError::BadName(request.name));
     }
-    let Found { addr, ca_der, cluster } = find(&request).await?;
+    let Found { addr, ca_der, cluster } = find(&request, dialer).await?;
     let ca_fingerprint = ca::fingerprint(&ca_der);
     if !confirm(&ca_fingerprint) {
         return Err(JoinError::NotConfirmed(ca_fingerprint));
@@ -247,7 +261,8 @@ pub async fn join(
     };
     let bytes =
         wire::write_plain(&body).map_err(|error| JoinError::BadAnswer(error.to_string()))?;
-    let (endpoint, connection, _tunnel) = connect(&request, addr, Some(ca_der.clone())).await?;
+    let (endpoint, connection, _tunnel) =
+        connect(&request, dialer, addr, Some(ca_der.clone())).await?;
     let answer = ask(&request.at, &connection, &bytes).await;
     connection.close(CLOSED_SHUTDOWN, b"thank you");
     let _ = timeout(Duration::from_secs(1), endpoint.wait_idle()).await;
@@ -267,17 +282,19 @@ struct Found {
 }
 
 /// Tries all addresses of the name at once, and returns the first node that shows a CA.
-async fn find(request: &JoinRequest) -> Result<Found, JoinError> {
+async fn find(request: &JoinRequest, dialer: &Dialer) -> Result<Found, JoinError> {
     let at = request.at.clone();
-    let addresses = dial::look_up(&at).await;
+    let addresses = proxy::addresses(dialer, &at, request.tls_port).await;
     let addresses = addresses.map_err(|why| JoinError::Unreachable { at: at.clone(), why })?;
     if let [only] = addresses[..] {
-        return look(request, only).await;
+        return look(request, dialer, only).await;
     }
     let mut attempts = JoinSet::new();
     for addr in addresses.iter().copied().take(SEED_ADDRESSES_MAX) {
-        let request = request.clone();
-        attempts.spawn(async move { look(&request, addr).await.map_err(|error| (addr, error)) });
+        let (request, dialer) = (request.clone(), dialer.clone());
+        attempts.spawn(async move {
+            look(&request, &dialer, addr).await.map_err(|error| (addr, error))
+        });
     }
     let (mut causes, mut has_answer) = (Vec::new(), false);
     while let Some(attempt) = attempts.join_next().await {
@@ -304,9 +321,13 @@ async fn find(request: &JoinRequest) -> Result<Found, JoinError> {
 }
 
 /// Fetches the CA of the node at one address.
-async fn look(request: &JoinRequest, addr: SocketAddr) -> Result<Found, JoinError> {
+async fn look(
+    request: &JoinRequest,
+    dialer: &Dialer,
+    addr: SocketAddr,
+) -> Result<Found, JoinError> {
     let not = |why: &str| JoinError::NotANode { at: request.at.clone(), why: why.to_owned() };
-    let (endpoint, connection, _tunnel) = connect(request, addr, None).await?;
+    let (endpoint, connection, _tunnel) = connect(request, dialer, addr, None).await?;
     let chain = connection
         .peer_identity()
         .and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
@@ -320,28 +341,46 @@ async fn look(request: &JoinRequest, addr: SocketAddr) -> Result<Found, JoinErro
 
 async fn connect(
     request: &JoinRequest,
+    dialer: &Dialer,
     addr: SocketAddr,
     ca: Option<CertificateDer<'static>>,
 ) -> Result<(Endpoint, Connection, Option<Tunnel>), JoinError> {
     let at = request.at.as_str();
-    let unreachable = |why: String| JoinError::Unreachable { at: at.to_owned(), why };
-    let any: SocketAddr = if addr.is_ipv4() {
-        (Ipv4Addr::UNSPECIFIED, 0).into()
-    } else {
-        (Ipv6Addr::UNSPECIFIED, 0).into()
-    };
-    let endpoint = Endpoint::client(any).map_err(|e| unreachable(e.to_string()))?;
-    let tls = join_client_tls(ca)
+    let tls = visitor_tls(ca, ALPN_JOIN)
         .map_err(|e| JoinError::NotANode { at: at.to_owned(), why: e.to_string() })?;
-    if let Ok(answer) = timeout(UDP_WAIT, handshake(at, &endpoint, addr, tls.clone())).await {
-        return Ok((endpoint, answer?, None));
-    }
+    visit(at, addr, request.tls_port, dialer, tls).await
+}
+
+/// A connection that is no link, to one address of `at`: through a proxy, or over UDP and else through a tunnel.
+pub(crate) async fn visit(
+    at: &str,
+    addr: SocketAddr,
+    tls_port: Option<u16>,
+    dialer: &Dialer,
+    tls: rustls::ClientConfig,
+) -> Result<(Endpoint, Connection, Option<Tunnel>), JoinError> {
+    let unreachable = |why: String| JoinError::Unreachable { at: at.to_owned(), why };
     let silent = || unreachable("no answer".to_owned());
-    let addr = tunnel::fallback_addr(addr, request.tls_port).ok_or_else(silent)?;
-    let tunnel = Tunnel::connect(addr, Some(at), tls.clone()).await;
-    let tunnel =
-        tunnel.map_err(|e| unreachable(format!("no answer over UDP; TLS to {addr}: {e}")))?;
-    let answer = timeout(EXCHANGE_MAX, handshake(at, &tunnel.endpoint, addr, tls)).await;
+    let way = Proxied::to(dialer, at, tls_port);
+    let mut tcp_addr = addr;
+    if way.is_none() {
+        let any: SocketAddr = if addr.is_ipv4() {
+            (Ipv4Addr::UNSPECIFIED, 0).into()
+        } else {
+            (Ipv6Addr::UNSPECIFIED, 0).into()
+        };
+        let endpoint = Endpoint::client(any).map_err(|e| unreachable(e.to_string()))?;
+        if let Ok(answer) = timeout(UDP_WAIT, handshake(at, &endpoint, addr, tls.clone())).await {
+            return Ok((endpoint, answer?, None));
+        }
+        tcp_addr = tunnel::fallback_addr(addr, tls_port).ok_or_else(silent)?;
+    }
+    let tunnel = Tunnel::connect(tcp_addr, Some(at), way.as_ref(), tls.clone()).await;
+    let tunnel = tunnel.map_err(|why| match &way {
+        Some(way) => unreachable(way.failure(why)),
+        None => unreachable(format!("no answer over UDP; TLS to {tcp_addr}: {why}")),
+    })?;
+    let answer = timeout(EXCHANGE_MAX, handshake(at, &tunnel.endpoint, tunnel.remote, tls)).await;
     Ok((tunnel.endpoint.clone(), answer.map_err(|_| silent())??, Some(tunnel)))
 }
 
@@ -365,7 +404,11 @@ async fn handshake(
     }
 }
 
-async fn ask(at: &str, connection: &Connection, request: &[u8]) -> Result<Vec<u8>, JoinError> {
+pub(crate) async fn ask(
+    at: &str,
+    connection: &Connection,
+    request: &[u8],
+) -> Result<Vec<u8>, JoinError> {
     let broken = |why: String| JoinError::Unreachable { at: at.to_owned(), why };
     let exchange = async {
         let (mut to, mut from) = connection.open_bi().await.map_err(|e| broken(e.to_string()))?;
@@ -407,7 +450,7 @@ fn check_granted(
     check_signed(&der, ca_der, UnixTime::now()).map_err(|e| bad(e.to_string()))
 }
 
-fn check_signed(
+pub(crate) fn check_signed(
     leaf: &CertificateDer<'_>,
     ca_der: &CertificateDer<'_>,
     now: UnixTime,
@@ -424,15 +467,21 @@ fn check_signed(
     )
 }
 
-fn join_client_tls(ca: Option<CertificateDer<'static>>) -> Result<rustls::ClientConfig, Error> {
+/// TLS for a machine that has no valid certificate to show. `alpn` is the protocol for joining or for renewal.
+pub(crate) fn visitor_tls(
+    ca: Option<CertificateDer<'static>>,
+    alpn: &[u8],
+) -> Result<rustls::ClientConfig, Error> {
     let provider = tls::provider();
-    let verifier = JoinVerifier { ca, algorithms: provider.signature_verification_algorithms };
+    let algorithms = provider.signature_verification_algorithms;
+    // A renewal sends no secret, and its node may have any time on its clock.
+    let verifier = JoinVerifier { ca, algorithms, checks_dates: alpn == ALPN_JOIN };
     let mut config = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();
-    config.alpn_protocols = vec![ALPN_JOIN.to_vec()];
+    config.alpn_protocols = vec![alpn.to_vec()];
     config.resumption = Resumption::disabled();
     Ok(config)
 }
@@ -442,6 +491,7 @@ fn join_client_tls(ca: Option<CertificateDer<'static>>) -> Result<rustls::Client
 struct JoinVerifier {
     ca: Option<CertificateDer<'static>>,
     algorithms: WebPkiSupportedAlgorithms,
+    checks_dates: bool,
 }
 
 impl ServerCertVerifier for JoinVerifier {
@@ -458,7 +508,8 @@ impl ServerCertVerifier for JoinVerifier {
         if self.ca.as_ref().is_some_and(|confirmed| confirmed != ca) {
             return Err(unknown());
         }
-        check_signed(leaf, ca, now)?;
+        let begin = || crate::renewal::begin_of(leaf);
+        check_signed(leaf, ca, if self.checks_dates { now } else { begin() })?;
         match Identity::from_der(leaf) {
             Ok(identity) if identity.kind == IdentityKind::Node => {
                 Ok(ServerCertVerified::assertion())

@@ -72,8 +72,7 @@ impl NodeTls {
             Pair::read(&config.cert_pem, &config.key_pem).map_err(CaError::from)?.leaf().clone();
         let key = files::private_key(&config.key_pem).map_err(CaError::from)?;
         let identity = own_identity(config, &cert)?;
-        let verifier =
-            Arc::new(NodeVerifier::new(&ca_der, &config.cluster, config.ca_key.is_some())?);
+        let verifier = Arc::new(NodeVerifier::new(&ca_der, &config.cluster)?);
         let chain = vec![cert, ca_der.clone()];
         // Validity is checked for each link: once a wrong clock is corrected, the links come up.
         let valid_s = u64::try_from(identity.not_before_s).unwrap_or_default();
@@ -108,7 +107,7 @@ impl NodeTls {
 /// # Errors
 /// [`TlsError`] for unusable files.
 pub fn validity_s(config: &ClusterConfig) -> Result<(i64, i64), TlsError> {
-    let identity = NodeTls::load(config)?.identity;
+    let identity = crate::renewal::load_in_force(config)?.0.identity;
     Ok((identity.not_before_s, identity.not_after_s))
 }
 
@@ -168,6 +167,7 @@ fn server_config(
     if of.ca_key.is_some() {
         config.alpn_protocols.push(ALPN_JOIN.to_vec());
     }
+    config.alpn_protocols.push(crate::renewal::ALPN.to_vec());
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     config.max_early_data_size = 0;
@@ -199,12 +199,10 @@ struct NodeVerifier {
     cluster: String,
     ca_fingerprint: String,
     algorithms: WebPkiSupportedAlgorithms,
-    /// This node accepts newcomers. They have no certificate; a link without one is refused after the handshake.
-    join: bool,
 }
 
 impl NodeVerifier {
-    fn new(ca_der: &CertificateDer<'static>, cluster: &str, join: bool) -> Result<Self, TlsError> {
+    fn new(ca_der: &CertificateDer<'static>, cluster: &str) -> Result<Self, TlsError> {
         let mut roots = RootCertStore::empty();
         roots.add(ca_der.clone())?;
         let clients =
@@ -218,7 +216,6 @@ impl NodeVerifier {
             cluster: cluster.to_owned(),
             ca_fingerprint: ca::fingerprint(ca_der),
             algorithms,
-            join,
         })
     }
 
@@ -319,8 +316,9 @@ impl ServerCertVerifier for NodeVerifier {
 }
 
 impl ClientCertVerifier for NodeVerifier {
+    /// Newcomers and expired nodes show no certificate. A link without one is refused after the handshake.
     fn client_auth_mandatory(&self) -> bool {
-        !self.join
+        false
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {

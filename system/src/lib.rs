@@ -6,8 +6,10 @@
 //! | load a file again when it changes | [`follow::Follower`] |
 //! | write a file so that a crash leaves the old or the new one | [`replace_file`] |
 //! | decide which TLS servers to trust | [`tls::Trust`] |
+//! | open a TCP connection, directly or through a proxy | [`dial::Dialer`] |
 //! | send HTTP requests | [`http::agent`] |
 
+pub mod dial;
 pub mod files;
 pub mod follow;
 pub mod http;

@@ -23,6 +23,7 @@ pub mod scratch;
 pub mod sn;
 pub mod stall;
 pub mod steady;
+pub mod tinyproxy;
 pub mod tls;
 pub mod tools;
 pub mod wire;

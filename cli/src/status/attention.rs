@@ -154,7 +154,15 @@ impl Snapshot {
 
 fn problem(part: &str, cause: &str) -> Finding {
     let (kind, name) = part.split_once(' ').unwrap_or((part, ""));
+    if kind == "renewal" {
+        // The certificate still works. Its end is a problem of its own.
+        let remedy = "docs/guides/renewal.md has the steps; `outpost ca issue` renews by hand";
+        return Finding::warning("certificates", cause, remedy);
+    }
     let (subject, remedy) = match kind {
+        "seed" if cause.contains("the proxy ") => {
+            ("peers", "check [proxy], and cluster.tls_bind at the seed")
+        }
         "seed" if cause.contains("certificate") => {
             ("peers", "both nodes need a valid certificate of one CA: outpost ca issue")
         }

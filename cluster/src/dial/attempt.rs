@@ -9,6 +9,7 @@ use tokio::time::timeout;
 
 use super::Dialler;
 use crate::link::{self, Ended};
+use crate::proxy::Proxied;
 use crate::tunnel::{self, TUNNEL_HANDSHAKE_TIME_MAX, Tunnel};
 use crate::usage::Transport;
 use crate::{cluster, duplicate_identity, eviction, tls};
@@ -19,6 +20,10 @@ const PATIENT_EVERY: u32 = 3;
 impl Dialler {
     /// Whether the address answers within `time_limit`.
     pub(super) async fn probe(&self, transport: Transport, time_limit: Duration) -> bool {
+        if let Some(way) = self.target.proxied(&self.context) {
+            let opened = way.proxy.connect(&way.host, way.port).await;
+            return opened.map_err(|why| self.note(transport, way.failure(why))).is_ok();
+        }
         let Some(addr) = self.addr(transport) else { return false };
         match transport {
             Transport::Udp => timeout(time_limit, self.context.udp.probe(addr)).await.is_ok(),
@@ -37,20 +42,29 @@ impl Dialler {
         let ended = match transport {
             Transport::Udp => self.dial_udp(addr, failures, on_connect).await,
             Transport::Tls => {
-                self.dial_tls(addr).await.map_err(|why| format!("TLS to {addr}: {why}"))
+                let way = self.target.proxied(&self.context);
+                self.dial_tls(addr, way.as_ref()).await.map_err(|why| match &way {
+                    Some(way) => way.failure(why),
+                    None => format!("TLS to {addr}: {why}"),
+                })
             }
         };
         ended.unwrap_or_else(|why| {
-            tracing::debug!(%addr, "no link: {why}");
-            self.findings.send_modify(|findings| _ = findings.failures.insert(transport, why));
+            self.note(transport, why);
             Ended::Refused
         })
+    }
+
+    fn note(&self, transport: Transport, why: String) {
+        tracing::debug!("no link: {why}");
+        self.findings.send_modify(|findings| _ = findings.failures.insert(transport, why));
     }
 
     fn addr(&self, transport: Transport) -> Option<SocketAddr> {
         let addr = self.target.addr(&self.context)?;
         match transport {
             Transport::Udp => Some(addr),
+            Transport::Tls if self.target.proxied(&self.context).is_some() => Some(addr),
             Transport::Tls if self.is_confined(addr) => None,
             Transport::Tls => tunnel::fallback_addr(addr, self.context.config.tls_port),
         }
@@ -95,19 +109,22 @@ impl Dialler {
         }
     }
 
-    async fn dial_tls(&self, addr: SocketAddr) -> Result<Ended, String> {
+    async fn dial_tls(&self, addr: SocketAddr, way: Option<&Proxied<'_>>) -> Result<Ended, String> {
         let context = &self.context;
         let config = context.credentials.now().tls.tcp_client.clone();
-        let connected = Tunnel::connect(addr, self.target.seed(), config).await;
+        let connected = Tunnel::connect(addr, self.target.seed(), way, config).await;
         let mut tunnel = connected.map_err(|error| cluster::reason(&error))?;
         // UDP may have won meanwhile, or the TCP port belongs to another node at the same IP address.
         if tunnel.peer.is_some_and(|peer| context.links.is_linked(peer)) {
             return Ok(Ended::Refused);
         }
-        let endpoint = tunnel.endpoint.clone();
+        let (endpoint, addr) = (tunnel.endpoint.clone(), tunnel.remote);
         let answer =
             tunnel.while_open(self.handshake(&endpoint, addr, TUNNEL_HANDSHAKE_TIME_MAX)).await;
-        let answer = answer.ok_or("closed by the other node, whose log has the reason")?;
+        let Some(answer) = answer else {
+            context.renewal.note_rejection();
+            return Err("closed by the other node, whose log has the reason".into());
+        };
         let connection = answer.ok_or("no answer")?.map_err(|error| cluster::reason(&error))?;
         context.tunnels.carry(tunnel, &connection, self.run_link(connection.clone())).await
     }

@@ -40,7 +40,8 @@ pub(crate) async fn seed(context: Arc<Context>, name: String) {
         let is_isolated = context.links.is_isolated();
         let pause = look_up_pause(standing, standing_since.elapsed(), is_isolated);
         if looked_up.is_none_or(|at| pause.is_some_and(|pause| at.elapsed() >= pause)) {
-            let found = look_up(&name).await;
+            let config = &context.config;
+            let found = crate::proxy::addresses(&config.dialer, &name, config.tls_port).await;
             context.targets.seeds.note_look_up(&name, found, Instant::now());
             looked_up = Some(Instant::now());
         }

@@ -8,6 +8,7 @@ use outpost_model::NodeId;
 
 use super::seed_table::SeedTable;
 use crate::cluster::Context;
+use crate::proxy::Proxied;
 use crate::usage::Transport;
 
 /// Shared by the dial tasks of a node.
@@ -67,6 +68,15 @@ impl Target {
         }
     }
 
+    /// The way through a proxy. `None`: the target is dialled directly.
+    pub(super) fn proxied<'a>(&self, context: &'a Context) -> Option<Proxied<'a>> {
+        let (dialer, tls_port) = (&context.config.dialer, context.config.tls_port);
+        match self {
+            Self::Seed { name, .. } => Proxied::to(dialer, name, tls_port),
+            Self::Member(_) => Proxied::to(dialer, &self.addr(context)?.to_string(), tls_port),
+        }
+    }
+
     /// Whether this is an address of a seed that also has addresses in the IP version of `cluster.bind`.
     pub(super) fn is_of_second_version(&self, context: &Context) -> bool {
         let Self::Seed { name, addr } = self else { return false };
@@ -79,6 +89,7 @@ impl Target {
     pub(super) fn is_spare(&self, context: &Context) -> bool {
         let Self::Seed { name, addr } = self else { return false };
         !context.udp.reaches(*addr)
+            && self.proxied(context).is_none()
             && context.targets.seeds.standing(name).linked > 0
             && self.member(context).is_none()
     }
@@ -109,6 +120,9 @@ impl Target {
             Self::Seed { .. } => findings.node.and_then(link_to),
         };
         let link = answered.or_else(|| self.member(context).and_then(link_to));
+        if self.proxied(context).is_some() {
+            return transport == Transport::Tls && link.is_none();
+        }
         match transport {
             Transport::Udp => link.is_none_or(|link| {
                 link.peer().dialled

@@ -25,6 +25,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::{TlsConnector, TlsStream};
 
 use crate::config::DEFAULT_TLS_PORT;
+use crate::proxy::Proxied;
 use crate::sink::CLOSED_SHUTDOWN;
 use crate::tls;
 use crate::usage::Transport;
@@ -49,6 +50,8 @@ pub(crate) struct Tunnel {
     pub(crate) endpoint: Endpoint,
     /// The node in the other end's certificate.
     pub(crate) peer: Option<NodeId>,
+    /// The other end of the TCP connection: the node, or a proxy.
+    pub(crate) remote: SocketAddr,
     ended: oneshot::Receiver<()>,
 }
 
@@ -72,18 +75,23 @@ pub(crate) async fn connect_tcp(addr: SocketAddr) -> io::Result<TcpStream> {
 }
 
 impl Tunnel {
-    /// Opens a tunnel. The host of `host_port` becomes the TLS server name, by which proxies route.
+    /// Opens a tunnel. The host of `host_port` becomes the TLS server name, by which proxies route. With `way`, the
+    /// connection goes through a proxy and `addr` is not dialled.
     pub(crate) async fn connect(
         addr: SocketAddr,
         host_port: Option<&str>,
+        way: Option<&Proxied<'_>>,
         mut config: rustls::ClientConfig,
     ) -> io::Result<Self> {
         config.alpn_protocols = vec![ALPN.to_vec()];
         let host = host_port.and_then(|text| text.rsplit_once(':'));
         let name = host.and_then(|(host, _)| ServerName::try_from(host.to_owned()).ok());
         let name = name.unwrap_or_else(|| addr.ip().into());
-        let handshake =
-            TlsConnector::from(Arc::new(config)).connect(name, connect_tcp(addr).await?);
+        let tcp = match way {
+            Some(way) => way.proxy.connect(&way.host, way.port).await?,
+            None => connect_tcp(addr).await?,
+        };
+        let handshake = TlsConnector::from(Arc::new(config)).connect(name, tcp);
         Self::start(timeout(TUNNEL_HANDSHAKE_TIME_MAX, handshake).await??.into(), None)
     }
 
@@ -108,7 +116,8 @@ impl Tunnel {
         let leaf = session.peer_certificates().and_then(<[_]>::first);
         let peer = leaf.and_then(|leaf| Identity::from_der(leaf).ok()).as_ref().map(tls::node_id);
         let (local, is_dialler) = (tcp.local_addr()?, server.is_none());
-        let (socket, pump) = socket::open(local, tcp.peer_addr()?, stream);
+        let remote = tcp.peer_addr()?;
+        let (socket, pump) = socket::open(local, remote, stream);
         let (mut running, ended) = oneshot::channel();
         tokio::spawn(async move {
             let dropped = async {
@@ -123,7 +132,7 @@ impl Tunnel {
         });
         let (config, runtime) = (EndpointConfig::default(), Arc::new(TokioRuntime));
         let endpoint = Endpoint::new_with_abstract_socket(config, server, socket, runtime)?;
-        Ok(Self { endpoint, peer, ended })
+        Ok(Self { endpoint, peer, remote, ended })
     }
 }
 

@@ -14,6 +14,7 @@ use tracing::info;
 use super::{Node, StartError, all_running};
 use crate::cluster::eviction::Evictor;
 use crate::cluster::links::{Links, NodeSink};
+use crate::cluster::peers::Peers;
 use crate::config::{Config, Listener};
 use crate::health::VITAL;
 use crate::health::certificates::Certificates;
@@ -56,6 +57,9 @@ impl Node {
         clock.set_floor(known_ms(&self.data_thread, &self.shadows).await);
         let evictor = Evictor::new(&self.store, &self.data_thread, &self.shadows);
         self.starting.push(self.cluster.start(config, sink, evictor, &clock, &self.problems).await);
+        if config.cluster.is_some() {
+            self.cluster.start_renewal(Peers::new(&links, &self.data_thread), self.audit.clone());
+        }
         self.start_late_children().await;
         let (devices, live) = (self.devices.clone(), self.reloader.live());
         let problems = self.problems.clone();

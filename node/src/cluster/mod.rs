@@ -5,6 +5,7 @@ pub mod eviction;
 pub mod links;
 pub mod peers;
 pub(crate) mod queries;
+mod renewal;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -30,6 +30,8 @@ section! {
         pub jwks_url: Option<String> = None;
         /// CA certificates (PEM) for `jwks_url`. Left out: those of the system.
         pub cafile: Option<PathBuf> = None;
+        /// `none` for a direct connection to `jwks_url`, or the address of another proxy. Left out: as in `[proxy]`.
+        pub proxy: Option<String> = None;
         /// File with a key set (RFC 7517).
         pub jwks_file: Option<PathBuf> = None;
         /// File with public keys or certificates (PEM).

@@ -85,7 +85,10 @@ impl Checks<'_> {
             Ok(validity_s) => self.in_time(
                 "cluster.cert",
                 validity_s,
-                &format!("renew it with `outpost ca issue {}`", links.name),
+                &format!(
+                    "a node with cluster.ca_key renews it, or else `outpost ca issue {}`",
+                    links.name
+                ),
             ),
             Err(why) => self.absent("cluster.cert", why),
         }

@@ -38,10 +38,11 @@ pub(super) fn check(config: &Config, tree: &mut Tree, of_parts: PartChecks) {
     if let Some(cluster) = &config.cluster {
         checks.cluster(cluster);
         checks.cluster_certificate(config);
-        checks.cluster_reach(cluster);
+        checks.cluster_reach(cluster, config);
         super::fixed_interest::check(cluster, &config.node.name, &mut checks);
         checks.frames(config);
     }
+    super::proxy::check(config, &mut checks);
     checks.users(&config.security.user);
     checks.rules(config);
     checks.access(config);
@@ -199,12 +200,13 @@ impl Checks<'_> {
     }
 
     /// Warns of addresses with which links probably do not come up.
-    fn cluster_reach(&mut self, cluster: &Cluster) {
+    fn cluster_reach(&mut self, cluster: &Cluster, config: &Config) {
         let bind = cluster.bind;
         let is_local = |seed: &&String| {
             ["127.", "[::1]:", "localhost:"].iter().any(|start| seed.starts_with(start))
         };
-        let seed = cluster.seeds.iter().find(|seed| !is_local(seed)).cloned();
+        let seed =
+            cluster.seeds.iter().find(|seed| !is_local(seed) && !config.is_proxied(seed)).cloned();
         let advertised = cluster.advertise.filter(|addr| !addr.ip().is_loopback());
         if bind.ip().is_loopback()
             && let Some(remote) =

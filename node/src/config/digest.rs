@@ -9,6 +9,8 @@ const YOUNGER_DEFAULTS: &[&str] = &[
     "grant_all_subscriptions = false",
     "dtls_allow_cbc = false",
     "dtls_allow_no_ems = false",
+    "renew = true",
+    "renew_expired_days = 365",
     "priority = 0",
     "watch = []",
     "[fleet]\nlost_after_s = 60\nsteady_after_s = 600\nsilent_after_s_min = 60\nstuck_after_s = 900\nflapping_calm_s = 600\n\

@@ -7,6 +7,7 @@ use outpost_security::api::ApiRole;
 
 use super::api_access::Jwt;
 pub use super::limit_keys::{Limits, OverloadPolicy, OverloadRule, QueueFullPolicy, QueueFullRule};
+use super::proxy::Proxy;
 use super::schema::Rule::{Range, Required};
 use super::schema::{choice, section};
 use super::sections::bridge::Bridge;
@@ -72,6 +73,8 @@ section! {
         pub hawkbit: Hawkbit = Hawkbit::default();
         /// The node's log on standard error.
         pub log: Log = Log::default();
+        /// A company's proxy for links, bridges, sinks and other outgoing connections. Left out: they are direct.
+        pub proxy: Option<Proxy> = None;
     }
 }
 
@@ -320,6 +323,8 @@ section! {
         /// TCP port that is tried when a node does not answer over UDP. Left out: 443, except for loopback addresses.
         /// 0: UDP only.
         pub tls_port: Option<u16> = None;
+        /// `none` for a direct connection to other nodes, or the address of another proxy. Left out: as in `[proxy]`.
+        pub proxy: Option<String> = None;
         /// Seconds between pings on an idle link. Left out: the other node's setting, or 20; of two settings the
         /// dialling node's applies. Lower: more bytes; higher: a NAT may drop the flow, and messages to the site then
         /// wait for its next packet.
@@ -336,8 +341,14 @@ section! {
         pub cert: Option<PathBuf> = None;
         /// Key of that certificate (PEM). Only the node's user should be able to read it.
         pub key: Option<PathBuf> = None;
-        /// Key of the CA (PEM), only on nodes that admit new nodes. Read access to this key is enough to create nodes.
+        /// Key of the CA (PEM), only on nodes that admit new nodes and renew certificates. Read access to this key is enough to create nodes.
         pub ca_key: Option<PathBuf> = None;
+        /// Renews this node's certificate from half of its life, with a new key, at a node that has `ca_key`. The result is
+        /// `cluster-certificate.pem` in the data directory. `false`: for certificates that another program renews.
+        pub renew: bool = true;
+        /// On a node with `ca_key`: days after its end in which a certificate is still renewed. Lower: a gateway that was
+        /// switched off for longer needs a new token; higher: an old key that has leaked is useful for longer.
+        pub renew_expired_days: u32 = 365, if Range(0, 3_650);
         /// Links detect moderate random loss by themselves. Set this for heavier loss: the speed then follows only the
         /// arrival of packets (BBR instead of CUBIC). On a shared link such traffic takes more than its share.
         pub lossy_links: bool = false;

@@ -18,6 +18,7 @@ pub(crate) fn link_config(config: &Config, clock: &CertificateClock) -> Option<C
         advertise: cluster.advertise,
         tls_bind: cluster.tls_bind,
         tls_port: cluster.tls_port,
+        dialer: config.dialer(cluster.proxy.as_deref()),
         keep_alive: cluster.keep_alive_s.map(|seconds| Duration::from_secs(seconds.into())),
         addresses_file: Some(config.node.data_dir.join("peer_addresses")),
         seeds: cluster.seeds.clone(),
@@ -27,6 +28,11 @@ pub(crate) fn link_config(config: &Config, clock: &CertificateClock) -> Option<C
         key_pem: cluster.key.clone().unwrap_or_default(),
         evictions: Vec::new(),
         ca_key: cluster.ca_key.clone(),
+        renewal: outpost_cluster::renewal::Settings {
+            file: Some(config.node.data_dir.join(outpost_cluster::renewal::RENEWED_FILE)),
+            is_on: cluster.renew,
+            grace: Duration::from_hours(24 * u64::from(cluster.renew_expired_days)),
+        },
         lossy_links: cluster.lossy_links,
         clock: Arc::new(clock.clone()),
         limits: outpost_cluster::LinkLimits {

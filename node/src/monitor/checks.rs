@@ -67,7 +67,11 @@ impl Checks {
         let (features, config) = (Arc::clone(&self.features), Arc::clone(&self.config.borrow()));
         // Files may be on a slow disk. A panic ends this check only.
         let files = tokio::task::spawn_blocking(move || {
-            let all = listeners.validities().into_iter().chain(cluster.validity());
+            let all = listeners
+                .validities()
+                .into_iter()
+                .chain(cluster.validity())
+                .chain(cluster.ca_validity());
             let unreadable = config.security.user.iter().filter_map(|user| {
                 let why = user.password_hash().err()?;
                 Some((format!("user {}", user.name), format!("the password cannot be read: {why}")))

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use bytestring::ByteString;
 use outpost_actors::wire::{Wire, WireError};
 use outpost_mqtt::packet::{Connack, Connect, Packet};
+use outpost_system::dial::Dialer;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 
 use super::gauge::Gauge;
 use super::link::LinkError;
@@ -45,6 +45,7 @@ pub(crate) struct RemoteBroker {
     tls: Option<tls::Files>,
     /// The time for checking the broker's certificate.
     clock: CertificateClock,
+    dialer: Dialer,
     username: Option<ByteString>,
     password_file: Option<PathBuf>,
     packet_max_bytes: u32,
@@ -89,6 +90,7 @@ impl RemoteBroker {
             port,
             tls: wants_tls.then(|| tls::Files::of(bridge)),
             clock: CertificateClock::default(),
+            dialer: Dialer::default(),
             username: bridge.remote_username.clone().map(Into::into),
             password_file: bridge.remote_password_file.clone(),
             packet_max_bytes,
@@ -97,6 +99,10 @@ impl RemoteBroker {
 
     pub fn with_clock(self, clock: &CertificateClock) -> Self {
         Self { clock: clock.clone(), ..self }
+    }
+
+    pub fn with_dialer(self, dialer: Dialer) -> Self {
+        Self { dialer, ..self }
     }
 
     pub fn address(&self) -> String {
@@ -168,7 +174,7 @@ impl RemoteBroker {
         };
         let address = self.address();
         let host = self.host.trim_start_matches('[').trim_end_matches(']');
-        let connect = TcpStream::connect((host, self.port));
+        let connect = self.dialer.connect(host, self.port);
         let tcp = match tokio::time::timeout(STEP_MAX, connect).await {
             Ok(Ok(tcp)) => tcp,
             Ok(Err(why)) => return Err(LinkError::Connect { address, why: why.to_string() }),

@@ -16,6 +16,7 @@ pub struct Settings {
     pub target: Target,
     /// Reads files, before each connection.
     pub credentials: Arc<dyn Fn() -> Result<Credentials, String> + Send + Sync>,
+    pub dialer: outpost_system::dial::Dialer,
     pub timeout: Duration,
     pub longest_pause: Duration,
     pub batch_messages_max: usize,

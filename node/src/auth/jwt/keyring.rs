@@ -8,6 +8,7 @@ use std::time::Duration;
 use outpost_security::digest::sha256;
 use outpost_security::jwt::{KeySet, Refresh};
 use outpost_security::text::decode;
+use outpost_system::dial::Dialer;
 use outpost_system::follow::Follower;
 use outpost_system::replace_file;
 use parking_lot::Mutex;
@@ -34,6 +35,7 @@ pub(super) struct Keyring {
     config: Jwt,
     /// The configured file, or the copy of the fetched keys.
     file: PathBuf,
+    dialer: Dialer,
     follower: Mutex<Follower>,
     loaded: Mutex<Loaded>,
     /// Locked during a fetch.
@@ -49,7 +51,7 @@ struct Loaded {
 }
 
 impl Keyring {
-    pub fn open(config: &Jwt, data_dir: &Path, counters: &Arc<Counters>) -> Self {
+    pub fn open(config: &Jwt, dialer: Dialer, data_dir: &Path, counters: &Arc<Counters>) -> Self {
         let copy = || {
             data_dir.join(format!(
                 "jwks-{:.16}.json",
@@ -60,6 +62,7 @@ impl Keyring {
         let ring = Self {
             config: config.clone(),
             file,
+            dialer,
             follower: Mutex::default(),
             loaded: Mutex::default(),
             refresh: Mutex::default(),
@@ -81,6 +84,7 @@ impl Keyring {
     pub fn serves(&self, other: &Jwt) -> bool {
         let own = &self.config;
         source::file(own) == source::file(other)
+            && own.proxy == other.proxy
             && (&own.jwks_url, &own.cafile, &own.algorithm)
                 == (&other.jwks_url, &other.cafile, &other.algorithm)
     }
@@ -130,7 +134,8 @@ impl Keyring {
 
     fn fetch(&self, url: &str, refresh: &mut Refresh, timeout: Duration) {
         self.counters.fetches.fetch_add(1, Relaxed);
-        let loaded = self.load(source::fetch(url, self.config.cafile.as_deref(), timeout));
+        let loaded =
+            self.load(source::fetch(url, self.config.cafile.as_deref(), timeout, &self.dialer));
         if let Ok(bytes) = &loaded {
             refresh.handle_success(clock::now().mono_ms);
             self.keep(bytes);
@@ -184,7 +189,7 @@ mod tests {
         let file = folder.path().join("secret");
         std::fs::write(&file, "a".repeat(64) + "\n").expect("written");
         let config = Jwt { secret_file: Some(file.clone()), ..Jwt::default() };
-        let ring = Keyring::open(&config, folder.path(), &Arc::default());
+        let ring = Keyring::open(&config, Dialer::default(), folder.path(), &Arc::default());
         let first = ring.keys();
         for (text, is_cut) in [("b".repeat(40), true), ("b".repeat(40) + "\n", false)] {
             std::fs::write(&file, text).expect("written");

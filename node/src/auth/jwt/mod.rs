@@ -65,7 +65,8 @@ impl Tokens {
             let ring = match earlier.map(|issuer| &issuer.ring) {
                 Some(ring) if ring.serves(jwt) => Arc::clone(ring),
                 earlier => {
-                    let ring = Keyring::open(jwt, &config.node.data_dir, &self.counters);
+                    let dialer = config.dialer(jwt.proxy.as_deref());
+                    let ring = Keyring::open(jwt, dialer, &config.node.data_dir, &self.counters);
                     Arc::new(ring.succeeding(earlier.map(Arc::as_ref)))
                 }
             };

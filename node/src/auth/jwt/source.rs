@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use outpost_security::jwt::{KeyError, KeySet};
 use outpost_security::text::{self, TextError};
+use outpost_system::dial::Dialer;
 use outpost_system::http;
 use outpost_system::tls::{Trust, TrustError};
 
@@ -62,11 +63,12 @@ pub(super) fn fetch(
     url: &str,
     cafile: Option<&Path>,
     timeout: Duration,
+    dialer: &Dialer,
 ) -> Result<Vec<u8>, SourceError> {
     let tls = http::is_https(url).then(|| Trust::of(cafile)).transpose()?.map(Trust::client);
     // The request has no secret, and a redirect cannot leave HTTPS.
     let redirects = if tls.is_some() { REDIRECTS } else { 0 };
-    let request = http::agent(timeout, tls).get(url).config();
+    let request = http::agent_through(dialer, timeout, tls).get(url).config();
     let request = request.max_redirects(redirects).http_status_as_error(true).build();
     bounded(request.call()?.into_body().into_reader())
 }

@@ -25,6 +25,8 @@ section! {
         pub remote_username: Option<String> = None;
         /// File with the password in its first line. It is read at each attempt to connect.
         pub remote_password_file: Option<PathBuf> = None;
+        /// `none` for a direct connection to the broker, or the address of another proxy. Left out: as in `[proxy]`.
+        pub proxy: Option<String> = None;
         /// Trusted CA certificates (PEM). Left out, with `mqtts://`: those of the system.
         pub cafile: Option<PathBuf> = None;
         /// Client certificate (PEM).

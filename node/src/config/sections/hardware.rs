@@ -177,6 +177,8 @@ section! {
         pub remote_username: Option<String> = None;
         /// A file whose first line is the password.
         pub remote_password_file: Option<PathBuf> = None;
+        /// `none` for a direct connection to the broker, or the address of another proxy. Left out: as in `[proxy]`.
+        pub proxy: Option<String> = None;
         /// The authorities for the broker's certificate, as for a bridge.
         pub cafile: Option<PathBuf> = None;
         /// A client certificate.

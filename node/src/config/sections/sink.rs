@@ -37,6 +37,8 @@ section! {
         pub credentials_file: Option<PathBuf> = None;
         /// File with a line `Name: value` for each further header of a webhook or InfluxDB.
         pub headers_file: Option<PathBuf> = None;
+        /// `none` for a direct connection to the server, or the address of another proxy. Left out: as in `[proxy]`.
+        pub proxy: Option<String> = None;
         /// Trusted CA certificates (PEM). Left out: those of the system.
         pub cafile: Option<PathBuf> = None;
         /// Client certificate (PEM).

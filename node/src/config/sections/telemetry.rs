@@ -14,6 +14,8 @@ section! {
         pub headers_file: Option<PathBuf> = None, applies Now;
         /// CA certificates (PEM) for an HTTPS collector. Left out: those of the system.
         pub cafile: Option<PathBuf> = None, applies Now;
+        /// `none` for a direct connection to the collector, or the address of another proxy. Left out: as in `[proxy]`.
+        pub proxy: Option<String> = None, applies Now;
         /// Samples one in so many messages without a `traceparent`, and adds one to them: 100 is 1 %, 1 is all, 0 is none.
         /// Lower: more time for each message, and more bytes to the collector.
         pub sample_one_in: u32 = 0, applies Now;

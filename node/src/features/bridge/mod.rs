@@ -200,7 +200,9 @@ async fn list(bridges: Data<Bridges>) -> Result<HttpResponse, ApiError> {
 fn settings(bridge: &Bridge, node: &Context<'_>) -> Result<Settings, Vec<SettingsError>> {
     let packet_max = node.config.listen.mqtt.packet_max_bytes;
     let settings = Settings::new(bridge, &node.config.node.name, packet_max)?;
-    let settings = Settings { broker: settings.broker.with_clock(node.clock), ..settings };
+    let dialer = node.config.dialer(bridge.proxy.as_deref());
+    let broker = settings.broker.with_clock(node.clock).with_dialer(dialer);
+    let settings = Settings { broker, ..settings };
     Ok(match bridge.remote_clientid {
         Some(_) => settings,
         None => settings.with_own_id(node.store),

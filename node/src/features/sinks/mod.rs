@@ -1,6 +1,7 @@
 //! Attaches [`Sinks`] to the configuration, the shard, the supervision tree and the HTTP API.
 
 mod policy;
+mod proxy;
 mod routes;
 mod settings;
 
@@ -47,6 +48,7 @@ impl Configured for SinkFeature {
 
     fn check(config: &Config, checks: &mut Checks<'_>) {
         settings::check(config, checks);
+        proxy::check(config, checks);
     }
 
     fn hide_secrets(config: &mut Config) {
@@ -58,7 +60,9 @@ impl SinkFeature {
     pub(crate) fn new(node: &Context<'_>) -> Result<Self, String> {
         let (config, name) = (&node.config.sink, &node.config.node.name);
         let configured = config.iter().map(|sink| match sink.settings(name, node.clock) {
-            Ok(settings) => Ok((sink.name.clone(), settings)),
+            Ok(settings) => {
+                Ok((sink.name.clone(), proxy::with_dialer(settings, sink, node.config)))
+            }
             Err((key, why)) => Err(format!("cannot start sink {:?}: {key}: {why}", sink.name)),
         });
         let host = Arc::new(node.data_thread.clone());
@@ -69,12 +73,13 @@ impl SinkFeature {
     }
 
     /// The settings of each new or changed sink, and `None` for each removed one.
-    fn changes(&self, wanted: &[config::Sink]) -> Vec<(String, Option<Settings>)> {
-        let running = self.config.lock();
+    fn changes(&self, config: &Config) -> Vec<(String, Option<Settings>)> {
+        let (running, wanted) = (self.config.lock(), &config.sink);
         let removed = running.iter().filter(|old| wanted.iter().all(|new| new.name != old.name));
         let changed = wanted.iter().filter(|new| !running.contains(new)).map(|new| {
             let settings = new.settings(&self.node, &self.clock);
-            (new.name.clone(), Some(settings.expect("the configuration is checked")))
+            let settings = settings.expect("the configuration is checked");
+            (new.name.clone(), Some(proxy::with_dialer(settings, new, config)))
         });
         changed.chain(removed.map(|old| (old.name.clone(), None))).collect()
     }
@@ -107,7 +112,7 @@ impl Feature for SinkFeature {
         tree: &'a ActorRef<TreeMsg>,
     ) -> BoxFuture<'a, Option<()>> {
         Box::pin(async move {
-            let changes = self.changes(&config.sink);
+            let changes = self.changes(config);
             // After an error the feeds may lack their filters, whatever the next configuration is.
             if changes.is_empty() && !self.sinks.is_behind() {
                 return Some(());

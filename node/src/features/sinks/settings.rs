@@ -107,6 +107,7 @@ impl Sink {
             address,
             target,
             credentials: Arc::new(read),
+            dialer: outpost_system::dial::Dialer::default(),
             timeout: Duration::from_secs(self.timeout_s.into()),
             longest_pause: Duration::from_secs(self.retry_max_s.into()),
             batch_messages_max: if is_single { 1 } else { self.batch_messages_max },

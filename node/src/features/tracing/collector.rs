@@ -10,7 +10,6 @@ use outpost_telemetry::otlp::{self, Verdict};
 use ureq::Agent;
 
 use crate::config::Config;
-use crate::config::sections::telemetry::Telemetry;
 use crate::outbound::headers::read_headers;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -39,7 +38,7 @@ pub(super) fn post(
 ) -> Result<Reply, String> {
     let settings = &config.telemetry;
     let url = otlp::traces_url(settings.otlp_endpoint.as_deref().unwrap_or_default());
-    let agent = agent.map_or_else(|| new_agent(settings, &url), Ok)?;
+    let agent = agent.map_or_else(|| new_agent(config, &url), Ok)?;
     let mut request = agent.post(&url).content_type("application/json");
     for (name, value) in
         settings.headers_file.as_deref().map(read_headers).transpose()?.unwrap_or_default()
@@ -73,8 +72,13 @@ pub(super) fn post(
     })
 }
 
-fn new_agent(settings: &Telemetry, url: &str) -> Result<Agent, String> {
+fn new_agent(config: &Config, url: &str) -> Result<Agent, String> {
+    let settings = &config.telemetry;
     let trust = http::is_https(url).then(|| Trust::of(settings.cafile.as_deref())).transpose();
     let trust = trust.map_err(|why| format!("{why}; set telemetry.cafile"))?;
-    Ok(http::agent(TIMEOUT, trust.map(Trust::client)))
+    Ok(http::agent_through(
+        &config.dialer(settings.proxy.as_deref()),
+        TIMEOUT,
+        trust.map(Trust::client),
+    ))
 }

@@ -343,6 +343,7 @@ impl NodeBackend {
         self.problems.replace("actor ", ended);
         self.problems.replace("seed ", self.cluster.failing_seeds());
         self.problems.replace("eviction", self.cluster.own_eviction());
+        self.problems.replace("renewal", self.cluster.renewal_problem());
         self.problems.all()
     }
 

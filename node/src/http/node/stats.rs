@@ -26,6 +26,7 @@ impl NodeBackend {
         self.data_thread.observe(&mut tree);
         if let Some(cluster) = self.cluster.running() {
             cluster.status().observe(&mut tree);
+            cluster.renewer().observe(&mut tree);
         }
         self.cluster
             .running()

@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use outpost_sink_formats::http::{Request, Response, Secrets, basic, retry_after_s};
 use outpost_sink_formats::{Blame, Failure};
-use outpost_system::http::agent;
+use outpost_system::http::agent_through;
 use tokio::sync::oneshot;
 use ureq::Agent;
 
@@ -42,7 +42,7 @@ impl Client {
         });
         headers.extend(authorization.map(|value| ("authorization".to_owned(), value)));
         // The worker's limit comes first. This one ends the thread.
-        let agent = agent(settings.timeout + Duration::from_secs(1), tls);
+        let agent = agent_through(&settings.dialer, settings.timeout + Duration::from_secs(1), tls);
         let url = settings.address.url.clone();
         let secrets = Secrets::new(&settings.address, headers.iter().map(|(_, value)| &**value));
         let (method, has_body) = match &settings.target {

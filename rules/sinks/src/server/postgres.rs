@@ -8,8 +8,9 @@ use outpost_sink_formats::postgres::{
     TRY_JSONB, Table, TlsMode, Url,
 };
 use outpost_sink_formats::{Blame, Failure, Record};
+use outpost_system::dial::Dialer;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_postgres::config::{ChannelBinding, SslMode};
@@ -46,7 +47,7 @@ impl Database {
         own_columns: Option<&OwnColumns>,
     ) -> Result<Self, Failure> {
         let url = settings.address.postgres.as_deref().expect("the address has this kind");
-        let session = Session::with_primary(url, login, settings.timeout).await?;
+        let session = Session::with_primary(url, login, &settings.dialer, settings.timeout).await?;
         let types = session.column_types(table).await.map_err(unavailable)?;
         let Some(columns) = own_columns else {
             // `IF NOT EXISTS` alone needs the right to create tables.
@@ -119,6 +120,7 @@ impl Session {
     async fn with_primary(
         url: &Url,
         login: &Credentials,
+        dialer: &Dialer,
         limit: Duration,
     ) -> Result<Self, Failure> {
         let count = url.hosts.len() as u32;
@@ -127,7 +129,7 @@ impl Session {
         let mut causes = Vec::new();
         for host in &url.hosts {
             let attempt = async {
-                let session = Self::open(url, host, login, limit).await?;
+                let session = Self::open(url, host, login, dialer, limit).await?;
                 if count > 1 && session.is_read_only().await.map_err(unavailable)? {
                     return Err(Failure::unavailable("the server is read-only"));
                 }
@@ -146,6 +148,7 @@ impl Session {
         url: &Url,
         host: &Host,
         login: &Credentials,
+        dialer: &Dialer,
         limit: Duration,
     ) -> Result<Self, Failure> {
         let mut config = Config::new();
@@ -169,7 +172,7 @@ impl Session {
             let socket = UnixStream::connect(host.socket_file()).await.map_err(unavailable)?;
             log_in(&config, socket, tls).await?
         } else {
-            let socket = TcpStream::connect((&*host.name, host.port)).await.map_err(unavailable)?;
+            let socket = dialer.connect(&host.name, host.port).await.map_err(unavailable)?;
             socket.set_nodelay(true).map_err(unavailable)?;
             log_in(&config, socket, tls).await?
         };

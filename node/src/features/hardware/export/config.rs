@@ -109,5 +109,6 @@ pub(super) fn remote(config: &Config) -> Option<Result<Remote, Vec<SettingsError
     };
     let client_id = format!("{}.{}", ids.group, ids.edge_node);
     let broker = RemoteBroker::new(&broker, config.listen.mqtt.packet_max_bytes);
-    Some(broker.map(|broker| Remote { broker, client_id }))
+    let dialer = config.dialer(keys.proxy.as_deref());
+    Some(broker.map(|broker| Remote { broker: broker.with_dialer(dialer), client_id }))
 }
