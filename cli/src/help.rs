@@ -18,7 +18,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ),
     ("Access", &["device", "passwd", "key", "cert", "audit"]),
     ("Several nodes and brokers", &["cluster", "ca", "bridge", "lab"]),
-    ("Process and forward data", &["history", "rule", "module", "sink"]),
+    ("Process and forward data", &["history", "rule", "module", "sink", "source"]),
     ("Hardware and firmware", &["hardware", "modbus", "driver", "firmware", "rollout"]),
     ("About this program", &["completions", "man", "help"]),
 ];

@@ -88,6 +88,7 @@ mod shadow_past;
 #[cfg(feature = "tools")]
 mod shadow_watch;
 mod sink;
+mod source;
 mod status;
 mod store;
 #[cfg(feature = "tools")]
@@ -195,6 +196,8 @@ enum Verb {
     Bridge(bridge::Bridge),
     #[cfg(all(feature = "sinks", feature = "api-commands"))]
     Sink(sink::Sink),
+    #[cfg(all(feature = "sinks", feature = "api-commands"))]
+    Source(source::Source),
     #[cfg(all(feature = "gateways", feature = "api-commands"))]
     Lwm2m(lwm2m::Lwm2m),
     Backup(backup::Backup),
@@ -297,6 +300,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Verb::Bridge(verb)) => verb.run(),
         #[cfg(all(feature = "sinks", feature = "api-commands"))]
         Some(Verb::Sink(verb)) => verb.run(),
+        #[cfg(all(feature = "sinks", feature = "api-commands"))]
+        Some(Verb::Source(verb)) => verb.run(),
         #[cfg(all(feature = "gateways", feature = "api-commands"))]
         Some(Verb::Lwm2m(verb)) => verb.run(),
         Some(Verb::Backup(verb)) => verb.run(),

@@ -33,6 +33,7 @@ const NEEDS: &[(&str, &[&str])] = &[
     ("module", &["rules", API]),
     ("lwm2m", &["gateways", API]),
     ("sink", &["sinks", API]),
+    ("source", &["sinks", API]),
     ("firmware", &["firmware", API]),
     ("rollout", &["firmware", API]),
     ("hardware", &["hardware", API]),

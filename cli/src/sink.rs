@@ -181,7 +181,7 @@ fn letter_row(letter: &DeadLetter) -> [String; 5] {
     [id, utc(letter.time_ms), topic, one_line(&payload), cause]
 }
 
-fn table<const N: usize>(rows: &[[String; N]], empty: &str) -> String {
+pub(crate) fn table<const N: usize>(rows: &[[String; N]], empty: &str) -> String {
     if rows.len() == 1 { format!("{empty}\n") } else { output::columns(rows, Paint::for_stdout()) }
 }
 

@@ -5,7 +5,7 @@ import { bytes, words } from "./format.js";
 import { address } from "./route.js";
 
 const TONES = {
-  good: /^(ok|up|connected|running|online|enabled|applied|allow|fired|idle|sending|succeeded)$/,
+  good: /^(ok|up|connected|running|online|enabled|applied|allow|fired|idle|sending|reading|succeeded)$/,
   warn: /^(degraded|pending|paused|restarting|connecting|waiting|unknown|expired)$/,
   bad: /down|silent|unreachable|quarantined|refused|dropped|rejected|deny|fail|full|lost|stall|offline|invalid/,
 };

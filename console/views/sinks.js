@@ -1,4 +1,4 @@
-// Sinks: the backlog of each on this node, and the messages that its server has rejected.
+// Sinks: the backlog of each on this node, and the messages that its server has rejected. Also the sources.
 
 import { absent, get, post, remove } from "../lib/api.js";
 import { bytes, counted, duration, moment, number } from "../lib/format.js";
@@ -16,11 +16,28 @@ export async function load({ name, after }) {
   const sinks = (await get("sinks").catch(absent))?.sinks ?? [];
   const chosen = sinks.find((sink) => (name ? sink.name === name : sink.dead_letters > 0));
   const dead = chosen && hasRole("operator") && (await get(path(chosen.name, "dead"), { after }));
-  return { sinks, chosen, letters: dead?.dead_letters };
+  const sources = (await get("sources").catch(absent))?.sources ?? [];
+  return { sinks, sources, chosen, letters: dead?.dead_letters };
 }
 
-export function render({ sinks, chosen, letters }) {
-  return [gallery("Sinks", sinks.map(sink), "[[sink]]"), chosen && deadLetters(chosen, letters)];
+export function render({ sinks, sources, chosen, letters }) {
+  return [
+    gallery("Sinks", sinks.map(sink), "[[sink]]"),
+    chosen && deadLetters(chosen, letters),
+    sources.length > 0 && gallery("Sources", sources.map(source), "[[source]]"),
+  ];
+}
+
+function source(one) {
+  const facts = {
+    Node: one.node,
+    Lag: one.lag === null ? "unknown" : number(one.lag),
+    Published: number(one.published),
+    Rejected: number(one.rejected),
+    Lost: number(one.lost),
+  };
+  const cause = one.cause ?? one.last_gap ?? one.last_rejection;
+  return item(one, `${one.kind} from ${one.server}`, cause, facts);
 }
 
 function sink(one) {

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use crate::support::missing::give_up;
 use crate::support::outpost::binary;
-use crate::support::tools::{fetch_dbusmock, fetched, python_with_field_peers};
+use crate::support::tools::{fetch_dbusmock, fetched, python_with_field_peers, python_with_kafka};
 
 const NO_NAMESPACES: i32 = 77;
 
@@ -24,7 +24,7 @@ guides! {
     drivers dtls mqtt_sn heartbeats lwm2m
     commissioning edgex exporters modbus
     modules
-    sinks
+    sinks kafka
     history
     jobs
     hawkbit esp
@@ -46,6 +46,9 @@ fn every_guide_is_listed() {
 fn run(name: &str) {
     if matches!(name, "modbus" | "commissioning") {
         drop(python_with_field_peers());
+    }
+    if name == "kafka" {
+        drop(python_with_kafka());
     }
     let mut runner = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/guides/run"));
     let peers = fetched(&["mosquitto", "mosquitto_pub", "curl", "python3", "openssl", "ip"]);

@@ -32,6 +32,11 @@ fn each_mistake_has_its_key_and_a_remedy() {
         ("webhook", "http://localhost/canary/${device}", "", "no part of a message"),
         ("webhook", "http://localhost/${topic}", "body = 'lines'", "many messages to one URL"),
         ("webhook", "http://localhost/canary", "method = 'GET'", "sends no body"),
+        ("kafka", "localhost:9092", "", "like kafka://localhost:9092"),
+        ("kafka", "kafka://localhost", "kafka_topic = 'a/b'", "sink[0].kafka_topic"),
+        ("kafka", "kafka://localhost", "username = 'a'", "sink[0].password_file: is missing"),
+        ("kafka", "kafka://localhost", "compression = 'zstd'", "lz4"),
+        ("nats", "nats://localhost", "key = 'a'", "sink[0].key: has no effect"),
         ("nats", "nats://localhost", "subject_prefix = '$JS'", "sink[0].subject_prefix"),
         (
             "nats",

@@ -1,6 +1,9 @@
 //! Sinks against real servers.
 
 mod influx;
+mod kafka;
+mod kafka_cluster;
+mod kafka_source;
 mod kills;
 mod memory;
 mod mistakes;

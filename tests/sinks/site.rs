@@ -95,11 +95,20 @@ impl Site {
         self.shows(cause, |sink| sink["cause"].to_string().contains(cause)).await
     }
 
+    /// Waits for a condition of the node's first source, and returns its figures.
+    pub async fn source_shows(&self, what: &str, is_it: impl Fn(&Value) -> bool) -> Value {
+        self.first_of("sources", what, is_it).await
+    }
+
     async fn shows(&self, what: &str, is_it: impl Fn(&Value) -> bool) -> Value {
+        self.first_of("sinks", what, is_it).await
+    }
+
+    async fn first_of(&self, list: &str, what: &str, is_it: impl Fn(&Value) -> bool) -> Value {
         let (mut sink, log) = (Value::Null, &self.process.as_ref().expect("it runs").err);
         let mut printed = 0;
         until(what, async || {
-            sink = http::get(self.http, "/api/v1/sinks").await.1["sinks"][0].take();
+            sink = http::get(self.http, &format!("/api/v1/{list}")).await.1[list][0].take();
             for line in log.all().iter().skip(printed) {
                 println!("{line}");
                 printed += 1;

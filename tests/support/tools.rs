@@ -74,6 +74,11 @@ pub fn python_with_field_peers() -> Command {
     python_with("paho.mqtt.client, pymodbus, pysparkplug, serial")
 }
 
+/// A Python that has confluent-kafka, which brings librdkafka.
+pub fn python_with_kafka() -> Command {
+    python_with("confluent_kafka")
+}
+
 fn python_with(modules: &str) -> Command {
     let import = tool("python3").as_std_mut().args(["-c", &format!("import {modules}")]).output();
     let mut python = tool("python3");

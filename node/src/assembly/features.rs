@@ -24,6 +24,8 @@ const DECLARED: &[Declared] = &[
     Declared::of::<features::bridge::Bridges>(),
     #[cfg(feature = "sinks")]
     Declared::of::<features::sinks::SinkFeature>(),
+    #[cfg(feature = "sinks")]
+    Declared::of::<features::sinks::SourceFeature>(),
     Declared::of::<features::tracing::Exporter>(),
     Declared::of::<features::heartbeat::Heartbeats>(),
     Declared::of::<features::history::HistoryFeature>(),
@@ -101,6 +103,8 @@ impl Builder {
         all.push(Arc::new(features::bridge::Bridges::new(node)?));
         #[cfg(feature = "sinks")]
         all.push(Arc::new(features::sinks::SinkFeature::new(node)?));
+        #[cfg(feature = "sinks")]
+        all.push(Arc::new(features::sinks::SourceFeature::new(node)?));
         all.push(Arc::new(features::backup::Backups::new(node)));
         all.push(Arc::new(features::tracing::Exporter::new(node)));
         all.push(Arc::new(features::heartbeat::Heartbeats::new(node)));

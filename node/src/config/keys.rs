@@ -19,6 +19,7 @@ use super::sections::heartbeat::Heartbeat;
 use super::sections::history::History;
 use super::sections::rules::{Modules, Rules};
 use super::sections::sink::Sink;
+use super::sections::source::Source;
 use super::sections::telemetry::Telemetry;
 
 section! {
@@ -45,6 +46,8 @@ section! {
         pub bridge: Vec<Bridge> = Vec::new();
         /// Webhooks, databases and streams that get messages from durable queues.
         pub sink: Vec<Sink> = Vec::new(), applies Now;
+        /// Topics of Kafka whose records become messages.
+        pub source: Vec<Source> = Vec::new(), applies Now;
         /// The health of devices: when a device counts as lost, silent, flapping or stuck.
         pub fleet: Fleet = Fleet::default(), applies Now;
         /// Clients and topics that count as devices, with limits of silence and checks.

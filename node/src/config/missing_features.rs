@@ -7,10 +7,11 @@ use super::{Config, ConfigError};
 use crate::this_build::{self, Optional};
 
 /// The sections and single keys that only one feature reads.
-const KEYS: [(&str, Optional); 12] = [
+const KEYS: [(&str, Optional); 13] = [
     ("rules", Optional::Rules),
     ("modules", Optional::Rules),
     ("sink", Optional::Sinks),
+    ("source", Optional::Sinks),
     ("firmware", Optional::Firmware),
     ("rollout", Optional::Firmware),
     ("jobs", Optional::Firmware),

@@ -7,6 +7,7 @@ use toml::{Table, Value};
 
 use super::candidate::{Snapshot, issue};
 use crate::config::sections::sink::Sink;
+use crate::config::sections::source::Source;
 use crate::config::{Acl, Config, Effect, File, Issue, Listener};
 
 /// Tables that an automatic reload accepts as deleted from the end of a file, such as a user with a rule. Lower: plain
@@ -80,6 +81,7 @@ fn lost_restriction(old: &Config, new: &Config) -> Option<String> {
     shortened_list(old, new)
         .map(|key| format!("an entry of {key} is gone"))
         .or_else(|| lost_sink(old, new))
+        .or_else(|| lost_source_key(old, new))
 }
 
 /// Without its topics a sink would miss acknowledged messages, and without its other keys send them to a wrong place.
@@ -98,6 +100,21 @@ fn lost_sink(old: &Config, new: &Config) -> Option<String> {
         };
         let (key, _) = table(old).into_iter().find(is_lost)?;
         Some(format!("`{key}` of the sink {name:?} is gone or shorter"))
+    })
+}
+
+/// Without one of its keys a source would publish records in a wrong place, and not read them again. A source that is
+/// gone loses nothing.
+fn lost_source_key(old: &Config, new: &Config) -> Option<String> {
+    let table = |source: &Source| Table::try_from(source).unwrap_or_default();
+    let usual = table(&Source::default());
+    old.source.iter().find_map(|old| {
+        let new = table(new.source.iter().find(|new| new.name == old.name)?);
+        let is_lost = |(key, value): &(String, Value)| {
+            usual.get(key) != Some(value) && new.get(key) == usual.get(key)
+        };
+        let (key, _) = table(old).into_iter().find(is_lost)?;
+        Some(format!("`{key}` of the source {:?} is gone", old.name))
     })
 }
 

@@ -53,12 +53,14 @@ fn filter(config: &Log) -> EnvFilter {
 fn directives(level: &str) -> String {
     match level {
         // rustls warns at each handshake of a client that sends an IP address as the server name, as Mosquitto's do.
-        // async_nats repeats the failures that a sink logs.
+        // async_nats and krafka repeat the failures that a sink or a source logs.
         // actix logs an error for each connection that sends no HTTP.
         "warn" | "info" => {
-            format!("warn,rustls=error,async_nats=off,actix_http::h1=off,outpost={level}")
+            format!(
+                "warn,rustls=error,async_nats=off,krafka=off,actix_http::h1=off,outpost={level}"
+            )
         }
-        "error" => "error,async_nats=off,actix_http::h1=off".to_owned(),
+        "error" => "error,async_nats=off,krafka=off,actix_http::h1=off".to_owned(),
         "debug" | "trace" => format!("warn,outpost={level}"),
         other => other.to_owned(),
     }

@@ -97,6 +97,10 @@ impl Receipt {
             Some(feed) => {
                 let mark = |entry: &mut FeedEntry| {
                     (entry.client_id, entry.wall_ms) = (Some((&*rule).into()), origin.wall_ms);
+                    // A sink for Kafka finds there the topics from which the message has come.
+                    if feed.starts_with(SINK_FEEDS) {
+                        entry.lineage = origin.lineage.clone();
+                    }
                 };
                 let is_open = shard.append_result(feed, message, mark, now);
                 is_open.then_some(()).ok_or("its queue is not open")

@@ -11,6 +11,7 @@ pub enum Kind {
     Influx,
     Postgres,
     Nats,
+    Kafka,
 }
 
 impl Kind {
@@ -20,6 +21,7 @@ impl Kind {
             Self::Influx => "influxdb",
             Self::Postgres => "postgresql",
             Self::Nats => "nats",
+            Self::Kafka => "kafka",
         }
     }
 
@@ -29,6 +31,7 @@ impl Kind {
             Self::Influx => "http://localhost:8086/write?db=plant",
             Self::Postgres => "postgresql://db.example.org:5432/plant",
             Self::Nats => "nats://localhost:4222",
+            Self::Kafka => "kafka://localhost:9092, or kafkas:// for TLS",
         }
     }
 }
@@ -73,7 +76,7 @@ pub enum AddressError {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Address {
     scheme: String,
-    /// Without the brackets of IPv6. For PostgreSQL it is the first host.
+    /// Without the brackets of IPv6. For PostgreSQL and Kafka it is the first host.
     pub host: String,
     pub port: u16,
     pub has_tls: bool,
@@ -81,6 +84,8 @@ pub struct Address {
     pub path: String,
     pub url: String,
     pub postgres: Option<Box<postgres::Url>>,
+    /// For Kafka, all hosts with their ports: `a:9092,b:9092`. Otherwise empty.
+    pub brokers: String,
 }
 
 impl Address {
@@ -95,7 +100,8 @@ impl Address {
             let postgres::Host { name: host, port } = parsed.hosts[0].clone();
             let (has_tls, path) = (parsed.tls != TlsMode::Off, parsed.database.clone());
             let postgres = Some(Box::new(parsed));
-            return Ok(Self { scheme, host, port, has_tls, path, url: url.into(), postgres });
+            let (url, brokers) = (url.into(), String::new());
+            return Ok(Self { scheme, host, port, has_tls, path, url, postgres, brokers });
         }
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
@@ -104,17 +110,29 @@ impl Address {
             (Kind::Webhook | Kind::Influx, "https") => (443, true),
             (Kind::Nats, "nats") => (4222, false),
             (Kind::Nats, "tls") => (4222, true),
+            (Kind::Kafka, "kafka") => (9092, false),
+            (Kind::Kafka, "kafkas") => (9092, true),
             _ => return Err(AddressError::Scheme),
         };
-        let (host, port) = host_and_port(authority, usual_port)?;
-        let (path, url) = (path.into(), url.into());
-        Self { scheme, host, port, has_tls, path, url, postgres: None }.checked(kind, query)
+        let mut hosts = Vec::new();
+        for one in authority.split(|c| kind == Kind::Kafka && c == ',') {
+            hosts.push(host_and_port(one, usual_port)?);
+        }
+        let brokers = hosts.iter().filter(|_| kind == Kind::Kafka);
+        let brokers: Vec<_> = brokers.map(|(host, port)| authority_of(host, *port)).collect();
+        let (host, port) = hosts.swap_remove(0);
+        let (path, url, brokers) = (path.into(), url.into(), brokers.join(","));
+        Self { scheme, host, port, has_tls, path, url, postgres: None, brokers }
+            .checked(kind, query)
     }
 
     pub fn is_loopback(&self) -> bool {
         match &self.postgres {
             Some(url) => url.hosts.iter().all(|host| host.is_socket() || is_loopback(&host.name)),
-            None => is_loopback(&self.host),
+            None => {
+                let mut brokers = self.brokers.split(',').flat_map(|one| host_and_port(one, 1));
+                is_loopback(&self.host) && brokers.all(|(host, _)| is_loopback(&host))
+            }
         }
     }
 
@@ -140,7 +158,9 @@ impl Address {
         match kind {
             Kind::Influx if self.path.is_empty() => Err(AddressError::WritePath),
             Kind::Influx if query.split('&').any(is_coarse) => Err(AddressError::Precision),
-            Kind::Nats if !self.path.is_empty() || !query.is_empty() => Err(AddressError::Path),
+            Kind::Nats | Kind::Kafka if !self.path.is_empty() || !query.is_empty() => {
+                Err(AddressError::Path)
+            }
             _ => Ok(self),
         }
     }
@@ -154,9 +174,15 @@ impl fmt::Display for Address {
             let hosts: Vec<_> = url.hosts.iter().map(ToString::to_string).collect();
             return write!(f, "{scheme}://{}", hosts.join(","));
         }
-        let (open, close) = if host.contains(':') { ("[", "]") } else { ("", "") };
-        write!(f, "{scheme}://{open}{host}{close}:{port}")
+        match &*self.brokers {
+            "" => write!(f, "{scheme}://{}", authority_of(host, *port)),
+            brokers => write!(f, "{scheme}://{brokers}"),
+        }
     }
+}
+
+fn authority_of(host: &str, port: u16) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 pub(crate) fn is_loopback(host: &str) -> bool {

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::Record;
+use crate::kafka::Via;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeadLetter {
@@ -17,20 +18,25 @@ struct Head {
     topic: String,
     client_id: Option<String>,
     cause: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    via: String,
 }
 
 impl DeadLetter {
     pub fn encode(self) -> Bytes {
-        let Self { record: Record { wall_ms, topic, client_id, payload, .. }, cause } = self;
-        let head = serde_json::to_vec(&Head { wall_ms, topic, client_id, cause });
+        let Self { record: Record { wall_ms, topic, client_id, payload, via, .. }, cause } = self;
+        let head =
+            serde_json::to_vec(&Head { wall_ms, topic, client_id, cause, via: via.to_string() });
         [&head.expect("texts and numbers are JSON")[..], b"\n", &payload].concat().into()
     }
 
     /// `None`: the row is damaged.
     pub fn decode(seq: u64, row: &Bytes) -> Option<Self> {
         let end = row.iter().position(|byte| *byte == b'\n')?;
-        let Head { wall_ms, topic, client_id, cause } = serde_json::from_slice(&row[..end]).ok()?;
-        let record = Record { seq, wall_ms, topic, client_id, payload: row.slice(end + 1..) };
+        let Head { wall_ms, topic, client_id, cause, via } =
+            serde_json::from_slice(&row[..end]).ok()?;
+        let (payload, via) = (row.slice(end + 1..), Via::parse(&via));
+        let record = Record { seq, wall_ms, topic, client_id, payload, via };
         Some(Self { record, cause })
     }
 }

@@ -85,6 +85,7 @@ pub struct Delivery {
     /// Dead letters since the server last accepted a message.
     letters_without_witness: u32,
     hurry_until_ms: u64,
+    has_dry_probes: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -118,14 +119,20 @@ impl Delivery {
             witness_letters: 0,
             letters_without_witness: 0,
             hurry_until_ms: 0,
+            has_dry_probes: false,
         }
+    }
+
+    /// A dry probe is only checked, and not sent. So no message arrives ahead of its turn, and a witness is not delivered.
+    pub fn with_dry_probes(self, has_dry_probes: bool) -> Self {
+        Self { has_dry_probes, ..self }
     }
 
     /// The messages to send next. Empty: the server has accepted the first message as a probe, so it is delivered.
     pub fn batch<'a>(&self, waiting: &'a [Record]) -> &'a [Record] {
         let batch = &waiting[..waiting.len().min(self.batch)];
         let witness = batch.iter().position(|record| Some(record.seq) == self.witness);
-        &batch[..witness.unwrap_or(batch.len())]
+        &batch[..witness.filter(|_| !self.has_dry_probes).unwrap_or(batch.len())]
     }
 
     /// If the server accepts a message that it has rejected before, the earlier rejections were no evidence.

@@ -1,9 +1,9 @@
 //! Batches, retries and formats of sinks.
 //!
 //! ```text
-//!  queue ─▶ Record ─▶ webhook | influx | postgres | nats ─▶ server
-//!    ▲                                                        │
-//!    └── Delivery: next batch, pause, dead letter ◀─ Failure ─┘
+//!  queue ─▶ Record ─▶ webhook | influx | postgres | nats | kafka ─▶ server
+//!    ▲                                                                │
+//!    └── Delivery: next batch, pause, dead letter ◀───── Failure ─────┘
 //! ```
 
 mod address;
@@ -13,6 +13,7 @@ mod device_time;
 mod failure;
 pub mod http;
 pub mod influx;
+pub mod kafka;
 pub mod nats;
 mod part;
 pub mod postgres;
@@ -31,7 +32,7 @@ pub use template::TEMPLATE_VALUE_BYTES_MAX;
 pub fn exercise(bytes: &[u8]) {
     outpost_json::exercise(bytes);
     let text = String::from_utf8_lossy(bytes);
-    for kind in [Kind::Webhook, Kind::Influx, Kind::Postgres, Kind::Nats] {
+    for kind in [Kind::Webhook, Kind::Influx, Kind::Postgres, Kind::Nats, Kind::Kafka] {
         let _ = Address::parse(kind, &text);
     }
     let _ = http::retry_after_s(&text, &text, 0);
@@ -52,6 +53,7 @@ pub fn exercise(bytes: &[u8]) {
         let is_json = |rows: String| serde_json::from_str::<serde::de::IgnoredAny>(&rows).is_ok();
         assert!(rows.ok().is_none_or(is_json));
     }
+    kafka::exercise(bytes, &records[0]);
     let _ = nats::subject("p", topic);
     let _ = nats::Keys::parse(&text);
     for body in [webhook::Body::Payload, webhook::Body::Lines] {

@@ -8,6 +8,8 @@ use outpost_json::Text;
 pub(crate) use outpost_json::without_bom;
 use serde_json::Value;
 
+use crate::kafka::Via;
+
 /// All fields are equal in each attempt, so that a server can recognize a repeat.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Record {
@@ -18,6 +20,8 @@ pub struct Record {
     pub topic: String,
     pub client_id: Option<String>,
     pub payload: Bytes,
+    /// The Kafka topics from which the message has come.
+    pub via: Via,
 }
 
 impl Record {

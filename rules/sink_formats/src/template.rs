@@ -3,7 +3,7 @@
 use crate::part::{Part, Parts};
 use crate::{Blame, Failure, Record};
 
-/// Bytes of one value in a sink's URL or measurement. A message with a longer one becomes a dead letter
+/// Bytes of one value in a template, such as a sink's URL or a Kafka key. A message with a longer one becomes a dead letter
 /// (`outpost_sink_rejected_total`). Higher: servers reject the request.
 pub const TEMPLATE_VALUE_BYTES_MAX: usize = 2_048;
 
@@ -15,14 +15,8 @@ pub(crate) struct Template {
 }
 
 impl Template {
-    pub(crate) fn parse(mut text: &str) -> Result<Self, String> {
-        let mut pieces = Vec::new();
-        while let Some((before, rest)) = text.split_once("${") {
-            let (name, after) = rest.split_once('}').ok_or("has a ${ without its }")?;
-            pieces.push((before.to_owned(), name.to_owned(), Part::parse(name.trim())?));
-            text = after;
-        }
-        Ok(Self { pieces, end: text.to_owned() })
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        pieces(text, Part::parse).map(|(pieces, end)| Self { pieces, end })
     }
 
     pub(crate) fn is_fixed(&self) -> bool {
@@ -61,4 +55,21 @@ impl Template {
         }
         Ok(text + &self.end)
     }
+}
+
+/// Each `${name}` with the text before it, its name and its meaning.
+type Pieces<T> = Vec<(String, String, T)>;
+
+/// Splits a template into its pieces and the text behind them.
+pub(crate) fn pieces<T>(
+    mut text: &str,
+    meaning: fn(&str) -> Result<T, String>,
+) -> Result<(Pieces<T>, String), String> {
+    let mut pieces = Vec::new();
+    while let Some((before, rest)) = text.split_once("${") {
+        let (name, after) = rest.split_once('}').ok_or("has a ${ without its }")?;
+        pieces.push((before.to_owned(), name.to_owned(), meaning(name.trim())?));
+        text = after;
+    }
+    Ok((pieces, text.to_owned()))
 }

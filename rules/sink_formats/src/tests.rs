@@ -305,7 +305,14 @@ proptest! {
 
 fn record(topic: &str, payload: &[u8]) -> Record {
     let payload = payload.to_vec().into();
-    Record { seq: 7, wall_ms: 5, topic: topic.into(), client_id: Some(topic.into()), payload }
+    Record {
+        seq: 7,
+        wall_ms: 5,
+        topic: topic.into(),
+        client_id: Some(topic.into()),
+        payload,
+        ..Record::default()
+    }
 }
 
 fn answer(status: u16, text: &str) -> Response {

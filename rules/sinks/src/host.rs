@@ -31,4 +31,16 @@ impl dyn Host {
         self.with_shard(Box::new(work), false).await?;
         answer.await.map_err(|_| Unavailable)
     }
+
+    /// Like `ask`, but answers when the changes, and all changes before them, are durable.
+    #[cfg(feature = "kafka")]
+    pub(crate) async fn change<T: Send + 'static>(
+        &self,
+        change: impl FnOnce(&mut Shard, Now) -> T + Send + 'static,
+    ) -> Result<T, Unavailable> {
+        let (sender, answer) = oneshot::channel();
+        let work = move |shard: &mut Shard, now| drop(sender.send(change(shard, now)));
+        self.with_shard(Box::new(work), true).await?;
+        answer.await.map_err(|_| Unavailable)
+    }
 }

@@ -1,4 +1,4 @@
-//! Connections to webhooks, InfluxDB, PostgreSQL and NATS JetStream.
+//! Connections to webhooks, InfluxDB, PostgreSQL, NATS JetStream and Kafka.
 //!
 //! ```text
 //!  topics, rules ─▶ feed sink/NAME ─▶ worker ─▶ server
@@ -6,19 +6,24 @@
 //!                        └─ ack ────────┤ └─ retry ─┐
 //!                                       └─▶ dead letters (store)
 //! ```
-//! A message leaves the feed when the server has accepted it, or when it is a durable dead letter.
+//! A message leaves the feed when the server has accepted it, or when it is a durable dead letter. The folder `source`
+//! has the other direction.
 
 mod dead_letters;
 mod host;
+#[cfg(feature = "kafka")]
+mod kafka;
 mod server;
 mod settings;
 mod sink;
 mod sinks;
+mod source;
 mod view;
 mod worker;
 
 pub use host::{Host, ShardWork};
-pub use settings::{Credentials, Settings, Target};
+pub use settings::{Credentials, Pem, Settings, Target};
 pub use sink::{Error, Sink};
 pub use sinks::{FEED_PREFIX, Sinks};
+pub use source::{Source, SourceSettings, observe_sources};
 pub use view::{observe, problem};

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outpost_actors::shard::FeedSpec;
-use outpost_sink_formats::{Address, Kind, influx, nats, postgres, webhook};
+use outpost_sink_formats::{Address, Failure, Kind, influx, kafka, nats, postgres, webhook};
 use rustls::ClientConfig;
+use tokio::task::spawn_blocking;
 
 #[derive(Clone)]
 pub struct Settings {
@@ -24,6 +25,15 @@ pub struct Settings {
     pub dead_letter_bytes_max: usize,
 }
 
+impl Settings {
+    /// Reads the files with the secrets.
+    pub(crate) async fn login(&self) -> Result<Credentials, Failure> {
+        let read = Arc::clone(&self.credentials);
+        let login = spawn_blocking(move || read()).await.map_err(Failure::unavailable)?;
+        login.map_err(Failure::unavailable)
+    }
+}
+
 #[derive(Debug, Clone)]
 pub enum Target {
     Webhook(webhook::Webhook),
@@ -32,12 +42,16 @@ pub enum Target {
     Postgres(postgres::Table, Option<postgres::OwnColumns>),
     /// With the prefix of the subjects.
     Nats(String),
+    Kafka(kafka::Route),
 }
 
 impl Target {
     /// The gateway build has only the kinds that use HTTP.
     pub fn is_built_in(&self) -> bool {
-        cfg!(feature = "sink-clients") || matches!(self, Self::Webhook(_) | Self::Influx(_))
+        matches!(self, Self::Webhook(_) | Self::Influx(_))
+            || (cfg!(feature = "sink-clients")
+                && matches!(self, Self::Postgres(..) | Self::Nats(_)))
+            || (cfg!(feature = "kafka") && matches!(self, Self::Kafka(_)))
     }
 
     pub fn kind(&self) -> Kind {
@@ -46,6 +60,7 @@ impl Target {
             Self::Influx(_) => Kind::Influx,
             Self::Postgres(..) => Kind::Postgres,
             Self::Nats(_) => Kind::Nats,
+            Self::Kafka(_) => Kind::Kafka,
         }
     }
 }
@@ -59,4 +74,15 @@ pub struct Credentials {
     pub token: Option<String>,
     pub nats_keys: Option<nats::Keys>,
     pub headers: Vec<(String, String)>,
+    pub mechanism: kafka::Mechanism,
+    /// Present when the address is one of Kafka with TLS.
+    pub pem: Option<Pem>,
+}
+
+/// The content of `tls` in PEM, because the library for Kafka makes its own TLS configuration.
+pub struct Pem {
+    /// `None`: any certificate is accepted.
+    pub cas: Option<String>,
+    /// The client's certificates, and its key.
+    pub pair: Option<(String, String)>,
 }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use outpost_actors::broker::Unavailable;
 use outpost_actors::shard::{FeedEntry, FeedError, FeedSpec};
 use outpost_flow::log_limit::LimitNotices;
-use outpost_sink_formats::{DeadLetter, Failure, Record, Source};
+use outpost_sink_formats::kafka::{VIA_PROPERTY, Via};
+use outpost_sink_formats::{DeadLetter, Failure, Kind, Record, Source};
 use outpost_store::{ReadError, SubmitError};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -172,10 +173,19 @@ impl Sink {
         Ok(self.host.ask(move |shard, now| shard.ack_feed(&feed, seq, now)).await??)
     }
 
-    pub(crate) fn count_repeats(&self, repeats: u64) {
+    pub(crate) fn count_repeats(&self, repeats: u64, kind: Kind) {
         let mut state = self.state.lock();
         state.repeats += repeats;
-        if repeats > 0 && state.notices.admit("repeats", self.host.now().mono_ms) {
+        if repeats == 0 || !state.notices.admit("repeats", self.host.now().mono_ms) {
+            return;
+        }
+        if kind == Kind::Kafka {
+            info!(
+                "sink {}: messages that a source has read from a Kafka topic are not written back to that topic \
+                 (repeats: {})",
+                self.name, state.repeats
+            );
+        } else {
             info!(
                 "sink {}: the server had messages with these keys already, and has kept the earlier ones (repeats: {}); \
                  that is normal after an outage, and otherwise a sign of a unique key that is too narrow",
@@ -214,5 +224,16 @@ fn record(entry: &FeedEntry) -> Record {
         topic: entry.message.topic.to_string(),
         client_id: entry.client_id.as_deref().map(str::to_owned),
         payload: entry.message.payload.clone(),
+        via: via(entry),
+    }
+}
+
+/// A message from another node has no lineage. The property of a client's message does not count, because a device
+/// may copy the properties of a command into its answer.
+fn via(entry: &FeedEntry) -> Via {
+    let properties = entry.message.properties.as_ref().filter(|_| entry.client_id.is_none());
+    match properties.and_then(|all| all.user.iter().find(|(name, _)| &**name == VIA_PROPERTY)) {
+        Some((_, marks)) => Via::parse(marks),
+        None => Via::of_lineage(&entry.lineage),
     }
 }

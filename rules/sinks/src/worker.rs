@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outpost_actors::shard::FeedError;
-use outpost_sink_formats::{Blame, Delivery, Failure, Record, Source, Step};
+use outpost_sink_formats::{Blame, Delivery, Failure, Kind, Record, Source, Step};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
@@ -56,7 +56,8 @@ impl Sink {
         let mut worker = Worker {
             sink: self,
             settings,
-            delivery: Delivery::new(settings.batch_messages_max, pause_ms),
+            delivery: Delivery::new(settings.batch_messages_max, pause_ms)
+                .with_dry_probes(settings.target.kind() == Kind::Kafka),
             server: None,
             waiting: Vec::new(),
             source: Source::Queue,
@@ -97,7 +98,10 @@ impl Worker<'_> {
         let batch = self.delivery.batch(&self.waiting);
         let (sent, failure) = match batch {
             [] => (1, None),
-            _ => (batch.len(), send(self.sink, &mut self.server, self.settings, batch).await.err()),
+            _ => (
+                batch.len(),
+                send(self.sink, &mut self.server, self.settings, batch, false).await.err(),
+            ),
         };
         let accepted = failure.as_ref().map_or(sent, |failure| failure.accepted);
         self.sink.finish(&self.waiting[..accepted]).await?;
@@ -137,9 +141,10 @@ impl Worker<'_> {
     async fn probe(&mut self, after: u64) -> Result<Step, Error> {
         let found = self.sink.read_queue(after, 1).await?;
         let probe = match found.first() {
-            Some(record) => {
-                Some((record.seq, send(self.sink, &mut self.server, self.settings, &found).await))
-            }
+            Some(record) => Some((
+                record.seq,
+                send(self.sink, &mut self.server, self.settings, &found, true).await,
+            )),
             None => None,
         };
         Ok(self.delivery.handle_probe(probe, self.sink.host.random()))
@@ -182,12 +187,16 @@ async fn send(
     kept: &mut Option<Server>,
     settings: &Settings,
     batch: &[Record],
+    is_probe: bool,
 ) -> Result<(), Failure> {
-    let limit = settings.timeout;
-    let late =
-        |_| Failure::new(Blame::Stalled, format!("no answer in {} s (timeout_s)", limit.as_secs()));
-    let sent = timeout(limit, connect_and_send(kept, settings, batch)).await;
-    sent.map_err(late).flatten().map(|repeats| sink.count_repeats(repeats))
+    // The library for Kafka gives each of its steps `timeout_s`, and then names the cause. No record stalls a broker.
+    let (limit, blame) = match settings.target.kind() {
+        Kind::Kafka => (settings.timeout * 4, Blame::Server),
+        _ => (settings.timeout, Blame::Stalled),
+    };
+    let late = |_| Failure::new(blame, format!("no answer in {} s (timeout_s)", limit.as_secs()));
+    let sent = timeout(limit, connect_and_send(kept, settings, batch, is_probe)).await;
+    sent.map_err(late).flatten().map(|repeats| sink.count_repeats(repeats, settings.target.kind()))
 }
 
 /// The connection is kept only when the server has answered about the messages. A new one reads renewed secrets.
@@ -195,12 +204,13 @@ async fn connect_and_send(
     kept: &mut Option<Server>,
     settings: &Settings,
     batch: &[Record],
+    is_probe: bool,
 ) -> Result<Repeats, Failure> {
     let mut server = match kept.take() {
         Some(server) if server.is_open() => server,
         _ => Server::connect(settings).await?,
     };
-    let outcome = server.send(settings, batch).await;
+    let outcome = server.send(settings, batch, is_probe).await;
     if outcome.as_ref().err().is_none_or(|failure| failure.blame.is_rejection()) {
         *kept = Some(server);
     }

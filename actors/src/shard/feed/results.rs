@@ -3,7 +3,9 @@
 //! Results are never refused for lack of room, since half a batch cannot be taken back. The reader asks for room before it
 //! reads on, so a queue exceeds its limit by one batch at most.
 
+use bytes::Bytes;
 use outpost_bridge::age;
+use outpost_flow::Pressure;
 use outpost_model::Now;
 use outpost_mqtt::packet::Publish;
 use outpost_store::Space;
@@ -40,6 +42,38 @@ impl Shard {
         self.feeds.result = None;
         self.settle();
         routed.map_err(|_| "the retained messages are at their limit (limits.retained_max)")
+    }
+
+    /// Publishes a message that a reader has fetched from outside the node. The message counts as new.
+    ///
+    /// # Errors
+    /// The reason; the message was not published.
+    pub fn publish_input(
+        &mut self,
+        local: LocalPublish,
+        lineage: Bytes,
+        now: Now,
+    ) -> Result<(), &'static str> {
+        self.set_now(now);
+        self.publish_result(
+            local,
+            ResultOrigin { lineage, wall_ms: self.wall_ms(), source: None },
+            now,
+        )
+    }
+
+    /// The reason why a reader that can wait should not publish a QoS 1 message on this topic now. With `spares_all`, a
+    /// full receiver counts even where `limits.queue_full` would drop messages.
+    pub fn holds_back(&self, topic: &str, spares_all: bool) -> Option<&'static str> {
+        if self.journal.stalled().is_some() {
+            return Some("the store takes no new work");
+        }
+        let is_short = self.budget.pressure() >= Pressure::Refuse;
+        let lacks_room = |r: &Recipient| self.is_full(r) || (is_short && self.would_pile_up(r));
+        ((is_short || self.has_full_receiver())
+            && (spares_all || self.refuses_when_full(topic))
+            && self.find_recipients(topic).iter().any(lacks_room))
+        .then_some("a receiver is full")
     }
 
     /// The time of acceptance of a message. A result has the time of its message, so the feeds of other nodes get that time

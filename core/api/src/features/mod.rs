@@ -35,6 +35,7 @@ pub mod modules;
 pub mod rollouts;
 pub mod rules;
 pub mod sinks;
+pub mod sources;
 pub mod things;
 
 use crate::Group;
@@ -48,6 +49,7 @@ pub const GROUPS: &[Group] = &[
     rules::GROUP,
     modules::GROUP,
     sinks::GROUP,
+    sources::GROUP,
     firmware::GROUP,
     rollouts::GROUP,
     jobs::GROUP,

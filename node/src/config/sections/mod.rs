@@ -12,4 +12,5 @@ pub mod heartbeat;
 pub mod history;
 pub mod rules;
 pub mod sink;
+pub mod source;
 pub mod telemetry;

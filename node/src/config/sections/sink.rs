@@ -16,7 +16,8 @@ section! {
         /// Kind of the server.
         pub kind: SinkKind = SinkKind::Webhook, if Required;
         /// Address of the server, such as `https://example.org/hook`, `http://localhost:8086/write?db=plant`,
-        /// `postgresql://db.example.org/plant`, `nats://localhost` or `tls://nats.example.org`. The path and the query of a
+        /// `postgresql://db.example.org/plant`, `nats://localhost`, `tls://nats.example.org`,
+        /// `kafka://localhost:9092` or `kafkas://a.example.org:9093,b.example.org:9093`. The path and the query of a
         /// webhook can have parts of the message, such as `${topic(2)}`. PostgreSQL takes the usual options of libpq,
         /// and needs TLS on another machine unless `sslmode` says otherwise.
         pub url: String = String::new(), if Required;
@@ -68,6 +69,19 @@ section! {
         pub columns: Map<String, Value> = Map::new();
         /// NATS: the first tokens of each subject, before the levels of the topic. Left out: `mqtt`.
         pub subject_prefix: Option<String> = None;
+        /// Kafka: the topic, which can have parts of the message, such as `plant.${topic(2)}`. The topic must exist. Left
+        /// out: `mqtt`.
+        pub kafka_topic: Option<String> = None;
+        /// Kafka: the key of a record, which decides its partition. It can have parts of the message. Empty: no key, and
+        /// no order. Left out: `${topic}`.
+        pub key: Option<String> = None;
+        /// Kafka: the compression of batches. Left out: `none`.
+        pub compression: Option<SinkCompression> = None;
+        /// Kafka: the mechanism of the login with `username`. Left out: `plain`.
+        pub sasl: Option<Sasl> = None;
+        /// Kafka: bytes of a record before compression. A larger one is a dead letter (`outpost_sink_rejected_total`).
+        /// Keep it at or below the topic's `max.message.bytes`. Left out: 1,048,576.
+        pub record_bytes_max: Option<usize> = None, if Range(1_024, 32 << 20);
         /// Messages in one batch. A batch never waits to fill up. Lower: a backlog (`outpost_sink_queued`) takes more round
         /// trips; higher: more repeats after a failure.
         pub batch_messages_max: usize = 500, if Range(1, 5_000);
@@ -98,6 +112,36 @@ choice! {
         Postgres = "postgresql",
         /// A stream of NATS JetStream.
         Nats = "nats",
+        /// Topics of Apache Kafka.
+        Kafka = "kafka",
+    }
+}
+
+choice! {
+    /// The compression of a batch for Kafka.
+    pub enum SinkCompression {
+        /// Every server takes it.
+        #[default]
+        Off = "none",
+        /// The smallest batches, for a slow link.
+        Gzip = "gzip",
+        /// Fast.
+        Snappy = "snappy",
+        /// Fast.
+        Lz4 = "lz4",
+    }
+}
+
+choice! {
+    /// The mechanism of a login at Kafka.
+    pub enum Sasl {
+        /// Sends the password, so it needs TLS.
+        #[default]
+        Plain = "plain",
+        /// SCRAM with SHA-256.
+        ScramSha256 = "scram-sha-256",
+        /// SCRAM with SHA-512.
+        ScramSha512 = "scram-sha-512",
     }
 }
 

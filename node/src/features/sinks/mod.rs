@@ -4,6 +4,8 @@ mod policy;
 mod proxy;
 mod routes;
 mod settings;
+mod source_settings;
+mod sources;
 
 use std::sync::Arc;
 
@@ -18,6 +20,7 @@ use ractor::ActorRef;
 use tokio::sync::Notify;
 use tracing::warn;
 
+pub use self::sources::SourceFeature;
 use crate::config::sections::sink as config;
 use crate::config::{Checks, Config};
 use crate::feature::{Configured, Context, Feature};

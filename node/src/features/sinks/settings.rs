@@ -8,12 +8,14 @@ use std::time::Duration;
 use outpost_actors::shard::{FeedSpec, NAME_BYTES_MAX};
 use outpost_model::TopicFilter;
 use outpost_security::identity::is_node_name;
-use outpost_sink_formats::{Address, Kind, influx, nats, postgres, webhook};
-use outpost_sinks::{Credentials, Settings, Target};
+use outpost_sink_formats::{Address, Kind, influx, kafka, nats, postgres, webhook};
+use outpost_sinks::{Credentials, Pem, Settings, Target};
 use outpost_system::files;
+use outpost_system::tls::Trust;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::SINKS_MAX;
-use crate::config::sections::sink::{Sink, SinkBody, SinkKind, SinkMethod};
+use crate::config::sections::sink::{Sasl, Sink, SinkBody, SinkCompression, SinkKind, SinkMethod};
 use crate::config::{Checks, Config, first_line};
 use crate::outbound::headers::read_headers;
 use crate::outbound::tls::Files;
@@ -38,16 +40,7 @@ pub(super) fn check(config: &Config, checks: &mut Checks<'_>) {
             Ok(Settings { address, .. }) => {
                 let sink = sink.with_url_options(&address).unwrap_or_else(|_| sink.clone());
                 url_warnings(&address).into_iter().for_each(|why| checks.warn(&key("url"), why));
-                if let Err((file, why)) = sink.credentials(address.has_tls, &clock) {
-                    checks.warn(&key(file), format!("{why}; the sink's messages wait"));
-                }
-                let has_secret = sink.password_file.is_some() || sink.token_file.is_some();
-                if has_secret && !address.has_tls && !address.is_loopback() {
-                    checks.warn(
-                        &key("url"),
-                        "is without TLS, so the login crosses the network unencrypted",
-                    );
-                }
+                sink.check_files(&section, &address, "the sink's messages wait", checks);
             }
         }
         let pair = sink.certfile.as_deref().zip(sink.keyfile.as_deref());
@@ -116,6 +109,24 @@ impl Sink {
         })
     }
 
+    /// Warns of a file that cannot be used, with the `consequence`, and of a login without TLS.
+    pub(super) fn check_files(
+        &self,
+        section: &str,
+        address: &Address,
+        consequence: &str,
+        checks: &mut Checks<'_>,
+    ) {
+        if let Err((file, why)) = self.credentials(address.has_tls, &CertificateClock::default()) {
+            checks.warn(&format!("{section}.{file}"), format!("{why}; {consequence}"));
+        }
+        let has_secret = self.password_file.is_some() || self.token_file.is_some();
+        if has_secret && !address.has_tls && !address.is_loopback() {
+            let why = "is without TLS, so the login crosses the network unencrypted";
+            checks.warn(&format!("{section}.url"), why);
+        }
+    }
+
     /// First and last second in which the client certificate is valid, since 1970.
     pub(super) fn validity_s(&self) -> Option<(i64, i64)> {
         let address = Address::parse(self.kind(), &self.url).ok()?;
@@ -136,6 +147,7 @@ impl Sink {
             SinkKind::Influx => Kind::Influx,
             SinkKind::Postgres => Kind::Postgres,
             SinkKind::Nats => Kind::Nats,
+            SinkKind::Kafka => Kind::Kafka,
         }
     }
 
@@ -221,12 +233,24 @@ impl Sink {
                     Err(("subject_prefix", format!("{prefix:?} is no subject; like \"site.7\"")))
                 }
             },
+            SinkKind::Kafka => {
+                let compression = match self.compression.unwrap_or_default() {
+                    SinkCompression::Off => kafka::Compression::None,
+                    SinkCompression::Gzip => kafka::Compression::Gzip,
+                    SinkCompression::Snappy => kafka::Compression::Snappy,
+                    SinkCompression::Lz4 => kafka::Compression::Lz4,
+                };
+                let topic = self.kafka_topic.as_deref().unwrap_or("mqtt");
+                let key = self.key.as_deref().unwrap_or("${topic}");
+                let bytes_max = self.record_bytes_max.unwrap_or(1 << 20);
+                kafka::Route::new(topic, key, compression, bytes_max).map(Target::Kafka)
+            }
         }
     }
 
     /// A key of another kind is a mistake, because it would have no effect.
     fn check_keys(&self, kind: Kind) -> Result<(), Wrong> {
-        let keys: [(_, _, &[Kind]); 12] = [
+        let keys: [(_, _, &[Kind]); _] = [
             ("token_file", self.token_file.is_some(), &[Kind::Webhook, Kind::Influx, Kind::Nats]),
             ("headers_file", self.headers_file.is_some(), &[Kind::Webhook, Kind::Influx]),
             ("credentials_file", self.credentials_file.is_some(), &[Kind::Nats]),
@@ -239,6 +263,11 @@ impl Sink {
             ("time_key", self.time_key.is_some(), &[Kind::Influx]),
             ("table", self.table.is_some(), &[Kind::Postgres]),
             ("subject_prefix", self.subject_prefix.is_some(), &[Kind::Nats]),
+            ("kafka_topic", self.kafka_topic.is_some(), &[Kind::Kafka]),
+            ("key", self.key.is_some(), &[Kind::Kafka]),
+            ("compression", self.compression.is_some(), &[Kind::Kafka]),
+            ("sasl", self.sasl.is_some(), &[Kind::Kafka]),
+            ("record_bytes_max", self.record_bytes_max.is_some(), &[Kind::Kafka]),
         ];
         match keys.iter().find(|(_, is_set, kinds)| *is_set && !kinds.contains(&kind)) {
             Some((key, ..)) => {
@@ -255,6 +284,12 @@ impl Sink {
         let mistakes = [
             (kind == Kind::Postgres && !user, "username", "is missing; PostgreSQL needs a user"),
             (self.password_file.is_some() && !user, "username", "is missing beside password_file"),
+            (self.sasl.is_some() && !user, "username", "is missing beside sasl"),
+            (
+                kind == Kind::Kafka && user && self.password_file.is_none(),
+                "password_file",
+                "is missing beside username",
+            ),
             (self.token_file.is_some() && user, "token_file", "stands beside username; remove one"),
             (
                 self.credentials_file.is_some() && (user || self.token_file.is_some()),
@@ -266,7 +301,7 @@ impl Sink {
             (
                 needs_tls && !has_tls,
                 "url",
-                "is without TLS, but there are TLS files or insecure; use https://, tls:// or ?sslmode=require",
+                "is without TLS, but there are TLS files or insecure; use https://, tls://, kafkas:// or ?sslmode=require",
             ),
         ];
         let found = mistakes.into_iter().find(|(is_made, ..)| *is_made);
@@ -282,7 +317,34 @@ impl Sink {
             token: secret("token_file", self.token_file.as_deref())?,
             nats_keys: self.credentials_file.as_deref().map(nats_keys).transpose()?,
             headers: headers.map_err(|why| ("headers_file", why))?.unwrap_or_default(),
+            mechanism: match self.sasl.unwrap_or_default() {
+                Sasl::Plain => kafka::Mechanism::Plain,
+                Sasl::ScramSha256 => kafka::Mechanism::ScramSha256,
+                Sasl::ScramSha512 => kafka::Mechanism::ScramSha512,
+            },
+            pem: (has_tls && self.kind == SinkKind::Kafka).then(|| self.pem()).transpose()?,
         })
+    }
+
+    /// The files pass the node's own reader, which takes more forms than the library for Kafka.
+    fn pem(&self) -> Result<Pem, Wrong> {
+        let chain = |all: &[CertificateDer<'_>]| -> String {
+            all.iter().map(|one| kafka::pem("CERTIFICATE", one)).collect()
+        };
+        let trust = (!self.insecure).then(|| Trust::of(self.cafile.as_deref())).transpose();
+        let cas = trust.map_err(|why| ("cafile", why.to_string()))?.map(|all| chain(all.listed()));
+        let Some((cert, key)) = self.certfile.as_ref().zip(self.keyfile.as_ref()) else {
+            return Ok(Pem { cas, pair: None });
+        };
+        let certificates =
+            files::certificates(cert).map_err(|why| ("certfile", why.to_string()))?;
+        let key = files::private_key(key).map_err(|why| ("keyfile", why.to_string()))?;
+        let label = match key {
+            PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
+            PrivateKeyDer::Sec1(_) => "EC PRIVATE KEY",
+            _ => "PRIVATE KEY",
+        };
+        Ok(Pem { cas, pair: Some((chain(&certificates), kafka::pem(label, key.secret_der()))) })
     }
 }
 

@@ -260,6 +260,7 @@ mod tests {
             topic: "plant/'); --".into(),
             client_id: None,
             payload: payload.to_vec().into(),
+            ..Record::default()
         };
         let rows = columns.expect("it exists").rows("n", &[record]).map_err(|why| why.cause)?;
         Ok(rows.parse::<Value>().expect("JSON")[0]["c"].take())

@@ -1,6 +1,8 @@
 //! A connection to the server of a sink, of any kind.
 
 mod http;
+#[cfg(feature = "kafka")]
+mod kafka;
 #[cfg(feature = "sink-clients")]
 mod nats;
 #[cfg(feature = "sink-clients")]
@@ -9,10 +11,8 @@ mod postgres;
 mod postgres_tls;
 
 use std::error::Error;
-use std::sync::Arc;
 
 use outpost_sink_formats::{Failure, Record, influx, webhook};
-use tokio::task::spawn_blocking;
 
 use crate::{Settings, Target};
 
@@ -26,13 +26,13 @@ pub(crate) enum Server {
     Postgres(Box<postgres::Database>),
     #[cfg(feature = "sink-clients")]
     Nats(Box<nats::JetStream>),
+    #[cfg(feature = "kafka")]
+    Kafka(Box<kafka::Cluster>),
 }
 
 impl Server {
     pub(crate) async fn connect(settings: &Settings) -> Result<Self, Failure> {
-        let read = Arc::clone(&settings.credentials);
-        let login = spawn_blocking(move || read()).await.map_err(unavailable)?;
-        let login = login.map_err(Failure::unavailable)?;
+        let login = settings.login().await?;
         Ok(match &settings.target {
             Target::Webhook(webhook) => {
                 Self::Webhook(http::Client::new(settings, login, "Bearer")?, webhook.clone())
@@ -54,6 +54,12 @@ impl Server {
             Target::Nats(prefix) => {
                 Self::Nats(Box::new(nats::JetStream::connect(settings, login, prefix).await?))
             }
+            #[cfg(not(feature = "kafka"))]
+            Target::Kafka(_) => unreachable!("the configuration needs `Target::is_built_in`"),
+            #[cfg(feature = "kafka")]
+            Target::Kafka(route) => Self::Kafka(Box::new(
+                Box::pin(kafka::Cluster::connect(settings, login, route)).await?,
+            )),
         })
     }
 
@@ -65,14 +71,18 @@ impl Server {
             Self::Postgres(database) => database.is_open(),
             #[cfg(feature = "sink-clients")]
             Self::Nats(stream) => stream.is_open(),
+            #[cfg(feature = "kafka")]
+            Self::Kafka(cluster) => cluster.is_open(),
         }
     }
 
-    /// Succeeds when the server has accepted all messages.
+    /// Succeeds when the server has accepted all messages. A probe for Kafka is only checked, to keep the order.
+    #[cfg_attr(not(feature = "kafka"), allow(unused_variables))]
     pub(crate) async fn send(
         &mut self,
         settings: &Settings,
         batch: &[Record],
+        is_probe: bool,
     ) -> Result<Repeats, Failure> {
         let node = &*settings.node;
         match self {
@@ -91,6 +101,10 @@ impl Server {
             Self::Postgres(database) => database.insert(node, batch).await,
             #[cfg(feature = "sink-clients")]
             Self::Nats(stream) => stream.publish(node, batch).await,
+            #[cfg(feature = "kafka")]
+            Self::Kafka(cluster) if is_probe => Box::pin(cluster.check(node, batch)).await,
+            #[cfg(feature = "kafka")]
+            Self::Kafka(cluster) => Box::pin(cluster.produce(node, batch)).await,
         }
     }
 }

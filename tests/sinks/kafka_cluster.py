@@ -1,0 +1,226 @@
+"""librdkafka's mock cluster of three brokers, with librdkafka's producer and consumer as the independent client.
+
+    kafka_cluster.py [CERT KEY CA]
+
+The first line of output is the list of brokers. Each line of input is a JSON array with a method of `Cluster` and its
+arguments, and gets a line of JSON as its answer.
+
+The mock has neither TLS nor SASL. With certificates, each broker stands behind a gate that ends TLS and asks for a client
+certificate and for the login `edge` with the password `pass word`. The independent client passes the same gates, which
+shows that they follow the protocol.
+"""
+
+import asyncio
+import base64
+import contextlib
+import ctypes
+import functools
+import hashlib
+import hmac
+import json
+import os
+import ssl
+import struct
+import sys
+import threading
+from collections.abc import Generator
+from pathlib import Path
+from typing import Any
+
+from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+
+BROKERS = (1, 2, 3)
+USER, PASSWORD = b"edge", b"pass word"
+SASL_HANDSHAKE, API_VERSIONS, SASL_AUTHENTICATE = 17, 18, 36
+AUTHENTICATION_FAILED = 58
+
+
+class Cluster:
+    def __init__(self, tls_files: list[str]) -> None:
+        # The wheel has no binding for the mock, so this finds the library that the wheel has loaded.
+        maps = Path("/proc/self/maps").read_text().split()
+        self.library = ctypes.CDLL(next(word for word in maps if "/librdkafka" in word))
+        for function in ("rd_kafka_new", "rd_kafka_mock_cluster_new"):
+            getattr(self.library, function).restype = ctypes.c_void_p
+        self.library.rd_kafka_mock_cluster_bootstraps.restype = ctypes.c_char_p
+        owner = ctypes.c_void_p(self.library.rd_kafka_new(0, None, None, ctypes.c_size_t(0)))
+        self.handle = ctypes.c_void_p(self.library.rd_kafka_mock_cluster_new(owner, len(BROKERS)))
+        self.brokers: str = self.library.rd_kafka_mock_cluster_bootstraps(self.handle).decode()
+        self.login: dict[str, Any] = {}
+        self.mechanisms: set[str] = set()
+        if tls_files:
+            self.add_gates(*tls_files)
+
+    def mock(self, function: str, *arguments: str | int) -> None:
+        """Calls a function of rdkafka_mock.h."""
+        values = [one.encode() if isinstance(one, str) else ctypes.c_long(one) for one in arguments]
+        getattr(self.library, f"rd_kafka_mock_{function}")(self.handle, *values)
+
+    def write(self, topic: str, records: list[dict[str, Any]], options: dict[str, Any]) -> None:
+        """Each record has arguments of `produce`. With a `transactional.id`, `abort` ends the transaction that way."""
+        aborts = options.pop("abort", False)
+        producer = Producer({**self.client(), "partitioner": "murmur2", **options})
+        if "transactional.id" in options:
+            producer.init_transactions(30)
+            producer.begin_transaction()
+        errors: list[KafkaError | None] = []
+        for record in records:
+            producer.produce(topic, on_delivery=lambda error, _: errors.append(error), **record)
+        producer.flush(30)
+        if errors != [None] * len(records):
+            sys.exit(f"not written: {errors}")
+        if "transactional.id" in options:
+            (producer.abort_transaction if aborts else producer.commit_transaction)(30)
+
+    def read(self, topic: str, options: dict[str, Any]) -> list[dict[str, Any]]:
+        """All records, in the order of each partition."""
+        settings = {"group.id": "reader", "enable.partition.eof": True, "check.crcs": True, "fetch.wait.max.ms": 5}
+        settings["enable.auto.commit"] = False
+        consumer = Consumer({**self.client(), **settings, "isolation.level": "read_uncommitted", **options})
+        left = set(consumer.list_topics(topic, 30).topics[topic].partitions)
+        consumer.assign([TopicPartition(topic, partition, 0) for partition in left])
+        records = []
+        while left:
+            record: Any = consumer.poll(30)
+            if record.error():
+                left.discard(record.partition())
+                continue
+            headers = {name: value.decode() for name, value in record.headers() or []}
+            key, value = record.key() and record.key().decode(), record.value().decode()
+            records.append({"partition": record.partition(), "key": key, "value": value, "headers": headers})
+        consumer.close()
+        return records
+
+    def committed(self, group: str, topic: str, partition: int) -> int:
+        consumer = Consumer({**self.client(), "group.id": group, "enable.auto.commit": False})
+        offset: int = consumer.committed([TopicPartition(topic, partition)], 30)[0].offset
+        consumer.close()
+        return offset
+
+    def logins(self) -> list[str]:
+        """The mechanisms of the logins that have succeeded since the last call."""
+        mechanisms, self.mechanisms = self.mechanisms, set()
+        return sorted(mechanisms)
+
+    def client(self) -> dict[str, Any]:
+        return {"bootstrap.servers": self.brokers, "log_level": 2, **self.login}
+
+    def add_gates(self, cert: str, key: str, ca: str) -> None:
+        context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=ca)
+        context.load_cert_chain(cert, key)
+        context.verify_mode = ssl.CERT_REQUIRED
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        loop = asyncio.new_event_loop()
+        gates = []
+        for broker, address in zip(BROKERS, self.brokers.split(","), strict=True):
+            serve = functools.partial(self.gate, int(address.split(":")[1]))
+            server = loop.run_until_complete(asyncio.start_server(serve, "127.0.0.1", 0, ssl=context))
+            port = server.sockets[0].getsockname()[1]
+            self.mock("broker_set_host_port", broker, "127.0.0.1", port)
+            gates.append(f"127.0.0.1:{port}")
+        threading.Thread(target=loop.run_forever, daemon=True).start()
+        self.brokers = ",".join(gates)
+        self.login = {
+            "security.protocol": "SASL_SSL",
+            "ssl.ca.location": ca,
+            "ssl.certificate.location": str(Path(ca).with_name("edge.pem")),
+            "ssl.key.location": str(Path(ca).with_name("edge.key")),
+            "sasl.mechanism": "PLAIN",
+            "sasl.username": USER.decode(),
+            "sasl.password": PASSWORD.decode(),
+        }
+
+    async def gate(self, port: int, client: asyncio.StreamReader, to_client: asyncio.StreamWriter) -> None:
+        broker, to_broker = await asyncio.open_connection("127.0.0.1", port)
+        with contextlib.suppress(OSError, EOFError):
+            if mechanism := await admit(client, to_client, broker, to_broker):
+                self.mechanisms.add(mechanism)
+                await asyncio.gather(copy(client, to_broker), copy(broker, to_client))
+        to_client.close()
+        to_broker.close()
+
+
+async def admit(
+    client: asyncio.StreamReader,
+    to_client: asyncio.StreamWriter,
+    broker: asyncio.StreamReader,
+    to_broker: asyncio.StreamWriter,
+) -> str | None:
+    """Answers the requests up to the end of the login. Returns the mechanism of a login that has succeeded."""
+    mechanism, steps = "", None
+    while True:
+        request = await frame(client)
+        api, version, correlation, id_bytes = struct.unpack_from(">hh4sh", request)
+        body = request[10 + max(id_bytes, 0) :]
+        if api == API_VERSIONS:
+            to_broker.write(sized(request))
+            answer = await frame(broker)
+            if version < 3:
+                count = struct.unpack_from(">i", answer, 6)[0]
+                sasl = struct.pack(">6h", SASL_HANDSHAKE, 0, 1, SASL_AUTHENTICATE, 0, 1)
+                answer = answer[:6] + struct.pack(">i", count + 2) + sasl + answer[10:]
+            to_client.write(sized(answer))
+        elif api == SASL_HANDSHAKE:
+            mechanism = body[2:].decode()
+            steps = plain() if mechanism == "PLAIN" else scram("sha" + mechanism[-3:])
+            next(steps)
+            to_client.write(sized(correlation + struct.pack(">hi", 0, 1) + body))
+        elif api == SASL_AUTHENTICATE and steps:
+            lifetime = bytes(8 * version)
+            try:
+                to_client.write(sized(correlation + struct.pack(">hh", 0, -1) + sized(steps.send(body[4:])) + lifetime))
+            except StopIteration as end:
+                text = b"Authentication failed: Invalid username or password"
+                refusal = struct.pack(">hh", AUTHENTICATION_FAILED, len(text)) + text
+                head = refusal if end.value is None else struct.pack(">hh", 0, -1)
+                to_client.write(sized(correlation + head + sized(end.value or b"") + lifetime))
+                return None if end.value is None else mechanism
+        else:
+            return None
+
+
+def plain() -> Generator[bytes, bytes, bytes | None]:
+    """RFC 4616. A mechanism returns its last answer, or None for a wrong login."""
+    return b"" if (yield b"").split(b"\0")[1:] == [USER, PASSWORD] else None
+
+
+def scram(digest: str) -> Generator[bytes, bytes, bytes | None]:
+    """RFC 5802, without channel binding."""
+    first = (yield b"").split(b",", 2)[2]
+    fields = dict(field.split(b"=", 1) for field in first.split(b","))
+    salt, nonce = os.urandom(16), fields[b"r"] + os.urandom(8).hex().encode()
+    challenge = b"r=%s,s=%s,i=4096" % (nonce, base64.b64encode(salt))
+    final, proof = (yield challenge).rsplit(b",p=", 1)
+    salted, said = hashlib.pbkdf2_hmac(digest, PASSWORD, salt, 4096), b",".join([first, challenge, final])
+    client_key = hmac.digest(salted, b"Client Key", digest)
+    signature = hmac.digest(hashlib.new(digest, client_key).digest(), said, digest)
+    expected = bytes(a ^ b for a, b in zip(client_key, signature, strict=True))
+    if fields[b"n"] != USER or not final.endswith(nonce) or base64.b64decode(proof) != expected:
+        return None
+    return b"v=" + base64.b64encode(hmac.digest(hmac.digest(salted, b"Server Key", digest), said, digest))
+
+
+async def frame(reader: asyncio.StreamReader) -> bytes:
+    return await reader.readexactly(int.from_bytes(await reader.readexactly(4), "big"))
+
+
+def sized(data: bytes) -> bytes:
+    return len(data).to_bytes(4, "big") + data
+
+
+async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    while data := await reader.read(1 << 16):
+        writer.write(data)
+    writer.close()
+
+
+def main() -> None:
+    cluster = Cluster(sys.argv[1:])
+    print(json.dumps(cluster.brokers), flush=True)
+    for line in sys.stdin:
+        method, *arguments = json.loads(line)
+        print(json.dumps(getattr(cluster, method)(*arguments)), flush=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,181 @@
+//! Kafka as a source. librdkafka writes what the node reads.
+
+use std::collections::BTreeMap;
+
+use outpost_node::config::{Config, Sources};
+use serde_json::{Value, json};
+
+use super::kafka_cluster::Cluster;
+use super::site::Site;
+use crate::support::client::{Client, Options};
+use crate::support::outpost::outpost_in;
+use crate::support::{http, until};
+
+#[e2e(flavor = "current_thread")]
+async fn each_record_is_published_once_over_a_full_queue_an_outage_and_kills() {
+    let mut kafka = Cluster::start(None).await;
+    kafka.create("orders", 3).await;
+    let sections = format!("limits.queue_messages_max = 150\n{}", source(&kafka, "in/${key}"));
+    let mut site = Site::with_sections(&sections).await;
+    let lasting = || Options::v5("reader").kept(3_600);
+    let away = Client::connect(site.mqtt, lasting()).await;
+    away.subscribe("in/#", 1).await;
+    away.disconnect().await;
+
+    let mut written = BTreeMap::<String, Vec<String>>::new();
+    for (round, codec) in ["none", "gzip", "snappy", "lz4", "zstd"].into_iter().enumerate() {
+        let mut records = Vec::new();
+        for n in 0..60 {
+            let (key, value) = (format!("k{}", n % 6), format!("{codec}-{n:0>100}"));
+            records.push(json!({ "key": key, "value": value }));
+            written.entry(format!("in/{key}")).or_default().push(value);
+        }
+        let mut options = json!({ "compression.type": codec });
+        if round == 1 {
+            options["transactional.id"] = "writer".into();
+        }
+        kafka.call(json!(["write", "orders", records, options])).await;
+        kafka.move_leaders("orders", round).await;
+        if round == 1 {
+            site.source_shows("a record", |source| source["published"] != 0).await;
+            site.restart().await;
+        }
+    }
+    site.source_shows("a pause", |source| source["state"] == "paused").await;
+    kafka.set_brokers("down").await;
+    site.restart().await;
+    site.source_shows("an outage", |source| source["state"] == "failing").await;
+    kafka.set_brokers("up").await;
+
+    let mut reader = Client::connect(site.mqtt, lasting()).await;
+    let mut received = BTreeMap::<String, Vec<String>>::new();
+    for _ in 0..300 {
+        let (topic, payload) = reader.next_text().await;
+        received.entry(topic).or_default().push(payload);
+    }
+    assert_eq!(received, written);
+    let last = (0..3).map(|partition| json!({ "key": "end", "value": "", "partition": partition }));
+    kafka.write("orders", last.collect()).await;
+    for _ in 0..3 {
+        assert_eq!(reader.next().await.topic, "in/end");
+    }
+}
+
+#[e2e(flavor = "current_thread")]
+async fn gaps_and_unusable_records_are_reported_and_the_others_go_on() {
+    let mut kafka = Cluster::start(None).await;
+    let keys = format!("{}\nretain = true\nstart = 'latest'", source(&kafka, "in/${key}"));
+    let mut site = Site::with_sections(&keys).await;
+    site.source_shows("a missing topic", |source| mentions(&source["cause"], "does not exist"))
+        .await;
+
+    // The topic is younger than the source, so `latest` skips nothing.
+    site.process.take().expect("it runs").kill_9().await;
+    kafka.create("orders", 1).await;
+    let records = json!([
+        { "key": "gone", "value": "1" }, { "key": "a/+", "value": "2" }, { "value": "3" },
+        { "key": "kept", "value": "4" }, { "key": "gone" },
+    ]);
+    kafka.write("orders", records).await;
+    site.restart().await;
+    let shown = site.source_shows("five records", |source| source["published"] == 3).await;
+    assert!(shown["rejected"] == 2 && mentions(&shown["last_rejection"], "orders:0:2"), "{shown}");
+    let mut reader = Client::connect(site.mqtt, Options::v5("reader")).await;
+    reader.subscribe("in/#", 1).await;
+    let kept = reader.next().await;
+    assert_eq!((&*kept.topic, kept.retain, &*kept.user[0].1), ("in/kept", true, "orders:0:3"));
+    reader.expect_only_own("in/own").await;
+
+    site.process.take().expect("it runs").kill_9().await;
+    kafka.write("orders", numbered(3)).await;
+    kafka.write("orders", numbered(1)).await;
+    kafka.call(json!(["mock", "partition_delete_records", "orders", 0, 8])).await;
+    site.restart().await;
+    let shown = site.source_shows("one record", |source| source["published"] == 1).await;
+    assert!(shown["lost"] == 3 && mentions(&shown["last_gap"], "retention"), "{shown}");
+    let committed = json!(["committed", "outpost-edge-in", "orders", 0]);
+    until("a commit", async || kafka.call(committed.clone()).await.as_i64() >= Some(8)).await;
+    let listed = outpost_in(&site.path(""), "source ls").await.stdout;
+    assert!(listed.contains("retention has deleted 3 unread records"), "{listed}");
+
+    // The new topic has more records than the old offset, and a further partition.
+    kafka.set_brokers("down").await;
+    kafka.call(json!(["mock", "topic_delete", "orders"])).await;
+    kafka.create("orders", 2).await;
+    kafka.set_brokers("up").await;
+    kafka.write("orders", numbered(40)).await;
+    let shown = site.source_shows("all records", |source| source["published"] == 41).await;
+    assert!(mentions(&shown["last_gap"], "created again"), "{shown}");
+}
+
+#[e2e(flavor = "current_thread")]
+async fn records_fire_rules_and_form_no_loop_with_a_sink() {
+    let mut kafka = Cluster::start(None).await;
+    kafka.create("orders", 1).await;
+    let sink = format!("{}\nkafka_topic = 'orders'", kafka.keys);
+    let elsewhere = format!("{sink}\n{}\nnode = 'other'", source(&kafka, "${key}"));
+    let site = Site::start(&elsewhere).await;
+    site.source_shows("another owner", |source| source["state"] == "elsewhere").await;
+    let rule = json!({
+        "sql": "SELECT n + 1 AS n FROM 'plant/order'", "dialect": "aws",
+        "actions": [{ "publish": { "topic": "plant/result" } }, { "webhook": "out" }],
+    });
+    let (status, answer) = http::ask(site.http, "PUT", "/api/v1/rules/r", &rule.to_string()).await;
+    assert_eq!(status, 200, "{answer}");
+    let mut reader = Client::connect(site.mqtt, Options::v5("reader")).await;
+    reader.subscribe("plant/#", 1).await;
+    kafka.write("orders", json!([{ "key": "plant/order", "value": r#"{"n":1}"# }])).await;
+
+    site.reload(Some(&elsewhere.replace("'other'", "'edge'"))).await;
+    assert_eq!(reader.next_text().await, ("plant/order".into(), r#"{"n":1}"#.into()));
+    assert_eq!(reader.next_text().await, ("plant/result".into(), r#"{"n":2}"#.into()));
+    site.publish(&[("plant/state", b"on")]).await;
+    assert_eq!(reader.next().await.topic, "plant/state");
+    let shown = site.source_shows("the echo", |source| source["looped"] == 1).await;
+    assert_eq!(
+        (&shown["published"], &site.reaches("idle").await["repeats"]),
+        (&json!(1), &json!(3))
+    );
+    assert_eq!(kafka.values("orders").await, [r#"{"n":1}"#, "on"]);
+}
+
+#[test]
+fn each_mistake_has_its_key_and_a_remedy() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = folder.path().join("outpost.toml");
+    for (keys, expected) in [
+        ("kafka_topics = []", "source[0].kafka_topics"),
+        ("kafka_topics = ['a/b']", "is no topic of Kafka"),
+        ("kafka_topics = ['a', 'a']", "is there twice"),
+        ("kafka_topics = ['a']\ntopic = '$SYS/${key}'", "source[0].topic: begins with $"),
+        ("kafka_topics = ['a']\ntopic = '${client_id}'", "no part of a record"),
+        ("kafka_topics = ['a']\nsasl = 'plain'", "source[0].username: is missing"),
+        ("kafka_topics = ['a']\ncafile = 'ca.pem'", "kafkas://"),
+        ("kafka_topics = ['a']\nstart = 'committed'\ngroup = ''", "needs a group"),
+        (
+            "kafka_topics = ['a']\n[cluster]\nca = 'a'\ncert = 'b'\nkey = 'c'",
+            "source[0].node: is missing",
+        ),
+    ] {
+        let text =
+            format!("[[source]]\nname = 'a'\nkind = 'kafka'\nurl = 'kafka://localhost'\n{keys}");
+        std::fs::write(&file, text).expect("writable");
+        let error = Config::load(&Sources::file(&file)).expect_err(expected).to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+fn source(kafka: &Cluster, topic: &str) -> String {
+    let keys = &kafka.keys;
+    format!(
+        "[[source]]\nname = 'in'\n{keys}\nkafka_topics = ['orders']\ntopic = '{topic}'\nretry_max_s = 1"
+    )
+}
+
+fn numbered(count: usize) -> Value {
+    (0..count).map(|n| json!({ "key": format!("k{n}"), "value": "x" })).collect()
+}
+
+fn mentions(text: &Value, words: &str) -> bool {
+    text.as_str().is_some_and(|text| text.contains(words))
+}
