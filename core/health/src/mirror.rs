@@ -18,7 +18,7 @@ use crate::table::{NONE, OWN};
 use crate::{Cause, Health, Id, Kind, Ms, NEVER, Protocol, Second, Source, State, Verdict};
 
 /// Reports in one frame, and devices in one notice.
-const FRAME_REPORTS: usize = 250;
+pub(crate) const FRAME_REPORTS: usize = 250;
 
 /// Devices that have left this node and are remembered for peers that catch up. Beyond that, peers get all reports again.
 const WITHDRAWN_KEPT: usize = 4_096;
@@ -28,7 +28,7 @@ const WITHDRAWN_KEPT: usize = 4_096;
 pub struct FrameError;
 
 #[derive(Debug, Encode, Decode)]
-enum Frame {
+pub(crate) enum Frame {
     #[n(0)]
     Want(#[n(0)] Cursor),
     #[n(1)]
@@ -51,7 +51,7 @@ enum Frame {
 
 /// A place in the changes of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
-struct Cursor {
+pub(crate) struct Cursor {
     /// Differs after a restart, when the numbers begin again.
     #[n(0)]
     life: u64,
@@ -60,11 +60,11 @@ struct Cursor {
 }
 
 #[derive(Debug, Clone, Encode, Decode)]
-struct Report {
+pub(crate) struct Report {
     #[n(0)]
-    name: String,
+    pub name: String,
     #[n(1)]
-    kind: Kind,
+    pub kind: Kind,
     #[n(2)]
     protocol: Option<Protocol>,
     #[n(3)]
@@ -72,7 +72,7 @@ struct Report {
     #[n(4)]
     text: String,
     #[n(5)]
-    parent: Option<(String, Kind)>,
+    pub parent: Option<(String, Kind)>,
     /// The ages of the verdict, the last message and the last contact, in milliseconds.
     #[n(6)]
     ages: [Option<u64>; 3],
@@ -156,6 +156,22 @@ impl Health {
 
     /// The next frame for a linked peer.
     pub fn poll_frame(&mut self, node: &str) -> Option<Vec<u8>> {
+        self.next_frame(node).map(|frame| encoded(&frame))
+    }
+
+    pub fn handle_frame(&mut self, node: &str, frame: &[u8]) -> Result<(), FrameError> {
+        self.take_frame(node, minicbor::decode(frame).map_err(|_| FrameError)?);
+        Ok(())
+    }
+
+    /// The next `Want` asks the node for all its reports.
+    pub(crate) fn start_over(&mut self, node: &str) {
+        if let Some(peer) = self.mirror.peers.get_mut(node) {
+            peer.has = Cursor::default();
+        }
+    }
+
+    pub(crate) fn next_frame(&mut self, node: &str) -> Option<Frame> {
         let (head, now) = (self.mirror.head, self.now);
         let peer = self.mirror.peers.get_mut(node).filter(|peer| peer.is_linked)?;
         let frame = if !peer.moved.is_empty() {
@@ -168,14 +184,13 @@ impl Health {
             let wants = peer.wants.take_if(|wants| *wants != head)?;
             self.reports(if wants.life == head.life { wants.seq } else { 0 })
         };
-        Some(encoded(&frame))
+        Some(frame)
     }
 
-    pub fn handle_frame(&mut self, node: &str, frame: &[u8]) -> Result<(), FrameError> {
-        let frame: Frame = minicbor::decode(frame).map_err(|_| FrameError)?;
+    pub(crate) fn take_frame(&mut self, node: &str, frame: Frame) {
         let is_other = *self.at(OWN).name != *node;
         let peer = self.mirror.peers.get_mut(node).filter(|peer| peer.is_linked && is_other);
-        let Some(peer) = peer else { return Ok(()) };
+        let Some(peer) = peer else { return };
         match frame {
             Frame::Want(cursor) => peer.wants = Some(cursor),
             Frame::Moved(moved) => {
@@ -190,7 +205,6 @@ impl Health {
                 self.handle_reports(node, reports, &withdrawn, (begins_anew, ends_resending));
             }
         }
-        Ok(())
     }
 
     /// Other nodes must learn the present state of this entry.
@@ -436,7 +450,7 @@ impl Health {
         }
     }
 
-    fn drop_reports(&mut self, is_meant: impl Fn(&crate::entry::Entry) -> bool) {
+    pub(crate) fn drop_reports(&mut self, is_meant: impl Fn(&crate::entry::Entry) -> bool) {
         for id in 1..self.slots() {
             let entry = self.at(id);
             if entry.is_remote() && entry.kind != Kind::Node && is_meant(entry) {

@@ -51,7 +51,7 @@ pub struct Health {
     pub(crate) next_due: u32,
     pub(crate) dirty: VecDeque<Id>,
     added: Vec<Id>,
-    refused: u64,
+    pub(crate) refused: u64,
     /// The entry of each connection of the shard, by the connection's index.
     pub(crate) connections: Vec<Id>,
     /// Client ids that differ from the device's name, by entry and connection.

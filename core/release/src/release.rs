@@ -70,6 +70,8 @@ pub enum Unsuited {
         "the release has no --for, and the device could also run {rival:?}; choose its devices with --device or --group, or add --any-name"
     )]
     UnknownName { rival: String },
+    #[error("the release is not addressed to the site {site}; see `outpost firmware send`")]
+    NotAtSite { site: String },
 }
 
 impl Release {

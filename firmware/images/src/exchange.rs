@@ -27,6 +27,14 @@ pub trait Link: Send + Sync {
     fn rtt(&self) -> Duration;
     /// `false`: the lane has no room for firmware, and the frame is dropped.
     fn send(&self, frame: Bytes) -> bool;
+    /// `false` for a leaf, which is never asked for files.
+    fn is_source(&self) -> bool {
+        true
+    }
+    /// A leaf may have only the files of the releases that are addressed to it.
+    fn may_have(&self, _file: Digest) -> bool {
+        true
+    }
 }
 
 #[derive(Default)]
@@ -45,7 +53,9 @@ struct Peer {
 impl Images {
     pub fn peer_up(&self, id: NodeId, relay: Option<NodeId>, link: Arc<dyn Link>) {
         let mut peers = self.0.peers.lock();
-        peers.fetcher.handle_up(id, relay);
+        if link.is_source() {
+            peers.fetcher.handle_up(id, relay);
+        }
         peers.links.insert(id, Peer { link, requests: None, sender: JoinSet::new() });
         self.0.peer_news.notify_one();
     }
@@ -62,7 +72,14 @@ impl Images {
         let Some(peer) = links.get_mut(&from) else { return };
         match Frame::parse(frame) {
             None => self.note_dropped_frame(&*peer.link, "it cannot be read"),
-            Some(Frame::Ask(files)) => {
+            Some(Frame::Holdings(..) | Frame::Chunk(..)) if !peer.link.is_source() => {
+                self.note_dropped_frame(&*peer.link, "a leaf is no source of files");
+            }
+            Some(Frame::Get(file, _)) if !peer.link.may_have(file) => {
+                self.note_dropped_frame(&*peer.link, "the file is not addressed to that leaf");
+            }
+            Some(Frame::Ask(mut files)) => {
+                files.retain(|file| peer.link.may_have(*file));
                 let whole = |file| {
                     self.blob(file).filter(|blob| blob.is_whole()).map(|blob| blob.file.size)
                 };

@@ -26,7 +26,7 @@ pub use action::{
 };
 pub use coordinator::{
     BadRow, Candidate, Command, CommandError, Coordinator, Counters, ExecutionCancellation, Facts,
-    JobEvent, Limits, NameCheck, PREFIX, Row, Standing,
+    JobEvent, Limits, NameCheck, ORDER_ROWS, PREFIX, Row, Standing, device_rows,
 };
 pub use device::{Attributes, NAME_ATTRIBUTE, VERSION_ATTRIBUTES};
 pub use phase::{Class, Phase, Tally};

@@ -43,6 +43,20 @@ pub(crate) struct Rollout {
     pub verdicts: Vec<Option<bool>>,
     /// The end of the rate's minute, and the devices notified before it began.
     minute: (u64, u32),
+    /// At a leaf, for a rollout that its hub decides about.
+    pub followed: Option<Followed>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Followed {
+    pub hub: String,
+    pub open_wave: usize,
+    pub lacks_pilot: bool,
+    /// The failed devices of this leaf at the last look.
+    pub failures: u32,
+    /// The reason why the leaf makes no offers, although the hub has not stopped the rollout.
+    pub hold: Option<String>,
+    pub held_until_ms: u64,
 }
 
 impl Rollout {
@@ -64,6 +78,7 @@ impl Rollout {
             pilot_search_ms: 0,
             verdicts: Vec::new(),
             minute: (0, 0),
+            followed: None,
         }
     }
 
@@ -74,6 +89,9 @@ impl Rollout {
     /// The first wave that has devices and has not passed. Skipping is never stored, so a fleet that registers only
     /// after the start is still updated in waves.
     pub fn open_wave(&self) -> usize {
+        if let Some(followed) = &self.followed {
+            return followed.open_wave;
+        }
         let last = self.tallies.len() - 1;
         (self.control.waves_passed..last)
             .find(|wave| self.tallies[*wave].eligible() > 0)
@@ -90,8 +108,17 @@ impl Rollout {
         }
     }
 
+    pub fn makes_offers(&self) -> bool {
+        self.control.is_open() && self.hold().is_none()
+    }
+
+    pub fn hold(&self) -> Option<&str> {
+        self.followed.as_ref()?.hold.as_deref()
+    }
+
     pub fn may_choose_pilot(&self) -> bool {
-        self.plan.has_pilot == Some(true)
+        self.followed.is_none()
+            && self.plan.has_pilot == Some(true)
             && self.control.waves_passed == 0
             && self.tallies.len() > 1
             && self.control.is_open()
@@ -106,7 +133,7 @@ impl Rollout {
     /// Whether the first wave has no device, or would begin with all devices. No offer is made then.
     pub fn lacks_pilot(&self) -> bool {
         if !self.may_choose_pilot() {
-            return false;
+            return self.followed.as_ref().is_some_and(|followed| followed.lacks_pilot);
         }
         let (first, all) = (self.tallies[0].eligible(), self.tally());
         let is_lacking = match self.control.pilot {
@@ -133,7 +160,7 @@ impl Rollout {
 
     /// Stops or aborts the rollout if its failures demand it. Returns whether the control has changed.
     pub fn check_failures(&mut self, node: u64, now: Now) -> bool {
-        if self.control.end.is_some() || self.control.is_stopped() {
+        if self.control.end.is_some() || self.control.is_stopped() || self.followed.is_some() {
             return false;
         }
         if let Some(reason) = self.abort_reason() {
@@ -154,6 +181,9 @@ impl Rollout {
 
     /// Ends the open wave if it is over.
     pub fn check_wave(&mut self, node: u64, has_timed_out: bool, now: Now) -> bool {
+        if self.followed.is_some() {
+            return false;
+        }
         let (tally, accepted) = (self.tally(), self.control.accepted);
         // Accepted failures that have recovered must not hide new ones.
         if let Some(recovered @ 1..) =
@@ -215,7 +245,7 @@ impl Rollout {
         (failures, tally.started().saturating_sub(accepted.results).max(failures))
     }
 
-    fn stop_reason(&self, is_wave_end: bool) -> Option<String> {
+    pub fn stop_reason(&self, is_wave_end: bool) -> Option<String> {
         let (failures, trials) = self.evidence();
         let chance = if is_wave_end { CHANCE_AT_WAVE_END } else { CHANCE };
         let rule = match (self.plan.stop_after, self.plan.failure_percent) {

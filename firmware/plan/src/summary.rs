@@ -96,6 +96,9 @@ impl Rollout {
         if let Some(End::Canceled { reason, .. }) = &self.control.end {
             return reason.clone();
         }
+        if let Some(hold) = self.hold().filter(|_| self.control.is_open()) {
+            return format!("This site makes no offers until its hub has decided. {hold}");
+        }
         match (state, self.control.halt(), &self.withheld) {
             (State::Superseded, ..) => {
                 "A newer rollout has taken over the remaining devices.".to_owned()

@@ -21,6 +21,11 @@ pub(crate) struct NodeFacts {
 impl NodeFacts {
     /// `None` also while the release is unknown to this node.
     pub fn unsuited(&self, candidate: &Candidate<'_>) -> Option<Unsuited> {
+        let site = self.host.site_without(candidate.device, &candidate.firmware.release);
+        site.map(|site| Unsuited::NotAtSite { site }).or_else(|| self.mismatch(candidate))
+    }
+
+    fn mismatch(&self, candidate: &Candidate<'_>) -> Option<Unsuited> {
         let Candidate { firmware, attributes, is_undo, undone, .. } = *candidate;
         let catalog = self.images.catalog();
         let release = catalog.trusted(&firmware.release).ok()?;
@@ -72,7 +77,27 @@ impl Facts for NodeFacts {
     }
 
     fn suits(&self, candidate: &Candidate<'_>) -> bool {
-        self.unsuited(candidate).is_none()
+        self.mismatch(candidate).is_none()
+    }
+
+    fn has_sites(&self) -> bool {
+        self.host.has_sites()
+    }
+
+    fn site_of(&self, device: &str) -> Option<String> {
+        self.host.site_of(device)
+    }
+
+    fn hub_of(&self, site: &str) -> Option<String> {
+        self.host.hub_of(site)
+    }
+
+    fn reaches(&self, device: &str, firmware: &Firmware) -> bool {
+        self.host.site_without(device, &firmware.release).is_none()
+    }
+
+    fn is_linked(&self, node: &str) -> bool {
+        self.host.is_linked(node)
     }
 
     fn is_version_of(&self, reported: &str, release: &str) -> bool {

@@ -45,6 +45,30 @@ pub trait Host: Send + Sync + 'static {
 
     /// Records a decision that no operator has made.
     fn audit(&self, decision: &Summary);
+
+    /// Whether the cluster has leaves.
+    fn has_sites(&self) -> bool {
+        false
+    }
+
+    /// The leaf whose share has the device.
+    fn site_of(&self, _device: &str) -> Option<String> {
+        None
+    }
+
+    fn hub_of(&self, _site: &str) -> Option<String> {
+        None
+    }
+
+    /// The device's leaf, if the release `NAME@VERSION` is not addressed to that leaf.
+    fn site_without(&self, _device: &str, _release: &str) -> Option<String> {
+        None
+    }
+
+    /// Whether this leaf or this hub has a link to this node.
+    fn is_linked(&self, _node: &str) -> bool {
+        false
+    }
 }
 
 /// A host for tests.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use outpost_rollout_plan::{Coordinator, State, Targets};
 use tokio::task::yield_now;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use crate::Rollouts;
@@ -35,6 +35,7 @@ impl Rollouts {
             self.store_rows(),
             self.merge_rows(),
             self.tick(),
+            self.write_orders(),
             self.send_changes(),
             self.send_standings(),
             self.follow_conditions(),
@@ -57,6 +58,12 @@ impl Rollouts {
     /// Devices or their roles have changed.
     pub fn handle_new_groups(&self) {
         *self.0.enrolled.lock() = None;
+    }
+
+    /// Leaves, their shares or the addresses of releases have changed.
+    pub fn handle_new_sites(&self) {
+        self.change(Coordinator::handle_new_sites);
+        self.wake();
     }
 
     /// Resolves once there is a device whose connections matter.
@@ -155,6 +162,16 @@ impl Rollouts {
             }
             before = counters;
             sleep(TICK).await;
+        }
+    }
+
+    /// A pass visits every device, so a stream of changes may take a tenth of a core at most.
+    async fn write_orders(&self) {
+        loop {
+            self.next(|| self.read(Coordinator::has_due_orders).then_some(())).await;
+            let began = Instant::now();
+            self.change(Coordinator::write_orders);
+            sleep((began.elapsed() * 10).max(TICK / 2)).await;
         }
     }
 

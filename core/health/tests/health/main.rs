@@ -2,6 +2,7 @@
 
 mod devices;
 mod hostile;
+mod leaves;
 mod node;
 mod nodes;
 mod restarts;

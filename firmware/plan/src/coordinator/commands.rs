@@ -93,7 +93,7 @@ impl Coordinator {
     }
 
     pub fn amend(&mut self, name: &str, amendment: Amendment) -> Result<(), CommandError> {
-        let number = self.find(name)?;
+        let number = self.find_own(name)?;
         let rollout = self.rollout(number);
         if rollout.control.end.is_some() {
             let state = rollout.state().name();
@@ -174,7 +174,7 @@ impl Coordinator {
     }
 
     pub fn command(&mut self, name: &str, command: Command) -> Result<(), CommandError> {
-        let (number, node, now) = (self.find(name)?, self.node, self.now);
+        let (number, node, now) = (self.find_own(name)?, self.node, self.now);
         let rollout = self.rollout(number);
         let (tally, next_wave, state) =
             (rollout.tally(), rollout.open_wave() + 1, rollout.state().name());
@@ -209,7 +209,7 @@ impl Coordinator {
 
     /// Cancels a rollout, and starts one without waves for the devices that it has touched. Returns the new name.
     pub fn undo(&mut self, name: &str, firmware: Firmware) -> Result<String, CommandError> {
-        let (number, undo) = (self.find(name)?, self.free_name(&format!("undo-{name}")));
+        let (number, undo) = (self.find_own(name)?, self.free_name(&format!("undo-{name}")));
         let Rollout { plan, control, .. } = &self.rollouts[&number];
         let stop = control.halt().and_then(|halt| halt.reason.as_deref()).unwrap_or_default();
         let reason = format!("Undone by the rollout {undo}. {stop}").trim_end().to_owned();
@@ -228,7 +228,7 @@ impl Coordinator {
 
     /// Removes a rollout with its results. Without `force` it must have ended.
     pub fn remove(&mut self, name: &str, force: bool) -> Result<(), CommandError> {
-        let number = self.find(name)?;
+        let number = self.find_own(name)?;
         let rollout = &self.rollouts[&number];
         if !force && !rollout.state().has_ended() {
             return Err(CommandError::Conflict(format!(
@@ -276,6 +276,17 @@ impl Coordinator {
 
     fn find(&self, name: &str) -> Result<u64, CommandError> {
         self.number(ActionKey::Name(name)).ok_or_else(|| CommandError::unknown(name))
+    }
+
+    fn find_own(&self, name: &str) -> Result<u64, CommandError> {
+        let number = self.find(name)?;
+        match &self.rollouts[&number].followed {
+            Some(followed) => Err(CommandError::Conflict(format!(
+                "the rollout {name} comes from the hub {}; change it there",
+                followed.hub
+            ))),
+            None => Ok(number),
+        }
     }
 
     fn free_action_id(&self, number: u64) -> u32 {

@@ -29,6 +29,8 @@ impl Coordinator {
             && rollout.check_failures(node, now)
         {
             self.announce(number);
+        } else if phase.map(Phase::class) == Some(Class::Failed) && self.review_hold(number) {
+            self.revisit_targets(number);
         }
     }
 
@@ -45,6 +47,7 @@ impl Coordinator {
 
     pub(super) fn move_to(&mut self, index: usize, number: u64, place: Place) {
         let Some(rollout) = self.rollouts.get_mut(&number) else { return };
+        self.orders.review(number);
         let device = &mut self.devices[index];
         let entry = device.entry_mut(number);
         let (before, phase) = (entry.phase, place.phase);

@@ -8,6 +8,7 @@ mod conditions;
 mod count;
 mod events;
 mod offers;
+mod orders;
 mod phases;
 mod pilot;
 mod requests;
@@ -24,8 +25,9 @@ use outpost_model::Now;
 
 pub use commands::{Command, CommandError, ExecutionCancellation};
 pub use events::JobEvent;
+pub use orders::ORDER_ROWS;
 pub use phases::{Candidate, NameCheck};
-pub use rows::{BadRow, PREFIX, Row};
+pub use rows::{BadRow, PREFIX, Row, device_rows};
 pub use standing::Standing;
 
 use crate::device::Device;
@@ -49,6 +51,25 @@ pub trait Facts: Send + Sync {
     fn is_version_of(&self, reported: &str, release: &str) -> bool;
     /// The reason why this node may not offer the release now.
     fn withheld(&self, firmware: &Firmware) -> Option<String>;
+    /// Whether the cluster has leaves. `false` at a leaf.
+    fn has_sites(&self) -> bool {
+        false
+    }
+    /// The leaf whose share has the device.
+    fn site_of(&self, _device: &str) -> Option<String> {
+        None
+    }
+    fn hub_of(&self, _site: &str) -> Option<String> {
+        None
+    }
+    /// `false` if the device is at a leaf to which the release is not addressed.
+    fn reaches(&self, _device: &str, _firmware: &Firmware) -> bool {
+        true
+    }
+    /// Whether this leaf or this hub has a link to this node.
+    fn is_linked(&self, _node: &str) -> bool {
+        false
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,6 +89,7 @@ pub struct Counters {
 }
 
 pub struct Coordinator {
+    name: String,
     node: u64,
     facts: Arc<dyn Facts>,
     limits: Limits,
@@ -86,6 +108,7 @@ pub struct Coordinator {
     reviews: BTreeSet<(u64, usize)>,
     sweep: Sweep,
     unstored: rows::Unstored,
+    orders: orders::Orders,
     changed_devices: BTreeSet<usize>,
     changed_standings: BTreeSet<usize>,
     /// Forgotten devices whose standing is still to be withdrawn.
@@ -110,6 +133,7 @@ impl Coordinator {
     /// `node` is unique in the cluster.
     pub fn new(node: &str, facts: Arc<dyn Facts>, limits: Limits, now: Now) -> Self {
         Self {
+            name: node.to_owned(),
             node: wave::hash(node.as_bytes()),
             facts,
             limits,
@@ -125,6 +149,7 @@ impl Coordinator {
             reviews: BTreeSet::new(),
             sweep: Sweep::default(),
             unstored: rows::Unstored::default(),
+            orders: orders::Orders::default(),
             changed_devices: BTreeSet::new(),
             changed_standings: BTreeSet::new(),
             forgotten: BTreeSet::new(),
@@ -219,6 +244,13 @@ impl Coordinator {
         let (node, now, visits) = (self.node, self.now, self.sweep.visits);
         let withheld = self.withheld(&self.rollouts[&number].plan);
         self.choose_pilot(number, None);
+        if self.review_hold(number) {
+            self.revisit_targets(number);
+        }
+        // The devices of a leaf show their signs of life to the leaf.
+        if self.has_linked_site(number) {
+            self.contact_ms = now.mono_ms;
+        }
         let rollout = self.rollout(number);
         if visits < rollout.counted_at {
             return;
@@ -253,7 +285,8 @@ impl Coordinator {
                 && rollout.wave_of(device) == open
                 && phase.is_some_and(|phase| phase.class() != Class::Skipped)
         });
-        let is_own = members.clone().next().is_none() || members.any(|device| device.has_own_row);
+        let is_own = members.clone().next().is_none()
+            || members.any(|device| device.has_own_row || self.own_site(device).is_some());
         self.rollout(number).progress_ms = self.now.mono_ms;
         is_own
     }
@@ -284,6 +317,7 @@ impl Coordinator {
 
     /// Returns the number of visits at which all targets are up to date.
     fn revisit_targets(&mut self, number: u64) -> u64 {
+        self.orders.review(number);
         match &Arc::clone(&self.rollouts[&number].plan).targets {
             Targets::Named { devices, groups } if groups.is_empty() => {
                 for name in devices {

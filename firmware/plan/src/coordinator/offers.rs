@@ -74,7 +74,7 @@ impl Coordinator {
     fn may_take(&self, index: usize, number: u64) -> bool {
         let device = &self.devices[index];
         self.rollouts.get(&number).is_some_and(|rollout| {
-            rollout.control.is_open()
+            rollout.makes_offers()
                 && (rollout.plan.firmware.is_none()
                     || (device.is_registered && !self.lacks_shadow(device)))
         })

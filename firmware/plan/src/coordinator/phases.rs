@@ -13,6 +13,7 @@ use crate::{Attributes, Class, Firmware, Phase, Plan, Status, Targets};
 /// A device, and the release of a rollout that targets the device.
 #[derive(Debug, Clone, Copy)]
 pub struct Candidate<'a> {
+    pub device: &'a str,
     pub firmware: &'a Firmware,
     pub attributes: &'a Attributes,
     pub is_undo: bool,
@@ -102,6 +103,7 @@ impl Coordinator {
             .starts(device)
             .filter(|(_, _, one)| one.record.phase.status() == Status::Succeeded);
         Some(Candidate {
+            device: &device.name,
             firmware: plan.firmware.as_ref()?,
             attributes: &device.attributes,
             is_undo: plan.is_undo(),
@@ -155,6 +157,10 @@ impl Coordinator {
         if offered == Some(Phase::Canceled) {
             return offered;
         }
+        if rollout.plan.firmware.as_ref().is_some_and(|one| !self.facts.reaches(&device.name, one))
+        {
+            return Some(Phase::Unsuited);
+        }
         if device.is_registered
             && let Some(candidate) = self.candidate_in(device, &rollout.plan)
         {
@@ -173,7 +179,9 @@ impl Coordinator {
             Some(End::Completed) => None,
             Some(End::Canceled { .. }) => Some(Phase::Canceled),
             None if is_superseded => Some(Phase::Superseded),
-            None if !control.is_open() || rollout.is_behind_pilot(device) => Some(Phase::Waiting),
+            None if !rollout.makes_offers() || rollout.is_behind_pilot(device) => {
+                Some(Phase::Waiting)
+            }
             None => offered.or(Some(Phase::Waiting)),
         }
     }

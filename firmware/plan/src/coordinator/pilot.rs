@@ -61,7 +61,7 @@ impl Coordinator {
         }
     }
 
-    /// Only a node that the pilot has used can give up on it. A site that is cut off would otherwise go ahead alone.
+    /// Only a node that the pilot has used, or that node's hub, can give up on it. A site that is cut off would otherwise go ahead alone.
     fn idle_pilot(&self, number: u64) -> Option<usize> {
         let rollout = &self.rollouts[&number];
         let index =
@@ -72,12 +72,16 @@ impl Coordinator {
             self.now.mono_ms - since_ms.max(rollout.opened_ms)
                 >= presence.patience_ms(&rollout.plan)
         };
+        let is_at_own_site = self.own_site(device).is_some();
         let is_idle = match &entry.execution {
             Some(offer) if entry.phase == Some(Phase::Offered) => {
-                offer.record.owner == self.node && is_overdue(offer.since_ms)
+                (offer.record.owner == self.node || is_at_own_site) && is_overdue(offer.since_ms)
             }
             _ if presence.is_connected || entry.phase?.class() != Class::Waiting => false,
-            _ => !device.is_registered || (device.has_own_row && is_overdue(presence.seen_ms)),
+            _ => {
+                !device.is_registered
+                    || ((device.has_own_row || is_at_own_site) && is_overdue(presence.seen_ms))
+            }
         };
         is_idle.then_some(index)
     }
@@ -86,7 +90,8 @@ impl Coordinator {
     fn best_pilot(&self, number: u64, idle: Option<usize>) -> Option<usize> {
         let plan = &self.rollouts[&number].plan;
         let is_seen = |device: &Device| {
-            device.presence.seen_ms > 0 && !device.presence.is_absent(plan, self.now.mono_ms)
+            (device.presence.seen_ms > 0 && !device.presence.is_absent(plan, self.now.mono_ms))
+                || self.own_site(device).is_some_and(|site| self.facts.is_linked(&site))
         };
         let is_better = |device: &Device| {
             idle.is_none_or(|idle| {
@@ -120,6 +125,7 @@ impl Coordinator {
             Some((before.as_ref().map_or(0, |(choice, _)| choice.saturating_add(1)), name));
         (rollout.opened_ms, rollout.pilot_wanted_ms) = (now_ms, None);
         self.unstored.add_rollout(number);
+        self.orders.review(number);
         self.sort_into_waves(number);
         if let Some(before) = before.and_then(|(_, name)| self.index(&name)) {
             if self.devices[before]

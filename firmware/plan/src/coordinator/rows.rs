@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `control/NODE/NUMBER` | a rollout's plan and control, so that no plan arrives without its node's stop |
 //! | `device/NODE/NAME` | attributes and executions; one row for all rollouts leaves no tombstones behind |
+//! | `order/LEAF/NUMBER` | the part of a rollout that concerns one leaf |
 //! | `removed/0/NUMBER` | nothing |
 
 use std::collections::BTreeSet;
@@ -11,11 +12,11 @@ use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
 
-use super::Coordinator;
+use super::{Coordinator, ORDER_ROWS};
 use crate::control::Control;
 use crate::execution::{Execution, Record};
 use crate::rollout::Rollout;
-use crate::{Attributes, Plan};
+use crate::{Attributes, Plan, wave};
 
 pub const PREFIX: &str = "rollout/";
 
@@ -59,10 +60,11 @@ pub(super) struct Unstored {
     rollouts: BTreeSet<u64>,
     devices: BTreeSet<usize>,
     forgotten: BTreeSet<String>,
+    orders: Vec<Row>,
     /// Devices that go out before newer changes, and the change that is complete with them.
     round: (BTreeSet<usize>, u64),
     complete: u64,
-    /// The other nodes that have rows.
+    /// The other members that have rows.
     writers: BTreeSet<u64>,
 }
 
@@ -80,6 +82,11 @@ impl Unstored {
 
     pub fn add_forgotten(&mut self, device: &str) {
         self.forgotten.insert(device.to_owned());
+        self.change += 1;
+    }
+
+    pub fn add_order(&mut self, row: Row) {
+        self.orders.push(row);
         self.change += 1;
     }
 
@@ -106,8 +113,9 @@ impl Coordinator {
         }
         let mut rows = Vec::new();
         for name in std::mem::take(&mut self.unstored.forgotten) {
-            rows.extend(self.writers().map(|node| (key("device", node, &name), None)));
+            rows.extend(self.device_keys(&name).into_iter().map(|key| (key, None)));
         }
+        rows.append(&mut self.unstored.orders);
         for number in std::mem::take(&mut self.unstored.rollouts) {
             self.add_rollout_rows(number, &mut rows);
         }
@@ -131,6 +139,9 @@ impl Coordinator {
 
     /// Merges a row from the store or from a peer.
     pub fn handle_row(&mut self, key: &str, value: Option<&[u8]>) -> Result<(), BadRow> {
+        if let Some(name) = key.strip_prefix(ORDER_ROWS) {
+            return self.merge_order(name, value);
+        }
         let (kind, rest) =
             key.strip_prefix(PREFIX).and_then(|key| key.split_once('/')).ok_or(BadRow)?;
         let (node, name) =
@@ -147,7 +158,8 @@ impl Coordinator {
             (_, None) => {}
             _ => return Err(BadRow),
         }
-        if ![0, self.node].contains(&node) {
+        let is_of_leaf = kind == "device" && self.leaf_writer(name) == Some(node);
+        if ![0, self.node].contains(&node) && !is_of_leaf {
             self.unstored.writers.insert(node);
         }
         Ok(())
@@ -157,10 +169,11 @@ impl Coordinator {
     pub fn sibling_keys(&self, removed: &str) -> Vec<String> {
         let rest = removed.strip_prefix(PREFIX).and_then(|rest| rest.strip_prefix("device/"));
         let Some((_, name)) = rest.and_then(|rest| rest.split_once('/')) else { return Vec::new() };
-        self.writers().map(|node| key("device", node, name)).collect()
+        self.device_keys(name)
     }
 
     pub(super) fn drop_rollout(&mut self, number: u64) {
+        self.orders.review(number);
         if self.rollouts.remove(&number).is_some() {
             self.unstored.add_rollout(number);
         }
@@ -175,6 +188,7 @@ impl Coordinator {
         for entry in &device.entries {
             if let Some(rollout) = self.rollouts.get_mut(&entry.rollout) {
                 rollout.tallies[usize::from(entry.wave)].shift(entry.phase, None);
+                self.orders.review(entry.rollout);
             }
         }
         for verdict in
@@ -199,6 +213,15 @@ impl Coordinator {
 
     fn writers(&self) -> impl Iterator<Item = u64> {
         self.unstored.writers.iter().copied().chain([self.node])
+    }
+
+    /// Of all leaves, only one has a row of a device.
+    fn device_keys(&self, name: &str) -> Vec<String> {
+        self.writers().chain(self.leaf_writer(name)).map(|node| key("device", node, name)).collect()
+    }
+
+    fn leaf_writer(&self, device: &str) -> Option<u64> {
+        self.facts.site_of(device).map(|site| wave::hash(site.as_bytes()))
     }
 
     fn add_rollout_rows(&self, number: u64, rows: &mut Vec<Row>) {
@@ -234,6 +257,9 @@ impl Coordinator {
     fn merge_control(&mut self, number: u64, row: ControlRow) -> Result<(), BadRow> {
         row.plan.check().map_err(|_| BadRow)?;
         if let Some(rollout) = self.rollouts.get_mut(&number) {
+            if rollout.followed.is_some() {
+                return Ok(());
+            }
             let (before, was_open) = (rollout.control.clone(), rollout.control.is_open());
             rollout.control.merge(row.control);
             let is_amended = is_amendment(&row.plan, &rollout.plan);
@@ -262,8 +288,19 @@ impl Coordinator {
         Ok(())
     }
 
+    pub(super) fn merge_record(&mut self, index: usize, number: u64, record: Record) {
+        match &mut self.devices[index].entry_mut(number).execution {
+            Some(execution) => execution.merge(record, self.now.mono_ms),
+            vacant => *vacant = Some(Box::new(Execution::new(record, self.now.mono_ms))),
+        }
+    }
+
     fn merge_device(&mut self, name: &str, node: u64, row: DeviceRow) {
         let (index, now_ms) = (self.insert(name), self.now.mono_ms);
+        if !self.devices[index].is_registered {
+            let conditional: Vec<u64> = self.conditions().map(|(number, _)| number).collect();
+            conditional.into_iter().for_each(|number| self.orders.review(number));
+        }
         let device = &mut self.devices[index];
         let registered_ms = row.registered_ms.unwrap_or(0);
         if !device.is_registered || registered_ms < device.registered_ms {
@@ -283,14 +320,11 @@ impl Coordinator {
         if device.presence.interval_s == 0 {
             device.presence.interval_s = row.interval_s;
         }
-        for (number, record) in row.records {
-            match &mut device.entry_mut(number).execution {
-                Some(execution) => execution.merge(record, now_ms),
-                vacant => *vacant = Some(Box::new(Execution::new(record, now_ms))),
-            }
-        }
+        row.records
+            .into_iter()
+            .for_each(|(number, record)| self.merge_record(index, number, record));
         // Not at once: two nodes with a connection each would take the device from each other without a pause.
-        if device.presence.is_connected {
+        if self.devices[index].presence.is_connected {
             self.schedule(index, now_ms + 1_000);
         }
         self.changed_standings.insert(index);
@@ -306,14 +340,19 @@ fn is_amendment(new: &Plan, own: &Plan) -> bool {
         && (new.revision, encode(new)) > (own.revision, encode(own))
 }
 
+/// The prefix of the rows in which a node stores the progress of devices. A device's name follows.
+pub fn device_rows(node: &str) -> String {
+    key("device", wave::hash(node.as_bytes()), "")
+}
+
 fn key(kind: &str, node: u64, name: &str) -> String {
     format!("{PREFIX}{kind}/{node:x}/{name}")
 }
 
-fn encode(row: &impl Encode<()>) -> Vec<u8> {
+pub(super) fn encode(row: &impl Encode<()>) -> Vec<u8> {
     minicbor::to_vec(row).expect("a vector takes all bytes")
 }
 
-fn decode<'a, T: Decode<'a, ()>>(bytes: &'a [u8]) -> Result<T, BadRow> {
+pub(super) fn decode<'a, T: Decode<'a, ()>>(bytes: &'a [u8]) -> Result<T, BadRow> {
     minicbor::decode(bytes).map_err(|_| BadRow)
 }

@@ -182,7 +182,7 @@ impl Coordinator {
 
     fn is_withdrawn(&self, entry: &Entry, rollout: &Rollout, phase: Phase) -> bool {
         let is_offer = entry.execution.is_some() && phase.status() == Status::Queued;
-        is_offer && (!rollout.control.is_open() || self.withheld(&rollout.plan).is_some())
+        is_offer && (!rollout.makes_offers() || self.withheld(&rollout.plan).is_some())
     }
 
     fn describe(&self, entry: &Entry, rollout: &Rollout, phase: Phase) -> Action {

@@ -2,19 +2,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
 
 use outpost_rollout_plan::wave::{DEFAULT_WAVES, of_slot, slot};
 use outpost_rollout_plan::{
-    ActionKey, Command, Contact, Coordinator, Phase, Plan, Progress, Row, Status, Summary,
+    ActionKey, Command, Contact, Coordinator, Facts, Phase, Plan, Progress, Row, Status, Summary,
 };
 
-use crate::support::{STEP_S, at, coordinator, staged, state_version, tick};
+use crate::support::{Plant, STEP_S, UNLIMITED, at, staged, state_version, tick};
 
 pub const MINUTE: u64 = 60;
 pub const DAY: u64 = 86_400;
 
 pub struct Node {
     name: &'static str,
+    facts: Arc<dyn Facts>,
     coordinator: Coordinator,
     now_s: u64,
     /// The registry: rows of this node and of its peers.
@@ -34,9 +36,14 @@ pub fn at_once(version: &str) -> Plan {
 
 impl Node {
     pub fn new(name: &'static str) -> Self {
+        Self::with_facts(name, Arc::new(Plant))
+    }
+
+    pub fn with_facts(name: &'static str, facts: Arc<dyn Facts>) -> Self {
         Self {
             name,
-            coordinator: coordinator(name, 0),
+            coordinator: Coordinator::new(name, Arc::clone(&facts), UNLIMITED, at(0)),
+            facts,
             now_s: 0,
             rows: BTreeMap::new(),
             own_keys: BTreeSet::new(),
@@ -164,7 +171,8 @@ impl Node {
 
     /// Keeps only the stored rows.
     pub fn restart(&mut self) {
-        self.coordinator = coordinator(self.name, self.now_s);
+        self.coordinator =
+            Coordinator::new(self.name, Arc::clone(&self.facts), UNLIMITED, at(self.now_s));
         for (key, value) in &self.rows {
             self.coordinator.handle_row(key, Some(value)).expect("the row is sound");
         }

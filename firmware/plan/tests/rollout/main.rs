@@ -5,6 +5,7 @@ mod cluster;
 mod commands;
 mod conditions;
 mod fleet;
+mod leaves;
 mod pilots;
 mod revivals;
 mod simulation;

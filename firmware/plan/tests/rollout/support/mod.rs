@@ -12,7 +12,7 @@ use outpost_rollout_plan::{
 pub const STEP_S: u64 = 10;
 
 /// Releases are for the model P3. A device's group is the part of its name before the dash.
-struct Plant;
+pub struct Plant;
 
 impl Facts for Plant {
     fn is_member(&self, device: &str, groups: &BTreeSet<String>) -> bool {

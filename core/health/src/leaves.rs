@@ -1,0 +1,86 @@
+//! Health between a leaf and its hub. A leaf reports the things of its share, and does nothing else.
+
+use crate::mirror::{FRAME_REPORTS, Frame};
+use crate::rows::encoded;
+use crate::table::OWN;
+use crate::{FrameError, Health, Kind};
+
+/// Devices of one leaf whose health its hub keeps (`outpost_fleet_refused_total`). Higher: one leaf can use more of the
+/// hub's `fleet.watched_max`.
+pub const LEAF_DEVICES_MAX: usize = 25_000;
+
+/// A leaf, and the test for the things of its share.
+#[derive(Clone, Copy)]
+pub struct LeafShare<'a> {
+    pub leaf: &'a str,
+    pub has_thing: &'a dyn Fn(&str) -> bool,
+}
+
+impl Health {
+    /// At a leaf: the next frame for the hub. Devices outside the share stay local.
+    pub fn poll_frame_for_hub(&mut self, hub: &str, share: LeafShare<'_>) -> Option<Vec<u8>> {
+        loop {
+            let mut frame = self.next_frame(hub)?;
+            if share.confine(&mut frame).is_some() {
+                return Some(encoded(&frame));
+            }
+        }
+    }
+
+    /// At a hub: takes the part of a frame that lies within the share. Returns whether the frame had more.
+    pub fn handle_frame_of_leaf(
+        &mut self,
+        share: LeafShare<'_>,
+        frame: &[u8],
+    ) -> Result<bool, FrameError> {
+        let mut frame: Frame = minicbor::decode(frame).map_err(|_| FrameError)?;
+        let Some(had_more) = share.confine(&mut frame) else { return Ok(true) };
+        if let Frame::Reports { reports, .. } = &mut frame {
+            reports.truncate(FRAME_REPORTS);
+            let site = self.find_as(share.leaf, true);
+            let held = self.entries.iter().filter(|entry| Some(entry.site) == site).count();
+            if held > LEAF_DEVICES_MAX {
+                let all = reports.len();
+                reports.retain(|one| one.kind == Kind::Node || self.find(&one.name).is_some());
+                reports
+                    .iter_mut()
+                    .for_each(|one| _ = one.parent.take_if(|(name, _)| self.find(name).is_none()));
+                self.refused += (all - reports.len()) as u64;
+            }
+        }
+        self.take_frame(share.leaf, frame);
+        Ok(had_more)
+    }
+
+    /// At a hub: the leaf has another share now. Its next link brings all its reports again.
+    pub fn handle_new_share(&mut self, share: LeafShare<'_>) {
+        self.start_over(share.leaf);
+        if let Some(site) = self.find_as(share.leaf, true).filter(|site| *site != OWN) {
+            self.drop_reports(|entry| entry.site == site && !share.has(&entry.name, entry.kind));
+        }
+    }
+}
+
+impl LeafShare<'_> {
+    /// Removes foreign names, and returns whether there were any. `None`: a leaf does not send such a frame.
+    fn confine(self, frame: &mut Frame) -> Option<bool> {
+        let Frame::Reports { reports, withdrawn, .. } = frame else { return None };
+        let all = reports.len() + withdrawn.len();
+        reports.retain(|report| self.has(&report.name, report.kind));
+        withdrawn.retain(|name| self.has(name, Kind::Bus));
+        let mut had_more = reports.len() + withdrawn.len() < all;
+        for report in reports {
+            had_more |= report.parent.take_if(|(name, kind)| !self.has(name, *kind)).is_some();
+        }
+        Some(had_more)
+    }
+
+    /// A bus has a name like `site-7:/dev/ttyUSB0`.
+    fn has(self, name: &str, kind: Kind) -> bool {
+        let is_own_bus = || name.strip_prefix(self.leaf).is_some_and(|port| port.starts_with(':'));
+        match kind {
+            Kind::Node => name == self.leaf,
+            _ => (self.has_thing)(name) || (kind == Kind::Bus && is_own_bus()),
+        }
+    }
+}
