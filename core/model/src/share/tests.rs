@@ -1,0 +1,102 @@
+//! Tests of shares.
+
+use super::*;
+
+#[test]
+fn the_default_share_follows_the_name_of_the_site() {
+    let share = Share::of_site("site-7").expect("a valid name");
+    assert!(share.goes_up("site-7/temp") && !share.goes_up("site-70/temp"));
+    assert!(share.goes_down("cmd/site-7/door") && share.goes_down("all/time"));
+    assert!(!share.goes_down("site-7/temp") && !share.goes_up("cmd/site-7/door"));
+    assert!(share.holds_retained("site-7/temp") && !share.holds_retained("cmd/site-8/door"));
+    assert!(share.has_thing("site-7-pump") && !share.has_thing("site-70-pump"));
+    assert_eq!(share.overlap(&Share::of_site("site-70").expect("a valid name")), None);
+}
+
+#[test]
+fn of_the_reserved_topics_only_requests_and_answers_of_own_shadows_cross() {
+    let share = share(&["#"], &["#"], &["a-*"]).expect("valid");
+    for (topic, crosses) in [
+        ("$aws/things/a-1/shadow/update", true),
+        ("$aws/things/a-1/shadow/name/n/get/accepted", true),
+        ("$aws/things/a-1/shadow/update/delta", false),
+        ("$aws/things/a-1/shadow/name/n/update/documents", false),
+        ("$aws/things/b-1/shadow/update", false),
+        ("$aws/things/a-1/jobs/notify", false),
+        ("$SYS/broker/uptime", false),
+        ("$CONTROL/dynamic-security/v1", false),
+    ] {
+        assert_eq!((share.goes_up(topic), share.goes_down(topic)), (crosses, crosses), "{topic}");
+        assert!(!share.holds_retained(topic), "{topic}");
+    }
+}
+
+#[test]
+fn a_filter_meets_the_share_when_some_topic_matches_both() {
+    let share = Share::of_site("a").expect("a valid name");
+    for (filter, down, things) in [
+        ("#", true, false),
+        ("+/a/door", true, false),
+        ("$share/g/all", true, false),
+        ("cmd/b/#", false, false),
+        ("$aws/#", false, true),
+        ("$aws/things/a-1/shadow/+/accepted", false, true),
+        ("$aws/things/b-1/shadow/#", false, false),
+        ("$aws/things/+/shadow/update/delta", false, false),
+    ] {
+        let found = (share.filter_meets_down(filter), share.filter_meets_things(filter));
+        assert_eq!(found, (down, things), "{filter}");
+    }
+}
+
+#[test]
+fn overlap_of_filters_agrees_with_a_search_of_all_short_topics() {
+    let words = |levels: &[&str], depth: usize| {
+        let mut all: Vec<String> = levels.iter().map(|level| (*level).to_owned()).collect();
+        for _ in 1..depth {
+            let longer =
+                all.iter().flat_map(|start| levels.iter().map(move |l| format!("{start}/{l}")));
+            all = longer.chain(all.iter().cloned()).collect();
+        }
+        all
+    };
+    let topics = words(&["a", "$b"], 3);
+    let mut filters = words(&["a", "$b", "+", "#"], 3);
+    filters.retain(|filter| TopicFilter::new(filter.as_str()).is_ok());
+    for a in &filters {
+        for b in &filters {
+            let found = topics.iter().any(|t| pattern_matches(a, t) && pattern_matches(b, t));
+            assert_eq!(filters_overlap(a, b), found, "{a} and {b}");
+        }
+    }
+}
+
+#[test]
+fn two_leaves_may_read_the_same_but_not_write_the_same() {
+    let ours = share(&["a/#"], &["b/#"], &["a-*", "pump"]).expect("valid");
+    let overlap = |up: &str, things: &str| {
+        ours.overlap(&share(&[up], &["#"], &[things]).expect("valid")).map(|it| it.to_string())
+    };
+    assert_eq!(overlap("b/#", "pump2*"), None);
+    assert_eq!(overlap("+/x", "b"), Some(r#""a/#" of `up` overlaps "+/x""#.to_owned()));
+    for things in ["a-1", "a-b-*", "a*", "*", "pump", "pu*"] {
+        assert!(overlap("b/#", things).is_some_and(|text| text.contains("`things`")), "{things}");
+    }
+}
+
+#[test]
+fn a_wrong_entry_is_named() {
+    let error = |up: &str, thing: &str| share(&[up], &[], &[thing]).expect_err("wrong").to_string();
+    assert!(error("a/#/b", "a").contains(r#""a/#/b" of `up` has a wildcard"#));
+    assert!(error("$SYS/#", "a").contains("begins with $"));
+    assert!(error(&"a".repeat(257), "a").contains("257 bytes"));
+    for thing in ["", "*a", "a**", "a/b", "a+"] {
+        assert!(error("a", thing).contains("no pattern of things"), "{thing}");
+    }
+    assert!(matches!(share(&["a"; 65], &[], &[]), Err(ShareError::TooMany { count: 65, .. })));
+}
+
+fn share(up: &[&str], down: &[&str], things: &[&str]) -> Result<Share, ShareError> {
+    let list = |all: &[&str]| all.iter().map(|one| (*one).to_owned()).collect();
+    Share::new(list(up), list(down), list(things))
+}
