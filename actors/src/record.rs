@@ -232,6 +232,8 @@ struct MessageRecord<'a> {
     correlation_data: Option<ByteVec>,
     #[n(12)]
     user: Vec<(String, String)>,
+    #[n(13)]
+    origin: Option<(u64, u64)>,
 }
 
 #[derive(Debug, Encode, Decode)]
@@ -447,6 +449,7 @@ pub fn encode_message(message: &Message) -> Bytes {
         user: properties.map_or_else(Vec::new, |p| {
             p.user.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect()
         }),
+        origin: properties.and_then(|p| p.origin).map(|id| (id.node.0, id.seq)),
     };
     encode_large(&record, message.payload.len())
 }
@@ -484,6 +487,7 @@ fn decode_message_with(
         response_topic: record.response_topic.map(Into::into),
         correlation_data: record.correlation_data.map(|b| Vec::from(b).into()),
         user: record.user.into_iter().map(|(k, v)| (k.into(), v.into())).collect(),
+        origin: record.origin.map(|(node, seq)| MessageId { node: NodeId(node), seq }),
     };
     Ok(Message {
         id: MessageId { node: NodeId(record.node), seq: record.seq },
@@ -541,6 +545,7 @@ mod tests {
                 content_type: Some("text/plain".into()),
                 correlation_data: Some(Bytes::from_static(b"c")),
                 user: vec![("a".into(), "b".into()), ("a".into(), "c".into())],
+                origin: Some(MessageId { node: NodeId(5), seq: 6 }),
                 ..MessageProperties::default()
             })),
             accepted_wall_ms: 1_700_000_000_000,

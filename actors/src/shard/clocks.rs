@@ -261,13 +261,14 @@ impl Shard {
             let Message { topic, properties, .. } = Arc::make_mut(&mut message);
             age::add(topic, properties, age::UNKNOWN);
         }
-        let has_age_offset = self.peers.get(id).is_some_and(|peer| peer.ages_ahead_ms().is_some());
+        let has_age_offset =
+            self.peers.all.get(&id).is_some_and(|peer| peer.ages_ahead_ms().is_some());
         if has_age_offset { message } else { self.in_wall_time(&message) }
     }
 
     /// The time by the clock that a peer's messages are stamped with.
     pub(crate) fn note_ages(&mut self, id: NodeId, ages_ms: u64) {
-        if let Some(peer) = self.peers.get_mut(id) {
+        if let Some(peer) = self.peers.all.get_mut(&id) {
             let ahead_ms = ages_ms.cast_signed().saturating_sub_unsigned(self.now.wall_ms);
             peer.set_ages_ahead_ms(if ahead_ms.unsigned_abs() <= EQUAL_MS { 0 } else { ahead_ms });
         }
@@ -275,9 +276,11 @@ impl Shard {
 
     /// Preserves the age that the message had at the peer.
     pub(crate) fn take_age(&self, id: NodeId, message: &mut Arc<Message>) {
-        let ahead_ms = self.peers.get(id).and_then(Peer::ages_ahead_ms);
+        let ahead_ms = self.peers.all.get(&id).and_then(Peer::ages_ahead_ms);
         let accepted_ms = match ahead_ms {
-            Some(ahead_ms) => message.accepted_wall_ms.saturating_add_signed(-ahead_ms),
+            Some(ahead_ms) => {
+                message.accepted_wall_ms.saturating_add_signed(ahead_ms.saturating_neg())
+            }
             None => self.clocks.ages.from_wall(message.accepted_wall_ms),
         };
         if accepted_ms != message.accepted_wall_ms {

@@ -53,6 +53,9 @@ pub struct ShardConfig {
     /// Messages one peer may be owed while its link is down.
     pub outbox_messages_max: u64,
     pub outbox_bytes_max: u64,
+    /// For all leaves of this hub together. Full: the longest outbox drops its oldest messages.
+    pub leaf_outboxes_messages_max: u64,
+    pub leaf_outboxes_bytes_max: u64,
     /// Bounds of the window of unacknowledged events. Peers reject more than the defaults.
     pub peer_window_bytes: RangeInclusive<usize>,
     /// An outbox is a backlog, which topics may overtake, once its oldest message has waited this long.
@@ -122,6 +125,8 @@ impl ShardConfig {
             channels_max: 65_536,
             outbox_messages_max: 1_000_000,
             outbox_bytes_max: 256 << 20,
+            leaf_outboxes_messages_max: 4_000_000,
+            leaf_outboxes_bytes_max: 1 << 30,
             peer_window_bytes: PEER_WINDOW_BYTES_MIN..=PEER_WINDOW_BYTES_MAX,
             backlog_after_ms: 1_000,
             subscribe_wait_ms: 1_000,

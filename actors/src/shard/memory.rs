@@ -140,7 +140,10 @@ impl Shard {
             }
             Recipient::Feed(session) => self.is_behind(*session),
             Recipient::Group(group) => self.is_group_behind(*group),
-            Recipient::ClusterGroup(_) | Recipient::Peer { .. } | Recipient::Local(_) => false,
+            Recipient::ClusterGroup(_)
+            | Recipient::Peer { .. }
+            | Recipient::LeafLink { .. }
+            | Recipient::Local(_) => false,
         }
     }
 

@@ -93,6 +93,7 @@ pub use peers::barriers::PEER_BARRIERS_MAX;
 pub use peers::cluster_state::STATE_BYTES_MAX;
 pub use peers::custody::{CustodyStats, FORMER_IDS_MAX, HELD_MS_MAX, SHARE_WAIT_MS};
 pub use peers::identity::{EARLIER_IDS_MAX, LIVES_MAX, RESTORED_KEY};
+pub use peers::leaves::{LEAF_FILTERS_MAX, LeafSpec, LeafStats, LeafTotals};
 pub use peers::links::{Forgotten, GONE_PEERS_MAX, PEER_EARLY_MAX, STALLED_BYTES_MAX};
 pub use peers::nodes::{NODE_AWAY_MS_MAX, NodeView, NodesView};
 pub use peers::send_window::{SEND_WINDOW_BYTES_MAX, SEND_WINDOW_MAX};

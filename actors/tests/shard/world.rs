@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use outpost_actors::ports::{Gate, OpenGate, Origin};
-use outpost_actors::shard::{ConnId, Event, Probe, Shard, ShardConfig};
+use outpost_actors::shard::{ConnId, Event, Incident, Probe, Shard, ShardConfig};
 use outpost_flow::QueueFull;
 use outpost_membership::PeerFrame;
 use outpost_model::{NodeId, Now, QoS, TopicFilter};
@@ -19,6 +19,7 @@ pub use crate::packets::{fleeting, id, publish, text, v4, v5, will};
 
 mod copies;
 mod held_lane;
+mod leaves;
 mod moves;
 mod nodes;
 
@@ -65,12 +66,13 @@ pub struct World {
     /// QoS 2 packet ids each client remembers, by client id: it survives its connections.
     taken: BTreeMap<String, BTreeSet<PacketId>>,
     pub logs: Vec<String>,
+    pub audits: Vec<Incident>,
     next_id: u16,
     /// The address of new connections.
     pub remote: [u8; 4],
 }
 
-fn node_id(node: usize) -> NodeId {
+pub fn node_id(node: usize) -> NodeId {
     NodeId(node as u64 + 1)
 }
 
@@ -98,6 +100,7 @@ impl World {
             frames: 0,
             taken: BTreeMap::new(),
             logs: Vec::new(),
+            audits: Vec::new(),
             next_id: 30_000,
             remote: [127, 0, 0, 1],
         }
@@ -429,7 +432,10 @@ impl World {
         self.link_up = true;
         self.links.up.insert((a.min(b), a.max(b)));
         for (node, peer) in [(a, b), (b, a)] {
-            self.nodes[node].shard.peer_reached(node_id(peer), relayed, self.now);
+            let shard = &mut self.nodes[node].shard;
+            if !shard.leaf_link_up(node_id(peer), self.now) {
+                shard.peer_reached(node_id(peer), relayed, self.now);
+            }
         }
         self.pump();
     }
@@ -499,7 +505,12 @@ impl World {
                 quiet = false;
                 self.frames += 1;
                 let taken = self.nodes[to].shard.peer_frame(node_id(from), frame, self.now);
-                taken.expect("nodes of one kind understand each other");
+                match taken {
+                    Err(why) if why.contains("cursors begin anew") => {
+                        _ = self.links.ends.insert(from)
+                    }
+                    taken => taken.expect("nodes of one kind understand each other"),
+                }
             }
             if quiet && !self.begin_links_anew() {
                 return;
@@ -534,6 +545,7 @@ impl World {
             }
             Event::Renewed(_) => drop(self.links.ends.insert(node)),
             Event::Log(_, text) => self.logs.push(text),
+            Event::Audit(incident) => self.audits.push(*incident),
             _ => {}
         }
     }

@@ -36,11 +36,16 @@ pub enum RetainedNote {
     /// The positions of the topics with an event or entry still on its way. The answer is sent on both lanes of events, so that
     /// it arrives behind all events that bypassed the outbox.
     Answer { number: u64, busy: Vec<u32>, is_express: bool },
+    /// A hub sends its leaf all entries of the share from here on.
+    ListBegins,
+    /// The list is complete up to this sequence number. The leaf drops the hub's entries that the list has not named.
+    ListEnds { feed_seq: u64 },
 }
 
 impl RetainedNote {
     pub(crate) fn lane(&self) -> Lane {
         match self {
+            Self::ListBegins | Self::ListEnds { .. } => Lane::Sync,
             Self::Mark { .. } | Self::FirstWrite { .. } | Self::Question { .. } => Lane::Sync,
             Self::Will { is_express: true, .. } | Self::Answer { is_express: true, .. } => {
                 Lane::Express

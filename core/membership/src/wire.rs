@@ -7,6 +7,7 @@
 //! nodes cannot communicate. Unknown types and versions are skipped and counted, so that a newer peer may send more.
 
 mod interest;
+mod origin;
 mod overtaking;
 mod retained;
 
@@ -228,7 +229,8 @@ pub fn encode(frame: &PeerFrame) -> Result<Bytes, FrameError> {
         PeerFrame::TopicCursors(cursors) => overtaking::written_cursors(cursors),
         PeerFrame::EventAck { seq } => written(EVENT_ACK, seq),
         PeerFrame::Retained { feed_seq, entry } => {
-            let message = entry.message.as_deref().map(message_body);
+            let origin = entry.message.as_deref().and_then(origin::value_of);
+            let message = entry.message.as_deref().map(|it| message_body(it, origin.as_deref()));
             let (stamp, node) = (entry.stamp.0, entry.node.0);
             written(
                 RETAINED,
@@ -335,7 +337,7 @@ pub fn decode_body(header: Header, body: &Bytes) -> Result<Option<PeerFrame>, Fr
         AHEAD_ACK => PeerFrame::AheadAck { count: read(kind, body)? },
         TOPIC_CURSORS => overtaking::cursors(body)?,
         RETAINED => retained(kind, body)?,
-        retained::MARK..=retained::FIRST_WRITE => retained::frame(kind, body)?,
+        retained::MARK..=retained::FIRST_WRITE | retained::LIST => retained::frame(kind, body)?,
         RETAINED_SEEN => PeerFrame::RetainedSeen { feed_seq: read(kind, body)? },
         STATE_HELLO => PeerFrame::StateHello { feed_seq: read(kind, body)? },
         STATE => state(kind, body)?,
@@ -415,7 +417,8 @@ fn written_event(
     message: &Message,
     target: Option<&EventTarget>,
 ) -> Result<Bytes, FrameError> {
-    let event = EventBody { seq, message: message_body(message) };
+    let origin = origin::value_of(message);
+    let event = EventBody { seq, message: message_body(message, origin.as_deref()) };
     let Some(target) = target else { return written(kind, &event) };
     if let Some(session) = &target.session {
         return written_as(kind, VERSION_SESSION, &SessionEventBody { event, session });
@@ -424,13 +427,14 @@ fn written_event(
     written_as(kind, VERSION_SHARED, &SharedEventBody { event, groups, hops: target.hops })
 }
 
-fn message_body(message: &Message) -> MessageBody<'_> {
+fn message_body<'a>(message: &'a Message, origin: Option<&'a str>) -> MessageBody<'a> {
+    let origin = origin.map(|value| (origin::KEY, value));
     let properties = message.properties.as_deref().map(|p| PropertiesBody {
         payload_is_utf8: p.payload_is_utf8,
         content_type: p.content_type.as_deref(),
         response_topic: p.response_topic.as_deref(),
         correlation_data: p.correlation_data.as_deref(),
-        user: p.user.iter().map(|(key, value)| (&**key, &**value)).collect(),
+        user: p.user.iter().map(|(key, value)| (&**key, &**value)).chain(origin).collect(),
     });
     MessageBody {
         node: message.id.node.0,
@@ -536,7 +540,7 @@ fn properties(
     written: &PropertiesBody<'_>,
 ) -> Result<MessageProperties, FrameError> {
     let invalid = |field| FrameError::Invalid { kind, field };
-    if written.user.len() > USER_PROPERTIES_MAX {
+    if written.user.len() > USER_PROPERTIES_MAX + 1 {
         return Err(invalid("number of user properties"));
     }
     if written.response_topic.is_some_and(|topic| topic::check_name(topic).is_err()) {
@@ -550,7 +554,7 @@ fn properties(
     if !strings_fit {
         return Err(invalid("length of a property"));
     }
-    Ok(MessageProperties {
+    let mut properties = MessageProperties {
         payload_is_utf8: written.payload_is_utf8,
         content_type: written.content_type.map(|text| shared(body, text)),
         response_topic: written.response_topic.map(|text| shared(body, text)),
@@ -560,7 +564,9 @@ fn properties(
             .iter()
             .map(|(key, value)| (shared(body, key), shared(body, value)))
             .collect(),
-    })
+        origin: None,
+    };
+    origin::take(&mut properties).then_some(properties).ok_or(invalid("number of user properties"))
 }
 
 /// A string that shares the bytes of the body.

@@ -103,6 +103,27 @@ impl<K: Ord + Clone, V: Ord + Clone> LwwMap<K, V> {
         self.slots.get(key).map(|slot| &slot.entry)
     }
 
+    /// The sequence number of the last change of a key.
+    pub fn seq_of<Q: Ord + ?Sized>(&self, key: &Q) -> Option<u64>
+    where
+        K: Borrow<Q>,
+    {
+        self.slots.get(key).map(|slot| slot.seq)
+    }
+
+    /// The lowest sequence number of a removal above `after`.
+    pub fn next_tombstone(&self, after: u64) -> Option<u64> {
+        self.tombstones.range(after.checked_add(1)?..).next().copied()
+    }
+
+    /// Takes a key out of this copy without leaving a tombstone, so other copies keep it.
+    pub fn discard(&mut self, key: &K) -> Option<LwwEntry<V>> {
+        let slot = self.slots.remove(key)?;
+        self.feed.remove(&slot.seq);
+        self.tombstones.remove(&slot.seq);
+        Some(slot.entry)
+    }
+
     /// The last writes of a range of keys in order, removals included.
     pub fn range<Q: Ord + ?Sized, R: RangeBounds<Q>>(
         &self,

@@ -37,6 +37,8 @@ pub struct MessageProperties {
     pub correlation_data: Option<Bytes>,
     /// User properties, in the order sent.
     pub user: Vec<(ByteString, ByteString)>,
+    /// The id at the node that accepted the message, if a hub has numbered it anew. No part of MQTT: clients never see or set it.
+    pub origin: Option<MessageId>,
 }
 
 /// A message accepted by a node. Immutable and shared by all its receivers.
@@ -58,6 +60,11 @@ pub struct Message {
 }
 
 impl Message {
+    /// The id of the message at the node to which its publisher was connected.
+    pub fn origin(&self) -> MessageId {
+        self.properties.as_ref().and_then(|properties| properties.origin).unwrap_or(self.id)
+    }
+
     /// Remaining seconds: `Some(0)` when expired, `None` without expiry (MQTT 5, §3.3.2.3.3).
     pub fn expiry_left_s(&self, wall_ms: u64) -> Option<u32> {
         let all_s = self.expiry_s?;

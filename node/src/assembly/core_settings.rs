@@ -43,6 +43,8 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
         node_queue_bytes_max: quotas.node_queue_bytes,
         outbox_messages_max: quotas.outbox_messages,
         outbox_bytes_max: quotas.outbox_bytes,
+        leaf_outboxes_messages_max: quotas.leaf_outboxes_messages,
+        leaf_outboxes_bytes_max: quotas.leaf_outboxes_bytes,
         queue_full: limits.queue_full.iter().filter_map(queue_full_rule).collect(),
         out_bytes_max: limits.write_buffer_bytes_max,
         connect_timeout_ms: u64::from(limits.connect_timeout_s) * 1000,

@@ -16,6 +16,9 @@ const RELEASED: Quotas = Quotas {
     node_queue_bytes: 1 << 30,
     outbox_messages: 1_000_000,
     outbox_bytes: 256 << 20,
+    // That version had no leaves. These two apply when the size of the machine is unknown.
+    leaf_outboxes_messages: 4_000_000,
+    leaf_outboxes_bytes: 1 << 30,
 };
 
 /// Limits for waiting messages.
@@ -27,6 +30,8 @@ pub struct Quotas {
     pub node_queue_bytes: u64,
     pub outbox_messages: u64,
     pub outbox_bytes: u64,
+    pub leaf_outboxes_messages: u64,
+    pub leaf_outboxes_bytes: u64,
 }
 
 /// The unit of `st_blocks` on every file system.
@@ -64,6 +69,12 @@ impl Quotas {
                 fitting.outbox_messages,
             ),
             outbox_bytes: or(limits.outbox_bytes_max, is.outbox_bytes, fitting.outbox_bytes),
+            leaf_outboxes_messages: limits
+                .leaf_outboxes_messages_max
+                .map_or(fitting.leaf_outboxes_messages, |limit| limit as u64),
+            leaf_outboxes_bytes: limits
+                .leaf_outboxes_bytes_max
+                .unwrap_or(fitting.leaf_outboxes_bytes),
         }
     }
 
@@ -83,6 +94,8 @@ impl Quotas {
             node_queue_bytes: bytes(2, RELEASED.node_queue_bytes),
             outbox_messages: messages(512, RELEASED.outbox_messages),
             outbox_bytes: bytes(4, RELEASED.outbox_bytes),
+            leaf_outboxes_messages: messages(512, RELEASED.leaf_outboxes_messages),
+            leaf_outboxes_bytes: bytes(4, RELEASED.leaf_outboxes_bytes),
         }
     }
 }

@@ -52,6 +52,14 @@ section! {
         /// Bytes that wait for one peer, in addition to the limit in messages. Left out, or 268435456: a quarter of the
         /// disk space for the node. Metric: `outpost_peers_outbox_bytes`.
         pub outbox_bytes_max: Option<u64> = None, if Range(1_024, 1 << 50);
+        /// Messages that wait for all leaves of this hub together. Above the limit, the longest outbox drops its oldest
+        /// messages. Left out: two for each kilobyte of `memory_bytes_max`. Lower: sites that are away miss messages;
+        /// higher: they take more memory. Metrics: `outpost_peers_leaf_outboxes`,
+        /// `outpost_peers_leaf_outboxes_yielded_total`.
+        pub leaf_outboxes_messages_max: Option<usize> = None, if Range(1, 1_000_000_000);
+        /// Bytes that wait for all leaves together, in addition to the limit in messages. Left out: a quarter of the disk
+        /// space for the node. Metric: `outpost_peers_leaf_outboxes_bytes`.
+        pub leaf_outboxes_bytes_max: Option<u64> = None, if Range(1_024, 1 << 50);
         /// Policies for QoS 1 and 2 messages when a client's or peer's queue is full.
         pub queue_full: Vec<QueueFullRule> = Vec::new();
         /// Unacknowledged QoS 1 and 2 messages to one client, even if its receive maximum is higher. Lower: each

@@ -16,6 +16,7 @@ impl Observe for ShardStats {
         self.observe_peers(meter);
         self.interest.observe(meter);
         self.custody.observe(meter);
+        self.leaves.observe(meter);
         self.observe_listeners(meter);
         meter.set("messages.held_back", self.held_back);
         meter.set("messages.missing", self.missing());

@@ -38,6 +38,8 @@ pub enum IncidentKind {
     TakenOver,
     BreakerOpened,
     DuplicateClientId,
+    /// A leaf has sent something outside its share. The client id is the name of the leaf.
+    OutsideShare,
 }
 
 impl IncidentKind {
@@ -53,6 +55,7 @@ impl IncidentKind {
             Self::TakenOver => "session taken over",
             Self::BreakerOpened => "security.breaker_open",
             Self::DuplicateClientId => "security.duplicate_client_id",
+            Self::OutsideShare => "security.leaf_outside_share",
         }
     }
 }

@@ -114,6 +114,7 @@ pub struct ShardStats {
     /// The outbox of each peer, linked or not.
     pub backlogs: Vec<PeerBacklog>,
     pub custody: CustodyStats,
+    pub leaves: crate::shard::LeafTotals,
     /// Events from peers, duplicates included.
     pub peer_events_in: u64,
     /// Duplicate events from peers.
@@ -208,7 +209,7 @@ impl Shard {
     }
 
     pub fn stats(&self) -> ShardStats {
-        let peers = self.peers.iter().map(|(_, peer)| peer);
+        let peers = self.peers.every().map(|(_, peer)| peer);
         ShardStats {
             ledger: self.ledger.clone(),
             ack_latency: self.ack_latency.histogram.clone(),
@@ -257,6 +258,7 @@ impl Shard {
             backlogs: self.backlogs(),
             interest: self.peers.interest_stats(),
             custody: self.custody_stats(),
+            leaves: self.peers.leaf_totals(),
             peer_events_in: peers.clone().map(|p| p.traffic().events_in).sum(),
             peer_duplicates_in: peers.clone().map(|p| p.traffic().duplicates_in).sum(),
             peer_events_ahead: peers.clone().map(|p| p.traffic().ahead_out).sum(),

@@ -258,7 +258,7 @@ impl Shard {
                         self.enqueue_group(group, message, false);
                     }
                 }
-                Recipient::Peer { .. } | Recipient::Local(_) => {}
+                Recipient::Peer { .. } | Recipient::LeafLink { .. } | Recipient::Local(_) => {}
             }
         }
     }

@@ -22,7 +22,8 @@ impl Shard {
             received: messages.received.iter().sum(),
             sent: messages.sent.iter().sum(),
             bytes_sent: self.connections.totals().bytes_sent,
-            outbox: self.peers.iter().map(|(_, peer)| peer.owed()).sum(),
+            outbox: self.peers.with_our_interest().map(|(_, peer)| peer.owed()).sum::<usize>()
+                + self.peers.leaf_totals().messages as usize,
             connections: self.connections.len(),
         }
     }

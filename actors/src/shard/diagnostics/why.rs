@@ -147,18 +147,23 @@ impl Shard {
                 qos: None,
                 fate: "held until its clients subscribe again",
             },
-            Recipient::Peer { peer, durable, .. } => Receiver {
-                kind: "peer",
-                name: peer.to_string(),
-                qos: None,
-                fate: match self.is_full(recipient) {
-                    true => {
-                        "its outbox is full: it loses its oldest message, or what limits.queue_full says"
-                    }
-                    false if *durable => "sent, or kept until its link is up",
-                    false => "sent if its link is up",
-                },
-            },
+            Recipient::Peer { peer, durable, .. } | Recipient::LeafLink { peer, durable } => {
+                Receiver {
+                    kind: "peer",
+                    name: match recipient {
+                        Recipient::LeafLink { .. } => self.peer_name(*peer),
+                        _ => peer.to_string(),
+                    },
+                    qos: None,
+                    fate: match self.is_full(recipient) {
+                        true => {
+                            "its outbox is full: it loses its oldest message, or what limits.queue_full says"
+                        }
+                        false if *durable => "sent, or kept until its link is up",
+                        false => "sent if its link is up",
+                    },
+                }
+            }
             Recipient::Feed(session) => Receiver {
                 kind: "node",
                 name: self.sessions[*session].client_id.to_string(),

@@ -71,6 +71,13 @@ pub(crate) enum AfterSync {
         peer: NodeId,
         feed_seq: u64,
     },
+    /// Confirms the retained changes of a leaf or the hub up to `seen`, and sends the own ones up to `upto`.
+    Share {
+        peer: NodeId,
+        link: u64,
+        seen: u64,
+        upto: u64,
+    },
     /// Sends changes of cluster state up to `feed_seq`.
     State {
         peer: NodeId,
@@ -202,6 +209,9 @@ impl Shard {
             AfterSync::Outbox { peer, seq } => self.outbox_durable(peer, seq),
             AfterSync::Transient { peer, message } => self.send_transient(peer, message, None),
             AfterSync::Retained { peer, feed_seq } => self.retained_durable(peer, feed_seq),
+            AfterSync::Share { peer, link, seen, upto } => {
+                self.share_durable(peer, link, seen, upto)
+            }
             AfterSync::State { peer, feed_seq } => self.state_durable(peer, feed_seq),
             AfterSync::Leave { session, step } => self.send_session(session, step),
             AfterSync::Arrive { session, step } => self.open_arrived(session, step),

@@ -97,6 +97,7 @@ impl Shard {
             | Recipient::ClusterGroup(_)
             | Recipient::Peer { durable: true, .. }
             | Recipient::Peer { target: Some(_), .. } => true,
+            Recipient::LeafLink { durable, .. } => *durable,
             Recipient::Peer { .. } | Recipient::Local(_) => false,
         };
         is_written || publish.retain || recipients.iter().any(recipient)

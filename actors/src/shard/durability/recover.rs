@@ -42,6 +42,7 @@ impl Shard {
         self.recover_ages(newest.ms())?;
         self.recover_retained(newest)?;
         self.begin_life()?;
+        self.recover_leaf_links()?;
         self.each_row(Space::Peers, |shard, key, value| {
             if shard.recover_peer_row(key, value).is_none() {
                 shard.log(

@@ -138,6 +138,10 @@ impl Feeds {
         self.record(session).is_some_and(|record| !record.cluster)
     }
 
+    pub(crate) fn is_of_rule(&self, session: u32) -> bool {
+        self.by_session.get(&session).is_some_and(|feed| feed.name.starts_with(RULE_FEEDS))
+    }
+
     pub(crate) fn buffered(&self) -> u64 {
         self.by_session.values().map(|feed| feed.buffer.len() as u64).sum()
     }

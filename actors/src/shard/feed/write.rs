@@ -57,7 +57,7 @@ impl Shard {
         self.feeds.unannounced.insert(session);
         let from = from.and_then(|from| self.sessions.get(from));
         let result = self.feeds.result.as_ref();
-        let is_passed_on = result.is_some() || message.id.node != self.config.node;
+        let is_passed_on = result.is_some() || message.origin().node != self.config.node;
         let accepted_ms = self.clocks.to_wall(message.accepted_wall_ms);
         FeedEntry {
             seq,

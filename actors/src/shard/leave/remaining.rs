@@ -237,11 +237,14 @@ impl Shard {
                 &format!("for clients of the lost store of {name}"),
             )
         });
-        peers.filter_map(|id| self.outbox_wait(id)).chain(held).chain(own).collect()
+        let leaves = self.peers.leaf_count() as u64;
+        let leaves = Wait::counted("leaves", leaves, "site", "with this node as the hub");
+        let peers = peers.chain(self.peers.hub());
+        peers.filter_map(|id| self.outbox_wait(id)).chain(leaves).chain(held).chain(own).collect()
     }
 
     fn outbox_wait(&self, id: NodeId) -> Option<Wait> {
-        let owed = self.peers.get(id)?.owed() as u64;
+        let owed = self.peers.all.get(&id)?.owed() as u64;
         Wait::counted("outbox", owed, "message", &format!("for node {}", self.peers.name(id)))
     }
 

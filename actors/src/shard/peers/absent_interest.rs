@@ -44,7 +44,7 @@ impl Shard {
     /// At start: makes the nodes of `cluster.interest` peers, unless they were forgotten.
     pub(super) fn add_fixed_peers(&mut self) {
         for FixedInterest { node, name, .. } in self.config.fixed_interest.clone() {
-            if node == self.config.node {
+            if node == self.config.node || self.peers.hub().is_some() || self.peers.is_leaf(node) {
                 continue;
             }
             if !self.peers.contains(node) && self.was_peer(node) {
@@ -182,13 +182,14 @@ impl Shard {
             |frame: &PeerFrame| matches!(frame, PeerFrame::PreviousStore(one) if one.node == node);
         node != self.config.node
             && !self.was_peer(node)
+            && !self.peers.is_leaf(node)
             && self.forgotten_by(node).is_none()
             && !self.earlier_frames(node).iter().any(is_earlier_name)
     }
 
     /// False when there is no room for another peer.
     fn add_absent_peer(&mut self, node: NodeId) -> bool {
-        if self.peers.all.len() >= MEMBERS_MAX {
+        if self.peers.all.members.len() >= MEMBERS_MAX {
             self.log_limit("MEMBERS_MAX", None, "nothing is kept for further absent nodes");
             return false;
         }

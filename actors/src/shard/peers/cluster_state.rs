@@ -268,7 +268,7 @@ impl Shard {
         }
         // The stamp of a handover is older than other writes of its node.
         let is_handover = self.defend_connection(&key, &entry);
-        let writer = self.peers.all.get(&node).filter(|_| node != id && !is_handover);
+        let writer = self.peers.get(node).filter(|_| node != id && !is_handover);
         let is_late = writer.is_some_and(|writer| {
             was_removed(&self.cluster_state.map, &key, &entry, writer.state.seen_own())
         });
@@ -327,8 +327,7 @@ impl Shard {
     pub(crate) fn end_state_turn(&mut self) {
         self.continue_presence();
         self.continue_migrations();
-        if !self.peers.all.is_empty() && self.cluster_state.written_epoch != Some(self.gate.epoch())
-        {
+        if !self.peers.is_empty() && self.cluster_state.written_epoch != Some(self.gate.epoch()) {
             self.write_epoch();
         }
         while let Some(id) = self.cluster_state.unconfirmed.pop_first() {
@@ -356,10 +355,27 @@ impl Shard {
         for key in gone.keys {
             self.journal.delete(Space::Meta, row_key(&key));
         }
-        // Sequence numbers and stamps of dropped removals are not used again.
+        self.write_state_floor();
+    }
+
+    /// Sequence numbers and stamps of dropped entries are not used again.
+    fn write_state_floor(&mut self) {
         let (feed_seq, stamp) = (self.cluster_state.map.last_seq(), self.clocks.last_stamp().0);
         let floor = record::encode(&RetainedFloor { feed_seq, stamp, own: None });
         self.journal.put(Space::Meta, FLOOR_KEY.to_vec(), floor);
+    }
+
+    /// Drops the entries of other nodes without leaving removals. This node has become a leaf.
+    pub(super) fn drop_foreign_state(&mut self) {
+        for (_, key) in self.cluster_state.stamps() {
+            let state = &mut self.cluster_state;
+            if state.map.entry(&*key).is_some_and(|entry| entry.stamp.node != self.config.node) {
+                let had_value = state.map.discard(&key).is_some_and(|entry| entry.value.is_some());
+                state.connections -= usize::from(had_value && key.starts_with(CONNECTION));
+                self.journal.delete(Space::Meta, row_key(&key));
+            }
+        }
+        self.write_state_floor();
     }
 
     /// A peer has stored this node's changes up to `feed_seq`.
@@ -408,6 +424,10 @@ impl Shard {
 
     /// Whether the linked peers have stored all messages and changes that this node has for them.
     pub(crate) fn have_peers_all(&self) -> bool {
+        let hub = self.peers.hub().and_then(|id| self.peers.all.get(&id));
+        if hub.is_some_and(|hub| hub.up && hub.owed() > 0) {
+            return false;
+        }
         let mut linked = self.peers.iter().filter(|(_, peer)| peer.takes_retained());
         linked.all(|(_, peer)| {
             peer.owed() == 0

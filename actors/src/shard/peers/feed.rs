@@ -62,6 +62,11 @@ impl Feed {
         self.progress.seen
     }
 
+    /// For a leaf link, whose exchange keeps its own state.
+    pub(crate) fn set_seen(&mut self, seq: u64) {
+        self.progress.seen = seq;
+    }
+
     /// Entries that the peer itself wrote up to this stamp are here, or were replaced by later ones.
     pub(crate) fn seen_own(&self) -> Hlc {
         self.progress.seen_own
@@ -132,7 +137,7 @@ impl Shard {
 
     /// Whether a retained entry that a node wrote before its present store may never have been here.
     pub(crate) fn is_write_unknown(&self, writer: NodeId, stamp: Hlc) -> bool {
-        let linked = self.peers.all.get(&writer).map(|peer| &peer.record);
+        let linked = self.peers.get(writer).map(|peer| &peer.record);
         let unknown = linked.or(self.peers.gone.get(&writer)).and_then(|row| row.retained_unknown);
         unknown.is_some_and(|(after, before)| after < stamp.0 && stamp.0 < before)
     }

@@ -183,7 +183,10 @@ impl Shard {
         if forgotten != Forgotten::Linked {
             self.departures.orders.open.remove(&id);
             self.remove_offer_of(id);
-            self.events.push_back(Event::Forgotten(id));
+            // The order for a member that has become a leaf must not end the leaf.
+            if !self.peers.is_leaf(id) {
+                self.events.push_back(Event::Forgotten(id));
+            }
         }
         forgotten
     }

@@ -110,7 +110,7 @@ impl Peers {
 
     /// Whether the node whose disk this was is a peer.
     fn has_first_node(&self) -> bool {
-        self.identity.earlier.iter().any(|one| self.all.contains_key(&NodeId(one.node)))
+        self.identity.earlier.iter().any(|one| self.contains(NodeId(one.node)))
     }
 }
 
@@ -118,6 +118,14 @@ impl Shard {
     /// The id by which peers know this node's store now.
     pub fn store_id(&self) -> u64 {
         self.peers.identity.store_id
+    }
+
+    /// The id by which one peer knows this node's store.
+    pub(super) fn store_id_for(&self, id: NodeId) -> u64 {
+        match self.peers.leaf_link(id).map_or(0, |link| link.restarts) {
+            0 => self.store_id(),
+            restarts => next_id(self.store_id(), restarts),
+        }
     }
 
     /// Begins a life, once the last numbers on disk are known.
@@ -214,7 +222,7 @@ impl Shard {
     /// At start, after everything else: detects a copy of another node's store, which has this node among its peers, and a store
     /// that is marked as restored.
     pub(crate) fn detect_copy(&mut self) -> Result<(), ReadError> {
-        if self.peers.all.contains_key(&self.config.node) {
+        if self.peers.contains(self.config.node) {
             self.forget_peer(self.config.node, self.wall_now());
         }
         if self.journal.store().get(Space::Meta, RESTORED_KEY)?.is_some() {
@@ -279,7 +287,7 @@ impl Shard {
         cursors.all(|(_, seq)| self.issued_message(*seq) || self.is_cut_off(*seq))
     }
 
-    fn issued_retained(&self, seq: u64) -> bool {
+    pub(super) fn issued_retained(&self, seq: u64) -> bool {
         let last = self.retained.last_seq();
         self.issued_seq(seq, last, |life| life.retained)
     }
@@ -333,28 +341,34 @@ impl Shard {
     }
 
     /// Compares a peer's hello with this store's history. False when the peer has seen more than this store has sent: the store
-    /// is renewed then, and the link begins anew.
+    /// is renewed then, and the link begins anew. The word of a leaf renews the store for that leaf only.
     pub(crate) fn check_history(&mut self, id: NodeId, hello: &Hello) -> bool {
         let Hello { your_store_id, events_seen, retained_seen, .. } = *hello;
         let is_event_issued = self.issued_event(id, events_seen);
         let is_that = |one: &&EarlierRecord| one.store_id == your_store_id;
         let earlier = self.peers.identity.earlier.iter().rfind(is_that).cloned();
-        let is_known = if your_store_id == self.peers.identity.store_id {
+        let (is_present, is_leaf) =
+            (your_store_id == self.store_id_for(id), self.peers.is_leaf(id));
+        let is_known = if is_present {
             (is_event_issued || self.is_cut_off(events_seen))
-                && self.issued_retained(retained_seen)
+                && (is_leaf || self.issued_retained(retained_seen))
                 && self.issued_topic_cursors(id)
         } else {
-            earlier.is_some() || !self.was_renewed_since(id, your_store_id)
+            is_leaf || earlier.is_some() || !self.was_renewed_since(id, your_store_id)
         };
         if !is_known {
-            self.renew_store(Some((id, events_seen)));
+            if is_leaf {
+                self.renew_for_leaf(id, events_seen);
+            } else {
+                self.renew_store(Some((id, events_seen)));
+            }
             return false;
         }
         let acked = self.peers.all.get(&id).and_then(|peer| peer.record.acked);
-        if acked.is_some_and(|acked| events_seen < acked) {
+        if !is_leaf && acked.is_some_and(|acked| events_seen < acked) {
             self.restart_leaving(|to| to == id); // the peer's disk has lost events it acknowledged
         }
-        if your_store_id == self.peers.identity.store_id {
+        if is_present {
             self.event_acked(id, events_seen);
             self.note_contact(id);
         } else if let Some(earlier) = earlier {
@@ -368,6 +382,19 @@ impl Shard {
             self.event_acked(id, events_seen.min(common));
         }
         true
+    }
+
+    /// Continues under a new id towards a leaf that has seen events up to `seen`, which this store never sent.
+    fn renew_for_leaf(&mut self, id: NodeId, seen: u64) {
+        self.leaf_link_down(id);
+        let life = self.config.life;
+        if let Some(link) = self.peers.leaf_link_mut(id) {
+            link.restarts = next_id(link.restarts, life);
+        }
+        self.write_leaf_link(id);
+        if let Some(common) = self.diverged_at(seen) {
+            self.event_acked(id, common.min(seen));
+        }
     }
 
     /// Whether an event is older than the present id. A peer that knew an earlier id continues from that event, even if it was
@@ -405,7 +432,7 @@ impl Shard {
     /// has seen.
     pub(crate) fn renew_store(&mut self, by: Option<(NodeId, u64)>) {
         let linked: Vec<NodeId> =
-            self.peers.all.iter().filter(|(_, peer)| peer.up).map(|(id, _)| *id).collect();
+            self.peers.every().filter(|(_, peer)| peer.up).map(|(id, _)| id).collect();
         linked.iter().for_each(|id| self.peer_down(*id, self.wall_now()));
         let store_id = next_id(self.peers.identity.store_id, self.config.life);
         self.events.push_back(Event::Renewed(store_id));

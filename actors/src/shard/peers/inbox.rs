@@ -77,17 +77,28 @@ impl Incoming {
 
 impl Shard {
     pub(super) fn peer_event(&mut self, id: NodeId, mut event: Arrived) -> Result<(), String> {
-        check_event(id, &event.message, event.target.as_deref())?;
+        // A wrong event of a leaf is dropped in its turn, so that the cursor passes it.
+        let is_leaf = self.peers.is_leaf(id);
+        if !is_leaf {
+            check_event(id, &event.message, event.target.as_deref())?;
+        }
         self.take_age(id, &mut event.message);
-        let Some(peer) = self.peers.get_mut(id) else { return Ok(()) };
+        let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
         if event.seq == 0 {
             peer.traffic.events_in += 1;
-            self.route_from_peer(id, &event.message, event.target.as_deref(), false);
+            if is_leaf {
+                self.route_from_leaf(id, &event.message, event.target.as_deref(), false);
+            } else {
+                self.route_from_peer(id, &event.message, event.target.as_deref(), false);
+            }
             return Ok(());
         }
         let is_adaptive = peer.reported_cursors.is_some();
         if peer.inbox.lane(event.is_ahead).stalled.is_empty() && self.try_event(id, &event) {
             return Ok(());
+        }
+        if self.peers.has_leaf_link(id) {
+            self.peers.leaves.stalled.insert(id);
         }
         self.incoming(id, event.is_ahead).map_or(Ok(()), |lane| lane.stall(event, is_adaptive))
     }
@@ -95,11 +106,15 @@ impl Shard {
     /// Local queues have room again: handles events that waited for it.
     pub(crate) fn retry_stalled_events(&mut self) {
         let stalled = self.peers.iter().filter(|(_, peer)| peer.inbox.is_stalled());
-        for id in stalled.map(|(id, _)| id).collect::<Vec<NodeId>>() {
+        let stalled = stalled.map(|(id, _)| id).chain(self.peers.leaves.stalled.iter().copied());
+        for id in stalled.collect::<Vec<NodeId>>() {
             for is_ahead in [true, false] {
                 while self.retry_first(id, is_ahead).is_some() {
                     self.settle();
                 }
+            }
+            if self.peers.all.get(&id).is_none_or(|peer| !peer.inbox.is_stalled()) {
+                self.peers.leaves.stalled.remove(&id);
             }
         }
         self.acknowledge_events();
@@ -109,7 +124,7 @@ impl Shard {
     /// separate a cursor from the rows of its messages.
     pub(crate) fn acknowledge_events(&mut self) {
         while let Some(id) = self.peers.acks_due.pop_first() {
-            let Some(peer) = self.peers.get_mut(id) else { continue };
+            let Some(peer) = self.peers.all.get_mut(&id) else { continue };
             let Inbox { in_order, ahead } = &mut peer.inbox;
             if std::mem::take(&mut ahead.is_ack_due) {
                 let count = ahead.handled;
@@ -128,7 +143,7 @@ impl Shard {
     }
 
     fn incoming(&mut self, id: NodeId, is_ahead: bool) -> Option<&mut Incoming> {
-        Some(self.peers.get_mut(id)?.inbox.lane(is_ahead))
+        Some(self.peers.all.get_mut(&id)?.inbox.lane(is_ahead))
     }
 
     /// Returns the first stalled event of a lane, if it could be handled now.
@@ -143,18 +158,19 @@ impl Shard {
     /// Routes an event, unless it is a duplicate. False when the event has to wait.
     fn try_event(&mut self, id: NodeId, event: &Arrived) -> bool {
         // Only the hello names the store that the event's number belongs to.
-        let Some(peer) = self.peers.get(id).filter(|peer| peer.hello_received) else {
+        let Some(peer) = self.peers.all.get(&id).filter(|peer| peer.hello_received) else {
             return false;
         };
         let topic = &event.message.topic;
         let is_new = event.seq > peer.record.events_seen && !peer.ahead.covers(topic, event.seq);
         if is_new {
-            if (event.is_ahead && !peer.ahead.has_room_for(topic)) || !self.has_room_for(event) {
+            if (event.is_ahead && !peer.ahead.has_room_for(topic)) || !self.has_room_for(id, event)
+            {
                 return false;
             }
             self.route_event(id, event);
         }
-        let Some(peer) = self.peers.get_mut(id) else { return true };
+        let Some(peer) = self.peers.all.get_mut(&id) else { return true };
         peer.traffic.events_in += u64::from(is_new);
         peer.traffic.duplicates_in += u64::from(!is_new);
         if !event.is_ahead {
@@ -167,10 +183,12 @@ impl Shard {
     }
 
     fn route_event(&mut self, id: NodeId, event: &Arrived) {
-        if event.target.as_ref().is_some_and(|target| !target.groups.is_empty()) {
+        let is_leaf = self.peers.is_leaf(id);
+        if !is_leaf && event.target.as_ref().is_some_and(|target| !target.groups.is_empty()) {
             self.note_share_event(event.message.id);
         }
         match event.target.as_deref().and_then(|target| target.session.as_deref()) {
+            _ if is_leaf => self.route_from_leaf(id, &event.message, event.target.as_deref(), true),
             Some(part) => self.receive_part(id, part, &event.message),
             None if self.receive_entry(&event.message) => {}
             None => self.route_from_peer(id, &event.message, event.target.as_deref(), true),
@@ -180,7 +198,7 @@ impl Shard {
         }
     }
 
-    fn has_room_for(&mut self, event: &Arrived) -> bool {
+    fn has_room_for(&mut self, id: NodeId, event: &Arrived) -> bool {
         let message = &event.message;
         if self.holds_events() {
             return false;
@@ -191,6 +209,11 @@ impl Shard {
         let is_part = event.target.as_ref().is_some_and(|target| target.session.is_some());
         if !self.has_full_receiver() || message.qos == QoS::AtMostOnce || is_part {
             return true; // a session that arrives may exceed the limit: two full queues become one
+        }
+        if self.peers.is_leaf(id) {
+            return self.config.when_full(&message.topic) != QueueFull::Refuse
+                || self.outside_share(id, message, event.target.as_deref()).is_some()
+                || !self.receivers_of_leaf(id, message).1.iter().any(|r| self.is_full(r));
         }
         if self.refuses_entry(message) {
             return false;

@@ -25,7 +25,8 @@ impl Peers {
 
     /// The announcement that peers must confirm to have this filter.
     pub(crate) fn announcement_of(&self, filter: &str) -> u64 {
-        self.interest.as_ref().map_or(0, |interest| interest.number_of(filter))
+        let interest = self.interest.as_ref().filter(|_| self.is_announced(filter));
+        interest.map_or(0, |interest| interest.number_of(filter))
     }
 
     /// Whether peers can be sent this filter or a wider one.
@@ -65,7 +66,8 @@ impl Shard {
         self.peers.own.is_version_due |= interest.take_durable_change();
         self.log_filter_limit(wide, left_out);
         for frame in frames {
-            for peer in self.peers.ids().collect::<Vec<_>>() {
+            let Some(frame) = self.peers.announced_part(frame) else { continue };
+            for peer in self.peers.with_our_interest().map(|(id, _)| id).collect::<Vec<_>>() {
                 self.send_to_peer(peer, frame.clone());
             }
         }
@@ -94,6 +96,7 @@ impl Shard {
                 }
             }
         }
+        self.peers.count_leaf_interest(&mut interest);
         self.peers.interest = Some(interest);
         self.peers.own.is_version_due = true;
         self.log_filter_limit(0, 0);

@@ -68,12 +68,19 @@ impl Shard {
     /// Sends all interest, after the hello.
     pub(super) fn send_interest(&mut self, id: NodeId) {
         self.send_to_peer(id, self.first_versions(id));
+        self.send_filters(id);
+        self.pass_filters_on(id);
+    }
+
+    /// Sends this node's own filters, and asks for their confirmation.
+    pub(super) fn send_filters(&mut self, id: NodeId) {
         let frames = self.peers.interest.as_ref().map(LocalInterest::all_frames);
         for frame in frames.into_iter().flatten() {
-            self.send_to_peer(id, frame);
+            if let Some(frame) = self.peers.announced_part(frame) {
+                self.send_to_peer(id, frame);
+            }
         }
         self.send_check(id);
-        self.pass_filters_on(id);
     }
 
     pub(super) fn peer_interest_sync(
@@ -115,8 +122,11 @@ impl Shard {
             self.peers.own.version = self.peers.own.version.saturating_add(1).max(by_clock);
             self.write_version(self.config.node, self.peers.own.version);
         }
-        let due = self.peers.iter().filter_map(|(id, peer)| {
-            (has_new_version || peer.exchange.confirmation.needs_check(number)).then_some(id)
+        let due = self.peers.with_our_interest().filter_map(|(id, peer)| {
+            // A hub passes no filters on, and has no use for their version.
+            ((has_new_version && peer.leaf.is_none())
+                || peer.exchange.confirmation.needs_check(number))
+            .then_some(id)
         });
         for id in due.collect::<Vec<_>>() {
             self.send_check(id);
@@ -162,15 +172,15 @@ impl Shard {
             Ok(row.and_then(|row| row.first_chunk().copied()).map_or(0, u64::from_be_bytes))
         };
         self.peers.own.version = read(self.config.node)?.saturating_add(VERSIONS_PER_MS);
-        for (id, peer) in &mut self.peers.all {
+        for (id, peer) in self.peers.all.iter_mut() {
             peer.interest_version = read(*id)?;
         }
         Ok(())
     }
 
     /// Only the peer's durable filters have to reach the disk first, so other writes delay no clean session.
-    fn answer_check(&mut self, id: NodeId, stored: InterestSync) {
-        let Some(peer) = self.peers.get(id) else { return };
+    pub(super) fn answer_check(&mut self, id: NodeId, stored: InterestSync) {
+        let Some(peer) = self.peers.all.get(&id) else { return };
         let frame = PeerFrame::InterestSync(stored);
         if peer.hello_sent && self.journal.is_synced(peer.interest_mark) {
             self.send_to_peer(id, frame);

@@ -50,7 +50,7 @@ pub enum Forgotten {
     },
 }
 
-fn record_key(peer: NodeId) -> Vec<u8> {
+pub(super) fn record_key(peer: NodeId) -> Vec<u8> {
     [&peer.0.to_be_bytes()[..], &[0]].concat()
 }
 
@@ -67,14 +67,20 @@ impl Shard {
         self.peer_reached(id, false, now);
     }
 
-    /// A link to a peer is up, or a circuit over relays.
+    /// A link to a member is up, or a circuit over relays. Leaves have [`Shard::leaf_link_up`].
     pub fn peer_reached(&mut self, id: NodeId, relayed: bool, now: Now) {
         self.set_now(now);
+        if self.peers.is_leaf(id) {
+            return self.leaf_link_down(id); // a member that has become a leaf has no say any more
+        }
+        if let Some(hub) = self.peers.hub() {
+            self.remove_leaf_link(hub); // this node has joined as a member
+        }
         self.drop_unsent_frames(id);
         self.acknowledge_events(); // before the hello, so that no acknowledgement leaves on the new link
         self.peers.links += 1;
         let link = self.peers.links;
-        let is_new = !self.peers.all.contains_key(&id);
+        let is_new = !self.peers.contains(id);
         let peer = self.peers.all.entry(id).or_default();
         (peer.up, peer.hello_received, peer.hello_sent) = (true, false, false);
         (peer.interest_received, peer.has_clock_skew, peer.ages_ahead_ms) = (false, false, None);
@@ -127,6 +133,9 @@ impl Shard {
         let cursors = peer.ahead.cursors().iter().collect();
         self.send_to_peer(id, PeerFrame::TopicCursors(cursors));
         self.send_to_peer(id, self.clock_frame());
+        if self.peers.has_leaf_link(id) {
+            return self.send_leaf_hello(id, hello);
+        }
         self.earlier_frames(id).into_iter().for_each(|frame| self.send_to_peer(id, frame));
         self.former_frames(id).into_iter().for_each(|frame| self.send_to_peer(id, frame));
         self.send_to_peer(id, PeerFrame::Hello(hello));
@@ -145,6 +154,9 @@ impl Shard {
 
     pub fn peer_down(&mut self, id: NodeId, now: Now) {
         self.set_now(now);
+        if self.peers.has_leaf_link(id) {
+            return self.leaf_link_down(id);
+        }
         self.drop_unsent_frames(id);
         self.acknowledge_events();
         if let Some(peer) = self.peers.all.get_mut(&id) {
@@ -165,7 +177,7 @@ impl Shard {
 
     /// Removes frames for a link that is gone. On the next link they would come before the hello, and the peer would take the
     /// events that were lost for seen.
-    fn drop_unsent_frames(&mut self, id: NodeId) {
+    pub(super) fn drop_unsent_frames(&mut self, id: NodeId) {
         let mut transient = 0;
         self.events.retain(|event| {
             let Event::Peer(peer, frame) = event else { return true };
@@ -180,7 +192,7 @@ impl Shard {
     /// everything; the cursors kept here tell entries removed meanwhile from entries written since.
     pub fn forget_peer(&mut self, id: NodeId, now: Now) -> Forgotten {
         self.set_now(now);
-        let Some(peer) = self.peers.all.get(&id) else { return Forgotten::Unknown };
+        let Some(peer) = self.peers.get(id) else { return Forgotten::Unknown };
         if peer.up {
             return Forgotten::Linked;
         }
@@ -199,7 +211,7 @@ impl Shard {
         for row in rows.into_iter().chain([record_key(id)]) {
             self.journal.delete(Space::Peers, row);
         }
-        if let Some(peer) = self.peers.all.remove(&id) {
+        if let Some(peer) = self.peers.all.members.remove(&id) {
             self.remember_gone(id, peer.full_record());
             self.assign_packet_ids();
         }
@@ -259,6 +271,9 @@ impl Shard {
             self.note_contact(id);
         }
         let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
+        if peer.leaf.is_some() {
+            return self.leaf_link_frame(id, frame, now);
+        }
         match frame {
             PeerFrame::Clock { ms, ages_ms } => {
                 self.note_ages(id, ages_ms);

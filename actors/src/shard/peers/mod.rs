@@ -12,6 +12,7 @@ pub(crate) mod identity;
 pub(crate) mod inbox;
 pub(crate) mod interest;
 mod interest_sync;
+pub(crate) mod leaves;
 pub(crate) mod links;
 mod names;
 pub(crate) mod nodes;
@@ -19,6 +20,7 @@ pub(crate) mod outbox;
 mod owed_topics;
 pub(crate) mod peer;
 pub(crate) mod peer_clocks;
+mod peer_map;
 pub(crate) mod send_window;
 pub(crate) mod subacks;
 pub(crate) mod topics_ahead;
@@ -33,10 +35,11 @@ use crate::record::PeerRecord;
 use crate::shard::peers::identity::Identity;
 use crate::shard::peers::peer::Peer;
 
-/// All other nodes of the cluster, linked or not.
+/// All other nodes of the cluster, linked or not. The methods in this file know only members; see [`leaves`] for the others.
 #[derive(Default)]
 pub(crate) struct Peers {
-    all: BTreeMap<NodeId, Peer>,
+    pub(crate) all: peer_map::PeerMap,
+    leaves: leaves::Leaves,
     /// Peers that an operator has removed.
     gone: BTreeMap<NodeId, PeerRecord>,
     names: BTreeMap<NodeId, String>,
@@ -60,24 +63,25 @@ pub(crate) struct Peers {
 
 impl Peers {
     pub(crate) fn is_empty(&self) -> bool {
-        self.all.is_empty()
+        self.all.members.is_empty()
     }
 
     pub(crate) fn contains(&self, id: NodeId) -> bool {
-        self.all.contains_key(&id)
+        self.all.members.contains_key(&id)
     }
 
     /// The name of a peer, or else its id.
     pub(crate) fn name(&self, id: NodeId) -> String {
-        self.names.get(&id).cloned().unwrap_or_else(|| id.to_string())
+        let name = self.leaf_link(id).map(|link| link.name().to_owned());
+        name.or_else(|| self.names.get(&id).cloned()).unwrap_or_else(|| id.to_string())
     }
 
     pub(crate) fn get(&self, id: NodeId) -> Option<&Peer> {
-        self.all.get(&id)
+        self.all.members.get(&id)
     }
 
     pub(crate) fn get_mut(&mut self, id: NodeId) -> Option<&mut Peer> {
-        self.all.get_mut(&id)
+        self.all.members.get_mut(&id)
     }
 
     /// All peers, in order of their ids.
@@ -91,7 +95,7 @@ impl Peers {
 
     /// Retained messages that a node itself wrote up to this stamp were here, also when the node is no peer any more.
     pub(crate) fn retained_seen_own(&self, id: NodeId) -> Option<Hlc> {
-        match self.all.get(&id) {
+        match self.all.members.get(&id) {
             Some(peer) => Some(peer.retained.seen_own()),
             None => self.gone.get(&id).map(|gone| Hlc(gone.retained_own.unwrap_or(0))),
         }
@@ -116,9 +120,19 @@ impl Peers {
     /// Panics when the state contradicts itself. Long outboxes are checked at both ends.
     #[cfg(debug_assertions)]
     pub(crate) fn check(&self) {
-        let full = self.all.values().filter(|peer| peer.quota.is_full()).count();
-        assert_eq!(self.full as usize, full, "peers whose outbox is full");
-        for (id, peer) in &self.all {
+        if self.all.outer.len() <= super::CHECKED_MAX {
+            let full = self.every().filter(|(_, peer)| peer.quota.is_full()).count();
+            assert_eq!(self.full as usize, full, "peers whose outbox is full");
+            let leaves = self.all.outer.values().filter(|_| self.hub().is_none());
+            let owed: usize = leaves.map(Peer::owed).sum();
+            assert_eq!(self.leaf_totals().messages, owed as u64, "messages for all leaves");
+        }
+        for (id, peer) in self.all.outer.iter().take(super::CHECKED_MAX) {
+            peer.check(*id);
+            assert!(!self.contains(*id), "peer {id} is a member, and a leaf or the hub");
+        }
+        assert!(self.hub().is_none() || self.is_empty(), "a leaf has members");
+        for (id, peer) in self.all.iter() {
             peer.check(*id);
             assert!(
                 !(peer.hello_received && self.gone.contains_key(id)),

@@ -21,6 +21,9 @@ const OUTBOX_HOT_MAX: usize = 4_096;
 /// Bytes of an outbox above which new messages stay on disk only. Lower: more reads; higher: more memory for each absent peer.
 const OUTBOX_HOT_BYTES_MAX: u64 = 16 << 20;
 
+/// Slots that an empty outbox of a leaf link keeps. A hub has a thousand of them.
+const LEAF_SLOTS: usize = 16;
+
 /// A message in the outbox of a peer.
 #[derive(Debug, Clone)]
 pub(crate) struct Owed {
@@ -88,7 +91,7 @@ impl Peer {
             self.window.handle_ack(owed.window_bytes as usize, now_ms);
         }
         if self.outbox.is_empty() {
-            self.outbox.shrink_to(OUTBOX_HOT_MAX);
+            self.outbox.shrink_to(if self.leaf.is_some() { LEAF_SLOTS } else { OUTBOX_HOT_MAX });
         }
         Some(owed)
     }
@@ -131,12 +134,19 @@ impl Shard {
         }
         self.ledger.owed += 1;
         let seq = message.id.seq;
-        if !is_part && !self.make_outbox_room(id, &message.topic) {
+        let is_leaf = peer.leaf.as_ref().is_some_and(|link| !link.is_hub);
+        let is_cold = is_leaf && !(peer.up && self.has_memory_for_leaves());
+        if (!is_part && !self.make_outbox_room(id, &message.topic))
+            || (is_leaf && !self.make_room_among_leaves(id, &message.topic))
+        {
+            self.count_leaf_drop(id);
             self.span_dropped(Step::Forward(id), Subject::of(&message), DropReason::OutboxFull);
             return self.ledger.drop(DropReason::OutboxFull, 1);
         }
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
-        let hot = peer.outbox.len() < OUTBOX_HOT_MAX && peer.quota().bytes() < OUTBOX_HOT_BYTES_MAX;
+        let hot = !is_cold
+            && peer.outbox.len() < OUTBOX_HOT_MAX
+            && peer.quota().bytes() < OUTBOX_HOT_BYTES_MAX;
         if hot {
             self.budget.recharge(Class::Peers, 0, message.cost_bytes() as u64);
         }
@@ -160,7 +170,7 @@ impl Shard {
         peer.outbox.insert(index, owed);
         let changed = peer.quota.add(&limits, message.cost_bytes() as u64);
         self.peers.full += u32::from(changed == Some(Level::Full));
-        self.log_outbox_level(id, changed);
+        self.outbox_changed(id, changed);
         self.journal.put(Space::Outbox, outbox_key(id, seq), row);
         self.journal.need_body(&message);
         if is_stranded {
@@ -198,7 +208,9 @@ impl Shard {
         }
     }
 
-    fn log_outbox_level(&mut self, id: NodeId, changed: Option<Level>) {
+    /// Counts the new length of an outbox, and logs a new level.
+    fn outbox_changed(&mut self, id: NodeId, changed: Option<Level>) {
+        self.count_leaf_outbox(id);
         let (Some(level), Some(peer)) = (changed, self.peers.all.get(&id)) else { return };
         let text = format!(
             "{} messages, {} bytes wait for peer {} (limits.outbox_messages_max, outbox_bytes_max)",
@@ -212,7 +224,7 @@ impl Shard {
 
     /// Compares the outboxes with changed limits.
     pub(crate) fn review_outboxes(&mut self) {
-        for id in self.peers.all.keys().copied().collect::<Vec<_>>() {
+        for id in self.peers.every().map(|(id, _)| id).collect::<Vec<_>>() {
             self.release_outbox_quota(id, 0, 0);
         }
     }
@@ -227,7 +239,7 @@ impl Shard {
             self.peers.full -= 1;
             self.connections.retry_held_publishes();
         }
-        self.log_outbox_level(id, changed);
+        self.outbox_changed(id, changed);
     }
 
     /// Makes room for one more message in a peer's outbox by dropping the oldest messages not yet sent on this link, if the
@@ -250,7 +262,7 @@ impl Shard {
     }
 
     /// The oldest message that may be dropped, among the first [`OUTBOX_HOT_MAX`].
-    fn oldest_droppable(&mut self, id: NodeId) -> Option<u64> {
+    pub(super) fn oldest_droppable(&self, id: NodeId) -> Option<u64> {
         let peer = self.peers.all.get(&id)?;
         let unsent = peer.outbox.iter().skip(peer.sent).take(OUTBOX_HOT_MAX);
         let mut may_go = unsent.filter(|owed| !owed.is_part);
@@ -263,7 +275,14 @@ impl Shard {
 
     /// Drops a message from an outbox: it cannot be read, or makes room for a newer one.
     pub(super) fn drop_owed(&mut self, id: NodeId, seq: u64, why: DropReason) {
+        self.count_leaf_drop(id);
         self.remove_from_outbox(id, seq, Some(why));
+    }
+
+    fn count_leaf_drop(&mut self, id: NodeId) {
+        if let Some(link) = self.peers.leaf_link_mut(id) {
+            link.dropped += 1;
+        }
     }
 
     /// Without a reason, the message counts as delivered.
@@ -352,8 +371,10 @@ impl Shard {
             self.journal.release_body(self.own_message(seq));
         }
         self.pump(id);
-        self.pass_barriers(id);
-        self.takeover.recheck();
+        if !self.peers.has_leaf_link(id) {
+            self.pass_barriers(id);
+            self.takeover.recheck();
+        }
     }
 
     /// Takes messages out of the outbox of a peer that has no link, or none with a hello yet. The caller settles the ledger
@@ -395,7 +416,7 @@ impl Shard {
             peer.sent_upto = peer.sent_upto.max(seq);
             peer.outbox.push_back(owed);
             self.peers.full += u32::from(changed == Some(Level::Full));
-            self.log_outbox_level(id, changed);
+            self.outbox_changed(id, changed);
             self.journal.put(Space::Outbox, outbox_key(id, seq), row);
             self.journal.hold_for_reading(AfterSync::Outbox { peer: id, seq });
         }
@@ -457,7 +478,7 @@ impl Shard {
         });
         let changed = peer.quota.add(&limits, bytes.into());
         self.peers.full += u32::from(changed == Some(Level::Full));
-        self.log_outbox_level(id, changed);
+        self.outbox_changed(id, changed);
         self.ledger.owed += 1;
         self.journal.count_body(self.own_message(seq));
         if has_groups {

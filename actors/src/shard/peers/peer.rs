@@ -13,6 +13,7 @@ use crate::shard::peers::barriers::Barriers;
 use crate::shard::peers::feed::Feed;
 use crate::shard::peers::inbox::Inbox;
 use crate::shard::peers::interest_sync::Exchange;
+use crate::shard::peers::leaves::LeafLink;
 use crate::shard::peers::outbox::Owed;
 use crate::shard::peers::topics_ahead::TopicsAhead;
 
@@ -79,6 +80,8 @@ pub(crate) struct Peer {
     pub(super) inbox: Inbox,
     pub(super) ahead: TopicsAhead,
     pub(super) traffic: PeerTraffic,
+    /// Present when the peer is a leaf of this node, or this node's hub.
+    pub(super) leaf: Option<Box<LeafLink>>,
 }
 
 /// Events of one peer since this node started.

@@ -20,7 +20,7 @@ const SLOW_BYTES_PER_MS: usize = 16;
 
 /// Changes that were sent and not yet confirmed. See the module.
 #[derive(Debug, Default)]
-pub(super) struct SendWindow {
+pub(crate) struct SendWindow {
     /// Sequence numbers and bytes, in order.
     unconfirmed: VecDeque<(u64, usize)>,
     bytes: usize,
@@ -29,22 +29,22 @@ pub(super) struct SendWindow {
 }
 
 impl SendWindow {
-    pub(super) fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.unconfirmed.len() < SEND_WINDOW_MAX && self.bytes < SEND_WINDOW_BYTES_MAX
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.unconfirmed.is_empty()
     }
 
-    pub(super) fn push(&mut self, seq: u64, bytes: usize, now_ms: u64) {
+    pub(crate) fn push(&mut self, seq: u64, bytes: usize, now_ms: u64) {
         self.unconfirmed.push_back((seq, bytes));
         self.bytes += bytes;
         self.moved_ms = now_ms;
     }
 
     /// Removes the changes up to this sequence number.
-    pub(super) fn confirm(&mut self, upto: u64, now_ms: u64) {
+    pub(crate) fn confirm(&mut self, upto: u64, now_ms: u64) {
         while let Some((_, bytes)) = self.unconfirmed.pop_front_if(|(seq, _)| *seq <= upto) {
             self.bytes -= bytes;
             self.moved_ms = now_ms;
@@ -52,13 +52,13 @@ impl SendWindow {
     }
 
     /// When to stop waiting for confirmations. Only a full window waits.
-    pub(super) fn due_ms(&self) -> Option<u64> {
+    pub(crate) fn due_ms(&self) -> Option<u64> {
         let transfer_ms = self.bytes.saturating_sub(2 * SEND_WINDOW_BYTES_MAX) / SLOW_BYTES_PER_MS;
         (!self.has_room()).then_some(self.moved_ms + CONFIRM_TIMEOUT_MS + transfer_ms as u64)
     }
 
     /// Stops waiting for confirmations.
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         (self.unconfirmed, self.bytes) = (VecDeque::new(), 0);
     }
 }

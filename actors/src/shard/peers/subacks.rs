@@ -106,22 +106,25 @@ impl Shard {
     }
 
     fn is_delayed(&self, number: u64) -> bool {
-        self.peers.all.values().any(|peer| peer.up && peer.exchange.confirmation.delays(number))
+        self.peers
+            .with_our_interest()
+            .any(|(_, peer)| peer.up && peer.exchange.confirmation.delays(number))
     }
 
     fn count_unconfirmed(&mut self, number: u64) {
-        let mut linked = self.peers.all.values().filter(|peer| peer.up);
-        let is_unconfirmed = linked.any(|peer| !peer.exchange.confirmation.has_confirmed(number));
+        let is_unconfirmed = self
+            .peers
+            .with_our_interest()
+            .any(|(_, peer)| peer.up && !peer.exchange.confirmation.has_confirmed(number));
         self.peers.subacks.unconfirmed += u64::from(is_unconfirmed);
     }
 
     fn give_up_waiting(&mut self, number: u64) {
-        let linked = self.peers.all.iter_mut().filter(|(_, peer)| peer.up);
-        let late: Vec<NodeId> = linked
-            .filter_map(|(id, peer)| {
-                peer.exchange.confirmation.handle_timeout(number).then_some(*id)
-            })
-            .collect();
+        let mut late: Vec<NodeId> = self.peers.with_our_interest().map(|(id, _)| id).collect();
+        late.retain(|id| {
+            let linked = self.peers.all.get_mut(id).filter(|peer| peer.up);
+            linked.is_some_and(|peer| peer.exchange.confirmation.handle_timeout(number))
+        });
         if late.is_empty() {
             return;
         }

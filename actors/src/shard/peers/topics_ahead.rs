@@ -61,7 +61,7 @@ impl TopicsAhead {
 
 impl Shard {
     pub(super) fn advance_topic_cursor(&mut self, id: NodeId, topic: &str, seq: u64) {
-        let Some(peer) = self.peers.get(id) else { return };
+        let Some(peer) = self.peers.all.get(&id) else { return };
         let name = (topic.len() <= CURSOR_NAME_BYTES_MAX).then(|| topic.to_owned());
         let cursor = CursorRecord { store_id: peer.record.store_id, seq, name };
         self.write_topic_cursor(id, TopicId::of(topic), cursor);
@@ -69,7 +69,7 @@ impl Shard {
 
     /// Removes the cursors up to `seq`.
     pub(super) fn remove_topic_cursors(&mut self, id: NodeId, seq: u64) {
-        let Some(peer) = self.peers.get_mut(id) else { return };
+        let Some(peer) = self.peers.all.get_mut(&id) else { return };
         while let Some(topic) = peer.ahead.cursors.pop_reached(seq) {
             peer.ahead.names.remove(&topic);
             self.journal.delete(Space::Peers, cursor_key(id, topic));
@@ -79,7 +79,7 @@ impl Shard {
     /// Replaces the cursors of a peer whose record is about to become `next`. The cursors of the store's earlier id stay valid
     /// as far as both have the same history.
     pub(super) fn inherit_topic_cursors(&mut self, id: NodeId, next: &PeerRecord) {
-        let known = self.peers.get(id).and_then(|peer| self.peers.predecessor(peer));
+        let known = self.peers.all.get(&id).and_then(|peer| self.peers.predecessor(peer));
         let known = known.map(|(known, earlier)| (known.ahead.clone(), earlier.events));
         let (TopicsAhead { cursors, mut names }, common) = known.unwrap_or_default();
         self.remove_topic_cursors(id, u64::MAX);
@@ -98,7 +98,7 @@ impl Shard {
     ) -> Option<()> {
         let topic = TopicId(u64::from_be_bytes(key.get(9..)?.try_into().ok()?));
         let cursor: CursorRecord = record::decode("topic cursor", row).ok()?;
-        match self.peers.get_mut(id).filter(|peer| peer.record.store_id == cursor.store_id) {
+        match self.peers.all.get_mut(&id).filter(|peer| peer.record.store_id == cursor.store_id) {
             Some(peer) => peer.ahead.insert(topic, cursor),
             None => self.journal.delete(Space::Peers, key.to_vec()),
         }
@@ -106,7 +106,7 @@ impl Shard {
     }
 
     fn write_topic_cursor(&mut self, id: NodeId, topic: TopicId, cursor: CursorRecord) {
-        let Some(peer) = self.peers.get_mut(id) else { return };
+        let Some(peer) = self.peers.all.get_mut(&id) else { return };
         self.journal.put(Space::Peers, cursor_key(id, topic), record::encode(&cursor));
         peer.ahead.insert(topic, cursor);
     }

@@ -64,7 +64,7 @@ impl Peer {
 impl Shard {
     /// The row of an event is synced, so the event may be sent.
     pub(crate) fn outbox_durable(&mut self, id: NodeId, seq: u64) {
-        let Some(peer) = self.peers.get_mut(id) else { return };
+        let Some(peer) = self.peers.all.get_mut(&id) else { return };
         let found = peer.outbox.binary_search_by_key(&seq, |owed| owed.seq).ok();
         let topic = found.map(|index| {
             let owed = &mut peer.outbox[index];
@@ -73,7 +73,7 @@ impl Shard {
             owed.topic
         });
         while self.send_in_order(id).is_some() {}
-        let behind = self.peers.get_mut(id).filter(|peer| peer.up && peer.last_sent() < seq);
+        let behind = self.peers.all.get_mut(&id).filter(|peer| peer.up && peer.last_sent() < seq);
         if let (Some(peer), Some(topic)) = (behind, topic) {
             peer.overtaking.nominate(topic);
             while self.send_ahead(id).is_some() {}
@@ -82,7 +82,7 @@ impl Shard {
 
     /// Sends what the windows of all peers allow.
     pub(crate) fn pump_all(&mut self) {
-        let all: Vec<NodeId> = self.peers.ids().collect();
+        let all: Vec<NodeId> = self.peers.every().map(|(id, _)| id).collect();
         all.into_iter().for_each(|id| self.pump(id));
     }
 
@@ -96,7 +96,7 @@ impl Shard {
     fn send_in_order(&mut self, id: NodeId) -> Option<()> {
         let (index, (message, target)) =
             self.load_next(id, |peer, size| peer.next_in_order(size))?;
-        let peer = self.peers.get_mut(id)?;
+        let peer = self.peers.all.get_mut(&id)?;
         peer.outbox.range_mut(peer.sent..index).for_each(|skipped| skipped.window_bytes = 0);
         let owed = &mut peer.outbox[index];
         owed.window_bytes = message.cost_bytes() as u32;
@@ -113,7 +113,7 @@ impl Shard {
         let now_ms = self.now.mono_ms;
         let (index, (message, target)) =
             self.load_next(id, |peer, size| peer.next_ahead(size, now_ms))?;
-        let peer = self.peers.get_mut(id)?;
+        let peer = self.peers.all.get_mut(&id)?;
         let (topic, seq) = (peer.outbox[index].topic, peer.outbox[index].seq);
         peer.overtaking.handle_sent(topic, seq, message.cost_bytes());
         peer.sent_upto = peer.sent_upto.max(seq);
@@ -138,7 +138,7 @@ impl Shard {
         choose: impl Fn(&mut Peer, usize) -> Option<usize>,
     ) -> Option<(usize, OwedBody)> {
         loop {
-            let peer = self.peers.get_mut(id).filter(|peer| peer.hello_received)?;
+            let peer = self.peers.all.get_mut(&id).filter(|peer| peer.hello_received)?;
             let size = peer.window.size(&self.config.peer_window_bytes, self.now.mono_ms);
             let index = choose(peer, size)?;
             let owed = &peer.outbox[index];
@@ -152,6 +152,10 @@ impl Shard {
             };
             match body {
                 Ok(Some((message, target))) => {
+                    if let Some(why) = self.is_void_for_leaf(id, &message) {
+                        self.drop_owed(id, seq, why);
+                        continue;
+                    }
                     if !is_part {
                         self.span_resume(Step::Forward(id), &message);
                     }

@@ -16,7 +16,7 @@ const UNSETTLED_MIN: usize = 1_024;
 
 impl Retained {
     pub(super) fn value(&self, topic: &str) -> Value {
-        self.get(topic).map(|message| message.id)
+        self.get(topic).map(Message::origin)
     }
 
     /// The last value of the subscribers of a settled topic, at the node `own`.
@@ -47,10 +47,10 @@ impl Shard {
             return Some(Vec::new());
         }
         let topic = &*message.topic;
-        if !recipients.iter().any(|recipient| self.watcher(topic, recipient).is_some()) {
+        if !self.has_watcher(topic, recipients) {
             return None;
         }
-        let value = (!message.payload.is_empty()).then_some(message.id);
+        let value = (!message.payload.is_empty()).then_some(message.origin());
         if value.is_some()
             && !self.has_room_for_write(message.id.node, topic, message.payload.len())
         {
@@ -82,7 +82,8 @@ impl Shard {
             return false;
         };
         let (is_same, is_older) = if let Some(id) = seen.value {
-            (id == event.id, id.node == event.id.node && id.seq > event.id.seq)
+            let origin = event.origin();
+            (id == origin, id.node == origin.node && id.seq > origin.seq)
         } else {
             let removal = state.stamp.filter(|stamp| stamp.node == event.id.node);
             let is_older = removal.is_some_and(|at| state.shown.event_ms <= Some(at.hlc.ms()));
@@ -137,7 +138,7 @@ impl Shard {
             return;
         };
         let Some((topic, mut state)) = unsettled.take(&message.topic) else { return };
-        let replayed = Seen { value: Some(message.id), replaces_event: false };
+        let replayed = Seen { value: Some(message.origin()), replaces_event: false };
         let seen = state.seen.entry(Watcher::Session(slot.number)).or_insert(replayed);
         if seen.value != replayed.value {
             *seen = replayed;
@@ -183,7 +184,15 @@ impl Shard {
     }
 
     fn is_watched(&self, topic: &str) -> bool {
-        self.find_recipients(topic).iter().any(|recipient| self.watcher(topic, recipient).is_some())
+        self.has_watcher(topic, &self.find_recipients(topic))
+    }
+
+    /// A hub follows a topic for its leaves too, which ask the hub whether something is still on its way.
+    fn has_watcher(&self, topic: &str, recipients: &[Recipient]) -> bool {
+        recipients.iter().any(|recipient| match recipient {
+            Recipient::LeafLink { .. } => self.peers.hub().is_none(),
+            _ => self.watcher(topic, recipient).is_some(),
+        })
     }
 
     pub(super) fn take_unsettled(&mut self, topic: &str, shown: Shown) -> (Arc<str>, Unsettled) {

@@ -68,7 +68,7 @@ impl Shard {
         if work >= REVIEWED_AT_ONCE {
             self.retained.next_review_ms = now_ms + REVIEW_PAUSE_MS;
         }
-        for id in self.peers.ids().collect::<Vec<NodeId>>() {
+        for id in self.peers.ids().chain(self.peers.hub()).collect::<Vec<NodeId>>() {
             self.send_question(id);
         }
     }
@@ -96,7 +96,7 @@ impl Shard {
         }
         // The nodes that are left are away, or run an earlier release.
         let is_unordered = is_event && rival.is_some() && !self.is_entry_next(&topic, &state);
-        let is_linked = writer.and_then(|id| self.peers.get(id)).is_some_and(Peer::is_up);
+        let is_linked = writer.and_then(|id| self.peers.all.get(&id)).is_some_and(Peer::is_up);
         let mut wait_ends_ms = None;
         if writer.is_some() || is_unordered {
             let since_ms = *state.unasked_since_ms.get_or_insert(now_ms);

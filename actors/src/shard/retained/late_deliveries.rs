@@ -59,7 +59,9 @@ impl Shard {
         if self.make_room_for_seen(1) {
             let shown = self.retained.shown(self.config.node, topic);
             let (topic, mut state) = self.take_unsettled(topic, shown);
-            state.seen.insert(watcher, Seen { value: Some(message.id), replaces_event: false });
+            state
+                .seen
+                .insert(watcher, Seen { value: Some(message.origin()), replaces_event: false });
             state.repeat_ms = Some(self.now.mono_ms + REPEAT_AFTER_MS);
             self.put_changed(topic, state);
         }

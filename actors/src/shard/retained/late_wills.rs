@@ -56,7 +56,7 @@ impl LateWills {
 
 impl Retained {
     /// The writer of a topic's entry, and the time that the entry stands for.
-    fn written_at(&self, topic: &str) -> Option<LwwStamp> {
+    pub(super) fn written_at(&self, topic: &str) -> Option<LwwStamp> {
         let stamp = self.map.entry(topic)?.stamp;
         Some(self.marks.get(topic).map_or(stamp, |mark| LwwStamp { hlc: mark.since, ..stamp }))
     }
@@ -128,6 +128,7 @@ impl Shard {
     pub(crate) fn send_event(&mut self, id: NodeId, event: PeerFrame) {
         if let PeerFrame::Event { message, .. } | PeerFrame::EventAhead { message, .. } = &event
             && message.retain
+            && !self.peers.has_leaf_link(id)
             && let Some(&since) = self.retained.wills.own.get(&message.id.seq)
         {
             let (topic, seq) = (message.topic.to_string(), message.id.seq);

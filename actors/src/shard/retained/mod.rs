@@ -9,6 +9,7 @@ pub(crate) mod questions;
 pub(crate) mod replay;
 pub(crate) mod replication;
 mod room;
+mod shares;
 mod unsettled;
 
 use std::cmp::Ordering;
@@ -64,6 +65,8 @@ pub(crate) struct Retained {
     replays: Replays,
     /// A row could not be read at the start, so peers send everything again.
     lacks_rows: bool,
+    /// The exchange with leaves, or with the hub.
+    shares: shares::Shares,
 }
 
 /// Counters since the start.
@@ -304,7 +307,7 @@ impl Shard {
         self.retained.publishers.remove(&*message.topic);
         let kept = (!message.payload.is_empty()).then(|| Kept(self.in_wall_time(message)));
         // A peer may have a message on this topic that this node lacks, and must clear it too.
-        let alone = self.peers.is_empty();
+        let alone = self.peers.is_empty() && !self.peers.has_leaf_links();
         if kept.is_none() && alone && self.retained.map.entry(&*message.topic).is_none() {
             return; // clearing what was never set needs no tombstone
         }
@@ -352,10 +355,10 @@ impl Shard {
         mark: Option<RetainedMark>,
     ) -> bool {
         let wire = to_wire(topic, &entry);
-        let own = self.config.node;
+        let (own, old) = (self.config.node, self.retained.indexed(topic));
         let Some(feed_seq) = self.retained.merge(own, topic, entry) else { return false };
         self.retained.set_mark(own, topic, mark);
-        self.write_retained(&wire, feed_seq);
+        self.write_retained(&wire, old, feed_seq);
         true
     }
 
@@ -364,14 +367,21 @@ impl Shard {
         let Some(entry) = self.retained.map.entry(&**topic).cloned() else { return };
         let entry = LwwEntry { stamp: LwwStamp { hlc, ..entry.stamp }, ..entry };
         let (wire, feed_seq) = (to_wire(topic, &entry), self.retained.map.last_seq() + 1);
+        let old = self.retained.indexed(topic);
         self.retained.map.restore(Arc::clone(topic), entry, feed_seq);
         if let Some(mark) = self.retained.marks.get_mut(topic) {
             mark.since = mark.since.min(hlc);
         }
-        self.write_retained(&wire, feed_seq);
+        self.write_retained(&wire, old, feed_seq);
     }
 
-    fn write_retained(&mut self, entry: &RetainedEntry, feed_seq: u64) {
+    fn write_retained(
+        &mut self,
+        entry: &RetainedEntry,
+        old: Option<shares::Indexed>,
+        feed_seq: u64,
+    ) {
+        self.note_shared_change(&entry.topic, old);
         let mark = self.retained.marks.get(&*entry.topic).copied();
         let row = record::encode_marked_retained(entry, feed_seq, mark);
         self.journal.put(Space::Retained, entry.topic.as_bytes().to_vec(), row);

@@ -82,7 +82,7 @@ impl Shard {
     /// Adds a topic to the next question for a peer. False when the peer cannot be asked.
     pub(super) fn ask_about(&mut self, id: NodeId, topic: &Arc<str>) -> bool {
         let topics_max = self.unsettled_max();
-        let peer = self.peers.get_mut(id).filter(|peer| peer.takes_retained());
+        let peer = self.peers.all.get_mut(&id).filter(|peer| peer.takes_retained());
         let Some(questions) = peer.map(|peer| &mut peer.retained_mut().questions) else {
             return false;
         };
@@ -95,7 +95,7 @@ impl Shard {
     /// Sends the next question to a peer, or repeats the open one.
     pub(super) fn send_question(&mut self, id: NodeId) {
         let now_ms = self.now.mono_ms;
-        let Some(peer) = self.peers.get_mut(id).filter(|peer| peer.takes_retained()) else {
+        let Some(peer) = self.peers.all.get_mut(&id).filter(|peer| peer.takes_retained()) else {
             return;
         };
         let questions = &mut peer.retained_mut().questions;
@@ -125,7 +125,7 @@ impl Shard {
         number: u64,
         topics: &[(String, Option<LwwStamp>)],
     ) {
-        let Some(peer) = self.peers.get_mut(id) else { return };
+        let Some(peer) = self.peers.all.get_mut(&id) else { return };
         if !std::mem::replace(&mut peer.retained_mut().questions.is_answered, true) {
             self.retained.unsettled.wake(id, self.now.mono_ms);
         }
@@ -149,13 +149,13 @@ impl Shard {
         // Later events are not retained, and a steady flow of them must not hold up the answer.
         let own = self.retained.get(topic).filter(|message| message.id.node == self.config.node);
         let upto = own.map_or(u64::MAX, |message| message.id.seq);
-        let peer = self.peers.get(id);
+        let peer = self.peers.all.get(&id);
         differs || peer.is_some_and(|peer| peer.overtaking().owes(TopicId::of(topic), upto))
     }
 
     /// Handles one of the two copies of an answer.
     pub(super) fn peer_answer(&mut self, id: NodeId, number: u64, busy: &[u32], is_express: bool) {
-        let Some(peer) = self.peers.get_mut(id) else { return };
+        let Some(peer) = self.peers.all.get_mut(&id) else { return };
         let open = &mut peer.retained_mut().questions.open;
         let Some(question) = open.as_mut().filter(|open| open.number == number) else { return };
         question.answered[usize::from(is_express)] = true;

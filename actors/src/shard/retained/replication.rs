@@ -82,6 +82,7 @@ impl Shard {
                     peer.retained_mut().next_mark = Some((feed_seq, mark));
                 }
             }
+            RetainedNote::ListBegins | RetainedNote::ListEnds { .. } => {} // only a hub sends them
             RetainedNote::FirstWrite { stamp } => self.peer_first_write(id, stamp),
             RetainedNote::Will { topic, seq, since, .. } => {
                 self.peer_will(MessageId { node: id, seq }, &topic, since);
@@ -146,7 +147,10 @@ impl Shard {
             // Sent after the changes that this turn passes on, which were held first.
             self.journal.hold(AfterSync::Peer(id, frame));
         }
-        if self.retained.map.tombstones() > 0 {
+        if self.peers.has_leaf_links() {
+            self.end_shares_turn();
+            self.collect_shared();
+        } else if self.retained.map.tombstones() > 0 {
             self.collect_retained();
         }
     }

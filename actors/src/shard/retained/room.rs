@@ -10,7 +10,7 @@ use crate::shard::{NAME_BYTES_MAX, Shard};
 
 /// Size up to which a retained message may grow while memory is short. Less: a value with one more digit is refused; more: many
 /// small messages that grow together take memory that is needed.
-const GROWTH_BYTES: usize = 256;
+pub(super) const GROWTH_BYTES: usize = 256;
 
 /// Part of `limits.memory_bytes_max` for the retained messages of other nodes, in percent. Lower: a node lacks messages that
 /// would fit; higher: other nodes can make it slow down and refuse its own clients. `outpost_mqtt_retained_left_out_total`
@@ -32,7 +32,9 @@ impl Usage {
     pub(super) fn of(own: NodeId, entry: &LwwEntry<Kept>) -> Self {
         let Some(kept) = &entry.value else { return Self::default() };
         let bytes = kept.0.cost_bytes() as u64;
-        if entry.stamp.node == own {
+        // A hub stamps the messages of its leaves, but they use the room of peers.
+        let is_passed_on = kept.0.origin() != kept.0.id;
+        if entry.stamp.node == own && !is_passed_on {
             Self { bytes, own: 1, peers_bytes: 0 }
         } else {
             Self { bytes, own: 0, peers_bytes: bytes + RETAINED_BYTES }
@@ -76,7 +78,7 @@ impl Shard {
             return self.has_retained_room(topic, payload_bytes);
         }
         let bytes = self.retained.usage.peers_bytes + payload_bytes as u64;
-        let share = self.budget.limit_bytes() / 100 * PEERS_MEMORY_PERCENT_MAX;
+        let share = self.retained_room_of_peers();
         let is_share_used = share > 0 && bytes > share; // 0 is no limit
         let is_full = self.retained.len() >= self.config.retained_max;
         self.fits_retained(
@@ -85,6 +87,11 @@ impl Shard {
             is_full,
             is_share_used || self.lacks_retained_memory(),
         )
+    }
+
+    /// Bytes for the retained messages of other nodes. 0 is no limit.
+    pub(super) fn retained_room_of_peers(&self) -> u64 {
+        self.budget.limit_bytes() / 100 * PEERS_MEMORY_PERCENT_MAX
     }
 
     fn lacks_retained_memory(&self) -> bool {

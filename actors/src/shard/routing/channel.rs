@@ -44,6 +44,8 @@ pub(crate) enum Recipient {
     ClusterGroup(ClusterGroup),
     /// A peer, for its ordinary subscribers and for the share groups of `target`.
     Peer { peer: NodeId, durable: bool, target: Option<Arc<EventTarget>> },
+    /// A leaf of this node, or this node's hub.
+    LeafLink { peer: NodeId, durable: bool },
     /// A subscription of the node itself.
     Local(u32),
 }
@@ -200,6 +202,9 @@ impl Shard {
             }
         }
         self.join_shares(topic, &mut found);
+        if self.peers.has_leaf_links() {
+            self.peers.find_leaf_links(topic, &mut found);
+        }
         found
     }
 

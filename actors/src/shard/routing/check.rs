@@ -45,7 +45,10 @@ impl Router {
             Recipient::Group(group) => {
                 assert!(!self.groups.name(*group).is_empty(), "{recipient:?}");
             }
-            Recipient::ClusterGroup(_) | Recipient::Peer { .. } | Recipient::Local(_) => {}
+            Recipient::ClusterGroup(_)
+            | Recipient::Peer { .. }
+            | Recipient::LeafLink { .. }
+            | Recipient::Local(_) => {}
         }
     }
 }

@@ -132,7 +132,7 @@ impl Shard {
         recipients: &[Recipient],
         why: DropReason,
     ) {
-        if message.id.node != self.config.node {
+        if message.origin().node != self.config.node {
             return self.deliver_to_all(message, None, waits, recipients);
         }
         self.drop_unrouted(message, why, recipients.len() as u64);
@@ -146,6 +146,7 @@ impl Shard {
         waits: bool,
         recipients: &[Recipient],
     ) {
+        let mut for_leaves = None;
         for recipient in recipients {
             match recipient {
                 Recipient::Session { session, no_local: true, .. } if Some(*session) == from => {}
@@ -169,6 +170,15 @@ impl Shard {
                 Recipient::Peer { peer, durable, target } => {
                     let message = Arc::clone(message);
                     self.enqueue_peer(*peer, *durable, target.clone(), waits, message);
+                }
+                Recipient::LeafLink { peer, .. } if *peer == message.origin().node => {}
+                Recipient::LeafLink { peer, durable } => {
+                    let message = if message.id.node == self.config.node {
+                        message
+                    } else {
+                        &*for_leaves.get_or_insert_with(|| self.copy_for_leaves(message))
+                    };
+                    self.enqueue_peer(*peer, *durable, None, waits, Arc::clone(message));
                 }
                 Recipient::Local(subscription) => {
                     self.ledger.owed += 1;

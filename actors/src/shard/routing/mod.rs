@@ -8,6 +8,7 @@ pub(crate) mod deliver;
 pub(crate) mod fast_path;
 mod fast_path_guard;
 pub(crate) mod fast_path_qos1;
+mod from_leaf;
 mod local_groups;
 pub(crate) mod publish;
 pub(crate) mod recording;

@@ -281,6 +281,9 @@ impl Shard {
             accepted_wall_ms,
             expiry_s: publish.expiry_s,
         };
+        if let Some(properties) = &mut message.properties {
+            properties.origin = None; // a rule may have copied the properties of a leaf's message
+        }
         self.span_accept(&mut message, from);
         let message = Arc::new(message);
         self.record(&message, from);
@@ -309,7 +312,8 @@ impl Shard {
         } else {
             let has_no_subscribers = recipients.is_empty()
                 && self.may_report_no_subscribers(ack_to)
-                && !self.is_withheld(&message.topic);
+                && !self.is_withheld(&message.topic)
+                && !(self.peers.has_leaf_links() && self.peers.may_go_down(&message.topic));
             let reason = if has_no_subscribers {
                 ReasonCode::NoMatchingSubscribers
             } else {
@@ -321,7 +325,7 @@ impl Shard {
         }
         if !recipients.is_empty() {
             let mut recipients = self.choose_shares(recipients, &message);
-            if audience == Audience::Shadow(ChangeOrigin::Here) {
+            if matches!(audience, Audience::Shadow(origin) if self.serves_groups_for(origin)) {
                 recipients = only_for_groups(&recipients);
             }
             let waits = message.qos == QoS::ExactlyOnce && from.is_some_and(|s| self.is_noted(s));
@@ -425,6 +429,7 @@ impl Shard {
                         || self.is_forwarding_full(*session))
             }
             Recipient::Peer { peer, durable, .. } => self.is_peer_full(*peer, *durable),
+            Recipient::LeafLink { peer, durable } => self.is_leaf_link_full(*peer, *durable),
             Recipient::Group(group) => self.is_group_full(*group),
             Recipient::ClusterGroup(shared) => self.is_shared_full(shared),
             Recipient::Feed(session) => self.lacks_room(&self.sessions[*session]),

@@ -89,13 +89,17 @@ impl Shard {
     }
 
     pub(crate) fn here(all: &Arc<[Recipient]>) -> Arc<[Recipient]> {
-        let is_away =
-            |r: &Recipient| matches!(r, Recipient::Peer { .. } | Recipient::ClusterGroup(_));
+        let is_away = |r: &Recipient| {
+            matches!(
+                r,
+                Recipient::Peer { .. } | Recipient::LeafLink { .. } | Recipient::ClusterGroup(_)
+            )
+        };
         if !all.iter().any(is_away) {
             return Arc::clone(all);
         }
         let here = |recipient: &Recipient| match recipient {
-            Recipient::Peer { .. } => None,
+            Recipient::Peer { .. } | Recipient::LeafLink { .. } => None,
             Recipient::ClusterGroup(shared) => shared.here.map(Recipient::Group),
             other => Some(other.clone()),
         };
@@ -250,8 +254,8 @@ impl Shard {
         );
     }
 
-    /// The recipients of a peer's event: subscribers of this node and the share groups of `target`, never another peer. Also returns
-    /// the groups of `target` without a member here.
+    /// The recipients of a peer's event: subscribers and leaves of this node and the share groups of `target`, never another
+    /// member. Also returns the groups of `target` without a member here.
     pub(crate) fn receivers_of_event(
         &mut self,
         message: &Message,
@@ -260,6 +264,8 @@ impl Shard {
         let (cell, all) = self.channel(&message.topic);
         let is_plain = |r: &Recipient| match r {
             Recipient::Feed(session) => !self.feeds.is_local(*session),
+            Recipient::LeafLink { .. } => self.peers.hub().is_none(),
+            Recipient::Group(_) => self.peers.hub().is_some(), // the groups of a leaf are its own
             _ => matches!(r, Recipient::Session { .. } | Recipient::Local(_)),
         };
         if target.is_none() && all.iter().all(is_plain) {

@@ -130,7 +130,7 @@ impl Shard {
         let sessions = sessions.filter(|(_, is)| exceeds(*is, limits)).collect();
         let limits = self.outbox_limits();
         let used = |quota: &Quota| QuotaLimits { messages: quota.messages(), bytes: quota.bytes() };
-        let outboxes = self.peers.iter().map(|(id, peer)| (id, used(peer.quota())));
+        let outboxes = self.peers.every().map(|(id, peer)| (id, used(peer.quota())));
         let outboxes = outboxes.filter(|(_, is)| exceeds(*is, limits)).collect();
         let all = Some(used(&self.sessions.watermarks.all))
             .filter(|is| exceeds(*is, self.node_queue_limits()));
@@ -159,7 +159,7 @@ impl Shard {
         let is_short = |peer: &Peer| {
             peer.quota().messages() <= limits.messages && peer.quota().bytes() <= limits.bytes
         };
-        if outboxes.contains_key(&id) && self.peers.get(id).is_none_or(is_short) {
+        if outboxes.contains_key(&id) && self.peers.all.get(&id).is_none_or(is_short) {
             outboxes.remove(&id);
         }
         larger(limits, outboxes.get(&id))

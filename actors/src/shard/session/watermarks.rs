@@ -64,6 +64,7 @@ impl Shard {
     pub(crate) fn has_full_receiver(&self) -> bool {
         self.sessions.full > 0
             || self.peers.full_outboxes() > 0
+            || (self.peers.has_leaf_links() && self.are_leaf_outboxes_full())
             || self.sessions.watermarks.all.is_full()
     }
 

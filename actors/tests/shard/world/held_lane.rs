@@ -23,9 +23,15 @@ impl World {
     }
 
     pub fn release_events(&mut self) {
+        self.release_unsynced();
+        self.sync();
+    }
+
+    /// The held frames arrive, and no store syncs.
+    pub fn release_unsynced(&mut self) {
         let HeldLane { way: (from, to), frames, .. } = self.links.held.take().expect("a held lane");
         self.in_flight.extend(frames.into_iter().map(|frame| (from, to, frame)));
-        self.sync();
+        self.pump();
     }
 
     /// From now on each frame waits for [`World::pass_frame`].
@@ -59,6 +65,14 @@ impl World {
                 held.frames.push(frame)
             }
             _ => self.in_flight.push_back((from, to, frame)),
+        }
+    }
+
+    /// The frames between two nodes that wait for [`World::pass_frame`] are lost with their link.
+    pub fn lose_link(&mut self, a: usize, b: usize) {
+        self.unlink(a, b);
+        if let Some(delayed) = &mut self.links.delayed {
+            delayed.retain(|(from, to, _)| (*from, *to) != (a, b) && (*from, *to) != (b, a));
         }
     }
 

@@ -12,6 +12,8 @@ const WILL: u8 = 66;
 const QUESTION: u8 = 67;
 const ANSWER: u8 = 68;
 pub(super) const FIRST_WRITE: u8 = 69;
+/// The beginning of a list, or its end with a sequence number.
+pub(super) const LIST: u8 = 64;
 
 /// A topic, with the time and the node of a stamp.
 type Asked<'a> = (&'a str, Option<(u64, u64)>);
@@ -21,6 +23,8 @@ pub(super) fn encode(note: &RetainedNote) -> Result<Bytes, FrameError> {
         RetainedNote::Mark { feed_seq, mark } => {
             written(MARK, &(*feed_seq, mark.since.0, mark.will.map(|id| (id.node.0, id.seq))))
         }
+        RetainedNote::ListBegins => written(LIST, &None::<u64>),
+        RetainedNote::ListEnds { feed_seq } => written(LIST, &Some(*feed_seq)),
         RetainedNote::FirstWrite { stamp } => written(FIRST_WRITE, &stamp.0),
         RetainedNote::Will { topic, seq, since, is_express } => {
             written(WILL, &(topic.as_str(), *seq, since.0, *is_express))
@@ -50,6 +54,10 @@ fn decode(kind: u8, body: &[u8]) -> Result<RetainedNote, FrameError> {
             let will = will.map(|(node, seq)| MessageId { node: NodeId(node), seq });
             Ok(RetainedNote::Mark { feed_seq, mark: RetainedMark { since: Hlc(since), will } })
         }
+        LIST => Ok(match read::<Option<u64>>(kind, body)? {
+            Some(feed_seq) => RetainedNote::ListEnds { feed_seq },
+            None => RetainedNote::ListBegins,
+        }),
         FIRST_WRITE => Ok(RetainedNote::FirstWrite { stamp: Hlc(read(kind, body)?) }),
         WILL => {
             let (topic, seq, since, is_express): (&str, u64, u64, bool) = read(kind, body)?;
@@ -85,6 +93,8 @@ mod tests {
         let will = Some(MessageId { node: NodeId(2), seq: 1 << 40 });
         let stamp = Some(LwwStamp { hlc: Hlc(9), node: NodeId(2) });
         let notes = [
+            RetainedNote::ListBegins,
+            RetainedNote::ListEnds { feed_seq: 1 << 40 },
             RetainedNote::FirstWrite { stamp: Hlc(1 << 60) },
             RetainedNote::Mark { feed_seq: 3, mark: RetainedMark { since: Hlc(7), will } },
             RetainedNote::Will { topic: "a".into(), seq: 4, since: Hlc(7), is_express: true },

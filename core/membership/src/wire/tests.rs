@@ -24,6 +24,7 @@ fn with_properties() -> Message {
         response_topic: Some("answers/1".into()),
         correlation_data: Some(Bytes::from_static(&[0, 255])),
         user: vec![("k".into(), "v".into()), ("k".into(), "".into())],
+        origin: None,
     };
     Message { properties: Some(Box::new(properties)), ..message(b"21.5") }
 }

@@ -59,6 +59,7 @@ fn message_properties(v5: bool) -> BoxedStrategy<MessageProperties> {
                 response_topic,
                 correlation_data,
                 user,
+                origin: None,
             }
         })
         .boxed()

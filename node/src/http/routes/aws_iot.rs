@@ -96,6 +96,7 @@ fn properties(
         response_topic: query.response_topic.map(Into::into),
         correlation_data: correlation_data.map(Into::into),
         user: user.into_iter().map(|(name, value)| (name.into(), value.into())).collect(),
+        origin: None,
     };
     Ok((properties != MessageProperties::default()).then(|| Box::new(properties)))
 }

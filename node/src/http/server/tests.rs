@@ -388,6 +388,7 @@ fn an_aws_sdk_publishes_with_the_properties_of_mqtt_5() {
                 response_topic: Some("re/to".into()),
                 correlation_data: Some(Bytes::from_static(b"corr")),
                 user: vec![("unit".into(), "C".into()), ("unit".into(), "K".into())],
+                origin: None,
             })),
         };
         assert_eq!(*api.node.published.lock().expect("free"), [expected]);

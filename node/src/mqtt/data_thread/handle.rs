@@ -55,6 +55,8 @@ pub enum Command {
     ServiceStarted(Service, oneshot::Sender<()>),
     /// From a link: it is up. The number names the link.
     PeerUp(NodeId, NewLink),
+    /// From the link to a leaf of this node, or to this node's hub: it is up. The number names the link.
+    LeafLinkUp(NodeId, u64),
     /// From a link: it is down.
     PeerDown(NodeId),
     /// From a link: a frame arrived.

@@ -369,6 +369,12 @@ impl DataThread {
                 self.ports.peer_up(peer, link.number);
                 self.shard.borrow_mut().peer_reached(peer, link.relayed, now);
             }
+            Command::LeafLinkUp(peer, number) => {
+                self.ports.peer_up(peer, number);
+                if !self.shard.borrow_mut().leaf_link_up(peer, now) {
+                    self.ports.peer_failed(peer, "it is neither a leaf nor the hub of this node");
+                }
+            }
             Command::PeerDown(peer) => self.shard.borrow_mut().peer_down(peer, now),
             Command::PeerFrame(peer, frame) => {
                 let result = self.shard.borrow_mut().peer_frame(peer, frame, now);

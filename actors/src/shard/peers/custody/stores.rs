@@ -198,6 +198,14 @@ impl Shard {
         }
     }
 
+    /// Drops the held messages of all stores now.
+    pub(crate) fn end_former_stores(&mut self) {
+        for id in self.peers.custody.former.keys().copied().collect::<Vec<_>>() {
+            self.former_mut(id).until_ms = 0;
+            self.expire_former(id);
+        }
+    }
+
     /// Drops the held messages of a store whose time is over.
     pub(super) fn expire_former(&mut self, id: NodeId) {
         let Some(former) = self.peers.custody.former.get(&id) else { return };

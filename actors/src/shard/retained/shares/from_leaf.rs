@@ -1,0 +1,270 @@
+//! Retained messages of a leaf at its hub.
+//!
+//! The hub writes such a message under a stamp of its own, when the event arrives. Members therefore know only the hub as the
+//! writer, and the leaf's clock reaches nobody. A message that has waited gets a mark with its real time, and gives way to later
+//! writes of members (see [`crate::shard::retained::late_wills`]).
+//!
+//! The leaf's entry follows the event, and usually changes nothing. It repairs what no event has brought. If the hub then has
+//! another entry than the leaf, the hub sends its entry again.
+
+use std::sync::Arc;
+
+use outpost_membership::{PeerFrame, RetainedEntry, RetainedMark, RetainedNote, TopicId};
+use outpost_model::{Hlc, LwwEntry, LwwStamp, Message, MessageId, NodeId, Share};
+
+use crate::shard::diagnostics::refusals::cut;
+use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::retained::room::GROWTH_BYTES;
+use crate::shard::retained::shares::bytes_of;
+use crate::shard::retained::unsettled::Shown;
+use crate::shard::retained::{Kept, Retained};
+use crate::shard::{Event, Shard};
+
+/// A message that has taken longer to the hub gets a mark, milliseconds.
+const LATE_MS: u64 = 200;
+
+/// The hub's state of one link.
+#[derive(Debug, Default)]
+pub(super) struct LeafState {
+    /// The first frames of the link are still to be sent.
+    pub(super) is_greeting_due: bool,
+    /// The leaf is sent all entries of its share, and drops those that the list lacks.
+    pub(super) is_listing: bool,
+    /// The leaf's next confirmation shows that it has seen the beginning of the list.
+    awaits_list_confirmation: bool,
+    /// Up to this sequence number the leaf gets its own messages back.
+    pub(super) echo_upto: u64,
+    /// The hub's last stamp when the link began.
+    began: Hlc,
+    /// The highest message number in the entries of this link. An earlier QoS 0 event comes too late to be retained.
+    entries_upto: u64,
+}
+
+impl Shard {
+    /// Whether the retain flag of a leaf's message stays.
+    pub(crate) fn may_retain_for(&mut self, leaf: NodeId, message: &Message) -> bool {
+        let topic = &*message.topic;
+        let Some(share) = self.peers.share_of(leaf).filter(|share| share.is_up(topic)) else {
+            return false;
+        };
+        if self.has_clock_skew(leaf) {
+            return false;
+        }
+        let fits = message.payload.is_empty()
+            || self.has_room_for_write(leaf, topic, message.payload.len());
+        if fits && self.is_within_part(share, message) {
+            return true;
+        }
+        self.retained.counts.left_out += 1;
+        let effect = format!("retained messages of leaf {} are left out", self.peers.name(leaf));
+        self.log_limit("limits.retained_max", None, &effect);
+        false
+    }
+
+    /// Retains the event of a leaf, unless the topic has a later write.
+    pub(crate) fn retain_for(&mut self, leaf: NodeId, message: &Arc<Message>, numbered: bool) {
+        let (kept, origin) = (self.in_wall_time(message), message.origin());
+        let (topic, accepted_ms) = (Arc::from(&*message.topic), kept.accepted_wall_ms);
+        let feed = self.retained.shares.links.get(&leaf);
+        let is_behind_entry =
+            !numbered && feed.is_some_and(|it| origin.seq <= it.at_hub.entries_upto);
+        // An event has no stamp. It counts as the last write of its millisecond.
+        let time = Hlc(Hlc::from_ms(accepted_ms + 1).0 - 1);
+        if !is_behind_entry && self.is_later_write(&topic, origin, time) {
+            self.retained.unsettled.take(&topic); // subscribers get the new entry now
+            self.write_for_leaf(&topic, kept, time);
+            return;
+        }
+        // Subscribers get an old value now, and the retained message again after it.
+        let value = (!message.payload.is_empty()).then_some(origin);
+        let (node, event_ms) = (self.config.node, Some(accepted_ms));
+        let shown = Shown { value, node, event_ms, expires_ms: None };
+        let (key, mut state) = self.take_unsettled(&topic, shown);
+        state.shown = shown;
+        self.put_changed(key, state);
+    }
+
+    /// A leaf sends an entry.
+    pub(crate) fn leaf_entry(&mut self, leaf: NodeId, feed_seq: u64, entry: RetainedEntry) {
+        if self.has_clock_skew(leaf) {
+            return; // the leaf sends the entry again on the next link
+        }
+        let RetainedEntry { topic, stamp, node, message } = entry;
+        let is_up = self.peers.share_of(leaf).is_some_and(|share| share.is_up(&topic));
+        let is_own = |message: &Arc<Message>| {
+            message.topic == *topic
+                && topic.len() <= crate::shard::NAME_BYTES_MAX
+                && self.outside_share(leaf, message, None).is_none()
+        };
+        match message.filter(|message| is_up && node == leaf && is_own(message)) {
+            Some(message) => self.repair_from(leaf, &topic.into(), &message, stamp),
+            None => self.note_outside(leaf, format!("a retained message on {:?}", cut(&topic))),
+        }
+        let Some(feed) = self.retained.shares.links.get_mut(&leaf) else { return };
+        feed.seen = feed.seen.max(feed_seq);
+        let seen = feed.seen;
+        self.retained.shares.due.insert(leaf);
+        self.store_share_cursor(leaf, seen);
+    }
+
+    /// Answers whether something is still on its way to a leaf, for topics of its share. See [`super::super::questions`].
+    pub(crate) fn leaf_question(
+        &mut self,
+        leaf: NodeId,
+        number: u64,
+        topics: &[(String, Option<LwwStamp>)],
+    ) {
+        let (peer, share) = (self.peers.all.get(&leaf), self.peers.share_of(leaf));
+        let feed = self.retained.shares.links.get(&leaf);
+        let (Some(peer), Some(share), Some(feed)) = (peer, share, feed) else { return };
+        let is_busy = |topic: &str| {
+            let entry = self.retained.get(topic);
+            let is_sent = entry.is_none_or(|message| message.origin().node != leaf);
+            let is_own = entry.filter(|message| message.id.node == self.config.node);
+            let upto = is_own.map_or(u64::MAX, |message| message.id.seq);
+            (is_sent && self.retained.map.seq_of(topic).is_some_and(|seq| seq > feed.confirmed))
+                || self.retained.unsettled.get(topic).is_some_and(|state| state.seen.is_empty())
+                || peer.overtaking().owes(TopicId::of(topic), upto)
+        };
+        let asked = (0..).zip(topics).filter(|(_, (topic, _))| share.holds_retained(topic));
+        let busy: Vec<u32> = asked.filter(|(_, (it, _))| is_busy(it)).map(|(at, _)| at).collect();
+        for is_express in [false, true] {
+            let answer = RetainedNote::Answer { number, busy: busy.clone(), is_express };
+            self.journal.hold(AfterSync::Peer(leaf, PeerFrame::RetainedNote(answer)));
+        }
+    }
+
+    /// A link to a leaf begins. `has_lost_some`: the leaf has fewer changes than it has confirmed, or none.
+    pub(super) fn begin_for_leaf(&mut self, leaf: NodeId, has_lost_some: bool) {
+        let is_listing = self.needs_list(leaf) || has_lost_some;
+        let Some(feed) = self.retained.shares.links.get_mut(&leaf) else { return };
+        feed.at_hub = LeafState {
+            is_greeting_due: true,
+            is_listing,
+            awaits_list_confirmation: is_listing,
+            began: self.clocks.last_stamp(),
+            ..LeafState::default()
+        };
+        if is_listing {
+            feed.sent = 0;
+        }
+    }
+
+    /// The list ends when no change of the share is left to send.
+    pub(super) fn end_list(&mut self, leaf: NodeId) {
+        let Some(feed) = self.retained.shares.links.get_mut(&leaf) else { return };
+        if std::mem::take(&mut feed.at_hub.is_listing) {
+            let note = RetainedNote::ListEnds { feed_seq: feed.sent };
+            self.events.push_back(Event::Peer(leaf, PeerFrame::RetainedNote(note)));
+        }
+    }
+
+    /// From its first confirmation on, the leaf itself asks for the list again if the link ends too early.
+    pub(super) fn leaf_has_confirmed(&mut self, leaf: NodeId) {
+        let Some(feed) = self.retained.shares.links.get_mut(&leaf) else { return };
+        if std::mem::take(&mut feed.at_hub.awaits_list_confirmation) {
+            self.set_needs_list(leaf, false);
+        }
+    }
+
+    pub(super) fn request_list(&mut self, leaf: NodeId) {
+        if let Some(feed) = self.retained.shares.links.get_mut(&leaf) {
+            feed.at_hub.awaits_list_confirmation = false;
+            self.set_needs_list(leaf, self.peers.is_leaf(leaf));
+        }
+    }
+
+    /// Half of the room for retained messages is kept for the leaves that use less than an equal part. That holds for topics,
+    /// removals included, and for memory.
+    fn is_within_part(&self, share: &Share, message: &Message) -> bool {
+        let Retained { shares, map, .. } = &self.retained;
+        let shared = share.up().iter().filter_map(|filter| shares.by_filter.get(&**filter));
+        let (topics, bytes) =
+            shared.fold((0, 0), |(n, b), it| (n + it.entries.len(), b + it.bytes));
+        let (max, leaves) = (self.config.retained_max, self.peers.leaf_count().max(1));
+        let old = map.entry(&*message.topic).map(bytes_of);
+        let has_topic =
+            old.is_some() || map.len() + map.tombstones() < max / 2 || topics < max / leaves;
+        let room = self.retained_room_of_peers();
+        let has_memory = room == 0
+            || message.payload.is_empty()
+            || old.is_some_and(|old| message.cost_bytes() as u64 <= old + GROWTH_BYTES as u64)
+            || self.retained.bytes() < room / 2
+            || bytes < room / leaves as u64;
+        has_topic && has_memory
+    }
+
+    fn repair_from(&mut self, leaf: NodeId, topic: &Arc<str>, sent: &Message, time: Hlc) {
+        let Some(feed) = self.retained.shares.links.get_mut(&leaf) else { return };
+        feed.at_hub.entries_upto = feed.at_hub.entries_upto.max(sent.id.seq);
+        let began = feed.at_hub.began;
+        let stamp = self.retained_stamp(topic);
+        // A member may have a message that the hub lacks, so the removal of an unknown topic counts.
+        let is_news = stamp.is_none() && !self.peers.is_empty();
+        if self.retained.value(topic) == (!sent.payload.is_empty()).then_some(sent.id) && !is_news {
+            return;
+        }
+        if self.is_later_write(topic, sent.id, time) {
+            if self.may_retain_for(leaf, sent) {
+                let mut message = self.take_into_custody(leaf, sent);
+                message.accepted_wall_ms = message.accepted_wall_ms.min(self.wall_now().wall_ms);
+                message.retain = true;
+                let before = self.retained.shown(self.config.node, topic);
+                let stamp = self.write_for_leaf(topic, Arc::new(message), time);
+                self.note_entry(topic, before, stamp);
+            }
+            return;
+        }
+        let is_own = self.last_writer(topic).is_some_and(|writer| writer.node == leaf);
+        // After a later event on this link, the leaf has the hub's entry.
+        if !is_own || stamp.is_some_and(|stamp| stamp.hlc <= began) {
+            self.repeat_retained(leaf, topic, is_own);
+        }
+    }
+
+    /// Sends the entry of a topic again. It needs a new stamp, as members take an old stamp behind a newer one for removed.
+    fn repeat_retained(&mut self, leaf: NodeId, topic: &Arc<str>, is_echo: bool) {
+        let Some(entry) = self.retained.map.entry(&**topic).cloned() else { return };
+        let first = RetainedMark { since: entry.stamp.hlc, will: None };
+        let mark = self.retained.marks.get(topic).copied().unwrap_or(first);
+        let stamp = self.own_stamp();
+        self.merge_marked(topic, LwwEntry { stamp, ..entry }, Some(mark));
+        if let Some(feed) = self.retained.shares.links.get_mut(&leaf).filter(|_| is_echo) {
+            feed.at_hub.echo_upto = self.retained.map.last_seq();
+        }
+    }
+
+    /// Whether the message `write` of a leaf, from the given time, replaces the entry of a topic.
+    fn is_later_write(&self, topic: &str, write: MessageId, time: Hlc) -> bool {
+        let (Some(written), Some(stamp)) =
+            (self.retained.written_at(topic), self.retained_stamp(topic))
+        else {
+            return true;
+        };
+        let Some(earlier) = self.last_writer(topic).filter(|it| it.node == write.node) else {
+            return time > written.hlc;
+        };
+        // Numbers rise on one link. Before it, the leaf may have had another disk.
+        let feed = self.retained.shares.links.get(&write.node);
+        let is_of_link = feed.is_some_and(|feed| stamp.hlc > feed.at_hub.began);
+        write.seq > earlier.seq || (!is_of_link && write != earlier && time > written.hlc)
+    }
+
+    fn last_writer(&self, topic: &str) -> Option<MessageId> {
+        self.retained.value(topic).or_else(|| self.retained.shares.removed_by.get(topic).copied())
+    }
+
+    /// `message` has the time of the wall clock.
+    fn write_for_leaf(&mut self, topic: &Arc<str>, message: Arc<Message>, time: Hlc) -> LwwStamp {
+        let (stamp, origin) = (self.own_stamp(), message.origin());
+        let is_late = time.ms().saturating_add(LATE_MS) < stamp.hlc.ms();
+        let mark = is_late.then_some(RetainedMark { since: time, will: None });
+        let value = (!message.payload.is_empty()).then_some(Kept(message));
+        let is_removal = value.is_none();
+        self.retained.publishers.remove(topic);
+        if self.merge_marked(topic, LwwEntry { stamp, value }, mark) && is_removal {
+            self.retained.shares.removed_by.insert(Arc::clone(topic), origin);
+        }
+        stamp
+    }
+}

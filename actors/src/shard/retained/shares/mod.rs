@@ -1,0 +1,327 @@
+//! Retained messages between a hub and its leaves. Both ends send the changes of the share in order, and confirm those that are
+//! on disk. The hub decides conflicts ([`from_leaf`]), and the leaf follows ([`from_hub`]).
+//!
+//! Each distinct filter of all shares has the sequence numbers of the entries that match it. So a change costs only the links
+//! that share its topic, and a link that begins reads only its own share.
+
+mod from_hub;
+mod from_leaf;
+mod removals;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use outpost_membership::{PeerFrame, RetainedEntry, RetainedNote, TopicId};
+use outpost_model::topic::pattern_matches;
+use outpost_model::{LwwEntry, LwwMap, Message, MessageId, NodeId, QoS, Share, TopicTable};
+
+use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::peers::send_window::SendWindow;
+use crate::shard::retained::{Kept, Retained, to_wire};
+use crate::shard::{Event, Shard};
+
+/// New filters above which one pass over all entries is cheaper than a search for each filter.
+const SEARCHED_FILTERS: usize = 16;
+
+#[derive(Debug, Default)]
+pub(super) struct Shares {
+    links: BTreeMap<NodeId, ShareFeed>,
+    table: TopicTable<Arc<str>>,
+    by_filter: BTreeMap<Arc<str>, Shared>,
+    /// Filters whose entries are still to be found.
+    unindexed: Vec<Arc<str>>,
+    /// Links that have something to send or to confirm once this turn is durable.
+    due: BTreeSet<NodeId>,
+    /// Removals up to this sequence number were dropped, or are held for a link.
+    examined: u64,
+    /// Removals whose link has confirmed them. Another link may still need them.
+    released: BTreeSet<u64>,
+    /// The messages of leaves that have removed a topic.
+    removed_by: BTreeMap<Arc<str>, MessageId>,
+}
+
+/// One filter of one or more shares.
+#[derive(Debug, Default)]
+struct Shared {
+    links: BTreeSet<NodeId>,
+    /// Sequence numbers of the matching entries.
+    entries: BTreeSet<u64>,
+    /// Memory of their messages.
+    bytes: u64,
+}
+
+/// The sequence number of an entry, and the memory of its message.
+pub(super) type Indexed = (u64, u64);
+
+impl Shared {
+    fn insert(&mut self, (seq, bytes): Indexed) {
+        self.bytes += if self.entries.insert(seq) { bytes } else { 0 };
+    }
+}
+
+fn bytes_of(entry: &LwwEntry<Kept>) -> u64 {
+    entry.value.as_ref().map_or(0, |kept| kept.0.cost_bytes() as u64)
+}
+
+fn indexed(map: &LwwMap<Arc<str>, Kept>, topic: &str) -> Option<Indexed> {
+    Some((map.seq_of(topic)?, bytes_of(map.entry(topic)?)))
+}
+
+/// The exchange with one leaf, or with the hub. Each link begins it anew.
+#[derive(Debug, Default)]
+struct ShareFeed {
+    /// The filters of the entries that this node sends.
+    filters: Vec<Arc<str>>,
+    /// Removals that wait for this link's confirmation.
+    held: BTreeSet<u64>,
+    /// The hello was sent, so changes may follow.
+    is_open: bool,
+    /// Own changes up to these sequence numbers are on this disk, were sent, and are on the other disk.
+    durable: u64,
+    sent: u64,
+    confirmed: u64,
+    window: SendWindow,
+    /// The other end's changes up to these sequence numbers are in the map, and were confirmed.
+    seen: u64,
+    told: Option<u64>,
+    at_hub: from_leaf::LeafState,
+    at_leaf: from_hub::HubState,
+}
+
+impl Retained {
+    /// Follow with [`Shard::index_shares`].
+    pub(crate) fn add_share(&mut self, id: NodeId, share: &Share, is_hub: bool) {
+        let shares = &mut self.shares;
+        let down = if is_hub { &[] } else { share.down() };
+        let filters: Vec<Arc<str>> =
+            share.up().iter().chain(down).map(|filter| filter.as_str().into()).collect();
+        for filter in &filters {
+            if shares.table.insert(filter, Arc::clone(filter)) {
+                shares.unindexed.push(Arc::clone(filter));
+            }
+            shares.by_filter.entry(Arc::clone(filter)).or_default().links.insert(id);
+        }
+        shares.links.insert(id, ShareFeed { filters, ..ShareFeed::default() });
+    }
+
+    pub(crate) fn remove_share(&mut self, id: NodeId) {
+        let shares = &mut self.shares;
+        let Some(feed) = shares.links.remove(&id) else { return };
+        for filter in &feed.filters {
+            let shared = shares.by_filter.get_mut(filter);
+            if shared.is_some_and(|shared| shared.links.remove(&id) && shared.links.is_empty()) {
+                shares.by_filter.remove(filter);
+                shares.table.remove(filter, filter);
+            }
+        }
+        shares.released.extend(feed.held);
+        if shares.links.is_empty() {
+            *shares = Shares::default();
+        }
+    }
+
+    /// A topic's entry before a change, for [`Shard::note_shared_change`].
+    pub(super) fn indexed(&self, topic: &str) -> Option<Indexed> {
+        if self.shares.links.is_empty() { None } else { indexed(&self.map, topic) }
+    }
+}
+
+impl Shares {
+    /// Replaces the sequence number of a topic. `each` gets the links of each matching filter.
+    fn reindex(
+        &mut self,
+        topic: &str,
+        (old, new): (Option<Indexed>, Option<Indexed>),
+        each: &mut dyn FnMut(&BTreeSet<NodeId>),
+    ) {
+        self.table.matches(topic, |filter| {
+            let Some(shared) = self.by_filter.get_mut(filter) else { return };
+            if let Some((_, bytes)) = old.filter(|(seq, _)| shared.entries.remove(seq)) {
+                shared.bytes -= bytes;
+            }
+            if let Some(new) = new {
+                shared.insert(new);
+            }
+            each(&shared.links);
+        });
+    }
+
+    /// The first change of a link's share that was not sent yet.
+    fn next_of(&self, feed: &ShareFeed) -> Option<u64> {
+        let after = (Bound::Excluded(feed.sent), Bound::Unbounded);
+        let next =
+            |filter: &Arc<str>| self.by_filter.get(filter)?.entries.range(after).next().copied();
+        feed.filters.iter().filter_map(next).min()
+    }
+}
+
+impl Shard {
+    /// Finds the entries of the filters that were added.
+    pub(crate) fn index_shares(&mut self) {
+        let Retained { shares, map, .. } = &mut self.retained;
+        let filters = std::mem::take(&mut shares.unindexed);
+        if filters.len() > SEARCHED_FILTERS {
+            for (topic, _) in map.range::<str, _>(..) {
+                shares.reindex(topic, (None, indexed(map, topic)), &mut |_| {});
+            }
+            return;
+        }
+        for filter in filters {
+            let Some(shared) = shares.by_filter.get_mut(&filter) else { continue };
+            let start =
+                filter[..filter.find(['+', '#']).unwrap_or(filter.len())].trim_end_matches('/');
+            let from = map.range::<str, _>((Bound::Included(start), Bound::Unbounded));
+            let near = from.map(|(topic, _)| topic).take_while(|topic| topic.starts_with(start));
+            let matching = near.filter(|topic| pattern_matches(&filter, topic));
+            matching.filter_map(|topic| indexed(map, topic)).for_each(|one| shared.insert(one));
+        }
+    }
+
+    /// The entry of a topic has a new sequence number.
+    pub(super) fn note_shared_change(&mut self, topic: &str, old: Option<Indexed>) {
+        let new = self.retained.indexed(topic);
+        let shares = &mut self.retained.shares;
+        if shares.links.is_empty() {
+            return;
+        }
+        shares.removed_by.remove(topic);
+        let (peers, mut due) = (&self.peers, std::mem::take(&mut shares.due));
+        let is_linked = |id: &&NodeId| peers.all.get(id).is_some_and(|peer| peer.takes_retained());
+        shares.reindex(topic, (old, new), &mut |links| {
+            due.extend(links.iter().filter(is_linked));
+        });
+        shares.due = due;
+    }
+
+    /// The hello of a leaf or the hub has come. That node has this node's changes up to `confirmed`.
+    pub(crate) fn begin_share(&mut self, id: NodeId, confirmed: u64) {
+        // A list may begin below the cursor, so a leaf counts only the changes of this link.
+        let leaf = self.peers.all.get(&id).filter(|_| self.peers.is_leaf(id));
+        let seen = leaf.map_or(0, |peer| peer.retained().seen());
+        let Some(feed) = self.retained.shares.links.get_mut(&id) else { return };
+        let has_lost_some = confirmed == 0 || confirmed < feed.confirmed;
+        let (filters, held) = (std::mem::take(&mut feed.filters), std::mem::take(&mut feed.held));
+        *feed = ShareFeed { filters, held, seen, sent: confirmed, ..ShareFeed::default() };
+        feed.told = Some(seen); // the hello has it
+        if self.peers.is_leaf(id) {
+            self.begin_for_leaf(id, has_lost_some);
+        }
+        self.retained.shares.due.insert(id);
+        self.retained.confirm_share(id, confirmed, self.now.mono_ms);
+    }
+
+    /// A leaf or the hub has stored this node's changes up to `feed_seq`.
+    pub(crate) fn share_confirmed(&mut self, id: NodeId, feed_seq: u64) {
+        self.retained.confirm_share(id, feed_seq, self.now.mono_ms);
+        if self.peers.is_leaf(id) {
+            self.leaf_has_confirmed(id);
+        } else {
+            self.confirm_to_hub(id);
+        }
+        self.pump_share(id);
+    }
+
+    /// Ends a turn. Each link with news gets the state of this moment once it is durable: the confirmation of the other end's
+    /// changes, and behind it the own changes. A leaf relies on that order.
+    pub(super) fn end_shares_turn(&mut self) {
+        while let Some(id) = self.retained.shares.due.pop_first() {
+            let feed = self.retained.shares.links.get(&id);
+            let Some((feed, peer)) = feed.zip(self.peers.all.get(&id)) else { continue };
+            let (link, seen, upto) = (peer.link(), feed.seen, self.retained.last_seq());
+            self.journal.hold(AfterSync::Share { peer: id, link, seen, upto });
+        }
+    }
+
+    pub(crate) fn share_durable(&mut self, id: NodeId, link: u64, seen: u64, upto: u64) {
+        let peer = self.peers.all.get_mut(&id);
+        let Some(peer) = peer.filter(|peer| peer.takes_retained() && peer.link() == link) else {
+            return;
+        };
+        let Some(feed) = self.retained.shares.links.get_mut(&id) else { return };
+        let mut send = |frame| self.events.push_back(Event::Peer(id, frame));
+        if std::mem::take(&mut feed.at_hub.is_greeting_due) {
+            peer.retained_mut().questions.greeting().into_iter().for_each(&mut send);
+            if feed.at_hub.is_listing {
+                send(PeerFrame::RetainedNote(RetainedNote::ListBegins));
+            }
+        }
+        feed.durable = feed.durable.max(upto);
+        feed.is_open = true;
+        if feed.told.replace(seen) != Some(seen) {
+            send(PeerFrame::RetainedSeen { feed_seq: seen });
+        }
+        self.pump_share(id);
+    }
+
+    /// Sends the changes that a leaf or the hub lacks, as far as they are durable and the window has room.
+    pub(crate) fn pump_share(&mut self, id: NodeId) {
+        while self.send_shared_change(id).is_some() {}
+    }
+
+    /// `None`: nothing can be sent now.
+    fn send_shared_change(&mut self, id: NodeId) -> Option<()> {
+        let peer = self.peers.all.get(&id).filter(|peer| peer.takes_retained())?;
+        let shares = &self.retained.shares;
+        let feed = shares.links.get(&id).filter(|it| it.is_open && it.window.has_room())?;
+        let Some(feed_seq) = shares.next_of(feed) else {
+            self.end_list(id);
+            return None;
+        };
+        let found =
+            self.retained.map.next_change(feed_seq - 1).filter(|_| feed_seq <= feed.durable);
+        let (_, topic, entry) = found?;
+        let origin = entry.value.as_ref().map(|kept| kept.0.origin());
+        let entry = if self.peers.is_leaf(id) {
+            let is_echo = origin.is_some_and(|origin| origin.node == id);
+            let is_needed = !is_echo || feed.at_hub.is_listing || feed_seq <= feed.at_hub.echo_upto;
+            is_needed.then(|| RetainedEntry { node: self.config.node, ..to_wire(topic, entry) })
+        } else if entry.stamp.node != self.config.node {
+            None
+        } else if peer.overtaking().owes(TopicId::of(topic), origin.map_or(u64::MAX, |it| it.seq)) {
+            return None; // the hub retains the events of a topic in their order, and the entry comes last
+        } else {
+            Some(self.entry_for_hub(topic, entry))
+        };
+        let feed = self.retained.shares.links.get_mut(&id)?;
+        feed.sent = feed_seq;
+        if let Some(entry) = entry {
+            let frame = PeerFrame::Retained { feed_seq, entry };
+            feed.window.push(feed_seq, frame.cost_bytes(), self.now.mono_ms);
+            self.events.push_back(Event::Peer(id, frame));
+        }
+        Some(())
+    }
+
+    /// A removal goes up as an empty message. Its number tells the hub which events it is later than.
+    fn entry_for_hub(&self, topic: &str, entry: &LwwEntry<Kept>) -> RetainedEntry {
+        let mut wire = to_wire(topic, entry);
+        let (node, stamp) = (self.config.node, entry.stamp.hlc);
+        let message = wire.message.get_or_insert_with(|| {
+            Arc::new(Message {
+                id: MessageId { node, seq: self.message_ids.last() },
+                topic: topic.to_owned().into(),
+                payload: Bytes::new(),
+                qos: QoS::AtLeastOnce,
+                retain: true,
+                properties: None,
+                accepted_wall_ms: stamp.ms(),
+                expiry_s: None,
+            })
+        });
+        if message.id.node != node {
+            Arc::make_mut(message).id.node = node; // the node had another name then
+        }
+        wire
+    }
+
+    /// Moves the stored cursor over the changes of a leaf or the hub.
+    fn store_share_cursor(&mut self, id: NodeId, seen: u64) {
+        let peer = self.peers.all.get_mut(&id).filter(|peer| peer.retained().seen() != seen);
+        if let Some(peer) = peer {
+            peer.retained_mut().set_seen(seen);
+            self.write_peer(id);
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! Removals at a hub or a leaf. An absent leaf holds back only the removals of its own share.
+
+use std::sync::Arc;
+
+use outpost_model::NodeId;
+use outpost_store::Space;
+
+use crate::shard::Shard;
+use crate::shard::peers::peer::Peer;
+use crate::shard::retained::Retained;
+use crate::shard::retained::replication::COLLECTED_AT_ONCE;
+
+impl Retained {
+    pub(super) fn confirm_share(&mut self, id: NodeId, feed_seq: u64, now_ms: u64) {
+        let Some(feed) = self.shares.links.get_mut(&id) else { return };
+        feed.confirmed = feed.confirmed.max(feed_seq.min(feed.sent));
+        feed.window.confirm(feed.confirmed, now_ms);
+        self.shares.released.extend(feed.held.extract_if(..=feed.confirmed, |_| true));
+    }
+
+    /// Calls `found` with links that have not confirmed the change of a topic, until it returns true for each filter.
+    fn each_lacking(&self, topic: &str, seq: u64, found: &mut dyn FnMut(NodeId) -> bool) {
+        let shares = &self.shares;
+        shares.table.matches(topic, |filter| {
+            let lacks = |id: &&NodeId| shares.links.get(id).is_some_and(|it| it.confirmed < seq);
+            // Links tend to confirm in the order of their ids, so the last one is the best to wait for.
+            let links =
+                shares.by_filter.get(filter).into_iter().flat_map(|it| it.links.iter().rev());
+            _ = links.filter(lacks).any(|id| found(*id));
+        });
+    }
+}
+
+impl Shard {
+    /// Drops the removals that all members and all links of their share have confirmed, and the oldest ones above the limit.
+    pub(in crate::shard::retained) fn collect_shared(&mut self) {
+        let before = self.retained.map.tombstones();
+        if before == 0 {
+            return self.retained.shares.released.clear();
+        }
+        let confirmed = self.peers.retained_confirmed();
+        for _ in 0..COLLECTED_AT_ONCE {
+            let Retained { shares, map, .. } = &mut self.retained;
+            let next = shares.released.pop_first().or_else(|| {
+                shares.examined =
+                    map.next_tombstone(shares.examined).filter(|it| *it <= confirmed)?;
+                Some(shares.examined)
+            });
+            let Some(seq) = next else { break };
+            self.examine_removal(seq, confirmed);
+        }
+        while self.retained.map.tombstones() > self.config.retained_max
+            && let Some(seq) = self.retained.map.next_tombstone(0)
+        {
+            self.give_up_removal(seq);
+        }
+        if self.retained.map.tombstones() < before {
+            self.retained.wills.collected = self.clocks.last_stamp();
+            self.write_retained_floor();
+        }
+    }
+
+    /// Takes an entry out of the map and the store, and leaves no removal.
+    pub(super) fn discard_retained(&mut self, topic: &Arc<str>) {
+        let retained = &mut self.retained;
+        let (old, seq) = (retained.usage_of(self.config.node, topic), retained.indexed(topic));
+        let Some(entry) = retained.map.discard(topic) else { return };
+        retained.usage.replace(old, Default::default());
+        retained.note_expiry(topic, entry.value.as_ref(), None);
+        retained.marks.remove(topic);
+        retained.publishers.remove(topic);
+        retained.shares.removed_by.remove(topic);
+        retained.shares.reindex(topic, (seq, None), &mut |_| {});
+        self.journal.delete(Space::Retained, topic.as_bytes().to_vec());
+    }
+
+    /// Drops a removal, or holds it for one link that lacks it.
+    fn examine_removal(&mut self, seq: u64, members_have: u64) {
+        let found = self.retained.map.next_change(seq - 1).filter(|(at, ..)| *at == seq);
+        let Some((_, topic, entry)) = found else { return };
+        if seq > members_have {
+            // A member has come since the removal was examined.
+            self.retained.shares.examined = self.retained.shares.examined.min(seq - 1);
+            return;
+        }
+        let (topic, mut lacking) = (topic.clone(), None);
+        // A leaf sends only its own removals.
+        if self.peers.hub().is_none() || entry.stamp.node == self.config.node {
+            self.retained.each_lacking(&topic, seq, &mut |id| {
+                lacking = Some(id);
+                true
+            });
+        }
+        let Retained { shares, map, .. } = &mut self.retained;
+        let Some(feed) = lacking.and_then(|id| shares.links.get_mut(&id)) else {
+            return self.discard_retained(&topic);
+        };
+        feed.held.insert(seq);
+        // Removals that were replaced meanwhile would pile up for a leaf that stays away.
+        if feed.held.len() > 2 * map.tombstones() {
+            feed.held.retain(|seq| map.next_tombstone(seq - 1) == Some(*seq));
+        }
+    }
+
+    /// Drops a removal that a member or a link still lacks. Such a leaf gets a complete list on its next link.
+    fn give_up_removal(&mut self, seq: u64) {
+        let Some((_, topic, _)) = self.retained.map.next_change(seq - 1) else { return };
+        let (topic, mut lacking) = (topic.clone(), Vec::new());
+        self.retained.each_lacking(&topic, seq, &mut |id| {
+            lacking.push(id);
+            false
+        });
+        for id in lacking {
+            self.request_list(id);
+        }
+        self.retained.forgotten += 1;
+        self.note_forgotten(seq, Peer::retained_mut);
+        self.discard_retained(&topic);
+    }
+}
