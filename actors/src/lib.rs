@@ -7,6 +7,7 @@ pub mod ledger;
 pub mod out_buffer;
 pub mod outages;
 pub mod ports;
+pub mod questions;
 pub mod record;
 pub mod reserved;
 pub mod rules;

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use bytestring::ByteString;
 
+use crate::questions::{AccessQuestion, Later, LoginAnswer, LoginQuestion, Question, Verdict};
+
 /// Name of the listener for this node's own bridges, which connect through memory. No other listener may have it.
 pub const BRIDGE_LISTENER: &str = "$bridge";
 
@@ -37,6 +39,9 @@ pub struct Certificate {
     pub user: Option<Box<str>>,
     /// A digest of issuer and serial number, by which revocation lists name the certificate.
     pub id: [u8; 16],
+    /// The subject as text (RFC 4514) and its common name, for a login service. Both are empty for a pre-shared key.
+    pub subject: Box<str>,
+    pub common_name: Box<str>,
 }
 
 impl Origin {
@@ -62,7 +67,7 @@ pub struct Identity {
     pub roles: Vec<Arc<str>>,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Action {
     /// Publish to a topic name; wills too.
     Publish,
@@ -83,6 +88,8 @@ pub enum Proof {
     Secret(u32),
     /// The key that has signed a token.
     Token(u32),
+    /// The answer of a login service.
+    Service(u32),
 }
 
 /// The state of a login under the present credentials.
@@ -136,6 +143,8 @@ pub enum Admission {
     Refused(&'static str),
     /// The check is slow (a password hash): ask [`Gate::check_slowly`] on another thread.
     Slow,
+    /// A login service decides: see [`Gate::ask_login`].
+    Ask,
 }
 
 impl Admission {
@@ -172,6 +181,26 @@ pub trait Gate: Send + Sync + fmt::Debug {
         client_id: &str,
         credentials: &Credentials,
     ) -> Admission;
+
+    /// Asks the login service about a CONNECT for which [`Gate::admit`] has answered `Ask`.
+    fn ask_login(self: Arc<Self>, _question: LoginQuestion) -> Later<LoginAnswer> {
+        Box::pin(std::future::ready(LoginAnswer::Undecided("there is no login service".into())))
+    }
+
+    /// The verdict about a client with the role [`crate::questions::SERVICE_ROLE`], if it needs no request. Quick.
+    fn verdict(&self, _identity: &Identity, _question: &Question) -> Option<Verdict> {
+        None
+    }
+
+    /// Asks the login service about such a client. `Err`: the reason why there is no verdict.
+    fn ask_access(self: Arc<Self>, _question: AccessQuestion) -> Later<Result<Verdict, String>> {
+        Box::pin(std::future::ready(Err("there is no login service".into())))
+    }
+
+    /// Whether the login service decides each topic that such a client receives. Otherwise it decides subscriptions only.
+    fn asks_about_deliveries(&self) -> bool {
+        false
+    }
 
     /// Begins an exchange of this method; `None` when it is not offered. Quick.
     fn begin(&self, _origin: &Origin, _client_id: &str, _method: &str) -> Option<Box<dyn Method>> {

@@ -447,6 +447,8 @@ impl Process {
             Event::Request { service: Service::Jobs, .. } => unreachable!("jobs are off"),
             Event::Forgotten(node) => self.shadows.hub_mut().forget_peer(node, now),
             Event::Audit(_)
+            | Event::AskLogin(..)
+            | Event::AskAccess(..)
             | Event::DrainChanged
             | Event::Control(..)
             | Event::Published(..)

@@ -10,6 +10,7 @@ use outpost_mqtt::packet::ReasonCode;
 
 use super::{ConnId, ControlRequest, ControlTicket, Incident, Service, TraceRecord};
 use crate::ports::{Credentials, Method, Origin};
+use crate::questions::{AccessQuestion, LoginQuestion};
 
 /// Work for the driver, from `Shard::poll_event`.
 #[derive(Debug)]
@@ -33,6 +34,10 @@ pub enum Event {
         method: Box<dyn Method>,
         data: Option<Bytes>,
     },
+    /// Call [`crate::ports::Gate::ask_login`], then [`super::Shard::login_answered`].
+    AskLogin(ConnId, Box<LoginQuestion>),
+    /// Call [`crate::ports::Gate::ask_access`], then [`super::Shard::access_answered`].
+    AskAccess(ConnId, Box<AccessQuestion>),
     Peer(NodeId, PeerFrame),
     /// The store has turned out to be an older copy of itself, and has this new id. Pass the id to the shadow hub, then close
     /// the links to all peers: new links begin with the new id.

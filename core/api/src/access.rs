@@ -17,6 +17,24 @@ routes! {
         answer: SignedOut,
         public: true,
     }
+    /// Names the provider of OpenID Connect, for the sign-in page.
+    GetProvider = GET "/api/v1/session/provider" {
+        answer: SignInProvider,
+        public: true,
+    }
+    /// Begins a sign-in at the provider, and sets a cookie that binds the sign-in to this browser.
+    BeginProviderSignIn = POST "/api/v1/session/provider" {
+        answer: ProviderPage,
+        errors: [404],
+        public: true,
+    }
+    /// Signs in with the code from the provider, and sets the cookie of a session.
+    FinishProviderSignIn = PUT "/api/v1/session/provider" {
+        body: ProviderCode,
+        answer: Caller,
+        errors: [404],
+        public: true,
+    }
     /// Makes a code that signs in once, with the role of the caller's token.
     CreateLink = POST "/api/v1/session/link" {
         answer: SignInLink,
@@ -124,6 +142,13 @@ requests! {
         pub code: Option<String>,
     }
 
+    /// The parameters with which the provider has sent the browser back.
+    pub struct ProviderCode {
+        pub code: String,
+        pub state: String,
+        pub iss: Option<String>,
+    }
+
     pub struct NewPerson {
         pub name: String,
         /// At least 8 characters.
@@ -188,6 +213,16 @@ answers! {
         pub how: String,
         /// Null for a device.
         pub role: Option<ApiRole>,
+    }
+
+    pub struct SignInProvider {
+        /// `security.oidc.label`. Null: the node has no provider.
+        pub label: Option<String>,
+    }
+
+    pub struct ProviderPage {
+        /// The browser goes there next.
+        pub url: String,
     }
 
     pub struct SignedOut {

@@ -20,7 +20,14 @@ pub const JWT_ROLES_MAX: usize = 64;
 #[derive(Debug, Clone, Copy)]
 pub struct Rules<'a> {
     pub issuer: &'a str,
-    pub audience: &'a str,
+    /// The token has to name one of these.
+    pub audiences: &'a [&'a str],
+    /// The claim with the audience: `aud`, or `client_id` in the access tokens of Cognito.
+    pub audience_claim: &'a str,
+    /// The value that the claim `token_use` must have.
+    pub token_use: Option<&'a str>,
+    /// The claim with the user name, usually `sub`.
+    pub user_claim: &'a str,
     pub leeway_s: u32,
     pub roles_claim: Option<&'a str>,
     pub api_role_claim: Option<&'a str>,
@@ -49,10 +56,12 @@ pub enum JwtError {
     Algorithm,
     Signature,
     Audience,
+    Use,
     NoExpiry,
     Expired,
     NotYetValid,
     Subject,
+    UnverifiedEmail,
     Roles,
 }
 
@@ -69,14 +78,20 @@ impl JwtError {
             Self::UnknownKey => "the node has no key for the token's kid",
             Self::Algorithm => "the token's alg is not that of its key (security.jwt.algorithm)",
             Self::Signature => "the token's signature is wrong",
-            Self::Audience => "the token's aud lacks security.jwt.audience",
+            Self::Audience => {
+                "the token's aud lacks security.jwt.audience (see also audience_claim)"
+            }
+            Self::Use => "the token's token_use is not security.jwt.token_use",
+            Self::UnverifiedEmail => {
+                "the token's email is the user name, and email_verified is false"
+            }
             Self::NoExpiry => "the token has no exp in seconds since 1970",
             Self::Expired => "the token has expired",
             Self::NotYetValid => {
                 "the token's nbf is in the future; compare the clocks of node and issuer"
             }
             Self::Subject => {
-                "the token's sub is missing, too long, begins with $ or has control characters"
+                "the token's sub (or security.jwt.user_claim) is missing, too long, begins with $ or has control characters"
             }
             Self::Roles => {
                 "the token's roles are no texts, or exceed JWT_ROLES_MAX or JWT_NAME_BYTES_MAX"
@@ -99,14 +114,16 @@ impl Token<'_> {
         if self.issuer() != Some(rules.issuer) {
             return Err(JwtError::Issuer);
         }
-        if !texts(self.claims.get("aud")).is_some_and(|all| all.contains(&rules.audience)) {
+        let named = texts(find(&self.claims, rules.audience_claim)).unwrap_or_default();
+        if !named.iter().any(|audience| rules.audiences.contains(audience)) {
             return Err(JwtError::Audience);
         }
+        let token_use = self.claims.get("token_use").and_then(Value::as_str);
+        if rules.token_use.is_some() && token_use != rules.token_use {
+            return Err(JwtError::Use);
+        }
         let until_ms = self.valid_until(wall_ms, u64::from(rules.leeway_s) * 1_000)?;
-        let subject = self.claims.get("sub").and_then(Value::as_str);
-        let subject = subject
-            .filter(|name| is_name(name) && !name.starts_with('$'))
-            .ok_or(JwtError::Subject)?;
+        let subject = user_name(&self.claims, rules.user_claim)?;
         let roles = self.roles(rules.roles_claim)?.into_iter().map(str::to_owned).collect();
         let api_role =
             self.roles(rules.api_role_claim)?.iter().filter_map(|role| role.parse().ok()).max();
@@ -126,13 +143,7 @@ impl Token<'_> {
     }
 
     fn roles(&self, claim: Option<&str>) -> Result<Vec<&str>, JwtError> {
-        let roles = match claim.and_then(|claim| find(&self.claims, claim)) {
-            // Only scopes are lists within one text (RFC 8693, §4.2). A role "site admin" is not the role "admin".
-            Some(Value::String(words)) if matches!(claim, Some("scope" | "scp")) => {
-                Some(words.split_whitespace().collect())
-            }
-            value => texts(value),
-        };
+        let roles = claim.map_or(Some(Vec::new()), |claim| roles_in(&self.claims, claim));
         let fit = |roles: &Vec<&str>| {
             roles.len() <= JWT_ROLES_MAX && roles.iter().all(|role| is_name(role))
         };
@@ -140,11 +151,53 @@ impl Token<'_> {
     }
 }
 
-/// A claim by its whole name, such as `https://plant.example/roles`, or by a path, such as `realm_access.roles`.
-fn find<'a>(claims: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
+/// The user name in a claim. Many issuers let people enter any address as their `email`, so an unverified one is refused.
+pub fn user_name<'a>(claims: &'a Map<String, Value>, claim: &str) -> Result<&'a str, JwtError> {
+    let is_unverified = |flag: &Value| *flag == false || flag == "false";
+    if claim == "email" && claims.get("email_verified").is_some_and(is_unverified) {
+        return Err(JwtError::UnverifiedEmail);
+    }
+    let name = find(claims, claim).and_then(Value::as_str);
+    name.filter(|name| is_name(name) && !name.starts_with('$')).ok_or(JwtError::Subject)
+}
+
+/// The roles in a claim, which may be missing. `None`: the claim has no form of roles.
+pub fn roles_in<'a>(claims: &'a Map<String, Value>, claim: &str) -> Option<Vec<&'a str>> {
+    let value = find(claims, claim);
+    let entries = match value {
+        // Only scopes are lists within one text (RFC 8693, §4.2). A role "site admin" is not the role "admin".
+        Some(Value::String(words)) if matches!(claim, "scope" | "scp") => {
+            return Some(words.split_whitespace().collect());
+        }
+        None | Some(Value::Null) => &[],
+        Some(Value::Array(all)) => &all[..],
+        Some(one) => std::slice::from_ref(one),
+    };
+    let mut roles = Vec::new();
+    for entry in entries {
+        match entry {
+            Value::String(role) => roles.push(role.as_str()),
+            // Zitadel has an object for each role, with the organizations that have granted the role.
+            Value::Object(grants) if grants.is_empty() && value == Some(entry) => {}
+            Value::Object(grants) if !grants.is_empty() && grants.values().all(is_grant) => {
+                roles.extend(grants.keys().map(String::as_str));
+            }
+            _ => return None,
+        }
+    }
+    Some(roles)
+}
+
+fn is_grant(value: &Value) -> bool {
+    value.as_object().is_some_and(|organizations| organizations.values().all(Value::is_string))
+}
+
+/// A claim by its whole name, such as `https://plant.example/roles`, or by a path, such as `realm_access.roles`. Each
+/// name of a path may have dots too, as in `resource_access.plant.example.roles`.
+pub fn find<'a>(claims: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
     claims.get(name).or_else(|| {
-        let (first, rest) = name.split_once('.')?;
-        find(claims.get(first)?.as_object()?, rest)
+        let mut dots = name.match_indices('.');
+        dots.find_map(|(at, _)| find(claims.get(&name[..at])?.as_object()?, &name[at + 1..]))
     })
 }
 

@@ -19,6 +19,36 @@ pub fn common_name(der: &[u8]) -> Option<String> {
     usable(name)
 }
 
+/// The subject as text, its last part first (RFC 4514): `CN=lamp-1,O=Plant,C=DE`.
+pub fn distinguished_name(der: &[u8]) -> Option<String> {
+    let certificate = parsed(der)?;
+    let mut parts = Vec::new();
+    for part in certificate.subject().iter_attributes() {
+        let id = part.attr_type().to_id_string();
+        let mut text = match id.as_str() {
+            "2.5.4.3" => "CN",
+            "2.5.4.5" => "serialNumber",
+            "2.5.4.6" => "C",
+            "2.5.4.7" => "L",
+            "2.5.4.8" => "ST",
+            "2.5.4.10" => "O",
+            "2.5.4.11" => "OU",
+            "0.9.2342.19200300.100.1.25" => "DC",
+            "1.2.840.113549.1.9.1" => "emailAddress",
+            other => other,
+        }
+        .to_owned()
+            + "=";
+        for character in usable(part.as_str().ok()?)?.chars() {
+            text.extend(",+\"\\<>;".contains(character).then_some('\\'));
+            text.push(character);
+        }
+        parts.push(text);
+    }
+    parts.reverse();
+    Some(parts.join(","))
+}
+
 /// The first URI among the alternative names, for example `spiffe://plant/device/lamp-1`.
 pub fn uri_name(der: &[u8]) -> Option<String> {
     let certificate = parsed(der)?;

@@ -282,6 +282,16 @@ impl Door for Endpoint {
         self.ask(session, |shard, conn, _| shard.allows_publish(conn, topic)) == Some(true)
     }
 
+    fn service_allows(
+        &mut self,
+        session: SessionId,
+        topic: &str,
+        retain: Option<bool>,
+    ) -> Option<bool> {
+        self.ask(session, |shard, conn, now| shard.service_allows(conn, topic, retain, now))
+            .unwrap_or(Some(false))
+    }
+
     fn retained(&mut self, session: SessionId, topic: &str) -> Result<Option<Message>, ReasonCode> {
         self.ask(session, |shard, conn, now| shard.retained_for(conn, topic, now))
             .ok_or(ReasonCode::NotAuthorized)?

@@ -72,6 +72,17 @@ pub trait Door {
     /// Whether the access rules let a session publish on a topic. The broker does not answer a denied PUBLISH of QoS 0.
     fn may_publish(&mut self, session: SessionId, topic: &str) -> bool;
 
+    /// Whether a login service lets a session publish at QoS 0 with this retain flag, or without a flag read the topic.
+    /// `None`: the service is being asked, so ask again soon.
+    fn service_allows(
+        &mut self,
+        _session: SessionId,
+        _topic: &str,
+        _retain: Option<bool>,
+    ) -> Option<bool> {
+        Some(true)
+    }
+
     /// The retained message of a topic name, under the access rules and the mount point of a session that has its CONNACK.
     fn retained(&mut self, session: SessionId, topic: &str) -> Result<Option<Message>, ReasonCode>;
 

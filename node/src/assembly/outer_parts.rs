@@ -96,6 +96,11 @@ impl Node {
         let (tokens, problems) = (self.tokens.clone(), self.problems.clone());
         self.tasks.start("jwt-keys", move || tokens.clone().follow(problems.clone()));
         let guard = self.guard(&clock);
+        let (sign_ins, live, problems) =
+            (Arc::clone(&guard.sign_ins), self.reloader.live(), self.problems.clone());
+        self.tasks.start("sign-in-provider", move || {
+            Arc::clone(&sign_ins).follow(live.clone(), problems.clone())
+        });
         let (live, sampler) = Live::new(self.data_thread.clone());
         let backend = NodeBackend {
             live,

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use outpost_actors::shard::Shard;
+use outpost_store::disk::DiskStore;
+use outpost_system::follow::blocking;
 use tracing::warn;
 
 use crate::audit::Audit;
@@ -51,6 +53,28 @@ impl Access {
         self.gate.configure(config)?;
         self.dynsec.set_file(config.security.dynsec_file.as_deref());
         Ok(())
+    }
+
+    /// Reads the offline entries of the login service, and starts the tasks for that service.
+    pub async fn follow_service(
+        &self,
+        store: &Arc<DiskStore>,
+        problems: &Problems,
+        data_thread: &DataThreadHandle,
+        tasks: &Tasks,
+    ) {
+        let (gate, opened) = (Arc::clone(&self.gate), Arc::clone(store));
+        blocking(move || gate.services().restore(&opened)).await;
+        let (gate, problems, shard) =
+            (Arc::clone(&self.gate), problems.clone(), data_thread.clone());
+        tasks.start("login-service", move || {
+            Arc::clone(&gate).follow_service(problems.clone(), shard.clone())
+        });
+        let (gate, store) = (Arc::clone(&self.gate), Arc::downgrade(store));
+        tasks.start("offline-logins", move || {
+            let (gate, store) = (Arc::clone(&gate), store.clone());
+            async move { gate.services().keep_offline_entries(store).await }
+        });
     }
 
     pub fn follow(&self, data_thread: &DataThreadHandle, tasks: &Tasks) {

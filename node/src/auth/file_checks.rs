@@ -1,12 +1,24 @@
-//! Checks the files of dynsec and of token issuers, for `outpost config check`.
+//! Checks the files of dynsec, of token issuers and of login services, for `outpost config check`.
 
 use super::dynsec::read_file;
 use super::jwt::source::{self, SourceError};
-use crate::config::{Checks, Config};
+use super::service::client::secret_headers;
+use crate::config::{Checks, Config, first_line};
 
 pub(crate) fn check(config: &Config, checks: &mut Checks<'_>) {
     token_keys(config, checks);
     dynsec_file(config, checks);
+    if let Some(Err(why)) = config.security.login_service.as_ref().map(secret_headers) {
+        checks.absent("security.login_service.headers_file", why);
+    }
+    if let Some(file) = config.security.oidc.as_ref().and_then(|it| it.client_secret_file.as_ref())
+        && let Err(why) = first_line(file)
+    {
+        checks.absent(
+            "security.oidc.client_secret_file",
+            format!("cannot read {}: {why}", file.display()),
+        );
+    }
 }
 
 fn token_keys(config: &Config, checks: &mut Checks<'_>) {

@@ -83,6 +83,7 @@ impl Checks<'_> {
         // Loopback admits anonymous clients by default. That is a choice only where no client can have a name.
         let has_names = !security.user.is_empty()
             || !security.jwt.is_empty()
+            || security.login_service.is_some()
             || config.expects_devices()
             || listeners.iter().any(super::Listener::has_names);
         let is_chosen =

@@ -25,7 +25,16 @@ section! {
         /// The `iss` of its tokens, character for character.
         pub issuer: String = String::new(), if Required;
         /// A name that `aud` must contain. With a name that other services use, their tokens work here too.
-        pub audience: String = String::new(), if Required;
+        /// Give `audience`, `audiences`, or both.
+        pub audience: String = String::new();
+        /// Further such names. One of all the names is enough.
+        pub audiences: Option<Vec<String>> = None;
+        /// Claim with the audience: `client_id` for the access tokens of Cognito, which have no `aud`. Left out: `aud`.
+        pub audience_claim: Option<String> = None;
+        /// The value that Cognito's claim `token_use` must have: `access` or `id`. Left out: the claim is not checked.
+        pub token_use: Option<String> = None;
+        /// Claim with the user name, such as `preferred_username`. Choose one that users cannot change. Left out: `sub`.
+        pub user_claim: Option<String> = None;
         /// HTTPS address of the issuer's key set. Give one of `jwks_url`, `jwks_file`, `key_file` and `secret_file`.
         pub jwks_url: Option<String> = None;
         /// CA certificates (PEM) for `jwks_url`. Left out: those of the system.
@@ -44,7 +53,7 @@ section! {
         /// Seconds of tolerance for `exp` and `nbf`. Lower: fresh tokens fail when clocks differ; higher: tokens work
         /// longer than issued.
         pub leeway_s: u32 = 30, if Range(0, 3_600);
-        /// Text before `sub` in the user name. It keeps the names of several issuers apart.
+        /// Text before the user name of a token. It keeps the names of several issuers apart.
         pub user_prefix: String = String::new();
         /// Admits any client id. `false`: the client id must be the user name, so that rules with `%c` hold.
         pub any_client_id: bool = false;
@@ -58,8 +67,14 @@ section! {
 }
 
 impl Jwt {
+    /// The names of `audience` and `audiences`.
+    pub fn all_audiences(&self) -> Vec<&str> {
+        let names = [&self.audience].into_iter().chain(self.audiences.iter().flatten());
+        names.map(String::as_str).filter(|name| !name.is_empty()).collect()
+    }
+
     /// Whether a token can have the user name or the role of an access rule.
-    pub(super) fn can_name(&self, who: &Who) -> bool {
+    fn can_name(&self, who: &Who) -> bool {
         match who {
             Who::User(name) => name.starts_with(&self.user_prefix),
             Who::Role(name) => self.roles_claim.is_some() || self.roles.contains(name),
@@ -75,6 +90,16 @@ impl Setting for ApiRole {
 }
 
 impl Config {
+    /// Whether a token or the login service can give the user name or the role of an access rule.
+    pub(super) fn is_named_elsewhere(&self, who: &Who) -> bool {
+        let by_service = |service: &super::LoginService| match who {
+            Who::Role(name) => service.roles.contains(name),
+            who => matches!(who, Who::User(_)),
+        };
+        self.security.jwt.iter().any(|jwt| jwt.can_name(who))
+            || self.security.login_service.as_ref().is_some_and(by_service)
+    }
+
     /// Warnings about roles that grant nothing, because no access rule and no `[[security.role]]` names them.
     pub fn role_warnings<'a>(&self, roles: impl IntoIterator<Item = &'a str>) -> Vec<String> {
         let security = &self.security;
@@ -108,7 +133,7 @@ impl Config {
         let has_certified_names = self.listeners().iter().any(Listener::has_names);
         let of_devices = roles_in(file);
         let is_known = |who: &Who| match who {
-            _ if security.jwt.iter().any(|jwt| jwt.can_name(who)) => true,
+            _ if self.is_named_elsewhere(who) => true,
             Who::User(name) => {
                 has_certified_names
                     || name.contains('*')
@@ -139,6 +164,7 @@ impl Config {
     pub fn has_api_login(&self) -> bool {
         self.listen.http.token_file.is_some()
             || !self.security.jwt.is_empty()
+            || self.security.oidc.is_some()
             || self.security.user.iter().any(|user| user.api_role.is_some())
     }
 }
@@ -216,7 +242,8 @@ pub(super) fn unknown_names(config: &Config, checks: &mut Checks<'_>) {
     let of_users = security.user.iter().map(|user| &user.roles).enumerate();
     let of_issuers = security.jwt.iter().map(|jwt| &jwt.roles).enumerate();
     let lists = of_users.map(|list| ("user", list)).chain(of_issuers.map(|list| ("jwt", list)));
-    let mut given = BTreeSet::new();
+    let of_service = security.login_service.iter().flat_map(|service| &service.roles);
+    let mut given: BTreeSet<_> = of_service.map(String::as_str).collect();
     for (section, (index, roles)) in lists {
         given.extend(roles.iter().map(String::as_str));
         // Without rules no role grants anything, and a mistaken rule has its own issue.
@@ -253,18 +280,24 @@ pub(super) fn unknown_names(config: &Config, checks: &mut Checks<'_>) {
 /// The key, the message and the advice for each mistake.
 fn mistakes(jwt: &Jwt) -> impl Iterator<Item = (&'static str, &'static str, &'static str)> {
     let files = [&jwt.jwks_file, &jwt.key_file, &jwt.secret_file].into_iter().flatten().count();
-    let is_safe = |url| {
-        scheme_and_host(url).is_some_and(|(scheme, host)| scheme == "https" || is_loopback(host))
-    };
     [
         jwt.issuer.is_empty().then_some(("issuer", "is empty", "give the iss of the tokens")),
-        jwt.audience.is_empty().then_some(("audience", "is empty", "give the aud of the tokens")),
+        jwt.all_audiences().is_empty().then_some((
+            "audience",
+            "is missing or empty",
+            "give the aud of the tokens",
+        )),
+        (!matches!(jwt.token_use.as_deref(), None | Some("access" | "id"))).then_some((
+            "token_use",
+            "is neither \"access\" nor \"id\"",
+            "",
+        )),
         (files + usize::from(jwt.jwks_url.is_some()) != 1).then_some((
             "issuer",
             "needs exactly one source of keys",
             "give jwks_url, jwks_file, key_file or secret_file",
         )),
-        (!jwt.jwks_url.as_deref().is_none_or(is_safe)).then_some((
+        (!jwt.jwks_url.as_deref().is_none_or(is_safe_url)).then_some((
             "jwks_url",
             "is no HTTPS address",
             "http:// works for loopback only; cafile names a private CA",
@@ -282,6 +315,11 @@ fn mistakes(jwt: &Jwt) -> impl Iterator<Item = (&'static str, &'static str, &'st
     ]
     .into_iter()
     .flatten()
+}
+
+/// Whether an address may get secrets: it has TLS, or is on this machine.
+pub(crate) fn is_safe_url(url: &str) -> bool {
+    scheme_and_host(url).is_some_and(|(scheme, host)| scheme == "https" || is_loopback(host))
 }
 
 fn share_names(a: &Jwt, b: &Jwt) -> bool {

@@ -35,6 +35,7 @@ pub(super) fn check(config: &Config, tree: &mut Tree, of_parts: PartChecks) {
     checks.http(config);
     checks.https(&config.listen.http);
     super::api_access::check(config, &mut checks);
+    super::login_service::check(config, &mut checks);
     if let Some(cluster) = &config.cluster {
         checks.cluster(cluster);
         checks.cluster_certificate(config);
@@ -335,7 +336,7 @@ impl Checks<'_> {
                 self.wrong(&key("who"), format!("{:?} fits nobody", rule.who), help);
                 continue;
             };
-            if config.security.jwt.iter().any(|jwt| jwt.can_name(&who)) {
+            if config.is_named_elsewhere(&who) {
                 continue;
             }
             let (kind, name, known): (_, _, Vec<&str>) = match &who {

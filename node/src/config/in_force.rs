@@ -13,7 +13,8 @@ use super::{Applies, Config, Field, File, Kind, Origin, Sources};
 const SECRET_KEYS: [&str; 6] = ["password", "scram", "secret", "token", "psk", "key"];
 
 /// Keys with a URL of which only scheme, host and port are shown.
-const SECRET_URL_KEYS: [&str; 2] = ["jwks_url", "otlp_endpoint"];
+const SECRET_URL_KEYS: [&str; 5] =
+    ["jwks_url", "otlp_endpoint", "login_url", "access_url", "superuser_url"];
 
 /// Stands in place of a secret.
 const HIDDEN: &str = "…";
@@ -163,6 +164,14 @@ fn hide_secrets(key: &str, value: &mut Value) {
         Value::String(text) if is_secret_key(key) => HIDDEN.clone_into(text),
         Value::String(text) if SECRET_URL_KEYS.contains(&key) => *text = without_credentials(text),
         Value::Array(values) => values.iter_mut().for_each(|value| hide_secrets(key, value)),
+        // Any header or field for a login service may hold the node's own credentials.
+        Value::Table(table) if key.ends_with("headers") || key.ends_with("_body") => {
+            let is_placeholder =
+                |text: &str| text.starts_with("${") && text.find('}') == Some(text.len() - 1);
+            let secrets =
+                table.iter_mut().filter(|(_, value)| !value.as_str().is_some_and(is_placeholder));
+            secrets.for_each(|(_, value)| *value = HIDDEN.into());
+        }
         Value::Table(table) => table.iter_mut().for_each(|(key, value)| hide_secrets(key, value)),
         _ => {}
     }

@@ -7,6 +7,7 @@ use outpost_security::api::ApiRole;
 
 use super::api_access::Jwt;
 pub use super::limit_keys::{Limits, OverloadPolicy, OverloadRule, QueueFullPolicy, QueueFullRule};
+use super::login_service::{LoginService, Oidc};
 use super::proxy::Proxy;
 use super::schema::Rule::{Range, Required};
 use super::schema::{choice, section};
@@ -455,6 +456,10 @@ section! {
         pub admit_forbidden_wills: bool = false;
         /// Issuers whose JSON Web Tokens serve as MQTT passwords and as bearer tokens of the HTTP API.
         pub jwt: Vec<Jwt> = Vec::new();
+        /// An HTTP service that decides logins and rights, as for EMQX 5 or mosquitto-go-auth. Left out: none.
+        pub login_service: Option<LoginService> = None;
+        /// A provider of OpenID Connect, at which people sign in to the console. Left out: none.
+        pub oidc: Option<Oidc> = None;
         /// Prefix for response topics, sent to clients that request response information (MQTT 5) and may read below
         /// it. `%c` stands for the client id, `%u` for the user name. Left out: nothing is sent.
         pub response_information: Option<String> = None, applies NewConnections;

@@ -182,8 +182,11 @@ impl Checks<'_> {
             return;
         }
         let open = format!("{address} can be reached from other machines");
-        let has_users =
-            !config.security.user.is_empty() || config.expects_devices() || listener.has_names();
+        let service = config.security.login_service.as_ref().filter(|it| it.serves(&listener.name));
+        let has_users = !config.security.user.is_empty()
+            || service.is_some()
+            || config.expects_devices()
+            || listener.has_names();
         if listener.transport == Transport::MqttSn {
             if !listener.has_names() && listener.anonymous != Some(true) {
                 self.wrong(
@@ -204,7 +207,8 @@ impl Checks<'_> {
                 ),
             );
         }
-        if config.security.acl.is_empty() {
+        if config.security.acl.is_empty() && !service.is_some_and(super::LoginService::gives_rights)
+        {
             let who = if listener.is_anonymous() { "who = \"anonymous\", " } else { "" };
             // A client of MQTT-SN cannot prove its client id.
             let is_unverified = listener.is_anonymous() && listener.transport == Transport::MqttSn;

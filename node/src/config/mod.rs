@@ -22,6 +22,7 @@ mod keys;
 mod limit_keys;
 mod links;
 mod listener_checks;
+mod login_service;
 mod missing_features;
 pub mod origins;
 mod paths;
@@ -44,6 +45,7 @@ use tokio::sync::watch;
 use crate::this_build::Optional;
 
 pub use api_access::Jwt;
+pub(crate) use api_access::is_safe_url;
 pub use changes::Changes;
 pub(crate) use cross::PartChecks;
 pub use cross::{Checks, TOKEN_CHARS_MIN, first_line, line, line_of};
@@ -59,6 +61,10 @@ pub use keys::{
 pub(crate) use links::link_config;
 pub(crate) use listener_checks::HTTP_LISTENER;
 pub use listener_checks::{LISTENERS_MAX, MQTT_LISTENER, read_psk_file};
+pub(crate) use login_service::Endpoints;
+pub use login_service::{
+    Dialect, LoginService, Oidc, ServiceEncoding, ServiceMethod, ServiceResponse,
+};
 pub use paths::has_store;
 pub use proxy::{OtherProxy, Proxy};
 pub use pushed::{PUSHED_SECTIONS, Pushable};

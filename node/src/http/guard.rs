@@ -10,6 +10,7 @@ mod device_logins;
 mod passwords;
 mod recording;
 mod request_counts;
+mod service_logins;
 mod site;
 mod token_file;
 mod topic_rules;
@@ -37,6 +38,7 @@ use super::policy::CONSOLE_FILES;
 use crate::audit::Audit;
 use crate::auth::devices::Devices;
 use crate::auth::jwt::Tokens;
+use crate::auth::oidc::SignIns;
 use crate::config::Config;
 use crate::feature::Features;
 use crate::registry::Registry;
@@ -44,7 +46,7 @@ use crate::reload::LiveConfig;
 use crate::system::clock::{self, CertificateClock};
 pub use caller::Caller;
 pub(crate) use credentials::authorization;
-pub(super) use credentials::{COOKIE_NAME, bearer, session_cookie};
+pub(super) use credentials::{COOKIE_NAME, bearer, cookie, session_cookie};
 pub use recording::AuditDetail;
 use recording::Recording;
 pub(crate) use token_file::TokenFile;
@@ -67,6 +69,7 @@ pub struct GuardParts {
 pub struct Guard {
     pub(super) node: GuardParts,
     pub(super) sessions: Mutex<Sessions>,
+    pub(crate) sign_ins: Arc<SignIns>,
     /// Held from a decision about people or rules until its rows are in force.
     pub(super) deciding: tokio::sync::Mutex<()>,
     pub(super) requests: request_counts::RequestCounts,
@@ -88,6 +91,7 @@ impl Guard {
         Self {
             node,
             sessions: Mutex::default(),
+            sign_ins: Arc::default(),
             deciding: tokio::sync::Mutex::new(()),
             requests: request_counts::RequestCounts::default(),
             token_file: Mutex::default(),
@@ -152,7 +156,10 @@ impl Guard {
             }
             _ => match policy.as_ref().ok().and_then(login) {
                 Some(login) => self.identify_device(request, &config, login).await?,
-                None => self.identify(head, &config, is_open).await?,
+                None => {
+                    let takes_devices = policy.as_ref().is_ok_and(|policy| policy.devices);
+                    self.identify(head, &config, is_open, takes_devices).await?
+                }
             },
         };
         self.authorize(caller, policy)

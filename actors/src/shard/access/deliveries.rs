@@ -20,17 +20,35 @@ impl Shard {
             })
     }
 
+    /// Whether a delivery from a queue is forbidden, or is left to a login service. The caller writes any other delivery.
+    pub(crate) fn withholds(
+        &mut self,
+        session: u32,
+        delivery: &Delivery,
+        id: PacketId,
+        dup: bool,
+    ) -> bool {
+        if !self.may_receive(session, &delivery.message.topic) {
+            self.withdraw(session, delivery, id, dup);
+        } else if self.is_asked(session) {
+            self.judge_delivery(session, delivery.clone(), Some(id), dup);
+        } else {
+            return false;
+        }
+        true
+    }
+
     /// Takes a forbidden delivery out of the window, in place of sending it.
     pub(crate) fn withdraw(&mut self, session: u32, delivery: &Delivery, id: PacketId, dup: bool) {
         let cell = self.sessions[session].cell;
         // The client may hold the packet id, so the exchange goes on without the message.
         let is_under_way = dup && delivery.qos == QoS::ExactlyOnce;
-        let mut is_window_empty = false;
+        let (mut is_window_empty, mut has_ended) = (false, false);
         let turn = self.scheduler.session_turn(cell, self.now.mono_ms, |body| {
             if is_under_way {
                 body.outbound.handle_pubrec(id);
             } else {
-                body.outbound.handle_done(id, delivery.qos);
+                has_ended = body.outbound.handle_done(id, delivery.qos).is_some();
             }
             is_window_empty = body.outbound.in_flight() == 0;
         });
@@ -39,9 +57,9 @@ impl Shard {
                 self.write_released(session, delivery);
                 self.send_when_durable(session, Packet::Pubrel(Ack::new(id, ReasonCode::Success)));
             }
-            Turn::Done => self.drop_revoked(session, delivery),
+            Turn::Done if has_ended => self.drop_revoked(session, delivery),
             Turn::Panicked(verdict) => self.cell_failed(cell, &verdict),
-            Turn::Gone | Turn::Unavailable => {}
+            Turn::Done | Turn::Gone | Turn::Unavailable => {}
         }
         // Otherwise the next acknowledgement refills the window.
         if is_window_empty {

@@ -9,6 +9,7 @@ pub(crate) mod control;
 mod deliveries;
 pub(crate) mod mount;
 mod review;
+pub(crate) mod service;
 
 use std::sync::Arc;
 
@@ -43,6 +44,7 @@ pub(crate) struct Access {
     /// Unanswered dynsec requests by connection. A client that ends its own login still gets the response.
     requests: HashMap<ConnId, usize>,
     review: review::Review,
+    asked: service::AskedClients,
 }
 
 impl Access {
@@ -55,6 +57,7 @@ impl Access {
             narrowed: HashMap::new(),
             requests: HashMap::new(),
             review: review::Review::default(),
+            asked: service::AskedClients::default(),
         }
     }
 

@@ -35,7 +35,7 @@ impl Shard {
             // The disk is behind, so that its packets are not read.
             Phase::Open(_) if self.journal.is_busy() => self.touch(conn),
             // Its publishes are held back, so that its packets are not read.
-            Phase::Open(_) if connection.extras.held_len() > 0 => self.touch(conn),
+            Phase::Open(_) if connection.extras.blocks(|held| !held.is_empty()) => self.touch(conn),
             Phase::Open(_) if !connection.welcomed => self.close(conn, ReasonCode::Success, ""),
             Phase::Open(session) => {
                 if connection.keep_alive_s == self.config.session.keep_alive_s_max {
@@ -90,6 +90,7 @@ impl Shard {
         let Some(connection) = self.connection_mut(conn) else { return };
         let phase = std::mem::replace(&mut connection.phase, Phase::Closing);
         let held = connection.extras.take_held();
+        connection.extras.set_asking(false);
         connection.extras.take_connect();
         if phase == Phase::Closing {
             return;

@@ -61,9 +61,14 @@ impl Shard {
             Credentials { username: connect.username.clone(), password: connect.password.clone() };
         let client_id = connect.client_id.clone();
         let admission = self.gate.admit(&origin, &client_id, &credentials);
+        if admission == Admission::Ask {
+            self.ask_login(conn, origin.clone(), &connect);
+        }
         let Some(connection) = self.connection_mut(conn) else { return };
         connection.phase = Phase::Authenticating;
-        if admission == Admission::Slow {
+        if admission == Admission::Ask {
+            connection.extras.set_connect(connect);
+        } else if admission == Admission::Slow {
             connection.extras.set_connect(connect);
             self.events.push_back(Event::Authenticate { conn, origin, client_id, credentials });
         } else {
@@ -80,15 +85,23 @@ impl Shard {
     }
 
     pub(crate) fn admit(&mut self, conn: ConnId, admission: Admission) {
-        let Some(connection) = self.connection_mut(conn) else { return };
-        if connection.phase != Phase::Authenticating {
-            return;
+        if let Some(connect) = self.take_checked_connect(conn) {
+            self.admit_client(conn, connect, admission);
         }
-        let Some(connect) = connection.extras.take_connect() else { return };
-        self.admit_client(conn, connect, admission);
     }
 
-    fn admit_client(&mut self, conn: ConnId, mut connect: Box<Connect>, admission: Admission) {
+    /// The CONNECT of a connection that waits for the check of its credentials.
+    pub(crate) fn take_checked_connect(&mut self, conn: ConnId) -> Option<Box<Connect>> {
+        let connection = self.connection_mut(conn).filter(|c| c.phase == Phase::Authenticating)?;
+        connection.extras.take_connect()
+    }
+
+    pub(crate) fn admit_client(
+        &mut self,
+        conn: ConnId,
+        mut connect: Box<Connect>,
+        admission: Admission,
+    ) {
         let client_id = connect.client_id.clone();
         match admission {
             Admission::Admit(admitted) => {
@@ -114,7 +127,7 @@ impl Shard {
             }
             Admission::BadCredentials => self.reject(conn, &connect, Cause::BadCredentials),
             Admission::Refused(why) => self.reject(conn, &connect, Cause::Login(why)),
-            Admission::NotAuthorized | Admission::Slow => {
+            Admission::NotAuthorized | Admission::Slow | Admission::Ask => {
                 self.reject(conn, &connect, Cause::NotAuthorized)
             }
         }

@@ -54,6 +54,8 @@ struct Parts {
     auth: Option<Box<Authentication>>,
     /// End of its admission on the monotonic clock.
     admission_end_ms: Option<u64>,
+    /// One of its packets waits for a login service.
+    is_asking: bool,
 }
 
 impl Extras {
@@ -82,6 +84,17 @@ impl Extras {
     /// Publishes held back until a receiver has room.
     pub(super) fn held(&self) -> Option<&HeldPublishes> {
         self.0.as_ref().map(|parts| &parts.held)
+    }
+
+    /// Whether the next packet has to wait: behind a packet that waits for a login service, or because `is_held_back` says so.
+    pub(super) fn blocks(&self, is_held_back: impl FnOnce(&HeldPublishes) -> bool) -> bool {
+        self.0.as_ref().is_some_and(|parts| parts.is_asking || is_held_back(&parts.held))
+    }
+
+    pub(super) fn set_asking(&mut self, is_asking: bool) {
+        if is_asking || self.0.is_some() {
+            self.0.get_or_insert_default().is_asking = is_asking;
+        }
     }
 
     pub(super) fn held_mut(&mut self) -> &mut HeldPublishes {
@@ -153,6 +166,7 @@ impl Parts {
             && self.aliases.is_none()
             && self.auth.is_none()
             && self.admission_end_ms.is_none()
+            && !self.is_asking
     }
 }
 
@@ -178,8 +192,10 @@ mod tests {
         extras.0.as_mut().expect("it has aliases").aliases = None;
         assert!(extras.take_connect().is_none());
         assert!(extras.0.is_none(), "nothing is kept for it");
-        let mut named =
-            Extras::new(Some(Arc::new(Certificate { user: Some("meter".into()), id: [0; 16] })));
+        let mut named = Extras::new(Some(Arc::new(Certificate {
+            user: Some("meter".into()),
+            ..Certificate::default()
+        })));
         assert!(named.take_connect().is_none());
         assert_eq!(
             named.certificate().and_then(|certificate| certificate.user.as_deref()),

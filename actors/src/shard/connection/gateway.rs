@@ -8,6 +8,7 @@ use outpost_mqtt::packet::{Packet, ReasonCode, Will};
 use crate::ledger::DropReason;
 use crate::ports::Action;
 use crate::shard::access::mount::mounted_name;
+use crate::shard::access::service::WaitingPacket;
 use crate::shard::connection::Connection;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::{ConnId, Shard};
@@ -52,7 +53,7 @@ impl Shard {
             return Err(ReasonCode::ServerUnavailable);
         }
         let slot = &self.sessions[session];
-        let (number, identity) = (slot.number, slot.identity());
+        let identity = slot.identity();
         if let Some(will) = &mut will {
             will.topic = mounted_name(slot.mount().unwrap_or_default(), &will.topic)
                 .ok_or(ReasonCode::TopicNameInvalid)?;
@@ -60,11 +61,22 @@ impl Shard {
                 return Err(ReasonCode::NotAuthorized);
             }
         }
-        self.set_will(session, will.as_ref());
+        match will {
+            _ if self.has_waiting_packet(session) => return Err(ReasonCode::ServerBusy),
+            Some(will) if self.is_asked(session) => {
+                self.judge_packet(session, WaitingPacket::Will(Box::new(will)));
+            }
+            will => self.store_will(session, conn, will.as_ref()),
+        }
+        Ok(())
+    }
+
+    pub(crate) fn store_will(&mut self, session: u32, conn: ConnId, will: Option<&Will>) {
+        let number = self.sessions[session].number;
+        self.set_will(session, will);
         self.announce_again(session);
         self.sessions[session].held += 1;
         self.journal.hold(AfterSync::Packet { session, number, conn, packet: Packet::Pingresp });
-        Ok(())
     }
 
     /// Raises the expiry interval of a connected client. A queue in memory has no rows, so it has to be empty first.
@@ -112,7 +124,7 @@ impl Shard {
         })
     }
 
-    /// The retained message of a topic, as this client would receive it.
+    /// The retained message of a topic, as this client would receive it. `ServerBusy`: a login service is being asked.
     pub fn retained_for(
         &mut self,
         conn: ConnId,
@@ -128,6 +140,7 @@ impl Shard {
         // Dynamic security lets every client receive by default, and restricts subscriptions.
         if !self.gate.allows(&slot.identity(), Action::Subscribe, &whole)
             || !self.may_receive(session, &whole)
+            || !self.service_lets_read(session, &whole).ok_or(ReasonCode::ServerBusy)?
         {
             self.note_subscribe_refused(session, &whole, ReasonCode::NotAuthorized);
             return Err(ReasonCode::NotAuthorized);

@@ -79,6 +79,13 @@ impl Connections {
         }
     }
 
+    /// Stops or resumes the reading of packets, for a packet that waits for a login service.
+    pub(crate) fn set_asking(&mut self, conn: ConnId, is_asking: bool) {
+        if let Some(connection) = self.get_mut(conn) {
+            connection.extras.set_asking(is_asking);
+        }
+    }
+
     /// A receiver may have room again: held publishes are tried at the end of the turn.
     pub(crate) fn retry_held_publishes(&mut self) {
         self.retry_held = true;

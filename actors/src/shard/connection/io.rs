@@ -315,9 +315,9 @@ impl Shard {
         // While publishes are held back, other packets are read: acknowledgements may make room.
         let waits = waits
             || paced
-            || (connection.extras.held().is_some_and(|all| all.is_full(part))
-                && is_publish
-                && next.first().is_some_and(|b| b & QOS_BITS != 0));
+            || connection.extras.blocks(|held| {
+                held.is_full(part) && is_publish && next.first().is_some_and(|b| b & QOS_BITS != 0)
+            });
         let is_full = connection.out.len() > limit && connection.backlog_bytes(limit) > limit;
         connection.paused = busy || waits || is_full;
         connection.paused

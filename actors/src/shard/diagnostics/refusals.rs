@@ -358,6 +358,9 @@ impl Shard {
         {
             return why.to_owned();
         }
+        if let Some(why) = slot.and_then(|_| self.service_refusal(session)) {
+            return why.to_owned();
+        }
         let verdict = slot.map(|slot| self.gate.explain(&slot.identity(), action, topic));
         let rule = verdict.filter(|verdict| verdict.starts_with("refused by"));
         rule.unwrap_or_else(|| why_refused(action, topic, reason).to_owned())

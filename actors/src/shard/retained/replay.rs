@@ -210,7 +210,9 @@ impl Shard {
 
     pub(super) fn has_retained_turn(&self, session: u32) -> bool {
         self.sessions.get(session).is_none_or(|slot| {
-            !slot.full && slot.conn.is_none_or(|c| self.out_len(c) <= self.config.out_bytes_max / 4)
+            !slot.full
+                && !self.holds_deliveries(session)
+                && slot.conn.is_none_or(|c| self.out_len(c) <= self.config.out_bytes_max / 4)
         })
     }
 }

@@ -252,6 +252,9 @@ impl Shard {
         let conn = self.sessions.get(session).and_then(|s| s.conn);
         match conn.filter(|conn| self.connection(*conn).is_some_and(Connection::is_welcomed)) {
             None => self.drop_message(session, DropReason::Offline, outgoing.message),
+            Some(_) if self.is_asked(session) => {
+                self.judge_delivery(session, outgoing.to_delivery(0, None), None, false);
+            }
             Some(conn) => self.enqueue_qos0(session, conn, outgoing),
         }
     }
@@ -278,9 +281,22 @@ impl Shard {
         let Some(conn) = self.sessions.get(session).and_then(|s| s.conn) else {
             return;
         };
-        if let Some(id) = id.filter(|_| !self.may_receive(session, &delivery.message.topic)) {
-            return self.withdraw(session, delivery, id, dup);
+        if self.access.is_open() || id.is_none_or(|id| !self.withholds(session, delivery, id, dup))
+        {
+            self.write_delivery_to(session, conn, delivery, id, dup);
         }
+    }
+
+    /// Writes a delivery that its client may receive.
+    #[inline]
+    pub(crate) fn write_delivery_to(
+        &mut self,
+        session: u32,
+        conn: ConnId,
+        delivery: &Delivery,
+        id: Option<PacketId>,
+        dup: bool,
+    ) {
         if !delivery.retain {
             self.span_resume(Step::Deliver(Some(session)), &delivery.message);
         }

@@ -14,6 +14,7 @@ use crate::ports::{Action, Identity};
 use crate::reserved::{DYNSEC_REQUESTS, refusal, shadow_refusal};
 use crate::rules::INGEST_TOPICS;
 use crate::shard::access::mount::mounted_name;
+use crate::shard::access::service::WaitingPacket;
 use crate::shard::bridge::{Kind, Taken};
 use crate::shard::diagnostics::sys_topics::is_sys;
 use crate::shard::durability::after_sync::AckTo;
@@ -83,6 +84,9 @@ impl Shard {
             publish.topic = mounted_name(mount, &publish.topic).unwrap_or_default();
         }
         self.note_command_age(session, &mut publish);
+        if self.is_asked(session) {
+            return self.judge_packet(session, WaitingPacket::Publish(Box::new(publish)));
+        }
         self.route_from_client(session, publish, false);
     }
 

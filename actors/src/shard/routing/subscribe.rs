@@ -15,6 +15,7 @@ use crate::ports::Action;
 use crate::record::{self, SubscriptionRecord};
 use crate::shard::Shard;
 use crate::shard::access::Coverage;
+use crate::shard::access::service::WaitingPacket;
 use crate::shard::diagnostics::sys_topics::is_sys;
 use crate::shard::peers::interest::UNWIDENED_LIMIT;
 use crate::shard::retained::replay::Replay;
@@ -25,13 +26,33 @@ use crate::shard::scheduler::CellMsg;
 
 impl Shard {
     pub(crate) fn subscribe(&mut self, session: u32, request: Subscribe) {
+        if self.is_asked(session) {
+            return self.judge_packet(session, WaitingPacket::Subscribe(request, Vec::new()));
+        }
+        self.subscribe_except(session, request, &[]);
+    }
+
+    /// `refusals` has, for each filter, the reason why a login service has refused it.
+    pub(crate) fn subscribe_except(
+        &mut self,
+        session: u32,
+        request: Subscribe,
+        refusals: &[Option<Arc<str>>],
+    ) {
         let (mut retained, mut announcement) = (Vec::new(), 0);
         let mut reasons = Vec::with_capacity(request.filters.len());
         let mut added = Vec::new();
         for (filter, options) in request.filters {
             let filter = self.mounted_filter(session, filter);
             let options = self.options_of_bridge(session, options);
-            let outcome = self.add_subscription(session, &filter, options, request.subscription_id);
+            let refusal = refusals.get(reasons.len());
+            if let Some(why) = refusal {
+                self.set_service_refusal(session, why.as_ref());
+            }
+            let outcome = match refusal {
+                Some(Some(_)) => Err(ReasonCode::NotAuthorized),
+                _ => self.add_subscription(session, &filter, options, request.subscription_id),
+            };
             let is_denied = matches!(outcome, Err(ReasonCode::NotAuthorized));
             self.raise_authorized(session, "subscribe", &filter, !is_denied);
             added.extend(

@@ -154,6 +154,7 @@ impl Shard {
             return;
         }
         slot.conn = None;
+        self.forget_asked(session);
         self.announce_live(session, false);
         self.connections.count_disconnected();
         self.send_connection_change(session, false);

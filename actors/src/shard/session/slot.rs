@@ -9,6 +9,7 @@ use outpost_mqtt::window::SentMark;
 
 use crate::cell::CellId;
 use crate::ports::Identity;
+use crate::questions::is_asked;
 use crate::record::RightsRecord;
 use crate::shard::ConnId;
 use crate::shard::bridge::Kind;
@@ -61,6 +62,8 @@ struct Rights {
     /// Roles from the client's token.
     roles: Vec<Arc<str>>,
     mount: Option<Arc<str>>,
+    /// One of the roles says that a login service decides.
+    is_asked: bool,
 }
 
 /// State of a session outside its cell.
@@ -174,7 +177,8 @@ impl SessionSlot {
 
     pub(crate) fn set_roles(&mut self, roles: &[Arc<str>]) {
         if self.roles() != roles {
-            self.rights_mut().roles = roles.into();
+            let rights = self.rights_mut();
+            (rights.roles, rights.is_asked) = (roles.into(), is_asked(roles));
         }
     }
 
@@ -189,7 +193,12 @@ impl SessionSlot {
 
     /// Whether packets can be copied from and to the client as they are.
     pub(crate) fn is_plain(&self) -> bool {
-        self.kind == Kind::Client && self.mount().is_none()
+        self.kind == Kind::Client
+            && self.rights().is_none_or(|it| it.mount.is_none() && !it.is_asked)
+    }
+
+    pub(crate) fn is_asked(&self) -> bool {
+        self.rights().is_some_and(|rights| rights.is_asked)
     }
 
     pub(crate) fn rights_record(&self) -> Option<RightsRecord> {
@@ -201,8 +210,9 @@ impl SessionSlot {
 
     pub(crate) fn restore_rights(&mut self, record: Option<RightsRecord>) {
         if let Some(RightsRecord { roles, mount }) = record {
-            let roles = roles.into_iter().map(Into::into).collect();
-            *self.rights_mut() = Rights { roles, mount: mount.map(Into::into) };
+            let roles: Vec<_> = roles.into_iter().map(Into::into).collect();
+            *self.rights_mut() =
+                Rights { is_asked: is_asked(&roles), roles, mount: mount.map(Into::into) };
         }
     }
 

@@ -24,6 +24,11 @@ pub enum Basis {
     PasswordHash(String),
     /// The token that has requested the one-time link.
     Token(String),
+    /// A sign-in by OpenID Connect: a fingerprint of the provider's settings, and the values of the role claim that gave a role.
+    Provider {
+        terms: u32,
+        values: Vec<String>,
+    },
 }
 
 impl std::fmt::Debug for Basis {

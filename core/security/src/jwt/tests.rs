@@ -15,7 +15,10 @@ const SECRET: &str = "0123456789abcdef0123456789abcdef";
 const MODULUS: [u8; 256] = [0xc5; 256];
 const RULES: Rules<'_> = Rules {
     issuer: "https://id.example",
-    audience: "iot-gateway",
+    audiences: &["iot-gateway"],
+    audience_claim: "aud",
+    token_use: None,
+    user_claim: "sub",
     leeway_s: 30,
     roles_claim: Some("realm.roles"),
     api_role_claim: Some("https://id.example/api"),
@@ -50,6 +53,66 @@ fn claims_become_subject_roles_and_an_end() {
             "{header} {claims}"
         );
     }
+}
+
+#[test]
+fn tokens_of_real_providers_give_their_user_and_roles() {
+    let issuer = Issuer::new();
+    let keys = KeySet::from_jwks(&json!({ "keys": [issuer.jwk()] }).to_string(), None).unwrap();
+    let check = |rules: Rules<'_>, claims: Value| {
+        let token = issuer.token(&json!({}), &claims);
+        let verified = Token::parse(token.as_bytes())?.verify(&keys, &rules, NOW_S * 1_000)?;
+        Ok(format!("{} {:?}", verified.subject, verified.roles))
+    };
+    let ok = |text: &str| Ok::<_, JwtError>(text.to_owned());
+    let roles = |claim| Rules { roles_claim: Some(claim), ..RULES };
+
+    let cognito = Rules {
+        audiences: &["app-1", "app-2"],
+        audience_claim: "client_id",
+        token_use: Some("access"),
+        user_claim: "username",
+        ..roles("cognito:groups")
+    };
+    let access = |client: &str, token_use: &str| json!({ "aud": null, "client_id": client, "token_use": token_use, "username": "ann", "cognito:groups": ["pump"] });
+    assert_eq!(check(cognito, access("app-2", "access")), ok(r#"ann ["pump"]"#));
+    assert_eq!(check(cognito, access("app-3", "access")), Err(JwtError::Audience));
+    assert_eq!(check(cognito, access("app-1", "id")), Err(JwtError::Use));
+    assert_eq!(check(RULES, access("iot-gateway", "access")), Err(JwtError::Audience));
+
+    let zitadel = "urn:zitadel:iam:org:project:roles";
+    let granted =
+        json!({ "pump": { "1782": "plant.example" }, "valve": { "1782": "plant.example" } });
+    for value in [granted.clone(), json!([granted])] {
+        assert_eq!(
+            check(roles(zitadel), json!({ zitadel: value })),
+            ok(r#"lamp-1 ["pump", "valve"]"#)
+        );
+    }
+    let keycloak = json!({ "resource_access": { "plant.example": { "roles": ["pump"] } } });
+    assert_eq!(
+        check(roles("resource_access.plant.example.roles"), keycloak.clone()),
+        ok(r#"lamp-1 ["pump"]"#)
+    );
+    assert_eq!(
+        check(roles("resource_access"), keycloak),
+        Err(JwtError::Roles),
+        "names of clients are no roles"
+    );
+    let auth0 = json!({ "https://plant.example/app": { "roles": ["pump"], "name": "ann" } });
+    let rules = Rules {
+        user_claim: "https://plant.example/app.name",
+        ..roles("https://plant.example/app.roles")
+    };
+    assert_eq!(check(rules, auth0), ok(r#"ann ["pump"]"#));
+
+    let by_email = Rules { user_claim: "email", ..RULES };
+    assert_eq!(check(by_email, json!({ "email": "a@b", "email_verified": true })), ok("a@b []"));
+    assert_eq!(
+        check(by_email, json!({ "email": "a@b", "email_verified": false })),
+        Err(JwtError::UnverifiedEmail)
+    );
+    assert_eq!(check(by_email, json!({})), Err(JwtError::Subject));
 }
 
 #[test]
@@ -250,7 +313,7 @@ impl Issuer {
 }
 
 fn claims() -> Value {
-    json!({ "iss": RULES.issuer, "aud": RULES.audience, "sub": "lamp-1", "exp": NOW_S + 60 })
+    json!({ "iss": RULES.issuer, "aud": RULES.audiences[0], "sub": "lamp-1", "exp": NOW_S + 60 })
 }
 
 /// A null removes its name.

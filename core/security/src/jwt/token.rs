@@ -58,6 +58,11 @@ impl<'a> Token<'a> {
         })
     }
 
+    /// All claims. They count only after [`Token::verify`].
+    pub fn into_claims(self) -> Map<String, Value> {
+        self.claims
+    }
+
     /// The claimed issuer, for choosing the keys.
     pub fn issuer(&self) -> Option<&str> {
         self.claims.get("iss")?.as_str()

@@ -25,6 +25,17 @@ pub trait Broker {
     /// The verdict of the access rules, which MQTT does not report at QoS 0.
     fn may_publish(&mut self, session: SessionId, topic: &str) -> bool;
 
+    /// Whether a login service lets the session publish at QoS 0 with this retain flag, or without a flag read the topic.
+    /// `None`: the service is being asked, so ask again soon.
+    fn service_allows(
+        &mut self,
+        _session: SessionId,
+        _topic: &str,
+        _retain: Option<bool>,
+    ) -> Option<bool> {
+        Some(true)
+    }
+
     fn retained(&mut self, session: SessionId, topic: &str) -> Result<Option<Message>, ReasonCode>;
 
     fn moved(&mut self, session: SessionId, peer: Peer);

@@ -29,6 +29,15 @@ impl Broker for DoorBroker<'_> {
         self.0.may_publish(session, topic)
     }
 
+    fn service_allows(
+        &mut self,
+        session: SessionId,
+        topic: &str,
+        retain: Option<bool>,
+    ) -> Option<bool> {
+        self.0.service_allows(session, topic, retain)
+    }
+
     fn retained(&mut self, session: SessionId, topic: &str) -> Result<Option<Message>, ReasonCode> {
         self.0.retained(session, topic)
     }

@@ -41,6 +41,7 @@ impl NodeGate {
         if let Some(name) = origin.certified_user() {
             return match self.account(policy, name) {
                 None if self.devices.is_removed(name) => Admission::Refused(DEVICE_REMOVED),
+                None if self.is_for_service(origin, Some(name)) => Admission::Ask,
                 account => admit(name, account.as_ref(), client_id, Proof::None),
             };
         }
@@ -58,7 +59,11 @@ impl NodeGate {
         let Some(name) =
             credentials.username.as_deref().filter(|_| user_names != UserNames::Ignored)
         else {
-            return if anonymous { Admission::user(None) } else { Admission::NotAuthorized };
+            return match (anonymous, self.is_for_service(origin, None)) {
+                (true, _) => Admission::user(None),
+                (false, true) => Admission::Ask,
+                (false, false) => Admission::NotAuthorized,
+            };
         };
         let password = credentials.password.as_deref().unwrap_or_default();
         match self.named_account(policy, name) {
@@ -68,6 +73,11 @@ impl NodeGate {
             Some((_, Account::Device(_))) => Admission::BadCredentials,
             None if user_names == UserNames::Unchecked && !name.is_empty() => {
                 Admission::user(Some(name.into()))
+            }
+            None if !(anonymous && without_query(name).is_empty())
+                && self.is_for_service(origin, Some(name)) =>
+            {
+                Admission::Ask
             }
             // The name holds only an SDK's description of itself, or this node verifies no names.
             None if anonymous && (without_query(name).is_empty() || !self.has_accounts(policy)) => {
@@ -114,7 +124,11 @@ impl NodeGate {
         if self.is_revoked(origin) {
             return Err("the certificate is revoked");
         }
-        if who.user.is_none() && !policy.settings.anonymous.contains(&*origin.listener) {
+        let is_of_service = matches!(proof, Proof::Service(_));
+        if who.user.is_none()
+            && !is_of_service
+            && !policy.settings.anonymous.contains(&*origin.listener)
+        {
             return Err("the listener no longer admits anonymous clients");
         }
         self.check_listener(policy, origin, who, proof)?;
@@ -135,6 +149,8 @@ impl NodeGate {
             (Proof::None, None) if origin.certified_user().is_some_and(is_removed) => {
                 Err(DEVICE_REMOVED)
             }
+            (Proof::Service(_), Some(_)) => Err("a local account has the user name now"),
+            (Proof::Service(proof), None) => self.check_service_login(origin, who, proof),
             (Proof::Secret(_), None) => Err("the account was removed"),
             (Proof::Secret(_), Some(account)) if !account.accepts(proof) => {
                 Err("the password or key has changed")
@@ -169,6 +185,7 @@ impl NodeGate {
             || dynsec.clients().len() > 0
             || !self.devices.is_empty()
             || !self.tokens.is_empty()
+            || self.services.current().is_some()
     }
 }
 

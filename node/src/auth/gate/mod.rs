@@ -1,11 +1,13 @@
 //! The node's [`Gate`]: logins and access decisions from the configuration, stored people, the devices and dynsec.
 //!
-//! A name belongs to the first of these that has it. Each decision reads one version of the rules.
+//! A name belongs to the first of these that has it, and else to the login service. Each decision reads one version of the rules.
 
 mod listeners;
 mod login;
 mod role_lists;
 mod rules;
+mod service_access;
+mod service_login;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -19,6 +21,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use outpost_actors::ports::{
     Action, Admission, Credentials, Gate, Identity, Method, Origin, Proof, Roles, Standing,
 };
+use outpost_actors::questions::{
+    AccessQuestion, Later, LoginAnswer, LoginQuestion, Question, Verdict,
+};
 use outpost_security::devices::Device;
 use outpost_security::{acl, scram};
 use parking_lot::{Mutex, RwLock};
@@ -27,6 +32,7 @@ use crate::auth::devices::Devices;
 use crate::auth::jwt::Tokens;
 use crate::auth::password_cache::PasswordCache;
 use crate::auth::scram::Scram;
+use crate::auth::service::Services;
 use crate::auth::stored;
 use crate::config::Config;
 use crate::system::random;
@@ -41,6 +47,8 @@ pub struct NodeGate {
     config: Mutex<Config>,
     devices: Devices,
     tokens: Tokens,
+    services: Services,
+    offline_logins: Mutex<service_login::OfflineLogins>,
     passwords: PasswordCache,
     role_lists: RoleLists,
     /// Ids of revoked certificates, by listener.
@@ -71,6 +79,8 @@ impl NodeGate {
             config: Mutex::new(config.clone()),
             devices,
             tokens,
+            services: Services::new(config)?,
+            offline_logins: Mutex::default(),
             passwords: PasswordCache::new(),
             role_lists: RoleLists::default(),
             revoked: RwLock::default(),
@@ -82,6 +92,7 @@ impl NodeGate {
     pub fn configure(&self, config: &Config) -> Result<(), String> {
         let mut current = self.config.lock();
         let settings = Settings::new(&stored::over(config, self.devices.registry()))?;
+        self.services.configure(config)?;
         self.devices.set_file(config.security.devices_file.as_deref());
         self.tokens.configure(config);
         current.clone_from(config);
@@ -123,6 +134,10 @@ impl NodeGate {
 
     pub(super) fn devices(&self) -> &Devices {
         &self.devices
+    }
+
+    pub(crate) fn services(&self) -> &Services {
+        &self.services
     }
 
     pub(super) fn tokens(&self) -> &Tokens {
@@ -197,6 +212,22 @@ impl Gate for NodeGate {
         self.at_listener(&policy, origin, admission)
     }
 
+    fn ask_login(self: Arc<Self>, question: LoginQuestion) -> Later<LoginAnswer> {
+        Box::pin(self.log_in_by_service(question))
+    }
+
+    fn verdict(&self, who: &Identity, question: &Question) -> Option<Verdict> {
+        self.decide_without_call(who, question)
+    }
+
+    fn ask_access(self: Arc<Self>, question: AccessQuestion) -> Later<Result<Verdict, String>> {
+        Box::pin(self.ask_service(question))
+    }
+
+    fn asks_about_deliveries(&self) -> bool {
+        self.service_checks_deliveries()
+    }
+
     fn begin(&self, origin: &Origin, client_id: &str, method: &str) -> Option<Box<dyn Method>> {
         let policy = self.policy.read().clone();
         if method == token::METHOD && !self.tokens.is_empty() {
@@ -267,7 +298,10 @@ impl Gate for NodeGate {
 
     fn allows_all(&self) -> bool {
         let Policy { settings, dynsec } = &*self.policy.read();
-        settings.acl.is_none() && settings.mounts.is_empty() && dynsec.clients().len() == 0
+        settings.acl.is_none()
+            && settings.mounts.is_empty()
+            && dynsec.clients().len() == 0
+            && self.services.current().is_none()
     }
 
     fn explain(&self, who: &Identity, action: Action, topic: &str) -> String {
@@ -277,6 +311,11 @@ impl Gate for NodeGate {
 
     fn rules_about(&self, who: &Identity, limit: usize) -> Vec<String> {
         let policy = self.policy.read();
-        policy.rules_about(self.authority(&policy, who), limit)
+        let grant = service_access::grant_of(who).unwrap_or_default();
+        let of_service = grant.lines().map(|line| format!("login service: {line}"));
+        of_service
+            .chain(policy.rules_about(self.authority(&policy, who), limit))
+            .take(limit)
+            .collect()
     }
 }

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use outpost_actors::ports::{Action, BRIDGE_LISTENER, Identity, Roles};
+use outpost_actors::questions::{SERVICE_ROLE, is_asked};
 use outpost_actors::reserved::is_control;
 use outpost_dynsec as dynsec;
 use outpost_security::acl::{self, Acl, Subject};
@@ -12,6 +13,8 @@ use super::{Account, NodeGate, Policy};
 pub(super) enum Authority<'a> {
     Rules(Subject),
     Dynsec(dynsec::Subject<'a>),
+    /// The login service decides. The gate only rules out what no answer can allow.
+    Service(Subject),
     Bridge,
     Disabled,
 }
@@ -28,6 +31,10 @@ impl NodeGate {
         let policy = self.policy.read();
         match self.authority(&policy, who) {
             Authority::Rules(subject) => subject.roles.iter().map(ToString::to_string).collect(),
+            Authority::Service(subject) => {
+                let roles = subject.roles.iter().filter(|role| !role.starts_with(SERVICE_ROLE));
+                roles.map(ToString::to_string).collect()
+            }
             Authority::Dynsec(subject) => {
                 let mut clients = policy.dynsec.roles_by_client();
                 let own = clients.find(|(name, _)| Some(*name) == subject.user);
@@ -60,6 +67,7 @@ impl NodeGate {
             Some(Account::User(user)) => Authority::Rules(subject(who, user.roles.clone())),
             Some(Account::Device(device)) => Authority::Rules(subject(who, device.roles)),
             Some(Account::Dynsec(_)) if policy.has_dynsec_at(who) => dynsec,
+            None if is_asked(&who.roles) => Authority::Service(subject(who, Roles::default())),
             None if user.is_none() && policy.has_dynsec_for_anonymous(who) => dynsec,
             _ => Authority::Rules(subject(who, Roles::default())),
         }
@@ -84,6 +92,16 @@ impl Policy {
                 };
                 Verdict::Dynsec(self.dynsec.decide(subject, access, topic))
             }
+            Authority::Service(subject) => {
+                let mount = self.settings.mount_point(&subject).filter(|_| !topic.starts_with('$'));
+                if is_control(topic) {
+                    Verdict::Fixed(false, "clients of the login service do not administer the node")
+                } else if mount.is_some_and(|mount| !topic.starts_with(&**mount)) {
+                    Verdict::Fixed(false, "the topic lies outside the client's mount point")
+                } else {
+                    Verdict::Fixed(true, "unless the login service refuses it")
+                }
+            }
             Authority::Bridge => {
                 Verdict::Fixed(!is_control(topic), "the topics of the bridge decide")
             }
@@ -93,7 +111,7 @@ impl Policy {
 
     pub(super) fn rules_about(&self, authority: Authority<'_>, limit: usize) -> Vec<String> {
         match authority {
-            Authority::Rules(subject) => {
+            Authority::Rules(subject) | Authority::Service(subject) => {
                 let mount =
                     self.settings.mount_point(&subject).map(|at| format!("mount point {at:?}"));
                 let rules = self.settings.acl.iter().flat_map(|acl| acl.about(&subject));

@@ -17,7 +17,7 @@ fn gate(anonymous: bool, users: &[&str]) -> NodeGate {
 }
 
 fn certified(user: &str) -> Arc<Certificate> {
-    Arc::new(Certificate { user: Some(user.into()), id: [0; 16] })
+    Arc::new(Certificate { user: Some(user.into()), ..Certificate::default() })
 }
 
 /// The answer without its proof.

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use outpost_actors::questions::SERVICE_ROLE;
 use outpost_model::{Meter, Observe};
 use outpost_security::api::ApiRole;
 use outpost_security::digest::fingerprint;
@@ -148,7 +149,9 @@ impl Observe for Tokens {
 
 impl Issuer {
     fn new(config: &Jwt, ring: Arc<Keyring>) -> Self {
-        let Jwt { issuer, audience, user_prefix, any_client_id, roles, roles_claim, .. } = config;
+        let Jwt { issuer, user_prefix, any_client_id, roles, roles_claim, .. } = config;
+        let audience =
+            (config.all_audiences(), &config.audience_claim, &config.token_use, &config.user_claim);
         let terms =
             format!("{:?}", (issuer, audience, user_prefix, any_client_id, roles, roles_claim));
         Self { config: config.clone(), terms: fingerprint(terms.as_bytes()), ring }
@@ -157,7 +160,10 @@ impl Issuer {
     fn verify(&self, token: &Token<'_>, clock: &CertificateClock) -> Result<Claims, JwtError> {
         let rules = Rules {
             issuer: &self.config.issuer,
-            audience: &self.config.audience,
+            audiences: &self.config.all_audiences(),
+            audience_claim: self.config.audience_claim.as_deref().unwrap_or("aud"),
+            token_use: self.config.token_use.as_deref(),
+            user_claim: self.config.user_claim.as_deref().unwrap_or("sub"),
             leeway_s: self.config.leeway_s,
             roles_claim: self.config.roles_claim.as_deref(),
             api_role_claim: self.config.api_role_claim.as_deref(),
@@ -175,7 +181,9 @@ impl Issuer {
         }
     }
 
-    fn bearer(&self, claims: Claims) -> Bearer {
+    fn bearer(&self, mut claims: Claims) -> Bearer {
+        // With such a role a token could make itself a superuser.
+        claims.roles.retain(|role| !role.starts_with(SERVICE_ROLE));
         Bearer {
             user: format!("{}{}", self.config.user_prefix, claims.subject).into(),
             roles: self.config.roles.iter().cloned().chain(claims.roles).map(Arc::from).collect(),

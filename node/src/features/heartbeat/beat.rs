@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use actix_web::http::header::RETRY_AFTER;
 use actix_web::web::{Bytes, Data, Path, Payload};
 use actix_web::{HttpRequest, HttpResponse};
+use outpost_actors::questions::SERVICE_ROLE;
 use outpost_fleet::presence::Beat;
 use outpost_security::devices::check_name;
 use outpost_security::text;
@@ -31,7 +32,7 @@ pub(super) async fn beat(
     payload: Payload,
 ) -> Result<HttpResponse, ApiError> {
     let body = within(payload.to_bytes_limited(BEAT_BODY_BYTES_MAX)).await?;
-    tracker.record(&tracker.admit(&id, &rules)?)?;
+    tracker.record(&tracker.admit(&id, &rules).await?)?;
     let too_large = |_| {
         let message = format!(
             "the body has more than {BEAT_BODY_BYTES_MAX} bytes; use POST /things/{id}/shadow"
@@ -58,7 +59,7 @@ struct Sender {
 }
 
 impl Tracker {
-    fn admit(&self, id: &str, rules: &TopicRules) -> Result<Sender, ApiError> {
+    async fn admit(&self, id: &str, rules: &TopicRules) -> Result<Sender, ApiError> {
         let settings = &self.config().heartbeat;
         check_name(id).map_err(|why| ApiError::bad_request(why.to_string()))?;
         let (own, listed) = (rules.own_identity(id)?, self.devices.get(id));
@@ -71,8 +72,11 @@ impl Tracker {
                 return Err(ApiError::new(404, format!("there is no device {id:?}; {advice}")));
             }
         };
-        let topic = rules.write(&settings.topic_of(id))?;
-        let group = roles.iter().map(|role| &**role).find(|role| *role != DEFAULT_ROLE);
+        let topic = rules.write(&settings.topic_of(id)).await?;
+        let group = roles
+            .iter()
+            .map(|role| &**role)
+            .find(|role| *role != DEFAULT_ROLE && !role.starts_with(SERVICE_ROLE));
         Ok(Sender { id: id.to_owned(), topic, group: group.unwrap_or(DEFAULT_ROLE).to_owned() })
     }
 
@@ -142,7 +146,7 @@ async fn update_shadow(
     if let Some(why) = key.wrong_name() {
         return Err(ApiError::bad_request(why));
     }
-    rules.write(&key.topic("update"))?;
+    rules.write(&key.topic("update")).await?;
     let reply =
         within(backend.shadow(ShadowRequest { key, kind: RequestKind::Update, payload })).await?;
     if reply.status == 200 {

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use outpost_actors::ports::Identity;
+use outpost_actors::ports::{Identity, Origin};
 use outpost_security::api::{ApiRole, Rights};
 
 use crate::audit::Act;
@@ -15,20 +15,36 @@ pub struct Caller {
     pub from: IpAddr,
     pub rights: Rights,
     pub(super) device: Option<Identity>,
+    /// Present for a device of the login service.
+    pub(super) origin: Option<Origin>,
 }
 
 impl Caller {
     pub(super) fn anonymous(from: IpAddr) -> Self {
-        Self { name: String::new(), how: "none", from, rights: Rights::Anonymous, device: None }
+        Self {
+            name: String::new(),
+            how: "none",
+            from,
+            rights: Rights::Anonymous,
+            device: None,
+            origin: None,
+        }
     }
 
     pub(crate) fn with_role(name: &str, how: &'static str, from: IpAddr, role: ApiRole) -> Self {
-        Self { name: name.to_owned(), how, from, rights: Rights::Role(role), device: None }
+        Self {
+            name: name.to_owned(),
+            how,
+            from,
+            rights: Rights::Role(role),
+            device: None,
+            origin: None,
+        }
     }
 
     pub(super) fn device(identity: Identity, how: &'static str, from: IpAddr) -> Self {
         let name = identity.user.as_deref().unwrap_or_default().to_owned();
-        Self { name, how, from, rights: Rights::Device, device: Some(identity) }
+        Self { name, how, from, rights: Rights::Device, device: Some(identity), origin: None }
     }
 
     pub fn role(&self) -> Option<ApiRole> {

@@ -32,6 +32,7 @@ impl Guard {
         request: &RequestHead,
         config: &Config,
         is_open: bool,
+        takes_devices: bool,
     ) -> Result<Caller, ApiError> {
         let from = address(request);
         if let Some(token) = bearer(request) {
@@ -49,7 +50,14 @@ impl Guard {
         let counts = |name: &str| {
             !is_open || is_device(name) || api_user(config, &self.node.registry, name).is_some()
         };
-        if let Some((name, secret)) = basic(request, is_device).filter(|(name, _)| counts(name)) {
+        let basic = basic(request, is_device);
+        if let Some((name, secret)) = basic.as_ref().filter(|_| takes_devices)
+            && self.is_for_service(name, secret, from)
+        {
+            site::check_same_origin(request, &config.listen.http)?;
+            return self.by_service(origin(from), name, secret).await;
+        }
+        if let Some((name, secret)) = basic.filter(|(name, _)| counts(name)) {
             site::check_same_origin(request, &config.listen.http)?;
             if let Some(device) = self.by_device_key(&name, &secret, from) {
                 return Ok(device);
@@ -118,7 +126,7 @@ impl Guard {
         let cookie = session_cookie(request)?;
         let session = self.sessions.lock().get(cookie, clock::now().mono_ms)?.clone();
         let caller = self.by_session(&session, address(request), config).await;
-        if caller.is_none() && matches!(session.basis, Basis::Token(_)) {
+        if caller.is_none() && matches!(session.basis, Basis::Token(_) | Basis::Provider { .. }) {
             // Each further request of an open page would count as a failed login.
             self.sessions.lock().close(cookie);
         }
@@ -138,6 +146,11 @@ impl Guard {
                 user.password_hash().is_ok_and(|current| current == *hash).then_some(role)?
             }
             Basis::Token(token) => self.by_token(token, from, config).await.ok()??.role()?,
+            Basis::Provider { terms, values } => {
+                let oidc = config.security.oidc.as_ref().filter(|oidc| oidc.terms() == *terms)?;
+                let end_ms = session.since_mono_ms + u64::from(oidc.session_s) * 1_000;
+                oidc.role_of(values).filter(|_| clock::now().mono_ms < end_ms)?
+            }
         };
         Some(Caller::with_role(&session.user, "session", from, role))
     }
@@ -164,6 +177,10 @@ impl Guard {
 }
 
 pub fn session_cookie(request: &RequestHead) -> Option<&str> {
+    cookie(request, COOKIE_NAME)
+}
+
+pub fn cookie<'a>(request: &'a RequestHead, name: &str) -> Option<&'a str> {
     // Cookies of other programs on this host need not be ASCII.
     let pairs = request
         .headers()
@@ -171,7 +188,7 @@ pub fn session_cookie(request: &RequestHead) -> Option<&str> {
         .flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
     pairs
         .filter_map(|pair| std::str::from_utf8(pair).ok())
-        .find_map(|pair| pair.trim().strip_prefix(COOKIE_NAME)?.strip_prefix('='))
+        .find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
 }
 
 pub(super) fn origin(from: IpAddr) -> Origin {

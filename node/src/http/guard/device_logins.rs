@@ -26,6 +26,9 @@ impl Guard {
         let from = address(request.head());
         let refuse = |reason| self.refuse_login(from, &device, reason);
         let (needed, asks) = match shown {
+            Shown::Key { key, .. } if self.is_for_service(&device, &key, from) => {
+                return self.by_service(origin(from), &device, &key).await;
+            }
             Shown::Key { key, if_wrong } => {
                 return self.by_device_key(&device, &key, from).ok_or_else(|| refuse(if_wrong));
             }
@@ -40,9 +43,16 @@ impl Guard {
         };
         if let Some(certificate) = request.conn_data::<Arc<Certificate>>() {
             site::check_same_origin(request.head(), &config.listen.http)?;
+            let origin = Origin { certificate: Some(Arc::clone(certificate)), ..origin(from) };
+            let nothing = Credentials { username: None, password: None };
+            if let Some(name) = origin.certified_user()
+                && self.node.gate.admit(&origin, name, &nothing) == Admission::Ask
+            {
+                return self.by_service(origin.clone(), name, "").await;
+            }
             return self.by_proven_name(Arc::clone(certificate), "certificate", from);
         }
-        let caller = self.identify(request.head(), config, false).await?;
+        let caller = self.identify(request.head(), config, false, true).await?;
         match caller.rights {
             // This is the first step of a login, and no failed one.
             Rights::Anonymous if asks => Err(ApiError::new(401, needed)
@@ -66,6 +76,8 @@ impl Guard {
         let (user, roles) =
             match gate.admit(&origin, client_id, &Credentials { username: None, password: None }) {
                 Admission::Admit(admitted) => (admitted.user, admitted.roles),
+                // A feature has vouched for the name, so there is no login to ask about.
+                Admission::Ask => (Some(name.into()), Vec::new()),
                 Admission::Refused(reason) => return Err(self.refuse_login(from, name, reason)),
                 _ => return Err(self.refuse_login(from, name, "no device may have this name")),
             };

@@ -1,13 +1,18 @@
 //! The access rules for requests of devices. Every handler of a route that admits devices applies them.
 
 use std::future::{Ready, ready};
+use std::sync::Arc;
 
 use actix_web::dev::Payload;
 use actix_web::web::Data;
 use actix_web::{FromRequest, HttpMessage, HttpRequest};
+use futures_util::future::LocalBoxFuture;
 use outpost_actors::ports::{Action, Identity};
+use outpost_actors::questions::{AccessQuestion, Purpose, Question, is_asked};
 use outpost_actors::shard::mounted_name;
+use outpost_model::QoS;
 
+use super::service_logins::undecided;
 use super::{Caller, Guard, site};
 use crate::auth::stored;
 use crate::http::error::ApiError;
@@ -19,12 +24,22 @@ pub struct TopicRules {
 }
 
 impl TopicRules {
-    pub fn write(&self, topic: &str) -> Result<String, ApiError> {
-        self.check(Action::Publish, "write", topic)
+    /// The right to publish at QoS 1, without the retain flag.
+    pub fn write(&self, topic: &str) -> LocalBoxFuture<'_, Result<String, ApiError>> {
+        self.publish(topic, QoS::AtLeastOnce, false)
     }
 
-    pub fn read(&self, topic: &str) -> Result<String, ApiError> {
-        self.check(Action::Receive, "read", topic)
+    pub fn publish(
+        &self,
+        topic: &str,
+        qos: QoS,
+        retain: bool,
+    ) -> LocalBoxFuture<'_, Result<String, ApiError>> {
+        Box::pin(self.check(Question { action: Action::Publish, topic: topic.into(), qos, retain }))
+    }
+
+    pub fn read(&self, topic: &str) -> LocalBoxFuture<'_, Result<String, ApiError>> {
+        Box::pin(self.check(Question::new(Action::Receive, topic)))
     }
 
     /// Refuses a device of another name. A caller with an API role has no identity, and acts for all devices.
@@ -36,7 +51,9 @@ impl TopicRules {
         Ok(caller.device.as_ref())
     }
 
-    fn check(&self, action: Action, verb: &str, topic: &str) -> Result<String, ApiError> {
+    async fn check(&self, question: Question) -> Result<String, ApiError> {
+        let (action, topic) = (question.action, &*question.topic);
+        let verb = if action == Action::Publish { "write" } else { "read" };
         let Self { guard, caller } = self;
         let Some(device) = &caller.device else { return Ok(topic.to_owned()) };
         let (gate, config) = (&guard.node.gate, guard.config());
@@ -47,13 +64,41 @@ impl TopicRules {
         let is_exposed = config.security.acl.is_empty()
             && !site::is_local(&config.listen.http)
             && !stored::has_rules(&guard.node.registry);
-        if !is_exposed && gate.allows(device, action, &whole) {
+        let is_allowed = gate.allows(device, action, &whole)
+            && if is_asked(&device.roles) {
+                self.ask_service(device, Question { topic: whole.clone(), ..question }).await?
+            } else {
+                !is_exposed
+            };
+        if is_allowed {
             return Ok(whole.to_string());
         }
         Err(guard.forbid(
             caller,
             format!("the access rules do not let {:?} {verb} {topic:?}", caller.name),
         ))
+    }
+
+    /// Reading needs the verdicts that a subscription and its delivery need.
+    async fn ask_service(&self, device: &Identity, question: Question) -> Result<bool, ApiError> {
+        let (gate, Some(origin)) = (&self.guard.node.gate, &self.caller.origin) else {
+            return Ok(false);
+        };
+        let actions: &[Action] = match question.action {
+            Action::Publish => &[Action::Publish],
+            _ if gate.asks_about_deliveries() => &[Action::Subscribe, Action::Receive],
+            _ => &[Action::Subscribe],
+        };
+        for &action in actions {
+            let (origin, identity) = (origin.clone(), device.clone());
+            let (question, purpose) = (Question { action, ..question.clone() }, Purpose::Renewal);
+            let verdict =
+                Arc::clone(gate).ask_access(AccessQuestion { origin, identity, question, purpose });
+            if !verdict.await.map_err(|why| undecided(&why))?.allows {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 }
 

@@ -16,6 +16,7 @@ impl NodeBackend {
         let quarantined = self.quarantined().await.len();
         let mut tree = Tree(self.figures_of_parts());
         self.guard.observe(&mut tree);
+        self.admin.gate.services().observe(&mut tree);
         shard.observe(&mut tree);
         tree.put("messages.ack_seconds", histogram(&shard.ack_latency));
         tree.put("messages.delivery_seconds", histogram(&shard.delivery_latency));

@@ -158,7 +158,7 @@ pub(super) async fn retained(
 ) -> Result<HttpResponse, ApiError> {
     let topic = topic.into_inner();
     checked_name(&topic)?;
-    let whole = rules.read(&topic)?;
+    let whole = rules.read(&topic).await?;
     // A device does not see its mount point.
     let unmounted =
         |error: ApiError| ApiError::new(error.code, error.message.replace(&whole, &topic));

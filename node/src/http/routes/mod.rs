@@ -8,6 +8,7 @@ mod console;
 mod keys;
 pub(super) mod ledger;
 mod people;
+mod provider;
 mod publish;
 pub(super) mod resend;
 mod session;
@@ -68,6 +69,13 @@ fn access_routes(app: &mut web::ServiceConfig) {
             .post(session::sign_in)
             .delete(session::sign_out)
             .default_service(only("GET, POST, DELETE")),
+    )
+    .service(
+        web::resource("/api/v1/session/provider")
+            .get(provider::show)
+            .post(provider::begin)
+            .put(provider::finish)
+            .default_service(only("GET, POST, PUT")),
     )
     .service(
         web::resource("/api/v1/session/link").post(session::link).default_service(only("POST")),

@@ -59,7 +59,7 @@ pub(super) async fn send(
     rules: &TopicRules,
     mut message: PublishRequest,
 ) -> Result<(), ApiError> {
-    message.topic = rules.write(&message.topic)?;
+    message.topic = rules.publish(&message.topic, message.qos, message.retain).await?;
     let sent = within(backend.publish(message)).await?;
     sent.map_err(|error| ApiError::new(code(&error), error.to_string()))
 }

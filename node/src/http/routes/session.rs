@@ -42,11 +42,22 @@ pub(super) async fn sign_in(
             return Err(ApiError::bad_request(message));
         }
     };
+    Ok(open(&guard, &caller, basis, "", SIGN_IN_MS_MAX / 1_000).await)
+}
+
+/// Opens a session, and answers with its cookie. `subject` is for the audit log.
+pub(super) async fn open(
+    guard: &Guard,
+    caller: &Caller,
+    basis: Basis,
+    subject: &str,
+    lifetime_s: u64,
+) -> HttpResponse {
     // A node with a failing disk needs its administrator. The line then waits in memory.
-    let _ = guard.node.audit.record_in(Chain::Events, caller.act("session.open", "")).await;
+    let _ = guard.node.audit.record_in(Chain::Events, caller.act("session.open", subject)).await;
     let cookie = random::secret();
-    guard.sessions.lock().open(&cookie, session(&caller, basis));
-    Ok(with_cookie(&cookie, SIGN_IN_MS_MAX / 1_000, &value::<SignIn>(&shown(&caller))))
+    guard.sessions.lock().open(&cookie, session(caller, basis));
+    with_cookie(&cookie, lifetime_s, &value::<SignIn>(&shown(caller)))
 }
 
 /// A session gets no link, or it could renew itself for ever.
@@ -104,10 +115,12 @@ fn shown(caller: &Caller) -> access::Caller {
     }
 }
 
+pub(super) fn set_cookie(name: &str, value: &str, lifetime_s: u64) -> String {
+    format!("{name}={value}; Max-Age={lifetime_s}; Path=/; Secure; HttpOnly; SameSite=Strict")
+}
+
 fn with_cookie(value: &str, lifetime_s: u64, body: &Value) -> HttpResponse {
-    let cookie = format!(
-        "{COOKIE_NAME}={value}; Max-Age={lifetime_s}; Path=/; Secure; HttpOnly; SameSite=Strict"
-    );
+    let cookie = set_cookie(COOKIE_NAME, value, lifetime_s);
     HttpResponse::Ok()
         .insert_header((SET_COOKIE, cookie))
         .insert_header((CACHE_CONTROL, "no-store"))

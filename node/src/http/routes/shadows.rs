@@ -101,11 +101,13 @@ async fn request(
     }
     match kind {
         RequestKind::Get => {
-            rules.write(&key.topic("get")).and_then(|_| rules.read(&key.topic("get/accepted")))
+            rules.write(&key.topic("get")).await?;
+            rules.read(&key.topic("get/accepted"))
         }
         RequestKind::Update => rules.write(&key.topic("update")),
         RequestKind::Delete => rules.write(&key.topic("delete")),
-    }?;
+    }
+    .await?;
     let reply = within(backend.shadow(ShadowRequest { key, kind, payload })).await?;
     Ok(answer(reply.status, reply.body))
 }

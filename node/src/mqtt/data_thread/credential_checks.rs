@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use outpost_actors::ports::{Admission, Credentials, Method, Origin, Step};
+use outpost_actors::questions::{AccessQuestion, Later, LoginQuestion};
 use outpost_actors::shard::{ConnId, ControlRequest, ControlTicket, LATE_CHECK};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -68,6 +69,33 @@ impl DataThread {
             let admission = check.await.unwrap_or(Admission::NotAuthorized);
             // Connections do not outlive the data thread.
             let _ = commands.send(Command::Admitted(conn, admission)).await;
+        });
+    }
+
+    /// Passes a login to the login service, which bounds its own waiting line.
+    pub(super) fn ask_login(&self, conn: ConnId, question: LoginQuestion) {
+        let answer = Arc::clone(&self.gate).ask_login(question);
+        self.later(Box::pin(async move {
+            let answer = answer.await;
+            ShardWork(Box::new(move |shard, now, _| shard.login_answered(conn, answer, now)))
+        }));
+    }
+
+    pub(super) fn ask_access(&self, conn: ConnId, question: AccessQuestion) {
+        let verdict = Arc::clone(&self.gate).ask_access(question.clone());
+        self.later(Box::pin(async move {
+            let verdict = verdict.await.ok();
+            ShardWork(Box::new(move |shard, now, _| {
+                shard.access_answered(conn, question, verdict, now)
+            }))
+        }));
+    }
+
+    /// Runs the outcome of `work` on this data thread.
+    fn later(&self, work: Later<ShardWork>) {
+        let Some(commands) = self.handle.commands() else { return };
+        self.control.spawn(async move {
+            let _ = commands.send(Command::With(work.await, None)).await;
         });
     }
 

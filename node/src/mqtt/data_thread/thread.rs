@@ -272,6 +272,8 @@ impl DataThread {
                 self.authenticate(conn, origin, client_id, credentials);
             }
             Event::Step { conn, method, data } => self.step(conn, method, data),
+            Event::AskLogin(conn, question) => self.ask_login(conn, *question),
+            Event::AskAccess(conn, question) => self.ask_access(conn, *question),
             Event::Peer(peer, frame) => {
                 if !self.ports.peer(peer, frame) {
                     self.shard.borrow_mut().not_taken(DropReason::SlowPeer);

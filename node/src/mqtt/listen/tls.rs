@@ -276,8 +276,14 @@ impl Tls {
         chain: Option<&[CertificateDer<'_>]>,
     ) -> Result<Option<Arc<Certificate>>, Refused> {
         let Some(leaf) = chain.and_then(<[_]>::first) else { return Ok(None) };
-        let certificate =
-            |user| Arc::new(Certificate { user, id: subject::id(leaf).unwrap_or_default() });
+        let certificate = |user| {
+            Arc::new(Certificate {
+                user,
+                id: subject::id(leaf).unwrap_or_default(),
+                subject: subject::distinguished_name(leaf).unwrap_or_default().into(),
+                common_name: subject::common_name(leaf).unwrap_or_default().into(),
+            })
+        };
         let (name, what) = match self.user_from {
             UserFrom::None => return Ok(Some(certificate(None))),
             UserFrom::Cn => (subject::common_name(leaf), "common name"),

@@ -44,6 +44,9 @@ const ANONYMOUS_SILENCE_MS_MAX: u64 = 3_600_000;
 /// lose their observations; higher: sessions of scrapped devices stay longer.
 const KNOWN_SILENCE_MS_MAX: u64 = 48 * 3_600_000;
 
+/// Pause between looks at a request that waits for a login service.
+const RECHECK_MS: u64 = 20;
+
 pub(crate) struct Request {
     pub exchange: Exchange,
     pub message: Message,
@@ -77,6 +80,8 @@ pub(crate) struct Client {
     observations: Vec<Observation>,
     seen_ms: u64,
     progress_ms: u64,
+    /// The time to look again whether a login service has decided the first waiting request.
+    recheck_ms: u64,
 }
 
 impl Client {
@@ -93,6 +98,7 @@ impl Client {
             observations: Vec::new(),
             seen_ms: now_ms,
             progress_ms: now_ms,
+            recheck_ms: u64::MAX,
         }
     }
 
@@ -102,7 +108,8 @@ impl Client {
 
     pub fn handle_request(&mut self, cx: &mut Context<'_>, request: Request) {
         self.seen_ms = cx.now_ms;
-        if self.waiting.is_empty() && self.may_start(&request) {
+        if self.waiting.is_empty() && self.may_start(&request) && publish::is_decided(cx, &request)
+        {
             return self.start(cx, request);
         }
         let is_modest = self.waiting.is_empty() && request.bytes() <= 2_048;
@@ -138,9 +145,13 @@ impl Client {
 
     /// Follows every change: starts the requests and notifications that are due.
     pub fn advance(&mut self, cx: &mut Context<'_>) {
-        while self.waiting.front().is_some_and(|request| self.may_start(request))
-            && let Some(request) = self.next_waiting(cx)
-        {
+        self.recheck_ms = u64::MAX;
+        while let Some(next) = self.waiting.front().filter(|request| self.may_start(request)) {
+            if !publish::is_decided(cx, next) {
+                self.recheck_ms = cx.now_ms + RECHECK_MS;
+                break;
+            }
+            let Some(request) = self.next_waiting(cx) else { break };
             self.start(cx, request);
         }
         if !self.is_busy() {
@@ -156,7 +167,7 @@ impl Client {
     }
 
     pub fn due_ms(&self) -> u64 {
-        self.deadline_ms().min(self.session.retry_ms())
+        self.deadline_ms().min(self.session.retry_ms()).min(self.recheck_ms)
     }
 
     pub fn handle_timeout(&mut self, cx: &mut Context<'_>) {

@@ -5,7 +5,8 @@ use outpost_coap::{Code, Exchange, Message};
 use outpost_model::{QoS, TopicFilter};
 use outpost_mqtt::packet::{Ack, Packet, Publish, ReasonCode};
 
-use super::{Client, Phase};
+use super::{Client, Phase, Request};
+use crate::request::Action;
 use crate::response::{check_conditions, is_conditional, of_reason, of_retained, too_fast};
 use crate::server::Context;
 
@@ -27,7 +28,10 @@ impl Client {
         let packet_id = (publish.qos > QoS::AtMostOnce).then(|| self.session.packet_id());
         publish.packet_id = packet_id;
         // A denied message goes to the broker all the same, which counts and reports it.
-        let is_denied = packet_id.is_none() && !cx.broker.may_publish(cx.session, &publish.topic);
+        let is_denied = packet_id.is_none()
+            && (!cx.broker.may_publish(cx.session, &publish.topic)
+                || cx.broker.service_allows(cx.session, &publish.topic, Some(publish.retain))
+                    != Some(true));
         if !cx.put(&Packet::Publish(publish)) {
             return Err(too_fast());
         }
@@ -70,6 +74,23 @@ impl Client {
         let text = format!("the body exceeds {room} bytes (listen.mqtt.packet_max_bytes)");
         cx.broker.refuse(self.peer, &self.login.client_id, "request", &text);
         Err(Message::error(Code::TOO_LARGE, text).with_uint(SIZE1, room as u32))
+    }
+}
+
+/// Whether the verdicts are known that a request needs at once. Other verdicts come with a PUBACK or a SUBACK.
+pub(super) fn is_decided(cx: &mut Context<'_>, request: &Request) -> bool {
+    let mut is_known =
+        |topic: &str, retain| cx.broker.service_allows(cx.session, topic, retain).is_some();
+    match &request.action {
+        Action::Publish(publish) => {
+            (!is_conditional(&request.message) || is_known(&publish.topic, None))
+                && (publish.qos > QoS::AtMostOnce || is_known(&publish.topic, Some(publish.retain)))
+        }
+        Action::Read(topic) => is_known(topic, None),
+        Action::Observe(filter, _) | Action::Deregister(filter) => {
+            !filter.is_exact() || filter.share_group().is_some() || is_known(filter.as_str(), None)
+        }
+        Action::Shadow(_) => true,
     }
 }
 

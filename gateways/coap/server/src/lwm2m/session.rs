@@ -102,7 +102,9 @@ impl Session {
             return None;
         }
         let found = door.retained(self.id, &self.topic("observed"));
-        self.may_read_observed = found.is_ok();
+        // A login service that is being asked makes the broker busy.
+        self.may_read_observed =
+            matches!(found, Ok(_) | Err(outpost_mqtt::packet::ReasonCode::ServerBusy));
         Some(found.ok()??.payload)
     }
 

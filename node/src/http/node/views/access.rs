@@ -22,7 +22,7 @@ pub(super) fn overview(
     let members: Vec<_> = dynsec.roles_by_client().take(DYNSEC_SHOWN_MAX).collect();
     let issuers = security.jwt.iter().map(|jwt| TokenIssuer {
         issuer: jwt.issuer.clone(),
-        audience: jwt.audience.clone(),
+        audience: jwt.all_audiences().join(", "),
         roles: jwt.roles.clone(),
     });
     AccessOverview {

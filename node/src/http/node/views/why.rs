@@ -3,8 +3,10 @@
 //! A client is judged with its real login, by the node that has this login. Without a login there is no verdict.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
-use outpost_actors::ports::{Action, Gate, Identity};
+use outpost_actors::ports::{Action, Gate, Identity, Origin};
+use outpost_actors::questions::{AccessQuestion, Purpose, Question, is_asked};
 use outpost_actors::reserved::{DYNSEC_REQUESTS, refusal, shadow_refusal};
 use outpost_actors::shard::{Login, Source};
 use outpost_api::why::{ClientExplanation, ClientLogin, Explanation};
@@ -71,8 +73,45 @@ impl NodeBackend {
                 ended_wall_ms: login.ended_wall_ms,
             });
             self.judge(&mut client, &login, topic, "");
+            if is_asked(&login.identity.roles) {
+                Box::pin(self.ask_service(&mut client, &login.identity)).await;
+            }
         }
         Ok(client)
+    }
+
+    /// Replaces the verdicts that the node leaves to the login service by the service's answers, for QoS 0.
+    async fn ask_service(&self, client: &mut ClientExplanation, identity: &Identity) {
+        let Some(topic) = client.whole_topic.clone().or(client.topic.clone()) else { return };
+        let connection = client.session.as_ref().and_then(|it| it.client.connection.as_ref());
+        let remote = connection.and_then(|it| it.address.parse().ok());
+        let origin = Origin {
+            listener: connection.map_or("", |it| &it.listener).into(),
+            remote: remote.unwrap_or(([0; 4], 0).into()),
+            certificate: None,
+        };
+        if self.admin.gate.asks_about_deliveries()
+            && check_name(&topic).is_ok()
+            && client.receive.is_none()
+        {
+            client.receive.clone_from(&client.subscribe);
+        }
+        let ClientExplanation { publish, subscribe, receive, .. } = client;
+        for (action, text) in
+            [(Action::Publish, publish), (Action::Subscribe, subscribe), (Action::Receive, receive)]
+        {
+            if !text.as_ref().is_some_and(|text| text.starts_with("allowed")) {
+                continue;
+            }
+            let (origin, identity) = (origin.clone(), identity.clone());
+            let (question, purpose) = (Question::new(action, &*topic), Purpose::Renewal);
+            let asked = AccessQuestion { origin, identity, question, purpose };
+            *text = match Arc::clone(&self.admin.gate).ask_access(asked).await {
+                Ok(verdict) if verdict.allows && action == Action::Receive => None,
+                Ok(verdict) => Some(verdict.why.to_string()),
+                Err(why) => Some(format!("no verdict: {why}")),
+            };
+        }
     }
 
     /// The answer of the node with the newest login of a client id.

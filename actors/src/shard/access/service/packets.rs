@@ -1,0 +1,146 @@
+//! Packets that wait for the verdict of a login service.
+
+use std::sync::Arc;
+
+use outpost_model::TopicFilter;
+use outpost_mqtt::packet::{Publish, ReasonCode, Subscribe, Will};
+
+use super::CLIENT_QUESTIONS_MAX;
+use crate::ledger::DropReason;
+use crate::ports::Action;
+use crate::questions::{Purpose, Question};
+use crate::reserved::refusal;
+use crate::shard::durability::after_sync::AckTo;
+use crate::shard::scheduler::CellMsg;
+use crate::shard::{ConnId, Shard};
+
+#[derive(Debug)]
+pub(crate) enum WaitingPacket {
+    /// With its whole topic.
+    Publish(Box<Publish>),
+    /// With the reason for the refusal, if any, of each filter that is decided.
+    Subscribe(Subscribe, Vec<Option<Arc<str>>>),
+    /// The new will of a gateway's client, with its whole topic.
+    Will(Box<Will>),
+}
+
+pub(super) fn of_will(will: &Will) -> Question {
+    Question {
+        action: Action::Publish,
+        topic: will.topic.clone(),
+        qos: will.qos,
+        retain: will.retain,
+    }
+}
+
+impl Shard {
+    /// Carries out or refuses a packet when its verdicts are known. Until then the connection is not read.
+    pub(crate) fn judge_packet(&mut self, session: u32, mut packet: WaitingPacket) {
+        let Some(conn) = self.sessions.get(session).and_then(|slot| slot.conn) else { return };
+        let verdict = match &mut packet {
+            // The node refuses these by itself.
+            WaitingPacket::Publish(publish)
+                if publish.topic.is_empty()
+                    || refusal(Action::Publish, &publish.topic).is_some() =>
+            {
+                self.asked(session).refusal = None;
+                Some(true)
+            }
+            WaitingPacket::Publish(publish) => {
+                let (topic, qos, retain) = (publish.topic.clone(), publish.qos, publish.retain);
+                let question = Question { action: Action::Publish, topic, qos, retain };
+                self.verdict(session, &question, Purpose::Packet)
+            }
+            WaitingPacket::Subscribe(request, refusals) => {
+                self.judge_filters(session, request, refusals)
+            }
+            WaitingPacket::Will(will) => self.verdict(session, &of_will(will), Purpose::Packet),
+        };
+        self.connections.set_asking(conn, verdict.is_none());
+        match (packet, verdict) {
+            (packet, None) => self.asked(session).packet = Some(packet),
+            (WaitingPacket::Publish(publish), Some(true)) => {
+                self.route_from_client(session, *publish, false);
+            }
+            (WaitingPacket::Publish(publish), Some(false)) => {
+                self.deny_publish(session, conn, &publish);
+            }
+            (WaitingPacket::Subscribe(request, refusals), Some(_)) => {
+                self.subscribe_except(session, request, &refusals);
+            }
+            (WaitingPacket::Will(will), Some(true)) => self.store_will(session, conn, Some(&will)),
+            (WaitingPacket::Will(_), Some(false)) => {
+                self.close(conn, ReasonCode::NotAuthorized, "the login service forbids its will");
+            }
+        }
+    }
+
+    pub(crate) fn has_waiting_packet(&self, session: u32) -> bool {
+        self.access.asked.all.get(&session).is_some_and(|asked| asked.packet.is_some())
+    }
+
+    /// Makes this the reason that [`Shard::service_refusal`] gives.
+    pub(crate) fn set_service_refusal(&mut self, session: u32, why: Option<&Arc<str>>) {
+        self.asked(session).refusal = why.cloned();
+    }
+
+    pub(super) fn release_packet(&mut self, session: u32) {
+        let asked = self.access.asked.all.get_mut(&session);
+        let Some(packet) = asked.and_then(|asked| asked.packet.take()) else { return };
+        self.judge_packet(session, packet);
+        let conn = self.sessions.get(session).and_then(|slot| slot.conn);
+        if let Some(conn) = conn.filter(|_| !self.has_waiting_packet(session)) {
+            self.touch(conn);
+            self.resume(conn);
+        }
+    }
+
+    /// A publish gets no answer, and its packet id is free again.
+    pub(super) fn drop_waiting_packet(&mut self, session: u32, packet: &WaitingPacket) {
+        let WaitingPacket::Publish(publish) = packet else { return };
+        let (qos, reason) = (publish.qos, ReasonCode::ServerBusy);
+        self.ledger.refused += 1;
+        self.note_publish_refused(session, publish, reason);
+        if let Some(id) = publish.packet_id {
+            let cell = self.sessions[session].cell;
+            self.send(cell, CellMsg::Accepted { id, qos, reason, same_link: false });
+        }
+    }
+
+    /// Adds the verdicts on the next filters to `refusals`. `None` until all filters are decided.
+    fn judge_filters(
+        &mut self,
+        session: u32,
+        request: &Subscribe,
+        refusals: &mut Vec<Option<Arc<str>>>,
+    ) -> Option<bool> {
+        let mut ahead = 0;
+        for (filter, options) in &request.filters[refusals.len()..] {
+            let filter = self.mounted_filter(session, filter.clone());
+            let is_valid = TopicFilter::new(filter.clone()).is_ok();
+            let question =
+                Question { qos: options.qos, ..Question::new(Action::Subscribe, filter) };
+            let verdict = if is_valid {
+                self.verdict(session, &question, Purpose::Packet)
+            } else {
+                Some(true)
+            };
+            match verdict.filter(|_| ahead == 0) {
+                Some(_) => refusals.push(self.asked(session).verdicts.refusal(&question)),
+                None if ahead == CLIENT_QUESTIONS_MAX => break,
+                None => ahead += 1,
+            }
+        }
+        (ahead == 0).then_some(true)
+    }
+
+    fn deny_publish(&mut self, session: u32, conn: ConnId, publish: &Publish) {
+        let (number, received_ms) = (self.sessions[session].number, self.now.mono_ms);
+        let to_client =
+            |id| AckTo::Client { session, number, conn, id, qos: publish.qos, received_ms };
+        self.raise_authorized(session, "publish", &publish.topic, false);
+        self.ledger.drop_unqueued(DropReason::Denied, 1);
+        self.note_publish_refused(session, publish, ReasonCode::NotAuthorized);
+        self.answer(publish.packet_id.map_or(AckTo::None, to_client), ReasonCode::NotAuthorized);
+    }
+}

@@ -1,0 +1,14 @@
+//! Logins that another service decides: a company's login service over HTTP, and a provider of OpenID Connect.
+//!
+//! ```text
+//!  Facts ─Endpoint::request─▶ Request ─Desk─▶ HTTP, by the node ─Reading::answer─▶ Answer ─▶ cache, offline entries
+//! ```
+
+pub mod answer;
+pub mod desk;
+pub mod grant;
+pub mod offline;
+pub mod oidc;
+pub mod request;
+pub mod template;
+mod text;

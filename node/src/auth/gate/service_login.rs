@@ -1,0 +1,262 @@
+//! Logins that the login service decides. Local accounts and tokens come first.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use outpost_actors::ports::{Admission, Admitted, Identity, Origin, Proof, Standing};
+use outpost_actors::questions::{
+    AccessQuestion, LoginAnswer, LoginQuestion, Purpose, Question, SERVICE_ROLE, is_asked,
+};
+use outpost_actors::shard::{Shard, mounted_name};
+use outpost_login::answer::Decision;
+use outpost_login::desk::Lane;
+use outpost_login::grant::Grant;
+use outpost_login::template::Facts;
+use outpost_security::digest::fingerprint;
+
+use super::{Gate, NodeGate};
+use crate::auth::service::upkeep::Notices;
+use crate::auth::service::{NoOutcome, Outcome, Service};
+use crate::config::Dialect;
+use crate::health::problems::Problems;
+use crate::mqtt::data_thread::DataThreadHandle;
+use crate::system::clock;
+
+/// Offline logins that are asked about at once when the service is back.
+const RECHECKS_AT_ONCE: usize = 64;
+
+/// Time for the shard to end the revoked logins.
+const REVOKED_KEPT_MS: u64 = 60_000;
+
+/// Logins by offline entries, by their proof. The number of offline entries bounds them.
+#[derive(Default)]
+pub(super) struct OfflineLogins {
+    unconfirmed: BTreeMap<u32, LoginQuestion>,
+    /// The service has not confirmed these.
+    revoked: BTreeSet<u32>,
+    revoked_ms: u64,
+}
+
+impl NodeGate {
+    /// Whether the service decides a client of this listener that has no local account.
+    pub(super) fn is_for_service(&self, origin: &Origin, name: Option<&str>) -> bool {
+        self.services.current().is_some_and(|service| {
+            // EMQX asks about a client without a name too, for example by its client id.
+            let has_name = name.is_some_and(|name| !name.is_empty());
+            service.config.serves(&origin.listener)
+                && (has_name || service.config.dialect == Dialect::Emqx)
+        })
+    }
+
+    pub(super) async fn log_in_by_service(self: Arc<Self>, login: LoginQuestion) -> LoginAnswer {
+        let Some(service) = self.services.current() else {
+            return LoginAnswer::Undecided("the login service was removed".into());
+        };
+        let admitted = match self.admit_by_service(&service, &login).await {
+            Ok(admitted) => admitted,
+            Err(answer) => return answer,
+        };
+        let admission =
+            self.at_listener(&self.policy.read(), &login.origin, Admission::Admit(admitted));
+        let mut forbidden_will = None;
+        if let (Admission::Admit(admitted), Some(will)) = (&admission, login.will)
+            && is_asked(&admitted.roles)
+        {
+            let (user, roles) = (admitted.user.clone(), admitted.roles.clone());
+            let identity = Identity { client_id: login.client_id, user, roles };
+            // The shard refuses a will that does not fit below the mount point.
+            let mount = self.mount_point(&identity).unwrap_or_default();
+            let topic = mounted_name(&mount, &will.topic).unwrap_or(will.topic.clone());
+            let (question, purpose) = (Question { topic, ..will }, Purpose::Packet);
+            let asked = AccessQuestion { origin: login.origin, identity, question, purpose };
+            match self.decide_by_service(&asked, Lane::Login).await {
+                Ok(verdict) => forbidden_will = (!verdict.allows).then_some(verdict.why),
+                Err(failure) => return LoginAnswer::Undecided(failure.to_string()),
+            }
+        }
+        LoginAnswer::Decided { admission, forbidden_will }
+    }
+
+    /// `Err`: the reason why a login by the service has ended.
+    pub(super) fn check_service_login(
+        &self,
+        origin: &Origin,
+        who: &Identity,
+        proof: u32,
+    ) -> Result<Standing, &'static str> {
+        let service =
+            self.services.current().filter(|service| service.config.serves(&origin.listener));
+        let service = service.ok_or("the login service no longer serves the listener")?;
+        let roles = who.roles.iter().map(|role| &**role).filter(|role| !role.starts_with('$'));
+        if self.offline_logins.lock().revoked.contains(&proof) {
+            Err("the login service is back, and has not confirmed the offline login")
+        } else if !roles.eq(service.config.roles.iter().map(String::as_str))
+            || (service.decides_topics() && !is_asked(&who.roles))
+        {
+            Err("the settings of the login service have changed, and need a new login")
+        } else {
+            Ok(Standing::Unchanged)
+        }
+    }
+
+    /// Runs the timers of the service. When the service is back, asks about the logins that offline entries have admitted.
+    pub(in crate::auth) async fn follow_service(
+        self: Arc<Self>,
+        problems: Problems,
+        shard: DataThreadHandle,
+    ) {
+        let mut notices = Notices::default();
+        loop {
+            let mut works = self.services.tick(&problems, &mut notices).await;
+            while works {
+                let Some(service) = self.services.current() else { break };
+                let batch: Vec<_> = {
+                    let logins = &mut *self.offline_logins.lock();
+                    if clock::now().mono_ms > logins.revoked_ms + REVOKED_KEPT_MS {
+                        logins.revoked.clear();
+                    }
+                    std::iter::from_fn(|| logins.unconfirmed.pop_first())
+                        .take(RECHECKS_AT_ONCE)
+                        .collect()
+                };
+                let checks =
+                    batch.into_iter().map(|(proof, login)| self.confirm(&service, proof, login));
+                let confirmed = futures_util::future::join_all(checks).await;
+                works = !confirmed.is_empty() && !confirmed.contains(&None);
+                if confirmed.contains(&Some(false)) {
+                    self.changed();
+                    let _ = shard.with(Shard::access_changed).await;
+                }
+            }
+        }
+    }
+
+    /// `None`: the service has not answered, and is asked again later.
+    async fn confirm(
+        &self,
+        service: &Arc<Service>,
+        proof: u32,
+        login: LoginQuestion,
+    ) -> Option<bool> {
+        let facts = login_facts(service, &login);
+        let is_confirmed =
+            match service.ask(&service.endpoints.login, &facts, Lane::Background).await {
+                Ok(outcome) => refusal(&outcome).is_none() && proof_of(&outcome) == proof,
+                Err(NoOutcome::Unfit(_)) => false,
+                Err(NoOutcome::Failed(_)) => {
+                    self.offline_logins.lock().unconfirmed.insert(proof, login);
+                    return None;
+                }
+            };
+        if !is_confirmed {
+            let mut logins = self.offline_logins.lock();
+            logins.revoked.insert(proof);
+            logins.revoked_ms = clock::now().mono_ms;
+        }
+        Some(is_confirmed)
+    }
+
+    async fn admit_by_service(
+        &self,
+        service: &Arc<Service>,
+        login: &LoginQuestion,
+    ) -> Result<Admitted, LoginAnswer> {
+        let facts = login_facts(service, login);
+        let user = Some(facts.username).filter(|name| !name.is_empty()).map(Arc::from);
+        let mut admitted = Admitted { proof: Proof::Service(0), ..Admitted::user(user) };
+        let mut grant = Grant::default();
+        // Mosquitto checks no password of a client whose certificate gives the user name.
+        if service.config.dialect == Dialect::Emqx || login.origin.certified_user().is_none() {
+            let outcome = match service.ask(&service.endpoints.login, &facts, Lane::Login).await {
+                Ok(outcome) => outcome,
+                Err(NoOutcome::Unfit(why)) => {
+                    return Err(LoginAnswer::Denied(format!(
+                        "the login service is not asked: {why}"
+                    )));
+                }
+                Err(NoOutcome::Failed(failure)) => {
+                    return Err(LoginAnswer::Undecided(failure.to_string()));
+                }
+            };
+            if let Some(why) = refusal(&outcome) {
+                return Err(LoginAnswer::Denied(format!(
+                    "refused by the login service: {}",
+                    without(&why, facts.password)
+                )));
+            }
+            let (proof, answer) = (proof_of(&outcome), &outcome.reply.answer);
+            let mut logins = self.offline_logins.lock();
+            if outcome.is_offline {
+                logins.unconfirmed.insert(proof, LoginQuestion { will: None, ..login.clone() });
+            } else {
+                logins.revoked.remove(&proof);
+            }
+            (admitted.proof, admitted.until_ms) = (Proof::Service(proof), answer.until_wall_ms);
+            grant = answer.grant.filled(&facts);
+        }
+        admitted.roles = service.config.roles.iter().map(|role| role.as_str().into()).collect();
+        // As a role, the grant stays with the session and the will, also on disk and at another node.
+        if service.decides_topics() || grant.decides_any() {
+            admitted.roles.push(format!("{SERVICE_ROLE}{}", grant.to_text()).into());
+        }
+        Ok(admitted)
+    }
+}
+
+impl Service {
+    pub(super) fn decides_topics(&self) -> bool {
+        self.endpoints.access.is_some() || self.endpoints.superuser.is_some()
+    }
+
+    /// The facts that come from a client's connection.
+    pub(super) fn facts_of<'a>(&self, origin: &'a Origin) -> Facts<'a> {
+        let certificate = origin.certificate.as_deref();
+        Facts {
+            peer: Some(origin.remote),
+            cert_subject: certificate.map_or("", |it| &it.subject),
+            cert_common_name: certificate.map_or("", |it| &it.common_name),
+            protocol: self.protocol(&origin.listener),
+            listener: &origin.listener,
+            ..Facts::default()
+        }
+    }
+}
+
+fn login_facts<'a>(service: &Service, login: &'a LoginQuestion) -> Facts<'a> {
+    let name = login.origin.certified_user().or(login.credentials.username.as_deref());
+    Facts {
+        username: name.unwrap_or_default(),
+        password: login.credentials.password.as_deref().unwrap_or_default(),
+        client_id: &login.client_id,
+        ..service.facts_of(&login.origin)
+    }
+}
+
+/// The service's words, unless it has allowed the login. No other check follows an `ignore`.
+fn refusal(outcome: &Outcome) -> Option<String> {
+    let answer = &outcome.reply.answer;
+    if answer.decision != Decision::Allow {
+        return Some(answer.words.clone());
+    }
+    let has_ended = answer.until_wall_ms.is_some_and(|until_ms| until_ms <= clock::now().wall_ms);
+    has_ended.then(|| format!("{}, but expire_at has passed", answer.words))
+}
+
+/// Differs for other credentials, and for other rights.
+fn proof_of(outcome: &Outcome) -> u32 {
+    fingerprint(&[&outcome.key, outcome.reply.answer.grant.to_text().as_bytes()].concat())
+}
+
+/// Some services quote the password in their refusal.
+fn without(words: &str, password: &[u8]) -> String {
+    let password = format!("{:.32}", String::from_utf8_lossy(password));
+    let quoted = format!("{password:?}");
+    match words.split_once(", ") {
+        Some((status, text))
+            if password.len() > 3 && text.contains(&quoted[1..quoted.len() - 1]) =>
+        {
+            format!("{status}, and a text with the password")
+        }
+        _ => words.to_owned(),
+    }
+}
