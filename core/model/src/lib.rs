@@ -24,3 +24,6 @@ pub use share::Share;
 pub use time::{Hlc, HlcClock, Now};
 pub use topic::TopicFilter;
 pub use topic_table::TopicTable;
+
+pub mod thing_owners;
+pub use thing_owners::ThingOwners;

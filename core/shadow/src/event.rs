@@ -54,6 +54,14 @@ pub enum Event {
     SetBack { by_ms: u64, shadows: usize },
     /// A peer has read more of this node's feed than the disk holds: the disk is an old copy. A new feed was started.
     FeedRestarted,
+    /// A leaf of this node sent something outside its share, which was dropped. One event stands for a whole frame.
+    OutsideShare { leaf: NodeId, what: String },
+    /// A new shadow of a leaf was not stored, because its share has `limits.leaf_shadows_max` shadows.
+    LeafFull { leaf: NodeId, key: ShadowKey },
+    /// This leaf has dropped a shadow that has left its share.
+    Dropped { key: ShadowKey },
+    /// Shadows have left the share of this leaf. Those that were kept exist only here from now on.
+    LeftShare { dropped: usize, kept: usize },
     /// The answer to [`crate::Hub::catch_up`]. The messages for the peer's changes came before this event.
     CaughtUp { peer: NodeId, number: u64 },
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use outpost_model::{Hlc, NodeId, Now};
+use outpost_model::{NodeId, Now};
 use sha2::{Digest, Sha256};
 
 use crate::cache::ShadowCache;
@@ -15,6 +15,7 @@ use crate::key::ShadowKey;
 use crate::mutations::{Mutation, is_active};
 use crate::notify::ChangeOrigin;
 use crate::peer::{FeedRange, Greeting, Peer};
+use crate::sites::LEAF_SLOT;
 use crate::sync::{Frame, HELLO_SLOTS_MAX, Hello, PEERS_MAX};
 use crate::version::SLOTS;
 
@@ -46,9 +47,9 @@ impl Hub {
     pub fn peer_reached(&mut self, peer: NodeId, relayed: bool, now: Now) {
         self.mono_ms = now.mono_ms;
         self.keep_time(now);
-        if peer == self.config.node
-            || (!self.peers.contains_key(&peer) && self.peers.len() >= PEERS_MAX - 1)
-        {
+        let may_add = self.peers.len() < PEERS_MAX - 1
+            && self.sites.own_hub().or(self.sites.hub_of(peer)).is_none();
+        if peer == self.config.node || (self.peer(peer).is_none() && !may_add) {
             return;
         }
         self.note_return(peer);
@@ -56,14 +57,16 @@ impl Hub {
             self.shut_out.insert(peer);
             return;
         }
-        self.links += 1;
-        let (feed, head, records) = (self.feed.id, self.feed.head, self.shadows.len() as u64);
-        let known = self.peers.entry(peer).or_default();
+        if self.peer(peer).is_none() {
+            self.peers.insert(peer, Peer::default());
+        }
+        let (link, head) = self.begin_link(peer);
+        let (feed, records) = (self.feed_id_for(peer), self.records_for(peer) as u64);
+        let known = self.peer_mut(peer);
         known.reset(true);
         known.relayed = relayed;
         let (your_feed, read, floor) = (known.feed, known.read, known.floor);
-        known.own_greeting =
-            Greeting { link: self.links, feed, head, records, your_feed, read, floor };
+        known.own_greeting = Greeting { link, feed, head, records, your_feed, read, floor };
         self.save_peer(peer);
         self.send_hello(peer);
         self.finish();
@@ -71,7 +74,7 @@ impl Hub {
 
     /// The link is down; frames on their way may be lost. Requests waiting for this peer are decided here.
     pub fn peer_down(&mut self, peer: NodeId, now: Now) {
-        if let Some(known) = self.peers.get_mut(&peer) {
+        if let Some(known) = self.try_peer_mut(peer) {
             known.reset(false);
         }
         self.shut_out.remove(&peer);
@@ -102,12 +105,15 @@ impl Hub {
     }
 
     fn try_frame(&mut self, peer: NodeId, frame: &[u8], now: Now) -> Result<(), PeerError> {
-        match self.peers.get(&peer) {
+        match self.peer(peer) {
             None => return Err(PeerError::TooMany { peer }),
             Some(known) if !known.up => return Ok(()),
             Some(_) => {}
         }
-        let frame = Frame::decode(frame).map_err(|cause| PeerError::Wire { peer, cause })?;
+        let mut frame = Frame::decode(frame).map_err(|cause| PeerError::Wire { peer, cause })?;
+        if !self.screen(peer, &mut frame)? {
+            return Ok(());
+        }
         self.record_contact(peer, now);
         match frame {
             Frame::Hello(hello) => self.handle_hello(peer, &hello, now),
@@ -146,7 +152,9 @@ impl Hub {
     fn send_hello(&mut self, peer: NodeId) {
         let greeting = self.peer_mut(peer).own_greeting;
         // Over a circuit the own slot is enough: the peer has the others from its neighbours.
-        let others = if self.peer_mut(peer).relayed { 0 } else { HELLO_SLOTS_MAX - 1 };
+        // A leaf needs no slot of a member.
+        let is_apart = self.peer_mut(peer).relayed || self.is_scoped(peer);
+        let others = if is_apart { 0 } else { HELLO_SLOTS_MAX - 1 };
         let me = self.config.node;
         let slots =
             self.slots.iter().map(|(node, slot)| (*node, *slot)).filter(|(node, _)| *node != me);
@@ -157,7 +165,9 @@ impl Hub {
     }
 
     fn handle_hello(&mut self, peer: NodeId, hello: &Hello, now: Now) {
-        self.take_slots(peer, hello);
+        if !self.is_scoped(peer) {
+            self.take_slots(peer, hello);
+        }
         let mut greeting = hello.greeting;
         if self
             .peer_mut(peer)
@@ -168,13 +178,19 @@ impl Hub {
         }
         // Only once a link: a peer that repeats its greeting would have all shadows written again and again.
         let is_first = self.peer_mut(peer).their_greeting.is_none();
-        if is_first && greeting.your_feed == self.feed.id && !self.feed.covers_seq(greeting.read) {
+        if self.is_own_leaf(peer) {
+            self.check_leaf_position(peer, &mut greeting);
+        } else if is_first
+            && greeting.your_feed == self.feed.id
+            && !self.feed.covers_seq(greeting.read)
+        {
             greeting.your_feed = 0; // that feed is lost
             self.restart_feed();
             self.give_up_numbers(now);
         }
         let feed_before = self.peer_mut(peer).feed;
-        if feed_before != 0 && feed_before != greeting.feed && hello.greeting.your_feed == 0 {
+        let is_renamed = feed_before != 0 && feed_before != greeting.feed;
+        if is_renamed && hello.greeting.your_feed == 0 && self.sites.own_hub().is_none() {
             self.lost_homes.note_lost_disk(peer); // it has a new feed, and has never met this node
         }
         let known = self.peer_mut(peer);
@@ -187,26 +203,34 @@ impl Hub {
             self.begin_reading(peer, now);
         }
         self.save_peer(peer);
-        let begin = Frame::Begin { link: greeting.link, feed: self.feed.id };
+        let begin = Frame::Begin { link: greeting.link, feed: self.feed_id_for(peer) };
         let begin = self.frame_to(peer, &begin);
         self.then.push(begin);
     }
 
-    /// Two nodes never keep the same slot: when they meet, the one with the higher id takes a free one.
     fn take_slots(&mut self, peer: NodeId, hello: &Hello) {
         for (node, slot) in &hello.slots {
             let is_new = *node == peer || !self.slots.contains_key(node);
             if *node != self.config.node
                 && is_new
                 && !self.lost_homes.is_forgotten(*node)
+                && self.sites.hub_of(*node).is_none()
                 && (self.slots.len() <= PEERS_MAX || self.slots.contains_key(node))
             {
                 self.slots.insert(*node, slot % SLOTS);
             }
         }
+        self.choose_slot();
+    }
+
+    /// Two members never keep the same slot: when they meet, the one with the higher id takes a free one.
+    pub(crate) fn choose_slot(&mut self) {
         let mine = self.slot();
-        let taken = self.slots.iter().any(|(node, slot)| *node < self.config.node && *slot == mine);
-        let free = (0..SLOTS).find(|free| !self.slots.values().any(|slot| slot == free));
+        let is_for_leaves = |slot: u8| slot == LEAF_SLOT && self.sites.has_leaves();
+        let taken = is_for_leaves(mine)
+            || self.slots.iter().any(|(node, slot)| *node < self.config.node && *slot == mine);
+        let free = (0..SLOTS)
+            .find(|free| !is_for_leaves(*free) && !self.slots.values().any(|slot| slot == free));
         let Some(slot) = free.filter(|_| taken) else { return };
         self.slots.insert(self.config.node, slot);
         self.save_own();
@@ -218,12 +242,17 @@ impl Hub {
 
     /// The disk is an older copy: numbers beyond its head were used before, so the feed gets a new id.
     pub(crate) fn restart_feed(&mut self) {
+        self.rename_feed();
+        self.then.push(Output::Event(Event::FeedRestarted));
+    }
+
+    /// Voids the positions of all peers in this node's feed.
+    pub(crate) fn rename_feed(&mut self) {
         let digest =
             Sha256::digest([self.feed.id.to_be_bytes(), self.incarnation.to_be_bytes()].concat());
         self.feed.id =
             u64::from_be_bytes(digest[..8].try_into().expect("a digest has 32 bytes")).max(1);
         self.save_own();
-        self.then.push(Output::Event(Event::FeedRestarted));
     }
 
     // ---- merging ----
@@ -237,11 +266,8 @@ impl Hub {
         items: &[(ShadowKey, Item)],
         now: Now,
     ) -> Result<(), PeerError> {
-        let latest = Hlc(items.iter().map(|(_, item)| item.latest()).max().unwrap_or(0));
-        let mut clock = self.clock.clone();
-        clock
-            .observe(latest, now, self.config.hlc_ahead_ms_max)
-            .map_err(|cause| PeerError::Clock { peer, cause })?;
+        let clock =
+            self.clock_after(peer, items, now).map_err(|cause| PeerError::Clock { peer, cause })?;
 
         items.iter().for_each(|(key, _)| self.give_up_home(key, now));
         let (mut merged, mut missing) = (BTreeMap::new(), Vec::new());
@@ -265,6 +291,10 @@ impl Hub {
         }
         let full = self.install_merged(peer, merged, range.is_none(), &mut missing, now);
         self.ask_for(peer, &missing);
+        if self.is_own_leaf(peer) {
+            // A leaf cannot see whether all members have its takeover.
+            items.iter().for_each(|(key, _)| self.confirm_takeover(key));
+        }
         let known = self.peer_mut(peer);
         if range.is_none() {
             known.received(items.iter().map(|(key, _)| key));
@@ -309,6 +339,9 @@ impl Hub {
             .map_err(|_| unsound("automerge cannot take it"))?
             .map_err(|e| unsound(e.0))?;
         if matches!(outcome, Merged::Taken | Merged::Extended) {
+            if self.is_own_leaf(peer) {
+                Self::check_merged(key, item, &shadow).map_err(unsound)?;
+            }
             let is_all = shadow.desired.is_all_of(&item.desired);
             let outcome = if is_twice { Merged::Extended } else { outcome };
             let is_new_version = shadow.version > version_before;
@@ -329,6 +362,12 @@ impl Hub {
         let mut full = Vec::new();
         for (key, Scratch { mut shadow, outcome, is_all, is_new_version }) in merged {
             let previous = self.shadows.get(&key);
+            if previous.is_none() && self.is_leaf_full(peer) {
+                self.stats.leaf_not_stored += 1;
+                self.then.push(Output::Event(Event::LeafFull { leaf: peer, key: key.clone() }));
+                full.push(key);
+                continue;
+            }
             if previous.is_none() && !self.has_room_for(&key, shadow.home) {
                 self.stats.not_stored += 1;
                 self.then.push(Output::Event(Event::Full { key: key.clone() }));
@@ -336,7 +375,8 @@ impl Hub {
                 continue;
             }
             // There was no room for the earlier changes, and the peer does not send them again by itself.
-            if previous.is_none() && is_new_version && !are_whole && self.may_lack_shadows() {
+            let may_lack = self.may_lack_shadows() || self.is_scoped(peer);
+            if previous.is_none() && is_new_version && !are_whole && may_lack {
                 missing.push(key);
                 continue;
             }
@@ -415,24 +455,27 @@ impl Hub {
             let (floor, sending) = (known.floor, &mut known.sending);
             let is_unannounced = sending.sketch.is_none() && sending.announced < sending.sent;
             let range = is_unannounced.then(|| sending.next_range());
-            let frame = self.frame_to(peer, &Frame::Ack { number, floor, range });
+            let mut frame = Frame::Ack { number, floor, range };
+            self.put_positions(peer, &mut frame);
+            let frame = self.frame_to(peer, &frame);
             self.then.push(frame);
         }
     }
 
     fn handle_ack(&mut self, peer: NodeId, number: u64, floor: u64, range: Option<FeedRange>) {
-        let head = self.feed.head;
+        let (head, floor) = (self.head_for(peer), self.acknowledged_seq(peer, floor));
+        let is_hub = self.sites.own_hub().is_some();
         let known = self.peer_mut(peer);
         known.sending.acknowledge(number);
         known.seen = known.seen.max(floor.min(head));
         let moved = range.is_some_and(|range| known.record_range(range));
-        if moved {
+        if moved || is_hub {
             self.moved_peers.insert(peer); // no acknowledgement depends on it: written with the next commit
         }
     }
 
     fn handle_want(&mut self, peer: NodeId, keys: Vec<ShadowKey>) -> Result<(), PeerError> {
-        let most = self.shadows.len() + WANTED_GONE_MAX;
+        let most = self.records_for(peer) + WANTED_GONE_MAX;
         let wanted = &mut self.peer_mut(peer).sending.wanted;
         if let Some(key) = keys.first().filter(|_| wanted.len() + keys.len() > most) {
             let (key, what) = (key.clone(), "it asks for more of them than there are");

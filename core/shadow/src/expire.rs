@@ -18,6 +18,7 @@ impl Hub {
         self.settle_pending(None, now);
         self.continue_fetches(None, now);
         self.expire_sketches(now);
+        self.wake_leaves(now);
         self.end_overrides(now);
         self.review_some_marks(now);
         self.end_quarantines(now);
@@ -50,6 +51,7 @@ impl Hub {
             override_ends,
             self.held_until_ms(),
             self.sketches_due_ms(),
+            self.leaves_due_ms(),
             self.quarantine_ends_ms(),
         ]
         .into_iter()
@@ -79,7 +81,7 @@ impl Hub {
     fn sweep_one(&mut self, key: &ShadowKey, now: Now) {
         self.forget_deleted(key, now);
         let Some(mut shadow) = self.shadows.copy(key) else { return };
-        if self.collect_tombstones(&mut shadow, now) > 0 {
+        if self.collect_tombstones(key, &mut shadow, now) > 0 {
             self.install_in_place(key.clone(), shadow);
         }
     }
@@ -92,16 +94,25 @@ impl Hub {
         let Some(shadow) = self.shadows.get(key) else { return };
         let age_ms = self.time_ms(now).saturating_sub(shadow.deleted.hlc.ms());
         let limits = &self.config.limits;
-        let seen = shadow.seq <= self.seen_by_all() && age_ms >= limits.deleted_keep_ms;
-        if seen || age_ms >= limits.tombstone_grace_ms {
+        let seen = shadow.seq <= self.seen_by_all(key) && age_ms >= limits.deleted_keep_ms;
+        let may_expire = shadow.seq <= self.seen_within_share(key);
+        if seen || (may_expire && age_ms >= limits.tombstone_grace_ms) {
             self.forget(key);
         }
     }
 
     /// Removes tombstones that every known peer has stored, those past the grace period, and the oldest when there
     /// are too many. A peer with the tombstone has no older write at or below its path, so none returns.
-    pub(crate) fn collect_tombstones(&mut self, shadow: &mut Shadow, now: Now) -> usize {
-        let (seen, limits) = (self.seen_by_all(), &self.config.limits);
+    ///
+    /// Between a leaf and its hub the grace period does not apply, because an absent leaf holds back only its own share.
+    pub(crate) fn collect_tombstones(
+        &mut self,
+        key: &ShadowKey,
+        shadow: &mut Shadow,
+        now: Now,
+    ) -> usize {
+        let (seen, limits) = (self.seen_by_all(key), &self.config.limits);
+        let seen_within_share = self.seen_within_share(key);
         let time_ms = self.time_ms(now);
         let mut collected = 0;
         for leaves in [shadow.desired.leaves_mut(), &mut shadow.reported] {
@@ -119,15 +130,16 @@ impl Hub {
                 is_active(Mutation::TombstonesGoAtOnce)
                     || leaf.seq <= seen
                     || leaf.stamp.hlc.0 <= oldest
-                    || age_ms >= limits.tombstone_grace_ms
+                    || (leaf.seq <= seen_within_share && age_ms >= limits.tombstone_grace_ms)
             });
         }
         self.stats.tombstones_collected += collected as u64;
         collected
     }
 
-    /// Every known peer has stored this node's feed up to here.
-    fn seen_by_all(&self) -> u64 {
-        self.peers.values().map(|peer| peer.seen).min().unwrap_or(u64::MAX)
+    /// Every known peer that gets this shadow has stored this node's feed up to here.
+    fn seen_by_all(&self, key: &ShadowKey) -> u64 {
+        let peers = self.peers.values().filter(|_| !self.sites.is_local(key));
+        peers.map(|peer| peer.seen).fold(self.seen_within_share(key), u64::min)
     }
 }

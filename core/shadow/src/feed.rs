@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::ops::Bound::{Excluded, Unbounded};
 
 use outpost_model::{NodeId, Now};
 
@@ -14,7 +13,7 @@ use crate::peer::{FeedRange, Peer};
 use crate::sync::{FRAME_BYTES_AIM, Frame};
 
 /// Items created in one round of sending, so that two peers at the same position do not load a document twice.
-type Made = BTreeMap<(u64, ShadowKey), Item>;
+pub(crate) type Made = BTreeMap<(u64, ShadowKey), Item>;
 
 #[derive(Default)]
 struct Collected {
@@ -27,7 +26,7 @@ struct Collected {
 impl Hub {
     pub fn handle_link_quality(&mut self, peer: NodeId, quality: LinkQuality, now: Now) {
         self.mono_ms = now.mono_ms;
-        if let Some(known) = self.peers.get_mut(&peer).filter(|known| known.up) {
+        if let Some(known) = self.try_peer_mut(peer).filter(|known| known.up) {
             known.pace.handle_link_quality(quality);
         }
         self.finish();
@@ -35,18 +34,14 @@ impl Hub {
 
     /// Peers with a backlog, for which the link quality matters.
     pub fn behind(&self) -> impl Iterator<Item = NodeId> {
-        let behind = |known: &Peer| {
-            known.up
-                && known.hello_received
-                && !known.relayed
-                && !(known.sending.at_head && known.sending.wanted.is_empty())
-        };
-        self.peers.iter().filter(move |(_, known)| behind(known)).map(|(node, _)| *node)
+        let members = self.peers.iter().filter(|(_, known)| known.is_behind());
+        members.map(|(node, _)| *node).chain(self.leaves_behind())
     }
 
     /// The slowest pace of all backlogs, in bytes a second.
     pub(crate) fn slowest_pace(&self) -> u64 {
-        let up = self.peers.values().filter(|known| known.up);
+        let leaves = self.leaves_behind().filter_map(|leaf| self.peer(leaf));
+        let up = self.peers.values().filter(|known| known.up).chain(leaves);
         up.filter_map(|known| known.pace.bytes_s()).min().unwrap_or(PACE_BYTES_S_MAX)
     }
 
@@ -67,12 +62,17 @@ impl Hub {
             .map(|(node, _)| *node)
             .collect();
         for peer in ready {
-            while let Some(frame) = self.next_frame(peer, &mut made) {
-                self.then.push(frame);
-            }
+            self.send_due(peer, &mut made);
             self.answer_catch_up(peer);
         }
+        self.send_to_leaves(&mut made);
         self.send_acks();
+    }
+
+    pub(crate) fn send_due(&mut self, peer: NodeId, made: &mut Made) {
+        while let Some(frame) = self.next_frame(peer, made) {
+            self.then.push(frame);
+        }
     }
 
     fn next_frame(&mut self, peer: NodeId, made: &mut Made) -> Option<Output> {
@@ -90,7 +90,7 @@ impl Hub {
 
     /// The next frame of a peer's backlog, if due.
     fn next_of_backlog(&mut self, peer: NodeId, made: &mut Made) -> Option<Output> {
-        let (head, now_ms) = (self.feed.head, self.mono_ms);
+        let (head, now_ms) = (self.head_for(peer), self.mono_ms);
         let known = self.peer_mut(peer);
         let is_wanted = !known.sending.wanted.is_empty() || known.sending.settles;
         let was_held = std::mem::take(&mut known.sending.held);
@@ -135,13 +135,13 @@ impl Hub {
         let sending = &mut self.peer_mut(peer).sending;
         let number = sending.next_number();
         let settles = sending.wanted.is_empty() && std::mem::take(&mut sending.settles);
-        self.windowed(peer, number, &Frame::Items { number, range: None, settles, items })
+        self.windowed(peer, number, Frame::Items { number, range: None, settles, items })
     }
 
     /// The next frame of writes made since there is a backlog; they are sent before it. They do not move the peer's
     /// position: the feed reaches them after the backlog and skips what the peer has by then.
     fn next_live(&mut self, peer: NodeId, made: &mut Made) -> Option<Output> {
-        let head = self.feed.head;
+        let head = self.head_for(peer);
         let known = self.peer_mut(peer);
         if !known.has_room_for_live() {
             return None;
@@ -159,7 +159,7 @@ impl Hub {
         }
         let since = sending.live;
         let gathered = self.collect(peer, since, made);
-        let records = self.shadows.len();
+        let records = self.records_for(peer);
         let sending = &mut self.peer_mut(peer).sending;
         sending.live = gathered.upto;
         if gathered.items.is_empty() {
@@ -174,7 +174,7 @@ impl Hub {
             self.forget_passed(peer);
         }
         let items = gathered.items;
-        Some(self.windowed(peer, number, &Frame::Items { number, range, settles: false, items }))
+        Some(self.windowed(peer, number, Frame::Items { number, range, settles: false, items }))
     }
 
     /// Shadows that change repeatedly during a backlog leave unused sequence numbers behind.
@@ -185,8 +185,8 @@ impl Hub {
     }
 
     fn next_range_frame(&mut self, peer: NodeId, made: &mut Made) -> Option<Output> {
-        let head = self.feed.head;
-        let since = self.peers.get(&peer)?.sending.sent;
+        let head = self.head_for(peer);
+        let since = self.peer(peer)?.sending.sent;
         if since >= head {
             return None;
         }
@@ -207,16 +207,16 @@ impl Hub {
             return None;
         }
         let (range, number) = (Some(sending.next_range()), sending.next_number());
-        Some(self.windowed(peer, number, &Frame::Items { number, range, settles: false, items }))
+        Some(self.windowed(peer, number, Frame::Items { number, range, settles: false, items }))
     }
 
     /// Collects a frame of changes above a sequence number that the peer lacks.
     fn collect(&self, peer: NodeId, since: u64, made: &mut Made) -> Collected {
-        let mut gathered = Collected { upto: self.feed.head, ..Collected::default() };
-        let Some(known) = self.peers.get(&peer) else { return gathered };
+        let mut gathered = Collected { upto: self.head_for(peer), ..Collected::default() };
+        let Some(known) = self.peer(peer) else { return gathered };
         let (sending, bytes_max) = (&known.sending, known.pace.frame_bytes_max());
         let (mut bytes, only) = (0, sending.only.as_ref());
-        for (seq, key) in self.feed.seqs.range((Excluded(since), Unbounded)) {
+        for (seq, key) in self.feed_for(peer, since) {
             if bytes >= FRAME_BYTES_AIM {
                 gathered.upto = seq - 1;
                 break;
@@ -252,8 +252,8 @@ impl Hub {
         let behind = |p: &Peer| {
             p.up && p.hello_received && p.sending.sketch.is_none() && p.seen < p.sending.sent
         };
-        let behind: Vec<NodeId> =
-            self.peers.iter().filter(|(_, p)| behind(p)).map(|(node, _)| *node).collect();
+        let all = self.peers.iter().chain(self.own_leaves());
+        let behind: Vec<NodeId> = all.filter(|(_, p)| behind(p)).map(|(node, _)| *node).collect();
         for peer in behind {
             let sending = &mut self.peer_mut(peer).sending;
             if !sending.is_idle() {
@@ -261,13 +261,14 @@ impl Hub {
             }
             let (range, number) = (Some(sending.next_range()), sending.next_number());
             let nothing = Frame::Items { number, range, settles: false, items: Vec::new() };
-            let frame = self.windowed(peer, number, &nothing);
+            let frame = self.windowed(peer, number, nothing);
             self.then.push(frame);
         }
     }
 
-    pub(crate) fn windowed(&mut self, peer: NodeId, number: u64, frame: &Frame) -> Output {
-        let output = self.frame_to(peer, frame);
+    pub(crate) fn windowed(&mut self, peer: NodeId, number: u64, mut frame: Frame) -> Output {
+        self.put_positions(peer, &mut frame);
+        let output = self.frame_to(peer, &frame);
         if let Output::ToPeer { frame, .. } = &output {
             self.peer_mut(peer).sending.note_sent(number, frame.len());
         }
@@ -275,8 +276,7 @@ impl Hub {
     }
 
     pub(crate) fn frame_to(&mut self, peer: NodeId, frame: &Frame) -> Output {
-        let separate_hashes =
-            self.peers.get(&peer).is_some_and(|known| known.supports_separate_hashes);
+        let separate_hashes = self.peer(peer).is_some_and(|known| known.supports_separate_hashes);
         let frame = frame.encode(separate_hashes);
         self.stats.frames_sent += 1;
         self.stats.bytes_sent += frame.len() as u64;
@@ -284,6 +284,6 @@ impl Hub {
     }
 
     pub(crate) fn peer_mut(&mut self, peer: NodeId) -> &mut crate::peer::Peer {
-        self.peers.get_mut(&peer).expect("callers looked it up or put it there")
+        self.try_peer_mut(peer).expect("callers looked it up or put it there")
     }
 }

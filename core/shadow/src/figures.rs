@@ -2,7 +2,50 @@
 
 use outpost_model::{Meter, Observe};
 
-use crate::HubStats;
+/// Counters since the start, and current sizes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct HubStats {
+    /// Existing shadows.
+    pub shadows: usize,
+    /// Records, deleted shadows included.
+    pub records: usize,
+    /// Records in memory; of the others only the index entry.
+    pub hot: usize,
+    /// Records read from disk.
+    pub reads: u64,
+    /// Approximate memory use of the index and the records in memory.
+    pub bytes: usize,
+    /// Accepted writes.
+    pub accepted: u64,
+    pub rejected: u64,
+    /// Writes accepted without contact to their home node.
+    pub partitioned: u64,
+    /// Merges that changed the visible state.
+    pub merged: u64,
+    /// Merges where both sides had changes the other lacked.
+    pub conflicts: u64,
+    /// Requests forwarded to a home node.
+    pub forwarded: u64,
+    /// Forwarded requests without an answer in time.
+    pub forwards_timed_out: u64,
+    /// New epochs of desired documents caused by local writes.
+    pub epochs: u64,
+    pub tombstones_collected: u64,
+    pub frames_sent: u64,
+    pub bytes_sent: u64,
+    pub frames_received: u64,
+    pub frames_refused: u64,
+    /// Changes from peers that were not stored, because there was no room for their shadows.
+    pub not_stored: u64,
+    /// New shadows of leaves that were not stored because of [`crate::Limits::leaf_shadows_max`].
+    pub leaf_not_stored: u64,
+    /// Changes and requests that were dropped because they lay outside the share of their link.
+    pub outside_share: u64,
+    /// Times a backlog waited for its pace.
+    pub paced: u64,
+    /// Slowest pace of all backlogs, in bytes a second.
+    pub pace_bytes_s: u64,
+}
 
 impl Observe for HubStats {
     fn observe(&self, meter: &mut dyn Meter) {
@@ -14,7 +57,8 @@ impl Observe for HubStats {
         meter.set("shadows.merged_total", self.merged);
         meter.set("shadows.conflicts_total", self.conflicts);
         meter.set("shadows.frames_refused_total", self.frames_refused);
-        meter.set("shadows.not_stored_total", self.not_stored);
+        meter.set("shadows.not_stored_total", self.not_stored + self.leaf_not_stored);
+        meter.set("shadows.outside_share_total", self.outside_share);
         meter.set("shadows.pace_bytes_per_second", self.pace_bytes_s);
         meter.set("shadows.paced_total", self.paced);
     }

@@ -6,6 +6,9 @@
 //! the deciding node is unreachable, the request is accepted locally with a number of the own slot.
 //!
 //! A node without room for a new shadow declines, and the next node in the order of the hashes decides.
+//!
+//! A shadow without a home that lies in the share of a leaf is decided by that leaf. Requests to and from a leaf pass its
+//! hub. When the hub cannot reach the deciding node, the hub accepts the request with a number of its own slot.
 
 use outpost_model::{NodeId, Now};
 use sha2::{Digest, Sha256};
@@ -29,7 +32,7 @@ const NOT_RESPONSIBLE: u16 = 0;
 /// Status of an answer: the node has no room for this shadow.
 const DECLINED: u16 = 507;
 
-/// A request of a client of this node.
+/// A request of a client of this node, or one that a hub passes on.
 #[derive(Debug, Clone)]
 pub(crate) struct Request {
     pub key: ShadowKey,
@@ -43,13 +46,25 @@ pub(crate) struct Request {
     pub tries: u8,
     /// Nodes that had no room for the shadow.
     pub declined: Vec<NodeId>,
+    /// The peer that has forwarded the request, and that peer's number for it.
+    pub from: Option<(NodeId, u64)>,
 }
 
 impl Request {
     /// A request without a payload and without a client.
     pub fn new(key: ShadowKey, kind: ForwardedKind) -> Self {
         let (payload, declined) = (Vec::new(), Vec::new());
-        Self { key, kind, payload, update: None, id: 0, client: None, tries: 0, declined }
+        Self {
+            key,
+            kind,
+            payload,
+            update: None,
+            id: 0,
+            client: None,
+            tries: 0,
+            declined,
+            from: None,
+        }
     }
 }
 
@@ -59,29 +74,45 @@ pub(crate) struct Pending {
     request: Request,
     /// This node itself while the request waits for the confirmation of a takeover.
     to: NodeId,
+    /// The number in the frame.
+    number: u64,
     deadline_ms: u64,
 }
 
 impl Hub {
     pub(crate) fn decide(&mut self, request: Request, now: Now) {
         self.replace_lost_home(&request.key, now);
+        // A leaf cannot see that a home is unreachable, so its hub takes the shadow over and hands it on.
+        if let (ForwardedKind::SetHome(leaf), Some((peer, _))) = (request.kind, request.from)
+            && leaf == peer
+            && self.is_own_leaf(leaf)
+            && self
+                .home(&request.key)
+                .is_some_and(|home| home.node != leaf && !self.can_reach(home.node))
+        {
+            self.device_here(&request.key, now);
+        }
         let (me, decider) = (self.config.node, self.decider(&request.key, &request.declined));
         let has_room = self.pending.len() < self.config.limits.forwards_max;
         if decider == me {
             return match self.confirmation_deadline_ms(&request.key, now).filter(|_| has_room) {
-                Some(deadline_ms) => self.hold(Pending { request, to: me, deadline_ms }),
+                Some(deadline_ms) => self.hold(Pending { request, to: me, number: 0, deadline_ms }),
                 None => self.settle(&request, Standing::Decider(me), now),
             };
         }
-        let is_in_vain = request.tries >= TRIES_MAX || request.declined.contains(&decider);
+        if let Some(from) = request.from.filter(|(peer, _)| *peer == decider) {
+            return self.answer_peer(from, &request.key, NOT_RESPONSIBLE, Vec::new());
+        }
+        let to = self.next_hop(decider);
+        let is_in_vain = request.tries >= TRIES_MAX || request.declined.contains(&to);
         if !self.can_reach(decider) || is_in_vain {
             return self.settle(&request, Standing::Partitioned, now);
         }
-        if !has_room {
+        if !has_room || !self.has_room_for_leaf(&request, to) {
             let reject = Reject::new(429, "Too many requests wait for their home node");
             return self.respond_to(&request, Err((reject, None)), now);
         }
-        self.forward(request, decider, now);
+        self.forward(request, to, now);
     }
 
     /// Handles a request forwarded by a peer. The answer follows the shadow's new state.
@@ -94,6 +125,12 @@ impl Hub {
         payload: &[u8],
         now: Now,
     ) {
+        let is_passed_on = self.is_own_leaf(from)
+            || (self.sites.has_leaves() && self.is_own_leaf(self.decider(key, &[])));
+        if is_passed_on {
+            let (payload, from) = (payload.to_vec(), Some((from, id)));
+            return self.decide(Request { payload, from, ..Request::new(key.clone(), kind) }, now);
+        }
         let is_stored = self.shadows.facts(key).is_some();
         let is_substitute = instead && self.home(key).is_none();
         let (status, body) = if !is_stored && !self.has_room_for_peers() {
@@ -105,6 +142,20 @@ impl Hub {
         } else {
             (NOT_RESPONSIBLE, Vec::new())
         };
+        self.answer_peer((from, id), key, status, body);
+    }
+
+    /// Answers a forwarded request, unless the link of the peer has ended.
+    pub(crate) fn answer_peer(
+        &mut self,
+        (from, id): (NodeId, u64),
+        key: &ShadowKey,
+        status: u16,
+        body: Vec<u8>,
+    ) {
+        if self.peer(from).is_none_or(|peer| !peer.up) || !self.shares(from, key) {
+            return;
+        }
         if self.peer_mut(from).relayed && self.shadows.facts(key).is_some() {
             // The feed waits for the disk of each relay, and would arrive after the answer.
             self.peer_mut(from).sending.wanted.insert(key.clone());
@@ -122,17 +173,19 @@ impl Hub {
         body: Vec<u8>,
         now: Now,
     ) {
-        if self.pending.get(&id).is_none_or(|pending| pending.to != from) {
-            return;
-        }
+        let answered = self.pending.iter().find(|(_, one)| one.to == from && one.number == id);
+        let Some(id) = answered.map(|(id, _)| *id) else { return };
         let Some(Pending { mut request, .. }) = self.pending.remove(&id) else { return };
-        if status == NOT_RESPONSIBLE {
+        if status != 200 && !(400..600).contains(&status) {
             request.tries += 1;
             return self.decide(request, now);
         }
         if status == DECLINED {
             request.declined.push(from);
             return self.decide(request, now);
+        }
+        if let Some(from) = request.from {
+            return self.answer_peer(from, &request.key, status, body);
         }
         if status == 200
             && let Some(client) = &request.client
@@ -195,8 +248,14 @@ impl Hub {
     }
 
     fn decider(&self, key: &ShadowKey, declined: &[NodeId]) -> NodeId {
-        if let Some(home) = self.home(key) {
+        if let Some(home) = self.home(key).filter(|_| !self.sites.is_local(key)) {
             return home.node;
+        }
+        if self.sites.own_hub().is_some() {
+            return self.config.node;
+        }
+        if let Some(leaf) = self.sites.owners(key).next() {
+            return leaf;
         }
         let may_substitute = declined.len() < DECLINES_MAX;
         let candidates = self.peers.iter().filter(|(node, peer)| {
@@ -207,11 +266,22 @@ impl Hub {
         nodes.max_by_key(|node| rendezvous(key, *node)).expect("this node is among them")
     }
 
+    /// A leaf that sends many requests, or answers none, may occupy a quarter of `forwards_max` at its hub.
+    fn has_room_for_leaf(&self, request: &Request, to: NodeId) -> bool {
+        let sender = |request: &Request| request.from.map(|(peer, _)| peer);
+        sender(request).into_iter().chain([to]).filter(|end| self.is_own_leaf(*end)).all(|leaf| {
+            let all = self.pending.values();
+            let own = all.filter(|one| one.to == leaf || sender(&one.request) == Some(leaf));
+            own.count() < self.config.limits.forwards_max.div_ceil(4)
+        })
+    }
+
     fn forward(&mut self, request: Request, to: NodeId, now: Now) {
         let request = Request { update: None, ..request };
         self.stats.forwarded += 1;
+        let number = self.request_number(to, self.pending_last + 1);
         let frame = Frame::Forward {
-            id: self.pending_last + 1,
+            id: number,
             key: request.key.clone(),
             kind: request.kind,
             instead: !request.declined.is_empty() && self.peer_mut(to).supports_shared_work,
@@ -219,8 +289,10 @@ impl Hub {
         };
         let frame = self.frame_to(to, &frame);
         self.now(frame);
-        let deadline_ms = now.mono_ms + self.config.limits.forward_timeout_ms;
-        self.hold(Pending { request, to, deadline_ms });
+        // A hub gives up before the node of the request does, so that only one of the two accepts the request itself.
+        let timeout_ms = self.config.limits.forward_timeout_ms;
+        let wait_ms = if request.from.is_some() { timeout_ms / 4 * 3 } else { timeout_ms };
+        self.hold(Pending { request, to, number, deadline_ms: now.mono_ms + wait_ms });
     }
 
     fn hold(&mut self, pending: Pending) {

@@ -228,7 +228,7 @@ impl Hub {
         }
         // A relayed peer sends only the results of requests, which are no conflicts.
         let seen =
-            self.peers.get(&from).map_or(0, |peer| if peer.relayed { u64::MAX } else { peer.seen });
+            self.peer(from).map_or(0, |peer| if peer.relayed { u64::MAX } else { peer.seen });
         let changes = changes(self.shadows.get(key).as_deref(), shadow, |old| old.seq > seen);
         let at = Hlc::from_ms(self.time_ms(now));
         self.remember(key, shadow.version, What::Merged, at, None, Some(from), changes);
@@ -239,7 +239,7 @@ impl Hub {
         if self.config.limits.history_max == 0 {
             return;
         }
-        let seen = self.peers.get(&from).map_or(0, |peer| peer.seen);
+        let seen = self.peer(from).map_or(0, |peer| peer.seen);
         let Some(shadow) = self.shadows.get(key) else { return };
         let superseded = |leaves: &Leaves, path: &str, stamp: Stamp, value: Option<&str>| {
             let mine = leaves.get(path)?;
@@ -314,6 +314,13 @@ impl Hub {
         let too_many = self.too_much_history().min(TRIMMED_AT_ONCE);
         let gone: Vec<u64> = self.history.entries.keys().take(too_many).copied().collect();
         gone.iter().for_each(|seq| self.history.remove(*seq));
+        self.save_history(gone.into_iter().map(|seq| (seq, None)).collect());
+    }
+
+    /// Deletes all entries of a shadow.
+    pub(crate) fn forget_history(&mut self, key: &ShadowKey) {
+        let gone = self.history.of.remove(key).unwrap_or_default();
+        gone.iter().for_each(|seq| _ = self.history.entries.remove(seq));
         self.save_history(gone.into_iter().map(|seq| (seq, None)).collect());
     }
 

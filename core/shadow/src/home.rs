@@ -91,7 +91,8 @@ impl Hub {
         if home.node == self.config.node || self.is_moving(key) || self.leaving.is_some() {
             return;
         }
-        let last_contact_ms = self.peers.get(&home.node).map_or(0, |peer| peer.last_contact_ms);
+        let last_contact_ms =
+            self.peer(self.next_hop(home.node)).map_or(0, |peer| peer.last_contact_ms);
         let time_ms = self.time_ms(now);
         let rests = |since_ms: u64| time_ms.saturating_sub(since_ms) < HOME_REST_MS;
         if !self.can_reach(home.node) && !rests(last_contact_ms) {
@@ -114,7 +115,7 @@ impl Hub {
         let mut shadow = Shadow::clone(&shadow);
         let absent_s = self.absent_s(&shadow, now);
         let (node, sure) = (self.config.node, old == PreviousHome::IsGone);
-        shadow.home = Some(Home { term: self.stamp(now).0, node, sure });
+        shadow.home = Some(Home { term: self.stamp_above(key, &shadow, now).0, node, sure });
         self.skip_versions(&mut shadow, absent_s);
         shadow.seq = self.feed.head + 1;
         let version = shadow.version;
@@ -132,10 +133,10 @@ impl Hub {
         now: Now,
     ) -> Result<Value, Reject> {
         self.give_up_home(key, now);
-        let (me, term) = (self.node_slot(), self.stamp(now).0);
         let Some(shadow) = self.shadows.fetch(key) else {
             return Err(Reject::new(404, "There is no such shadow"));
         };
+        let (me, term) = (self.node_slot(), self.stamp_above(key, &shadow, now).0);
         if shadow.home.is_none_or(|home| home.node != node) {
             let mut shadow = Shadow::clone(&shadow);
             let sure = shadow.home.is_none() || me.class(shadow.home) == Class::Owner;
@@ -150,21 +151,21 @@ impl Hub {
         NodeSlot { node: self.config.node, slot: self.slot() }
     }
 
-    /// Whether there is a link to this node and its hello has arrived.
+    /// Whether there is a link to this node, or to the hub on the way to it, and the hello of that link has arrived.
     pub(crate) fn can_reach(&self, node: NodeId) -> bool {
-        self.peers.get(&node).is_some_and(|peer| peer.hello_received)
+        self.peer(self.next_hop(node)).is_some_and(|peer| peer.hello_received)
     }
 
     pub(crate) fn record_contact(&mut self, peer: NodeId, now: Now) {
         let time_ms = self.time_ms(now);
-        if let Some(known) = self.peers.get_mut(&peer) {
+        if let Some(known) = self.try_peer_mut(peer) {
             known.last_contact_ms = known.last_contact_ms.max(time_ms);
         }
     }
 
     /// Longest possible absence of the home, in seconds.
     fn absent_s(&self, shadow: &Shadow, now: Now) -> u64 {
-        let last_contact_ms = shadow.home.map_or(0, |home| match self.peers.get(&home.node) {
+        let last_contact_ms = shadow.home.map_or(0, |home| match self.peer(home.node) {
             Some(peer) => peer.last_contact_ms,
             None => self.lost_homes.last_contact_ms(home.node),
         });

@@ -17,6 +17,7 @@ use crate::cache::{ShadowCache, ShadowRows, read_row, read_row_key, row_key};
 use crate::document::Shadow;
 use crate::event::Event;
 use crate::feed_numbers::Feed;
+pub use crate::figures::HubStats;
 use crate::forward::Pending;
 use crate::history::History;
 use crate::home::Home;
@@ -30,6 +31,7 @@ use crate::policy::Policies;
 use crate::quarantine::Quarantine;
 use crate::restored_disk::RestoredDisk;
 use crate::room::Fetch;
+use crate::sites::{ROW_CURSORS, ROW_HUB, ROW_LEAF, Sites};
 use crate::sync::PEERS_MAX;
 use crate::version::SLOTS;
 use crate::wire::{Reader, WireError, Writer};
@@ -48,6 +50,9 @@ pub struct Limits {
     /// Shadows on this node; further ones are refused with 429. A part is reserved for this node's own clients.
     /// Lower: devices are refused; higher: about a kilobyte each.
     pub shadows_max: usize,
+    /// Shadows in the share of one leaf, above which its hub stores no new shadow of that leaf. Lower: a large site is
+    /// incomplete at the members; higher: a stolen leaf takes more of [`Limits::shadows_max`].
+    pub leaf_shadows_max: usize,
     /// Idle shadows in memory besides the index; those without a durable row are not limited. Only with
     /// [`Hub::read_rows_from`]. Lower: busy shadows are read from disk repeatedly; higher: some two kilobytes each,
     /// 40 for a large one.
@@ -85,6 +90,7 @@ impl Default for Limits {
             depth_max: 6,
             in_flight_max: 10,
             shadows_max: 200_000,
+            leaf_shadows_max: 20_000,
             hot_shadows_max: 2_048,
             forwards_max: 1024,
             forward_timeout_ms: 2_000,
@@ -194,47 +200,6 @@ pub enum PeerError {
     TooMany { peer: NodeId },
 }
 
-/// Counters since the start, and current sizes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct HubStats {
-    /// Existing shadows.
-    pub shadows: usize,
-    /// Records, deleted shadows included.
-    pub records: usize,
-    /// Records in memory; of the others only the index entry.
-    pub hot: usize,
-    /// Records read from disk.
-    pub reads: u64,
-    /// Approximate memory use of the index and the records in memory.
-    pub bytes: usize,
-    /// Accepted writes.
-    pub accepted: u64,
-    pub rejected: u64,
-    /// Writes accepted without contact to their home node.
-    pub partitioned: u64,
-    /// Merges that changed the visible state.
-    pub merged: u64,
-    /// Merges where both sides had changes the other lacked.
-    pub conflicts: u64,
-    /// Requests forwarded to a home node.
-    pub forwarded: u64,
-    /// Forwarded requests without an answer in time.
-    pub forwards_timed_out: u64,
-    /// New epochs of desired documents caused by local writes.
-    pub epochs: u64,
-    pub tombstones_collected: u64,
-    pub frames_sent: u64,
-    pub bytes_sent: u64,
-    pub frames_received: u64,
-    pub frames_refused: u64,
-    /// Changes from peers that were not stored, because there was no room for their shadows.
-    pub not_stored: u64,
-    /// Times a backlog waited for its pace.
-    pub paced: u64,
-    /// Slowest pace of all backlogs, in bytes a second.
-    pub pace_bytes_s: u64,
-}
-
 #[derive(Debug)]
 pub struct Hub {
     pub(crate) config: HubConfig,
@@ -244,7 +209,9 @@ pub struct Hub {
     pub(crate) incarnation: u64,
     pub(crate) feed: Feed,
     pub(crate) shadows: ShadowCache,
+    /// The members, or at a leaf its hub.
     pub(crate) peers: BTreeMap<NodeId, Peer>,
+    pub(crate) sites: Sites,
     pub(crate) slots: BTreeMap<NodeId, u8>,
     pub(crate) pending: BTreeMap<u64, Pending>,
     pub(crate) pending_last: u64,
@@ -286,6 +253,9 @@ pub struct Hub {
     commits: u64,
 }
 
+/// The first bytes of the rows that only a node has which has met another node.
+pub const ROWS_OF_PEERS: [u8; 3] = [ROW_PEER, ROW_FORGOTTEN, ROW_LEAF];
+
 const ROW_PEER: u8 = b'p';
 pub(crate) const ROW_HISTORY: u8 = b'h';
 pub(crate) const ROW_FORGOTTEN: u8 = b'f';
@@ -306,6 +276,7 @@ impl Hub {
             feed: Feed::new(incarnation),
             shadows: ShadowCache::default(),
             peers: BTreeMap::new(),
+            sites: Sites::default(),
             slots,
             pending: BTreeMap::new(),
             next_json_event_ms: 0,
@@ -401,6 +372,9 @@ impl Hub {
                 self.peers.insert(node, peer);
             }
             Some((&ROW_FORGOTTEN, node)) => self.lost_homes.load(node, value)?,
+            Some((&kind @ (ROW_HUB | ROW_LEAF | ROW_CURSORS), id)) => {
+                self.load_site_row(kind, id, value)?;
+            }
             Some((&ROW_HISTORY, seq)) => self.history.load(seq, value)?,
             _ => return Err(WireError::Range("row key")),
         }
@@ -414,7 +388,10 @@ impl Hub {
         if may_end && read_row(row)?.override_ends_ms(&key.thing, policies).is_some() {
             self.overrides.insert(key.clone(), 0); // evaluated when there is a clock
         }
-        self.observe_time(loaded.latest);
+        if !self.sites.is_shared(&key) {
+            self.observe_time(loaded.latest);
+        }
+        self.sites.note_moved(self.config.node, &key, None, Some(loaded.facts.seq));
         self.feed.record_seq(loaded.facts.seq);
         self.lost_homes.note_home(&key, None, loaded.facts.home, loaded.facts.seq);
         self.feed.seqs.insert(loaded.facts.seq, key);
@@ -501,9 +478,11 @@ impl Hub {
     /// Like [`Self::install`], for a state that a peer has too.
     pub(crate) fn install_copy(&mut self, key: ShadowKey, shadow: Shadow) {
         self.feed.head = self.feed.head.max(shadow.seq);
-        if let Some(old) = self.shadows.facts(&key) {
-            self.feed.seqs.remove(&old.seq);
+        let old = self.shadows.facts(&key).map(|old| old.seq);
+        if let Some(old) = old {
+            self.feed.seqs.remove(&old);
         }
+        self.sites.note_moved(self.config.node, &key, old, Some(shadow.seq));
         self.feed.seqs.insert(shadow.seq, key.clone());
         self.install_in_place(key, shadow);
     }
@@ -512,6 +491,7 @@ impl Hub {
     pub(crate) fn forget(&mut self, key: &ShadowKey) {
         if let Some(facts) = self.shadows.remove(key) {
             self.feed.seqs.remove(&facts.seq);
+            self.sites.note_moved(self.config.node, key, Some(facts.seq), None);
             self.lost_homes.note_home(key, facts.home, None, 0);
             self.dirty.insert(row_key(key), None);
             self.save_own();
@@ -544,6 +524,9 @@ impl Hub {
     }
 
     pub(crate) fn save_peer(&mut self, node: NodeId) {
+        if self.save_site(node) {
+            return;
+        }
         let Some(peer) = self.peers.get(&node) else { return };
         let mut out = Writer::default();
         out.u64(peer.feed);

@@ -59,8 +59,11 @@ impl Hub {
         self.report_positions();
         self.finish();
         let seen = self.peers.get(&to).map_or(0, |peer| peer.seen);
-        let is_synced = self.leaving.as_ref().is_none_or(|leaving| seen >= leaving.needed_seq);
-        let unseen = self.feed.seqs.range((Excluded(seen), Unbounded));
+        let is_synced = self
+            .leaving
+            .as_ref()
+            .is_none_or(|leaving| seen >= leaving.needed_seq.min(self.head_for(to)));
+        let unseen = self.feed_for(to, seen);
         ShadowsLeft {
             homes: self.shadows.iter().filter(|(_, facts)| self.is_home_of(facts)).count(),
             unsynced: if is_synced { 0 } else { unseen.count() },
@@ -70,9 +73,11 @@ impl Hub {
     /// Whether homes are left to look for, and the link to the staying node has room for them.
     pub(crate) fn is_handover_due(&self) -> bool {
         let leaving = self.leaving.as_ref().filter(|leaving| leaving.from.is_some());
-        leaving.and_then(|leaving| self.peers.get(&leaving.to)).is_some_and(|peer| {
-            peer.is_linked() && peer.has_room() && peer.sending.is_all_sent(self.feed.head)
-        })
+        leaving.and_then(|leaving| self.peers.get_key_value(&leaving.to)).is_some_and(
+            |(to, peer)| {
+                peer.is_linked() && peer.has_room() && peer.sending.is_all_sent(self.head_for(*to))
+            },
+        )
     }
 
     pub(crate) fn hand_over_some(&mut self, now: Now) {
@@ -82,7 +87,9 @@ impl Hub {
         let Some(Leaving { to, from: Some(from), .. }) = &self.leaving else { return };
         let to = *to;
         let homes = self.shadows.range((from.as_ref(), Unbounded));
-        let homes = homes.filter(|(_, facts)| self.is_home_of(facts)).take(HANDED_OVER_AT_ONCE);
+        let homes = homes
+            .filter(|(key, facts)| self.is_home_of(facts) && !self.sites.is_local(key))
+            .take(HANDED_OVER_AT_ONCE);
         let keys: Vec<ShadowKey> = homes.map(|(key, _)| key.clone()).collect();
         for key in &keys {
             self.confirm_takeover(key);

@@ -8,6 +8,7 @@
 //!       ├─ exchange ─ sync (frames), pack (encoding of shadows), peer (state of each peer)
 //!       ├─ feed ───── pace (speed of a backlog)
 //!       ├─ reconcile ─ sketch (difference of two sets)
+//!       ├─ sites ──── a leaf and its hub, which exchange only a share
 //!       ├─ quarantine (faulty peers), history
 //!       ├─ cache (an index of all shadows, and those used recently)
 //!       ├─ expire ─── overrides (manual changes at a device), policy (precedence of the sections)
@@ -55,6 +56,7 @@ mod restored_disk;
 mod room;
 mod serve;
 mod set_back;
+mod sites;
 mod sketch;
 mod sync;
 mod time;
@@ -73,6 +75,7 @@ pub use notify::{ChangeOrigin, is_notification, notification_id, resent_delta};
 pub use pace::{LOSSY_FRAME_BYTES_MAX, LinkQuality, PACE_BYTES_S_MAX, WINDOW_BYTES_MAX};
 pub use policy::{POLICIES_MAX, Policies, Policy, PolicyError, PolicyRule};
 pub use quarantine::Quarantine;
+pub use sites::LeafShare;
 pub use stamp::Stamp;
 
 #[cfg(test)]

@@ -40,9 +40,9 @@ pub(crate) struct LostHomes {
 }
 
 #[derive(Debug)]
-struct Takeover {
+pub(crate) struct Takeover {
     /// A peer that has this node's feed up to here has the takeover.
-    seq: u64,
+    pub seq: u64,
     owner: Owner,
     /// Requests wait for the confirmation until this time; set by the first one.
     deadline_ms: Option<u64>,
@@ -57,10 +57,21 @@ enum Owner {
     Lost,
 }
 
+impl Takeover {
+    /// Whether this node may have been the last owner of the version numbers.
+    pub fn may_be_from(&self, node: NodeId) -> bool {
+        self.owner == Owner::Unknown || self.owner == Owner::Node(node)
+    }
+}
+
 impl LostHomes {
     pub fn load(&mut self, node: &[u8], row: &[u8]) -> Result<(), WireError> {
         self.forgotten.insert(Reader::new(node).node()?, Reader::new(row).u64()?);
         Ok(())
+    }
+
+    pub fn has_forgotten(&self) -> bool {
+        !self.forgotten.is_empty()
     }
 
     pub fn is_forgotten(&self, node: NodeId) -> bool {
@@ -100,7 +111,9 @@ impl LostHomes {
 impl Hub {
     /// A node is gone for good. For a peer with a link this takes effect when the link goes down. A new link undoes it.
     pub fn forget_peer(&mut self, peer: NodeId, now: Now) {
-        if peer == self.config.node || self.lost_homes.is_forgotten(peer) {
+        // The table of leaves decides when a leaf is gone, and a leaf keeps its hub.
+        let is_kept = self.sites.hub_of(peer).or(self.sites.own_hub()).is_some();
+        if peer == self.config.node || self.lost_homes.is_forgotten(peer) || is_kept {
             return;
         }
         self.lost_homes.to_forget.insert(peer, now.mono_ms + LINK_CLOSES_MS);
@@ -117,6 +130,10 @@ impl Hub {
         let last_contact_ms = self.peers.remove(&peer).map_or(0, |known| known.last_contact_ms);
         self.slots.remove(&peer);
         self.erase_peer(peer);
+        self.note_forgotten(peer, last_contact_ms);
+    }
+
+    pub(crate) fn note_forgotten(&mut self, peer: NodeId, last_contact_ms: u64) {
         let forgotten = &self.lost_homes.forgotten;
         if forgotten.len() >= FORGOTTEN_MAX
             && let Some((&oldest, _)) = forgotten.iter().min_by_key(|(_, contact_ms)| **contact_ms)
@@ -136,10 +153,17 @@ impl Hub {
         }
     }
 
-    /// Takes a shadow over if its home is a forgotten node.
+    /// Takes a shadow over if its home is a forgotten node, or a leaf that no longer has the shadow.
     pub(crate) fn replace_lost_home(&mut self, key: &ShadowKey, now: Now) {
-        if self.home(key).is_some_and(|home| self.lost_homes.is_forgotten(home.node)) {
+        let Some(home) = self.home(key).filter(|_| self.sites.own_hub().is_none()) else { return };
+        if self.lost_homes.is_forgotten(home.node) {
             self.take_over(key, PreviousHome::MayReturn, now);
+        } else if self.has_home_outside_share(key) {
+            self.take_over(key, PreviousHome::MayReturn, now);
+            let takeover = self.lost_homes.takeovers.get_mut(key);
+            if let Some(takeover) = takeover.filter(|takeover| takeover.may_be_from(home.node)) {
+                takeover.owner = Owner::Lost;
+            }
         }
     }
 
@@ -175,10 +199,17 @@ impl Hub {
 
     fn own_takeover(&self, key: &ShadowKey) -> Option<&Takeover> {
         let takeover = self.lost_homes.takeovers.get(key)?;
-        self.home(key).is_some_and(|home| home.node == self.config.node).then_some(takeover)
+        let is_own = |home: Home| home.node == self.config.node || self.is_own_leaf(home.node);
+        self.home(key).is_some_and(is_own).then_some(takeover)
     }
 
     fn may_confirm(&self, key: &ShadowKey, takeover: &Takeover) -> bool {
+        if self.sites.own_hub().is_some() {
+            return self.sites.is_local(key); // the hub confirms the other takeovers of its leaf
+        }
+        if !self.have_leaves_yielded(key, takeover) {
+            return false;
+        }
         let has_stored = |peer: &Peer| peer.seen >= takeover.seq;
         if takeover.owner == Owner::Lost {
             // A full peer acknowledges frames, but its position stands still.

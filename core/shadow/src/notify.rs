@@ -87,8 +87,9 @@ impl Hub {
     /// Asks for [`Event::CaughtUp`] with this number, once this node has published all changes that the peer has now.
     /// Without a link there is no answer; ask again.
     pub fn catch_up(&mut self, peer: NodeId, number: u64, now: Now) {
-        let known = self.peers.get(&peer).filter(|known| known.hello_received);
-        match known.map(|known| known.is_linked() && known.supports_shared_work) {
+        let known = self.peer(peer).filter(|known| known.hello_received);
+        let is_member = !self.is_scoped(peer);
+        match known.map(|known| is_member && known.is_linked() && known.supports_shared_work) {
             Some(true) => {
                 let frame = self.frame_to(peer, &Frame::CatchUp(number));
                 self.now(frame);
@@ -150,14 +151,23 @@ impl Hub {
         shadow: &Shadow,
         is_new_version: bool,
     ) -> ChangeOrigin {
-        if is_new_version {
+        // A leaf serves only its own subscribers, so its hub stands for it among the members.
+        if is_new_version || self.is_own_leaf(from) {
             return ChangeOrigin::Here;
         }
         let writer = NodeId(shadow.touched.max(shadow.deleted).node);
+        let writer = self.sites.hub_of(writer).unwrap_or(writer);
         self.origin_at(if writer == self.config.node { from } else { writer })
     }
 
     fn origin_at(&self, node: NodeId) -> ChangeOrigin {
+        if let Some(hub) = self.sites.own_hub() {
+            return ChangeOrigin::Apart(hub);
+        }
+        let node = self.sites.hub_of(node).unwrap_or(node);
+        if node == self.config.node {
+            return ChangeOrigin::Here;
+        }
         let has_served = self.peers.get(&node).is_some_and(|peer| peer.supports_shared_work);
         if has_served { ChangeOrigin::Peer(node) } else { ChangeOrigin::Apart(node) }
     }

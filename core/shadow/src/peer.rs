@@ -262,6 +262,11 @@ impl Peer {
         self.hello_received && !self.relayed
     }
 
+    /// Whether this node has a backlog for the peer.
+    pub fn is_behind(&self) -> bool {
+        self.up && self.is_linked() && !(self.sending.at_head && self.sending.wanted.is_empty())
+    }
+
     /// Whether the peer's backlog has arrived on this link, and this shadow with it.
     pub fn has_sent_backlog(&self, key: &ShadowKey) -> bool {
         let floor = self.floor.max(self.floor_then.unwrap_or(0));

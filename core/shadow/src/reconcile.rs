@@ -10,12 +10,11 @@
 //! ```
 //! A member of the set is a keyed hash of a shadow's name and digest. When both positions are void, one sketch serves
 //! both directions: the node with the higher id reads it, and then sends the shadows that only it has. A hub creates
-//! one sketch at a time and reads one; others wait.
+//! one sketch at a time and reads one; others wait. Sketches of a leaf's share are small, and do not wait.
 //!
 //! No state is saved: after a crash the process starts again, with a smaller difference.
 
 use std::collections::{BTreeSet, HashSet};
-use std::ops::Bound::{Excluded, Unbounded};
 
 use outpost_model::{NodeId, Now};
 use sha2::{Digest, Sha256};
@@ -41,9 +40,17 @@ const DEFER_MS: u64 = 10_000;
 
 impl Peer {
     /// Deadline for the peer's sketch that serves both directions.
-    fn sketch_awaited_until_ms(&self) -> Option<u64> {
+    pub(crate) fn sketch_awaited_until_ms(&self) -> Option<u64> {
         let awaits = self.up && self.hello_received && self.sketch.is_none();
         self.sending.deferred_ms.filter(|_| awaits).map(|since| since + DEFER_MS)
+    }
+
+    /// Begins an own sketch when the peer's sketch has not come in time.
+    pub(crate) fn stop_deferring(&mut self, now: Now) {
+        if self.sketch_awaited_until_ms().is_some_and(|until| now.mono_ms >= until) {
+            let sending = &mut self.sending;
+            (sending.deferred_ms, sending.sketch) = (None, Some(OutgoingSketch::default()));
+        }
     }
 
     /// Time limit of the sketch created for the peer.
@@ -56,12 +63,14 @@ impl Peer {
 impl Hub {
     /// Both greetings have arrived: determines what the peer gets first.
     pub(crate) fn begin_reading(&mut self, peer: NodeId, now: Now) {
-        let head = self.feed.head;
+        let head = self.head_for(peer);
         let own_id_is_greater = self.config.node > peer;
         let known = self.peer_mut(peer);
         let Some(greeting) = known.their_greeting else { return };
         let theirs = Reading::of(&known.own_greeting, &greeting);
         let mine = Reading::of(&greeting, &known.own_greeting);
+        let (theirs, floor) = self.resume(peer, theirs, greeting.floor);
+        let known = self.peer_mut(peer);
         let sending = &mut known.sending;
         (sending.sent, sending.sketch, sending.deferred_ms) = match theirs {
             Reading::From(seq) => (seq.min(head), None, None),
@@ -73,7 +82,7 @@ impl Hub {
         };
         sending.announced = sending.sent;
         sending.floor = match theirs {
-            Reading::From(seq) if seq < head => greeting.floor.min(seq),
+            Reading::From(seq) if seq < head => floor.min(seq),
             _ => sending.sent,
         };
         known.seen = if let Reading::From(_) = theirs { sending.floor } else { 0 };
@@ -83,7 +92,7 @@ impl Hub {
 
     /// The next requested symbols, when it is this peer's turn.
     pub(crate) fn next_symbols(&mut self, peer: NodeId) -> Option<Output> {
-        let asked = self.peers.get(&peer)?.sending.sketch.as_ref()?;
+        let asked = self.peer(peer)?.sending.sketch.as_ref()?;
         let begin = if asked.sketcher.is_none() { Some(self.begin_sketch(peer)?) } else { None };
         let sending = &mut self.peer_mut(peer).sending;
         let out = sending.sketch.as_mut()?;
@@ -95,19 +104,19 @@ impl Hub {
         let symbols = out.sketcher.as_mut()?.symbols(upto)[first..].to_vec();
         out.sent = upto;
         let number = sending.next_number();
-        Some(self.windowed(peer, number, &Frame::Sketch { number, begin, first, symbols }))
+        Some(self.windowed(peer, number, Frame::Sketch { number, begin, first, symbols }))
     }
 
     /// `None` while another sketch is in progress.
     fn begin_sketch(&mut self, peer: NodeId) -> Option<SketchBegin> {
         let making =
             |known: &Peer| known.sending.sketch.as_ref().is_some_and(|out| out.sketcher.is_some());
-        if self.peers.values().any(making) {
+        if !self.is_own_leaf(peer) && self.peers.values().any(making) {
             return None;
         }
-        let (feed, read) = (self.feed.id, self.feed.head);
+        let (feed, read) = (self.feed_id_for(peer), self.head_for(peer));
         let salt = self.salt(peer);
-        let members = self.members(&salt).map(|(member, _)| member).collect::<Vec<_>>();
+        let members = self.members(peer, &salt).map(|(member, _)| member).collect::<Vec<_>>();
         let since_ms = self.mono_ms;
         let sending = &mut self.peer_mut(peer).sending;
         (sending.sent, sending.announced, sending.floor) = (read, read, read);
@@ -118,6 +127,9 @@ impl Hub {
 
     /// The reader needs more symbols, or (0) the whole feed.
     pub(crate) fn handle_more(&mut self, peer: NodeId, upto: u64) {
+        if upto > self.symbols_max(peer) as u64 && self.is_own_leaf(peer) {
+            return self.give_up_sketch(peer);
+        }
         let sending = &mut self.peer_mut(peer).sending;
         match (&mut sending.sketch, upto) {
             (None, _) => {}
@@ -128,8 +140,9 @@ impl Hub {
 
     /// The reader requests the shadows that only this node has.
     pub(crate) fn handle_want_members(&mut self, peer: NodeId, members: &[u64], last: bool) {
+        let most = self.symbols_max(peer);
         let Some(out) = &mut self.peer_mut(peer).sending.sketch else { return };
-        if out.wanted.len() + members.len() <= SYMBOLS_MAX {
+        if out.wanted.len() + members.len() <= most {
             out.wanted.extend(members);
         }
         if !last {
@@ -138,9 +151,9 @@ impl Hub {
         let wanted: HashSet<u64> = std::mem::take(&mut out.wanted).into_iter().collect();
         let salt = out.salt;
         let read = out.read;
-        let mut keys = self.keys_of(&salt, &wanted);
+        let mut keys = self.keys_of(peer, &salt, &wanted);
         // Shadows that changed since are no longer found by their hash.
-        keys.extend(self.keys_behind(read));
+        keys.extend(self.keys_behind(peer, read));
         let sending = &mut self.peer_mut(peer).sending;
         sending.sketch = None;
         sending.wanted.extend(keys);
@@ -192,16 +205,18 @@ impl Hub {
     }
 
     /// `true` when the sketch is complete or has failed.
-    fn compare_with(&mut self, peer: NodeId) -> bool {
-        let known = self.peers.get(&peer).and_then(|known| known.sketch.as_ref());
+    pub(crate) fn compare_with(&mut self, peer: NodeId) -> bool {
+        let known = self.peer(peer).and_then(|known| known.sketch.as_ref());
         let Some(sketch) = known else { return true };
         if sketch.difference.is_none() {
-            let members: Vec<u64> = self.members(&sketch.salt).map(|(member, _)| member).collect();
-            let head = self.feed.head;
+            let members: Vec<u64> =
+                self.members(peer, &sketch.salt).map(|(member, _)| member).collect();
+            let head = self.head_for(peer);
             if let Some(sketch) = &mut self.peer_mut(peer).sketch {
                 sketch.begin(members, head);
             }
         }
+        let most = self.symbols_max(peer);
         let Some(sketch) = &mut self.peer_mut(peer).sketch else { return true };
         let waiting = std::mem::take(&mut sketch.waiting);
         let Some(difference) = &mut sketch.difference else { return true };
@@ -211,7 +226,7 @@ impl Hub {
             Ok(true) => self.settle_difference(peer),
             Ok(false) if !all => return false,
             Ok(false)
-                if wanted <= SYMBOLS_MAX
+                if wanted <= most
                     && (wanted as u64) / 2 < sketch.members_there.saturating_add(32) =>
             {
                 sketch.asked = wanted;
@@ -243,9 +258,9 @@ impl Hub {
         }
         if mutual {
             let ours: HashSet<u64> = difference.ours().collect();
-            let mut keys = self.keys_of(&sketch.salt, &ours);
-            keys.extend(self.keys_behind(sketch.head));
-            let upto = self.feed.head;
+            let mut keys = self.keys_of(peer, &sketch.salt, &ours);
+            keys.extend(self.keys_behind(peer, sketch.head));
+            let upto = self.head_for(peer);
             let sending = &mut self.peer_mut(peer).sending;
             sending.start_over();
             sending.only = Some(DifferingShadows { keys, upto });
@@ -265,27 +280,27 @@ impl Hub {
 
     /// Ends sketches that take too long while others wait.
     pub(crate) fn expire_sketches(&mut self, now: Now) {
-        for known in self.peers.values_mut() {
-            if known.sketch_awaited_until_ms().is_some_and(|until| now.mono_ms >= until) {
-                let sending = &mut known.sending;
-                (sending.deferred_ms, sending.sketch) = (None, Some(OutgoingSketch::default()));
-            }
-        }
+        self.peers.values_mut().for_each(|known| known.stop_deferring(now));
         let late = |known: &Peer| known.sketch_late_ms().is_some_and(|late| now.mono_ms >= late);
         let stuck: Vec<NodeId> = if self.sketches_queue() {
             self.peers.iter().filter(|(_, known)| late(known)).map(|(node, _)| *node).collect()
         } else {
             Vec::new()
         };
-        for peer in stuck {
-            // The reader still waits for symbols and requested shadows: that is over.
-            let feed = self.feed.id;
-            let known = self.peer_mut(peer);
-            known.sending.start_over();
-            let link = known.their_greeting.map_or(0, |their_greeting| their_greeting.link);
-            let begin = self.frame_to(peer, &Frame::Begin { link, feed });
-            self.then.push(begin);
+        stuck.into_iter().for_each(|peer| self.give_up_sketch(peer));
+    }
+
+    /// Sends the whole feed instead. The reader still waits for symbols and requested shadows: that is over.
+    fn give_up_sketch(&mut self, peer: NodeId) {
+        let feed = self.feed_id_for(peer);
+        let known = self.peer_mut(peer);
+        if known.sending.sketch.is_none() {
+            return;
         }
+        known.sending.start_over();
+        let link = known.their_greeting.map_or(0, |their_greeting| their_greeting.link);
+        let begin = self.frame_to(peer, &Frame::Begin { link, feed });
+        self.then.push(begin);
     }
 
     pub(crate) fn sketches_due_ms(&self) -> Option<u64> {
@@ -306,22 +321,38 @@ impl Hub {
 
     // ---- both sides ----
 
-    /// All shadows as members of the set, with their keys.
-    fn members(&self, salt: &[u8; 16]) -> impl Iterator<Item = (u64, &ShadowKey)> {
-        self.shadows.iter().map(move |(key, facts)| (member(salt, key, &facts.digest), key))
+    /// All leaves may have a sketch at once, so the size of a share limits the memory of its sketches.
+    fn symbols_max(&self, peer: NodeId) -> usize {
+        let of_share = self.is_own_leaf(peer).then(|| 8 * self.records_for(peer) + 1_024);
+        of_share.map_or(SYMBOLS_MAX, |most| most.min(SYMBOLS_MAX))
     }
 
-    fn keys_of(&self, salt: &[u8; 16], wanted: &HashSet<u64>) -> BTreeSet<ShadowKey> {
-        let found = self.members(salt).filter(|(member, _)| wanted.contains(member));
+    /// The shadows that this node shares with a peer as members of the set, with their keys.
+    fn members<'a>(
+        &'a self,
+        peer: NodeId,
+        salt: &'a [u8; 16],
+    ) -> Box<dyn Iterator<Item = (u64, &'a ShadowKey)> + 'a> {
+        if !self.is_scoped(peer) {
+            let all = self.shadows.iter();
+            return Box::new(all.map(move |(key, facts)| (member(salt, key, &facts.digest), key)));
+        }
+        Box::new(self.feed_for(peer, 0).filter_map(move |(_, key)| {
+            Some((member(salt, key, &self.shadows.facts(key)?.digest), key))
+        }))
+    }
+
+    fn keys_of(&self, peer: NodeId, salt: &[u8; 16], wanted: &HashSet<u64>) -> BTreeSet<ShadowKey> {
+        let found = self.members(peer, salt).filter(|(member, _)| wanted.contains(member));
         found.map(|(_, key)| key.clone()).collect()
     }
 
-    fn keys_behind(&self, seq: u64) -> impl Iterator<Item = ShadowKey> {
-        self.feed.seqs.range((Excluded(seq), Unbounded)).map(|(_, key)| key.clone())
+    fn keys_behind(&self, peer: NodeId, seq: u64) -> impl Iterator<Item = ShadowKey> {
+        self.feed_for(peer, seq).map(|(_, key)| key.clone())
     }
 
     /// Unpredictable for other nodes: the incarnation is random.
-    fn salt(&self, peer: NodeId) -> [u8; 16] {
+    pub(crate) fn salt(&self, peer: NodeId) -> [u8; 16] {
         let parts = [self.incarnation, self.feed.head, peer.0, self.stats.frames_sent];
         let digest = Sha256::digest(parts.map(u64::to_be_bytes).concat());
         digest[..16].try_into().expect("a digest has 32 bytes")

@@ -60,7 +60,8 @@ impl Hub {
     /// Whether a request has to wait for its shadow.
     pub(crate) fn should_fetch(&self, key: &ShadowKey) -> bool {
         let waiting = || self.fetches.values().map(|fetch| fetch.requests.len()).sum::<usize>();
-        self.may_lack_shadows()
+        (self.may_lack_shadows() || self.awaits_from_hub(key))
+            && !self.sites.is_local(key)
             && self.shadows.facts(key).is_none()
             && key.is_valid()
             && !self.is_full()

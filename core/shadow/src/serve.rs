@@ -127,6 +127,10 @@ impl Hub {
     }
 
     pub(crate) fn settle(&mut self, request: &Request, standing: Standing, now: Now) {
+        let standing = match (standing, request.from) {
+            (Standing::Decider(_), Some((peer, _))) => Standing::Decider(peer),
+            _ => standing,
+        };
         self.history.asking.clone_from(&request.client);
         let asked = (&request.payload[..], request.update.as_ref());
         let outcome = self.perform(&request.key, request.kind, asked, standing, now);
@@ -143,7 +147,12 @@ impl Hub {
         payload: &[u8],
         now: Now,
     ) -> (u16, Vec<u8>) {
-        match self.perform(key, kind, (payload, None), Standing::Decider(peer), now) {
+        let outcome = self.perform(key, kind, (payload, None), Standing::Decider(peer), now);
+        self.answer_for_peer(key, outcome, now)
+    }
+
+    fn answer_for_peer(&mut self, key: &ShadowKey, outcome: Outcome, now: Now) -> (u16, Vec<u8>) {
+        match outcome {
             Ok(body) => (200, to_bytes(&body)),
             Err((reject, token)) => {
                 self.count_rejected(key, &reject);
@@ -202,12 +211,14 @@ impl Hub {
             self.check_owner(previous, standing)?;
         }
         let expected = update.version.filter(|_| !is_active(Mutation::VersionNotCompared));
-        check_expected(expected, previous, self.peers.is_empty())?;
+        let is_alone =
+            (self.peers.is_empty() && !self.sites.is_shared(key)) || self.sites.is_local(key);
+        check_expected(expected, previous, is_alone)?;
         self.check_policies(key, update)?;
         if previous.is_none() && self.is_full() {
             return Err(no_room());
         }
-        let (mut shadow, context, class) = self.begin(previous, standing, now);
+        let (mut shadow, context, class) = self.begin(key, previous, standing, now);
         shadow.update(update, &context, class);
         check_grown(&shadow, previous)?;
         self.check_size(&shadow, previous)?;
@@ -234,7 +245,7 @@ impl Hub {
         if version.is_some_and(|version| version != previous.version) {
             return Err(Reject::conflict());
         }
-        let (mut shadow, context, class) = self.begin(Some(&previous), standing, now);
+        let (mut shadow, context, class) = self.begin(key, Some(&previous), standing, now);
         shadow.delete(&context, class);
         check_grown(&shadow, Some(&previous))?;
         let body = json!({ "version": shadow.version, "timestamp": now.wall_s() });
@@ -245,18 +256,21 @@ impl Hub {
     /// A copy for writing, its context, and the class of the new version number.
     fn begin(
         &mut self,
+        key: &ShadowKey,
         previous: Option<&Shadow>,
         standing: Standing,
         now: Now,
     ) -> (Shadow, WriteContext, Class) {
         let mut shadow = previous.cloned().unwrap_or_default();
-        self.collect_tombstones(&mut shadow, now);
-        let stamp = Stamp::new(self.stamp(now), self.config.node);
+        let stamp = Stamp::new(self.stamp_above(key, &shadow, now), self.config.node);
+        self.collect_tombstones(key, &mut shadow, now);
         let class = match (standing, shadow.home) {
             (Standing::Partitioned, _) => self.node_slot().slot(),
             (Standing::Decider(_), Some(_)) => self.node_slot().class(shadow.home),
             (Standing::Decider(client_node), None) => {
-                shadow.home = Some(Home { term: stamp.hlc.0, node: client_node, sure: true });
+                // The devices of a share are at its leaf, whichever client creates their shadows.
+                let node = self.sites.own_hub().map_or(client_node, |_| self.config.node);
+                shadow.home = Some(Home { term: stamp.hlc.0, node, sure: true });
                 Class::Owner
             }
         };
@@ -324,6 +338,10 @@ impl Hub {
     }
 
     pub(crate) fn respond_to(&mut self, request: &Request, outcome: Outcome, now: Now) {
+        if let Some(from) = request.from {
+            let (status, body) = self.answer_for_peer(&request.key, outcome, now);
+            return self.answer_peer(from, &request.key, status, body);
+        }
         match (request.kind, &outcome) {
             (ForwardedKind::Update, _) => {
                 self.respond(&request.key, RequestKind::Update, request.id, outcome, now)

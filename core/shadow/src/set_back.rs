@@ -15,9 +15,16 @@ impl Hub {
     /// Sets a peer's time at the start of a link, in milliseconds since 1970; 0 when it has none. Without agreement
     /// of the clocks no shadows are exchanged on this link. A quarantine for a wrong clock ends when they agree.
     pub fn peer_clock(&mut self, peer: NodeId, ms: u64, now: Now) {
-        self.clock.record_peer(peer, ms, now);
-        self.handle_clock_set(now);
-        if self.clock.has_clock_skew(peer, now) {
+        // A leaf only follows. A node that is no peer may be a leaf that was removed a moment ago.
+        let is_member = self.peers.contains_key(&peer) || !self.lost_homes.is_forgotten(peer);
+        let has_skew = if is_member && self.sites.hub_of(peer).is_none() {
+            self.clock.record_peer(peer, ms, now);
+            self.handle_clock_set(now);
+            self.clock.has_clock_skew(peer, now)
+        } else {
+            self.has_leaf_clock_skew(ms, now)
+        };
+        if has_skew {
             self.peer_down(peer, now);
         } else if self.quarantines.get(&peer).is_some_and(|quarantine| quarantine.is_for_clock) {
             self.quarantines.remove(&peer);
@@ -43,7 +50,8 @@ impl Hub {
         late.into_iter().for_each(|key| self.set_shadow_back(key, &set_back, now));
         let below = Hlc(self.restored_disk.below);
         self.restored_disk.below = set_back.stamps([below]).get(&below).unwrap_or(&below).0;
-        let peers: Vec<NodeId> = self.peers.keys().copied().collect();
+        let peers: Vec<NodeId> =
+            self.peers.iter().chain(self.own_leaves()).map(|(id, _)| *id).collect();
         for id in peers {
             let peer = self.peer_mut(id);
             (peer.read, peer.floor) = (0, 0);

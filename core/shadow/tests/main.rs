@@ -10,6 +10,7 @@ mod earlier_rows;
 mod history;
 mod home;
 mod hostile;
+mod leaves;
 mod pace;
 mod policies;
 mod stories;

@@ -21,6 +21,7 @@ const YOUNGER_DEFAULTS: &[&str] = &[
     "timestamps = false",
     "[hardware.home_assistant.entities]\n",
     "backlog_wait_s = 86400",
+    "leaf_shadows_max = 20000",
     "[history]\ntopics = []\nmessages_days = 30\nsummaries_days = 400\n",
     "[sink.columns]\n",
 ];

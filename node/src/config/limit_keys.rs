@@ -158,6 +158,9 @@ section! {
         /// at most 2,500, is reserved for this node's own clients. Metrics: `outpost_shadows_stored`,
         /// `outpost_shadows_rejected_total`, `outpost_shadows_not_stored_total`.
         pub shadows_max: usize = 100_000, if Range(1, 10_000_000);
+        /// Shadows in the share of one leaf, above which its hub stores no new shadow from that leaf. The leaf keeps such
+        /// shadows. Higher: a stolen leaf can take more of `shadows_max`. Metric: `outpost_shadows_not_stored_total`.
+        pub leaf_shadows_max: usize = 20_000, if Range(1, 10_000_000);
         /// Shadows kept in memory, the most recently used. The others are on disk. Lower: busy shadows are read again
         /// and again; higher: about two kilobytes each, and 40 for a large one. Metrics: `outpost_shadows_hot`,
         /// `outpost_shadows_reads_total`.

@@ -4,15 +4,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use outpost_model::NodeId;
+use outpost_model::{NodeId, Share};
 use outpost_shadow::{
-    Entry, Home, HubConfig, HubStats, Reason, RequestKind, ShadowKey, ShadowsLeft,
+    Entry, Home, HubConfig, HubStats, LeafShare, Reason, RequestKind, ShadowKey, ShadowsLeft,
 };
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::changes::{Changes, Glance, Look};
 use crate::mqtt::data_thread::{NewLink, Request};
+use crate::registry::OutsideShare;
 
 /// The answer to an HTTP request: status and body.
 pub type HttpResponse = (u16, Vec<u8>);
@@ -25,6 +26,28 @@ pub struct QuarantinedPeer {
     pub reason: String,
     /// Seconds until its frames are accepted again.
     pub left_s: u64,
+}
+
+/// The leaves that a node has to know.
+#[derive(Debug)]
+pub enum Sites {
+    /// This node is a member, and these are the leaves of all hubs.
+    Member(Vec<LeafShare>),
+    /// This node is a leaf of this hub.
+    Leaf(NodeId, Share),
+}
+
+/// Settings that outlive the hub's thread.
+#[derive(Default)]
+struct SiteSettings {
+    sites: Option<Arc<Sites>>,
+    outside: Option<OutsideShare>,
+}
+
+impl std::fmt::Debug for SiteSettings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SiteSettings").field("sites", &self.sites).finish_non_exhaustive()
+    }
 }
 
 #[derive(Debug)]
@@ -65,6 +88,10 @@ pub enum ShadowCommand {
     Quarantined(oneshot::Sender<Vec<QuarantinedPeer>>),
     /// From links: a link is up. The number names the link.
     PeerUp(NodeId, NewLink),
+    /// From links: a link to a leaf is up. A leaf that [`ShadowHandle::set_sites`] has not named gets nothing.
+    LeafUp(NodeId, NewLink),
+    /// From [`ShadowHandle::set_sites`]: wakes the thread.
+    SitesChanged,
     /// From links: a peer's time, milliseconds since 1970.
     PeerClock(NodeId, u64),
     /// From a reload: new limits and policies.
@@ -97,6 +124,7 @@ pub struct ShadowHandle {
     memory_is_short: Arc<AtomicBool>,
     /// The id by which peers know this node's store.
     store_id: Arc<AtomicU64>,
+    sites: Arc<Mutex<SiteSettings>>,
 }
 
 impl ShadowHandle {
@@ -114,6 +142,27 @@ impl ShadowHandle {
 
     pub(super) fn store_id(&self) -> u64 {
         self.store_id.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn sites(&self) -> Option<Arc<Sites>> {
+        self.sites.lock().sites.clone()
+    }
+
+    pub(super) fn note_outside(&self, leaf: NodeId, what: &str) {
+        let note = self.sites.lock().outside.clone();
+        note.into_iter().for_each(|note| note(leaf, what));
+    }
+
+    /// Sets the leaves, or the hub of this leaf. This takes effect before any later command, and again after a restart.
+    pub fn set_sites(&self, sites: Sites) {
+        self.sites.lock().sites = Some(Arc::new(sites));
+        // A full queue has other commands that wake the thread.
+        self.try_send(ShadowCommand::SitesChanged);
+    }
+
+    /// Sets the receiver of what leaves send outside their share.
+    pub fn on_outside(&self, note: OutsideShare) {
+        self.sites.lock().outside = Some(note);
     }
 
     /// The shadows that have changed here or by a merge.

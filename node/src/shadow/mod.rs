@@ -10,8 +10,8 @@ mod thread;
 
 pub use actor::{ShadowActor, ShadowMsg, ShadowSpec};
 pub use changes::{Changes, Glance, Look};
-pub use handle::{HttpResponse, QuarantinedPeer, ShadowCommand, ShadowHandle};
+pub use handle::{HttpResponse, QuarantinedPeer, ShadowCommand, ShadowHandle, Sites};
 pub use links::HubLinks;
-pub use outpost_shadow::ShadowsLeft;
+pub use outpost_shadow::{LeafShare, ShadowsLeft};
 pub use resend::Resent;
 pub use thread::REQUESTS_MAX;

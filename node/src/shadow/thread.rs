@@ -20,7 +20,7 @@ use tracing::{debug, info, warn};
 
 use super::actor::ShadowSpec;
 use super::changes::mentions_reported;
-use super::handle::{HttpResponse, QuarantinedPeer, ShadowCommand};
+use super::handle::{HttpResponse, QuarantinedPeer, ShadowCommand, Sites};
 use super::rows::StoredRows;
 use crate::mqtt::data_thread::{Command, Request};
 use crate::system::clock::now;
@@ -56,6 +56,7 @@ pub(super) fn run(
     hub.spec.handle.connect(sender);
     // The new hub has no links. Each link starts anew and greets it.
     hub.spec.links.close_all("this node's shadow hub has restarted");
+    hub.follow_sites();
     let _ = ready.send(guard);
     hub.write();
     hub.measure_memory();
@@ -80,6 +81,7 @@ pub(super) fn run(
             }
             Ok(Some(command)) => {
                 hub.is_memory_measured = false;
+                hub.follow_sites();
                 hub.command(command);
             }
             Err(_) => {} // a tick is due
@@ -98,6 +100,8 @@ struct HubThread {
     memory_measured: Instant,
     links_measured: Instant,
     limit_notices: LimitNotices,
+    /// The value of the handle that is in force.
+    sites: Option<Arc<Sites>>,
 }
 
 impl HubThread {
@@ -115,11 +119,28 @@ impl HubThread {
             spec,
             driver,
             limit_notices: LimitNotices::default(),
+            sites: None,
             replies: HashMap::new(),
             is_memory_measured: true,
             memory_measured: Instant::now(),
             links_measured: Instant::now(),
         })
+    }
+
+    fn follow_sites(&mut self) {
+        let Some(sites) = self.spec.handle.sites() else { return };
+        if self.sites.as_ref().is_some_and(|applied| Arc::ptr_eq(applied, &sites)) {
+            return;
+        }
+        let (hub, now) = (self.driver.hub_mut(), now());
+        match &*sites {
+            Sites::Member(leaves) => {
+                hub.set_hub(None, now);
+                hub.set_leaves(leaves, now);
+            }
+            Sites::Leaf(node, share) => hub.set_hub(Some((*node, share)), now),
+        }
+        self.sites = Some(sites);
     }
 
     /// The time of the next tick. `None`: nothing is due before the next command.
@@ -173,6 +194,7 @@ impl HubThread {
     fn command(&mut self, command: ShadowCommand) {
         let now = now();
         let hub = self.driver.hub_mut();
+        let is_leaf = matches!(command, ShadowCommand::LeafUp(..));
         match command {
             ShadowCommand::Request(Request { topic, payload, client, request_id }) => {
                 self.driver.request(&topic, &payload, &client, request_id, now);
@@ -224,10 +246,14 @@ impl HubThread {
                 };
                 let _ = reply.send(hub.quarantined(now).map(quarantined).collect());
             }
-            ShadowCommand::PeerUp(peer, link) => {
+            ShadowCommand::PeerUp(peer, link) | ShadowCommand::LeafUp(peer, link) => {
                 self.spec.links.attach(peer, link.number);
                 hub.set_store_id(self.spec.handle.store_id(), now);
-                hub.peer_reached(peer, link.relayed, now);
+                if is_leaf {
+                    hub.leaf_reached(peer, now);
+                } else {
+                    hub.peer_reached(peer, link.relayed, now);
+                }
                 self.measure_link(peer);
             }
             ShadowCommand::PeerClock(peer, ms) => hub.peer_clock(peer, ms, now),
@@ -241,7 +267,7 @@ impl HubThread {
             ShadowCommand::Leave(to, reply) => _ = reply.send(hub.leave(to, now)),
             ShadowCommand::PeerFrame(peer, frame) => self.driver.peer_frame(peer, &frame, now),
             ShadowCommand::StoreFailed(cause) => self.driver.fail(&cause),
-            ShadowCommand::Synced | ShadowCommand::Stop(_) => {}
+            ShadowCommand::Synced | ShadowCommand::SitesChanged | ShadowCommand::Stop(_) => {}
         }
     }
 
@@ -341,7 +367,21 @@ impl HubThread {
                     .data_thread
                     .try_with(move |shard, now| shard.shadows_caught_up(peer, number, now));
             }
-            Event::Written { key, .. } | Event::Merged { key, .. } => {
+            Event::OutsideShare { leaf, what } => self.spec.handle.note_outside(*leaf, what),
+            Event::LeafFull { leaf, key } => {
+                if self.limit_notices.admit("limits.leaf_shadows_max", now().mono_ms) {
+                    let name = self.spec.links.name(*leaf);
+                    warn!(
+                        "limits.leaf_shadows_max is reached by leaf {name}: its new shadows stay at the leaf, such as that of \
+                         thing {:?}",
+                        key.thing
+                    );
+                }
+            }
+            Event::LeftShare { dropped, kept } => info!(
+                "dropped {dropped} shadows outside the share of this leaf; kept {kept} that have writes of this site"
+            ),
+            Event::Written { key, .. } | Event::Merged { key, .. } | Event::Dropped { key } => {
                 debug!("shadow: {event:?}");
                 self.spec.handle.changes().add(key.clone(), None);
             }
