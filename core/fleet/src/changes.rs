@@ -1,5 +1,6 @@
 //! The rows that an administrative act writes. Nodes never write device files, so marks in the registry overrule them.
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use outpost_security::devices::{Device, KeyHash, KeyId};
@@ -142,10 +143,10 @@ impl Fleet<'_> {
         let shared = self.shared_line(name).map(|line| line.record);
         let records = [self.file.record(name), self.table.get(&key(STORED, name)), shared];
         let ids = records.into_iter().flatten().map(|record| key_id(name, record));
-        let mut changes: Vec<_> = ids.map(|id| mark(REVOKED, id)).collect();
+        let mut changes: Vec<_> = ids.map(|id| revocation(name, id)).collect();
         let conflicts = format!("{CONFLICT}{name}/");
         for (conflict, _) in self.table.scan(&conflicts, None) {
-            changes.push(mark(REVOKED, &conflict[conflicts.len()..]));
+            changes.push(revocation(name, &conflict[conflicts.len()..]));
         }
         changes.extend(self.removal(SHARED, name));
         changes
@@ -156,6 +157,11 @@ impl Fleet<'_> {
         let key = key(kind, rest);
         self.table.get(&key).map(|_| (key, None))
     }
+}
+
+/// The name leads the revocation to the leaf of the device.
+fn revocation(name: &str, id: impl Display) -> Change {
+    (key(REVOKED, id), Some(name.into()))
 }
 
 fn stored(name: &str, device: &Device) -> Change {

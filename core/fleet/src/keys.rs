@@ -13,7 +13,7 @@ pub(crate) const CONFLICT: &str = "device/conflict/";
 pub(crate) const DISABLED: &str = "device/disabled/";
 /// Before a name that a device has had. It counts while no device has the name.
 pub(crate) const REMOVED: &str = "device/removed/";
-/// Before the id of a key.
+/// Before the id of a key. The value is the device's name, or empty where the name was unknown.
 pub(crate) const REVOKED: &str = "device/revoked/";
 /// Before a name. The value is the device's record.
 pub(crate) const STORED: &str = "device/row/";

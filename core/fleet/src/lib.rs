@@ -5,6 +5,7 @@
 
 mod changes;
 mod keys;
+mod leaves;
 pub mod presence;
 mod sharing;
 
@@ -16,6 +17,7 @@ use outpost_security::devices::{Device, DeviceFile, KeyHash, KeyId};
 pub use changes::{FleetError, Imported};
 pub use keys::PREFIX;
 use keys::{DISABLED, REMOVED, REVOKED, SHARED, STORED, key};
+pub use leaves::DOWN;
 pub use sharing::Before;
 use sharing::SharedLine;
 

@@ -11,8 +11,12 @@ pub enum Frame {
     /// Number and digest of each bucket of the sender that is not empty.
     Digests(Vec<(u16, u64)>),
     Rows(Vec<Row>),
-    /// The oldest unacknowledged [`Frame::Rows`] is on the sender's disk.
+    /// The oldest unacknowledged [`Frame::Rows`], [`Frame::Withdraw`] or [`Frame::Swept`] is on the sender's disk.
     Ack,
+    /// From a hub: its leaf drops the copies with these keys.
+    Withdraw(Vec<String>),
+    /// From a hub: it has sent all rows of these buckets since the leaf's [`Frame::Digests`].
+    Swept(Vec<u16>),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -28,6 +32,8 @@ const SAME: u8 = 2;
 const DIGESTS: u8 = 3;
 const ROWS: u8 = 4;
 const ACK: u8 = 5;
+const WITHDRAW: u8 = 6;
+const SWEPT: u8 = 7;
 
 impl Frame {
     pub fn encode(&self) -> Vec<u8> {
@@ -40,14 +46,16 @@ impl Frame {
                 bytes
             }),
             Self::Rows(rows) => {
-                let parts = rows.iter().flat_map(|row| [row.key_bytes(), row.body()]);
-                parts.fold(vec![ROWS], |mut bytes, part| {
-                    bytes.extend((part.len() as u32).to_be_bytes());
-                    bytes.extend(part);
-                    bytes
-                })
+                rows.iter().flat_map(|row| [row.key_bytes(), row.body()]).fold(vec![ROWS], put_part)
             }
             Self::Ack => vec![ACK],
+            Self::Withdraw(keys) => {
+                keys.iter().map(String::as_bytes).fold(vec![WITHDRAW], put_part)
+            }
+            Self::Swept(buckets) => [SWEPT]
+                .into_iter()
+                .chain(buckets.iter().flat_map(|bucket| bucket.to_be_bytes()))
+                .collect(),
         }
     }
 
@@ -59,10 +67,18 @@ impl Frame {
             [DIGESTS] => Self::Digests(take_all(rest, take_digest)?),
             [ROWS] => Self::Rows(take_all(rest, take_row)?),
             [ACK] => Self::Ack,
+            [WITHDRAW] => Self::Withdraw(take_all(rest, take_key)?),
+            [SWEPT] => Self::Swept(take_all(rest, take_bucket)?),
             _ => return Err(FrameError::Malformed),
         };
         if rest.is_empty() { Ok(frame) } else { Err(FrameError::Malformed) }
     }
+}
+
+fn put_part(mut bytes: Vec<u8>, part: &[u8]) -> Vec<u8> {
+    bytes.extend((part.len() as u32).to_be_bytes());
+    bytes.extend(part);
+    bytes
 }
 
 fn take_all<T>(
@@ -73,8 +89,16 @@ fn take_all<T>(
 }
 
 fn take_digest(rest: &mut &[u8]) -> Result<(u16, u64), FrameError> {
-    let (bucket, digest) = (u16::from_be_bytes(take(rest)?), u64::from_be_bytes(take(rest)?));
-    if usize::from(bucket) < BUCKETS { Ok((bucket, digest)) } else { Err(FrameError::Malformed) }
+    Ok((take_bucket(rest)?, u64::from_be_bytes(take(rest)?)))
+}
+
+fn take_bucket(rest: &mut &[u8]) -> Result<u16, FrameError> {
+    let bucket = u16::from_be_bytes(take(rest)?);
+    if usize::from(bucket) < BUCKETS { Ok(bucket) } else { Err(FrameError::Malformed) }
+}
+
+fn take_key(rest: &mut &[u8]) -> Result<String, FrameError> {
+    str::from_utf8(take_part(rest)?).map(str::to_owned).map_err(|_| FrameError::Malformed)
 }
 
 fn take_row(rest: &mut &[u8]) -> Result<Row, FrameError> {

@@ -2,12 +2,13 @@
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::row::Row;
+use crate::update::{Copied, Update};
 
 /// Part of the protocol. One differing row costs the transfer of its bucket.
 pub(crate) const BUCKETS: usize = 4_096;
@@ -19,6 +20,8 @@ pub struct Table {
     /// For each bucket, the XOR of the digests of its rows.
     digests: Vec<u64>,
     bytes: usize,
+    /// At a leaf: the keys that its hub has sent.
+    copies: BTreeMap<String, Copied>,
 }
 
 /// A place in [`Table::rows_after`]. The default is the start.
@@ -35,7 +38,47 @@ impl Table {
         rows.iter().for_each(|row| digests[bucket(row)] ^= row.digest());
         let bytes = rows.iter().map(Row::bytes).sum();
         let tombstones = rows.extract_if(.., |row| row.value().is_none()).map(ByKey).collect();
-        Self { live: rows.into_iter().map(ByKey).collect(), tombstones, digests, bytes }
+        let live = rows.into_iter().map(ByKey).collect();
+        Self { live, tombstones, digests, bytes, copies: BTreeMap::new() }
+    }
+
+    /// Adds the stored marks of [`Update::copies`].
+    pub fn with_copies(mut self, copies: Vec<(String, Copied)>) -> Self {
+        self.copies.extend(copies);
+        self
+    }
+
+    /// Whether this node is a leaf, and has the present row of this key from its hub.
+    pub fn is_copy(&self, key: &str) -> bool {
+        self.copied(key)
+            .zip(self.row(key))
+            .is_some_and(|(copied, row)| copied.newest == row.digest())
+    }
+
+    pub fn apply(&mut self, update: Update) {
+        update.dropped.iter().for_each(|key| self.remove(key.as_bytes()));
+        update.rows.into_iter().for_each(|row| self.merge(row));
+        for (key, copied) in update.copies {
+            match copied {
+                Some(copied) => self.copies.insert(key, copied),
+                None => self.copies.remove(&key),
+            };
+        }
+    }
+
+    /// The changes that make a node a leaf. A former member holds the rows of the whole cluster. Its rows then count
+    /// as copies, so the first link drops those that the hub does not send.
+    pub fn all_as_copies(&self) -> Update {
+        let copies = self.rows_below("").map(|row| (row.key().to_owned(), Some(Copied::of(row))));
+        Update { copies: copies.collect(), ..Update::default() }
+    }
+
+    /// The changes that make a former leaf a member.
+    pub fn none_as_copies(&self) -> Update {
+        Update {
+            copies: self.copies.keys().map(|key| (key.clone(), None)).collect(),
+            ..Update::default()
+        }
     }
 
     pub fn get(&self, key: &str) -> Option<&[u8]> {
@@ -72,12 +115,8 @@ impl Table {
         if !self.is_new(&row) {
             return;
         }
-        let (key, digest) = (row.key_bytes(), &mut self.digests[bucket(&row)]);
-        if let Some(ByKey(old)) = self.live.take(key).or_else(|| self.tombstones.take(key)) {
-            *digest ^= old.digest();
-            self.bytes -= old.bytes();
-        }
-        *digest ^= row.digest();
+        self.remove(row.key_bytes());
+        self.digests[bucket(&row)] ^= row.digest();
         self.bytes += row.bytes();
         let set = if row.value().is_some() { &mut self.live } else { &mut self.tombstones };
         set.insert(ByKey(row));
@@ -93,6 +132,29 @@ impl Table {
 
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    fn remove(&mut self, key: &[u8]) {
+        if let Some(ByKey(old)) = self.live.take(key).or_else(|| self.tombstones.take(key)) {
+            self.digests[bucket(&old)] ^= old.digest();
+            self.bytes -= old.bytes();
+        }
+    }
+
+    pub(crate) fn copied(&self, key: &str) -> Option<Copied> {
+        self.copies.get(key).copied()
+    }
+
+    pub(crate) fn copies(&self) -> impl Iterator<Item = (&str, Copied)> {
+        self.copies.iter().map(|(key, copied)| (key.as_str(), *copied))
+    }
+
+    /// The tombstones and the live rows whose key has this prefix.
+    pub(crate) fn rows_below<'t>(&'t self, prefix: &str) -> impl Iterator<Item = &'t Row> {
+        [&self.tombstones, &self.live].into_iter().flat_map(move |set| {
+            let rows = rows_from(set, Bound::Included(prefix.as_bytes()));
+            rows.take_while(move |row| row.key_bytes().starts_with(prefix.as_bytes()))
+        })
     }
 
     pub(crate) fn digest(&self) -> u64 {
@@ -120,6 +182,10 @@ impl Cursor {
 
 pub(crate) fn bucket(row: &Row) -> usize {
     (xxh3_64(row.key_bytes()) % BUCKETS as u64) as usize
+}
+
+pub(crate) fn bucket_of(key: &str) -> usize {
+    (xxh3_64(key.as_bytes()) % BUCKETS as u64) as usize
 }
 
 fn rows_from<'a>(

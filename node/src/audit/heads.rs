@@ -8,7 +8,19 @@ use std::io;
 use outpost_security::audit::{Head, Report};
 
 use super::{Audit, Chain, WRITE_TIMEOUT, files};
-use crate::registry::Registry;
+use crate::registry::{Registry, Up};
+
+/// Heads that a hub takes from one leaf, removed ones included. Each start of the leaf adds up to two. Lower: the hub stops
+/// holding the heads of an old gateway; higher: a stolen leaf occupies more memory. `outpost_registry_outside_share_total`
+pub const LEAF_HEADS_MAX: usize = 16_384;
+
+/// The heads of a leaf go up to its hub.
+pub(super) const HEADS_UP: Up = Up {
+    start: |site| format!("audit/{}/", site.name),
+    only_if: None,
+    rows_max: LEAF_HEADS_MAX,
+    value_bytes_max: 512,
+};
 
 /// The stored heads of one chain of one node.
 #[derive(Clone)]

@@ -29,6 +29,7 @@ pub struct Upkeep {
 
 impl Upkeep {
     pub fn new(audit: &Audit, registry: &Registry, node: &str) -> Self {
+        registry.take_up(super::heads::HEADS_UP);
         let heads = Chain::ALL.map(|chain| Heads::new(registry, node, chain));
         Self { audit: audit.clone(), heads, run: format!("{:016x}", random::random_u64()) }
     }

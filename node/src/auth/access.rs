@@ -39,6 +39,7 @@ impl Access {
         audit: &Audit,
     ) -> Result<Self, String> {
         let gate = Arc::new(NodeGate::new(config, devices.clone(), tokens.clone())?);
+        registry.send_down(stored::RULES_DOWN);
         let dynsec = Arc::new(Dynsec::new(&gate, registry, problems, audit));
         super::dynsec_init::create_if_new(config, registry);
         dynsec.set_file(config.security.dynsec_file.as_deref());

@@ -12,6 +12,8 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use outpost_model::share::thing_matches;
+use outpost_registry::{Row, Table};
 use outpost_security::acl::{self, RULES_MAX};
 use outpost_security::api::ApiRole;
 use outpost_security::digest::sha256;
@@ -22,13 +24,16 @@ use serde::{Deserialize, Serialize};
 use tracing::warn;
 
 use crate::config::{Acl, Config, Effect, User};
-use crate::registry::{Change, Registry};
+use crate::registry::{Change, Down, Registry, Site};
 use crate::system::random;
 
 pub(super) const PREFIX: &str = "access/";
 const PERSON: &str = "access/person/";
 const PASSWORD: &str = "access/password/";
 const RULE: &str = "access/rule/";
+
+/// A leaf gets the access rules that can apply to its devices, and no person or password.
+pub(super) const RULES_DOWN: Down = Down::all(RULE).only_if(may_apply_at);
 
 #[derive(Serialize, Deserialize)]
 pub struct Person {
@@ -166,6 +171,37 @@ pub fn password_key_of(user: &User) -> std::io::Result<String> {
 
 pub fn row(key: String, value: &impl Serialize) -> Change {
     (key, Some(json(value)))
+}
+
+/// A rule for some names applies where a thing of the share can have such a name. An allowing rule for the topics of another
+/// site is left out. A leaf thus allows the devices of its share no more than its hub does.
+fn may_apply_at(site: &Site, row: &Row, table: &Table) -> bool {
+    let Some(Ok(Rule { rule, .. })) = row.value().map(serde_json::from_slice::<Rule>) else {
+        return false;
+    };
+    let is_for_site = match rule.who.split_once(':') {
+        Some(("user", name)) => can_be_thing(site, name),
+        // A device chooses its client id, so a denial for any id may matter.
+        Some(("client", id)) => can_be_thing(site, id) || rule.effect != Effect::Allow,
+        _ => true,
+    };
+    let names_other_site = rule
+        .filter
+        .split('/')
+        .any(|level| level != site.name && table.get(&format!("leaf/{level}")).is_some());
+    let is_foreign = names_other_site
+        && rule.effect == Effect::Allow
+        && !site.share.filter_meets_down(&rule.filter);
+    is_for_site && !is_foreign
+}
+
+/// In `name` a `*` matches any characters.
+fn can_be_thing(site: &Site, name: &str) -> bool {
+    let Some((start, _)) = name.split_once('*') else { return site.share.has_thing(name) };
+    site.share
+        .things()
+        .iter()
+        .any(|things| things.starts_with(start) || thing_matches(things, start))
 }
 
 fn password_key(name: &str, basis: &str) -> String {

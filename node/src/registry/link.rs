@@ -12,9 +12,9 @@ use futures_util::FutureExt as _;
 use outpost_cluster::{LinkFull, LinkHandle};
 use outpost_membership::PeerFrame;
 use outpost_model::NodeId;
-use outpost_registry::{Frame, Peers, Table, WINDOW_FRAMES_MAX};
+use outpost_registry::{Frame, Peers, Side, Table, WINDOW_FRAMES_MAX};
 use outpost_store::Lsn;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 use tracing::warn;
 
@@ -30,6 +30,14 @@ type Failure = Box<dyn Error + Send + Sync>;
 pub(super) struct Inbox {
     frames: mpsc::Sender<Bytes>,
     task: AbortHandle,
+    /// Wakes the task of a link between leaf and hub. A change wakes only the leaves that get it.
+    changes: watch::Sender<u64>,
+}
+
+impl Inbox {
+    pub(super) fn wake(&self) {
+        self.changes.send_modify(|count| *count += 1);
+    }
 }
 
 impl Drop for Inbox {
@@ -40,6 +48,10 @@ impl Drop for Inbox {
 
 impl Registry {
     pub(crate) fn peer_up(&self, link: &LinkHandle) {
+        self.peer_up_as(link, Side::Member);
+    }
+
+    fn peer_up_as(&self, link: &LinkHandle, side: Side) {
         let peer = link.peer();
         if peer.legacy {
             if self.read(Table::live_rows) > 0 {
@@ -52,10 +64,12 @@ impl Registry {
         }
         let (frames, inbox) = mpsc::channel(INBOX_FRAMES);
         let task = Task { registry: self.clone(), link: link.clone(), unsynced: VecDeque::new() };
+        let changes =
+            if side == Side::Member { self.notifier("") } else { watch::Sender::default() };
         let mut writer = self.0.writer.lock();
-        writer.peers.handle_up(peer.id);
-        let task = tokio::spawn(task.run(inbox)).abort_handle();
-        writer.inboxes.insert(peer.id, Inbox { frames, task });
+        writer.peers.handle_up_as(peer.id, side);
+        let task = tokio::spawn(task.run(inbox, changes.subscribe())).abort_handle();
+        writer.inboxes.insert(peer.id, Inbox { frames, task, changes });
     }
 
     pub(crate) fn peer_down(&self, peer: NodeId) {
@@ -79,16 +93,19 @@ struct Task {
 }
 
 impl Task {
-    async fn run(mut self, inbox: mpsc::Receiver<Bytes>) {
-        let ended = AssertUnwindSafe(self.exchange(inbox)).catch_unwind().await;
+    async fn run(mut self, inbox: mpsc::Receiver<Bytes>, changes: watch::Receiver<u64>) {
+        let ended = AssertUnwindSafe(self.exchange(inbox, changes)).catch_unwind().await;
         if let Err(why) = ended.unwrap_or_else(|_| Err("its task panicked".into())) {
             warn!("registry: closing the link to {}: {why}", self.link.peer().name);
             self.link.close("the replication of the registry failed");
         }
     }
 
-    async fn exchange(&mut self, mut inbox: mpsc::Receiver<Bytes>) -> Result<(), Failure> {
-        let mut changes = self.registry.watch("");
+    async fn exchange(
+        &mut self,
+        mut inbox: mpsc::Receiver<Bytes>,
+        mut changes: watch::Receiver<u64>,
+    ) -> Result<(), Failure> {
         loop {
             let has_more = self.send_next()?;
             let oldest = self.unsynced.front().copied();
@@ -102,7 +119,7 @@ impl Task {
                     self.send(&Frame::Ack)?;
                 }
                 () = tokio::task::yield_now(), if has_more => {}
-                _ = changes.changed() => {}
+                Ok(()) = changes.changed() => {}
             }
         }
     }
@@ -118,13 +135,16 @@ impl Task {
 
     async fn receive(&mut self, frame: &[u8]) -> Result<(), Failure> {
         let (peer, frame) = (self.link.peer().id, Frame::decode(frame)?);
-        let rows = self.with_peers(|peers, table| peers.handle_frame(peer, frame, table));
-        let Some(rows) = rows.flatten() else { return Ok(()) };
+        let taken = self
+            .with_peers(|peers, table| (peers.receive(peer, frame, table), peers.take_outside()));
+        let Some((Some(received), outside)) = taken else { return Ok(()) };
+        if let Some(note) = self.registry.0.outside.get() {
+            outside.iter().for_each(|(leaf, what)| note(*leaf, what));
+        }
         if self.unsynced.len() >= WINDOW_FRAMES_MAX {
             return Err("the peer exceeded WINDOW_FRAMES_MAX".into());
         }
-        let new =
-            |table: &Table| Ok(rows.iter().filter(|row| table.is_new(row)).cloned().collect());
+        let new = |table: &Table| Ok(received.update(table));
         self.unsynced.push_back(self.registry.commit(Some(peer), new).await?);
         Ok(())
     }

@@ -11,12 +11,12 @@ mod stored;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use outpost_model::{Meter, NodeId, Observe};
-use outpost_registry::{Peers, Row, RowError, Table, WriteKind};
+use outpost_registry::{Peers, Row, RowError, Table, Update, WriteKind};
 use outpost_store::{Lsn, ReadError, Store, StoreEvent, SubmitError};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
@@ -24,7 +24,7 @@ use tracing::warn;
 
 use crate::system::{allocator, clock};
 
-pub use outpost_registry::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+pub use outpost_registry::{Down, KEY_BYTES_MAX, Keys, Side, Site, Up, VALUE_BYTES_MAX};
 pub use stored::salvage;
 
 /// Bytes of registry rows above which a node refuses writes that remove nothing (`outpost_registry_refused_total`).
@@ -37,6 +37,9 @@ pub const REGISTRY_WAIT_MAX: Duration = Duration::from_secs(8);
 
 /// A key with its new value. `None` removes the key.
 pub type Change = (String, Option<Bytes>);
+
+/// Takes a leaf, and something that the leaf has sent outside its share.
+pub type OutsideShare = Arc<dyn Fn(NodeId, &str) + Send + Sync>;
 
 type Follower = Box<dyn Fn(&str) + Send + Sync>;
 
@@ -69,6 +72,7 @@ struct Inner {
     table: RwLock<Table>,
     watchers: Mutex<BTreeMap<&'static str, watch::Sender<u64>>>,
     followers: Mutex<Vec<(&'static str, Follower)>>,
+    outside: OnceLock<OutsideShare>,
     refused: AtomicU64,
     frames_sent: AtomicU64,
 }
@@ -85,7 +89,7 @@ impl Registry {
     /// Loads the rows of a store. Blocks.
     pub fn open<S: Store>(store: &Arc<S>) -> Result<Self, ReadError> {
         let weak: Weak<S> = Arc::downgrade(store);
-        let registry = Self::with(Some(weak), stored::load(&**store)?);
+        let registry = Self::with(Some(weak), stored::load_table(&**store)?);
         allocator::give_back();
         let synced = registry.0.synced.clone();
         store.listen(Arc::new(move |event| {
@@ -98,7 +102,34 @@ impl Registry {
 
     /// An empty registry without a store, for tests and for checks of a configuration.
     pub fn in_memory() -> Self {
-        Self::with(None, Vec::new())
+        Self::with(None, Table::new(Vec::new()))
+    }
+
+    /// Sets whether this node is a leaf, before the first link and before the shadows start. The first link of a former
+    /// member then drops all rows that the hub does not send. Blocks.
+    pub fn set_leaf(&self, store: &dyn Store, own: Option<&Site>) -> Result<(), String> {
+        let mut writer = self.0.writer.lock();
+        let change = self.read(|table| stored::change_role(store, table, own.is_some()));
+        if let Some((update, batch)) = change.map_err(|why| why.to_string())? {
+            writer.submitted = store.submit(batch).map_err(|why| why.to_string())?;
+            self.apply(update, false);
+        }
+        Ok(())
+    }
+
+    /// Lists rows that a hub sends to its leaves. Call this before the first link.
+    pub fn send_down(&self, down: Down) {
+        self.0.writer.lock().peers.send_down(down);
+    }
+
+    /// Lists rows that a leaf sends to its hub. Call this before the first link, on every node.
+    pub fn take_up(&self, up: Up) {
+        self.0.writer.lock().peers.take_up(up);
+    }
+
+    /// Sets the receiver of what leaves send outside their share.
+    pub fn on_outside(&self, note: OutsideShare) {
+        self.0.outside.get_or_init(|| note);
     }
 
     pub fn get(&self, key: &str) -> Option<Bytes> {
@@ -134,7 +165,7 @@ impl Registry {
         self.notifier(prefix).subscribe()
     }
 
-    /// Passes on each key with this prefix that a peer changes. `follower` must be short and must not call the registry.
+    /// Passes on each key with this prefix that a peer changes or withdraws. `follower` must be short and must not call the registry.
     pub fn follow(&self, prefix: &'static str, follower: Follower) {
         self.0.followers.lock().push((prefix, follower));
     }
@@ -143,14 +174,15 @@ impl Registry {
         self.0.watchers.lock().entry(prefix).or_default().clone()
     }
 
-    fn with(store: Option<Weak<dyn Store>>, rows: Vec<Row>) -> Self {
+    fn with(store: Option<Weak<dyn Store>>, table: Table) -> Self {
         Self(Arc::new(Inner {
             store,
             synced: watch::Sender::default(),
             writer: Mutex::default(),
-            table: RwLock::new(Table::new(rows)),
+            table: RwLock::new(table),
             watchers: Mutex::default(),
             followers: Mutex::default(),
+            outside: OnceLock::new(),
             refused: AtomicU64::new(0),
             frames_sent: AtomicU64::new(0),
         }))
@@ -159,7 +191,9 @@ impl Registry {
     async fn write_as(&self, kind: WriteKind, changes: Vec<Change>) -> Result<(), RegistryError> {
         let changes: BTreeMap<_, _> = changes.into_iter().collect();
         let durable = async {
-            let lsn = self.commit(None, |table| new_rows(table, &changes, kind)).await?;
+            let lsn = self
+                .commit(None, |table| new_rows(table, &changes, kind).map(Update::of_rows))
+                .await?;
             self.synced(lsn).await;
             Ok(())
         };
@@ -174,11 +208,11 @@ impl Registry {
     async fn commit(
         &self,
         source: Option<NodeId>,
-        rows: impl Fn(&Table) -> Result<Vec<Row>, RegistryError>,
+        update: impl Fn(&Table) -> Result<Update, RegistryError>,
     ) -> Result<Lsn, RegistryError> {
         let mut synced = self.0.synced.subscribe();
         loop {
-            match self.try_commit(source, &rows) {
+            match self.try_commit(source, &update) {
                 Err(RegistryError::Store(SubmitError::Busy { .. })) => _ = synced.changed().await,
                 done => return done,
             }
@@ -188,33 +222,36 @@ impl Registry {
     fn try_commit(
         &self,
         source: Option<NodeId>,
-        rows: impl Fn(&Table) -> Result<Vec<Row>, RegistryError>,
+        update: &dyn Fn(&Table) -> Result<Update, RegistryError>,
     ) -> Result<Lsn, RegistryError> {
         let mut writer = self.0.writer.lock();
-        let rows = self.read(rows)?;
-        if rows.is_empty() {
+        let update = self.read(update)?;
+        if update.is_empty() {
             return Ok(writer.submitted);
         }
         if let Some(store) = &self.0.store {
             let store =
                 store.upgrade().ok_or_else(|| SubmitError::Failed("it is closed".into()))?;
-            writer.submitted = store.submit(rows.iter().map(stored::put).collect())?;
+            writer.submitted = store.submit(stored::batch(&update))?;
         }
-        writer.peers.handle_changes(&rows, source);
-        self.apply(rows, source.is_some());
+        writer.peers.handle_changes(&update.rows, source);
+        self.apply(update, source.is_some());
+        for peer in writer.peers.take_woken() {
+            writer.inboxes.get(&peer).into_iter().for_each(link::Inbox::wake);
+        }
         Ok(writer.submitted)
     }
 
-    fn apply(&self, rows: Vec<Row>, is_from_peer: bool) {
+    fn apply(&self, update: Update, is_from_peer: bool) {
         let watchers = self.0.watchers.lock();
-        let is_touched = |prefix: &str| rows.iter().any(|row| row.key().starts_with(prefix));
+        let is_touched = |prefix: &str| update.keys().any(|key| key.starts_with(prefix));
         let touched: Vec<_> = watchers.iter().filter(|(prefix, _)| is_touched(prefix)).collect();
         let mut table = self.0.table.write();
         // Under the table's lock, so that a follower's next read finds the new value.
         for (prefix, follower) in self.0.followers.lock().iter().filter(|_| is_from_peer) {
-            rows.iter().map(Row::key).filter(|key| key.starts_with(prefix)).for_each(follower);
+            update.keys().filter(|key| key.starts_with(prefix)).for_each(follower);
         }
-        rows.into_iter().for_each(|row| table.merge(row));
+        table.apply(update);
         drop(table);
         touched.iter().for_each(|(_, watcher)| watcher.send_modify(|count| *count += 1));
     }
@@ -233,6 +270,7 @@ impl Observe for Registry {
         meter.set("registry.bytes", self.read(Table::bytes));
         meter.set("registry.peers_behind", writer.peers.behind());
         meter.set("registry.overflows_total", writer.peers.overflows());
+        meter.set("registry.outside_share_total", writer.peers.outside_rows());
         meter.set("registry.refused_total", self.0.refused.load(Ordering::Relaxed));
         meter.set("registry.frames_sent_total", self.0.frames_sent.load(Ordering::Relaxed));
     }

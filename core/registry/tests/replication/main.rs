@@ -1,5 +1,6 @@
 //! Registries converge under cuts, restarts, restored backups and wrong clocks.
 
+mod leaves;
 mod network;
 
 use network::{Disk, Network};

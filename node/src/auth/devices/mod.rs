@@ -42,6 +42,7 @@ struct Inner {
 
 impl Devices {
     pub fn new(registry: &Registry) -> Self {
+        outpost_fleet::DOWN.into_iter().for_each(|down| registry.send_down(down));
         Self(Arc::new(Inner {
             registry: registry.clone(),
             node: OnceLock::new(),
