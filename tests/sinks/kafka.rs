@@ -139,9 +139,13 @@ async fn tls_and_each_mechanism_log_in_and_a_wrong_password_is_a_problem() {
     assert_eq!(by_scram[0]["value"], "first");
     assert_eq!(kafka.values("mqtt").await[1..], mechanisms);
 
+    // Only behind its gates does the mock give valid markers of transactions.
+    for id in ["one", "two"] {
+        kafka.call(json!(["write", "mqtt", [{ "value": id }], { "transactional.id": id }])).await;
+    }
     let source = format!("[[source]]\nname = 'in'\nkafka_topics = ['mqtt']\n{}", trusted[1]);
     site.reload(Some(&format!("{}\n{source}", trusted[1]))).await;
-    site.source_shows("four records", |source| source["published"] == 4).await;
+    site.source_shows("six records", |source| source["published"] == 6).await;
 }
 
 fn text(value: &Value) -> String {

@@ -19,6 +19,7 @@ import hashlib
 import hmac
 import json
 import os
+import re
 import ssl
 import struct
 import sys
@@ -40,10 +41,12 @@ class Cluster:
         # The wheel has no binding for the mock, so this finds the library that the wheel has loaded.
         maps = Path("/proc/self/maps").read_text().split()
         self.library = ctypes.CDLL(next(word for word in maps if "/librdkafka" in word))
-        for function in ("rd_kafka_new", "rd_kafka_mock_cluster_new"):
+        for function in ("rd_kafka_conf_new", "rd_kafka_new", "rd_kafka_mock_cluster_new"):
             getattr(self.library, function).restype = ctypes.c_void_p
         self.library.rd_kafka_mock_cluster_bootstraps.restype = ctypes.c_char_p
-        owner = ctypes.c_void_p(self.library.rd_kafka_new(0, None, None, ctypes.c_size_t(0)))
+        quiet = ctypes.c_void_p(self.library.rd_kafka_conf_new())
+        self.library.rd_kafka_conf_set(quiet, b"log_level", b"2", None, ctypes.c_size_t(0))
+        owner = ctypes.c_void_p(self.library.rd_kafka_new(0, quiet, None, ctypes.c_size_t(0)))
         self.handle = ctypes.c_void_p(self.library.rd_kafka_mock_cluster_new(owner, len(BROKERS)))
         self.brokers: str = self.library.rd_kafka_mock_cluster_bootstraps(self.handle).decode()
         self.login: dict[str, Any] = {}
@@ -135,7 +138,7 @@ class Cluster:
         with contextlib.suppress(OSError, EOFError):
             if mechanism := await admit(client, to_client, broker, to_broker):
                 self.mechanisms.add(mechanism)
-                await asyncio.gather(copy(client, to_broker), copy(broker, to_client))
+                await asyncio.gather(copy(client, to_broker), copy_answers(broker, to_client))
         to_client.close()
         to_broker.close()
 
@@ -212,6 +215,29 @@ async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> No
     while data := await reader.read(1 << 16):
         writer.write(data)
     writer.close()
+
+
+async def copy_answers(broker: asyncio.StreamReader, to_client: asyncio.StreamWriter) -> None:
+    """The mock writes the marker of a transaction without its checksum, which librdkafka does not check by default."""
+    while True:
+        answer = bytearray(await frame(broker))
+        # Behind a login, the refusal of a version is not the first answer, which is the only one that the node mends.
+        if answer[4:9] == b"\0\x23\x01\0\x12":
+            answer[6:] = bytes(4)
+        # The version 2, an empty checksum, and the attributes of a marker.
+        for magic in [found.start() for found in re.finditer(rb"\x02\0{5}\x30", answer)]:
+            end = magic - 4 + int.from_bytes(answer[magic - 8 : magic - 4], "big")
+            answer[magic + 1 : magic + 5] = crc32c(answer[magic + 5 : end]).to_bytes(4, "big")
+        to_client.write(sized(bytes(answer)))
+
+
+def crc32c(data: bytearray) -> int:
+    crc = 0xFFFFFFFF
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ 0x82F63B78 * (crc & 1)
+    return crc ^ 0xFFFFFFFF
 
 
 def main() -> None:

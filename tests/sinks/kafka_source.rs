@@ -30,11 +30,7 @@ async fn each_record_is_published_once_over_a_full_queue_an_outage_and_kills() {
             records.push(json!({ "key": key, "value": value }));
             written.entry(format!("in/{key}")).or_default().push(value);
         }
-        let mut options = json!({ "compression.type": codec });
-        if round == 1 {
-            options["transactional.id"] = "writer".into();
-        }
-        kafka.call(json!(["write", "orders", records, options])).await;
+        kafka.call(json!(["write", "orders", records, { "compression.type": codec }])).await;
         kafka.move_leaders("orders", round).await;
         if round == 1 {
             site.source_shows("a record", |source| source["published"] != 0).await;

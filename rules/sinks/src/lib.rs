@@ -22,7 +22,7 @@ mod view;
 mod worker;
 
 pub use host::{Host, ShardWork};
-pub use settings::{Credentials, Pem, Settings, Target};
+pub use settings::{Credentials, Settings, Target};
 pub use sink::{Error, Sink};
 pub use sinks::{FEED_PREFIX, Sinks};
 pub use source::{Source, SourceSettings, observe_sources};

@@ -75,14 +75,4 @@ pub struct Credentials {
     pub nats_keys: Option<nats::Keys>,
     pub headers: Vec<(String, String)>,
     pub mechanism: kafka::Mechanism,
-    /// Present when the address is one of Kafka with TLS.
-    pub pem: Option<Pem>,
-}
-
-/// The content of `tls` in PEM, because the library for Kafka makes its own TLS configuration.
-pub struct Pem {
-    /// `None`: any certificate is accepted.
-    pub cas: Option<String>,
-    /// The client's certificates, and its key.
-    pub pair: Option<(String, String)>,
 }

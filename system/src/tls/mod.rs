@@ -100,11 +100,6 @@ impl Trust {
         Err(TrustError::System(cause.unwrap_or_default()))
     }
 
-    /// The trusted CAs, for a library that checks certificates by itself.
-    pub fn listed(&self) -> &[CertificateDer<'static>] {
-        &self.listed
-    }
-
     /// Whether a trusted certificate has the name of an issuer in `chain`. No signature is checked.
     pub fn knows_issuer(&self, chain: &[CertificateDer<'_>]) -> bool {
         chain.iter().any(|one| self.listed.iter().any(|ca| subject::names_issuer(one, ca)))

@@ -9,10 +9,8 @@ use outpost_actors::shard::{FeedSpec, NAME_BYTES_MAX};
 use outpost_model::TopicFilter;
 use outpost_security::identity::is_node_name;
 use outpost_sink_formats::{Address, Kind, influx, kafka, nats, postgres, webhook};
-use outpost_sinks::{Credentials, Pem, Settings, Target};
+use outpost_sinks::{Credentials, Settings, Target};
 use outpost_system::files;
-use outpost_system::tls::Trust;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::SINKS_MAX;
 use crate::config::sections::sink::{Sasl, Sink, SinkBody, SinkCompression, SinkKind, SinkMethod};
@@ -322,29 +320,7 @@ impl Sink {
                 Sasl::ScramSha256 => kafka::Mechanism::ScramSha256,
                 Sasl::ScramSha512 => kafka::Mechanism::ScramSha512,
             },
-            pem: (has_tls && self.kind == SinkKind::Kafka).then(|| self.pem()).transpose()?,
         })
-    }
-
-    /// The files pass the node's own reader, which takes more forms than the library for Kafka.
-    fn pem(&self) -> Result<Pem, Wrong> {
-        let chain = |all: &[CertificateDer<'_>]| -> String {
-            all.iter().map(|one| kafka::pem("CERTIFICATE", one)).collect()
-        };
-        let trust = (!self.insecure).then(|| Trust::of(self.cafile.as_deref())).transpose();
-        let cas = trust.map_err(|why| ("cafile", why.to_string()))?.map(|all| chain(all.listed()));
-        let Some((cert, key)) = self.certfile.as_ref().zip(self.keyfile.as_ref()) else {
-            return Ok(Pem { cas, pair: None });
-        };
-        let certificates =
-            files::certificates(cert).map_err(|why| ("certfile", why.to_string()))?;
-        let key = files::private_key(key).map_err(|why| ("keyfile", why.to_string()))?;
-        let label = match key {
-            PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
-            PrivateKeyDer::Sec1(_) => "EC PRIVATE KEY",
-            _ => "PRIVATE KEY",
-        };
-        Ok(Pem { cas, pair: Some((chain(&certificates), kafka::pem(label, key.secret_der()))) })
     }
 }
 

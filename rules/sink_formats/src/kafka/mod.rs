@@ -12,8 +12,6 @@ mod route;
 mod tests;
 mod via;
 
-use base64ct::{Base64, Encoding};
-
 pub use mapping::{Incoming, Mapped, Mapping, Skip};
 pub use position::{Gap, Partition, Position, Start};
 pub use route::{Compression, Outgoing, Route};
@@ -46,13 +44,22 @@ pub fn is_topic(name: &str) -> bool {
     is_word(name) && name.len() <= 249 && !matches!(name, "." | "..")
 }
 
-/// A certificate or a key in the form that the client library reads. `label` is for example `CERTIFICATE`.
-pub fn pem(label: &str, der: &[u8]) -> String {
-    format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", Base64::encode_string(der))
+/// Takes a broker's first answer. A broker that refuses the version of the request ApiVersions must list its own
+/// versions in the oldest format (KIP-511). librdkafka's mock cluster uses another format. Its answer gets an empty
+/// list, which makes a client ask again in version 0.
+pub fn mend_versions_answer(answer: &mut Vec<u8>) {
+    // Behind the correlation id: the error UNSUPPORTED_VERSION, the length of the list, and six bytes for each entry.
+    if let [_, _, _, _, 0, 35, a, b, c, d, ref list @ ..] = answer[..]
+        && u64::from(u32::from_be_bytes([a, b, c, d])) * 6 > list.len() as u64
+    {
+        answer.truncate(6);
+        answer.extend([0; 4]);
+    }
 }
 
 /// Passes bytes to every parser of this module, for the fuzzer.
 pub(crate) fn exercise(bytes: &[u8], record: &crate::Record) {
+    mend_versions_answer(&mut bytes.to_vec());
     let _ = Position::decode(bytes);
     let _ = Via::parse(&record.topic);
     let _ = Route::new(&record.topic, &record.topic, Compression::None, 1_000)

@@ -26,6 +26,22 @@ fn a_url_lists_brokers() {
 }
 
 #[test]
+fn only_a_malformed_refusal_of_a_version_is_mended() {
+    let mended = |answer: &[u8]| {
+        let mut answer = answer.to_vec();
+        mend_versions_answer(&mut answer);
+        answer
+    };
+    let of_mock = [0, 0, 0, 1, 0, 35, 1, 0, 18, 0, 0, 0, 2, 0, 0, 0, 0];
+    assert_eq!(mended(&of_mock), [0, 0, 0, 1, 0, 35, 0, 0, 0, 0]);
+    let of_kafka = [0, 0, 0, 1, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 3];
+    let no_refusal = [0, 0, 0, 1, 0, 0, 9, 9, 9, 9];
+    for answer in [&of_kafka[..], &no_refusal, &[]] {
+        assert_eq!(mended(answer), answer);
+    }
+}
+
+#[test]
 fn a_message_gets_topic_key_and_headers() {
     let message = message("plant/7/temp", r#"{"line": 3}"#);
     let usual = route("mqtt.${topic}", "${topic}").outgoing("edge", &message).expect("valid");

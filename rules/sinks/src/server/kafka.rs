@@ -14,7 +14,7 @@ use outpost_sink_formats::kafka::{Compression, Outgoing, Route, TopicId};
 use outpost_sink_formats::{Blame, Failure, Record};
 
 use super::Repeats;
-use crate::kafka::{code, connect, describe, is_unsupported, outage, words};
+use crate::kafka::{Relay, code, connect, describe, is_unsupported, outage, words};
 use crate::{Credentials, Settings};
 
 /// Topics whose state a connection remembers. The connection then forgets all.
@@ -28,6 +28,7 @@ const MISSING_FOR: Duration = Duration::from_secs(5);
 pub(crate) struct Cluster {
     producer: Producer,
     admin: AdminClient,
+    relay: Relay,
     route: Route,
     topics: BTreeMap<String, Known>,
     /// The server has found a record invalid, and has accepted none since.
@@ -48,7 +49,7 @@ impl Cluster {
         login: Credentials,
         route: &Route,
     ) -> Result<Self, Failure> {
-        let kafka = connect(settings, login).await?;
+        let (kafka, relay) = connect(settings, login).await?;
         // Idempotence only removes repeats. Some servers lack it, and older ones ask for a further right.
         let is_denied = |error: &KrafkaError| {
             is_unsupported(error) || code(error) == Some(ErrorCode::ClusterAuthorizationFailed)
@@ -57,24 +58,31 @@ impl Cluster {
         let producer = loop {
             match producer(&kafka, settings, route, is_idempotent).await {
                 Err(error) if is_idempotent && is_denied(&error) => is_idempotent = false,
-                built => break built.map_err(|error| outage(&error))?,
+                built => break built.map_err(|error| explained(&relay, outage(&error)))?,
             }
         };
         let admin = kafka.admin().default_api_timeout(settings.timeout);
         let (route, topics) = (route.clone(), BTreeMap::new());
-        Ok(Self { producer, admin, route, topics, refusal: None, is_outdated: false })
+        Ok(Self { producer, admin, relay, route, topics, refusal: None, is_outdated: false })
     }
 
     pub(super) fn is_open(&self) -> bool {
         !self.is_outdated
     }
 
-    /// The repeats are the messages that have come from their topic, and so are not written to it.
-    pub(super) async fn produce(
+    /// A probe is only checked. The repeats are the messages that have come from their topic, and so are not written to it.
+    pub(super) async fn send(
         &mut self,
         node: &str,
         batch: &[Record],
+        is_probe: bool,
     ) -> Result<Repeats, Failure> {
+        let outcome =
+            if is_probe { self.check(node, batch).await } else { self.produce(node, batch).await };
+        outcome.map_err(|failure| explained(&self.relay, failure))
+    }
+
+    async fn produce(&mut self, node: &str, batch: &[Record]) -> Result<Repeats, Failure> {
         let (ready, obstacle) = self.prepare(node, batch).await?;
         let (mut wave, mut wave_bytes, mut repeats) = (Vec::new(), 0, 0);
         let count = ready.len();
@@ -103,7 +111,7 @@ impl Cluster {
     }
 
     /// Whether the server would take these messages, as far as that shows without sending them.
-    pub(super) async fn check(&mut self, node: &str, batch: &[Record]) -> Result<Repeats, Failure> {
+    async fn check(&mut self, node: &str, batch: &[Record]) -> Result<Repeats, Failure> {
         let (_, obstacle) = self.prepare(node, batch).await?;
         obstacle.or_else(|| self.refusal.clone()).map_or(Ok(0), Err)
     }
@@ -185,6 +193,11 @@ impl Cluster {
         }
         Ok(())
     }
+}
+
+fn explained(relay: &Relay, mut failure: Failure) -> Failure {
+    relay.explain(&mut failure.cause);
+    failure
 }
 
 async fn producer(

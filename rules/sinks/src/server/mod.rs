@@ -102,9 +102,7 @@ impl Server {
             #[cfg(feature = "sink-clients")]
             Self::Nats(stream) => stream.publish(node, batch).await,
             #[cfg(feature = "kafka")]
-            Self::Kafka(cluster) if is_probe => Box::pin(cluster.check(node, batch)).await,
-            #[cfg(feature = "kafka")]
-            Self::Kafka(cluster) => Box::pin(cluster.produce(node, batch)).await,
+            Self::Kafka(cluster) => Box::pin(cluster.send(node, batch, is_probe)).await,
         }
     }
 }

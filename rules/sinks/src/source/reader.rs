@@ -17,7 +17,7 @@ use tracing::{info, warn};
 use super::chunk::{Chunk, Manner, Row};
 use super::survey::Seen;
 use super::{Source, SourceSettings};
-use crate::kafka::{connect, outage, words};
+use crate::kafka::{Relay, connect, outage, words};
 
 /// Bytes that one fetch asks of a broker, before decompression. A larger batch still comes. Lower: more round trips;
 /// higher: more memory while the source is paused.
@@ -39,6 +39,7 @@ pub(super) struct Reader<'a> {
     pub(super) settings: &'a SourceSettings,
     pub(super) admin: AdminClient,
     pub(super) consumer: Consumer,
+    pub(super) relay: Relay,
     /// For each configured topic. Between two turns the store has the same positions.
     pub(super) rows: Vec<Row>,
     pub(super) seen: Vec<Seen>,
@@ -72,7 +73,16 @@ pub(super) async fn read(source: &Source, settings: &SourceSettings) {
     let mut backoff =
         Backoff::new(FIRST_PAUSE_MS, settings.server.longest_pause.as_millis() as u64);
     loop {
-        let Err(end) = read_once(source, settings, &mut backoff).await;
+        let end = match Reader::connect(source, settings).await {
+            Err(end) => end,
+            Ok(mut reader) => {
+                let Err(mut end) = reader.run(&mut backoff).await;
+                if let End::Failed(failure) = &mut end {
+                    reader.relay.explain(&mut failure.cause);
+                }
+                end
+            }
+        };
         if let End::Failed(failure) = end {
             source.report_cause(settings, Some(failure.cause));
         }
@@ -81,30 +91,10 @@ pub(super) async fn read(source: &Source, settings: &SourceSettings) {
     }
 }
 
-async fn read_once(
-    source: &Source,
-    settings: &SourceSettings,
-    backoff: &mut Backoff,
-) -> Result<Infallible, End> {
-    let mut reader = Reader::connect(source, settings).await?;
-    let mut wait = BUSY_WAIT;
-    loop {
-        reader.survey().await?;
-        let until = Instant::now() + SURVEY_EVERY;
-        while Instant::now() < until && reader.out_of_range.is_empty() {
-            let records = reader.fetch(wait).await?;
-            reader.was_idle |= records.is_empty() && wait == IDLE_WAIT;
-            wait = if records.is_empty() { IDLE_WAIT } else { BUSY_WAIT };
-            reader.publish(records.into()).await?;
-        }
-        backoff.handle_success();
-    }
-}
-
 impl<'a> Reader<'a> {
     async fn connect(source: &'a Source, settings: &'a SourceSettings) -> Result<Self, End> {
         let rows = source.load(settings).await?;
-        let kafka = connect(&settings.server, settings.server.login().await?).await?;
+        let (kafka, relay) = connect(&settings.server, settings.server.login().await?).await?;
         let builder = kafka
             .consumer_without_group()
             .isolation_level(IsolationLevel::ReadCommitted)
@@ -123,12 +113,28 @@ impl<'a> Reader<'a> {
             settings,
             consumer: builder.build().await?,
             admin: kafka.admin().default_api_timeout(settings.server.timeout),
+            relay,
             seen: vec![Seen::default(); rows.len()],
             rows,
             out_of_range: Vec::new(),
             fetch_error: None,
             was_idle: false,
         })
+    }
+
+    async fn run(&mut self, backoff: &mut Backoff) -> Result<Infallible, End> {
+        let mut wait = BUSY_WAIT;
+        loop {
+            self.survey().await?;
+            let until = Instant::now() + SURVEY_EVERY;
+            while Instant::now() < until && self.out_of_range.is_empty() {
+                let records = self.fetch(wait).await?;
+                self.was_idle |= records.is_empty() && wait == IDLE_WAIT;
+                wait = if records.is_empty() { IDLE_WAIT } else { BUSY_WAIT };
+                self.publish(records.into()).await?;
+            }
+            backoff.handle_success();
+        }
     }
 
     async fn fetch(&mut self, wait: Duration) -> Result<Vec<ConsumerRecord>, End> {
@@ -261,7 +267,8 @@ fn fetch_words(error: &KrafkaError) -> String {
     let text = words(error);
     match text.split_once(';').zip(text.split_once("Underlying error: ")) {
         Some(((place, _), (_, why))) => {
-            format!("{place}: {why}; if the batch is too large, raise source.batch_bytes_max")
+            let hint = if why.contains("decompress") { "; see source.batch_bytes_max" } else { "" };
+            format!("{place}: {why}{hint}")
         }
         None => text,
     }

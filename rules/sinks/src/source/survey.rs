@@ -59,6 +59,7 @@ impl Reader<'_> {
             };
             cause = cause.or(fault);
         }
+        cause.iter_mut().for_each(|cause| self.relay.explain(cause));
         self.out_of_range.clear();
         self.was_idle = false;
         self.source.state.lock().lag = Some(self.lag());

@@ -1,14 +1,15 @@
 //! The connection to a Kafka cluster that sinks and sources share, and the words for its errors.
 
-use std::time::Duration;
+mod relay;
 
 use krafka::admin::{AdminClient, DescribeTopicsOptions, TopicDescription};
-use krafka::auth::{AuthConfig, TlsConfig};
+use krafka::auth::AuthConfig;
 use krafka::error::ErrorCode;
 use krafka::{Kafka, KrafkaError, ProtocolErrorKind};
 use outpost_sink_formats::Failure;
 use outpost_sink_formats::kafka::Mechanism;
 
+pub(crate) use self::relay::Relay;
 use crate::{Credentials, Settings};
 
 /// A topic, or the words for its absence, such as `does not exist; create it`.
@@ -16,39 +17,39 @@ pub(crate) type Described = Result<TopicDescription, &'static str>;
 
 pub(crate) const MISSING: &str = "does not exist; create it";
 
-pub(crate) async fn connect(settings: &Settings, login: Credentials) -> Result<Kafka, Failure> {
-    let mut security = match (login.username, login.mechanism) {
+/// The connections end with the relay.
+pub(crate) async fn connect(
+    settings: &Settings,
+    login: Credentials,
+) -> Result<(Kafka, Relay), Failure> {
+    let has_login = login.username.is_some();
+    let security = match (login.username, login.mechanism) {
         (None, _) => AuthConfig::plaintext(),
         (Some(user), Mechanism::Plain) => AuthConfig::sasl_plain(user, login.password),
         (Some(user), Mechanism::ScramSha256) => AuthConfig::sasl_scram_sha256(user, login.password),
         (Some(user), Mechanism::ScramSha512) => AuthConfig::sasl_scram_sha512(user, login.password),
     };
-    if let Some(pem) = login.pem {
-        // With a list of CAs, the library does not use its built-in list.
-        let trusting = |cas: String| TlsConfig::new().with_ca_cert_pem(cas);
-        let mut tls = pem.cas.map_or_else(TlsConfig::insecure, trusting);
-        if let Some((chain, key)) = pem.pair {
-            tls = tls.with_client_cert_pem(chain, key.into_bytes());
-        }
-        security = security.with_tls(tls);
-    }
-    let builder = Kafka::builder(&settings.address.brokers)
+    // Each time-out is shorter than the one around it, so that the innermost reports the cause.
+    let (brokers, request_timeout) = (&settings.address.brokers, settings.timeout * 4 / 5);
+    let relay = Relay::start(brokers, login.tls, request_timeout * 4 / 5).await;
+    let relay = relay
+        .map_err(|why| Failure::unavailable(format!("cannot open a port on loopback: {why}")))?;
+    let builder = Kafka::builder(brokers)
         .client_id(format!("outpost-{}", settings.node))
         .security(security)
-        .connect_timeout(request_timeout(settings))
-        .request_timeout(request_timeout(settings));
-    builder.connect().await.map_err(|error| {
-        // A listener that expects TLS or a login closes the connection without a word.
-        let text = words(&error);
-        let is_closed = ["closed", "reset", "eof"].iter().any(|word| text.contains(word));
-        let hint = "; check whether the port needs kafka:// or kafkas://, and a login";
-        Failure::unavailable(text + if is_closed { hint } else { "" })
-    })
-}
-
-/// Shorter than `timeout_s`, so that the library reports the cause of a request that has failed.
-pub(crate) fn request_timeout(settings: &Settings) -> Duration {
-    settings.timeout * 4 / 5
+        .proxy(relay.proxy.clone())
+        .connect_timeout(request_timeout)
+        .request_timeout(request_timeout);
+    let cause = match (builder.connect().await, relay.last_fault()) {
+        (Ok(kafka), _) => return Ok((kafka, relay)),
+        (Err(KrafkaError::Network(_) | KrafkaError::Timeout { .. }), Some(fault)) => fault,
+        // A broker that expects a login answers the first request, and closes the connection at the second.
+        (Err(error @ KrafkaError::Network(_)), None) if !has_login => {
+            words(&error) + "; check whether the port needs username and password_file"
+        }
+        (Err(error), _) => words(&error),
+    };
+    Err(Failure::unavailable(cause))
 }
 
 /// Asks for these topics, which are different from each other. The answers have their order.
