@@ -71,7 +71,7 @@ pub(super) struct Reach {
     advertise: Option<SocketAddr>,
 }
 
-fn host_port(text: &str) -> Result<String, &'static str> {
+pub(super) fn host_port(text: &str) -> Result<String, &'static str> {
     match text.rsplit_once(':').map(|(host, port)| (host, port.parse::<u16>())) {
         Some((host, Ok(1..))) if !host.is_empty() => Ok(text.to_owned()),
         _ => Err("expected a host and a port, like gateway:17447"),

@@ -17,7 +17,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
         &["status", "fleet", "console", "doctor", "why", "trace", "ledger", "actors"],
     ),
     ("Access", &["device", "passwd", "key", "cert", "audit"]),
-    ("Several nodes and brokers", &["cluster", "ca", "bridge", "lab"]),
+    ("Several nodes and brokers", &["cluster", "leaf", "ca", "bridge", "lab"]),
     ("Process and forward data", &["history", "rule", "module", "sink", "source"]),
     ("Hardware and firmware", &["hardware", "modbus", "driver", "firmware", "rollout"]),
     ("About this program", &["completions", "man", "help"]),

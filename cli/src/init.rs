@@ -10,10 +10,10 @@ use clap::Args;
 use outpost_node::system::clock;
 use outpost_security::identity::is_node_name;
 
-pub(super) use self::files::random_text;
+pub(super) use self::files::{DROP_INS, random_text};
 pub(super) use self::hosts::node_name;
 
-use self::files::{DROP_INS, Folder, PASSWORD_FILE};
+use self::files::{Folder, PASSWORD_FILE};
 use super::failure::Failure;
 use super::local::{self, CONFIG_FILE, SYSTEM_DATA, SYSTEM_FOLDER, shell_word};
 use super::{output, service_user};
@@ -51,24 +51,41 @@ impl Init {
         if !is_node_name(&name) {
             return Err(Failure::usage(format!("--name {name:?}: use 1 to 63 of a-z, 0-9 and -")));
         }
-        let folder = Folder::lock(&dir)?;
-        let is_sample = is_sample(&dir);
-        if folder.has(CONFIG_FILE) && !is_sample {
-            return output::print(&unchanged(&folder, &dir));
-        }
-        check_clock(clock::now().wall_ms)?;
-        let (hosts, password) = (hosts::of_this_machine(self.host), password()?);
-        let is_system = is_sample || dir == Path::new(SYSTEM_FOLDER);
-        let data = Path::new(if is_system { SYSTEM_DATA } else { OWN_DATA });
-        if !is_system {
-            create_data_dir(&dir.join(data))?;
-        }
-        let fingerprint = folder.prepare(&name, &hosts, &password, &configuration(&name, data))?;
-        // Printed first: after an interruption the user has the password, or a second run creates another.
-        let printed = output::print(&summary(&dir, &hosts, &password, &fingerprint));
-        printed.map_err(|_| Failure::new("cannot print the password; run `outpost init` again"))?;
-        folder.commit()
+        create(&dir, &name, self.host, true)
     }
+}
+
+/// Creates the files of a node in an absolute folder, and prints its password.
+pub(super) fn create(
+    dir: &Path,
+    name: &str,
+    hosts: Vec<String>,
+    with_next_steps: bool,
+) -> Result<(), Failure> {
+    let folder = Folder::lock(dir)?;
+    let is_sample = is_sample(dir);
+    if folder.has(CONFIG_FILE) && !is_sample {
+        return output::print(&unchanged(&folder, dir));
+    }
+    check_clock(clock::now().wall_ms)?;
+    let (hosts, password) = (hosts::of_this_machine(hosts), password()?);
+    let is_system = is_sample || dir == Path::new(SYSTEM_FOLDER);
+    let data = Path::new(if is_system { SYSTEM_DATA } else { OWN_DATA });
+    if !is_system {
+        create_data_dir(&dir.join(data))?;
+    }
+    let fingerprint = folder.prepare(name, &hosts, &password, &configuration(name, data))?;
+    // Printed first: after an interruption the user has the password, or a second run creates another.
+    let next = if with_next_steps { next_steps(dir) } else { String::new() };
+    let printed = output::print(&(summary(dir, &hosts, &password, &fingerprint) + &next));
+    printed.map_err(|_| Failure::new("cannot print the password; run `outpost init` again"))?;
+    folder.commit()
+}
+
+/// Fails if [`create`] would find a wrong clock, or files in its way.
+pub(super) fn check_machine(dir: &Path) -> Result<(), Failure> {
+    check_clock(clock::now().wall_ms)?;
+    Folder::lock(dir)?.check_is_free()
 }
 
 /// Whether the folder has only the configuration of the packages, which names nothing but the data directory.
@@ -122,8 +139,7 @@ A secure node, in {dir}. Its ports open at its next start.
   password        {password}   (shown only now)
   CA              {fingerprint}
 
-{next}",
-        next = next_steps(dir),
+",
         dir = dir.display(),
         mqtt = mqtt.join("  "),
         first = shown[0],

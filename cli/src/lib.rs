@@ -53,6 +53,7 @@ mod key;
 mod key_files;
 #[cfg(feature = "tools")]
 mod lab;
+mod leaf;
 mod ledger;
 mod local;
 mod local_login;
@@ -144,6 +145,7 @@ enum Verb {
     Config(config::ConfigVerb),
     Ca(ca::Ca),
     Cert(cert::Cert),
+    Leaf(Box<leaf::Leaf>),
     Passwd(passwd::Passwd),
     Device(device::Device),
     #[cfg(feature = "api-commands")]
@@ -250,6 +252,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Some(Verb::Config(verb)) => verb.run(),
         Some(Verb::Ca(verb)) => verb.run(),
         Some(Verb::Cert(verb)) => verb.run(),
+        Some(Verb::Leaf(verb)) => verb.run(),
         Some(Verb::Passwd(verb)) => verb.run(),
         #[cfg(feature = "tools")]
         Some(Verb::Publish(verb)) => verb.run(),

@@ -146,7 +146,7 @@ impl Join {
 }
 
 /// Compares fingerprints without colons and case.
-fn same_fingerprint(expected: &str, found: &str) -> bool {
+pub(super) fn same_fingerprint(expected: &str, found: &str) -> bool {
     let plain =
         |text: &str| text.to_ascii_uppercase().trim_start_matches("SHA256:").replace(':', "");
     !plain(expected).is_empty() && plain(expected) == plain(found)

@@ -135,16 +135,27 @@ impl Snapshot {
             ("peers", self.peers()),
             ("certificates", self.joined("/certificate_seconds_left/by_part", time_left)),
         ];
-        rows.iter().fold(String::new(), |mut out, (subject, state)| {
-            let _ = writeln!(out, "{subject:<14}{state}");
-            out
-        })
+        let ClusterStatus { leaf, leaves, .. } = &self.cluster;
+        let share = leaf.as_ref().map(|leaf| ("share", crate::leaf::describe(leaf)));
+        let leaves =
+            leaves.as_ref().map(|it| ("leaves", format!("{} of {} linked", it.linked, it.all)));
+        rows.into_iter().chain(share).chain(leaves).fold(
+            String::new(),
+            |mut out, (subject, state)| {
+                let _ = writeln!(out, "{subject:<14}{state}");
+                out
+            },
+        )
     }
 
     fn peers(&self) -> String {
         let ClusterStatus { cluster, members, .. } = &self.cluster;
         if cluster.is_empty() {
             return "none, a single node".to_owned();
+        }
+        if let (Some(leaf), Some(hub)) = (&self.cluster.leaf, members.first()) {
+            let state = if hub.linked { "linked" } else { "not linked" };
+            return format!("a leaf of {} in cluster {cluster}, {state}", leaf.hub);
         }
         let reachable = members.iter().filter(|member| member.is_reachable()).count();
         format!("{reachable} of {} reachable in cluster {cluster}", members.len())

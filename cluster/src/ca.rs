@@ -144,6 +144,14 @@ impl Ca {
         self.issue(IdentityKind::Node, name)
     }
 
+    /// Creates a key and a certificate for a leaf.
+    ///
+    /// # Errors
+    /// [`CaError::BadName`], or a library error.
+    pub fn issue_leaf(&self, name: &str) -> Result<Issued, CaError> {
+        self.issue(IdentityKind::Leaf, name)
+    }
+
     /// Creates a key and a certificate for a device.
     ///
     /// # Errors
@@ -158,10 +166,20 @@ impl Ca {
     /// # Errors
     /// [`CaError::BadName`], or an invalid request.
     pub fn sign_node_request(&self, name: &str, csr_der: &[u8]) -> Result<String, CaError> {
+        self.sign_request(IdentityKind::Node, name, csr_der)
+    }
+
+    /// Like [`Ca::sign_node_request`], for a node or a leaf.
+    pub(crate) fn sign_request(
+        &self,
+        kind: IdentityKind,
+        name: &str,
+        csr_der: &[u8],
+    ) -> Result<String, CaError> {
         let mut request = CertificateSigningRequestParams::from_der(
             &CertificateSigningRequestDer::from(csr_der),
         )?;
-        request.params = self.params(IdentityKind::Node, name)?;
+        request.params = self.params(kind, name)?;
         Ok(request.signed_by(&self.issuer)?.pem())
     }
 
@@ -174,7 +192,7 @@ impl Ca {
 
     fn params(&self, kind: IdentityKind, name: &str) -> Result<CertificateParams, CaError> {
         let mut params = leaf_params(&self.cluster, kind, name)?;
-        if kind == IdentityKind::Node
+        if kind != IdentityKind::Device
             && let generation @ 1.. = self.generation(name)?
         {
             params
@@ -275,6 +293,7 @@ fn leaf_params(
 ) -> Result<CertificateParams, CaError> {
     let (good, what) = match kind {
         IdentityKind::Node => (identity::is_node_name(name), "node"),
+        IdentityKind::Leaf => (identity::is_node_name(name), "leaf"),
         IdentityKind::Device => (identity::is_device_id(name), "device"),
     };
     if !good {
@@ -287,7 +306,7 @@ fn leaf_params(
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-    if kind == IdentityKind::Node {
+    if kind != IdentityKind::Device {
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
     }
     params.use_authority_key_identifier_extension = true;

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use outpost_flow::liveness::KEEP_ALIVE_MS_MAX;
 use outpost_membership::Member;
+use outpost_membership::leaf::Role;
 use outpost_model::NodeId;
 use outpost_security::identity;
 use quinn::{ConnectionError, Endpoint, Incoming, MtuDiscoveryConfig, TransportConfig, VarInt};
@@ -24,8 +25,9 @@ use crate::dial;
 use crate::duplicate_identity::DuplicateIdentities;
 use crate::eviction;
 use crate::join;
+use crate::leaf;
 use crate::link;
-use crate::links::Links;
+use crate::links::{Links, PEERS_MAX};
 use crate::membership::{GOSSIP_QUEUE_MAX, Gossip, Members};
 use crate::mesh::MeshDriver;
 use crate::peer_up::PeerLocks;
@@ -100,7 +102,9 @@ pub(crate) struct Context {
     pub(crate) is_evicted: AtomicBool,
     pub(crate) credentials: CurrentCredentials,
     pub(crate) sink: Arc<dyn PeerSink>,
+    /// The links to members; at a leaf, the link to its hub.
     pub(crate) links: Links,
+    pub(crate) leaves: leaf::LeafLinks,
     pub(crate) duplicates: DuplicateIdentities,
     pub(crate) members: Members,
     pub(crate) mesh: MeshDriver,
@@ -157,7 +161,8 @@ impl Cluster {
             is_evicted: AtomicBool::new(false),
             credentials,
             sink,
-            links: Links::new(config.limits.links_max),
+            links: Links::new(config.limits.links_max, PEERS_MAX),
+            leaves: leaf::LeafLinks::new(&config.limits),
             duplicates: DuplicateIdentities::new(),
             members: Members::default(),
             mesh: MeshDriver::new(
@@ -285,6 +290,11 @@ impl Context {
         }
     }
 
+    /// The table for a peer with this role.
+    pub(crate) fn links_of(&self, role: &Role) -> &Links {
+        if matches!(role, Role::Leaf(_)) { &self.leaves.table } else { &self.links }
+    }
+
     pub(crate) fn link_panicked(&self) {
         bump(&self.counters.link_panics);
         tracing::error!("a link's task panicked; only that link restarts");
@@ -322,6 +332,7 @@ pub(crate) async fn accept(context: Arc<Context>) {
     let permits = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     while let Some(incoming) = context.endpoint.accept().await {
         match Arc::clone(&permits).try_acquire_owned() {
+            _ if context.config.hub.is_some() => incoming.ignore(),
             Ok(permit) => {
                 let context = Arc::clone(&context);
                 tokio::spawn(async move {
@@ -371,12 +382,13 @@ pub(crate) async fn serve(context: Arc<Context>, connection: quinn::Connection) 
         (Some(tls::ALPN_JOIN), Some(join_server)) => {
             join::serve(&context, join_server, connection).await
         }
+        (Some(tls::ALPN_LEAF_JOIN), _) => leaf::join::serve(&context, connection).await,
         _ => connection.close(CLOSED_NOT_A_NODE, b"no such protocol here"),
     }
 }
 
 async fn listen_tcp(config: &ClusterConfig) -> Result<Option<TcpListener>, StartError> {
-    let Some(addr) = config.tls_bind else { return Ok(None) };
+    let Some(addr) = config.tls_bind.filter(|_| config.hub.is_none()) else { return Ok(None) };
     TcpListener::bind(addr).await.map(Some).map_err(|cause| StartError::BindTls(addr, cause))
 }
 

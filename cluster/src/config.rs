@@ -20,6 +20,8 @@ pub struct ClusterConfig {
     pub cluster: String,
     /// Name of this node, as in its certificate.
     pub name: String,
+    /// Name of the hub, if this node is a leaf. A leaf links to that node only, and accepts no connection.
+    pub hub: Option<String>,
     /// UDP address to listen at.
     pub bind: SocketAddr,
     /// Address for other nodes to dial, when it is not `bind`: behind NAT or a relay. The source address of packets
@@ -76,8 +78,12 @@ pub struct LinkLimits {
     pub sync_queue_bytes_max: usize,
     /// Bytes of other nodes queued on a lane of a link; set by `cluster.relay_queue_bytes_max`. 0: this node does not relay.
     pub relay_queue_bytes_max: usize,
-    /// Links at once. Further nodes are reached over relays.
+    /// Links to members at once. Further nodes are reached over relays.
     pub links_max: usize,
+    /// Links to leaves at once. Further leaves are refused.
+    pub leaves_max: usize,
+    /// Leaves in their first exchange after a link came up. Further leaves wait in the order of their arrival.
+    pub leaf_syncs_max: usize,
 }
 
 impl ClusterConfig {
@@ -88,6 +94,7 @@ impl ClusterConfig {
         Self {
             cluster: cluster.to_owned(),
             name: name.to_owned(),
+            hub: None,
             bind: SocketAddr::from((Ipv4Addr::UNSPECIFIED, DEFAULT_PORT)),
             advertise: None,
             tls_bind: None,
@@ -121,6 +128,8 @@ impl Default for LinkLimits {
             sync_queue_bytes_max: 8 << 20,
             relay_queue_bytes_max: 32 << 20,
             links_max: 256,
+            leaves_max: 2_000,
+            leaf_syncs_max: 32,
         }
     }
 }

@@ -124,7 +124,7 @@ fn process_of(connection: &Connection) -> Option<u64> {
 
 /// Whether an incoming connection may become the link: not while another live node with that name has one.
 pub(crate) async fn admits(context: &Context, peer: &PeerInfo, connection: &Connection) -> bool {
-    let Some(old) = context.links.get(peer.id) else { return true };
+    let Some(old) = context.links_of(&peer.role).get(peer.id) else { return true };
     let known = old.shared().process.load(Ordering::Relaxed);
     let is_same = process_of(connection).is_none_or(|process| process == known);
     if peer.dialled || known == 0 || is_same {

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use outpost_membership::Lane;
+use outpost_membership::leaf::Role;
 use outpost_membership::wire::{self, EVICTION, Header};
 use outpost_security::eviction::{Eviction, EvictionError, Evictions};
 use outpost_security::identity::Identity;
@@ -31,6 +32,10 @@ const REDIAL_PAUSE: Duration = Duration::from_secs(5);
 /// The evicted node's log line and problem.
 const EVICTED_HERE: &str = "this node is evicted from the cluster; it serves its own devices and needs a new \
                             certificate to link again (outpost ca issue)";
+
+/// The same at a leaf.
+const LEAF_EVICTED_HERE: &str = "this leaf is evicted or was replaced by another gateway; it serves its own devices \
+                                 and needs a new line to link again (outpost leaf line)";
 
 /// The evictions in force. Links share one snapshot.
 pub(crate) type InForce = watch::Sender<Arc<Evictions>>;
@@ -62,7 +67,7 @@ impl Cluster {
 
     /// The problem to report while peers refuse this node as evicted.
     pub fn own_eviction(&self) -> Option<&'static str> {
-        self.context.is_evicted.load(Ordering::Relaxed).then_some(EVICTED_HERE)
+        self.context.is_evicted.load(Ordering::Relaxed).then(|| evicted_here(&self.context))
     }
 
     /// Evicts a node with a list signed elsewhere, or else with this node's CA key. May block on files.
@@ -150,7 +155,7 @@ pub(crate) fn guard(
         close(&connection);
         return None;
     }
-    if !link.peer().legacy {
+    if !link.peer().legacy && !matches!(link.peer().role, Role::Leaf(_)) {
         context.is_evicted.store(false, Ordering::Relaxed);
     }
     send(&link, sent.all());
@@ -204,10 +209,14 @@ pub(crate) fn is_cause(error: &ConnectionError) -> bool {
 /// Records that the peer at `addr` has refused this node as evicted.
 pub(crate) fn note_own(context: &Context, addr: SocketAddr) {
     context.is_evicted.store(true, Ordering::Relaxed);
-    context.refuse(addr, EVICTED_HERE);
+    context.refuse(addr, evicted_here(context));
 }
 
-fn merge(context: &Context, eviction: &Eviction) -> Result<(), EvictionError> {
+fn evicted_here(context: &Context) -> &'static str {
+    if context.config.hub.is_some() { LEAF_EVICTED_HERE } else { EVICTED_HERE }
+}
+
+pub(crate) fn merge(context: &Context, eviction: &Eviction) -> Result<(), EvictionError> {
     let mut merged = Ok(false);
     context.evictions.send_if_modified(|evictions| {
         merged = Arc::make_mut(evictions).merge(eviction.clone());
@@ -238,7 +247,13 @@ fn send<'a>(link: &LinkHandle, evictions: impl Iterator<Item = &'a Eviction>) {
     if link.peer().legacy {
         return;
     }
-    for eviction in evictions {
+    // A leaf gets no name of another site. It needs the eviction of a former hub with its hub's name.
+    let is_due = |eviction: &&Eviction| match &link.peer().role {
+        Role::Member => true,
+        Role::Leaf(leaf) => eviction.name() == leaf.hub,
+        Role::Hub(_) => false,
+    };
+    for eviction in evictions.filter(is_due) {
         let frame = wire::raw(EVICTION, &eviction.encode()).expect("an eviction fits into a frame");
         if link.queue(Lane::Control).push(frame).is_err() {
             return link.close("no room for an eviction; the next link begins with it");

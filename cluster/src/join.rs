@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use outpost_membership::leaf::LEAF_ROW_BYTES_MAX;
 use outpost_membership::wire;
 use outpost_security::identity::{self, Identity, IdentityKind};
 use outpost_system::dial::Dialer;
@@ -102,29 +103,29 @@ pub struct Joined {
 
 pub(crate) struct JoinServer {
     pub(crate) ca: Ca,
-    tokens: Tokens,
+    pub(crate) tokens: Tokens,
     permits: Semaphore,
     refused: Mutex<VecDeque<Instant>>,
 }
 
 #[derive(SchemaWrite, SchemaRead)]
-struct Request<'a> {
-    version: u8,
-    token: &'a str,
-    name: &'a str,
-    csr_der: &'a [u8],
+pub(crate) struct Request<'a> {
+    pub(crate) version: u8,
+    pub(crate) token: &'a str,
+    pub(crate) name: &'a str,
+    pub(crate) csr_der: &'a [u8],
 }
 
 #[derive(SchemaWrite, SchemaRead)]
-struct Answer<'a> {
-    version: u8,
+pub(crate) struct Answer<'a> {
+    pub(crate) version: u8,
     /// Empty when granted.
-    refused: &'a str,
-    cert_pem: &'a str,
-    ca_pem: &'a str,
+    pub(crate) refused: &'a str,
+    pub(crate) cert_pem: &'a str,
+    pub(crate) ca_pem: &'a str,
 }
 
-const VERSION: u8 = 1;
+pub(crate) const VERSION: u8 = 1;
 
 impl JoinServer {
     pub(crate) fn open(ca_pem: &Path, ca_key: &Path) -> Result<Self, CaError> {
@@ -266,11 +267,14 @@ pub async fn join_through(
     let answer = ask(&request.at, &connection, &bytes).await;
     connection.close(CLOSED_SHUTDOWN, b"thank you");
     let _ = timeout(Duration::from_secs(1), endpoint.wait_idle()).await;
-    let (cert_pem, ca_pem) = granted(&answer?)?;
-    check_granted(&cert_pem, &ca_pem, &ca_der, &cluster, &request.name)?;
+    let answer = answer?;
+    let (row, answer) = request.split(&answer);
+    let (cert_pem, ca_pem) = granted(answer)?;
+    check_granted(&cert_pem, &ca_pem, &ca_der, &cluster, &request)?;
     let issued = Issued { cert_pem, key_pem: key.serialize_pem() };
     issued.write_as_node(&request.folder)?;
     ca::save(&request.folder.join(CA_FILE), ca_pem.as_bytes(), 0o644)?;
+    request.save_row(row)?;
     Ok(Joined { cluster, name: request.name, ca_fingerprint })
 }
 
@@ -414,7 +418,9 @@ pub(crate) async fn ask(
         let (mut to, mut from) = connection.open_bi().await.map_err(|e| broken(e.to_string()))?;
         to.write_all(request).await.map_err(|e| broken(e.to_string()))?;
         to.finish().map_err(|e| broken(e.to_string()))?;
-        from.read_to_end(JOIN_BYTES_MAX).await.map_err(|e| broken(e.to_string()))
+        from.read_to_end(JOIN_BYTES_MAX + LEAF_ROW_BYTES_MAX)
+            .await
+            .map_err(|e| broken(e.to_string()))
     };
     timeout(EXCHANGE_MAX, exchange)
         .await
@@ -435,7 +441,7 @@ fn check_granted(
     ca_pem: &str,
     ca_der: &CertificateDer<'static>,
     cluster: &str,
-    name: &str,
+    request: &JoinRequest,
 ) -> Result<(), JoinError> {
     let bad = |why: String| JoinError::BadAnswer(why);
     if CertificateDer::from_pem_slice(ca_pem.as_bytes()).ok().as_ref() != Some(ca_der) {
@@ -444,7 +450,7 @@ fn check_granted(
     let der =
         CertificateDer::from_pem_slice(cert_pem.as_bytes()).map_err(|e| bad(e.to_string()))?;
     let identity = Identity::from_der(&der).map_err(|e| bad(e.to_string()))?;
-    if identity.uri() != identity::uri(cluster, IdentityKind::Node, name) {
+    if identity.uri() != identity::uri(cluster, request.kind(), &request.name) {
         return Err(bad(format!("the certificate is for {}", identity.uri())));
     }
     check_signed(&der, ca_der, UnixTime::now()).map_err(|e| bad(e.to_string()))

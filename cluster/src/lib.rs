@@ -13,6 +13,7 @@ mod duplicate_identity;
 mod eviction;
 pub mod join;
 mod keep_alive;
+pub mod leaf;
 mod link;
 mod links;
 pub mod listener_ca;

@@ -12,16 +12,18 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use outpost_membership::Lane;
 use outpost_membership::deflate::{COMPRESSED, Inflater};
+use outpost_membership::leaf::Role;
 use outpost_membership::wire::{self, FrameError, HEADER_BYTES, Header};
 use outpost_mesh::{BUNDLE, DIRECT, Hop, MeshError, Packer, SIGNAL, Signal, Unpacker};
 use quinn::{Connection, RecvStream, SendStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::cluster::Context;
+use crate::cluster::{self, Context};
 use crate::compression::Compressor;
 use crate::duplicate_identity;
 use crate::eviction;
+use crate::leaf;
 use crate::links::new_one_wins;
 use crate::membership::Gossip;
 use crate::mesh;
@@ -58,6 +60,11 @@ pub(crate) async fn run(context: Arc<Context>, connection: Connection, dialled: 
     if !eviction::admits(&context, &identity, &connection, dialled).await {
         return Ended::Refused;
     }
+    let Some((role, turn)) = leaf::link::admit(&context, &identity, &connection, dialled).await
+    else {
+        return Ended::Refused;
+    };
+    let links = context.links_of(&role);
     let peer = PeerInfo {
         id: tls::node_id(&identity),
         name: identity.name,
@@ -66,6 +73,7 @@ pub(crate) async fn run(context: Arc<Context>, connection: Connection, dialled: 
         dialled,
         legacy: tls::protocol(&connection).as_deref() != Some(tls::ALPN_LINK),
         relay: None,
+        role,
     };
     if peer.id == context.id {
         connection.close(CLOSED_SELF, b"that is me");
@@ -81,26 +89,27 @@ pub(crate) async fn run(context: Arc<Context>, connection: Connection, dialled: 
     let mut incoming = Vec::new();
     let mut under_way = None;
     if dialled {
-        under_way = context.links.answered(peer.id);
+        under_way = links.answered(peer.id);
         match timeout(WELCOME_MAX, connection.accept_uni()).await {
             Ok(Ok(first)) => incoming.push(first),
             _ => return Ended::Refused,
         }
     }
-    if !dialled && context.id < peer.id && context.links.is_answering(peer.id) {
+    if !dialled && context.id < peer.id && links.is_answering(peer.id) {
         connection.close(CLOSED_DUPLICATE, b"my own connection to you is about to be the link");
         return Ended::Refused;
     }
-    let old = context.links.get(peer.id).map(|old| old.peer().dialled);
+    let old = links.get(peer.id).map(|old| old.peer().dialled);
     if !new_one_wins(context.id, peer.id, old, dialled) {
         connection.close(CLOSED_DUPLICATE, b"there is a link already");
         return Ended::Refused;
     }
-    let Some((counters, link_lock)) = context.links.peer(peer.id, &peer.name) else {
+    let Some((counters, link_lock)) = links.peer(peer.id, &peer.name) else {
+        context.refuse(peer.addr, "this node has its most links (cluster.links_max)");
         connection.close(CLOSED_BY_NODE, b"too many links");
         return Ended::Refused;
     };
-    if let Some(old) = context.links.get(peer.id) {
+    if let Some(old) = links.get(peer.id) {
         old.shared().connection.close(CLOSED_DUPLICATE, b"replaced by a newer connection");
     }
     let Ok(_link_lock) = timeout(LINK_LOCK_WAIT_MAX, link_lock.lock_owned()).await else {
@@ -114,11 +123,14 @@ pub(crate) async fn run(context: Arc<Context>, connection: Connection, dialled: 
     let Some(_guard) = eviction::guard(&context, &link, &connection) else { return Ended::Refused };
     let _up = Up::begin(&context, &link);
     drop(under_way);
-    let _in_mesh = mesh::add_link(&context, &link);
+    let role = &link.peer().role;
+    let _in_mesh = role.is_member().then(|| mesh::add_link(&context, &link));
     let _peer_up = PeerUp::begin(&context, &link).await;
+    let _first_sync = turn.map(|turn| turn.hold_while_busy(&link));
     carry(&context, &link, streams, incoming).await;
     // Dropping `Up` replaces the peer's reason.
-    if connection.close_reason().as_ref().is_some_and(eviction::is_cause) {
+    let is_trusted = !matches!(role, Role::Leaf(_));
+    if is_trusted && connection.close_reason().as_ref().is_some_and(eviction::is_cause) {
         eviction::note_own(&context, connection.remote_address());
     }
     Ended::WasUp
@@ -135,8 +147,10 @@ impl Up {
         let peer = link.peer();
         tracing::info!(peer = %peer.name, addr = %peer.addr, dialled = peer.dialled, "link is up");
         bump(&context.counters.links_opened);
-        context.links.set(peer.id, Some(link.clone()));
-        context.gossip(Gossip::LinkUp(peer.id));
+        context.links_of(&peer.role).set(peer.id, Some(link.clone()));
+        if peer.role.is_member() {
+            context.gossip(Gossip::LinkUp(peer.id));
+        }
         Self { context: Arc::clone(context), link: link.clone() }
     }
 }
@@ -147,10 +161,10 @@ impl Drop for Up {
         let connection = &self.link.shared().connection;
         let why = connection
             .close_reason()
-            .map_or_else(|| "its task ended".to_owned(), |reason| reason.to_string());
+            .map_or_else(|| "its task ended".to_owned(), |reason| cluster::reason(&reason));
         connection.close(CLOSED_BY_NODE, b"the link's task ended");
         self.link.close_flow(DIRECT);
-        self.context.links.set(peer.id, None);
+        self.context.links_of(&peer.role).set(peer.id, None);
         bump(&self.context.counters.links_lost);
         tracing::info!(peer = %peer.name, %why, "link is down");
     }
@@ -223,6 +237,10 @@ async fn write_lane(link: LinkHandle, lane: Lane, mut stream: SendStream) {
             return;
         }
         link.counters().sent(lane).count(length, frames.len() as u64);
+        if matches!(link.peer().role, Role::Leaf(_)) && link.queued_bytes(lane) == 0 {
+            // A hub has the compressor's tables only for a backlog. The next stream refers to no earlier bytes.
+            compressor = Compressor::default();
+        }
         compressor.gather().await;
     }
 }
@@ -251,7 +269,9 @@ async fn read_frames(
         for item in unpacker.unpack(&body)? {
             let (label, frame) = item?;
             received.count(0, 1);
-            if label != DIRECT {
+            if label != DIRECT && !link.peer().role.is_member() {
+                leaf::link::note_dropped(context, link, "a frame for a circuit");
+            } else if label != DIRECT {
                 mesh::switch(context, Hop { link: link.peer().id, label }, lane, frame).await;
             } else if !frame.is_empty() {
                 let (header, body) = wire::split(&frame)?;
@@ -271,6 +291,10 @@ async fn take_frame(
     header: Header,
     body: &Bytes,
 ) -> Result<(), MeshError> {
+    if let Some(what) = leaf::link::forbidden(&link.peer().role, header.kind) {
+        leaf::link::note_dropped(context, link, what);
+        return Ok(());
+    }
     if header.kind == SIGNAL {
         let signal = Signal::decode(body)?;
         return mesh::update(context, |mesh, now_ms| {
@@ -350,8 +374,10 @@ impl FrameReader {
 async fn read_datagrams(context: Arc<Context>, link: LinkHandle) {
     while let Ok(packet) = link.shared().connection.read_datagram().await {
         // An empty datagram is a ping, which QUIC has acknowledged.
-        if !packet.is_empty() {
-            context.gossip(Gossip::Packet(link.peer().id, packet));
+        match (packet.is_empty(), link.peer().role.is_member()) {
+            (true, _) => {}
+            (false, true) => context.gossip(Gossip::Packet(link.peer().id, packet)),
+            (false, false) => leaf::link::note_dropped(&context, &link, "gossip"),
         }
     }
 }

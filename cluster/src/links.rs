@@ -41,6 +41,8 @@ pub(crate) struct Links {
     /// Changes with each link that comes or goes.
     changed: watch::Sender<u64>,
     max: usize,
+    /// Peers in the table, linked or not.
+    known_max: usize,
     /// Connections being opened.
     under_way: Mutex<BTreeSet<Dialled>>,
 }
@@ -63,11 +65,12 @@ impl Drop for UnderWay<'_> {
 }
 
 impl Links {
-    pub(crate) fn new(max: usize) -> Self {
+    pub(crate) fn new(max: usize, known_max: usize) -> Self {
         Self {
             peers: Mutex::default(),
             changed: watch::Sender::new(0),
             max,
+            known_max,
             under_way: Mutex::default(),
         }
     }
@@ -121,7 +124,7 @@ impl Links {
         let linked = peers.values().filter(|peer| peer.link.is_some()).count();
         let is_linked = peers.get(&id).is_some_and(|peer| peer.link.is_some());
         let is_new = !peers.contains_key(&id);
-        if (linked >= self.max && !is_linked) || (is_new && peers.len() >= PEERS_MAX) {
+        if (linked >= self.max && !is_linked) || (is_new && peers.len() >= self.known_max) {
             return None;
         }
         let peer = peers.entry(id).or_insert_with(|| Peer::new(name));

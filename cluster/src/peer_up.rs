@@ -6,11 +6,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use outpost_membership::Lane;
+use outpost_membership::leaf::{Role, crosses};
 use outpost_membership::wire::{self, FrameError, Header};
 use outpost_model::NodeId;
 use tokio::sync::OwnedMutexGuard;
 
 use crate::cluster::Context;
+use crate::leaf::link::note_dropped;
 use crate::sink::LinkHandle;
 
 /// A lock for each peer that is up, or about to be.
@@ -29,7 +31,9 @@ impl PeerUp {
     pub(crate) async fn begin(context: &Arc<Context>, handle: &LinkHandle) -> Self {
         let lock = context.peer_locks.of(handle.peer().id).lock_owned().await;
         let up = Self { context: Arc::clone(context), handle: handle.clone(), _lock: lock };
-        context.members.note_return(handle.peer().id);
+        if !matches!(handle.peer().role, Role::Leaf(_)) {
+            context.members.note_return(handle.peer().id);
+        }
         context.sink.peer_up(handle.peer().clone(), handle.clone());
         up
     }
@@ -62,6 +66,9 @@ pub(crate) async fn deliver(
 ) -> Result<(), FrameError> {
     let peer = handle.peer();
     match wire::decode_body(header, body)? {
+        frame if !peer.role.is_member() && !frame.as_ref().is_some_and(crosses) => {
+            note_dropped(context, handle, &format!("a frame of type {}", header.kind));
+        }
         Some(frame) if frame.lane().on_link(peer.legacy) == lane => {
             context.sink.frame(peer.id, frame).await
         }

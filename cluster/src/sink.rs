@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use outpost_membership::leaf::{self, Leaf, Role};
 use outpost_membership::wire;
 use outpost_membership::{Lane, PeerFrame};
 use outpost_mesh::{BUNDLED_FRAME_BYTES_MAX, DIRECT, Label, Refused, SendQueue};
@@ -15,6 +16,8 @@ use outpost_model::NodeId;
 
 use crate::circuit::CircuitEnd;
 use crate::config::LinkLimits;
+use crate::leaf::LEAF_QOS0_BYTES_MAX;
+use crate::leaf::join::{LeafGrant, LeafRequest};
 use crate::queue::LaneQueue;
 use crate::stats::{LANES, PeerCounters, lane_index, lane_name};
 
@@ -33,6 +36,24 @@ pub trait PeerSink: Send + Sync + 'static {
     fn frame(&self, peer: NodeId, frame: PeerFrame) -> BoxFuture<'_, ()>;
     /// Runs a task of the cluster side, and begins it again after a panic.
     fn supervise(&self, name: &str, begin: crate::BeginTask);
+
+    /// The row of a leaf of any hub. A member links to a leaf only while the row names that member.
+    fn leaf(&self, _id: NodeId) -> Option<Arc<Leaf>> {
+        None
+    }
+
+    /// At a leaf: the hub has sent this node's row. The link comes up when the future is done, and only after `true`.
+    fn take_own_row(&self, _row: Arc<Leaf>) -> BoxFuture<'_, bool> {
+        Box::pin(std::future::ready(true))
+    }
+
+    /// A leaf has sent something that its link does not carry. It was dropped.
+    fn dropped_from_leaf(&self, _leaf: NodeId, _what: &str) {}
+
+    /// Decides the request of a gateway that wants to become a leaf of this node. The gateway gets the error's text.
+    fn admit_leaf(&self, _request: LeafRequest) -> BoxFuture<'_, Result<LeafGrant, String>> {
+        Box::pin(std::future::ready(Err("this node is no hub".to_owned())))
+    }
 }
 
 /// The node at the other end of a link.
@@ -51,6 +72,8 @@ pub struct PeerInfo {
     pub legacy: bool,
     /// The first relay, when the peer is reached over a circuit. Address and certificate are the relay's then.
     pub relay: Option<String>,
+    /// The role holds for the whole life of the link. A link whose leaf's row changes is closed.
+    pub role: Role,
 }
 
 /// A frame was not accepted by a link.
@@ -63,6 +86,8 @@ pub enum LinkFull {
     Closed,
     #[error("the frame is larger than {} bytes", BUNDLED_FRAME_BYTES_MAX)]
     TooLarge,
+    #[error("a link between a hub and a leaf does not carry this kind of frame")]
+    NotForLeaves,
 }
 
 /// Measurements of a link. Packets are counted since it came up.
@@ -118,8 +143,17 @@ impl LinkHandle {
         reason = "a queue of values may stand here one day; clones are cheap"
     )]
     pub fn try_send(&self, frame: PeerFrame) -> Result<(), LinkFull> {
+        let (role, lane) = (&self.peer().role, frame.lane().on_link(self.peer().legacy));
+        if !role.is_member() && !leaf::crosses(&frame) {
+            return Err(LinkFull::NotForLeaves);
+        }
+        if matches!((role, &frame), (Role::Leaf(_), PeerFrame::Event { seq: 0, .. }))
+            && self.queued_bytes(lane) > LEAF_QOS0_BYTES_MAX
+        {
+            self.counters().refused_full.fetch_add(1, Ordering::Relaxed);
+            return Err(LinkFull::Full(lane));
+        }
         let bytes = wire::encode(&frame).map_err(|_| LinkFull::TooLarge)?;
-        let lane = frame.lane().on_link(self.peer().legacy);
         let length = bytes.len();
         if length > BUNDLED_FRAME_BYTES_MAX {
             return Err(LinkFull::TooLarge);

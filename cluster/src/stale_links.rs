@@ -49,8 +49,9 @@ pub(crate) async fn check_on_probes(context: Arc<Context>) {
 /// Probes the addresses in `file`, and then keeps the addresses of the current links there.
 pub(crate) async fn announce_start(context: Arc<Context>, file: PathBuf) {
     let mut stored = tokio::fs::read_to_string(&file).await.unwrap_or_default();
+    let limits = &context.config.limits;
     let former = stored.lines().filter_map(|line| line.parse().ok());
-    probe_all(&context, former.take(context.config.limits.links_max).collect()).await;
+    probe_all(&context, former.take(limits.links_max + limits.leaves_max).collect()).await;
     let mut changes = context.links.changes();
     loop {
         let current: String =
@@ -73,15 +74,19 @@ async fn probe_all(context: &Context, mut addrs: Vec<SocketAddr>) {
         }
         sleep(Duration::from_millis(pause_ms)).await;
         let links = udp_links(context);
-        addrs.retain(|addr| links.iter().all(|(linked, _)| linked != addr));
+        let mut linked: Vec<_> = links.iter().map(|(addr, _)| *addr).collect();
+        linked.sort_unstable();
+        addrs.retain(|addr| linked.binary_search(addr).is_err());
         addrs.iter().for_each(|addr| context.udp.send_probe(*addr));
     }
 }
 
 /// Links of protocol 2 over UDP, with the current address of each peer.
 fn udp_links(context: &Context) -> Vec<(SocketAddr, LinkHandle)> {
-    let links: Vec<_> =
-        context.links.lock().values().filter_map(|peer| peer.link.clone()).collect();
+    let mut links = Vec::new();
+    for table in [&context.links, &context.leaves.table] {
+        links.extend(table.lock().values().filter_map(|peer| peer.link.clone()));
+    }
     let with_address = |link: LinkHandle| {
         let connection = &link.shared().connection;
         let is_udp = context.tunnels.transport(connection) == Transport::Udp;

@@ -33,6 +33,8 @@ pub(crate) const ALPN_LINK: &[u8] = b"outpost/2";
 pub(crate) const ALPN_LINK_LEGACY: &[u8] = b"outpost/1";
 /// ALPN for a newcomer and the node that holds the CA.
 pub(crate) const ALPN_JOIN: &[u8] = b"outpost-join/1";
+/// ALPN for a new leaf and its hub, which need not hold the CA.
+pub(crate) const ALPN_LEAF_JOIN: &[u8] = b"outpost-leaf/1";
 /// Server name for dialling. Verification uses the SPIFFE name of the peer instead.
 pub(crate) const SERVER_NAME: &str = "node.outpost";
 /// The verifier's CA in the text of a refusal, which the refused peer receives too.
@@ -113,7 +115,7 @@ pub fn validity_s(config: &ClusterConfig) -> Result<(i64, i64), TlsError> {
 
 pub(crate) fn peer_identity(connection: &quinn::Connection) -> Option<Identity> {
     let identity = Identity::from_der(&peer_certificate(connection)?).ok();
-    identity.filter(|identity| identity.kind == IdentityKind::Node)
+    identity.filter(|identity| identity.kind != IdentityKind::Device)
 }
 
 pub(crate) fn peer_certificate(connection: &quinn::Connection) -> Option<CertificateDer<'static>> {
@@ -133,7 +135,8 @@ fn own_identity(config: &ClusterConfig, cert: &CertificateDer<'_>) -> Result<Ide
     let path = config.cert_pem.display();
     let identity = Identity::from_der(cert)
         .map_err(|e| TlsError::Mismatch(format!("{path}: {e}; {}", remedy(config))))?;
-    let wanted = outpost_security::identity::uri(&config.cluster, IdentityKind::Node, &config.name);
+    let kind = if config.hub.is_some() { IdentityKind::Leaf } else { IdentityKind::Node };
+    let wanted = outpost_security::identity::uri(&config.cluster, kind, &config.name);
     if identity.uri() != wanted {
         return Err(TlsError::Mismatch(format!(
             "{path} is for {}, the configuration says {wanted}; correct node.name and cluster.name, or {}",
@@ -145,6 +148,12 @@ fn own_identity(config: &ClusterConfig, cert: &CertificateDer<'_>) -> Result<Ide
 }
 
 fn remedy(config: &ClusterConfig) -> String {
+    if config.hub.is_some() {
+        return format!(
+            "paste the line that `outpost leaf line {}` prints at the hub",
+            config.name
+        );
+    }
     format!("make this node's certificate with `outpost ca issue {}`", config.name)
 }
 
@@ -164,6 +173,9 @@ fn server_config(
         .with_client_cert_verifier(verifier)
         .with_single_cert(chain, key)?;
     config.alpn_protocols = vec![ALPN_LINK.to_vec(), ALPN_LINK_LEGACY.to_vec()];
+    if of.hub.is_none() {
+        config.alpn_protocols.push(ALPN_LEAF_JOIN.to_vec());
+    }
     if of.ca_key.is_some() {
         config.alpn_protocols.push(ALPN_JOIN.to_vec());
     }
@@ -249,7 +261,7 @@ impl NodeVerifier {
 
     fn check_name(&self, leaf: &CertificateDer<'_>) -> Result<(), Error> {
         let identity = Identity::from_der(leaf).map_err(|error| refused(error.to_string()))?;
-        if identity.kind != IdentityKind::Node || identity.cluster != self.cluster {
+        if identity.kind == IdentityKind::Device || identity.cluster != self.cluster {
             return Err(refused(format!(
                 "{} is not a node of the cluster {:?}",
                 identity.uri(),

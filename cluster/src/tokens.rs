@@ -26,6 +26,11 @@ pub const TOKENS_FILE: &str = "join-tokens";
 const NAMES_FILE: &str = "names-issued";
 pub const LOCK_FILE: &str = "join-lock";
 const TOKEN_PREFIX: &str = "opj-";
+/// The beginning of a leaf's token, which never obtains the certificate of a member.
+pub const LEAF_TOKEN_PREFIX: &str = "opl-";
+/// Marks before the name of a leaf in the file. No node has a name with a colon.
+const OPEN_LEAF: &str = "leaf:";
+const USED_LEAF: &str = "used:";
 
 /// A rejected token. The newcomer gets this text.
 #[derive(Debug, thiserror::Error)]
@@ -33,6 +38,12 @@ pub enum TokenError {
     /// Unknown, used or expired; the text does not distinguish these.
     #[error("the token is not valid")]
     Invalid,
+    #[error("the line was used already; `outpost leaf line {0}` at the hub prints a new one")]
+    UsedLine(String),
+    #[error(
+        "the line has expired, was replaced, or is not for this leaf; `outpost leaf line {0}` at the hub prints a new one"
+    )]
+    InvalidLine(String),
     #[error("the token was made for another name")]
     OtherName,
     /// The name has a certificate already.
@@ -61,6 +72,13 @@ struct Token {
     name: Option<String>,
 }
 
+impl Token {
+    /// The leaf that this token was made for.
+    fn leaf(&self) -> Option<&str> {
+        Some(self.name.as_deref()?.split_once(':')?.1)
+    }
+}
+
 impl Tokens {
     pub fn in_folder(folder: &Path) -> Self {
         Self { folder: folder.to_owned() }
@@ -76,7 +94,7 @@ impl Tokens {
         }
         let _lock = self.lock()?;
         let mut tokens = self.read()?;
-        if tokens.len() >= TOKENS_MAX {
+        if tokens.iter().filter(|token| token.leaf().is_none()).count() >= TOKENS_MAX {
             return Err(TokenError::TooMany);
         }
         let token =
@@ -118,16 +136,59 @@ impl Tokens {
         Ok(self.record_name(name)?)
     }
 
+    /// Creates the token of a leaf. It replaces the earlier token of that leaf.
+    pub(crate) fn create_for_leaf(
+        &self,
+        name: &str,
+        valid: Duration,
+        has_certificate: bool,
+    ) -> Result<String, TokenError> {
+        if !identity::is_node_name(name) {
+            return Err(TokenError::BadName(name.chars().take(100).collect()));
+        }
+        let _lock = self.lock()?;
+        let mut tokens = self.read()?;
+        if has_certificate {
+            self.record_name(name)?;
+        }
+        tokens.retain(|token| token.leaf() != Some(name));
+        let token =
+            format!("{LEAF_TOKEN_PREFIX}{:016x}{:016x}", crate::random_u64(), crate::random_u64());
+        let expires_s = now_s() + valid.min(TOKEN_VALID_MAX).as_secs();
+        let name = Some(format!("{OPEN_LEAF}{name}"));
+        tokens.push(Token { hash: hash(&token), expires_s, name });
+        self.write(&tokens)?;
+        Ok(token)
+    }
+
+    /// Checks the token of a leaf, and leaves it valid.
+    pub(crate) fn check_for_leaf(&self, token: &str, name: &str) -> Result<(), TokenError> {
+        let _lock = self.lock()?;
+        open_for_leaf(&mut self.read()?, token, name).map(drop)
+    }
+
+    /// Redeems the token of a leaf. Returns whether the name has joined before.
+    pub(crate) fn redeem_for_leaf(&self, token: &str, name: &str) -> Result<bool, TokenError> {
+        let _lock = self.lock()?;
+        let mut tokens = self.read()?;
+        open_for_leaf(&mut tokens, token, name)?.name = Some(format!("{USED_LEAF}{name}"));
+        let has_joined = self.is_used(name)?;
+        self.write(&tokens)?;
+        self.record_name(name)?;
+        Ok(has_joined)
+    }
+
     /// Deletes the open tokens for a name and records the name as used. Only a later token for that name admits it.
     pub(crate) fn revoke(&self, name: &str) -> Result<(), CaError> {
         let _lock = self.lock()?;
         let mut tokens = self.read()?;
-        tokens.retain(|token| token.name.as_deref() != Some(name));
+        let open = [name.to_owned(), format!("{OPEN_LEAF}{name}")];
+        tokens.retain(|token| token.name.as_ref().is_none_or(|name| !open.contains(name)));
         self.write(&tokens)?;
         self.record_name(name)
     }
 
-    fn is_used(&self, name: &str) -> Result<bool, CaError> {
+    pub(crate) fn is_used(&self, name: &str) -> Result<bool, CaError> {
         Ok(self.read_text(NAMES_FILE)?.lines().any(|line| line == name))
     }
 
@@ -191,6 +252,22 @@ impl Tokens {
     }
 }
 
+fn open_for_leaf<'a>(
+    tokens: &'a mut [Token],
+    token: &str,
+    name: &str,
+) -> Result<&'a mut Token, TokenError> {
+    let given = hash(token);
+    let found = tokens.iter_mut().find(|token| token.leaf() == Some(name)).filter(|token| {
+        constant_time::verify_slices_are_equal(token.hash.as_bytes(), given.as_bytes()).is_ok()
+    });
+    let found = found.ok_or_else(|| TokenError::InvalidLine(name.to_owned()))?;
+    if found.name.as_ref().is_some_and(|marked| marked.starts_with(USED_LEAF)) {
+        return Err(TokenError::UsedLine(name.to_owned()));
+    }
+    Ok(found)
+}
+
 fn hash(token: &str) -> String {
     let digest = digest::digest(&digest::SHA256, token.as_bytes());
     digest.as_ref().iter().fold(String::with_capacity(64), |mut hex, byte| {
@@ -244,6 +321,28 @@ mod tests {
         assert!(matches!(tokens.redeem(&token, "edge-2"), Err(TokenError::Invalid)));
         std::fs::write(folder.path().join(TOKENS_FILE), "nonsense\n\n a b c d\n").expect("written");
         assert!(matches!(tokens.redeem("", "edge-2"), Err(TokenError::Invalid)));
+    }
+
+    #[test]
+    fn the_token_of_a_leaf_works_once_for_that_leaf_and_never_for_a_member() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let tokens = Tokens::in_folder(folder.path());
+        let is_invalid = |token: &str, name| {
+            matches!(tokens.redeem_for_leaf(token, name), Err(TokenError::InvalidLine(_)))
+        };
+        let replaced = tokens.create_for_leaf("site-7", HOUR, false).expect("made");
+        let token = tokens.create_for_leaf("site-7", HOUR, false).expect("made");
+        assert!(is_invalid(&replaced, "site-7") && is_invalid(&token, "site-8"));
+        assert!(is_invalid(&tokens.create(Some("site-7"), HOUR).expect("made"), "site-7"));
+        assert!(matches!(tokens.redeem(&token, "site-7"), Err(TokenError::OtherName)));
+        tokens.check_for_leaf(&token, "site-7").expect("a check does not use it up");
+        assert!(!tokens.redeem_for_leaf(&token, "site-7").expect("right"));
+        assert!(matches!(tokens.redeem_for_leaf(&token, "site-7"), Err(TokenError::UsedLine(_))));
+        let next = tokens.create_for_leaf("site-7", HOUR, false).expect("made");
+        assert!(tokens.redeem_for_leaf(&next, "site-7").expect("right"), "it has joined before");
+        let open = tokens.create_for_leaf("site-7", HOUR, false).expect("made");
+        tokens.revoke("site-7").expect("written");
+        assert!(is_invalid(&open, "site-7"), "an eviction ends the open line");
     }
 
     #[test]

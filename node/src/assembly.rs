@@ -27,6 +27,7 @@ use crate::auth::devices::Devices;
 use crate::auth::dynsec::Dynsec;
 use crate::auth::jwt::Tokens;
 use crate::cluster::ClusterPart;
+use crate::cluster::leaves::{Follower, LeafAdmin, own_row};
 use crate::cluster::links::{LinkUser, Links};
 use crate::cluster::peers::Peers;
 use crate::config::{Config, Sources};
@@ -35,12 +36,13 @@ use crate::health::problems::Problems;
 use crate::health::retry::Starting;
 use crate::http::node::admin::AdminAccess;
 use crate::http::{BoxFuture, HttpServer};
+use crate::leaves::Leaves;
 use crate::mqtt::data_thread::{
     Command, ControlAnswer, DataThreadActor, DataThreadHandle, DataThreadPorts, DataThreadSpec,
     Request, SHARD,
 };
 use crate::mqtt::listen::listeners::Listeners;
-use crate::registry::Registry;
+use crate::registry::{Registry, Site, site};
 use crate::reload::{self, LiveConfig, Reloader};
 use crate::shadow::{ShadowActor, ShadowCommand, ShadowHandle, ShadowSpec};
 use crate::system::clock::CertificateClock;
@@ -87,6 +89,7 @@ pub struct Node {
     tree: ActorRef<TreeMsg>,
     outages: Outages,
     cluster: ClusterPart,
+    leaf_admin: Arc<LeafAdmin>,
     features: Features,
     http: Arc<Mutex<Option<HttpServer>>>,
     /// Parts whose start is tried again.
@@ -127,6 +130,9 @@ impl DataThreadPorts for Ports {
         match (kind, incident.address.map(|address| address.ip())) {
             (IncidentKind::LoginRefused, Some(from)) => {
                 self.audit.refused_login(from, "mqtt", who, reason)
+            }
+            (IncidentKind::OutsideShare, _) => {
+                self.links.leaves().note_outside(NodeId::from_name(client_id), detail)
             }
             (_, from) => self.audit.security_event(kind.name(), from, who, detail),
         }
@@ -189,6 +195,7 @@ impl DataThreadPorts for Ports {
         self.shadows.set_store_id(store_id);
         self.drain_changed();
         self.things.wake();
+        self.links.leaves().shard_started().notify_one();
         // The new shard has no links. Each link starts anew and greets it.
         self.links.close_all("this node's data thread has restarted");
     }
@@ -233,7 +240,8 @@ impl Node {
         let builder = features::Builder::default();
         let listeners = Listeners::open(&config, &clock, &outages, builder.gateways());
         let store = open_store(&config).await?;
-        let (registry, devices) = open_registry(&config, &store).await?;
+        let own = own_row(&config, &store);
+        let (registry, devices) = open_registry(&config, &store, own.as_ref().map(site)).await?;
         let audit = Audit::new(&config.node.data_dir, config.log.audit_bytes_max as u64);
         let tokens = Tokens::new(&config, &clock);
         let problems = Problems::default();
@@ -243,8 +251,12 @@ impl Node {
         let traces = Traces::start(&config.node.data_dir)
             .map_err(|error| StartError::Part(format!("cannot start the traces: {error}")))?;
         let admin = AdminAccess { gate: gate.clone(), traces };
+        let leaves = Leaves::new(&config.node.name, own, &audit);
         let (data_thread, shadows, links) =
-            (DataThreadHandle::default(), ShadowHandle::default(), Links::default());
+            (DataThreadHandle::default(), ShadowHandle::default(), Links::new(&leaves));
+        let peers = Peers::new(&links, &data_thread);
+        let follower = Follower::new(&registry, &store, &data_thread, &shadows, &links);
+        let leaf_admin = LeafAdmin::new(&leaves, &follower, &registry, &peers, &data_thread, &live);
         let store_failed = watch_store(&store, &data_thread, &shadows);
         let id = NodeId::from_name(&config.node.name);
         let things = Things::default();
@@ -253,7 +265,8 @@ impl Node {
             live: &live,
             data_thread: &data_thread,
             shadows: &shadows,
-            peers: &Peers::new(&links, &data_thread),
+            peers: &peers,
+            leaves: &leaves,
             store: &store,
             registry: &registry,
             audit: &audit,
@@ -323,6 +336,7 @@ impl Node {
             tree,
             outages,
             cluster: ClusterPart::new(&config, tasks.new_group()),
+            leaf_admin,
             tasks,
             features,
             http: Arc::default(),
@@ -474,10 +488,12 @@ async fn open_store(config: &Config) -> Result<Arc<DiskStore>, StartError> {
 async fn open_registry(
     config: &Config,
     store: &Arc<DiskStore>,
+    own: Option<Site>,
 ) -> Result<(Registry, Devices), StartError> {
     let (store, file) = (Arc::clone(store), config.security.devices_file.clone());
     let opened = tokio::task::spawn_blocking(move || {
         let registry = Registry::open(&store).map_err(|error| error.to_string())?;
+        registry.set_leaf(&*store, own.as_ref())?;
         let devices = Devices::new(&registry);
         devices.set_file(file.as_deref());
         Ok((registry, devices))

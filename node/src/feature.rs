@@ -29,6 +29,7 @@ use crate::cluster::links::LinkPart;
 use crate::cluster::peers::Peers;
 use crate::config::{Checks, Config, LiveConfig};
 use crate::health::certificates::Validity;
+use crate::leaves::Leaves;
 use crate::mqtt::data_thread::{DataThreadHandle, Request};
 use crate::registry::Registry;
 use crate::shadow::ShadowHandle;
@@ -45,6 +46,8 @@ pub struct Context<'a> {
     pub data_thread: &'a DataThreadHandle,
     pub shadows: &'a ShadowHandle,
     pub peers: &'a Peers,
+    /// The leaves of the cluster, or this node's own row if it is a leaf.
+    pub leaves: &'a Leaves,
     pub store: &'a Arc<DiskStore>,
     pub registry: &'a Registry,
     pub audit: &'a Audit,

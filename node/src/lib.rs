@@ -18,7 +18,7 @@
 //!  feature, reload                the seam through which shared modules call features
 //!  auth, cluster
 //!  shadow, outbound
-//!  mqtt, telemetry
+//!  mqtt, telemetry, leaves
 //!  config, audit                  config has the keys of all features, as plain data
 //!  health, registry, things, this_build
 //!  system, docs, signing_keys
@@ -49,6 +49,7 @@ pub mod feature;
 pub mod features;
 pub mod health;
 pub mod http;
+pub mod leaves;
 pub mod monitor;
 pub mod mqtt;
 mod outbound;

@@ -2,6 +2,7 @@
 
 pub mod drain;
 pub mod eviction;
+pub mod leaf_setup;
 pub mod messages;
 pub mod paths;
 pub mod presence;

@@ -12,6 +12,7 @@ pub mod flood;
 pub mod group;
 pub mod http;
 pub mod issuer;
+pub mod leaves;
 pub mod memory;
 pub mod missing;
 pub mod mosquitto;

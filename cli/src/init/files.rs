@@ -21,7 +21,7 @@ use crate::service_user;
 pub(super) const PASSWORD_FILE: &str = "admin.hash";
 const TOKEN_FILE: &str = "api.token";
 const DEVICES_FILE: &str = "devices";
-pub(super) const DROP_INS: &str = "conf.d";
+pub(crate) const DROP_INS: &str = "conf.d";
 const STAGING: &str = ".init";
 /// Files that are always new.
 const CREATED: [&str; 4] = ["server.key", "server.pem", PASSWORD_FILE, TOKEN_FILE];
@@ -49,14 +49,8 @@ impl Folder {
         self.dir.join(name).symlink_metadata().is_ok()
     }
 
-    /// Puts all files but the configuration in place. Returns the fingerprint of the CA.
-    pub fn prepare(
-        &self,
-        name: &str,
-        hosts: &[String],
-        password: &str,
-        configuration: &str,
-    ) -> Result<String, Failure> {
+    /// Removes the files of an unfinished run, and fails if other files are in the way.
+    pub fn check_is_free(&self) -> Result<(), Failure> {
         self.undo()?;
         if let Some(file) = CREATED.iter().find(|file| self.has(file)) {
             let file = self.dir.join(file);
@@ -65,6 +59,18 @@ impl Folder {
                 file.display()
             )));
         }
+        Ok(())
+    }
+
+    /// Puts all files but the configuration in place. Returns the fingerprint of the CA.
+    pub fn prepare(
+        &self,
+        name: &str,
+        hosts: &[String],
+        password: &str,
+        configuration: &str,
+    ) -> Result<String, Failure> {
+        self.check_is_free()?;
         // A folder with other contents, such as a home, keeps its owner.
         if self.dir == Path::new(SYSTEM_FOLDER) || fs::read_dir(&self.dir)?.next().is_none() {
             service_user::give(&self.dir)?;

@@ -50,6 +50,7 @@ impl Snapshot {
         let mut all: Vec<_> = problems.map(|one| problem(&one.part, &one.cause)).collect();
         all.extend(self.store());
         all.extend(self.members());
+        all.extend(self.leaves());
         all.extend(self.devices());
         all.extend(self.rules());
         // An expired certificate is among the problems.
@@ -84,10 +85,12 @@ impl Snapshot {
             let (state, remedy) = if !member.is_reachable() {
                 let state: Vec<_> =
                     std::iter::once(path(&member.path())).chain(waiting(member)).collect();
-                (
-                    state.join("; "),
-                    format!("{CLUSTER}; if it is gone for good: outpost cluster forget {name}"),
-                )
+                let remedy = if self.cluster.leaf.is_some() {
+                    CLUSTER.to_owned()
+                } else {
+                    format!("{CLUSTER}; if it is gone for good: outpost cluster forget {name}")
+                };
+                (state.join("; "), remedy)
             } else if member.same_rules == Some(false) {
                 (
                     "its access rules differ".into(),
@@ -99,6 +102,21 @@ impl Snapshot {
             };
             Some(Finding::warning("peers", format!("{name}: {state}"), remedy))
         })
+    }
+
+    fn leaves(&self) -> Vec<Finding> {
+        let away = self.cluster.leaves.as_ref().map_or(0, |it| it.all.saturating_sub(it.linked));
+        let outside = self.count("/cluster/leaves_outside_share_total");
+        let counts = [
+            (away as u64, "not linked", "`outpost leaf ls` lists the worst first"),
+            (outside, "dropped outside the share of a leaf", "`outpost audit` names the leaf"),
+        ];
+        let found = counts.into_iter().filter(|(count, ..)| *count > 0);
+        found
+            .map(|(count, what, remedy)| {
+                Finding::warning("leaves", format!("{count} {what}"), remedy)
+            })
+            .collect()
     }
 
     /// A failing device is only a warning, because the node works.

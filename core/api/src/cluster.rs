@@ -1,6 +1,7 @@
 //! The cluster as one node sees it, and the removal of members.
 
 use crate::Text;
+use crate::leaves::{LeafInfo, LeafTally};
 use crate::node::Problem;
 
 routes! {
@@ -53,6 +54,12 @@ answers! {
         pub address: Option<String>,
         /// The other nodes by name, also those that are away.
         pub members: Vec<Member>,
+        /// Only at a leaf: its share. The hub is its only member.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub leaf: Option<LeafInfo>,
+        /// Only at a hub. Leaves are not among the members.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub leaves: Option<LeafTally>,
         /// As in `/healthz`.
         pub problems: Vec<Problem>,
         #[serde(skip_serializing_if = "Option::is_none")]

@@ -24,6 +24,7 @@ pub mod console;
 pub mod drain;
 mod error;
 pub mod features;
+pub mod leaves;
 pub mod messages;
 pub mod node;
 pub mod shadows;
@@ -46,6 +47,7 @@ const GROUPS: &[Group] = &[
     config::GROUP,
     drain::GROUP,
     cluster::GROUP,
+    leaves::GROUP,
     views::GROUP,
     clients::GROUP,
     messages::GROUP,

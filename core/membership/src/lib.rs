@@ -4,6 +4,7 @@ mod codec;
 pub mod deflate;
 pub mod frame;
 pub mod interest;
+pub mod leaf;
 pub mod overtaking;
 pub mod presence;
 pub mod receipts;

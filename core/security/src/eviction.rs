@@ -84,7 +84,7 @@ impl Eviction {
     pub fn replaced_by(&self, certificate_der: &[u8], ca_der: &[u8]) -> Option<Self> {
         let identity = Identity::from_der(certificate_der).ok()?;
         let (_, parsed) = X509Certificate::from_der(certificate_der).ok()?;
-        let replaces = identity.kind == IdentityKind::Node
+        let replaces = identity.kind != IdentityKind::Device
             && identity.name == self.name
             && identity.generation >= self.generation
             && self.list.len() + certificate_der.len() <= EVICTION_BYTES_MAX

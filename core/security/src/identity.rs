@@ -1,4 +1,4 @@
-//! The SPIFFE identity in a certificate: a node or a device of one cluster.
+//! The SPIFFE identity in a certificate: a node, a leaf or a device of one cluster.
 //!
 //! Follows the SPIFFE X509-SVID standard for leaf certificates (§2 to §4): exactly one URI name, not a CA, no right
 //! to sign certificates. The TLS verifier checks signature and dates.
@@ -21,6 +21,8 @@ pub const GENERATION_OID: [u64; 4] = [2, 5, 4, 44];
 pub enum IdentityKind {
     /// `spiffe://<cluster>/node/<name>`.
     Node,
+    /// `spiffe://<cluster>/leaf/<name>`: a site that links only to its hub. Nodes and leaves share their names.
+    Leaf,
     /// `spiffe://<cluster>/device/<id>`.
     Device,
 }
@@ -29,6 +31,7 @@ impl IdentityKind {
     fn word(self) -> &'static str {
         match self {
             Self::Node => "node",
+            Self::Leaf => "leaf",
             Self::Device => "device",
         }
     }
@@ -68,8 +71,10 @@ pub enum IdentityError {
     /// No URI name, or more than one (X509-SVID §2).
     #[error("the certificate has {0} URI names, not exactly one")]
     UriCount(usize),
-    /// Neither a node's nor a device's URI.
-    #[error("{0:?} is not spiffe://<cluster>/node/<name> or spiffe://<cluster>/device/<id>")]
+    /// Not the URI of a node, a leaf or a device.
+    #[error(
+        "{0:?} is not spiffe://<cluster>/node/<name>, …/leaf/<name> or spiffe://<cluster>/device/<id>"
+    )]
     BadUri(String),
 }
 
@@ -167,6 +172,7 @@ pub(crate) fn split_uri(uri: &str) -> Option<(&str, IdentityKind, &str)> {
     let (cluster, kind, name) = (parts.next()?, parts.next()?, parts.next()?);
     let (kind, name_is_good) = match kind {
         "node" => (IdentityKind::Node, is_node_name(name)),
+        "leaf" => (IdentityKind::Leaf, is_node_name(name)),
         "device" => (IdentityKind::Device, is_device_id(name)),
         _ => return None,
     };
@@ -183,7 +189,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_spiffe_name_is_a_node_or_a_device_and_nothing_else() {
+    fn a_spiffe_name_is_a_node_a_leaf_or_a_device_and_nothing_else() {
+        assert_eq!(
+            split_uri("spiffe://plant/leaf/site-7"),
+            Some(("plant", IdentityKind::Leaf, "site-7"))
+        );
         assert_eq!(
             split_uri("spiffe://plant/node/edge-1"),
             Some(("plant", IdentityKind::Node, "edge-1"))

@@ -51,7 +51,10 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
         retained_max: limits.retained_max,
         directory_max: limits.directory_max,
         subscribe_wait_ms: cluster.map_or(0, |cluster| cluster.subscribe_wait_ms.into()),
-        fixed_interest: cluster.map(crate::config::Cluster::fixed_interest).unwrap_or_default(),
+        fixed_interest: cluster
+            .filter(|cluster| cluster.hub.is_none())
+            .map(crate::config::Cluster::fixed_interest)
+            .unwrap_or_default(),
         relays: cluster.is_some_and(|cluster| cluster.relay),
         local_clients: cluster.map(|it| it.local_clients.clone()).unwrap_or_default(),
         is_site: cluster.is_some_and(|it| it.advertise.is_none() && it.bind.ip().is_unspecified()),

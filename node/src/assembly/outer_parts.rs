@@ -40,6 +40,11 @@ impl Node {
         clock: CertificateClock,
     ) -> Result<(), StartError> {
         all_running(&self.tree, |child| VITAL.contains(&child.role)).await?;
+        if config.cluster.is_some() {
+            let follower = Arc::clone(self.leaf_admin.follower());
+            follower.apply().await; // before any client or link
+            self.tasks.start("leaves", move || Arc::clone(&follower).run());
+        }
         self.reloader.follow_push().await;
         for feature in &*self.features {
             feature.prepare().await;
@@ -50,12 +55,13 @@ impl Node {
                 self.data_thread.clone(),
                 self.shadows.clone(),
                 self.registry.clone(),
+                Arc::clone(&self.leaf_admin),
                 self.features.iter().filter_map(|feature| feature.link_part()).collect(),
                 tasks,
             )
         };
         clock.set_floor(known_ms(&self.data_thread, &self.shadows).await);
-        let evictor = Evictor::new(&self.store, &self.data_thread, &self.shadows);
+        let evictor = Evictor::new(&self.store, &self.data_thread, &self.shadows, links.leaves());
         self.starting.push(self.cluster.start(config, sink, evictor, &clock, &self.problems).await);
         if config.cluster.is_some() {
             self.cluster.start_renewal(Peers::new(&links, &self.data_thread), self.audit.clone());
@@ -120,6 +126,7 @@ impl Node {
             problems: self.problems.clone(),
             certificates,
             last_seen: LastSeen::default(),
+            leaf_admin: Arc::clone(&self.leaf_admin),
             clock,
             listeners: self.listeners.clone(),
             admin: self.admin.clone(),

@@ -16,6 +16,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::warn;
 
+use crate::leaves::Leaves;
 use crate::mqtt::data_thread::{DataThreadHandle, Unavailable};
 use crate::shadow::{ShadowCommand, ShadowHandle};
 
@@ -32,6 +33,7 @@ pub struct Evictor {
     store: Arc<DiskStore>,
     data_thread: DataThreadHandle,
     shadows: ShadowHandle,
+    leaves: Leaves,
 }
 
 /// The work done so far.
@@ -48,11 +50,13 @@ impl Evictor {
         store: &Arc<DiskStore>,
         data_thread: &DataThreadHandle,
         shadows: &ShadowHandle,
+        leaves: &Leaves,
     ) -> Self {
         Self {
             store: Arc::clone(store),
             data_thread: data_thread.clone(),
             shadows: shadows.clone(),
+            leaves: leaves.clone(),
         }
     }
 
@@ -134,6 +138,10 @@ impl Evictor {
 
     /// Returns the number of dropped messages, or `None` while the peer is up.
     async fn forget(&self, cluster: &Cluster, peer: NodeId) -> Result<Option<usize>, Unavailable> {
+        // The share of an evicted leaf and its messages stay for the gateway that replaces it.
+        if self.leaves.by_id(peer).is_some() {
+            return Ok((!self.leaves.link(peer).is_some_and(|link| link.linked)).then_some(0));
+        }
         let forget = move |shard: &mut Shard, now| shard.forget_peer(peer, now);
         let dropped = match self.data_thread.with(forget).await? {
             Forgotten::Linked => return Ok(None),

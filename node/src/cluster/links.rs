@@ -4,6 +4,8 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use outpost_actors::shard::Shard;
+use outpost_cluster::leaf::join::{LeafGrant, LeafRequest};
 use outpost_cluster::{BoxFuture, LinkFull, LinkHandle, LinkQuality, PeerInfo, PeerSink};
 use outpost_membership::PeerFrame;
 use outpost_model::NodeId;
@@ -12,7 +14,9 @@ use tokio::sync::{mpsc, watch};
 use tracing::{info, warn};
 
 use super::departures::Departures;
+use super::leaves::LeafAdmin;
 use super::queries::Queries;
+use crate::leaves::{Leaf, Leaves, Role};
 use crate::mqtt::data_thread::{Command, DataThreadHandle, NewLink};
 use crate::registry::Registry;
 use crate::shadow::{HubLinks, ShadowCommand, ShadowHandle};
@@ -23,11 +27,11 @@ use crate::system::tasks::Tasks;
 const CHANGES_MAX: usize = 1_024;
 
 /// The sending sides of all links.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct Links(Arc<Inner>);
 
-#[derive(Default)]
 struct Inner {
+    leaves: Leaves,
     up: Mutex<Table<LinkHandle>>,
     /// The peers of the last [`CHANGES_MAX`] links that ended. Shard and hub may still log about them.
     ended: Mutex<VecDeque<(NodeId, String)>>,
@@ -95,6 +99,37 @@ impl<L> Table<L> {
 }
 
 impl Links {
+    pub(crate) fn new(leaves: &Leaves) -> Self {
+        Self(Arc::new(Inner {
+            leaves: leaves.clone(),
+            up: Mutex::default(),
+            ended: Mutex::default(),
+            dropped: AtomicU64::new(0),
+            queries: Arc::default(),
+            departures: Arc::default(),
+        }))
+    }
+
+    pub(crate) fn leaves(&self) -> &Leaves {
+        &self.0.leaves
+    }
+
+    /// Closes each link whose role no longer agrees with the rows of leaves.
+    pub(crate) fn close_outdated(&self) {
+        self.0.up.lock().up.values().for_each(|up| _ = self.close_if_outdated(&up.link));
+    }
+
+    /// Returns whether the link was closed.
+    fn close_if_outdated(&self, link: &LinkHandle) -> bool {
+        let (leaves, peer) = (&self.0.leaves, link.peer());
+        let row = leaves.own().or_else(|| leaves.by_id(peer.id));
+        let is_outdated = peer.role.leaf() != row.as_ref();
+        if is_outdated {
+            link.close("the leaf's share, labels or hub have changed");
+        }
+        is_outdated
+    }
+
     pub(crate) fn queries(&self) -> &Arc<Queries> {
         &self.0.queries
     }
@@ -120,7 +155,7 @@ impl Links {
             Ok(()) => {}
             Err(_) if is_fleeting => return !self.lost(true),
             Err(LinkFull::Full(_)) if is_hint => {}
-            Err(LinkFull::Closed) => {}
+            Err(LinkFull::Closed | LinkFull::NotForLeaves) => {}
             Err(error) => {
                 warn!(
                     "closing the link to {}: {error}; the next link resumes where the peer left off",
@@ -148,6 +183,10 @@ impl Links {
             .iter()
             .find(|(id, _)| *id == peer)
             .map_or_else(|| peer.to_string(), |(_, name)| name.clone())
+    }
+
+    fn role(&self, peer: NodeId) -> Option<Role> {
+        self.0.up.lock().up.get(&peer).map(|up| up.link.peer().role.clone())
     }
 
     fn end(&self, peer: NodeId, name: String) {
@@ -213,10 +252,15 @@ pub trait LinkPart: Send + Sync + 'static {
     fn peer_down(&self, peer: NodeId);
     /// `false`: the frame belongs to another part.
     fn take_frame(&self, peer: NodeId, frame: &PeerFrame) -> bool;
+
+    /// Whether the part gets the links between a hub and a leaf. Such a part keeps each leaf within its share.
+    fn serves_leaves(&self) -> bool {
+        false
+    }
 }
 
 enum Change {
-    Up(NodeId, String, NewLink, watch::Sender<bool>),
+    Up(Box<PeerInfo>, NewLink, watch::Sender<bool>),
     Down(NodeId),
 }
 
@@ -226,6 +270,7 @@ pub struct NodeSink {
     data_thread: DataThreadHandle,
     shadows: ShadowHandle,
     registry: Registry,
+    admin: Arc<LeafAdmin>,
     parts: Vec<Arc<dyn LinkPart>>,
     changes: mpsc::Sender<Change>,
     tasks: Tasks,
@@ -233,15 +278,17 @@ pub struct NodeSink {
 
 impl NodeSink {
     /// A sink, and the task that passes changes on in order.
-    pub fn start(
+    pub(crate) fn start(
         links: Links,
         data_thread: DataThreadHandle,
         shadows: ShadowHandle,
         registry: Registry,
+        admin: Arc<LeafAdmin>,
         parts: Vec<Arc<dyn LinkPart>>,
         tasks: &Tasks,
     ) -> Arc<Self> {
-        let (changes, waiting) = mpsc::channel(CHANGES_MAX);
+        // All leaves may lose their links at the same moment.
+        let (changes, waiting) = mpsc::channel(CHANGES_MAX + 2 * admin.leaves_max());
         let waiting = Arc::new(tokio::sync::Mutex::new((waiting, false)));
         let shared = (waiting, links.clone(), data_thread.clone(), shadows.clone());
         tasks.start("link-changes", move || {
@@ -254,11 +301,10 @@ impl NodeSink {
                 }
                 while let Some(change) = waiting.recv().await {
                     let (command, shadow, known) = match change {
-                        Change::Up(peer, name, link, known) => (
-                            Command::PeerUp(peer, link),
-                            ShadowCommand::PeerUp(peer, link),
-                            Some((peer, name, known)),
-                        ),
+                        Change::Up(peer, link, known) => {
+                            let (command, shadow) = commands_for(&peer, link);
+                            (command, shadow, Some((peer, known)))
+                        }
                         Change::Down(peer) => {
                             (Command::PeerDown(peer), ShadowCommand::PeerDown(peer), None)
                         }
@@ -266,9 +312,12 @@ impl NodeSink {
                     // A part that is down gets new links when it is back, because all links are closed then.
                     let _ = to_data_thread.send(command).await;
                     to_shadows.send(shadow).await;
-                    if let Some((peer, name, known)) = known {
-                        let _ =
-                            to_data_thread.with(move |shard, _| shard.name_peer(peer, &name)).await;
+                    if let Some((peer, known)) = known {
+                        if peer.role.is_member() {
+                            let name =
+                                move |shard: &mut Shard, _| shard.name_peer(peer.id, &peer.name);
+                            let _ = to_data_thread.with(name).await;
+                        }
                         let _ = known.send(true);
                     }
                 }
@@ -279,16 +328,51 @@ impl NodeSink {
             data_thread,
             shadows,
             registry,
+            admin,
             parts,
             changes,
             tasks: tasks.clone(),
         })
+    }
+
+    pub(super) fn leaves(&self) -> &Leaves {
+        self.links.leaves()
+    }
+
+    fn parts_for(&self, is_member: bool) -> impl Iterator<Item = &Arc<dyn LinkPart>> {
+        self.parts.iter().filter(move |part| is_member || part.serves_leaves())
+    }
+}
+
+/// The commands that give a new link to the shard and to the shadow hub.
+fn commands_for(peer: &PeerInfo, link: NewLink) -> (Command, ShadowCommand) {
+    let id = peer.id;
+    match peer.role {
+        Role::Member => (Command::PeerUp(id, link), ShadowCommand::PeerUp(id, link)),
+        Role::Leaf(_) => (Command::LeafLinkUp(id, link.number), ShadowCommand::LeafUp(id, link)),
+        Role::Hub(_) => (Command::LeafLinkUp(id, link.number), ShadowCommand::PeerUp(id, link)),
     }
 }
 
 impl PeerSink for NodeSink {
     fn supervise(&self, name: &str, begin: outpost_cluster::BeginTask) {
         self.tasks.start(&format!("cluster-{name}"), begin);
+    }
+
+    fn leaf(&self, id: NodeId) -> Option<Arc<Leaf>> {
+        self.leaves().by_id(id)
+    }
+
+    fn take_own_row(&self, row: Arc<Leaf>) -> BoxFuture<'_, bool> {
+        Box::pin(self.admin.follower().take_own_row(row))
+    }
+
+    fn dropped_from_leaf(&self, leaf: NodeId, what: &str) {
+        self.leaves().note_outside(leaf, what);
+    }
+
+    fn admit_leaf(&self, request: LeafRequest) -> BoxFuture<'_, Result<LeafGrant, String>> {
+        Box::pin(self.admin.admit(request))
     }
 
     fn peer_up(&self, peer: PeerInfo, link: LinkHandle) {
@@ -299,21 +383,26 @@ impl PeerSink for NodeSink {
         }
         let (sender, known) = watch::channel(false);
         let number = self.links.0.up.lock().begin(peer.id, link.clone(), known);
+        // Checked after the link is in the table, so that no change of its row passes unnoticed.
+        if self.links.close_if_outdated(&link) {
+            return;
+        }
         self.links.queries().peer_up(&link);
         self.registry.peer_up(&link);
-        self.parts.iter().for_each(|part| part.peer_up(&link));
+        self.parts_for(peer.role.is_member()).for_each(|part| part.peer_up(&link));
         let new = NewLink { number, relayed: peer.relay.is_some() };
-        if self.changes.try_send(Change::Up(peer.id, peer.name, new, sender)).is_err() {
+        if self.changes.try_send(Change::Up(Box::new(peer), new, sender)).is_err() {
             link.close("too many links changed at once");
         }
     }
 
     fn peer_down(&self, peer: NodeId) {
         let name = self.links.name(peer);
+        let is_member = self.links.role(peer).is_none_or(|role| role.is_member());
         self.links.end(peer, name.clone());
         self.links.queries().peer_down(peer);
         self.registry.peer_down(peer);
-        self.parts.iter().for_each(|part| part.peer_down(peer));
+        self.parts_for(is_member).for_each(|part| part.peer_down(peer));
         info!("link to {name} is down; messages for it wait on disk");
         if self.changes.try_send(Change::Down(peer)).is_err() {
             warn!(
@@ -324,7 +413,8 @@ impl PeerSink for NodeSink {
 
     fn frame(&self, peer: NodeId, frame: PeerFrame) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let Some(mut known) = self.links.0.up.lock().up.get(&peer).map(|up| up.known.clone())
+            let state = |up: &Up<LinkHandle>| (up.known.clone(), up.link.peer().role.is_member());
+            let Some((mut known, is_member)) = self.links.0.up.lock().up.get(&peer).map(state)
             else {
                 return;
             };
@@ -334,14 +424,19 @@ impl PeerSink for NodeSink {
             if let PeerFrame::Clock { ms, .. } = frame {
                 self.shadows.send(ShadowCommand::PeerClock(peer, ms)).await;
             }
-            if self.parts.iter().any(|part| part.take_frame(peer, &frame)) {
+            if self.parts_for(is_member).any(|part| part.take_frame(peer, &frame)) {
                 return;
             }
             let delivered = match frame {
                 PeerFrame::Shadow(bytes) => {
                     self.shadows.send(ShadowCommand::PeerFrame(peer, bytes)).await
                 }
-                PeerFrame::Query(bytes) => return self.links.queries().peer_frame(peer, &bytes),
+                PeerFrame::Query(bytes) => {
+                    if !self.links.queries().peer_frame(peer, &bytes) {
+                        self.leaves().note_outside(peer, "a query that only members may put");
+                    }
+                    return;
+                }
                 // This build has no firmware. The peer treats this node like one without the file.
                 PeerFrame::Firmware(_) => return,
                 PeerFrame::Registry(bytes) => self.registry.peer_frame(peer, bytes),

@@ -2,6 +2,7 @@
 
 pub mod departures;
 pub mod eviction;
+pub(crate) mod leaves;
 pub mod links;
 pub mod peers;
 pub(crate) mod queries;
@@ -77,9 +78,10 @@ impl ClusterPart {
             return Starting::default();
         }
         let (sink, part) = (sink(&self.tasks), self.clone());
+        let leaves = sink.leaves().clone();
         let attempt = move || {
             let (mut config, sink) = (config.clone(), Arc::clone(&sink));
-            let (part, evictor) = (part.clone(), evictor.clone());
+            let (part, evictor, leaves) = (part.clone(), evictor.clone(), leaves.clone());
             async move {
                 config.evictions = evictor.load()?;
                 let cluster = Arc::new(Cluster::start(config, sink, clock::now().wall_ms).await?);
@@ -87,6 +89,7 @@ impl ClusterPart {
                 part.evicting.start("evictions", move || {
                     evictor.clone().run(Arc::clone(&followed), progress.clone())
                 });
+                leaves.set_cluster(&cluster);
                 *part.running.lock() = Some(cluster);
                 Ok::<_, Box<dyn std::error::Error + Send + Sync>>(())
             }

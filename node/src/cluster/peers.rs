@@ -24,10 +24,21 @@ impl Peers {
 
     /// Answers the queries of peers about a subject. The subject is part of the wire between nodes.
     pub(crate) fn serve(&self, subject: &'static str, responder: Weak<dyn Responder>) {
-        self.links.queries().add_subject(subject, responder);
+        self.links.queries().add_subject(subject, responder, false);
     }
 
-    /// The other nodes, also those that are away.
+    /// Like [`Peers::serve`], and a leaf may ask its hub too. The responder must not trust a leaf.
+    #[allow(dead_code, reason = "only some features have questions for a hub")]
+    pub(crate) fn serve_leaves(&self, subject: &'static str, responder: Weak<dyn Responder>) {
+        self.links.queries().add_subject(subject, responder, true);
+    }
+
+    /// Whether a query can be put to this node: it is another member, or a leaf of this node.
+    pub async fn knows(&self, name: &str) -> bool {
+        self.links.leaves().is_hub_of(name) || self.names().await.contains(name)
+    }
+
+    /// The other members, also those that are away. A leaf has none.
     pub async fn names(&self) -> BTreeSet<String> {
         let stored = self.data_thread.with(|shard, _| shard.peer_names()).await;
         stored.into_iter().flatten().chain(self.links.queries().linked()).collect()

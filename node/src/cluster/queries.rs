@@ -17,6 +17,7 @@ use serde_json::Value;
 use tokio::sync::{Semaphore, oneshot};
 use tracing::warn;
 
+use crate::leaves::Role;
 use crate::system::clock;
 
 /// Queries under way to one peer, and from one peer. Further ones stay unanswered. `outpost_peers_queries_refused_total`
@@ -48,11 +49,18 @@ struct Change {
     presence: Presence,
 }
 
+struct Subject {
+    name: &'static str,
+    responder: Weak<dyn Responder>,
+    /// A leaf may put this query to its hub.
+    is_for_leaves: bool,
+}
+
 #[derive(Default)]
 pub(crate) struct Queries {
     responder: OnceLock<Weak<dyn Responder>>,
     /// The responders of features. A query for one of them is an object with the subject as its key.
-    subjects: Mutex<Vec<(&'static str, Weak<dyn Responder>)>>,
+    subjects: Mutex<Vec<Subject>>,
     peers: Mutex<BTreeMap<NodeId, Peer>>,
     changes: Mutex<VecDeque<Change>>,
     notices: Mutex<LimitNotices>,
@@ -68,18 +76,31 @@ struct Peer {
     serving: Arc<Semaphore>,
 }
 
+impl Peer {
+    fn is_member(&self) -> bool {
+        self.link.peer().role.is_member()
+    }
+}
+
 impl Queries {
     pub(crate) fn set_responder(&self, responder: Weak<dyn Responder>) {
         let _ = self.responder.set(responder);
     }
 
-    pub(super) fn add_subject(&self, subject: &'static str, responder: Weak<dyn Responder>) {
-        self.subjects.lock().push((subject, responder));
+    pub(super) fn add_subject(
+        &self,
+        name: &'static str,
+        responder: Weak<dyn Responder>,
+        is_for_leaves: bool,
+    ) {
+        self.subjects.lock().push(Subject { name, responder, is_for_leaves });
     }
 
-    /// Names of the peers that have a link.
+    /// Names of the members that have a link.
     pub(super) fn linked(&self) -> Vec<String> {
-        self.peers.lock().values().map(|peer| peer.link.peer().name.clone()).collect()
+        let peers = self.peers.lock();
+        let members = peers.values().filter(|peer| peer.is_member());
+        members.map(|peer| peer.link.peer().name.clone()).collect()
     }
 
     /// Null without an answer.
@@ -101,8 +122,9 @@ impl Queries {
 
     /// Pings the other direct links, whose cut the asking node cannot notice.
     pub(crate) fn ping_neighbours(&self, except: NodeId) {
-        let is_direct =
-            |(id, peer): (&NodeId, &Peer)| peer.link.peer().relay.is_none().then_some(*id);
+        let is_direct = |(id, peer): (&NodeId, &Peer)| {
+            (peer.link.peer().relay.is_none() && peer.is_member()).then_some(*id)
+        };
         let direct: Vec<_> = self.peers.lock().iter().filter_map(is_direct).collect();
         direct.into_iter().filter(|id| *id != except).for_each(|id| self.ping(id));
     }
@@ -110,7 +132,8 @@ impl Queries {
     /// Names of peers that have a link and leave a ping unanswered.
     pub(crate) fn silent(&self) -> Vec<String> {
         let (peers, now_ms) = (self.peers.lock(), clock::now().mono_ms);
-        let silent = peers.values().filter(|peer| peer.presence.is_silent(now_ms));
+        let silent =
+            peers.values().filter(|peer| peer.is_member() && peer.presence.is_silent(now_ms));
         silent.map(|peer| peer.link.peer().name.clone()).collect()
     }
 
@@ -144,15 +167,21 @@ impl Queries {
         }
     }
 
-    /// Skips the frames of later releases.
-    pub(super) fn peer_frame(self: &Arc<Self>, from: NodeId, bytes: &[u8]) {
+    /// Skips the frames of later releases. `false`: a leaf has put a query that only members may put.
+    pub(super) fn peer_frame(self: &Arc<Self>, from: NodeId, bytes: &[u8]) -> bool {
         if bytes.len() > ANSWER_BYTES_MAX {
-            return self.refuse("ANSWER_BYTES_MAX", &from.to_string());
+            self.refuse("ANSWER_BYTES_MAX", &from.to_string());
+            return true;
         }
-        let Ok(frame) = serde_json::from_slice(bytes) else { return };
+        let Ok(frame) = serde_json::from_slice(bytes) else { return true };
         let mut peers = self.peers.lock();
-        let Some(peer) = peers.get_mut(&from) else { return };
+        let Some(peer) = peers.get_mut(&from) else { return true };
+        let is_leaf = matches!(peer.link.peer().role, Role::Leaf(_));
         match frame {
+            Frame::Query(number, query) if is_leaf && !self.is_for_leaves(&query) => {
+                self.send(&peer.link, &Frame::Answer(number, Value::Null));
+                return false;
+            }
             Frame::Ping(sent_ms) => _ = self.send(&peer.link, &Frame::Pong(sent_ms)),
             Frame::Pong(sent_ms) => peer.presence.handle_pong(sent_ms, clock::now().mono_ms),
             Frame::Query(number, query) => self.serve(peer, number, query),
@@ -160,12 +189,24 @@ impl Queries {
                 _ = peer.waiting.remove(&number).map(|to| to.send(answer))
             }
         }
+        true
+    }
+
+    /// A query with a second key could reach the responder of another subject.
+    fn is_for_leaves(&self, query: &Value) -> bool {
+        let has_one_key = query.as_object().is_some_and(|keys| keys.len() == 1);
+        let is_open =
+            |subject: &Subject| subject.is_for_leaves && query.get(subject.name).is_some();
+        has_one_key && self.subjects.lock().iter().any(is_open)
     }
 
     fn begin(&self, peer: NodeId, query: Value) -> Option<oneshot::Receiver<Value>> {
         let mut peers = self.peers.lock();
         let peer =
             peers.get_mut(&peer).filter(|peer| !peer.presence.is_silent(clock::now().mono_ms))?;
+        if matches!(peer.link.peer().role, Role::Hub(_)) && !self.is_for_leaves(&query) {
+            return None;
+        }
         peer.waiting.retain(|_, reply| !reply.is_closed());
         if peer.waiting.len() >= PEER_QUERIES_MAX {
             self.refuse("PEER_QUERIES_MAX", &peer.link.peer().name);
@@ -194,8 +235,8 @@ impl Queries {
     }
 
     fn responder_for(&self, mut query: Value) -> Option<(Arc<dyn Responder>, Value)> {
-        for (subject, responder) in &*self.subjects.lock() {
-            if let Some(inner) = query.get_mut(*subject) {
+        for Subject { name, responder, .. } in &*self.subjects.lock() {
+            if let Some(inner) = query.get_mut(*name) {
                 return Some((responder.upgrade()?, inner.take()));
             }
         }
@@ -224,6 +265,10 @@ impl Queries {
     }
 
     fn note_change(&self, peer: &Peer, up: bool) {
+        // A thousand leaves would hide the changes of members.
+        if matches!(peer.link.peer().role, Role::Leaf(_)) {
+            return;
+        }
         let (node, via) = (peer.link.peer().name.clone(), peer.link.peer().relay.clone());
         let mut changes = self.changes.lock();
         changes.truncate(LINK_CHANGES_MAX - 1);

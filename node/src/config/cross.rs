@@ -41,6 +41,7 @@ pub(super) fn check(config: &Config, tree: &mut Tree, of_parts: PartChecks) {
         checks.cluster_certificate(config);
         checks.cluster_reach(cluster, config);
         super::fixed_interest::check(cluster, &config.node.name, &mut checks);
+        super::leaf_checks::check(config, cluster, &mut checks);
         checks.frames(config);
     }
     super::proxy::check(config, &mut checks);

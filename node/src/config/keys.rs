@@ -336,6 +336,21 @@ section! {
         /// `host:port` of nodes to contact first. One reachable node is enough. Without seeds the node waits for others
         /// to connect.
         pub seeds: Vec<String> = Vec::new();
+        /// Name of the hub. It makes this node a leaf, which links only to that node and holds only its share.
+        /// `outpost leaf join` sets it.
+        pub hub: Option<String> = None;
+        /// Links to other members at once. Further members are reached over relays. Leaves do not count.
+        pub links_max: usize = 256, if Range(1, 1_024);
+        /// Leaves that this node accepts as their hub; 0: none. Higher: more memory, and a longer return of the fleet
+        /// after an outage. Metrics: `outpost_cluster_leaves`, `outpost_cluster_leaves_refused_total`.
+        pub leaves_max: usize = 2_000, if Range(0, 10_000);
+        /// Leaves that compare their share with this hub at once, after their link has come up. Others wait in line.
+        /// Lower: a fleet returns more slowly; higher: its return delays this node's clients. Metric:
+        /// `outpost_cluster_leaves_waiting`.
+        pub leaf_syncs_max: usize = 32, if Range(1, 1_024);
+        /// States that `node.data_dir` survives the loss of this machine. It ends the warning that a hub has the only
+        /// copy of the messages that wait for its leaves.
+        pub replicated_disk: bool = false;
         /// Client ids that belong to this node alone, such as `["homeassistant", "zigbee2mqtt-*"]`. A final `*` stands for
         /// any rest. The session of such a client never moves, and the same id at another node is another client.
         pub local_clients: Vec<String> = Vec::new();

@@ -14,6 +14,7 @@ pub(crate) fn link_config(config: &Config, clock: &CertificateClock) -> Option<C
     Some(ClusterConfig {
         cluster: cluster.name.clone(),
         name: config.node.name.clone(),
+        hub: cluster.hub.clone(),
         bind: cluster.bind,
         advertise: cluster.advertise,
         tls_bind: cluster.tls_bind,
@@ -37,6 +38,9 @@ pub(crate) fn link_config(config: &Config, clock: &CertificateClock) -> Option<C
         clock: Arc::new(clock.clone()),
         limits: outpost_cluster::LinkLimits {
             relay_queue_bytes_max: if cluster.relay { cluster.relay_queue_bytes_max } else { 0 },
+            links_max: cluster.links_max,
+            leaves_max: cluster.leaves_max,
+            leaf_syncs_max: cluster.leaf_syncs_max,
             ..outpost_cluster::LinkLimits::default()
         },
     })

@@ -19,6 +19,7 @@ mod foreign;
 mod in_force;
 mod issue;
 mod keys;
+mod leaf_checks;
 mod limit_keys;
 mod links;
 mod listener_checks;

@@ -112,6 +112,8 @@ structs! {
         twins: Some(duplicates.into_api()),
         refused_twins: Some(refused_duplicates),
         counters: Some(counters.into_api()),
+        leaf: None,
+        leaves: None,
         problems: Vec::new(),
         evicted: None
     };

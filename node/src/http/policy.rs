@@ -22,6 +22,12 @@ pub(crate) const SHARED_POLICIES: &[Policy] = &[
     viewer("GET", "/api/v1/cluster").loopback(),
     admin("DELETE", "/api/v1/cluster/member").loopback(),
     admin("POST", "/api/v1/cluster/evict"),
+    // Leaves
+    viewer("GET", "/api/v1/leaves/{name}"),
+    admin("POST", "/api/v1/leaves/{name}"),
+    admin("PUT", "/api/v1/leaves/{name}"),
+    admin("DELETE", "/api/v1/leaves/{name}"),
+    admin("POST", "/api/v1/leaves/{name}/line"),
     // Views
     viewer("GET", "/api/v1/cluster/nodes"),
     viewer("GET", "/api/v1/cluster/clients"),

@@ -11,8 +11,9 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use outpost_cluster::{LinkFull, LinkHandle};
 use outpost_membership::PeerFrame;
+use outpost_membership::leaf::{Leaf, Role};
 use outpost_model::NodeId;
-use outpost_registry::{Frame, Peers, Side, Table, WINDOW_FRAMES_MAX};
+use outpost_registry::{Frame, Peers, Side, Site, Table, WINDOW_FRAMES_MAX};
 use outpost_store::Lsn;
 use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
@@ -46,13 +47,19 @@ impl Drop for Inbox {
     }
 }
 
+/// A leaf as the registry's filters take it.
+pub fn site(leaf: &Leaf) -> Site {
+    Site { name: leaf.name.clone(), share: leaf.share.clone(), labels: leaf.labels.clone() }
+}
+
 impl Registry {
     pub(crate) fn peer_up(&self, link: &LinkHandle) {
-        self.peer_up_as(link, Side::Member);
-    }
-
-    fn peer_up_as(&self, link: &LinkHandle, side: Side) {
         let peer = link.peer();
+        let side = match &peer.role {
+            Role::Member => Side::Member,
+            Role::Leaf(leaf) => Side::Leaf(site(leaf)),
+            Role::Hub(own) => Side::Hub(site(own)),
+        };
         if peer.legacy {
             if self.read(Table::live_rows) > 0 {
                 warn!(

@@ -24,6 +24,7 @@ use tracing::warn;
 
 use crate::system::{allocator, clock};
 
+pub use link::site;
 pub use outpost_registry::{Down, KEY_BYTES_MAX, Keys, Side, Site, Up, VALUE_BYTES_MAX};
 pub use stored::salvage;
 

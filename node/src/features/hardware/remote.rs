@@ -51,7 +51,7 @@ impl Remote {
     async fn ask(&self, node: String, query: &Value) -> Result<HttpResponse, ApiError> {
         let answer = if node == self.node {
             self.answer(query)
-        } else if within(self.peers.names()).await?.contains(&node) {
+        } else if within(self.peers.knows(&node)).await? {
             let answers = self.peers.ask([node.clone()].into(), SUBJECT, query).await;
             answers.into_iter().next().map(|(_, answer)| answer).unwrap_or_default()
         } else {

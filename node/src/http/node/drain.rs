@@ -140,6 +140,18 @@ impl NodeBackend {
             let text = "this node is not in a cluster, so no other node can take its sessions";
             return Err(AdminError::Refused(text.to_owned()));
         }
+        let leaves = self.links.leaves();
+        if leaves.is_leaf() {
+            let text =
+                "the sessions of a leaf do not move; remove the leaf at its hub (outpost leaf rm)";
+            return Err(AdminError::Refused(text.to_owned()));
+        }
+        if let count @ 1.. = leaves.count_own() {
+            let text = format!(
+                "this node is the hub of {count} leaves; move them first (outpost leaf set --hub)"
+            );
+            return Err(AdminError::Refused(text));
+        }
         let members = self.cluster.running().map(|cluster| cluster.status().members);
         let mut members = members.unwrap_or_default();
         if let Some(name) = name {

@@ -26,6 +26,9 @@ impl NodeBackend {
             let text = "this node is not part of a cluster; ask a node of that cluster";
             return Err(AdminError::Refused(text.to_owned()));
         }
+        if self.links.leaves().is_leaf() {
+            return Err(AdminError::Refused("a leaf evicts no node; ask a member".to_owned()));
+        }
         let unavailable = |why: &str| AdminError::Unavailable(why.to_owned());
         let cluster = self.cluster.running();
         let cluster =
@@ -34,6 +37,7 @@ impl NodeBackend {
         let (node, evictions) = (name.clone(), cluster.evictions());
         let is_listed = name == self.name
             || members.iter().any(|member| member.name == name)
+            || self.links.leaves().get(&name).is_some()
             || evictions.borrow().get(&name).is_some();
         if !force && !is_listed && !self.was_peer(&name).await {
             return Err(AdminError::NotFound(format!(

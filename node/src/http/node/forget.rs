@@ -16,6 +16,14 @@ impl NodeBackend {
             let text = "this node has left the cluster, so all other nodes only seem to be away";
             return Err(AdminError::Refused(text.to_owned()));
         }
+        let leaves = self.links.leaves();
+        if leaves.is_leaf() {
+            return Err(AdminError::Refused("a leaf forgets no node; ask a member".to_owned()));
+        }
+        if leaves.get(name).is_some() {
+            let text = format!("{name} is a leaf; remove it with `outpost leaf rm {name}`");
+            return Err(AdminError::Refused(text));
+        }
         let (peer, me) = (NodeId::from_name(name), NodeId::from_name(&self.name));
         let members = self.cluster.running().map(|cluster| cluster.status().members);
         let is_member = members.iter().flatten().any(|member| member.name == name);

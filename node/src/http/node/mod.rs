@@ -32,6 +32,7 @@ use parking_lot::Mutex;
 use ractor::{ActorRef, ActorStatus};
 
 use crate::cluster::ClusterPart;
+use crate::cluster::leaves::LeafAdmin;
 use crate::cluster::links::Links;
 use crate::feature::{Features, ShadowForm};
 use crate::health::VITAL;
@@ -75,6 +76,7 @@ pub struct NodeBackend {
     pub(crate) tree: ActorRef<TreeMsg>,
     pub(crate) outages: Outages,
     pub(crate) cluster: ClusterPart,
+    pub(crate) leaf_admin: Arc<LeafAdmin>,
     pub(crate) listeners: Listeners,
     pub(crate) admin: AdminAccess,
     pub(crate) problems: Problems,
@@ -95,6 +97,7 @@ impl Backend for NodeBackend {
         api.app_data(actix_web::web::Data::from(Arc::clone(&self.admin.gate)));
         super::routes::config::routes(api, &self.reloader);
         self.features.iter().for_each(|feature| feature.routes(api));
+        super::routes::leaves::routes(api, &self.leaf_admin);
         super::live::routes(api, &self.live);
         super::routes::resend::routes(api, &self.shadows, &self.data_thread);
     }
@@ -112,6 +115,7 @@ impl Backend for NodeBackend {
             let running = self.cluster.running().map(|cluster| cluster.status().into_api());
             let mut status = running.or_else(|| self.cluster.status_while_down())?;
             self.add_backlogs(&mut status.members).await;
+            self.add_leaves(&mut status).await;
             status.problems = self.all_problems();
             let stats = self.data_thread.ask(Command::Stats).await.unwrap_or_default();
             mark_same_rules(&mut status, &stats.rules_epochs);

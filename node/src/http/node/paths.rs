@@ -1,7 +1,8 @@
 //! Paths and backlogs of other nodes, for the cluster's status and for `why`.
 
 use outpost_actors::shard::{PeerBacklog, Shard};
-use outpost_api::cluster::{Member, Outbox};
+use outpost_api::cluster::{ClusterStatus, Member, Outbox};
+use outpost_api::leaves::LeafTally;
 use outpost_api::why::TopicExplanation;
 use outpost_cluster::MemberStatus;
 
@@ -26,6 +27,28 @@ impl NodeBackend {
             members[index].owed = Some(Outbox { messages, bytes, oldest_wall_ms });
         }
         members.sort_by(|a, b| a.name.cmp(&b.name));
+    }
+
+    /// At a hub: counts the leaves. At a leaf: adds its share, and lists the hub as its only member.
+    pub(super) async fn add_leaves(&self, status: &mut ClusterStatus) {
+        let leaves = self.links.leaves();
+        let (all, linked) = (leaves.count_own(), leaves.count_linked());
+        status.leaves = (all > 0).then_some(LeafTally { all, linked });
+        let Some(own) = leaves.own() else { return };
+        status.leaf = self.leaf_admin.show(&own.name).ok();
+        let id = own.hub_id();
+        if status.members.is_empty() {
+            let uptime_ms = self.started.elapsed().as_millis() as u64;
+            let since_wall_ms = clock::now().wall_ms.saturating_sub(uptime_ms);
+            let hub = MemberStatus::away(own.hub.clone(), id.to_string(), since_wall_ms);
+            status.members.push(hub.into_api());
+        }
+        let outbox = self.data_thread.with(move |shard, _| shard.leaf(id)).await.ok().flatten();
+        status.members[0].owed = outbox.map(|to| Outbox {
+            messages: to.messages,
+            bytes: to.bytes,
+            oldest_wall_ms: None,
+        });
     }
 
     /// Adds `node` to the peers among a topic's receivers, and lists the live nodes that no message reaches.

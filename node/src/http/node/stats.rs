@@ -24,6 +24,7 @@ impl NodeBackend {
         hub.observe(&mut tree);
         self.reloader.observe(&mut tree);
         self.links.queries().observe(&mut tree);
+        self.links.leaves().observe(&mut tree);
         self.data_thread.observe(&mut tree);
         if let Some(cluster) = self.cluster.running() {
             cluster.status().observe(&mut tree);

@@ -6,6 +6,7 @@ mod aws_iot;
 pub(super) mod config;
 mod console;
 mod keys;
+pub(super) mod leaves;
 pub(super) mod ledger;
 mod people;
 mod provider;

@@ -85,6 +85,7 @@ impl NodeBackend {
     pub(super) async fn all_clients(&self, search: ClientSearch) -> ClusterClients {
         let mut names = self.node_names().await;
         self.last_seen.clients.lock().retain(|name, _| names.contains(name));
+        names.extend(search.node.clone().filter(|node| self.links.leaves().is_hub_of(node)));
         names.retain(|name| search.node.as_ref().is_none_or(|node| node == name));
         let (answers, unanswered) = self.ask_each(names, &Query::Clients(search.clone())).await;
         let mut all = List::<ClusterClient>::default();
@@ -143,7 +144,7 @@ impl NodeBackend {
         query: &Query,
         silence: String,
     ) -> Result<Value, AdminError> {
-        if !self.node_names().await.contains(node) {
+        if !self.links.leaves().is_hub_of(node) && !self.node_names().await.contains(node) {
             return Err(AdminError::NotFound(format!("no node {node:?} is known here")));
         }
         match self.ask(node, query).await.get("client") {

@@ -127,8 +127,11 @@ impl NodeBackend {
         ClusterHistory { nodes: nodes.collect(), unanswered }
     }
 
-    /// This node and its peers, also those that have been away since the start.
+    /// This node and the other members, also those that have been away since the start. Leaves are asked only by name.
     async fn node_names(&self) -> BTreeSet<String> {
+        if self.links.leaves().is_leaf() {
+            return [self.name.clone()].into();
+        }
         let members = self.cluster.running().map(|cluster| cluster.status().members);
         let stored = |shard: &mut Shard, _| shard.peer_names();
         let stored = self.data_thread.with(stored).await.unwrap_or_default();

@@ -1,0 +1,277 @@
+//! `outpost leaf join`: the line that makes a gateway a leaf.
+//!
+//! ```text
+//!  checks of this machine ─▶ certificate and share from the hub ─▶ `outpost init`, if needed ─▶ conf.d/leaf.toml ─▶ start
+//! ```
+//! The checks come first, because the line works only once.
+
+use std::fmt::Write as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use clap::Args;
+use outpost_cluster::join::{JoinError, JoinRequest, Joined, join};
+use outpost_cluster::leaf::join::LEAF_FILE;
+use outpost_cluster::tokens::LEAF_TOKEN_PREFIX;
+use outpost_node::leaves::Leaf;
+use outpost_security::identity::is_node_name;
+
+use crate::ca::{NODE_FILES, host_port};
+use crate::failure::Failure;
+use crate::init::{self, DROP_INS};
+use crate::local::{self, CONFIG_FILE, SYSTEM_FOLDER};
+use crate::node::same_fingerprint;
+use crate::{config, output, service_user};
+
+/// The folder of the leaf's certificate, beside the configuration.
+const FOLDER: &str = "leaf";
+const DROP_IN: &str = "leaf.toml";
+
+/// Make this machine a leaf; `outpost leaf add` at the hub prints this command
+///
+/// A machine without a node gets a secure one, as from `outpost init`. The service is started, if there is one. Otherwise a
+/// new node runs here until Ctrl-C. A present node keeps its data and its configuration.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  sudo outpost leaf join cloud.example.org:17447 --name site-7 --token opl-… --fingerprint 3F9A…"
+)]
+pub(super) struct Join {
+    /// host:port of the hub
+    #[arg(value_parser = host_port)]
+    at: String,
+    /// Name of the leaf
+    #[arg(long, value_name = "NAME")]
+    name: String,
+    /// The token of the line
+    #[arg(long, value_name = "TOKEN", env = "OUTPOST_JOIN_TOKEN", hide_env_values = true)]
+    token: String,
+    /// The fingerprint of the cluster's CA
+    #[arg(long, value_name = "SHA256")]
+    fingerprint: String,
+    /// TCP port of the hub, tried when UDP gets no answer; left out: 443
+    #[arg(long, value_name = "PORT")]
+    tls_port: Option<u16>,
+    /// Folder of the node's configuration; left out: /etc/outpost for root, else the current folder
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+    /// A further host name or address for the certificate of a new node's listeners; may be repeated
+    #[arg(long, value_name = "HOST")]
+    host: Vec<String>,
+    /// Only write the files
+    #[arg(long)]
+    no_start: bool,
+}
+
+impl Join {
+    pub(super) fn run(self) -> Result<(), Failure> {
+        let dir = self.folder()?;
+        let file = dir.join(CONFIG_FILE);
+        let is_fresh = !file.exists() || init::is_sample(&dir);
+        let is_empty = std::fs::read_dir(&dir).map_or(true, |mut all| all.next().is_none());
+        self.check(&file, is_fresh).map_err(|why| why.and("the line was not used"))?;
+        let (joined, leaf) = self.fetch(&dir.join(FOLDER))?;
+        if is_empty {
+            service_user::give(&dir)?;
+        }
+        if is_fresh {
+            init::create(&dir, &self.name, self.host.clone(), false)?;
+            write_drop_in(&file, "leaf-access.toml", &access_rules(&leaf))?;
+        }
+        give(&file, &dir.join(FOLDER), &[NODE_FILES.as_slice(), &[LEAF_FILE]].concat())?;
+        write_drop_in(&file, DROP_IN, &self.section(&joined, &leaf))?;
+        let written = config::load(Some(file.clone()), Vec::new())?;
+        if written.hub() != Some(leaf.hub.as_str()) || written.node.name != self.name {
+            return Err(Failure::config(format!(
+                "another source overrides {DROP_INS}/{DROP_IN}; remove node.name and [cluster] there, and start the node"
+            )));
+        }
+        let [up, down, things] =
+            [leaf.share.up(), leaf.share.down(), leaf.share.things()].map(|list| list.join(" "));
+        output::print(&format!(
+            "{} is a leaf of {}, in cluster {}.\n\n  up      {up}\n  down    {down}\n  things  {things}\n\n",
+            leaf.name, leaf.hub, joined.cluster
+        ))?;
+        self.start(&file, is_fresh)
+    }
+
+    fn folder(&self) -> Result<PathBuf, Failure> {
+        let is_root = service_user::is_root();
+        let is_packaged = Path::new(SYSTEM_FOLDER).exists() && !Path::new(CONFIG_FILE).exists();
+        if self.dir.is_none() && !is_root && is_packaged {
+            return Err(Failure::new(format!(
+                "the service in {SYSTEM_FOLDER} needs root; put sudo before the line, or add --dir FOLDER"
+            )));
+        }
+        let usual = if is_root { SYSTEM_FOLDER } else { "." };
+        Ok(std::path::absolute(self.dir.as_deref().unwrap_or(Path::new(usual)))?)
+    }
+
+    fn check(&self, file: &Path, is_fresh: bool) -> Result<(), Failure> {
+        if !is_node_name(&self.name) || !self.token.trim().starts_with(LEAF_TOKEN_PREFIX) {
+            return Err(Failure::usage(
+                "this is not a whole line of `outpost leaf add`; copy it again",
+            ));
+        }
+        let folder = file.with_file_name(FOLDER);
+        if is_fresh {
+            init::check_machine(&file.with_file_name(""))?;
+        } else {
+            let present = config::load(Some(file.to_owned()), Vec::new())?;
+            let (name, shown) = (&present.node.name, file.display());
+            match &present.cluster {
+                Some(_) if *name != self.name => Err(format!(
+                    "{shown} is {name} of a cluster, and the line is for {}; run `outpost leaf add {name}` at the hub, or use --dir",
+                    self.name
+                )),
+                Some(cluster) if cluster.ca_key.is_some() => Err(format!(
+                    "{shown} has cluster.ca_key, and a leaf must not hold the CA's key; move the key to a member"
+                )),
+                _ => Ok(()),
+            }
+            .map_err(Failure::new)?;
+        }
+        let probe = folder.join(".writable");
+        let written = std::fs::create_dir_all(&folder).and_then(|()| std::fs::write(&probe, ""));
+        written.and_then(|()| std::fs::remove_file(&probe)).map_err(|why| {
+            Failure::new(format!("cannot write to {}: {why}; use sudo, or --dir", folder.display()))
+        })
+    }
+
+    fn fetch(&self, folder: &Path) -> Result<(Joined, Leaf), Failure> {
+        let request = JoinRequest {
+            at: self.at.clone(),
+            tls_port: self.tls_port,
+            token: self.token.clone(),
+            name: self.name.clone(),
+            folder: folder.to_owned(),
+        };
+        let confirm = |found: &str| same_fingerprint(&self.fingerprint, found);
+        let joined = output::runtime()?.block_on(join(request, confirm)).map_err(|why| {
+            let _ = std::fs::remove_dir(folder); // only if it is empty
+            Failure::new(self.explained(&why))
+        })?;
+        let leaf = Leaf::decode(&std::fs::read(folder.join(LEAF_FILE))?);
+        Ok((joined, leaf.map_err(|why| Failure::new(why.to_string()))?))
+    }
+
+    /// The error with its remedy.
+    fn explained(&self, error: &JoinError) -> String {
+        let at = &self.at;
+        match error {
+            JoinError::Unreachable { .. } => format!(
+                "{error}; the site needs that UDP port of the hub, or the TCP port of cluster.tls_bind there"
+            ),
+            // TLS alert 120: the node does not offer the protocol for leaves.
+            JoinError::NotANode { why, .. } if why.contains("error 120") => {
+                format!("{at} runs a release without leaves; check the address in the line")
+            }
+            JoinError::NotANode { why, .. }
+                if why.contains("not valid yet") || why.contains("expired") =>
+            {
+                format!("{error}; check the clock of this machine")
+            }
+            JoinError::NotConfirmed(found) => format!(
+                "{at} has another CA than the line names ({found}); the token was not sent. Check the address, and copy the whole line"
+            ),
+            JoinError::Refused(why) => format!("the hub refused: {why}"),
+            _ => error.to_string(),
+        }
+    }
+
+    fn section(&self, joined: &Joined, leaf: &Leaf) -> String {
+        let any = if self.at.starts_with('[') { "[::]" } else { "0.0.0.0" };
+        let mut text = format!(
+            "# Written by `outpost leaf join`. The share is set at the hub: outpost leaf set {name}\n\
+             [node]\nname = {name:?}\n\n[cluster]\nname = {:?}\nhub = {:?}\nseeds = [{}]\nbind = \"{any}:0\"\n",
+            joined.cluster,
+            leaf.hub,
+            toml::Value::from(self.at.as_str()),
+            name = leaf.name,
+        );
+        if let Some(port) = self.tls_port {
+            let _ = writeln!(text, "tls_port = {port}");
+        }
+        for (key, file) in ["ca", "cert", "key"].into_iter().zip(NODE_FILES) {
+            let _ = writeln!(text, "{key} = \"{FOLDER}/{file}\"");
+        }
+        text
+    }
+
+    fn start(&self, file: &Path, is_fresh: bool) -> Result<(), Failure> {
+        let command = local::start_command(file);
+        let is_service = command.contains("systemctl");
+        let has_systemd = Path::new("/run/systemd/system").exists();
+        // A present node may be running, and only its owner knows how it was started.
+        if self.no_start || (is_service && !has_systemd) || (!is_service && !is_fresh) {
+            let verb = if is_fresh { "Start" } else { "Restart" };
+            return output::print(&format!("{verb} it: {command}\n"));
+        }
+        if is_service {
+            for verb in ["enable", "restart"] {
+                let done = Command::new("systemctl").args([verb, "outpost"]).status();
+                if !done.is_ok_and(|status| status.success()) {
+                    return Err(Failure::new(format!(
+                        "the files are written, but `systemctl {verb} outpost` has failed; see `journalctl -u outpost`"
+                    )));
+                }
+            }
+            return output::print("The service runs. `sudo outpost status` shows its link.\n");
+        }
+        output::print(&format!("The node runs here until Ctrl-C. Its next start: {command}\n"))?;
+        let mut node = Command::new(std::env::current_exe()?);
+        node.args(["node", "-c"]).arg(file);
+        if let Some((user, group)) = service_user::ids().filter(|_| command.starts_with("runuser"))
+        {
+            node.uid(user).gid(group);
+        }
+        Err(Failure::new(format!("cannot start the node: {}", node.exec())))
+    }
+}
+
+/// Writes a file into `conf.d` beside a configuration.
+pub(super) fn write_drop_in(config: &Path, name: &str, text: &str) -> Result<(), Failure> {
+    let folder = config.with_file_name(DROP_INS);
+    let path = folder.join(name);
+    std::fs::create_dir_all(&folder)
+        .and_then(|()| outpost_system::replace_file(&path, text.as_bytes(), 0o644))
+        .map_err(|why| Failure::new(format!("cannot write {}: {why}", path.display())))?;
+    give(config, &folder, &[name])
+}
+
+/// Gives a folder and these files in it to the owner of the configuration, who runs the node.
+pub(super) fn give(config: &Path, folder: &Path, files: &[&str]) -> Result<(), Failure> {
+    use std::os::unix::fs::MetadataExt as _;
+    let owner = std::fs::metadata(config).map(|file| file.uid()).ok();
+    if owner != service_user::ids().map(|(user, _)| user) {
+        return service_user::give_if_system(folder, files);
+    }
+    service_user::give(folder)?;
+    files.iter().try_for_each(|file| service_user::give(&folder.join(file)))
+}
+
+/// The rules of `outpost init` give a device only `dev/NAME/#`. These give each device a branch of each shared tree too.
+fn access_rules(leaf: &Leaf) -> String {
+    let mut text = "# Written by `outpost leaf join`. %u is the name of the device.\n".to_owned();
+    let mut allow = |access: &str, filter: &str| {
+        let filter = toml::Value::from(filter);
+        let _ = write!(
+            text,
+            "\n[[security.acl]]\neffect = \"allow\"\nwho = \"role:device\"\naccess = \"{access}\"\nfilter = {filter}\n"
+        );
+    };
+    let is_own = |filter: &str| filter.split('/').any(|level| level == leaf.name);
+    let branch = |filter: &str| Some(format!("{}/%u/#", filter.strip_suffix("/#")?));
+    let plain = |filter: &&String| !filter.contains(['%', '$', '{']);
+    for filter in leaf.share.up().iter().filter(plain).filter_map(|filter| branch(filter)) {
+        allow("readwrite", &filter);
+    }
+    for filter in leaf.share.down().iter().filter(plain) {
+        match branch(filter) {
+            Some(branch) if is_own(filter) => allow("read", &branch),
+            _ if filter == "all/#" => allow("read", filter),
+            _ => {}
+        }
+    }
+    text
+}

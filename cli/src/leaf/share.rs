@@ -1,0 +1,261 @@
+//! `outpost leaf add|show|set|line|rm`: the shares of leaves, through the API of a member.
+//!
+//! Standard output has only the line for the gateway, so that a script can pass it on.
+
+use std::fmt::Write as _;
+
+use clap::Args;
+use outpost_api::Route;
+use outpost_api::leaves::{
+    AddLeaf, LeafChange, LeafChanged, LeafInfo, NewLeafLine, NewLine, RemoveLeaf, RemoveLeafQuery,
+    SetLeaf, ShowLeaf,
+};
+use outpost_node::system::clock::utc;
+
+use crate::api::Api;
+use crate::call::Reply;
+use crate::failure::Failure;
+use crate::output;
+
+/// Add a leaf, and print the line that sets up its gateway
+///
+/// A member with this name becomes a leaf when the line is pasted there.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:
+  outpost leaf add site-7
+  outpost leaf add ship-2 --up 'ships/2/#' --down 'weather/#' --things 'ship-2-*' --label sea=north")]
+pub(super) struct Add {
+    /// Name of the site: a-z, 0-9 and -
+    name: String,
+    #[command(flatten)]
+    change: Change,
+}
+
+/// Change the share, the labels or the hub of a leaf
+///
+/// A given list replaces the present one. Another hub takes effect when the printed line is pasted at the site.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:
+  outpost leaf set site-7 --down 'cmd/site-7/#' --down 'prices/#'
+  outpost leaf set site-7 --label region=north --unlabel pilot
+  outpost leaf set site-7 --hub cloud-2")]
+pub(super) struct Set {
+    /// Name of the leaf
+    name: String,
+    /// Remove the label with this key; may be repeated
+    #[arg(long, value_name = "KEY")]
+    unlabel: Vec<String>,
+    #[command(flatten)]
+    change: Change,
+}
+
+/// Print a new line for a leaf, such as for a gateway that replaces a broken one
+///
+/// The present gateway stays linked until the line is pasted, and is then refused for good. Messages that wait at the hub
+/// go to the new gateway. An earlier line is no longer valid.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  outpost leaf line site-7 --valid 72")]
+pub(super) struct Line {
+    /// Name of the leaf
+    name: String,
+    #[command(flatten)]
+    options: LineOptions,
+}
+
+/// Show the share of a leaf
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  outpost leaf show site-7")]
+pub(super) struct Show {
+    /// Name of the leaf
+    name: String,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    api: Api,
+}
+
+/// Remove a leaf, and revoke its certificates
+///
+/// The site goes on serving its own devices. Its shadows and retained messages stay in the cluster.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  outpost leaf rm site-7")]
+pub(super) struct Rm {
+    /// Name of the leaf
+    name: String,
+    /// Drop the messages that wait for the leaf
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    api: Api,
+}
+
+// The options of `add` and `set`.
+#[derive(Debug, Args)]
+struct Change {
+    /// The member that the leaf links to; for a new leaf, left out: the asked node
+    #[arg(long, value_name = "NODE")]
+    hub: Option<String>,
+    /// Topics that go to the hub; may be repeated, '' for none; for a new leaf, left out: NAME/#
+    #[arg(long, value_name = "FILTER")]
+    up: Vec<String>,
+    /// Topics that the leaf may subscribe to; may be repeated, '' for none; for a new leaf, left out: cmd/NAME/# and all/#
+    #[arg(long, value_name = "FILTER")]
+    down: Vec<String>,
+    /// Names of its things, with an optional final *; may be repeated, '' for none; for a new leaf, left out: NAME-* and NAME:*
+    #[arg(long, value_name = "PATTERN")]
+    things: Vec<String>,
+    /// A label, by which rules, settings and releases address sites; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
+    label: Vec<(String, String)>,
+    /// Take effect at once, although members are away or messages wait; those messages may be lost
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    options: LineOptions,
+}
+
+// The options of each command that may print a line.
+#[derive(Debug, Args)]
+struct LineOptions {
+    /// The hub's address in the line; left out: its cluster.advertise
+    #[arg(long, value_name = "HOST:PORT")]
+    at: Option<String>,
+    /// Hours until the line expires, at most 168; left out: 24
+    #[arg(long, value_name = "HOURS", value_parser = clap::value_parser!(u32).range(1..=168))]
+    valid: Option<u32>,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    api: Api,
+}
+
+impl Add {
+    pub(super) fn run(self) -> Result<(), Failure> {
+        let (request, options) = self.change.into_request();
+        options.print(&options.api.fetch(AddLeaf::call().at(&self.name).json(&request))?)
+    }
+}
+
+impl Set {
+    pub(super) fn run(self) -> Result<(), Failure> {
+        let (mut request, options) = self.change.into_request();
+        request.labels.extend(self.unlabel.into_iter().map(|key| (key, None)));
+        if request == LeafChange::default() {
+            let text =
+                "nothing to change; pass --up, --down, --things, --label, --unlabel or --hub";
+            return Err(Failure::usage(text));
+        }
+        options.print(&options.api.fetch(SetLeaf::call().at(&self.name).json(&request))?)
+    }
+}
+
+impl Line {
+    pub(super) fn run(self) -> Result<(), Failure> {
+        let options = self.options;
+        let request = NewLine { at: options.at.clone(), valid_h: options.valid };
+        options.print(&options.api.fetch(NewLeafLine::call().at(&self.name).json(&request))?)
+    }
+}
+
+impl Show {
+    pub(super) fn run(self) -> Result<(), Failure> {
+        let reply = self.api.fetch(ShowLeaf::call().at(&self.name))?;
+        if self.json { reply.print() } else { output::print(&table(&reply.read()?)) }
+    }
+}
+
+impl Rm {
+    pub(super) fn run(self) -> Result<(), Failure> {
+        let query = RemoveLeafQuery { force: self.force };
+        let removed = self.api.call(RemoveLeaf::call().at(&self.name).query(&query))?;
+        warn(&removed.warnings);
+        output::print(&format!("leaf {} is removed\n", removed.removed))
+    }
+}
+
+impl Change {
+    fn into_request(self) -> (LeafChange, LineOptions) {
+        let list = |given: Vec<String>| {
+            (!given.is_empty()).then(|| given.into_iter().filter(|one| !one.is_empty()).collect())
+        };
+        let mut request = LeafChange {
+            hub: self.hub,
+            up: list(self.up),
+            down: list(self.down),
+            things: list(self.things),
+            force: self.force,
+            at: self.options.at.clone(),
+            valid_h: self.options.valid,
+            ..LeafChange::default()
+        };
+        request.labels.extend(self.label.into_iter().map(|(key, value)| (key, Some(value))));
+        (request, self.options)
+    }
+}
+
+impl LineOptions {
+    fn print(&self, reply: &Reply<LeafChanged>) -> Result<(), Failure> {
+        let LeafChanged { leaf, line, line_until_wall_ms, warnings } = reply.read()?;
+        warn(&warnings);
+        match line {
+            _ if self.json => reply.print(),
+            None => output::print(&table(&leaf)),
+            Some(line) => {
+                let until = utc(line_until_wall_ms.unwrap_or_default());
+                eprintln!(
+                    "{}\nPaste this line at the gateway, as root for the service. It works once, until {until}.\n",
+                    table(&leaf)
+                );
+                output::print(&format!("{line}\n"))
+            }
+        }
+    }
+}
+
+/// The share of a leaf on one line.
+pub(crate) fn describe(leaf: &LeafInfo) -> String {
+    let [up, down, things] = [&leaf.up, &leaf.down, &leaf.things].map(|list| words(list));
+    format!("up {up}; down {down}; things {things}")
+}
+
+fn table(leaf: &LeafInfo) -> String {
+    let labels: Vec<_> = leaf.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    let next = leaf.next_hub.as_ref().map(|hub| {
+        let now = if leaf.is_member { "a member" } else { "at its present hub" };
+        format!("{now} until its line is pasted, then a leaf of {hub}")
+    });
+    let link = leaf.linked.map(|linked| if linked { "linked" } else { "not linked" }.to_owned());
+    let outside = leaf.outside_share.filter(|count| *count > 0);
+    let rows = [
+        ("leaf", Some(leaf.name.clone())),
+        ("hub", Some(leaf.hub.clone())),
+        ("state", next.or(link)),
+        ("up", Some(words(&leaf.up))),
+        ("down", Some(words(&leaf.down))),
+        ("things", Some(words(&leaf.things))),
+        ("labels", Some(words(&labels))),
+        ("dropped", outside.map(|count| format!("{count} outside the share; see `outpost audit`"))),
+    ];
+    let mut out = String::new();
+    for (subject, text) in rows {
+        if let Some(text) = text {
+            let _ = writeln!(out, "{subject:<9}{}", output::one_line(&text));
+        }
+    }
+    out
+}
+
+fn words(list: &[String]) -> String {
+    if list.is_empty() { "none".to_owned() } else { list.join(" ") }
+}
+
+fn warn(warnings: &[String]) {
+    warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+}
+
+fn label(text: &str) -> Result<(String, String), &'static str> {
+    let pair = text.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned()));
+    pair.ok_or("expected a key and a value, like region=north")
+}

@@ -1,0 +1,120 @@
+//! Leaves: sites that link to one hub and hold only their share.
+
+use std::collections::BTreeMap;
+
+routes! {
+    "Leaves";
+    /// Show the share of a leaf.
+    /// A leaf answers only for itself.
+    ShowLeaf = GET "/api/v1/leaves/{name}" {
+        answer: LeafInfo,
+        errors: [404],
+    }
+    /// Add a leaf, and make the line that sets up its gateway.
+    /// A member with this name stays a member until the line is pasted there.
+    AddLeaf = POST "/api/v1/leaves/{name}" {
+        body: LeafChange,
+        body_optional: true,
+        answer: LeafChanged,
+        errors: [409],
+    }
+    /// Change the share, the labels or the hub of a leaf.
+    /// Another hub needs a new line, and takes effect when that line is pasted.
+    SetLeaf = PUT "/api/v1/leaves/{name}" {
+        body: LeafChange,
+        answer: LeafChanged,
+        errors: [404, 409],
+    }
+    /// Remove a leaf, and revoke its certificates.
+    RemoveLeaf = DELETE "/api/v1/leaves/{name}" {
+        query: RemoveLeafQuery,
+        answer: LeafRemoved,
+        errors: [404, 409],
+    }
+    /// Make a new line for a leaf.
+    /// The gateway that runs the line replaces the present gateway, whose certificates are revoked at that moment.
+    NewLeafLine = POST "/api/v1/leaves/{name}/line" {
+        body: NewLine,
+        body_optional: true,
+        answer: LeafChanged,
+        errors: [404, 409],
+    }
+}
+
+queries! {
+    pub struct RemoveLeafQuery {
+        /// Drop the messages that wait for the leaf.
+        #[serde(default)]
+        pub force: bool,
+    }
+}
+
+requests! {
+    /// A field that is left out keeps its value, or gets its default for a new leaf.
+    pub struct LeafChange {
+        /// The member that the leaf links to. Default: the asked node.
+        pub hub: Option<String>,
+        /// Filters of the topics that go to the hub. Default: `NAME/#`.
+        pub up: Option<Vec<String>>,
+        /// Filters of the topics that the leaf may subscribe to. Default: `cmd/NAME/#` and `all/#`.
+        pub down: Option<Vec<String>>,
+        /// Names of things, with an optional final `*`. Default: `NAME-*` and `NAME:*`.
+        pub things: Option<Vec<String>>,
+        /// Labels to set. Null removes a label.
+        #[serde(default)]
+        pub labels: BTreeMap<String, Option<String>>,
+        /// Take effect at once, although members are away or messages wait. Those messages may be lost.
+        #[serde(default)]
+        pub force: bool,
+        /// The hub's `host:port` in the line. Default: its advertised address.
+        pub at: Option<String>,
+        /// Hours for which the line is valid, at most 168. Default: 24.
+        pub valid_h: Option<u32>,
+    }
+
+    pub struct NewLine {
+        /// The hub's `host:port` in the line. Default: its advertised address.
+        pub at: Option<String>,
+        /// Hours for which the line is valid, at most 168. Default: 24.
+        pub valid_h: Option<u32>,
+    }
+}
+
+answers! {
+    pub struct LeafInfo {
+        pub name: String,
+        pub hub: String,
+        pub up: Vec<String>,
+        pub down: Vec<String>,
+        pub things: Vec<String>,
+        pub labels: BTreeMap<String, String>,
+        pub added_wall_ms: u64,
+        /// The node is a member until its line is pasted.
+        pub is_member: bool,
+        /// The hub that the node gets when its line is pasted.
+        pub next_hub: Option<String>,
+        /// Null unless the asked node is the hub.
+        pub linked: Option<bool>,
+        /// Frames outside the share that the hub has dropped since its start. Null unless the asked node is the hub.
+        pub outside_share: Option<u64>,
+    }
+
+    pub struct LeafChanged {
+        pub leaf: LeafInfo,
+        /// The command for the gateway. It holds a secret, and works once.
+        pub line: Option<String>,
+        pub line_until_wall_ms: Option<u64>,
+        pub warnings: Vec<String>,
+    }
+
+    pub struct LeafRemoved {
+        pub removed: String,
+        pub warnings: Vec<String>,
+    }
+
+    /// The leaves whose hub is this node.
+    pub struct LeafTally {
+        pub all: usize,
+        pub linked: usize,
+    }
+}

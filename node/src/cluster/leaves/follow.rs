@@ -1,0 +1,223 @@
+//! Gives the rows of leaves to the shard and the shadow hub, and closes each link whose row has changed.
+//!
+//! A row reaches both parts before a link can be admitted with that row.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use outpost_actors::shard::{Forgotten, LeafSpec, Shard};
+use outpost_cluster::leaf::join::LEAF_FILE;
+use outpost_membership::leaf::LEAF_PREFIX;
+use outpost_model::{NodeId, Share};
+use outpost_shadow::LeafShare;
+use outpost_store::disk::DiskStore;
+use outpost_store::{Op, Space, Store};
+use tracing::{error, warn};
+
+use crate::cluster::links::Links;
+use crate::config::Config;
+use crate::leaves::{Leaf, LeafTable, Leaves};
+use crate::mqtt::data_thread::DataThreadHandle;
+use crate::registry::Registry;
+use crate::shadow::{ShadowHandle, Sites};
+
+/// The key of a leaf's own row in `Space::Meta`.
+const OWN_ROW: &str = "own-leaf";
+/// Interval of attempts while the shard restarts, or a former member is still linked.
+const RETRY: Duration = Duration::from_millis(100);
+
+pub(crate) struct Follower {
+    leaves: Leaves,
+    registry: Registry,
+    store: Weak<DiskStore>,
+    data_thread: DataThreadHandle,
+    shadows: ShadowHandle,
+    links: Links,
+    /// The rows of the table in the order of their keys, so that only changed rows are read again.
+    rows: tokio::sync::Mutex<Vec<Known>>,
+}
+
+#[derive(Clone)]
+struct Known {
+    value: Bytes,
+    leaf: Arc<Leaf>,
+}
+
+/// The row of a leaf at its start: from its last link, or from its joining. `None` at a member.
+pub(crate) fn own_row(config: &Config, store: &DiskStore) -> Option<Leaf> {
+    let (name, hub) = (config.node.name.clone(), config.hub()?.to_owned());
+    let cert = config.cluster.as_ref().and_then(|cluster| cluster.cert.as_ref());
+    let joined = cert.and_then(|cert| std::fs::read(cert.with_file_name(LEAF_FILE)).ok());
+    let stored = store.get(Space::Meta, OWN_ROW.as_bytes()).ok().flatten();
+    let rows = [joined.as_deref(), stored.as_deref()].into_iter().flatten();
+    let rows = rows.filter_map(|row| Leaf::decode(row).ok());
+    // Of two rows that were added at the same time, the stored row is the later one.
+    let latest =
+        rows.filter(|row| row.name == name && row.hub == hub).max_by_key(|row| row.added_wall_ms);
+    let (share, labels) = (Share::default(), std::collections::BTreeMap::new());
+    Some(latest.unwrap_or(Leaf { name, hub, share, labels, added_wall_ms: 0 }))
+}
+
+impl Follower {
+    /// Reads the rows, so that features and the shadow hub have them at their start.
+    pub fn new(
+        registry: &Registry,
+        store: &Arc<DiskStore>,
+        data_thread: &DataThreadHandle,
+        shadows: &ShadowHandle,
+        links: &Links,
+    ) -> Arc<Self> {
+        let (leaves, counting) = (links.leaves(), links.leaves().clone());
+        let note: Arc<dyn Fn(NodeId, &str) + Send + Sync> =
+            Arc::new(move |leaf, what| counting.note_outside(leaf, what));
+        shadows.on_outside(Arc::clone(&note));
+        registry.on_outside(note);
+        let rows = if leaves.is_leaf() { Vec::new() } else { read_rows(registry, &[]) };
+        leaves.set_table(table(&rows));
+        shadows.set_sites(match leaves.own() {
+            Some(own) => Sites::Leaf(own.hub_id(), own.share.clone()),
+            None => sites(&rows),
+        });
+        Arc::new(Self {
+            leaves: leaves.clone(),
+            registry: registry.clone(),
+            store: Arc::downgrade(store),
+            data_thread: data_thread.clone(),
+            shadows: shadows.clone(),
+            links: links.clone(),
+            rows: rows.into(),
+        })
+    }
+
+    pub async fn run(self: Arc<Self>) {
+        let mut changes = self.registry.watch(LEAF_PREFIX);
+        loop {
+            changes.mark_unchanged();
+            if !self.apply().await {
+                tokio::time::sleep(RETRY).await;
+                continue;
+            }
+            tokio::select! {
+                _ = changes.changed() => {}
+                () = self.leaves.shard_started().notified() => {}
+            }
+        }
+    }
+
+    /// Puts the present rows in force. `false`: the call has to be repeated.
+    pub async fn apply(&self) -> bool {
+        let mut known = self.rows.lock().await;
+        if let Some(own) = self.leaves.own() {
+            return self.set_hub(own).await;
+        }
+        let rows = read_rows(&self.registry, &known);
+        let me = self.leaves.node_name();
+        let own = rows.iter().map(|row| &row.leaf).filter(|leaf| leaf.hub == me);
+        let spec = |leaf: &Arc<Leaf>| LeafSpec {
+            id: leaf.id(),
+            name: leaf.name.clone(),
+            share: leaf.share.clone(),
+        };
+        let specs = own.map(spec).collect();
+        if self.data_thread.with(move |shard, now| shard.set_leaves(specs, now)).await.is_err() {
+            return false;
+        }
+        self.shadows.set_sites(sites(&rows));
+        let before = self.leaves.all();
+        self.leaves.set_table(table(&rows));
+        *known = rows;
+        self.links.close_outdated();
+        self.follow_changes(&before);
+        self.forget_former_members().await
+    }
+
+    /// At a leaf: takes the row with which a link begins.
+    pub async fn take_own_row(&self, row: Arc<Leaf>) -> bool {
+        let _in_order = self.rows.lock().await;
+        if self.leaves.own().as_ref() != Some(&row) {
+            let put = Op::Put(Space::Meta, OWN_ROW.into(), row.encode().into());
+            if let Some(Err(why)) = self.store.upgrade().map(|store| store.submit(vec![put])) {
+                warn!("cannot store the new share of this leaf: {why}");
+                return false;
+            }
+            self.leaves.set_own(Arc::clone(&row));
+            self.links.close_outdated();
+        }
+        self.set_hub(row).await
+    }
+
+    async fn set_hub(&self, own: Arc<Leaf>) -> bool {
+        self.shadows.set_sites(Sites::Leaf(own.hub_id(), own.share.clone()));
+        let set = move |shard: &mut Shard, now| {
+            shard.set_hub(own.hub_id(), &own.hub, own.share.clone(), now);
+        };
+        self.data_thread.with(set).await.is_ok()
+    }
+
+    /// Drops the figures of leaves that are gone, and reports shares that two members have given out during a cut.
+    fn follow_changes(&self, before: &LeafTable) {
+        let (all, cluster) = (self.leaves.all(), self.leaves.cluster());
+        for (id, leaf) in before {
+            if let Some(cluster) = cluster.as_ref().filter(|_| !self.leaves.is_hub_of(&leaf.name)) {
+                cluster.forget_leaf(*id);
+            }
+        }
+        for (_, leaf) in all.iter().filter(|(id, leaf)| before.get(id) != Some(leaf)) {
+            if let Some(conflict) = all.values().find_map(|other| leaf.conflict(other)) {
+                error!("leaf {}: {conflict} (outpost leaf set)", leaf.name);
+            }
+        }
+    }
+
+    /// Returns whether no leaf is still known as a member.
+    async fn forget_former_members(&self) -> bool {
+        let (all, cluster) = (self.leaves.all(), self.leaves.cluster());
+        let members = cluster.iter().flat_map(|cluster| cluster.status().members);
+        let mut is_done = true;
+        for member in members.filter(|member| all.contains_key(&NodeId::from_name(&member.name))) {
+            is_done &= !member.reachable;
+            cluster.iter().for_each(|cluster| cluster.forget(NodeId::from_name(&member.name)));
+        }
+        let forget = move |shard: &mut Shard, now| {
+            let former: Vec<_> = all.keys().copied().filter(|id| shard.is_peer(*id)).collect();
+            let linked = |id: &NodeId| matches!(shard.forget_peer(*id, now), Forgotten::Linked);
+            former.into_iter().filter(linked).count()
+        };
+        matches!(self.data_thread.with(forget).await, Ok(0)) && is_done
+    }
+}
+
+/// A row that cannot be read leaves its leaf as it was, because the hub drops the queue of a leaf that is gone.
+fn read_rows(registry: &Registry, known: &[Known]) -> Vec<Known> {
+    let read = |(key, value): (String, Bytes)| {
+        let name = &key[LEAF_PREFIX.len()..];
+        let at = known.binary_search_by(|row| row.leaf.name.as_str().cmp(name));
+        let before = at.ok().map(|at| &known[at]);
+        if let Some(same) = before.filter(|row| row.value == value) {
+            return Some(same.clone());
+        }
+        match Leaf::decode(&value) {
+            Ok(leaf) if leaf.name == name => return Some(Known { value, leaf: Arc::new(leaf) }),
+            Ok(leaf) => error!("registry: skipped {key}, which describes {}", leaf.name),
+            Err(why) => error!("registry: skipped {key}: {why}"),
+        }
+        before.cloned()
+    };
+    registry.scan(LEAF_PREFIX, None, usize::MAX).into_iter().filter_map(read).collect()
+}
+
+fn table(rows: &[Known]) -> LeafTable {
+    let mut table = LeafTable::new();
+    table.extend(rows.iter().map(|row| (row.leaf.id(), Arc::clone(&row.leaf))));
+    table
+}
+
+fn sites(rows: &[Known]) -> Sites {
+    let share = |Known { leaf, .. }: &Known| LeafShare {
+        leaf: leaf.id(),
+        hub: leaf.hub_id(),
+        share: leaf.share.clone(),
+    };
+    Sites::Member(rows.iter().map(share).collect())
+}

@@ -1,0 +1,144 @@
+//! The line of a leaf: the command that is printed at the hub, and the hub's decision when a gateway runs it.
+
+use std::fmt::Write as _;
+
+use outpost_api::leaves::{LeafChanged, NewLine};
+use outpost_cluster::config::DEFAULT_TLS_PORT;
+use outpost_cluster::leaf::join::{LeafGrant, LeafRequest};
+use outpost_cluster::tokens::TOKEN_VALID_MAX;
+
+use super::admin::{LeafAdmin, Refusal};
+use super::members::{Question, Survey};
+use crate::leaves::Leaf;
+use crate::system::clock;
+
+/// Hours for which a line is valid, unless the request names another time.
+const VALID_H: u32 = 24;
+
+impl LeafAdmin {
+    /// A new line for a leaf, such as for a gateway that replaces another one.
+    pub async fn line(&self, name: &str, new: &NewLine) -> Result<LeafChanged, Refusal> {
+        self.check_node()?;
+        let leaf = self.latest(name).ok_or_else(|| Refusal::Unknown(name.to_owned()))?;
+        let survey = self.survey().await;
+        let changed = self.make_line(&survey, &leaf, new.at.as_deref(), new.valid_h).await?;
+        self.complete(changed, &leaf)
+    }
+
+    /// Decides the request of a gateway. A refusal leaves its token valid.
+    pub async fn admit(&self, request: LeafRequest) -> Result<LeafGrant, String> {
+        let (name, from) = (request.name.clone(), request.from);
+        let decided = self.decide(request).await.map_err(|why| why.to_string());
+        self.leaves.note_join(&name, from, decided.as_ref().err().map(String::as_str));
+        decided
+    }
+
+    pub(super) async fn make_line(
+        &self,
+        survey: &Survey,
+        leaf: &Leaf,
+        at: Option<&str>,
+        valid_h: Option<u32>,
+    ) -> Result<LeafChanged, Refusal> {
+        let (name, hub) = (&leaf.name, &leaf.hub);
+        let valid_s = u64::from(valid_h.unwrap_or(VALID_H)) * 3_600;
+        if !(1..=TOKEN_VALID_MAX.as_secs()).contains(&valid_s) {
+            return Err(Refusal::Invalid("a line is valid for 1 to 168 hours".to_owned()));
+        }
+        if let Some(at) = at.filter(|at| !is_host_port(at)) {
+            let text = format!("{at:.80?} is no host and port, like cloud.example.org:17447");
+            return Err(Refusal::Invalid(text));
+        }
+        let silent = || Refusal::Unavailable(format!("hub {hub} does not answer"));
+        let about = survey.get(hub).ok_or_else(silent)?;
+        let cluster = self.leaves.cluster().ok_or_else(silent)?.status();
+        // An issuer has no record of the certificates of a member, or of those that another issuer has signed.
+        let has_certificate =
+            survey.has(name) || (self.leaves.get(name).is_some() && survey.issuers().len() > 1);
+        let question = Question::Token { name: name.clone(), valid_s, has_certificate };
+        let (_, token) = self.ask_issuers(survey, &question).await?;
+        let address = at.unwrap_or(&about.address);
+        let quote = if address.contains('[') { "'" } else { "" };
+        let fingerprint = cluster.ca_fingerprint.trim_start_matches("SHA256:").replace(':', "");
+        let mut line = format!(
+            "outpost leaf join {quote}{address}{quote} --name {name} --token {token} --fingerprint {fingerprint}"
+        );
+        if let Some(port) = about.tls_port.filter(|port| *port != DEFAULT_TLS_PORT) {
+            let _ = write!(line, " --tls-port {port}");
+        }
+        let warning = if at.is_some() {
+            None
+        } else if address.starts_with("127.") || address.starts_with("[::1]") {
+            Some(format!(
+                "only this machine reaches {address}; set cluster.bind and cluster.advertise at {hub}, or pass --at HOST:PORT"
+            ))
+        } else {
+            about.is_guessed.then(|| format!("{address} is an address of a network interface of {hub}; if the site cannot reach it, set cluster.advertise there, or pass --at HOST:PORT"))
+        };
+        Ok(LeafChanged {
+            line: Some(line),
+            line_until_wall_ms: Some(clock::now().wall_ms + valid_s * 1_000),
+            warnings: warning.into_iter().collect(),
+            ..LeafChanged::default()
+        })
+    }
+
+    async fn decide(&self, request: LeafRequest) -> Result<LeafGrant, Refusal> {
+        let _joining = self.joining.lock().await;
+        let (name, survey) = (request.name.clone(), self.survey().await);
+        // The token comes first, so that a stranger learns nothing about leaves.
+        let (issuer, _) = self.ask_issuers(&survey, &Question::CheckToken(request.clone())).await?;
+        let _deciding = self.deciding.lock().await;
+        let (me, present) = (self.leaves.node_name(), self.leaves.get(&name));
+        let row = self.latest(&name).ok_or_else(|| {
+            Refusal::Invalid(format!("{me} has no leaf {name}; it was removed, or is not here yet"))
+        })?;
+        if row.hub != me {
+            return Err(Refusal::Invalid(format!(
+                "the hub of {name} is {}, and this is {me}; check the address in the line",
+                row.hub
+            )));
+        }
+        let waits = present.as_deref() != Some(&row);
+        if waits {
+            let hub = present.as_ref().map(|present| present.hub.as_str());
+            self.check_outboxes(&survey, &name, hub, false).await?;
+        }
+        let cert_pem = self.ask_issuer(&issuer, &Question::Sign(request)).await?;
+        if waits {
+            self.write(&name, Some(&row), None).await?;
+        }
+        Ok(LeafGrant { cert_pem, row })
+    }
+
+    /// The row that a gateway gets for its line.
+    fn latest(&self, name: &str) -> Option<Leaf> {
+        self.next(name).or_else(|| self.leaves.get(name).as_deref().cloned())
+    }
+}
+
+/// The address becomes a word of a shell command, so it has no other signs than those of host names and IP addresses.
+fn is_host_port(text: &str) -> bool {
+    let is_sign = |byte: u8| byte.is_ascii_alphanumeric() || b".-_:[]".contains(&byte);
+    text.rsplit_once(':').is_some_and(|(host, port)| {
+        let is_host = (1..=253).contains(&host.len()) && !host.starts_with('-');
+        let is_port = matches!(port.parse::<u16>(), Ok(1..));
+        is_host && is_port && text.bytes().all(is_sign)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_is_one_plain_word() {
+        for good in ["cloud.example.org:17447", "192.0.2.1:1", "[2001:db8::1]:443"] {
+            assert!(is_host_port(good), "{good}");
+        }
+        for bad in ["cloud", ":1", "a:0", "a:65536", "a b:1", "a;b:1", "$(a):1", "--dir:1", "a':1"]
+        {
+            assert!(!is_host_port(bad), "{bad}");
+        }
+    }
+}

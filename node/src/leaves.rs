@@ -1,0 +1,186 @@
+//! The leaves of the cluster as this node has them. A member has the rows of all leaves, and a leaf has its own row.
+//!
+//! `cluster/leaves` keeps the table current, and changes the rows.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
+
+use outpost_cluster::Cluster;
+pub use outpost_cluster::leaf::LeafLink;
+pub use outpost_membership::leaf::{Leaf, Role};
+use outpost_model::{Meter, NodeId, Observe};
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tracing::warn;
+
+use crate::audit::{Act, Audit};
+use crate::system::clock;
+
+/// Least time between two log lines about data outside a share, for one leaf.
+const WARN_EVERY_MS: u64 = 60_000;
+
+/// Rows by the ids of their leaves.
+pub type LeafTable = BTreeMap<NodeId, Arc<Leaf>>;
+
+/// Clones share it.
+#[derive(Clone)]
+pub struct Leaves(Arc<Inner>);
+
+struct Inner {
+    name: String,
+    own: Mutex<Option<Arc<Leaf>>>,
+    table: watch::Sender<Arc<LeafTable>>,
+    /// Weak, so that the cluster side can stop.
+    cluster: Mutex<Weak<Cluster>>,
+    outside: Mutex<BTreeMap<NodeId, Outside>>,
+    outside_total: AtomicU64,
+    audit: Audit,
+    shard_started: Notify,
+}
+
+/// The drops of one leaf since the start.
+#[derive(Default)]
+struct Outside {
+    count: u64,
+    next_warning_ms: u64,
+}
+
+impl Leaves {
+    /// `own` is the row of this node, if it is a leaf.
+    pub(crate) fn new(name: &str, own: Option<Leaf>, audit: &Audit) -> Self {
+        Self(Arc::new(Inner {
+            name: name.to_owned(),
+            own: Mutex::new(own.map(Arc::new)),
+            table: watch::Sender::default(),
+            cluster: Mutex::default(),
+            outside: Mutex::default(),
+            outside_total: AtomicU64::new(0),
+            audit: audit.clone(),
+            shard_started: Notify::new(),
+        }))
+    }
+
+    pub fn is_leaf(&self) -> bool {
+        self.0.own.lock().is_some()
+    }
+
+    /// At a leaf: its own row.
+    pub fn own(&self) -> Option<Arc<Leaf>> {
+        self.0.own.lock().clone()
+    }
+
+    /// The leaves of all hubs. Empty at a leaf.
+    pub fn all(&self) -> Arc<LeafTable> {
+        Arc::clone(&self.0.table.borrow())
+    }
+
+    pub fn get(&self, name: &str) -> Option<Arc<Leaf>> {
+        self.by_id(NodeId::from_name(name)).filter(|leaf| leaf.name == name)
+    }
+
+    pub fn by_id(&self, id: NodeId) -> Option<Arc<Leaf>> {
+        self.0.table.borrow().get(&id).cloned()
+    }
+
+    /// Whether this node is the hub of the leaf with this name.
+    pub fn is_hub_of(&self, name: &str) -> bool {
+        self.get(name).is_some_and(|leaf| leaf.hub == self.0.name)
+    }
+
+    /// The number of leaves whose hub is this node.
+    pub fn count_own(&self) -> usize {
+        self.all().values().filter(|leaf| leaf.hub == self.0.name).count()
+    }
+
+    /// The leaf that has this thing in its share. Compares the thing with each leaf.
+    pub fn owner_of(&self, thing: &str) -> Option<Arc<Leaf>> {
+        self.all().values().find(|leaf| leaf.share.has_thing(thing)).cloned()
+    }
+
+    /// Changes with the table, and with the own row of a leaf.
+    pub fn watch(&self) -> watch::Receiver<Arc<LeafTable>> {
+        self.0.table.subscribe()
+    }
+
+    /// At a hub: the link to a leaf. `None` unless the leaf has had a link since the start.
+    pub fn link(&self, leaf: NodeId) -> Option<LeafLink> {
+        self.cluster()?.leaf_link(leaf)
+    }
+
+    /// The number of this node's leaves that have a link.
+    pub fn count_linked(&self) -> usize {
+        self.cluster().map_or(0, |cluster| cluster.leaf_counts().linked)
+    }
+
+    /// Counts and audits something that a leaf has sent outside its share, and that was dropped. Never blocks.
+    pub fn note_outside(&self, leaf: NodeId, what: &str) {
+        self.0.outside_total.fetch_add(1, Relaxed);
+        // A frame may still arrive after its leaf was removed.
+        let Some(row) = self.by_id(leaf) else { return };
+        let what: String = what.chars().filter(|c| !c.is_control()).take(200).collect();
+        self.0.audit.security_event("security.leaf_outside_share", None, &row.name, &what);
+        let (mut all, now_ms) = (self.0.outside.lock(), clock::now().mono_ms);
+        let outside = all.entry(leaf).or_default();
+        outside.count += 1;
+        if now_ms >= outside.next_warning_ms {
+            outside.next_warning_ms = now_ms + WARN_EVERY_MS;
+            let (name, count) = (&row.name, outside.count);
+            warn!(
+                "dropped what leaf {name} has sent outside its share ({count} so far): {what}; see `outpost leaf show {name}`"
+            );
+        }
+    }
+
+    /// The drops of a leaf since the start.
+    pub fn outside(&self, leaf: NodeId) -> u64 {
+        self.0.outside.lock().get(&leaf).map_or(0, |outside| outside.count)
+    }
+
+    pub(crate) fn note_join(&self, name: &str, from: IpAddr, refusal: Option<&str>) {
+        let audit = &self.0.audit;
+        match refusal {
+            Some(why) => audit.security_event("leaf.join_refused", Some(from), name, why),
+            None => audit.note(Act { from: Some(from), ..Act::of_node("leaf.joined", name) }),
+        }
+    }
+
+    pub(crate) fn set_table(&self, table: LeafTable) {
+        self.0.outside.lock().retain(|id, _| table.contains_key(id));
+        self.0.table.send_replace(Arc::new(table));
+    }
+
+    pub(crate) fn set_own(&self, row: Arc<Leaf>) {
+        *self.0.own.lock() = Some(row);
+        self.0.table.send_modify(|_| {});
+    }
+
+    pub(crate) fn set_cluster(&self, cluster: &Arc<Cluster>) {
+        *self.0.cluster.lock() = Arc::downgrade(cluster);
+    }
+
+    /// A shard that restarts may have lost the last change of the table, and is notified through this.
+    pub(crate) fn shard_started(&self) -> &Notify {
+        &self.0.shard_started
+    }
+
+    pub(crate) fn cluster(&self) -> Option<Arc<Cluster>> {
+        self.0.cluster.lock().upgrade()
+    }
+
+    pub(crate) fn node_name(&self) -> &str {
+        &self.0.name
+    }
+}
+
+impl Observe for Leaves {
+    fn observe(&self, meter: &mut dyn Meter) {
+        let counts = self.cluster().map(|cluster| cluster.leaf_counts()).unwrap_or_default();
+        meter.set("cluster.leaves", self.count_own());
+        meter.set("cluster.leaves_linked", counts.linked);
+        meter.set("cluster.leaves_waiting", counts.waiting);
+        meter.set("cluster.leaves_refused_total", counts.refused);
+        meter.set("cluster.leaves_outside_share_total", self.0.outside_total.load(Relaxed));
+    }
+}

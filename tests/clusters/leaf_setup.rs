@@ -1,0 +1,255 @@
+//! Leaves from their line to their removal: joining, refusals, a replaced gateway, a former member, and another hub.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::support::client::{Client, Options};
+use crate::support::leaves::{Fleet, Station, Stopped, cluster};
+use crate::support::outpost::{Running, command, outpost_in};
+use crate::support::port::free_port;
+use crate::support::{api, http, until};
+
+#[e2e]
+async fn the_pasted_line_makes_a_fresh_gateway_a_running_leaf_over_tcp() {
+    let tcp = free_port();
+    let fleet = Fleet::start_with(|hub| cluster(hub).tls_bind = Some(tcp)).await;
+    let silent = std::net::UdpSocket::bind("127.0.0.1:0").expect("a port");
+    let at = silent.local_addr().expect("bound");
+    let added =
+        api::run(fleet.hub.http(), &format!("leaf add site-7 --label sea=north --at {at}")).await;
+    assert_eq!((added.code, added.stdout.lines().count()), (Some(0), 1), "{added:?}");
+    assert!(added.stderr.contains("all/# cmd/site-7/#"), "{added:?}");
+    let line = added.stdout.trim().strip_prefix("outpost ").expect("a command");
+    let gateway = fleet.path("gateway");
+    fs::create_dir_all(gateway.join("conf.d")).expect("a folder");
+    let ports = "listen.mqtt.bind = '127.0.0.1:0'\nlisten.http.bind = '127.0.0.1:0'\n";
+    fs::write(gateway.join("conf.d/ports.toml"), ports).expect("written");
+    let pasted = outpost_in(&gateway, &format!("{line} --dir . --no-start")).await;
+    assert!(pasted.stdout.contains("site-7 is a leaf of cloud-1"), "{pasted:?}");
+    assert!(pasted.stdout.contains("password"), "{pasted:?}");
+
+    let file = gateway.join("outpost.toml");
+    let text = fs::read_to_string(&file).expect("it is written");
+    fs::write(&file, text.replace("0.0.0.0:8883", "127.0.0.1:0")).expect("written");
+    let mut node = command();
+    node.args(["node", "-c"]).arg(&file);
+    let mut running = Running::start(node);
+    running.logs("link to cloud-1").await;
+    let shown = api::run(fleet.hub.http(), "leaf show site-7").await.stdout;
+    assert!(shown.contains("state    linked") && shown.contains("sea=north"), "{shown}");
+    let status = api::run(fleet.hub.http(), "status").await.stdout;
+    assert!(status.contains("leaves        1 of 1 linked"), "{status}");
+    assert_eq!(fleet.hub.status().await["members"], json!([]), "a leaf is no member");
+    running.terminate().await;
+    fleet.hub.stop().await;
+}
+
+#[e2e]
+async fn a_wrong_leaf_is_refused_with_the_reason() {
+    let fleet = Fleet::start_with(|hub| cluster(hub).leaves_max = 2).await;
+    let line = fleet.add("site-7", json!({})).await;
+    for (name, body, reason) in [
+        ("site-7", json!({}), "is a leaf already"),
+        ("site-7-a", json!({}), r#""site-7-a-*" of `things` overlaps "site-7-*" of leaf site-7"#),
+        ("b", json!({ "up": ["+/alarm"] }), "`up` overlaps"),
+        ("site-%2B", json!({}), "without wildcards"),
+        ("cmd", json!({}), "all leaves read cmd/#"),
+        ("b", json!({ "down": ["$SYS/#"] }), "begins with $"),
+        ("b", json!({ "hub": "cloud-9" }), "cloud-9 is no member"),
+        ("b", json!({ "hub": "site-7" }), "site-7 is a leaf"),
+        ("cloud-1", json!({}), "cannot be its own hub"),
+        ("b", json!({ "labels": { "a b": "c" } }), "cannot be the key or value of a label"),
+        ("b", json!({ "at": "a;reboot:1" }), "no host and port"),
+    ] {
+        refused(&fleet, "POST", name, body, reason).await;
+    }
+    assert_eq!(fleet.ask("GET", "b", Value::Null).await.0, 404, "a refusal adds nothing");
+    fleet.add("site-8", json!({})).await;
+    refused(&fleet, "POST", "site-9", json!({}), "hub cloud-1 is full with 2 leaves").await;
+    refused(&fleet, "PUT", "site-8", json!({ "things": ["site-*"] }), "overlaps").await;
+
+    let other = fleet.member("cloud-2").await;
+    until("the rows are there", async || leaf_at(&other, "site-7").await["hub"] == "cloud-1").await;
+    let elsewhere = line.replace(&fleet.hub.address().to_string(), &other.address().to_string());
+    for (line, reason) in [
+        (elsewhere, "the hub of site-7 is cloud-1, and this is cloud-2"),
+        (line.replace("site-7", "site-8"), "is not for this leaf"),
+    ] {
+        let why = fleet.paste(&line, "gateway").await.expect_err(reason).to_string();
+        assert!(why.contains(reason), "{why}");
+    }
+    fleet.paste(&line, "gateway").await.expect("a refusal does not use up the line");
+    let why = fleet.paste(&line, "second").await.expect_err("it is used").to_string();
+    assert!(why.contains("the line was used already"), "{why}");
+    assert_eq!(fleet.hub.status().await["evicted"], json!([]), "a first joining revokes nothing");
+    other.stop().await;
+    fleet.hub.stop().await;
+}
+
+#[e2e]
+async fn a_new_gateway_gets_the_waiting_commands_and_the_old_one_is_refused() {
+    let fleet = Fleet::start().await;
+    let old = fleet.leaf("site-7").await;
+    let device = Client::connect(old.mqtt(), Options::v5("pump").kept(600)).await;
+    device.subscribe("cmd/site-7/#", 1).await;
+    crosses(&old, &fleet.hub, "site-7/probe").await;
+    device.disconnect().await;
+    let old = old.stop().await;
+    let cloud = Client::connect(fleet.hub.mqtt(), Options::v5("cloud")).await;
+    cloud.publish("cmd/site-7/pump", "start", 1).await;
+    refused(&fleet, "DELETE", "site-7", Value::Null, "1 messages wait for site-7").await;
+
+    let (_, answer) = fleet.ask("POST", "site-7/line", Value::Null).await;
+    let config = fleet.paste(answer["line"].as_str().expect("a line"), "spare").await;
+    let mut config = config.expect("a valid line");
+    let seeds = std::mem::replace(&mut cluster(&mut config).seeds, vec!["127.0.0.1:0".into()]);
+    let offline = Stopped(config).start().await;
+    assert_eq!(offline.status().await["leaf"]["up"], json!(["site-7/#"]), "before its first link");
+    let device = Client::connect(offline.mqtt(), Options::v5("pump").kept(600)).await;
+    device.subscribe("cmd/site-7/#", 1).await;
+    device.disconnect().await;
+    let mut spare = offline.stop().await;
+    cluster(&mut spare.0).seeds = seeds;
+    let spare = spare.start().await;
+    let mut device = Client::connect(spare.mqtt(), Options::v5("pump").kept(600)).await;
+    assert_eq!(device.next().await.payload, "start");
+
+    let old = old.start().await;
+    has_problem(&old, "was replaced by another gateway").await;
+    assert!(spare.is_linked_to("cloud-1").await);
+    assert_eq!(fleet.ask("DELETE", "site-7?force=true", Value::Null).await.0, 200);
+    has_problem(&spare, "this leaf is evicted").await;
+    device.subscribe("local", 1).await;
+    device.expect_only_own("local").await;
+    for node in [old, spare, fleet.hub] {
+        node.stop().await;
+    }
+}
+
+#[e2e]
+async fn a_member_becomes_a_leaf_and_then_gets_a_hub_without_the_key() {
+    let fleet = Fleet::start().await;
+    let (second, member) = (fleet.member("cloud-2").await, fleet.member("edge").await);
+    let device = Client::connect(member.mqtt(), Options::v5("pump").kept(600)).await;
+    device.subscribe("cmd/edge/#", 1).await;
+    crosses(&member, &fleet.hub, "edge/probe").await;
+    device.disconnect().await;
+    let member = member.stop().await;
+    until("the hub misses it", async || !fleet.hub.is_linked_to("edge").await).await;
+    refused(&fleet, "POST", "edge", json!({}), "are away: edge").await;
+    fleet.add("site-1", json!({ "force": true })).await;
+    let cloud = Client::connect(fleet.hub.mqtt(), Options::v5("cloud")).await;
+    cloud.publish("cmd/edge/pump", "start", 1).await;
+    refused(&fleet, "POST", "edge", json!({}), "1 messages wait for edge").await;
+
+    let member = member.start().await;
+    let line = line_of(&fleet, "POST", json!({})).await;
+    assert_eq!(leaf_at(&fleet.hub, "edge").await["is_member"], true);
+    crosses(&member, &fleet.hub, "still/a/member").await;
+    let leaf = paste_and_restart(&fleet, &line, member).await;
+    let mut device = Client::connect(leaf.mqtt(), Options::v5("pump").kept(600)).await;
+    assert_eq!(device.next().await.payload, "start", "its sessions are kept");
+    crosses(&leaf, &second, "edge/probe").await;
+    for node in [&fleet.hub, &second, &leaf] {
+        let count = async || node.status().await["members"].as_array().map(Vec::len);
+        until("the leaf and the other member do not list each other", async || {
+            count().await == Some(1)
+        })
+        .await;
+    }
+
+    let line = line_of(&fleet, "PUT", json!({ "hub": "cloud-2" })).await;
+    until("the row is there", async || leaf_at(&second, "edge").await["next_hub"] == "cloud-2")
+        .await;
+    crosses(&leaf, &fleet.hub, "edge/before").await;
+    let leaf = paste_and_restart(&fleet, &line, leaf).await;
+    assert!(leaf.is_linked_to("cloud-2").await);
+    crosses(&leaf, &fleet.hub, "edge/after").await;
+    for node in [leaf, second, fleet.hub] {
+        node.stop().await;
+    }
+}
+
+#[e2e]
+async fn a_leaf_follows_its_share_and_sees_no_other_site() {
+    let fleet = Fleet::start_with(|hub| cluster(hub).leaf_syncs_max = 1).await;
+    let (member, site) = (fleet.member("cloud-2").await, fleet.leaf("site-7").await);
+    let others = [fleet.leaf("other-1").await, fleet.leaf("other-2").await];
+    assert_eq!(http::post(fleet.hub.http(), "/api/v1/cluster/evict?node=other-2", "").await.0, 200);
+    has_problem(&others[1], "this leaf is evicted").await;
+    fleet.set("site-7", json!({ "up": ["site-7/#", "more/#"] })).await;
+    until("the share is there", async || leaf_at(&site, "site-7").await["up"][0] == "more/#").await;
+    crosses(&site, &member, "more/1").await;
+
+    let fleet = Box::pin(fleet.without_hub(async {})).await;
+    let linked = async || fleet.hub.figure("cluster", "leaves_linked").await;
+    until("both leaves are back, one after the other", async || linked().await == 2).await;
+    for path in ["cluster", "cluster/nodes", "cluster/clients", "stats"] {
+        let (status, seen) = http::get(site.http(), &format!("/api/v1/{path}")).await;
+        let seen = seen.to_string();
+        assert!(status == 200 && !seen.contains("other-") && !seen.contains("cloud-2"), "{seen}");
+    }
+    let (_, nodes) = http::get(fleet.hub.http(), "/api/v1/cluster/nodes").await;
+    assert!(!nodes["nodes"].to_string().contains("site-7"), "{nodes}");
+    let _pump = Client::connect(site.mqtt(), Options::v5("pump")).await;
+    let ask =
+        async || http::get(fleet.hub.http(), "/api/v1/cluster/client?node=site-7&id=pump").await;
+    until("the hub can ask one leaf", async || ask().await.0 == 200).await;
+    assert_eq!(fleet.hub.figure("cluster", "leaves_outside_share_total").await, 0);
+    for node in others.into_iter().chain([site, member, fleet.hub]) {
+        node.stop().await;
+    }
+}
+
+async fn refused(fleet: &Fleet, method: &str, name: &str, body: Value, reason: &str) {
+    let (status, answer) = fleet.ask(method, name, body).await;
+    let message = answer["message"].as_str().unwrap_or_default();
+    assert!(matches!(status, 400 | 409) && message.contains(reason), "{name}: {status} {answer}");
+}
+
+/// Repeats a request for `edge` until its outboxes are empty.
+async fn line_of(fleet: &Fleet, method: &str, body: Value) -> String {
+    let mut line = None;
+    until("the outboxes are empty", async || {
+        line = fleet.ask(method, "edge", body.clone()).await.1["line"].as_str().map(str::to_owned);
+        line.is_some()
+    })
+    .await;
+    line.expect("just checked")
+}
+
+async fn paste_and_restart(fleet: &Fleet, line: &str, running: Station) -> Station {
+    let mut config = None;
+    until("the outboxes are empty", async || {
+        config = fleet.paste(line, &running.name).await.ok();
+        config.is_some()
+    })
+    .await;
+    running.stop().await;
+    let leaf = Stopped(config.expect("just checked")).start().await;
+    leaf.linked().await;
+    leaf
+}
+
+async fn leaf_at(node: &Station, name: &str) -> Value {
+    http::get(node.http(), &format!("/api/v1/leaves/{name}")).await.1
+}
+
+async fn has_problem(node: &Station, words: &str) {
+    until(words, async || node.status().await["problems"].to_string().contains(words)).await;
+}
+
+/// Publishes until a subscriber at the other node gets a message.
+async fn crosses(from: &Station, to: &Station, topic: &str) {
+    let mut reader = Client::connect(to.mqtt(), Options::v5(&format!("read {topic}"))).await;
+    reader.subscribe(topic, 1).await;
+    let writer = Client::connect(from.mqtt(), Options::v5(&format!("write {topic}"))).await;
+    until(topic, async || {
+        writer.publish(topic, "probe", 1).await;
+        reader.next_soon().await.is_some()
+    })
+    .await;
+    reader.disconnect().await;
+    writer.disconnect().await;
+}
