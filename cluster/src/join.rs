@@ -39,7 +39,7 @@ use crate::dial::{self, SEED_ADDRESSES_MAX};
 use crate::proxy::{self, Proxied};
 use crate::sink::{CLOSED_BY_NODE, CLOSED_SHUTDOWN};
 use crate::stats::bump;
-use crate::tls::{self, ALPN_JOIN, SERVER_NAME};
+use crate::tls::{self, SERVER_NAME};
 use crate::tokens::Tokens;
 use crate::tunnel::{self, Tunnel};
 
@@ -350,7 +350,7 @@ async fn connect(
     ca: Option<CertificateDer<'static>>,
 ) -> Result<(Endpoint, Connection, Option<Tunnel>), JoinError> {
     let at = request.at.as_str();
-    let tls = visitor_tls(ca, ALPN_JOIN)
+    let tls = visitor_tls(ca, request.alpn())
         .map_err(|e| JoinError::NotANode { at: at.to_owned(), why: e.to_string() })?;
     visit(at, addr, request.tls_port, dialer, tls).await
 }
@@ -481,7 +481,7 @@ pub(crate) fn visitor_tls(
     let provider = tls::provider();
     let algorithms = provider.signature_verification_algorithms;
     // A renewal sends no secret, and its node may have any time on its clock.
-    let verifier = JoinVerifier { ca, algorithms, checks_dates: alpn == ALPN_JOIN };
+    let verifier = JoinVerifier { ca, algorithms, checks_dates: alpn != crate::renewal::ALPN };
     let mut config = rustls::ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .dangerous()

@@ -5,6 +5,7 @@ mod support;
 mod bad_line;
 mod duplicate_identity;
 mod eviction;
+mod leaves;
 mod links;
 mod renewal;
 mod sites;

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use clap::Args;
-use outpost_cluster::join::{JoinError, JoinRequest, Joined, join};
+use outpost_cluster::join::{JoinError, JoinRequest, Joined, join_through};
 use outpost_cluster::leaf::join::LEAF_FILE;
 use outpost_cluster::tokens::LEAF_TOKEN_PREFIX;
 use outpost_node::leaves::Leaf;
@@ -22,6 +22,7 @@ use crate::failure::Failure;
 use crate::init::{self, DROP_INS};
 use crate::local::{self, CONFIG_FILE, SYSTEM_FOLDER};
 use crate::node::same_fingerprint;
+use crate::proxy::ProxyOptions;
 use crate::{config, output, service_user};
 
 /// The folder of the leaf's certificate, beside the configuration.
@@ -61,6 +62,8 @@ pub(super) struct Join {
     /// Only write the files
     #[arg(long)]
     no_start: bool,
+    #[command(flatten)]
+    proxy: ProxyOptions,
 }
 
 impl Join {
@@ -79,7 +82,7 @@ impl Join {
             write_drop_in(&file, "leaf-access.toml", &access_rules(&leaf))?;
         }
         give(&file, &dir.join(FOLDER), &[NODE_FILES.as_slice(), &[LEAF_FILE]].concat())?;
-        write_drop_in(&file, DROP_IN, &self.section(&joined, &leaf))?;
+        write_drop_in(&file, DROP_IN, &(self.section(&joined, &leaf) + &self.proxy.section()?))?;
         let written = config::load(Some(file.clone()), Vec::new())?;
         if written.hub() != Some(leaf.hub.as_str()) || written.node.name != self.name {
             return Err(Failure::config(format!(
@@ -147,10 +150,13 @@ impl Join {
             folder: folder.to_owned(),
         };
         let confirm = |found: &str| same_fingerprint(&self.fingerprint, found);
-        let joined = output::runtime()?.block_on(join(request, confirm)).map_err(|why| {
-            let _ = std::fs::remove_dir(folder); // only if it is empty
-            Failure::new(self.explained(&why))
-        })?;
+        let dialer = self.proxy.dialer()?;
+        let joined = output::runtime()?.block_on(join_through(request, &dialer, confirm)).map_err(
+            |why| {
+                let _ = std::fs::remove_dir(folder); // only if it is empty
+                Failure::new(self.explained(&why))
+            },
+        )?;
         let leaf = Leaf::decode(&std::fs::read(folder.join(LEAF_FILE))?);
         Ok((joined, leaf.map_err(|why| Failure::new(why.to_string()))?))
     }
@@ -159,9 +165,7 @@ impl Join {
     fn explained(&self, error: &JoinError) -> String {
         let at = &self.at;
         match error {
-            JoinError::Unreachable { .. } => format!(
-                "{error}; the site needs that UDP port of the hub, or the TCP port of cluster.tls_bind there"
-            ),
+            JoinError::Unreachable { .. } => format!("{error}; {}", self.proxy.advice()),
             // TLS alert 120: the node does not offer the protocol for leaves.
             JoinError::NotANode { why, .. } if why.contains("error 120") => {
                 format!("{at} runs a release without leaves; check the address in the line")

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use outpost_cluster::ca::Ca;
 use outpost_cluster::{BoxFuture, Cluster, ClusterConfig, LinkHandle, PeerInfo, PeerSink};
+use outpost_membership::leaf::Leaf;
 use outpost_membership::{Hello, Lane, PeerFrame};
 use outpost_model::NodeId;
 use tokio::net::UdpSocket;
@@ -38,6 +39,9 @@ pub struct Notes {
     /// While set, frames of the events lane are not accepted.
     pub stuck: AtomicBool,
     pub panic_on_shadow: AtomicBool,
+    /// The rows of leaves, and what was dropped from them.
+    pub leaves: Mutex<Vec<Arc<Leaf>>>,
+    pub dropped: Mutex<Vec<String>>,
 }
 
 impl Notes {
@@ -70,6 +74,14 @@ impl Notes {
 impl PeerSink for Notes {
     fn supervise(&self, _: &str, begin: outpost_cluster::BeginTask) {
         tokio::spawn(begin());
+    }
+
+    fn leaf(&self, id: NodeId) -> Option<Arc<Leaf>> {
+        self.leaves.lock().unwrap().iter().find(|leaf| leaf.id() == id).cloned()
+    }
+
+    fn dropped_from_leaf(&self, _: NodeId, what: &str) {
+        self.dropped.lock().unwrap().push(what.to_owned());
     }
 
     fn peer_up(&self, peer: PeerInfo, link: LinkHandle) {
