@@ -41,6 +41,7 @@ pub struct SourceSettings {
     pub retain: bool,
     /// `false`: only `limits.queue_full` pauses the source.
     pub pauses_when_full: bool,
+    /// Bytes of one batch of records after decompression.
     pub batch_bytes_max: usize,
 }
 
