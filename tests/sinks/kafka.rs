@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::kafka_cluster::Cluster;
 use super::site::Site;
 use crate::support::burst::burst;
+use crate::support::client::{Client, Options};
 use crate::support::tls::Pki;
 
 /// The number of Kafka's request that writes records, and two of its errors.
@@ -139,13 +140,17 @@ async fn tls_and_each_mechanism_log_in_and_a_wrong_password_is_a_problem() {
     assert_eq!(by_scram[0]["value"], "first");
     assert_eq!(kafka.values("mqtt").await[1..], mechanisms);
 
-    // Only behind its gates does the mock give valid markers of transactions.
-    for id in ["one", "two"] {
-        kafka.call(json!(["write", "mqtt", [{ "value": id }], { "transactional.id": id }])).await;
+    // Only behind its gates does the mock have transactions as a real broker has them.
+    kafka.create("orders", 1).await;
+    for (value, abort) in [("one", false), ("aborted", true), ("two", false)] {
+        let options = json!({ "transactional.id": "writer", "abort": abort });
+        kafka.call(json!(["write", "orders", [{ "value": value }], options])).await;
     }
-    let source = format!("[[source]]\nname = 'in'\nkafka_topics = ['mqtt']\n{}", trusted[1]);
+    let mut reader = Client::connect(site.mqtt, Options::v5("reader")).await;
+    reader.subscribe("kafka/orders", 1).await;
+    let source = format!("[[source]]\nname = 'in'\nkafka_topics = ['orders']\n{}", trusted[1]);
     site.reload(Some(&format!("{}\n{source}", trusted[1]))).await;
-    site.source_shows("six records", |source| source["published"] == 6).await;
+    assert_eq!([reader.next().await.payload, reader.next().await.payload], ["one", "two"]);
 }
 
 fn text(value: &Value) -> String {

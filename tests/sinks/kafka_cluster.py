@@ -218,13 +218,18 @@ async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> No
 
 
 async def copy_answers(broker: asyncio.StreamReader, to_client: asyncio.StreamWriter) -> None:
-    """The mock writes the marker of a transaction without its checksum, which librdkafka does not check by default."""
+    """Adds what a real broker sends with transactions, and the mock leaves out."""
     while True:
         answer = bytearray(await frame(broker))
         # Behind a login, the refusal of a version is not the first answer, which is the only one that the node mends.
         if answer[4:9] == b"\0\x23\x01\0\x12":
             answer[6:] = bytes(4)
-        # The version 2, an empty checksum, and the attributes of a marker.
+        # A transaction with the value `aborted` joins the list of aborted ones, which stands before a replica id of -1.
+        if b"aborted" in answer and (batch := re.search(rb"(?s)\x02.{4}\0\x10", answer)):
+            start = batch.start() - 16
+            at = answer.rindex(b"\xff" * 4, 0, start) - 1
+            answer[at : at + 1] = b"\2" + answer[start + 43 : start + 51] + answer[start : start + 8] + b"\0"
+        # A marker gets its checksum. The pattern is the version 2, an empty checksum, and the attributes of a marker.
         for magic in [found.start() for found in re.finditer(rb"\x02\0{5}\x30", answer)]:
             end = magic - 4 + int.from_bytes(answer[magic - 8 : magic - 4], "big")
             answer[magic + 1 : magic + 5] = crc32c(answer[magic + 5 : end]).to_bytes(4, "big")

@@ -11,6 +11,10 @@ use crate::support::client::{Client, Options};
 use crate::support::outpost::outpost_in;
 use crate::support::{http, until};
 
+/// The numbers of two requests of Kafka.
+const FETCH: u32 = 1;
+const METADATA: u32 = 3;
+
 #[e2e(flavor = "current_thread")]
 async fn each_record_is_published_once_over_a_full_queue_an_outage_and_kills() {
     let mut kafka = Cluster::start(None).await;
@@ -133,6 +137,22 @@ async fn records_fire_rules_and_form_no_loop_with_a_sink() {
         (&json!(1), &json!(3))
     );
     assert_eq!(kafka.values("orders").await, [r#"{"n":1}"#, "on"]);
+}
+
+#[e2e(flavor = "current_thread")]
+async fn a_new_partition_is_read_from_its_first_record() {
+    // The mock cannot add partitions. Without the ids of topics, a new topic looks like the old one with more of them.
+    let mut kafka = Cluster::start(None).await;
+    for (request, version) in [(FETCH, 12), (METADATA, 9)] {
+        kafka.call(json!(["mock", "set_apiversion", request, 0, version])).await;
+    }
+    kafka.create("orders", 1).await;
+    let site = Site::with_sections(&format!("{}\nstart = 'latest'", source(&kafka, "in"))).await;
+    site.source_shows("a connection", |source| source["state"] == "reading").await;
+    kafka.call(json!(["mock", "topic_delete", "orders"])).await;
+    kafka.create("orders", 2).await;
+    kafka.write("orders", json!([{ "value": "x", "partition": 1 }])).await;
+    assert_eq!(site.source_shows("the record", |source| source["published"] == 1).await["gaps"], 0);
 }
 
 #[test]

@@ -91,8 +91,15 @@ pub(crate) fn outage(error: &KrafkaError) -> Failure {
 }
 
 pub(crate) fn words(error: &KrafkaError) -> String {
-    let mut text = error.to_string();
-    // The library lists the brokers in a random order, which would make each attempt a new cause in the log.
+    let mut text = match error {
+        // Without the number of attempts, which would make each failure a new cause in the log.
+        KrafkaError::DeliveryTimeout { message, .. } => {
+            let last = message.split_once("; last error").map_or("", |(_, last)| last);
+            format!("no acknowledgement in time (timeout_s){last}")
+        }
+        _ => error.to_string(),
+    };
+    // The library lists the brokers in a random order, which would do the same.
     if let Some((before, list)) = text.split_once("any of [")
         && let Some((_, after)) = list.split_once(']')
     {
