@@ -55,6 +55,7 @@ pub struct ShardConfig {
     pub outbox_bytes_max: u64,
     /// For all leaves of this hub together. Full: the longest outbox drops its oldest messages.
     pub leaf_outboxes_messages_max: u64,
+    /// Bytes of these messages. A message for several leaves counts for each.
     pub leaf_outboxes_bytes_max: u64,
     /// Bounds of the window of unacknowledged events. Peers reject more than the defaults.
     pub peer_window_bytes: RangeInclusive<usize>,

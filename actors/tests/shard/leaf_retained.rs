@@ -156,15 +156,15 @@ fn a_new_disk_is_refilled_at_either_end() {
 #[test]
 fn a_changed_share_is_compared_anew_and_leaves_no_removals() {
     let mut world = fleet(|_| {});
-    for (node, topic) in [(HUB, "all/t"), (HUB, "news/t"), (A, "hall/t")] {
+    for (node, topic) in [(HUB, "all/t"), (HUB, "news/t"), (A, "yard/t")] {
         retain(&mut world, node, topic, "x");
     }
     world.unlink(HUB, A);
     let [_, b] = shares();
-    world.set_leaves(HUB, &[(A, share(&["hall/#"], &["news/#"], &[])), b]);
+    world.set_leaves(HUB, &[(A, share(&["yard/#"], &["news/#"], &[])), b]);
     world.relink(A, &[HUB]);
-    assert_eq!(kept(&mut world, A, "#"), ["hall/t=x", "news/t=x"]);
-    assert_eq!(kept(&mut world, MEMBER, "#"), ["all/t=x", "hall/t=x", "news/t=x"]);
+    assert_eq!(kept(&mut world, A, "#"), ["news/t=x", "yard/t=x"]);
+    assert_eq!(kept(&mut world, MEMBER, "#"), ["all/t=x", "news/t=x", "yard/t=x"]);
     assert!(!world.has_on_disk(A, "all/t"));
 }
 
@@ -194,7 +194,8 @@ fn a_removal_in_the_cloud_stays_when_an_older_entry_of_the_leaf_is_slow() {
 
 #[test]
 fn all_nodes_agree_on_the_last_write_after_random_cuts_crashes_and_delays() {
-    for seed in 0..60 {
+    let seeds = std::env::var("OUTPOST_SEEDS").ok().and_then(|count| count.parse().ok());
+    for seed in 0..seeds.unwrap_or(60) {
         let (mut world, mut rng) = (fleet(|_| {}), Rng(seed + 1));
         let (mut last, mut linked) = (BTreeMap::new(), [true; 4]);
         world.hold_all_frames();

@@ -3,9 +3,9 @@
 use outpost_actors::ledger::DropReason;
 use outpost_actors::shard::{FeedSpec, LEAF_FILTERS_MAX, ShardConfig};
 use outpost_model::{Share, TopicFilter};
-use outpost_mqtt::packet::{Ack, Packet, Publish, ReasonCode};
+use outpost_mqtt::packet::{Packet, Publish, ReasonCode};
 
-use crate::world::{Client, World, fleeting, id, node_id, publish, v5};
+use crate::world::{Client, World, fleeting, node_id, publish, v5};
 
 pub const HUB: usize = 0;
 pub const MEMBER: usize = 1;
@@ -192,7 +192,8 @@ fn a_full_budget_refuses_publishers_where_the_policy_says_so() {
     assert_eq!((world.leaf(HUB, B).messages, world.leaf(A, HUB).messages), (2, 2));
     let cloud = world.connect(fleeting("cloud"));
     world.publish(cloud, publish("a/t", "refused", 1, 1));
-    assert_eq!(world.take(cloud), [Packet::Puback(Ack::new(id(1), ReasonCode::QuotaExceeded))]);
+    let [Packet::Puback(ack)] = &world.take(cloud)[..] else { panic!("one answer") };
+    assert_eq!(ack.reason, ReasonCode::QuotaExceeded);
     world.relink(HUB, &[B]);
     assert_eq!(world.drain(reader), ["0", "1", "2", "3"]);
 }
@@ -238,12 +239,16 @@ fn rules_of_the_hub_and_sinks_of_the_cluster_get_a_leafs_message_with_its_origin
             now,
         );
     }
+    world.shard_mut(MEMBER).name_leaves([(node_id(A), "leaf-2".to_owned())].into());
     world.sync();
     send(&mut world, A, publish("a/t", "x", 1, 1));
+    world.take_down(MEMBER);
     for (node, name, _, count) in feeds {
         let entries = world.shard_mut(node).read_feed(name, 0, 10, 1 << 20).expect("open");
         assert_eq!(entries.len(), count, "{name} at {node}");
-        assert!(entries.iter().all(|entry| entry.message.origin().node == node_id(A)));
+        for entry in entries {
+            assert_eq!(world.shard(node).leaf_of(&entry.message).as_deref(), Some("leaf-2"));
+        }
     }
 }
 

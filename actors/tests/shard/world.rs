@@ -424,22 +424,6 @@ impl World {
         self.sync();
     }
 
-    pub fn link(&mut self, a: usize, b: usize) {
-        self.reach(a, b, false);
-    }
-
-    pub fn reach(&mut self, a: usize, b: usize, relayed: bool) {
-        self.link_up = true;
-        self.links.up.insert((a.min(b), a.max(b)));
-        for (node, peer) in [(a, b), (b, a)] {
-            let shard = &mut self.nodes[node].shard;
-            if !shard.leaf_link_up(node_id(peer), self.now) {
-                shard.peer_reached(node_id(peer), relayed, self.now);
-            }
-        }
-        self.pump();
-    }
-
     /// The link between two nodes ends; others stay. Nothing was on its way.
     pub fn unlink(&mut self, a: usize, b: usize) {
         self.links.up.remove(&(a.min(b), a.max(b)));

@@ -103,10 +103,12 @@ impl Share {
         }
     }
 
-    /// The default share of a site: up `site-7/#`, down `all/#` and `cmd/site-7/#`, things `site-7-*`.
+    /// The default share of a site: up `site-7/#`, down `all/#` and `cmd/site-7/#`, things `site-7-*` and `site-7:*`.
+    /// The second pattern has the hardware devices of the site, whose shadows are named `NODE:DEVICE`.
     pub fn of_site(name: &str) -> Result<Self, ShareError> {
         let down = vec![format!("cmd/{name}/#"), "all/#".to_owned()];
-        Self::new(vec![format!("{name}/#")], down, vec![format!("{name}-*")])
+        let things = vec![format!("{name}-*"), format!("{}:*", name.replace('.', "_"))];
+        Self::new(vec![format!("{name}/#")], down, things)
     }
 
     pub fn up(&self) -> &[String] {

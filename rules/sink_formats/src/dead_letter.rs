@@ -17,6 +17,8 @@ struct Head {
     wall_ms: u64,
     topic: String,
     client_id: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    leaf: Option<String>,
     cause: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     via: String,
@@ -24,19 +26,26 @@ struct Head {
 
 impl DeadLetter {
     pub fn encode(self) -> Bytes {
-        let Self { record: Record { wall_ms, topic, client_id, payload, via, .. }, cause } = self;
-        let head =
-            serde_json::to_vec(&Head { wall_ms, topic, client_id, cause, via: via.to_string() });
+        let Self { record: Record { wall_ms, topic, client_id, leaf, payload, via, .. }, cause } =
+            self;
+        let head = serde_json::to_vec(&Head {
+            wall_ms,
+            topic,
+            client_id,
+            leaf,
+            cause,
+            via: via.to_string(),
+        });
         [&head.expect("texts and numbers are JSON")[..], b"\n", &payload].concat().into()
     }
 
     /// `None`: the row is damaged.
     pub fn decode(seq: u64, row: &Bytes) -> Option<Self> {
         let end = row.iter().position(|byte| *byte == b'\n')?;
-        let Head { wall_ms, topic, client_id, cause, via } =
+        let Head { wall_ms, topic, client_id, leaf, cause, via } =
             serde_json::from_slice(&row[..end]).ok()?;
         let (payload, via) = (row.slice(end + 1..), Via::parse(&via));
-        let record = Record { seq, wall_ms, topic, client_id, payload, via };
+        let record = Record { seq, wall_ms, topic, client_id, leaf, payload, via };
         Some(Self { record, cause })
     }
 }

@@ -18,6 +18,7 @@ pub(crate) enum Part {
     Seq,
     Id,
     ClientId,
+    Leaf,
     Topic,
     /// Counted from 0.
     Level(usize),
@@ -53,6 +54,7 @@ impl Part {
             "seq" => Some(Self::Seq),
             "id" => Some(Self::Id),
             "client_id" | "clientid" => Some(Self::ClientId),
+            "leaf" => Some(Self::Leaf),
             "topic" => Some(Self::Topic),
             "payload" => Some(Self::Payload),
             _ => match level() {
@@ -62,8 +64,8 @@ impl Part {
         };
         part.ok_or_else(|| {
             format!(
-                "{name:?} is no part of a message; use time, time_ms, node, seq, id, client_id, topic, topic(1), \
-                 payload, payload.key or payload.list.0"
+                "{name:?} is no part of a message; use time, time_ms, node, seq, id, client_id, leaf, topic, \
+                 topic(1), payload, payload.key or payload.list.0"
             )
         })
     }
@@ -88,6 +90,7 @@ impl<'a> Parts<'a> {
             Part::Seq => record.seq.to_string().into(),
             Part::Id => record.id(self.node).into(),
             Part::ClientId => record.client_id.as_deref()?.into(),
+            Part::Leaf => record.leaf.as_deref()?.into(),
             Part::Topic => record.topic.as_str().into(),
             Part::Level(level) => record.topic.split('/').nth(*level)?.into(),
             Part::Payload => str::from_utf8(without_bom(&record.payload)).ok()?.into(),

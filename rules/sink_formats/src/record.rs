@@ -19,6 +19,8 @@ pub struct Record {
     pub wall_ms: u64,
     pub topic: String,
     pub client_id: Option<String>,
+    /// The leaf that has accepted the message. `None` for the message of a member.
+    pub leaf: Option<String>,
     pub payload: Bytes,
     /// The Kafka topics from which the message has come.
     pub via: Via,
@@ -37,8 +39,10 @@ impl Record {
 
     /// Appends a JSON object and a line break. A JSON payload keeps its digits and the order of its keys.
     pub fn write_line(&self, node: &str, out: &mut Vec<u8>) {
+        let leaf = self.leaf.as_deref().map(|name| format!(r#""leaf":{},"#, Value::from(name)));
+        let leaf = leaf.unwrap_or_default();
         let head = format!(
-            r#"{{"id":{},"time_ms":{},"topic":{},"client_id":{},"#,
+            r#"{{"id":{},"time_ms":{},"topic":{},"client_id":{},{leaf}"#,
             Value::from(self.id(node)),
             self.wall_ms,
             Value::from(&*self.topic),

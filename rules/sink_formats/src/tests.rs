@@ -303,6 +303,19 @@ proptest! {
     }
 }
 
+#[test]
+fn the_leaf_of_a_message_is_in_its_line_its_parts_and_its_dead_letter() {
+    let record = Record { leaf: Some("site-7".into()), ..record("t", b"1") };
+    let mut line = Vec::new();
+    record.write_line("n", &mut line);
+    assert!(line.ends_with(b"\"leaf\":\"site-7\",\"payload\":1}\n"));
+    let part = crate::part::Part::parse("leaf").expect("a part");
+    let found = crate::part::Parts::of("n", &record).get(&part).expect("it is there");
+    assert_eq!(found.as_str(), "site-7");
+    let letter = crate::DeadLetter { record: record.clone(), cause: String::new() };
+    assert_eq!(crate::DeadLetter::decode(7, &letter.clone().encode()), Some(letter));
+}
+
 fn record(topic: &str, payload: &[u8]) -> Record {
     let payload = payload.to_vec().into();
     Record {

@@ -145,9 +145,12 @@ impl Sink {
     /// Up to `count` messages above the number `after`.
     pub(crate) async fn read_queue(&self, after: u64, count: usize) -> Result<Vec<Record>, Error> {
         let feed = self.feed();
-        let read =
-            self.host.ask(move |shard, _| shard.read_feed(&feed, after, count, PAGE_BYTES_MAX));
-        Ok(read.await??.iter().map(record).collect())
+        let read = self.host.ask(move |shard, _| {
+            let entries = shard.read_feed(&feed, after, count, PAGE_BYTES_MAX);
+            let with_leaf = |entry: FeedEntry| (shard.leaf_of(&entry.message), entry);
+            entries.map(|entries| entries.into_iter().map(with_leaf).collect::<Vec<_>>())
+        });
+        Ok(read.await??.into_iter().map(|(leaf, entry)| record(&entry, leaf)).collect())
     }
 
     /// Removes messages that the server has accepted.
@@ -217,12 +220,13 @@ impl Sink {
     }
 }
 
-fn record(entry: &FeedEntry) -> Record {
+fn record(entry: &FeedEntry, leaf: Option<String>) -> Record {
     Record {
         seq: entry.seq,
         wall_ms: entry.wall_ms,
         topic: entry.message.topic.to_string(),
         client_id: entry.client_id.as_deref().map(str::to_owned),
+        leaf,
         payload: entry.message.payload.clone(),
         via: via(entry),
     }

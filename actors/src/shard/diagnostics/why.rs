@@ -150,9 +150,10 @@ impl Shard {
             Recipient::Peer { peer, durable, .. } | Recipient::LeafLink { peer, durable } => {
                 Receiver {
                     kind: "peer",
-                    name: match recipient {
-                        Recipient::LeafLink { .. } => self.peer_name(*peer),
-                        _ => peer.to_string(),
+                    name: if self.peers.is_leaf(*peer) {
+                        self.peer_name(*peer)
+                    } else {
+                        peer.to_string()
                     },
                     qos: None,
                     fate: match self.is_full(recipient) {

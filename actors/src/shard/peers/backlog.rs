@@ -26,7 +26,7 @@ pub(crate) struct ChangeMarks {
 }
 
 impl Shard {
-    /// The outbox of each peer, linked or not. Reads at most one row for each.
+    /// The outbox of each member, or of a leaf's hub, linked or not. Reads at most one row for each.
     pub fn backlogs(&self) -> Vec<PeerBacklog> {
         let backlog = |(id, peer): (NodeId, &Peer)| PeerBacklog {
             peer: id,
@@ -34,7 +34,7 @@ impl Shard {
             bytes: peer.quota.bytes(),
             oldest_wall_ms: peer.outbox.front().and_then(|owed| self.accepted_wall_ms(owed)),
         };
-        self.peers.iter().map(backlog).collect()
+        self.peers.with_our_interest().map(backlog).collect()
     }
 
     pub(crate) fn change_marks(&self) -> ChangeMarks {

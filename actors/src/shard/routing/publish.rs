@@ -329,7 +329,7 @@ impl Shard {
         }
         if !recipients.is_empty() {
             let mut recipients = self.choose_shares(recipients, &message);
-            if matches!(audience, Audience::Shadow(origin) if self.serves_groups_for(origin)) {
+            if audience == Audience::Shadow(ChangeOrigin::Here) {
                 recipients = only_for_groups(&recipients);
             }
             let waits = message.qos == QoS::ExactlyOnce && from.is_some_and(|s| self.is_noted(s));

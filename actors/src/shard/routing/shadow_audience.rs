@@ -3,7 +3,7 @@
 //! | receiver | gets the message of |
 //! |---|---|
 //! | a session, and a feed with the messages of all nodes | its own node |
-//! | a share group | the node that made the change, or the hub of that node; a leaf serves its own groups |
+//! | a share group | the node that made the change |
 //! | a feed with the messages that its node has accepted | the node that made the change, or one that stands in |
 
 use std::sync::Arc;
@@ -15,24 +15,14 @@ use crate::shard::Shard;
 use crate::shard::routing::channel::Recipient;
 
 impl Shard {
-    /// Whether this node sends a change to all share groups that it knows.
-    pub(super) fn serves_groups_for(&self, origin: ChangeOrigin) -> bool {
-        match origin {
-            ChangeOrigin::Here => true,
-            ChangeOrigin::Peer(node) | ChangeOrigin::Apart(node) => {
-                self.peers.hub().is_some() || self.peers.is_leaf(node)
-            }
-        }
-    }
-
     /// The recipients of this node's copy of a notification, among all recipients of its topic.
     pub(super) fn shadow_recipients(
         &self,
         all: &Arc<[Recipient]>,
         origin: ChangeOrigin,
     ) -> Arc<[Recipient]> {
-        let serves_groups = self.serves_groups_for(origin);
-        let candidates = if serves_groups { Arc::clone(all) } else { Self::here(all) };
+        let candidates =
+            if origin == ChangeOrigin::Here { Arc::clone(all) } else { Self::here(all) };
         let is_served = |recipient: &&Recipient| match recipient {
             Recipient::Session { .. } | Recipient::Local(_) => true,
             Recipient::Peer { .. } | Recipient::LeafLink { .. } => false,
@@ -43,7 +33,7 @@ impl Shard {
                 }
             },
             Recipient::Group(_) | Recipient::ClusterGroup(_) => {
-                serves_groups || !matches!(origin, ChangeOrigin::Peer(_))
+                !matches!(origin, ChangeOrigin::Peer(_))
             }
         };
         candidates.iter().filter(is_served).cloned().collect()

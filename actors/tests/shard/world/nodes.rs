@@ -23,6 +23,23 @@ impl World {
         self.link_up = link_up;
     }
 
+    pub fn link(&mut self, a: usize, b: usize) {
+        self.reach(a, b, false);
+    }
+
+    /// Begins a link or a circuit, between members or between a leaf and its hub.
+    pub fn reach(&mut self, a: usize, b: usize, relayed: bool) {
+        self.link_up = true;
+        self.links.up.insert((a.min(b), a.max(b)));
+        for (node, peer) in [(a, b), (b, a)] {
+            let shard = &mut self.nodes[node].shard;
+            if !shard.leaf_link_up(node_id(peer), self.now) {
+                shard.peer_reached(node_id(peer), relayed, self.now);
+            }
+        }
+        self.pump();
+    }
+
     /// Links a node with these others.
     pub fn relink(&mut self, node: usize, others: &[usize]) {
         others.iter().for_each(|other| self.link(node, *other));

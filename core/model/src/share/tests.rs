@@ -10,6 +10,7 @@ fn the_default_share_follows_the_name_of_the_site() {
     assert!(!share.goes_down("site-7/temp") && !share.goes_up("cmd/site-7/door"));
     assert!(share.holds_retained("site-7/temp") && !share.holds_retained("cmd/site-8/door"));
     assert!(share.has_thing("site-7-pump") && !share.has_thing("site-70-pump"));
+    assert!(share.has_thing("site-7:lamp") && !share.has_thing("site-70:lamp"));
     assert_eq!(share.overlap(&Share::of_site("site-70").expect("a valid name")), None);
 }
 

@@ -10,8 +10,9 @@
 mod budget;
 mod interest;
 mod link;
+mod names;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
@@ -81,6 +82,8 @@ pub(crate) struct Leaves {
     routes: interest::Routes,
     lengths: budget::Lengths,
     totals: LeafTotals,
+    /// The names of the leaves of all hubs.
+    names: BTreeMap<NodeId, String>,
     /// Links with events that wait for room here.
     pub(super) stalled: BTreeSet<NodeId>,
 }
@@ -278,7 +281,7 @@ impl Shard {
             }
         })?;
         self.index_shares();
-        Ok(())
+        self.recover_leaf_names()
     }
 
     /// Stores whether a leaf needs a complete list of retained messages.

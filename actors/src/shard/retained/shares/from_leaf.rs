@@ -199,12 +199,13 @@ impl Shard {
         feed.at_hub.entries_upto = feed.at_hub.entries_upto.max(sent.id.seq);
         let began = feed.at_hub.began;
         let stamp = self.retained_stamp(topic);
-        // A member may have a message that the hub lacks, so the removal of an unknown topic counts.
-        let is_news = stamp.is_none() && !self.peers.is_empty();
+        let is_later = self.is_later_write(topic, sent.id, time);
+        // A member may have a message that the hub lacks, so the time of a removal counts also for an empty topic.
+        let is_news = is_later && sent.payload.is_empty() && !self.peers.is_empty();
         if self.retained.value(topic) == (!sent.payload.is_empty()).then_some(sent.id) && !is_news {
             return;
         }
-        if self.is_later_write(topic, sent.id, time) {
+        if is_later {
             if self.may_retain_for(leaf, sent) {
                 let mut message = self.take_into_custody(leaf, sent);
                 message.accepted_wall_ms = message.accepted_wall_ms.min(self.wall_now().wall_ms);

@@ -1,0 +1,42 @@
+//! The names of the leaves of all hubs, so that a sink at any member can name the leaf of a message.
+
+use std::collections::BTreeMap;
+
+use outpost_model::{Message, NodeId};
+use outpost_store::{ReadError, Space};
+
+use crate::record;
+use crate::shard::Shard;
+
+/// Key in `Space::Meta`. The names are stored, because a sink may read its backlog before the table of leaves has come.
+const KEY: &[u8] = b"leaf_names";
+
+impl Shard {
+    /// Sets the names of the leaves of all hubs.
+    pub fn name_leaves(&mut self, names: BTreeMap<NodeId, String>) {
+        if names != self.peers.leaves.names {
+            let row: Vec<(u64, &str)> = names.iter().map(|(id, name)| (id.0, &**name)).collect();
+            self.journal.put(Space::Meta, KEY, record::encode(&row));
+            self.peers.leaves.names = names;
+        }
+    }
+
+    /// The name of the leaf that has accepted a message, or the id of a removed leaf. `None` for the message of a member, and
+    /// at a leaf.
+    pub fn leaf_of(&self, message: &Message) -> Option<String> {
+        let origin = message.properties.as_ref()?.origin.filter(|_| self.peers.hub().is_none())?;
+        let name = self.peers.leaves.names.get(&origin.node).cloned();
+        Some(name.unwrap_or_else(|| self.peers.name(origin.node)))
+    }
+
+    pub(super) fn recover_leaf_names(&mut self) -> Result<(), ReadError> {
+        let row = self.journal.store().get(Space::Meta, KEY)?.unwrap_or_default();
+        // An unreadable row is written again with the next table.
+        let names: Vec<(u64, &str)> = record::decode("leaf names", &row).unwrap_or_default();
+        self.peers
+            .leaves
+            .names
+            .extend(names.into_iter().map(|(id, name)| (NodeId(id), name.to_owned())));
+        Ok(())
+    }
+}
