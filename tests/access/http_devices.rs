@@ -85,6 +85,7 @@ async fn a_device_reaches_its_own_topics_until_they_are_revoked() {
             "/healthz",
             "/api/v1/openapi.json",
             SESSION,
+            "/api/v1/session/provider",
             "/api/v1/publish",
         ];
         for policy in POLICIES.iter().filter(|policy| !open.contains(&policy.path)) {

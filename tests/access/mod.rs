@@ -9,6 +9,7 @@ pub mod dynsec;
 pub mod http_devices;
 pub mod https;
 pub mod jwt;
+pub mod login_service;
 pub mod matrix;
 pub mod people;
 pub mod proxies;

@@ -3,6 +3,7 @@
 mod devices;
 mod hostile;
 mod lab;
+mod provider;
 mod rollouts;
 mod rules;
 pub mod sessions;

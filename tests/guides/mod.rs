@@ -26,6 +26,7 @@ guides! {
     modules
     sinks kafka
     history
+    login_service single_sign_on
     jobs
     hawkbit esp
     health

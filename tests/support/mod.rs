@@ -13,6 +13,7 @@ pub mod group;
 pub mod http;
 pub mod issuer;
 pub mod leaves;
+pub mod login_service;
 pub mod memory;
 pub mod missing;
 pub mod mosquitto;

@@ -79,6 +79,11 @@ pub fn python_with_kafka() -> Command {
     python_with("confluent_kafka")
 }
 
+/// A Python that has oidc-provider-mock.
+pub fn python_with_oidc_provider() -> Command {
+    python_with("oidc_provider_mock")
+}
+
 fn python_with(modules: &str) -> Command {
     let import = tool("python3").as_std_mut().args(["-c", &format!("import {modules}")]).output();
     let mut python = tool("python3");

@@ -92,7 +92,12 @@ impl Reading {
             (204, _) => Ok(Answer::new(Decision::Allow, words)),
             (200, _) => of_emqx(self == Self::EmqxLogin, without_mark(body).trim_ascii())
                 .map_err(|why| Failure::Faulty(format!("{words}, but {why}"))),
-            _ => Ok(Answer::new(Decision::Ignore, words)),
+            // EMQX reads no body here. A service that says "deny" means it, whatever the node's rules allow.
+            _ => {
+                let is_denial = of_emqx(false, without_mark(body).trim_ascii())
+                    .is_ok_and(|it| it.decision == Decision::Deny);
+                Ok(Answer::new(if is_denial { Decision::Deny } else { Decision::Ignore }, words))
+            }
         }
     }
 }

@@ -44,6 +44,7 @@ pub enum Lane {
 
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
+    /// Calls at a time, from `security.login_service.calls_max`.
     pub calls_max: usize,
     pub allowed_ms: u64,
     pub denied_ms: u64,

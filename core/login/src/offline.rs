@@ -137,7 +137,10 @@ impl Offline {
         if self.life_ms == 0 {
             return;
         }
-        let old = self.remove(&key).filter(|old| old.quick == quick);
+        let old = self.remove(&key);
+        // After a restart the password is most likely the stored one, so the row stays until the new hash is made.
+        let row_may_stay = secret.is_some() && old.as_ref().is_none_or(|old| old.quick.is_none());
+        let old = old.filter(|old| old.quick == quick);
         // The time alone is written seldom, to spare a flash card.
         let is_stored = |old: &&Entry| {
             old.answer == *answer && wall_ms.abs_diff(old.stored_wall_ms) < self.life_ms / 16
@@ -147,7 +150,7 @@ impl Offline {
         if let Some(secret) = secret.filter(|_| hash.is_none()) {
             self.unhashed.insert(key, secret.clone());
         }
-        if stored_wall_ms.is_none() {
+        if stored_wall_ms.is_none() && !row_may_stay {
             self.changed.insert(key);
         }
         let (answer, stored_wall_ms) = (Arc::clone(answer), stored_wall_ms.unwrap_or(wall_ms));
@@ -267,11 +270,18 @@ mod tests {
     fn a_login_outlasts_a_restart_as_a_hash_until_its_time_is_over() {
         let (mut offline, right) = (Offline::new(1_000), secret(1));
         offline.handle_answer(ANN, Some(&right), &answer(Decision::Allow), 5_000);
-        assert_eq!(offline.poll_change(), Some((ANN, None)), "no row without a hash");
+        assert_eq!(offline.poll_change(), None, "no row without a hash");
         let (key, unhashed) = offline.poll_unhashed().unwrap();
         offline.handle_hash(key, &unhashed, unhashed.hash(b"sixteen bytes ..").unwrap());
         let row = offline.poll_change().unwrap().1.unwrap();
         assert!(!String::from_utf8_lossy(&row).contains(&right.digest));
+
+        let mut online = Offline::new(1_000);
+        online.restore(ANN, &row);
+        online.handle_answer(ANN, Some(&right), &answer(Decision::Allow), 5_500);
+        assert_eq!(online.poll_change(), None, "a second crash finds the row");
+        online.handle_answer(ANN, Some(&secret(2)), &answer(Decision::Allow), 5_600);
+        assert_eq!(online.poll_change(), Some((ANN, None)), "a new password ends the old one");
 
         let mut restarted = Offline::new(1_000);
         restarted.restore(ANN, &row);

@@ -98,6 +98,13 @@ impl Endpoint {
                 )),
             }
         }
+        // As EMQX does. Some frameworks answer with a web page otherwise.
+        let has_accept = headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("accept"));
+        if !has_accept && !matches!(spec.reading, Reading::GoAuth(_)) {
+            headers.extend(
+                Template::parse("application/json", spec.scope).map(|it| ("accept".into(), it)),
+            );
+        }
         let body = fields(spec.body, spec.scope).map_err(|why| (Setting::Body, why))?;
         let is_flat = encoding == Encoding::Form || spec.method == Method::Get;
         if is_flat

@@ -85,7 +85,8 @@ impl SignIns {
             let redirect_url = redirect_url(config);
             let attempt = Attempt::new(this.key.as_bytes(), &cookie);
             Ok((
-                attempt.authorization_url(&this.discover(oidc)?, &client(oidc, &redirect_url)),
+                attempt
+                    .authorization_url(&this.discover(config, oidc)?, &client(oidc, &redirect_url)),
                 cookie,
             ))
         })
@@ -115,8 +116,9 @@ impl SignIns {
         loop {
             let config = Arc::clone(&live.borrow_and_update());
             if config.security.oidc.is_some() {
-                let _ =
-                    self.in_turn(Arc::clone(&config), |this, _, oidc| this.discover(oidc)).await;
+                let _ = self
+                    .in_turn(Arc::clone(&config), |this, config, oidc| this.discover(config, oidc))
+                    .await;
             } else {
                 self.failure.send_replace(None);
             }
@@ -157,14 +159,14 @@ impl SignIns {
     }
 
     /// Blocks.
-    fn discover(&self, oidc: &Oidc) -> Result<Provider, SignInError> {
+    fn discover(&self, config: &Config, oidc: &Oidc) -> Result<Provider, SignInError> {
         if let Some((issuer, provider, end_ms)) = &*self.discovered.lock()
             && *issuer == oidc.issuer
             && clock::now().mono_ms < *end_ms
         {
             return Ok(provider.clone());
         }
-        let document = get(oidc, &oidc::discovery_url(&oidc.issuer), None);
+        let document = get(config, oidc, &oidc::discovery_url(&oidc.issuer), None);
         let is_safe = |url: &str| is_safe_url(url.split('?').next().unwrap_or_default());
         let provider =
             document.and_then(|document| Provider::read(&document, &oidc.issuer, &is_safe));
@@ -189,20 +191,25 @@ impl SignIns {
         wall_ms: u64,
     ) -> Result<Person, SignInError> {
         let away = |why: String| SignInError::Unavailable(unusable(oidc, &why));
-        let (provider, redirect_url) = (self.discover(oidc)?, redirect_url(config));
+        let (provider, redirect_url) = (self.discover(config, oidc)?, redirect_url(config));
         let secret = oidc.client_secret_file.as_deref().map(first_line).transpose();
         let secret = secret
             .map_err(|why| away(format!("cannot read security.oidc.client_secret_file: {why}")))?;
         let client = Client { secret: secret.as_deref(), ..client(oidc, &redirect_url) };
         let request = attempt.token_request(&provider, &client, code);
-        let (status, body) =
-            send(oidc, &provider.token_url, request.authorization.as_deref(), Some(&request.body))
-                .map_err(away)?;
+        let (status, body) = send(
+            config,
+            oidc,
+            &provider.token_url,
+            request.authorization.as_deref(),
+            Some(&request.body),
+        )
+        .map_err(away)?;
         let tokens = Tokens::read(status, &body).map_err(|why| match status {
             500.. => away(why),
             _ => SignInError::Refused(format!("the provider has refused the sign-in: {why}")),
         })?;
-        let keys = get(oidc, &provider.keys_url, None).map_err(away)?;
+        let keys = get(config, oidc, &provider.keys_url, None).map_err(away)?;
         let keys = KeySet::from_jwks(&String::from_utf8_lossy(&keys), None)
             .map_err(|why| away(why.to_string()))?;
         let mut claims = attempt
@@ -214,7 +221,7 @@ impl SignIns {
             .any(|claim| jwt::find(&claims, claim).is_none())
             && let (Some(url), Some(token)) = (&provider.userinfo_url, &tokens.access_token)
         {
-            let more = get(oidc, url, Some(&format!("Bearer {token}"))).map_err(away)?;
+            let more = get(config, oidc, url, Some(&format!("Bearer {token}"))).map_err(away)?;
             oidc::add_userinfo(&mut claims, &more).map_err(|why| away(why.into()))?;
         }
         let nameless = || {
@@ -254,8 +261,13 @@ fn unusable(oidc: &Oidc, why: &str) -> String {
     format!("cannot use the provider {}: {why}", oidc.issuer)
 }
 
-fn get(oidc: &Oidc, url: &str, authorization: Option<&str>) -> Result<Vec<u8>, String> {
-    match send(oidc, url, authorization, None)? {
+fn get(
+    config: &Config,
+    oidc: &Oidc,
+    url: &str,
+    authorization: Option<&str>,
+) -> Result<Vec<u8>, String> {
+    match send(config, oidc, url, authorization, None)? {
         (200, body) => Ok(body),
         (status, _) => Err(format!("{url} answers HTTP {status}")),
     }
@@ -263,6 +275,7 @@ fn get(oidc: &Oidc, url: &str, authorization: Option<&str>) -> Result<Vec<u8>, S
 
 /// A GET, or a POST of a form.
 fn send(
+    config: &Config,
     oidc: &Oidc,
     url: &str,
     authorization: Option<&str>,
@@ -270,7 +283,11 @@ fn send(
 ) -> Result<(u16, Vec<u8>), String> {
     let trust = http::is_https(url).then(|| Trust::of(oidc.cafile.as_deref())).transpose();
     let trust = trust.map_err(|why| format!("{why}; set security.oidc.cafile"))?;
-    let agent = http::agent(PROVIDER_TIMEOUT, trust.map(Trust::client));
+    let agent = http::agent_through(
+        &config.dialer(oidc.proxy.as_deref()),
+        PROVIDER_TIMEOUT,
+        trust.map(Trust::client),
+    );
     let accept = "application/json";
     let response = if let Some(form) = form {
         let call = agent

@@ -50,6 +50,8 @@ section! {
         pub certfile: Option<PathBuf> = None;
         /// Key of the client certificate (PEM).
         pub keyfile: Option<PathBuf> = None;
+        /// `none` for direct connections, or the address of another proxy. Left out: as in `[proxy]`.
+        pub proxy: Option<String> = None;
         /// Names of the listeners whose clients the service decides; `$http` is the HTTP API. Left out: all listeners.
         pub listeners: Option<Vec<String>> = None;
         /// Roles of all its clients, for mount points and for access rules with `role:NAME`.
@@ -128,6 +130,8 @@ section! {
         pub client_secret_file: Option<PathBuf> = None;
         /// CA certificates (PEM) of the provider. Left out: those of the system.
         pub cafile: Option<PathBuf> = None;
+        /// `none` for direct connections to the provider, or the address of another proxy. Left out: as in `[proxy]`.
+        pub proxy: Option<String> = None;
         /// The provider's name on the button of the sign-in page.
         pub label: String = "single sign-on".into();
         /// Scopes besides `openid`. Some providers send groups only for the scope `groups`.
@@ -256,6 +260,7 @@ pub(super) fn check(config: &Config, checks: &mut Checks<'_>) {
         check_service(service, config, checks);
     }
     let Some(oidc) = &config.security.oidc else { return };
+    checks.own_proxy("security.oidc.proxy", oidc.proxy.as_deref());
     for (is_wrong, key, message, help) in [
         (
             !is_safe_url(&oidc.issuer),
@@ -302,6 +307,7 @@ fn check_service(service: &LoginService, config: &Config, checks: &mut Checks<'_
     if let Err((name, why)) = service.endpoints() {
         return checks.wrong(&key(name), why, "");
     }
+    checks.own_proxy(&key("proxy"), service.proxy.as_deref());
     let (is_emqx, has_access) = (service.dialect == Dialect::Emqx, service.access_url.is_some());
     let of_go_auth = "is only for dialect = \"go-auth\"";
     let of_emqx = "is only for dialect = \"emqx\"";

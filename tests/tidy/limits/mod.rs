@@ -49,7 +49,14 @@ const SECTIONS: [(&str, &[&str]); 16] = [
     ),
     (
         "Logins, access rules and the audit log",
-        &["core/security/", "core/dynsec/", "node/src/auth/", "node/src/audit/"],
+        &[
+            "core/security/",
+            "core/dynsec/",
+            "core/login/",
+            "actors/src/shard/access/",
+            "node/src/auth/",
+            "node/src/audit/",
+        ],
     ),
     (
         "HTTP API, console and diagnostics",

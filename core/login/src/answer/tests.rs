@@ -19,6 +19,7 @@ fn emqx_allows_only_by_204_or_by_its_result() {
         (200, "", "Ignore"),
         (201, r#"{"result": "allow"}"#, "Ignore"),
         (403, r#"{"result": "allow"}"#, "Ignore"),
+        (403, r#"{"result": "deny"}"#, "Deny"),
         (200, "<html>Please log in</html>", "Faulty"),
         (200, r#"{"result": true}"#, "Faulty"),
         (200, r#"{"result": "allow""#, "Faulty"),

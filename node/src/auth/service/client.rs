@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use outpost_login::answer::{Answer, Failure, SERVICE_ANSWER_BYTES_MAX};
 use outpost_login::request::{Method, Request, is_header};
+use outpost_system::dial::Dialer;
 use outpost_system::files::{Pair, read_text};
 use outpost_system::http;
 use outpost_system::tls::Trust;
@@ -28,6 +29,7 @@ pub(super) struct Client {
 /// Blocks. Returns the client only after an answer, because a late answer must not reach the next question.
 pub(super) fn call(
     config: &LoginService,
+    dialer: &Dialer,
     kept: Option<Client>,
     request: &Request,
     now_ms: u64,
@@ -35,10 +37,11 @@ pub(super) fn call(
     let mut kept = kept.filter(|client| now_ms < client.end_ms);
     loop {
         let is_new = kept.is_none();
-        let client = match kept.take().map_or_else(|| Client::new(config, request, now_ms), Ok) {
-            Ok(client) => client,
-            Err(why) => return (Err(Failure::Down(why)), None),
-        };
+        let client =
+            match kept.take().map_or_else(|| Client::new(config, dialer, request, now_ms), Ok) {
+                Ok(client) => client,
+                Err(why) => return (Err(Failure::Down(why)), None),
+            };
         match client.send(request) {
             Ok((status, body)) => return (request.reading.answer(status, &body), Some(client)),
             // The service may have closed the kept connection just as the request left.
@@ -49,10 +52,15 @@ pub(super) fn call(
 }
 
 impl Client {
-    fn new(config: &LoginService, request: &Request, now_ms: u64) -> Result<Self, String> {
+    fn new(
+        config: &LoginService,
+        dialer: &Dialer,
+        request: &Request,
+        now_ms: u64,
+    ) -> Result<Self, String> {
         let is_https = http::is_https(&request.url);
         let tls = is_https.then(|| tls(config)).transpose()?;
-        let agent = http::agent(Duration::from_secs(config.timeout_s.into()), tls);
+        let agent = http::agent_through(dialer, Duration::from_secs(config.timeout_s.into()), tls);
         Ok(Self {
             agent,
             is_https,

@@ -17,6 +17,7 @@ use outpost_login::offline::{Found, Offline, Secret};
 use outpost_login::request::{Endpoint, Key, Request};
 use outpost_login::template::Facts;
 use outpost_model::{Meter, Observe};
+use outpost_system::dial::Dialer;
 use outpost_system::follow::blocking;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, Semaphore, oneshot};
@@ -59,6 +60,7 @@ struct Shared {
 pub(super) struct Service {
     pub config: LoginService,
     pub endpoints: Endpoints,
+    dialer: Dialer,
     /// The listeners that do not speak MQTT.
     protocols: Vec<(String, &'static str)>,
     desk: Mutex<Desk<oneshot::Sender<Result<Reply, Failure>>>>,
@@ -101,7 +103,9 @@ impl Services {
     /// Unchanged settings keep the cache. After an error the old service stays.
     pub fn configure(&self, config: &Config) -> Result<(), String> {
         let wanted = config.security.login_service.as_ref();
-        if self.current().as_ref().map(|service| &service.config) == wanted {
+        let dialer = wanted.map(|wanted| config.dialer(wanted.proxy.as_deref()));
+        if self.current().as_ref().map(|it| (&it.config, &it.dialer)) == wanted.zip(dialer.as_ref())
+        {
             return Ok(());
         }
         let service =
@@ -163,6 +167,7 @@ impl Service {
         Ok(Self {
             config: config.clone(),
             endpoints,
+            dialer: whole.dialer(config.proxy.as_deref()),
             protocols: protocols
                 .chain([(crate::config::HTTP_LISTENER.to_owned(), "HTTP")])
                 .collect(),
@@ -264,7 +269,7 @@ impl Service {
             let mut clients = self.clients.lock();
             clients.iter().rposition(|client| client.serves(request)).map(|at| clients.remove(at))
         };
-        let call = || client::call(&self.config, kept, request, clock::now().mono_ms);
+        let call = || client::call(&self.config, &self.dialer, kept, request, clock::now().mono_ms);
         // A call that never ends would keep its place for good.
         let (result, client) = std::panic::catch_unwind(std::panic::AssertUnwindSafe(call))
             .unwrap_or_else(|_| {
