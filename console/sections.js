@@ -17,7 +17,7 @@ export const SECTIONS = [
   section("Data", view("topics", "Topics"), view("plots", "Plots and export")),
   section("Rules", view("rules", "Rules"), view("sinks", "Sinks"), view("bridges", "Bridges")),
   section("Updates", view("rollouts", "Updates")),
-  section("Nodes", view("cluster", "Nodes")),
+  section("Nodes", view("cluster", "Nodes"), view("sites", "Sites")),
   section(
     "Diagnose",
     view("clients", "Clients"),

@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
 use outpost_api::Route as _;
-use outpost_api::features::firmware::{ListReleases, ReleaseInfo, ReleaseList, RemoveRelease};
+use outpost_api::features::firmware::{
+    ListReleases, ReleaseInfo, ReleaseList, ReleaseSites, RemoveRelease, SendRelease,
+};
 use outpost_node::system::clock::utc;
 
 use super::api::Api;
@@ -16,6 +18,7 @@ use super::client::printable;
 use super::failure::Failure;
 use super::finding::size;
 use super::output::{self, Paint};
+use super::sites::{self, Selectors};
 
 /// Sign, add, list and remove firmware releases
 #[derive(Debug, Args)]
@@ -29,8 +32,26 @@ enum Verb {
     Keygen(signing::Keygen),
     Add(Box<add::Add>),
     Sign(signing::Sign),
+    Send(Send),
     Ls(Ls),
     Rm(Rm),
+}
+
+/// Choose the sites that get a release; other sites delete it
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  outpost firmware send pump-os@2.0 --site region=north --site site-7"
+)]
+struct Send {
+    /// The release, as NAME@VERSION
+    release: String,
+    #[command(flatten)]
+    selectors: Selectors,
+    /// Take the release from all sites
+    #[arg(long, conflicts_with = "sites", required_unless_present = "sites")]
+    no_sites: bool,
+    #[command(flatten)]
+    api: Api,
 }
 
 /// List the releases with their state on one node
@@ -65,10 +86,27 @@ impl Firmware {
             Verb::Keygen(verb) => verb.run(),
             Verb::Add(verb) => verb.run(),
             Verb::Sign(verb) => verb.run(),
+            Verb::Send(verb) => verb.run(),
             Verb::Ls(verb) => verb.run(),
             Verb::Rm(verb) => verb.run(),
         }
     }
+}
+
+impl Send {
+    fn run(&self) -> Result<(), Failure> {
+        send(&self.api, &self.release, if self.no_sites { &[] } else { &self.selectors.sites })
+    }
+}
+
+fn send(api: &Api, id: &str, selectors: &[String]) -> Result<(), Failure> {
+    let body = ReleaseSites { sites: selectors.to_vec() };
+    let sent = api.call(SendRelease::call().at(id).json(&body))?;
+    sites::warn(&sent.warnings);
+    output::print(&match &sent.sites[..] {
+        [] => format!("{id} goes to no site\n"),
+        all => format!("{id} goes to the sites {}\n", printable(&all.join(" or "))),
+    })
 }
 
 impl Ls {
@@ -100,7 +138,14 @@ impl Ls {
         ];
         rows.extend(releases.iter().map(row));
         output::print(&output::columns(&rows, Paint::for_stdout()))?;
-        for ReleaseInfo { id, reason, .. } in &releases {
+        for ReleaseInfo { id, reason, sites, .. } in &releases {
+            if !sites.is_empty() {
+                output::print(&format!(
+                    "{}: for the sites {}\n",
+                    printable(id),
+                    printable(&sites.join(" or "))
+                ))?;
+            }
             if let Some(reason) = reason {
                 output::print(&format!("{}: {}\n", printable(id), printable(reason)))?;
             }

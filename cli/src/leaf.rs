@@ -28,6 +28,8 @@ enum Verb {
     Add(share::Add),
     Join(join::Join),
     #[cfg(feature = "api-commands")]
+    Ls(super::sites::Ls),
+    #[cfg(feature = "api-commands")]
     Show(share::Show),
     #[cfg(feature = "api-commands")]
     Set(share::Set),
@@ -44,6 +46,8 @@ impl Leaf {
             #[cfg(feature = "api-commands")]
             Verb::Add(verb) => verb.run(),
             Verb::Join(verb) => verb.run(),
+            #[cfg(feature = "api-commands")]
+            Verb::Ls(verb) => verb.run(),
             #[cfg(feature = "api-commands")]
             Verb::Show(verb) => verb.run(),
             #[cfg(feature = "api-commands")]

@@ -89,6 +89,7 @@ mod shadow_past;
 #[cfg(feature = "tools")]
 mod shadow_watch;
 mod sink;
+mod sites;
 mod source;
 mod status;
 mod store;

@@ -27,7 +27,7 @@ pub struct Rule {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Add a rule on all nodes
+    /// Add a rule on all members, or on sites
     #[command(
         after_help = "Example:\n  outpost rule add hot --sql \"SELECT temp FROM 'plant/+' WHERE temp > 35\" --publish 'alarm/${topic(2)}'\n  outpost rule add hot hot.json\n  outpost rule add tick --once --sql \"SELECT timestamp FROM '$timer/1m'\" --dialect aws --publish tick"
     )]

@@ -321,6 +321,7 @@ impl Node {
             listeners: listeners.clone(),
             problems: problems.clone(),
             registry: registry.clone(),
+            leaves: leaves.clone(),
             features: Arc::clone(&features),
             tree: tree.clone(),
         };

@@ -18,6 +18,7 @@ use actix_web::web::ServiceConfig;
 use futures_util::future::BoxFuture;
 use outpost_actors::shard::{ActorInfo, Probe, Service, ShardConfig};
 use outpost_actors::tree::{ChildSpec, TreeMsg};
+use outpost_api::features::sites::SiteItem;
 use outpost_model::Meter;
 use outpost_security::api::Policy;
 use outpost_store::disk::DiskStore;
@@ -191,6 +192,11 @@ pub trait Feature: Send + Sync + 'static {
 
     /// Parts that do not work, each with the cause. Their names begin with [`Feature::name`] and a space.
     fn failing(&self) -> BoxFuture<'_, Vec<(String, String)>> {
+        Box::pin(ready(Vec::new()))
+    }
+
+    /// At a leaf: the rules or releases that it has, for the site's report.
+    fn running(&self) -> BoxFuture<'_, Vec<SiteItem>> {
         Box::pin(ready(Vec::new()))
     }
 

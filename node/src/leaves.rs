@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use outpost_cluster::Cluster;
 pub use outpost_cluster::leaf::LeafLink;
 pub use outpost_membership::leaf::{Leaf, Role};
-use outpost_model::{Meter, NodeId, Observe};
+use outpost_model::{Meter, NodeId, Observe, ThingOwners};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tracing::warn;
@@ -32,6 +32,8 @@ struct Inner {
     name: String,
     own: Mutex<Option<Arc<Leaf>>>,
     table: watch::Sender<Arc<LeafTable>>,
+    /// The things of the leaves in `table`.
+    owners: Mutex<ThingOwners>,
     /// Weak, so that the cluster side can stop.
     cluster: Mutex<Weak<Cluster>>,
     outside: Mutex<BTreeMap<NodeId, Outside>>,
@@ -54,6 +56,7 @@ impl Leaves {
             name: name.to_owned(),
             own: Mutex::new(own.map(Arc::new)),
             table: watch::Sender::default(),
+            owners: Mutex::default(),
             cluster: Mutex::default(),
             outside: Mutex::default(),
             outside_total: AtomicU64::new(0),
@@ -94,9 +97,10 @@ impl Leaves {
         self.all().values().filter(|leaf| leaf.hub == self.0.name).count()
     }
 
-    /// The leaf that has this thing in its share. Compares the thing with each leaf.
+    /// The leaf that has this thing in its share.
     pub fn owner_of(&self, thing: &str) -> Option<Arc<Leaf>> {
-        self.all().values().find(|leaf| leaf.share.has_thing(thing)).cloned()
+        let owner = self.0.owners.lock().of(thing).min()?;
+        self.by_id(owner)
     }
 
     /// Changes with the table, and with the own row of a leaf.
@@ -148,6 +152,9 @@ impl Leaves {
 
     pub(crate) fn set_table(&self, table: LeafTable) {
         self.0.outside.lock().retain(|id, _| table.contains_key(id));
+        let mut owners = ThingOwners::default();
+        table.iter().for_each(|(id, leaf)| owners.insert(*id, &leaf.share));
+        *self.0.owners.lock() = owners;
         self.0.table.send_replace(Arc::new(table));
     }
 

@@ -17,7 +17,7 @@
 //!  http, monitor
 //!  feature, reload                the seam through which shared modules call features
 //!  auth, cluster
-//!  shadow, outbound
+//!  shadow, outbound, sites
 //!  mqtt, telemetry, leaves
 //!  config, audit                  config has the keys of all features, as plain data
 //!  health, registry, things, this_build
@@ -58,6 +58,7 @@ pub mod reload;
 pub mod shadow;
 #[cfg(any(feature = "firmware", feature = "rules"))]
 pub mod signing_keys;
+mod sites;
 pub mod system;
 pub mod telemetry;
 pub mod things;

@@ -13,4 +13,5 @@ pub mod renewal;
 pub mod roaming;
 pub mod setup;
 pub mod share_groups;
+pub mod sites;
 pub mod views;

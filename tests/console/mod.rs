@@ -7,6 +7,7 @@ mod provider;
 mod rollouts;
 mod rules;
 pub mod sessions;
+mod sites;
 mod streams;
 mod views;
 mod work;

@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use outpost_api::Route;
 use outpost_api::config::{
-    ConfigStatus, GetConfig, PushConfig, PushQuery, PushReport, PushState, WithdrawConfig,
+    ConfigStatus, GetConfig, PushConfig, PushQuery, PushReport, PushState, Pushed, WithdrawConfig,
 };
 use outpost_node::config::Pushable;
 
 use crate::api::Api;
 use crate::failure::Failure;
 use crate::output::{self, Paint};
+use crate::sites::{self, Selectors};
 
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
@@ -20,9 +21,11 @@ const ASK_EVERY: Duration = Duration::from_millis(50);
 ///
 /// Each pushed section replaces that section of every node's files. Nodes that are away follow when they are back. The
 /// exit code is 3 when nothing was pushed because of a mistake, and 1 when a reachable node has not applied the push.
+///
+/// A leaf gets only pushes with --site. Each selector has a push of its own, and the narrowest one gives a site a section.
 #[derive(Debug, Args)]
 #[command(
-    after_help = "Example:\n  outpost config push shared.toml\n  outpost config push --withdraw"
+    after_help = "Example:\n  outpost config push shared.toml\n  outpost config push --withdraw\n  outpost config push north.toml --site region=north"
 )]
 pub struct Push {
     /// The file; sections that belong to one node are left out
@@ -31,6 +34,8 @@ pub struct Push {
     /// Return all nodes to their own files
     #[arg(long)]
     withdraw: bool,
+    #[command(flatten)]
+    selectors: Selectors,
     /// Accept that a pushed section, the last access rule or the last user goes away
     #[arg(long)]
     force: bool,
@@ -54,7 +59,12 @@ pub struct Status {
 
 impl Push {
     pub fn run(&self) -> Result<(), Failure> {
-        let nodes = self.answers(&self.send()?)?;
+        let pushed = self.send()?;
+        if !self.selectors.sites.is_empty() {
+            sites::warn(&pushed.warnings);
+            return self.await_sites();
+        }
+        let nodes = self.answers(&pushed.push)?;
         print_nodes(&nodes)?;
         if nodes.iter().all(|node| matches!(node.state, PushState::Applied | PushState::Away)) {
             return Ok(());
@@ -62,14 +72,30 @@ impl Push {
         Err(Failure::new("the push is not in force on every node; see `outpost config status`"))
     }
 
-    /// Returns the id of the push.
-    fn send(&self) -> Result<String, Failure> {
+    /// Waits for the linked sites, and prints those that do not follow the push.
+    fn await_sites(&self) -> Result<(), Failure> {
+        let (began, runtime) = (Instant::now(), output::runtime()?);
+        if self.withdraw {
+            return output::print("withdrawn; sites that are away follow when they are back\n");
+        }
+        loop {
+            let answers = sites::push_answers(&self.api, &self.selectors.sites)?;
+            if !answers.is_waiting || began.elapsed().as_secs() >= u64::from(self.wait) {
+                output::print(&answers.text)?;
+                let why = "the push is not in force on every site; see `outpost leaf ls`";
+                return if answers.is_whole { Ok(()) } else { Err(Failure::new(why)) };
+            }
+            runtime.block_on(async { tokio::time::sleep(10 * ASK_EVERY).await });
+        }
+    }
+
+    fn send(&self) -> Result<Pushed, Failure> {
         let pushable = self.file.as_deref().map(Pushable::read).transpose();
         let pushable = pushable.map_err(|error| Failure::config(error.to_string()))?;
         if let Some(pushable) = pushable.as_ref().filter(|one| !one.left_out.is_empty()) {
             eprintln!("left out, as each node has its own: {}", pushable.left_out.join(", "));
         }
-        let query = PushQuery { force: self.force };
+        let query = PushQuery { force: self.force, sites: self.selectors.in_query() };
         let reply = match pushable {
             Some(one) => self.api.attempt(PushConfig::call().query(&query).bytes(one.text))?,
             None => self.api.attempt(WithdrawConfig::call().query(&query))?,
@@ -77,7 +103,7 @@ impl Push {
         if reply.status == 400 {
             return Err(Failure::config(reply.message()));
         }
-        Ok(reply.accepted()?.read()?.push)
+        reply.accepted()?.read()
     }
 
     fn answers(&self, id: &str) -> Result<Vec<PushReport>, Failure> {
@@ -101,7 +127,7 @@ impl Status {
         if self.json {
             return self.api.fetch(GetConfig::call())?.print();
         }
-        let ConfigStatus { config_sha256, disk, error, nodes, .. } =
+        let ConfigStatus { config_sha256, disk, error, nodes, site_pushes, .. } =
             self.api.call(GetConfig::call())?;
         for (title, value) in [
             ("in force", config_sha256),
@@ -109,6 +135,7 @@ impl Status {
             ("rejected", error.unwrap_or_default()),
             ("at restart", disk.restart.join(", ")),
             ("pushed", disk.pushed.join(", ")),
+            ("for sites", site_pushes.join("  ")),
         ] {
             if !value.is_empty() {
                 output::print(&format!("{title:<12}{value}\n"))?;

@@ -14,6 +14,7 @@ use crate::api::Api;
 use crate::failure::Failure;
 use crate::key::lifetime_s;
 use crate::output;
+use crate::sites::Selectors;
 
 /// Sign files as a release and add it to the cluster; repeat the command to resume an upload
 #[derive(Debug, Args)]
@@ -50,11 +51,13 @@ pub struct Add {
     #[arg(long, alias = "key", value_name = "KEY")]
     sign: Vec<PathBuf>,
     /// Write the release to this file for further signatures, and send nothing
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", conflicts_with = "sites")]
     out: Option<PathBuf>,
     /// Take the release from this file, which --out has written
     #[arg(long, value_name = "FILE", conflicts_with_all = ["name", "version", "requires", "floor", "expires", "public", "part"])]
     release: Option<PathBuf>,
+    #[command(flatten)]
+    selectors: Selectors,
     #[command(flatten)]
     api: Api,
 }
@@ -103,7 +106,11 @@ impl Add {
             &envelope.encode(),
             &files.iter().map(|file| file.sha256).zip(paths).collect(),
         )?;
-        output::print(&format!("added {}", signing::summary(&release)))
+        output::print(&format!("added {}", signing::summary(&release)))?;
+        match &self.selectors.sites[..] {
+            [] => Ok(()),
+            sites => super::send(&self.api, &release.id(), sites),
+        }
     }
 
     fn new_release(&self, files: Vec<File>) -> Result<(Envelope, Release), Failure> {

@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 
 use clap::Args;
 use outpost_api::Route;
+use outpost_api::features::sites::ShowSite;
 use outpost_api::leaves::{
     AddLeaf, LeafChange, LeafChanged, LeafInfo, NewLeafLine, NewLine, RemoveLeaf, RemoveLeafQuery,
     SetLeaf, ShowLeaf,
@@ -15,7 +16,7 @@ use outpost_node::system::clock::utc;
 use crate::api::Api;
 use crate::call::Reply;
 use crate::failure::Failure;
-use crate::output;
+use crate::{output, sites};
 
 /// Add a leaf, and print the line that sets up its gateway
 ///
@@ -62,7 +63,7 @@ pub(super) struct Line {
     options: LineOptions,
 }
 
-/// Show the share of a leaf
+/// Show the share of a leaf, its state, and the rules, settings and releases that it runs
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  outpost leaf show site-7")]
 pub(super) struct Show {
@@ -161,8 +162,16 @@ impl Line {
 
 impl Show {
     pub(super) fn run(self) -> Result<(), Failure> {
-        let reply = self.api.fetch(ShowLeaf::call().at(&self.name))?;
-        if self.json { reply.print() } else { output::print(&table(&reply.read()?)) }
+        let mut reply = self.api.fetch(ShowLeaf::call().at(&self.name))?;
+        // Only members have the reports, and only of nodes that are leaves already.
+        let site = self.api.attempt(ShowSite::call().at(&self.name))?;
+        let site = (site.status != 404).then(|| site.accepted()).transpose()?;
+        if self.json {
+            reply.json["site"] = site.map(|site| site.json).unwrap_or_default();
+            return reply.print();
+        }
+        let running = site.map(|site| site.read()).transpose()?.as_ref().map(sites::running);
+        output::print(&(table(&reply.read()?) + &running.unwrap_or_default()))
     }
 }
 

@@ -38,6 +38,7 @@ pub fn rules(answer: &RuleList) -> String {
 }
 
 pub fn changed(one: &ChangedRule) -> String {
+    crate::sites::warn(&one.warnings);
     summary(&one.details.status, one.advice.as_ref())
 }
 
@@ -148,6 +149,13 @@ fn summary(one: &RuleStatus, advice: Option<&String>) -> String {
     if let Some(runner) = &one.runner {
         _ = writeln!(out, "  it runs once in the cluster, now on {}", plain(runner));
     }
+    if !rule.sites.is_empty() {
+        let sites = plain(&rule.sites.join(" or "));
+        _ = writeln!(
+            out,
+            "  it is for the sites {sites}; `outpost leaf ls` shows those that lack it"
+        );
+    }
     labelled(&mut out, "cause", &one.cause);
     labelled(&mut out, "note", advice);
     if rule.actions.is_empty() {
@@ -162,6 +170,7 @@ fn place(one: &RuleStatus) -> String {
     match (rule.once, &one.runner) {
         (true, Some(runner)) => format!("{} (once)", plain(runner)),
         (true, None) => "none (once)".to_owned(),
+        _ if !rule.sites.is_empty() => format!("sites {}", plain(&rule.sites.join(" "))),
         _ if rule.nodes.is_empty() => "all".to_owned(),
         _ => plain(&rule.nodes.join(",")),
     }

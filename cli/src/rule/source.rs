@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::failure::Failure;
 use crate::input;
+use crate::sites::Selectors;
 
 #[derive(Debug, Args)]
 pub struct Source {
@@ -46,9 +47,14 @@ pub struct Source {
     #[arg(long, value_name = "THING")]
     resend_delta: Vec<String>,
     /// Run only on these nodes; with --once, on one of them
-    #[arg(long, value_name = "NODE,...", value_delimiter = ',')]
+    #[arg(long, value_name = "NODE,...", value_delimiter = ',', conflicts_with = "sites")]
     on: Vec<String>,
-    /// Also read the messages of other nodes; needs --on with one node
+    #[command(flatten)]
+    selectors: Selectors,
+    /// Take the rule from its sites, and run it on the members
+    #[arg(long, conflicts_with = "sites")]
+    no_sites: bool,
+    /// Also read the messages of other nodes; needs --on with one node, or --site
     #[arg(long)]
     cluster: bool,
     /// Run on one node for the messages of all nodes; another node takes over when that one is lost
@@ -84,7 +90,18 @@ impl Source {
             (None, None) => {}
         }
         let actions = self.actions();
+        let sites = &self.selectors.sites;
+        // A rule runs on members or on sites, so each flag replaces the other choice.
+        if let Some(members) = rule.as_object_mut() {
+            let leaves_sites = self.no_sites || !self.on.is_empty();
+            if leaves_sites && members.remove("sites").is_some() {
+                members.remove("cluster");
+            } else if !sites.is_empty() {
+                members.remove("nodes");
+            }
+        }
         let flags = [
+            ("sites", (!sites.is_empty()).then(|| sites.clone().into())),
             ("dialect", self.dialect.as_ref().map(|name| name.to_lowercase().into())),
             ("actions", (!actions.is_empty()).then(|| actions.into())),
             ("nodes", (!self.on.is_empty()).then(|| self.on.clone().into())),

@@ -37,6 +37,9 @@ queries! {
         /// Accept that a pushed section, the last access rule or the last user goes away.
         #[serde(default)]
         pub force: bool,
+        /// Selectors of leaves with spaces between them, such as `site-7 region=north`. Each has a push of its own.
+        /// Left out: the members.
+        pub sites: Option<String>,
     }
 }
 
@@ -63,6 +66,9 @@ answers! {
         pub push: Option<String>,
         /// Empty before the first push.
         pub nodes: Vec<PushReport>,
+        /// The selectors of sites that have a push, the weakest first.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub site_pushes: Vec<String>,
     }
 
     /// The configuration files, compared with the configuration in force.
@@ -94,6 +100,9 @@ answers! {
     pub struct Pushed {
         /// The id of the push or withdrawal.
         pub push: String,
+        /// One sentence for each selector that matches no site.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub warnings: Vec<String>,
     }
 
     pub struct ConfigKeys {

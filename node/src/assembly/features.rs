@@ -49,6 +49,7 @@ const DECLARED: &[Declared] = &[
     Declared::of::<features::firmware::esp::EspFeature>(),
     Declared::of::<features::fleet::FleetFeature>(),
     Declared::of::<features::things::ThingsFeature>(),
+    Declared::of::<features::sites::SitesFeature>(),
 ];
 
 /// Builds the features of one node.
@@ -136,6 +137,8 @@ impl Builder {
         }
         all.push(Arc::new(features::fleet::FleetFeature::new(node)));
         all.push(Arc::new(features::things::ThingsFeature::new(node)));
+        let sites = features::sites::SitesFeature::new(node, &all);
+        all.push(Arc::new(sites));
         Ok(all.into())
     }
 }

@@ -38,6 +38,11 @@ impl Peers {
         self.links.leaves().is_hub_of(name) || self.names().await.contains(name)
     }
 
+    /// Whether this node has a link to a member, to a leaf or to its hub.
+    pub fn is_linked(&self, name: &str) -> bool {
+        self.links.queries().is_linked(NodeId::from_name(name))
+    }
+
     /// The other members, also those that are away. A leaf has none.
     pub async fn names(&self) -> BTreeSet<String> {
         let stored = self.data_thread.with(|shard, _| shard.peer_names()).await;

@@ -103,6 +103,10 @@ impl Queries {
         members.map(|peer| peer.link.peer().name.clone()).collect()
     }
 
+    pub(super) fn is_linked(&self, peer: NodeId) -> bool {
+        self.peers.lock().contains_key(&peer)
+    }
+
     /// Null without an answer.
     pub(crate) async fn ask(&self, peer: NodeId, query: Value) -> Value {
         self.ping(peer);

@@ -31,6 +31,17 @@ impl Pushable {
         }
         if tree.issues.is_empty() { Ok(pushable) } else { Err(ConfigError(tree.issues)) }
     }
+
+    /// The sections in the text of a push, or its mistakes of form.
+    pub(crate) fn sections_of(text: &str) -> Result<Vec<String>, Vec<String>> {
+        let mut tree = Tree::default();
+        tree.read_pushed(&File::of_text("pushed configuration", text), &Config::fields());
+        if tree.issues.is_empty() {
+            Ok(tree.values.keys().cloned().collect())
+        } else {
+            Err(tree.issues.iter().map(ToString::to_string).collect())
+        }
+    }
 }
 
 impl File {

@@ -15,5 +15,6 @@ pub mod history;
 pub mod rules;
 #[cfg(feature = "sinks")]
 pub mod sinks;
+pub(crate) mod sites;
 pub mod things;
 pub mod tracing;

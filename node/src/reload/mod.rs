@@ -11,6 +11,7 @@ mod confirmation;
 mod overview;
 mod parts;
 mod push;
+mod site_push;
 mod state;
 mod task;
 #[cfg(test)]
@@ -25,8 +26,10 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 pub use crate::config::LiveConfig;
 use crate::config::{Changes, Config, Layers, PartChecks};
+use crate::leaves::Leaves;
 use crate::registry::{Registry, RegistryError};
 pub(crate) use parts::Parts;
+pub(crate) use site_push::site_report;
 pub(crate) use state::State;
 use state::Trigger;
 use task::Request;
@@ -45,6 +48,7 @@ pub(crate) struct ConfigHooks {
 pub struct Reloader {
     requests: mpsc::Sender<Request>,
     registry: Registry,
+    leaves: Leaves,
     live: LiveConfig,
     status: watch::Receiver<Status>,
     hooks: ConfigHooks,

@@ -21,12 +21,13 @@ impl Reloader {
             error: status.error,
             push,
             nodes,
+            site_pushes: self.site_pushes(),
         }
     }
 
     fn report(&self, id: &str, name: &str, is_reachable: bool) -> PushReport {
         let report = push::get::<Report>(&self.registry, &push::report_key(name));
-        let report = report.filter(|report| report.id == id);
+        let report = report.filter(|report| report.id.contains(id));
         let state = match &report {
             Some(report) if report.error.is_some() => PushState::Rejected,
             Some(_) => PushState::Applied,

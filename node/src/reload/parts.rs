@@ -15,6 +15,7 @@ use crate::auth::access::Access;
 use crate::config::Config;
 use crate::feature::Features;
 use crate::health::problems::Problems;
+use crate::leaves::Leaves;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::mqtt::listen::listeners::Listeners;
 use crate::registry::Registry;
@@ -35,6 +36,7 @@ pub(crate) struct Parts {
     pub listeners: Listeners,
     pub problems: Problems,
     pub registry: Registry,
+    pub leaves: Leaves,
     pub audit: Audit,
     pub features: Features,
     pub tree: ActorRef<TreeMsg>,

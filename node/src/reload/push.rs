@@ -29,6 +29,12 @@ pub(super) struct Report {
     pub id: String,
     pub error: Option<String>,
     pub restart: Vec<String>,
+    /// At a leaf: the digest of the configuration in force.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub sha256: String,
+    /// At a leaf: the reason why its files are not in force.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub files_error: Option<String>,
 }
 
 pub(super) fn report_key(node: &str) -> String {

@@ -11,7 +11,7 @@ use tracing::error;
 
 use super::candidate::Files;
 use super::push::{self, PUSH_KEY};
-use super::{LiveConfig, Outcome, Parts, Reloader, State, Status, Trigger};
+use super::{LiveConfig, Outcome, Parts, Reloader, State, Status, Trigger, site_push};
 use crate::system::tasks::Tasks;
 
 /// Requests for a reload that wait in its queue. Further senders wait for room.
@@ -42,6 +42,7 @@ impl Reloader {
         let reloader = Self {
             requests,
             registry,
+            leaves: parts.leaves.clone(),
             live: live.clone(),
             status: status.subscribe(),
             hooks: state.hooks(),
@@ -63,6 +64,7 @@ impl Reloader {
 impl Task {
     async fn run(&mut self, queue: &mut mpsc::Receiver<Request>) {
         let mut pushes = self.parts.registry.watch(PUSH_KEY);
+        let mut site_pushes = self.parts.registry.watch(outpost_sites::PUSH_ROWS);
         loop {
             let polls = self.state.lock().has_files() || self.is_behind();
             tokio::select! {
@@ -71,6 +73,7 @@ impl Task {
                     self.handle(request).await;
                 }
                 Ok(()) = pushes.changed() => self.follow_push().await,
+                Ok(()) = site_pushes.changed() => self.follow_push().await,
                 () = tokio::time::sleep(POLL_INTERVAL), if polls => self.poll().await,
             }
         }
@@ -93,8 +96,22 @@ impl Task {
 
     async fn follow_push(&mut self) {
         let registry = self.parts.registry.clone();
-        let Some(push) = push::get(&registry, PUSH_KEY) else { return };
-        let report = self.blocking(|state, parts| state.follow_push(push, parts)).await;
+        let is_leaf = self.parts.leaves.is_leaf();
+        let push = if is_leaf {
+            Some(site_push::joined(&registry))
+        } else {
+            push::get(&registry, PUSH_KEY)
+        };
+        let Some(push) = push else { return };
+        let follow = move |state: &mut State, parts: &Parts| {
+            let mut report = state.follow_push(push, parts);
+            if is_leaf {
+                report.sha256.clone_from(&state.status.sha256);
+                report.files_error.clone_from(&state.status.error);
+            }
+            report
+        };
+        let report = self.blocking(follow).await;
         self.update_parts().await;
         let key = push::report_key(&self.live.borrow().node.name);
         if report.is_some() && report != push::get(&registry, &key) {

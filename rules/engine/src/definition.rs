@@ -12,6 +12,9 @@ const NAME_CHARS: usize = 64;
 /// release can read and change the rule, but does not run it.
 const ONCE: &str = "once:";
 
+/// A stored rule has its sites among its nodes, each behind this prefix, for the same reason.
+const SITE: &str = "site:";
+
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Definition {
@@ -23,9 +26,12 @@ pub struct Definition {
     pub actions: Vec<Action>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
-    /// The nodes that run the rule. Empty: all.
+    /// The members that run the rule. Empty: all.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
+    /// Selectors of the leaves that run the rule. No member runs such a rule.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sites: Vec<String>,
     /// The rule also reads the messages that other nodes have accepted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cluster: bool,
@@ -132,11 +138,13 @@ impl Definition {
     }
 
     pub fn runs_on(&self, node: &str) -> bool {
-        self.nodes.is_empty() || self.nodes.iter().any(|name| name == node)
+        self.sites.is_empty()
+            && (self.nodes.is_empty() || self.nodes.iter().any(|name| name == node))
     }
 
     /// The form that nodes of all releases can read.
     pub(crate) fn stored(mut self) -> Self {
+        self.nodes.extend(self.sites.drain(..).map(|site| format!("{SITE}{site}")));
         if std::mem::take(&mut self.once) {
             if self.nodes.is_empty() {
                 self.nodes.push(String::new());
@@ -152,6 +160,12 @@ impl Definition {
             self.once = true;
             let names = self.nodes.iter().map(|name| name.trim_start_matches(ONCE));
             self.nodes = names.filter(|name| !name.is_empty()).map(str::to_owned).collect();
+        }
+        let sites = self.nodes.extract_if(.., |name| name.starts_with(SITE));
+        self.sites.extend(sites.map(|name| name[SITE.len()..].to_owned()));
+        // A site is the only runner of its rules, so `once` just adds the messages from its hub.
+        if !self.sites.is_empty() {
+            self.cluster |= std::mem::take(&mut self.once);
         }
         // A rule that runs once gets the messages of all nodes anyway.
         self.cluster &= !self.once;

@@ -25,6 +25,7 @@ mod request;
 mod rows;
 mod rule;
 mod sample;
+mod sites;
 mod status;
 mod strikes;
 mod template;
@@ -44,6 +45,7 @@ pub use program::Program;
 pub use remedy::Remedy;
 pub use request::{Input, Request};
 pub use sample::Sample;
+pub use sites::{revision, site_rows};
 pub use trial::Trial;
 
 /// The feed with the shadow updates of all rules. The client id of an entry is the feed of its rule.

@@ -6,6 +6,7 @@ use outpost_actors::rules::INGEST_TOPICS;
 use outpost_actors::shard::{FeedSpec, is_event_topic, is_of_each_node};
 use outpost_model::TopicFilter;
 use outpost_rule_sql::{Dialect, Plan};
+use outpost_sites::Selector;
 use outpost_wasm::Catalog;
 
 use crate::action::Step;
@@ -105,7 +106,8 @@ impl Program {
         let is_repeated = |filter: &TopicFilter| {
             is_of_each_node(filter.as_str()) && !filter.as_str().starts_with("$SYS/")
         };
-        let effect = if self.definition.once || self.definition.nodes.len() == 1 {
+        let Definition { once, nodes, sites, .. } = &self.definition;
+        let effect = if *once || nodes.len() == 1 || !sites.is_empty() {
             return None;
         } else if !self.timers.is_empty() {
             "each node runs its own timer"
@@ -186,6 +188,10 @@ fn check_extent(definition: &Definition) -> Result<(), String> {
     }
     if serde_json::to_vec(definition).is_ok_and(|json| json.len() > RULE_BYTES_MAX) {
         return Err(format!("a rule has {RULE_BYTES_MAX} bytes at most (RULE_BYTES_MAX)"));
+    }
+    if !Selector::parse_all(&definition.sites)?.is_empty() {
+        let why = "a rule runs on members (--on) or on sites (--site); add a second rule for both";
+        return if definition.nodes.is_empty() { Ok(()) } else { Err(why.into()) };
     }
     if definition.cluster && definition.nodes.len() != 1 {
         return Err(

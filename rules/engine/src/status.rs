@@ -151,6 +151,13 @@ impl Engine {
             }
             Condition::Elsewhere => match rule.placement.as_ref().and_then(Placement::runner) {
                 Some(runner) => format!("the rule runs on {runner}; ask that node"),
+                None if rule
+                    .program
+                    .as_ref()
+                    .is_ok_and(|one| !one.definition().sites.is_empty()) =>
+                {
+                    "the rule runs on sites; `outpost leaf show` has its state at each".to_owned()
+                }
                 None => format!("the rule names other nodes than {:?}", self.settings.node),
             },
             _ => format!("the rule is {}: {}", condition.name(), condition.cause()?),
@@ -226,6 +233,7 @@ mod tests {
             actions: vec![json!({ "sink": "history" })],
             description: "all of a".to_owned(),
             nodes: vec!["edge-1".to_owned()],
+            sites: vec!["region=north".to_owned()],
             cluster: true,
             once: true,
         });

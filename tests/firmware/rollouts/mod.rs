@@ -1,5 +1,6 @@
 //! `outpost rollout` on real nodes.
 
+mod leaves;
 pub mod plant;
 mod small;
 

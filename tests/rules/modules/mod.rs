@@ -9,6 +9,7 @@ use outpost_node::config::Config;
 use serde_json::{Value, json};
 
 use crate::clusters::messages::{Site, linked};
+use crate::support::leaves::Fleet;
 use crate::support::node::TestNode;
 use crate::support::scratch::Scratch;
 use crate::support::{http, until};
@@ -164,4 +165,23 @@ async fn each_node_verifies_with_its_own_keys_and_limits() {
 async fn the_example_module_is_built_from_its_source() {
     let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/vibration");
     Scratch::with(&format!("cd '{folder}'; sha256sum --check SHA256SUMS")).await;
+}
+
+#[e2e]
+async fn a_site_gets_the_modules_of_its_rules_and_no_others() {
+    let operator = Operator::new().await;
+    let fleet = Fleet::start_with(|config| operator.trust(config)).await;
+    let site = fleet.leaf_with("site-1", json!({}), |config| operator.trust(config)).await;
+    let hub = fleet.hub.http();
+    operator.add(hub, "other", &tagging(1)).await;
+    operator.add(hub, "m", &tagging(1)).await;
+    let sql = "SELECT wasm('m', *) AS out FROM 'in/#'";
+    operator.ok(hub, &format!("outpost rule add m --dialect aws --sql \"{sql}\" --site '*'")).await;
+    reaches(site.http(), "ready", 1).await;
+    operator.add(hub, "m", &tagging(2)).await;
+    reaches(site.http(), "ready", 2).await;
+    assert_eq!(http::get(site.http(), "/api/v1/modules/other").await.0, 404);
+    operator.ok(hub, "outpost rule rm m").await;
+    until("the module leaves", async || http::get(site.http(), "/api/v1/modules/m").await.0 == 404)
+        .await;
 }

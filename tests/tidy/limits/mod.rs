@@ -37,6 +37,8 @@ const SECTIONS: [(&str, &[&str]); 16] = [
             "core/membership/",
             "core/mesh/",
             "core/registry/",
+            "core/sites/",
+            "node/src/features/sites/",
             "core/flow/src/liveness",
             "actors/src/shard/peers/",
             "actors/src/shard/takeover/",

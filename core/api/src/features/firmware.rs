@@ -26,6 +26,12 @@ routes! {
         answer: RemovedRelease,
         errors: [404, 409, 507],
     }
+    /// Address a release to leaves. Leaves that no longer match delete it.
+    SendRelease = PUT "/api/v1/firmware/releases/{id}/sites" {
+        body: ReleaseSites,
+        answer: SentRelease,
+        errors: [404],
+    }
     /// Upload a missing file of an announced release, or a part of the file.
     /// A part begins and ends at a multiple of 1 MiB, or at the end of the file. Name it in the query or in `Content-Range`.
     UploadFirmware = PUT "/api/v1/firmware/files/{sha256}" {
@@ -71,7 +77,20 @@ queries! {
     }
 }
 
+requests! {
+    pub struct ReleaseSites {
+        /// Selectors such as `site-7` or `region=north`. They replace the present ones.
+        pub sites: Vec<String>,
+    }
+}
+
 answers! {
+    pub struct SentRelease {
+        pub sites: Vec<String>,
+        /// One sentence for each selector that matches no site.
+        pub warnings: Vec<String>,
+    }
+
     pub struct ReleaseList {
         pub releases: Vec<ReleaseInfo>,
         /// The public keys whose signatures this node trusts.
@@ -108,6 +127,8 @@ answers! {
         /// The bytes that this node has.
         pub held_bytes: u64,
         pub files: Vec<ReleaseFile>,
+        /// Selectors of the leaves that get the release.
+        pub sites: Vec<String>,
     }
 
     pub struct ReleaseFile {

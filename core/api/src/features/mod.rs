@@ -35,6 +35,7 @@ pub mod modules;
 pub mod rollouts;
 pub mod rules;
 pub mod sinks;
+pub mod sites;
 pub mod sources;
 pub mod things;
 
@@ -43,6 +44,7 @@ use crate::Group;
 pub const GROUPS: &[Group] = &[
     devices::GROUP,
     things::GROUP,
+    sites::GROUP,
     heartbeats::GROUP,
     bridges::GROUP,
     history::GROUP,

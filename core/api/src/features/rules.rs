@@ -117,9 +117,12 @@ foreign! {
         pub actions: Vec<Value>,
         #[serde(default)]
         pub description: String,
-        /// The nodes that run the rule. Empty: all.
+        /// The members that run the rule. Empty: all.
         #[serde(default)]
         pub nodes: Vec<String>,
+        /// Selectors of the leaves that run the rule instead of the members, such as `site-7` or `region=north`.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub sites: Vec<String>,
         /// The rule also reads the messages that other nodes have accepted.
         #[serde(default)]
         pub cluster: bool,
@@ -229,6 +232,8 @@ answers! {
         pub details: RuleDetails,
         /// A hint for the author.
         pub advice: Option<String>,
+        /// One sentence for each selector that matches no site.
+        pub warnings: Vec<String>,
     }
 
     pub struct RuleVersion {

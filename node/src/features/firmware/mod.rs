@@ -8,6 +8,7 @@ mod link;
 mod policy;
 pub mod rollouts;
 mod routes;
+mod sites;
 
 use std::future::ready;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use std::time::{Duration, Instant};
 use actix_web::HttpRequest;
 use actix_web::web::{Data, ServiceConfig};
 use outpost_actors::tree::{ChildSpec, TaskGroup};
+use outpost_api::features::sites::SiteItem;
 use outpost_images::Images;
 use outpost_model::{Meter, NodeId};
 use outpost_release::Trust;
@@ -30,6 +32,7 @@ use crate::config::{Checks, Config};
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
 use crate::http::policy::Policy;
+use crate::leaves::Leaves;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::registry::Registry;
 use crate::reload::LiveConfig;
@@ -46,6 +49,7 @@ pub struct FirmwareFeature {
 struct Releases {
     images: Images,
     registry: Registry,
+    leaves: Leaves,
     live: LiveConfig,
     data_thread: DataThreadHandle,
     trust: Mutex<Result<Trust, String>>,
@@ -70,6 +74,7 @@ impl FirmwareFeature {
         let releases = Releases {
             images: images.clone(),
             registry: node.registry.clone(),
+            leaves: node.leaves.clone(),
             live: node.live.clone(),
             data_thread: node.data_thread.clone(),
             trust: Mutex::new(node.config.firmware.trust()),
@@ -98,7 +103,7 @@ impl Feature for FirmwareFeature {
     }
 
     fn link_part(&self) -> Option<Arc<dyn LinkPart>> {
-        Some(Arc::new(self.releases.images.clone()))
+        Some(self.releases.clone())
     }
 
     fn is_public(&self, policy: &Policy, request: &HttpRequest) -> bool {
@@ -112,6 +117,18 @@ impl Feature for FirmwareFeature {
     fn observe<'a>(&'a self, meter: &'a mut (dyn Meter + Send)) -> BoxFuture<'a, ()> {
         self.releases.images.observe(meter, wall_ms());
         Box::pin(ready(()))
+    }
+
+    fn running(&self) -> BoxFuture<'_, Vec<SiteItem>> {
+        let item = |listed: outpost_images::Listed| SiteItem {
+            kind: outpost_sites::Kind::Release.word().to_owned(),
+            name: listed.id,
+            state: listed.state.to_owned(),
+            error: listed.reason.filter(|_| listed.state == "untrusted"),
+            ..SiteItem::default()
+        };
+        let releases = self.releases.images.inventory(wall_ms()).releases;
+        Box::pin(ready(releases.into_iter().map(item).collect()))
     }
 
     fn failing(&self) -> BoxFuture<'_, Vec<(String, String)>> {

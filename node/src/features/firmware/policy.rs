@@ -11,5 +11,6 @@ pub(super) const POLICIES: &[Policy] = &[
     viewer("GET", "/api/v1/firmware"),
     operator("POST", "/api/v1/firmware/releases"),
     operator("DELETE", "/api/v1/firmware/releases/{id}"),
+    operator("PUT", "/api/v1/firmware/releases/{id}/sites"),
     operator("PUT", "/api/v1/firmware/files/{sha256}"),
 ];

@@ -10,15 +10,17 @@ use actix_web::{HttpRequest, HttpResponse};
 use futures_util::StreamExt as _;
 use outpost_api::features::firmware::{
     AddRelease, AnnouncedRelease, FirmwareSlice, ListReleases, MissingFile, ReleaseFile,
-    ReleaseInfo, ReleaseList, RemoveRelease, RemovedRelease, UploadFirmware, UploadedFirmware,
+    ReleaseInfo, ReleaseList, ReleaseSites, RemoveRelease, RemovedRelease, SendRelease,
+    SentRelease, UploadFirmware, UploadedFirmware,
 };
-use outpost_images::{Change, Error, Images, Listed, Missing};
+use outpost_images::{Change, Error, Listed, Missing};
 use outpost_release::{Digest, File};
 use outpost_rollouts::Rollouts;
+use outpost_sites::Kind;
 
 use super::{Releases, wall_ms};
 use crate::http::error::{self, ApiError, Body, BodyMax, method_not_allowed};
-use crate::http::typed::{answer, answer_with};
+use crate::http::typed::{self, answer, answer_with};
 use crate::http::{AuditDetail, is_crowded};
 
 /// The rest of a refused upload is read for this time. Most clients read the reason only after sending all.
@@ -38,6 +40,11 @@ pub(super) fn all(api: &mut ServiceConfig) {
         web::resource("/api/v1/firmware/releases/{id}")
             .delete(remove)
             .default_service(only("DELETE")),
+    )
+    .service(
+        web::resource("/api/v1/firmware/releases/{id}/sites")
+            .put(send)
+            .default_service(only("PUT")),
     )
     .service(
         web::resource("/api/v1/firmware/files/{sha256}").put(upload).default_service(only("PUT")),
@@ -80,7 +87,7 @@ async fn list(releases: Data<Releases>) -> HttpResponse {
     let images = &releases.images;
     let (inventory, catalog) = (images.inventory(wall_ms()), images.catalog());
     answer::<ListReleases>(&ReleaseList {
-        releases: inventory.releases.into_iter().map(|listed| shown(images, listed)).collect(),
+        releases: inventory.releases.into_iter().map(|listed| shown(&releases, listed)).collect(),
         keys: catalog.trust.keys.iter().map(ToString::to_string).collect(),
         url: images.base_url(),
         signatures_min: catalog.trust.signatures_min as u64,
@@ -90,8 +97,8 @@ async fn list(releases: Data<Releases>) -> HttpResponse {
     })
 }
 
-fn shown(images: &Images, listed: Listed) -> ReleaseInfo {
-    let release = listed.release;
+fn shown(releases: &Releases, listed: Listed) -> ReleaseInfo {
+    let (images, release) = (&releases.images, listed.release);
     let file = |file: &File| ReleaseFile {
         name: file.name.clone(),
         size: file.size,
@@ -100,6 +107,7 @@ fn shown(images: &Images, listed: Listed) -> ReleaseInfo {
         path: images.path(file),
     };
     ReleaseInfo {
+        sites: releases.sites_of(&listed.id),
         id: listed.id,
         name: release.name.clone(),
         version: release.version.clone(),
@@ -158,9 +166,31 @@ async fn remove(
 ) -> Result<HttpResponse, ApiError> {
     let _changing = releases.changing.lock().await;
     let warnings = rollouts.removal_warnings(&id);
-    write(&releases, releases.images.removal(&id).await).await?;
+    let address = (!releases.sites_of(&id).is_empty()).then(|| (Kind::Release.key(&id), None));
+    let rows = releases.images.removal(&id).await;
+    write(&releases, rows.map(|rows| rows.into_iter().chain(address).collect())).await?;
     warnings.iter().for_each(|warning| tracing::warn!("firmware: {warning}"));
     Ok(answer::<RemoveRelease>(&RemovedRelease { removed: id.into_inner(), warnings }))
+}
+
+async fn send(
+    releases: Data<Releases>,
+    id: Path<String>,
+    body: Body,
+    limit: Data<BodyMax>,
+) -> Result<HttpResponse, ApiError> {
+    let ReleaseSites { sites } = typed::json(&error::body(body, **limit)?)?;
+    let selectors =
+        crate::sites::selectors(&releases.leaves, &sites).map_err(ApiError::bad_request)?;
+    let _changing = releases.changing.lock().await;
+    let catalog = releases.images.catalog();
+    let release = catalog.trusted(&id).map_err(|why| ApiError::new(404, format!("{id}: {why}")))?;
+    write(&releases, Ok(vec![super::sites::address(release, &selectors)])).await?;
+    let warnings = crate::sites::warnings(&releases.leaves, &selectors);
+    let mut response =
+        answer::<SendRelease>(&SentRelease { sites: releases.sites_of(&id), warnings });
+    response.extensions_mut().insert(AuditDetail(format!("{id} to [{}]", sites.join(" "))));
+    Ok(response)
 }
 
 async fn upload(

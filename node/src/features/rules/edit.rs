@@ -7,6 +7,7 @@ use outpost_rule_engine::{Definition, History, Program, check_name};
 
 use super::{ROWS, RuleFeature};
 use crate::http::error::ApiError;
+use crate::sites;
 use crate::system::{clock, random};
 
 const CHOICE_LOOKS: usize = 100;
@@ -14,6 +15,9 @@ const CHOICE_LOOK_EVERY: Duration = Duration::from_millis(20);
 
 impl RuleFeature {
     pub(super) fn history(&self, name: &str) -> Result<History, ApiError> {
+        if let Some(history) = self.0.rule_of_hub(name) {
+            return Ok(history);
+        }
         let row = self.0.registry.get(&key(name)).ok_or_else(|| unknown(name))?;
         Ok(History::decode(&row))
     }
@@ -31,16 +35,18 @@ impl RuleFeature {
     }
 
     /// Adds a rule, or a version of it. `expected` is the version that must be in force; 0 stands for none.
-    /// Returns an advice for its author.
+    /// Returns an advice and warnings for its author.
     pub(super) async fn put(
         &self,
         name: &str,
         definition: Definition,
         expected: Option<u64>,
         by: &str,
-    ) -> Result<Option<String>, ApiError> {
+    ) -> Result<(Option<String>, Vec<String>), ApiError> {
         check_name(name).map_err(ApiError::bad_request)?;
         let program = self.compile(name, definition).await?;
+        let selectors = sites::selectors(&self.0.leaves, &program.definition().sites);
+        let warnings = sites::warnings(&self.0.leaves, &selectors.map_err(ApiError::bad_request)?);
         self.check_here(&program)?;
         let _editing = self.0.editing.lock().await;
         let mut history = self.history(name).or_else(|_| self.new_history())?;
@@ -63,7 +69,9 @@ impl RuleFeature {
         history.enabled &= !program.definition().disabled;
         self.store(name, Some(&history)).await?;
         let is_cluster = self.0.live.borrow().cluster.is_some();
-        Ok(program.advice_for_cluster().filter(|_| is_cluster))
+        let advice =
+            program.advice_for_cluster().filter(|_| is_cluster && !self.0.leaves.is_leaf());
+        Ok((advice, warnings))
     }
 
     /// Waits briefly until a rule that runs once has a node, so that the answer to a change can name the node.
@@ -112,8 +120,18 @@ impl RuleFeature {
     }
 
     async fn store(&self, name: &str, history: Option<&History>) -> Result<(), ApiError> {
+        if self.0.rule_of_hub(name).is_some() {
+            return Err(ApiError::new(
+                409,
+                format!("rule {name} comes from the hub; change it there"),
+            ));
+        }
         let row = history.map(|history| history.encode().into());
         self.0.registry.write(vec![(key(name), row)]).await.map_err(ApiError::unavailable)?;
+        // After a failure, `address_rules` tries again.
+        if !self.0.leaves.is_leaf() {
+            self.write_site_rows().await;
+        }
         let later = |_| {
             ApiError::unavailable(
                 "the change is stored, but not in force yet: the data thread restarts",

@@ -13,6 +13,7 @@ mod remedies;
 mod rounds;
 mod routes;
 mod shadow_writer;
+mod sites;
 mod surroundings;
 
 use std::collections::BTreeSet;
@@ -23,6 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use actix_web::web::{Data, ServiceConfig};
 use outpost_actors::shard::FeedView;
 use outpost_actors::tree::ChildSpec;
+use outpost_api::features::sites::SiteItem;
 use outpost_model::{Meter, Observe};
 use outpost_rule_engine::{Engine, RULE_FEEDS, Settings};
 use outpost_rule_sql::StateLimits;
@@ -36,6 +38,7 @@ use crate::config::Config;
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
 use crate::http::policy::Policy;
+use crate::leaves::Leaves;
 use crate::mqtt::data_thread::{DataThreadHandle, Unavailable};
 use crate::registry::Registry;
 use crate::reload::LiveConfig;
@@ -55,6 +58,8 @@ struct Shared {
     signal: Arc<Notify>,
     /// Held from the reading of a rule's row until its change is stored.
     editing: tokio::sync::Mutex<()>,
+    /// Held from the reading of the rules until their rows for sites are stored.
+    addressing: tokio::sync::Mutex<()>,
     /// Rules refused for `rules.rules_max`.
     refused: AtomicU64,
     live: LiveConfig,
@@ -63,6 +68,7 @@ struct Shared {
     data_thread: DataThreadHandle,
     shadows: ShadowHandle,
     peers: Peers,
+    leaves: Leaves,
     store: Arc<DiskStore>,
 }
 
@@ -84,6 +90,8 @@ impl RuleFeature {
             running: Mutex::new(Running { engine, is_open: false, waiting: Vec::new() }),
             signal: node.data_thread.feed_signal(RULE_FEEDS),
             editing: tokio::sync::Mutex::default(),
+            addressing: tokio::sync::Mutex::default(),
+            leaves: node.leaves.clone(),
             refused: AtomicU64::new(0),
             live: node.live.clone(),
             modules: modules.catalog(),
@@ -108,7 +116,12 @@ impl Feature for RuleFeature {
         let task = ChildSpec::task(ROLE, move || {
             let rules = rules.clone();
             async move {
-                tokio::join!(rules.run_rounds(), rules.write_shadows(), rules.apply_remedies());
+                tokio::join!(
+                    rules.run_rounds(),
+                    rules.write_shadows(),
+                    rules.apply_remedies(),
+                    rules.address_rules()
+                );
             }
         });
         vec![task.with_role(ROLE)]
@@ -128,6 +141,10 @@ impl Feature for RuleFeature {
             meter.set("rules.queued", queued);
             meter.set("rules.refused_total", self.0.refused.load(Relaxed));
         })
+    }
+
+    fn running(&self) -> BoxFuture<'_, Vec<SiteItem>> {
+        Box::pin(self.site_items())
     }
 
     fn failing(&self) -> BoxFuture<'_, Vec<(String, String)>> {

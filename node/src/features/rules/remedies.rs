@@ -1,9 +1,10 @@
 //! Carries out the actions `disconnect` and `resend_delta`. They wait in a feed, so a slow peer delays no rule, and a crash
 //! loses none. After a crash, the last ones may be carried out again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use outpost_actors::shard::{FeedEntry, FeedError};
 use outpost_model::NodeId;
 use outpost_rule_engine::{REMEDY_FEED, Remedy};
@@ -96,7 +97,9 @@ impl RuleFeature {
         names.retain(|name| !found.contains(name));
         if !names.is_empty() {
             let peers = &self.0.peers;
-            for (node, answer) in peers.ask(peers.names().await, DISCONNECT, &json!(names)).await {
+            let mut answers = peers.ask(peers.names().await, DISCONNECT, &json!(names)).await;
+            answers.extend(self.disconnect_at_leaves(&names).await);
+            for (node, answer) in answers {
                 match serde_json::from_value::<BTreeSet<String>>(answer) {
                     Ok(theirs) => found.extend(theirs),
                     Err(_) => unanswered.push(node),
@@ -104,6 +107,21 @@ impl RuleFeature {
             }
         }
         Some((found, unanswered))
+    }
+
+    /// Each leaf of this hub gets the names of its own devices only.
+    async fn disconnect_at_leaves(&self, names: &BTreeSet<String>) -> Vec<(String, Value)> {
+        let node = self.0.live.borrow().node.name.clone();
+        let mut by_leaf = BTreeMap::<String, Vec<String>>::new();
+        for name in names {
+            if let Some(leaf) = self.0.leaves.owner_of(name).filter(|leaf| leaf.hub == node) {
+                by_leaf.entry(leaf.name.clone()).or_default().push(name.clone());
+            }
+        }
+        let ask = |(leaf, names): (String, Vec<String>)| async move {
+            self.0.peers.ask([leaf].into(), DISCONNECT, &json!(names)).await
+        };
+        join_all(by_leaf.into_iter().map(ask)).await.concat()
     }
 
     async fn count_failure(&self, entry: &FeedEntry, cause: String) {

@@ -24,6 +24,7 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 /// The things that the engine follows.
 struct Sources {
     rows: watch::Receiver<u64>,
+    rows_of_hub: watch::Receiver<u64>,
     modules: watch::Receiver<Catalog>,
     live: LiveConfig,
 }
@@ -51,6 +52,7 @@ impl RuleFeature {
     async fn open_and_run(&self) -> Result<Infallible, Failure> {
         let mut sources = Sources {
             rows: self.0.registry.watch(ROWS),
+            rows_of_hub: self.0.registry.watch(outpost_sites::RULE_ROWS),
             modules: self.0.modules.clone(),
             live: self.0.live.clone(),
         };
@@ -133,7 +135,7 @@ impl RuleFeature {
         if let Some(catalog) = news(&mut sources.modules) {
             self.briefly(move |running| running.engine.set_modules(&catalog)).await;
         }
-        if news(&mut sources.rows).is_some() {
+        if news(&mut sources.rows).or(news(&mut sources.rows_of_hub)).is_some() {
             self.blocking(|shared| shared.running.lock().engine.set_rules(&shared.stored_rules()))
                 .await;
         }
@@ -146,6 +148,7 @@ impl RuleFeature {
             () = self.0.signal.notified() => {}
             () = sleep(Duration::from_millis(wait_ms.unwrap_or(0))), if wait_ms.is_some() => {}
             Ok(()) = sources.rows.changed() => sources.rows.mark_changed(),
+            Ok(()) = sources.rows_of_hub.changed() => sources.rows_of_hub.mark_changed(),
             Ok(()) = sources.modules.changed() => sources.modules.mark_changed(),
             Ok(()) = sources.live.changed() => sources.live.mark_changed(),
         }
@@ -155,7 +158,9 @@ impl RuleFeature {
 impl Shared {
     fn stored_rules(&self) -> BTreeMap<String, Bytes> {
         let rows = self.registry.scan(ROWS, None, usize::MAX).into_iter();
-        rows.map(|(key, row)| (key[ROWS.len()..].to_owned(), row)).collect()
+        let own = rows.map(|(key, row)| (key[ROWS.len()..].to_owned(), row));
+        // At a leaf, a rule of the hub replaces an own one with the same name.
+        own.chain(self.rules_of_hub()).collect()
     }
 }
 

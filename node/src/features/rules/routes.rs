@@ -179,11 +179,15 @@ async fn read_aside(rules: &Rules, name: &str) -> Result<Vec<KeptAside>, ApiErro
         .map_err(ApiError::unavailable)
 }
 
-async fn audited(rules: Rules, name: Name, advice: Option<String>) -> Answer {
+async fn audited(
+    rules: Rules,
+    name: Name,
+    (advice, warnings): (Option<String>, Vec<String>),
+) -> Answer {
     rules.chosen(&name).await;
     let details = details(&rules, &name).await?;
     let detail = format!("{} version {}", details.status.name, details.status.version);
-    let mut response = answer::<PutRule>(&ChangedRule { details, advice });
+    let mut response = answer::<PutRule>(&ChangedRule { details, advice, warnings });
     response.extensions_mut().insert(AuditDetail(detail));
     Ok(response)
 }

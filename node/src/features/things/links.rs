@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use outpost_cluster::{BoxFuture, LinkFull, LinkHandle};
-use outpost_health::Health;
+use outpost_health::{Health, LeafShare};
 use outpost_membership::PeerFrame;
 use outpost_model::NodeId;
 use serde::{Deserialize, Serialize};
@@ -13,6 +13,7 @@ use tracing::{debug, warn};
 use super::Supervisor;
 use crate::cluster::links::LinkPart;
 use crate::cluster::queries::Responder;
+use crate::leaves::{Leaf, Role};
 use crate::system::clock;
 
 /// The subject of the questions below.
@@ -33,8 +34,32 @@ impl Supervisor {
         self.links.lock().values().for_each(|link| self.send_to(link, health));
     }
 
+    /// Drops the reports of leaves that are gone, have another hub, or have lost a part of their share.
+    pub(super) async fn follow_leaves(&self) {
+        let mut leaves = self.leaves.watch();
+        let mut before = leaves.borrow_and_update().clone();
+        while leaves.changed().await.is_ok() {
+            let after = leaves.borrow_and_update().clone();
+            let health = &mut *self.health();
+            for (id, old) in before.iter().filter(|(_, old)| old.hub == self.name) {
+                match after.get(id).filter(|new| new.hub == self.name) {
+                    Some(new) if new.share == old.share => {}
+                    Some(new) => with_share(new, |share| health.handle_new_share(share)),
+                    None => health.forget_nodes(&|name| name == old.name),
+                }
+            }
+            before = after;
+            self.things.wake();
+        }
+    }
+
     fn send_to(&self, link: &LinkHandle, health: &mut Health) {
-        while let Some(frame) = health.poll_frame(&link.peer().name) {
+        let peer = link.peer();
+        let mut next = || match &peer.role {
+            Role::Hub(own) => with_share(own, |share| health.poll_frame_for_hub(&peer.name, share)),
+            _ => health.poll_frame(&peer.name),
+        };
+        while let Some(frame) = next() {
             self.frames_sent.fetch_add(1, Relaxed);
             match link.try_send(PeerFrame::Health(frame.into())) {
                 Ok(()) => {}
@@ -51,7 +76,15 @@ impl Supervisor {
     }
 }
 
+fn with_share<T>(leaf: &Leaf, act: impl FnOnce(LeafShare<'_>) -> T) -> T {
+    act(LeafShare { leaf: &leaf.name, has_thing: &|thing| leaf.share.has_thing(thing) })
+}
+
 impl LinkPart for Supervisor {
+    fn serves_leaves(&self) -> bool {
+        true
+    }
+
     fn peer_up(&self, link: &LinkHandle) {
         let peer = link.peer();
         if peer.legacy {
@@ -76,7 +109,15 @@ impl LinkPart for Supervisor {
         let PeerFrame::Health(bytes) = frame else { return false };
         let mut health = self.health();
         if let Some(link) = self.links.lock().get(&peer) {
-            if health.handle_frame(&link.peer().name, bytes).is_err() {
+            let had_foreign = match &link.peer().role {
+                Role::Leaf(leaf) => {
+                    with_share(leaf, |share| health.handle_frame_of_leaf(share, bytes))
+                }
+                _ => health.handle_frame(&link.peer().name, bytes).map(|()| false),
+            };
+            if had_foreign == Ok(true) {
+                self.leaves.note_outside(peer, "the health of foreign devices");
+            } else if had_foreign.is_err() {
                 debug!(
                     "skipping an unknown frame of {} about the health of devices",
                     link.peer().name

@@ -41,6 +41,7 @@ use crate::config::{Checks, Config};
 use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
 use crate::http::policy::Policy;
+use crate::leaves::Leaves;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::registry::Registry;
 use crate::reload::LiveConfig;
@@ -63,6 +64,7 @@ struct Supervisor {
     shard: DataThreadHandle,
     shadows: ShadowHandle,
     peers: Peers,
+    leaves: Leaves,
     things: Things,
     /// Weak, because links and requests may outlive the node.
     store: Weak<DiskStore>,
@@ -99,6 +101,7 @@ impl ThingsFeature {
             shard: node.data_thread.clone(),
             shadows: node.shadows.clone(),
             peers: node.peers.clone(),
+            leaves: node.leaves.clone(),
             things: node.things.clone(),
             store: Arc::downgrade(node.store),
             watches: Mutex::new(Arc::new(Watches::new(node.config))),
@@ -110,6 +113,9 @@ impl ThingsFeature {
             signs_lost: AtomicU64::new(0),
             frames_sent: AtomicU64::new(0),
         });
+        for rows in [profiles::LABELS, profiles::PAUSE, profiles::WATCH] {
+            node.registry.send_down(outpost_registry::Down::of_things(rows));
+        }
         node.things.set_judge(Arc::<Supervisor>::downgrade(&supervisor));
         node.peers.serve(links::SUBJECT, Arc::<Supervisor>::downgrade(&supervisor));
         Self { supervisor, tasks: TaskGroup::default() }
@@ -144,6 +150,7 @@ impl Feature for ThingsFeature {
                     supervisor.follow_profiles(),
                     supervisor.follow_shadows(),
                     supervisor.write_batches(),
+                    supervisor.follow_leaves(),
                 );
             }
         })]

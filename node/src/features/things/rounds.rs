@@ -150,7 +150,9 @@ impl Supervisor {
     }
 
     fn has_overview(&self, config: &Config) -> bool {
-        let Some(cluster) = &config.cluster else { return false };
+        let Some(cluster) = config.cluster.as_ref().filter(|_| !self.leaves.is_leaf()) else {
+            return false;
+        };
         match config.fleet.overview {
             Overview::Auto => cluster.seeds.is_empty() || self.is_dialled.load(Relaxed),
             choice => choice == Overview::Yes,

@@ -43,18 +43,29 @@ async fn push(
     }
     let text = outpost_security::text::decode(&body)
         .map_err(|why| ApiError::bad_request(format!("cannot read the body: {why}")))?;
-    answer(within(reloader.push(Some(text.into()), query.force)).await?)
+    answer(&reloader, Some(text.into()), &query).await
 }
 
 async fn withdraw(
     reloader: Data<Reloader>,
     query: Query<PushQuery>,
 ) -> Result<HttpResponse, ApiError> {
-    answer(within(reloader.push(None, query.force)).await?)
+    answer(&reloader, None, &query).await
 }
 
-fn answer(result: Result<String, PushError>) -> Result<HttpResponse, ApiError> {
-    result.map(|push| typed::answer::<PushConfig>(&Pushed { push })).map_err(|why| {
+async fn answer(
+    reloader: &Reloader,
+    text: Option<String>,
+    query: &PushQuery,
+) -> Result<HttpResponse, ApiError> {
+    let result = if let Some(sites) = &query.sites {
+        let selectors: Vec<_> = sites.split(' ').map(str::to_owned).collect();
+        within(reloader.push_to_sites(text, &selectors, query.force)).await?
+    } else {
+        let push = within(reloader.push(text, query.force)).await?;
+        push.map(|push| Pushed { push, warnings: Vec::new() })
+    };
+    result.map(|pushed| typed::answer::<PushConfig>(&pushed)).map_err(|why| {
         let code = if matches!(why, PushError::Invalid(_)) { 400 } else { 503 };
         ApiError::new(code, why.to_string())
     })

@@ -80,7 +80,12 @@ impl State {
             Some(cause) => parts.problems.set(NAME, cause),
             None => parts.problems.clear(NAME),
         }
-        Report { id: push.id, error, restart: self.status.disk.restart.clone() }
+        Report {
+            id: push.id,
+            error,
+            restart: self.status.disk.restart.clone(),
+            ..Report::default()
+        }
     }
 
     fn save_copy(&self, text: Option<&str>) -> Result<(), String> {

@@ -10,11 +10,14 @@ use outpost_registry::Table;
 use outpost_rollout_plan::{PREFIX, Row, State, Summary};
 use outpost_rollouts::{Answer, Host, Rollouts};
 use outpost_shadow::{RequestKind, ShadowKey};
+use outpost_sites::Kind;
 use serde_json::Value;
 
 use crate::audit::{Act, Audit};
 use crate::auth::devices::{DEVICES_PAGE_MAX, Devices};
+use crate::cluster::peers::Peers;
 use crate::feature::Context;
+use crate::leaves::Leaves;
 use crate::registry::{REGISTRY_BYTES_MAX, Registry};
 use crate::reload::LiveConfig;
 use crate::shadow::{ShadowCommand, ShadowHandle};
@@ -24,6 +27,8 @@ use crate::things::Things;
 struct NodeHost {
     live: LiveConfig,
     registry: Registry,
+    leaves: Leaves,
+    peers: Peers,
     devices: Devices,
     shadows: ShadowHandle,
     things: Things,
@@ -36,6 +41,8 @@ pub(crate) fn open(node: &Context<'_>, images: &Images) -> Rollouts {
     let host = NodeHost {
         live: node.live.clone(),
         registry: node.registry.clone(),
+        leaves: node.leaves.clone(),
+        peers: node.peers.clone(),
         devices: node.devices.clone(),
         shadows: node.shadows.clone(),
         things: node.things.clone(),
@@ -108,6 +115,31 @@ impl Host for NodeHost {
 
     fn select<'a>(&'a self, condition: &'a str) -> Answer<'a, Result<Vec<String>, String>> {
         Box::pin(self.things.select(condition))
+    }
+
+    fn has_sites(&self) -> bool {
+        !self.leaves.all().is_empty()
+    }
+
+    fn site_of(&self, device: &str) -> Option<String> {
+        Some(self.leaves.owner_of(device)?.name.clone())
+    }
+
+    fn hub_of(&self, site: &str) -> Option<String> {
+        Some(self.leaves.get(site)?.hub.clone())
+    }
+
+    fn site_without(&self, device: &str, release: &str) -> Option<String> {
+        let leaf = self.leaves.owner_of(device)?;
+        let is_addressed = self.registry.read(|table| {
+            let address = Kind::Release.address(table, release);
+            address.is_some_and(|address| address.reaches(&leaf.name, &leaf.labels))
+        });
+        (!is_addressed).then(|| leaf.name.clone())
+    }
+
+    fn is_linked(&self, node: &str) -> bool {
+        self.peers.is_linked(node)
     }
 
     fn audit(&self, decision: &Summary) {

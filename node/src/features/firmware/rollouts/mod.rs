@@ -5,6 +5,7 @@ mod connections;
 mod host;
 mod policy;
 mod routes;
+mod sites;
 
 use std::future::ready;
 use std::sync::Arc;
@@ -31,6 +32,7 @@ const ROLE: &str = "rollouts";
 pub struct RolloutFeature {
     rollouts: Rollouts,
     watcher: Arc<Watcher>,
+    sites: sites::Sites,
 }
 
 impl Configured for RolloutFeature {
@@ -46,7 +48,8 @@ impl RolloutFeature {
         rollouts.watch_standings(Box::new(move |device, Standing { version, failure }| {
             things.tell(device, Fact::Update { version, failure });
         }));
-        Self { rollouts: rollouts.clone(), watcher: Arc::new(Watcher::new(node, rollouts)) }
+        let (watcher, sites) = (Arc::new(Watcher::new(node, rollouts)), sites::Sites::new(node));
+        Self { rollouts: rollouts.clone(), watcher, sites }
     }
 }
 
@@ -61,10 +64,17 @@ impl Feature for RolloutFeature {
 
     fn late_children(&self) -> Vec<ChildSpec> {
         let (rollouts, watcher) = (self.rollouts.clone(), Arc::clone(&self.watcher));
+        let sites = self.sites.clone();
         let task = ChildSpec::task(ROLE, move || {
             let (rollouts, watcher) = (rollouts.clone(), Arc::clone(&watcher));
+            let sites = sites.clone().follow(rollouts.clone());
             async move {
-                tokio::join!(rollouts.run(), watcher.follow_connections(), watcher.follow_groups());
+                tokio::join!(
+                    rollouts.run(),
+                    sites,
+                    watcher.follow_connections(),
+                    watcher.follow_groups()
+                );
             }
         });
         vec![task.with_role(ROLE)]

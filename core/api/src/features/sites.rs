@@ -1,0 +1,129 @@
+//! The fleet of sites: the state of each leaf, and what it runs.
+
+use std::collections::BTreeMap;
+
+routes! {
+    "Sites";
+    /// List the leaves of all hubs, the worst first.
+    ListSites = GET "/api/v1/sites" {
+        query: SitePageQuery,
+        answer: SitePage,
+    }
+    /// Show a leaf with its share and with what it runs.
+    ShowSite = GET "/api/v1/sites/{name}" {
+        answer: SiteDetails,
+        errors: [404],
+    }
+}
+
+queries! {
+    pub struct SitePageQuery {
+        /// Only the sites that match this selector, such as `region=north` or `shop-*`.
+        pub site: Option<String>,
+        /// Only the sites in this state.
+        pub state: Option<SiteState>,
+        /// The `next` of the previous page.
+        pub after: Option<String>,
+        pub limit: Option<usize>,
+    }
+}
+
+choices! {
+    /// The worst comes first.
+    pub enum SiteState {
+        /// The site has no link to its hub.
+        Away,
+        /// The site's hub does not answer.
+        #[default]
+        Unknown,
+        /// The site reports an error.
+        Failing,
+        /// The site does not run all that is addressed to it yet.
+        Behind,
+        /// The site has never reported.
+        New,
+        Ok,
+    }
+}
+
+answers! {
+    pub struct SitePage {
+        pub sites: Vec<SiteSummary>,
+        /// The number of sites in each state, among all that match `site`.
+        pub states: BTreeMap<String, u64>,
+        /// Null on the last page.
+        pub next: Option<String>,
+    }
+
+    /// The figures of the link are null while the hub does not answer.
+    pub struct SiteSummary {
+        pub name: String,
+        pub hub: String,
+        pub labels: BTreeMap<String, String>,
+        pub state: SiteState,
+        /// The reason for the state.
+        pub cause: Option<String>,
+        /// The start or the end of the last link, in milliseconds since 1970. Null without a link since the hub's start.
+        pub since_wall_ms: Option<u64>,
+        /// Messages that wait at the hub for the site.
+        pub backlog: Option<u64>,
+        /// The version of Outpost in the site's last report.
+        pub version: Option<String>,
+        /// `pending`, or `rejected: ` with the reason. Null while the site follows all its pushes.
+        pub settings: Option<String>,
+        /// Bytes on the line in both directions, since midnight UTC.
+        pub bytes_today: Option<u64>,
+        pub bytes_yesterday: Option<u64>,
+        /// Things that the site has sent outside its share, since the hub's start.
+        pub outside_share: Option<u64>,
+    }
+
+    pub struct SiteDetails {
+        #[serde(flatten)]
+        pub summary: SiteSummary,
+        /// Topic filters whose messages go to the hub.
+        pub up: Vec<String>,
+        /// Topic filters whose messages the site may get.
+        pub down: Vec<String>,
+        /// Patterns of the names of its devices.
+        pub things: Vec<String>,
+        pub report: SiteReport,
+    }
+
+    /// The site's own words, as of its last link. The hub adds only the items that are `pending`.
+    pub struct SiteReport {
+        /// The version of Outpost.
+        pub version: String,
+        /// The digest of the configuration in force.
+        pub config_sha256: String,
+        pub items: Vec<SiteItem>,
+        /// Items that did not fit into the report.
+        pub left_out: u64,
+    }
+
+    pub struct SiteItem {
+        /// `rule`, `settings`, `release` or `problem`.
+        pub kind: String,
+        /// For settings, the selector of the push.
+        pub name: String,
+        /// The version of a rule, or the id of a push.
+        pub revision: String,
+        /// Such as `running`, `applied`, `rejected`, `ready` or `pending`.
+        pub state: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub error: Option<String>,
+        /// The revision that is addressed to the site, while the item is `pending`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub wanted: Option<String>,
+    }
+}
+
+list_field!(SitePage.sites);
+
+impl SiteState {
+    pub const WORDS: [&str; 6] = ["away", "unknown", "failing", "behind", "new", "ok"];
+
+    pub fn word(self) -> &'static str {
+        Self::WORDS[self as usize]
+    }
+}

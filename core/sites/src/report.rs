@@ -1,0 +1,235 @@
+//! A site's report of what it runs, and the state that follows from the report.
+//!
+//! A stolen site can write any bytes. So a report is cut to its limits again when it is read, and it is only ever shown.
+
+use outpost_api::features::sites::{SiteItem, SiteReport, SiteState, SiteSummary};
+use outpost_registry::Table;
+
+use crate::{Kind, Labels, REPORT_ROWS};
+
+/// Bytes of a site's report. Items that work are left out first, and the report counts them (`left_out`).
+pub const REPORT_BYTES_MAX: usize = 32 << 10;
+
+/// The state of an item that is addressed to a site, and that the site has not reported in that revision.
+pub const PENDING: &str = "pending";
+
+/// The kind of an item that is a failing part of the site, such as a sink.
+pub const PROBLEM: &str = "problem";
+
+const NAME_BYTES: usize = 512;
+const WORD_BYTES: usize = 64;
+const ERROR_BYTES: usize = 400;
+
+pub fn key(site: &str) -> String {
+    format!("{REPORT_ROWS}{site}")
+}
+
+pub fn encode(mut report: SiteReport) -> Vec<u8> {
+    clean(&mut report);
+    let (mut failing, working): (Vec<_>, Vec<_>) =
+        std::mem::take(&mut report.items).into_iter().partition(|item| item.error.is_some());
+    failing.extend(working);
+    // The rest of the report has two words and two numbers, and JSON may double the words.
+    let mut room = REPORT_BYTES_MAX - 8 * WORD_BYTES;
+    for item in failing {
+        let bytes = outpost_api::to_json(&item).to_string().len() + 1;
+        match room.checked_sub(bytes) {
+            Some(left) => {
+                room = left;
+                report.items.push(item);
+            }
+            None => report.left_out += 1,
+        }
+    }
+    outpost_api::to_json(&report).to_string().into_bytes()
+}
+
+/// A report that cannot be read becomes a report of that problem.
+pub fn decode(row: &[u8]) -> SiteReport {
+    let read = (row.len() <= REPORT_BYTES_MAX).then(|| serde_json::from_slice(row).ok()).flatten();
+    let mut report = read.unwrap_or_else(|| SiteReport {
+        items: vec![problem("report", "the site's report cannot be read")],
+        ..SiteReport::default()
+    });
+    clean(&mut report);
+    report
+}
+
+pub fn problem(part: &str, cause: &str) -> SiteItem {
+    SiteItem {
+        kind: PROBLEM.to_owned(),
+        name: part.to_owned(),
+        state: "failing".to_owned(),
+        error: Some(cause.to_owned()),
+        ..SiteItem::default()
+    }
+}
+
+/// The site's last report, with each item that the site still lacks. `false`: the site has never reported.
+pub fn compared(table: &Table, site: &str, labels: &Labels) -> (SiteReport, bool) {
+    let stored = table.get(&key(site));
+    let mut report = stored.map(decode).unwrap_or_default();
+    for kind in Kind::ALL {
+        let addressed = kind.addresses(table).filter(|(_, address)| address.reaches(site, labels));
+        for (name, address) in addressed {
+            let is_meant = |item: &&mut SiteItem| item.kind == kind.word() && item.name == name;
+            let wanted = Some(address.revision.to_owned());
+            match report.items.iter_mut().find(is_meant) {
+                Some(item) if item.revision == address.revision => {}
+                Some(item) => (item.state, item.wanted) = (PENDING.to_owned(), wanted),
+                None if report.left_out > 0 => {}
+                None => report.items.push(SiteItem {
+                    kind: kind.word().to_owned(),
+                    name: name.to_owned(),
+                    state: PENDING.to_owned(),
+                    wanted,
+                    ..SiteItem::default()
+                }),
+            }
+        }
+    }
+    (report, stored.is_some())
+}
+
+/// The state of a site with its cause. `is_linked` is `None` if the site's hub does not answer.
+pub fn judge(
+    report: &SiteReport,
+    has_reported: bool,
+    is_linked: Option<bool>,
+) -> (SiteState, Option<String>) {
+    let mut errors = report.items.iter().filter_map(|item| Some((item, item.error.as_deref()?)));
+    // A running rule keeps its last error, even if a single bad message has caused the error long ago.
+    let failing = errors.clone().find(|(item, _)| item.state != "running");
+    let behind = report.items.iter().find(|item| [PENDING, "incomplete"].contains(&&*item.state));
+    let cause = |item: &SiteItem, why: &str| match &*item.kind {
+        PROBLEM => Some(format!("{}: {why}", item.name)),
+        kind => Some(format!("{kind} {}: {why}", item.name)),
+    };
+    match (is_linked, failing, behind) {
+        (None, ..) => (SiteState::Unknown, Some("its hub does not answer".to_owned())),
+        (Some(false), ..) if !has_reported => (SiteState::New, None),
+        (Some(false), ..) => (SiteState::Away, None),
+        (_, Some((item, why)), _) => (SiteState::Failing, cause(item, why)),
+        (_, _, Some(item)) => (SiteState::Behind, cause(item, &item.state)),
+        _ => (SiteState::Ok, errors.next().and_then(|(item, why)| cause(item, why))),
+    }
+}
+
+/// The reason why a site does not follow its pushes.
+pub fn settings_fault(report: &SiteReport) -> Option<String> {
+    let mut pushes = report.items.iter().filter(|item| item.kind == Kind::Settings.word());
+    if pushes.clone().any(|item| item.state == PENDING) {
+        return Some(PENDING.to_owned());
+    }
+    pushes.find_map(|item| Some(format!("rejected: {}", item.error.as_ref()?)))
+}
+
+/// Sorts the worst site first: by state, then by the longer backlog, then by name. It also marks a place between pages.
+pub fn sort_key(site: &SiteSummary) -> String {
+    format!("{}{:016x}{}", site.state as u8, !site.backlog.unwrap_or(0), site.name)
+}
+
+fn clean(report: &mut SiteReport) {
+    cut(&mut report.version, WORD_BYTES);
+    cut(&mut report.config_sha256, WORD_BYTES);
+    for item in &mut report.items {
+        cut(&mut item.name, NAME_BYTES);
+        for word in [&mut item.kind, &mut item.revision, &mut item.state] {
+            cut(word, WORD_BYTES);
+        }
+        item.error.iter_mut().for_each(|error| cut(error, ERROR_BYTES));
+        item.wanted = None;
+    }
+}
+
+fn cut(text: &mut String, bytes: usize) {
+    *text = text[..text.floor_char_boundary(bytes)].replace(char::is_control, " ");
+}
+
+#[cfg(test)]
+mod tests {
+    use outpost_registry::{Row, WriteKind};
+
+    use super::*;
+    use crate::Selector;
+
+    fn rule(name: &str, revision: &str, error: Option<&str>) -> SiteItem {
+        SiteItem {
+            kind: "rule".into(),
+            name: name.into(),
+            revision: revision.into(),
+            state: "running".into(),
+            error: error.map(Into::into),
+            wanted: None,
+        }
+    }
+
+    /// The rule `hot` is addressed to all sites in revision 2.
+    fn state(items: Option<Vec<SiteItem>>, is_linked: Option<bool>) -> (SiteState, Option<String>) {
+        let report = items.map(|items| encode(SiteReport { items, ..SiteReport::default() }));
+        let address = Kind::Rule.change("hot", "2", &[Selector::parse("*").unwrap()], &[]);
+        let row = |(key, value): crate::Change| {
+            Row::after(None, &key, value.as_deref(), WriteKind::Update, 1).unwrap()
+        };
+        let table = Table::new(vec![row(address), row((key("site-7"), report))]);
+        let (report, has_reported) = compared(&table, "site-7", &Labels::new());
+        judge(&report, has_reported, is_linked)
+    }
+
+    #[test]
+    fn a_site_is_ok_only_while_it_is_linked_and_runs_the_addressed_revision() {
+        let runs = |revision, error| Some(vec![rule("hot", revision, error)]);
+        let pending = (SiteState::Behind, Some("rule hot: pending".to_owned()));
+        assert_eq!(state(runs("2", None), Some(true)), (SiteState::Ok, None));
+        assert_eq!(state(runs("1", None), Some(true)), pending);
+        assert_eq!(state(Some(Vec::new()), Some(true)), pending);
+        let cause = Some("rule hot: no sink".to_owned());
+        assert_eq!(state(runs("2", Some("no sink")), Some(true)), (SiteState::Ok, cause.clone()));
+        let waiting = SiteItem { state: "waiting".into(), ..rule("hot", "2", Some("no sink")) };
+        assert_eq!(state(Some(vec![waiting]), Some(true)), (SiteState::Failing, cause));
+        assert_eq!(state(runs("2", None), Some(false)).0, SiteState::Away);
+        assert_eq!(state(runs("2", None), None).0, SiteState::Unknown);
+        assert_eq!(state(None, Some(false)).0, SiteState::New);
+    }
+
+    #[test]
+    fn a_long_report_keeps_its_errors_and_counts_the_rest() {
+        let mut items: Vec<_> = (0..2_000).map(|n| rule(&format!("r{n}"), "1", None)).collect();
+        items.push(rule("last", "1", Some(&"\"é".repeat(5_000))));
+        let quotes = "\"".repeat(999);
+        let (version, config_sha256) = (quotes.clone(), quotes);
+        let row = encode(SiteReport { items, version, config_sha256, left_out: 0 });
+        let report = decode(&row);
+        assert!(row.len() <= REPORT_BYTES_MAX);
+        assert_eq!(report.items.len() as u64 + report.left_out, 2_001);
+        assert_eq!(report.items[0].name, "last");
+    }
+
+    #[test]
+    fn a_false_report_cannot_control_a_terminal_or_pass_for_the_hub() {
+        let row = br#"{"version":"\u001b[2J9","items":[{"name":"a\nb","wanted":"7"}]}"#;
+        let report = decode(row);
+        assert_eq!((&*report.version, &*report.items[0].name), (" [2J9", "a b"));
+        assert_eq!(report.items[0].wanted, None);
+        for row in [&b"\xff"[..], br#"{"items":7}"#, &[b'['; 20_000]] {
+            assert_eq!(judge(&decode(row), true, Some(true)).0, SiteState::Failing);
+        }
+    }
+
+    #[test]
+    fn the_worst_site_sorts_first() {
+        let keys = [
+            (SiteState::Away, 900, "z"),
+            (SiteState::Away, 10, "a"),
+            (SiteState::Failing, 5_000, "a"),
+            (SiteState::Behind, 0, "a"),
+            (SiteState::Ok, 0, "a"),
+            (SiteState::Ok, 0, "b"),
+        ];
+        let key = |(state, backlog, name): (SiteState, u64, &str)| {
+            let (backlog, name) = (Some(backlog), name.to_owned());
+            sort_key(&SiteSummary { name, state, backlog, ..SiteSummary::default() })
+        };
+        assert!(keys.map(key).is_sorted_by(|worse, better| worse < better));
+    }
+}

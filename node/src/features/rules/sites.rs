@@ -1,0 +1,87 @@
+//! Rules for sites. A member derives the rows for the sites from the stored rules, and a leaf runs those rows.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use outpost_api::features::rules::RuleStatus;
+use outpost_api::features::sites::SiteItem;
+use outpost_rule_engine::{History, revision, site_rows};
+use outpost_sites::{Kind, RULE_ROWS};
+
+use super::{ROWS, RuleFeature, Shared};
+use crate::registry::Change;
+use crate::sites;
+
+const WRITE_AGAIN_AFTER: Duration = Duration::from_secs(2);
+
+impl RuleFeature {
+    /// Also follows the changes of other members, because two of them may have changed a rule during a cut.
+    pub(super) async fn address_rules(&self) {
+        if self.0.leaves.is_leaf() {
+            return;
+        }
+        let mut rows = self.0.registry.watch(ROWS);
+        loop {
+            if self.write_site_rows().await {
+                _ = rows.changed().await;
+            } else {
+                tokio::time::sleep(WRITE_AGAIN_AFTER).await;
+            }
+        }
+    }
+
+    /// `false`: the registry has refused the rows, and has logged that.
+    pub(super) async fn write_site_rows(&self) -> bool {
+        let _addressing = self.0.addressing.lock().await;
+        let changes = self.blocking(Shared::outdated_site_rows).await;
+        changes.is_empty() || self.0.registry.write(changes).await.is_ok()
+    }
+
+    pub(super) async fn site_items(&self) -> Vec<SiteItem> {
+        // The engine must have the stored rules. Without an engine, they are reported as missing.
+        _ = self.settle(|_| ()).await;
+        let item = |rule: RuleStatus| SiteItem {
+            kind: Kind::Rule.word().to_owned(),
+            revision: revision(rule.version, rule.enabled),
+            name: rule.name,
+            state: rule.state,
+            error: rule.cause.or(rule.last_error),
+            wanted: None,
+        };
+        let rules = self.briefly(|running| running.engine.status(None, &[])).await;
+        rules.into_iter().map(item).collect()
+    }
+}
+
+impl Shared {
+    /// At a leaf: the rule of this name that the hub has sent.
+    pub(super) fn rule_of_hub(&self, name: &str) -> Option<History> {
+        let row = self.registry.get(&format!("{RULE_ROWS}{name}"));
+        let row = row.filter(|_| self.leaves.is_leaf())?;
+        Some(History::decode(&row).at_site(&self.live.borrow().node.name))
+    }
+
+    pub(super) fn rules_of_hub(&self) -> impl Iterator<Item = (String, Bytes)> {
+        self.names(RULE_ROWS)
+            .into_iter()
+            .filter_map(|name| Some((name.clone(), self.rule_of_hub(&name)?.encode().into())))
+    }
+
+    fn outdated_site_rows(&self) -> Vec<Change> {
+        let mut names = self.names(ROWS);
+        names.append(&mut self.names(RULE_ROWS));
+        let rows = names.iter().filter_map(|name| {
+            let stored = self.registry.get(&format!("{ROWS}{name}"));
+            site_rows(name, stored.map(|row| History::decode(&row)).as_ref())
+        });
+        let changes = rows.flatten().map(sites::change);
+        changes.filter(|(key, value)| self.registry.get(key) != *value).collect()
+    }
+
+    fn names(&self, prefix: &str) -> BTreeSet<String> {
+        self.registry.read(|table| {
+            table.scan(prefix, None).map(|(key, _)| key[prefix.len()..].to_owned()).collect()
+        })
+    }
+}

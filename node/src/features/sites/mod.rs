@@ -1,0 +1,110 @@
+//! The fleet of sites. A leaf reports what it runs, and every member shows the reports with the figures of the hubs.
+//!
+//! ```text
+//!  leaf:    features ─▶ reporting ─▶ registry ─▶ hub ─▶ all members
+//!  member:  registry + figures (own, or by a query to each hub) ─▶ routes, metrics
+//! ```
+
+mod figures;
+mod reporting;
+mod routes;
+
+use std::future::ready;
+use std::sync::Arc;
+
+use actix_web::web::{Data, ServiceConfig};
+use outpost_actors::tree::{ChildSpec, TaskGroup};
+use outpost_api::features::sites::SiteState;
+use outpost_model::Meter;
+use parking_lot::Mutex;
+
+use crate::cluster::peers::Peers;
+use crate::feature::{Configured, Context, Feature};
+use crate::http::BoxFuture;
+use crate::http::policy::{Policy, viewer};
+use crate::leaves::Leaves;
+use crate::mqtt::data_thread::DataThreadHandle;
+use crate::registry::Registry;
+use crate::system::clock;
+
+/// The counts for the metrics are kept so long, because counting reads the report of each site.
+const COUNT_EVERY_MS: u64 = 5_000;
+
+pub(crate) struct SitesFeature {
+    sites: Arc<Sites>,
+    /// The other features of this node.
+    features: Arc<[Arc<dyn Feature>]>,
+    tasks: TaskGroup,
+    /// The time of the next count, and the sites of this hub in each state.
+    counted: Mutex<(u64, [u64; SiteState::WORDS.len()])>,
+}
+
+struct Sites {
+    node: String,
+    leaves: Leaves,
+    registry: Registry,
+    data_thread: DataThreadHandle,
+    peers: Peers,
+}
+
+impl Configured for SitesFeature {
+    const POLICIES: &'static [Policy] =
+        &[viewer("GET", "/api/v1/sites"), viewer("GET", "/api/v1/sites/{name}")];
+}
+
+impl SitesFeature {
+    pub fn new(node: &Context<'_>, features: &[Arc<dyn Feature>]) -> Self {
+        for down in outpost_sites::DOWN {
+            node.registry.send_down(down);
+        }
+        node.registry.take_up(outpost_sites::REPORTS);
+        let sites = Arc::new(Sites {
+            node: node.config.node.name.clone(),
+            leaves: node.leaves.clone(),
+            registry: node.registry.clone(),
+            data_thread: node.data_thread.clone(),
+            peers: node.peers.clone(),
+        });
+        node.peers.serve(figures::SUBJECT, Arc::<Sites>::downgrade(&sites));
+        let (tasks, counted) = Default::default();
+        Self { sites, features: features.into(), tasks, counted }
+    }
+}
+
+impl Feature for SitesFeature {
+    fn name(&self) -> &'static str {
+        "sites"
+    }
+
+    fn late_children(&self) -> Vec<ChildSpec> {
+        let (sites, features) = (Arc::clone(&self.sites), Arc::clone(&self.features));
+        vec![self.tasks.task("site-reports", move || {
+            let (sites, features) = (Arc::clone(&sites), Arc::clone(&features));
+            async move {
+                if sites.leaves.is_leaf() {
+                    sites.report(&features).await;
+                } else {
+                    sites.remove_former_reports().await;
+                }
+            }
+        })]
+    }
+
+    fn stop(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.tasks.stop())
+    }
+
+    fn routes(&self, api: &mut ServiceConfig) {
+        routes::all(api.app_data(Data::from(Arc::clone(&self.sites))));
+    }
+
+    fn observe<'a>(&'a self, meter: &'a mut (dyn Meter + Send)) -> BoxFuture<'a, ()> {
+        let (now_ms, (due_ms, counts)) = (clock::now().mono_ms, &mut *self.counted.lock());
+        if now_ms >= *due_ms {
+            (*due_ms, *counts) = (now_ms + COUNT_EVERY_MS, self.sites.count());
+        }
+        let meter: &mut dyn Meter = meter;
+        meter.set_by("sites.sites", "state", SiteState::WORDS.into_iter().zip(*counts));
+        Box::pin(ready(()))
+    }
+}

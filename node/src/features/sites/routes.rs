@@ -1,0 +1,63 @@
+//! `/api/v1/sites`: the list of all leaves, and the page of one.
+
+use std::collections::BTreeMap;
+
+use actix_web::HttpResponse;
+use actix_web::web::{self, Data, Path, Query, ServiceConfig};
+use outpost_api::Paging;
+use outpost_api::features::sites::{ListSites, ShowSite, SiteDetails, SitePage, SitePageQuery};
+use outpost_sites::Selector;
+use outpost_sites::report::sort_key;
+
+use super::Sites;
+use crate::http::error::{ApiError, method_not_allowed, within};
+use crate::http::typed::answer;
+use crate::leaves::Leaf;
+
+/// Sites on one page of `/api/v1/sites`. A higher `limit` is refused.
+pub const SITES_PAGE_MAX: usize = 2_000;
+
+pub(super) fn all(api: &mut ServiceConfig) {
+    let only = method_not_allowed;
+    api.service(web::resource("/api/v1/sites").get(list).default_service(only("GET")))
+        .service(web::resource("/api/v1/sites/{name}").get(show).default_service(only("GET")));
+}
+
+async fn list(sites: Data<Sites>, query: Query<SitePageQuery>) -> Result<HttpResponse, ApiError> {
+    let SitePageQuery { site, state, after, limit } = query.into_inner();
+    let paging = Paging::new(after, limit, SITES_PAGE_MAX).map_err(ApiError::bad_request)?;
+    let selector =
+        Selector::parse(site.as_deref().unwrap_or("*")).map_err(ApiError::bad_request)?;
+    let all = sites.leaves.all();
+    let leaves = all.values().filter(|leaf| selector.matches(&leaf.name, &leaf.labels));
+    let leaves: Vec<&Leaf> = leaves.map(|leaf| &**leaf).collect();
+    let figures = within(sites.figures(&leaves)).await?;
+    let (mut states, mut rest) = (BTreeMap::new(), Vec::new());
+    for leaf in leaves {
+        let (summary, _) = sites.describe(leaf, figures.get(&leaf.id().0));
+        *states.entry(summary.state.word().to_owned()).or_default() += 1;
+        let key = sort_key(&summary);
+        if state.is_none_or(|state| state == summary.state) && paging.after.as_ref() < Some(&key) {
+            rest.push((key, summary));
+        }
+    }
+    rest.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+    let page = paging.cut(rest.into_iter().map(|(_, summary)| summary), sort_key);
+    Ok(answer::<ListSites>(&SitePage { sites: page.items, states, next: page.next }))
+}
+
+async fn show(sites: Data<Sites>, name: Path<String>) -> Result<HttpResponse, ApiError> {
+    let unknown = || {
+        ApiError::new(404, format!("there is no leaf {:?}; `outpost leaf ls` lists them", *name))
+    };
+    let own = || sites.leaves.own().filter(|own| own.name == *name);
+    let leaf = sites.leaves.get(&name).ok_or_else(|| match own() {
+        Some(own) => ApiError::new(404, format!("this node is that leaf; ask its hub {}", own.hub)),
+        None => unknown(),
+    })?;
+    let figures = within(sites.figures(&[&*leaf])).await?;
+    let (summary, report) = sites.describe(&leaf, figures.get(&leaf.id().0));
+    let share = &leaf.share;
+    let (up, down, things) = (share.up().to_vec(), share.down().to_vec(), share.things().to_vec());
+    Ok(answer::<ShowSite>(&SiteDetails { summary, up, down, things, report }))
+}
