@@ -57,9 +57,10 @@ impl Finding {
     pub fn certificate(name: &str, left_s: i64) -> Self {
         let (subject, time) = ("certificates", duration(left_s.unsigned_abs()));
         let remedy = "replace the files; `outpost cert server` issues them for listeners, `outpost ca issue` for nodes";
+        let new_ca = format!("make a new CA: {}", outpost_node::docs::url("guides/renewal.md"));
         // A new CA takes a visit to each node.
-        let (remedy, before_s) = if name == "cluster CA" {
-            ("make a new CA, as docs/guides/renewal.md describes", CA_RENEW_BEFORE_S)
+        let (remedy, before_s) = if name == "cluster CA" || name.ends_with("(cluster.ca)") {
+            (&*new_ca, CA_RENEW_BEFORE_S)
         } else {
             (remedy, RENEW_BEFORE_S)
         };

@@ -55,11 +55,14 @@ async fn a_site_joins_and_links_through_the_proxy_and_names_each_refusal() {
     let cluster = config.cluster.as_mut().expect("a member");
     cluster.cert = Some(site.path("joined/node.pem").into());
     cluster.key = Some(site.path("joined/node.key").into());
+    cluster.seeds.push(format!("{OUTSIDE}:17448")); // a second name of the same node
     std::fs::write(&file, "outdated").expect("written");
     let edge = start(config).await;
     shows(edge.http(), "refuses the login").await;
     std::fs::write(&file, "secret").expect("written");
     linked(&[&cloud, &edge]).await;
+    let status = async || http::get(edge.http(), "/healthz").await.1["status"].clone();
+    until("no seed is a problem", async || status().await == "ok").await;
     edge.stop().await;
     cloud.stop().await;
 }

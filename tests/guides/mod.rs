@@ -19,7 +19,7 @@ macro_rules! guides {
 guides! {
     access api_access aws_iot backup bridge cluster coap command_line configuration containers devices
     durability dynsec firmware from_mosquitto hardware home_assistant install listeners operations overload
-    monitoring packaging readme refused_clients renewal rollouts secure_node service shadow_history shadows sites
+    monitoring packaging proxy readme refused_clients renewal rollouts secure_node service shadow_history shadows sites
     console stolen_node three_nodes tracing upgrade
     drivers dtls mqtt_sn heartbeats lwm2m
     commissioning edgex exporters modbus
@@ -55,6 +55,9 @@ fn run(name: &str) {
     let peers = fetched(&["mosquitto", "mosquitto_pub", "curl", "python3", "openssl", "ip"]);
     if name == "sinks" {
         fetched(&["influxd"]);
+    }
+    if name == "proxy" {
+        fetched(&["tinyproxy"]);
     }
     if name == "drivers" {
         fetched(&["dbus-daemon", "socat"]);

@@ -5,6 +5,8 @@ member n1 n1 cluster-ca
 member n2 n2 cluster-ca n1
 member n3 n3 cluster-ca n1
 sees n2 n1 alive
+run 'restart outpost'
+sees n2 n1 alive
 run 'openssl x509' notAfter
 cmp renewed/node.pem $STAGE/n1/etc/outpost/cluster/node.pem
 eventually prints 'loaded new certificates' ssh n1 journalctl -u outpost

@@ -174,7 +174,7 @@ fn problem(part: &str, cause: &str) -> Finding {
     let (kind, name) = part.split_once(' ').unwrap_or((part, ""));
     if kind == "renewal" {
         // The certificate still works. Its end is a problem of its own.
-        let remedy = "docs/guides/renewal.md has the steps; `outpost ca issue` renews by hand";
+        let remedy = format!("the steps are in {}", outpost_node::docs::url("guides/renewal.md"));
         return Finding::warning("certificates", cause, remedy);
     }
     let (subject, remedy) = match kind {

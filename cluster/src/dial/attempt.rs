@@ -116,6 +116,10 @@ impl Dialler {
         let mut tunnel = connected.map_err(|error| cluster::reason(&error))?;
         // UDP may have won meanwhile, or the TCP port belongs to another node at the same IP address.
         if tunnel.peer.is_some_and(|peer| context.links.is_linked(peer)) {
+            // Behind a proxy a seed has no address by which its node could be recognized.
+            if way.is_some() {
+                self.findings.send_modify(|findings| findings.node = tunnel.peer);
+            }
             return Ok(Ended::Refused);
         }
         let (endpoint, addr) = (tunnel.endpoint.clone(), tunnel.remote);

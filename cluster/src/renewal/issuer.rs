@@ -18,11 +18,11 @@ use crate::cluster::Context;
 use crate::sink::CLOSED_BY_NODE;
 use crate::status::status;
 
-/// Visitors served at once; others try again. `outpost_renewal_refused_total`
+/// Leaves and expired nodes whose renewals a node serves at once; others try again. Metric: `outpost_renewal_refused_total`.
 pub const RENEWAL_VISITS_MAX: usize = 32;
-/// Certificates that an issuer signs in a minute; further nodes try again. `outpost_renewal_refused_total`
+/// Certificates that an issuer signs in a minute; further nodes try again. Metric: `outpost_renewal_refused_total`.
 pub const RENEWALS_PER_MINUTE_MAX: usize = 1_024;
-/// Of those, the certificates for one name. More than one, because an answer can get lost.
+/// Certificates that an issuer signs for one name in a minute. More than one, because an answer can get lost.
 pub const RENEWALS_OF_NODE_MAX: usize = 3;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);

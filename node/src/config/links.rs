@@ -8,6 +8,14 @@ use outpost_cluster::ClusterConfig;
 use super::Config;
 use crate::system::clock::CertificateClock;
 
+impl Config {
+    /// The end of this node's certificate, which may be a renewed one, in seconds since 1970. Reads the files.
+    pub fn cluster_certificate_end_s(&self) -> Option<i64> {
+        let links = link_config(self, &CertificateClock::default())?;
+        outpost_cluster::validity_s(&links).ok().map(|(_, end_s)| end_s)
+    }
+}
+
 /// The configuration of the links. `None` without `[cluster]`.
 pub(crate) fn link_config(config: &Config, clock: &CertificateClock) -> Option<ClusterConfig> {
     let cluster = config.cluster.as_ref()?;

@@ -1,3 +1,5 @@
+//! URLs, exceptions and answers as people and proxies write them.
+
 use proptest::prelude::*;
 
 use super::*;
