@@ -40,8 +40,19 @@ async fn a_site_renews_over_a_relay_when_an_issuer_appears_and_keeps_its_link() 
     let audit = async || http::get(edge.http(), "/api/v1/audit").await.1.to_string();
     until("it is audited", async || audit().await.contains("certificate.renew")).await;
 
+    let events = async || {
+        outpost(&["audit", "ls", "--events", "--url", &format!("http://{}", office.http())]).await
+    };
+    until("the issuer names the node", async || events().await.stdout.contains("plant/node/edge"))
+        .await;
+    let config = edge.stop().await;
+    let written = site.path("edge.toml");
+    std::fs::write(&written, config.to_toml()).expect("written");
+    let doctor = outpost(&["doctor", "certificates", "-c", &written]).await;
+    assert!(doctor.stdout.contains("(cluster.cert) expires in 36"), "{doctor:?}");
+
     office.stop().await;
-    let edge = start(edge.stop().await).await;
+    let edge = start(config).await;
     assert_eq!(days_left(&edge).await, 364, "a restart finds the new certificate");
     let config = edge.stop().await;
     date_back(&site, "edge", 10);

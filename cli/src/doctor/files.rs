@@ -45,7 +45,8 @@ pub fn certificates(installation: &Installation) -> Vec<Finding> {
             && !has_issue
             && let Some(end_s) = end_s(&key, &file)
         {
-            let renewed = (key == "cluster.cert").then(|| installation.config.cluster_certificate_end_s());
+            let renewed =
+                (key == "cluster.cert").then(|| installation.config.cluster_certificate_end_s());
             let end_s = renewed.flatten().unwrap_or(end_s);
             findings
                 .push(Finding::certificate(&format!("{} ({key})", file.display()), end_s - now_s));

@@ -110,6 +110,11 @@ impl Audit {
         let _ = self.enqueue(Chain::Acts, entry(act));
     }
 
+    /// Records an event in a line of its own. The caller limits the rate. Never blocks.
+    pub fn note_event(&self, act: Act) {
+        let _ = self.enqueue(Chain::Events, entry(act));
+    }
+
     /// Counts a refused login; each address gets one line a minute. `how` is `mqtt` or `http`. Never blocks.
     pub fn refused_login(&self, from: IpAddr, how: &str, who: &str, reason: &str) {
         self.0.tally.lock().count("login.refused", Some(from.to_canonical()), || {

@@ -102,7 +102,7 @@ impl Host for NodeHost {
         })
     }
 
-    /// Other nodes cause the last two events, so those go to the chain of events, which counts repeats.
+    /// Other nodes cause the last two events, so those must not push administrative acts off the disk.
     fn note(&self, event: Event<'_>) {
         match event {
             Event::Renewed(new) => {
@@ -125,7 +125,10 @@ impl Host for NodeHost {
             Event::Issued(new) => {
                 let until = format!("valid until {}", date(new.not_after_s));
                 info!("issued a certificate for {}, {until}", new.uri());
-                self.audit.security_event("certificate.issued", None, &new.uri(), &until);
+                self.audit.note_event(Act::of_node(
+                    "certificate.issued",
+                    format!("{}, {until}", new.uri()),
+                ));
             }
             Event::Refused(old, why) => {
                 self.audit.security_event(
