@@ -162,6 +162,8 @@ async fn bridges_sinks_traces_and_token_keys_use_the_proxy() {
 async fn mistakes_in_the_settings_of_a_proxy_are_named() {
     let files = Scratch::with("").await;
     let nats = "[[sink]]\nname='n'\nkind='nats'\ntopics=['a']\nurl='nats://nats.invalid'";
+    let kafka =
+        "[[source]]\nname='k'\nkind='kafka'\nkafka_topics=['a']\nurl='kafka://localhost,b.invalid'";
     for (text, cause) in [
         ("[proxy]\nurl='http://ann:hunter2@p:1'", "belongs into username and password_file"),
         ("[proxy]\nurl='socks5://p:1'", "SOCKS"),
@@ -169,6 +171,8 @@ async fn mistakes_in_the_settings_of_a_proxy_are_named() {
         ("[proxy]\nusername='ann'", "proxy.url"),
         (&*format!("[proxy]\nurl='p:1'\n{nats}"), "cannot use a proxy"),
         (&*format!("[proxy]\nurl='p:1'\n{nats}\nproxy='none'"), ""),
+        (&*format!("[proxy]\nurl='p:1'\n{kafka}"), "b.invalid would go through the proxy"),
+        (&*format!("[proxy]\nurl='p:1'\nno_proxy=['invalid']\n{kafka}"), ""),
     ] {
         std::fs::write(files.path("a.toml"), text).expect("written");
         let done = files.run("outpost config check a.toml").await;

@@ -41,6 +41,8 @@ section! {
         pub password_file: Option<PathBuf> = None;
         /// The mechanism of the login. Left out: `plain`.
         pub sasl: Option<Sasl> = None;
+        /// `none` for direct connections although the node has a `[proxy]`, which Kafka cannot use.
+        pub proxy: Option<String> = None;
         /// Trusted CA certificates (PEM). Left out: those of the system.
         pub cafile: Option<PathBuf> = None;
         /// Client certificate (PEM).

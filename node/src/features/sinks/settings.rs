@@ -139,7 +139,7 @@ impl Sink {
         Files { ca: self.cafile.clone(), pair, insecure: self.insecure, ignores_name }
     }
 
-    fn kind(&self) -> Kind {
+    pub(super) fn kind(&self) -> Kind {
         match self.kind {
             SinkKind::Webhook => Kind::Webhook,
             SinkKind::Influx => Kind::Influx,
