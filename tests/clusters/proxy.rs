@@ -12,8 +12,9 @@ use crate::clusters::renewal::{date_back, renewed};
 use crate::support::client::{Client, Options};
 use crate::support::collector::Collector;
 use crate::support::issuer::{KeyServer, Signer, issuer, jwks};
+use crate::support::leaves::{Fleet, cluster};
 use crate::support::node::TestNode;
-use crate::support::outpost::{command, finish, outpost_in};
+use crate::support::outpost::{Running, command, finish, outpost_in};
 use crate::support::port::free_port;
 use crate::support::scratch::Scratch;
 use crate::support::tinyproxy::{OUTSIDE, Tinyproxy};
@@ -65,6 +66,34 @@ async fn a_site_joins_and_links_through_the_proxy_and_names_each_refusal() {
     until("no seed is a problem", async || status().await == "ok").await;
     edge.stop().await;
     cloud.stop().await;
+}
+
+#[e2e]
+async fn the_pasted_line_of_a_leaf_works_behind_the_proxy() {
+    let tcp = free_port();
+    let fleet = Fleet::start_with(|hub| cluster(hub).tls_bind = Some(tcp)).await;
+    let proxy = Tinyproxy::start(&[tcp.port()], 600).await;
+    let line = fleet.add("site-7", serde_json::json!({ "at": format!("{OUTSIDE}:17447") })).await;
+    let gateway = fleet.path("gateway");
+    std::fs::create_dir_all(gateway.join("conf.d")).expect("a folder");
+    let ports = "listen.mqtt.bind = '127.0.0.1:0'\nlisten.http.bind = '127.0.0.1:0'\n";
+    std::fs::write(gateway.join("conf.d/ports.toml"), ports).expect("written");
+    let variable = format!("http://edge:secret@{}", proxy.addr);
+    let mut paste = command();
+    paste.current_dir(&gateway).env("https_proxy", &variable).args(line.split(' ').skip(1));
+    paste.args(["--dir", ".", "--no-start", "--proxy", "env"]);
+    let pasted = finish(paste).await;
+    assert_eq!(pasted.code, Some(0), "{pasted:?}");
+
+    let file = gateway.join("outpost.toml");
+    let text = std::fs::read_to_string(&file).expect("it is written");
+    std::fs::write(&file, text.replace("0.0.0.0:8883", "127.0.0.1:0")).expect("written");
+    let mut node = command();
+    node.env("https_proxy", &variable).args(["node", "-c"]).arg(&file);
+    let mut running = Running::start(node);
+    running.logs("link to cloud-1").await;
+    running.terminate().await;
+    fleet.hub.stop().await;
 }
 
 #[e2e]

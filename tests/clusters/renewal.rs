@@ -4,10 +4,12 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use outpost_node::config::Config;
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, Issuer, KeyPair, SanType};
+use serde_json::json;
 
 use crate::clusters::eviction::evict;
 use crate::clusters::messages::{Member, Site, linked, start};
 use crate::clusters::proxy::shows;
+use crate::support::leaves::{Fleet, Station, Stopped, cluster};
 use crate::support::outpost::outpost;
 use crate::support::{http, until};
 
@@ -84,6 +86,48 @@ async fn an_expired_site_returns_through_a_seed_without_the_key_unless_it_is_evi
     until("only the renewed site links", async || names().await == ["drawer", "office"]).await;
     for member in sites.into_iter().chain([cloud, office]) {
         member.stop().await;
+    }
+}
+
+#[e2e]
+async fn leaves_renew_through_a_hub_without_the_key_and_stay_leaves() {
+    let fleet = Fleet::start_with(|hub| cluster(hub).ca_key = None).await;
+    let mut config = fleet.member_config("office");
+    cluster(&mut config).ca_key = Some(fleet.path("ca/ca.key"));
+    let office = Stopped(config).start().await;
+    until("the hub has the link", async || fleet.hub.is_linked_to("office").await).await;
+    let start_aged = async |mut config: Config, uri: &str, age_days| -> Station {
+        let (cert, key) = aged(&fleet.path("ca"), &format!("spiffe://plant/{uri}"), age_days);
+        let files = cluster(&mut config);
+        std::fs::write(files.cert.as_ref().expect("set"), cert).expect("written");
+        std::fs::write(files.key.as_ref().expect("set"), key).expect("written");
+        Stopped(config).start().await
+    };
+    let mut stations = Vec::new();
+    for (name, age_days) in [("site-7", 250), ("site-8", 600)] {
+        let Stopped(config) = fleet.leaf(name).await.stop().await;
+        let leaf = start_aged(config, &format!("leaf/{name}"), age_days).await;
+        until("it is renewed", async || leaf.figure("renewal", "renewed_total").await == 1).await;
+        // Only a leaf's certificate loads at a leaf, and gets a leaf's link.
+        let leaf = leaf.stop().await.start().await;
+        leaf.linked().await;
+        stations.push(leaf);
+    }
+
+    let mut rowless = stations[0].config.clone();
+    (rowless.node.name, rowless.node.data_dir) = ("site-9".into(), fleet.path("site-9"));
+    let files = cluster(&mut rowless);
+    (files.cert, files.key) = (Some(fleet.path("9.pem")), Some(fleet.path("9.key")));
+    fleet.add("former", json!({})).await;
+    for (config, uri) in [(rowless, "leaf/site-9"), (fleet.member_config("former"), "node/former")]
+    {
+        let refused = start_aged(config, uri, 250).await;
+        shows(refused.http(), "the node is evicted or removed").await;
+        stations.push(refused);
+    }
+    assert_eq!(office.figure("renewal", "issued_total").await, 2);
+    for station in stations.into_iter().chain([office, fleet.hub]) {
+        station.stop().await;
     }
 }
 

@@ -1,15 +1,15 @@
 //! Serves the requests of other nodes: signs them with the CA's key, or passes them to a member that has the key.
 
 use std::collections::VecDeque;
+use std::net::IpAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use outpost_security::identity::Identity;
+use outpost_security::identity::{Identity, IdentityKind};
 use outpost_security::renewal::{Issuer, Refusal};
 use outpost_security::subject;
 use quinn::Connection;
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::request::{self, Answer, Proven, RENEWAL_BYTES_MAX};
@@ -17,9 +17,13 @@ use super::{Event, locked, now_s};
 use crate::cluster::Context;
 use crate::sink::CLOSED_BY_NODE;
 use crate::status::status;
+use crate::tls;
 
 /// Leaves and expired nodes whose renewals a node serves at once; others try again. Metric: `outpost_renewal_refused_total`.
 pub const RENEWAL_VISITS_MAX: usize = 32;
+/// Renewals from one IP address that a node serves at once. Lower: sites behind one proxy need more attempts; higher: fewer
+/// addresses can take all places.
+pub const RENEWAL_VISITS_PER_ADDRESS_MAX: usize = 4;
 /// Certificates that an issuer signs in a minute; further nodes try again. Metric: `outpost_renewal_refused_total`.
 pub const RENEWALS_PER_MINUTE_MAX: usize = 1_024;
 /// Certificates that an issuer signs for one name in a minute. More than one, because an answer can get lost.
@@ -28,26 +32,26 @@ pub const RENEWALS_OF_NODE_MAX: usize = 3;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const VISIT_TIMEOUT: Duration = Duration::from_secs(15);
 
+#[derive(Default)]
 pub(super) struct Desk {
-    visitors: Semaphore,
+    /// The source address of each visit.
+    visitors: Mutex<Vec<IpAddr>>,
     /// The names of the certificates of the last minute.
     signed: Mutex<VecDeque<(Instant, String)>>,
 }
 
-impl Default for Desk {
-    fn default() -> Self {
-        Self { visitors: Semaphore::new(RENEWAL_VISITS_MAX), signed: Mutex::default() }
-    }
-}
+/// The place of one visit.
+struct Place<'a>(&'a Desk, IpAddr);
 
 /// Serves one visitor: exactly one exchange on its connection.
 pub(crate) async fn serve(context: &Arc<Context>, connection: Connection) {
-    if let Ok(_permit) = context.renewal.desk.visitors.try_acquire() {
-        let _ = timeout(VISIT_TIMEOUT, Box::pin(exchange(context, &connection))).await;
-    } else {
-        context.renewal.refused.fetch_add(1, Relaxed);
-        context
-            .refuse(connection.remote_address(), "too many renewals at once (RENEWAL_VISITS_MAX)");
+    let addr = connection.remote_address();
+    match context.renewal.desk.enter(addr.ip()) {
+        Ok(_place) => _ = timeout(VISIT_TIMEOUT, Box::pin(exchange(context, &connection))).await,
+        Err(limit) => {
+            context.renewal.refused.fetch_add(1, Relaxed);
+            context.refuse(addr, &format!("too many renewals at once ({limit})"));
+        }
     }
     connection.close(CLOSED_BY_NODE, b"the visit is over");
 }
@@ -119,14 +123,16 @@ async fn exchange(context: &Arc<Context>, connection: &Connection) -> Option<()>
     Some(())
 }
 
-/// Checks the signatures, and the evictions that this node knows.
+/// Checks the signatures, and the evictions and leaves that this node knows.
 fn prove(context: &Context, bytes: &[u8]) -> Result<Proven, Refusal> {
     let Some(proven) = request::read(bytes, &context.credentials.now().tls.ca_der) else {
         context.renewal.refused.fetch_add(1, Relaxed);
         return Err(Refusal::Invalid);
     };
     let is_evicted = context.evictions.borrow().revokes(&proven.old);
-    if is_evicted {
+    // A removed leaf has no row, and a member that has become a leaf has one.
+    let has_row = context.sink.leaf(tls::node_id(&proven.old)).is_some();
+    if is_evicted || has_row != (proven.old.kind == IdentityKind::Leaf) {
         return Err(refuse(context, &proven.old, Refusal::Evicted));
     }
     Ok(proven)
@@ -163,7 +169,29 @@ fn refuse(context: &Context, old: &Identity, why: Refusal) -> Refusal {
     why
 }
 
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        let mut all = locked(&self.0.visitors);
+        if let Some(index) = all.iter().position(|ip| *ip == self.1) {
+            all.swap_remove(index);
+        }
+    }
+}
+
 impl Desk {
+    /// The error is the name of the limit that was reached.
+    fn enter(&self, ip: IpAddr) -> Result<Place<'_>, &'static str> {
+        let mut all = locked(&self.visitors);
+        if all.len() >= RENEWAL_VISITS_MAX {
+            return Err("RENEWAL_VISITS_MAX");
+        }
+        if all.iter().filter(|other| **other == ip).count() >= RENEWAL_VISITS_PER_ADDRESS_MAX {
+            return Err("RENEWAL_VISITS_PER_ADDRESS_MAX");
+        }
+        all.push(ip);
+        Ok(Place(self, ip))
+    }
+
     /// Counts a certificate, if the limits have room for it.
     fn admit(&self, name: &str) -> bool {
         let mut signed = locked(&self.signed);
@@ -184,5 +212,11 @@ mod tests {
         let desk = Desk::default();
         assert_eq!((0..100).filter(|_| desk.admit("greedy")).count(), RENEWALS_OF_NODE_MAX);
         assert!(desk.admit("other"));
+        let (greedy, other) = (IpAddr::from([192, 0, 2, 1]), IpAddr::from([192, 0, 2, 2]));
+        let places: Vec<_> = (0..100).filter_map(|_| desk.enter(greedy).ok()).collect();
+        assert_eq!(places.len(), RENEWAL_VISITS_PER_ADDRESS_MAX);
+        assert!(desk.enter(other).is_ok());
+        drop(places);
+        assert!(desk.enter(greedy).is_ok());
     }
 }

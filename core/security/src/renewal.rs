@@ -158,6 +158,13 @@ mod tests {
     }
 
     #[test]
+    fn a_leaf_stays_a_leaf() {
+        let leaf = Identity { kind: IdentityKind::Leaf, ..old() };
+        let new = issuer(END_S).successor(&leaf, 0).map(|new| new.uri());
+        assert_eq!(new.as_deref(), Ok("spiffe://plant/leaf/edge"));
+    }
+
+    #[test]
     fn devices_and_other_clusters_get_nothing() {
         let device = Identity { kind: IdentityKind::Device, ..old() };
         for stranger in [device, Identity { cluster: "other".into(), ..old() }] {

@@ -69,7 +69,9 @@ fn explained(failure: &Failure) -> String {
         Failure::Refused(Refusal::NoIssuer) => {
             "; if no node has the key, set cluster.ca_key on one node"
         }
-        Failure::Refused(why) if why.is_final() => "; this node has to join again with a new token",
+        Failure::Refused(why) if why.is_final() => {
+            "; this node has to join again, with a new token or a new line of `outpost leaf line`"
+        }
         _ => "",
     };
     format!("is due for renewal, but {failure}{step}")
