@@ -58,6 +58,8 @@ pub enum Event {
     OutsideShare { leaf: NodeId, what: String },
     /// A new shadow of a leaf was not stored, because its share has `limits.leaf_shadows_max` shadows.
     LeafFull { leaf: NodeId, key: ShadowKey },
+    /// A shadow differed between a leaf and its hub after all changes had arrived. It is sent whole.
+    Repaired { key: ShadowKey, peer: NodeId },
     /// This leaf has dropped a shadow that has left its share.
     Dropped { key: ShadowKey },
     /// Shadows have left the share of this leaf. Those that were kept exist only here from now on.

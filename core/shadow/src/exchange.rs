@@ -291,6 +291,9 @@ impl Hub {
         }
         let full = self.install_merged(peer, merged, range.is_none(), &mut missing, now);
         self.ask_for(peer, &missing);
+        if let Some(range) = range.filter(|_| missing.is_empty()) {
+            self.repair(peer, range, items);
+        }
         if self.is_own_leaf(peer) {
             // A leaf cannot see whether all members have its takeover.
             items.iter().for_each(|(key, _)| self.confirm_takeover(key));

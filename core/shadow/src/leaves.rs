@@ -71,9 +71,10 @@ impl Leaves {
         self.find(path).is_ok_and(|at| self.all[at].value.is_some())
     }
 
-    /// Whether the last write at exactly this path has this stamp.
+    /// Whether the last write at exactly this path has this stamp and still has its value. A write that arrived as removed
+    /// leaves a tombstone with its own stamp.
     pub fn shows(&self, path: &str, stamp: Stamp) -> bool {
-        self.find(path).is_ok_and(|at| self.all[at].stamp == stamp)
+        self.get(path).is_some_and(|leaf| leaf.stamp == stamp && leaf.value.is_some())
     }
 
     /// `true` when it changed anything.
@@ -149,6 +150,11 @@ impl Leaves {
             }
         }
         any
+    }
+
+    /// Gives all leaves this sequence number.
+    pub fn renew(&mut self, seq: u64) {
+        self.all.iter_mut().for_each(|leaf| leaf.seq = seq);
     }
 
     /// Removes the tombstones selected by the predicate; returns their number.

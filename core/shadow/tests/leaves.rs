@@ -201,6 +201,57 @@ fn the_hub_confirms_the_takeover_of_a_restored_leaf() {
     assert_eq!(net.state(MEMBER, &lamp), (json!({"reported": {"n": 8}}), version + 1));
 }
 
+#[test]
+fn a_disk_that_was_put_back_unnoticed_is_repaired() {
+    let mut net = fleet(&Limits::default(), &Rules::default());
+    let key = ShadowKey::classic("a-1");
+    let write = |net: &mut Net, name: &str| {
+        net.update(A, &key, &json!({"state": {"reported": {name: 1}}}));
+        net.settle();
+    };
+    write(&mut net, "first");
+    let is_shadow = |row: &Vec<u8>| row.starts_with(b"sa-1");
+    let old: Vec<_> = net.nodes[HUB].disk.rows().clone().into_iter().filter(|(row, _)| is_shadow(row)).collect();
+    write(&mut net, "second");
+    // Only the shadow is put back, so no position shows the loss.
+    net.nodes[HUB].disk.rows().extend(old);
+    net.crash(HUB);
+    relink(&mut net, A);
+    write(&mut net, "third");
+    assert_eq!(net.state(HUB, &key).0, json!({"reported": {"first": 1, "second": 1, "third": 1}}));
+    assert_eq!(net.state(HUB, &key), net.state(A, &key));
+}
+
+#[test]
+fn a_write_that_lost_against_a_delete_does_not_return_from_a_leaf() {
+    let mut net = fleet(&Limits::default(), &Rules::default());
+    let key = ShadowKey::classic("a-1");
+    let desire = |net: &mut Net, node: usize, name: &str| {
+        net.now_ms += 10;
+        net.update(node, &key, &json!({"state": {"desired": {name: 1}}}));
+        net.settle();
+    };
+    desire(&mut net, A, "first");
+    net.cut(HUB, MEMBER);
+    desire(&mut net, MEMBER, "lost");
+    net.now_ms += 10;
+    net.ask(A, &key, RequestKind::Delete, b"", None);
+    net.settle();
+    desire(&mut net, A, "second"); // the leaf drops the tombstone, which its hub has
+    link_all(&mut net);
+    net.cut(HUB, A);
+    net.now_ms += 60_000;
+    net.tick(HUB);
+    desire(&mut net, A, "third");
+    // With a new id of its feed, the leaf sends the whole shadow.
+    let now = net.now(A);
+    [1, 2].into_iter().for_each(|id| net.nodes[A].hub.set_store_id(id, now));
+    relink(&mut net, A);
+    for node in [MEMBER, HUB, A] {
+        assert_eq!(net.state(node, &key).0, json!({"desired": {"second": 1, "third": 1}}));
+    }
+}
+
 fn fleet(limits: &Limits, rules: &Rules) -> Net {
     let mut net = Net::with_rules(4, limits, rules);
     set_shares(&mut net, &["a-*"], &["b-*"]);

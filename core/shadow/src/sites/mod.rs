@@ -11,6 +11,7 @@
 
 mod guard;
 mod positions;
+mod repair;
 mod rows;
 mod schedule;
 mod table;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use outpost_shadow::{Limits, RequestKind, Rules, ShadowKey};
+use outpost_shadow::{Event, Limits, RequestKind, Rules, ShadowKey};
 use serde_json::{Value, json};
 
 use super::{A, B, HUB, LINKS, MEMBER, fleet, is_on_disk, link_all, pass, set_shares};
@@ -20,17 +20,20 @@ enum Faults {
 
 #[test]
 fn no_acknowledged_write_is_lost_and_a_version_has_one_state() {
-    let acknowledged: usize = (1..=seeds()).map(|seed| run(seed, Faults::CutsAndCrashes)).sum();
+    let acknowledged: usize = seeds().map(|seed| run(seed, Faults::CutsAndCrashes)).sum();
     assert!(acknowledged > 500, "only {acknowledged} writes were checked");
 }
 
 #[test]
 fn shares_converge_after_restored_disks_and_changed_shares() {
-    (1..=seeds()).for_each(|seed| _ = run(seed, Faults::All));
+    seeds().for_each(|seed| _ = run(seed, Faults::All));
 }
 
-fn seeds() -> u64 {
-    std::env::var("OUTPOST_LEAF_SEEDS").map_or(24, |seeds| seeds.parse().unwrap())
+/// `OUTPOST_LEAF_SEEDS=1..1000` tries more.
+fn seeds() -> std::ops::Range<u64> {
+    let text = std::env::var("OUTPOST_LEAF_SEEDS").unwrap_or_else(|_| "1..41".to_owned());
+    let (first, end) = text.split_once("..").unwrap();
+    first.parse().unwrap()..end.parse().unwrap()
 }
 
 /// Returns the number of acknowledged writes that were checked.
@@ -69,6 +72,7 @@ fn run(seed: u64, faults: Faults) -> usize {
             28 if faults == Faults::All => {
                 let (node, rows) = backups[rng.below(backups.len())].clone();
                 *net.nodes[node].disk.rows() = rows;
+                net.incarnations = rng.below(1 << 43) as u64;
                 net.crash(node);
                 set_shares(&mut net, &shares[0], &shares[1]);
             }
@@ -85,6 +89,7 @@ fn run(seed: u64, faults: Faults) -> usize {
             }
         }
     }
+    println!("seed {seed}"); // for a failure inside `Net`
     link_all(&mut net);
     pass(&mut net, 45_000);
     check_convergence(&net, &shares, seed);
@@ -92,6 +97,8 @@ fn run(seed: u64, faults: Faults) -> usize {
         return 0;
     }
     check_versions(&net, seed);
+    let mut events = net.nodes.iter().flat_map(|node| &node.events);
+    assert_eq!(events.find(|event| matches!(event, Event::Repaired { .. })), None, "seed {seed}");
     let replies = net.nodes.iter().flat_map(|node| &node.replies);
     let accepted =
         replies.filter(|(_, status, _)| *status == 200).map(|(step, ..)| (step, &writes[step]));

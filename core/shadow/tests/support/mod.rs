@@ -90,7 +90,8 @@ pub struct Net {
     pub up: BTreeSet<(usize, usize)>,
     pub now_ms: u64,
     pub frames: Vec<Vec<u8>>,
-    incarnations: u64,
+    /// The count of starts. A start after a large random value skips sequence numbers, as a real start does.
+    pub incarnations: u64,
 }
 
 /// The given limits, but with few shadows in memory unless the test sets their number.
