@@ -211,7 +211,8 @@ fn a_disk_that_was_put_back_unnoticed_is_repaired() {
     };
     write(&mut net, "first");
     let is_shadow = |row: &Vec<u8>| row.starts_with(b"sa-1");
-    let old: Vec<_> = net.nodes[HUB].disk.rows().clone().into_iter().filter(|(row, _)| is_shadow(row)).collect();
+    let old: Vec<_> =
+        net.nodes[HUB].disk.rows().clone().into_iter().filter(|(row, _)| is_shadow(row)).collect();
     write(&mut net, "second");
     // Only the shadow is put back, so no position shows the loss.
     net.nodes[HUB].disk.rows().extend(old);
