@@ -4,5 +4,6 @@ pub mod aws_api;
 pub mod cluster;
 pub mod documents;
 pub mod homes;
+pub mod leaves;
 pub mod people;
 pub mod policies;

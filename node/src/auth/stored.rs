@@ -12,6 +12,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use outpost_membership::leaf::LEAF_PREFIX;
 use outpost_model::share::thing_matches;
 use outpost_registry::{Row, Table};
 use outpost_security::acl::{self, RULES_MAX};
@@ -188,7 +189,7 @@ fn may_apply_at(site: &Site, row: &Row, table: &Table) -> bool {
     let names_other_site = rule
         .filter
         .split('/')
-        .any(|level| level != site.name && table.get(&format!("leaf/{level}")).is_some());
+        .any(|level| level != site.name && table.get(&[LEAF_PREFIX, level].concat()).is_some());
     let is_foreign = names_other_site
         && rule.effect == Effect::Allow
         && !site.share.filter_meets_down(&rule.filter);
