@@ -132,8 +132,8 @@ class Node(Server):
         return {name.decode() for path in files for name in re.findall(rb"site-\d{4}", path.read_bytes())}
 
 
-def start_outpost(program: Path, folder: Path, shares: dict[str, Json]) -> dict[str, Node]:
-    """Starts a hub. Each leaf joins with the line that the hub prints for its share."""
+def start_outpost(program: Path, folder: Path, shares: dict[str, list[str]]) -> dict[str, Node]:
+    """Starts a hub. Each leaf joins with the line that the hub prints for its flags of `outpost leaf add`."""
     run(program, "ca", "init", "--cluster", "fleet", "--dir", folder / "ca")
     run(program, "ca", "issue", HUB, "--dir", folder / "ca", "--out", folder / HUB)
     cluster = f'[cluster]\nname = "fleet"\nbind = "{HUB_ADDRESS}:{LINK_PORT}"\nca_key = "../ca/ca.key"\n'
@@ -142,11 +142,12 @@ def start_outpost(program: Path, folder: Path, shares: dict[str, Json]) -> dict[
     require("the hub runs", lambda: hub.ask("GET", "/api/v1/cluster"))
     nodes = {HUB: hub}
     for site, share in shares.items():
-        added = hub.ask("POST", f"/api/v1/leaves/{site}", share)
-        if not added:
-            raise RuntimeError(f"the hub has refused {site}; see {hub.folder}/log")
+        add = [str(program), "leaf", "add", site, *share, "-c", str(hub.folder / "outpost.toml")]
+        added = subprocess.run(add, capture_output=True, text=True, check=False)
+        if added.returncode:
+            raise RuntimeError(f"the hub has refused {site}: {added.stderr}")
         nodes[site] = Node(site, folder, program)
-        line = shlex.split(str(added["line"]))[1:]
+        line = shlex.split(added.stdout)[1:]
         run(*inside(site), program, *line, "--dir", nodes[site].folder, "--no-start")
         nodes[site].start()
     require("all leaves are linked", lambda: hub.figure("cluster", "leaves_linked") == len(shares))

@@ -186,7 +186,7 @@ fn contents(folder: &Path) -> Vec<Vec<u8>> {
             }
         }
     }
-    let store = DiskStore::open(folder.join("store"), outpost_store::Options::default()).expect("a store");
+    let store = DiskStore::open(folder, outpost_store::Options::default()).expect("a store");
     for space in Space::ALL {
         store.visit(space, &[], &mut |key, value| all.push([key, value].concat())).expect("rows");
     }
