@@ -37,7 +37,8 @@ async fn writes_on_both_sides_of_a_cut_merge() {
     let (site, mut device) = site.expect("it has started");
     assert!(device.next().await.payload.contains(r#""rate":5"#));
     for node in [&site, &fleet.hub, &member] {
-        let merged = json!({ "desired": { "rate": 5 }, "reported": { "on": true }, "delta": { "rate": 5 } });
+        let merged =
+            json!({ "desired": { "rate": 5 }, "reported": { "on": true }, "delta": { "rate": 5 } });
         has_state(node, "site-7-pump", merged).await;
         has_state(node, "site-7-new", json!({ "reported": { "on": true } })).await;
         has_state(node, "site-7-old", Value::Null).await;
@@ -55,14 +56,18 @@ async fn the_disk_of_a_leaf_has_its_share_and_nothing_of_others() {
     let hub = fleet.hub.http();
     let key = add_key(hub, "canary-key --role admin").await;
     let hash = sha256(&key);
-    let person = json!({ "name": "canary-person", "password": "a long password of a person" }).to_string();
+    let person =
+        json!({ "name": "canary-person", "password": "a long password of a person" }).to_string();
     assert_eq!(http::post(hub, "/api/v1/people", &person).await.0, 200);
     for (leaf, secret) in [(&other, "canary-other"), (&site, "canary-own")] {
         let thing = format!("{}-pump", leaf.name);
         let rule = json!({
             "effect": "allow", "who": "role:pump", "access": "read", "filter": format!("{}/{secret}", leaf.name),
         });
-        assert_eq!(http::post(hub, "/api/v1/access/rules?force=true", &rule.to_string()).await.0, 200);
+        assert_eq!(
+            http::post(hub, "/api/v1/access/rules?force=true", &rule.to_string()).await.0,
+            200
+        );
         for (method, name) in [("POST", "gone"), ("DELETE", "gone"), ("POST", "pump")] {
             let path = format!("/api/v1/devices/{}-{name}", leaf.name);
             assert_eq!(http::ask(hub, method, &path, "").await.0, 200);
@@ -93,7 +98,8 @@ async fn keys_go_down_with_their_revocations_and_never_up() {
     let site = fleet.leaf("site-7").await;
     let admin_key = add_key(site.http(), "thief --role admin").await;
     let local_key = device_key(&site, "site-7-local").await;
-    let (old_key, off_key) = (device_key(&fleet.hub, "site-7-a").await, device_key(&fleet.hub, "site-7-b").await);
+    let (old_key, off_key) =
+        (device_key(&fleet.hub, "site-7-a").await, device_key(&fleet.hub, "site-7-b").await);
     until("the keys are there", async || logs_in(&site, "site-7-b", &off_key).await).await;
     assert!(logs_in(&site, "site-7-a", &old_key).await);
 
@@ -107,11 +113,15 @@ async fn keys_go_down_with_their_revocations_and_never_up() {
 
     fleet.set("site-7", json!({ "things": ["site-7-b", "site-7-local"] })).await;
     until("the device has left", async || !logs_in(&site, "site-7-a", &new_key).await).await;
-    until("the leaf has sent all", async || site.figure("registry", "peers_behind").await == 0).await;
+    until("the leaf has sent all", async || site.figure("registry", "peers_behind").await == 0)
+        .await;
     assert!(logs_in(&site, "site-7-local", &local_key).await);
     assert_eq!(http::get(fleet.hub.http(), "/api/v1/devices/site-7-local").await.0, 404);
     for (node, status) in [(&site, 200), (&fleet.hub, 401)] {
-        assert_eq!(Caller::bearer(node.http(), &admin_key).status("GET", "/api/v1/keys").await, status);
+        assert_eq!(
+            Caller::bearer(node.http(), &admin_key).status("GET", "/api/v1/keys").await,
+            status
+        );
     }
     assert_eq!(fleet.hub.figure("registry", "outside_share_total").await, 0);
     site.stop().await;
@@ -156,7 +166,8 @@ async fn write(at: &Station, thing: &str, state: Value) -> u64 {
 
 /// Null: there is no such shadow.
 async fn has_state(at: &Station, thing: &str, state: Value) {
-    let (path, what) = (format!("/things/{thing}/shadow"), format!("{} has {state} for {thing}", at.name));
+    let (path, what) =
+        (format!("/things/{thing}/shadow"), format!("{} has {state} for {thing}", at.name));
     until(&what, async || http::get(at.http(), &path).await.1["state"] == state).await;
 }
 
@@ -177,12 +188,20 @@ async fn logs_in(at: &Station, name: &str, key: &str) -> bool {
 fn contents(folder: &Path) -> Vec<Vec<u8>> {
     let (mut all, mut folders) = (Vec::new(), vec![folder.to_owned()]);
     while let Some(folder) = folders.pop() {
-        for path in std::fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry").path()) {
+        for path in std::fs::read_dir(folder)
+            .expect("a folder")
+            .map(|entry| entry.expect("an entry").path())
+        {
             if path.is_dir() {
                 folders.push(path);
             } else if let Ok(bytes) = std::fs::read(path) {
                 // The room that a store reserves has only zeros.
-                all.extend(bytes.chunks(1 << 20).filter(|part| *part != &ZEROS[..part.len()]).map(<[u8]>::to_vec));
+                all.extend(
+                    bytes
+                        .chunks(1 << 20)
+                        .filter(|part| *part != &ZEROS[..part.len()])
+                        .map(<[u8]>::to_vec),
+                );
             }
         }
     }

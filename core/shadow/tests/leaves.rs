@@ -214,6 +214,7 @@ fn a_disk_that_was_put_back_unnoticed_is_repaired() {
     let old: Vec<_> =
         net.nodes[HUB].disk.rows().clone().into_iter().filter(|(row, _)| is_shadow(row)).collect();
     write(&mut net, "second");
+    report(&mut net, A, "a-2", 1);
     // Only the shadow is put back, so no position shows the loss.
     net.nodes[HUB].disk.rows().extend(old);
     net.crash(HUB);
