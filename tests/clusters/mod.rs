@@ -2,7 +2,8 @@
 
 pub mod drain;
 pub mod eviction;
-pub mod leaf_setup;
+pub mod leaf_messages;
+mod leaf_setup;
 pub mod messages;
 pub mod paths;
 pub mod presence;

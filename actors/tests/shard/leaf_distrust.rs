@@ -182,3 +182,15 @@ fn with_a_wrong_clock_messages_flow_and_retained_messages_wait() {
     assert_eq!(world.shard(HUB).stats().retained, 0);
     assert!(world.logs.iter().any(|line| line.contains("the clock of leaf leaf-2")));
 }
+
+#[test]
+fn the_entry_of_a_leaf_whose_clock_is_ahead_does_not_undo_a_later_removal() {
+    let mut world = fleet(|_| {});
+    from_leaf(&mut world, event(0, message(node_id(A), "a/t"), None)).expect("within the share");
+    world.unlink(HUB, MEMBER); // so that the removal is kept
+    world.skip(300);
+    send(&mut world, HUB, retained("a/t", "", 1, 1));
+    let ahead = Hlc::from_ms(world.now().wall_ms + 35_000);
+    from_leaf(&mut world, entry(node_id(A), "a/t", ahead)).expect("within the share");
+    assert_eq!(world.shard(HUB).stats().retained, 0);
+}

@@ -194,8 +194,8 @@ fn a_removal_in_the_cloud_stays_when_an_older_entry_of_the_leaf_is_slow() {
 
 #[test]
 fn all_nodes_agree_on_the_last_write_after_random_cuts_crashes_and_delays() {
-    let seeds = std::env::var("OUTPOST_SEEDS").ok().and_then(|count| count.parse().ok());
-    for seed in 0..seeds.unwrap_or(60) {
+    let seeds = std::env::var("OUTPOST_STORMS").map_or(60, |text| text.parse().expect("a number"));
+    for seed in (0..seeds).chain([352]) {
         let (mut world, mut rng) = (fleet(|_| {}), Rng(seed + 1));
         let (mut last, mut linked) = (BTreeMap::new(), [true; 4]);
         world.hold_all_frames();
@@ -208,6 +208,7 @@ fn all_nodes_agree_on_the_last_write_after_random_cuts_crashes_and_delays() {
                 }
                 1 | 2 if node != HUB && !linked[node] => {
                     world.link(HUB, node);
+                    world.pass_clocks();
                     linked[node] = true;
                 }
                 3 if node != HUB => {

@@ -315,6 +315,9 @@ impl Shard {
         self.retained.written.push(message.id);
         let mark = connected.map(|connected| self.retained.mark_of_will(message, connected));
         self.merge_marked(&(*message.topic).into(), LwwEntry { stamp, value: kept }, mark);
+        if message.payload.is_empty() && self.peers.hub().is_some() {
+            self.retained.note_removed_by(&message.topic, message.id);
+        }
     }
 
     /// Stamp and writer of the last write of a topic, which may be a removal.

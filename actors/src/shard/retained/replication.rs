@@ -64,6 +64,9 @@ impl Shard {
                 self.reject_retained(id);
                 return Ok(());
             }
+            if self.peers.has_leaf_links() {
+                self.prefer_later_write(&topic, &entry, mark);
+            }
             self.merge_from_peer(&topic, entry.clone(), mark);
         }
         let Some(peer) = self.peers.get_mut(id) else { return Ok(()) };

@@ -51,6 +51,15 @@ impl World {
         self.pump();
     }
 
+    /// Delivers the clocks of new links now. A clock that waits makes the messages of its link look younger by as much.
+    pub fn pass_clocks(&mut self) {
+        self.sync();
+        let frames = self.links.delayed.as_mut().expect("held frames");
+        let clocks = frames.extract_if(.., |(.., frame)| matches!(frame, PeerFrame::Clock { .. }));
+        self.in_flight.extend(clocks);
+        self.pump();
+    }
+
     pub fn release_all_frames(&mut self) {
         self.in_flight.extend(self.links.delayed.take().expect("held frames"));
         self.sync();

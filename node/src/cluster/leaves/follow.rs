@@ -120,7 +120,16 @@ impl Follower {
             share: leaf.share.clone(),
         };
         let specs = own.map(spec).collect();
-        if self.data_thread.with(move |shard, now| shard.set_leaves(specs, now)).await.is_err() {
+        let names = rows.iter().map(|row| (row.leaf.id(), row.leaf.name.clone())).collect();
+        if self
+            .data_thread
+            .with(move |shard, now| {
+                shard.name_leaves(names);
+                shard.set_leaves(specs, now);
+            })
+            .await
+            .is_err()
+        {
             return false;
         }
         self.shadows.set_sites(sites(&rows));

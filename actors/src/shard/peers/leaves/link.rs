@@ -150,6 +150,10 @@ impl Shard {
         })));
     }
 
+    pub(crate) fn leaf_ahead_ms(&self, id: NodeId) -> u64 {
+        self.peers.leaf_link(id).map_or(0, |link| link.ahead_ms)
+    }
+
     fn frame_of_leaf(&mut self, id: NodeId, frame: PeerFrame) -> Result<(), String> {
         match frame {
             PeerFrame::InterestAll(_)
@@ -218,6 +222,9 @@ impl Shard {
     /// Compares the clock of a leaf with the hub's. The hub's clock never follows it.
     fn leaf_clock(&mut self, id: NodeId, ms: u64) {
         let own_ms = self.clocks.stamps().announced_ms(self.wall_now());
+        if let Some(link) = self.peers.leaf_link_mut(id) {
+            link.ahead_ms = if own_ms == 0 { 0 } else { ms.saturating_sub(own_ms) };
+        }
         if ms == 0 || own_ms == 0 || ms.abs_diff(own_ms) <= SKEW_LIMIT_MS {
             return;
         }

@@ -99,6 +99,8 @@ pub(crate) struct LeafLink {
     pub(super) restarts: u64,
     /// The leaf may lack removals of retained messages, and gets a complete list on its next link.
     needs_list: bool,
+    /// How far the leaf's clock was ahead of the hub's when the link began.
+    ahead_ms: u64,
     /// The leaf's filters for shadow topics, which the hub announces to members. `true`: durable.
     shadow_filters: Vec<(String, bool)>,
     /// Messages and bytes of the outbox, as counted in the totals.
@@ -132,6 +134,7 @@ impl LeafLink {
             share: Arc::new(share),
             is_hub,
             restarts: 0,
+            ahead_ms: 0,
             needs_list: !is_hub,
             shadow_filters: Vec::new(),
             counted: [0; 2],

@@ -23,6 +23,9 @@ use crate::shard::{Event, Shard};
 /// A message that has taken longer to the hub gets a mark, milliseconds.
 const LATE_MS: u64 = 200;
 
+/// Message numbers that are further apart may be from two starts of a leaf, and have no order.
+const SAME_START: u64 = 1 << 24;
+
 /// The hub's state of one link.
 #[derive(Debug, Default)]
 pub(super) struct LeafState {
@@ -73,6 +76,7 @@ impl Shard {
         if !is_behind_entry && self.is_later_write(&topic, origin, time) {
             self.retained.unsettled.take(&topic); // subscribers get the new entry now
             self.write_for_leaf(&topic, kept, time);
+            self.retained.shares.retained_events.insert(topic, origin);
             return;
         }
         // Subscribers get an old value now, and the retained message again after it.
@@ -90,6 +94,7 @@ impl Shard {
             return; // the leaf sends the entry again on the next link
         }
         let RetainedEntry { topic, stamp, node, message } = entry;
+        let stamp = Hlc(stamp.0.saturating_sub(Hlc::from_ms(self.leaf_ahead_ms(leaf)).0));
         let is_up = self.peers.share_of(leaf).is_some_and(|share| share.is_up(&topic));
         let is_own = |message: &Arc<Message>| {
             message.topic == *topic
@@ -131,6 +136,26 @@ impl Shard {
         for is_express in [false, true] {
             let answer = RetainedNote::Answer { number, busy: busy.clone(), is_express };
             self.journal.hold(AfterSync::Peer(leaf, PeerFrame::RetainedNote(answer)));
+        }
+    }
+
+    /// A member's entry is about to lose against the stamp of a leaf's older message. The hub writes the entry again, because
+    /// the member may drop its removal before it learns of that message.
+    pub(in crate::shard::retained) fn prefer_later_write(
+        &mut self,
+        topic: &Arc<str>,
+        entry: &LwwEntry<Kept>,
+        mark: Option<RetainedMark>,
+    ) {
+        let since = mark.map_or(entry.stamp.hlc, |mark| mark.since);
+        let is_own = |stamp: LwwStamp| stamp.node == self.config.node;
+        let loses = self.retained_stamp(topic).is_some_and(|at| is_own(at) && at > entry.stamp);
+        let is_older = |own: &RetainedMark| own.will.is_none() && own.since < since;
+        if loses && !is_own(entry.stamp) && self.retained.marks.get(topic).is_some_and(is_older) {
+            let (before, stamp) = (self.retained.shown(self.config.node, topic), self.own_stamp());
+            let mark = RetainedMark { since, will: None };
+            self.merge_marked(topic, LwwEntry { stamp, value: entry.value.clone() }, Some(mark));
+            self.note_entry(topic, before, stamp);
         }
     }
 
@@ -199,7 +224,15 @@ impl Shard {
         feed.at_hub.entries_upto = feed.at_hub.entries_upto.max(sent.id.seq);
         let began = feed.at_hub.began;
         let stamp = self.retained_stamp(topic);
-        let is_later = self.is_later_write(topic, sent.id, time);
+        // Whatever has replaced the event of this entry is later, also if the leaf's clock is ahead.
+        let events = &mut self.retained.shares.retained_events;
+        let event = events.get(topic).filter(|event| event.node == leaf);
+        let lead = event.and_then(|event| event.seq.checked_sub(sent.id.seq));
+        if lead.is_none_or(|lead| lead == 0) {
+            events.remove(topic);
+        }
+        let was_retained = lead.is_some_and(|lead| lead < SAME_START);
+        let is_later = !was_retained && self.is_later_write(topic, sent.id, time);
         // A member may have a message that the hub lacks, so the time of a removal counts also for an empty topic.
         let is_news = is_later && sent.payload.is_empty() && !self.peers.is_empty();
         if self.retained.value(topic) == (!sent.payload.is_empty()).then_some(sent.id) && !is_news {
@@ -264,7 +297,7 @@ impl Shard {
         let is_removal = value.is_none();
         self.retained.publishers.remove(topic);
         if self.merge_marked(topic, LwwEntry { stamp, value }, mark) && is_removal {
-            self.retained.shares.removed_by.insert(Arc::clone(topic), origin);
+            self.retained.note_removed_by(topic, origin);
         }
         stamp
     }

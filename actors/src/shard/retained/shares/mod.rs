@@ -38,8 +38,10 @@ pub(super) struct Shares {
     examined: u64,
     /// Removals whose link has confirmed them. Another link may still need them.
     released: BTreeSet<u64>,
-    /// The messages of leaves that have removed a topic.
+    /// The messages of leaves that have removed a topic. A leaf has those of its own removals.
     removed_by: BTreeMap<Arc<str>, MessageId>,
+    /// Retained events of leaves whose entry has not followed yet.
+    retained_events: BTreeMap<Arc<str>, MessageId>,
 }
 
 /// One filter of one or more shares.
@@ -120,6 +122,11 @@ impl Retained {
         if shares.links.is_empty() {
             *shares = Shares::default();
         }
+    }
+
+    /// A message of a leaf has removed the topic.
+    pub(super) fn note_removed_by(&mut self, topic: &str, id: MessageId) {
+        self.shares.removed_by.insert(topic.into(), id);
     }
 
     /// A topic's entry before a change, for [`Shard::note_shared_change`].
@@ -298,9 +305,11 @@ impl Shard {
     fn entry_for_hub(&self, topic: &str, entry: &LwwEntry<Kept>) -> RetainedEntry {
         let mut wire = to_wire(topic, entry);
         let (node, stamp) = (self.config.node, entry.stamp.hlc);
+        let removal = self.retained.shares.removed_by.get(topic);
+        let seq = removal.map_or(self.message_ids.last(), |id| id.seq);
         let message = wire.message.get_or_insert_with(|| {
             Arc::new(Message {
-                id: MessageId { node, seq: self.message_ids.last() },
+                id: MessageId { node, seq },
                 topic: topic.to_owned().into(),
                 payload: Bytes::new(),
                 qos: QoS::AtLeastOnce,

@@ -70,6 +70,7 @@ impl Shard {
         retained.marks.remove(topic);
         retained.publishers.remove(topic);
         retained.shares.removed_by.remove(topic);
+        retained.shares.retained_events.remove(topic);
         retained.shares.reindex(topic, (seq, None), &mut |_| {});
         self.journal.delete(Space::Retained, topic.as_bytes().to_vec());
     }
