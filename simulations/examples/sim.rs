@@ -1,9 +1,11 @@
 //! Runs seeds: `cargo sim --seeds 0..1000`, and one again with `cargo sim --replay 7 --trace`.
 
+use std::fmt::Display;
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 
 use clap::Parser;
+use outpost_simulations::leaves::{scale, turns};
 use outpost_simulations::{Mutant, Options, fleet, run};
 
 /// Runs a cluster under one virtual clock, with faults drawn from a seed, and checks what they promise.
@@ -34,6 +36,18 @@ struct Arguments {
     /// Judge the health of devices that die, sleep and lose messages, and print its figures.
     #[arg(long, conflicts_with_all = ["roam", "restore", "relay", "rules", "maintain", "nodes", "mutant"])]
     fleet: bool,
+    /// Run three members with leaves, of which one may be stolen.
+    #[arg(long, conflicts_with_all = ["roam", "restore", "relay", "rules", "maintain", "fleet", "nodes"])]
+    leaves: bool,
+    /// Measure one hub with 10 leaves and with this many.
+    #[arg(long, value_name = "LEAVES", requires = "leaves", conflicts_with = "mutant", value_parser = clap::value_parser!(u16).range(10..10_000))]
+    scale: Option<u16>,
+    /// Shadows of each leaf that is measured.
+    #[arg(long, default_value_t = 1_000, requires = "scale")]
+    shadows: usize,
+    /// Let two leaves that are online by turns exchange this many messages, under kills of both and of their hub.
+    #[arg(long, value_name = "MESSAGES", requires = "leaves", conflicts_with_all = ["mutant", "scale"])]
+    turns: Option<usize>,
     /// Number of nodes.
     #[arg(long, value_parser = clap::value_parser!(u8).range(3..=100))]
     nodes: Option<u8>,
@@ -53,13 +67,13 @@ struct Arguments {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let Ok(mutant) = mutant_of(arguments.mutant.as_deref()) else {
-        for (name, _) in Mutant::ALL {
+    let Ok(mutant) = mutant_of(arguments.mutant.as_deref(), arguments.leaves) else {
+        for (name, _) in Mutant::all(arguments.leaves) {
             println!("{name}");
         }
         return ExitCode::from(2);
     };
-    let Arguments { trace, roam, restore, relay, rules, maintain, nodes, .. } = arguments;
+    let Arguments { trace, roam, restore, relay, rules, maintain, leaves, nodes, .. } = arguments;
     let options = Options {
         trace,
         roam,
@@ -67,6 +81,7 @@ fn main() -> ExitCode {
         relay,
         rules,
         maintain,
+        leaves,
         nodes: nodes.map(usize::from),
         mutant,
     };
@@ -77,12 +92,26 @@ fn main() -> ExitCode {
     if arguments.fleet {
         return run_fleet(from, to);
     }
+    if let Some(leaves) = arguments.scale {
+        let comparison = scale::compare(leaves.into(), arguments.shadows);
+        return report(&comparison, &comparison.violations());
+    }
+    if let Some(messages) = arguments.turns {
+        let exchange = turns::run(from, messages);
+        return report(&exchange, &exchange.violations);
+    }
     let (failed, hash) = run_all(from, to, options, &arguments);
     if arguments.hash {
         println!("hash {hash:016x}");
     }
     println!("{} passed, {failed} failed", to - from - failed);
     ExitCode::from(u8::from(failed > 0))
+}
+
+fn report(figures: &dyn Display, violations: &[String]) -> ExitCode {
+    println!("{figures}");
+    violations.iter().for_each(|text| println!("failed: {text}"));
+    ExitCode::from(u8::from(!violations.is_empty()))
 }
 
 fn run_fleet(from: u64, to: u64) -> ExitCode {
@@ -162,10 +191,10 @@ fn run_one(seed: u64, options: Options, arguments: &Arguments) -> Result<u64, ()
     if outcome.violations.is_empty() { Ok(outcome.hash) } else { Err(()) }
 }
 
-fn mutant_of(name: Option<&str>) -> Result<Option<Mutant>, ()> {
+fn mutant_of(name: Option<&str>, has_leaves: bool) -> Result<Option<Mutant>, ()> {
     let Some(name) = name else { return Ok(None) };
-    let found = Mutant::ALL.into_iter().find(|(its, _)| *its == name);
-    found.map(|(_, mutant)| Some(mutant)).ok_or(())
+    let found = Mutant::all(has_leaves).iter().find(|(its, _)| *its == name);
+    found.map(|(_, mutant)| Some(*mutant)).ok_or(())
 }
 
 fn parse_range(text: &str) -> Result<(u64, u64), String> {

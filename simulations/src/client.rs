@@ -59,6 +59,8 @@ struct Link {
 #[derive(Debug)]
 pub struct Client {
     pub profile: Profile,
+    /// Replaces the client id that follows from the index.
+    pub client_id: Option<&'static str>,
     /// Numbers its connections; bytes of an older one are ignored.
     pub link_number: u64,
     /// Counts its sessions.
@@ -85,6 +87,7 @@ impl Client {
     pub fn new(profile: Profile) -> Self {
         Self {
             profile,
+            client_id: None,
             link_number: 0,
             session: 0,
             start_clean: false,
@@ -116,7 +119,11 @@ impl Client {
 
     pub fn is_idle(&self) -> bool {
         let is_half_over = !self.received.is_empty() && self.roaming.ambiguous_spans.is_empty();
-        self.operations.is_empty() && self.outgoing.is_empty() && !is_half_over
+        self.has_sent_all() && !is_half_over
+    }
+
+    pub fn has_sent_all(&self) -> bool {
+        self.operations.is_empty() && self.outgoing.is_empty()
     }
 
     pub fn waits_for(&self) -> String {
@@ -165,7 +172,7 @@ impl Client {
             will,
             session_expiry_s: (five && self.profile.durable).then_some(86_400),
             receive_max: five.then_some(20),
-            ..Connect::new(self.profile.version, &self.name())
+            ..Connect::new(self.profile.version, self.client_id.unwrap_or(&self.name()))
         };
         self.encode(&Packet::Connect(Box::new(connect)))
     }
@@ -336,7 +343,7 @@ impl Client {
             packet_id: id,
             payload: payload.clone(),
             topic_alias: None,
-            expiry_s: None,
+            expiry_s: publish.expiry_s,
             subscription_ids: Vec::new(),
             properties: None,
         })))

@@ -62,6 +62,13 @@ impl Disk {
         self.store.set_faults(FaultPlan { backlog_bytes_max, ..FaultPlan::default() });
     }
 
+    /// Takes a batch even if the backlog is full, for a writer that cannot wait. The disk is healthy afterwards.
+    pub fn submit_beyond_backlog(&self, batch: Batch) {
+        self.store.set_faults(FaultPlan { backlog_bytes_max: usize::MAX, ..FaultPlan::default() });
+        self.submit(batch).expect("the disk has not crashed");
+        self.be_tight(false);
+    }
+
     pub fn rows(&self) -> Rows {
         self.store.snapshot()
     }

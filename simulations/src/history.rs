@@ -20,6 +20,7 @@ pub struct Published {
     /// As published.
     pub qos: QoS,
     pub retain: bool,
+    pub expiry_s: Option<u32>,
     /// Sent for the first time.
     pub sent: Option<Micros>,
     /// PUBACK or PUBREC with success arrived.
@@ -48,6 +49,26 @@ pub struct Transmission {
 }
 
 impl Published {
+    /// A message that is not sent yet.
+    pub fn new(client: usize, topic: &str, qos: QoS) -> Self {
+        Self {
+            client,
+            topic: topic.to_owned(),
+            qos,
+            retain: false,
+            expiry_s: None,
+            sent: None,
+            acked: None,
+            uncertain: false,
+            transmissions: Vec::new(),
+            is_doubled: false,
+            crossed: None,
+            is_will: false,
+            clears: false,
+            probe: false,
+        }
+    }
+
     pub fn only_node(&self) -> Option<usize> {
         let first = self.transmissions.first()?.node;
         self.transmissions.iter().all(|transmission| transmission.node == first).then_some(first)

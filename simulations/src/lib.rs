@@ -16,6 +16,7 @@ pub mod disk;
 pub mod faults;
 pub mod fleet;
 pub mod history;
+pub mod leaves;
 pub mod links;
 pub mod maintain;
 mod mesh;
@@ -76,6 +77,20 @@ pub enum Mutant {
     WillsLost,
     /// The disk of a leaving node is deleted as soon as its clients are gone.
     LeavesEarly,
+    /// A hub is given a share that lets all topics and shadows go down.
+    HubSendsEverything,
+    /// A hub is given a share that lets all topics come up.
+    HubTakesEverything,
+    /// A hub does not learn that a share has shrunk.
+    ShrinkingIgnored,
+    /// A hub publishes the messages of its leaves again as its own.
+    HubEchoes,
+    /// A message loses its expiry on the way to a hub.
+    ExpiryLost,
+    /// The removal of a retained message does not reach a leaf.
+    RemovalsVanish,
+    /// A hub replicates its registry to a leaf as to a member.
+    RegistryUnfiltered,
 }
 
 impl Mutant {
@@ -103,6 +118,25 @@ impl Mutant {
         ("wills-lost", Self::WillsLost),
         ("leaves-early", Self::LeavesEarly),
     ];
+
+    /// The bugs that runs with leaves can have. They are planted in the hubs.
+    pub const OF_HUBS: [(&'static str, Self); 10] = [
+        ("acks-before-sync", Self::AcksBeforeSync),
+        ("cursors-lost", Self::CursorsLost),
+        ("outbox-lost", Self::OutboxLost),
+        ("hub-sends-everything", Self::HubSendsEverything),
+        ("hub-takes-everything", Self::HubTakesEverything),
+        ("shrinking-ignored", Self::ShrinkingIgnored),
+        ("hub-echoes", Self::HubEchoes),
+        ("expiry-lost", Self::ExpiryLost),
+        ("removals-vanish", Self::RemovalsVanish),
+        ("registry-unfiltered", Self::RegistryUnfiltered),
+    ];
+
+    /// The bugs for runs with leaves, or for all other runs.
+    pub fn all(has_leaves: bool) -> &'static [(&'static str, Self)] {
+        if has_leaves { &Self::OF_HUBS } else { &Self::ALL }
+    }
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -119,6 +153,8 @@ pub struct Options {
     /// An operator stops, drains and destroys nodes, and the cluster is compared with one broker. When off, this has no effect
     /// on a seed's run. It cannot be combined with `restore`, `relay` or `rules`.
     pub maintain: bool,
+    /// Three members with leaves, see [`leaves`]. Only `trace` and `mutant` apply to such a run.
+    pub leaves: bool,
     /// Overrides the number of nodes.
     pub nodes: Option<usize>,
     pub mutant: Option<Mutant>,
@@ -133,11 +169,13 @@ impl Options {
             ("--relay", self.relay),
             ("--rules", self.rules),
             ("--maintain", self.maintain),
+            ("--leaves", self.leaves),
         ];
         let mut words = vec![format!("cargo sim --replay {seed} --trace")];
         words.extend(modes.iter().filter(|(_, is_on)| *is_on).map(|(flag, _)| (*flag).to_owned()));
         words.extend(self.nodes.map(|nodes| format!("--nodes {nodes}")));
-        let mutant = Mutant::ALL.into_iter().find(|(_, mutant)| Some(*mutant) == self.mutant);
+        let mutant =
+            Mutant::all(self.leaves).iter().find(|(_, mutant)| Some(*mutant) == self.mutant);
         words.extend(mutant.map(|(name, _)| format!("--mutant {name}")));
         words.join(" ")
     }
@@ -155,9 +193,13 @@ pub struct Outcome {
 
 /// Runs one seed: breaks things, heals them, waits for rest, and checks.
 pub fn run(seed: u64, options: Options) -> Outcome {
-    let mut world = World::new(seed, options);
-    world.run();
-    let history = world.history;
+    let history = if options.leaves {
+        leaves::run(seed, options)
+    } else {
+        let mut world = World::new(seed, options);
+        world.run();
+        world.history
+    };
     Outcome {
         hash: history.hash(),
         steps: history.steps,

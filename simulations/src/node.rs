@@ -104,6 +104,8 @@ pub struct Node {
     pub(crate) is_retired: bool,
     /// Its queues, outboxes and windows are as large as in production.
     pub(crate) has_default_limits: bool,
+    /// In runs with leaves: changes the settings of each start, with that start's random number.
+    pub(crate) tune: Option<fn(&mut ShardConfig, &mut Limits, u64)>,
     /// In runs with relays, while the node is up.
     pub(crate) mesh: Option<MeshNode>,
     /// In runs with rules.
@@ -127,6 +129,7 @@ impl Node {
             syncing: false,
             is_retired: false,
             has_default_limits: false,
+            tune: None,
             mutant,
             mesh: None,
             rules: None,
@@ -149,6 +152,10 @@ impl Node {
         if !self.has_default_limits {
             tighten(&mut config, random);
         }
+        let mut limits = Limits { sweep_every_ms: 1_000, hot_shadows_max: 1, ..Limits::default() };
+        if let Some(tune) = self.tune {
+            tune(&mut config, &mut limits, random);
+        }
         let store: Arc<dyn Store> = self.disk.clone();
         let mut shard = Shard::open(config, Arc::new(OpenGate), store, now)
             .expect("reads of a memory store do not fail");
@@ -158,7 +165,7 @@ impl Node {
         let config = HubConfig {
             node: self.id,
             node_name: self.name.clone(),
-            limits: Limits { sweep_every_ms: 1_000, hot_shadows_max: 1, ..Limits::default() },
+            limits,
             hlc_ahead_ms_max: 300_000,
             rules: outpost_shadow::Rules::default(),
         };
@@ -320,6 +327,13 @@ impl Node {
         }
     }
 
+    /// When [`Node::tick`] has work, in milliseconds of the monotonic clock.
+    pub fn next_tick_ms(&self, now: Now) -> Option<u64> {
+        let process = self.process.as_ref()?;
+        let timers = [process.shard.next_tick_ms(), process.shadows.hub().next_tick_ms(now)];
+        timers.into_iter().flatten().min()
+    }
+
     pub fn synced(&mut self, upto: Lsn, now: Now) {
         let synced = self.disk.sync_to(upto);
         let Some(process) = self.process.as_mut() else { return };
@@ -351,6 +365,10 @@ impl Node {
         self.process.as_ref().map(|process| process.shadows.hub())
     }
 
+    pub fn cores(&mut self) -> Option<(&mut Shard, &mut Hub)> {
+        self.process.as_mut().map(|process| (&mut process.shard, process.shadows.hub_mut()))
+    }
+
     /// Nothing waits for the disk and nothing for a slow reader.
     pub fn is_quiet(&self) -> bool {
         !self.turn_planned
@@ -371,7 +389,11 @@ fn tighten(config: &mut ShardConfig, random: u64) {
     config.out_bytes_max = OUT_BYTES_MAX;
     config.queue_messages_max = QUEUE_MESSAGES_MAX;
     config.outbox_messages_max = OUTBOX_MESSAGES_MAX;
-    // Two starts in three have a window of a few events, so that topics overtake.
+    narrow_window(config, random);
+}
+
+/// Two starts in three have a window of a few events, so that topics overtake.
+pub(crate) fn narrow_window(config: &mut ShardConfig, random: u64) {
     if let Some(bytes) = [1, 1_000].get((random % 3) as usize) {
         (config.peer_window_bytes, config.backlog_after_ms) = (*bytes..=bytes + 500, 0);
     }

@@ -175,20 +175,11 @@ impl World {
         qos: QoS,
         retain: bool,
     ) -> usize {
+        let probe = self.stage >= Stage::Probe;
         self.history.publishes.push(Published {
-            client,
-            topic: topic.to_owned(),
-            qos,
             retain,
-            sent: None,
-            acked: None,
-            uncertain: false,
-            transmissions: Vec::new(),
-            is_doubled: false,
-            crossed: None,
-            is_will: false,
-            clears: false,
-            probe: self.stage >= Stage::Probe,
+            probe,
+            ..Published::new(client, topic, qos)
         });
         self.history.publishes.len() - 1
     }

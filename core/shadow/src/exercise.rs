@@ -1,5 +1,5 @@
-//! Entry points for tools: arbitrary bytes as requests to a new hub (fuzz target `shadow_json`, corpus test), and a
-//! write without its request (bench `report`).
+//! Entry points for tools: arbitrary bytes as requests to a new hub (fuzz target `shadow_json`, corpus test), a
+//! write without its request (bench `report`), and frames as text (the simulator).
 
 use std::collections::BTreeMap;
 
@@ -33,6 +33,12 @@ pub fn exercise(request: &[u8]) {
         again.load_row(&key, &value).expect("a hub reads its own rows");
     }
     assert_eq!(again.fingerprint(), hub.fingerprint(), "the rows are the hub");
+}
+
+/// A frame between two hubs as text, with the names and values that the frame has in compressed form. `None`: the frame is
+/// malformed.
+pub fn describe_frame(frame: &[u8]) -> Option<String> {
+    crate::sync::Frame::decode(frame).ok().map(|frame| format!("{frame:?}"))
 }
 
 /// One shadow in memory and a small parsed update of it.

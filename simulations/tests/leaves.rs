@@ -1,0 +1,95 @@
+//! Hubs and leaves: seeds, planted bugs, the cost of a leaf, and two leaves that are online by turns.
+//!
+//! Variables enlarge the runs, as the flags of `cargo sim --leaves` do: `LEAF_SEEDS_FROM` and `LEAF_SEEDS`, `LEAF_TRACE=1`,
+//! `LEAF_SCALE` and `LEAF_SHADOWS`, `LEAF_MESSAGES`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use outpost_simulations::leaves::{scale, turns};
+use outpost_simulations::{Mutant, Options, run};
+
+/// A planted bug must show within so many seeds.
+const MUTANT_SEEDS: u64 = 200;
+
+#[test]
+fn hubs_keep_custody_and_shares_whatever_breaks() {
+    let options = Options { trace: size("LEAF_TRACE", 0) > 0, ..with_leaves() };
+    let (from, mut failed, mut faults) = (size("LEAF_SEEDS_FROM", 0) as u64, 0, BTreeSet::new());
+    for seed in from..from + size("LEAF_SEEDS", 21) as u64 {
+        let Ok(outcome) = std::panic::catch_unwind(|| run(seed, options)) else {
+            println!("{}   # PANICKED", options.replay_command(seed));
+            failed += 1;
+            continue;
+        };
+        faults.extend(outcome.faults.into_keys());
+        if let Some(first) = outcome.violations.first() {
+            println!("{}   # {first}", options.replay_command(seed));
+            failed += 1;
+        }
+    }
+    assert_eq!(failed, 0, "seeds failed, under the faults {faults:?}");
+}
+
+#[test]
+fn equal_seeds_give_equal_runs() {
+    let hashes = |seed| [(); 2].map(|()| run(seed, with_leaves()).hash);
+    let [[first, first_again], [second, second_again]] = [0, 1].map(hashes);
+    assert_eq!((first, second), (first_again, second_again));
+    assert_ne!(first, second);
+}
+
+#[test]
+fn every_planted_bug_is_found() {
+    let mut sound = BTreeMap::new();
+    for (name, mutant) in Mutant::OF_HUBS {
+        let expected = match mutant {
+            Mutant::AcksBeforeSync | Mutant::OutboxLost => "LOST",
+            Mutant::CursorsLost => "TWICE",
+            Mutant::HubTakesEverything => "STOLEN",
+            Mutant::HubEchoes => "RETURNED",
+            Mutant::ExpiryLost => "EXPIRED",
+            Mutant::RemovalsVanish => "RETAINED",
+            _ => "LEAK",
+        };
+        let found = (0..MUTANT_SEEDS).find_map(|seed| {
+            let violations =
+                run(seed, Options { mutant: Some(mutant), ..with_leaves() }).violations;
+            let first = violations.into_iter().find(|text| text.starts_with(expected))?;
+            // A seed that fails without the bug proves nothing.
+            let is_sound = || run(seed, with_leaves()).violations.is_empty();
+            sound.entry(seed).or_insert_with(is_sound).then_some((seed, first))
+        });
+        let (seed, what) =
+            found.unwrap_or_else(|| panic!("{name} was not found in {MUTANT_SEEDS} seeds"));
+        println!("{name}: seed {seed}: {what}");
+    }
+}
+
+#[test]
+fn a_leaf_costs_the_same_in_a_larger_fleet() {
+    let comparison = scale::compare(size("LEAF_SCALE", 30), size("LEAF_SHADOWS", 20));
+    println!("{comparison}");
+    assert_eq!(comparison.violations(), [""; 0]);
+    let of_a_leaf = |it: &scale::Figures| [it.leaf_memory, it.leaf_stored, it.link_bytes];
+    for (few, many) in of_a_leaf(&comparison.few).into_iter().zip(of_a_leaf(&comparison.many)) {
+        assert!(few.abs_diff(many) * 20 < few, "{few} and {many} differ by 5 % or more");
+    }
+}
+
+#[test]
+fn two_leaves_exchange_everything_by_turns_under_kills() {
+    let messages = size("LEAF_MESSAGES", 2_000);
+    let exchange = turns::run(size("LEAF_SEEDS_FROM", 0) as u64, messages);
+    println!("{exchange}");
+    assert_eq!(exchange.violations.first(), None);
+    assert_eq!((exchange.acknowledged, exchange.delivered), (messages, messages));
+    assert!(exchange.kills.iter().all(|kills| *kills >= 10));
+}
+
+fn with_leaves() -> Options {
+    Options { leaves: true, ..Options::default() }
+}
+
+fn size(variable: &str, default: usize) -> usize {
+    std::env::var(variable).map_or(default, |text| text.parse().expect("a number"))
+}
