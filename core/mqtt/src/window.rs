@@ -498,8 +498,11 @@ impl Queue {
         delivery
     }
 
-    /// Removes completed deliveries at the front.
+    /// Removes completed deliveries at the front. Those behind a held delivery go too, because they would fill the window.
     fn sweep(&mut self) {
+        if self.held > 0 {
+            self.sweep_all();
+        }
         while self.slots.front().is_some_and(|slot| slot.state == State::Done) {
             self.slots.pop_front();
             self.cursor = self.cursor.saturating_sub(1);
@@ -508,6 +511,14 @@ impl Queue {
         if self.slots.is_empty() && self.slots.capacity() > 16 {
             self.slots = VecDeque::new();
         }
+    }
+
+    #[cold]
+    fn sweep_all(&mut self) {
+        let is_open = |slot: &Slot| slot.state != State::Done;
+        let open_before = |end| self.slots.iter().take(end).filter(|slot| is_open(slot)).count();
+        (self.cursor, self.restored) = (open_before(self.cursor), open_before(self.restored));
+        self.slots.retain(is_open);
     }
 }
 

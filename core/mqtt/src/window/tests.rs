@@ -229,3 +229,17 @@ fn a_delivery_waits_for_a_packet_id_that_one_from_another_node_has() {
     assert!(out.handle_pubrec(id).is_some() && out.handle_pubcomp(id).is_some());
     assert_eq!(sent(&mut out, 9), [(seq, false), (seq + 1, false)]);
 }
+
+#[test]
+fn any_number_of_deliveries_overtakes_a_held_one() {
+    let mut out = Outbound::from_disk(1..2);
+    out.load(1, [(delivery(1, QoS::AtLeastOnce), SendProgress::Unsent)], 2);
+    out.hold(&[1]);
+    for seq in 2..3 * HOT_MAX as u64 {
+        out.push(delivery(seq, QoS::AtLeastOnce), true, false);
+        assert_eq!(sent(&mut out, 9), [(seq, false)]);
+        assert!(out.handle_done(packet_id_of(seq), QoS::AtLeastOnce).is_some());
+    }
+    out.recheck_expiry(&AgeCorrection { before_ms: 0, older_ms: 0 }, |_| false);
+    assert_eq!(sent(&mut out, 9), [(1, false)]);
+}
