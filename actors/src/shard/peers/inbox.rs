@@ -37,6 +37,8 @@ struct Incoming {
     /// Events that were routed or were duplicates.
     handled: u64,
     is_ack_due: bool,
+    /// The first so many stalled events came before the hello, and still have the time of the peer's clock.
+    early: usize,
 }
 
 impl Inbox {
@@ -82,7 +84,12 @@ impl Shard {
         if !is_leaf {
             check_event(id, &event.message, event.target.as_deref())?;
         }
-        self.take_age(id, &mut event.message);
+        // An event may overtake the peer's clock, which comes with the hello on another lane.
+        let is_early =
+            event.seq > 0 && self.peers.all.get(&id).is_some_and(|it| !it.hello_received);
+        if !is_early {
+            self.take_age(id, &mut event.message);
+        }
         let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
         if event.seq == 0 {
             peer.traffic.events_in += 1;
@@ -100,7 +107,10 @@ impl Shard {
         if self.peers.has_leaf_link(id) {
             self.peers.leaves.stalled.insert(id);
         }
-        self.incoming(id, event.is_ahead).map_or(Ok(()), |lane| lane.stall(event, is_adaptive))
+        let Some(lane) = self.incoming(id, event.is_ahead) else { return Ok(()) };
+        lane.stall(event, is_adaptive)?;
+        lane.early += usize::from(is_early);
+        Ok(())
     }
 
     /// Local queues have room again: handles events that waited for it.
@@ -148,9 +158,14 @@ impl Shard {
 
     /// Returns the first stalled event of a lane, if it could be handled now.
     fn retry_first(&mut self, id: NodeId, is_ahead: bool) -> Option<Arrived> {
-        let first = self.incoming(id, is_ahead)?.stalled.front().cloned();
-        let event = first.filter(|event| self.try_event(id, event))?;
         let lane = self.incoming(id, is_ahead)?;
+        let mut event = lane.stalled.front()?.clone();
+        if lane.early > 0 {
+            self.take_age(id, &mut event.message);
+        }
+        self.try_event(id, &event).then_some(())?;
+        let lane = self.incoming(id, is_ahead)?;
+        lane.early = lane.early.saturating_sub(1);
         lane.stalled_bytes -= event.message.cost_bytes();
         lane.stalled.pop_front()
     }

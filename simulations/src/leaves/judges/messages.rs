@@ -66,12 +66,11 @@ pub fn lost(sites: &Sites, excuses: &Excuses<'_>) -> Vec<String> {
         history.subscriptions.iter().filter(|it| it.ended.is_none() && is_plain(&it.filter))
     {
         let (client, to) = (subscription.client, sites.clients[subscription.client].profile.node);
-        let matching = by_topic.iter().filter(|(topic, _)| pattern_matches(&subscription.filter, topic));
+        let matching =
+            by_topic.iter().filter(|(topic, _)| pattern_matches(&subscription.filter, topic));
         for &number in matching.flat_map(|(_, numbers)| numbers) {
             let publish = &history.publishes[number];
-            if !received.contains(&(client, number))
-                && excuses.is_owed(sites, publish, to)
-            {
+            if !received.contains(&(client, number)) && excuses.is_owed(sites, publish, to) {
                 found.push(format!(
                     "LOST m{number} on {} from client-{} to client-{client}",
                     publish.topic, publish.client
