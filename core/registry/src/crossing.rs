@@ -56,6 +56,7 @@ pub struct Up {
     pub only_if: Option<fn(&Site, &Row) -> bool>,
     /// Keys of one leaf, removed ones included. Rows with further keys are dropped and reported.
     pub rows_max: usize,
+    /// Size of one value. A larger row is dropped and reported.
     pub value_bytes_max: usize,
 }
 
