@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # This machine is the site. It cannot resolve the cloud's name; the proxy has hosts of its own.
 machine cloud 10.0.0.1
 machine proxy 10.0.0.2
@@ -11,13 +12,13 @@ certs=$STAGE/cloud/etc/outpost/certs
 outpost ca init --cluster plant --dir "$certs"
 outpost ca issue cloud --dir "$certs" --out "$certs" | sed "s|$certs|/etc/outpost/certs|" >"$certs/../outpost.toml"
 printf '%s\n' 'tls_bind = "0.0.0.0:443"' 'ca_key = "certs/ca.key"' >>"$certs/../outpost.toml"
-outpost ca token --dir "$certs" >token
+outpost ca token --dir "$certs" >invitation
 ssh cloud 'echo 0 >/proc/sys/net/ipv4/ip_unprivileged_port_start; chown -R outpost: /etc/outpost; systemctl start outpost'
 
 mkdir /etc/outpost
 fill PASSWORD secret
-fill 'opj-…' "$(head -1 token)"
-fill 'SHA256:…' "$(grep -o 'SHA256:.*' token)"
+fill 'opj-…' "$(head -1 invitation)"
+fill 'SHA256:…' "$(grep -o 'SHA256:.*' invitation)"
 run 'node join' '^\[proxy\]'
 retry 'cluster status' '^cloud .*alive'
 keep valve 'cmd/#'
