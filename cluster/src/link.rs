@@ -311,7 +311,16 @@ async fn take_frame(
 
 fn bad_frame(context: &Context, link: &LinkHandle, lane: Lane, error: &MeshError) {
     bump(&context.counters.bad_frames);
-    tracing::warn!(peer = %link.peer().name, lane = lane_name(lane), %error, "closed the link because of an invalid frame");
+    if matches!(link.peer().role, Role::Leaf(_)) {
+        // A leaf can repeat this with each link, so its log lines are limited.
+        leaf::link::note_dropped(
+            context,
+            link,
+            &format!("an invalid frame, and its link: {error}"),
+        );
+    } else {
+        tracing::warn!(peer = %link.peer().name, lane = lane_name(lane), %error, "closed the link because of an invalid frame");
+    }
     link.shared().connection.close(CLOSED_BAD_FRAME, error.to_string().as_bytes());
 }
 

@@ -69,6 +69,22 @@ async fn a_full_hub_refuses_the_next_leaf_and_still_links_to_members() {
     until("the member is linked", || at_hub.linked("member")).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn leaves_without_a_turn_wait_on_their_connections() {
+    let plant = Plant::new("plant");
+    let mut busy = plant.config("hub", &[]);
+    busy.limits.leaf_syncs_max = 0;
+    let (hub, at_hub) = start(busy).await;
+    add(&[&at_hub], "site");
+    let (_endpoint, first) = connect(&plant, "site", hub.local_addr()).await;
+    until("it waits", || hub.leaf_counts().waiting == 1).await;
+    let (_endpoint, second) = connect(&plant, "site", hub.local_addr()).await;
+    assert!(second.closed().await.to_string().contains("still waits for its turn"));
+    first.close(0_u32.into(), b"");
+    until("its place is free", || hub.leaf_counts().waiting == 0).await;
+    assert_eq!(at_hub.history("site"), [""; 0]);
+}
+
 /// The test's own endpoint has a leaf's certificate, and sends the frames of a member to the test's hub.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_frames_of_a_member_are_dropped_when_a_leaf_sends_them() {

@@ -1,11 +1,16 @@
 //! Leaves from their line to their removal: joining, refusals, a replaced gateway, a former member, and another hub.
 
 use std::fs;
+use std::sync::{Arc, Mutex, OnceLock};
 
+use outpost_cluster::{BoxFuture, Cluster, ClusterConfig, LinkHandle, PeerInfo, PeerSink};
+use outpost_membership::PeerFrame;
+use outpost_model::NodeId;
 use serde_json::{Value, json};
 
 use crate::support::client::{Client, Options};
 use crate::support::leaves::{Fleet, Station, Stopped, cluster};
+use crate::support::node::refusing_at;
 use crate::support::outpost::{Running, command, outpost_in};
 use crate::support::port::free_port;
 use crate::support::{api, http, until};
@@ -120,15 +125,16 @@ async fn a_new_gateway_gets_the_waiting_commands_and_the_old_one_is_refused() {
     assert!(spare.is_linked_to("cloud-1").await);
     assert_eq!(fleet.ask("DELETE", "site-7?force=true", Value::Null).await.0, 200);
     has_problem(&spare, "this leaf is evicted").await;
-    device.subscribe("local", 1).await;
-    device.expect_only_own("local").await;
+    let mut local = Client::connect(spare.mqtt(), Options::v5("local")).await;
+    local.subscribe("local", 1).await;
+    local.expect_only_own("local").await;
     for node in [old, spare, fleet.hub] {
         node.stop().await;
     }
 }
 
 #[e2e]
-async fn a_member_becomes_a_leaf_and_then_gets_a_hub_without_the_key() {
+async fn a_member_becomes_a_leaf_gets_a_hub_without_the_key_and_is_a_member_again() {
     let fleet = Fleet::start().await;
     let (second, member) = (fleet.member("cloud-2").await, fleet.member("edge").await);
     let device = Client::connect(member.mqtt(), Options::v5("pump").kept(600)).await;
@@ -166,7 +172,13 @@ async fn a_member_becomes_a_leaf_and_then_gets_a_hub_without_the_key() {
     let leaf = paste_and_restart(&fleet, &line, leaf).await;
     assert!(leaf.is_linked_to("cloud-2").await);
     crosses(&leaf, &fleet.hub, "edge/after").await;
-    for node in [leaf, second, fleet.hub] {
+
+    leaf.stop().await;
+    assert_eq!(fleet.ask("DELETE", "edge?force=true", Value::Null).await.0, 200);
+    let member = fleet.member("edge").await;
+    crosses(&member, &second, "a/member/again").await;
+    crosses(&fleet.hub, &member, "in/both/directions").await;
+    for node in [member, second, fleet.hub] {
         node.stop().await;
     }
 }
@@ -200,6 +212,115 @@ async fn a_leaf_follows_its_share_and_sees_no_other_site() {
     for node in others.into_iter().chain([site, member, fleet.hub]) {
         node.stop().await;
     }
+}
+
+#[e2e]
+async fn a_hub_warns_of_its_one_disk_and_of_refusing_queues() {
+    let fleet = Fleet::start_with(|hub| refusing_at(hub, 10)).await;
+    let (_, added) = fleet.ask("POST", "site-7", json!({ "things": ["*"] })).await;
+    let warnings = added["warnings"].to_string();
+    for words in ["limits.queue_full", "replicated volume", "covers all sites", "only this machine"]
+    {
+        assert!(warnings.contains(words), "{warnings}");
+    }
+    fleet.hub.stop().await;
+
+    let folder = tempfile::tempdir().expect("a folder");
+    let file = folder.path().join("outpost.toml");
+    fs::write(&file, "limits.queue_full = [{ filter = '#', policy = 'refuse' }]\n")
+        .expect("written");
+    let made = outpost_in(folder.path(), "leaf init --advertise 192.0.2.1:17447").await;
+    assert_eq!(made.code, Some(0), "{made:?}");
+    let checked = outpost_in(folder.path(), "config check outpost.toml").await;
+    let has = |words| checked.stderr.contains(words);
+    assert!(
+        checked.code == Some(0) && has("replicated_disk") && has("one absent leaf"),
+        "{checked:?}"
+    );
+    fs::write(folder.path().join("conf.d/x.toml"), "cluster.hub = 'cloud'\n").expect("written");
+    let checked = outpost_in(folder.path(), "config check outpost.toml").await;
+    assert!(checked.stderr.contains("cluster.ca_key: is set at a leaf"), "{checked:?}");
+}
+
+#[e2e]
+async fn the_query_of_a_leaf_is_audited_and_a_member_without_leaves_blocks_new_ones() {
+    let fleet = Fleet::start().await;
+    let line = fleet.add("site-7", json!({})).await;
+    fleet.paste(&line, "site-7").await.expect("a valid line");
+    let mut links = ClusterConfig::in_folder("plant", "site-7", &fleet.path("site-7/leaf"));
+    links.hub = Some("cloud-1".into());
+    let (leaf, answers) = endpoint(&fleet, links).await;
+    until("the hub has answered", async || !answers.0.lock().expect("no panic").is_empty()).await;
+    assert_eq!(answers.0.lock().expect("no panic")[0], json!([1, null]));
+    until("it is counted", async || leaf_at(&fleet.hub, "site-7").await["outside_share"] == 1)
+        .await;
+    assert_eq!(fleet.hub.figure("cluster", "leaves_outside_share_total").await, 1);
+    leaf.shutdown().await;
+
+    fleet.member_config("older");
+    let mut links = ClusterConfig::in_folder("plant", "older", &fleet.path("older"));
+    links.ca_pem = fleet.path("ca/ca.pem");
+    let (older, answers) = endpoint(&fleet, links).await;
+    until("the hub has answered", async || !answers.0.lock().expect("no panic").is_empty()).await;
+    assert_eq!(answers.0.lock().expect("no panic")[0][1]["name"], "cloud-1", "a member may ask");
+    refused(
+        &fleet,
+        "POST",
+        "b",
+        json!({ "force": true }),
+        "run an older one or do not answer: older",
+    )
+    .await;
+    older.shutdown().await;
+
+    let audit = fleet.hub.data_dir().join("audit");
+    fleet.hub.stop().await;
+    let files = fs::read_dir(audit).expect("a folder").flatten();
+    let text: String = files.filter_map(|file| fs::read_to_string(file.path()).ok()).collect();
+    assert!(text.contains("security.leaf_outside_share") && text.contains("leaf.joined"), "{text}");
+    assert!(!text.contains("opl-"), "the token is not in the audit log");
+}
+
+/// Links without a node. They put one query, keep its answer, and answer queries as a release without leaves does.
+#[derive(Default)]
+struct Asker(Mutex<Vec<Value>>, OnceLock<LinkHandle>);
+
+impl Asker {
+    fn send(&self, frame: &Value) {
+        let _ =
+            self.1.get().expect("it is up").try_send(PeerFrame::Query(frame.to_string().into()));
+    }
+}
+
+impl PeerSink for Asker {
+    fn supervise(&self, _: &str, begin: outpost_cluster::BeginTask) {
+        tokio::spawn(begin());
+    }
+
+    fn peer_up(&self, _: PeerInfo, link: LinkHandle) {
+        let _ = self.1.set(link);
+        self.send(&json!({ "query": [1, { "leaves": "about" }] }));
+    }
+
+    fn peer_down(&self, _: NodeId) {}
+
+    fn frame(&self, _: NodeId, frame: PeerFrame) -> BoxFuture<'_, ()> {
+        if let PeerFrame::Query(bytes) = frame {
+            let frame: Value = serde_json::from_slice(&bytes).expect("JSON");
+            self.0.lock().expect("no panic").extend(frame.get("answer").cloned());
+            if let Some(query) = frame.get("query") {
+                self.send(&json!({ "answer": [query[0], null] }));
+            }
+        }
+        Box::pin(std::future::ready(()))
+    }
+}
+
+async fn endpoint(fleet: &Fleet, mut links: ClusterConfig) -> (Cluster, Arc<Asker>) {
+    links.bind = "127.0.0.1:0".parse().expect("an address");
+    links.seeds = vec![fleet.hub.address().to_string()];
+    let asker = Arc::new(Asker::default());
+    (Cluster::start(links, asker.clone(), 1).await.expect("it starts"), asker)
 }
 
 async fn refused(fleet: &Fleet, method: &str, name: &str, body: Value, reason: &str) {

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use outpost_cluster::ca::{CA_FILE, CA_KEY_FILE, Ca, CaError, NODE_FILE, NODE_KEY_FILE};
+use outpost_security::identity::is_node_name;
 
 use super::join::{give, write_drop_in};
 use crate::failure::Failure;
@@ -49,11 +50,23 @@ impl Init {
             )));
         }
         let (folder, name) = (file.with_file_name(FOLDER), &present.node.name);
+        if !is_node_name(name) {
+            let text = format!(
+                "node.name {name:?} cannot be in a certificate; use 1 to 63 of a-z, 0-9 and -"
+            );
+            return Err(Failure::config(text));
+        }
         let failed = |why: CaError| Failure::new(why.to_string());
         let ca = Ca::create(&folder, &self.cluster).map_err(failed)?;
         ca.issue_node(name).map_err(failed)?.write_as_node(&folder).map_err(failed)?;
         give(&file, &folder, &[CA_FILE, CA_KEY_FILE, NODE_FILE, NODE_KEY_FILE])?;
         write_drop_in(&file, "cluster.toml", &self.section())?;
+        if let Some(port @ ..1024) = self.tls_port {
+            let page = outpost_node::docs::url("guides/service.md");
+            eprintln!(
+                "warning: the service opens port {port} only with CAP_NET_BIND_SERVICE, and has no links without it; see {page}"
+            );
+        }
         let port = self.port();
         let tcp = self.tls_port.map(|port| format!(" and TCP {port}")).unwrap_or_default();
         output::print(&format!(

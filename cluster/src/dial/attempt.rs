@@ -170,7 +170,7 @@ impl Dialler {
                 if is_evicted { findings.evicted_closes.saturating_add(1) } else { 0 };
         });
         match ran.unwrap_or(Ended::Refused) {
-            Ended::Refused => Err(crate::leaf::link::refusal(&connection)
+            Ended::Refused => Err(crate::leaf::link::refusal(context, &connection)
                 .unwrap_or_else(|| format!("this node is refused at {addr}"))),
             ended => {
                 self.findings.send_modify(|findings| findings.failures.clear());

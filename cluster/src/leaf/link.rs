@@ -74,16 +74,19 @@ pub(crate) async fn admit(
         if dialled {
             sleep(REFUSED_PAUSE).await;
         }
-    } else if dialled && refusal(connection).is_some() {
+    } else if dialled && is_refused(connection) {
         sleep(REFUSED_PAUSE).await;
     }
     None
 }
 
-/// The reason for which the other side has refused this node as a leaf.
-pub(crate) fn refusal(connection: &Connection) -> Option<String> {
+/// The reason for which the other side has refused this leaf, or this member as a leaf.
+pub(crate) fn refusal(context: &Context, connection: &Connection) -> Option<String> {
+    let is_leaf = context.config.hub.is_some();
     match connection.close_reason()? {
-        ConnectionError::ApplicationClosed(close) if close.error_code == CLOSED_LEAF_REFUSED => {
+        ConnectionError::ApplicationClosed(close)
+            if is_leaf || close.error_code == CLOSED_LEAF_REFUSED =>
+        {
             let why = cluster::reason(&String::from_utf8_lossy(&close.reason));
             Some(format!("refused at {}: {why}", connection.remote_address()))
         }
@@ -131,6 +134,11 @@ impl Turn {
         });
         task
     }
+}
+
+fn is_refused(connection: &Connection) -> bool {
+    let reason = connection.close_reason();
+    matches!(reason, Some(ConnectionError::ApplicationClosed(close)) if close.error_code == CLOSED_LEAF_REFUSED)
 }
 
 /// The hub's side.

@@ -74,6 +74,10 @@ impl LeafLinks {
 }
 
 impl Cluster {
+    pub fn is_leaf(&self) -> bool {
+        self.context.config.hub.is_some()
+    }
+
     /// `None` unless the leaf has had a link since the start.
     pub fn leaf_link(&self, leaf: NodeId) -> Option<LeafLink> {
         let peers = self.context.leaves.table.lock();

@@ -137,8 +137,15 @@ impl ClusterPart {
         };
         let cause = |duplicate: &DuplicateIdentity| {
             let (linked, refused) = (place(duplicate.linked), place(duplicate.refused));
+            let is_leaf = cluster.is_leaf()
+                || cluster.leaf_link(NodeId::from_name(&duplicate.name)).is_some();
+            let remedy = if is_leaf {
+                "has a leaf of its own (outpost leaf add)"
+            } else {
+                "is renamed (outpost node rename)"
+            };
             format!(
-                "two live nodes have it: {linked} is linked, {refused} is not until it is renamed (outpost node rename)"
+                "two live nodes have it: {linked} is linked, {refused} is not until it {remedy}"
             )
         };
         duplicates

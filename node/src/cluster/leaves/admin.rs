@@ -297,10 +297,10 @@ impl LeafAdmin {
         }
         let all = self.with_next_rows();
         let others = all.iter().filter(|other| other.hub == *hub && other.name != leaf.name);
-        if others.count() >= about.leaves_max {
+        if others.count() >= about.places {
             return Err(Refusal::Conflict(format!(
                 "hub {hub} is full with {} leaves; raise cluster.leaves_max there, or choose another --hub",
-                about.leaves_max
+                about.places
             )));
         }
         Ok(())
@@ -323,10 +323,12 @@ impl LeafAdmin {
     fn hub_warnings(&self, survey: &Survey, leaf: &Leaf) -> Vec<String> {
         let (mut warnings, hub) = (Vec::new(), &leaf.hub);
         let Some(about) = survey.get(hub) else { return warnings };
-        if !about.refusing.is_empty() {
+        let refusing = about.refusing.iter().map(String::as_str);
+        let refusing: Vec<_> = refusing.filter(|one| leaf.share.filter_meets_down(one)).collect();
+        if !refusing.is_empty() {
             warnings.push(format!(
                 "limits.queue_full of {hub} refuses publishers of {}: one absent leaf with a full queue then stops these messages for all receivers",
-                about.refusing.join(", ")
+                refusing.join(", ")
             ));
         }
         let is_first =

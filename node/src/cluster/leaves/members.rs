@@ -49,7 +49,9 @@ pub(super) struct About {
     /// The member has no `cluster.advertise`, so the address is that of a network interface.
     pub is_guessed: bool,
     pub tls_port: Option<u16>,
-    pub leaves_max: usize,
+    /// Its `cluster.leaves_max`.
+    #[serde(rename = "leaves_max")]
+    pub places: usize,
     /// The filters for which a full queue refuses publishers.
     pub refusing: Vec<String>,
     pub has_replicated_disk: bool,
@@ -266,7 +268,7 @@ impl LeafAdmin {
             address: address.to_string(),
             is_guessed,
             tls_port: running.tls_addr().map(|addr| addr.port()),
-            leaves_max: cluster.leaves_max,
+            places: cluster.leaves_max,
             refusing: refusing.map(|rule| rule.filter.clone()).collect(),
             has_replicated_disk: cluster.replicated_disk,
         }
