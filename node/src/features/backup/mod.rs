@@ -25,7 +25,6 @@ pub const BACKUP_STALL_MAX: Duration = Duration::from_mins(1);
 
 /// Pause before a piece is offered again to a reader that has no room.
 const OFFER: Duration = Duration::from_millis(5);
-const PATH: &str = "/api/v1/backup/store";
 
 type Piece = Result<Bytes, CopyError>;
 
@@ -45,7 +44,7 @@ impl Backups {
 }
 
 impl Configured for Backups {
-    const POLICIES: &'static [Policy] = &[admin("POST", PATH)];
+    const POLICIES: &'static [Policy] = &[admin("POST", "/api/v1/backup/store")];
 }
 
 impl Feature for Backups {
@@ -54,7 +53,9 @@ impl Feature for Backups {
     }
 
     fn routes(&self, api: &mut ServiceConfig) {
-        let route = web::resource(PATH).post(copy).default_service(method_not_allowed("POST"));
+        let route = web::resource("/api/v1/backup/store")
+            .post(copy)
+            .default_service(method_not_allowed("POST"));
         api.app_data(self.0.clone()).service(route);
     }
 
