@@ -94,7 +94,7 @@ impl Shard {
             return; // the leaf sends the entry again on the next link
         }
         let RetainedEntry { topic, stamp, node, message } = entry;
-        let stamp = Hlc(stamp.0.saturating_sub(Hlc::from_ms(self.leaf_ahead_ms(leaf)).0));
+        let stamp = self.in_hub_time(leaf, &topic, stamp);
         let is_up = self.peers.share_of(leaf).is_some_and(|share| share.is_up(&topic));
         let is_own = |message: &Arc<Message>| {
             message.topic == *topic
@@ -217,6 +217,16 @@ impl Shard {
             || self.retained.bytes() < room / 2
             || bytes < room / leaves as u64;
         has_topic && has_memory
+    }
+
+    /// The stamp of a leaf's entry without the lead of the leaf's clock. A leaf that has the hub's entry stamps its write just
+    /// above that entry, perhaps far ahead of both clocks. Such a stamp stays as it is.
+    fn in_hub_time(&self, leaf: NodeId, topic: &str, stamp: Hlc) -> Hlc {
+        let confirmed = self.retained.shares.links.get(&leaf).map_or(0, |feed| feed.confirmed);
+        if self.retained.map.seq_of(topic).is_some_and(|seq| seq <= confirmed) {
+            return stamp;
+        }
+        Hlc(stamp.0.saturating_sub(Hlc::from_ms(self.leaf_ahead_ms(leaf)).0))
     }
 
     fn repair_from(&mut self, leaf: NodeId, topic: &Arc<str>, sent: &Message, time: Hlc) {
