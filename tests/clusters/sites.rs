@@ -87,7 +87,7 @@ async fn a_rule_of_the_members_takes_the_messages_of_leaves_and_its_window_await
     let (fleet, folder) = (Fleet::start().await, Scratch::with("true").await);
     let here = fleet.leaf("site-1").await;
     let _absent = fleet.leaf("site-2").await.stop().await;
-    let sql = "SELECT sum(t) AS t FROM '+/temp' GROUP BY TUMBLINGWINDOW(ms, 500)";
+    let sql = "SELECT sum(payload.t) AS t FROM '+/temp' GROUP BY TUMBLINGWINDOW(ms, 500)";
     let add = format!("outpost rule add all --once --dialect emqx --sql \"{sql}\" --publish total");
     ok(&folder, fleet.hub.http(), &add).await;
     let mut panel = Client::connect(fleet.hub.mqtt(), Options::v5("panel")).await;

@@ -28,17 +28,17 @@ routes! {
     /// Remove a rule with its state and its queue.
     RemoveRule = DELETE "/api/v1/rules/{name}" {
         answer: Removal,
-        errors: [404],
+        errors: [404, 409],
     }
     /// Let a disabled rule take messages again.
     EnableRule = POST "/api/v1/rules/{name}/enable" {
         answer: RuleDetails,
-        errors: [404],
+        errors: [404, 409],
     }
     /// Stop a rule. The rule keeps its state and its queue.
     DisableRule = POST "/api/v1/rules/{name}/disable" {
         answer: RuleDetails,
-        errors: [404],
+        errors: [404, 409],
     }
     /// Return to an earlier version of a rule.
     RollBackRule = POST "/api/v1/rules/{name}/rollback" {
