@@ -36,7 +36,7 @@ impl FleetFeature {
             devices.set_node(&node.config.node.name);
         }
         Self {
-            admin: Data::new(Admin::new(&devices, node.live)),
+            admin: Data::new(Admin::new(&devices, node.live, node.leaves)),
             sharing: Arc::new(Mutex::new(Sharing::new(&devices, node.store, node.audit))),
             tasks: TaskGroup::default(),
             devices,

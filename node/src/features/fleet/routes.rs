@@ -24,6 +24,7 @@ use crate::config::Config;
 use crate::http::AuditDetail;
 use crate::http::error::{self, ApiError, Body, BodyMax, method_not_allowed, within};
 use crate::http::typed::{self, answer};
+use crate::leaves::Leaves;
 use crate::reload::LiveConfig;
 
 type Answer = Result<HttpResponse, ApiError>;
@@ -31,6 +32,7 @@ type Answer = Result<HttpResponse, ApiError>;
 pub(super) struct Admin {
     devices: Devices,
     live: LiveConfig,
+    leaves: Leaves,
     /// Held from a decision until its rows are written, so that two requests cannot add one name.
     deciding: tokio::sync::Mutex<()>,
 }
@@ -109,7 +111,13 @@ async fn add(
     );
     let device = device.map_err(invalid)?;
     admin.change(|fleet| fleet.add(&name, &device)).await?;
-    let warnings = admin.role_warnings(&roles);
+    let mut warnings = admin.role_warnings(&roles);
+    warnings.extend(admin.leaves.owner_of(&name).map(|leaf| {
+        format!(
+            "{} is in the share of the leaf {}; to connect it there, use the address and the ca.pem of that gateway",
+            *name, leaf.name
+        )
+    }));
     Ok(answer::<AddDevice>(&DeviceWithKey { device: admin.find(&name)?, key, warnings }))
 }
 
@@ -211,8 +219,13 @@ async fn import(
 }
 
 impl Admin {
-    pub fn new(devices: &Devices, live: &LiveConfig) -> Self {
-        Self { devices: devices.clone(), live: live.clone(), deciding: tokio::sync::Mutex::new(()) }
+    pub fn new(devices: &Devices, live: &LiveConfig, leaves: &Leaves) -> Self {
+        Self {
+            devices: devices.clone(),
+            live: live.clone(),
+            leaves: leaves.clone(),
+            deciding: tokio::sync::Mutex::new(()),
+        }
     }
 
     /// Reads the configuration with the stored people and rules.
