@@ -290,6 +290,11 @@ impl Context {
         }
     }
 
+    /// Whether a node is neither listed nor dialled: it is forgotten, or it has become a leaf.
+    pub(crate) fn is_no_member(&self, id: NodeId) -> bool {
+        self.members.is_forgotten(id) || self.sink.leaf(id).is_some()
+    }
+
     /// The table for a peer with this role.
     pub(crate) fn links_of(&self, role: &Role) -> &Links {
         if matches!(role, Role::Leaf(_)) { &self.leaves.table } else { &self.links }

@@ -21,7 +21,7 @@ pub(crate) fn status(context: &Context) -> ClusterStatus {
         peers.values().filter_map(|peer| peer.link.as_ref()).any(|link| link.peer().legacy);
     let ids: std::collections::BTreeSet<NodeId> =
         gossip.keys().chain(peers.keys()).copied().collect();
-    for id in ids.into_iter().filter(|id| !context.members.is_forgotten(*id)) {
+    for id in ids.into_iter().filter(|id| !context.is_no_member(*id)) {
         let (known, peer) = (gossip.get(&id), peers.get(&id));
         let link = peer.and_then(|peer| peer.link.as_ref());
         let mut lanes =

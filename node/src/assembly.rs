@@ -195,7 +195,7 @@ impl DataThreadPorts for Ports {
         self.shadows.set_store_id(store_id);
         self.drain_changed();
         self.things.wake();
-        self.links.leaves().shard_started().notify_one();
+        self.links.leaves().reapply().notify_one();
         // The new shard has no links. Each link starts anew and greets it.
         self.links.close_all("this node's data thread has restarted");
     }

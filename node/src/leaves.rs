@@ -39,7 +39,7 @@ struct Inner {
     outside: Mutex<BTreeMap<NodeId, Outside>>,
     outside_total: AtomicU64,
     audit: Audit,
-    shard_started: Notify,
+    reapply: Notify,
 }
 
 /// The drops of one leaf since the start.
@@ -61,7 +61,7 @@ impl Leaves {
             outside: Mutex::default(),
             outside_total: AtomicU64::new(0),
             audit: audit.clone(),
-            shard_started: Notify::new(),
+            reapply: Notify::new(),
         }))
     }
 
@@ -167,9 +167,9 @@ impl Leaves {
         *self.0.cluster.lock() = Arc::downgrade(cluster);
     }
 
-    /// A shard that restarts may have lost the last change of the table, and is notified through this.
-    pub(crate) fn shard_started(&self) -> &Notify {
-        &self.0.shard_started
+    /// Asks for the table to be given to the shard again: after its restart, or after the last link of a former member.
+    pub(crate) fn reapply(&self) -> &Notify {
+        &self.0.reapply
     }
 
     pub(crate) fn cluster(&self) -> Option<Arc<Cluster>> {

@@ -159,10 +159,7 @@ async fn a_member_becomes_a_leaf_gets_a_hub_without_the_key_and_is_a_member_agai
     crosses(&leaf, &second, "edge/probe").await;
     for node in [&fleet.hub, &second, &leaf] {
         let count = async || node.status().await["members"].as_array().map(Vec::len);
-        until("the leaf and the other member do not list each other", async || {
-            count().await == Some(1)
-        })
-        .await;
+        until(&format!("{} lists one member", node.name), async || count().await == Some(1)).await;
     }
 
     let line = line_of(&fleet, "PUT", json!({ "hub": "cloud-2" })).await;

@@ -58,7 +58,7 @@ impl Target {
     pub(super) fn addr(&self, context: &Context) -> Option<SocketAddr> {
         match self {
             Self::Seed { addr, .. } => Some(*addr),
-            Self::Member(id) if context.members.is_forgotten(*id) => None,
+            Self::Member(id) if context.is_no_member(*id) => None,
             Self::Member(id) => {
                 let addr = context.members.get(*id)?.member.addr;
                 let is_seed = context.targets.seeds.contains(addr);

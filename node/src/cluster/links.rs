@@ -300,18 +300,27 @@ impl NodeSink {
                     links.close_all("this node's task for links has restarted");
                 }
                 while let Some(change) = waiting.recv().await {
+                    let mut ended_leaf = None;
                     let (command, shadow, known) = match change {
                         Change::Up(peer, link, known) => {
                             let (command, shadow) = commands_for(&peer, link);
                             (command, shadow, Some((peer, known)))
                         }
                         Change::Down(peer) => {
+                            ended_leaf = links.leaves().by_id(peer).map(|_| peer);
                             (Command::PeerDown(peer), ShadowCommand::PeerDown(peer), None)
                         }
                     };
                     // A part that is down gets new links when it is back, because all links are closed then.
                     let _ = to_data_thread.send(command).await;
                     to_shadows.send(shadow).await;
+                    if let Some(peer) = ended_leaf {
+                        // The last link of a former member may have reached the shard after its row.
+                        let is_member = to_data_thread.with(move |shard, _| shard.is_peer(peer));
+                        if matches!(is_member.await, Ok(true)) {
+                            links.leaves().reapply().notify_one();
+                        }
+                    }
                     if let Some((peer, known)) = known {
                         if peer.role.is_member() {
                             let name =

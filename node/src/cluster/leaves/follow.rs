@@ -100,7 +100,7 @@ impl Follower {
             }
             tokio::select! {
                 _ = changes.changed() => {}
-                () = self.leaves.shard_started().notified() => {}
+                () = self.leaves.reapply().notified() => {}
             }
         }
     }
@@ -170,6 +170,7 @@ impl Follower {
         for (id, leaf) in before {
             if let Some(cluster) = cluster.as_ref().filter(|_| !self.leaves.is_hub_of(&leaf.name)) {
                 cluster.forget_leaf(*id);
+                cluster.forget(*id); // it may have been a member once
             }
         }
         for (_, leaf) in all.iter().filter(|(id, leaf)| before.get(id) != Some(leaf)) {
@@ -181,19 +182,13 @@ impl Follower {
 
     /// Returns whether no leaf is still known as a member.
     async fn forget_former_members(&self) -> bool {
-        let (all, cluster) = (self.leaves.all(), self.leaves.cluster());
-        let members = cluster.iter().flat_map(|cluster| cluster.status().members);
-        let mut is_done = true;
-        for member in members.filter(|member| all.contains_key(&NodeId::from_name(&member.name))) {
-            is_done &= !member.reachable;
-            cluster.iter().for_each(|cluster| cluster.forget(NodeId::from_name(&member.name)));
-        }
+        let all = self.leaves.all();
         let forget = move |shard: &mut Shard, now| {
             let former: Vec<_> = all.keys().copied().filter(|id| shard.is_peer(*id)).collect();
             let linked = |id: &NodeId| matches!(shard.forget_peer(*id, now), Forgotten::Linked);
             former.into_iter().filter(linked).count()
         };
-        matches!(self.data_thread.with(forget).await, Ok(0)) && is_done
+        matches!(self.data_thread.with(forget).await, Ok(0))
     }
 }
 
