@@ -17,7 +17,22 @@ impl Endpoint {
         // A node refuses before it has read the body, and the reset of the connection could hide that answer.
         let is_large =
             matches!(method, Method::Post(body) | Method::Put(body) if body.len() > 8 << 10);
-        let answer = if is_large {
+        let answer = self.ask_after_refusal(method, path, is_large)?;
+        // `/healthz` refuses nobody, but gives a stranger the status alone.
+        if path == "/healthz" && answer.1.get("node").is_none() {
+            return Ok(self.ask_after_refusal(method, path, true).unwrap_or(answer));
+        }
+        Ok(answer)
+    }
+
+    /// With `probes_first`, another request fetches the 401.
+    fn ask_after_refusal(
+        &self,
+        method: Method<'_>,
+        path: &str,
+        probes_first: bool,
+    ) -> Result<Answer, Failure> {
+        let answer = if probes_first {
             self.send(Method::Get, "/api/v1/session", None)?
         } else {
             self.send(method, path, None)?
@@ -25,7 +40,7 @@ impl Endpoint {
         let refusal = (answer.0 == 401).then(|| read::<ErrorAnswer>(&answer.1).unwrap_or_default());
         let file = refusal.and_then(|refusal| refusal.token_file);
         let Some((file, server)) = file.zip(address(&self.url)) else {
-            return if is_large { self.send(method, path, None) } else { Ok(answer) };
+            return if probes_first { self.send(method, path, None) } else { Ok(answer) };
         };
         let local = LocalToken::read(Path::new(&file), server).map_err(|why| {
             Failure::new(format!(
