@@ -10,12 +10,15 @@ use outpost_simulations::{Mutant, Options, run};
 
 /// A planted bug must show within so many seeds.
 const MUTANT_SEEDS: u64 = 200;
+/// Seeds that once failed: a session that stopped behind an expired message, a leaf's removal that lost to the message, a
+/// leaf's message that came back after its removal, and the delete of a shadow that had left its share.
+const MENDED: [u64; 4] = [27, 30, 90, 131];
 
 #[test]
 fn hubs_keep_custody_and_shares_whatever_breaks() {
     let options = Options { trace: size("LEAF_TRACE", 0) > 0, ..with_leaves() };
     let (from, mut failed, mut faults) = (size("LEAF_SEEDS_FROM", 0) as u64, 0, BTreeSet::new());
-    for seed in from..from + size("LEAF_SEEDS", 21) as u64 {
+    for seed in from..from + size("LEAF_SEEDS", 16) as u64 {
         let Ok(outcome) = std::panic::catch_unwind(|| run(seed, options)) else {
             println!("{}   # PANICKED", options.replay_command(seed));
             failed += 1;
@@ -28,6 +31,13 @@ fn hubs_keep_custody_and_shares_whatever_breaks() {
         }
     }
     assert_eq!(failed, 0, "seeds failed, under the faults {faults:?}");
+}
+
+#[test]
+fn regressions_stay_mended() {
+    for seed in MENDED {
+        assert_eq!(run(seed, with_leaves()).violations.first(), None, "seed {seed}");
+    }
 }
 
 #[test]

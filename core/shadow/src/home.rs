@@ -115,7 +115,7 @@ impl Hub {
         let mut shadow = Shadow::clone(&shadow);
         let absent_s = self.absent_s(&shadow, now);
         let (node, sure) = (self.config.node, old == PreviousHome::IsGone);
-        shadow.home = Some(Home { term: self.stamp_above(key, &shadow, now).0, node, sure });
+        shadow.home = Some(Home { term: self.stamp_above(&shadow, now).0, node, sure });
         self.skip_versions(&mut shadow, absent_s);
         shadow.seq = self.feed.head + 1;
         let version = shadow.version;
@@ -136,7 +136,7 @@ impl Hub {
         let Some(shadow) = self.shadows.fetch(key) else {
             return Err(Reject::new(404, "There is no such shadow"));
         };
-        let (me, term) = (self.node_slot(), self.stamp_above(key, &shadow, now).0);
+        let (me, term) = (self.node_slot(), self.stamp_above(&shadow, now).0);
         if shadow.home.is_none_or(|home| home.node != node) {
             let mut shadow = Shadow::clone(&shadow);
             let sure = shadow.home.is_none() || me.class(shadow.home) == Class::Owner;

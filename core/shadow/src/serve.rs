@@ -262,7 +262,7 @@ impl Hub {
         now: Now,
     ) -> (Shadow, WriteContext, Class) {
         let mut shadow = previous.cloned().unwrap_or_default();
-        let stamp = Stamp::new(self.stamp_above(key, &shadow, now), self.config.node);
+        let stamp = Stamp::new(self.stamp_above(&shadow, now), self.config.node);
         self.collect_tombstones(key, &mut shadow, now);
         let class = match (standing, shadow.home) {
             (Standing::Partitioned, _) => self.node_slot().slot(),

@@ -216,10 +216,10 @@ impl Hub {
     }
 
     /// The stamp of a write to a shadow. Stamps within a share do not move a member's clock, so the write is stamped above
-    /// the shadow's own stamps instead.
-    pub(crate) fn stamp_above(&mut self, key: &ShadowKey, shadow: &Shadow, now: Now) -> Hlc {
+    /// the shadow's own stamps instead. That also holds for a shadow that has left its share.
+    pub(crate) fn stamp_above(&mut self, shadow: &Shadow, now: Now) -> Hlc {
         let stamp = self.stamp(now);
-        if self.sites.is_shared(key) {
+        if self.sites.has_leaves() {
             stamp.max(Hlc(shadow.latest().0.saturating_add(1)))
         } else {
             stamp
