@@ -9,6 +9,7 @@ on site
 run 'leaf join' 'site-1 is a leaf of cloud-1'
 on gw
 ssh site systemctl start outpost
+run 'device add' 'in the share of the leaf site-1'
 retry 'leaf ls' '^9 new, 1 ok'
 retry 'leaf show' '^rule +hot +1 +running'
 shown sessions_max >north.toml

@@ -38,6 +38,7 @@ impl Target {
             };
             let added = self.fetch_for(name, AddDevice::call().json(&new))?;
             added.read()?.warnings.iter().for_each(|warning| warn(warning));
+            self.name_leaf(name);
             return Ok(added.json);
         };
         check_no_user(&local.config, name).map_err(Failure::new)?;
@@ -55,7 +56,17 @@ impl Target {
         {
             warn(&format!("{name} is disabled: {why}"));
         }
+        self.name_leaf(name);
         Ok(with_key(name, &device, key))
+    }
+
+    /// The printed command names this node, but a gateway has its own address and CA.
+    fn name_leaf(&self, name: &str) {
+        if let Some(leaf) = self.at_node(name).and_then(|device| device.leaf) {
+            warn(&format!(
+                "{name} is in the share of the leaf {leaf}; to connect it there, use the address and the ca.pem of that gateway"
+            ));
+        }
     }
 
     /// Returns the JSON of a [`DeviceWithKey`].

@@ -134,6 +134,9 @@ answers! {
         pub source: String,
         /// The name of that other node.
         pub peer: Option<String>,
+        /// The leaf whose share has the device. Lists leave it out.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub leaf: Option<String>,
     }
 
     pub struct DeviceWithKey {

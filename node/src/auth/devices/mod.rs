@@ -140,6 +140,7 @@ pub fn describe(name: &str, device: &Device, source: Source<'_>) -> DeviceInfo {
         until: device.until_ms.map(format_date),
         source: source.to_owned(),
         peer: peer.map(str::to_owned),
+        leaf: None,
     }
 }
 

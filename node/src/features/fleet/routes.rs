@@ -111,13 +111,7 @@ async fn add(
     );
     let device = device.map_err(invalid)?;
     admin.change(|fleet| fleet.add(&name, &device)).await?;
-    let mut warnings = admin.role_warnings(&roles);
-    warnings.extend(admin.leaves.owner_of(&name).map(|leaf| {
-        format!(
-            "{} is in the share of the leaf {}; to connect it there, use the address and the ca.pem of that gateway",
-            *name, leaf.name
-        )
-    }));
+    let warnings = admin.role_warnings(&roles);
     Ok(answer::<AddDevice>(&DeviceWithKey { device: admin.find(&name)?, key, warnings }))
 }
 
@@ -261,7 +255,8 @@ impl Admin {
         let found = self.read(|fleet| {
             fleet.find(name).map(|(device, source)| describe(name, &device, source))
         })?;
-        Ok(found.ok_or_else(|| FleetError::Unknown(name.to_owned()))?)
+        let found = found.ok_or_else(|| FleetError::Unknown(name.to_owned()))?;
+        Ok(DeviceInfo { leaf: self.leaves.owner_of(name).map(|leaf| leaf.name.clone()), ..found })
     }
 
     async fn change(
