@@ -76,6 +76,8 @@ impl Cluster {
         let is_evicted = self.context.evictions.borrow().excludes(name);
         if !is_evicted && self.issuer()?.tokens.is_used(name)? {
             self.evict(name, None)?;
+            // At once, because a later record would end the next line for this name.
+            self.record_evictions()?;
         }
         Ok(())
     }

@@ -24,13 +24,7 @@ impl Peers {
 
     /// Answers the queries of peers about a subject. The subject is part of the wire between nodes.
     pub(crate) fn serve(&self, subject: &'static str, responder: Weak<dyn Responder>) {
-        self.links.queries().add_subject(subject, responder, false);
-    }
-
-    /// Like [`Peers::serve`], and a leaf may ask its hub too. The responder must not trust a leaf.
-    #[allow(dead_code, reason = "only some features have questions for a hub")]
-    pub(crate) fn serve_leaves(&self, subject: &'static str, responder: Weak<dyn Responder>) {
-        self.links.queries().add_subject(subject, responder, true);
+        self.links.queries().add_subject(subject, responder);
     }
 
     /// Whether a query can be put to this node: it is another member, or a leaf of this node.

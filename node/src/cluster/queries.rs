@@ -49,18 +49,11 @@ struct Change {
     presence: Presence,
 }
 
-struct Subject {
-    name: &'static str,
-    responder: Weak<dyn Responder>,
-    /// A leaf may put this query to its hub.
-    is_for_leaves: bool,
-}
-
 #[derive(Default)]
 pub(crate) struct Queries {
     responder: OnceLock<Weak<dyn Responder>>,
     /// The responders of features. A query for one of them is an object with the subject as its key.
-    subjects: Mutex<Vec<Subject>>,
+    subjects: Mutex<Vec<(&'static str, Weak<dyn Responder>)>>,
     peers: Mutex<BTreeMap<NodeId, Peer>>,
     changes: Mutex<VecDeque<Change>>,
     notices: Mutex<LimitNotices>,
@@ -87,13 +80,8 @@ impl Queries {
         let _ = self.responder.set(responder);
     }
 
-    pub(super) fn add_subject(
-        &self,
-        name: &'static str,
-        responder: Weak<dyn Responder>,
-        is_for_leaves: bool,
-    ) {
-        self.subjects.lock().push(Subject { name, responder, is_for_leaves });
+    pub(super) fn add_subject(&self, name: &'static str, responder: Weak<dyn Responder>) {
+        self.subjects.lock().push((name, responder));
     }
 
     /// Names of the members that have a link.
@@ -171,7 +159,7 @@ impl Queries {
         }
     }
 
-    /// Skips the frames of later releases. `false`: a leaf has put a query that only members may put.
+    /// Skips the frames of later releases. `false`: a leaf has put a query, which only members may do.
     pub(super) fn peer_frame(self: &Arc<Self>, from: NodeId, bytes: &[u8]) -> bool {
         if bytes.len() > ANSWER_BYTES_MAX {
             self.refuse("ANSWER_BYTES_MAX", &from.to_string());
@@ -182,7 +170,7 @@ impl Queries {
         let Some(peer) = peers.get_mut(&from) else { return true };
         let is_leaf = matches!(peer.link.peer().role, Role::Leaf(_));
         match frame {
-            Frame::Query(number, query) if is_leaf && !self.is_for_leaves(&query) => {
+            Frame::Query(number, _) if is_leaf => {
                 self.send(&peer.link, &Frame::Answer(number, Value::Null));
                 return false;
             }
@@ -196,19 +184,11 @@ impl Queries {
         true
     }
 
-    /// A query with a second key could reach the responder of another subject.
-    fn is_for_leaves(&self, query: &Value) -> bool {
-        let has_one_key = query.as_object().is_some_and(|keys| keys.len() == 1);
-        let is_open =
-            |subject: &Subject| subject.is_for_leaves && query.get(subject.name).is_some();
-        has_one_key && self.subjects.lock().iter().any(is_open)
-    }
-
     fn begin(&self, peer: NodeId, query: Value) -> Option<oneshot::Receiver<Value>> {
         let mut peers = self.peers.lock();
         let peer =
             peers.get_mut(&peer).filter(|peer| !peer.presence.is_silent(clock::now().mono_ms))?;
-        if matches!(peer.link.peer().role, Role::Hub(_)) && !self.is_for_leaves(&query) {
+        if matches!(peer.link.peer().role, Role::Hub(_)) {
             return None;
         }
         peer.waiting.retain(|_, reply| !reply.is_closed());
@@ -239,7 +219,7 @@ impl Queries {
     }
 
     fn responder_for(&self, mut query: Value) -> Option<(Arc<dyn Responder>, Value)> {
-        for Subject { name, responder, .. } in &*self.subjects.lock() {
+        for (name, responder) in &*self.subjects.lock() {
             if let Some(inner) = query.get_mut(*name) {
                 return Some((responder.upgrade()?, inner.take()));
             }
