@@ -11,8 +11,9 @@ use outpost_simulations::{Mutant, Options, run};
 /// A planted bug must show within so many seeds.
 const MUTANT_SEEDS: u64 = 200;
 /// Seeds that once failed: a session that stopped behind an expired message, a leaf's removal that lost to the message, a
-/// leaf's message that came back after its removal, and the delete of a shadow that had left its share.
-const MENDED: [u64; 4] = [27, 30, 90, 131];
+/// leaf's message that came back after its removal, and the delete of a shadow that had left its share. Seed 253
+/// is like seed 30, after a link that broke before its confirmation.
+const MENDED: [u64; 5] = [27, 30, 90, 131, 253];
 
 #[test]
 fn hubs_keep_custody_and_shares_whatever_breaks() {

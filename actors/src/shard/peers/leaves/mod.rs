@@ -169,6 +169,11 @@ impl Peers {
         self.leaves.hub.is_none() && self.has_leaf_link(id)
     }
 
+    /// The events of a leaf or the hub are stored up to this number.
+    pub(crate) fn events_seen_of(&self, id: NodeId) -> u64 {
+        self.all.outer.get(&id).map_or(0, |peer| peer.record.events_seen)
+    }
+
     pub(crate) fn leaf_count(&self) -> usize {
         if self.leaves.hub.is_some() { 0 } else { self.all.outer.len() }
     }

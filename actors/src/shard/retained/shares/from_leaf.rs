@@ -41,6 +41,8 @@ pub(super) struct LeafState {
     began: Hlc,
     /// The highest message number in the entries of this link. An earlier QoS 0 event comes too late to be retained.
     entries_upto: u64,
+    /// The leaf's events up to this number came on earlier links.
+    earlier_events: u64,
 }
 
 impl Shard {
@@ -94,7 +96,7 @@ impl Shard {
             return; // the leaf sends the entry again on the next link
         }
         let RetainedEntry { topic, stamp, node, message } = entry;
-        let stamp = self.in_hub_time(leaf, &topic, stamp);
+        let stamp = message.as_ref().map_or(stamp, |sent| self.in_hub_time(leaf, sent, stamp));
         let is_up = self.peers.share_of(leaf).is_some_and(|share| share.is_up(&topic));
         let is_own = |message: &Arc<Message>| {
             message.topic == *topic
@@ -168,6 +170,7 @@ impl Shard {
             is_listing,
             awaits_list_confirmation: is_listing,
             began: self.clocks.last_stamp(),
+            earlier_events: self.peers.events_seen_of(leaf),
             ..LeafState::default()
         };
         if is_listing {
@@ -219,11 +222,14 @@ impl Shard {
         has_topic && has_memory
     }
 
-    /// The stamp of a leaf's entry without the lead of the leaf's clock. A leaf that has the hub's entry stamps its write just
-    /// above that entry, perhaps far ahead of both clocks. Such a stamp stays as it is.
-    fn in_hub_time(&self, leaf: NodeId, topic: &str, stamp: Hlc) -> Hlc {
-        let confirmed = self.retained.shares.links.get(&leaf).map_or(0, |feed| feed.confirmed);
-        if self.retained.map.seq_of(topic).is_some_and(|seq| seq <= confirmed) {
+    /// The stamp of a leaf's entry. If the entry's event came on an earlier link, a write in the cloud may have replaced that
+    /// event, and the lead of the leaf's clock is taken off. Other stamps stay: the leaf may have had the hub's entry, and
+    /// stamped its write just above it.
+    fn in_hub_time(&self, leaf: NodeId, sent: &Message, stamp: Hlc) -> Hlc {
+        let Some(feed) = self.retained.shares.links.get(&leaf) else { return stamp };
+        let has_ours =
+            self.retained.map.seq_of(&*sent.topic).is_some_and(|seq| seq <= feed.confirmed);
+        if has_ours || sent.id.seq > feed.at_hub.earlier_events {
             return stamp;
         }
         Hlc(stamp.0.saturating_sub(Hlc::from_ms(self.leaf_ahead_ms(leaf)).0))
