@@ -67,14 +67,19 @@ pub async fn exchange(
         while stream.read_buf(&mut answer).await? > 0 && !is_event_stream(&answer) {}
         std::io::Result::Ok(answer)
     };
-    let answer =
+    let mut answer =
         within(path, exchange).await.unwrap_or_else(|why| panic!("{method} {path}: {why}"));
+    let binary_head = head_of(&answer).filter(|head| is_binary_stream(head));
+    if let Some(head) = &binary_head {
+        answer.truncate(head.len() + 4);
+    }
     let answer = String::from_utf8(answer).expect("the node speaks UTF-8");
     let (head, body) = answer.split_once("\r\n\r\n").expect("a head and a body");
     let status = head.split(' ').nth(1).and_then(|code| code.parse().ok()).expect("a status line");
     assert!(
         !head.to_lowercase().contains("transfer-encoding: chunked")
-            || is_event_stream(answer.as_bytes()),
+            || is_event_stream(answer.as_bytes())
+            || binary_head.is_some(),
         "chunks are not understood here"
     );
     let body = serde_json::from_str(body).unwrap_or_else(|_| Value::String(body.to_owned()));
@@ -88,6 +93,15 @@ pub async fn exchange(
 
 /// Such an answer never ends, so only its head counts.
 fn is_event_stream(answer: &[u8]) -> bool {
+    head_of(answer).is_some_and(|head| head.contains("text/event-stream"))
+}
+
+/// Such an answer is read to its end, and only its head is kept.
+fn is_binary_stream(head: &str) -> bool {
+    head.contains("application/octet-stream") && head.contains("transfer-encoding: chunked")
+}
+
+fn head_of(answer: &[u8]) -> Option<String> {
     let start = String::from_utf8_lossy(&answer[..answer.len().min(1_024)]);
-    start.split_once("\r\n\r\n").is_some_and(|(head, _)| head.contains("text/event-stream"))
+    start.split_once("\r\n\r\n").map(|(head, _)| head.to_owned())
 }
