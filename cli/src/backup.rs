@@ -73,17 +73,15 @@ impl Backup {
         let contents = self
             .write(&mut destination, &manifest, &config, &own_files)
             .map_err(|why| Failure::new(format!("no backup was written: {why}")))?;
-        match destination.finish()? {
-            Some(file) => output::print(&format!(
-                "{}: {}\nThe file has private keys and payloads; keep it private.\n",
-                file.display(),
-                summary(&manifest, &contents)
-            )),
-            None => {
-                eprintln!("{}", summary(&manifest, &contents));
-                Ok(())
-            }
-        }
+        let summary = summary(&manifest, &contents);
+        let Some(file) = destination.finish()? else {
+            eprintln!("{summary}");
+            return Ok(());
+        };
+        let file = file.display();
+        output::print(&format!(
+            "{file}: {summary}\nThe file has private keys and payloads; keep it private.\n"
+        ))
     }
 
     fn write(

@@ -25,7 +25,7 @@ pub(super) fn run(config: Config, sources: Sources, up: impl FnOnce(&Node)) -> R
     runtime.block_on(async {
         // Without a handler, a SIGHUP during the start would end the process.
         let hang_up = signal(SignalKind::hangup())?;
-        let node = Node::start_from(config, sources, Hooks::default()).await;
+        let node = Box::pin(Node::start_from(config, sources, Hooks::default())).await;
         let node = node.map_err(|why| Failure::new(chain(&why)))?;
         up(&node);
         systemd::ready(if node.listeners().all().is_empty() { WAITING } else { SERVING });

@@ -8,6 +8,9 @@ use crate::Space;
 const END: u8 = u8::MAX;
 const HEAD_BYTES: usize = 7;
 
+/// Takes the space, the key and the value of a row.
+pub type EachRow<'a> = dyn FnMut(Space, &[u8], &[u8]) + 'a;
+
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RowsError {
     #[error("the rows of the store end early, after {0} rows")]
@@ -39,11 +42,7 @@ pub struct RowDecoder {
 
 impl RowDecoder {
     /// Passes the rows that `piece` completes to `each`.
-    pub fn feed(
-        &mut self,
-        piece: &[u8],
-        each: &mut dyn FnMut(Space, &[u8], &[u8]),
-    ) -> Result<(), RowsError> {
+    pub fn feed(&mut self, piece: &[u8], each: &mut EachRow<'_>) -> Result<(), RowsError> {
         self.unread.extend_from_slice(piece);
         let mut rest = &self.unread[..];
         while let Some((&tag, after_tag)) = rest.split_first() {

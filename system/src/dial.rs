@@ -199,7 +199,7 @@ mod tests {
     fn a_proxy_that_hangs_up_is_not_taken_for_the_server() {
         let (url, served) = proxy_that_sends("HTTP/1.1 2");
         let dialer = Dialer::through(Proxy::new(&url, None, None), Vec::new());
-        let agent = agent_through(&dialer, Duration::from_secs(60), None);
+        let agent = agent_through(&dialer, Duration::from_mins(1), None);
         let Err(ureq::Error::Io(error)) = agent.get("http://hook.invalid/a").call() else {
             panic!("an error of the connection");
         };

@@ -50,7 +50,7 @@ async fn two_sites_that_are_never_online_together_exchange_messages_over_restart
         }
         reaches(&site, "peers", "outbox", 0).await;
         sender = site.stop().await;
-        fleet = fleet.without_hub(async {}).await;
+        fleet = Box::pin(fleet.without_hub(async {})).await;
 
         let site = receiver.start().await;
         let mut device = client(&site, "log").await;

@@ -153,7 +153,7 @@ async fn a_member_becomes_a_leaf_gets_a_hub_without_the_key_and_is_a_member_agai
     let line = line_of(&fleet, "POST", json!({})).await;
     assert_eq!(leaf_at(&fleet.hub, "edge").await["is_member"], true);
     crosses(&member, &fleet.hub, "still/a/member").await;
-    let leaf = paste_and_restart(&fleet, &line, member).await;
+    let leaf = Box::pin(paste_and_restart(&fleet, &line, member)).await;
     let mut device = Client::connect(leaf.mqtt(), Options::v5("pump").kept(600)).await;
     assert_eq!(device.next().await.payload, "start", "its sessions are kept");
     crosses(&leaf, &second, "edge/probe").await;
@@ -166,7 +166,7 @@ async fn a_member_becomes_a_leaf_gets_a_hub_without_the_key_and_is_a_member_agai
     until("the row is there", async || leaf_at(&second, "edge").await["next_hub"] == "cloud-2")
         .await;
     crosses(&leaf, &fleet.hub, "edge/before").await;
-    let leaf = paste_and_restart(&fleet, &line, leaf).await;
+    let leaf = Box::pin(paste_and_restart(&fleet, &line, leaf)).await;
     assert!(leaf.is_linked_to("cloud-2").await);
     crosses(&leaf, &fleet.hub, "edge/after").await;
 

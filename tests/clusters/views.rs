@@ -145,7 +145,8 @@ async fn keys_have_their_sources_and_no_view_has_a_secret() {
         ..Sources::file(&file)
     };
     let config = Config::load(&sources).expect("valid");
-    let node = Node::start_from(config, sources, Hooks::default()).await.expect("it starts");
+    let node =
+        Box::pin(Node::start_from(config, sources, Hooks::default())).await.expect("it starts");
     let api = node.http_addr().expect("it is open");
     std::fs::write(&file, format!("\nshadows.strict = true\nnode.name = 'new'\n{rest}"))
         .expect("writable");

@@ -30,7 +30,7 @@ async fn sub_prints_the_bytes_of_mosquitto_sub() {
         "-F %-9C|%-9l|%-9p|%09C|%09E|%09l|%09t|%.2C|%.2t|%5.1t",
         "-F @z@@@C@t%.2I",
     ] {
-        let [ours, theirs] = printed(flags, &[b"21.5", b"", b"\xff\xfe\n"]).await;
+        let [ours, theirs] = Box::pin(printed(flags, &[b"21.5", b"", b"\xff\xfe\n"])).await;
         assert_eq!(ours.escape_ascii().to_string(), theirs.escape_ascii().to_string(), "{flags}");
     }
 }
@@ -45,12 +45,12 @@ async fn json_is_that_of_mosquitto_sub_and_loses_nothing() {
     };
     for flags in ["-F %j", "-F %J", "-F %J --pretty"] {
         let payload = br#"{"z":1.5, "a":[1,{"b":[]},{}],"s":"\u00e9\/, {"}"#;
-        let [ours, theirs] = printed(flags, &[payload, b""]).await.map(without_times);
+        let [ours, theirs] = Box::pin(printed(flags, &[payload, b""])).await.map(without_times);
         assert_eq!(ours, theirs, "{flags}");
     }
-    let [ours, _] = printed("-F %j", &[b"\xffa"]).await;
+    let [ours, _] = Box::pin(printed("-F %j", &[b"\xffa"])).await;
     assert!(ours.ends_with(b"\"payload\":[255,97]}\n"));
-    let [ours, _] = printed("-F %J", &[b"\xef\xbb\xbf12345678901234567890123"]).await;
+    let [ours, _] = Box::pin(printed("-F %J", &[b"\xef\xbb\xbf12345678901234567890123"])).await;
     assert!(ours.ends_with(b"\"payload\":12345678901234567890123}\n"));
 }
 

@@ -31,7 +31,7 @@ async fn next_version(client: &mut Client) -> u64 {
 #[e2e]
 async fn a_share_group_gets_each_change_once() {
     let site = Site::new();
-    let nodes = three(&site).await;
+    let nodes = Box::pin(three(&site)).await;
     let mut member = Client::connect(nodes[2].mqtt(), Options::v5("member")).await;
     member.subscribe(&format!("$share/g/{DOCUMENTS}"), 1).await;
     member.subscribe("probe", 1).await;
@@ -53,7 +53,7 @@ async fn a_share_group_gets_each_change_once() {
 #[e2e]
 async fn a_session_that_moves_while_its_shadow_changes_gets_each_version_once() {
     let site = Site::new();
-    let nodes = three(&site).await;
+    let nodes = Box::pin(three(&site)).await;
     let options = || Options::v5("app").kept(3_600);
     let mut client = Client::connect(nodes[0].mqtt(), options()).await;
     client.subscribe(DOCUMENTS, 1).await;
@@ -79,7 +79,7 @@ async fn a_session_that_moves_while_its_shadow_changes_gets_each_version_once() 
 #[e2e]
 async fn versions_count_by_one_after_their_home_is_forgotten() {
     let site = Site::new();
-    let [a, b, c] = three(&site).await;
+    let [a, b, c] = Box::pin(three(&site)).await;
     let before = write(&c, 0).await;
     for node in [&a, &b] {
         has_version(node, before).await;

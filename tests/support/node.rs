@@ -19,8 +19,9 @@ pub fn refusing_at(config: &mut Config, queue_max: usize) {
 
 /// A node on its own, with its data.
 pub struct TestNode {
-    node: Node,
-    config: Mutex<Config>,
+    // Boxed, because the futures of a test hold them several times.
+    node: Box<Node>,
+    config: Box<Mutex<Config>>,
     /// Kept until the node has stopped.
     data: TempDir,
 }
@@ -37,7 +38,7 @@ impl TestNode {
         let node = Box::pin(Node::start_with(config.clone(), hooks))
             .await
             .unwrap_or_else(|why| panic!("{why}"));
-        Self { node, config: config.into(), data }
+        Self { node: Box::new(node), config: Box::new(config.into()), data }
     }
 
     /// Changes the configuration of the running node. The change is in force afterwards.
@@ -77,7 +78,8 @@ impl TestNode {
     }
 
     pub async fn restart_with(self, change: impl FnOnce(&mut Config)) -> Self {
-        self.stop_to_restart().await.start_with(change).await
+        let stopped = Box::pin(self.stop_to_restart()).await;
+        Box::pin(stopped.start_with(change)).await
     }
 
     /// Stops it; its data stay.
@@ -99,7 +101,7 @@ impl Stopped {
         change(&mut config);
         let node =
             Box::pin(Node::start(config.clone())).await.unwrap_or_else(|why| panic!("{why}"));
-        TestNode { node, config: config.into(), data: self.0 }
+        TestNode { node: Box::new(node), config: Box::new(config.into()), data: self.0 }
     }
 }
 

@@ -211,7 +211,7 @@ mod tests {
         let report = decode(row);
         assert_eq!((&*report.version, &*report.items[0].name), (" [2J9", "a b"));
         assert_eq!(report.items[0].wanted, None);
-        for row in [&b"\xff"[..], br#"{"items":7}"#, &[b'['; 20_000]] {
+        for row in [&b"\xff"[..], br#"{"items":7}"#, "[".repeat(20_000).as_bytes()] {
             assert_eq!(judge(&decode(row), true, Some(true)).0, SiteState::Failing);
         }
     }

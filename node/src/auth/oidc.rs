@@ -28,7 +28,7 @@ const PROVIDER_TIMEOUT: Duration = Duration::from_secs(4);
 const DISCOVERY_KEPT_MS: u64 = 2_000;
 
 /// Pauses between looks at a provider that works, and at one that does not.
-const LOOK_PAUSES: [Duration; 2] = [Duration::from_secs(300), Duration::from_secs(10)];
+const LOOK_PAUSES: [Duration; 2] = [Duration::from_mins(5), Duration::from_secs(10)];
 
 const PART: &str = "sign-in provider";
 
@@ -116,9 +116,7 @@ impl SignIns {
         loop {
             let config = Arc::clone(&live.borrow_and_update());
             if config.security.oidc.is_some() {
-                let _ = self
-                    .in_turn(Arc::clone(&config), |this, config, oidc| this.discover(config, oidc))
-                    .await;
+                let _ = self.in_turn(Arc::clone(&config), Self::discover).await;
             } else {
                 self.failure.send_replace(None);
             }

@@ -154,13 +154,14 @@ impl Guard {
                 site::check_same_origin(head, &config.listen.http)?;
                 Caller::anonymous(address(head))
             }
-            _ => match policy.as_ref().ok().and_then(login) {
-                Some(login) => self.identify_device(request, &config, login).await?,
-                None => {
+            _ => {
+                if let Some(login) = policy.as_ref().ok().and_then(login) {
+                    self.identify_device(request, &config, login).await?
+                } else {
                     let takes_devices = policy.as_ref().is_ok_and(|policy| policy.devices);
                     self.identify(head, &config, is_open, takes_devices).await?
                 }
-            },
+            }
         };
         self.authorize(caller, policy)
     }

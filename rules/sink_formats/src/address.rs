@@ -127,13 +127,11 @@ impl Address {
     }
 
     pub fn is_loopback(&self) -> bool {
-        match &self.postgres {
-            Some(url) => url.hosts.iter().all(|host| host.is_socket() || is_loopback(&host.name)),
-            None => {
-                let mut brokers = self.brokers.split(',').flat_map(|one| host_and_port(one, 1));
-                is_loopback(&self.host) && brokers.all(|(host, _)| is_loopback(&host))
-            }
+        if let Some(url) = &self.postgres {
+            return url.hosts.iter().all(|host| host.is_socket() || is_loopback(&host.name));
         }
+        let mut brokers = self.brokers.split(',').flat_map(|one| host_and_port(one, 1));
+        is_loopback(&self.host) && brokers.all(|(host, _)| is_loopback(&host))
     }
 
     /// The URL for a list of settings. Only the parts that never hold a secret are left.

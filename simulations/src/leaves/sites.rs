@@ -43,6 +43,7 @@ pub enum Happening {
     ToNode(Link, Vec<u8>),
 }
 
+#[expect(clippy::struct_field_names, reason = "the other fields exist for the sites")]
 pub struct Sites {
     pub mutant: Option<Mutant>,
     pub clock: Clock<Happening>,

@@ -30,6 +30,7 @@ pub struct Once {
 
 /// A key of the registry that is written once, and perhaps removed later.
 #[derive(Debug)]
+#[expect(clippy::struct_field_names, reason = "the other fields describe the key")]
 pub struct Key {
     pub key: String,
     /// The leaf that has a copy.

@@ -17,6 +17,7 @@ pub(crate) struct PeerMap {
     pub(super) outer: BTreeMap<NodeId, Peer>,
 }
 
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "the signatures are those of a map")]
 impl PeerMap {
     pub(crate) fn get(&self, id: &NodeId) -> Option<&Peer> {
         self.members.get(id).or_else(|| self.outer.get(id))

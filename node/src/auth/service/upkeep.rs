@@ -27,7 +27,7 @@ const BATCH_ROWS: usize = 512;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// Interval at which old offline entries are removed.
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
+const EXPIRY_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Pause between two log lines about one limit.
 const LOG_PAUSE_MS: u64 = 3_600_000;

@@ -69,9 +69,8 @@ impl Follower {
         links: &Links,
     ) -> Arc<Self> {
         let (leaves, counting) = (links.leaves(), links.leaves().clone());
-        let note: Arc<dyn Fn(NodeId, &str) + Send + Sync> =
-            Arc::new(move |leaf, what| counting.note_outside(leaf, what));
-        shadows.on_outside(Arc::clone(&note));
+        let note = Arc::new(move |leaf: NodeId, what: &str| counting.note_outside(leaf, what));
+        shadows.on_outside(note.clone());
         registry.on_outside(note);
         let rows = if leaves.is_leaf() { Vec::new() } else { read_rows(registry, &[]) };
         leaves.set_table(table(&rows));

@@ -25,10 +25,12 @@ use crate::system::clock::CertificateClock;
 
 const ROLE: &str = "source";
 
+/// A source with its section in force.
+type Running = (config::Source, Arc<Source>);
+
 #[derive(Clone)]
 pub struct SourceFeature {
-    /// Each with its section in force.
-    running: Arc<Mutex<Vec<(config::Source, Arc<Source>)>>>,
+    running: Arc<Mutex<Vec<Running>>>,
     host: Arc<dyn Host>,
     store: Arc<dyn Store>,
     clock: CertificateClock,

@@ -45,7 +45,7 @@ impl Sites {
         loop {
             let keys: Vec<String> = self.registry.read(|table| {
                 let is_removed = |name: &str| {
-                    let leaf = table.row(&format!("{}{name}", LEAF_PREFIX));
+                    let leaf = table.row(&format!("{LEAF_PREFIX}{name}"));
                     leaf.is_some_and(|row| row.value().is_none())
                 };
                 let keys = table.scan(REPORT_ROWS, None).map(|(key, _)| key);

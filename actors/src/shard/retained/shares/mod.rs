@@ -18,6 +18,7 @@ use outpost_model::topic::pattern_matches;
 use outpost_model::{LwwEntry, LwwMap, Message, MessageId, NodeId, QoS, Share, TopicTable};
 
 use crate::shard::durability::after_sync::AfterSync;
+use crate::shard::peers::peer::Peer;
 use crate::shard::peers::send_window::SendWindow;
 use crate::shard::retained::{Kept, Retained, to_wire};
 use crate::shard::{Event, Shard};
@@ -195,7 +196,7 @@ impl Shard {
         }
         shares.removed_by.remove(topic);
         let (peers, mut due) = (&self.peers, std::mem::take(&mut shares.due));
-        let is_linked = |id: &&NodeId| peers.all.get(id).is_some_and(|peer| peer.takes_retained());
+        let is_linked = |id: &&NodeId| peers.all.get(id).is_some_and(Peer::takes_retained);
         shares.reindex(topic, (old, new), &mut |links| {
             due.extend(links.iter().filter(is_linked));
         });

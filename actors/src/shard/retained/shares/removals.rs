@@ -9,6 +9,7 @@ use crate::shard::Shard;
 use crate::shard::peers::peer::Peer;
 use crate::shard::retained::Retained;
 use crate::shard::retained::replication::COLLECTED_AT_ONCE;
+use crate::shard::retained::room::Usage;
 
 impl Retained {
     pub(super) fn confirm_share(&mut self, id: NodeId, feed_seq: u64, now_ms: u64) {
@@ -65,7 +66,7 @@ impl Shard {
         let retained = &mut self.retained;
         let (old, seq) = (retained.usage_of(self.config.node, topic), retained.indexed(topic));
         let Some(entry) = retained.map.discard(topic) else { return };
-        retained.usage.replace(old, Default::default());
+        retained.usage.replace(old, Usage::default());
         retained.note_expiry(topic, entry.value.as_ref(), None);
         retained.marks.remove(topic);
         retained.publishers.remove(topic);
