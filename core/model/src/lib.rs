@@ -11,6 +11,7 @@ pub mod message;
 pub mod observe;
 pub mod peer_clocks;
 pub mod share;
+pub mod thing_owners;
 pub mod time;
 pub mod topic;
 pub mod topic_table;
@@ -21,9 +22,7 @@ pub use message::{Message, MessageProperties, QoS};
 pub use observe::{Figure, Meter, Observe};
 pub use peer_clocks::SetBack;
 pub use share::Share;
+pub use thing_owners::ThingOwners;
 pub use time::{Hlc, HlcClock, Now};
 pub use topic::TopicFilter;
 pub use topic_table::TopicTable;
-
-pub mod thing_owners;
-pub use thing_owners::ThingOwners;
