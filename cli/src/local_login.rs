@@ -18,7 +18,7 @@ impl Endpoint {
         let is_large =
             matches!(method, Method::Post(body) | Method::Put(body) if body.len() > 8 << 10);
         let answer = self.ask_after_refusal(method, path, is_large)?;
-        // `/healthz` refuses nobody, but gives a stranger the status alone.
+        // `/healthz` refuses no caller, but gives a stranger the status alone.
         if path == "/healthz" && answer.1.get("node").is_none() {
             return Ok(self.ask_after_refusal(method, path, true).unwrap_or(answer));
         }

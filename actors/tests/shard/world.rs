@@ -490,7 +490,7 @@ impl World {
                 self.frames += 1;
                 let taken = self.nodes[to].shard.peer_frame(node_id(from), frame, self.now);
                 match taken {
-                    Err(why) if why.contains("cursors begin anew") => {
+                    Err(why) if why.contains("cursors start again") => {
                         _ = self.links.ends.insert(from)
                     }
                     taken => taken.expect("nodes of one kind understand each other"),

@@ -37,7 +37,7 @@ pub struct MessageProperties {
     pub correlation_data: Option<Bytes>,
     /// User properties, in the order sent.
     pub user: Vec<(ByteString, ByteString)>,
-    /// The id at the node that accepted the message, if a hub has numbered it anew. No part of MQTT: clients never see or set it.
+    /// The id at the node that accepted the message, if a hub has renumbered it. No part of MQTT: clients never see or set it.
     pub origin: Option<MessageId>,
 }
 

@@ -66,7 +66,7 @@ section! {
         /// The same for other answers. Lower: a refused client makes more calls; higher: a new right applies later.
         pub denial_cache_s: u32 = 5, if Range(0, 3_600);
         /// While the service is away, its answers of the last so many seconds hold, also after a restart. A client that was
-        /// revoked meanwhile gets in for that long. 0: nobody logs in without the service.
+        /// revoked meanwhile gets in for that long. 0: no client logs in without the service.
         pub offline_s: u32 = 0, if Range(0, 366 * 86_400);
     }
 }
@@ -289,7 +289,7 @@ pub(super) fn check(config: &Config, checks: &mut Checks<'_>) {
         (
             oidc.admin.is_empty() && oidc.operator.is_empty() && oidc.viewer.is_empty(),
             "issuer",
-            "lets nobody sign in",
+            "lets no person sign in",
             "list values of roles_claim in admin, operator or viewer",
         ),
     ] {

@@ -341,7 +341,7 @@ impl Shard {
     }
 
     /// Compares a peer's hello with this store's history. False when the peer has seen more than this store has sent: the store
-    /// is renewed then, and the link begins anew. The word of a leaf renews the store for that leaf only.
+    /// is renewed then, and the link starts again. The hello of a leaf renews the store for that leaf only.
     pub(crate) fn check_history(&mut self, id: NodeId, hello: &Hello) -> bool {
         let Hello { your_store_id, events_seen, retained_seen, .. } = *hello;
         let is_event_issued = self.issued_event(id, events_seen);

@@ -1,4 +1,4 @@
-//! The origin of a message that a hub has numbered anew. It travels as the last user property, so that nodes of earlier releases
+//! The origin of a message that a hub has renumbered. It travels as the last user property, so that nodes of earlier releases
 //! still read the frame.
 
 use outpost_model::{Message, MessageId, MessageProperties};

@@ -19,7 +19,7 @@ pub struct LeafShare {
 
 impl Hub {
     /// Sets the leaves of all hubs, at a member. A leaf whose hub or `things` have changed counts as down, and its next link
-    /// compares the share anew. A leaf that is gone counts as forgotten.
+    /// compares the share again. A leaf that is gone counts as forgotten.
     pub fn set_leaves(&mut self, leaves: &[LeafShare], now: Now) {
         self.mono_ms = now.mono_ms;
         let listed: BTreeSet<NodeId> = leaves.iter().map(|one| one.leaf).collect();

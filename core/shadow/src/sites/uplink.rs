@@ -15,7 +15,7 @@ const DROPPED_AT_ONCE: usize = 2_000;
 
 impl Hub {
     /// Makes this node a leaf of a hub, or (`None`) a member. When the hub or `things` change, the link counts as down, and
-    /// the next link compares the share anew.
+    /// the next link compares the share again.
     ///
     /// Shadows that leave the share are dropped without a tombstone, unless they have writes that only this node holds. A
     /// former member drops the shadows outside the share, except those of its own devices.

@@ -207,7 +207,7 @@ impl Shard {
         let cursors = peer.reported_cursors.as_deref().filter(|_| is_ours);
         peer.overtaking.begin_link(cursors.unwrap_or_default());
         if !self.check_history(id, hello) {
-            let why = "it names messages that this store never sent; its cursors begin anew";
+            let why = "it names messages that this store never sent; its cursors start again";
             return if is_leaf { Err(why.to_owned()) } else { Ok(()) };
         }
         let is_valid = is_ours && self.issued_retained(hello.retained_seen);

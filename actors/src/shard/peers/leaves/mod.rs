@@ -95,7 +95,7 @@ pub(crate) struct LeafLink {
     pub(super) share: Arc<Share>,
     /// The peer is this node's hub. Otherwise the peer is a leaf.
     pub(super) is_hub: bool,
-    /// Not 0: the hub's store has an id of its own for this leaf, so that only the cursors of this leaf begin anew.
+    /// Not 0: the hub's store has an id of its own for this leaf, so that only the cursors of this leaf start again.
     pub(super) restarts: u64,
     /// The leaf may lack removals of retained messages, and gets a complete list on its next link.
     needs_list: bool,
@@ -247,7 +247,7 @@ impl Shard {
             self.peer_down(earlier, now);
             inherited = self.take_owed(earlier, |owed| !owed.has_target);
             for owed in &mut inherited {
-                (owed.message, owed.durable) = (None, false); // its row is written anew
+                (owed.message, owed.durable) = (None, false); // its row is written again
             }
             self.leave_members(now);
         }

@@ -1,7 +1,7 @@
 //! Retained messages of a leaf at its hub.
 //!
 //! The hub writes such a message under a stamp of its own, when the event arrives. Members therefore know only the hub as the
-//! writer, and the leaf's clock reaches nobody. A message that has waited gets a mark with its real time, and gives way to later
+//! writer, and the leaf's clock reaches no member. A message that has waited gets a mark with its real time, and gives way to later
 //! writes of members (see [`crate::shard::retained::late_wills`]).
 //!
 //! The leaf's entry follows the event, and usually changes nothing. It repairs what no event has brought. If the hub then has

@@ -72,7 +72,7 @@ fn indexed(map: &LwwMap<Arc<str>, Kept>, topic: &str) -> Option<Indexed> {
     Some((map.seq_of(topic)?, bytes_of(map.entry(topic)?)))
 }
 
-/// The exchange with one leaf, or with the hub. Each link begins it anew.
+/// The exchange with one leaf, or with the hub. Each link starts a new exchange.
 #[derive(Debug, Default)]
 struct ShareFeed {
     /// The filters of the entries that this node sends.
