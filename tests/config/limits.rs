@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use outpost_node::Hooks;
+use outpost_node::config::Config;
 use outpost_node::config::sections::sink::Sink;
+use outpost_node::config::sections::source::Source;
 
+use crate::clusters::messages::{Site, start};
 use crate::support::http;
-use crate::support::node::TestNode;
 use crate::support::outpost::{Running, command};
 use crate::support::port::free_port;
 
@@ -41,10 +42,19 @@ fn metrics(text: &str) -> BTreeSet<&str> {
 
 #[e2e]
 async fn each_metric_that_is_named_is_there() {
-    // Metrics with a label appear with their first sink or request.
+    // Metrics with a label appear with their first sink, source or request. Those of renewals need a cluster.
     let (name, url) = ("out".to_owned(), format!("http://{}", free_port()));
     let sink = Sink { name, url, ..Sink::default() };
-    let node = TestNode::start_with(|config| config.sink = vec![sink], Hooks::default()).await;
+    let source = Source {
+        name: "in".to_owned(),
+        url: format!("kafka://{}", free_port()),
+        kafka_topics: vec!["orders".to_owned()],
+        node: Some("a".to_owned()),
+        ..Source::default()
+    };
+    let site = Site::new();
+    let node =
+        start(Config { sink: vec![sink], source: vec![source], ..site.config("a", &[]) }).await;
     http::get(node.http(), "/api/v1/stats").await;
     let (status, scraped) = http::get(node.http(), "/metrics").await;
     let scraped = scraped.as_str().expect("a text");

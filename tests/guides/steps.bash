@@ -124,6 +124,8 @@ _step() {
         set -a
         eval "$_command" >$OUT 2>&1
         set +a
+        # The function of `outpost completions` is too large for the environment.
+        ! declare -F _outpost >/dev/null || export -nf _outpost
     else
         _apart >$OUT 2>&1
     fi

@@ -340,6 +340,7 @@ section! {
         /// `outpost leaf join` sets it.
         pub hub: Option<String> = None;
         /// Links to other members at once. Further members are reached over relays. Leaves do not count.
+        /// Metric: `outpost_cluster_handshakes_refused_total`.
         pub links_max: usize = 256, if Range(1, 1_024);
         /// Leaves that this node accepts as their hub; 0: none. Higher: more memory, and a longer return of the fleet
         /// after an outage. Metrics: `outpost_cluster_leaves`, `outpost_cluster_leaves_refused_total`.
