@@ -61,6 +61,8 @@ async fn a_restore_brings_the_configuration_back_and_a_damaged_file_changes_noth
     fails(top, "backup copy", "has no store").await;
     Dev::start(&top.join("data")).await.process.terminate().await;
     fs::write(top.join("diary.txt"), "no file of the node").expect("written");
+    succeeds(top, "leaf init --advertise 127.0.0.1:17447").await;
+    succeeds(top, "ca token --dir cluster").await;
     fails(top, "backup data/copy", "lies in the data directory").await;
     succeeds(top, "backup copy").await;
     assert!(succeeds(top, "restore copy --check").await.stdout.contains("is sound: node edge-1"));
@@ -89,6 +91,9 @@ async fn a_restore_brings_the_configuration_back_and_a_damaged_file_changes_noth
 
     succeeds(top, "restore copy --dir drill").await;
     assert_eq!(read("drill/ca.key"), key);
+    for name in ["cluster/ca.key", "cluster/join-tokens"] {
+        assert_eq!(read(&format!("drill/{name}")), read(name));
+    }
     assert!(!top.join("drill/diary.txt").exists());
     succeeds(top, "config check -c drill/outpost.toml").await;
 }

@@ -14,8 +14,8 @@ use outpost_node::config::Config;
 use crate::config_paths::paths;
 use crate::local::SYSTEM_FOLDER;
 
-/// Beside the configuration, or beside a file that it names.
-const NEIGHBOURS: [&str; 3] = [CA_FILE, CA_KEY_FILE, "evicted"];
+/// The files of a CA. They lie beside the configuration, or beside a file that the configuration names.
+const NEIGHBOURS: [&str; 5] = [CA_FILE, CA_KEY_FILE, "evicted", "join-tokens", "names-issued"];
 
 /// `own_files` are those of the backup itself.
 pub fn add(
