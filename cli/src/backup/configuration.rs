@@ -9,13 +9,14 @@ use std::path::{Component, Path, PathBuf};
 
 use outpost_backup::{Manifest, Place, Writer};
 use outpost_cluster::ca::{CA_FILE, CA_KEY_FILE};
+use outpost_cluster::tokens::TOKENS_FILE;
 use outpost_node::config::Config;
 
 use crate::config_paths::paths;
 use crate::local::SYSTEM_FOLDER;
 
 /// The files of a CA. They lie beside the configuration, or beside a file that the configuration names.
-const NEIGHBOURS: [&str; 5] = [CA_FILE, CA_KEY_FILE, "evicted", "join-tokens", "names-issued"];
+const NEIGHBOURS: [&str; 5] = [CA_FILE, CA_KEY_FILE, "evicted", TOKENS_FILE, "names-issued"];
 
 /// `own_files` are those of the backup itself.
 pub fn add(
