@@ -1,0 +1,5 @@
+//! The decisions of `outpost lab chaos`: scripts, seeded plans, the judge and the report.
+
+pub mod dice;
+pub mod scenario;
+pub mod timeline;

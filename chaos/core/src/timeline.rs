@@ -1,0 +1,52 @@
+//! What the lab did to the nodes, and when.
+
+use serde::Serialize;
+
+use crate::scenario::{Fault, NodeIndex};
+
+/// Microseconds since the run began, on the lab's monotonic clock.
+pub type Micros = u64;
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize)]
+pub struct Timeline {
+    /// In the order of their start.
+    pub episodes: Vec<Episode>,
+    pub crashes: Vec<Crash>,
+    /// When the clients were at work, and the plan began.
+    pub began: Micros,
+    /// When the last fault had healed.
+    pub healed: Option<Micros>,
+    /// When all nodes were linked and their outboxes were empty. `None` at the end is a violation.
+    pub settled: Option<Micros>,
+    /// The condition that was still false when the lab stopped waiting.
+    pub unsettled: Option<String>,
+}
+
+/// One fault as it happened.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct Episode {
+    pub fault: Fault,
+    /// The fault in the words of a script, such as `partition edge cloud for 60s`.
+    pub text: String,
+    /// Taken before the fault was injected.
+    pub began: Micros,
+    /// Taken after the fault has healed, and a stopped node serves again.
+    pub ended: Option<Micros>,
+    /// What the lab observed, such as `312 packets dropped`.
+    pub effect: String,
+    /// False if the lab observed nothing, such as no packet on a cut path.
+    pub took_effect: bool,
+    /// The node came back without data that no other node had taken over.
+    pub lost_data: bool,
+}
+
+/// A node ended or panicked by itself, did not stop, or did not start again. Each is a violation.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Crash {
+    pub node: NodeIndex,
+    pub at: Micros,
+    /// Such as `ended by itself with signal 6`.
+    pub what: String,
+    /// The lines of the node's log that belong to it.
+    pub log: Vec<String>,
+}

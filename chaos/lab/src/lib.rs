@@ -1,0 +1,3 @@
+//! The lab: real nodes on loopback, the cables between them, faults, and clients.
+
+pub mod view;
