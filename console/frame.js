@@ -41,7 +41,7 @@ export async function countFailingIfDue() {
 
 function sidebar(page) {
   const { cluster, isPaused, failing, session } = state;
-  const isSick = (node) => node.state !== "up" || node.figures?.problems?.length > 0;
+  const isSick = (node) => node.state !== "up" || alarmsOf(node) > 0;
   const counts = {
     devices: count(failing, "bad"),
     nodes: count(cluster?.nodes.filter(isSick).length, "warn"),
@@ -96,9 +96,13 @@ function heading(page) {
   );
 }
 
+function alarmsOf({ figures }) {
+  return (figures?.problems?.length ?? 0) + (figures?.modes?.length ?? 0);
+}
+
 function condition(nodes) {
   const lost = nodes.filter((node) => node.state !== "up");
-  const alarms = sum(nodes.map((node) => node.figures?.problems?.length));
+  const alarms = sum(nodes.map(alarmsOf));
   const sick = nodes.find((node) => node.figures && node.figures.status !== "ok");
   if (!state.isLive) return badge("No live data", "bad");
   if (state.isPaused) return badge("Paused", "warn");

@@ -30,6 +30,7 @@ pub(super) fn run(config: Config, sources: Sources, up: impl FnOnce(&Node)) -> R
         up(&node);
         systemd::ready(if node.listeners().all().is_empty() { WAITING } else { SERVING });
         node.feed_watchdog();
+        node.own_process();
         told_to_stop(&node, hang_up).await?;
         tracing::info!("stopping");
         systemd::stopping();

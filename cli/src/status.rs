@@ -139,13 +139,23 @@ impl Snapshot {
         let share = leaf.as_ref().map(|leaf| ("share", crate::leaf::describe(leaf)));
         let leaves =
             leaves.as_ref().map(|it| ("leaves", format!("{} of {} linked", it.linked, it.all)));
-        rows.into_iter().chain(share).chain(leaves).fold(
+        let modes = self.modes().map(|modes| ("modes", modes));
+        rows.into_iter().chain(share).chain(leaves).chain(modes).fold(
             String::new(),
             |mut out, (subject, state)| {
                 let _ = writeln!(out, "{subject:<14}{state}");
                 out
             },
         )
+    }
+
+    /// For example `short_of_cpu (spans, history), cut_off (peer cloud)`.
+    fn modes(&self) -> Option<String> {
+        let groups = self.health.modes.chunk_by(|a, b| a.mode == b.mode).map(|group| {
+            let parts: Vec<_> = group.iter().map(|one| one.part.as_str()).collect();
+            format!("{} ({})", group[0].mode, parts.join(", "))
+        });
+        groups.reduce(|all, group| format!("{all}, {group}"))
     }
 
     fn peers(&self) -> String {

@@ -6,6 +6,8 @@ import { state, update } from "./state.js";
 
 const HISTORY_MS = 15 * 60_000;
 const SILENCE_MS = 4_000;
+// A node that is short of CPU leaves out four events of five.
+const SHED_MS = 4_000;
 // A slow line needs this long for the first events of a new connection.
 const TAKEOVER_MS = 12_000;
 const RETRY_MS = 2_000;
@@ -97,7 +99,9 @@ function resign() {
 // A takeover mends both a dead connection and a leader that the browser has frozen.
 function checkSilence() {
   const silenceMs = performance.now() - lastEventMs;
-  if (silenceMs > SILENCE_MS) handlers.lost();
+  const own = newest.cluster?.nodes.find((node) => node.own);
+  const isShed = own?.figures?.modes?.some((mode) => mode.part === "console");
+  if (silenceMs > SILENCE_MS + (isShed ? SHED_MS : 0)) handlers.lost();
   if (silenceMs < TAKEOVER_MS || document.hidden) return;
   lastEventMs = performance.now();
   resign();

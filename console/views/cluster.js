@@ -82,11 +82,12 @@ function path(node) {
 }
 
 function alarms({ nodes }) {
-  const of = ({ name, figures }) => (figures?.problems ?? []).map((alarm) => ({ ...alarm, name }));
+  const of = ({ name, figures }) =>
+    [...(figures?.problems ?? []), ...(figures?.modes ?? [])].map((alarm) => ({ ...alarm, name }));
   return table("alarms", nodes.flatMap(of), {
     Since: (alarm) => moment(alarm.since_wall_ms),
     Node: (alarm) => alarm.name,
-    Cause: (alarm) => `${alarm.part}: ${alarm.cause}`,
+    Cause: (alarm) => `${alarm.mode ? `${alarm.mode}, ` : ""}${alarm.part}: ${alarm.cause}`,
   });
 }
 

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -95,6 +96,7 @@ pub struct Node {
     /// Parts whose start is tried again.
     starting: Vec<Starting>,
     problems: Problems,
+    owns_process: Arc<AtomicBool>,
     admin: AdminAccess,
     registry: Registry,
     devices: Devices,
@@ -343,6 +345,7 @@ impl Node {
             http: Arc::default(),
             starting: Vec::new(),
             problems,
+            owns_process: Arc::default(),
             admin,
             audit_upkeep: Box::new(Upkeep::new(&audit, &registry, &config.node.name)),
             audit,
@@ -396,6 +399,11 @@ impl Node {
     pub fn feed_watchdog(&self) {
         let data_thread = self.data_thread.clone();
         self.tasks.start("watchdog", move || crate::monitor::watchdog::alive(data_thread.clone()));
+    }
+
+    /// Declares that the process runs only this node, so that the CPU time of all threads counts as the node's load.
+    pub fn own_process(&self) {
+        self.owns_process.store(true, Ordering::Relaxed);
     }
 
     /// Runs a task of an embedding program until the node stops. The task begins again after it has panicked or returned.

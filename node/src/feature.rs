@@ -19,6 +19,7 @@ use futures_util::future::BoxFuture;
 use outpost_actors::shard::{ActorInfo, Probe, Service, ShardConfig};
 use outpost_actors::tree::{ChildSpec, TreeMsg};
 use outpost_api::features::sites::SiteItem;
+use outpost_flow::shedding::Steps;
 use outpost_model::Meter;
 use outpost_security::api::Policy;
 use outpost_store::disk::DiskStore;
@@ -194,6 +195,9 @@ pub trait Feature: Send + Sync + 'static {
     fn failing(&self) -> BoxFuture<'_, Vec<(String, String)>> {
         Box::pin(ready(Vec::new()))
     }
+
+    /// Takes the optional work that the node sheds now, each second. The call must not wait.
+    fn shed(&self, _steps: Steps) {}
 
     /// At a leaf: the rules or releases that it has, for the site's report.
     fn running(&self) -> BoxFuture<'_, Vec<SiteItem>> {

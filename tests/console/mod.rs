@@ -8,7 +8,7 @@ mod rollouts;
 mod rules;
 pub mod sessions;
 mod sites;
-mod streams;
+pub mod streams;
 mod views;
 mod work;
 

@@ -105,11 +105,11 @@ async fn the_page_needs_no_gzip_and_is_revalidated() {
     node.stop().await;
 }
 
-struct Stream(Lines<BufReader<TcpStream>>);
+pub struct Stream(Lines<BufReader<TcpStream>>);
 
 impl Stream {
     /// The small buffer is soon full when nothing reads it.
-    async fn open(api: SocketAddr, route: &str, key: &str) -> Self {
+    pub async fn open(api: SocketAddr, route: &str, key: &str) -> Self {
         let socket = TcpSocket::new_v4().expect("a socket");
         socket.set_recv_buffer_size(4_096).expect("a valid size");
         let mut socket = socket.connect(api).await.expect("the API listens");
@@ -124,7 +124,7 @@ impl Stream {
     }
 
     /// The data of the next event, or `None` at the end.
-    async fn next(&mut self) -> Option<Value> {
+    pub async fn next(&mut self) -> Option<Value> {
         loop {
             let line = within("an event", self.0.next_line()).await.expect("text")?;
             if let Some(data) = line.strip_prefix("data: ") {

@@ -13,6 +13,7 @@ use std::net::SocketAddr;
 use outpost_node::Hooks;
 use outpost_node::config::Config;
 
+use crate::operations::degraded;
 use crate::support::missing::needs_namespaces;
 use crate::support::node::TestNode;
 use crate::support::scratch::Scratch;
@@ -85,6 +86,25 @@ async fn two_operators_sign_with_keys_of_openssl_and_a_removed_key_withdraws_the
     operator.ok(api, "outpost firmware ls --urls >url; outpost firmware keygen carol; cat alice.pub carol.pub >keys").await;
     reaches(api, "untrusted").await;
     operator.refused(api, "curl -fsS $(cat url)", "401").await;
+    node.stop().await;
+}
+
+#[e2e]
+async fn a_node_short_of_cpu_slows_a_download_and_serves_it() {
+    let operator = Operator::new().await;
+    let node = operator.node().await;
+    let limit = async || {
+        http::get(node.http(), "/api/v1/stats").await.1["firmware"]["download_rate_limit_bytes"]
+            .take()
+    };
+    operator.ok(node.http(), ADD).await;
+    degraded::shed(&node, &["downloads"]).await;
+    let began = std::time::Instant::now();
+    operator.download(node.http()).await;
+    assert!(began.elapsed().as_millis() >= 500, "3 MB at 5 MB a second");
+    assert_eq!(limit().await, 5_000_000);
+    degraded::recover(&node).await;
+    assert!(limit().await.as_u64() > Some(5_000_000));
     node.stop().await;
 }
 

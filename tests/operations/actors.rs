@@ -104,7 +104,7 @@ async fn the_tasks_of_a_node_are_listed_among_its_actors() {
     let node = TestNode::start().await;
     let url = format!("http://{}", node.http());
     let shown = outpost(&["actors", "--role", "task", "--url", &url]).await.stdout;
-    let names = "reload accounts device-file device-sharing health-checks audit-log jwt-keys live-data departures \
+    let names = "reload accounts device-file device-sharing health-checks modes audit-log jwt-keys live-data departures \
         firmware heartbeats span-export hardware-settings";
     for name in names.split(' ') {
         assert!(shown.contains(name), "{name} is missing in {shown}");

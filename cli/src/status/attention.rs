@@ -48,6 +48,7 @@ impl Snapshot {
     pub fn findings(&self) -> Vec<Finding> {
         let problems = self.health.problems.iter();
         let mut all: Vec<_> = problems.map(|one| problem(&one.part, &one.cause)).collect();
+        all.extend(self.degraded());
         all.extend(self.store());
         all.extend(self.members());
         all.extend(self.leaves());
@@ -61,6 +62,18 @@ impl Snapshot {
         all.extend(self.drops());
         all.sort_by_key(|finding| std::cmp::Reverse(finding.level));
         all
+    }
+
+    /// Disk, memory and absent peers have findings with more detail.
+    fn degraded(&self) -> impl Iterator<Item = Finding> {
+        self.health.modes.iter().filter_map(|one| {
+            let (subject, remedy) = match one.mode.as_str() {
+                "short_of_cpu" => ("cpu", "give the node more CPU, or less load"),
+                "failing_path" => ("peers", CLUSTER),
+                _ => return None,
+            };
+            Some(Finding::warning(subject, format!("{}: {}", one.part, one.cause), remedy))
+        })
     }
 
     fn store(&self) -> Option<Finding> {

@@ -87,6 +87,20 @@ answers! {
         /// Left out on a healthy node.
         #[serde(skip_serializing_if = "Vec::is_empty")]
         pub problems: Vec<Problem>,
+        /// The degraded modes in force. They do not change `status`. Left out when there are none.
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub modes: Vec<ActiveMode>,
+    }
+
+    /// A degraded mode of one part of the node. The mode ends by itself when its cause does.
+    #[derive(Eq)]
+    pub struct ActiveMode {
+        /// `short_of_cpu`, `short_of_memory`, `disk_full`, `disk_stalled`, `cut_off` or `failing_path`.
+        pub mode: String,
+        /// For example `history`, `store` or `peer cloud`.
+        pub part: String,
+        pub cause: String,
+        pub since_wall_ms: u64,
     }
 
     /// The health for a caller without an API role.

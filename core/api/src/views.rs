@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::clients::{Client, ClientDetail, Kicked};
-use crate::node::Problem;
+use crate::node::{ActiveMode, Problem};
 use crate::shadows::{HistoryEntry, HistoryQuery};
 
 routes! {
@@ -145,6 +145,8 @@ answers! {
         /// Peers that leave the node's pings unanswered.
         pub silent: Vec<String>,
         pub problems: Vec<Problem>,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        pub modes: Vec<ActiveMode>,
     }
 
     pub struct Owed {

@@ -23,6 +23,8 @@ pub struct AdmissionLimits {
     pub all: u64,
     /// Per address, after a burst of ten times as many.
     pub address: u64,
+    /// TCP listeners follow a [`ConnectBudget`](crate::connect_budget::ConnectBudget) instead of `all`.
+    pub is_measured: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -54,6 +56,10 @@ impl Admission {
         }
         let rate = Rate { per_second: self.limits.all, burst: self.limits.all };
         self.all.take(rate, 1, now_ms).map_or_else(|fast| fast.wait_ms, |()| 0)
+    }
+
+    pub fn is_measured(&self) -> bool {
+        self.limits.is_measured
     }
 
     pub fn counts_addresses(&self) -> bool {
@@ -88,7 +94,8 @@ mod tests {
 
     #[test]
     fn a_storm_of_ten_thousand_is_taken_at_the_rate_and_nobody_is_turned_away() {
-        let mut door = Admission::new(AdmissionLimits { all: 2_000, address: 0 });
+        let mut door =
+            Admission::new(AdmissionLimits { all: 2_000, address: 0, is_measured: false });
         let (mut now_ms, mut taken) = (1_000, 0);
         while taken < 10_000 {
             match door.wait_ms(now_ms) {
@@ -102,7 +109,7 @@ mod tests {
 
     #[test]
     fn one_address_that_is_too_fast_is_turned_away_and_others_are_not() {
-        let mut door = Admission::new(AdmissionLimits { all: 0, address: 5 });
+        let mut door = Admission::new(AdmissionLimits { all: 0, address: 5, is_measured: false });
         let stay = (0..1_000).filter(|_| door.admits(address(1), 0)).count();
         assert_eq!(stay, 50);
         assert!(door.admits(address(2), 0));
@@ -112,7 +119,7 @@ mod tests {
 
     #[test]
     fn more_addresses_than_can_be_remembered_share_a_bucket_until_some_are_idle() {
-        let mut door = Admission::new(AdmissionLimits { all: 0, address: 1 });
+        let mut door = Admission::new(AdmissionLimits { all: 0, address: 1, is_measured: false });
         let many = ADDRESSES_MAX as u32;
         assert!((0..many).all(|n| door.admits(address(n), 0)));
         let stay = (many..2 * many).filter(|n| door.admits(address(*n), 0)).count();

@@ -8,6 +8,7 @@ pub mod backoff;
 pub mod breaker;
 pub mod budget;
 pub mod coalesce;
+pub mod connect_budget;
 pub mod duplicate_id;
 pub mod fair_share;
 pub mod histogram;
@@ -22,6 +23,7 @@ pub mod queue_full;
 pub mod quota;
 pub mod redial;
 pub mod restart;
+pub mod shedding;
 pub mod timer_wheel;
 pub mod token_bucket;
 

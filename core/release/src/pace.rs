@@ -15,6 +15,8 @@ pub struct Pace {
     pub budget: u64,
     /// Bytes a second that MQTT sends at present.
     pub mqtt: u64,
+    /// The node is short of CPU, so downloads get no more than their tenth.
+    pub is_shed: bool,
     spent_until: Duration,
 }
 
@@ -31,8 +33,9 @@ impl Pace {
         turn.saturating_sub(now)
     }
 
-    /// Downloads keep a tenth, because clients report a stalled one as a failed update.
-    fn rate(&self) -> u64 {
-        self.budget.saturating_sub(self.mqtt).max(self.budget / 10).max(1)
+    /// Bytes a second for all downloads. They keep a tenth, because clients report a stalled one as a failed update.
+    pub fn rate(&self) -> u64 {
+        let left = if self.is_shed { 0 } else { self.budget.saturating_sub(self.mqtt) };
+        left.max(self.budget / 10).max(1)
     }
 }

@@ -29,6 +29,7 @@ pub struct Counters {
     pub evicted: u64,
     pub suppressed: u64,
     pub over_rate: u64,
+    pub shed: u64,
     pub queue_full: u64,
     pub queued: usize,
     pub queued_bytes: usize,
@@ -42,6 +43,7 @@ pub struct Recorder {
     recent: VecDeque<Arc<Span>>,
     failures: VecDeque<Arc<Span>>,
     is_exporting: bool,
+    is_shedding: bool,
     queue: VecDeque<Arc<Span>>,
     rate: PerSecond,
     refusals: PerSecond,
@@ -54,8 +56,17 @@ impl Recorder {
         self.is_exporting = is_exporting;
     }
 
+    /// While the node is short of CPU, sampled messages get no spans.
+    pub fn set_shedding(&mut self, is_shedding: bool) {
+        self.is_shedding = is_shedding;
+    }
+
     /// Whether a sampled message may have another span now.
     pub fn admit(&mut self, now_ms: u64) -> bool {
+        if self.is_shedding {
+            self.counters.shed += 1;
+            return false;
+        }
         let limit = if self.is_exporting { SPAN_RATE_MAX } else { SPAN_RATE_MAX / 20 };
         let is_admitted = self.rate.admit(limit, now_ms);
         self.counters.over_rate += u64::from(!is_admitted && self.is_exporting);

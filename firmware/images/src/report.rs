@@ -92,6 +92,7 @@ impl Images {
             .zip(&counters.refused)
             .map(|((reason, _), count)| (*reason, count.load(Relaxed)));
         meter.set_by("firmware.refused_total", "reason", refused);
+        meter.set("firmware.download_rate_limit_bytes", self.0.pace.lock().rate());
         for (name, counter) in [
             ("firmware.stored_bytes", &counters.stored_bytes),
             ("firmware.damaged_total", &counters.damaged),

@@ -98,6 +98,11 @@ impl Images {
         self.0.pace.lock().mqtt = bytes_s;
     }
 
+    /// Slows all downloads down to their least rate, or ends that.
+    pub fn set_shed(&self, is_shed: bool) {
+        self.0.pace.lock().is_shed = is_shed;
+    }
+
     /// Waits until the budget allows these bytes.
     pub(crate) async fn pace(&self, bytes: u64) {
         self.0.sending.notify_one();

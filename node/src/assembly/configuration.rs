@@ -3,7 +3,7 @@
 use super::features;
 use crate::config::{Checks, Config, ConfigError, File, Issue, Loaded, Sources};
 use crate::reload::ConfigHooks;
-use crate::{auth, mqtt};
+use crate::{auth, monitor, mqtt};
 
 pub(super) const CONFIG_HOOKS: ConfigHooks = ConfigHooks {
     check,
@@ -41,5 +41,6 @@ impl Config {
 fn check(config: &Config, checks: &mut Checks<'_>) {
     mqtt::listen::file_checks::check(config, checks);
     auth::file_checks::check(config, checks);
+    monitor::modes::check(config, checks);
     features::check(config, checks);
 }

@@ -66,7 +66,8 @@ pub(crate) fn shard_config(config: &Config, node: NodeId, store_id: u64) -> Shar
             clock_us: Some(clock::wall_us),
         },
         admission: AdmissionLimits {
-            all: limits.connect_rate_max as u64,
+            all: limits.fixed_connect_rate() as u64,
+            is_measured: limits.connect_rate_max.is_none(),
             address: limits.connect_rate_per_address_max as u64,
         },
         pace: PaceLimits {

@@ -25,6 +25,7 @@ use crate::http::node::views::LastSeen;
 use crate::http::{Backend, Guard, GuardParts, HttpServer};
 use crate::monitor::checks::{Checks, known_ms};
 use crate::monitor::clock_step;
+use crate::monitor::modes::Modes;
 use crate::mqtt::data_thread::Command;
 use crate::mqtt::listen::listeners::OpenError;
 use crate::system::clock::CertificateClock;
@@ -89,6 +90,7 @@ impl Node {
         };
         checks.run_once().await;
         self.tasks.start("health-checks", move || checks.clone().run());
+        self.follow_modes();
         self.follow_certificates(config);
         if config.cluster.is_some() {
             let (data_thread, shadows) = (self.data_thread.clone(), self.shadows.clone());
@@ -126,6 +128,7 @@ impl Node {
             problems: self.problems.clone(),
             certificates,
             last_seen: LastSeen::default(),
+            detail: Mutex::default(),
             leaf_admin: Arc::clone(&self.leaf_admin),
             clock,
             listeners: self.listeners.clone(),
@@ -141,6 +144,18 @@ impl Node {
         self.start_http(config, backend, guard).await;
         self.listeners.stored_sockets().remove_unclaimed();
         Ok(())
+    }
+
+    fn follow_modes(&self) {
+        let modes = Modes {
+            config: self.reloader.live(),
+            data_thread: self.data_thread.clone(),
+            store: Arc::clone(&self.store),
+            features: Arc::clone(&self.features),
+            problems: self.problems.clone(),
+            owns_process: Arc::clone(&self.owns_process),
+        };
+        self.tasks.start("modes", move || modes.clone().run());
     }
 
     /// Loads the renewed certificates and keys of the listeners, the API and the cluster.

@@ -28,14 +28,19 @@ const YOUNGER_DEFAULTS: &[&str] = &[
     "leaf_shadows_max = 20000",
     "[history]\ntopics = []\nmessages_days = 30\nsummaries_days = 400\n",
     "[sink.columns]\n",
+    "[cpu]\nshed = [\"spans\", \"history\", \"console\", \"metrics\", \"downloads\"]\nshed_above_percent = 95\n\
+     shed_after_s = 30\nstep_s = 5\n",
 ];
 
 impl Config {
     /// A digest of the values. Equal values have equal digests, whatever their source.
     pub fn sha256(&self) -> String {
         let without = |text: String, line: &&str| text.replace(&format!("\n{line}\n"), "\n");
+        // This key had a fixed default when the digest was released.
+        let mut config = self.clone();
+        config.limits.connect_rate_max = Some(self.limits.fixed_connect_rate());
         // An empty list may be the first line, and the only one before the first table.
-        let text = format!("\n{}", self.to_whole_toml());
+        let text = format!("\n{}", config.to_whole_toml());
         sha256(YOUNGER_DEFAULTS.iter().fold(text, without).trim_start_matches('\n').as_bytes())
     }
 }

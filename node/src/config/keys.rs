@@ -12,6 +12,7 @@ use super::proxy::Proxy;
 use super::schema::Rule::{Range, Required};
 use super::schema::{choice, section};
 use super::sections::bridge::Bridge;
+use super::sections::cpu::Cpu;
 use super::sections::firmware::{Firmware, Hawkbit, JobKeys, Rollout};
 use super::sections::fleet::{Fleet, Watch};
 use super::sections::gateways::{Lwm2m, MqttSn};
@@ -37,6 +38,8 @@ section! {
         pub cluster: Option<Cluster> = None;
         /// Limits. Every queue, table and buffer that a device can fill has one.
         pub limits: Limits = Limits::default(), applies Now;
+        /// Optional work that a node sheds while it is short of CPU.
+        pub cpu: Cpu = Cpu::default(), applies Now;
         /// Device shadows: conflicts and offline changes.
         pub shadows: Shadows = Shadows::default(), applies Now;
         /// Users and access rules.

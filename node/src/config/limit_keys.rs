@@ -139,9 +139,10 @@ section! {
         /// write has failed.
         pub disk_reserve_bytes: u64 = 16 << 20, if Range(0, 1 << 40), applies Restart;
         /// New connections a second on each listener, after a burst of as many; 0 is no limit. Further ones wait in the
-        /// kernel's queue. Lower: a fleet that reconnects waits for longer; higher: its handshakes slow down connected
-        /// clients. Metric: `outpost_listener_connections_pending`.
-        pub connect_rate_max: usize = 2_000, if Range(0, 1_000_000), applies NewConnections;
+        /// kernel's queue. Left out: listeners on TCP measure their connections and give them three quarters of the time, and
+        /// listeners on UDP take 2000. Lower: a fleet that reconnects waits for longer; higher: its handshakes slow down
+        /// connected clients. Metric: `outpost_listener_accept_pauses_total`.
+        pub connect_rate_max: Option<usize> = None, if Range(0, 1_000_000), applies NewConnections;
         /// New connections a second from one address, after a burst of ten times as many; 0 is no limit. Further ones
         /// are closed at once. Lower: sites whose devices share an address are locked out. Metric:
         /// `outpost_listener_refused_total`.
@@ -185,6 +186,13 @@ section! {
         /// Hours for which the version of a deleted shadow is kept (AWS: 48). A new shadow of that name continues the
         /// version within this time, and starts at 1 afterwards. Nodes must not be away for longer.
         pub shadow_deleted_keep_h: u32 = 48, if Range(1, 720);
+    }
+}
+
+impl Limits {
+    /// `connect_rate_max` where the cost of a connection is not measured.
+    pub fn fixed_connect_rate(&self) -> usize {
+        self.connect_rate_max.unwrap_or(2_000)
     }
 }
 

@@ -2,15 +2,21 @@
 //!
 //! A failed part never prevents the others from serving devices. Its entry stays until it works. `/healthz`, `outpost
 //! cluster status` and the metric `outpost_problems` read this list.
+//!
+//! The list also has the degraded [modes](super::modes). A mode is no failure, so it is shown beside the problems.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 
+use outpost_api::node::ActiveMode;
 pub use outpost_api::node::Problem;
+use outpost_flow::shedding::Step;
+use outpost_model::{Meter, Observe};
 use parking_lot::Mutex;
 use tracing::{info, warn};
 
+use super::modes::{Mode, ModeList};
 use crate::system::clock;
 
 /// Problems in the list. Further ones are only in the log, and `outpost_problems` counts the list. Lower: a large panel
@@ -19,7 +25,16 @@ pub const PROBLEMS_MAX: usize = 64;
 
 /// The list of a node. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub struct Problems(Arc<Mutex<BTreeMap<String, Problem>>>);
+pub struct Problems {
+    failed: Arc<Mutex<BTreeMap<String, Problem>>>,
+    modes: Arc<Mutex<ModeList>>,
+}
+
+impl Observe for Problems {
+    fn observe(&self, meter: &mut dyn Meter) {
+        self.modes.lock().observe(meter);
+    }
+}
 
 impl Problems {
     /// Adds the problem of a part. The log has one line for each new cause.
@@ -32,7 +47,7 @@ impl Problems {
 
     /// Removes the problem of a part that works again.
     pub fn clear(&self, part: &str) {
-        if self.0.lock().remove(part).is_some() {
+        if self.failed.lock().remove(part).is_some() {
             info!("{part}: the problem is solved");
         }
     }
@@ -40,7 +55,7 @@ impl Problems {
     /// Replaces all problems whose part begins with `kind`, without log lines.
     pub fn replace(&self, kind: &str, found: impl IntoIterator<Item = (String, String)>) {
         let found: BTreeMap<String, String> = found.into_iter().collect();
-        self.0.lock().retain(|part, _| !part.starts_with(kind) || found.contains_key(part));
+        self.failed.lock().retain(|part, _| !part.starts_with(kind) || found.contains_key(part));
         for (part, cause) in &found {
             self.note(part, cause);
         }
@@ -48,12 +63,30 @@ impl Problems {
 
     /// All problems, ordered by part.
     pub fn all(&self) -> Vec<Problem> {
-        self.0.lock().values().cloned().collect()
+        self.failed.lock().values().cloned().collect()
+    }
+
+    /// Replaces the parts that are in a mode, each with its cause. The log has a line for each begin and each end.
+    pub fn set_mode(&self, mode: Mode, found: Vec<(String, String)>) {
+        self.modes.lock().set(mode, found);
+    }
+
+    pub fn modes(&self) -> Vec<ActiveMode> {
+        self.modes.lock().all()
+    }
+
+    /// Whether this work is left out, because the node is short of CPU.
+    pub fn is_shed(&self, step: Step) -> bool {
+        self.modes.lock().has(Mode::ShortOfCpu, step.word())
+    }
+
+    pub fn set_cpu_load(&self, load: f64) {
+        self.modes.lock().cpu_load = load;
     }
 
     /// `true` when the cause is new.
     fn note(&self, part: &str, cause: &str) -> bool {
-        let mut all = self.0.lock();
+        let mut all = self.failed.lock();
         if let Some(known) = all.get_mut(part) {
             let is_new = known.cause != cause;
             cause.clone_into(&mut known.cause);

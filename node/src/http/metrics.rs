@@ -127,6 +127,7 @@ mod tests {
             uptime_s: 9,
             store: "ok".into(),
             problems: Vec::new(),
+            modes: Vec::new(),
         };
         let stats = json!({
             "connections": 2,

@@ -1,5 +1,6 @@
-//! Tasks that watch the running node: its parts and certificates, its clock, and its data thread.
+//! Tasks that watch the running node: its parts and certificates, its clock, its degraded modes, and its data thread.
 
 pub mod checks;
 pub(crate) mod clock_step;
+pub mod modes;
 pub mod watchdog;

@@ -1,7 +1,8 @@
 //! The machine's memory, and the memory of this process.
 
 use std::fs;
-use std::path::Path;
+
+use super::groups;
 
 /// Default of the memory budget, as a percentage of the memory available to the process. Higher: the process may be
 /// killed, because the program, TLS and the kernel's socket buffers are not charged to the budget; lower: queues are
@@ -24,8 +25,7 @@ pub fn budget_bytes() -> u64 {
 
 /// Memory available to this process: the smallest of the machine's memory and the limits of its control groups.
 pub fn available_bytes() -> Option<u64> {
-    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let limits = group_files(&groups).into_iter().filter_map(|file| number(&file));
+    let limits = group_files(&groups::own()).into_iter().filter_map(|file| number(&file));
     let machine = fs::read_to_string("/proc/meminfo").ok();
     limits.chain(machine.and_then(|text| total_bytes(&text))).min()
 }
@@ -49,22 +49,11 @@ fn parse_resident(status: &str) -> Option<Resident> {
 }
 
 /// Files with memory limits: for the process's control groups of version 1 and 2, and for all groups above them.
-fn group_files(groups: &str) -> Vec<String> {
-    let mut files = Vec::new();
-    for line in groups.lines() {
-        let mut parts = line.splitn(3, ':').skip(1);
-        let (Some(controllers), Some(path)) = (parts.next(), parts.next()) else { continue };
-        let (root, file) = match controllers {
-            "" => ("/sys/fs/cgroup", "memory.max"),
-            names if names.split(',').any(|name| name == "memory") => {
-                ("/sys/fs/cgroup/memory", "memory.limit_in_bytes")
-            }
-            _ => continue,
-        };
-        let above = Path::new(path).ancestors();
-        files.extend(above.map(|group| format!("{root}{}/{file}", group.display())));
-    }
-    files
+fn group_files(text: &str) -> Vec<String> {
+    let file = |(folder, is_version_2): (String, bool)| {
+        format!("{folder}/{}", if is_version_2 { "memory.max" } else { "memory.limit_in_bytes" })
+    };
+    groups::folders(text, "memory").into_iter().map(file).collect()
 }
 
 /// `max` and unreadable files are no limit.

@@ -1,7 +1,9 @@
-//! The operating system's services: clocks, entropy, memory, the service manager.
+//! The operating system's services: clocks, entropy, CPU, memory, the service manager.
 
 pub mod allocator;
 pub mod clock;
+pub mod cpu;
+mod groups;
 pub mod memory;
 pub mod random;
 pub mod systemd;

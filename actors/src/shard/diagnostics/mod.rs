@@ -8,6 +8,7 @@ pub(crate) mod incident;
 pub(crate) mod interest;
 pub(crate) mod latency;
 pub(crate) mod logins;
+mod modes;
 pub(crate) mod queues;
 pub(crate) mod refusals;
 pub(crate) mod retained;
@@ -23,6 +24,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use outpost_flow::log_limit::{LimitNotices, LogLimiter};
+use outpost_flow::shedding::Steps;
 use outpost_model::{Message, TopicFilter};
 use outpost_telemetry::{Recorder, Sampler};
 
@@ -35,6 +37,7 @@ use crate::shard::session::Sessions;
 pub(crate) struct Diagnostics {
     sampler: Sampler,
     recorder: Recorder,
+    shed: Steps,
     sys: Sys,
     refusals: Refusals,
     ended_logins: logins::EndedLogins,
@@ -49,6 +52,7 @@ impl Diagnostics {
         Self {
             sampler: Sampler::new(seed),
             recorder: Recorder::default(),
+            shed: Steps::default(),
             sys: Sys::new(now_ms, sys_interval_ms),
             refusals: Refusals::default(),
             ended_logins: logins::EndedLogins::default(),

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use outpost_flow::Pressure;
+use outpost_flow::shedding::Step;
 use outpost_model::{Message, QoS};
 
 use crate::reserved::is_control;
@@ -114,8 +115,8 @@ impl Shard {
         if !self.config.records(&message.topic) {
             return;
         }
-        let (wall_ms, is_short) =
-            (self.wall_now().wall_ms, self.budget.pressure() >= Pressure::Shed);
+        let wall_ms = self.wall_now().wall_ms;
+        let is_short = self.budget.pressure() >= Pressure::Shed || self.sheds(Step::History);
         let batch = &mut self.router.recording;
         if batch.is_empty() {
             self.events.push_back(Event::Feed(RECORDING.into()));

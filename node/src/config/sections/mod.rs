@@ -4,6 +4,7 @@
 //! can name the feature that a section needs.
 
 pub mod bridge;
+pub mod cpu;
 pub mod firmware;
 pub mod fleet;
 pub mod gateways;

@@ -18,6 +18,7 @@ use actix_web::HttpRequest;
 use actix_web::web::{Data, ServiceConfig};
 use outpost_actors::tree::{ChildSpec, TaskGroup};
 use outpost_api::features::sites::SiteItem;
+use outpost_flow::shedding::{Step, Steps};
 use outpost_images::Images;
 use outpost_model::{Meter, NodeId};
 use outpost_release::Trust;
@@ -117,6 +118,10 @@ impl Feature for FirmwareFeature {
     fn observe<'a>(&'a self, meter: &'a mut (dyn Meter + Send)) -> BoxFuture<'a, ()> {
         self.releases.images.observe(meter, wall_ms());
         Box::pin(ready(()))
+    }
+
+    fn shed(&self, steps: Steps) {
+        self.releases.images.set_shed(steps.has(Step::Downloads));
     }
 
     fn running(&self) -> BoxFuture<'_, Vec<SiteItem>> {

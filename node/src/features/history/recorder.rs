@@ -96,7 +96,7 @@ impl Shared {
 
     fn report_losses(&self, batch: &Recording) {
         if batch.overload.is_some() {
-            let text = "RECORDING_BYTES_MAX is reached, or memory is short: the history leaves out messages, which are still delivered; choose fewer history.topics";
+            let text = "RECORDING_BYTES_MAX is reached, or memory or CPU is short (see cpu.shed): the history leaves out messages, which are still delivered; choose fewer history.topics";
             self.warn("overload", text);
         }
         if batch.too_large.is_some() {

@@ -87,6 +87,7 @@ impl Feature for Exporter {
             let lost = [
                 ("queue_full", shard.queue_full),
                 ("rate", shard.over_rate),
+                ("cpu", shard.shed),
                 ("rejected", progress.rejected),
             ];
             meter.set_by("spans.lost_total", "reason", lost);

@@ -12,9 +12,12 @@ mod readers;
 mod streams;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
+use outpost_api::views::NodeList;
+use outpost_flow::shedding::Step;
 use outpost_model::{Meter, Observe};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -30,6 +33,8 @@ pub(super) use streams::routes;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// Interval of the history's points while no stream is open.
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
+/// While the node sheds the console, this many events are left out after each one. `stream.js` allows for them.
+const SHED_EVENTS: u32 = 4;
 
 pub(crate) struct Live {
     data_thread: DataThreadHandle,
@@ -82,13 +87,33 @@ impl Sampler {
                 self.state.send_replace(Bytes::new());
                 let _ = timeout_at(began + IDLE_INTERVAL, self.live.reader_came.notified()).await;
             } else {
-                let mut state = outpost_api::to_json(&backend.nodes().await);
+                let nodes = backend.nodes().await;
+                let mut state = outpost_api::to_json(&nodes);
                 state["point"] = json!(point);
                 self.state.send_replace(event("state", &state));
                 sleep_until(began + INTERVAL).await;
+                if sheds_console(&nodes) {
+                    self.leave_out_events().await;
+                }
             }
         }
     }
+
+    /// A new reader does not wait for its first event.
+    async fn leave_out_events(&self) {
+        for _ in 0..SHED_EVENTS {
+            if timeout(INTERVAL, self.live.reader_came.notified()).await.is_ok() {
+                return;
+            }
+            self.live.readers.shed.fetch_add(1, Relaxed);
+        }
+    }
+}
+
+/// Read from the event, so that the console expects the same pause.
+fn sheds_console(list: &NodeList) -> bool {
+    let own = list.nodes.iter().filter(|node| node.own).filter_map(|node| node.figures.as_ref());
+    own.flat_map(|figures| &figures.modes).any(|mode| mode.part == Step::Console.word())
 }
 
 /// Compact JSON has no line breaks, so a text in it cannot end the event.

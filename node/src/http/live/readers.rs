@@ -24,6 +24,7 @@ pub(super) struct Readers {
     names: Mutex<Vec<String>>,
     refused: AtomicU64,
     pub skipped: AtomicU64,
+    pub shed: AtomicU64,
 }
 
 /// Holds a place among the readers until it is dropped.
@@ -71,6 +72,7 @@ impl Observe for Readers {
     fn observe(&self, meter: &mut dyn Meter) {
         meter.set("http.streams", self.count());
         meter.set("http.streams_refused_total", self.refused.load(Relaxed));
+        meter.set("http.events_shed_total", self.shed.load(Relaxed));
         meter.set("http.tail_skipped_total", self.skipped.load(Relaxed));
     }
 }

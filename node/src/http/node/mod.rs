@@ -81,6 +81,8 @@ pub struct NodeBackend {
     pub(crate) admin: AdminAccess,
     pub(crate) problems: Problems,
     pub(crate) last_seen: views::LastSeen,
+    /// The figures of the features and their monotonic time, kept while the node sheds detailed metrics.
+    pub(crate) detail: Mutex<Option<(serde_json::Value, u64)>>,
     pub(crate) certificates: Certificates,
     pub(crate) clock: CertificateClock,
 }
@@ -300,6 +302,7 @@ impl Backend for NodeBackend {
                 .or(lost)
                 .unwrap_or_else(|| "ok".to_owned()),
             problems,
+            modes: self.problems.modes(),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The figures of a node for `/api/v1/stats` and `/metrics`.
 
+use outpost_flow::shedding::Step;
 use outpost_model::{Figure, Meter, Observe};
 use serde_json::{Map, Value, json};
 
@@ -7,6 +8,10 @@ use super::NodeBackend;
 use crate::http::metrics::histogram;
 use crate::mqtt::data_thread::Command;
 use crate::shadow::ShadowCommand;
+use crate::system::clock;
+
+/// Time for which the figures of the features are repeated while the node sheds detailed metrics.
+const DETAIL_KEPT_MS: u64 = 60_000;
 
 impl NodeBackend {
     /// Every figure of the node, nested by subject.
@@ -35,11 +40,29 @@ impl NodeBackend {
             .map(|cluster| cluster.relay_status())
             .unwrap_or_default()
             .observe(&mut tree);
+        self.problems.observe(&mut tree);
+        let (detail, age_ms) = self.figures_of_features().await;
+        merge(&mut tree.0, detail);
+        tree.record("metrics.detail_age_seconds", age_ms.div_ceil(1_000).into());
+        tree.record("shadows.peers_quarantined", quarantined.into());
+        tree.0
+    }
+
+    /// With their age in milliseconds.
+    async fn figures_of_features(&self) -> (Value, u64) {
+        let (now_ms, is_shed) = (clock::now().mono_ms, self.problems.is_shed(Step::Metrics));
+        let kept = self.detail.lock().clone();
+        if let Some((figures, at_ms)) =
+            kept.filter(|(_, at_ms)| is_shed && now_ms < at_ms + DETAIL_KEPT_MS)
+        {
+            return (figures, now_ms.saturating_sub(at_ms));
+        }
+        let mut tree = Tree(json!({}));
         for feature in &*self.features {
             feature.observe(&mut tree).await;
         }
-        tree.record("shadows.peers_quarantined", quarantined.into());
-        tree.0
+        *self.detail.lock() = is_shed.then(|| (tree.0.clone(), now_ms));
+        (tree.0, 0)
     }
 
     /// Figures with more than one label, or with values that may be absent.
@@ -110,6 +133,17 @@ impl Meter for Tree {
         let values = values.iter().map(|(key, value)| ((*key).to_owned(), number(*value)));
         let values = Value::Object(values.collect());
         self.put(name, Value::Object(Map::from_iter([(format!("by_{label}"), values)])));
+    }
+}
+
+fn merge(into: &mut Value, from: Value) {
+    match (into, from) {
+        (Value::Object(into), Value::Object(from)) => {
+            for (key, value) in from {
+                merge(into.entry(key).or_insert(Value::Null), value);
+            }
+        }
+        (into, from) => *into = from,
     }
 }
 

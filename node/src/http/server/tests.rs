@@ -175,6 +175,7 @@ impl Backend for SmallNode {
             uptime_s: 1,
             store: "ok".into(),
             problems: Vec::new(),
+            modes: Vec::new(),
         }
     }
 }

@@ -8,11 +8,15 @@ use bytes::Bytes;
 use outpost_actors::ports::{Admission, Credentials, Method, Origin, Step};
 use outpost_actors::questions::{AccessQuestion, Later, LoginQuestion};
 use outpost_actors::shard::{ConnId, ControlRequest, ControlTicket, LATE_CHECK};
+use outpost_flow::connect_budget::check_period_us;
 use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::Instant;
 
 use super::handle::DataThreadPorts;
 use super::handle::ShardWork;
+use super::thread::PASSWORD_CHECKS_MAX;
 use super::{Command, DataThread};
+use crate::system::cpu;
 
 /// Longest wait of a password for its check. Higher: clients that have given up are checked before clients that still
 /// wait; lower: the last clients of a fleet have to connect again.
@@ -23,6 +27,18 @@ const PASSWORD_WAIT_MAX: Duration = Duration::from_secs(5);
 pub(super) const LONG_CREDENTIALS_BYTES_MAX: usize = 16 << 20;
 
 const ORDINARY_CREDENTIALS_BYTES: usize = 2 * 1024;
+
+/// A check that takes less CPU time has no pause. The timer could not keep it.
+const CHEAP_CHECK_US: u64 = 1_000;
+
+/// Runs a check. Also returns the time until which its place stays taken, so that checks leave CPU to connected clients.
+fn within_budget<T>(check: impl FnOnce() -> T) -> (T, Option<Instant>) {
+    let (began, before_us) = (Instant::now(), cpu::thread_us());
+    let result = check();
+    let cpu_us = Some(cpu::thread_us() - before_us).filter(|us| *us >= CHEAP_CHECK_US);
+    let period_us = cpu_us.map(|us| check_period_us(us, PASSWORD_CHECKS_MAX, cpu::capacity()));
+    (result, period_us.map(|us| began + Duration::from_micros(us)))
+}
 
 impl DataThread {
     /// Room for credentials in the queue, where they stay even when their connection ends.
@@ -62,13 +78,16 @@ impl DataThread {
                 return;
             };
             let check = tokio::task::spawn_blocking(move || {
-                let admission = gate.check_slowly(&origin, &client_id, &credentials);
-                drop((turn, room));
-                admission
+                let _room = room;
+                within_budget(|| gate.check_slowly(&origin, &client_id, &credentials))
             });
-            let admission = check.await.unwrap_or(Admission::NotAuthorized);
+            let (admission, free_at) = check.await.unwrap_or((Admission::NotAuthorized, None));
             // Connections do not outlive the data thread.
             let _ = commands.send(Command::Admitted(conn, admission)).await;
+            if let Some(free_at) = free_at {
+                tokio::time::sleep_until(free_at).await;
+            }
+            drop(turn);
         });
     }
 

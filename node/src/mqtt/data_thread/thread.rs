@@ -29,7 +29,7 @@ use crate::system::clock::{now, now_and_us, now_us};
 
 /// Passwords checked at once. Lower: a fleet that reconnects waits longer for its CONNACKs; higher: more memory and
 /// CPU, which each check uses by design and any client can ask for.
-const PASSWORD_CHECKS_MAX: usize = 4;
+pub(super) const PASSWORD_CHECKS_MAX: usize = 4;
 
 /// Interval at which the shard reads the memory use of other parts. Shorter: more contention for the store's locks;
 /// longer: a backlog is noticed late.

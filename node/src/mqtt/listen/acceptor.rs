@@ -8,6 +8,7 @@ use std::rc::Rc;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::mqtt::io_worker::{Reactor, Watch};
+use crate::system::clock::now_us;
 
 /// A listening socket on the thread that serves it.
 #[derive(Debug)]
@@ -16,12 +17,14 @@ pub struct Acceptor {
     watch: Watch,
     /// A connection was accepted since the last event of the system. There may be more.
     has_taken: bool,
+    /// The time at which the last accept stopped waiting.
+    woke_us: u64,
 }
 
 impl Acceptor {
     /// Accepts from a non-blocking listening socket.
     pub fn new(listener: TcpListener, reactor: &Rc<Reactor>) -> Self {
-        Self { listener, watch: Watch::new(reactor), has_taken: false }
+        Self { listener, watch: Watch::new(reactor), has_taken: false, woke_us: 0 }
     }
 
     /// The next connection, non-blocking.
@@ -31,6 +34,7 @@ impl Acceptor {
     pub async fn accept(&mut self) -> io::Result<(TcpStream, SocketAddr)> {
         loop {
             poll_fn(|cx| self.watch.poll_readable(cx)).await;
+            self.woke_us = now_us();
             // A fruitless accept makes the system create and drop a socket, which costs ten times as much as a poll.
             if self.has_taken && !is_one_waiting(&self.listener) {
                 self.has_taken = false;
@@ -50,6 +54,11 @@ impl Acceptor {
                 }
             }
         }
+    }
+
+    /// The work of the accept that has just returned, microseconds.
+    pub fn took_us(&self) -> u64 {
+        now_us() - self.woke_us
     }
 
     /// Whether a connection waits now.

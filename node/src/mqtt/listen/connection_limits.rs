@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::pacing::ConnectCost;
 use crate::system::clock::now;
 
 #[derive(Debug, Clone, Copy)]
@@ -105,6 +106,7 @@ impl Sockets {
 pub struct ConnectionLimits {
     pub name: Arc<str>,
     pub before_connect: PendingLimits,
+    pub cost: ConnectCost,
     connections_max: AtomicUsize,
     sockets: Option<Arc<Sockets>>,
     open: AtomicUsize,
@@ -124,6 +126,7 @@ impl ConnectionLimits {
         Arc::new(Self {
             name: Arc::from(name),
             before_connect: limits,
+            cost: ConnectCost::default(),
             connections_max: connections_max.into(),
             sockets,
             open: AtomicUsize::new(0),

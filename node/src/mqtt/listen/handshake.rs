@@ -1,7 +1,7 @@
 //! From an accepted socket to a stream of MQTT bytes: PROXY header, TLS and WebSocket, as the listener is configured.
 
 use std::net::SocketAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -68,9 +68,10 @@ impl Accepted {
         reactor: &Rc<Reactor>,
     ) -> Result<Established, Box<Incident>> {
         let socket = Socket::new(self.stream, listening.limits.before_connect.bytes_max, reactor);
-        let outcome =
-            timeout_at(self.permit.deadline(), handshakes(socket, &mut self.remote, listening))
-                .await;
+        let outcome = {
+            let steps = pin!(handshakes(socket, &mut self.remote, listening));
+            timeout_at(self.permit.deadline(), listening.limits.cost.timed(steps)).await
+        };
         conclude(outcome, self.remote, self.permit, listening)
     }
 }

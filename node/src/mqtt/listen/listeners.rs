@@ -278,6 +278,7 @@ impl Listeners {
             "connections": by_listener(&|one| Some(one.limits.open().into())),
             "connections_pending": by_listener(&|one| Some(one.limits.pending().into())),
             "accepted_total": by_listener(&|one| Some(one.limits.accepted().into())),
+            "accept_pauses_total": by_listener(&|one| Some(one.limits.cost.pauses().into())),
             "refused_total": by_listener(&refused),
             "certificate_expires_timestamp_seconds":
                 by_listener(&|one| Some(one.tls.as_ref()?.current().expires_s.into())),

@@ -13,6 +13,7 @@ pub mod descriptors;
 pub(crate) mod file_checks;
 pub mod handshake;
 pub mod listeners;
+pub mod pacing;
 pub mod proxy;
 pub mod quic;
 pub mod refusals;

@@ -13,13 +13,15 @@ use super::acceptor::Acceptor;
 use super::connection_limits::Refusal;
 use super::descriptors::{self, Reserve};
 use super::handshake::Accepted;
+use super::pacing::Pacing;
 use super::reject::Rejections;
 use super::{Listening, handshake};
 use crate::mqtt::io_worker::{IoWorker, ShardPort};
 use crate::system::clock::now;
 
-/// Connections that the kernel queues. Lower: the kernel refuses clients of a fleet that reconnects.
-const BACKLOG: i32 = 4_096;
+/// Connections that the kernel queues, if `net.core.somaxconn` allows as many. Lower: clients of a fleet that reconnects
+/// repeat their first packet after a second.
+const BACKLOG: i32 = 16_384;
 
 /// Pause when the process is out of file descriptors, the reserve included.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(100);
@@ -91,15 +93,11 @@ async fn accept_all(
     let mut from_restart = if listening.is_inherited { BACKLOG } else { 0 };
     let mut reserve = Reserve::take();
     let rejections = Rejections::default();
-    let (mut admission, mut has_waited) = (worker.admission(), false);
+    let (mut admission, mut pacing) = (worker.admission(), Pacing::default());
+    let handshake = (!handshake::is_plain(listening)).then_some(&listening.limits.cost);
     loop {
-        let wait_ms = admission.wait_ms(now().mono_ms);
+        let wait_ms = pacing.wait_ms(&mut admission, &listening.limits);
         if wait_ms > 0 {
-            if !std::mem::replace(&mut has_waited, true) {
-                warn!(
-                    "limits.connect_rate_max is reached: further connections wait in the kernel's queue"
-                );
-            }
             tokio::time::sleep(Duration::from_millis(wait_ms)).await;
             continue;
         }
@@ -112,6 +110,7 @@ async fn accept_all(
             continue;
         }
         let accepted = socket.accept().await;
+        pacing.handle_accept(socket.took_us(), handshake);
         let is_from_restart = from_restart > 0;
         from_restart -= i32::from(is_from_restart);
         worker.update_admission(&mut admission);

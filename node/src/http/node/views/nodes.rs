@@ -72,11 +72,13 @@ impl NodeBackend {
             self.data_thread.with(|shard, now| shard_metrics(shard, now.mono_ms)).await.ok()?;
         let mut health = self.health();
         health.problems.truncate(PROBLEMS_SENT_MAX);
+        health.modes.truncate(PROBLEMS_SENT_MAX);
         Some(NodeMetrics {
             status: health.status,
             version: health.version,
             uptime_s: health.uptime_s,
             problems: health.problems,
+            modes: health.modes,
             resident_bytes: memory::resident().map(|memory| memory.bytes),
             silent: self.links.queries().silent(),
             ..of_shard
