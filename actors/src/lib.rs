@@ -3,6 +3,7 @@
 
 pub mod broker;
 pub mod cell;
+pub mod io_queue;
 pub mod ledger;
 pub mod out_buffer;
 pub mod outages;

@@ -7,7 +7,7 @@ use std::io::IoSlice;
 use bytes::{Buf, Bytes};
 
 /// Payloads from this size on are not copied.
-const BY_REFERENCE_BYTES: usize = 2 * 1024;
+pub(crate) const BY_REFERENCE_BYTES: usize = 2 * 1024;
 
 /// Chunks from this size on count for [`OutBuffer::large_len`].
 const LARGE_BYTES: usize = 256 * 1024;
@@ -127,6 +127,11 @@ impl OutBuffer {
     /// All bytes to write, if they are in one piece. A plain write costs less than a vectored one.
     pub fn as_one(&self) -> Option<&[u8]> {
         self.is_front_empty().then(|| &self.tail[self.written()..])
+    }
+
+    /// The next bytes to write, when the bytes are not in one piece.
+    pub(crate) fn first_chunk(&self) -> Option<&Bytes> {
+        self.front.as_ref()?.chunks.front()
     }
 
     /// The next bytes to write, as slices for one vectored write.

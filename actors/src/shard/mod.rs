@@ -53,6 +53,7 @@ pub use bridge::loop_detection::LOOP_CHECKED_LINKS_MAX;
 pub use bridge::{BRIDGE_STATES_MAX, SessionView};
 pub use config::ShardConfig;
 pub use connection::auth::LATE_CHECK;
+pub(crate) use connection::hand_over::Piece;
 pub use connection::io::Received;
 pub use connection::redirect::{
     DRAIN_RATE_MAX, MOVED_AT_ONCE_MAX, REFERENCE_BYTES_MAX, Redirect, RedirectInfo,
@@ -155,6 +156,14 @@ pub struct ConnId {
 }
 
 impl ConnId {
+    pub(crate) fn new(index: u32, generation: u32) -> Self {
+        Self { index, generation }
+    }
+
+    pub(crate) fn generation(self) -> u32 {
+        self.generation
+    }
+
     /// Index of the connection: a small number, used again after its end.
     pub fn index(self) -> u32 {
         self.index

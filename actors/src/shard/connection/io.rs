@@ -76,6 +76,7 @@ impl Shard {
             traffic: Traffic::new(now.mono_ms),
             listener,
             out: OutBuffer::default(),
+            in_transit: 0,
             flush_asked: false,
             paused: false,
         }) as u32;
@@ -215,7 +216,7 @@ impl Shard {
         if let Some(connection) = self.connection_mut(conn)
             && connection.is_all_written()
         {
-            connection.note_lag(now_ms);
+            connection.note_lag(false, now_ms);
             let written = connection.take_written();
             self.connections.totals.bytes_sent += written;
             if !self.retained.has_replays() {
@@ -226,6 +227,13 @@ impl Shard {
     }
 
     fn written_in_part(&mut self, conn: ConnId) {
+        let written = self.connection_mut(conn).map_or(0, Connection::take_written);
+        self.connections.totals.bytes_sent += written;
+        self.handle_room(conn, written, false);
+    }
+
+    /// The client has taken `written` more bytes. `is_full`: an I/O thread has bytes that the client has not taken.
+    pub(super) fn handle_room(&mut self, conn: ConnId, written: u64, is_full: bool) {
         if let Some(Phase::Open(session)) = self.connection(conn).map(|c| c.phase)
             && self.retained.wake_replays(session)
         {
@@ -235,12 +243,9 @@ impl Shard {
         self.charge_buffers(conn);
         let now_ms = self.now.mono_ms;
         if let Some(connection) = self.connection_mut(conn) {
-            connection.note_lag(now_ms);
+            connection.note_lag(is_full, now_ms);
         }
         let limit = self.config.out_bytes_max / 2;
-        let Some(connection) = self.connection_mut(conn) else { return };
-        let written = connection.take_written();
-        self.connections.totals.bytes_sent += written;
         let Some(connection) = self.connection(conn).filter(|c| c.paused) else { return };
         let has_room = connection.backlog_bytes(limit) <= limit;
         if written > 0 && connection.welcomed {
@@ -318,7 +323,8 @@ impl Shard {
             || connection.extras.blocks(|held| {
                 held.is_full(part) && is_publish && next.first().is_some_and(|b| b & QOS_BITS != 0)
             });
-        let is_full = connection.out.len() > limit && connection.backlog_bytes(limit) > limit;
+        let is_full =
+            connection.unwritten_bytes() > limit && connection.backlog_bytes(limit) > limit;
         connection.paused = busy || waits || is_full;
         connection.paused
     }
@@ -386,7 +392,7 @@ impl Shard {
     }
 
     pub(crate) fn out_len(&self, conn: ConnId) -> usize {
-        self.connection(conn).map_or(0, |c| c.out.len())
+        self.connection(conn).map_or(0, Connection::unwritten_bytes)
     }
 }
 

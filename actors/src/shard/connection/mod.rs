@@ -6,6 +6,7 @@ pub(crate) mod close;
 pub(crate) mod connect;
 mod extras;
 mod gateway;
+pub(crate) mod hand_over;
 mod held_publishes;
 pub(crate) mod io;
 mod pacing;

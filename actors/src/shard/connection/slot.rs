@@ -58,6 +58,8 @@ pub(crate) struct Connection {
     pub(super) traffic: Traffic,
     pub(super) listener: u16,
     pub(super) out: OutBuffer,
+    /// Bytes that an I/O thread has taken from `out` and not reported as written.
+    pub(super) in_transit: u32,
     pub(super) flush_asked: bool,
     /// The driver does not read from it until the next `Event::Resume`.
     pub(super) paused: bool,
@@ -77,9 +79,10 @@ impl Connection {
         is_quiet && self.charged == 0 && self.out.is_empty()
     }
 
-    /// Notes whether the client is behind, after an attempt to write.
-    pub(super) fn note_lag(&mut self, now_ms: u64) {
-        if self.behind == self.out.is_empty() {
+    /// Notes whether the client is behind, after an attempt to write. `is_full`: an I/O thread has bytes that the client
+    /// has not taken.
+    pub(super) fn note_lag(&mut self, is_full: bool, now_ms: u64) {
+        if self.behind == (self.out.is_empty() && !is_full) {
             (self.behind, self.turned_ms) = (!self.behind, now_ms as u32);
         }
     }
@@ -111,15 +114,21 @@ impl Connection {
 
     /// Bytes that the driver and this shard buffer for it.
     pub(crate) fn buffered_bytes(&self) -> usize {
-        self.out.len() + self.unread as usize + self.extras.held_bytes()
+        self.unwritten_bytes() + self.unread as usize + self.extras.held_bytes()
+    }
+
+    pub(crate) fn unwritten_bytes(&self) -> usize {
+        self.out.len() + self.in_transit as usize
     }
 
     /// Unwritten bytes that count for a write buffer of `out_max` bytes.
     pub(crate) fn backlog_bytes(&self, out_max: usize) -> usize {
-        self.out.len() - self.out.large_len().min(out_max.saturating_mul(LARGE_PAYLOAD_BUFFERS_MAX))
+        let spare = self.out.large_len().min(out_max.saturating_mul(LARGE_PAYLOAD_BUFFERS_MAX));
+        self.unwritten_bytes() - spare
     }
 
     /// Whether a message can be written as the same bytes that other clients get, with at most `out_max` bytes before it.
+    /// Bytes in transit do not count here: they are at most a window, which is far below the limit for QoS 0.
     pub(crate) fn takes_plain(&self, out_max: usize) -> bool {
         self.welcomed && !self.extras.has_aliases() && self.out.len() <= out_max
     }

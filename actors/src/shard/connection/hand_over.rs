@@ -1,0 +1,117 @@
+//! Output for a connection on an I/O thread. Bytes in transit count for the client's limits and for the memory budget
+//! until the thread reports them as written.
+
+use bytes::Bytes;
+use outpost_flow::{Class, Pressure};
+use outpost_model::Now;
+
+use crate::io_queue::output_window_bytes;
+use crate::out_buffer::BY_REFERENCE_BYTES;
+use crate::shard::memory::SHED_DIVISOR;
+use crate::shard::{ConnId, Shard};
+
+/// A part of a connection's output.
+pub(crate) enum Piece<'a> {
+    Copied(&'a [u8]),
+    /// A large payload.
+    Shared(Bytes),
+}
+
+/// Result of [`Shard::hand_over`].
+#[derive(Default)]
+pub(crate) struct HandedOver {
+    pub(crate) count: usize,
+    /// All bytes in transit, these included.
+    pub(crate) in_transit: usize,
+    /// The window is full, and more bytes wait.
+    pub(crate) has_more: bool,
+    /// The shard may have work when these bytes are written.
+    pub(crate) is_awaited: bool,
+}
+
+impl Shard {
+    pub(crate) fn output_window_bytes(&self) -> usize {
+        output_window_bytes(self.config.out_bytes_max)
+    }
+
+    /// Moves bytes from a connection's out buffer to `take`, until `window_bytes` are in transit.
+    pub(crate) fn hand_over(
+        &mut self,
+        conn: ConnId,
+        window_bytes: usize,
+        mut take: impl FnMut(Piece<'_>),
+    ) -> HandedOver {
+        let Some(connection) = self.connections.get_mut(conn) else { return HandedOver::default() };
+        connection.flush_asked = false;
+        let before = connection.in_transit as usize;
+        let mut in_transit = before;
+        while in_transit < window_bytes && !connection.out.is_empty() {
+            let (chunk, room) = (connection.out.first_chunk(), window_bytes - in_transit);
+            let bytes = chunk.map(Bytes::as_ref).or_else(|| connection.out.as_one());
+            let bytes = bytes.expect("a buffer without chunks is in one piece");
+            let count = bytes.len().min(room);
+            take(match chunk.filter(|_| count >= BY_REFERENCE_BYTES) {
+                Some(payload) => Piece::Shared(payload.slice(..count)),
+                None => Piece::Copied(&bytes[..count]),
+            });
+            connection.out.advance(count);
+            in_transit += count;
+        }
+        connection.in_transit = in_transit as u32;
+        let has_more = !connection.out.is_empty();
+        // Below this, no QoS 0 message and no retained message waits for room.
+        let is_much = in_transit > self.config.out_bytes_max / SHED_DIVISOR / 2;
+        let is_awaited = is_much
+            || connection.paused
+            || self.retained.has_replays()
+            || self.budget.pressure() > Pressure::Calm;
+        let sent = connection.take_written();
+        if connection.charged as usize == before && !has_more {
+            connection.charged = connection.in_transit;
+            self.budget.recharge(Class::Buffers, before as u64, in_transit as u64);
+        } else {
+            connection.note_lag(connection.behind, self.now.mono_ms);
+            self.charge_buffers(conn);
+        }
+        self.connections.totals.bytes_sent += sent;
+        HandedOver { count: in_transit - before, in_transit, has_more, is_awaited }
+    }
+
+    /// The worker has written `count` bytes. `is_full`: the client has not taken all. Returns whether more bytes wait for
+    /// [`Shard::hand_over`].
+    pub(crate) fn transit_ended(
+        &mut self,
+        conn: ConnId,
+        count: u32,
+        is_full: bool,
+        now: Now,
+    ) -> bool {
+        let Some(connection) = self.connections.get_mut(conn) else { return false };
+        let has_only_transit = connection.charged == connection.in_transit;
+        connection.in_transit -= count;
+        if has_only_transit && !connection.paused && !self.retained.has_replays() {
+            connection.charged = connection.in_transit;
+            connection.note_lag(is_full, now.mono_ms);
+            self.budget.recharge(Class::Buffers, count.into(), 0);
+        } else {
+            self.set_now(now);
+            self.handle_room(conn, count.into(), is_full);
+        }
+        self.connection(conn).is_some_and(|connection| !connection.out.is_empty())
+    }
+
+    /// The worker has lost a connection whose last input the shard has not read yet.
+    pub(crate) fn discard_output(&mut self, conn: ConnId) {
+        let Some(connection) = self.connection_mut(conn) else { return };
+        connection.out = crate::out_buffer::OutBuffer::default();
+        (connection.in_transit, connection.flush_asked) = (0, false);
+        self.handle_room(conn, 0, false);
+    }
+
+    /// The driver holds this many bytes of a connection that the shard has not used.
+    pub(crate) fn set_unread(&mut self, conn: ConnId, count: usize) {
+        let Some(connection) = self.connection_mut(conn) else { return };
+        connection.unread = u32::try_from(count).unwrap_or(u32::MAX);
+        self.charge_buffers(conn);
+    }
+}
