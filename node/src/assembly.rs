@@ -42,6 +42,7 @@ use crate::mqtt::data_thread::{
     Command, ControlAnswer, DataThreadActor, DataThreadHandle, DataThreadPorts, DataThreadSpec,
     Request, SHARD,
 };
+use crate::mqtt::io_threads::IoSpec;
 use crate::mqtt::listen::listeners::Listeners;
 use crate::registry::{Registry, Site, site};
 use crate::reload::{self, LiveConfig, Reloader};
@@ -295,8 +296,7 @@ impl Node {
             }),
             handle: data_thread.clone(),
             listeners: listeners.clone(),
-            gather_us: u64::from(config.limits.gather_us_max),
-            sends_at_once_max: config.limits.sends_at_once_max,
+            io: IoSpec::new(&config.limits, &outages),
             probe: hooks.probe.clone(),
         };
         let shadow_spec = ShadowSpec {

@@ -112,6 +112,12 @@ section! {
         /// four. Lower: more system calls; 0: a system call for each write; higher: a hundred bytes for each in the
         /// ring. Metric: `outpost_sends_together_total`.
         pub sends_at_once_max: usize = 256, if Range(0, 4_096), applies Restart;
+        /// Threads for the sockets of MQTT over TCP, TLS and WebSocket, handshakes included. With 0 the data thread
+        /// serves all sockets. Left out: 0 below four cores, else one for each core but one, and at most 16. Only the cores
+        /// that the process may use count (affinity, quota of its control group). Lower: sockets and TLS use fewer cores;
+        /// higher than the cores: more CPU for each message. Metrics: `outpost_io_threads`,
+        /// `outpost_io_busy_seconds_total`.
+        pub io_threads: Option<usize> = None, if Range(0, 64), applies Restart;
         /// Policies for QoS 0 messages that do not fit into a slow client's buffer.
         pub overload: Vec<OverloadRule> = Vec::new();
         /// Bytes accepted and not yet on disk before publishers are slowed down. Lower: every sync causes a pause;

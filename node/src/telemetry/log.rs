@@ -36,7 +36,9 @@ pub fn set_level(config: &Log) {
 
 /// The supervisor logs the panic of a supervised thread with the consequence. This adds the place.
 fn log_panic(panic: &std::panic::PanicHookInfo<'_>) {
-    let supervised = matches!(std::thread::current().name(), Some("shard-0" | "shadows"));
+    let supervised = std::thread::current()
+        .name()
+        .is_some_and(|name| matches!(name, "shard-0" | "shadows") || name.starts_with("io-"));
     if supervised { tracing::debug!("{panic}") } else { tracing::error!("{panic}") }
 }
 

@@ -333,7 +333,8 @@ impl NodeBackend {
         for feature in &*self.features {
             of_features.extend(feature.actors().await);
         }
-        let listeners = self.listeners.actors(SHARD);
+        let mut listeners = self.listeners.actors(SHARD);
+        listeners.extend(self.data_thread.io_threads().actors(SHARD, &self.outages));
         let heavy = std::iter::once(root).chain(heavy).chain(listeners).chain(of_features);
         heavy.chain(cells).collect()
     }

@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::event_loop::EventLoop;
 use super::handle::{COMMANDS_MAX, Command, DataThreadHandle, DataThreadPorts};
 use super::thread::DataThread;
+use crate::mqtt::io_threads::{IoSpec, IoThreads};
 use crate::mqtt::io_worker::reactor::{Reactor, ThreadWaker};
 use crate::mqtt::listen::listeners::Listeners;
 use crate::system::clock::now;
@@ -30,10 +31,7 @@ pub struct DataThreadSpec {
     /// Connected to each new thread.
     pub handle: DataThreadHandle,
     pub listeners: Listeners,
-    /// Longest pause between turns while clients send fast, microseconds.
-    pub gather_us: u64,
-    /// Connections written to with one system call, at most.
-    pub sends_at_once_max: usize,
+    pub io: IoSpec,
     /// For tests only.
     pub probe: Option<Probe>,
 }
@@ -126,15 +124,20 @@ fn run_thread(
     spec.handle.connect(sender);
     // Timers and other parts of the node's runtime wake this thread from here.
     let _control = control.enter();
+    let io_threads = IoThreads::start(&spec.io, &spec.handle, &thread_waker)
+        .map_err(|error| format!("cannot start the threads of limits.io_threads: {error}"))?;
+    // Only plain TCP connections share a system call, and the I/O threads have all of them.
+    let sends_at_once_max = if io_threads.is_some() { 0 } else { spec.io.sends_at_once_max };
     let data_thread = DataThread::new(
         shard,
-        Coalescer::new(spec.gather_us),
+        io_threads,
+        Coalescer::new(spec.io.gather_us),
         spec.handle.clone(),
         Arc::clone(&spec.ports),
         Arc::clone(&spec.gate),
     );
     let event_loop =
-        EventLoop::new(data_thread, commands, reactor, thread_waker, spec.sends_at_once_max);
+        EventLoop::new(data_thread, commands, reactor, thread_waker, sends_at_once_max);
     for listening in spec.listeners.all() {
         let failed = |why| format!("cannot serve listener {}: {why}", listening.limits.name);
         event_loop.listen(&listening).map_err(failed)?;
@@ -150,7 +153,7 @@ fn run_thread(
 }
 
 /// By default Linux prolongs a sleep of 50 µs to 100 µs, to save wake-ups. This thread sleeps for that reason itself.
-fn lower_timer_slack() {
+pub(crate) fn lower_timer_slack() {
     #[cfg(target_os = "linux")]
     if let Err(error) = rustix::thread::set_current_timer_slack(std::num::NonZeroU64::new(1_000)) {
         tracing::debug!("pauses between turns are longer than configured: {error}");

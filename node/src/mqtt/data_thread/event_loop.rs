@@ -139,6 +139,8 @@ impl EventLoop {
                 let _ = Pin::new(&mut self.tasks).poll(&mut Context::from_waker(&waker));
             }
             self.worker.propagate_panic();
+            // Before the commands, so that they see what the I/O threads have written.
+            self.data_thread.take_queued();
             if self.for_commands.take() && self.carry_out_commands().is_break() {
                 return Next::Stop;
             }
@@ -150,7 +152,8 @@ impl EventLoop {
                 gateways.deliver(&self.worker);
             }
             // Before a client gets another share of a turn, the sockets are polled.
-            if self.worker.has_waiting() || gateways.has_work() || !self.has_work() {
+            let has_waiting = self.worker.has_waiting() || self.data_thread.has_queued_input();
+            if has_waiting || gateways.has_work() || !self.has_work() {
                 break;
             }
         }
@@ -173,6 +176,7 @@ impl EventLoop {
             || self.gateways.borrow().has_work()
             || self.for_tasks.is_set()
             || self.for_commands.is_set()
+            || self.data_thread.has_queued_work()
     }
 
     /// `Break`: the last command ended the thread.
@@ -188,6 +192,7 @@ impl EventLoop {
                     data_thread.end_turn(&self.worker);
                     self.gateways.borrow_mut().deliver(&self.worker);
                     self.gateways.borrow_mut().stop();
+                    data_thread.stop_io_threads();
                     // The receiver is gone when the node is.
                     let _ = done.send(());
                     return ControlFlow::Break(());

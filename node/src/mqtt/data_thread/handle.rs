@@ -23,6 +23,7 @@ use parking_lot::Mutex;
 use tokio::io::DuplexStream;
 use tokio::sync::{Notify, mpsc, oneshot};
 
+use crate::mqtt::io_threads::IoThreadList;
 use crate::mqtt::io_worker::TurnStats;
 use crate::mqtt::listen::Listening;
 use crate::mqtt::listen::connection_limits::Permit;
@@ -175,6 +176,7 @@ struct Inner {
     last_request_id: AtomicU64,
     drops: Drops,
     turns: Arc<TurnStats>,
+    io_threads: IoThreadList,
     feed_signals: Mutex<BTreeMap<String, Weak<Notify>>>,
 }
 
@@ -201,6 +203,7 @@ impl Observe for DataThreadHandle {
         meter.set("turns_waited_total", turns.waited());
         meter.set("sends_together_total", turns.batched_sends());
         meter.set("turn_longest_seconds", turns.longest_us() as f64 / 1e6);
+        self.io_threads().observe(meter);
     }
 }
 
@@ -212,6 +215,10 @@ impl DataThreadHandle {
 
     pub fn turns(&self) -> &Arc<TurnStats> {
         &self.0.turns
+    }
+
+    pub fn io_threads(&self) -> &IoThreadList {
+        &self.0.io_threads
     }
 
     /// Wakes the one reader of a feed when there may be new entries. The reader keeps it from before its first read.

@@ -11,12 +11,14 @@ mod credential_checks;
 mod event_loop;
 mod handle;
 mod local_subscriptions;
+mod queued;
 pub mod tail;
 #[cfg(test)]
 pub(crate) mod tests;
 mod thread;
 mod timer;
 
+pub(crate) use actor::lower_timer_slack;
 pub use actor::{DataThreadActor, DataThreadSpec};
 pub use handle::{
     Command, ControlAnswer, DataThreadHandle, DataThreadPorts, Drops, NewLink, Request, ShardWork,

@@ -112,7 +112,8 @@ impl Bench {
         let reactor = Reactor::new().expect("the system has one");
         let timer = Arc::new(Timer::default());
         let thread_waker = ThreadWaker::new(Arc::clone(&timer).into());
-        let data_thread = DataThread::new(shard, gather, handle.clone(), Arc::new(ports), gate);
+        let data_thread =
+            DataThread::new(shard, None, gather, handle.clone(), Arc::new(ports), gate);
         let event_loop = EventLoop::new(
             data_thread,
             commands,

@@ -24,7 +24,10 @@ use tracing::{info, warn};
 use super::credential_checks::LONG_CREDENTIALS_BYTES_MAX;
 use super::handle::{Command, DataThreadHandle, DataThreadPorts, Request};
 use super::local_subscriptions::LocalSubscriptions;
+use crate::mqtt::io_threads::IoThreads;
 use crate::mqtt::io_worker::{IoWorker, Output, ShardPort};
+use crate::mqtt::listen::Listening;
+use crate::mqtt::listen::handshake::Accepted;
 use crate::system::clock::{now, now_and_us, now_us};
 
 /// Passwords checked at once. Lower: a fleet that reconnects waits longer for its CONNACKs; higher: more memory and
@@ -55,7 +58,9 @@ const GROWN_PAUSE: Duration = Duration::from_secs(1);
 
 /// The data thread's state. Only this thread uses it, and no borrow is held across an await.
 pub struct DataThread {
-    shard: RefCell<Shard>,
+    pub(super) shard: RefCell<Shard>,
+    /// `None`: this thread serves all sockets.
+    pub(super) io_threads: Option<RefCell<IoThreads>>,
     /// Connections lost since memory was last returned.
     lost: Cell<usize>,
     /// Connections accepted since memory was last returned.
@@ -63,11 +68,11 @@ pub struct DataThread {
     release_due: Notify,
     turn_due: Cell<bool>,
     /// Time of the first read in this turn.
-    began_us: Cell<u64>,
+    pub(super) began_us: Cell<u64>,
     /// Time of the last read in this turn. `None` when the turn has another cause.
     read_at: Cell<Option<Now>>,
     /// Chunks of bytes that the shard has received in this turn.
-    reads: Cell<usize>,
+    pub(super) reads: Cell<usize>,
     gather: RefCell<Coalescer>,
     ticked_ms: Cell<u64>,
     /// The end of a turn is in progress. It carries out its own consequences.
@@ -94,6 +99,7 @@ impl DataThread {
     /// `gather` pauses between turns. Slow checks run on the calling runtime.
     pub fn new(
         shard: Shard,
+        io_threads: Option<IoThreads>,
         gather: Coalescer,
         handle: DataThreadHandle,
         ports: Arc<dyn DataThreadPorts>,
@@ -101,6 +107,7 @@ impl DataThread {
     ) -> Rc<Self> {
         Rc::new(Self {
             shard: RefCell::new(shard),
+            io_threads: io_threads.map(RefCell::new),
             lost: Cell::new(0),
             accepted: Cell::new(0),
             release_due: Notify::new(),
@@ -165,7 +172,7 @@ impl DataThread {
         }
         worker.serve_waiting();
         self.end_turn(worker);
-        Some(self.pause(worker.has_waiting()))
+        Some(self.pause(worker.has_waiting() || self.has_queued_input()))
     }
 
     /// Pauses to gather more packets when that pays. Returns the time after the pause, milliseconds.
@@ -217,11 +224,15 @@ impl DataThread {
             }
             shard.end_turn(now);
         }
-        loop {
-            worker.flush_all();
-            let event = self.shard.borrow_mut().poll_event();
-            let Some(event) = event else { break };
-            self.carry_out(event, worker);
+        if let Some(threads) = &self.io_threads {
+            self.carry_out_queued(threads, worker, now);
+        } else {
+            loop {
+                worker.flush_all();
+                let event = self.shard.borrow_mut().poll_event();
+                let Some(event) = event else { break };
+                self.carry_out(event, worker);
+            }
         }
         self.in_turn.set(false);
     }
@@ -235,7 +246,8 @@ impl DataThread {
             self.tick();
             self.schedule_turn();
         }
-        due_ms.max(now_ms + 1)
+        let held_ms = self.io_threads.as_ref().and_then(|all| all.borrow().end.poll_timeout());
+        held_ms.map_or(due_ms, |held_ms| held_ms.min(due_ms)).max(now_ms + 1)
     }
 
     fn tick(&self) {
@@ -259,11 +271,25 @@ impl DataThread {
                 self.shard.borrow_mut().shrink();
             }
             self.accepted.set(0);
+            if let Some(threads) = &self.io_threads {
+                threads.borrow_mut().release_memory();
+            }
             crate::system::allocator::give_back();
         }
     }
 
-    fn carry_out(&self, event: Event, worker: &IoWorker<Self>) {
+    /// Counts connections that have begun and ended, for [`Self::release_memory`].
+    pub(super) fn count_connections(&self, accepted: usize, lost: usize) {
+        let passes = |count: &Cell<usize>, more: usize, mark: usize| {
+            count.replace(count.get() + more) < mark && count.get() >= mark
+        };
+        if passes(&self.accepted, accepted, GROWN_FROM) | passes(&self.lost, lost, RELEASE_FROM) {
+            self.release_due.notify_one();
+        }
+    }
+
+    #[inline]
+    pub(super) fn carry_out(&self, event: Event, worker: &IoWorker<Self>) {
         match event {
             Event::Flush(id) => worker.flush(id),
             Event::Close(id) => worker.close(id),
@@ -423,12 +449,15 @@ impl ShardPort for DataThread {
         self.shard.borrow().admission()
     }
 
+    fn assign(&self, accepted: Accepted, listening: &Arc<Listening>) -> Option<Accepted> {
+        let Some(threads) = &self.io_threads else { return Some(accepted) };
+        threads.borrow_mut().assign(accepted, listening);
+        None
+    }
+
     fn accept(&self, origin: Origin, arrived_ms: u64) -> Option<ConnId> {
         let id = self.shard.borrow_mut().accept_since(origin, arrived_ms, now())?;
-        self.accepted.set(self.accepted.get() + 1);
-        if self.accepted.get() == GROWN_FROM {
-            self.release_due.notify_one();
-        }
+        self.count_connections(1, 0);
         Some(id)
     }
 
@@ -445,10 +474,7 @@ impl ShardPort for DataThread {
     }
 
     fn connection_lost(&self, id: ConnId) {
-        self.lost.set(self.lost.get() + 1);
-        if self.lost.get() == RELEASE_FROM {
-            self.release_due.notify_one();
-        }
+        self.count_connections(0, 1);
         self.shard.borrow_mut().connection_lost(id, now());
         self.schedule_turn();
     }

@@ -143,7 +143,7 @@ impl Connection {
     }
 
     /// Calls `look` on the permit, which is there from beginning to end.
-    fn with_permit<T: Default>(&self, look: impl FnOnce(&mut Permit) -> T) -> T {
+    pub(super) fn with_permit<T: Default>(&self, look: impl FnOnce(&mut Permit) -> T) -> T {
         let mut permit = self.permit.take();
         let seen = permit.as_mut().map(look).unwrap_or_default();
         self.permit.set(permit);
@@ -246,7 +246,7 @@ impl Connection {
                 }
             }
             let mut buffer = worker.read_buffer.borrow_mut();
-            let most = buffer.len().min(quantum.bytes);
+            let most = buffer.len().min(quantum.bytes).min(worker.shard.credit(self.id));
             let mut read = ReadBuf::new(&mut buffer[..most]);
             let result = self.stream.borrow_mut().pin().poll_read(cx, &mut read);
             match result {
@@ -311,7 +311,7 @@ impl Connection {
         received
     }
 
-    fn end_pending(&self, worker: &IoWorker<impl ShardPort>) {
+    pub(super) fn end_pending(&self, worker: &IoWorker<impl ShardPort>) {
         let opens = |permit: &mut Permit| {
             permit.is_pending() && !worker.shard.reads_before_login(self.id) && permit.opened()
         };

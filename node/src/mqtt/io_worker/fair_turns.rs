@@ -43,6 +43,10 @@ impl TurnStats {
         self.waited.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn count_waits(&self, count: u64) {
+        self.waited.fetch_add(count, Ordering::Relaxed);
+    }
+
     /// Counts connections that were written to with one system call.
     pub(super) fn count_sends(&self, count: usize) {
         self.batched_sends.fetch_add(count as u64, Ordering::Relaxed);
@@ -88,7 +92,7 @@ impl<P: ShardPort> IoWorker<P> {
     /// Queues a connection that has used its share of this turn.
     pub(super) fn wait_for_turn(&self, id: ConnId) {
         self.waiting.borrow_mut().push_back(id);
-        self.stats.waited.fetch_add(1, Ordering::Relaxed);
+        self.stats.count_waits(1);
     }
 
     /// Reads from waiting connections: at least from one, then from more until the turn is used up.

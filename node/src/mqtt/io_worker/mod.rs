@@ -4,11 +4,13 @@
 //!  reactor ─▶ ready list ─▶ connection ──accept, receive, connection_lost──▶ ShardPort
 //!                           connection ◀──flush, close, resume── the end of the shard's turn
 //! ```
+//! The data thread has a worker whose port is a direct call. Each I/O thread has one with a [`queued_port`].
 
 mod batch_writes;
 pub(crate) mod connection;
 mod fair_turns;
 mod port;
+pub(crate) mod queued_port;
 pub(crate) mod reactor;
 mod ready_list;
 #[cfg_attr(not(all(target_os = "linux", target_pointer_width = "64")), path = "no_send_ring.rs")]
@@ -30,8 +32,9 @@ use outpost_actors::shard::{ConnId, Incident};
 use outpost_flow::{Admission, TurnShare};
 use tokio::task::JoinHandle;
 
+use crate::mqtt::listen::Listening;
 use crate::mqtt::listen::connection_limits::{ConnectionLimits, Refusal};
-use crate::mqtt::listen::handshake::Established;
+use crate::mqtt::listen::handshake::{self, Accepted, Established};
 use crate::mqtt::listen::refusals;
 use batch_writes::BatchWrites;
 use connection::Connection;
@@ -45,6 +48,8 @@ pub use reactor::{Reactor, Watch};
 /// Size of the thread's only read buffer. Lower: more system calls under load; higher: less of the buffer stays in the
 /// CPU's cache.
 const READ_BUFFER_BYTES: usize = 64 * 1024;
+
+const FULL: &str = "the node is full";
 
 /// An event of the shard about a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -157,6 +162,18 @@ impl<P: ShardPort> IoWorker<P> {
         self.shard.refused(refusals::counted(limits, remote, why, text));
     }
 
+    /// Serves a new TCP connection from its handshake on, here or on an I/O thread.
+    pub fn establish(self: &Rc<Self>, accepted: Accepted, listening: &Arc<Listening>) {
+        let Some(accepted) = self.shard.assign(accepted, listening) else { return };
+        if handshake::is_plain(listening) {
+            return self.accept(accepted.without_handshake(listening, self.reactor()));
+        }
+        let (listening, host) = (Arc::clone(listening), Rc::clone(self));
+        self.spawn(async move {
+            host.handshake_ended(accepted.handshake(&listening, host.reactor()).await);
+        });
+    }
+
     pub fn handshake_ended(&self, outcome: Result<Established, Box<Incident>>) {
         match outcome {
             Ok(established) => self.accept(established),
@@ -167,8 +184,7 @@ impl<P: ShardPort> IoWorker<P> {
     pub fn accept(&self, Established { origin, stream, permit }: Established) {
         let remote = origin.remote;
         let Some(id) = self.shard.accept(origin, permit.arrived_ms()) else {
-            let text = "the node is full";
-            return self.refuse(permit.limits(), Some(remote), Refusal::Connections, text);
+            return self.refuse(permit.limits(), Some(remote), Refusal::Connections, FULL);
         };
         let waker = self.ready.waker_for(id.index());
         waker.wake(); // the client may have sent bytes already

@@ -2,19 +2,33 @@
 
 use std::io;
 use std::ops::DerefMut;
+use std::sync::Arc;
 
 use outpost_actors::out_buffer::OutBuffer;
 use outpost_actors::ports::Origin;
 use outpost_actors::shard::{ConnId, Incident, Received};
 use outpost_flow::AdmissionLimits;
 
+use crate::mqtt::listen::Listening;
+use crate::mqtt::listen::handshake::Accepted;
+
 /// Calls of a worker to the shard. The id of a closed connection is ignored, even when its index is in use again.
 pub trait ShardPort: 'static {
     /// The limit on the rate of new connections, for each listener.
     fn admission(&self) -> AdmissionLimits;
 
+    /// Passes a new TCP connection to an I/O thread. `Some`: this worker has to serve it.
+    fn assign(&self, accepted: Accepted, _listening: &Arc<Listening>) -> Option<Accepted> {
+        Some(accepted)
+    }
+
     /// `None`: too many connections are open. The time to connect counts from `arrived_ms`.
     fn accept(&self, origin: Origin, arrived_ms: u64) -> Option<ConnId>;
+
+    /// Bytes that may be read from a connection that is not paused. Never 0.
+    fn credit(&self, _id: ConnId) -> usize {
+        usize::MAX
+    }
 
     /// Passes bytes to the shard, which reads at most `packets_max` packets.
     fn receive(&self, id: ConnId, bytes: &[u8], packets_max: usize) -> Received;

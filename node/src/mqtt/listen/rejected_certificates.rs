@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::thread::{ThreadId, current};
 
 use outpost_security::subject;
 use parking_lot::Mutex;
@@ -29,6 +30,7 @@ pub struct Rejected {
     pub name: String,
     pub error: Error,
     at_ms: u64,
+    thread: ThreadId,
 }
 
 impl Rejected {
@@ -43,11 +45,14 @@ impl RejectedCertificates {
         Arc::new(Verifier { inner, rejected: self.clone() })
     }
 
-    /// The oldest entry with this error. QUIC passes errors on as text only.
+    /// The oldest entry with this error. QUIC passes errors on as text only. An entry of this thread comes first, because
+    /// other I/O threads may reject other clients at the same time.
     pub fn take(&self, error: &str) -> Option<Rejected> {
         let (mut all, now_ms) = (self.0.lock(), now().mono_ms);
         all.retain(|one| now_ms < one.at_ms + STALE_MS);
-        let index = all.iter().position(|one| error.contains(&one.error.to_string()))?;
+        let fits = |one: &Rejected| error.contains(&one.error.to_string());
+        let own = all.iter().position(|one| one.thread == current().id() && fits(one));
+        let index = own.or_else(|| all.iter().position(fits))?;
         all.remove(index)
     }
 
@@ -58,7 +63,7 @@ impl RejectedCertificates {
         if all.len() == REJECTED_MAX {
             all.pop_front();
         }
-        all.push_back(Rejected { name, error, at_ms: now().mono_ms });
+        all.push_back(Rejected { name, error, at_ms: now().mono_ms, thread: current().id() });
     }
 }
 

@@ -182,22 +182,8 @@ fn arrived(
     if let Err(error) = stream.set_nodelay(true) {
         warn!("cannot set TCP_NODELAY for {remote}: {error}");
     }
-    establish(Accepted { stream, remote, permit }, listening, worker);
+    worker.establish(Accepted { stream, remote, permit }, listening);
     Ok(())
-}
-
-fn establish(
-    accepted: Accepted,
-    listening: &Arc<Listening>,
-    worker: &Rc<IoWorker<impl ShardPort>>,
-) {
-    if handshake::is_plain(listening) {
-        return worker.accept(accepted.without_handshake(listening, worker.reactor()));
-    }
-    let (listening, host) = (Arc::clone(listening), Rc::clone(worker));
-    worker.spawn(async move {
-        host.handshake_ended(accepted.handshake(&listening, host.reactor()).await);
-    });
 }
 
 #[cfg(target_os = "linux")]
