@@ -33,6 +33,9 @@ struct Arguments {
     /// Stop, drain and destroy nodes, and compare presence and new subscriptions with one broker.
     #[arg(long, conflicts_with_all = ["restore", "relay", "rules"])]
     maintain: bool,
+    /// Let clients reach their shard through the queues of one to four I/O threads.
+    #[arg(long, conflicts_with_all = ["maintain", "fleet", "leaves"])]
+    queued: bool,
     /// Judge the health of devices that die, sleep and lose messages, and print its figures.
     #[arg(long, conflicts_with_all = ["roam", "restore", "relay", "rules", "maintain", "nodes", "mutant"])]
     fleet: bool,
@@ -81,6 +84,7 @@ fn main() -> ExitCode {
         relay,
         rules,
         maintain,
+        queued: arguments.queued,
         leaves,
         nodes: nodes.map(usize::from),
         mutant,

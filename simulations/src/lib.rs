@@ -23,6 +23,7 @@ mod mesh;
 pub mod network;
 pub mod node;
 pub mod profile;
+mod queued;
 pub mod random;
 pub mod restoring;
 pub mod roaming;
@@ -77,6 +78,12 @@ pub enum Mutant {
     WillsLost,
     /// The disk of a leaving node is deleted as soon as its clients are gone.
     LeavesEarly,
+    /// An I/O thread closes a connection while bytes for it are unwritten.
+    CloseOvertakes,
+    /// An I/O thread takes the newest batch of the shard first.
+    BatchesReorder,
+    /// An I/O thread reads more than its credit.
+    CreditIgnored,
     /// A hub is given a share that lets all topics and shadows go down.
     HubSendsEverything,
     /// A hub is given a share that lets all topics come up.
@@ -95,7 +102,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// All of them, with the name the command line uses.
-    pub const ALL: [(&'static str, Self); 21] = [
+    pub const ALL: [(&'static str, Self); 24] = [
         ("acks-before-sync", Self::AcksBeforeSync),
         ("shadow-before-sync", Self::ShadowBeforeSync),
         ("disk-keeps-nothing", Self::DiskKeepsNothing),
@@ -117,6 +124,9 @@ impl Mutant {
         ("connections-unannounced", Self::ConnectionsUnannounced),
         ("wills-lost", Self::WillsLost),
         ("leaves-early", Self::LeavesEarly),
+        ("close-overtakes", Self::CloseOvertakes),
+        ("batches-reorder", Self::BatchesReorder),
+        ("credit-ignored", Self::CreditIgnored),
     ];
 
     /// The bugs that runs with leaves can have. They are planted in the hubs.
@@ -153,6 +163,9 @@ pub struct Options {
     /// An operator stops, drains and destroys nodes, and the cluster is compared with one broker. When off, this has no effect
     /// on a seed's run. It cannot be combined with `restore`, `relay` or `rules`.
     pub maintain: bool,
+    /// Clients reach their shard through the queues of I/O threads. When off, this has no effect on a seed's run. It cannot
+    /// be combined with `maintain`.
+    pub queued: bool,
     /// Three members with leaves, see [`leaves`]. Only `trace` and `mutant` apply to such a run.
     pub leaves: bool,
     /// Overrides the number of nodes.
@@ -169,6 +182,7 @@ impl Options {
             ("--relay", self.relay),
             ("--rules", self.rules),
             ("--maintain", self.maintain),
+            ("--queued", self.queued),
             ("--leaves", self.leaves),
         ];
         let mut words = vec![format!("cargo sim --replay {seed} --trace")];

@@ -23,6 +23,7 @@ use outpost_store::{Lsn, Space, Store};
 use crate::Mutant;
 use crate::disk::Disk;
 use crate::mesh::MeshNode;
+use crate::queued::Queued;
 use crate::rules::Rules;
 
 /// A client's connection to a node, named by the client and its count of connections.
@@ -49,6 +50,8 @@ pub enum Wanted {
     /// Reopen the link to a peer, or all links.
     Relink(Option<NodeId>),
     Log(String),
+    /// A check of the queues of I/O threads has failed.
+    Violation(String),
     /// Documents of a shadow were published here: topic, JSON.
     Documents(String, Vec<u8>),
 }
@@ -78,6 +81,8 @@ struct Process {
     shadows: ShadowDriver,
     conns: BTreeMap<ConnId, Conn>,
     by_link: BTreeMap<Link, ConnId>,
+    /// In runs with I/O threads, which have all connections.
+    queued: Option<Queued>,
 }
 
 struct StoredRows(Arc<Disk>);
@@ -110,6 +115,9 @@ pub struct Node {
     pub(crate) mesh: Option<MeshNode>,
     /// In runs with rules.
     pub(crate) rules: Option<Rules>,
+    /// Its clients are served by I/O threads, and whether such a thread may stall now.
+    pub(crate) has_io_threads: bool,
+    pub(crate) may_stall: bool,
     mutant: Option<Mutant>,
     process: Option<Process>,
     wanted: VecDeque<Wanted>,
@@ -133,6 +141,8 @@ impl Node {
             mutant,
             mesh: None,
             rules: None,
+            has_io_threads: false,
+            may_stall: false,
             process: None,
             wanted: VecDeque::new(),
         }
@@ -156,6 +166,8 @@ impl Node {
         if let Some(tune) = self.tune {
             tune(&mut config, &mut limits, random);
         }
+        let queued =
+            self.has_io_threads.then(|| Queued::new(random, config.out_bytes_max, self.mutant));
         let store: Arc<dyn Store> = self.disk.clone();
         let mut shard = Shard::open(config, Arc::new(OpenGate), store, now)
             .expect("reads of a memory store do not fail");
@@ -184,6 +196,7 @@ impl Node {
             shadows: ShadowDriver::new(hub, in_flight_max),
             conns: BTreeMap::new(),
             by_link: BTreeMap::new(),
+            queued,
         });
     }
 
@@ -234,7 +247,9 @@ impl Node {
             remote: SocketAddr::from(([10, 0, 0, link.0 as u8], 1883)),
             certificate: None,
         };
-        if let Some(conn) = process.shard.accept(origin, now) {
+        if let Some(queued) = &mut process.queued {
+            queued.accept(link, origin, now);
+        } else if let Some(conn) = process.shard.accept(origin, now) {
             process.by_link.insert(link, conn);
             let input = Vec::new();
             let state =
@@ -246,6 +261,7 @@ impl Node {
     /// Returns whether all bytes were read at once.
     pub fn receive(&mut self, link: Link, bytes: &[u8], now: Now) -> bool {
         let Some(process) = self.process.as_mut() else { return false };
+        process.queued.iter_mut().for_each(|queued| queued.receive(link, bytes));
         let Some(conn) = process.by_link.get(&link).copied() else { return false };
         if let Some(state) = process.conns.get_mut(&conn) {
             state.input.extend_from_slice(bytes);
@@ -257,6 +273,7 @@ impl Node {
     /// A client's connection is gone: reset, or closed in order after what was sent.
     pub fn lost(&mut self, link: Link, in_order: bool, now: Now) {
         let Some(process) = self.process.as_mut() else { return };
+        process.queued.iter_mut().for_each(|queued| queued.lost(link, in_order));
         let Some(conn) = process.by_link.get(&link).copied() else { return };
         if let Some(state) = process.conns.get_mut(&conn) {
             state.ended = true;
@@ -269,6 +286,7 @@ impl Node {
 
     pub fn set_slow(&mut self, client: usize, is_slow: bool) {
         let Some(process) = self.process.as_mut() else { return };
+        process.queued.iter_mut().for_each(|queued| queued.set_slow(client, is_slow));
         let conns: Vec<ConnId> =
             process.conns.iter().filter(|(_, c)| c.link.0 == client).map(|(id, _)| *id).collect();
         for conn in conns {
@@ -348,9 +366,19 @@ impl Node {
             if let Some(rules) = &mut self.rules {
                 rules.step(&mut process.shard, now);
             }
+            if let Some(queued) = &mut process.queued {
+                queued.begin_turn(&mut process.shard, self.may_stall, now, &mut self.wanted);
+            }
             process.end_turn(&self.disk, self.mutant, now, &mut self.wanted);
+            if let Some(queued) = &mut process.queued {
+                queued.end_turn(&process.shard, now, &mut self.wanted);
+            }
         }
         self.wanted.drain(..).collect()
+    }
+
+    pub(crate) fn has_queued_work(&self, now: Now) -> bool {
+        self.process.as_ref().and_then(|p| p.queued.as_ref()).is_some_and(|it| it.has_work(now))
     }
 
     pub fn stats(&self) -> Option<ShardStats> {
@@ -376,7 +404,9 @@ impl Node {
             && self.disk.waiting() == 0
             && self.rules.as_ref().is_none_or(Rules::is_idle)
             && self.process.as_ref().is_some_and(|p| {
-                p.shadows.is_idle() && p.conns.values().all(|conn| conn.input.is_empty())
+                p.shadows.is_idle()
+                    && p.queued.as_ref().is_none_or(Queued::is_quiet)
+                    && p.conns.values().all(|conn| conn.input.is_empty())
             })
     }
 }
@@ -434,7 +464,10 @@ impl Process {
             let mut idle = true;
             while let Some(event) = self.shard.poll_event() {
                 idle = false;
-                self.carry_out(event, now, wanted);
+                let queued = self.queued.as_mut();
+                if !queued.is_some_and(|queued| queued.carry_out(&event, &mut self.shard, now)) {
+                    self.carry_out(event, now, wanted);
+                }
             }
             // A disk that is busy gets the rest at the end of the next turn.
             let _ = self.shadows.write(&**disk);

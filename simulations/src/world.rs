@@ -199,6 +199,7 @@ impl World {
         self.faults.draw_clocks(&mut self.nodes);
         for node in &mut self.nodes {
             node.rules = self.options.rules.then(Rules::default);
+            node.has_io_threads = self.options.queued;
         }
         self.prepare_calm();
         self.prepare_clients();
@@ -323,7 +324,11 @@ impl World {
             return;
         }
         let now = self.now_at(node);
+        self.nodes[node].may_stall = self.stage == Stage::Break;
         let wanted = self.nodes[node].end_turn(now);
+        if self.nodes[node].has_queued_work(now) {
+            self.plan_turn(node);
+        }
         let mut acked = false;
         for one in wanted {
             if let Wanted::Bytes(_, bytes) = &one {
@@ -373,6 +378,7 @@ impl World {
             Wanted::Log(text) => {
                 self.history.step(at, &[4], || format!("node {node} says: {text}"))
             }
+            Wanted::Violation(text) => self.history.violation(at, format!("node {node}: {text}")),
             Wanted::Documents(topic, json) => self.documents(node, &topic, &json),
         }
     }

@@ -6,6 +6,8 @@ use outpost_simulations::{Mutant, Options, Outcome, run};
 
 /// Seeds run in each test.
 const FRESH: u64 = 250;
+/// The first of these seeds run with I/O threads.
+const QUEUED: u64 = 50;
 const ROAMING: u64 = 100;
 /// Regression seeds.
 const ROAMING_MENDED: [u64; 13] =
@@ -41,7 +43,15 @@ fn regressions_stay_mended() {
 
 #[test]
 fn nothing_acknowledged_is_lost_whatever_breaks() {
-    assert_eq!(failures(0..FRESH, Options::default()), "");
+    assert_eq!(failures(QUEUED..FRESH, Options::default()), "");
+}
+
+#[test]
+fn the_queues_of_io_threads_keep_order_closes_and_credits() {
+    let options = Options { queued: true, ..Options::default() };
+    assert_eq!(failures(0..QUEUED, options), "");
+    assert_eq!(failures(0..10, Options { roam: true, ..options }), "");
+    assert_eq!(run(1, options).hash, run(1, options).hash);
 }
 
 #[test]
@@ -98,11 +108,23 @@ fn violation_under_maintenance(mutant: Mutant) -> Option<&'static str> {
     }
 }
 
+/// The violation that a bug of I/O threads must cause.
+fn violation_of_queue(mutant: Mutant) -> Option<&'static str> {
+    match mutant {
+        Mutant::CloseOvertakes => Some("QUEUE CLOSE"),
+        Mutant::BatchesReorder => Some("QUEUE ORDER"),
+        Mutant::CreditIgnored => Some("QUEUE CREDIT"),
+        _ => None,
+    }
+}
+
 fn find(mutant: Mutant) -> Option<(u64, String)> {
     let relay = matches!(mutant, Mutant::RelayLoses | Mutant::RepeatsInFull);
     let rules = mutant == Mutant::RuleStateLost;
     let expected = violation_under_maintenance(mutant);
-    let sound = Options { relay, rules, maintain: expected.is_some(), ..Options::default() };
+    let (maintain, queued) = (expected.is_some(), violation_of_queue(mutant).is_some());
+    let expected = expected.or(violation_of_queue(mutant));
+    let sound = Options { relay, rules, maintain, queued, ..Options::default() };
     let options = Options { mutant: Some(mutant), ..sound };
     (0..MUTANT_SEEDS).find_map(|seed| {
         let mut violations = run(seed, options).violations.into_iter();

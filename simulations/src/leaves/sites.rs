@@ -275,6 +275,7 @@ impl Sites {
                 self.history.step(self.clock.now(), &[4], || format!("node {node} says: {text}"));
             }
             Wanted::Close(_) | Wanted::Documents(..) => {}
+            Wanted::Violation(_) => unreachable!("runs with leaves have no I/O threads"),
             Wanted::Frame(..) => unreachable!("a turn has its frames apart"),
         }
     }
