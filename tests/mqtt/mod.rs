@@ -4,6 +4,7 @@ pub mod clients;
 pub mod conformance;
 pub mod expiry;
 pub mod fan_out;
+pub mod io_threads;
 pub mod listeners;
 pub mod publish;
 pub mod qos;

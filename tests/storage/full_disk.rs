@@ -27,6 +27,7 @@ async fn start(folder: &Path) -> (Running, PathBuf) {
         binary().display()
     );
     let mut command = Command::new("unshare");
+    command.envs(crate::support::io_threads::env());
     command.args(["-rm", "sh", "-c", &script]).kill_on_drop(true);
     command.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped());
     let mut process = Running::start(command);
@@ -112,6 +113,7 @@ async fn hold_disk(folder: &Path) -> (Running, PathBuf) {
         folder.display()
     );
     let mut command = Command::new("unshare");
+    command.envs(crate::support::io_threads::env());
     command.args(["-rm", "sh", "-c", &script]).kill_on_drop(true);
     command.stdin(std::process::Stdio::piped());
     command.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped());

@@ -11,6 +11,7 @@ pub mod described;
 pub mod flood;
 pub mod group;
 pub mod http;
+pub mod io_threads;
 pub mod issuer;
 pub mod leaves;
 pub mod login_service;

@@ -68,6 +68,10 @@ impl TestNode {
         crashed.await.expect_err("the thread ends");
     }
 
+    pub fn on_io_thread(&self, index: usize, work: impl FnOnce() + Send + 'static) {
+        self.node.data_thread().io_threads().run_on(index, Box::new(work));
+    }
+
     pub fn listeners(&self) -> &Listeners {
         self.node.listeners()
     }
@@ -111,5 +115,6 @@ pub fn config(data: &Path) -> Config {
     data.clone_into(&mut config.node.data_dir);
     config.listen.mqtt.bind.set_port(0);
     config.listen.http.bind.set_port(0);
+    config.limits.io_threads = super::io_threads::count();
     config
 }

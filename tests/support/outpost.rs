@@ -74,7 +74,7 @@ fn with_defaults(mut command: Command) -> Command {
     {
         command.env_remove(name);
     }
-    command.env("NO_COLOR", "1");
+    command.env("NO_COLOR", "1").envs(super::io_threads::env());
     command
 }
 

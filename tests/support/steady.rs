@@ -79,7 +79,7 @@ impl Mortal {
             command.arg(format!("inject={call}:signal=KILL:when={when}")).arg(binary());
         }
         command.args(["dev", "--mqtt-port", "0", "--http-port", "0", "--data-dir"]).arg(data);
-        command.args(settings).env("RUST_LOG", "error");
+        command.args(settings).env("RUST_LOG", "error").envs(super::io_threads::env());
         let child = command
             .stdin(Stdio::null())
             .stdout(Stdio::piped())

@@ -17,6 +17,13 @@ pub fn tool(name: &str) -> Command {
 
 /// A program as the standard library starts it.
 pub fn program(name: &str) -> std::process::Command {
+    let mut command = found(name);
+    // A shell or strace may start a node.
+    command.envs(super::io_threads::env());
+    command
+}
+
+fn found(name: &str) -> std::process::Command {
     // Debian keeps servers in a folder that only root looks into.
     let folders = path();
     let own = std::env::split_paths(&folders).chain([PathBuf::from("/usr/sbin")]);
