@@ -1,18 +1,22 @@
-//! Memory of idle clients over TLS or QUIC, with a session or silent after the handshake.
+//! Memory of idle clients over TLS or QUIC, with a session or silent after the handshake; and the rate of connects.
 
+use std::cell::Cell;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use quinn::crypto::rustls::QuicClientConfig;
+use rustls::client::Resumption;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::task::{LocalSet, spawn_local};
 use tokio_rustls::TlsConnector;
 
 use crate::server::{Reading, resident};
@@ -23,6 +27,9 @@ const FIRST: usize = 100;
 
 /// Wait before measuring; shorter than a server's CONNECT timeout.
 const SETTLE: Duration = Duration::from_millis(1_500);
+
+/// Connects before this time do not count for their rate.
+const WARM_UP: Duration = Duration::from_millis(700);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Over {
@@ -39,6 +46,9 @@ pub struct Secured {
     /// Clients complete the handshake but send no CONNECT.
     #[arg(long)]
     strangers: bool,
+    /// Measure connects for so many seconds: each client makes a full handshake, subscribes, leaves, and begins again.
+    #[arg(long, value_name = "SECONDS", conflicts_with = "strangers")]
+    reconnect: Option<f64>,
     /// PEM files: the CA of the server's certificate, and the clients' certificate and key.
     #[arg(long)]
     ca: PathBuf,
@@ -67,7 +77,38 @@ struct Way {
 
 pub fn run(server: SocketAddr, pid: u32, asked: &Secured) -> io::Result<Figures> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(measure(server, pid, asked))
+    match asked.reconnect {
+        Some(seconds) => LocalSet::new().block_on(&runtime, reconnect(server, pid, asked, seconds)),
+        None => runtime.block_on(measure(server, pid, asked)),
+    }
+}
+
+async fn reconnect(
+    server: SocketAddr,
+    pid: u32,
+    asked: &Secured,
+    seconds: f64,
+) -> io::Result<Figures> {
+    let way = Rc::new(Way::new(server, asked)?);
+    let (done, failed) = (Rc::new(Cell::new(0_u64)), Rc::new(Cell::new(0_u64)));
+    for client in 0..asked.connections {
+        let (way, done, failed) = (Rc::clone(&way), Rc::clone(&done), Rc::clone(&failed));
+        let step = asked.connections;
+        spawn_local(async move {
+            for number in (client..usize::MAX).step_by(step) {
+                let count = if way.enter(number, false).await.is_ok() { &done } else { &failed };
+                count.set(count.get() + 1);
+            }
+        });
+    }
+    tokio::time::sleep(WARM_UP).await;
+    let (reading, before, began) = (Reading::new(pid), done.get(), tokio::time::Instant::now());
+    tokio::time::sleep(Duration::from_secs_f64(seconds)).await;
+    let connects = done.get() - before;
+    let mut figures = reading.since(pid, connects);
+    figures.push(("connects_per_second", connects as f64 / began.elapsed().as_secs_f64()));
+    figures.push(("lost", failed.get() as f64));
+    Ok(figures)
 }
 
 async fn measure(server: SocketAddr, pid: u32, asked: &Secured) -> io::Result<Figures> {
@@ -116,6 +157,9 @@ impl Way {
             .with_client_auth_cert(chain.map_err(io::Error::other)?, key)
             .map_err(io::Error::other)?;
         config.alpn_protocols = vec![b"mqtt".to_vec()];
+        if asked.reconnect.is_some() {
+            config.resumption = Resumption::disabled();
+        }
         let quic = QuicClientConfig::try_from(config.clone()).map_err(io::Error::other)?;
         Ok(Self {
             server,
@@ -130,7 +174,9 @@ impl Way {
         let mut stream: Box<dyn Stream> = match self.over {
             Over::Tls => {
                 let name = ServerName::try_from("localhost").map_err(io::Error::other)?;
-                Box::new(self.tls.connect(name, TcpStream::connect(self.server).await?).await?)
+                let stream = TcpStream::connect(self.server).await?;
+                stream.set_nodelay(true)?;
+                Box::new(self.tls.connect(name, stream).await?)
             }
             Over::Quic => {
                 let config = self.quic.clone();
