@@ -50,7 +50,9 @@ impl Client {
     ) -> io::Result<Self> {
         let socket = Socket::new(Domain::for_address(server.address), Type::STREAM, None)?;
         if server.address.ip() == IpAddr::V4(Ipv4Addr::LOCALHOST) {
-            let own = Ipv4Addr::new(127, 0, 1, (number / PER_ADDRESS) as u8 + 1);
+            // Each process has addresses of its own, so that generators side by side do not run out of ports.
+            let [.., high, low] = std::process::id().to_be_bytes();
+            let own = Ipv4Addr::new(127, high | 1, low, (number / PER_ADDRESS) as u8 + 1);
             socket.bind(&SocketAddr::from((own, 0)).into())?;
         }
         socket.connect(&server.address.into())?;

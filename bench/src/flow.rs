@@ -15,6 +15,9 @@ use crate::{Figures, Flow, Shape};
 
 const WARM_UP: Duration = Duration::from_millis(500);
 
+/// A later round only has to reach its pace again.
+const WARM_UP_AGAIN: Duration = Duration::from_millis(150);
+
 /// Without a delivery for so long what is missing counts as lost.
 const STILL_MAX: Duration = Duration::from_secs(2);
 
@@ -66,6 +69,8 @@ struct Load<'a> {
     writers: VecDeque<usize>,
     tally: Tally,
     start: Instant,
+    /// The time of all rounds so far.
+    ran: Duration,
     pinged: Instant,
     /// Nothing more is sent.
     over: bool,
@@ -82,9 +87,31 @@ pub fn run(server: Server, pid: u32, flow: &Flow) -> io::Result<Figures> {
     for (number, client) in clients.enumerate() {
         poll.registry().register(&mut client.stream, Token(number), interest)?;
     }
-    load.start = Instant::now();
+    if !flow.rounds {
+        return round(&mut load, &mut poll, pid);
+    }
+    println!("ready");
+    for line in io::stdin().lines() {
+        line?;
+        crate::print(&round(&mut load, &mut poll, pid)?);
+    }
+    Ok(Figures::new())
+}
+
+/// Warms up, measures, and receives the messages in flight.
+fn round(load: &mut Load<'_>, poll: &mut Poll, pid: u32) -> io::Result<Figures> {
+    let (flow, is_first) = (load.flow, load.ran.is_zero());
+    // A server has more work with the first message on a topic, so each publisher sends one before the measurement.
+    let each_once_s = flow.rate.map_or(0.0, |rate| load.publishers.len() as f64 / rate);
+    let warm_up =
+        if is_first { WARM_UP.max(Duration::from_secs_f64(each_once_s)) } else { WARM_UP_AGAIN };
+    let (cold, warm) = (Reading::new(pid), load.ran + warm_up);
+    // The schedule goes on where the last round ended.
+    load.start = Instant::now().checked_sub(load.ran).expect("it has run for so long");
+    load.over = false;
     (0..load.publishers.len()).try_for_each(|number| load.pump(number))?;
-    load.drive(&mut poll, WARM_UP)?;
+    load.drive(poll, warm)?;
+    let cold_us = cold.server_since(pid).as_secs_f64() * 1e6 / load.tally.delivered.max(1) as f64;
     load.tally.latencies_ns.clear();
     let paused = Instant::now();
     if flow.mark {
@@ -95,12 +122,14 @@ pub fn run(server: Server, pid: u32, flow: &Flow) -> io::Result<Figures> {
     let (reading, before, rss) = (Reading::new(pid), load.tally.delivered, resident(pid));
     let published = load.published();
     let began = Instant::now();
-    load.drive(&mut poll, WARM_UP + Duration::from_secs_f64(flow.seconds))?;
+    load.drive(poll, warm + Duration::from_secs_f64(flow.seconds))?;
+    load.ran = load.start.elapsed();
     let (seconds, delivered) = (began.elapsed().as_secs_f64(), load.tally.delivered - before);
     let published = load.published() - published;
     let mut figures = reading.since(pid, delivered);
     let rss_end = resident(pid);
-    load.drain(&mut poll)?;
+    figures.extend(is_first.then_some(("warm_up_us_per_message", cold_us)));
+    load.drain(poll)?;
     let sent = load.published();
     let latencies = &mut load.tally.latencies_ns;
     latencies.sort_unstable();
@@ -154,6 +183,7 @@ impl<'a> Load<'a> {
             writers: VecDeque::new(),
             tally: Tally { credits: vec![0; publishers], ..Tally::default() },
             start: Instant::now(),
+            ran: Duration::ZERO,
             pinged: Instant::now(),
             over: false,
             scratch: vec![0; 256 * 1024].try_into().expect("its length"),

@@ -98,6 +98,9 @@ struct Flow {
     /// Print "ready" when warm and wait for a line, so that a profiler can start then.
     #[arg(long)]
     mark: bool,
+    /// Print "ready" when connected, then measure once for each line of input. The clients stay connected in between.
+    #[arg(long, conflicts_with_all = ["mark", "count"])]
+    rounds: bool,
 }
 
 fn main() -> io::Result<()> {
@@ -109,9 +112,15 @@ fn main() -> io::Result<()> {
         Mode::Secured(secured) => secured::run(address, pid, &secured)?,
         Mode::Reset { count, every, qos } => reset::run(server, pid, count, every, qos)?,
     };
+    if !figures.is_empty() {
+        print(&figures);
+    }
+    Ok(())
+}
+
+fn print(figures: &Figures) {
     let fields: Vec<_> = figures.iter().map(|(name, n)| format!("\"{name}\":{n:.4}")).collect();
     println!("{{{}}}", fields.join(","));
-    Ok(())
 }
 
 /// Names and values, in the order they are printed.
