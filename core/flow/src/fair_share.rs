@@ -31,6 +31,39 @@ pub const LIGHT_BYTES_MAX: usize = 16 << 10;
 /// messages each.
 pub const PACKETS_PER_WINDOW: usize = LIGHT_PACKETS_MAX + 1;
 
+/// From this count on, a further window adds only one packet. A turn then still reads a dozen messages when thousands wait, as
+/// they do when many publishers have a few messages under way each.
+const STEEP_PACKETS: usize = 4 * PACKETS_PER_WINDOW;
+
+/// The packets that a publish counts for when its receivers have to acknowledge so many full windows first.
+pub fn packets_behind(windows: usize) -> usize {
+    let steep = windows.saturating_mul(PACKETS_PER_WINDOW).min(STEEP_PACKETS);
+    steep.max(windows).clamp(1, TURN_PACKETS_MAX)
+}
+
+/// The packets read from a connection at a time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Portion {
+    pub packets: usize,
+    /// What its publishes count for beyond one packet each; see [`packets_behind`].
+    pub surcharge: usize,
+}
+
+impl Portion {
+    /// Whether one more packet may be read. The surcharge does not cut the few messages of a light client apart: each piece
+    /// would get a write of its own, and a client that waits for answers would send in such pieces from then on.
+    #[inline]
+    pub fn has_room(self, packets_max: usize) -> bool {
+        self.packets < packets_max && self.counted() < packets_max.max(QUANTUM_PACKETS_MAX)
+    }
+
+    /// The packets as they count for the turn.
+    #[inline]
+    pub fn counted(self) -> usize {
+        self.packets + self.surcharge
+    }
+}
+
 /// Packets and bytes read in the current turn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct TurnShare {
@@ -88,6 +121,30 @@ mod tests {
         assert!(turn.with(TURN_PACKETS_MAX - 1, 0).with(1, 0).is_used_up());
         assert!(turn.with(1, TURN_BYTES_MAX).is_used_up());
         assert!(turn.with(usize::MAX, usize::MAX).with(1, 1).is_used_up());
+    }
+
+    #[test]
+    fn a_publish_counts_for_more_the_longer_the_queue_before_it() {
+        let counts = [0, 1, 2, 4, 5, 68, 69, 500, 1_024, usize::MAX].map(packets_behind);
+        assert_eq!(counts, [1, 17, 34, 68, 68, 68, 69, 500, 1_024, 1_024]);
+    }
+
+    #[test]
+    fn a_long_queue_shortens_a_portion_and_a_few_messages_stay_together() {
+        let read = |windows, whole| {
+            let mut portion = Portion::default();
+            while portion.has_room(Quantum::of(whole).packets) {
+                portion.packets += 1;
+                portion.surcharge += packets_behind(windows) - 1;
+            }
+            assert!(portion.counted() >= Quantum::of(whole).packets, "the rest is read later");
+            portion.packets
+        };
+        assert_eq!(
+            [0, 1, 60, 256, 2_000].map(|windows| read(windows, true)),
+            [1_024, 61, 16, 4, 1]
+        );
+        assert_eq!([0, 1, 60, 256, 2_000].map(|windows| read(windows, false)), [16, 16, 16, 4, 1]);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Pacing of publishers: each message costs its client time, more when receivers are slow or memory is short.
 
-use outpost_flow::fair_share::{PACKETS_PER_WINDOW, TURN_PACKETS_MAX};
+use outpost_flow::fair_share::packets_behind;
 use outpost_flow::pace::WAIT_MS_MAX;
 
 use crate::ledger::DropReason;
@@ -70,7 +70,7 @@ impl Shard {
             return 0;
         }
         let windows = (behind.windows - before.behind.windows) / deliveries;
-        (PACKETS_PER_WINDOW * windows as usize).min(TURN_PACKETS_MAX) - 1
+        packets_behind(windows as usize) - 1
     }
 
     /// How long the next publish of a connection has to wait. Sets its timer.
