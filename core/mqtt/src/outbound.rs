@@ -107,8 +107,10 @@ impl Outbound {
     }
 
     /// The next packet to send, while fewer than `receive_max` deliveries are in flight.
+    #[inline]
     pub fn poll_transmit(&mut self, receive_max: u16, wall_ms: u64) -> Option<Transmit> {
-        self.0.as_mut()?.poll_transmit(receive_max, wall_ms)
+        let queue = self.0.as_mut().filter(|queue| queue.may_transmit(receive_max))?;
+        queue.poll_transmit(receive_max, wall_ms)
     }
 
     /// Whether an acknowledgement has the wrong QoS for the delivery with this packet id. An unknown id is no
@@ -118,8 +120,13 @@ impl Outbound {
     }
 
     /// Whether a PUBCOMP for this id would come before its PUBREC.
-    pub fn awaits_pubrec(&mut self, id: PacketId) -> bool {
-        self.0.as_mut().is_some_and(|queue| queue.awaits_pubrec(id))
+    pub fn awaits_pubrec(&self, id: PacketId) -> bool {
+        self.0.as_ref().is_some_and(|queue| queue.awaits_pubrec(id))
+    }
+
+    /// Whether the client has sent PUBREC for this id, and no PUBCOMP yet.
+    pub fn awaits_pubcomp(&self, id: PacketId) -> bool {
+        self.0.as_ref().is_some_and(|queue| queue.awaits_pubcomp(id))
     }
 
     /// Completes a delivery after PUBACK or a PUBREC that refuses. `None` when nothing of that id and QoS is in

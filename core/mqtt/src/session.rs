@@ -201,6 +201,16 @@ impl Session {
         self.link.as_ref().is_some_and(takes)
     }
 
+    /// Whether a packet is the next step of a QoS 2 exchange. A client can send only three such packets for each message.
+    pub fn awaits(&self, packet: &Packet) -> bool {
+        match packet {
+            Packet::Pubrec(ack) => self.outbound.awaits_pubrec(ack.packet_id),
+            Packet::Pubrel(ack) => self.received.get(ack.packet_id) == Some(true),
+            Packet::Pubcomp(ack) => self.outbound.awaits_pubcomp(ack.packet_id),
+            _ => false,
+        }
+    }
+
     /// Starts a connection; the content of the CONNACK is durable. `connack` holds the fields only the node knows:
     /// session present, assigned client id, expiry. Nothing may be sent before it (MQTT-3.2.0-1).
     pub fn handle_connect(

@@ -282,6 +282,17 @@ impl Queue {
         }
     }
 
+    /// Whether [`Queue::poll_transmit`] may find something. Most calls would find nothing, and this costs less.
+    #[inline]
+    pub(crate) fn may_transmit(&self, receive_max: u16) -> bool {
+        let Some(next) = self.slots.get(self.cursor) else { return false };
+        let waits = matches!(next.state, State::Queued(_))
+            && self.in_flight >= usize::from(receive_max)
+            && next.delivery.message.expiry_s.is_none();
+        !waits || self.pubrels_due > 0
+    }
+
+    #[inline(never)]
     pub(crate) fn poll_transmit(&mut self, receive_max: u16, wall_ms: u64) -> Option<Transmit> {
         while let Some(slot) = self.slots.get_mut(self.cursor) {
             match slot.state {
@@ -348,8 +359,12 @@ impl Queue {
         self.find(id).is_some_and(|slot| slot.state != State::Done && slot.delivery.qos != qos)
     }
 
-    pub(crate) fn awaits_pubrec(&mut self, id: PacketId) -> bool {
-        self.find(id).is_some_and(|slot| slot.state == State::Sent)
+    pub(crate) fn awaits_pubrec(&self, id: PacketId) -> bool {
+        self.index_of(id).is_some_and(|index| self.slots[index].state == State::Sent)
+    }
+
+    pub(crate) fn awaits_pubcomp(&self, id: PacketId) -> bool {
+        self.index_of(id).is_some_and(|index| matches!(self.slots[index].state, State::Released(_)))
     }
 
     pub(crate) fn handle_done(&mut self, id: PacketId, qos: QoS) -> Option<Delivery> {
@@ -489,24 +504,30 @@ impl Queue {
 
     fn finish(&mut self, index: usize) -> Delivery {
         let slot = &mut self.slots[index];
-        let was_due = slot.state == State::Released(false);
-        slot.state = State::Done;
-        let delivery = slot.delivery.clone();
         self.in_flight -= 1;
-        self.pubrels_due -= usize::from(was_due);
+        self.pubrels_due -= usize::from(slot.state == State::Released(false));
+        slot.state = State::Done;
+        // Clients acknowledge in order (§4.6), so nearly every delivery leaves without a copy.
+        let delivery = if index == 0 { self.pop_front() } else { Some(slot.delivery.clone()) };
         self.sweep();
-        delivery
+        delivery.expect("the slot is there")
+    }
+
+    #[inline]
+    fn pop_front(&mut self) -> Option<Delivery> {
+        self.cursor = self.cursor.saturating_sub(1);
+        self.restored = self.restored.saturating_sub(1);
+        self.slots.pop_front().map(|slot| slot.delivery)
     }
 
     /// Removes completed deliveries at the front. Those behind a held delivery go too, because they would fill the window.
+    #[inline]
     fn sweep(&mut self) {
         if self.held > 0 {
             self.sweep_all();
         }
         while self.slots.front().is_some_and(|slot| slot.state == State::Done) {
-            self.slots.pop_front();
-            self.cursor = self.cursor.saturating_sub(1);
-            self.restored = self.restored.saturating_sub(1);
+            self.pop_front();
         }
         if self.slots.is_empty() && self.slots.capacity() > 16 {
             self.slots = VecDeque::new();

@@ -120,6 +120,29 @@ fn what_a_qos_2_delivery_is_answered_with_4_3_3() {
 }
 
 #[test]
+fn each_step_of_a_qos_2_exchange_is_awaited_once() {
+    let mut session = connected(Version::V4);
+    let steps = [Packet::Pubrec(ack(1)), Packet::Pubcomp(ack(1)), Packet::Pubrel(ack(1))];
+    let awaited = |session: &Session| steps.each_ref().map(|step| session.awaits(step));
+    assert_eq!(awaited(&session), [false; 3]);
+    deliver(&mut session, QoS::ExactlyOnce);
+    assert_eq!(awaited(&session), [true, false, false]);
+    receive(&mut session, steps[0].clone());
+    assert_eq!(awaited(&session), [false, true, false]);
+    receive(&mut session, steps[1].clone());
+    assert_eq!(awaited(&session), [false; 3]);
+
+    let publish = hex("34 06 0001 74 0001 78");
+    let publish = Decoder::for_client(Version::V4, 1024).decode(&mut &publish[..]);
+    receive(&mut session, publish.expect("valid").expect("whole"));
+    assert_eq!(awaited(&session), [false; 3], "the PUBREC is not sent yet");
+    session.handle_accepted(id(1), QoS::ExactlyOnce, ReasonCode::Success, true, &mut Vec::new());
+    assert_eq!(awaited(&session), [false, false, true]);
+    receive(&mut session, steps[2].clone());
+    assert_eq!(awaited(&session), [false; 3]);
+}
+
+#[test]
 fn pubcomp_of_an_earlier_connection_comes_late_4_4() {
     let mut session = connected(Version::V5);
     deliver(&mut session, QoS::ExactlyOnce);

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use outpost_model::QoS;
 
-use crate::shard::Shard;
 use crate::shard::connection::{Connection, Connections};
 use crate::shard::signs::SIGN_EVERY_MS;
+use crate::shard::{ConnId, Shard};
 
 /// PUBLISH packets and the bytes of their payloads.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -195,6 +195,12 @@ impl Connections {
 }
 
 impl Shard {
+    /// Counts one or more packets that are no PUBLISH, and pushes their client's deadline back.
+    pub(crate) fn count_packets(&mut self, conn: ConnId, count: u64) {
+        self.connections.totals.packets_received += count - 1;
+        self.count_packet(conn);
+    }
+
     /// Listeners with their traffic, that of open connections included.
     pub fn listener_stats(&self) -> Vec<ListenerStats> {
         let mut all = self.connections.listeners.clone();

@@ -73,6 +73,11 @@ impl Feeds {
     pub(crate) fn watches_messages(&self) -> bool {
         self.watched.messages
     }
+
+    /// Whether events of single messages wait to be raised.
+    pub(crate) fn has_noted(&self) -> bool {
+        !self.messages.noted.is_empty()
+    }
 }
 
 impl Shard {

@@ -71,33 +71,40 @@ impl Shard {
         Some(plain.frame.len())
     }
 
-    /// Handles the PUBACK at the front of `input`, and sends the next deliveries. Returns its bytes. `None`: the PUBACK has a
-    /// reason code or belongs to no delivery, and nothing was done.
+    /// Handles the PUBACKs at the front of `input`, and then sends the next deliveries. Returns their bytes. `None`: the first
+    /// PUBACK has a reason code or belongs to no delivery, and nothing was done.
     pub(super) fn puback_fast(&mut self, conn: ConnId, input: &[u8]) -> Option<usize> {
-        let id = plain_ack(input)?;
         let session = self.connection(conn)?.session()?;
         if self.retained.has_replays() || !self.is_fast_path_open(session) {
             return None;
         }
         let cell = self.sessions.get(session)?.cell;
-        let body = self.scheduler.session(cell)?;
-        let has_next = !body.outbound.has_sent_all();
-        let mut done = None;
-        let turn = self.scheduler.session_turn(cell, self.now.mono_ms, |session| {
-            done = session.outbound.handle_done(id, QoS::AtLeastOnce);
-        });
-        if let Turn::Panicked(verdict) = turn {
-            self.lost(cell, true);
-            self.cell_failed(cell, &verdict);
-            self.settle();
-        } else {
-            self.delivery_done(session, &done?, End::Delivered);
-            if has_next {
-                self.send_next(cell);
+        let has_next = !self.scheduler.session(cell)?.outbound.has_sent_all();
+        let mut count = 0;
+        while let Some(id) = plain_ack(&input[count * PLAIN_ACK_BYTES..]) {
+            let mut done = None;
+            let turn = self.scheduler.session_turn(cell, self.now.mono_ms, |session| {
+                done = session.outbound.handle_done(id, QoS::AtLeastOnce);
+            });
+            if let Turn::Panicked(verdict) = turn {
+                self.lost(cell, true);
+                self.cell_failed(cell, &verdict);
+                self.settle();
+                self.count_packets(conn, count as u64 + 1);
+                return Some((count + 1) * PLAIN_ACK_BYTES);
             }
+            let Some(delivery) = &done else { break };
+            self.delivery_done(session, delivery, End::Delivered);
+            count += 1;
         }
-        self.count_packet(conn);
-        Some(PLAIN_ACK_BYTES)
+        if count == 0 {
+            return None;
+        }
+        if has_next {
+            self.send_next(cell);
+        }
+        self.count_packets(conn, count as u64);
+        Some(count * PLAIN_ACK_BYTES)
     }
 
     /// Sends the deliveries that have room in a session's window now.

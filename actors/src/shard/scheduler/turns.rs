@@ -26,17 +26,27 @@ impl Shard {
     /// Runs cells until all mailboxes are empty, every publish of the turn is settled or held, and retained messages
     /// are sent as far as there is room.
     pub(crate) fn settle(&mut self) {
+        if !self.is_settled() || self.feeds.has_noted() {
+            self.run_until_settled();
+        }
+        self.acks.end_turn();
+        self.takeover.end_turn();
+        self.retained.end_turn();
+    }
+
+    #[inline(never)]
+    fn run_until_settled(&mut self) {
         loop {
             self.run_cells();
-            if self.close_next_cut_off() || self.end_next_full() || self.raise_noted() {
+            if (self.connections.has_cut_off() && self.close_next_cut_off())
+                || (!self.sessions.is_settled() && self.end_next_full())
+                || (self.feeds.has_noted() && self.raise_noted())
+            {
                 continue;
             }
             if !self.acks.is_empty() {
                 self.settle_acks();
             } else if !self.send_retained_due() {
-                self.acks.end_turn();
-                self.takeover.end_turn();
-                self.retained.end_turn();
                 return;
             }
         }
@@ -103,6 +113,7 @@ impl Shard {
     }
 
     /// The probe, with role and name of the cell it is shown.
+    #[inline]
     fn probe_of(&self, id: CellId) -> Option<(Probe, (&'static str, String))> {
         self.scheduler.probe.as_ref().map(|probe| (Arc::clone(probe), self.name_of(id)))
     }
@@ -117,8 +128,7 @@ impl Shard {
         }
         let is_from_client = message.is_from_client();
         let probe = self.probe_of(id);
-        let mut fx = std::mem::take(&mut self.scheduler.effects);
-        let (now, limits) = (self.now, &self.config.session);
+        let (now, limits, fx) = (self.now, &self.config.session, &mut self.scheduler.effects);
         let mut message = Some(message);
         let turn = self.scheduler.cells.turn(id, now.mono_ms, |cell| {
             if let Some((probe, (role, name))) = &probe {
@@ -126,20 +136,21 @@ impl Shard {
             }
             match (cell, message.take()) {
                 (Cell::Session(session), Some(message)) => {
-                    handle_message(session, message, limits, now, &mut fx);
+                    handle_message(session, message, limits, now, fx);
                 }
                 _ => unreachable!("only sessions are sent messages"),
             }
         });
         match turn {
             Turn::Done => {
-                if let Some(Owner::Session(session)) = self.scheduler.cells.owner(id) {
-                    let session = *session;
-                    fx.drain(..).for_each(|effect| self.apply_session(session, effect));
+                if !self.scheduler.effects.is_empty()
+                    && let Some(&Owner::Session(session)) = self.scheduler.cells.owner(id)
+                {
+                    self.apply_effects(session);
                 }
             }
             Turn::Panicked(verdict) => {
-                fx.clear();
+                self.scheduler.effects.clear();
                 self.lost(id, is_from_client);
                 self.cell_failed(id, &verdict);
             }
@@ -153,8 +164,16 @@ impl Shard {
                 _ => self.lost(id, is_from_client),
             },
         }
-        self.scheduler.effects = fx;
         self.scheduler.in_turn = false;
+    }
+
+    fn apply_effects(&mut self, session: u32) {
+        let mut fx = std::mem::take(&mut self.scheduler.effects);
+        for effect in fx.drain(..) {
+            self.apply_session(session, effect);
+        }
+        // The list in its place is empty: a turn within this one has carried out its own effects.
+        std::mem::swap(&mut self.scheduler.effects, &mut fx);
     }
 
     fn apply_session(&mut self, session: u32, effect: Effect) {

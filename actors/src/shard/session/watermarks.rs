@@ -28,7 +28,9 @@ pub(crate) struct Watermarks {
 impl Shard {
     pub(crate) fn add_to_node_queue(&mut self, bytes: u64) {
         let changed = self.sessions.watermarks.all.add(&self.node_queue_limits(), bytes);
-        self.log_node_queue(changed);
+        if let Some(level) = changed {
+            self.log_node_queue(level);
+        }
     }
 
     /// Takes deliveries out of the node's queue. Publishers that were waiting for room try again.
@@ -38,7 +40,9 @@ impl Shard {
         if was_full && !self.sessions.watermarks.all.is_full() {
             self.connections.retry_held_publishes();
         }
-        self.log_node_queue(changed);
+        if let Some(level) = changed {
+            self.log_node_queue(level);
+        }
     }
 
     pub(crate) fn node_queue_limits(&self) -> QuotaLimits {
@@ -48,8 +52,8 @@ impl Shard {
         }
     }
 
-    fn log_node_queue(&mut self, changed: Option<Level>) {
-        let Some(level) = changed else { return };
+    #[cold]
+    fn log_node_queue(&mut self, level: Level) {
         let all = &self.sessions.watermarks.all;
         let text = format!(
             "{} messages, {} bytes wait in the queues of this node (limits.node_queue_messages_max, node_queue_bytes_max)",
@@ -76,15 +80,22 @@ impl Shard {
     }
 
     /// Logs when the queue of a session crosses a watermark.
+    #[inline]
     pub(crate) fn mark_queue(&mut self, session: u32) {
+        let Some(slot) = self.sessions.get(session) else { return };
+        let is_low = u64::from(slot.queued) * 2 < u64::from(self.config.queue_messages_max)
+            && slot.queued_bytes < self.config.queue_bytes_max / 2;
+        if slot.mark > 0 || !is_low {
+            self.mark_long_queue(session);
+        }
+    }
+
+    /// The queue is above a mark, or at least half full. All marks are above the half.
+    #[inline(never)]
+    fn mark_long_queue(&mut self, session: u32) {
         let (messages_max, bytes_max) =
             (u64::from(self.config.queue_messages_max), self.config.queue_bytes_max);
-        let Some(slot) = self.sessions.get_mut(session) else { return };
-        let (messages_low, bytes_low) = (messages_max / 100 * MARKS[0], bytes_max / 100 * MARKS[0]);
-        if slot.mark == 0 && u64::from(slot.queued) < messages_low && slot.queued_bytes < bytes_low
-        {
-            return; // nearly always
-        }
+        let slot = &mut self.sessions[session];
         let percent = (u64::from(slot.queued) * 100 / messages_max.max(1))
             .max(slot.queued_bytes.saturating_mul(100) / bytes_max.max(1));
         let reached = MARKS.iter().filter(|mark| percent >= **mark).count() as u8;

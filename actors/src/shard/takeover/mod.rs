@@ -88,7 +88,10 @@ impl Takeover {
 
     /// Nothing refers to the messages of this turn any more.
     pub(crate) fn end_turn(&mut self) {
-        self.migrations.forwarded.clear();
+        // Clearing an empty tree is not free, and this follows every packet.
+        if !self.migrations.forwarded.is_empty() {
+            self.migrations.forwarded.clear();
+        }
     }
 
     /// Packet ids for the deliveries of durable sessions. Each node has its own range, so that a session that migrates never has

@@ -172,6 +172,9 @@ impl Shard {
 
     /// Queues the held notifications that need not wait any longer.
     pub(super) fn release_notifications(&mut self) {
+        if self.takeover.notifications.held.is_empty() {
+            return;
+        }
         let is_due = |(session, number): &(u32, u64)| {
             self.sessions.get(*session).is_none_or(|slot| slot.number != *number)
                 || !self.awaits_notified(*session)
