@@ -1,5 +1,6 @@
 //! The decisions of `outpost lab chaos`: scripts, seeded plans, the judge and the report.
 
 pub mod dice;
+pub mod report;
 pub mod scenario;
 pub mod timeline;

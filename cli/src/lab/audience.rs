@@ -15,7 +15,7 @@ use crate::console;
 use crate::failure::Failure;
 
 /// As long as the link is valid.
-const BROWSER_WITHIN: Duration =
+pub const BROWSER_WITHIN: Duration =
     Duration::from_millis(outpost_security::api::sessions::LINK_MS_MAX);
 
 /// Dropping it stops the sensors and the proxy.

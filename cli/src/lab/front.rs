@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::api::Api;
 
-const CONNECTIONS_MAX: usize = 64;
+pub const CONNECTIONS_MAX: usize = 64;
 const HEAD_BYTES_MAX: u64 = 64 * 1024;
 
 /// The cloud checks each request, with the browser's own host, origin and cookie.
@@ -47,7 +47,7 @@ async fn forward(
 }
 
 /// The head as HTTP/1.0, which has one request for each connection and no chunks.
-async fn read_head(browser: &mut BufReader<TcpStream>) -> io::Result<String> {
+pub async fn read_head(browser: &mut BufReader<TcpStream>) -> io::Result<String> {
     let (mut lines, mut head) = (browser.take(HEAD_BYTES_MAX).lines(), String::new());
     while !head.ends_with("\r\n\r\n") {
         let line = lines.next_line().await?.ok_or(io::ErrorKind::UnexpectedEof)?;

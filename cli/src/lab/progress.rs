@@ -11,6 +11,26 @@ const FRAMES: [char; 10] = ['⠋', '⠙', '⠹', '⠸', '⠼', '⠴', '⠦', '�
 /// Interval of the moving sign and of checking conditions.
 const BEAT: Duration = Duration::from_millis(40);
 
+/// The sign in front of a line.
+#[derive(Debug, Clone, Copy)]
+pub enum Mark {
+    Done,
+    Fault,
+    Violation,
+    Plain,
+}
+
+impl Mark {
+    pub fn sign(self) -> &'static str {
+        match self {
+            Self::Done => "✓",
+            Self::Fault => "▶",
+            Self::Violation => "✗",
+            Self::Plain => "·",
+        }
+    }
+}
+
 #[derive(Debug)]
 pub struct Progress {
     paint: Paint,
@@ -18,6 +38,7 @@ pub struct Progress {
     moves: bool,
     began: Instant,
     frame: Cell<usize>,
+    has_status: Cell<bool>,
 }
 
 impl Progress {
@@ -30,21 +51,51 @@ impl Progress {
             moves,
             began: Instant::now(),
             frame: Cell::new(0),
+            has_status: Cell::new(false),
         }
     }
 
     pub fn chapter(&self, title: &str, text: &str) {
         let title = if self.to_stderr { title.to_owned() } else { self.paint.strong(title) };
-        self.line(&format!("\n{title}  {text}"));
+        self.plain(&format!("\n{title}  {text}"));
     }
 
     pub fn done(&self, text: &str) {
-        let (mark, at) = ("✓", format!("{:>6.1} s", self.began.elapsed().as_secs_f64()));
+        self.marked(Mark::Done, text);
+    }
+
+    pub fn marked(&self, mark: Mark, text: &str) {
+        let (sign, at) = (mark.sign(), self.time());
         if self.to_stderr {
-            self.line(&format!("{at}  {mark} {text}"));
-        } else {
-            self.line(&format!("{}  {} {text}", self.paint.faint(&at), self.paint.good(mark)));
+            return self.plain(&format!("{at}  {sign} {text}"));
         }
+        let sign = match mark {
+            Mark::Done => self.paint.good(sign),
+            Mark::Fault => self.paint.fair(sign),
+            Mark::Violation => self.paint.bad(sign),
+            Mark::Plain => self.paint.faint(sign),
+        };
+        self.plain(&format!("{}  {sign} {text}", self.paint.faint(&at)));
+    }
+
+    pub fn plain(&self, text: &str) {
+        self.wipe();
+        self.write(&format!("{text}\n"));
+    }
+
+    /// The time in front of a line.
+    pub fn time(&self) -> String {
+        format!("{:>6.1} s", self.began.elapsed().as_secs_f64())
+    }
+
+    /// Makes the times of the lines those of another clock.
+    pub fn set_time(&mut self, time: Duration) {
+        self.began = Instant::now().checked_sub(time).unwrap_or(self.began);
+    }
+
+    /// Whether the output is a terminal, which shows the status.
+    pub fn moves(&self) -> bool {
+        self.moves
     }
 
     /// Waits for `work` and shows the step's name.
@@ -56,7 +107,7 @@ impl Progress {
                     self.wipe();
                     return done;
                 }
-                Err(_) => self.beat(what),
+                Err(_) => self.status(what),
             }
         }
     }
@@ -78,28 +129,31 @@ impl Progress {
                 self.wipe();
                 return Err(Failure::new(format!("gave up after {} s: {what}", limit.as_secs())));
             }
-            self.beat(what);
+            self.status(what);
             tokio::time::sleep(BEAT).await;
         }
     }
 
-    fn beat(&self, what: &str) {
-        if self.moves {
-            let frame = self.frame.get();
-            self.frame.set((frame + 1) % FRAMES.len());
-            let at = format!("{:>6.1} s", self.began.elapsed().as_secs_f64());
-            self.write(&format!("\r\x1b[K{}  {} {what}", self.paint.faint(&at), FRAMES[frame]));
+    /// Shows a moving sign and `what` on a terminal, until the next line.
+    pub fn status(&self, what: &str) {
+        if !self.moves {
+            return;
         }
+        let frame = self.frame.get();
+        self.frame.set((frame + 1) % FRAMES.len());
+        self.has_status.set(true);
+        // A status that wraps could not be wiped.
+        let size = rustix::termios::tcgetwinsize(std::io::stdout());
+        let columns = size.ok().map(|it| usize::from(it.ws_col)).filter(|it| *it > 0).unwrap_or(80);
+        let at = self.time();
+        let what: String = what.chars().take(columns.saturating_sub(at.len() + 5)).collect();
+        self.write(&format!("\r\x1b[K{}  {} {what}", self.paint.faint(&at), FRAMES[frame]));
     }
 
-    fn wipe(&self) {
-        if self.moves {
+    pub fn wipe(&self) {
+        if self.has_status.replace(false) {
             self.write("\r\x1b[K");
         }
-    }
-
-    fn line(&self, text: &str) {
-        self.write(&format!("{text}\n"));
     }
 
     /// The reader may be gone. The exit code still matters.
