@@ -2,5 +2,7 @@
 
 pub mod dice;
 pub mod report;
+pub mod judge;
+pub mod record;
 pub mod scenario;
 pub mod timeline;

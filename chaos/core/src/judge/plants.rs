@@ -1,0 +1,77 @@
+//! The bugs that `--plant` puts between clients and nodes, to show that each check can fail.
+
+use super::Check;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Plant {
+    DropMessage,
+    RepeatMessage,
+    SwapMessages,
+    SwallowWill,
+    ForgetRetain,
+    DropShadowWrite,
+    ChangeReading,
+    DropRow,
+    MuteSensor,
+    LeakMessage,
+    RefuseClient,
+    LyingDisk,
+}
+
+impl Plant {
+    pub const ALL: [Self; 12] = [
+        Self::DropMessage,
+        Self::RepeatMessage,
+        Self::SwapMessages,
+        Self::SwallowWill,
+        Self::ForgetRetain,
+        Self::DropShadowWrite,
+        Self::ChangeReading,
+        Self::DropRow,
+        Self::MuteSensor,
+        Self::LeakMessage,
+        Self::RefuseClient,
+        Self::LyingDisk,
+    ];
+
+    /// The plants of one word. `all` leaves out the lying disk, which breaks several promises at once.
+    pub fn named(word: &str) -> Result<Vec<Self>, String> {
+        let fits = |it: &Self| it.name() == word || (word == "all" && *it != Self::LyingDisk);
+        let found: Vec<Self> = Self::ALL.into_iter().filter(fits).collect();
+        if found.is_empty() {
+            let names = Self::ALL.map(Self::name).join(", ");
+            return Err(format!("there is no planted bug {word:?}; choose all, or one of {names}"));
+        }
+        Ok(found)
+    }
+
+    pub fn name(self) -> &'static str {
+        self.row().0
+    }
+
+    /// The check that must find the bug.
+    pub fn check(self) -> Check {
+        self.row().1
+    }
+
+    pub fn description(self) -> &'static str {
+        self.row().2
+    }
+
+    fn row(self) -> (&'static str, Check, &'static str) {
+        match self {
+            Self::DropMessage => ("drop-message", Check::Delivery, "a QoS 1 message is acknowledged and dropped"),
+            Self::RepeatMessage => ("repeat-message", Check::Once, "a QoS 2 message reaches a subscriber twice"),
+            Self::SwapMessages => ("swap-messages", Check::Order, "two messages of one topic change places"),
+            Self::SwallowWill => ("swallow-will", Check::Presence, "the wills of a device are not published"),
+            Self::ForgetRetain => ("forget-retain", Check::Retained, "messages are delivered and not retained"),
+            Self::DropShadowWrite => ("drop-shadow-write", Check::Shadows, "reports of a device are accepted and not stored"),
+            Self::ChangeReading => ("change-reading", Check::Windows, "a rule adds up wrong values"),
+            Self::DropRow => ("drop-row", Check::Sink, "the sink's server confirms a row and drops it"),
+            Self::MuteSensor => ("mute-sensor", Check::Health, "a device that sends is judged as silent"),
+            Self::LeakMessage => ("leak-message", Check::Share, "a message of the cloud reaches a site that must not have it"),
+            Self::RefuseClient => ("refuse-client", Check::Service, "a healthy node refuses a message"),
+            Self::LyingDisk => ("lying-disk", Check::Delivery, "after a kill, the store is an older copy"),
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! The checks, their outcomes, and the violations.
+
+use serde::Serialize;
+
+use super::Excuse;
+use crate::scenario::NodeIndex;
+use crate::timeline::Micros;
+
+/// Violations that a verdict lists for one check. Further ones are only counted.
+pub const VIOLATIONS_LISTED_MAX: usize = 40;
+/// Lines with messages in one violation.
+pub const MESSAGES_LISTED_MAX: usize = 12;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Check {
+    Delivery,
+    Once,
+    Order,
+    Presence,
+    Retained,
+    Shadows,
+    Windows,
+    Sink,
+    Health,
+    Share,
+    Service,
+    Nodes,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct Verdict {
+    /// In the order of [`Check::ALL`].
+    pub checks: Vec<Outcome>,
+    /// By check. The run has passed if this list is empty.
+    pub violations: Vec<Violation>,
+    /// The deliveries to persistent sessions that are missing without an excuse.
+    pub owed: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct Outcome {
+    pub check: Check,
+    /// The things that were judged as right or as wrong, such as deliveries. Excused things do not count.
+    pub evidence: u64,
+    /// The things that were wrong. One violation can stand for many.
+    pub wrong: u64,
+    /// The violations that the verdict does not list.
+    pub left_out: u64,
+    pub excused: Vec<Excused>,
+    /// Why the check does not apply to these nodes. A check that applies and has no evidence is a violation.
+    pub not_checked: Option<&'static str>,
+}
+
+/// The things that would be wrong, if the docs did not state a limit.
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct Excused {
+    pub excuse: Excuse,
+    /// The limit, as a sentence.
+    pub limit: &'static str,
+    /// The page that states the limit.
+    pub page: &'static str,
+    pub count: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize)]
+pub struct Violation {
+    pub check: Check,
+    pub at: Micros,
+    pub nodes: Vec<NodeIndex>,
+    pub clients: Vec<String>,
+    /// One sentence.
+    pub summary: String,
+    /// One line for each message or observation, with times in seconds of the run.
+    pub messages: Vec<String>,
+}
+
+impl Check {
+    pub const ALL: [Self; 12] = [
+        Self::Delivery,
+        Self::Once,
+        Self::Order,
+        Self::Presence,
+        Self::Retained,
+        Self::Shadows,
+        Self::Windows,
+        Self::Sink,
+        Self::Health,
+        Self::Share,
+        Self::Service,
+        Self::Nodes,
+    ];
+
+    pub fn name(self) -> &'static str {
+        self.words().0
+    }
+
+    /// What the evidence counts, in the plural.
+    pub fn unit(self) -> &'static str {
+        self.words().1
+    }
+
+    pub fn promise(self) -> &'static str {
+        self.words().2
+    }
+
+    fn words(self) -> (&'static str, &'static str, &'static str) {
+        match self {
+            Self::Delivery => ("delivery", "deliveries", "An acknowledged message reaches each session that has subscribed to it."),
+            Self::Once => ("once", "deliveries", "A QoS 2 message arrives once."),
+            Self::Order => ("order", "deliveries", "The messages of one publisher on one topic arrive in their order."),
+            Self::Presence => ("presence", "states", "A will is published, and the retained status of a device is that of its last connection."),
+            Self::Retained => ("retained", "values", "All nodes and subscribers end with the last retained message of each topic."),
+            Self::Shadows => ("shadows", "values", "All nodes end with the last write of each value of a shadow, under one version."),
+            Self::Windows => ("windows", "messages", "A rule counts each message once, in the window of its own time."),
+            Self::Sink => ("sink", "messages", "A sink sends each message in order, under one id of its own."),
+            Self::Health => ("health", "silences", "A device is down while it is silent and only then, with one event."),
+            Self::Share => ("share", "messages", "A node gets nothing from outside its share."),
+            Self::Service => ("service", "messages", "A running node serves its own clients, whatever happens to other nodes."),
+            Self::Nodes => ("nodes", "nodes", "No node ends or panics by itself, and all nodes link again."),
+        }
+    }
+}
+
+impl Verdict {
+    pub(super) fn new() -> Self {
+        let outcome = |check| Outcome { check, evidence: 0, wrong: 0, left_out: 0, excused: Vec::new(), not_checked: None };
+        Self { checks: Check::ALL.map(outcome).into(), violations: Vec::new(), owed: 0 }
+    }
+
+    pub fn has_passed(&self) -> bool {
+        self.violations.is_empty()
+    }
+
+    pub fn of(&self, check: Check) -> &Outcome {
+        &self.checks[check as usize]
+    }
+
+    pub(super) fn right(&mut self, check: Check, count: usize) {
+        self.checks[check as usize].evidence += count as u64;
+    }
+
+    pub(super) fn excuse(&mut self, check: Check, excuse: Excuse) {
+        let excused = &mut self.checks[check as usize].excused;
+        match excused.iter_mut().find(|it| it.excuse == excuse) {
+            Some(known) => known.count += 1,
+            None => excused.push(Excused { excuse, limit: excuse.limit(), page: excuse.page(), count: 1 }),
+        }
+    }
+
+    /// Adds a violation that stands for `count` wrong things.
+    pub(super) fn wrong(&mut self, count: usize, mut violation: Violation) {
+        let listed = self.violations.iter().filter(|it| it.check == violation.check).count();
+        let outcome = &mut self.checks[violation.check as usize];
+        outcome.evidence += count as u64;
+        outcome.wrong += count as u64;
+        if listed == VIOLATIONS_LISTED_MAX {
+            outcome.left_out += 1;
+            return;
+        }
+        violation.nodes.sort_unstable();
+        violation.nodes.dedup();
+        violation.clients.dedup();
+        let place = self.violations.partition_point(|it| it.check as u8 <= violation.check as u8);
+        self.violations.insert(place, violation);
+    }
+}
