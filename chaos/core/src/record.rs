@@ -32,8 +32,8 @@ pub struct Record {
     pub quiet: Option<Micros>,
     /// The configuration has `durability = "memory"`.
     pub acknowledges_from_memory: bool,
-    /// The configuration has a section `[limits]` of the user's.
-    pub has_own_limits: bool,
+    /// The configuration has a rule of `limits.queue_full` with the policy `refuse`.
+    pub has_refusing_queues: bool,
     pub clients: Vec<Client>,
     pub streams: Vec<Stream>,
     /// In the order of their time.

@@ -1,0 +1,187 @@
+//! The checks of what subscribers got: delivery, once, order, share, and the wills of presence.
+
+use super::case::{Case, RELINK, TRANSIT, counted, end, is_will, time};
+use super::missing::{self, Drops, Receiver};
+use super::{Check, Excuse, MESSAGES_LISTED_MAX, Verdict, Violation};
+use crate::record::{Arrival, ClientIndex, Kind, REMOVED, Sent, Stream};
+use crate::scenario::Fault;
+use crate::timeline::Micros;
+
+/// One stream at one subscriber.
+struct Flow<'a> {
+    case: &'a Case<'a>,
+    stream: &'a Stream,
+    client: ClientIndex,
+    arrivals: &'a [Arrival],
+    /// The first arrival of each number.
+    arrived: Vec<Option<Micros>>,
+}
+
+pub(super) fn check(case: &Case, verdict: &mut Verdict) {
+    let (record, all_drops) = (case.record, Drops::of(case));
+    let acknowledged = |stream: &Stream| stream.sent.iter().filter_map(Sent::acknowledged).count();
+    let counts: Vec<usize> = record.streams.iter().map(acknowledged).collect();
+    for (client, subscriber) in record.clients.iter().enumerate().filter(|it| !it.1.filters.is_empty()) {
+        let mut drops = all_drops.clone();
+        for (index, stream) in record.streams.iter().enumerate() {
+            let arrivals = case.arrivals(index, client);
+            let is_wanted = stream.kind != Kind::Shadow && subscriber.wants(&stream.topic);
+            if !is_wanted && arrivals.is_empty() {
+                continue;
+            }
+            let mut flow = Flow { case, stream, client, arrivals, arrived: Vec::new() };
+            if is_wanted && stream.reaches(case.scenario, subscriber.node) {
+                flow.check(verdict, &mut drops);
+            } else if arrivals.is_empty() {
+                verdict.right(Check::Share, counts[index]);
+            } else {
+                let numbers: Vec<u32> = arrivals.iter().map(|it| it.number).collect();
+                flow.wrong(verdict, Check::Share, &numbers, "from outside its share reached");
+            }
+        }
+    }
+    for stray in &record.strays {
+        let client = &record.clients[stray.client];
+        let summary = format!("{} got a message that no client has sent", client.name);
+        let (nodes, clients, messages) = (vec![client.node], vec![client.name.clone()], vec![stray.text.clone()]);
+        verdict.wrong(1, Violation { check: Check::Delivery, at: stray.at, nodes, clients, summary, messages });
+    }
+}
+
+impl Flow<'_> {
+    fn check(&mut self, verdict: &mut Verdict, drops: &mut Drops) {
+        let (case, stream) = (self.case, self.stream);
+        let is_persistent = case.record.clients[self.client].is_persistent;
+        self.arrived = vec![None; stream.sent.len()];
+        let (mut repeated, mut late, mut highest) = (Vec::new(), Vec::new(), None);
+        for arrival in self.arrivals.iter().filter(|it| it.number != REMOVED) {
+            let Some(first) = self.arrived.get_mut(arrival.number as usize) else { continue };
+            let sent = &stream.sent[arrival.number as usize];
+            let is_repeat = first.is_some();
+            first.get_or_insert(arrival.at);
+            let is_late = highest.is_some_and(|highest| arrival.number < highest);
+            highest = highest.max(Some(arrival.number));
+            if arrival.is_retained_copy || sent.at < case.record.began {
+                continue;
+            }
+            if stream.qos == 2 && is_persistent {
+                if !is_repeat {
+                    verdict.right(Check::Once, 1);
+                } else if let Some(excuse) = self.excuse_repeat(sent, arrival.at) {
+                    verdict.excuse(Check::Once, excuse);
+                } else {
+                    repeated.push(arrival.number);
+                }
+            }
+            let check = match stream.kind {
+                _ if is_repeat || !is_persistent => continue,
+                Kind::Plain | Kind::Meter => Check::Order,
+                Kind::Presence if is_will(stream, arrival.number) && sent.acknowledged().is_some() => Check::Presence,
+                _ => continue,
+            };
+            if !is_late {
+                verdict.right(check, (check == Check::Order).into());
+            } else if let Some(excuse) = self.excuse_lateness(sent, arrival.at) {
+                verdict.excuse(check, excuse);
+            } else {
+                late.push(arrival.number);
+            }
+        }
+        let is_presence = stream.kind == Kind::Presence;
+        self.wrong(verdict, Check::Once, &repeated, "with QoS 2 came again to");
+        self.wrong(verdict, if is_presence { Check::Presence } else { Check::Order }, &late, "came behind a later one to");
+
+        let check = if is_presence { Check::Presence } else { Check::Delivery };
+        let receiver = (Receiver::Client(self.client), drops);
+        let excuse = |number, sent: &Sent| self.excuse_absence(number, sent);
+        let missing = missing::find(case, verdict, check, (stream, &self.arrived), receiver, &excuse);
+        verdict.owed += if is_persistent { missing.len() as u64 } else { 0 };
+        self.wrong(verdict, check, &missing, "never reached");
+    }
+
+    /// QoS 2 holds through any crash for clients that stay at their nodes.
+    fn excuse_repeat(&self, sent: &Sent, again: Micros) -> Option<Excuse> {
+        let (case, from) = (self.case, sent.at.saturating_sub(RELINK));
+        let parties = [self.client, sent.client as usize];
+        let route = case.route(sent.node(), case.record.clients[self.client].node);
+        let lost = |it: &&crate::timeline::Episode| it.lost_data || matches!(it.fault, Fault::Kill { .. });
+        let mut losses = case.losses.iter().copied().filter(lost);
+        if losses.any(|it| route.contains(&it.fault.node()) && it.began <= again && end(it) >= sent.at) {
+            return Some(Excuse::KilledInExchange);
+        }
+        if !parties.iter().any(|client| case.has_moved(*client, sent.at, again)) {
+            return None;
+        }
+        let is_member = |fault: Fault| case.hub(fault.node()).is_none();
+        if case.during(from, again, &|it| is_member(it) && matches!(it, Fault::Kill { .. } | Fault::LoseDisk { .. })) {
+            return Some(Excuse::KilledInExchange);
+        }
+        let cuts = |it: Fault| match it {
+            Fault::Partition { path } | Fault::Loss { path, .. } => is_member(it) && path.to.is_none_or(|to| case.hub(to).is_none()),
+            Fault::Pause { .. } | Fault::Readdress { .. } | Fault::Clock { .. } => is_member(it),
+            _ => false,
+        };
+        if case.during(from, again, &cuts) {
+            return Some(Excuse::BothSidesOfCut);
+        }
+        let is_near = |it: &&crate::timeline::Episode| it.fault.ends_process() && is_member(it.fault) && it.began <= again && end(it) >= from;
+        let stops: Vec<_> = case.episodes.iter().filter(is_near).collect();
+        if stops.windows(2).any(|pair| pair[1].began < end(pair[0]).saturating_add(RELINK)) {
+            return Some(Excuse::StopsTooClose);
+        }
+        let is_back_early = stops.iter().any(|stop| {
+            let (node, started) = (stop.fault.node(), end(stop).saturating_add(TRANSIT));
+            let mut connections = parties.iter().flat_map(|it| case.record.clients[*it].connections_in(stop.began, started));
+            connections.any(|it| it.node == node && it.opened > stop.began)
+        });
+        is_back_early.then_some(Excuse::BackBeforeLink)
+    }
+
+    fn excuse_lateness(&self, sent: &Sent, arrived: Micros) -> Option<Excuse> {
+        let (case, node) = (self.case, self.case.record.clients[self.client].node);
+        let sender = sent.client as usize;
+        if self.stream.kind == Kind::Presence {
+            let nodes = if case.record.clients[sender].roams { case.members.clone() } else { case.route(sent.node(), node) };
+            return case.were_apart(&nodes, sent.at, arrived).then_some(Excuse::LateRetained);
+        }
+        if case.has_moved(self.client, sent.at, arrived) || case.has_moved(sender, sent.at, arrived) {
+            return Some(Excuse::SessionMoved);
+        }
+        let is_held = case.losses.iter().any(|it| it.fault.node() == node && it.began <= arrived && sent.at <= case.linked_again(&case.members, end(it)));
+        is_held.then_some(Excuse::HeldMessages)
+    }
+
+    fn excuse_absence(&self, number: u32, sent: &Sent) -> Option<Excuse> {
+        let (case, subscriber) = (self.case, &self.case.record.clients[self.client]);
+        if !subscriber.is_persistent {
+            let route = case.route(sent.node(), subscriber.node);
+            let is_cut = route.len() > 1 && case.were_apart(&route, sent.at, sent.acknowledged()?);
+            return is_cut.then_some(Excuse::CleanSession);
+        }
+        // A will is skipped only in favour of a later connection, and only if that connection could overtake the will.
+        let device = &case.record.clients[sent.client as usize];
+        let next = device.connections.get(device.connections.partition_point(|it| it.opened < sent.at))?;
+        let is_overtaken = if device.roams {
+            case.were_apart(&case.members, sent.at, next.opened)
+        } else {
+            let stops = |it: Fault| it.node() == sent.node() && (it.ends_process() || matches!(it, Fault::FullDisk { .. }));
+            case.during(sent.at, next.opened, &stops)
+        };
+        (is_will(self.stream, number) && is_overtaken).then_some(Excuse::WillSkipped)
+    }
+
+    fn wrong(&self, verdict: &mut Verdict, check: Check, numbers: &[u32], what: &str) {
+        if numbers.is_empty() {
+            return;
+        }
+        let (case, name) = (self.case, &self.case.record.clients[self.client].name);
+        let summary = format!("{} of {} {what} {name}", counted(numbers.len(), "message"), self.stream.topic);
+        let times = |number: u32| {
+            let copies = self.arrivals.iter().filter(|it| it.number == number).take(MESSAGES_LISTED_MAX);
+            let copies: Vec<String> = copies.map(|it| format!("at {} at {}", case.node(it.node.into()), time(it.at))).collect();
+            if copies.is_empty() { String::new() } else { format!(", arrived {}", copies.join(" and ")) }
+        };
+        let violation = case.violation(check, summary, self.stream, numbers, &times);
+        verdict.wrong(numbers.len(), case.at_client(violation, self.client));
+    }
+}
