@@ -1,8 +1,8 @@
 //! The decisions of `outpost lab chaos`: scripts, seeded plans, the judge and the report.
 
 pub mod dice;
-pub mod report;
 pub mod judge;
 pub mod record;
+pub mod report;
 pub mod scenario;
 pub mod timeline;

@@ -232,7 +232,9 @@ impl Record {
         };
         let mut all = Vec::new();
         let first = self.acknowledgements.partition_point(|it| it.0 < from);
-        for &(at, stream, number) in self.acknowledgements[first..].iter().take_while(|it| it.0 < until) {
+        for &(at, stream, number) in
+            self.acknowledgements[first..].iter().take_while(|it| it.0 < until)
+        {
             if let Some(sent) = plain(stream, number) {
                 let micros = at.saturating_sub(sent.at);
                 all.push(Latency { at, node: sent.node(), of: Measured::Acknowledged, micros });

@@ -43,7 +43,8 @@ impl<'a> Case<'a> {
 
     pub fn arrivals(&self, stream: StreamIndex, client: ClientIndex) -> &[Arrival] {
         let key = (stream as u32, client as u32);
-        let rest = &self.arrivals[self.arrivals.partition_point(|it| (it.stream, it.client) < key)..];
+        let rest =
+            &self.arrivals[self.arrivals.partition_point(|it| (it.stream, it.client) < key)..];
         &rest[..rest.partition_point(|it| (it.stream, it.client) == key)]
     }
 
@@ -69,7 +70,9 @@ impl<'a> Case<'a> {
 
     /// Whether one of the nodes may have lacked a working link to another one, at some time from `from` to `until`.
     pub fn were_apart(&self, nodes: &[NodeIndex], from: Micros, until: Micros) -> bool {
-        self.during(from.saturating_sub(RELINK), until + TRANSIT, &|fault| self.separates(fault, nodes))
+        self.during(from.saturating_sub(RELINK), until + TRANSIT, &|fault| {
+            self.separates(fault, nodes)
+        })
     }
 
     /// The first time from `at` on at which the nodes have had [`RELINK`] without a fault between them.
@@ -119,13 +122,18 @@ impl<'a> Case<'a> {
         let Some(sent) = stream.sent.get(number as usize) else {
             return format!("{what} of {topic}: never sent");
         };
-        let (client, node) = (&self.record.clients[sent.client as usize].name, self.node(sent.node()));
+        let (client, node) =
+            (&self.record.clients[sent.client as usize].name, self.node(sent.node()));
         let times = match sent.answer {
             Answer::Acknowledged(at) if is_will(stream, number) => format!("due at {}", time(at)),
             Answer::None if is_will(stream, number) => format!("set at {}", time(sent.at)),
             Answer::None => format!("sent at {}, not acknowledged", time(sent.at)),
-            Answer::Acknowledged(at) => format!("sent at {}, acknowledged at {}", time(sent.at), time(at)),
-            Answer::Refused(at, code) => format!("sent at {}, refused with {code:#04x} at {}", time(sent.at), time(at)),
+            Answer::Acknowledged(at) => {
+                format!("sent at {}, acknowledged at {}", time(sent.at), time(at))
+            }
+            Answer::Refused(at, code) => {
+                format!("sent at {}, refused with {code:#04x} at {}", time(sent.at), time(at))
+            }
         };
         format!("{what} of {topic}, from {client} at {node}: {times}")
     }
@@ -139,7 +147,14 @@ impl<'a> Case<'a> {
         numbers: &[u32],
         more: &dyn Fn(u32) -> String,
     ) -> Violation {
-        let mut violation = Violation { check, at: Micros::MAX, nodes: Vec::new(), clients: Vec::new(), summary, messages: Vec::new() };
+        let mut violation = Violation {
+            check,
+            at: Micros::MAX,
+            nodes: Vec::new(),
+            clients: Vec::new(),
+            summary,
+            messages: Vec::new(),
+        };
         for &number in numbers.iter().take(MESSAGES_LISTED_MAX) {
             violation.messages.push(self.message(stream, number) + &more(number));
             if let Some(sent) = stream.sent.get(number as usize) {

@@ -21,7 +21,9 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
     let (record, all_drops) = (case.record, Drops::of(case));
     let acknowledged = |stream: &Stream| stream.sent.iter().filter_map(Sent::acknowledged).count();
     let counts: Vec<usize> = record.streams.iter().map(acknowledged).collect();
-    for (client, subscriber) in record.clients.iter().enumerate().filter(|it| !it.1.filters.is_empty()) {
+    for (client, subscriber) in
+        record.clients.iter().enumerate().filter(|it| !it.1.filters.is_empty())
+    {
         let mut drops = all_drops.clone();
         for (index, stream) in record.streams.iter().enumerate() {
             let arrivals = case.arrivals(index, client);
@@ -43,8 +45,12 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
     for stray in &record.strays {
         let client = &record.clients[stray.client];
         let summary = format!("{} got a message that no client has sent", client.name);
-        let (nodes, clients, messages) = (vec![client.node], vec![client.name.clone()], vec![stray.text.clone()]);
-        verdict.wrong(1, Violation { check: Check::Delivery, at: stray.at, nodes, clients, summary, messages });
+        let (nodes, clients, messages) =
+            (vec![client.node], vec![client.name.clone()], vec![stray.text.clone()]);
+        verdict.wrong(
+            1,
+            Violation { check: Check::Delivery, at: stray.at, nodes, clients, summary, messages },
+        );
     }
 }
 
@@ -76,7 +82,11 @@ impl Flow<'_> {
             let check = match stream.kind {
                 _ if is_repeat || !is_persistent => continue,
                 Kind::Plain | Kind::Meter => Check::Order,
-                Kind::Presence if is_will(stream, arrival.number) && sent.acknowledged().is_some() => Check::Presence,
+                Kind::Presence
+                    if is_will(stream, arrival.number) && sent.acknowledged().is_some() =>
+                {
+                    Check::Presence
+                }
                 _ => continue,
             };
             if !is_late {
@@ -89,12 +99,18 @@ impl Flow<'_> {
         }
         let is_presence = stream.kind == Kind::Presence;
         self.wrong(verdict, Check::Once, &repeated, "with QoS 2 came again to");
-        self.wrong(verdict, if is_presence { Check::Presence } else { Check::Order }, &late, "came behind a later one to");
+        self.wrong(
+            verdict,
+            if is_presence { Check::Presence } else { Check::Order },
+            &late,
+            "came behind a later one to",
+        );
 
         let check = if is_presence { Check::Presence } else { Check::Delivery };
         let receiver = (Receiver::Client(self.client), drops);
         let excuse = |number, sent: &Sent| self.excuse_absence(number, sent);
-        let missing = missing::find(case, verdict, check, (stream, &self.arrived), receiver, &excuse);
+        let missing =
+            missing::find(case, verdict, check, (stream, &self.arrived), receiver, &excuse);
         verdict.owed += if is_persistent { missing.len() as u64 } else { 0 };
         self.wrong(verdict, check, &missing, "never reached");
     }
@@ -104,34 +120,45 @@ impl Flow<'_> {
         let (case, from) = (self.case, sent.at.saturating_sub(RELINK));
         let parties = [self.client, sent.client as usize];
         let route = case.route(sent.node(), case.record.clients[self.client].node);
-        let lost = |it: &&crate::timeline::Episode| it.lost_data || matches!(it.fault, Fault::Kill { .. });
+        let lost =
+            |it: &&crate::timeline::Episode| it.lost_data || matches!(it.fault, Fault::Kill { .. });
         let mut losses = case.losses.iter().copied().filter(lost);
-        if losses.any(|it| route.contains(&it.fault.node()) && it.began <= again && end(it) >= sent.at) {
+        if losses
+            .any(|it| route.contains(&it.fault.node()) && it.began <= again && end(it) >= sent.at)
+        {
             return Some(Excuse::KilledInExchange);
         }
         if !parties.iter().any(|client| case.has_moved(*client, sent.at, again)) {
             return None;
         }
         let is_member = |fault: Fault| case.hub(fault.node()).is_none();
-        if case.during(from, again, &|it| is_member(it) && matches!(it, Fault::Kill { .. } | Fault::LoseDisk { .. })) {
+        if case.during(from, again, &|it| {
+            is_member(it) && matches!(it, Fault::Kill { .. } | Fault::LoseDisk { .. })
+        }) {
             return Some(Excuse::KilledInExchange);
         }
         let cuts = |it: Fault| match it {
-            Fault::Partition { path } | Fault::Loss { path, .. } => is_member(it) && path.to.is_none_or(|to| case.hub(to).is_none()),
+            Fault::Partition { path } | Fault::Loss { path, .. } => {
+                is_member(it) && path.to.is_none_or(|to| case.hub(to).is_none())
+            }
             Fault::Pause { .. } | Fault::Readdress { .. } | Fault::Clock { .. } => is_member(it),
             _ => false,
         };
         if case.during(from, again, &cuts) {
             return Some(Excuse::BothSidesOfCut);
         }
-        let is_near = |it: &&crate::timeline::Episode| it.fault.ends_process() && is_member(it.fault) && it.began <= again && end(it) >= from;
+        let is_near = |it: &&crate::timeline::Episode| {
+            it.fault.ends_process() && is_member(it.fault) && it.began <= again && end(it) >= from
+        };
         let stops: Vec<_> = case.episodes.iter().filter(is_near).collect();
         if stops.windows(2).any(|pair| pair[1].began < end(pair[0]).saturating_add(RELINK)) {
             return Some(Excuse::StopsTooClose);
         }
         let is_back_early = stops.iter().any(|stop| {
             let (node, started) = (stop.fault.node(), end(stop).saturating_add(TRANSIT));
-            let mut connections = parties.iter().flat_map(|it| case.record.clients[*it].connections_in(stop.began, started));
+            let mut connections = parties
+                .iter()
+                .flat_map(|it| case.record.clients[*it].connections_in(stop.began, started));
             connections.any(|it| it.node == node && it.opened > stop.began)
         });
         is_back_early.then_some(Excuse::BackBeforeLink)
@@ -141,13 +168,22 @@ impl Flow<'_> {
         let (case, node) = (self.case, self.case.record.clients[self.client].node);
         let sender = sent.client as usize;
         if self.stream.kind == Kind::Presence {
-            let nodes = if case.record.clients[sender].roams { case.members.clone() } else { case.route(sent.node(), node) };
+            let nodes = if case.record.clients[sender].roams {
+                case.members.clone()
+            } else {
+                case.route(sent.node(), node)
+            };
             return case.were_apart(&nodes, sent.at, arrived).then_some(Excuse::LateRetained);
         }
-        if case.has_moved(self.client, sent.at, arrived) || case.has_moved(sender, sent.at, arrived) {
+        if case.has_moved(self.client, sent.at, arrived) || case.has_moved(sender, sent.at, arrived)
+        {
             return Some(Excuse::SessionMoved);
         }
-        let is_held = case.losses.iter().any(|it| it.fault.node() == node && it.began <= arrived && sent.at <= case.linked_again(&case.members, end(it)));
+        let is_held = case.losses.iter().any(|it| {
+            it.fault.node() == node
+                && it.began <= arrived
+                && sent.at <= case.linked_again(&case.members, end(it))
+        });
         is_held.then_some(Excuse::HeldMessages)
     }
 
@@ -160,11 +196,15 @@ impl Flow<'_> {
         }
         // A will is skipped only in favour of a later connection, and only if that connection could overtake the will.
         let device = &case.record.clients[sent.client as usize];
-        let next = device.connections.get(device.connections.partition_point(|it| it.opened < sent.at))?;
+        let next =
+            device.connections.get(device.connections.partition_point(|it| it.opened < sent.at))?;
         let is_overtaken = if device.roams {
             case.were_apart(&case.members, sent.at, next.opened)
         } else {
-            let stops = |it: Fault| it.node() == sent.node() && (it.ends_process() || matches!(it, Fault::FullDisk { .. }));
+            let stops = |it: Fault| {
+                it.node() == sent.node()
+                    && (it.ends_process() || matches!(it, Fault::FullDisk { .. }))
+            };
             case.during(sent.at, next.opened, &stops)
         };
         (is_will(self.stream, number) && is_overtaken).then_some(Excuse::WillSkipped)
@@ -175,11 +215,19 @@ impl Flow<'_> {
             return;
         }
         let (case, name) = (self.case, &self.case.record.clients[self.client].name);
-        let summary = format!("{} of {} {what} {name}", counted(numbers.len(), "message"), self.stream.topic);
+        let summary =
+            format!("{} of {} {what} {name}", counted(numbers.len(), "message"), self.stream.topic);
         let times = |number: u32| {
-            let copies = self.arrivals.iter().filter(|it| it.number == number).take(MESSAGES_LISTED_MAX);
-            let copies: Vec<String> = copies.map(|it| format!("at {} at {}", case.node(it.node.into()), time(it.at))).collect();
-            if copies.is_empty() { String::new() } else { format!(", arrived {}", copies.join(" and ")) }
+            let copies =
+                self.arrivals.iter().filter(|it| it.number == number).take(MESSAGES_LISTED_MAX);
+            let copies: Vec<String> = copies
+                .map(|it| format!("at {} at {}", case.node(it.node.into()), time(it.at)))
+                .collect();
+            if copies.is_empty() {
+                String::new()
+            } else {
+                format!(", arrived {}", copies.join(" and "))
+            }
         };
         let violation = case.violation(check, summary, self.stream, numbers, &times);
         verdict.wrong(numbers.len(), case.at_client(violation, self.client));

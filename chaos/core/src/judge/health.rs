@@ -22,12 +22,14 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
     for sensor in &case.record.sensors {
         let beats = &case.record.streams[sensor.beats];
         let silences = silences(beats);
-        let (client, node) = (&case.record.clients[sensor.client], case.record.clients[sensor.client].node);
+        let (client, node) =
+            (&case.record.clients[sensor.client], case.record.clients[sensor.client].node);
         let wrong = |verdict: &mut Verdict, what: String, at: Micros| {
             let last = beats.sent.partition_point(|it| it.at <= at) as u32;
             let numbers: Vec<u32> = (last.saturating_sub(3)..last).collect();
             let summary = format!("{} {what}", client.name);
-            let mut violation = case.violation(Check::Health, summary, beats, &numbers, &|_| String::new());
+            let mut violation =
+                case.violation(Check::Health, summary, beats, &numbers, &|_| String::new());
             violation.at = at;
             verdict.wrong(1, violation);
         };
@@ -40,20 +42,41 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
             let silence = silence.filter(|it| it.from <= look.answered);
             match silence {
                 _ if has_failed => {}
-                Some(silence) if look.is_down && !was_down => failures.push((silence.from, look.answered)),
+                Some(silence) if look.is_down && !was_down => {
+                    failures.push((silence.from, look.answered))
+                }
                 None if look.is_down => {
                     has_failed = true;
-                    wrong(verdict, format!("was down at {}, although it was sending", time(look.asked)), look.asked);
+                    wrong(
+                        verdict,
+                        format!("was down at {}, although it was sending", time(look.asked)),
+                        look.asked,
+                    );
                 }
                 _ if look.is_down => {}
                 _ => {
                     if let Some(since) = overdue(beats, look) {
                         has_failed = true;
-                        let stops = |it: Fault| it.node() == node && (it.ends_process() || matches!(it, Fault::Pause { .. }));
-                        if case.during(since.max(look.asked.saturating_sub(AFTER_RESTART + PATIENCE)), look.answered, &stops) {
+                        let stops = |it: Fault| {
+                            it.node() == node
+                                && (it.ends_process() || matches!(it, Fault::Pause { .. }))
+                        };
+                        if case.during(
+                            since.max(look.asked.saturating_sub(AFTER_RESTART + PATIENCE)),
+                            look.answered,
+                            &stops,
+                        ) {
                             verdict.excuse(Check::Health, Excuse::OwnDowntime);
                         } else {
-                            wrong(verdict, format!("was not down at {}, although it was silent since {}", time(look.asked), time(since)), look.asked);
+                            wrong(
+                                verdict,
+                                format!(
+                                    "was not down at {}, although it was silent since {}",
+                                    time(look.asked),
+                                    time(since)
+                                ),
+                                look.asked,
+                            );
                         }
                     }
                 }
@@ -68,19 +91,32 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
         let mut unmatched = alarms.iter().peekable();
         for (from, seen) in failures {
             while unmatched.next_if(|at| **at < from).is_some() {}
-            let is_lost = || case.losses.iter().any(|it| it.fault.node() == node && end(it) >= seen);
+            let is_lost =
+                || case.losses.iter().any(|it| it.fault.node() == node && end(it) >= seen);
             // The node had no time to store this state.
-            let is_cut_short = || case.during(seen, seen + SECOND, &|it| it == Fault::Kill { node });
+            let is_cut_short =
+                || case.during(seen, seen + SECOND, &|it| it == Fault::Kill { node });
             if unmatched.next().is_some() {
                 verdict.right(Check::Health, 1);
             } else if is_lost() {
                 verdict.excuse(Check::Health, Excuse::LostDisk);
             } else if !is_cut_short() {
-                wrong(verdict, format!("has fewer events than failures, of which the last was at {}", time(seen)), seen);
+                wrong(
+                    verdict,
+                    format!(
+                        "has fewer events than failures, of which the last was at {}",
+                        time(seen)
+                    ),
+                    seen,
+                );
             }
         }
         if let Some(at) = alarms.get(silences.len()) {
-            wrong(verdict, format!("has {} events for {} silences", alarms.len(), silences.len()), *at);
+            wrong(
+                verdict,
+                format!("has {} events for {} silences", alarms.len(), silences.len()),
+                *at,
+            );
         }
     }
 }
@@ -89,7 +125,8 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
 fn silences(beats: &Stream) -> Vec<Silence> {
     let (mut all, mut heard) = (Vec::new(), None);
     let from = |heard: Micros| heard + SILENT_AFTER - ROUNDING;
-    for (sent, acknowledged) in beats.sent.iter().filter_map(|it| Some((it.at, it.acknowledged()?))) {
+    for (sent, acknowledged) in beats.sent.iter().filter_map(|it| Some((it.at, it.acknowledged()?)))
+    {
         if let Some(from) = heard.map(from).filter(|from| *from <= acknowledged) {
             all.push(Silence { from, until: acknowledged + PATIENCE });
         }

@@ -58,7 +58,8 @@ pub(super) fn find(
 ) -> Vec<u32> {
     let (mut missing, mut around, mut next) = (Vec::new(), Neighbours::default(), 0);
     for (number, sent) in stream.sent.iter().enumerate() {
-        let is_owed = sent.at >= case.record.began && sent.acknowledged().is_some() && !sent.removes;
+        let is_owed =
+            sent.at >= case.record.began && sent.acknowledged().is_some() && !sent.removes;
         if arrived[number].is_some() {
             around.earlier_sent = Some(sent.at);
             verdict.right(check, is_owed.into());
@@ -79,7 +80,8 @@ pub(super) fn find(
             && !roams(sent.client as usize)
             && !matches!(receiver, Receiver::Client(client) if roams(client));
         let around = if is_ordered { around } else { Neighbours::default() };
-        let excuse = case.losses.iter().find_map(|loss| by_loss(case, loss, sent, receiver, around));
+        let excuse =
+            case.losses.iter().find_map(|loss| by_loss(case, loss, sent, receiver, around));
         let excuse = excuse.or_else(|| other_excuse(number as u32, sent)).or_else(|| {
             let mut nodes = places(case, receiver, sent.at, Micros::MAX);
             nodes.extend(case.route(sent.node(), nodes.first().copied().unwrap_or(sent.node())));
@@ -111,30 +113,46 @@ fn places(case: &Case, receiver: Receiver, from: Micros, until: Micros) -> Vec<N
     }
 }
 
-fn by_loss(case: &Case, loss: &Episode, sent: &Sent, receiver: Receiver, around: Neighbours) -> Option<Excuse> {
+fn by_loss(
+    case: &Case,
+    loss: &Episode,
+    sent: &Sent,
+    receiver: Receiver,
+    around: Neighbours,
+) -> Option<Excuse> {
     let node = loss.fault.node();
     let origins = case.places(sent.client as usize, sent.at, sent.acknowledged()?);
     let is_origin = node == sent.node() || (origins.len() > 1 && origins.contains(&node));
     let ends = places(case, receiver, sent.at, loss.began.max(sent.at));
     let is_end = ends.contains(&node);
     let mut route = case.route(sent.node(), ends.first().copied().unwrap_or(sent.node()));
-    let is_hub = route.len() > 2 && route[1..route.len() - 1].iter().any(|hub| *hub == node)
-        && (case.hub(sent.node()) == Some(node) || ends.iter().any(|it| case.hub(*it) == Some(node)));
+    let is_hub = route.len() > 2
+        && route[1..route.len() - 1].iter().any(|hub| *hub == node)
+        && (case.hub(sent.node()) == Some(node)
+            || ends.iter().any(|it| case.hub(*it) == Some(node)));
     if !is_origin && !is_end && !is_hub {
         return None;
     }
     let is_kill = matches!(loss.fault, Fault::Kill { .. });
     let before = |at: Option<Micros>| at.is_some_and(|at| at < loss.began);
     // The fault is noted just before it begins, so the node can still acknowledge in between.
-    let is_on_old_disk = sent.at < loss.began || (is_origin && sent.acknowledged() < Some(loss.began + SECOND));
+    let is_on_old_disk =
+        sent.at < loss.began || (is_origin && sent.acknowledged() < Some(loss.began + SECOND));
     if is_on_old_disk && (loss.lost_data || is_kill) {
         // A later message has passed this disk, so the missing message was not waiting there.
-        let has_passed = before(around.later_arrived) || (!is_end && !is_hub && before(around.later_sent));
-        return (!has_passed).then_some(if is_kill { Excuse::MemoryDurability } else { Excuse::LostDisk });
+        let has_passed =
+            before(around.later_arrived) || (!is_end && !is_hub && before(around.later_sent));
+        return (!has_passed).then_some(if is_kill {
+            Excuse::MemoryDurability
+        } else {
+            Excuse::LostDisk
+        });
     }
     // The other nodes hold the messages for the clients of a member. No node does so for a leaf or for a hub's custody.
     let must_learn = (is_origin && !is_on_old_disk) || is_hub || case.hub(node).is_some();
     route.extend(&case.members);
-    let has_learned = around.earlier_sent.is_some_and(|at| at > end(loss)) || sent.at > case.linked_again(&route, end(loss));
-    (!is_kill && must_learn && !has_learned && !before(around.later_arrived)).then_some(Excuse::UnknownFilter)
+    let has_learned = around.earlier_sent.is_some_and(|at| at > end(loss))
+        || sent.at > case.linked_again(&route, end(loss));
+    (!is_kill && must_learn && !has_learned && !before(around.later_arrived))
+        .then_some(Excuse::UnknownFilter)
 }

@@ -24,7 +24,9 @@ mod windows;
 use case::Case;
 pub use excuses::Excuse;
 pub use plants::Plant;
-pub use verdict::{Check, Excused, MESSAGES_LISTED_MAX, Outcome, VIOLATIONS_LISTED_MAX, Verdict, Violation};
+pub use verdict::{
+    Check, Excused, MESSAGES_LISTED_MAX, Outcome, VIOLATIONS_LISTED_MAX, Verdict, Violation,
+};
 
 use crate::record::Record;
 use crate::scenario::{Role, Scenario};
@@ -34,7 +36,14 @@ use crate::timeline::Timeline;
 pub fn judge(scenario: &Scenario, timeline: &Timeline, record: &Record) -> Verdict {
     let mut verdict = all_checks(scenario, timeline, record);
     let at = record.quiet.unwrap_or(record.began);
-    let violation = |check, nodes, summary| Violation { check, at, nodes, clients: Vec::new(), summary, messages: Vec::new() };
+    let violation = |check, nodes, summary| Violation {
+        check,
+        at,
+        nodes,
+        clients: Vec::new(),
+        summary,
+        messages: Vec::new(),
+    };
     if let Some(condition) = &timeline.unsettled {
         let summary = format!("The nodes did not settle after the last fault: {condition}");
         verdict.wrong(1, violation(Check::Nodes, Vec::new(), summary));
@@ -43,14 +52,19 @@ pub fn judge(scenario: &Scenario, timeline: &Timeline, record: &Record) -> Verdi
         if record.finals.iter().any(|it| it.node == node) {
             verdict.right(Check::Nodes, 1);
         } else {
-            let summary = format!("{} did not show its retained messages and shadows at the end", spec.name);
+            let summary =
+                format!("{} did not show its retained messages and shadows at the end", spec.name);
             verdict.wrong(1, violation(Check::Nodes, vec![node], summary));
         }
     }
     for check in Check::ALL {
         let outcome = verdict.of(check);
         if outcome.evidence == 0 && outcome.not_checked.is_none() {
-            let summary = format!("The check {} had no {} to judge, so it has not passed", check.name(), check.unit());
+            let summary = format!(
+                "The check {} had no {} to judge, so it has not passed",
+                check.name(),
+                check.unit()
+            );
             verdict.wrong(0, violation(check, Vec::new(), summary));
         }
     }
@@ -60,7 +74,9 @@ pub fn judge(scenario: &Scenario, timeline: &Timeline, record: &Record) -> Verdi
 /// Judges a run that goes on. The violations are only those that no later message can undo.
 pub fn so_far(scenario: &Scenario, timeline: &Timeline, record: &Record) -> Verdict {
     let mut verdict = all_checks(scenario, timeline, record);
-    let is_certain = |check| matches!(check, Check::Once | Check::Order | Check::Share | Check::Service | Check::Nodes);
+    let is_certain = |check| {
+        matches!(check, Check::Once | Check::Order | Check::Share | Check::Service | Check::Nodes)
+    };
     verdict.violations.retain(|it| is_certain(it.check));
     verdict
 }
@@ -77,7 +93,17 @@ fn all_checks(scenario: &Scenario, timeline: &Timeline, record: &Record) -> Verd
     for crash in &timeline.crashes {
         let summary = format!("{} {}", scenario.name(crash.node), crash.what);
         let (nodes, messages) = (vec![crash.node], crash.log.clone());
-        verdict.wrong(1, Violation { check: Check::Nodes, at: crash.at, nodes, clients: Vec::new(), summary, messages });
+        verdict.wrong(
+            1,
+            Violation {
+                check: Check::Nodes,
+                at: crash.at,
+                nodes,
+                clients: Vec::new(),
+                summary,
+                messages,
+            },
+        );
     }
     if scenario.nodes.iter().all(|node| node.role == Role::Member) {
         verdict.checks[Check::Share as usize].not_checked = Some("the run has no leaf");

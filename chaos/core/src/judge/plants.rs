@@ -60,18 +60,46 @@ impl Plant {
 
     fn row(self) -> (&'static str, Check, &'static str) {
         match self {
-            Self::DropMessage => ("drop-message", Check::Delivery, "a QoS 1 message is acknowledged and dropped"),
-            Self::RepeatMessage => ("repeat-message", Check::Once, "a QoS 2 message reaches a subscriber twice"),
-            Self::SwapMessages => ("swap-messages", Check::Order, "two messages of one topic change places"),
-            Self::SwallowWill => ("swallow-will", Check::Presence, "the wills of a device are not published"),
-            Self::ForgetRetain => ("forget-retain", Check::Retained, "messages are delivered and not retained"),
-            Self::DropShadowWrite => ("drop-shadow-write", Check::Shadows, "reports of a device are accepted and not stored"),
-            Self::ChangeReading => ("change-reading", Check::Windows, "a rule adds up wrong values"),
-            Self::DropRow => ("drop-row", Check::Sink, "the sink's server confirms a row and drops it"),
-            Self::MuteSensor => ("mute-sensor", Check::Health, "a device that sends is judged as silent"),
-            Self::LeakMessage => ("leak-message", Check::Share, "a message of the cloud reaches a site that must not have it"),
-            Self::RefuseClient => ("refuse-client", Check::Service, "a healthy node refuses a message"),
-            Self::LyingDisk => ("lying-disk", Check::Delivery, "after a kill, the store is an older copy"),
+            Self::DropMessage => {
+                ("drop-message", Check::Delivery, "a QoS 1 message is acknowledged and dropped")
+            }
+            Self::RepeatMessage => {
+                ("repeat-message", Check::Once, "a QoS 2 message reaches a subscriber twice")
+            }
+            Self::SwapMessages => {
+                ("swap-messages", Check::Order, "two messages of one topic change places")
+            }
+            Self::SwallowWill => {
+                ("swallow-will", Check::Presence, "the wills of a device are not published")
+            }
+            Self::ForgetRetain => {
+                ("forget-retain", Check::Retained, "messages are delivered and not retained")
+            }
+            Self::DropShadowWrite => (
+                "drop-shadow-write",
+                Check::Shadows,
+                "reports of a device are accepted and not stored",
+            ),
+            Self::ChangeReading => {
+                ("change-reading", Check::Windows, "a rule adds up wrong values")
+            }
+            Self::DropRow => {
+                ("drop-row", Check::Sink, "the sink's server confirms a row and drops it")
+            }
+            Self::MuteSensor => {
+                ("mute-sensor", Check::Health, "a device that sends is judged as silent")
+            }
+            Self::LeakMessage => (
+                "leak-message",
+                Check::Share,
+                "a message of the cloud reaches a site that must not have it",
+            ),
+            Self::RefuseClient => {
+                ("refuse-client", Check::Service, "a healthy node refuses a message")
+            }
+            Self::LyingDisk => {
+                ("lying-disk", Check::Delivery, "after a kill, the store is an older copy")
+            }
         }
     }
 }

@@ -16,11 +16,18 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
     let mut served = vec![record.began; case.scenario.nodes.len()];
     for arrival in record.arrivals.iter().filter(|it| (record.began..=until).contains(&it.at)) {
         let stream = &record.streams[arrival.stream as usize];
-        let is_local = stream.sent.get(arrival.number as usize).is_some_and(|it| it.node == arrival.node);
+        let is_local =
+            stream.sent.get(arrival.number as usize).is_some_and(|it| it.node == arrival.node);
         if is_local && stream.is_plain() && record.clients[arrival.client as usize].is_resident() {
             let node = usize::from(arrival.node);
             verdict.right(Check::Service, 1);
-            check_gap(case, verdict, node, std::mem::replace(&mut served[node], arrival.at), arrival.at);
+            check_gap(
+                case,
+                verdict,
+                node,
+                std::mem::replace(&mut served[node], arrival.at),
+                arrival.at,
+            );
         }
     }
     for (node, last) in served.into_iter().enumerate() {
@@ -36,8 +43,15 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
             }
         }
         if !refused.is_empty() {
-            let summary = format!("A node has refused {} of {}", counted(refused.len(), "message"), stream.topic);
-            verdict.wrong(refused.len(), case.violation(Check::Service, summary, stream, &refused, &|_| String::new()));
+            let summary = format!(
+                "A node has refused {} of {}",
+                counted(refused.len(), "message"),
+                stream.topic
+            );
+            verdict.wrong(
+                refused.len(),
+                case.violation(Check::Service, summary, stream, &refused, &|_| String::new()),
+            );
         }
     }
 }
@@ -56,16 +70,26 @@ fn check_gap(case: &Case, verdict: &mut Verdict, node: NodeIndex, from: Micros, 
     if until <= from + PATIENCE {
         return;
     }
-    let (mut runs_from, mut patience, mut idle, mut is_full) = (from, PATIENCE, (from, from), false);
+    let (mut runs_from, mut patience, mut idle, mut is_full) =
+        (from, PATIENCE, (from, from), false);
     let mut note = |part: (Micros, Micros)| {
         if part.1.saturating_sub(part.0) > idle.1 - idle.0 {
             idle = part;
         }
     };
-    for episode in case.episodes.iter().filter(|it| it.fault.node() == node && it.began <= until && end(it) >= from) {
+    for episode in case
+        .episodes
+        .iter()
+        .filter(|it| it.fault.node() == node && it.began <= until && end(it) >= from)
+    {
         match episode.fault {
-            Fault::SlowDisk { millis, .. } => patience = patience.max(PATIENCE + SYNCS * 1_000 * u64::from(millis)),
-            fault if fault.ends_process() || matches!(fault, Fault::Pause { .. } | Fault::FullDisk { .. }) => {
+            Fault::SlowDisk { millis, .. } => {
+                patience = patience.max(PATIENCE + SYNCS * 1_000 * u64::from(millis))
+            }
+            fault
+                if fault.ends_process()
+                    || matches!(fault, Fault::Pause { .. } | Fault::FullDisk { .. }) =>
+            {
                 is_full |= matches!(fault, Fault::FullDisk { .. });
                 note((runs_from, episode.began));
                 runs_from = runs_from.max(end(episode));
@@ -74,8 +98,17 @@ fn check_gap(case: &Case, verdict: &mut Verdict, node: NodeIndex, from: Micros, 
         }
     }
     note((runs_from, until));
-    let is_refusal = |sent: &Sent| sent.node() == node && matches!(sent.answer, Answer::Refused(_, QUOTA_EXCEEDED));
-    let is_refusing = || case.record.streams.iter().any(|it| it.sent[it.sent.partition_point(|it| it.at < idle.0)..].iter().take_while(|it| it.at < idle.1).any(is_refusal));
+    let is_refusal = |sent: &Sent| {
+        sent.node() == node && matches!(sent.answer, Answer::Refused(_, QUOTA_EXCEEDED))
+    };
+    let is_refusing = || {
+        case.record.streams.iter().any(|it| {
+            it.sent[it.sent.partition_point(|it| it.at < idle.0)..]
+                .iter()
+                .take_while(|it| it.at < idle.1)
+                .any(is_refusal)
+        })
+    };
     if idle.1 - idle.0 <= patience {
         if is_full {
             verdict.excuse(Check::Service, Excuse::FullDisk);
@@ -83,13 +116,31 @@ fn check_gap(case: &Case, verdict: &mut Verdict, node: NodeIndex, from: Micros, 
     } else if case.record.has_refusing_queues && is_refusing() {
         verdict.excuse(Check::Service, Excuse::RefusingQueue);
     } else {
-        let summary = format!("{} ran, and delivered no message of its own clients from {} to {}", case.node(node), time(idle.0), time(idle.1));
-        let mut violation = Violation { check: Check::Service, at: idle.0, nodes: vec![node], clients: Vec::new(), summary, messages: Vec::new() };
+        let summary = format!(
+            "{} ran, and delivered no message of its own clients from {} to {}",
+            case.node(node),
+            time(idle.0),
+            time(idle.1)
+        );
+        let mut violation = Violation {
+            check: Check::Service,
+            at: idle.0,
+            nodes: vec![node],
+            clients: Vec::new(),
+            summary,
+            messages: Vec::new(),
+        };
         for client in case.record.clients.iter().filter(|it| it.is_resident() && it.node == node) {
             violation.clients.push(client.name.clone());
             let state = match client.connections_in(from, idle.1).last() {
-                Some(it) if it.ended.is_none_or(|at| at >= idle.1) => format!("was connected since {}", time(it.opened)),
-                Some(it) => format!("lost its connection at {}: {}", time(it.ended.unwrap_or_default()), it.why),
+                Some(it) if it.ended.is_none_or(|at| at >= idle.1) => {
+                    format!("was connected since {}", time(it.opened))
+                }
+                Some(it) => format!(
+                    "lost its connection at {}: {}",
+                    time(it.ended.unwrap_or_default()),
+                    it.why
+                ),
                 None => "was not connected".to_owned(),
             };
             violation.messages.push(format!("{} {state}", client.name));

@@ -19,7 +19,13 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
         let (one, other) = (pair[0], pair[1]);
         if one.id == other.id && (one.stream, one.number) != (other.stream, other.number) {
             let summary = format!("The sink has sent two messages under the id {}", one.id);
-            let mut violation = case.violation(Check::Sink, summary, &streams[other.stream], &[other.number], &|_| String::new());
+            let mut violation = case.violation(
+                Check::Sink,
+                summary,
+                &streams[other.stream],
+                &[other.number],
+                &|_| String::new(),
+            );
             violation.messages.insert(0, case.message(&streams[one.stream], one.number));
             verdict.wrong(1, violation);
         }
@@ -45,11 +51,23 @@ fn check_stream(case: &Case, verdict: &mut Verdict, stream: &Stream, rows: &[&Ro
     }
     let stored: Vec<_> = first.iter().map(|row| row.map(|it| it.at)).collect();
     let receiver = (Receiver::Node(node), &mut Drops::of(case));
-    let missing = missing::find(case, verdict, Check::Sink, (stream, &stored), receiver, &|_, _| None);
-    for (numbers, what) in [(missing, "never reached"), (renamed, "came under a second id to"), (late, "came behind a later one to")] {
+    let missing =
+        missing::find(case, verdict, Check::Sink, (stream, &stored), receiver, &|_, _| None);
+    for (numbers, what) in [
+        (missing, "never reached"),
+        (renamed, "came under a second id to"),
+        (late, "came behind a later one to"),
+    ] {
         if !numbers.is_empty() {
-            let summary = format!("{} of {} {what} the sink's server", counted(numbers.len(), "message"), stream.topic);
-            verdict.wrong(numbers.len(), case.violation(Check::Sink, summary, stream, &numbers, &|_| String::new()));
+            let summary = format!(
+                "{} of {} {what} the sink's server",
+                counted(numbers.len(), "message"),
+                stream.topic
+            );
+            verdict.wrong(
+                numbers.len(),
+                case.violation(Check::Sink, summary, stream, &numbers, &|_| String::new()),
+            );
         }
     }
 }

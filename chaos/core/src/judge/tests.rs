@@ -19,7 +19,10 @@ fn a_lost_message_is_named_with_its_clients_nodes_and_times() {
     assert_eq!((outcome.evidence, outcome.wrong, verdict.owed), (3, 1, 1));
     let violation = &verdict.violations[0];
     assert_eq!(violation.summary, "1 message of a/chaos/x never reached subscriber");
-    assert_eq!(violation.messages, ["message 1 of a/chaos/x, from device at a: sent at 110.000 s, acknowledged at 110.010 s"]);
+    assert_eq!(
+        violation.messages,
+        ["message 1 of a/chaos/x, from device at a: sent at 110.000 s, acknowledged at 110.010 s"]
+    );
     assert_eq!((violation.at, &violation.nodes), (s(110), &vec![A, B]));
     assert_eq!(violation.clients, ["device", "subscriber"]);
 }
@@ -39,7 +42,9 @@ fn only_acknowledged_messages_after_the_warm_up_are_owed() {
 fn no_cut_kill_or_full_disk_excuses_a_lost_message() {
     let mut run = Run::new();
     run.flow(A, B, 1);
-    for fault in [cut(A, B), Fault::Kill { node: A }, Fault::Kill { node: B }, Fault::FullDisk { node: B }] {
+    for fault in
+        [cut(A, B), Fault::Kill { node: A }, Fault::Kill { node: B }, Fault::FullDisk { node: B }]
+    {
         run.fault(fault, 90, 130);
     }
     run.expect(Check::Delivery, 3, &[]);
@@ -121,17 +126,31 @@ fn qos_2_comes_once_unless_a_client_moves_during_a_fault() {
     };
     let restart = |node| Fault::Restart { node };
     repeat(1, false, &[]).expect(Check::Once, 0, &[]);
-    repeat(2, false, &[(Fault::Kill { node: B }, 121), (cut(A, B), 125)]).expect(Check::Once, 1, &[]);
+    repeat(2, false, &[(Fault::Kill { node: B }, 121), (cut(A, B), 125)]).expect(
+        Check::Once,
+        1,
+        &[],
+    );
     repeat(2, true, &[]).expect(Check::Once, 1, &[]);
     repeat(2, true, &[(restart(B), 121)]).expect(Check::Once, 1, &[]);
     repeat(2, true, &[(Fault::Kill { node: LEAF }, 121)]).expect(Check::Once, 1, &[]);
-    repeat(2, true, &[(Fault::Kill { node: B }, 121)]).expect(Check::Once, 0, &[(Excuse::KilledInExchange, 1)]);
+    repeat(2, true, &[(Fault::Kill { node: B }, 121)]).expect(
+        Check::Once,
+        0,
+        &[(Excuse::KilledInExchange, 1)],
+    );
     repeat(2, true, &[(cut(B, C), 121)]).expect(Check::Once, 0, &[(Excuse::BothSidesOfCut, 1)]);
-    repeat(2, true, &[(restart(A), 121), (restart(B), 125)]).expect(Check::Once, 0, &[(Excuse::StopsTooClose, 1)]);
+    repeat(2, true, &[(restart(A), 121), (restart(B), 125)]).expect(
+        Check::Once,
+        0,
+        &[(Excuse::StopsTooClose, 1)],
+    );
     repeat(2, true, &[(restart(C), 128)]).expect(Check::Once, 0, &[(Excuse::BackBeforeLink, 1)]);
     assert_eq!(
         repeat(2, false, &[]).verdict().violations[0].messages,
-        ["message 2 of a/chaos/x, from device at a: sent at 120.000 s, acknowledged at 120.010 s, arrived at b at 121.000 s and at b at 140.000 s"]
+        [
+            "message 2 of a/chaos/x, from device at a: sent at 120.000 s, acknowledged at 120.010 s, arrived at b at 121.000 s and at b at 140.000 s"
+        ]
     );
 }
 
@@ -160,7 +179,10 @@ fn order_holds_unless_a_session_moves_or_gets_held_messages() {
 fn a_leaf_gets_nothing_from_outside_its_share() {
     let mut run = Run::new();
     let (stream, subscriber) = run.flow(A, LEAF, 1);
-    assert_eq!((run.verdict().of(Check::Share).evidence, run.verdict().of(Check::Delivery).evidence), (3, 0));
+    assert_eq!(
+        (run.verdict().of(Check::Share).evidence, run.verdict().of(Check::Delivery).evidence),
+        (3, 0)
+    );
     run.arrive_in_time(stream, subscriber, &[1]);
     run.expect(Check::Share, 1, &[]);
     let device = run.client("pump", A, &[]);
@@ -178,7 +200,12 @@ fn presence(arrivals: &[u32], kept: u32) -> Run {
     let (lamp, subscriber) = (run.client("lamp", A, &[]), run.client("subscriber", B, &["#"]));
     run.moves(lamp, A, 119);
     run.record.clients[lamp].roams = false;
-    let stream = run.stream("a/chaos/lamp", Kind::Presence, 1, &[(lamp, 100), (lamp, 110), (lamp, 120), (lamp, 120)]);
+    let stream = run.stream(
+        "a/chaos/lamp",
+        Kind::Presence,
+        1,
+        &[(lamp, 100), (lamp, 110), (lamp, 120), (lamp, 120)],
+    );
     run.record.streams[stream].sent[3].answer = Answer::None;
     for (number, at) in arrivals.iter().zip(121..) {
         run.arrive(stream, subscriber, *number, at);
@@ -224,7 +251,10 @@ fn all_nodes_end_with_the_last_write() {
 
         let mut run = two_writes(kind, [Some(0); 3]);
         run.fault(cut(A, B), 90, 130);
-        assert_eq!(run.verdict().violations[0].summary.replace("write", "message"), "a has message 0 of x instead of message 1");
+        assert_eq!(
+            run.verdict().violations[0].summary.replace("write", "message"),
+            "a has message 0 of x instead of message 1"
+        );
         // Write 0 has no acknowledgement, so its node may have accepted it later.
         run.record.streams[0].sent[0].answer = Answer::None;
         run.expect(check, 0, &[]);
@@ -232,7 +262,9 @@ fn all_nodes_end_with_the_last_write() {
         let mut run = two_writes(kind, [Some(0); 3]);
         run.fault(Fault::Clock { node: A, seconds: 30 }, 95, 105);
         run.expect(check, 0, &[(Excuse::WrongClock, 1)]);
-        for (at, is_cut, wrong, excused) in [(111, false, 0, 1), (150, false, 1, 0), (150, true, 0, 1)] {
+        for (at, is_cut, wrong, excused) in
+            [(111, false, 0, 1), (150, false, 1, 0), (150, true, 0, 1)]
+        {
             let mut run = two_writes(kind, [Some(0); 3]);
             if is_cut {
                 run.fault(cut(A, B), 105, 150);
@@ -253,7 +285,10 @@ fn shadows_have_one_version_and_a_takeover_may_keep_an_older_report() {
     run.expect(Check::Shadows, 0, &[(Excuse::ShadowTakeover, 1)]);
     run.record.finals[A].versions.push(("t".to_owned(), 7));
     run.record.finals[B].versions.push(("t".to_owned(), 8));
-    assert_eq!(run.verdict().violations[0].summary, "b has version 8 of the shadow t, and a has version 7");
+    assert_eq!(
+        run.verdict().violations[0].summary,
+        "b has version 8 of the shadow t, and a has version 7"
+    );
 }
 
 #[test]
@@ -272,14 +307,32 @@ fn a_rule_counts_each_message_once_in_the_window_of_its_time() {
     // Each result is: first, last, start, count, sum. The weights of the messages are 1, 2 and 3.
     let sound = [(0, 1, 100, 2, 3), (2, 2, 120, 1, 3)];
     Run::meter(A, &sound).expect(Check::Windows, 0, &[]);
-    assert_eq!(Run::meter(A, &[sound[0], sound[1], sound[1]]).verdict().of(Check::Windows).evidence, 3);
+    assert_eq!(
+        Run::meter(A, &[sound[0], sound[1], sound[1]]).verdict().of(Check::Windows).evidence,
+        3
+    );
     for (results, summary) in [
         (&[sound[0]][..], "1 message of a/chaos/meter counted in no window of the rule at a"),
-        (&[(0, 1, 100, 3, 5), sound[1]], "The rule at a has counted 3 messages where 2 were sent, for a/chaos/meter"),
-        (&[(0, 1, 100, 2, 4), sound[1]], "The rule at a has the sum 4 for messages that add up to 3, for a/chaos/meter"),
-        (&[sound[0], (2, 2, 130, 1, 3)], "The rule at a has counted messages in the window of another time, for a/chaos/meter"),
-        (&[(0, 0, 100, 1, 1), (1, 1, 100, 1, 2), sound[1]], "The rule at a has two results for one window, for a/chaos/meter"),
-        (&[sound[0], (2, 9, 120, 1, 3)], "The rule at a has counted messages that no client has sent, for a/chaos/meter"),
+        (
+            &[(0, 1, 100, 3, 5), sound[1]],
+            "The rule at a has counted 3 messages where 2 were sent, for a/chaos/meter",
+        ),
+        (
+            &[(0, 1, 100, 2, 4), sound[1]],
+            "The rule at a has the sum 4 for messages that add up to 3, for a/chaos/meter",
+        ),
+        (
+            &[sound[0], (2, 2, 130, 1, 3)],
+            "The rule at a has counted messages in the window of another time, for a/chaos/meter",
+        ),
+        (
+            &[(0, 0, 100, 1, 1), (1, 1, 100, 1, 2), sound[1]],
+            "The rule at a has two results for one window, for a/chaos/meter",
+        ),
+        (
+            &[sound[0], (2, 9, 120, 1, 3)],
+            "The rule at a has counted messages that no client has sent, for a/chaos/meter",
+        ),
     ] {
         assert_eq!(Run::meter(A, results).verdict().violations[0].summary, summary);
     }
@@ -287,20 +340,41 @@ fn a_rule_counts_each_message_once_in_the_window_of_its_time() {
     run.fault(Fault::Clock { node: A, seconds: 3_600 }, 115, 125);
     run.expect(Check::Windows, 0, &[(Excuse::WindowClock, 1)]);
     // The rule of the hub may split a window. The rule of the site has no result here.
-    Run::meter(LEAF, &[(0, 0, 100, 1, 1), (1, 1, 100, 1, 2), sound[1]]).expect(Check::Windows, 3, &[(Excuse::SiteBacklog, 1)]);
+    Run::meter(LEAF, &[(0, 0, 100, 1, 1), (1, 1, 100, 1, 2), sound[1]]).expect(
+        Check::Windows,
+        3,
+        &[(Excuse::SiteBacklog, 1)],
+    );
 }
 
 #[test]
 fn a_sink_sends_each_message_in_order_under_its_own_id() {
     let sink = |rows: &[(u32, &str)]| {
         let verdict = Run::meter(A, &[]).with_rows(rows).verdict();
-        verdict.violations.into_iter().filter(|it| it.check == Check::Sink).map(|it| it.summary).collect::<Vec<_>>()
+        verdict
+            .violations
+            .into_iter()
+            .filter(|it| it.check == Check::Sink)
+            .map(|it| it.summary)
+            .collect::<Vec<_>>()
     };
     assert!(sink(&[(0, "a:1"), (1, "a:2"), (0, "a:1"), (2, "a:3")]).is_empty());
-    assert_eq!(sink(&[(0, "a:1"), (2, "a:3")]), ["1 message of a/chaos/meter never reached the sink's server"]);
-    assert_eq!(sink(&[(1, "a:2"), (0, "a:1"), (2, "a:3")]), ["1 message of a/chaos/meter came behind a later one to the sink's server"]);
-    assert_eq!(sink(&[(0, "a:1"), (1, "a:2"), (2, "a:3"), (2, "a:4")]), ["1 message of a/chaos/meter came under a second id to the sink's server"]);
-    assert_eq!(sink(&[(0, "a:1"), (1, "a:2"), (2, "a:1")]), ["The sink has sent two messages under the id a:1"]);
+    assert_eq!(
+        sink(&[(0, "a:1"), (2, "a:3")]),
+        ["1 message of a/chaos/meter never reached the sink's server"]
+    );
+    assert_eq!(
+        sink(&[(1, "a:2"), (0, "a:1"), (2, "a:3")]),
+        ["1 message of a/chaos/meter came behind a later one to the sink's server"]
+    );
+    assert_eq!(
+        sink(&[(0, "a:1"), (1, "a:2"), (2, "a:3"), (2, "a:4")]),
+        ["1 message of a/chaos/meter came under a second id to the sink's server"]
+    );
+    assert_eq!(
+        sink(&[(0, "a:1"), (1, "a:2"), (2, "a:1")]),
+        ["The sink has sent two messages under the id a:1"]
+    );
 }
 
 /// The sensor beats at 100, 101 and 102 s, and again at 130 s.
@@ -308,7 +382,10 @@ fn sensor(looks: &[(u64, bool)], alarms: &[(u64, &str)]) -> Run {
     let mut run = Run::new();
     let client = run.client("sensor", A, &[]);
     let beats = run.stream("beat", Kind::Beat, 1, &[100, 101, 102, 130].map(|at| (client, at)));
-    let looks = looks.iter().map(|&(at, is_down)| Look { asked: s(at), answered: s(at) + 5, is_down }).collect();
+    let looks = looks
+        .iter()
+        .map(|&(at, is_down)| Look { asked: s(at), answered: s(at) + 5, is_down })
+        .collect();
     let alarms = alarms.iter().map(|&(at, id)| (s(at), id.to_owned())).collect();
     run.record.sensors.push(Sensor { client, beats, looks, alarms });
     run
@@ -323,10 +400,16 @@ fn a_device_is_down_while_it_is_silent_and_has_one_event() {
     sensor(&noticed, &[]).expect(Check::Health, 1, &[]);
     sensor(&noticed, &[(106, "a:1"), (107, "a:2"), (108, "a:3")]).expect(Check::Health, 1, &[]);
     let run = sensor(&[(103, true)], &[]);
-    assert_eq!(run.verdict().violations[0].summary, "sensor was down at 103.000 s, although it was sending");
+    assert_eq!(
+        run.verdict().violations[0].summary,
+        "sensor was down at 103.000 s, although it was sending"
+    );
     let mut run = sensor(&[(114, false), (116, false), (117, false)], &[]);
     run.fault(cut(A, B), 100, 120);
-    assert_eq!(run.verdict().violations[0].summary, "sensor was not down at 116.000 s, although it was silent since 102.010 s");
+    assert_eq!(
+        run.verdict().violations[0].summary,
+        "sensor was not down at 116.000 s, although it was silent since 102.010 s"
+    );
     run.fault(Fault::Restart { node: A }, 103, 104);
     run.expect(Check::Health, 0, &[(Excuse::OwnDowntime, 1)]);
 }
@@ -342,12 +425,25 @@ fn a_running_node_serves_its_clients_whatever_other_nodes_do() {
         faults.iter().for_each(|&(fault, from, until)| run.fault(fault, from, until));
         run
     };
-    let service = |run: Run| run.verdict().violations.into_iter().find(|it| it.check == Check::Service).map(|it| it.summary);
+    let service = |run: Run| {
+        run.verdict()
+            .violations
+            .into_iter()
+            .find(|it| it.check == Check::Service)
+            .map(|it| it.summary)
+    };
     let summary = "a ran, and delivered no message of its own clients from 101.000 s to 121.000 s";
-    assert_eq!(service(idle(&[(cut(A, A), 100, 122), (Fault::Cpu { node: A }, 100, 122)])).as_deref(), Some(summary));
+    assert_eq!(
+        service(idle(&[(cut(A, A), 100, 122), (Fault::Cpu { node: A }, 100, 122)])).as_deref(),
+        Some(summary)
+    );
     idle(&[(Fault::Pause { node: A }, 102, 115)]).expect(Check::Service, 0, &[]);
     idle(&[(Fault::Kill { node: A }, 102, 105)]).expect(Check::Service, 1, &[]);
-    idle(&[(Fault::FullDisk { node: A }, 102, 120)]).expect(Check::Service, 0, &[(Excuse::FullDisk, 1)]);
+    idle(&[(Fault::FullDisk { node: A }, 102, 120)]).expect(
+        Check::Service,
+        0,
+        &[(Excuse::FullDisk, 1)],
+    );
 }
 
 #[test]
@@ -376,11 +472,19 @@ fn a_check_without_evidence_fails_and_so_does_a_crash() {
     run.record.finals.truncate(1);
     let verdict = judge(&run.scenario, &run.timeline, &run.record);
     assert_eq!(verdict.violations.len(), 10);
-    assert_eq!(verdict.violations[0].summary, "The check delivery had no deliveries to judge, so it has not passed");
+    assert_eq!(
+        verdict.violations[0].summary,
+        "The check delivery had no deliveries to judge, so it has not passed"
+    );
     assert_eq!(verdict.of(Check::Share).not_checked, Some("the run has no leaf"));
     assert!(so_far(&run.scenario, &run.timeline, &run.record).has_passed());
 
-    run.timeline.crashes.push(Crash { node: A, at: 5, what: "panicked".to_owned(), log: Vec::new() });
+    run.timeline.crashes.push(Crash {
+        node: A,
+        at: 5,
+        what: "panicked".to_owned(),
+        log: Vec::new(),
+    });
     run.timeline.unsettled = Some("no link".to_owned());
     run.record.finals.clear();
     assert_eq!(judge(&run.scenario, &run.timeline, &run.record).of(Check::Nodes).wrong, 3);
@@ -391,7 +495,8 @@ fn a_million_messages_give_a_verdict_of_bounded_size() {
     let mut run = Run::new();
     let (device, subscriber) = (run.client("device", A, &[]), run.client("subscriber", B, &["#"]));
     for index in 0..100 {
-        let stream = run.stream(&format!("a/chaos/{index}"), Kind::Plain, 2, &vec![(device, 100); 10_000]);
+        let stream =
+            run.stream(&format!("a/chaos/{index}"), Kind::Plain, 2, &vec![(device, 100); 10_000]);
         (0..10_000).step_by(2).for_each(|number| run.arrive(stream, subscriber, number, 101));
     }
     let verdict = run.verdict();
@@ -415,24 +520,41 @@ fn latencies_are_those_of_the_asked_time() {
 #[test]
 fn each_excuse_quotes_its_page_and_the_reference_lists_it() {
     let read = |page: &str| {
-        let text = std::fs::read_to_string(format!("{}/../../{page}", env!("CARGO_MANIFEST_DIR"))).expect(page);
+        let text = std::fs::read_to_string(format!("{}/../../{page}", env!("CARGO_MANIFEST_DIR")))
+            .expect(page);
         text.split_whitespace().collect::<Vec<_>>().join(" ")
     };
     let reference = read("docs/reference/chaos_checks.md");
     for excuse in Excuse::ALL {
         let page = excuse.page().split('#').next().unwrap();
         assert!(read(page).contains(excuse.limit()), "{page} no longer states: {}", excuse.limit());
-        assert!(reference.contains(&format!("[`{}`]", serde_json::json!(excuse).as_str().unwrap())), "{excuse:?}");
+        assert!(
+            reference.contains(&format!("[`{}`]", serde_json::json!(excuse).as_str().unwrap())),
+            "{excuse:?}"
+        );
     }
     for plant in Plant::ALL {
-        assert!(reference.contains(&format!("| `{}` | {} | {} |", plant.name(), plant.description(), plant.check().name())), "{plant:?}");
+        assert!(
+            reference.contains(&format!(
+                "| `{}` | {} | {} |",
+                plant.name(),
+                plant.description(),
+                plant.check().name()
+            )),
+            "{plant:?}"
+        );
     }
 }
 
 #[test]
 fn each_check_of_the_clients_has_a_planted_bug() {
-    let mut checks: Vec<Check> = Plant::named("all").unwrap().into_iter().map(Plant::check).collect();
+    let mut checks: Vec<Check> =
+        Plant::named("all").unwrap().into_iter().map(Plant::check).collect();
     checks.push(Check::Nodes);
     assert_eq!(checks, Check::ALL);
-    assert!(Plant::named("drop").unwrap_err().starts_with("there is no planted bug \"drop\"; choose all, or one of drop-message, "));
+    assert!(
+        Plant::named("drop")
+            .unwrap_err()
+            .starts_with("there is no planted bug \"drop\"; choose all, or one of drop-message, ")
+    );
 }

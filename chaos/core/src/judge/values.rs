@@ -23,16 +23,30 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
         let mut first: Option<(NodeIndex, Option<u32>)> = None;
         for state in &record.finals {
             let (node, found) = (state.node, value(state, index));
-            let shows = || format!("{} has {} of {}", case.node(node), shown(stream, found), stream.topic);
+            let shows =
+                || format!("{} has {} of {}", case.node(node), shown(stream, found), stream.topic);
             if !stream.reaches(case.scenario, node) {
                 if found.is_some() {
-                    wrong(case, verdict, Check::Share, format!("{}, outside its share", shows()), stream, &[found], node);
+                    wrong(
+                        case,
+                        verdict,
+                        Check::Share,
+                        format!("{}, outside its share", shows()),
+                        stream,
+                        &[found],
+                        node,
+                    );
                 }
                 continue;
             }
             match *first.get_or_insert((node, found)) {
                 (other, there) if there != found => {
-                    let summary = format!("{}, and {} has {}", shows(), case.node(other), shown(stream, there));
+                    let summary = format!(
+                        "{}, and {} has {}",
+                        shows(),
+                        case.node(other),
+                        shown(stream, there)
+                    );
                     wrong(case, verdict, check, summary, stream, &[there, found], node);
                 }
                 (other, _) if other != node => verdict.right(check, 1),
@@ -68,7 +82,9 @@ fn newer(case: &Case, stream: &Stream, found: Option<u32>) -> Result<Option<Excu
     let mut best = newer_than(case, stream, found);
     if found.is_none() {
         // Any removal can be the cause of an absent value.
-        for (_, number) in writes().filter(|it| it.0.removes && !matches!(it.0.answer, Answer::Refused(..))) {
+        for (_, number) in
+            writes().filter(|it| it.0.removes && !matches!(it.0.answer, Answer::Refused(..)))
+        {
             match newer_than(case, stream, Some(number)) {
                 Ok(None) => return Ok(None),
                 Ok(excuse) => best = Ok(excuse),
@@ -84,17 +100,25 @@ fn newer_than(case: &Case, stream: &Stream, found: Option<u32>) -> Result<Option
     if let (Kind::Presence, Some(number)) = (stream.kind, found) {
         // The will of a connection that is still open.
         let online = number.checked_sub(1).and_then(|it| stream.sent.get(it as usize));
-        let is_open = old.is_some_and(|it| it.answer == Answer::None) && online.and_then(Sent::acknowledged).is_some();
+        let is_open = old.is_some_and(|it| it.answer == Answer::None)
+            && online.and_then(Sent::acknowledged).is_some();
         if number % 2 == 1 && is_open {
             return Err(number - 1);
         }
     }
     let mut excused = None;
-    for (number, new) in stream.sent.iter().enumerate().rev().filter(|it| it.1.acknowledged().is_some()) {
+    for (number, new) in
+        stream.sent.iter().enumerate().rev().filter(|it| it.1.acknowledged().is_some())
+    {
         let is_later = old.is_none_or(|old| {
-            let is_in_order = stream.kind == Kind::Presence || (stream.kind == Kind::Retained && old.client == new.client);
+            let is_in_order = stream.kind == Kind::Presence
+                || (stream.kind == Kind::Retained && old.client == new.client);
             let margin = if old.node == new.node { 0 } else { SAME_TIME };
-            if is_in_order { Some(number as u32) > found } else { old.acknowledged().is_some_and(|at| at + margin < new.at) }
+            if is_in_order {
+                Some(number as u32) > found
+            } else {
+                old.acknowledged().is_some_and(|at| at + margin < new.at)
+            }
         });
         if is_later {
             excused = Some(excuse(case, stream, old, new).ok_or(number as u32)?);
@@ -111,8 +135,13 @@ fn excuse(case: &Case, stream: &Stream, old: Option<&Sent>, new: &Sent) -> Optio
         let node = loss.fault.node();
         let is_holder = node == new.node() || (is_shadow && stream.reaches(case.scenario, node));
         let others: Vec<NodeIndex> = everywhere.iter().copied().chain([node]).collect();
-        let is_alone = !case.members.iter().any(|it| *it != node) || !(0..case.scenario.nodes.len()).any(|it| it != node && stream.reaches(case.scenario, it));
-        let is_only_there = is_alone || acknowledged + TRANSIT > loss.began || case.linked_again(&others, acknowledged.saturating_sub(RELINK - TRANSIT)) > loss.began;
+        let is_alone = !case.members.iter().any(|it| *it != node)
+            || !(0..case.scenario.nodes.len())
+                .any(|it| it != node && stream.reaches(case.scenario, it));
+        let is_only_there = is_alone
+            || acknowledged + TRANSIT > loss.began
+            || case.linked_again(&others, acknowledged.saturating_sub(RELINK - TRANSIT))
+                > loss.began;
         if is_holder && new.at <= end(loss) && is_only_there {
             match loss.fault {
                 Fault::Kill { .. } => return Some(Excuse::MemoryDurability),
@@ -123,19 +152,28 @@ fn excuse(case: &Case, stream: &Stream, old: Option<&Sent>, new: &Sent) -> Optio
     }
     let old = old.filter(|old| old.node != new.node)?;
     let moves_stamps = |fault| matches!(fault, Fault::Clock { node, .. } if is_shadow || node == old.node() || node == new.node());
-    if stream.kind != Kind::Presence && case.during(old.at.saturating_sub(CLOCK_TRUSTED), acknowledged, &moves_stamps) {
+    if stream.kind != Kind::Presence
+        && case.during(old.at.saturating_sub(CLOCK_TRUSTED), acknowledged, &moves_stamps)
+    {
         return Some(Excuse::WrongClock);
     }
-    let has_moved = is_shadow && old.client == new.client && case.record.clients[new.client as usize].roams;
-    (has_moved && case.were_apart(&everywhere, old.at, acknowledged)).then_some(Excuse::ShadowTakeover)
+    let has_moved =
+        is_shadow && old.client == new.client && case.record.clients[new.client as usize].roams;
+    (has_moved && case.were_apart(&everywhere, old.at, acknowledged))
+        .then_some(Excuse::ShadowTakeover)
 }
 
 /// The last message of a topic at a subscriber is the retained message of the subscriber's node.
 fn check_subscribers(case: &Case, verdict: &mut Verdict, check: Check, index: StreamIndex) {
     let stream = &case.record.streams[index];
     for (client, subscriber) in case.record.clients.iter().enumerate() {
-        let Some(last) = case.arrivals(index, client).last().filter(|_| subscriber.is_resident()) else { continue };
-        let Some(state) = case.record.finals.iter().find(|it| it.node == subscriber.node) else { continue };
+        let Some(last) = case.arrivals(index, client).last().filter(|_| subscriber.is_resident())
+        else {
+            continue;
+        };
+        let Some(state) = case.record.finals.iter().find(|it| it.node == subscriber.node) else {
+            continue;
+        };
         let (seen, kept) = (Some(last.number).filter(|it| *it != REMOVED), value(state, index));
         // A node that lacks an acknowledged value has its violation already.
         if seen == kept {
@@ -145,7 +183,10 @@ fn check_subscribers(case: &Case, verdict: &mut Verdict, check: Check, index: St
         } else if newer(case, stream, kept).is_ok() && stream.reaches(case.scenario, state.node) {
             let (name, node, topic) = (&subscriber.name, case.node(state.node), &stream.topic);
             let (last_seen, at) = (shown(stream, seen), time(last.at));
-            let summary = format!("{name} got {last_seen} of {topic} last, at {at}, and {node} has {}", shown(stream, kept));
+            let summary = format!(
+                "{name} got {last_seen} of {topic} last, at {at}, and {node} has {}",
+                shown(stream, kept)
+            );
             wrong(case, verdict, check, summary, stream, &[seen, kept], state.node);
         }
     }
@@ -159,9 +200,21 @@ fn check_versions(case: &Case, verdict: &mut Verdict) {
                 None => first.push((thing, *version, state.node)),
                 Some(&(_, there, other)) if there != *version => {
                     let (here_name, other_name) = (case.node(state.node), case.node(other));
-                    let summary = format!("{here_name} has version {version} of the shadow {thing}, and {other_name} has version {there}");
+                    let summary = format!(
+                        "{here_name} has version {version} of the shadow {thing}, and {other_name} has version {there}"
+                    );
                     let nodes = vec![other, state.node];
-                    verdict.wrong(1, Violation { check: Check::Shadows, at: state.at, nodes, clients: Vec::new(), summary, messages: Vec::new() });
+                    verdict.wrong(
+                        1,
+                        Violation {
+                            check: Check::Shadows,
+                            at: state.at,
+                            nodes,
+                            clients: Vec::new(),
+                            summary,
+                            messages: Vec::new(),
+                        },
+                    );
                 }
                 Some(_) => verdict.right(Check::Shadows, 1),
             }
@@ -174,14 +227,26 @@ fn check_disks(case: &Case, verdict: &mut Verdict) {
         for (stream, file) in &state.on_disk {
             let stream = &case.record.streams[*stream];
             if !stream.reaches(case.scenario, state.node) {
-                let summary = format!("{} has the topic {} in the file {file}", case.node(state.node), stream.topic);
+                let summary = format!(
+                    "{} has the topic {} in the file {file}",
+                    case.node(state.node),
+                    stream.topic
+                );
                 wrong(case, verdict, Check::Share, summary, stream, &[], state.node);
             }
         }
     }
 }
 
-fn wrong(case: &Case, verdict: &mut Verdict, check: Check, summary: String, stream: &Stream, values: &[Option<u32>], node: NodeIndex) {
+fn wrong(
+    case: &Case,
+    verdict: &mut Verdict,
+    check: Check,
+    summary: String,
+    stream: &Stream,
+    values: &[Option<u32>],
+    node: NodeIndex,
+) {
     let numbers: Vec<u32> = values.iter().flatten().copied().collect();
     let mut violation = case.violation(check, summary, stream, &numbers, &|_| String::new());
     violation.nodes.push(node);

@@ -106,25 +106,68 @@ impl Check {
 
     fn words(self) -> (&'static str, &'static str, &'static str) {
         match self {
-            Self::Delivery => ("delivery", "deliveries", "An acknowledged message reaches each session that has subscribed to it."),
+            Self::Delivery => (
+                "delivery",
+                "deliveries",
+                "An acknowledged message reaches each session that has subscribed to it.",
+            ),
             Self::Once => ("once", "deliveries", "A QoS 2 message arrives once."),
-            Self::Order => ("order", "deliveries", "The messages of one publisher on one topic arrive in their order."),
-            Self::Presence => ("presence", "states", "A will is published, and the retained status of a device is that of its last connection."),
-            Self::Retained => ("retained", "values", "All nodes and subscribers end with the last retained message of each topic."),
-            Self::Shadows => ("shadows", "values", "All nodes end with the last write of each value of a shadow, under one version."),
-            Self::Windows => ("windows", "messages", "A rule counts each message once, in the window of its own time."),
-            Self::Sink => ("sink", "messages", "A sink sends each message in order, under one id of its own."),
-            Self::Health => ("health", "silences", "A device is down while it is silent and only then, with one event."),
+            Self::Order => (
+                "order",
+                "deliveries",
+                "The messages of one publisher on one topic arrive in their order.",
+            ),
+            Self::Presence => (
+                "presence",
+                "states",
+                "A will is published, and the retained status of a device is that of its last connection.",
+            ),
+            Self::Retained => (
+                "retained",
+                "values",
+                "All nodes and subscribers end with the last retained message of each topic.",
+            ),
+            Self::Shadows => (
+                "shadows",
+                "values",
+                "All nodes end with the last write of each value of a shadow, under one version.",
+            ),
+            Self::Windows => (
+                "windows",
+                "messages",
+                "A rule counts each message once, in the window of its own time.",
+            ),
+            Self::Sink => {
+                ("sink", "messages", "A sink sends each message in order, under one id of its own.")
+            }
+            Self::Health => (
+                "health",
+                "silences",
+                "A device is down while it is silent and only then, with one event.",
+            ),
             Self::Share => ("share", "messages", "A node gets nothing from outside its share."),
-            Self::Service => ("service", "messages", "A running node serves its own clients, whatever happens to other nodes."),
-            Self::Nodes => ("nodes", "nodes", "No node ends or panics by itself, and all nodes link again."),
+            Self::Service => (
+                "service",
+                "messages",
+                "A running node serves its own clients, whatever happens to other nodes.",
+            ),
+            Self::Nodes => {
+                ("nodes", "nodes", "No node ends or panics by itself, and all nodes link again.")
+            }
         }
     }
 }
 
 impl Verdict {
     pub(super) fn new() -> Self {
-        let outcome = |check| Outcome { check, evidence: 0, wrong: 0, left_out: 0, excused: Vec::new(), not_checked: None };
+        let outcome = |check| Outcome {
+            check,
+            evidence: 0,
+            wrong: 0,
+            left_out: 0,
+            excused: Vec::new(),
+            not_checked: None,
+        };
         Self { checks: Check::ALL.map(outcome).into(), violations: Vec::new(), owed: 0 }
     }
 
@@ -144,7 +187,12 @@ impl Verdict {
         let excused = &mut self.checks[check as usize].excused;
         match excused.iter_mut().find(|it| it.excuse == excuse) {
             Some(known) => known.count += 1,
-            None => excused.push(Excused { excuse, limit: excuse.limit(), page: excuse.page(), count: 1 }),
+            None => excused.push(Excused {
+                excuse,
+                limit: excuse.limit(),
+                page: excuse.page(),
+                count: 1,
+            }),
         }
     }
 

@@ -18,7 +18,9 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
     all.sort_unstable();
     all.dedup_by(|copy, first| Window { at: first.at, ..*copy } == *first);
     let mut drops = vec![Drops::of(case); case.scenario.nodes.len()];
-    for (index, stream) in case.record.streams.iter().enumerate().filter(|it| it.1.kind == Kind::Meter) {
+    for (index, stream) in
+        case.record.streams.iter().enumerate().filter(|it| it.1.kind == Kind::Meter)
+    {
         let Some(origin) = stream.sent.first().map(Sent::node) else { continue };
         let rules = match case.hub(origin) {
             None => vec![(false, origin)],
@@ -26,7 +28,8 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
         };
         for (at_site, node) in rules {
             let rest = &all[all.partition_point(|it| (it.stream, it.at_site) < (index, at_site))..];
-            let results = &rest[..rest.partition_point(|it| (it.stream, it.at_site) == (index, at_site))];
+            let results =
+                &rest[..rest.partition_point(|it| (it.stream, it.at_site) == (index, at_site))];
             Rule { case, stream, origin, node }.check(verdict, results, &mut drops[node]);
         }
     }
@@ -74,41 +77,66 @@ impl Rule<'_> {
             case.during(sent.at, sent.acknowledged()?, &is_ahead).then_some(Excuse::WindowClock)
         };
         let receiver = (Receiver::Node(self.node), drops);
-        let missing = missing::find(case, verdict, Check::Windows, (stream, &counted_at), receiver, &excuse);
+        let missing =
+            missing::find(case, verdict, Check::Windows, (stream, &counted_at), receiver, &excuse);
         if !missing.is_empty() {
             let (count, node) = (counted(missing.len(), "message"), case.node(self.node));
-            let summary = format!("{count} of {} counted in no window of the rule at {node}", stream.topic);
-            let mut violation = case.violation(Check::Windows, summary, stream, &missing, &|_| String::new());
+            let summary =
+                format!("{count} of {} counted in no window of the rule at {node}", stream.topic);
+            let mut violation =
+                case.violation(Check::Windows, summary, stream, &missing, &|_| String::new());
             violation.nodes.push(self.node);
             verdict.wrong(missing.len(), violation);
         }
     }
 
-    fn check_totals(&self, verdict: &mut Verdict, results: &[Window], last: u32, counted_at: &mut [Option<Micros>]) {
+    fn check_totals(
+        &self,
+        verdict: &mut Verdict,
+        results: &[Window],
+        last: u32,
+        counted_at: &mut [Option<Micros>],
+    ) {
         let first = results[0].first;
         let Some(sent) = self.stream.sent.get(first as usize..=last as usize) else {
             return self.wrong(verdict, "has counted messages that no client has sent", results);
         };
-        let (count, sum) = results.iter().fold((0_u64, 0_u64), |(count, sum), it| (count.saturating_add(it.count), sum.saturating_add(it.sum)));
+        let (count, sum) = results.iter().fold((0_u64, 0_u64), |(count, sum), it| {
+            (count.saturating_add(it.count), sum.saturating_add(it.sum))
+        });
         let is_owed = |it: &Sent| it.acknowledged().is_some() && it.at >= self.case.record.began;
         let owed = || sent.iter().zip(first..).filter(|it| is_owed(it.0));
-        let (count_min, sum_min) = (owed().count() as u64, owed().map(|it| weight(it.1)).sum::<u64>());
+        let (count_min, sum_min) =
+            (owed().count() as u64, owed().map(|it| weight(it.1)).sum::<u64>());
         let (count_max, sum_max) = (sent.len() as u64, (first..=last).map(weight).sum::<u64>());
         let counted_at = &mut counted_at[first as usize..=last as usize];
         counted_at.fill(Some(results[0].at));
         if count < count_min {
             // The result does not show which messages it lacks. Any of the inner ones stands for them.
             let inner = sent.iter().enumerate().skip(1).filter(|it| is_owed(it.1));
-            inner.take((count_min - count) as usize).for_each(|(place, _)| counted_at[place] = None);
+            inner
+                .take((count_min - count) as usize)
+                .for_each(|(place, _)| counted_at[place] = None);
         } else if count > count_max {
-            let (from, until) = (sent[0].at, results.iter().map(|it| it.at).max().unwrap_or_default());
-            let repeats = |it: &&crate::timeline::Episode| it.fault.node() == self.node && (from..=until).contains(&it.began);
+            let (from, until) =
+                (sent[0].at, results.iter().map(|it| it.at).max().unwrap_or_default());
+            let repeats = |it: &&crate::timeline::Episode| {
+                it.fault.node() == self.node && (from..=until).contains(&it.began)
+            };
             if self.case.losses.iter().any(repeats) {
                 return verdict.excuse(Check::Windows, Excuse::KilledInExchange);
             }
-            self.wrong(verdict, &format!("has counted {count} messages where {count_max} were sent"), results);
+            self.wrong(
+                verdict,
+                &format!("has counted {count} messages where {count_max} were sent"),
+                results,
+            );
         } else if sum < sum_min || sum > sum_max || (count == count_max && sum != sum_max) {
-            self.wrong(verdict, &format!("has the sum {sum} for messages that add up to {sum_max}"), results);
+            self.wrong(
+                verdict,
+                &format!("has the sum {sum} for messages that add up to {sum_max}"),
+                results,
+            );
         }
     }
 
@@ -126,7 +154,11 @@ impl Rule<'_> {
         if self.has_wrong_clock(first.at, result.at) {
             return verdict.excuse(Check::Windows, Excuse::WindowClock);
         }
-        self.wrong(verdict, "has counted messages in the window of another time", std::slice::from_ref(result));
+        self.wrong(
+            verdict,
+            "has counted messages in the window of another time",
+            std::slice::from_ref(result),
+        );
     }
 
     fn has_wrong_clock(&self, from: Micros, until: Micros) -> bool {
@@ -138,7 +170,8 @@ impl Rule<'_> {
         let (case, stream) = (self.case, self.stream);
         let summary = format!("The rule at {} {what}, for {}", case.node(self.node), stream.topic);
         let ends = [results[0].first, results[results.len() - 1].last];
-        let mut violation = case.violation(Check::Windows, summary, stream, &ends, &|_| String::new());
+        let mut violation =
+            case.violation(Check::Windows, summary, stream, &ends, &|_| String::new());
         violation.nodes.push(self.node);
         for it in results.iter().take(MESSAGES_LISTED_MAX) {
             let start = i128::from(it.start_ms) - i128::from(case.record.epoch_ms);

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 
 use outpost_chaos::judge::Plant;
 use outpost_chaos::record::{
-    Answer, Arrival, Client, ClientIndex, Kind, REMOVED, Record, Sent, Stray, Stream, StreamIndex, Window, weight,
+    Answer, Arrival, Client, ClientIndex, Kind, REMOVED, Record, Sent, Stray, Stream, StreamIndex,
+    Window, weight,
 };
 use outpost_chaos::scenario::NodeIndex;
 use outpost_chaos::timeline::Micros;
@@ -86,7 +87,8 @@ impl Book {
 
     /// Notes that a planted bug has struck. True at the first time.
     pub fn fire(&self, plant: Plant) -> bool {
-        self.is_planted(plant) && self.fired.fetch_or(1 << plant as u32, Ordering::Relaxed) & (1 << plant as u32) == 0
+        self.is_planted(plant)
+            && self.fired.fetch_or(1 << plant as u32, Ordering::Relaxed) & (1 << plant as u32) == 0
     }
 
     pub fn has_fired(&self, plant: Plant) -> bool {
@@ -114,12 +116,24 @@ impl Book {
     }
 
     /// Notes a message that is about to be sent. With `may_remove`, each second message is a removal.
-    pub fn send(&self, stream: StreamIndex, client: ClientIndex, node: NodeIndex, may_remove: bool) -> (Id, bool) {
+    pub fn send(
+        &self,
+        stream: StreamIndex,
+        client: ClientIndex,
+        node: NodeIndex,
+        may_remove: bool,
+    ) -> (Id, bool) {
         let mut record = self.record();
         let sent = &mut record.streams[stream].sent;
         let (number, at) = (sent.len() as u32, self.clock.now());
         let removes = may_remove && number % 2 == 1;
-        sent.push(Sent { client: client as u32, node: node as u16, removes, at, answer: Answer::None });
+        sent.push(Sent {
+            client: client as u32,
+            node: node as u16,
+            removes,
+            at,
+            answer: Answer::None,
+        });
         ((stream, number), removes)
     }
 
@@ -145,7 +159,14 @@ impl Book {
     }
 
     /// Notes a message that a client has received.
-    pub fn receive(&self, client: ClientIndex, node: NodeIndex, topic: &str, payload: &[u8], is_retained_copy: bool) {
+    pub fn receive(
+        &self,
+        client: ClientIndex,
+        node: NodeIndex,
+        topic: &str,
+        payload: &[u8],
+        is_retained_copy: bool,
+    ) {
         let json: Value = serde_json::from_slice(payload).unwrap_or_default();
         if topic.starts_with("$aws/") {
             let token = json["clientToken"].as_str().and_then(|it| it.split_once(':'));
@@ -154,7 +175,8 @@ impl Book {
             }
             return;
         }
-        let id = if payload.is_empty() { self.find(topic).map(|it| (it, REMOVED)) } else { id(&json) };
+        let id =
+            if payload.is_empty() { self.find(topic).map(|it| (it, REMOVED)) } else { id(&json) };
         let mut record = self.record();
         let at = self.clock.now();
         if topic.ends_with("/chaos/window") {
@@ -166,11 +188,22 @@ impl Book {
             && (number == REMOVED || (number as usize) < known.sent.len())
         {
             let (stream, client, node) = (stream as u32, client as u32, node as u16);
-            return record.arrivals.push(Arrival { at, stream, number, client, node, is_retained_copy });
+            return record.arrivals.push(Arrival {
+                at,
+                stream,
+                number,
+                client,
+                node,
+                is_retained_copy,
+            });
         }
         if record.strays.len() < STRAYS_MAX {
             let text = format!("{topic} {}", String::from_utf8_lossy(payload));
-            record.strays.push(Stray { at, client, text: text.chars().take(STRAY_CHARS_MAX).collect() });
+            record.strays.push(Stray {
+                at,
+                client,
+                text: text.chars().take(STRAY_CHARS_MAX).collect(),
+            });
         }
     }
 }
@@ -211,7 +244,13 @@ mod tests {
         book.receive(0, 0, "b/chaos/q1/d", payload(id).as_bytes(), false);
         book.receive(0, 0, "a/chaos/q1/d", payload((stream, 1)).as_bytes(), false);
         book.receive(0, 0, "a/chaos/window", b"\xff{", false);
-        book.receive(0, 0, "$aws/things/t/shadow/update/accepted", br#"{"clientToken":"9:9"}"#, false);
+        book.receive(
+            0,
+            0,
+            "$aws/things/t/shadow/update/accepted",
+            br#"{"clientToken":"9:9"}"#,
+            false,
+        );
         let record = book.record();
         assert_eq!((record.arrivals.len(), record.strays.len()), (1, 3));
         assert_eq!(record.strays[0].text, r#"b/chaos/q1/d {"s":0,"n":0,"v":1}"#);

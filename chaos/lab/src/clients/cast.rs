@@ -60,15 +60,29 @@ impl Cast<'_> {
         let scenario = Arc::clone(&self.view.scenario);
         let (nodes, members) = (scenario.nodes.len(), members(&scenario));
         let operators: Vec<ClientIndex> = (0..nodes)
-            .map(|node| self.book.add_client(Client { name: format!("{}-operator", scenario.name(node)), node, ..Client::default() }))
+            .map(|node| {
+                self.book.add_client(Client {
+                    name: format!("{}-operator", scenario.name(node)),
+                    node,
+                    ..Client::default()
+                })
+            })
             .collect();
         for (node, spec) in scenario.nodes.iter().enumerate() {
             let name = &spec.name;
-            self.connect(client(format!("{name}-subscriber"), node, true, &["+/chaos/#", "cmd/+/chaos/#"]), false, None)?;
+            self.connect(
+                client(format!("{name}-subscriber"), node, true, &["+/chaos/#", "cmd/+/chaos/#"]),
+                false,
+                None,
+            )?;
             self.pump(node)?;
             let presence = format!("{name}/chaos/presence/lamp");
             let habit = Habit { presence, stays_ms: 2_000..=6_000, away_ms: 500..=3_000 };
-            self.connect(client(format!("{name}-lamp"), node, false, &["+/chaos/q1/+"]), false, Some(habit))?;
+            self.connect(
+                client(format!("{name}-lamp"), node, false, &["+/chaos/q1/+"]),
+                false,
+                Some(habit),
+            )?;
             self.sensor(node)?;
             let other_side = match spec.role {
                 Role::Leaf { hub } => hub,
@@ -77,7 +91,13 @@ impl Cast<'_> {
             for side in [node, other_side] {
                 let dice = Dice::new(self.dice.next_u64());
                 let (book, view) = (Arc::clone(self.book), self.view.clone());
-                self.tasks.spawn(operate(book, view, (operators[side], side), format!("{name}-pump"), dice));
+                self.tasks.spawn(operate(
+                    book,
+                    view,
+                    (operators[side], side),
+                    format!("{name}-pump"),
+                    dice,
+                ));
             }
         }
         for number in 0..(scenario.load.clients as usize).max(nodes) {
@@ -85,18 +105,32 @@ impl Cast<'_> {
             let streams = self.both_levels(scenario.name(node), &name);
             let link = self.connect(client(name, node, true, &[]), false, None)?;
             let period = Duration::from_secs(1) / scenario.load.rate.max(1);
-            self.every(period, Box::new(move |tick| link.publish(streams[tick as usize % 2], false)));
+            self.every(
+                period,
+                Box::new(move |tick| link.publish(streams[tick as usize % 2], false)),
+            );
         }
         for (number, name) in things(&scenario).into_iter().skip(nodes).enumerate() {
-            let (streams, presence) = (self.both_levels("roam", &name), format!("roam/chaos/presence/{name}"));
-            let roamer = Client { roams: true, ..client(name.clone(), number % members, true, &["+/chaos/q1/+", "+/chaos/q2/+"]) };
-            let link = self.connect(roamer, true, Some(Habit { presence, stays_ms: 3_000..=12_000, away_ms: 200..=2_000 }))?;
-            self.every(TICK, Box::new(move |tick| {
-                link.publish(streams[tick as usize % 2], false);
-                if let Some((key, may_remove)) = key(&link.book).filter(|_| tick % 3 == 0) {
-                    link.report(&name, &key, may_remove);
-                }
-            }));
+            let (streams, presence) =
+                (self.both_levels("roam", &name), format!("roam/chaos/presence/{name}"));
+            let roamer = Client {
+                roams: true,
+                ..client(name.clone(), number % members, true, &["+/chaos/q1/+", "+/chaos/q2/+"])
+            };
+            let link = self.connect(
+                roamer,
+                true,
+                Some(Habit { presence, stays_ms: 3_000..=12_000, away_ms: 200..=2_000 }),
+            )?;
+            self.every(
+                TICK,
+                Box::new(move |tick| {
+                    link.publish(streams[tick as usize % 2], false);
+                    if let Some((key, may_remove)) = key(&link.book).filter(|_| tick % 3 == 0) {
+                        link.report(&name, &key, may_remove);
+                    }
+                }),
+            );
         }
         Ok(())
     }
@@ -109,22 +143,35 @@ impl Cast<'_> {
         // A leaf has no share in `local`, so these messages stay at their site.
         let own = format!("{}/chaos/news/{name}", if is_member { "all" } else { "local" });
         let commanded = (members..scenario.nodes.len()).filter(|leaf| leaf % members == node);
-        let topics = commanded.map(|leaf| format!("cmd/{}/chaos/{name}", scenario.name(leaf))).chain([own]);
-        let slow: Vec<StreamIndex> = topics.map(|topic| book.stream(&topic, Kind::Plain, 2)).collect();
+        let topics =
+            commanded.map(|leaf| format!("cmd/{}/chaos/{name}", scenario.name(leaf))).chain([own]);
+        let slow: Vec<StreamIndex> =
+            topics.map(|topic| book.stream(&topic, Kind::Plain, 2)).collect();
         let thing = format!("{name}-pump");
         let link = self.connect(client(thing.clone(), node, true, &[]), true, None)?;
-        self.every(TICK, Box::new(move |tick| {
-            link.publish(meter, false);
-            slow.iter().skip(tick as usize % 2).step_by(2).for_each(|stream| link.publish(*stream, false));
-            let Some((key, may_remove)) = key(&link.book) else { return };
-            let retain = |first: &str| link.publish(link.book.stream(&format!("{first}/chaos/kept/{key}"), Kind::Retained, 1), may_remove);
-            match tick % 3 {
-                0 => retain(&name),
-                1 => link.report(&thing, &key, may_remove),
-                _ if is_member => retain("all"),
-                _ => {}
-            }
-        }));
+        self.every(
+            TICK,
+            Box::new(move |tick| {
+                link.publish(meter, false);
+                slow.iter()
+                    .skip(tick as usize % 2)
+                    .step_by(2)
+                    .for_each(|stream| link.publish(*stream, false));
+                let Some((key, may_remove)) = key(&link.book) else { return };
+                let retain = |first: &str| {
+                    link.publish(
+                        link.book.stream(&format!("{first}/chaos/kept/{key}"), Kind::Retained, 1),
+                        may_remove,
+                    )
+                };
+                match tick % 3 {
+                    0 => retain(&name),
+                    1 => link.report(&thing, &key, may_remove),
+                    _ if is_member => retain("all"),
+                    _ => {}
+                }
+            }),
+        );
         Ok(())
     }
 
@@ -138,31 +185,51 @@ impl Cast<'_> {
     }
 
     fn both_levels(&self, first: &str, name: &str) -> [StreamIndex; 2] {
-        [1, 2].map(|qos| self.book.stream(&format!("{first}/chaos/q{qos}/{name}"), Kind::Plain, qos))
+        [1, 2]
+            .map(|qos| self.book.stream(&format!("{first}/chaos/q{qos}/{name}"), Kind::Plain, qos))
     }
 
-    fn connect(&mut self, client: Client, has_shadow: bool, habit: Option<Habit>) -> Result<Arc<Link>, String> {
-        let (count, place) = (members(&self.view.scenario), |node: NodeIndex| (node, self.view.nodes[node].mqtt));
+    fn connect(
+        &mut self,
+        client: Client,
+        has_shadow: bool,
+        habit: Option<Habit>,
+    ) -> Result<Arc<Link>, String> {
+        let (count, place) =
+            (members(&self.view.scenario), |node: NodeIndex| (node, self.view.nodes[node].mqtt));
         let mut places: Vec<(NodeIndex, SocketAddr)> = if client.roams {
             (0..count).map(|step| place((client.node + step) % count)).collect()
         } else {
             vec![place(client.node)]
         };
-        if let Some(address) = tap::open(self.book, &self.view.scenario, &client.name, places[0].1, self.tasks)? {
+        if let Some(address) =
+            tap::open(self.book, &self.view.scenario, &client.name, places[0].1, self.tasks)?
+        {
             places[0].1 = address;
         }
-        let (session, link) = Session::new(self.book, client, places, has_shadow, habit, Dice::new(self.dice.next_u64()));
+        let (session, link) = Session::new(
+            self.book,
+            client,
+            places,
+            has_shadow,
+            habit,
+            Dice::new(self.dice.next_u64()),
+        );
         self.tasks.spawn(session.run());
         Ok(link)
     }
 
     /// Calls `work` with the number of each tick, until the run is quiet. The clients start at different times.
     fn every(&mut self, period: Duration, mut work: Box<dyn FnMut(u64) + Send>) {
-        let (book, delay) = (Arc::clone(self.book), Duration::from_micros(self.dice.below(period.as_micros() as u64)));
+        let (book, delay) = (
+            Arc::clone(self.book),
+            Duration::from_micros(self.dice.below(period.as_micros() as u64)),
+        );
         self.tasks.spawn(async move {
             sleep(delay).await;
             // A timer has steps of a millisecond, so a faster client sends several messages in one step.
-            let burst = (Duration::from_millis(5).as_micros() / period.as_micros().max(1)).max(1) as u32;
+            let burst =
+                (Duration::from_millis(5).as_micros() / period.as_micros().max(1)).max(1) as u32;
             let mut ticks = interval((period * burst).max(Duration::from_micros(1)));
             ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
             for tick in 0_u64.. {
@@ -179,7 +246,13 @@ impl Cast<'_> {
 }
 
 fn client(name: String, node: NodeIndex, is_persistent: bool, filters: &[&str]) -> Client {
-    Client { name, node, is_persistent, filters: filters.iter().map(|it| (*it).to_owned()).collect(), ..Client::default() }
+    Client {
+        name,
+        node,
+        is_persistent,
+        filters: filters.iter().map(|it| (*it).to_owned()).collect(),
+        ..Client::default()
+    }
 }
 
 /// The key of this moment, and whether some of its writes are removals. There is none outside the work.
@@ -188,13 +261,21 @@ fn key(book: &Book) -> Option<(String, bool)> {
     (book.phase() == Phase::Work).then(|| (format!("k{number}"), number % 4 == 3))
 }
 
-async fn operate(book: Arc<Book>, view: View, (client, node): (ClientIndex, NodeIndex), thing: String, mut dice: Dice) {
+async fn operate(
+    book: Arc<Book>,
+    view: View,
+    (client, node): (ClientIndex, NodeIndex),
+    thing: String,
+    mut dice: Dice,
+) {
     while book.phase() != Phase::Quiet {
         if let Some((key, may_remove)) = key(&book) {
             let stream = book.stream(&format!("{thing} desired.{key}"), Kind::Shadow, 1);
             let write = book.send(stream, client, node, may_remove);
             let body = Some(shadow_update("desired", &key, write));
-            if let Ok((200, _)) = view.ask(node, "POST", &format!("/things/{thing}/shadow"), body).await {
+            if let Ok((200, _)) =
+                view.ask(node, "POST", &format!("/things/{thing}/shadow"), body).await
+            {
                 book.answer(write.0, 0);
             }
         }

@@ -34,11 +34,12 @@ pub async fn read(book: Arc<Book>, view: View, node: NodeIndex) -> Option<Final>
     // A leaf is asked for its own shadow, and for two that it must not have.
     let is_asked = |index: usize| !is_leaf || index == 0 || index == node || index == node + 1;
     for (_, thing) in all.into_iter().enumerate().filter(|it| is_asked(it.0)) {
-        let shadow: Value = match view.ask(node, "GET", &format!("/things/{thing}/shadow"), None).await.ok()? {
-            (200, body) => serde_json::from_str(&body).ok()?,
-            (404, _) => continue,
-            _ => return None,
-        };
+        let shadow: Value =
+            match view.ask(node, "GET", &format!("/things/{thing}/shadow"), None).await.ok()? {
+                (200, body) => serde_json::from_str(&body).ok()?,
+                (404, _) => continue,
+                _ => return None,
+            };
         for section in ["desired", "reported"] {
             for (key, value) in shadow["state"][section].as_object().into_iter().flatten() {
                 let stream = book.find(&format!("{thing} {section}.{key}"));
@@ -54,7 +55,8 @@ pub async fn read(book: Arc<Book>, view: View, node: NodeIndex) -> Option<Final>
 
 async fn read_retained(book: &Book, view: &View, state: &mut Final) -> Option<()> {
     let name = format!("{}-reader", view.scenario.name(state.node));
-    let (client, mut events) = socket::open(&name, Arc::new(Mutex::new(view.nodes[state.node].mqtt)));
+    let (client, mut events) =
+        socket::open(&name, Arc::new(Mutex::new(view.nodes[state.node].mqtt)));
     let (own, mut wait) = (format!("{READER}/{name}"), ANSWER_WAIT);
     loop {
         let Ok(event) = timeout(wait, events.poll()).await else {
@@ -63,15 +65,26 @@ async fn read_retained(book: &Book, view: &View, state: &mut Final) -> Option<()
         match event.ok()? {
             Event::Incoming(Incoming::ConnAck(_)) => {
                 let filters = ["+/chaos/kept/+", "+/chaos/presence/+", own.as_str()];
-                client.try_subscribe_many(filters.map(|it| SubscribeFilterInput::new(it, QoS::AtLeastOnce))).ok()?;
+                client
+                    .try_subscribe_many(
+                        filters.map(|it| SubscribeFilterInput::new(it, QoS::AtLeastOnce)),
+                    )
+                    .ok()?;
             }
             Event::Incoming(Incoming::SubAck(_)) => {
-                client.try_publish_tracked(own.clone(), "end".to_owned(), PublishOptions::new(QoS::AtLeastOnce)).ok()?;
+                client
+                    .try_publish_tracked(
+                        own.clone(),
+                        "end".to_owned(),
+                        PublishOptions::new(QoS::AtLeastOnce),
+                    )
+                    .ok()?;
             }
             Event::Incoming(Incoming::Publish(publish)) if publish.topic == own => wait = SILENCE,
             Event::Incoming(Incoming::Publish(publish)) if publish.retain => {
                 let stream = book.find(&String::from_utf8_lossy(&publish.topic));
-                let found = serde_json::from_slice(&publish.payload).ok().and_then(|json| id(&json));
+                let found =
+                    serde_json::from_slice(&publish.payload).ok().and_then(|json| id(&json));
                 state.values.extend(found.filter(|it| Some(it.0) == stream));
             }
             _ => {}
@@ -80,7 +93,12 @@ async fn read_retained(book: &Book, view: &View, state: &mut Final) -> Option<()
 }
 
 /// For each node whose name stands before [`NEEDLE`] in a file below `folder`, one stream of that node and the file.
-pub fn search(scenario: &Scenario, record: &Record, folder: &Path, found: &mut Vec<(StreamIndex, String)>) {
+pub fn search(
+    scenario: &Scenario,
+    record: &Record,
+    folder: &Path,
+    found: &mut Vec<(StreamIndex, String)>,
+) {
     for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
         let path = entry.path();
         if entry.file_type().is_ok_and(|it| it.is_dir()) {
@@ -88,11 +106,14 @@ pub fn search(scenario: &Scenario, record: &Record, folder: &Path, found: &mut V
         }
         // The node may delete a file meanwhile.
         let is_file = entry.file_type().is_ok_and(|it| it.is_file());
-        let Some(mut file) = is_file.then(|| std::fs::File::open(&path).ok()).flatten() else { continue };
+        let Some(mut file) = is_file.then(|| std::fs::File::open(&path).ok()).flatten() else {
+            continue;
+        };
         let (mut bytes, mut seen) = (Vec::new(), vec![false; scenario.nodes.len()]);
         while file.by_ref().take(PIECE_BYTES).read_to_end(&mut bytes).is_ok_and(|count| count > 0) {
             for at in memchr::memmem::find_iter(&bytes, NEEDLE) {
-                let named = (0..seen.len()).filter(|node| bytes[..at].ends_with(scenario.name(*node).as_bytes()));
+                let named = (0..seen.len())
+                    .filter(|node| bytes[..at].ends_with(scenario.name(*node).as_bytes()));
                 if let Some(node) = named.max_by_key(|node| scenario.name(*node).len()) {
                     seen[node] = true;
                 }

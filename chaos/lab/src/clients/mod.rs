@@ -68,18 +68,30 @@ impl Clients {
     /// Opens the server of the sinks, whose address the configuration of the nodes needs.
     #[allow(clippy::unused_async, reason = "the server needs a runtime")]
     pub async fn prepare(scenario: &Scenario, clock: Clock) -> Result<Self, String> {
-        let (listener, webhook) = tap::listen().map_err(|why| format!("cannot open the sink's server on loopback: {why}"))?;
+        let (listener, webhook) = tap::listen()
+            .map_err(|why| format!("cannot open the sink's server on loopback: {why}"))?;
         let (book, mut tasks) = (Arc::new(Book::new(clock)), JoinSet::new());
         tasks.spawn(webhook::serve(listener, Arc::clone(&book)));
-        Ok(Self { scenario: scenario.clone(), book, webhook, plants: Vec::new(), view: None, tasks })
+        Ok(Self {
+            scenario: scenario.clone(),
+            book,
+            webhook,
+            plants: Vec::new(),
+            view: None,
+            tasks,
+        })
     }
 
     /// Refuses a bug that cannot strike in this scenario.
     pub fn check_plants(scenario: &Scenario, plants: &[Plant]) -> Result<(), String> {
-        if plants.contains(&Plant::LeakMessage) && tap::victim(scenario, Plant::LeakMessage).is_none() {
+        if plants.contains(&Plant::LeakMessage)
+            && tap::victim(scenario, Plant::LeakMessage).is_none()
+        {
             return Err("the bug leak-message needs a leaf; add a line such as `leaves site of cloud` to the script".to_owned());
         }
-        let mut kills = scenario.steps.iter().filter(|it| matches!(it.fault, Fault::Kill { .. }) && it.lasts >= Duration::from_secs(1));
+        let mut kills = scenario.steps.iter().filter(|it| {
+            matches!(it.fault, Fault::Kill { .. }) && it.lasts >= Duration::from_secs(1)
+        });
         let first = kills.next().map(|it| it.fault);
         if plants.contains(&Plant::LyingDisk) && !kills.any(|it| Some(it.fault) == first) {
             return Err("the bug lying-disk needs two kills of the node that is killed first, such as `kill edge for 2s` twice".to_owned());
@@ -105,7 +117,10 @@ impl Clients {
 
     /// The flags of `outpost leaf add`.
     pub fn share(&self, leaf: NodeIndex) -> Vec<String> {
-        record::down(&self.scenario, leaf).into_iter().flat_map(|filter| ["--down".to_owned(), filter]).collect()
+        record::down(&self.scenario, leaf)
+            .into_iter()
+            .flat_map(|filter| ["--down".to_owned(), filter])
+            .collect()
     }
 
     /// Returns when each subscriber has heard each publisher, and each rule and sink has worked.
@@ -113,17 +128,28 @@ impl Clients {
         self.view = Some(view.clone());
         {
             let (mut record, user) = (self.book.record(), &view.user_config);
-            let durability = user.get("listen").and_then(|it| it.get("mqtt")?.get("durability")?.as_str());
+            let durability =
+                user.get("listen").and_then(|it| it.get("mqtt")?.get("durability")?.as_str());
             record.acknowledges_from_memory = durability == Some("memory");
             let policies = user.get("limits").and_then(|it| it.get("queue_full")?.as_array());
-            record.has_refusing_queues = policies.into_iter().flatten().any(|it| it.get("policy").and_then(toml::Value::as_str) == Some("refuse"));
+            record.has_refusing_queues = policies
+                .into_iter()
+                .flatten()
+                .any(|it| it.get("policy").and_then(toml::Value::as_str) == Some("refuse"));
         }
         observers::add_rules(view).await?;
-        cast::Cast { book: &self.book, view, tasks: &mut self.tasks, dice: Dice::new(self.scenario.seed) }.start()?;
+        cast::Cast {
+            book: &self.book,
+            view,
+            tasks: &mut self.tasks,
+            dice: Dice::new(self.scenario.seed),
+        }
+        .start()?;
         for node in 0..self.scenario.nodes.len() {
             self.tasks.spawn(observers::drops(Arc::clone(&self.book), view.clone(), node));
         }
-        let loses_disk = self.scenario.steps.iter().any(|it| it.fault == Fault::LoseDisk { node: 0 });
+        let loses_disk =
+            self.scenario.steps.iter().any(|it| it.fault == Fault::LoseDisk { node: 0 });
         if loses_disk && cast::members(&self.scenario) == 1 {
             self.tasks.spawn(observers::keep_rules(view.clone()));
         }
@@ -134,8 +160,15 @@ impl Clients {
         loop {
             let Some(gap) = warm_up_gap(&self.scenario, &self.book.record()) else { break };
             if began.elapsed() > WARM_UP_MAX {
-                let advice = if view.user_config.is_empty() { "" } else { ". The configuration must let anonymous clients use the topics +/chaos/#" };
-                return Err(format!("after {} s without a fault, {gap}{advice}", WARM_UP_MAX.as_secs()));
+                let advice = if view.user_config.is_empty() {
+                    ""
+                } else {
+                    ". The configuration must let anonymous clients use the topics +/chaos/#"
+                };
+                return Err(format!(
+                    "after {} s without a fault, {gap}{advice}",
+                    WARM_UP_MAX.as_secs()
+                ));
             }
             sleep(LOOK_EVERY / 2).await;
         }
@@ -152,14 +185,21 @@ impl Clients {
         let (began, meter) = (Instant::now(), self.meter());
         while let Some(view) = self.view.as_ref().filter(|_| began.elapsed() < EVIDENCE_WAIT_MAX) {
             let verdict = meter.so_far(view);
-            let needs_finals = |check| matches!(check, Check::Retained | Check::Shadows | Check::Nodes);
-            let has_evidence = verdict.checks.iter().all(|it| it.evidence > 0 || it.not_checked.is_some() || needs_finals(it.check));
+            let needs_finals =
+                |check| matches!(check, Check::Retained | Check::Shadows | Check::Nodes);
+            let has_evidence = verdict
+                .checks
+                .iter()
+                .all(|it| it.evidence > 0 || it.not_checked.is_some() || needs_finals(it.check));
             let has_struck = |plant: &Plant| match plant {
                 Plant::MuteSensor | Plant::SwapMessages => verdict.of(plant.check()).wrong > 0,
                 _ => self.book.has_fired(*plant),
             };
             let work_began = self.book.record().began;
-            if has_evidence && self.plants.iter().all(has_struck) && view.clock.now() >= work_began + WORK_MIN {
+            if has_evidence
+                && self.plants.iter().all(has_struck)
+                && view.clock.now() >= work_began + WORK_MIN
+            {
                 break;
             }
             sleep(LOOK_EVERY).await;
@@ -173,15 +213,25 @@ impl Clients {
         let (mut record, has_passed) = loop {
             let (record, timeline) = (self.with_finals(view).await, view.timeline.lock().clone());
             let verdict = judge::judge(&self.scenario, &timeline, &record);
-            let may_heal = |check| !matches!(check, Check::Once | Check::Order | Check::Share | Check::Service | Check::Nodes);
+            let may_heal = |check| {
+                !matches!(
+                    check,
+                    Check::Once | Check::Order | Check::Share | Check::Service | Check::Nodes
+                )
+            };
             let open = || verdict.checks.iter().filter(|it| it.wrong > 0 && may_heal(it.check));
             let unread = (self.scenario.nodes.len() - record.finals.len()) as u64;
             let wrong = open().map(|it| it.wrong).sum::<u64>() + unread;
             if wrong < fewest {
                 (fewest, improved) = (wrong, Instant::now());
             }
-            let is_planted = |check| self.plants.iter().any(|it| it.check() == check || *it == Plant::LyingDisk);
-            let wait = if unread == 0 && open().all(|it| is_planted(it.check)) { PLANTED_WAIT } else { PROGRESS_WAIT_MAX };
+            let is_planted =
+                |check| self.plants.iter().any(|it| it.check() == check || *it == Plant::LyingDisk);
+            let wait = if unread == 0 && open().all(|it| is_planted(it.check)) {
+                PLANTED_WAIT
+            } else {
+                PROGRESS_WAIT_MAX
+            };
             // One more round leaves time for a repeat behind the last message.
             if (wrong == 0 && was_complete) || (wrong > 0 && improved.elapsed() > wait) {
                 break (record, verdict.has_passed());
@@ -191,7 +241,12 @@ impl Clients {
         };
         let mut finals = std::mem::take(&mut record.finals);
         for state in finals.iter_mut().filter(|it| it.node >= cast::members(&self.scenario)) {
-            finals::search(&self.scenario, &record, &view.nodes[state.node].folder.join("data"), &mut state.on_disk);
+            finals::search(
+                &self.scenario,
+                &record,
+                &view.nodes[state.node].folder.join("data"),
+                &mut state.on_disk,
+            );
         }
         record.finals = finals;
         if let Some(folder) = view.nodes[0].folder.parent().filter(|_| !has_passed) {
@@ -203,7 +258,9 @@ impl Clients {
 
     async fn with_finals(&self, view: &View) -> Record {
         let nodes = 0..self.scenario.nodes.len();
-        let readers: Vec<_> = nodes.map(|node| tokio::spawn(finals::read(Arc::clone(&self.book), view.clone(), node))).collect();
+        let readers: Vec<_> = nodes
+            .map(|node| tokio::spawn(finals::read(Arc::clone(&self.book), view.clone(), node)))
+            .collect();
         let mut finals = Vec::new();
         for reader in readers {
             finals.extend(reader.await.ok().flatten());
@@ -237,22 +294,39 @@ impl Meter {
 
 /// The first thing that does not work yet.
 fn warm_up_gap(scenario: &Scenario, record: &Record) -> Option<String> {
-    if let Some(client) = record.clients.iter().find(|it| it.connections.is_empty() && !it.name.ends_with("-operator")) {
-        return Some(format!("{} has no connection to {}", client.name, scenario.name(client.node)));
+    if let Some(client) = record
+        .clients
+        .iter()
+        .find(|it| it.connections.is_empty() && !it.name.ends_with("-operator"))
+    {
+        return Some(format!(
+            "{} has no connection to {}",
+            client.name,
+            scenario.name(client.node)
+        ));
     }
-    let heard: HashSet<(u32, u32)> = record.arrivals.iter().map(|it| (it.stream, it.client)).collect();
-    for (index, stream) in record.streams.iter().enumerate().filter(|it| it.1.is_plain() || it.1.kind == Kind::Beat) {
+    let heard: HashSet<(u32, u32)> =
+        record.arrivals.iter().map(|it| (it.stream, it.client)).collect();
+    for (index, stream) in
+        record.streams.iter().enumerate().filter(|it| it.1.is_plain() || it.1.kind == Kind::Beat)
+    {
         let Some(sent) = stream.sent.iter().find(|it| it.acknowledged().is_some()) else {
             return Some(format!("no message of {} is acknowledged", stream.topic));
         };
-        let subscribers = record.clients.iter().zip(0..).filter(|it| it.0.is_persistent && it.0.wants(&stream.topic));
+        let subscribers = record
+            .clients
+            .iter()
+            .zip(0..)
+            .filter(|it| it.0.is_persistent && it.0.wants(&stream.topic));
         for (client, _) in subscribers.filter(|it| !heard.contains(&(index as u32, it.1))) {
             if stream.reaches(scenario, client.node) {
                 return Some(format!("{} has no message of {}", client.name, stream.topic));
             }
         }
         if stream.kind == Kind::Meter {
-            let has_result = |at_site| record.windows.iter().any(|it| (it.stream, it.at_site) == (index, at_site));
+            let has_result = |at_site| {
+                record.windows.iter().any(|it| (it.stream, it.at_site) == (index, at_site))
+            };
             if !has_result(false) || (sent.node() >= cast::members(scenario) && !has_result(true)) {
                 return Some(format!("a rule has no result for {}", stream.topic));
             }

@@ -42,7 +42,9 @@ pub async fn sensor(link: Arc<Link>, view: View, node: NodeIndex, beats: StreamI
         }
         let asked = book.clock.now();
         let is_down = match view.ask(node, "GET", &path, None).await {
-            Ok((200, body)) => serde_json::from_str::<Value>(&body).is_ok_and(|it| it["health"] == "down"),
+            Ok((200, body)) => {
+                serde_json::from_str::<Value>(&body).is_ok_and(|it| it["health"] == "down")
+            }
             Ok((404, _)) => false,
             _ => continue,
         };
@@ -61,8 +63,12 @@ pub async fn drops(book: Arc<Book>, view: View, node: NodeIndex) {
     loop {
         sleep(ASK_EVERY).await;
         let Ok(ledger) = view.get(node, "/api/v1/ledger").await else { continue };
-        let dropped = |reason: &str| ledger["deliveries"]["dropped"][reason].as_u64().unwrap_or_default();
-        let (now, accepted) = (dropped("queue_full") + dropped("outbox_full"), ledger["messages"]["accepted"].as_u64().unwrap_or_default());
+        let dropped =
+            |reason: &str| ledger["deliveries"]["dropped"][reason].as_u64().unwrap_or_default();
+        let (now, accepted) = (
+            dropped("queue_full") + dropped("outbox_full"),
+            ledger["messages"]["accepted"].as_u64().unwrap_or_default(),
+        );
         // The counters begin at 0 with each start.
         let count = if accepted < accepted_before || now < before { now } else { now - before };
         if count > 0 {
@@ -91,7 +97,10 @@ pub async fn add_rules(view: &View) -> Result<(), String> {
         let rule = json!({ "sql": sql, "dialect": "aws", "actions": [{ "publish": { "topic": topic } }], "sites": sites });
         let (status, answer) = view.ask(0, "PUT", &path, Some(rule.to_string())).await?;
         if !(200..300).contains(&status) {
-            return Err(format!("{} has refused the rule {name} with the status {status}: {answer}", view.scenario.name(0)));
+            return Err(format!(
+                "{} has refused the rule {name} with the status {status}: {answer}",
+                view.scenario.name(0)
+            ));
         }
     }
     Ok(())

@@ -12,8 +12,8 @@ use outpost_chaos::record::{Answer, Client, ClientIndex, Connection, Kind, Strea
 use outpost_chaos::scenario::NodeIndex;
 use parking_lot::Mutex;
 use rumqttc::{
-    AsyncClient, Event, EventLoop, Incoming, LastWill, PublishOptions, PublishResult, QoS, SubscribeFilterInput,
-    SubscribeReasonCode,
+    AsyncClient, Event, EventLoop, Incoming, LastWill, PublishOptions, PublishResult, QoS,
+    SubscribeFilterInput, SubscribeReasonCode,
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -71,11 +71,32 @@ impl Session {
         let target = Arc::new(Mutex::new(places[0].1));
         let (mqtt, mut events) = socket::open(&client.name, Arc::clone(&target));
         let (mut filters, is_persistent) = (client.filters.clone(), client.is_persistent);
-        filters.extend(has_shadow.then(|| format!("$aws/things/{}/shadow/update/accepted", client.name)));
+        filters.extend(
+            has_shadow.then(|| format!("$aws/things/{}/shadow/update/accepted", client.name)),
+        );
         events.options.set_session_expiry_interval(is_persistent.then_some(SESSION_S));
         let index = book.add_client(client);
-        let link = Arc::new(Link { book: Arc::clone(book), index, mqtt, ready_at: Mutex::default(), unanswered: AtomicU16::new(0) });
-        (Self { link: Arc::clone(&link), events, target, places, filters, is_persistent, is_subscribed: false, habit, dice }, link)
+        let link = Arc::new(Link {
+            book: Arc::clone(book),
+            index,
+            mqtt,
+            ready_at: Mutex::default(),
+            unanswered: AtomicU16::new(0),
+        });
+        (
+            Self {
+                link: Arc::clone(&link),
+                events,
+                target,
+                places,
+                filters,
+                is_persistent,
+                is_subscribed: false,
+                habit,
+                dice,
+            },
+            link,
+        )
     }
 
     pub async fn run(mut self) {
@@ -106,8 +127,17 @@ impl Session {
         *self.target.lock() = address;
         let presence = self.habit.as_ref().map(|habit| {
             let stream = book.stream(&habit.presence, Kind::Presence, 1);
-            let (online, will) = (book.send(stream, link.index, node, false).0, book.send(stream, link.index, node, false).0);
-            self.events.options.set_last_will(LastWill::new(habit.presence.clone(), payload(will), QoS::AtLeastOnce, true, None));
+            let (online, will) = (
+                book.send(stream, link.index, node, false).0,
+                book.send(stream, link.index, node, false).0,
+            );
+            self.events.options.set_last_will(LastWill::new(
+                habit.presence.clone(),
+                payload(will),
+                QoS::AtLeastOnce,
+                true,
+                None,
+            ));
             (habit.presence.clone(), online, will)
         });
         let Ok(Event::Incoming(Incoming::ConnAck(connack))) = self.events.poll().await else {
@@ -115,17 +145,31 @@ impl Session {
             return false;
         };
         self.events.options.set_clean_start(!self.is_persistent);
-        let connection = Connection { node, opened: book.clock.now(), session_present: connack.session_present, ..Connection::default() };
+        let connection = Connection {
+            node,
+            opened: book.clock.now(),
+            session_present: connack.session_present,
+            ..Connection::default()
+        };
         book.record().clients[link.index].connections.push(connection);
-        self.is_subscribed = self.filters.is_empty() || (self.is_subscribed && connack.session_present);
+        self.is_subscribed =
+            self.filters.is_empty() || (self.is_subscribed && connack.session_present);
         if self.is_subscribed {
             *link.ready_at.lock() = Some(node);
         } else {
-            let filters = self.filters.iter().map(|it| SubscribeFilterInput::new(it.clone(), QoS::ExactlyOnce));
+            let filters = self
+                .filters
+                .iter()
+                .map(|it| SubscribeFilterInput::new(it.clone(), QoS::ExactlyOnce));
             let _ = link.mqtt.try_subscribe_many(filters);
         }
         if let Some((topic, online, _)) = &presence {
-            link.hand_over(topic.clone(), payload(*online), PublishOptions::new(QoS::AtLeastOnce).retained(), Some(*online));
+            link.hand_over(
+                topic.clone(),
+                payload(*online),
+                PublishOptions::new(QoS::AtLeastOnce).retained(),
+                Some(*online),
+            );
         }
 
         let failure = self.serve(node).await;
@@ -137,7 +181,8 @@ impl Session {
             let (mut record, at) = (book.record(), book.clock.now());
             if let Some(connection) = record.clients[link.index].connections.last_mut() {
                 connection.ended = Some(at);
-                connection.why = failure.clone().unwrap_or_else(|| "left without a DISCONNECT".to_owned());
+                connection.why =
+                    failure.clone().unwrap_or_else(|| "left without a DISCONNECT".to_owned());
             }
             if let Some((_, _, (stream, number))) = presence {
                 let will = &mut record.streams[stream].sent[number as usize];
@@ -152,7 +197,8 @@ impl Session {
     async fn serve(&mut self, node: NodeIndex) -> Option<String> {
         let book = Arc::clone(&self.link.book);
         let leaves = self.habit.clone().map(|habit| Instant::now() + self.draw(&habit.stays_ms));
-        let is_time = || leaves.is_some_and(|at| at <= Instant::now()) && book.phase() == Phase::Work;
+        let is_time =
+            || leaves.is_some_and(|at| at <= Instant::now()) && book.phase() == Phase::Work;
         while !is_time() {
             let event = {
                 let mut poll = pin!(self.events.poll());
@@ -164,7 +210,9 @@ impl Session {
                     }
                 }
             };
-            if let Err(why) = event.map_err(|why| why.to_string()).and_then(|it| self.handle(node, it)) {
+            if let Err(why) =
+                event.map_err(|why| why.to_string()).and_then(|it| self.handle(node, it))
+            {
                 return Some(why);
             }
         }
@@ -179,12 +227,18 @@ impl Session {
                 link.book.receive(link.index, node, &topic, &publish.payload, publish.retain);
             }
             Event::Incoming(Incoming::SubAck(answer)) => {
-                if let Some(code) = answer.return_codes.iter().find(|it| !matches!(it, SubscribeReasonCode::Success(_))) {
+                if let Some(code) = answer
+                    .return_codes
+                    .iter()
+                    .find(|it| !matches!(it, SubscribeReasonCode::Success(_)))
+                {
                     return Err(format!("the node refused a subscription: {code:?}"));
                 }
                 self.is_subscribed = true;
                 *link.ready_at.lock() = Some(node);
-                if let Some(connection) = link.book.record().clients[link.index].connections.last_mut() {
+                if let Some(connection) =
+                    link.book.record().clients[link.index].connections.last_mut()
+                {
                     connection.subscribed = Some(link.book.clock.now());
                 }
             }
@@ -215,15 +269,27 @@ impl Link {
     pub fn report(self: &Arc<Self>, thing: &str, key: &str, may_remove: bool) {
         let Some(node) = self.free_at() else { return };
         let stream = self.book.stream(&format!("{thing} reported.{key}"), Kind::Shadow, 1);
-        let update = shadow_update("reported", key, self.book.send(stream, self.index, node, may_remove));
-        self.hand_over(format!("$aws/things/{thing}/shadow/update"), update, PublishOptions::new(QoS::AtLeastOnce), None);
+        let update =
+            shadow_update("reported", key, self.book.send(stream, self.index, node, may_remove));
+        self.hand_over(
+            format!("$aws/things/{thing}/shadow/update"),
+            update,
+            PublishOptions::new(QoS::AtLeastOnce),
+            None,
+        );
     }
 
     fn free_at(&self) -> Option<NodeIndex> {
         self.ready_at.lock().filter(|_| self.unanswered.load(Ordering::Relaxed) < UNANSWERED_MAX)
     }
 
-    fn hand_over(self: &Arc<Self>, topic: String, payload: String, options: PublishOptions, id: Option<Id>) {
+    fn hand_over(
+        self: &Arc<Self>,
+        topic: String,
+        payload: String,
+        options: PublishOptions,
+        id: Option<Id>,
+    ) {
         // A message that the library does not take stays unacknowledged in the record.
         let Ok(notice) = self.mqtt.try_publish_tracked(topic, payload, options) else { return };
         self.unanswered.fetch_add(1, Ordering::Relaxed);

@@ -28,7 +28,9 @@ pub fn victim(scenario: &Scenario, plant: Plant) -> Option<String> {
         Plant::DropMessage | Plant::RefuseClient => "device-1".to_owned(),
         Plant::RepeatMessage | Plant::SwapMessages => format!("{first}-subscriber"),
         Plant::SwallowWill => format!("{first}-lamp"),
-        Plant::ForgetRetain | Plant::DropShadowWrite | Plant::ChangeReading => format!("{first}-pump"),
+        Plant::ForgetRetain | Plant::DropShadowWrite | Plant::ChangeReading => {
+            format!("{first}-pump")
+        }
         Plant::MuteSensor => format!("{first}-sensor"),
         Plant::LeakMessage => format!("{}-subscriber", scenario.nodes.get(members(scenario))?.name),
         Plant::DropRow | Plant::LyingDisk => return None,
@@ -36,18 +38,34 @@ pub fn victim(scenario: &Scenario, plant: Plant) -> Option<String> {
 }
 
 /// Starts a proxy to `node` if a bug is planted for this client, and returns the proxy's address.
-pub fn open(book: &Arc<Book>, scenario: &Scenario, client: &str, node: SocketAddr, tasks: &mut JoinSet<()>) -> Result<Option<SocketAddr>, String> {
-    let is_here = |plant: &Plant| book.is_planted(*plant) && victim(scenario, *plant).is_some_and(|it| it == client);
+pub fn open(
+    book: &Arc<Book>,
+    scenario: &Scenario,
+    client: &str,
+    node: SocketAddr,
+    tasks: &mut JoinSet<()>,
+) -> Result<Option<SocketAddr>, String> {
+    let is_here = |plant: &Plant| {
+        book.is_planted(*plant) && victim(scenario, *plant).is_some_and(|it| it == client)
+    };
     let plants: Vec<Plant> = Plant::ALL.into_iter().filter(is_here).collect();
     if plants.is_empty() {
         return Ok(None);
     }
-    let (listener, address) = listen().map_err(|why| format!("cannot open a proxy on loopback: {why}"))?;
+    let (listener, address) =
+        listen().map_err(|why| format!("cannot open a proxy on loopback: {why}"))?;
     let (book, foreign) = (Arc::clone(book), format!("{}/chaos/meter", scenario.name(0)));
     tasks.spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
             let (to_node, to_client) = (BytesMut::new(), BytesMut::new());
-            let mut tap = Tap { book: &book, plants: &plants, foreign: &foreign, held: None, to_node, to_client };
+            let mut tap = Tap {
+                book: &book,
+                plants: &plants,
+                foreign: &foreign,
+                held: None,
+                to_node,
+                to_client,
+            };
             tap.pass(client, node).await;
             if tap.has(Plant::SwallowWill) {
                 book.fire(Plant::SwallowWill);
@@ -102,8 +120,10 @@ impl Tap<'_> {
             Packet::Connect(_, will, _) if self.has(Plant::SwallowWill) => *will = None,
             Packet::Publish(publish) => {
                 let is_judged = self.is_judged(publish);
-                let is_on = |part: &str| memchr::memmem::find(&publish.topic, part.as_bytes()).is_some();
-                let (is_plain, is_kept, is_meter, is_shadow) = (is_on("/q1/"), is_on("/kept/"), is_on("/meter"), is_on("$aws/"));
+                let is_on =
+                    |part: &str| memchr::memmem::find(&publish.topic, part.as_bytes()).is_some();
+                let (is_plain, is_kept, is_meter, is_shadow) =
+                    (is_on("/q1/"), is_on("/kept/"), is_on("/meter"), is_on("$aws/"));
                 let mut reason = None;
                 if is_judged && is_plain && self.once(Plant::DropMessage) {
                     reason = Some(PubAckReason::Success);
@@ -111,7 +131,10 @@ impl Tap<'_> {
                     reason = Some(PubAckReason::UnspecifiedError);
                 } else if is_judged && self.always(Plant::MuteSensor) {
                     reason = Some(PubAckReason::Success);
-                } else if is_kept && !publish.topic.starts_with(b"all/") && self.always(Plant::ForgetRetain) {
+                } else if is_kept
+                    && !publish.topic.starts_with(b"all/")
+                    && self.always(Plant::ForgetRetain)
+                {
                     publish.retain = false;
                 } else if is_shadow && self.always(Plant::DropShadowWrite) {
                     publish.payload = replaced(&publish.payload, "\"k", "\"x");
@@ -119,7 +142,10 @@ impl Tap<'_> {
                     publish.payload = replaced(&publish.payload, "\"v\":", "\"v\":9");
                 }
                 if let Some(reason) = reason {
-                    return write(&Packet::PubAck(PubAck { reason, ..PubAck::new(publish.pkid, None) }), &mut self.to_client);
+                    return write(
+                        &Packet::PubAck(PubAck { reason, ..PubAck::new(publish.pkid, None) }),
+                        &mut self.to_client,
+                    );
                 }
             }
             _ => {}
@@ -132,16 +158,28 @@ impl Tap<'_> {
             Packet::Publish(publish) if self.is_judged(&publish) => publish,
             other => return write(&other, &mut self.to_client),
         };
-        if memchr::memmem::find(&publish.topic, b"/q1/device-2").is_some() && self.once(Plant::SwapMessages) {
+        if memchr::memmem::find(&publish.topic, b"/q1/device-2").is_some()
+            && self.once(Plant::SwapMessages)
+        {
             self.held = Some(publish);
             return;
         }
-        let copy = Publish { qos: QoS::AtMostOnce, pkid: 0, dup: false, retain: false, ..publish.clone() };
+        let copy =
+            Publish { qos: QoS::AtMostOnce, pkid: 0, dup: false, retain: false, ..publish.clone() };
         let mut extra = self.held.take_if(|held| held.topic == publish.topic);
-        if publish.qos == QoS::ExactlyOnce && !publish.topic.starts_with(b"roam/") && self.once(Plant::RepeatMessage) {
+        if publish.qos == QoS::ExactlyOnce
+            && !publish.topic.starts_with(b"roam/")
+            && self.once(Plant::RepeatMessage)
+        {
             extra = Some(copy);
-        } else if let Some(stream) = self.book.find(self.foreign).filter(|_| self.once(Plant::LeakMessage)) {
-            extra = Some(Publish { topic: self.foreign.to_owned().into(), payload: payload((stream, 0)).into(), ..copy });
+        } else if let Some(stream) =
+            self.book.find(self.foreign).filter(|_| self.once(Plant::LeakMessage))
+        {
+            extra = Some(Publish {
+                topic: self.foreign.to_owned().into(),
+                payload: payload((stream, 0)).into(),
+                ..copy
+            });
         }
         for publish in [Some(publish), extra].into_iter().flatten() {
             write(&Packet::Publish(publish), &mut self.to_client);
@@ -149,7 +187,10 @@ impl Tap<'_> {
     }
 
     fn is_judged(&self, publish: &Publish) -> bool {
-        serde_json::from_slice(&publish.payload).ok().and_then(|json| id(&json)).is_some_and(|id| self.book.is_judged(id))
+        serde_json::from_slice(&publish.payload)
+            .ok()
+            .and_then(|json| id(&json))
+            .is_some_and(|id| self.book.is_judged(id))
     }
 
     fn has(&self, plant: Plant) -> bool {
@@ -193,7 +234,8 @@ pub async fn lying_disk(book: Arc<Book>, view: View) {
         while TcpStream::connect(view.nodes[node].mqtt).await.is_ok() {
             tokio::time::sleep(KILL_POLL).await;
         }
-        let (data, copy) = (view.nodes[node].folder.join("data/"), view.nodes[node].folder.join("older-data"));
+        let (data, copy) =
+            (view.nodes[node].folder.join("data/"), view.nodes[node].folder.join("older-data"));
         if victim.replace(node).is_none() {
             if copy_folder(&data, &copy).is_err() {
                 return;
@@ -224,7 +266,11 @@ fn copy_folder(from: &Path, to: &Path) -> std::io::Result<()> {
 fn empty_folder(folder: &Path) -> std::io::Result<()> {
     for entry in std::fs::read_dir(folder)? {
         let entry = entry?;
-        if entry.file_type()?.is_dir() { std::fs::remove_dir_all(entry.path())? } else { std::fs::remove_file(entry.path())? }
+        if entry.file_type()?.is_dir() {
+            std::fs::remove_dir_all(entry.path())?
+        } else {
+            std::fs::remove_file(entry.path())?
+        }
     }
     Ok(())
 }

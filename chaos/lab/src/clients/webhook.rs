@@ -63,19 +63,27 @@ fn store(book: &Book, line: &[u8]) {
     let Ok(row) = serde_json::from_slice::<Value>(line) else { return };
     let (row_id, payload) = (row["id"].as_str().unwrap_or_default().to_owned(), &row["payload"]);
     let message = id(payload);
-    if message.is_some_and(|it| book.is_planted(Plant::DropRow) && book.is_judged(it) && it.1 % 8 == 0) {
+    if message
+        .is_some_and(|it| book.is_planted(Plant::DropRow) && book.is_judged(it) && it.1 % 8 == 0)
+    {
         book.fire(Plant::DropRow);
         return;
     }
     let record = &mut *book.record();
     let at = book.clock.now();
     if let Some((stream, number)) = message {
-        if record.streams.get(stream).is_some_and(|it| it.kind == Kind::Meter && row["topic"] == *it.topic) {
+        if record
+            .streams
+            .get(stream)
+            .is_some_and(|it| it.kind == Kind::Meter && row["topic"] == *it.topic)
+        {
             record.rows.push(Row { at, id: row_id, stream, number });
         }
     } else if payload["state"] == "down" && payload["attempt"] == 0 {
         let clients = &record.clients;
-        if let Some(sensor) = record.sensors.iter_mut().find(|it| payload["device"] == *clients[it.client].name) {
+        if let Some(sensor) =
+            record.sensors.iter_mut().find(|it| payload["device"] == *clients[it.client].name)
+        {
             sensor.alarms.push((at, row_id));
         }
     }
@@ -89,7 +97,10 @@ mod tests {
     fn a_request_needs_a_length_within_the_limit() {
         assert_eq!(body(b"POST / HTTP/1.1\r\ncontent-le"), Ok(None));
         assert_eq!(body(b"POST / HTTP/1.1\r\nContent-Length: 2\r\n\r\n{"), Ok(Some(38..40)));
-        assert_eq!(body(b"POST / HTTP/1.1\r\nContent-Length: 18446744073709551615\r\n\r\n"), Err(()));
+        assert_eq!(
+            body(b"POST / HTTP/1.1\r\nContent-Length: 18446744073709551615\r\n\r\n"),
+            Err(())
+        );
         assert_eq!(body(b"POST / HTTP/1.1\r\n\r\n"), Err(()));
         assert_eq!(body(b"\x16\x03\x01"), Err(()));
     }
