@@ -5,4 +5,6 @@ pub mod judge;
 pub mod record;
 pub mod report;
 pub mod scenario;
+pub mod script;
+pub mod seed;
 pub mod timeline;

@@ -131,6 +131,41 @@ impl Scenario {
     pub fn name(&self, node: NodeIndex) -> &str {
         &self.nodes[node].name
     }
+
+    /// The same nodes and load, without faults.
+    pub fn bare(&self) -> Self {
+        Self { nodes: self.nodes.clone(), steps: Vec::new(), length: Duration::ZERO, ..*self }
+    }
+
+    /// False for a leaf, and for a member behind NAT.
+    pub fn can_be_dialled(&self, node: NodeIndex) -> bool {
+        self.nodes[node].role == Role::Member && !self.nodes[node].behind_nat
+    }
+
+    /// Whether two nodes have a direct link when nothing is wrong.
+    pub fn are_linked(&self, one: NodeIndex, other: NodeIndex) -> bool {
+        match (self.nodes[one].role, self.nodes[other].role) {
+            (Role::Leaf { hub }, _) => hub == other,
+            (_, Role::Leaf { hub }) => hub == one,
+            _ => one != other && (self.can_be_dialled(one) || self.can_be_dialled(other)),
+        }
+    }
+
+    pub fn leaves_of(&self, hub: NodeIndex) -> usize {
+        self.nodes.iter().filter(|node| node.role == Role::Leaf { hub }).count()
+    }
+
+    /// A member that leaves needs an heir, and must not be a hub.
+    pub fn can_leave(&self, node: NodeIndex) -> bool {
+        let has_heir = (0..self.nodes.len()).any(|it| it != node && self.can_be_dialled(it));
+        self.nodes[node].role == Role::Member && has_heir && self.leaves_of(node) == 0
+    }
+
+    /// A hub gets the list of its leaves back from another member.
+    pub fn can_lose_disk(&self, node: NodeIndex) -> bool {
+        let has_two_members = self.nodes.get(1).is_some_and(|it| it.role == Role::Member);
+        has_two_members || self.leaves_of(node) == 0
+    }
 }
 
 impl Path {

@@ -1,4 +1,11 @@
 //! The lab: real nodes on loopback, the cables between them, faults, and clients.
 
 pub mod clients;
+pub mod cable;
+pub mod folder;
+pub mod inject;
+pub mod ports;
+pub mod rig;
+pub mod settings;
+pub mod site;
 pub mod view;

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use outpost_chaos::scenario::{NodeIndex, Scenario};
 use outpost_chaos::timeline::{Micros, Timeline};
@@ -32,7 +32,7 @@ impl Clock {
 pub struct Address {
     pub mqtt: SocketAddr,
     pub http: SocketAddr,
-    /// Has `outpost.toml` and `log`.
+    /// Has `outpost.toml`, `log` and `data`.
     pub folder: PathBuf,
 }
 
@@ -44,12 +44,12 @@ pub struct View {
     pub nodes: Arc<[Address]>,
     /// Grows while the run goes on.
     pub timeline: Arc<Mutex<Timeline>>,
-    /// The configuration that each node has from `--config`. Empty without that flag.
+    /// The configuration that each node has from `--config` and from the script.
     pub user_config: Arc<toml::Table>,
 }
 
 impl View {
-    /// Returns the status and the body of the answer.
+    /// Returns the status and the body of the answer. The request has the role admin.
     pub async fn ask(
         &self,
         node: NodeIndex,
@@ -57,44 +57,70 @@ impl View {
         path: &str,
         body: Option<String>,
     ) -> Result<(u16, String), String> {
-        ask(self.nodes[node].http, method, path, body).await
+        let answer = self.nodes[node].ask(method, path, body).await?;
+        Ok((answer.status, answer.body))
     }
 
     /// The JSON of an answer with the status 200.
     pub async fn get(&self, node: NodeIndex, path: &str) -> Result<Value, String> {
-        get(self.nodes[node].http, path).await
+        self.nodes[node].get(path).await
     }
 }
 
-pub(crate) async fn get(http: SocketAddr, path: &str) -> Result<Value, String> {
-    match ask(http, "GET", path, None).await? {
-        (200, body) => serde_json::from_str(&body).map_err(|why| format!("GET {path}: {why}")),
-        (status, body) => Err(format!("GET {path} gave the status {status}: {body}")),
+#[derive(Debug)]
+pub struct Answer {
+    pub status: u16,
+    pub body: String,
+    /// The node's wall clock, from the header `Date`.
+    pub date: Option<SystemTime>,
+}
+
+impl Address {
+    /// The JSON of an answer with the status 200.
+    pub async fn get(&self, path: &str) -> Result<Value, String> {
+        let Answer { status, body, .. } = self.ask("GET", path, None).await?;
+        if status != 200 {
+            return Err(format!("GET {path} gave the status {status}: {body}"));
+        }
+        serde_json::from_str(&body).map_err(|why| format!("GET {path}: {why}"))
+    }
+
+    pub async fn ask(
+        &self,
+        method: &'static str,
+        path: &str,
+        body: Option<String>,
+    ) -> Result<Answer, String> {
+        let url = format!("http://{}{path}", self.http);
+        let token_file = self.folder.join("data/local.token");
+        let asked = tokio::task::spawn_blocking(move || {
+            // Each start of the node writes a new token.
+            let token = std::fs::read_to_string(token_file).unwrap_or_default();
+            send(method, &url, token.lines().next(), body)
+                .map_err(|why| format!("{method} {url}: {why}"))
+        });
+        asked.await.map_err(|why| format!("the request to {} failed: {why}", self.http))?
     }
 }
 
-pub(crate) async fn ask(
-    http: SocketAddr,
-    method: &'static str,
-    path: &str,
+fn send(
+    method: &str,
+    url: &str,
+    token: Option<&str>,
     body: Option<String>,
-) -> Result<(u16, String), String> {
-    let url = format!("http://{http}{path}");
-    let asked = tokio::task::spawn_blocking(move || {
-        let failed = |why: &dyn std::fmt::Display| format!("{method} {url}: {why}");
-        let config = ureq::Agent::config_builder().http_status_as_error(false).proxy(None);
-        let agent = config.timeout_global(Some(ANSWER_MAX)).build().new_agent();
-        let request = ureq::http::Request::builder().method(method).uri(&url);
-        let answer = match body {
-            Some(body) => {
-                let request = request.header("content-type", "application/json").body(body);
-                agent.run(request.map_err(|why| failed(&why))?)
-            }
-            None => agent.run(request.body(()).map_err(|why| failed(&why))?),
-        };
-        let mut answer = answer.map_err(|why| failed(&why))?;
-        let text = answer.body_mut().read_to_string().map_err(|why| failed(&why))?;
-        Ok((answer.status().as_u16(), text))
-    });
-    asked.await.map_err(|why| format!("the request to {http} failed: {why}"))?
+) -> Result<Answer, ureq::Error> {
+    let config = ureq::Agent::config_builder().http_status_as_error(false).proxy(None);
+    let agent = config.timeout_global(Some(ANSWER_MAX)).build().new_agent();
+    let mut request = ureq::http::Request::builder().method(method).uri(url);
+    if let Some(token) = token {
+        request = request.header("authorization", format!("Bearer {token}"));
+    }
+    let mut answer = match body {
+        Some(body) => agent.run(request.header("content-type", "application/json").body(body)?),
+        None => agent.run(request.body(())?),
+    }?;
+    let date = answer.headers().get("date").and_then(|date| date.to_str().ok());
+    let date = date.and_then(|date| httpdate::parse_http_date(date).ok());
+    let body = answer.body_mut().read_to_string()?;
+    Ok(Answer { status: answer.status().as_u16(), body, date })
 }

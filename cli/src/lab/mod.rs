@@ -16,6 +16,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use outpost_lab::folder::Folder;
 
 use super::failure::Failure;
 use super::output::{self, Paint};
@@ -72,32 +73,24 @@ struct Cut {
 impl Lab {
     /// Also fails when acknowledged data is missing.
     pub fn run(self) -> Result<(), Failure> {
-        let Verb::Cut(cut) = self.verb;
-        cut.run()
-    }
-}
-
-impl Cut {
-    fn run(self) -> Result<(), Failure> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
             .enable_all()
             .build()
             .map_err(|why| Failure::new(format!("cannot start the runtime: {why}")))?;
-        let ended = self.with_folder(&runtime);
+        let ended = match self.verb {
+            Verb::Cut(cut) => cut.run(&runtime),
+        };
         // Does not wait for requests to a dead node.
         runtime.shutdown_background();
         ended
     }
+}
 
-    fn with_folder(&self, runtime: &tokio::runtime::Runtime) -> Result<(), Failure> {
-        let mut folder = tempfile::Builder::new()
-            .prefix("outpost-lab-")
-            .tempdir()
-            .map_err(|why| Failure::new(format!("cannot make a temporary folder: {why}")))?;
-        folder.disable_cleanup(self.keep);
+impl Cut {
+    fn run(&self, runtime: &tokio::runtime::Runtime) -> Result<(), Failure> {
         let story = Story {
-            folder: folder.path().to_owned(),
+            folder: Folder::new(self.keep).map_err(Failure::new)?,
             messages: self.messages,
             things: usize::from(self.things),
             cut_at_least: Duration::from_secs(self.seconds),
@@ -105,14 +98,14 @@ impl Cut {
             console: self.console,
         };
         let progress = Progress::new(self.json);
-        let mut stop = Box::pin(told_to_stop());
+        let mut stop = Box::pin(told_to_stop("both nodes"));
         let ended = runtime.block_on(async {
             tokio::select! {
                 report = story.tell(&progress) => report,
                 why = &mut stop => Err(why),
             }
         });
-        let (report, _stage) = ended.map_err(|why| self.kept(&why, folder.path()))?;
+        let (report, _stage) = ended.map_err(|why| self.kept(&why, story.folder.path()))?;
         if self.json {
             let text = serde_json::to_string_pretty(&report)
                 .map_err(|why| Failure::new(format!("cannot write the result: {why}")))?;
@@ -128,7 +121,7 @@ impl Cut {
             runtime.block_on(stop);
         }
         if self.keep {
-            eprintln!("kept {}", folder.path().display());
+            eprintln!("kept {}", story.folder.path().display());
         }
         report.verdict()
     }
@@ -142,7 +135,7 @@ impl Cut {
 }
 
 /// Waits for Ctrl-C, SIGTERM or the end of the terminal. The processes of the lab end too.
-async fn told_to_stop() -> Failure {
+async fn told_to_stop(nodes: &str) -> Failure {
     use tokio::signal::unix::{SignalKind, signal};
     let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()];
     let [interrupt, terminate, hangup] = kinds.map(signal);
@@ -155,5 +148,5 @@ async fn told_to_stop() -> Failure {
         _ = terminate.recv() => {}
         _ = hangup.recv() => {}
     }
-    Failure::new("stopped before the end; both nodes were stopped too")
+    Failure::new(format!("stopped before the end; {nodes} were stopped too"))
 }

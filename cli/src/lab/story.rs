@@ -1,18 +1,20 @@
 //! The story: before the cut, during it, after it, and the final check.
 
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use outpost_cluster::ca::Ca;
+use outpost_lab::folder::Folder;
+use outpost_lab::ports::Ports;
+use outpost_lab::site::authority;
 use serde_json::json;
 
 use super::audience::{self, Audience};
-use super::cable::{Cable, Doors};
+use super::cable::Cable;
 use super::cast::{Cast, Crowd, DEVICES};
 use super::progress::Progress;
 use super::report::{Held, Kill, Lanes, Moment, Report, Seconds, Wire};
 use super::shadow::{self, Document, Documents, Edit, Side, first_state, thing};
-use super::site::{CLUSTER, Plan, Ports, Site};
+use super::site::Site;
 use super::verdict::Evidence;
 use crate::failure::Failure;
 
@@ -29,7 +31,7 @@ const APART: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
 pub struct Story {
-    pub folder: PathBuf,
+    pub folder: Folder,
     pub messages: u64,
     pub things: usize,
     pub cut_at_least: Duration,
@@ -61,19 +63,16 @@ impl Story {
 
     async fn set<'a>(&'a self, progress: &'a Progress) -> Result<Stage<'a>, Failure> {
         progress.chapter("STAGE", "an edge node, a cloud node, and a cable between them");
-        let ca = Ca::create(&self.folder.join("ca"), CLUSTER)
-            .map_err(|why| Failure::new(why.to_string()))?;
-        let (doors, [edge, cloud]) = (Doors::open().await?, Ports::choose()?);
-        let (edge_door, cloud_door) = (doors.edge(), doors.cloud());
-        let cable = doors.connect(edge.cluster, cloud.cluster);
-        let plan = |name, ports, advertise, seed| Plan { name, ports, advertise, seed };
-        let start = |plan: Plan| Site::start(&self.folder, &ca, &plan);
-        let edge = start(plan("edge", edge, edge_door, cloud_door))?;
-        let cloud = start(plan("cloud", cloud, cloud_door, edge_door))?;
+        let ca = authority(&self.folder).map_err(Failure::new)?;
+        let ports = Ports::on_localhost(2).map_err(Failure::new)?;
+        let cable = Cable::connect(ports[0].cluster, ports[1].cluster)?;
+        let [edge_door, cloud_door] = cable.doors();
+        let edge = Site::start(&self.folder, &ca, "edge", ports[0], [edge_door, cloud_door])?;
+        let cloud = Site::start(&self.folder, &ca, "cloud", ports[1], [cloud_door, edge_door])?;
         progress.done(&format!("a CA of their own ({}), a certificate for each", short(&ca)));
-        let mut stage =
+        let stage =
             Stage { story: self, progress, edge, cloud, cable, audience: Audience::default() };
-        for site in [&mut stage.edge, &mut stage.cloud] {
+        for site in [&stage.edge, &stage.cloud] {
             site.up(progress).await.map_err(|why| site.with_log(&why))?;
             let (name, pid, ports) = (site.name, site.pid(), site.ports);
             progress.done(&format!(
@@ -255,10 +254,10 @@ impl Stage<'_> {
         Ok(edits)
     }
 
-    async fn kill_edge(&mut self) -> Result<Kill, Failure> {
+    async fn kill_edge(&self) -> Result<Kill, Failure> {
         let held = (self.edge.outbox().await?, Document::of(&thing(1), &self.edge).await?);
         let old_pid = self.edge.pid();
-        self.edge.kill()?;
+        self.edge.kill();
         self.progress.done(&format!("kill -9 {old_pid}: the edge is gone"));
         let began = Instant::now();
         self.edge.again()?;

@@ -1,0 +1,170 @@
+//! The faults that end a node's process, and the start that follows them.
+
+use std::io;
+use std::os::unix::process::ExitStatusExt as _;
+use std::time::Duration;
+
+use outpost_chaos::scenario::{Fault, NodeIndex, Role, Step};
+use rustix::process::Signal;
+use tokio::time::sleep;
+
+use super::faults::{Effect, Look, known};
+use super::health::LINK_TIME_MAX;
+use super::{Node, Rig};
+use crate::site::how;
+
+/// Time for a node to start or to stop, while no fault holds.
+const PROCESS_TIME_MAX: Duration = Duration::from_mins(1);
+/// The `--timeout` of a drain, in seconds.
+const DRAIN_SECONDS: &str = "60";
+/// Starts of a node that fail in a row before it stays down. Another program may hold its port for a moment.
+const STARTS_MAX: usize = 3;
+
+impl Rig {
+    pub(super) async fn take_down(&self, step: &Step, episode: usize) -> Result<Effect, String> {
+        let index = step.fault.node();
+        let node = &self.nodes[index];
+        self.look_after(index);
+        let mut effect = Effect::new(node.should_run.get(), String::new());
+        let is_orderly = matches!(step.fault, Fault::Restart { .. } | Fault::Drain { .. });
+        let mut done = Vec::new();
+        let mut loses_disk = matches!(step.fault, Fault::LoseDisk { .. });
+        effect.lost_data = loses_disk;
+        if let (Fault::Drain { leave, .. }, true) = (step.fault, effect.is_seen) {
+            effect.is_seen = self.drain(index, leave, episode).await;
+            // The disk may be deleted only after a leave that has succeeded.
+            loses_disk = leave && effect.is_seen;
+            done.push(match (effect.is_seen, leave) {
+                (true, true) => "left the cluster".to_owned(),
+                (true, false) => "drained".to_owned(),
+                (false, _) => "the drain failed".to_owned(),
+            });
+            if leave && !effect.is_seen {
+                // A leave would go on after the restart.
+                let _ = node.site.outpost(&["drain", "--stop"]).await;
+            }
+        }
+        node.should_run.set(false);
+        done.extend(self.end_process(index, is_orderly).await);
+        if loses_disk {
+            wipe(node)
+                .map_err(|why| format!("cannot delete the data of {}: {why}", node.site.name))?;
+            done.push("disk emptied".to_owned());
+        }
+        let is_lost_member =
+            effect.lost_data && self.view.scenario.nodes[index].role == Role::Member;
+        if !is_lost_member {
+            self.hold(step.lasts, &|| known(true)).await;
+        } else if self.hold(step.lasts, &|| self.forget(index)).await {
+            done.push("forgotten".to_owned());
+        }
+        let began = self.view.clock.now();
+        if self.start_again(index).await {
+            let seconds = (self.view.clock.now() - began) as f64 / 1e6;
+            done.push(format!("served again after {seconds:.1} s"));
+        }
+        // The manual asks for this between the steps of a rolling restart. The end of the run shows if it never comes.
+        if (is_orderly || loses_disk) && self.is_alone(episode) {
+            let _ = self.until_healthy(LINK_TIME_MAX).await;
+        }
+        effect.text = done.join(", ");
+        Ok(effect)
+    }
+
+    /// A drain that fails while nothing else is wrong is a violation.
+    async fn drain(&self, index: NodeIndex, leave: bool, episode: usize) -> bool {
+        let how = if leave { "--leave" } else { "--yes" };
+        let words = ["drain", how, "--grace", "0", "--timeout", DRAIN_SECONDS];
+        let Err(why) = self.nodes[index].site.outpost(&words).await else { return true };
+        if self.is_alone(episode) {
+            self.record_crash(index, format!("was not drained: {why}"));
+        }
+        false
+    }
+
+    /// Whether no other fault has overlapped this one so far.
+    fn is_alone(&self, episode: usize) -> bool {
+        let timeline = self.view.timeline.lock();
+        let began = timeline.episodes[episode].began;
+        timeline.episodes.iter().filter(|it| it.ended.is_none_or(|ended| ended > began)).count()
+            == 1
+    }
+
+    /// Returns how the process has ended. `None` if there was no process.
+    async fn end_process(&self, index: NodeIndex, is_orderly: bool) -> Option<String> {
+        let node = &self.nodes[index];
+        let (pid, was_disk_full) = (node.site.pid()?, node.is_disk_full.get());
+        if is_orderly && node.site.signal(Signal::TERM) {
+            self.patiently(PROCESS_TIME_MAX, &|| known(node.site.ended().is_some())).await;
+        }
+        let status = node.site.kill()?;
+        let is_expected = if is_orderly {
+            // A node reports with its exit code that its last data did not fit on the disk.
+            status.success()
+                || (status.code().is_some() && (was_disk_full || node.is_disk_full.get()))
+        } else {
+            status.signal() == Some(Signal::KILL.as_raw())
+        };
+        if !is_expected {
+            let what = if is_orderly { "did not stop in order" } else { "ended by itself" };
+            self.record_crash(index, format!("{what} ({})", how(status)));
+        }
+        Some(format!("process {pid} ended with {}", how(status)))
+    }
+
+    /// Another member refuses this until it has noticed the loss. A node that is down only briefly is thus not forgotten.
+    fn forget(&self, lost: NodeIndex) -> Look<'_> {
+        let is_member = |it: &NodeIndex| self.view.scenario.nodes[*it].role == Role::Member;
+        let other =
+            (0..self.nodes.len()).filter(is_member).find(|it| self.nodes[*it].should_run.get());
+        let Some(other) = other else { return known(false) };
+        let path = format!("/api/v1/cluster/member?node={}", self.nodes[lost].site.name);
+        Box::pin(async move {
+            matches!(self.view.ask(other, "DELETE", &path, None).await, Ok((200, _)))
+        })
+    }
+
+    /// Returns whether the node serves. A node that does not start is a violation.
+    async fn start_again(&self, index: NodeIndex) -> bool {
+        let (node, mut failures) = (&self.nodes[index], 0);
+        loop {
+            let was_disk_full = node.is_disk_full.get();
+            let Err(why) = self.serve(node).await else { return true };
+            // No node promises to start on a full disk.
+            failures += usize::from(!was_disk_full && !node.is_disk_full.get());
+            if failures == STARTS_MAX {
+                self.record_crash(index, format!("did not start again: {why}"));
+                node.site.kill();
+                return false;
+            }
+            sleep(Duration::from_secs(1)).await;
+        }
+    }
+
+    /// Starts the process, and waits until it answers.
+    pub(super) async fn serve(&self, node: &Node) -> Result<(), String> {
+        node.site.start()?;
+        let is_over =
+            || -> Look<'_> { Box::pin(async move { node.site.health().await != Ok(None) }) };
+        if !self.patiently(PROCESS_TIME_MAX, &is_over).await {
+            let (name, seconds) = (&node.site.name, PROCESS_TIME_MAX.as_secs());
+            return Err(format!("{name} does not answer after {seconds} s"));
+        }
+        node.site.health().await?;
+        node.should_run.set(true);
+        Ok(())
+    }
+}
+
+/// The folder itself stays, because it may be a link to a small disk.
+fn wipe(node: &Node) -> io::Result<()> {
+    for entry in std::fs::read_dir(node.site.file("data"))? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            std::fs::remove_dir_all(entry.path())?;
+        } else {
+            std::fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}
