@@ -1,7 +1,7 @@
 //! The lab: real nodes on loopback, the cables between them, faults, and clients.
 
-pub mod clients;
 pub mod cable;
+pub mod clients;
 pub mod folder;
 pub mod inject;
 pub mod ports;
