@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use crate::cluster::Context;
 use crate::mesh;
-use crate::peer_up::PeerUp;
+use crate::peer_up::{Arrivals, PeerUp};
 use crate::sink::{LinkHandle, PeerInfo};
 use crate::stats::{PeerCounters, bump};
 
@@ -57,7 +57,8 @@ pub(crate) fn start(
         (Inbox { frames, bytes: Arc::new(Semaphore::new(INBOX_BYTES_MAX)) }, received)
     };
     let (inboxes, lanes) = Lane::ALL.into_iter().map(inbox).unzip();
-    tokio::spawn(supervise(Arc::clone(context), first.with_circuit(Arc::clone(&end)), lanes));
+    let handle = first.with_circuit(Arc::clone(&end));
+    context.runtime.spawn(supervise(Arc::clone(context), handle, lanes));
     Circuit { end, inboxes }
 }
 
@@ -128,11 +129,15 @@ async fn read_lane(
     lane: Lane,
     mut frames: mpsc::Receiver<Received>,
 ) -> Result<(), FrameError> {
+    let mut arrivals = Arrivals::new(&context, &handle, lane);
     while let Some((frame, _room)) = frames.recv().await {
         if !frame.is_empty() {
             handle.counters().received(lane).count(frame.len(), 1);
             let (header, body) = wire::split(&frame)?;
-            crate::peer_up::deliver(&context, &handle, lane, header, &body).await?;
+            arrivals.add(header, &body).await?;
+        }
+        if frames.is_empty() {
+            arrivals.deliver().await;
         }
     }
     Ok(())

@@ -11,10 +11,14 @@ use outpost_membership::Member;
 use outpost_membership::leaf::Role;
 use outpost_model::NodeId;
 use outpost_security::identity;
-use quinn::{ConnectionError, Endpoint, Incoming, MtuDiscoveryConfig, TransportConfig, VarInt};
+use quinn::{
+    AckFrequencyConfig, ConnectionError, Endpoint, Incoming, MtuDiscoveryConfig, TransportConfig,
+    VarInt,
+};
 use quinn_proto::TransportErrorCode;
 use rustls::AlertDescription;
 use tokio::net::TcpListener;
+use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::timeout;
 
@@ -30,6 +34,7 @@ use crate::link;
 use crate::links::{Links, PEERS_MAX};
 use crate::membership::{GOSSIP_QUEUE_MAX, Gossip, Members};
 use crate::mesh::MeshDriver;
+use crate::paths::Paths;
 use crate::peer_up::PeerLocks;
 use crate::quic_tasks::QuicTasks;
 use crate::renewal;
@@ -55,6 +60,9 @@ const REFUSAL_SILENCE: Duration = Duration::from_mins(1);
 const LEAVE_GRACE: Duration = Duration::from_millis(50);
 /// Interval of searches for a larger packet size. Each costs some ten kilobytes on a path with a small MTU.
 const MTU_SEARCH_INTERVAL: Duration = Duration::from_hours(24);
+/// Packets that may arrive before QUIC sends an acknowledgement of its own. The acknowledgement of a shorter burst travels with the
+/// node's answer. Lower: more packets and wake-ups; higher: a sender with the first congestion window of ten packets must wait.
+const UNACKNOWLEDGED_PACKETS: u32 = 7;
 
 /// The cluster side did not start. Nothing runs.
 #[derive(Debug, thiserror::Error)]
@@ -92,6 +100,9 @@ pub(crate) struct Context {
     pub(crate) started: Instant,
     pub(crate) udp: Arc<UdpPort>,
     quic_tasks: Arc<QuicTasks>,
+    /// See [`ClusterConfig::runtime`].
+    pub(crate) runtime: Handle,
+    pub(crate) paths: Paths,
     pub(crate) tunnels: Tunnels,
     pub(crate) targets: dial::Targets,
     pub(crate) bound: SocketAddr,
@@ -140,7 +151,8 @@ impl Cluster {
         let (current, failed) =
             (credentials.now(), |cause| StartError::Bind { addr: config.bind, cause });
         let server = server_config(&config, &current.tls);
-        let quic_tasks = Arc::new(QuicTasks::default());
+        let runtime = config.runtime.clone().unwrap_or_else(Handle::current);
+        let quic_tasks = Arc::new(QuicTasks::new(runtime.clone()));
         let (endpoint, udp) =
             udp::open(config.bind, server, current.tls.reset_key.clone(), quic_tasks.clone())
                 .map_err(failed)?;
@@ -152,6 +164,8 @@ impl Cluster {
             started: Instant::now(),
             udp,
             quic_tasks,
+            runtime,
+            paths: Paths::default(),
             tunnels: Tunnels::default(),
             targets: dial::Targets::default(),
             bound,
@@ -374,8 +388,8 @@ pub(crate) async fn serve(context: Arc<Context>, connection: quinn::Connection) 
     match (protocol.as_deref(), &join_server) {
         (Some(tls::ALPN_LINK | tls::ALPN_LINK_LEGACY), _) => {
             let addr = connection.remote_address();
-            let ran =
-                tokio::spawn(link::run(Arc::clone(&context), connection.clone(), false)).await;
+            let link = link::run(Arc::clone(&context), connection.clone(), false);
+            let ran = context.runtime.spawn(link).await;
             if ran.is_err_and(|error| error.is_panic()) {
                 context.link_panicked();
             }
@@ -408,11 +422,17 @@ pub(crate) fn transport(lossy: bool) -> TransportConfig {
     let mut transport = TransportConfig::default();
     let mut mtu_discovery = MtuDiscoveryConfig::default();
     mtu_discovery.interval(MTU_SEARCH_INTERVAL);
+    let mut acknowledgements = AckFrequencyConfig::default();
+    // A gap is reported at once, as without this extension.
+    acknowledgements
+        .ack_eliciting_threshold(VarInt::from_u32(UNACKNOWLEDGED_PACKETS))
+        .reordering_threshold(VarInt::from_u32(1));
     // The keep-alive task ends dead links long before.
     let idle_ms = 2 * KEEP_ALIVE_MS_MAX as u32;
     transport
         .max_idle_timeout(Some(VarInt::from_u32(idle_ms).into()))
         .mtu_discovery_config(Some(mtu_discovery))
+        .ack_frequency_config(Some(acknowledgements))
         .initial_rtt(Duration::from_millis(100))
         .max_concurrent_uni_streams(VarInt::from_u32(LANES.len() as u32))
         .max_concurrent_bidi_streams(VarInt::from_u32(1))

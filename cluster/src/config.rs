@@ -56,6 +56,8 @@ pub struct ClusterConfig {
     pub limits: LinkLimits,
     /// The clock for certificate validity.
     pub clock: Arc<dyn TimeProvider>,
+    /// Runs QUIC and the tasks of links and circuits. Default: the runtime that starts the cluster.
+    pub runtime: Option<tokio::runtime::Handle>,
 }
 
 /// Limits of one link. The defaults suit a LAN and a good WAN.
@@ -112,6 +114,7 @@ impl ClusterConfig {
             lossy_links: false,
             limits: LinkLimits::default(),
             clock: Arc::new(DefaultTimeProvider),
+            runtime: None,
         }
     }
 }

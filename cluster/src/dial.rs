@@ -25,6 +25,7 @@ use target::{Findings, Target};
 
 use crate::cluster::Context;
 use crate::link::Ended;
+use crate::paths;
 use crate::usage::Transport;
 
 /// The node with the higher id waits this long for the other to dial, so that both rarely do.
@@ -141,7 +142,19 @@ impl Dialler {
     }
 
     fn needs(&self, transport: Transport) -> bool {
-        self.target.needs(transport, &self.findings.borrow(), &self.context)
+        let ordinary = || self.target.needs(transport, &self.findings.borrow(), &self.context);
+        self.is_detour(transport).unwrap_or_else(ordinary)
+    }
+
+    /// While a path to the target's node is failing: whether the link moves to this transport and address.
+    fn is_detour(&self, transport: Transport) -> Option<bool> {
+        let context = &self.context;
+        if !context.paths.has_failing() {
+            return None;
+        }
+        let answered = self.findings.borrow().node.filter(|_| self.target.seed().is_some());
+        let peer = answered.or_else(|| self.target.member(context))?;
+        context.paths.needs(context, peer, paths::path(transport, self.addr(transport)?))
     }
 
     fn demand(&self) -> Demand {
@@ -222,6 +235,8 @@ impl Dialler {
         };
         let why = findings.failures.values().cloned().collect::<Vec<_>>().join("; ");
         let failure = (!why.is_empty()).then_some(why);
-        (Report { reach, is_in_use, is_member: member.is_some(), failure }, findings.failures.len())
+        let node = findings.node.filter(|_| self.target.proxied(context).is_none());
+        let report = Report { reach, is_in_use, is_member: member.is_some(), node, failure };
+        (report, findings.failures.len())
     }
 }

@@ -1,4 +1,4 @@
-//! Drives [`Liveness`] with the counters of a link's connection, and records the link's bytes.
+//! Drives [`Liveness`] and the [`PathWatch`] with the counters of a link's connection, and records the link's bytes.
 //!
 //! A ping is an empty QUIC datagram. The ends exchange their keep-alive settings once, on a bidirectional stream.
 
@@ -8,12 +8,14 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use outpost_flow::liveness::{Action, Liveness, SAMPLE_MS, Sample};
-use quinn::{Connection, ConnectionStats, VarInt};
+use outpost_membership::Lane;
+use quinn::{Connection, ConnectionStats, RecvStream, SendStream, VarInt};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::sleep;
 
 use crate::cluster::Context;
 use crate::links::wall_ms;
+use crate::paths::watch::PathWatch;
 use crate::sink::LinkHandle;
 use crate::stats::{LANES, PeerCounters, bump};
 
@@ -37,16 +39,21 @@ pub(crate) async fn run(context: Arc<Context>, link: LinkHandle, connection: Con
     }
     let own_ms = context.config.keep_alive.map(|interval| interval.as_millis() as u64);
     let mut liveness = Liveness::new(peer.dialled);
+    let mut path = PathWatch::new(&context, &link);
     let (mut settings, mut has_settings) = (pin!(exchange_settings(&connection, own_ms)), false);
     loop {
         tokio::select! {
-            peer_ms = &mut settings, if !has_settings => {
-                liveness.negotiate(own_ms, peer_ms);
+            exchanged = &mut settings, if !has_settings => {
+                let (peer_ms, stream) = exchanged.unzip();
+                liveness.negotiate(own_ms, peer_ms.filter(|ms| *ms > 0));
+                path.use_stream(stream);
                 has_settings = true;
             }
             () = next_sample(&context) => {}
         }
-        let sample = sample(&link, &meter.record());
+        let stats = meter.record();
+        path.sample(&stats);
+        let sample = sample(&link, &stats);
         match liveness.handle_sample(sample, began.elapsed().as_millis() as u64) {
             Action::Wait => {}
             Action::Ping => _ = connection.send_datagram(Bytes::new()),
@@ -64,14 +71,18 @@ async fn next_sample(context: &Context) {
     sleep(Duration::from_millis(SAMPLE_MS - uptime_ms % SAMPLE_MS)).await;
 }
 
-/// Sends this node's setting and returns the peer's. On the wire, 0 stands for none.
-async fn exchange_settings(connection: &Connection, own_ms: Option<u64>) -> Option<u64> {
+/// Sends this node's setting and returns the peer's, with the stream. 0 stands for no setting.
+async fn exchange_settings(
+    connection: &Connection,
+    own_ms: Option<u64>,
+) -> Option<(u64, (SendStream, RecvStream))> {
     let (mut to, mut from) = match connection.side() {
         quinn::Side::Client => connection.open_bi().await.ok()?,
         quinn::Side::Server => connection.accept_bi().await.ok()?,
     };
+    let _ = to.set_priority(Lane::Control.priority());
     to.write_u64(own_ms.unwrap_or(0)).await.ok()?;
-    from.read_u64().await.ok().filter(|ms| *ms > 0)
+    Some((from.read_u64().await.ok()?, (to, from)))
 }
 
 fn sample(link: &LinkHandle, stats: &ConnectionStats) -> Sample {

@@ -1,12 +1,15 @@
 //! One link: a QUIC connection between two authenticated nodes, from its admission to its end.
 //!
 //! ```text
-//!   try_send ─► queue per lane ─► one unidirectional stream per lane ~~~► read task per lane ─► PeerSink::frame
+//!   try_send ─► queue per lane ─► one unidirectional stream per lane ~~~► read task per lane ─► PeerSink::frames
 //!   Swim ─────────────────────► datagrams ~~~~~~~~~~~~~~~~~~~~~~~~~~~~~~► Swim
 //! ```
 //! The dialled side admits first and opens its streams; for the dialler this is the welcome.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
@@ -27,7 +30,8 @@ use crate::leaf;
 use crate::links::new_one_wins;
 use crate::membership::Gossip;
 use crate::mesh;
-use crate::peer_up::{self, PeerUp};
+use crate::paths::watch::DRAIN;
+use crate::peer_up::{Arrivals, PeerUp};
 use crate::sink::{
     CLOSED_BAD_FRAME, CLOSED_BY_NODE, CLOSED_DUPLICATE, CLOSED_NOT_A_NODE, CLOSED_SELF, LinkHandle,
     PeerInfo,
@@ -39,6 +43,10 @@ use crate::tls;
 const WELCOME_MAX: Duration = Duration::from_secs(3);
 /// Time a new connection waits for the one it replaces to end.
 const LINK_LOCK_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// On a busy link, the acknowledgements of events gather for this long. No message waits for them unless the window is full. Lower:
+/// more packets, wake-ups and syncs at both ends; higher: the sender keeps more events.
+const ACK_PAUSE: Duration = Duration::from_millis(4);
 
 /// The end of a connection, for the dial task.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,6 +92,11 @@ pub(crate) async fn run(context: Arc<Context>, connection: Connection, dialled: 
         return Ended::Refused;
     }
     if !duplicate_identity::admits(&context, &peer, &connection).await {
+        return Ended::Refused;
+    }
+    if !dialled && context.paths.has_chosen(peer.id) {
+        connection
+            .close(CLOSED_DUPLICATE, b"this node has left a failing path, and dials by itself");
         return Ended::Refused;
     }
     let mut incoming = Vec::new();
@@ -228,10 +241,12 @@ async fn carry(
 async fn write_lane(link: LinkHandle, lane: Lane, mut stream: SendStream) {
     let mut compressor = Compressor::default();
     let (queue, mut packer, began) = (link.queue(lane), Packer::default(), Instant::now());
+    let mut written_at: Option<Duration> = None;
     loop {
-        let frames = queue.next().await;
-        let has_circuits = queue.lock().has_circuits();
-        let bytes = packer.pack(&frames, has_circuits, began.elapsed().as_millis() as u64);
+        let (frames, now) = (queue.next().await, began.elapsed());
+        let now_ms = now.as_millis() as u64;
+        let is_shared = packer.is_shared(&frames, now_ms);
+        let bytes = packer.pack(&frames, is_shared, now_ms);
         let length = bytes.len();
         if stream.write_chunk(compressor.pack(&link, bytes)).await.is_err() {
             return;
@@ -242,13 +257,21 @@ async fn write_lane(link: LinkHandle, lane: Lane, mut stream: SendStream) {
             compressor = Compressor::default();
         }
         compressor.gather().await;
+        if lane == Lane::Control
+            && written_at.replace(now).is_some_and(|at| now < at + 2 * ACK_PAUSE)
+        {
+            queue.rest(ACK_PAUSE).await;
+        }
     }
 }
 
 async fn read_lane(context: Arc<Context>, link: LinkHandle, mut stream: RecvStream) {
     let Some(lane) = lane_of(&mut stream).await else { return };
     let stream = FrameReader { stream, buffer: BytesMut::new(), inflater: Inflater::default() };
-    if let Err(error) = read_frames(&context, &link, lane, stream).await {
+    let mut arrivals = Arrivals::new(&context, &link, lane);
+    let read = read_frames(&context, &link, lane, stream, &mut arrivals).await;
+    arrivals.deliver().await;
+    if let Err(error) = read {
         bad_frame(&context, &link, lane, &error);
     }
 }
@@ -258,12 +281,13 @@ async fn read_frames(
     link: &LinkHandle,
     lane: Lane,
     mut stream: FrameReader,
+    arrivals: &mut Arrivals<'_>,
 ) -> Result<(), MeshError> {
     let (received, mut unpacker) = (link.counters().received(lane), Unpacker::default());
-    while let Some((header, body)) = stream.next().await? {
+    while let Some((header, body)) = stream.next_or_deliver(arrivals).await? {
         received.count(HEADER_BYTES + body.len(), u64::from(header.kind != BUNDLE));
         if header.kind != BUNDLE {
-            take_frame(context, link, lane, header, &body).await?;
+            take_frame(context, link, header, &body, arrivals).await?;
             continue;
         }
         for item in unpacker.unpack(&body)? {
@@ -275,10 +299,12 @@ async fn read_frames(
                 mesh::switch(context, Hop { link: link.peer().id, label }, lane, frame).await;
             } else if !frame.is_empty() {
                 let (header, body) = wire::split(&frame)?;
-                take_frame(context, link, lane, header, &body).await?;
+                take_frame(context, link, header, &body, arrivals).await?;
             }
             tokio::task::consume_budget().await;
         }
+        // Frames for circuits may keep the stream from ever being read empty.
+        arrivals.deliver().await;
     }
     Ok(())
 }
@@ -287,13 +313,17 @@ async fn read_frames(
 async fn take_frame(
     context: &Arc<Context>,
     link: &LinkHandle,
-    lane: Lane,
     header: Header,
     body: &Bytes,
+    arrivals: &mut Arrivals<'_>,
 ) -> Result<(), MeshError> {
     if let Some(what) = leaf::link::forbidden(&link.peer().role, header.kind) {
         leaf::link::note_dropped(context, link, what);
         return Ok(());
+    }
+    if matches!(header.kind, SIGNAL | DRAIN | wire::EVICTION) {
+        // These frames take effect after all frames before them.
+        arrivals.deliver().await;
     }
     if header.kind == SIGNAL {
         let signal = Signal::decode(body)?;
@@ -301,12 +331,16 @@ async fn take_frame(
             mesh.handle_signal(link.peer().id, signal, now_ms)
         });
     }
+    if header.kind == DRAIN {
+        link.shared().path.take_mark();
+        return Ok(());
+    }
     if duplicate_identity::take_frame(context, link, header, body)
         || eviction::take_frame(context, link, header, body)
     {
         return Ok(());
     }
-    Ok(peer_up::deliver(context, link, lane, header, body).await?)
+    Ok(arrivals.add(header, body).await?)
 }
 
 fn bad_frame(context: &Context, link: &LinkHandle, lane: Lane, error: &MeshError) {
@@ -341,6 +375,19 @@ struct FrameReader {
 const READ_BYTES_MAX: usize = 64 * 1024;
 
 impl FrameReader {
+    /// The next frame. The frames before it go to the node first, if it has not arrived yet.
+    async fn next_or_deliver(
+        &mut self,
+        arrivals: &mut Arrivals<'_>,
+    ) -> Result<Option<(Header, Bytes)>, FrameError> {
+        let mut next = pin!(self.next());
+        if let Poll::Ready(frame) = poll_fn(|cx| Poll::Ready(next.as_mut().poll(cx))).await {
+            return frame;
+        }
+        arrivals.deliver().await;
+        next.await
+    }
+
     /// The next frame; `None` at the end of the stream.
     async fn next(&mut self) -> Result<Option<(Header, Bytes)>, FrameError> {
         loop {

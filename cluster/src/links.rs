@@ -145,6 +145,10 @@ impl Links {
             peer.link = link;
             peer.since_wall_ms = wall_ms();
         }
+        self.wake_watchers();
+    }
+
+    pub(crate) fn wake_watchers(&self) {
         self.changed.send_modify(|count| *count += 1);
     }
 

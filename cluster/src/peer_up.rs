@@ -5,15 +5,20 @@ use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use outpost_membership::Lane;
 use outpost_membership::leaf::{Role, crosses};
 use outpost_membership::wire::{self, FrameError, Header};
+use outpost_membership::{Lane, PeerFrame};
 use outpost_model::NodeId;
 use tokio::sync::OwnedMutexGuard;
 
 use crate::cluster::Context;
 use crate::leaf::link::note_dropped;
 use crate::sink::LinkHandle;
+
+/// Frames that the node gets in one call. Lower: more wake-ups of the data thread; higher: its clients wait behind more frames.
+pub const FRAMES_AT_ONCE_MAX: usize = 64;
+/// Bytes after which the node gets its frames at once. Higher: more memory for each lane.
+const BYTES_AT_ONCE_MAX: usize = 64 * 1024;
 
 /// A lock for each peer that is up, or about to be.
 #[derive(Default)]
@@ -56,26 +61,51 @@ impl PeerLocks {
     }
 }
 
-/// Decodes a frame and passes it to the node.
-pub(crate) async fn deliver(
-    context: &Context,
-    handle: &LinkHandle,
+/// Received frames of one lane. They go to the node together, so that they cost one wake-up and share one sync.
+pub(crate) struct Arrivals<'a> {
+    context: &'a Context,
+    handle: &'a LinkHandle,
     lane: Lane,
-    header: Header,
-    body: &Bytes,
-) -> Result<(), FrameError> {
-    let peer = handle.peer();
-    match wire::decode_body(header, body)? {
-        frame if !peer.role.is_member() && !frame.as_ref().is_some_and(crosses) => {
-            note_dropped(context, handle, &format!("a frame of type {}", header.kind));
+    frames: Vec<PeerFrame>,
+    bytes: usize,
+}
+
+impl<'a> Arrivals<'a> {
+    pub(crate) fn new(context: &'a Context, handle: &'a LinkHandle, lane: Lane) -> Self {
+        Self { context, handle, lane, frames: Vec::new(), bytes: 0 }
+    }
+
+    /// Decodes a frame. Call [`Arrivals::deliver`] before waiting for the next one.
+    pub(crate) async fn add(&mut self, header: Header, body: &Bytes) -> Result<(), FrameError> {
+        let peer = self.handle.peer();
+        match wire::decode_body(header, body)? {
+            frame if !peer.role.is_member() && !frame.as_ref().is_some_and(crosses) => {
+                note_dropped(
+                    self.context,
+                    self.handle,
+                    &format!("a frame of type {}", header.kind),
+                );
+            }
+            Some(frame) if frame.lane().on_link(peer.legacy) == self.lane => {
+                self.frames.push(frame);
+                self.bytes += body.len();
+            }
+            Some(_) => return Err(FrameError::Invalid { kind: header.kind, field: "lane" }),
+            None => {
+                tracing::debug!(peer = %peer.name, kind = header.kind, "skipped a frame newer than this node")
+            }
         }
-        Some(frame) if frame.lane().on_link(peer.legacy) == lane => {
-            context.sink.frame(peer.id, frame).await
+        if self.frames.len() >= FRAMES_AT_ONCE_MAX || self.bytes >= BYTES_AT_ONCE_MAX {
+            self.deliver().await;
         }
-        Some(_) => return Err(FrameError::Invalid { kind: header.kind, field: "lane" }),
-        None => {
-            tracing::debug!(peer = %peer.name, kind = header.kind, "skipped a frame newer than this node")
+        Ok(())
+    }
+
+    /// Passes the frames to the node.
+    pub(crate) async fn deliver(&mut self) {
+        if !self.frames.is_empty() {
+            self.bytes = 0;
+            self.context.sink.frames(self.handle.peer().id, std::mem::take(&mut self.frames)).await;
         }
     }
-    Ok(())
 }

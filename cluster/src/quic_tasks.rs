@@ -9,18 +9,26 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
+use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-#[derive(Debug, Default)]
-pub(crate) struct QuicTasks(Mutex<JoinSet<()>>);
+#[derive(Debug)]
+pub(crate) struct QuicTasks {
+    tasks: Mutex<JoinSet<()>>,
+    runtime: Handle,
+}
 
 impl QuicTasks {
+    pub(crate) fn new(runtime: Handle) -> Self {
+        Self { tasks: Mutex::default(), runtime }
+    }
+
     pub(crate) fn abort(&self) {
         self.lock().abort_all();
     }
 
     fn lock(&self) -> MutexGuard<'_, JoinSet<()>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -29,14 +37,16 @@ impl Runtime for QuicTasks {
         let mut tasks = self.lock();
         // The set keeps a finished task until it is joined.
         while tasks.try_join_next().is_some() {}
-        tasks.spawn(future);
+        tasks.spawn_on(future, &self.runtime);
     }
 
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
+        let _runtime = self.runtime.enter();
         TokioRuntime.new_timer(at)
     }
 
     fn wrap_udp_socket(&self, socket: std::net::UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
+        let _runtime = self.runtime.enter();
         TokioRuntime.wrap_udp_socket(socket)
     }
 

@@ -18,10 +18,11 @@ use crate::circuit::CircuitEnd;
 use crate::config::LinkLimits;
 use crate::leaf::LEAF_QOS0_BYTES_MAX;
 use crate::leaf::join::{LeafGrant, LeafRequest};
+use crate::paths::watch::LinkPath;
 use crate::queue::LaneQueue;
 use crate::stats::{LANES, PeerCounters, lane_index, lane_name};
 
-/// The future returned by [`PeerSink::frame`].
+/// The future returned by [`PeerSink::frames`].
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Handles events of links. Called from their tasks; must not block.
@@ -32,10 +33,14 @@ pub trait PeerSink: Send + Sync + 'static {
     fn peer_up(&self, peer: PeerInfo, link: LinkHandle);
     /// The link is gone; unacknowledged frames may be lost.
     fn peer_down(&self, peer: NodeId);
-    /// Handles a frame. No further frame of this lane and peer is read until the future is done.
-    fn frame(&self, peer: NodeId, frame: PeerFrame) -> BoxFuture<'_, ()>;
+    /// Handles frames that arrived together, at most [`crate::FRAMES_AT_ONCE_MAX`]. No further frame of this lane and peer is
+    /// read until the future is done.
+    fn frames(&self, peer: NodeId, frames: Vec<PeerFrame>) -> BoxFuture<'_, ()>;
     /// Runs a task of the cluster side, and begins it again after a panic.
     fn supervise(&self, name: &str, begin: crate::BeginTask);
+
+    /// A path to the peer is failing, so the link may be replaced soon; or that is over. Each link begins with `false`.
+    fn path_may_change(&self, _peer: NodeId, _may_change: bool) {}
 
     /// The row of a leaf of any hub. A member links to a leaf only while the row names that member.
     fn leaf(&self, _id: NodeId) -> Option<Arc<Leaf>> {
@@ -112,7 +117,22 @@ pub(crate) struct LinkShared {
     pub(crate) counters: Arc<PeerCounters>,
     /// Random number of the peer's process; 0 when unknown.
     pub(crate) process: AtomicU64,
+    pub(crate) path: LinkPath,
     queues: [LaneQueue; LANES.len()],
+}
+
+/// Frames that wait for their sender to add more. Dropping this sends them together.
+#[must_use]
+pub struct Unsent {
+    link: Arc<LinkShared>,
+    lane: Lane,
+    is_urgent: bool,
+}
+
+impl Drop for Unsent {
+    fn drop(&mut self) {
+        self.link.queues[lane_index(self.lane)].wake(self.is_urgent);
+    }
 }
 
 impl LinkHandle {
@@ -130,11 +150,21 @@ impl LinkHandle {
             };
             LaneQueue::new(SendQueue::new(bytes_max, limits.relay_queue_bytes_max))
         });
-        let process = AtomicU64::new(0);
-        Self(Arc::new(LinkShared { peer, connection, counters, process, queues }), None)
+        let (process, path) = (AtomicU64::new(0), LinkPath::default());
+        Self(Arc::new(LinkShared { peer, connection, counters, process, path, queues }), None)
     }
 
     /// Queues a frame in its lane. Never waits.
+    ///
+    /// # Errors
+    /// [`LinkFull`]; the frame was not queued.
+    pub fn try_send(&self, frame: PeerFrame) -> Result<(), LinkFull> {
+        let lane = frame.lane().on_link(self.peer().legacy);
+        // Another sender may still hold the `Unsent` of this lane.
+        self.try_queue(frame).map(|_| self.queue(lane).wake(true))
+    }
+
+    /// Like [`LinkHandle::try_send`], for a sender of many frames. Keep each [`Unsent`] until the last frame is queued.
     ///
     /// # Errors
     /// [`LinkFull`]; the frame was not queued.
@@ -142,7 +172,7 @@ impl LinkHandle {
         clippy::needless_pass_by_value,
         reason = "a queue of values may stand here one day; clones are cheap"
     )]
-    pub fn try_send(&self, frame: PeerFrame) -> Result<(), LinkFull> {
+    pub fn try_queue(&self, frame: PeerFrame) -> Result<Option<Unsent>, LinkFull> {
         let (role, lane) = (&self.peer().role, frame.lane().on_link(self.peer().legacy));
         if !role.is_member() && !leaf::crosses(&frame) {
             return Err(LinkFull::NotForLeaves);
@@ -158,7 +188,8 @@ impl LinkHandle {
         if length > BUNDLED_FRAME_BYTES_MAX {
             return Err(LinkFull::TooLarge);
         }
-        self.queue(lane).push_to(self.label(), bytes).map_err(|refused| match refused {
+        let pushed = self.queue(lane).push_quietly(self.label(), bytes);
+        let is_first = pushed.map_err(|refused| match refused {
             Refused::Closed => LinkFull::Closed,
             Refused::Full => {
                 self.counters().refused_full.fetch_add(1, Ordering::Relaxed);
@@ -168,7 +199,9 @@ impl LinkHandle {
         if let Some(circuit) = &self.1 {
             circuit.counters.sent(lane).count(length, 1);
         }
-        Ok(())
+        // Only the control lane rests, and only acknowledgements of events wait for that.
+        let is_urgent = lane == Lane::Control && !matches!(frame, PeerFrame::EventAck { .. });
+        Ok((is_first || is_urgent).then(|| Unsent { link: Arc::clone(&self.0), lane, is_urgent }))
     }
 
     /// Bytes of a lane that are not written yet.

@@ -8,6 +8,7 @@ use outpost_membership::Lane;
 use outpost_model::{Meter, Observe};
 
 use crate::duplicate_identity::DuplicateIdentity;
+use crate::paths::watch::PeerLoss;
 use crate::usage::{Transport, Usage};
 
 /// Traffic of one lane in one direction.
@@ -31,6 +32,7 @@ pub(crate) struct PeerCounters {
     received: [Flow; LANES.len()],
     pub(crate) refused_full: AtomicU64,
     pub(crate) usage: Mutex<Usage>,
+    pub(crate) loss: Mutex<PeerLoss>,
 }
 
 impl PeerCounters {
@@ -113,6 +115,8 @@ pub struct ClusterStatus {
     pub duplicates: Vec<DuplicateIdentity>,
     /// Connections refused here because of a duplicate name.
     pub refused_duplicates: u64,
+    /// Moves of links from a failing path to another path.
+    pub path_switches: u64,
     /// Counters since the start.
     pub counters: CounterStatus,
 }

@@ -75,6 +75,7 @@ pub(crate) fn status(context: &Context) -> ClusterStatus {
         seeds: context.config.seeds.iter().map(|seed| context.targets.seeds.status(seed)).collect(),
         duplicates: context.duplicates.status(),
         refused_duplicates: context.duplicates.refused(),
+        path_switches: context.paths.switches(),
         counters: context.counters.status(),
     }
 }

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::cluster::{Context, accept};
 use crate::membership::{self, Gossip};
-use crate::{dial, mesh, stale_links, tunnel};
+use crate::{dial, mesh, paths, stale_links, tunnel};
 
 /// Begins a task, for the first time or after a panic. A task that returns has done its work.
 pub type BeginTask = Box<dyn Fn() -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
@@ -49,6 +49,7 @@ pub(crate) fn start(
     supervise("accept", context, accept);
     supervise("mesh", context, mesh::run);
     supervise("dial", context, dial_members);
+    supervise("paths", context, paths::run);
     supervise("probes", context, stale_links::check_on_probes);
     for (index, seed) in context.config.seeds.iter().cloned().enumerate() {
         let name = format!("seed-{}", index + 1);

@@ -81,6 +81,7 @@ impl Observe for ClusterStatus {
         let reachable = self.members.iter().map(|peer| (peer.name.as_str(), peer.reachable));
         meter.set_by("cluster.reachable", "peer", reachable);
         meter.set("cluster.links_timed_out_total", self.counters.links_timed_out);
+        meter.set("cluster.path_switches_total", self.path_switches);
         meter.set("cluster.handshakes_refused_total", self.counters.refused_handshakes);
     }
 }

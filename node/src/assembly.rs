@@ -125,6 +125,10 @@ impl DataThreadPorts for Ports {
         self.links.send(LinkUser::Shard, peer, frame)
     }
 
+    fn flush_peers(&self) {
+        self.links.flush();
+    }
+
     fn audit(&self, incident: &Incident) {
         let Incident { kind, user, client_id, reason, detail, .. } = incident;
         let (first, second) =

@@ -128,7 +128,8 @@ impl World {
             if forgets {
                 end.packer = Packer::default();
             }
-            let bytes = end.packer.pack(&frames, end.queue.has_circuits(), now_ms);
+            let is_shared = end.packer.is_shared(&frames, now_ms);
+            let bytes = end.packer.pack(&frames, is_shared, now_ms);
             if self.stage == Stage::Probe {
                 self.crossings.record((self.nodes[node].id, link), &frames, &bytes);
             }

@@ -301,8 +301,9 @@ impl PeerSink for Asker {
 
     fn peer_down(&self, _: NodeId) {}
 
-    fn frame(&self, _: NodeId, frame: PeerFrame) -> BoxFuture<'_, ()> {
-        if let PeerFrame::Query(bytes) = frame {
+    fn frames(&self, _: NodeId, frames: Vec<PeerFrame>) -> BoxFuture<'_, ()> {
+        for frame in frames {
+            let PeerFrame::Query(bytes) = frame else { continue };
             let frame: Value = serde_json::from_slice(&bytes).expect("JSON");
             self.0.lock().expect("no panic").extend(frame.get("answer").cloned());
             if let Some(query) = frame.get("query") {

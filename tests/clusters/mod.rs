@@ -2,6 +2,7 @@
 
 pub mod drain;
 pub mod eviction;
+mod failing_path;
 pub mod leaf_messages;
 mod leaf_setup;
 pub mod messages;

@@ -273,7 +273,7 @@ impl PeerSink for Hostile {
 
     fn peer_down(&self, _: NodeId) {}
 
-    fn frame(&self, _: NodeId, _: PeerFrame) -> BoxFuture<'_, ()> {
+    fn frames(&self, _: NodeId, _: Vec<PeerFrame>) -> BoxFuture<'_, ()> {
         Box::pin(async {})
     }
 }

@@ -47,3 +47,24 @@ fn messages_for_a_clean_session_are_kept_while_another_path_is_found() {
         assert_eq!(world.shard(0).stats().outbox, 1);
     }
 }
+
+#[test]
+fn messages_for_a_clean_session_are_kept_while_a_direct_link_may_move() {
+    let mut world = World::new();
+    let (peer, now) = (NodeId(2), world.now());
+    let hello = Hello { store_id: 7, your_store_id: 0, events_seen: 0, retained_seen: 0 };
+    let interest = Interest { pattern: "t".to_owned(), durable: false, live: false };
+    let shard = world.shard_mut(0);
+    shard.peer_reached(peer, false, now);
+    shard.peer_frame(peer, PeerFrame::Hello(hello), now).expect("a hello");
+    shard.peer_frame(peer, PeerFrame::InterestAll(vec![interest]), now).expect("interest");
+    shard.peer_path_may_change(peer, true, now);
+    shard.peer_down(peer, now);
+    let sender = world.connect(fleeting("s"));
+    for (pause_ms, id) in [(9_000, 1), (2_000, 2)] {
+        world.pass(pause_ms);
+        world.publish(sender, publish("t", "x", 1, id));
+        world.sync();
+        assert_eq!(world.shard(0).stats().outbox, 1);
+    }
+}

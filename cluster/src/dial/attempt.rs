@@ -60,7 +60,7 @@ impl Dialler {
         self.findings.send_modify(|findings| _ = findings.failures.insert(transport, why));
     }
 
-    fn addr(&self, transport: Transport) -> Option<SocketAddr> {
+    pub(super) fn addr(&self, transport: Transport) -> Option<SocketAddr> {
         let addr = self.target.addr(&self.context)?;
         match transport {
             Transport::Udp => Some(addr),
@@ -115,7 +115,9 @@ impl Dialler {
         let connected = Tunnel::connect(addr, self.target.seed(), way, config).await;
         let mut tunnel = connected.map_err(|error| cluster::reason(&error))?;
         // UDP may have won meanwhile, or the TCP port belongs to another node at the same IP address.
-        if tunnel.peer.is_some_and(|peer| context.links.is_linked(peer)) {
+        let is_linked = tunnel.peer.is_some_and(|peer| context.links.is_linked(peer));
+        let is_chosen = tunnel.peer.is_some_and(|peer| context.paths.has_chosen(peer));
+        if is_linked && !(is_chosen && self.is_detour(Transport::Tls) == Some(true)) {
             // Behind a proxy a seed has no address by which its node could be recognized.
             if way.is_some() {
                 self.findings.send_modify(|findings| findings.node = tunnel.peer);
@@ -156,7 +158,8 @@ impl Dialler {
             findings.is_legacy = tls::protocol(&connection).as_deref() != Some(tls::ALPN_LINK);
         });
         // In a separate task, so that a panic ends only this link.
-        let ran = tokio::spawn(link::run(Arc::clone(context), connection.clone(), true)).await;
+        let link = link::run(Arc::clone(context), connection.clone(), true);
+        let ran = context.runtime.spawn(link).await;
         if ran.as_ref().is_err_and(tokio::task::JoinError::is_panic) {
             context.link_panicked();
         }

@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use outpost_model::NodeId;
+
 use crate::stats::SeedStatus;
 
 /// Addresses of one seed name that are dialled. A name with more is a problem in the status; divide it into several
@@ -26,6 +28,8 @@ pub(super) struct Report {
     pub(super) is_in_use: bool,
     /// A member advertises the address, so the status shows the state of that member.
     pub(super) is_member: bool,
+    /// The node that has answered there, unless a proxy was between.
+    pub(super) node: Option<NodeId>,
     /// The causes of the last failed attempts.
     pub(super) failure: Option<String>,
 }
@@ -125,6 +129,15 @@ impl SeedTable {
     pub(super) fn addresses(&self, name: &str) -> Vec<SocketAddr> {
         let seeds = self.lock();
         seeds.get(name).map(|seed| seed.addresses.keys().copied().collect()).unwrap_or_default()
+    }
+
+    /// The addresses of all seeds at which this node has answered.
+    pub(crate) fn addresses_of(&self, node: NodeId) -> Vec<SocketAddr> {
+        let seeds = self.lock();
+        let all = seeds.values().flat_map(|seed| &seed.addresses);
+        all.filter(|(_, address)| address.report.node == Some(node))
+            .map(|(addr, _)| *addr)
+            .collect()
     }
 
     /// Whether any seed has this address.

@@ -6,11 +6,13 @@
 //! A tunnel carries one connection. Both TLS layers verify the same certificates.
 
 pub(crate) mod listener;
+mod segments;
 mod socket;
 
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsRawFd;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -24,6 +26,7 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::{TlsConnector, TlsStream};
 
+use self::segments::Segments;
 use crate::config::DEFAULT_TLS_PORT;
 use crate::proxy::Proxied;
 use crate::sink::CLOSED_SHUTDOWN;
@@ -52,12 +55,16 @@ pub(crate) struct Tunnel {
     pub(crate) peer: Option<NodeId>,
     /// The other end of the TCP connection: the node, or a proxy.
     pub(crate) remote: SocketAddr,
+    /// `None` behind a proxy, because TCP sees only the way to the proxy.
+    segments: Option<Segments>,
     ended: oneshot::Receiver<()>,
 }
 
 /// The connections that run through tunnels.
 #[derive(Default)]
-pub(crate) struct Tunnels(Mutex<BTreeMap<usize, Connection>>);
+pub(crate) struct Tunnels(Mutex<BTreeMap<usize, Carried>>);
+
+type Carried = (Connection, Option<Segments>);
 
 /// The TCP address to try when UDP to `addr` fails, for a setting like [`crate::ClusterConfig::tls_port`].
 pub(crate) fn fallback_addr(mut addr: SocketAddr, port: Option<u16>) -> Option<SocketAddr> {
@@ -92,7 +99,10 @@ impl Tunnel {
             None => connect_tcp(addr).await?,
         };
         let handshake = TlsConnector::from(Arc::new(config)).connect(name, tcp);
-        Self::start(timeout(TUNNEL_HANDSHAKE_TIME_MAX, handshake).await??.into(), None)
+        let stream = timeout(TUNNEL_HANDSHAKE_TIME_MAX, handshake).await??;
+        let mut tunnel = Self::start(stream.into(), None)?;
+        tunnel.segments.take_if(|_| way.is_some());
+        Ok(tunnel)
     }
 
     /// Awaits `work`. `None` when the stream ends first.
@@ -117,7 +127,9 @@ impl Tunnel {
         let peer = leaf.and_then(|leaf| Identity::from_der(leaf).ok()).as_ref().map(tls::node_id);
         let (local, is_dialler) = (tcp.local_addr()?, server.is_none());
         let remote = tcp.peer_addr()?;
-        let (socket, pump) = socket::open(local, remote, stream);
+        let segments = Segments::default();
+        let count_segments = segments.reader(tcp.as_raw_fd());
+        let (socket, pump) = socket::open(local, remote, stream, count_segments);
         let (mut running, ended) = oneshot::channel();
         tokio::spawn(async move {
             let dropped = async {
@@ -132,7 +144,7 @@ impl Tunnel {
         });
         let (config, runtime) = (EndpointConfig::default(), Arc::new(TokioRuntime));
         let endpoint = Endpoint::new_with_abstract_socket(config, server, socket, runtime)?;
-        Ok(Self { endpoint, peer, remote, ended })
+        Ok(Self { endpoint, peer, remote, segments: Some(segments), ended })
     }
 }
 
@@ -144,7 +156,7 @@ impl Tunnels {
         connection: &Connection,
         work: impl Future<Output = T>,
     ) -> T {
-        self.lock().insert(connection.stable_id(), connection.clone());
+        self.lock().insert(connection.stable_id(), (connection.clone(), tunnel.segments.clone()));
         let _entry = Entry(self, connection.stable_id());
         let mut work = pin!(work);
         if let Some(done) = tunnel.while_open(&mut work).await {
@@ -164,13 +176,18 @@ impl Tunnels {
         }
     }
 
+    /// TCP segments that the tunnel of a connection has sent, and the retransmissions among them.
+    pub(crate) fn segments(&self, connection: &Connection) -> Option<[u64; 2]> {
+        self.lock().get(&connection.stable_id())?.1.as_ref().map(Segments::counts)
+    }
+
     pub(crate) fn close_all(&self) {
         self.lock()
             .values()
-            .for_each(|connection| connection.close(CLOSED_SHUTDOWN, b"the node stops"));
+            .for_each(|(connection, _)| connection.close(CLOSED_SHUTDOWN, b"the node stops"));
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<usize, Connection>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<usize, Carried>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -34,11 +34,13 @@ struct Outgoing {
     blocked: Blocked,
 }
 
-/// Returns the socket, and the future that moves its packets until the stream or the socket is gone.
+/// Returns the socket, and the future that moves its packets until the stream or the socket is gone. That future calls
+/// `after_write` after each write.
 pub(super) fn open(
     local: SocketAddr,
     remote: SocketAddr,
     stream: impl AsyncRead + AsyncWrite,
+    after_write: impl FnMut(),
 ) -> (Arc<dyn AsyncUdpSocket>, impl Future<Output = io::Result<()>>) {
     let (received, incoming) = mpsc::channel(TUNNEL_PACKETS_MAX);
     let (packets, unsent) = mpsc::channel(TUNNEL_PACKETS_MAX);
@@ -48,7 +50,7 @@ pub(super) fn open(
         let (reader, writer) = tokio::io::split(stream);
         tokio::select! {
             ended = read_packets(reader, received) => ended,
-            ended = write_packets(writer, unsent, blocked) => ended,
+            ended = write_packets(writer, unsent, blocked, after_write) => ended,
         }
     };
     (Arc::new(StreamSocket { local, remote, incoming: Mutex::new(incoming), outgoing }), pump)
@@ -79,6 +81,7 @@ async fn write_packets(
     mut writer: impl AsyncWrite + Unpin,
     mut unsent: mpsc::Receiver<Vec<u8>>,
     blocked: Blocked,
+    mut after_write: impl FnMut(),
 ) -> io::Result<()> {
     let mut batch = Vec::new();
     while unsent.recv_many(&mut batch, TUNNEL_PACKETS_MAX).await > 0 {
@@ -87,6 +90,7 @@ async fn write_packets(
         }
         writer.write_all(&batch.concat()).await?;
         writer.flush().await?;
+        after_write();
         batch.clear();
     }
     writer.shutdown().await

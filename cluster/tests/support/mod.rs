@@ -101,17 +101,19 @@ impl PeerSink for Notes {
         self.links.lock().unwrap().remove(&peer);
     }
 
-    fn frame(&self, peer: NodeId, frame: PeerFrame) -> BoxFuture<'_, ()> {
+    fn frames(&self, peer: NodeId, frames: Vec<PeerFrame>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            while frame.lane() == Lane::Events && self.stuck.load(Ordering::SeqCst) {
-                tokio::time::sleep(Duration::from_millis(5)).await;
+            for frame in frames {
+                while frame.lane() == Lane::Events && self.stuck.load(Ordering::SeqCst) {
+                    tokio::time::sleep(Duration::from_millis(5)).await;
+                }
+                assert!(
+                    !(matches!(frame, PeerFrame::Shadow(_))
+                        && self.panic_on_shadow.swap(false, Ordering::SeqCst)),
+                    "a panic made by the test"
+                );
+                self.frames.lock().unwrap().push((peer, frame));
             }
-            assert!(
-                !(matches!(frame, PeerFrame::Shadow(_))
-                    && self.panic_on_shadow.swap(false, Ordering::SeqCst)),
-                "a panic made by the test"
-            );
-            self.frames.lock().unwrap().push((peer, frame));
         })
     }
 }

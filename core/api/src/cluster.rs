@@ -80,6 +80,9 @@ answers! {
         /// Connections refused because of such a name.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub refused_twins: Option<u64>,
+        /// Moves of links that this node dials, from a path that loses packets to another path.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub path_switches: Option<u64>,
         #[serde(skip_serializing_if = "Option::is_none")]
         pub counters: Option<ClusterCounters>,
         #[serde(skip_serializing_if = "Option::is_none")]

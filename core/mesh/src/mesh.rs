@@ -200,6 +200,12 @@ impl Mesh {
         self.ends.get(&peer).filter(|end| end.is_up).map(|end| (end.hop, &end.via[..]))
     }
 
+    /// The first relay of the circuit that would replace the link to a neighbour.
+    pub fn spare_relay(&self, neighbour: NodeId) -> Option<NodeId> {
+        let route = self.routes.best_relayed_offer(neighbour).filter(|route| !route.legacy)?;
+        route.via.first().copied()
+    }
+
     /// The links of the cluster that occur in the neighbours' routes.
     pub fn links(&self) -> BTreeSet<(NodeId, NodeId)> {
         self.routes.links()

@@ -140,14 +140,19 @@ impl Routes {
                 self.best.get(&node).map(|route| Route { via: Vec::new(), ..route.clone() });
             return neighbour.offers.get(&node).cloned().or(former);
         }
+        self.best_relayed_offer(node)
+    }
+
+    /// The route that a node has, or would have, without a link to it.
+    pub(crate) fn best_relayed_offer(&self, node: NodeId) -> Option<Route> {
         // A path through another neighbour is longer than that neighbour's own offer, or stale. Without this rule a dense
         // cluster tries longer and longer paths to a node that has died.
         let offers_itself =
             |relay: &NodeId| self.neighbours.get(relay).is_some_and(|one| !one.offers.is_empty());
         let is_usable =
             |route: &Route| route.via.len() < RELAYS_MAX && !route.via.iter().any(offers_itself);
-        let offers =
-            self.neighbours.iter().filter_map(|(id, one)| Some((*id, one.offers.get(&node)?)));
+        let others = self.neighbours.iter().filter(|(id, _)| **id != node);
+        let offers = others.filter_map(|(id, one)| Some((*id, one.offers.get(&node)?)));
         let (first, offer) = offers
             .filter(|(_, route)| is_usable(route))
             .min_by_key(|(_, route)| route.via.len())?;

@@ -115,8 +115,8 @@ impl SendQueue {
         taken
     }
 
-    pub fn has_circuits(&self) -> bool {
-        self.flows.len() > 1
+    pub fn is_empty(&self) -> bool {
+        self.turns.is_empty()
     }
 
     pub fn bytes(&self, label: Label) -> usize {

@@ -6,11 +6,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use outpost_actors::shard::Shard;
 use outpost_cluster::leaf::join::{LeafGrant, LeafRequest};
-use outpost_cluster::{BoxFuture, LinkFull, LinkHandle, LinkQuality, PeerInfo, PeerSink};
+use outpost_cluster::{BoxFuture, LinkFull, LinkHandle, LinkQuality, PeerInfo, PeerSink, Unsent};
 use outpost_membership::PeerFrame;
 use outpost_model::NodeId;
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, watch};
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, mpsc, watch};
 use tracing::{info, warn};
 
 use super::departures::Departures;
@@ -26,6 +27,10 @@ use crate::system::tasks::Tasks;
 /// again. Lower: links are closed when many change at once; higher: more memory.
 const CHANGES_MAX: usize = 1_024;
 
+/// Received frames that wait for the shard. Beyond this, links are not read. Lower: the shard waits for frames more often; higher:
+/// more memory while the data thread is busy.
+const SHARD_FRAMES_MAX: usize = 1_024;
+
 /// The sending sides of all links.
 #[derive(Clone)]
 pub struct Links(Arc<Inner>);
@@ -35,6 +40,8 @@ struct Inner {
     up: Mutex<Table<LinkHandle>>,
     /// The peers of the last [`CHANGES_MAX`] links that ended. Shard and hub may still log about them.
     ended: Mutex<VecDeque<(NodeId, String)>>,
+    /// The lanes to which the shard has added frames in this turn.
+    unsent: Mutex<Vec<Unsent>>,
     /// QoS 0 events that no link took.
     dropped: AtomicU64,
     queries: Arc<Queries>,
@@ -104,6 +111,7 @@ impl Links {
             leaves: leaves.clone(),
             up: Mutex::default(),
             ended: Mutex::default(),
+            unsent: Mutex::default(),
             dropped: AtomicU64::new(0),
             queries: Arc::default(),
             departures: Arc::default(),
@@ -145,13 +153,19 @@ impl Links {
 
     /// Sends a frame, unless the sender still means an earlier link. A link without room for a frame that must not be
     /// lost is closed, and the next link resumes where the peer asks. `false`: the frame was a QoS 0 event and is
-    /// dropped.
+    /// dropped. The frames of the shard leave with [`Links::flush`].
     pub fn send(&self, user: LinkUser, peer: NodeId, frame: PeerFrame) -> bool {
         let is_fleeting = matches!(frame, PeerFrame::Event { seq: 0, .. });
         let is_hint = matches!(&frame, PeerFrame::RetainedNote(note) if note.may_be_dropped());
         let link = self.0.up.lock().of(user, peer).cloned();
         let Some(link) = link else { return !self.lost(is_fleeting) };
-        match link.try_send(frame) {
+        let sent = match user {
+            LinkUser::Shard => link.try_queue(frame).map(|first| {
+                first.into_iter().for_each(|lane| self.0.unsent.lock().push(lane));
+            }),
+            LinkUser::Hub => link.try_send(frame),
+        };
+        match sent {
             Ok(()) => {}
             Err(_) if is_fleeting => return !self.lost(true),
             Err(LinkFull::Full(_)) if is_hint => {}
@@ -165,6 +179,11 @@ impl Links {
             }
         }
         true
+    }
+
+    /// Ends a turn of the shard, whose frames then leave in one write for each lane.
+    pub fn flush(&self) {
+        self.0.unsent.lock().clear();
     }
 
     /// Counts a lost QoS 0 event. Other frames are on disk, or are sent again after the next greeting.
@@ -262,6 +281,8 @@ pub trait LinkPart: Send + Sync + 'static {
 enum Change {
     Up(Box<PeerInfo>, NewLink, watch::Sender<bool>),
     Down(NodeId),
+    /// The link may move to another path, or that is over.
+    Path(NodeId, bool),
 }
 
 /// Receives links and frames from the cluster.
@@ -273,7 +294,10 @@ pub struct NodeSink {
     admin: Arc<LeafAdmin>,
     parts: Vec<Arc<dyn LinkPart>>,
     changes: mpsc::Sender<Change>,
+    shard_frames: Arc<Semaphore>,
     tasks: Tasks,
+    /// The node's runtime. Tasks that parts start for a link run there, and not on the threads of the links.
+    runtime: Handle,
 }
 
 impl NodeSink {
@@ -305,6 +329,13 @@ impl NodeSink {
                         Change::Up(peer, link, known) => {
                             let (command, shadow) = commands_for(&peer, link);
                             (command, shadow, Some((peer, known)))
+                        }
+                        Change::Path(peer, may_change) => {
+                            let note = move |shard: &mut Shard, now| {
+                                shard.peer_path_may_change(peer, may_change, now);
+                            };
+                            let _ = to_data_thread.with(note).await;
+                            continue;
                         }
                         Change::Down(peer) => {
                             ended_leaf = links.leaves().by_id(peer).map(|_| peer);
@@ -340,12 +371,61 @@ impl NodeSink {
             admin,
             parts,
             changes,
+            shard_frames: Arc::new(Semaphore::new(SHARD_FRAMES_MAX)),
             tasks: tasks.clone(),
+            runtime: Handle::current(),
         })
     }
 
     pub(super) fn leaves(&self) -> &Leaves {
         self.links.leaves()
+    }
+
+    /// Passes each frame to its part of the node, in order. `false`: a part is down.
+    async fn pass_on(&self, peer: NodeId, is_member: bool, frames: Vec<PeerFrame>) -> bool {
+        let mut for_shard = Vec::with_capacity(frames.len());
+        for frame in frames {
+            if let PeerFrame::Clock { ms, .. } = frame {
+                self.shadows.send(ShadowCommand::PeerClock(peer, ms)).await;
+            }
+            if self.parts_for(is_member).any(|part| part.take_frame(peer, &frame)) {
+                continue;
+            }
+            let is_delivered = match frame {
+                PeerFrame::Shadow(bytes) => {
+                    self.send_to_shard(peer, &mut for_shard).await
+                        && self.shadows.send(ShadowCommand::PeerFrame(peer, bytes)).await
+                }
+                PeerFrame::Query(bytes) => {
+                    let is_delivered = self.send_to_shard(peer, &mut for_shard).await;
+                    let _runtime = self.runtime.enter();
+                    if !self.links.queries().peer_frame(peer, &bytes) {
+                        self.leaves().note_outside(peer, "a query that only members may put");
+                    }
+                    is_delivered
+                }
+                // This build has no firmware. The peer treats this node like one without the file.
+                PeerFrame::Firmware(_) => true,
+                PeerFrame::Registry(bytes) => self.registry.peer_frame(peer, bytes),
+                frame => {
+                    for_shard.push(frame);
+                    true
+                }
+            };
+            if !is_delivered {
+                return false;
+            }
+        }
+        self.send_to_shard(peer, &mut for_shard).await
+    }
+
+    async fn send_to_shard(&self, peer: NodeId, frames: &mut Vec<PeerFrame>) -> bool {
+        if frames.is_empty() {
+            return true;
+        }
+        let room = Arc::clone(&self.shard_frames).acquire_many_owned(frames.len() as u32).await;
+        let (frames, room) = (std::mem::take(frames), room.expect("it is never closed"));
+        self.data_thread.send(Command::PeerFrames(peer, frames, room)).await.is_ok()
     }
 
     fn parts_for(&self, is_member: bool) -> impl Iterator<Item = &Arc<dyn LinkPart>> {
@@ -385,6 +465,7 @@ impl PeerSink for NodeSink {
     }
 
     fn peer_up(&self, peer: PeerInfo, link: LinkHandle) {
+        let _runtime = self.runtime.enter();
         if let Some(relay) = &peer.relay {
             info!("link to {} over {relay} is up", peer.name);
         } else {
@@ -420,38 +501,23 @@ impl PeerSink for NodeSink {
         }
     }
 
-    fn frame(&self, peer: NodeId, frame: PeerFrame) -> BoxFuture<'_, ()> {
+    fn path_may_change(&self, peer: NodeId, may_change: bool) {
+        if self.changes.try_send(Change::Path(peer, may_change)).is_err() {
+            self.links.close(peer, "too many links changed at once");
+        }
+    }
+
+    fn frames(&self, peer: NodeId, frames: Vec<PeerFrame>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let state = |up: &Up<LinkHandle>| (up.known.clone(), up.link.peer().role.is_member());
             let Some((mut known, is_member)) = self.links.0.up.lock().up.get(&peer).map(state)
             else {
                 return;
             };
-            if known.wait_for(|known| *known).await.is_err() {
+            if !*known.borrow() && known.wait_for(|known| *known).await.is_err() {
                 return;
             }
-            if let PeerFrame::Clock { ms, .. } = frame {
-                self.shadows.send(ShadowCommand::PeerClock(peer, ms)).await;
-            }
-            if self.parts_for(is_member).any(|part| part.take_frame(peer, &frame)) {
-                return;
-            }
-            let delivered = match frame {
-                PeerFrame::Shadow(bytes) => {
-                    self.shadows.send(ShadowCommand::PeerFrame(peer, bytes)).await
-                }
-                PeerFrame::Query(bytes) => {
-                    if !self.links.queries().peer_frame(peer, &bytes) {
-                        self.leaves().note_outside(peer, "a query that only members may put");
-                    }
-                    return;
-                }
-                // This build has no firmware. The peer treats this node like one without the file.
-                PeerFrame::Firmware(_) => return,
-                PeerFrame::Registry(bytes) => self.registry.peer_frame(peer, bytes),
-                frame => self.data_thread.send(Command::PeerFrame(peer, frame)).await.is_ok(),
-            };
-            if !delivered {
+            if !self.pass_on(peer, is_member, frames).await {
                 self.links.close(peer, "a part of this node is restarting");
             }
         })

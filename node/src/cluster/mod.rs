@@ -7,6 +7,7 @@ pub mod links;
 pub mod peers;
 pub(crate) mod queries;
 mod renewal;
+mod threads;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use tracing::{info, warn};
 
 use eviction::{Evictor, Progress};
 use links::NodeSink;
+use threads::LinkThreads;
 
 use crate::config::{Config, link_config};
 use crate::health::certificates::Validity;
@@ -35,6 +37,7 @@ const PART: &str = "cluster";
 #[derive(Clone)]
 pub struct ClusterPart {
     running: Arc<Mutex<Option<Arc<Cluster>>>>,
+    threads: Arc<Mutex<Option<LinkThreads>>>,
     /// Stops before the links, because the task uses the cluster.
     evicting: Tasks,
     /// The tasks of the links.
@@ -55,8 +58,8 @@ impl ClusterPart {
             id,
             ..api::ClusterStatus::default()
         });
-        let (running, progress) = Default::default();
-        Self { running, evicting: tasks.new_group(), tasks, progress, down }
+        let (running, threads, progress) = Default::default();
+        Self { running, threads, evicting: tasks.new_group(), tasks, progress, down }
     }
 
     pub fn is_configured(&self) -> bool {
@@ -84,7 +87,10 @@ impl ClusterPart {
             let (part, evictor, leaves) = (part.clone(), evictor.clone(), leaves.clone());
             async move {
                 config.evictions = evictor.load()?;
+                let threads = LinkThreads::start()?;
+                config.runtime = threads.handle();
                 let cluster = Arc::new(Cluster::start(config, sink, clock::now().wall_ms).await?);
+                *part.threads.lock() = Some(threads);
                 let (followed, progress) = (Arc::clone(&cluster), part.progress);
                 part.evicting.start("evictions", move || {
                     evictor.clone().run(Arc::clone(&followed), progress.clone())
@@ -119,6 +125,12 @@ impl ClusterPart {
     pub fn failing_seeds(&self) -> Vec<(String, String)> {
         let failing = self.running().map(|cluster| cluster.failing_seeds()).unwrap_or_default();
         failing.into_iter().map(|(seed, why)| (format!("seed {seed}"), why)).collect()
+    }
+
+    /// Peers with a path that loses more than a fifth of its packets, with the cause.
+    pub fn failing_paths(&self) -> Vec<(String, String)> {
+        let failing = self.running().map(|cluster| cluster.failing_paths()).unwrap_or_default();
+        failing.into_iter().map(|(peer, why)| (format!("peer {peer}"), why)).collect()
     }
 
     /// The eviction of this node, as a problem.
@@ -180,5 +192,9 @@ impl ClusterPart {
             cluster.shutdown().await;
         }
         self.tasks.stop().await;
+        let threads = self.threads.lock().take();
+        if let Some(threads) = threads {
+            threads.stop().await;
+        }
     }
 }

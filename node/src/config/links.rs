@@ -43,6 +43,7 @@ pub(crate) fn link_config(config: &Config, clock: &CertificateClock) -> Option<C
             grace: Duration::from_hours(24 * u64::from(cluster.renew_expired_days)),
         },
         lossy_links: cluster.lossy_links,
+        runtime: None,
         clock: Arc::new(clock.clone()),
         limits: outpost_cluster::LinkLimits {
             relay_queue_bytes_max: if cluster.relay { cluster.relay_queue_bytes_max } else { 0 },

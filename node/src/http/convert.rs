@@ -102,7 +102,7 @@ structs! {
 
     outpost_cluster::ClusterStatus => cluster::ClusterStatus { cluster, name, id, members } {
         address, incarnation, certificate_expires_s, ca_fingerprint, seeds, links, duplicates, refused_duplicates,
-        counters =>
+        path_switches, counters =>
         address: Some(address.into_api()),
         incarnation: Some(incarnation),
         certificate_expires_s: Some(certificate_expires_s),
@@ -111,6 +111,7 @@ structs! {
         links: Some(links),
         twins: Some(duplicates.into_api()),
         refused_twins: Some(refused_duplicates),
+        path_switches: Some(path_switches),
         counters: Some(counters.into_api()),
         leaf: None,
         leaves: None,

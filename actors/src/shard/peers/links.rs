@@ -34,7 +34,7 @@ pub const STALLED_BYTES_MAX: usize = 2 * PEER_WINDOW_BYTES;
 /// memory.
 pub const PEER_EARLY_MAX: usize = 4 * SEND_WINDOW_MAX;
 
-/// Time after the end of a circuit in which QoS 1 and 2 are kept even for subscribers without a persistent session. Shorter: they
+/// Time after the end of a circuit, or of a link on a failing path, in which QoS 1 and 2 are kept even for subscribers without a persistent session. Shorter: they
 /// miss messages while another path is found; longer: more messages wait for a node that is away.
 pub const REROUTE_MS_MAX: u64 = 10_000;
 
@@ -152,8 +152,17 @@ impl Shard {
         }
     }
 
-    pub fn peer_down(&mut self, id: NodeId, now: Now) {
+    /// While the link to a peer may move to another path, and for [`REROUTE_MS_MAX`] after that, QoS 1 and 2 are kept for all
+    /// subscribers of the peer. The end of the link ends this state too.
+    pub fn peer_path_may_change(&mut self, id: NodeId, may_change: bool, now: Now) {
         self.set_now(now);
+        let Some(peer) = self.peers.all.get_mut(&id) else { return };
+        let last_ms = peer.moving_until_ms.min(self.now.mono_ms + REROUTE_MS_MAX);
+        peer.moving_until_ms = if may_change && peer.up { u64::MAX } else { last_ms };
+    }
+
+    pub fn peer_down(&mut self, id: NodeId, now: Now) {
+        self.peer_path_may_change(id, false, now);
         if self.peers.has_leaf_link(id) {
             return self.leaf_link_down(id);
         }

@@ -119,9 +119,10 @@ impl Shard {
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
         // A message that need not be kept may not overtake one that is.
         let behind_kept = peer.up && !peer.outbox.is_empty();
-        let relayed = self.now.mono_ms < peer.relayed_until_ms && !peer.quota.is_full();
+        let may_move = self.now.mono_ms < peer.relayed_until_ms.max(peer.moving_until_ms);
+        let may_move = may_move && !peer.quota.is_full();
         // A peer without members of the share group passes the message on, so it must not get lost on the way.
-        let kept = durable || behind_kept || relayed || target.is_some();
+        let kept = durable || behind_kept || may_move || target.is_some();
         // A stop waits for acknowledgements, so the last wills need one.
         let kept = kept || (self.stopping.is_some() && peer.up);
         if message.qos == QoS::AtMostOnce || !kept {
@@ -348,7 +349,7 @@ impl Shard {
 
     pub(crate) fn event_acked(&mut self, id: NodeId, seq: u64) {
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
-        let (mut done, mut bytes) = (Vec::new(), 0);
+        let (mut done, mut bytes) = (Vec::with_capacity(peer.sent.min(64)), 0);
         // A message that is not durable was never sent, so the peer cannot have acknowledged it.
         while peer.outbox.front().is_some_and(|owed| owed.seq <= seq && owed.durable) {
             peer.has_transient_in_flight &= peer.sent == 0;

@@ -26,6 +26,8 @@ pub(crate) struct Peer {
     pub(super) up: bool,
     /// Until then QoS 1 and 2 are kept for all its subscribers, so that a change of the path loses none.
     pub(super) relayed_until_ms: u64,
+    /// Likewise, for a direct link that may move to another path.
+    pub(super) moving_until_ms: u64,
     /// Its hello came on this link.
     pub(super) hello_received: bool,
     /// The clocks of the two nodes differ too much, or did when this link began. Nothing ordered by stamps is exchanged.

@@ -184,7 +184,9 @@ impl EventLoop {
         let waker = Arc::clone(&self.for_commands);
         let (waker, data_thread) = (waker_ref(&waker), &self.data_thread);
         let mut cx = Context::from_waker(&waker);
-        for _ in 0..COMMANDS_AT_ONCE_MAX {
+        let mut done = 0;
+        while done < COMMANDS_AT_ONCE_MAX {
+            done += 1;
             match self.commands.poll_recv(&mut cx) {
                 Poll::Pending => return ControlFlow::Continue(()),
                 Poll::Ready(None) => return ControlFlow::Break(()),
@@ -206,7 +208,12 @@ impl EventLoop {
                     let stream = Box::new(stream).into();
                     self.worker.accept(Established { origin, stream, permit });
                 }
-                Poll::Ready(Some(command)) => data_thread.command(command),
+                Poll::Ready(Some(command)) => {
+                    if let Command::PeerFrames(_, frames, _) = &command {
+                        done += frames.len();
+                    }
+                    data_thread.command(command);
+                }
             }
         }
         cx.waker().wake_by_ref();

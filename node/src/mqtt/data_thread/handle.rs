@@ -21,7 +21,7 @@ use outpost_mqtt::packet::ReasonCode;
 use outpost_store::{Lsn, StoreEvent};
 use parking_lot::Mutex;
 use tokio::io::DuplexStream;
-use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
 
 use crate::mqtt::io_threads::IoThreadList;
 use crate::mqtt::io_worker::TurnStats;
@@ -60,8 +60,8 @@ pub enum Command {
     LeafLinkUp(NodeId, u64),
     /// From a link: it is down.
     PeerDown(NodeId),
-    /// From a link: a frame arrived.
-    PeerFrame(NodeId, PeerFrame),
+    /// From a link: frames arrived. The permit is their place in this queue.
+    PeerFrames(NodeId, Vec<PeerFrame>, OwnedSemaphorePermit),
     /// From the node itself: deliver matching messages to this channel.
     Subscribe(TopicFilter, mpsc::Sender<Arc<Message>>),
     /// From the HTTP API: copy matching messages while the tail exists.
@@ -122,8 +122,10 @@ pub struct ControlAnswer {
 
 /// Calls of the data thread to the rest of the node. They must not wait.
 pub trait DataThreadPorts: Send + Sync + 'static {
-    /// Sends a frame to a peer. `false`: it was a QoS 0 event and no link took it.
+    /// Queues a frame for a peer. `false`: it was a QoS 0 event and no link took it.
     fn peer(&self, peer: NodeId, frame: PeerFrame) -> bool;
+    /// The turn has no further frames for peers.
+    fn flush_peers(&self) {}
     /// The shard uses this link from now on for frames to the peer.
     fn peer_up(&self, peer: NodeId, link: u64);
     /// Passes on a client's request to a service. `false`: the service's queue is full.

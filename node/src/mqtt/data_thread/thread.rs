@@ -83,6 +83,8 @@ pub struct DataThread {
     charged_ms: Cell<u64>,
     synced: Cell<Lsn>,
     stall_changes: Cell<u64>,
+    /// Frames for peers wait for the end of this turn.
+    has_frames: Cell<bool>,
     jobs: RefCell<HashMap<u64, oneshot::Sender<ReasonCode>>>,
     next_job: Cell<u64>,
     /// The shard's ids of requests at services, by the number that the service uses. The shard limits them.
@@ -123,6 +125,7 @@ impl DataThread {
             charged_ms: Cell::new(0),
             synced: Cell::new(Lsn(0)),
             stall_changes: Cell::new(0),
+            has_frames: Cell::new(false),
             jobs: RefCell::default(),
             next_job: Cell::new(1),
             requests: RefCell::default(),
@@ -235,6 +238,9 @@ impl DataThread {
             }
         }
         self.in_turn.set(false);
+        if self.has_frames.take() {
+            self.ports.flush_peers();
+        }
     }
 
     /// Runs the shard's tick when it is due. Returns the time of the next one.
@@ -301,6 +307,7 @@ impl DataThread {
             Event::AskLogin(conn, question) => self.ask_login(conn, *question),
             Event::AskAccess(conn, question) => self.ask_access(conn, *question),
             Event::Peer(peer, frame) => {
+                self.has_frames.set(true);
                 if !self.ports.peer(peer, frame) {
                     self.shard.borrow_mut().not_taken(DropReason::SlowPeer);
                 }
@@ -404,10 +411,12 @@ impl DataThread {
                 }
             }
             Command::PeerDown(peer) => self.shard.borrow_mut().peer_down(peer, now),
-            Command::PeerFrame(peer, frame) => {
-                let result = self.shard.borrow_mut().peer_frame(peer, frame, now);
-                if let Err(why) = result {
-                    self.ports.peer_failed(peer, &why);
+            Command::PeerFrames(peer, frames, _room) => {
+                for frame in frames {
+                    let result = self.shard.borrow_mut().peer_frame(peer, frame, now);
+                    if let Err(why) = result {
+                        self.ports.peer_failed(peer, &why);
+                    }
                 }
             }
             Command::Subscribe(filter, channel) => {

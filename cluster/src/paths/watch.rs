@@ -1,0 +1,218 @@
+//! Watches the loss of one link, and prepares both ends for a move to another path.
+//!
+//! Each end sees only the loss of its own packets. So the ends exchange notes of one byte, on the stream that has carried their
+//! keep-alive settings. An earlier release ends that stream instead, and takes no part.
+//!
+//! ```text
+//!   acceptor ── 0 at first, then the lost percentage of each alarm ──► dialler
+//!            ◄── the lost percentage while a path fails, else 0 ─────
+//! ```
+
+use std::pin::pin;
+use std::sync::PoisonError;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU8};
+use std::task::{self, Poll, Waker};
+use std::time::{Duration, Instant};
+
+use outpost_membership::Lane;
+use outpost_membership::wire;
+use outpost_mesh::{LossWatch, Path};
+use quinn::{ConnectionStats, RecvStream, SendStream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::sleep;
+
+use crate::cluster::Context;
+use crate::sink::LinkHandle;
+use crate::usage::Transport;
+
+/// Frame type of a mark on the events lane. The dialler sends one, and the acceptor answers with one.
+pub(crate) const DRAIN: u8 = 21;
+
+/// Longest wait for the answer to a mark. Lower: a move loses messages that wait in the link and were not stored; higher: the link
+/// stays longer on its failing path.
+const DRAIN_TIME_MAX: Duration = Duration::from_secs(30);
+const DRAIN_POLL: Duration = Duration::from_millis(20);
+/// An acceptor reports its own alarm for this long, when the dialler sends no notes.
+const OWN_ALARM: Duration = Duration::from_mins(1);
+/// Added to the dialler's note on a link that has replaced the one on the failing path.
+const MOVED: u8 = 0x80;
+
+/// The part of a link's state that its tasks share.
+#[derive(Default)]
+pub(crate) struct LinkPath {
+    /// At the acceptor: the dialler's last note, or the acceptor's own alarm.
+    note: AtomicU8,
+    peer_sends_notes: AtomicBool,
+    has_mark: AtomicBool,
+}
+
+/// The loss of a peer's last path. It outlives the link, because heavy loss ends links often.
+#[derive(Debug, Default)]
+pub(crate) struct PeerLoss {
+    path: Option<Path>,
+    watch: LossWatch,
+}
+
+/// The watch at one end of a link.
+pub(crate) struct PathWatch<'a> {
+    context: &'a Context,
+    link: &'a LinkHandle,
+    notes: Option<(SendStream, RecvStream)>,
+    sent_note: Option<u8>,
+    /// Packets sent and lost up to the last sample.
+    counted: [u64; 2],
+    own_alarm: Option<Instant>,
+    may_change: bool,
+}
+
+impl LinkPath {
+    pub(crate) fn take_mark(&self) {
+        self.has_mark.store(true, Relaxed);
+    }
+
+    /// The description of a failing path, at the acceptor.
+    pub(super) fn cause(&self) -> Option<String> {
+        let note = self.note.load(Relaxed);
+        let outcome = if note & MOVED == 0 {
+            "the link stays there while the peer finds no better path"
+        } else {
+            "the peer has moved the link to another path"
+        };
+        let percent = (note & !MOVED).min(100);
+        (note > 0).then(|| {
+            format!(
+                "{percent} % of the packets on the path that the peer dialled were lost; {outcome}"
+            )
+        })
+    }
+}
+
+impl<'a> PathWatch<'a> {
+    pub(crate) fn new(context: &'a Context, link: &'a LinkHandle) -> Self {
+        let (notes, sent_note, own_alarm) = (None, None, None);
+        Self { context, link, notes, sent_note, counted: [0; 2], own_alarm, may_change: false }
+    }
+
+    pub(crate) fn use_stream(&mut self, notes: Option<(SendStream, RecvStream)>) {
+        self.notes = notes;
+    }
+
+    pub(crate) fn sample(&mut self, stats: &ConnectionStats) {
+        let (alarm, received) = (self.measure(stats), self.read_note());
+        let note = if self.link.peer().dialled {
+            self.as_dialler(alarm.max(received.filter(|note| *note > 0)))
+        } else {
+            self.as_acceptor(alarm, received)
+        };
+        if std::mem::replace(&mut self.may_change, note > 0) != self.may_change {
+            self.context.sink.path_may_change(self.link.peer().id, self.may_change);
+        }
+    }
+
+    /// Returns the note that is in force.
+    fn as_dialler(&mut self, alarm: Option<u8>) -> u8 {
+        let (context, link) = (self.context, self.link);
+        if let Some(loss_percent) = alarm.filter(|_| is_judged(context, link)) {
+            super::raise_alarm(context, link, loss_percent.min(100));
+        }
+        let failing = context.paths.lock().get(&link.peer().id).and_then(|it| it.failing());
+        let note = failing.map_or(0, |failing| {
+            let has_moved = failing.path != super::of_link(context, link);
+            failing.loss_percent | if has_moved { MOVED } else { 0 }
+        });
+        if self.sent_note != Some(note) {
+            self.write_note(note);
+        }
+        note
+    }
+
+    fn as_acceptor(&mut self, alarm: Option<u8>, received: Option<u8>) -> u8 {
+        let shared = &self.link.shared().path;
+        if let Some(note) = alarm.or(self.sent_note.is_none().then_some(0)) {
+            self.write_note(note);
+        }
+        if let Some(note) = received {
+            self.own_alarm = None;
+            shared.note.store(note, Relaxed);
+        } else if let Some(note) = alarm.filter(|_| !shared.peer_sends_notes.load(Relaxed)) {
+            self.own_alarm = Some(Instant::now());
+            shared.note.store(note, Relaxed);
+        } else if self.own_alarm.take_if(|at| at.elapsed() > OWN_ALARM).is_some() {
+            shared.note.store(0, Relaxed);
+        }
+        // The node has stored its messages since the last sample at least, so all others are before this mark.
+        if self.may_change && shared.has_mark.swap(false, Relaxed) {
+            send_mark(self.link);
+        }
+        shared.note.load(Relaxed)
+    }
+
+    /// Returns the lost percentage at an alarm. QUIC sees no loss inside a tunnel, so TCP's retransmissions count there.
+    fn measure(&mut self, stats: &ConnectionStats) -> Option<u8> {
+        let (context, link) = (self.context, self.link);
+        let segments = context.tunnels.segments(&link.shared().connection);
+        let counted = segments.unwrap_or([stats.path.sent_packets, stats.path.lost_packets]);
+        let before = std::mem::replace(&mut self.counted, counted);
+        if counted == before {
+            return None;
+        }
+        let transport = context.tunnels.transport(&link.shared().connection);
+        // The source port changes with each tunnel, and with each flow of a NAT.
+        let path = Some(super::path(transport, (link.peer().addr.ip(), 0).into()));
+        let mut loss = link.counters().loss.lock().unwrap_or_else(PoisonError::into_inner);
+        if loss.path != path {
+            *loss = PeerLoss { path, watch: LossWatch::default() };
+        }
+        let [sent, lost] = [0, 1].map(|index| counted[index].saturating_sub(before[index]));
+        loss.watch.handle_sample(sent, lost)
+    }
+
+    fn read_note(&mut self) -> Option<u8> {
+        let note = at_once(self.notes.as_mut()?.1.read_u8())?.ok()?;
+        self.link.shared().path.peer_sends_notes.store(true, Relaxed);
+        Some(note)
+    }
+
+    fn write_note(&mut self, note: u8) {
+        let written = self.notes.as_mut().and_then(|(to, _)| at_once(to.write_u8(note)));
+        if written.is_some() {
+            self.sent_note = Some(note);
+        }
+    }
+}
+
+/// Whether probes can reach the link's path. They cannot pass a proxy.
+pub(super) fn is_judged(context: &Context, link: &LinkHandle) -> bool {
+    let (tunnels, connection) = (&context.tunnels, &link.shared().connection);
+    tunnels.transport(connection) == Transport::Udp || tunnels.segments(connection).is_some()
+}
+
+/// Waits until both ends have received the events that were sent before the alarm. Their senders may not have stored those.
+pub(super) async fn drain(link: &LinkHandle) {
+    let (shared, began) = (link.shared(), Instant::now());
+    if !shared.path.peer_sends_notes.load(Relaxed) {
+        return;
+    }
+    shared.path.has_mark.store(false, Relaxed);
+    send_mark(link);
+    while !shared.path.has_mark.load(Relaxed)
+        && shared.connection.close_reason().is_none()
+        && began.elapsed() < DRAIN_TIME_MAX
+    {
+        sleep(DRAIN_POLL).await;
+    }
+}
+
+fn send_mark(link: &LinkHandle) {
+    // Without room for the mark, the move comes after `DRAIN_TIME_MAX`.
+    let _ = link.queue(Lane::Events).push(wire::raw(DRAIN, &[]).expect("it is empty"));
+}
+
+/// The result of a read or write that need not wait. The next sample tries the others again.
+fn at_once<T>(work: impl Future<Output = T>) -> Option<T> {
+    match pin!(work).poll(&mut task::Context::from_waker(Waker::noop())) {
+        Poll::Ready(result) => Some(result),
+        Poll::Pending => None,
+    }
+}

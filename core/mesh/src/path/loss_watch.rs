@@ -1,0 +1,34 @@
+//! Finds out whether a path loses more than 20 % of its packets.
+//!
+//! A lost packet adds 4 to a sum, and a packet that arrives takes 1 away, so the sum grows only above 20 %. The sum starts again
+//! when it reaches 0. The alarm comes when the sum exceeds five times its own noise, the root of the squared samples. That needs
+//! more than 25 samples, so one outage raises no alarm, however many packets it costs.
+
+/// The path fails when more than one packet in this many is lost.
+const ONE_IN: f64 = 5.0;
+/// Standard errors by which the loss must exceed 20 %. Lower: a path at 19 % yields by chance; higher: a failing path yields later.
+const CERTAINTY: f64 = 5.0;
+
+/// The packets of one direction of a path, since their loss was last at or below 20 %.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct LossWatch {
+    sent: u64,
+    excess: f64,
+    squares: f64,
+}
+
+impl LossWatch {
+    /// Takes the packets that were sent, and those found lost, since the last sample. At an alarm, returns the lost percentage.
+    pub fn handle_sample(&mut self, sent: u64, lost: u64) -> Option<u8> {
+        let excess = ONE_IN * lost as f64 - sent as f64;
+        self.sent += sent;
+        self.excess += excess;
+        self.squares += excess * excess;
+        let is_alarm = self.excess > CERTAINTY * self.squares.sqrt();
+        let percent = 100.0 / ONE_IN * (1.0 + self.excess / self.sent.max(1) as f64);
+        if is_alarm || self.excess <= 0.0 {
+            *self = Self::default();
+        }
+        is_alarm.then_some(percent.ceil().min(100.0) as u8)
+    }
+}
