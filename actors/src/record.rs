@@ -21,6 +21,9 @@ pub use session_part::{PartKind, SessionPart};
 /// From this size on, a payload is worth the effort of avoiding its copies.
 const LARGE_BYTES: usize = 64 << 10;
 
+/// Room for the numbers and flags of a usual row, so that its buffer does not have to grow.
+const FIELDS_BYTES: usize = 48;
+
 /// A row cannot be decoded. Another program wrote it, or the disk has damaged it.
 #[derive(Debug, thiserror::Error)]
 #[error("a {what} record cannot be read: {cause}; it is left out")]
@@ -210,8 +213,8 @@ struct MessageRecord<'a> {
     node: u64,
     #[n(1)]
     seq: u64,
-    #[n(2)]
-    topic: String,
+    #[b(2)]
+    topic: &'a str,
     #[b(3)]
     payload: &'a ByteSlice,
     #[n(4)]
@@ -418,7 +421,7 @@ impl From<AgesRecord> for SavedAges {
 }
 
 pub fn encode<T: Encode<()>>(record: &T) -> Bytes {
-    minicbor::to_vec(record).expect("writing to memory cannot fail").into()
+    encode_within(record, FIELDS_BYTES)
 }
 
 pub fn decode<'b, T: Decode<'b, ()>>(
@@ -434,7 +437,7 @@ pub fn encode_message(message: &Message) -> Bytes {
     let record = MessageRecord {
         node: message.id.node.0,
         seq: message.id.seq,
-        topic: message.topic.to_string(),
+        topic: &message.topic,
         payload: message.payload[..].into(),
         qos: message.qos as u8,
         retain: message.retain,
@@ -451,15 +454,16 @@ pub fn encode_message(message: &Message) -> Bytes {
         }),
         origin: properties.and_then(|p| p.origin).map(|id| (id.node.0, id.seq)),
     };
-    encode_large(&record, message.payload.len())
+    encode_large(&record, message.topic.len() + message.payload.len())
 }
 
 /// For a record around so many bytes. A buffer that grows would double at the fields behind them.
 fn encode_large<T: Encode<()>>(record: &T, bytes: usize) -> Bytes {
-    if bytes < LARGE_BYTES {
-        return encode(record);
-    }
-    let mut row = Vec::with_capacity(bytes + LARGE_BYTES);
+    encode_within(record, bytes + if bytes < LARGE_BYTES { FIELDS_BYTES } else { LARGE_BYTES })
+}
+
+fn encode_within<T: Encode<()>>(record: &T, capacity: usize) -> Bytes {
+    let mut row = Vec::with_capacity(capacity);
     minicbor::encode(record, &mut row).expect("writing to memory cannot fail");
     row.into()
 }

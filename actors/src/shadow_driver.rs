@@ -256,6 +256,11 @@ impl ShadowDriver {
         }
     }
 
+    /// Whether outputs wait for a sync.
+    pub fn awaits_sync(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
     /// Refuses open and later updates: the store has stopped.
     pub fn fail(&mut self, cause: &str) {
         if !self.failed {

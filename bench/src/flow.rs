@@ -326,6 +326,9 @@ impl<'a> Load<'a> {
             self.payload[..4].copy_from_slice(&(number as u32).to_be_bytes());
             self.payload[4..8].copy_from_slice(&publisher.sent.to_be_bytes());
             self.payload[8..16].copy_from_slice(&now_ns.to_be_bytes());
+            if flow.random {
+                crate::backlog::randomize(&mut self.payload[16..], now_ns);
+            }
             // No id is 0, and none is used again before 65,535 others.
             let id = (publisher.sent % 65_535) as u16 + 1;
             let out = &mut publisher.client.out;

@@ -1,6 +1,7 @@
 //! `outpost-load`: puts MQTT 3.1.1 load on any server and prints one line of JSON. One thread, so that on a small machine
 //! the server has the other cores. `bench/run` drives it.
 
+mod backlog;
 mod client;
 mod flow;
 mod idle;
@@ -36,6 +37,8 @@ struct Arguments {
 enum Mode {
     /// Messages from publishers to subscribers.
     Flow(Flow),
+    /// Messages for a persistent subscriber that is away, and their delivery when it returns.
+    Backlog(backlog::Backlog),
     /// Connections that do nothing, each with one subscription.
     Idle {
         /// How many.
@@ -83,6 +86,9 @@ struct Flow {
     /// Bytes of payload, at least 16.
     #[arg(long, default_value_t = 64)]
     size: usize,
+    /// Fill payloads with random bytes, which no server can compress.
+    #[arg(long)]
+    random: bool,
     /// Messages published a second, all publishers together; without it each keeps `window` under way.
     #[arg(long)]
     rate: Option<f64>,
@@ -108,6 +114,7 @@ fn main() -> io::Result<()> {
     let server = client::Server { address, websocket };
     let figures = match mode {
         Mode::Flow(flow) => flow::run(server, pid, &flow)?,
+        Mode::Backlog(backlog) => backlog::run(server, pid, &backlog)?,
         Mode::Idle { connections } => idle::run(server, pid, connections)?,
         Mode::Secured(secured) => secured::run(address, pid, &secured)?,
         Mode::Reset { count, every, qos } => reset::run(server, pid, count, every, qos)?,

@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use outpost_actors::shard::{RESTORED_KEY, Salvaged, salvage, salvage_spaces};
 use outpost_node::auth::devices::DEVICES_PAGE_MAX;
 use outpost_node::registry;
-use outpost_store::disk::{pieces_with_rows, whole_stores};
+use outpost_store::disk::{KEYSPACE_COUNT, pieces_with_rows, whole_stores};
 use outpost_store::{Batch, DiskStore, Op, Options, Space, Store as _};
 
 use super::failure::Failure;
@@ -169,7 +169,7 @@ fn bring_back(dir: &Path, aside: &Path, store: &DiskStore) -> Result<Salvaged, F
 fn bring_spaces_back(aside: &Path, store: &DiskStore) -> Result<u64, Failure> {
     let place = aside.join("data/keyspaces");
     fs::create_dir_all(&place)?;
-    for name in (1..=Space::ALL.len()).map(|number| number.to_string()) {
+    for name in (1..=KEYSPACE_COUNT).map(|number| number.to_string()) {
         if aside.join(&name).is_dir() {
             fs::rename(aside.join(&name), place.join(&name))?;
         }

@@ -1,4 +1,4 @@
-//! A backup and its rows: reading never panics, and no row has an empty key.
+//! A backup, its rows and a pack of the store: reading never panics, and no row has an empty key.
 //! `cargo +nightly fuzz run backup`
 
 #![no_main]
@@ -7,5 +7,6 @@ use outpost_store::rows::RowDecoder;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let _ = outpost_backup::read(&mut &*bytes, &mut ());
+    let _ = outpost_store::disk::unpack(bytes);
     let _ = RowDecoder::default().feed(bytes, &mut |_, key, _| assert!(!key.is_empty()));
 });

@@ -537,7 +537,9 @@ fn watch_store(
         };
         data_thread.store_event(event);
         // The hub reads the store's state after each command, so a full queue loses nothing.
-        shadows.try_send(command);
+        if shadows.awaits_sync() || !matches!(command, ShadowCommand::Synced) {
+            shadows.try_send(command);
+        }
     }));
     if let Some(stall) = store.stall() {
         handle.store_event(StoreEvent::Stalled(stall)); // a stall before the listener was added

@@ -5,7 +5,8 @@
 //!  (any thread, never waits)                  synced = lsn, listeners ◀──────────┘
 //!  get, scan ─▶ fjall, on the reader's own thread
 //! ```
-//! An idle store syncs a batch at once. Batches that arrive during a sync share the next one.
+//! An idle store syncs an urgent batch at once. Batches that arrive during a sync share the next one. The changes to messages,
+//! queues and outboxes are one row of that fjall batch, and are read from memory; see `disk/recent/mod.rs`.
 //!
 //! # In the directory
 //! `LOCK` (the process using the store), `data/` (the engine's files), `data.damaged-<n>` (quarantined files, see
@@ -43,6 +44,7 @@ mod manifest;
 mod open;
 pub mod private;
 mod quarantine;
+mod recent;
 mod recovery;
 mod repair;
 mod report;
@@ -50,7 +52,6 @@ mod table_repair;
 mod writer;
 
 use std::{
-    ops::Bound,
     path::{Path, PathBuf},
     sync::Arc,
     thread::JoinHandle,
@@ -58,7 +59,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use fjall::{Database, Guard, Keyspace, LsmError, Readable};
+use fjall::{Database, Keyspace, LsmError, OwnedWriteBatch, PersistMode};
 use outpost_flow::Histogram;
 use parking_lot::RwLock;
 
@@ -66,17 +67,25 @@ pub use self::copy::{CopyError, Receipt};
 pub use self::disk_usage::{JOURNAL_SHARE, RESERVE_SHARE_MAX, own_bytes};
 pub use self::open::OpenError;
 pub use self::quarantine::{pieces_with_rows, whole_stores};
+pub use self::recent::{Unpacked, unpack};
 pub use self::recovery::{RETRY_PAUSE_MAX, SPACE_POLL};
 pub use self::report::{Cut, OpenReport, Quarantine, Repaired};
-use self::{manifest::Lists, writer::Writer};
+use self::{manifest::Lists, recent::Recent, writer::Writer};
 use crate::{
     BACKLOG_BYTES_DEFAULT, Batch, Listener, Lsn, ReadError, Row, Space, Stall, Store, SubmitError,
+    Urgency,
 };
 
 /// A value of this size has a block of its own in the engine.
 const SHARED_VALUE_BYTES: usize = 256 << 10;
 
+/// The engine's key spaces, whose folders are numbered from 1: those of [`Space::ALL`], and one for packs.
+pub const KEYSPACE_COUNT: usize = Space::ALL.len() + 1;
+
 pub const RESERVE_BYTES_DEFAULT: u64 = 16 * 1024 * 1024;
+
+/// Interval of checks while flushes are behind.
+const FLUSH_POLL: Duration = Duration::from_millis(2);
 
 /// Longest wait for a poisoned engine at closing. A healthy engine is awaited without a limit, as its backlog is
 /// bounded.
@@ -97,7 +106,7 @@ pub struct Options {
     /// Cache for table blocks. Lower: old rows are read from disk; higher: more resident memory.
     pub cache_bytes: u64,
     /// Size of a memtable, per space; the engine may hold up to five when flushes are slow. Lower: many small tables
-    /// to compact; higher: more resident memory. Fixed at creation.
+    /// to compact; higher: more resident memory. Fixed at creation. Recent rows may take six times this size.
     pub memtable_bytes: u64,
     /// Open table files. Lower: files are reopened often; higher: the process's limit may be exhausted.
     pub files_max: usize,
@@ -154,11 +163,12 @@ pub struct DiskStore {
 /// The engine, shared by readers. The writer takes it out to reopen it; empty as long as that fails.
 type Slot = RwLock<Option<Engine>>;
 
-/// The open database and its key spaces, in the order of [`Space::ALL`].
+/// The open database and its key spaces, in the order of [`Space::ALL`], followed by the one for packs.
 struct Engine {
     // Dropped first: its threads end with it.
     database: Database,
     spaces: Spaces,
+    recent: Recent,
     /// Size of its journals when it was opened.
     journal_bytes: u64,
 }
@@ -273,20 +283,20 @@ impl DiskStore {
         prefix: &[u8],
         from: &[u8],
         limit: usize,
-        mut take: impl FnMut(Guard) -> fjall::Result<()>,
+        take: &mut dyn FnMut(&[u8], &[u8]),
     ) -> Result<(), ReadError> {
-        let end = after_prefix(prefix);
-        let start = prefix.max(from).to_vec();
-        if end.as_ref().is_some_and(|end| start >= *end) {
+        let start = prefix.max(from);
+        if !start.starts_with(prefix) {
             return Ok(());
         }
         let engine = self.engine.read();
         let engine = engine.as_ref().ok_or_else(|| closed(space))?;
         // A snapshot hides later batches. It may still see the beginning of one; see `last_changes`.
-        let end = end.map_or(Bound::Unbounded, Bound::Excluded);
-        let bounds = (Bound::Included(start), end);
-        let mut range = engine.database.snapshot().range(engine.space(space), bounds).take(limit);
-        range.try_for_each(&mut take).map_err(|cause| self.read_error(space, &cause))
+        for row in engine.rows(space, prefix, start, limit) {
+            let (key, value) = row.map_err(|cause| self.read_error(space, &cause))?;
+            take(&key, &value);
+        }
+        Ok(())
     }
 
     fn read_error(&self, space: Space, cause: &fjall::Error) -> ReadError {
@@ -305,8 +315,16 @@ impl DiskStore {
 }
 
 impl Store for DiskStore {
-    fn submit(&self, batch: Batch) -> Result<Lsn, SubmitError> {
-        self.writer.submit(batch)
+    fn submit(&self, mut batch: Batch) -> Result<Lsn, SubmitError> {
+        self.writer.submit(&mut batch, Urgency::Now)
+    }
+
+    fn offer(&self, batch: &mut Batch, urgency: Urgency) -> Result<Lsn, SubmitError> {
+        self.writer.submit(batch, urgency)
+    }
+
+    fn hurry(&self) {
+        self.writer.hurry();
     }
 
     fn synced(&self) -> Lsn {
@@ -323,6 +341,9 @@ impl Store for DiskStore {
         }
         let engine = self.engine.read();
         let engine = engine.as_ref().ok_or_else(|| closed(space))?;
+        if let Some(value) = engine.recent_value(space, key) {
+            return Ok(Some(value));
+        }
         let value = engine.space(space).get(key).map_err(|cause| self.read_error(space, &cause))?;
         // A large value shares the engine's memory. A small one could keep its whole block alive.
         Ok(value.map(|value| match value.len() {
@@ -339,10 +360,8 @@ impl Store for DiskStore {
         limit: usize,
     ) -> Result<Vec<Row>, ReadError> {
         let mut rows = Vec::new();
-        self.walk(space, prefix, from, limit, |row| {
-            let (key, value) = row.into_inner()?;
-            rows.push((Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value)));
-            Ok(())
+        self.walk(space, prefix, from, limit, &mut |key, value| {
+            rows.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
         })?;
         Ok(rows)
     }
@@ -353,11 +372,7 @@ impl Store for DiskStore {
         prefix: &[u8],
         each: &mut dyn FnMut(&[u8], &[u8]),
     ) -> Result<(), ReadError> {
-        self.walk(space, prefix, &[], usize::MAX, |row| {
-            let (key, value) = row.into_inner()?;
-            each(&key, &value);
-            Ok(())
-        })
+        self.walk(space, prefix, &[], usize::MAX, each)
     }
 
     fn scan_keys(
@@ -368,9 +383,8 @@ impl Store for DiskStore {
         limit: usize,
     ) -> Result<Vec<Bytes>, ReadError> {
         let mut keys = Vec::new();
-        self.walk(space, prefix, from, limit, |row| {
-            keys.push(Bytes::copy_from_slice(&row.key()?));
-            Ok(())
+        self.walk(space, prefix, from, limit, &mut |key, _| {
+            keys.push(Bytes::copy_from_slice(key))
         })?;
         Ok(keys)
     }
@@ -395,6 +409,21 @@ impl Drop for DiskStore {
 impl Engine {
     fn space(&self, space: Space) -> &Keyspace {
         &self.spaces.0[space as usize]
+    }
+
+    /// An empty batch that is synced at its commit.
+    fn batch(&self) -> OwnedWriteBatch {
+        self.database.batch().durability(Some(PersistMode::SyncData))
+    }
+
+    /// Waits for work of the engine's threads. Fails when they have failed.
+    #[expect(clippy::disallowed_methods, reason = "the engine tells nobody when a flush is done")]
+    fn wait_until(&self, is_done: &dyn Fn() -> bool) -> fjall::Result<()> {
+        while !is_done() {
+            self.database.persist(PersistMode::Buffer)?;
+            std::thread::sleep(FLUSH_POLL);
+        }
+        Ok(())
     }
 
     /// Ends its threads and closes its files. The returned lists must be restored before it is opened again.

@@ -22,8 +22,12 @@ use bytes::Bytes;
 pub use disk::{DiskStore, OpenError, OpenReport, Options, RESERVE_BYTES_DEFAULT};
 pub use memory::{FaultPlan, MemoryStore};
 
-/// Version of the stored data. It increases when older nodes cannot read it.
+/// Version of the stored rows. When older nodes cannot read them any more, it must rise above [`FORMAT_WITH_PACKS`].
 pub const FORMAT: u64 = 1;
+
+/// A disk store with rows of [`FORMAT`], some of which are only in packs. Earlier releases would miss those rows. A store has
+/// this format while it is in use and after a crash; see `disk/recent/mod.rs`.
+pub const FORMAT_WITH_PACKS: u64 = 2;
 
 /// In [`Space::Meta`]: the store's [`FORMAT`], 8 bytes big endian. Keys with the prefix `store/` belong to the store.
 pub const FORMAT_KEY: &[u8] = b"store/format";
@@ -108,6 +112,15 @@ pub enum Op {
 /// Changes that are applied atomically.
 pub type Batch = Vec<Op>;
 
+/// When a batch is synced.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Urgency {
+    /// As soon as possible.
+    Now,
+    /// Together with the next urgent batch, after [`Store::hurry`], or some milliseconds later.
+    Soon,
+}
+
 /// The number of a batch. Batches become durable in the order of their numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Lsn(pub u64);
@@ -167,6 +180,16 @@ pub type Row = (Bytes, Bytes);
 pub trait Store: Send + Sync + 'static {
     /// Accepts a batch without waiting. It is durable when [`Store::synced`] reaches the returned number.
     fn submit(&self, batch: Batch) -> Result<Lsn, SubmitError>;
+
+    /// Like [`Store::submit`], for a caller that tries again: an accepted batch is left empty, a refused one unchanged.
+    fn offer(&self, batch: &mut Batch, _urgency: Urgency) -> Result<Lsn, SubmitError> {
+        let lsn = self.submit(batch.clone())?;
+        batch.clear();
+        Ok(lsn)
+    }
+
+    /// Makes all accepted batches urgent, because the caller waits for them now.
+    fn hurry(&self) {}
 
     /// Every batch up to this number is durable.
     fn synced(&self) -> Lsn;

@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use crate::{Batch, KEY_BYTES_MAX, Lsn, Op, Row, Space, Store, StoreEvent, SubmitError};
+use crate::{Batch, KEY_BYTES_MAX, Lsn, Op, Row, Space, Store, StoreEvent, SubmitError, Urgency};
 
 /// A store under test, with the operations that the trait does not have.
 pub trait Bed {
@@ -39,6 +39,7 @@ pub fn run<B: Bed>(make: impl Fn() -> B) {
     spaces_are_apart(&mut make());
     unstorable_keys_are_refused(&mut make());
     a_full_backlog_is_busy_and_recovers(&mut make());
+    an_offer_is_taken_or_left_and_synced_without_hurry(&mut make());
     listeners_hear_rising_numbers(&mut make());
     rows_outlive_reopening(&mut make());
     large_values_are_kept(&mut make());
@@ -211,6 +212,19 @@ fn a_full_backlog_is_busy_and_recovers(bed: &mut impl Bed) {
         );
     }
     assert_eq!(get(bed, Space::Messages, "huge"), Some(huge));
+}
+
+fn an_offer_is_taken_or_left_and_synced_without_hurry(bed: &mut impl Bed) {
+    let value = "x".repeat(BACKLOG * 2 / 3);
+    bed.while_held(&mut |store| {
+        let batch = |key| vec![put(Space::Messages, key, &value)];
+        let (mut first, mut second) = (batch("first"), batch("second"));
+        store.offer(&mut first, Urgency::Soon).expect("taken");
+        assert!(matches!(store.offer(&mut second, Urgency::Now), Err(SubmitError::Busy { .. })));
+        assert_eq!((first, second), (Batch::new(), batch("second")));
+    });
+    bed.sync();
+    assert_eq!(get(bed, Space::Messages, "first"), Some(value));
 }
 
 fn listeners_hear_rising_numbers(bed: &mut impl Bed) {

@@ -122,6 +122,7 @@ pub struct ShadowHandle {
     bytes: Arc<AtomicUsize>,
     changes: Arc<Changes>,
     memory_is_short: Arc<AtomicBool>,
+    awaits_sync: Arc<AtomicBool>,
     /// The id by which peers know this node's store.
     store_id: Arc<AtomicU64>,
     sites: Arc<Mutex<SiteSettings>>,
@@ -134,6 +135,15 @@ impl ShadowHandle {
 
     pub(super) fn set_bytes(&self, bytes: usize) {
         self.bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_awaits_sync(&self, awaits: bool) {
+        self.awaits_sync.store(awaits, Ordering::Release);
+    }
+
+    /// Whether the hub waits for the store. Most syncs concern messages only, and need not wake the hub's thread.
+    pub fn awaits_sync(&self) -> bool {
+        self.awaits_sync.load(Ordering::Acquire)
     }
 
     pub(super) fn is_memory_short(&self) -> bool {

@@ -280,12 +280,15 @@ impl HubThread {
 
     /// Writes the hub's rows and carries out its actions. May wait for the disk; no connection is served on this thread.
     fn write(&mut self) {
+        // Before the write, because its sync may come at once.
+        self.spec.handle.set_awaits_sync(true);
         while self.driver.write(&*self.spec.store) == Written::Busy {
             if let Err(error) = self.spec.store.sync_all() {
                 self.driver.fail(&error.to_string());
             }
         }
         self.driver.release(self.spec.store.synced());
+        self.spec.handle.set_awaits_sync(self.driver.awaits_sync());
         while let Some(action) = self.driver.poll_action() {
             self.carry_out(action);
         }

@@ -2,11 +2,10 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use fjall::Readable as _;
 use parking_lot::Mutex;
 
 use super::{DiskStore, closed};
-use crate::{ReadError, Space, rows};
+use crate::{FORMAT, FORMAT_KEY, ReadError, Space, rows};
 
 /// Size of the pieces of a copy. A larger row is a piece of its own.
 const PIECE_BYTES: usize = 128 << 10;
@@ -55,9 +54,9 @@ impl DiskStore {
         let _same_journal = copying.tending.lock();
         let engine = self.engine.read();
         let engine = engine.as_ref().ok_or_else(|| closed(Space::Meta))?;
-        let snapshot = {
+        let mut frozen = {
             let _no_commit = copying.commit.lock();
-            engine.database.snapshot()
+            engine.freeze()
         };
         let mut offer = |piece: &[u8]| loop {
             if copying.must_end.load(Ordering::Acquire) {
@@ -71,9 +70,11 @@ impl DiskStore {
         };
         let (mut piece, mut count) = (Vec::new(), 0);
         for space in Space::ALL {
-            for row in snapshot.iter(engine.space(space)) {
-                let (key, value) =
-                    row.into_inner().map_err(|cause| self.read_error(space, &cause))?;
+            for row in frozen.take(engine, space) {
+                let (key, mut value) = row.map_err(|cause| self.read_error(space, &cause))?;
+                if space == Space::Meta && key[..] == *FORMAT_KEY {
+                    value = FORMAT.to_be_bytes().into(); // the stream has rows, and no packs
+                }
                 rows::encode_row(&mut piece, space, &key, &value);
                 count += 1;
                 if piece.len() >= PIECE_BYTES {

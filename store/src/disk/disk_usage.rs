@@ -16,9 +16,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fjall::{AbstractTree, Keyspace, PersistMode};
+use fjall::{AbstractTree, Keyspace};
 
-use super::writer::FLUSH_POLL;
 use super::{Engine, Options};
 
 /// The journal may take one part in this many of the file system. Lower: a small disk is full of journal; higher: the
@@ -34,6 +33,15 @@ const JOURNAL_BYTES_MIN: u64 = 512 * 1024;
 
 /// Above this the engine's own limit applies.
 const JOURNAL_BYTES_ENGINE: u64 = 64_000_000;
+
+/// Full journals that the engine may keep. It needs two while it flushes the rows of the older one.
+const JOURNALS_MAX: usize = 3;
+
+/// Packs may cost as much as this many memtables. Lower: more messages reach a table before their delivery; higher: more memory.
+const PACK_MEMTABLES: u64 = 6;
+
+/// Packs may cost one part in this many of the journal. On a small disk their tables would otherwise take the room of live rows.
+const PACK_SHARE: u64 = 4;
 
 /// A longer journal is emptied when the store closes.
 const CHECKPOINT_FROM_BYTES: u64 = 4 * 1024 * 1024;
@@ -59,12 +67,9 @@ pub(super) struct DiskUsage {
 
 impl DiskUsage {
     pub(super) fn new(path: &Path, options: &Options, journal_bytes: u64) -> Self {
-        let share = || total_bytes(path).map_or(u64::MAX, |total| total / JOURNAL_SHARE);
-        let journal_bytes_max =
-            options.journal_bytes_max.unwrap_or_else(|| share().max(JOURNAL_BYTES_MIN));
         Self {
             journal_bytes,
-            journal_bytes_max,
+            journal_bytes_max: journal_bytes_max(path, options),
             moving: None,
             is_changed: true,
             next_attempt: Instant::now(),
@@ -93,7 +98,8 @@ impl DiskUsage {
             return Ok(if engine.is_moved() { self.moving.take() } else { None });
         }
         let limit = self.journal_bytes_max;
-        if self.journal_bytes > limit && limit < JOURNAL_BYTES_ENGINE {
+        let is_long = self.journal_bytes > limit && limit < JOURNAL_BYTES_ENGINE;
+        if is_long || engine.keeps_old_journals()? {
             self.moving = Some(engine.move_to_tables()?);
         }
         Ok(None)
@@ -124,18 +130,21 @@ impl Engine {
         Ok(number)
     }
 
+    /// Whether journals pile up. The engine deletes a journal when each of its key spaces has a newer table. A compaction may
+    /// leave a key space without tables, and messages that never leave their packs bring no new table.
+    fn keeps_old_journals(&self) -> fjall::Result<bool> {
+        Ok(self.database.journal_count() > JOURNALS_MAX
+            && self.database.journal_disk_space()? > JOURNALS_MAX as u64 * JOURNAL_BYTES_ENGINE)
+    }
+
     pub(super) fn is_moved(&self) -> bool {
         self.spaces.0.iter().all(|space| space.tree.sealed_memtable_count() == 0)
     }
 
     /// Writes all rows to tables. There must be no other writes. The journal may start at the returned number.
-    #[expect(clippy::disallowed_methods, reason = "the engine tells nobody when a flush is done")]
     pub(super) fn flush(&self) -> fjall::Result<u64> {
         let number = self.move_to_tables()?;
-        while !self.is_moved() {
-            self.database.persist(PersistMode::Buffer)?; // fails if the engine has failed
-            std::thread::sleep(FLUSH_POLL);
-        }
+        self.wait_until(&|| self.is_moved())?;
         Ok(number)
     }
 
@@ -160,6 +169,17 @@ fn merged_bytes(space: &Keyspace) -> u64 {
     let (rows, deleted) = (space.tree.approximate_len() as u64, space.tree.tombstone_count());
     let left = rows.saturating_sub(2 * deleted);
     (u128::from(space.tree.disk_space()) * u128::from(left) / u128::from(rows.max(1))) as u64
+}
+
+fn journal_bytes_max(path: &Path, options: &Options) -> u64 {
+    let share = || total_bytes(path).map_or(u64::MAX, |total| total / JOURNAL_SHARE);
+    options.journal_bytes_max.unwrap_or_else(|| share().max(JOURNAL_BYTES_MIN))
+}
+
+/// Cost of the packs above which old ones are retired.
+pub(super) fn pack_bytes(path: &Path, options: &Options) -> usize {
+    let of_journal = journal_bytes_max(path, options) / PACK_SHARE;
+    options.memtable_bytes.saturating_mul(PACK_MEMTABLES).min(of_journal) as usize
 }
 
 fn total_bytes(path: &Path) -> Option<u64> {

@@ -14,13 +14,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use fjall::config::PinningPolicy;
+use fjall::config::{CompressionPolicy, PinningPolicy};
 use fjall::{CompressionType, Database, Keyspace, KeyspaceCreateOptions, LsmError, PersistMode};
 
 use super::quarantine::{KEYSPACES, QuarantineFolder};
-use super::report::{OpenReport, Quarantine};
-use super::{Engine, Options, Spaces, bad_sectors, journals, private, repair};
-use crate::{FORMAT, FORMAT_KEY, STORE_ID_KEY, Space};
+use super::recent::{self, Recent};
+use super::report::{OpenReport, Quarantine, Repaired};
+use super::{Engine, Options, Spaces, bad_sectors, disk_usage, journals, private, repair};
+use crate::{FORMAT, FORMAT_KEY, FORMAT_WITH_PACKS, STORE_ID_KEY, Space};
 
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
@@ -28,7 +29,7 @@ pub enum OpenError {
     #[error("the store {path} is in use by {}; two writers would destroy it, so stop the other one first", holder(*.pid))]
     Locked { path: PathBuf, pid: Option<u32> },
     #[error(
-        "the store {path} has format {found}, this program knows up to {FORMAT}; nothing was changed: start the newer program"
+        "the store {path} has format {found}, this program knows up to {FORMAT_WITH_PACKS}; nothing was changed: start the newer program"
     )]
     Newer { path: PathBuf, found: String },
     /// An error of the operating system. The rows are unchanged.
@@ -88,6 +89,13 @@ pub(super) fn reopen(
         Err(problem) if whole && gives_up_unreadable(path, &problem) => {
             open_data(path, options, &how, &mut report)
         }
+        // Opening reads the tables with packs, and may have met a damaged block.
+        Err(Problem::Damage(_)) if !whole => open_data(
+            path,
+            options,
+            &OpenContext { numbers: Some(numbers), whole: true },
+            &mut report,
+        ),
         opened => opened,
     };
     opened.map(|(engine, _)| (engine, report))
@@ -219,6 +227,12 @@ fn open_data(
         Err(_) => return Err(Problem::Damage("the engine panicked on it".into())),
     };
     engine.journal_bytes = journal_bytes;
+    let damaged = engine.read_packs(disk_usage::pack_bytes(path, options));
+    let lost = damaged.map_err(|error| classify(path, error))?;
+    if lost > 0 {
+        let why = "packs cannot be decoded".to_owned();
+        report.repaired.push(Repaired { space: recent::KEYSPACE.to_owned(), why, lost });
+    }
     let store_id = check_rows(path, options, &engine, &was_there, was_closed, report)?;
     note_end(path);
     Ok((engine, store_id))
@@ -290,9 +304,18 @@ fn open_engine(
             .filter_block_pinning_policy(PinningPolicy::all(true))
             .index_block_pinning_policy(PinningPolicy::all(true))
     };
-    let spaces = Space::ALL.into_iter().map(|space| database.keyspace(space.name(), make));
-    let spaces = spaces.collect::<fjall::Result<Vec<Keyspace>>>()?;
-    Ok((Engine { database, spaces: Spaces(spaces), journal_bytes: 0 }, was_there))
+    // The engine would compress only in compactions, which the tables of a backlog never see.
+    let compressed =
+        || make().data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4));
+    let spaces = Space::ALL.into_iter().map(|space| {
+        let is_backlog = recent::SPACES.contains(&space);
+        database.keyspace(space.name(), || if is_backlog { compressed() } else { make() })
+    });
+    let mut spaces = spaces.collect::<fjall::Result<Vec<Keyspace>>>()?;
+    // The store flushes this memtable itself, when most packs in it are deleted.
+    spaces.push(database.keyspace(recent::KEYSPACE, || make().max_memtable_size(JOURNAL_BYTES))?);
+    let (spaces, recent) = (Spaces(spaces), Recent::default());
+    Ok((Engine { database, spaces, recent, journal_bytes: 0 }, was_there))
 }
 
 /// Checks the format and returns the store id. Writes both for a new store, and a new id when rows may be lost.
@@ -311,12 +334,17 @@ fn check_rows(
             |_| Problem::Damage(format!("the row {} is no number", String::from_utf8_lossy(key)));
         value.map(|value| number(&value).map_err(damage)).transpose()
     };
-    let id = match (read(FORMAT_KEY)?, read(STORE_ID_KEY)?) {
-        (Some(format), _) if format > FORMAT => {
+    let format = read(FORMAT_KEY)?;
+    if format != Some(FORMAT_WITH_PACKS) {
+        // The store had no packs to lose. A store of an earlier release does not even have their folder.
+        report.repaired.retain(|one| one.space != recent::KEYSPACE || one.why != repair::MISSING);
+    }
+    let id = match (format, read(STORE_ID_KEY)?) {
+        (Some(format), _) if format > FORMAT_WITH_PACKS => {
             let found = format.to_string();
             return Err(Problem::Stop(OpenError::Newer { path: path.to_owned(), found }));
         }
-        (Some(FORMAT), Some(id)) => {
+        (Some(FORMAT | FORMAT_WITH_PACKS), Some(id)) => {
             // All spaces are created before the format is written, so a missing one was lost.
             report.spaces_lost =
                 Space::ALL.into_iter().filter(|space| !was_there.contains(space)).collect();
@@ -343,7 +371,8 @@ fn check_rows(
     }
     let id = options.store_id_seed.filter(|_| id.is_none()).unwrap_or_else(draw_id);
     let mut batch = engine.database.batch().durability(Some(PersistMode::SyncAll));
-    batch.insert(engine.space(Space::Meta), FORMAT_KEY, FORMAT.to_be_bytes());
+    let format = format.filter(|format| *format == FORMAT_WITH_PACKS).unwrap_or(FORMAT);
+    batch.insert(engine.space(Space::Meta), FORMAT_KEY, format.to_be_bytes());
     batch.insert(engine.space(Space::Meta), STORE_ID_KEY, id.to_be_bytes());
     batch.commit().map_err(|error| classify(path, error))?;
     Ok(id)

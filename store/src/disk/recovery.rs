@@ -151,10 +151,17 @@ impl<'a> Recovery<'a> {
         }
     }
 
-    /// Empties a long journal at closing. The engine would replay all of it at every start, also the rows that are in
-    /// tables already.
+    /// At closing, moves the recent rows to tables and empties a long journal. The engine would replay all of the journal at
+    /// every start, also the rows that are in tables already.
     pub(super) fn checkpoint(&mut self) {
-        if self.low || self.broken || !self.disk_usage.is_slow_to_replay() {
+        if self.low || self.broken {
+            return;
+        }
+        if let Err(error) = self.writer.write(self.slot, &Engine::retire_all_packs) {
+            tracing::warn!(%error, "the store keeps its packs; earlier releases cannot open it");
+            return;
+        }
+        if !self.disk_usage.is_slow_to_replay() {
             return;
         }
         if let Some(Ok(number)) = self.with_engine(|_, engine| engine.flush()) {

@@ -30,11 +30,14 @@ use lsm_tree::{
 use super::manifest::{self, List};
 use super::quarantine::{self, KEYSPACES, QuarantineFolder};
 use super::report::{OpenReport, Repaired};
-use super::{Options, archive, journals, open, table_repair};
+use super::{KEYSPACE_COUNT, Options, archive, journals, open, recent, table_repair};
 use crate::Space;
 
 /// Folder beside `data/` for key spaces that are being rewritten.
 const REPAIR_FOLDER: &str = "mending";
+
+/// The reason of a repair that has created a key space anew.
+pub(super) const MISSING: &str = "its folder was missing";
 
 /// Block cache while tables are read once.
 const CACHE_BYTES: u64 = 256 * 1024;
@@ -177,8 +180,8 @@ fn fill(path: &Path, data: &Path, options: &Options, report: &mut OpenReport) ->
         let _ = fs::remove_dir_all(keyspaces.join("0")); // without lists of tables it has no names
         there.retain(|number| *number > 0);
     }
-    let all = 0..=Space::ALL.len() as u64;
-    let missing: Vec<u64> = all.clone().filter(|number| !there.contains(number)).collect();
+    let all = 0..=KEYSPACE_COUNT as u64;
+    let mut missing: Vec<u64> = all.clone().filter(|number| !there.contains(number)).collect();
     // A store whose creation was interrupted lacks some as well: the engine continues with it.
     let was_made = journals::was_closed(data);
     let lacks_names = !there.contains(&0) && (!there.is_empty() || journals::have_rows(data)?);
@@ -194,11 +197,16 @@ fn fill(path: &Path, data: &Path, options: &Options, report: &mut OpenReport) ->
         fjall::Error::Io(error) | fjall::Error::Storage(lsm_tree::Error::Io(error)) => error,
         other => io::Error::other(other.to_string()),
     })?;
+    if there.contains(&0) && !there.contains(all.end()) {
+        // The names of an earlier release lack the key space for packs. The new names also bring today's options.
+        put(&keyspaces.join("0"), &path.join(REPAIR_FOLDER).join("names.part"))?;
+        missing.insert(0, 0);
+    }
     for number in missing {
         let name = number.to_string();
         put(&template.join(KEYSPACES).join(&name), &keyspaces.join(&name))?;
         if number > 0 {
-            let why = "its folder was missing".to_owned();
+            let why = MISSING.to_owned();
             report.repaired.push(Repaired { space: space_name(&name), why, lost: 1 });
         }
     }
@@ -256,6 +264,7 @@ fn space_name(number: &str) -> String {
     let index = number.parse::<usize>().ok().and_then(|number| number.checked_sub(1));
     match index.and_then(|index| Space::ALL.get(index)) {
         Some(space) => space.name().to_owned(),
+        None if index == Some(Space::ALL.len()) => recent::KEYSPACE.to_owned(),
         None => format!("key space {number}"),
     }
 }

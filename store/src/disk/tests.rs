@@ -92,7 +92,7 @@ fn the_id_stays_and_is_told() {
 fn a_newer_format_is_refused_and_left_alone() {
     let folder = TempDir::new().expect("a temporary directory");
     let store = DiskStore::open(folder.path(), Options::default()).expect("a fresh directory");
-    let newer = (crate::FORMAT + 1).to_be_bytes();
+    let newer = (crate::FORMAT_WITH_PACKS + 1).to_be_bytes();
     let row =
         Op::Put(Space::Meta, Bytes::from_static(crate::FORMAT_KEY), Bytes::copy_from_slice(&newer));
     store.submit(vec![row]).expect("taken");

@@ -15,7 +15,9 @@ use parking_lot::{Condvar, Mutex};
 use super::copy::Copying;
 use super::recovery::{Recovery, SPACE_POLL};
 use super::{CLOSE_TIMEOUT, Engine, Options, Slot};
-use crate::{Batch, Listener, Lsn, Op, Stall, StoreEvent, SubmitError, batch_bytes, check_keys};
+use crate::{
+    Batch, Listener, Lsn, Op, Stall, StoreEvent, SubmitError, Urgency, batch_bytes, check_keys,
+};
 
 /// Memtables of one space awaiting a flush before the next commit waits. The engine blocks at four, ignoring its own
 /// failure; a commit adds at most two.
@@ -27,8 +29,17 @@ const FIRST_LEVEL_RUNS_MAX: usize = 19;
 /// Losses remembered by name; the log has all of them.
 const LOSSES_MAX: usize = 64;
 
-/// Interval of checks while flushes are behind.
-pub(super) const FLUSH_POLL: Duration = Duration::from_millis(2);
+/// Longest wait of a batch that is not urgent. Lower: more syncs that only record finished deliveries; higher: more duplicates
+/// after a crash.
+const LINGER: Duration = Duration::from_millis(10);
+
+/// Shortest time from the start of one sync to the next, for each change in the first. A sync costs as much CPU as hundreds of
+/// changes, and writes whole blocks. So a fast disk under a heavy load gets fewer and larger syncs, while a load below 125,000
+/// changes a second never waits.
+const SPACING_PER_CHANGE: Duration = Duration::from_micros(8);
+
+/// Longest such spacing. Lower: more CPU for a message under a heavy load; higher: later acknowledgements.
+const SPACING_MAX: Duration = Duration::from_millis(2);
 
 /// Shared by submitters and the writer thread.
 pub(super) struct Writer {
@@ -50,11 +61,16 @@ pub(super) struct Writer {
     /// Losses found since the store was opened.
     losses: Mutex<Vec<String>>,
     pub(super) copying: Copying,
+    /// Close without any work on the files.
+    #[cfg(test)]
+    pub(super) crashes: AtomicBool,
 }
 
 #[derive(Default)]
 struct Backlog {
     waiting: VecDeque<(Batch, usize)>,
+    /// One of the waiting batches is urgent.
+    is_urgent: bool,
     /// Bytes in `waiting` and in the group being synced.
     bytes: usize,
     /// The last number assigned.
@@ -77,6 +93,7 @@ enum Next {
 struct Group {
     batches: Vec<Batch>,
     bytes: usize,
+    changes: usize,
 }
 
 impl Writer {
@@ -89,6 +106,8 @@ impl Writer {
             suspect: AtomicBool::new(false),
             losses: Mutex::default(),
             copying: Copying::default(),
+            #[cfg(test)]
+            crashes: AtomicBool::new(false),
             backlog: Mutex::default(),
             wake: Condvar::new(),
             progress: Condvar::new(),
@@ -98,9 +117,9 @@ impl Writer {
         }
     }
 
-    pub(super) fn submit(&self, batch: Batch) -> Result<Lsn, SubmitError> {
-        check_keys(&batch)?;
-        let bytes = batch_bytes(&batch);
+    pub(super) fn submit(&self, batch: &mut Batch, urgency: Urgency) -> Result<Lsn, SubmitError> {
+        check_keys(batch)?;
+        let bytes = batch_bytes(batch);
         let mut backlog = self.backlog.lock();
         if let Some(why) = &backlog.failed {
             return Err(SubmitError::Failed(why.clone()));
@@ -110,11 +129,25 @@ impl Writer {
         }
         backlog.bytes += bytes;
         backlog.last += 1;
-        backlog.waiting.push_back((batch, bytes));
+        let becomes_urgent = urgency == Urgency::Now && !backlog.is_urgent;
+        let is_news = becomes_urgent || backlog.waiting.is_empty();
+        backlog.is_urgent |= becomes_urgent;
+        backlog.waiting.push_back((std::mem::take(batch), bytes));
         let lsn = Lsn(backlog.last);
         drop(backlog);
-        self.wake.notify_one();
+        if is_news {
+            self.wake.notify_one();
+        }
         Ok(lsn)
+    }
+
+    pub(super) fn hurry(&self) {
+        let mut backlog = self.backlog.lock();
+        if !backlog.is_urgent && !backlog.waiting.is_empty() {
+            backlog.is_urgent = true;
+            drop(backlog);
+            self.wake.notify_one();
+        }
     }
 
     pub(super) fn synced(&self) -> Lsn {
@@ -196,8 +229,9 @@ impl Writer {
     pub(super) fn run(&self, slot: &Slot) {
         let mut recovery = Recovery::new(self, slot);
         recovery.look_at_space();
+        let mut earliest = Instant::now();
         loop {
-            let group = match self.next_group() {
+            let group = match self.next_group(earliest) {
                 Next::Group(group) => group,
                 Next::Look => {
                     if !has_failed(slot) {
@@ -212,14 +246,19 @@ impl Writer {
                 Next::Closed => break,
             };
             let began = Instant::now();
-            while let Err(cause) = self.commit(slot, &group.batches) {
+            while let Err(cause) = self.commit(slot, &group) {
                 if let Err(why) = recovery.after(&cause) {
                     return self.fail(&why);
                 }
             }
             self.sync_times.lock().record(began.elapsed().as_micros() as u64, 1);
             self.publish(&group);
+            earliest = began + spacing(group.changes);
             recovery.written(group.bytes);
+        }
+        #[cfg(test)]
+        if self.crashes.load(Ordering::Acquire) {
+            return self.leave(None);
         }
         recovery.checkpoint();
         self.leave(None);
@@ -252,18 +291,27 @@ impl Writer {
         self.notify(&StoreEvent::Resumed);
     }
 
-    fn commit(&self, slot: &Slot, batches: &[Batch]) -> Result<(), fjall::Error> {
+    fn commit(&self, slot: &Slot, group: &Group) -> Result<(), fjall::Error> {
+        self.write(slot, &|engine| commit(engine, group))
+    }
+
+    /// Runs work that commits batches of the engine.
+    pub(super) fn write(
+        &self,
+        slot: &Slot,
+        work: &dyn Fn(&Engine) -> fjall::Result<()>,
+    ) -> Result<(), fjall::Error> {
         let engine = slot.read();
         let Some(engine) = engine.as_ref() else { return Err(fjall::Error::Poisoned) };
         let _committing = self.copying.commit.lock();
         // The engine asserts on its own locks; a panic here must not look like a slow disk.
-        catch_unwind(AssertUnwindSafe(|| commit(engine, batches)))
-            .unwrap_or(Err(fjall::Error::Poisoned))?;
+        catch_unwind(AssertUnwindSafe(|| work(engine))).unwrap_or(Err(fjall::Error::Poisoned))?;
         self.next_number.store(engine.database.seqno(), Ordering::Release);
         Ok(())
     }
 
-    fn next_group(&self) -> Next {
+    /// Waits for batches. Unless they fill a group, more are gathered until `earliest`.
+    fn next_group(&self, earliest: Instant) -> Next {
         let mut backlog = self.backlog.lock();
         while backlog.waiting.is_empty() {
             if backlog.closing {
@@ -278,19 +326,26 @@ impl Writer {
                 return Next::Look;
             }
         }
-        if !self.options.gather.is_zero() && !backlog.closing {
-            let until = Instant::now() + self.options.gather;
-            while !backlog.closing && !self.wake.wait_until(&mut backlog, until).timed_out() {}
+        let first_seen = Instant::now();
+        while !backlog.closing && backlog.bytes < self.options.group_bytes_max {
+            let wait = if backlog.is_urgent { self.options.gather } else { LINGER };
+            let until = earliest.max(first_seen + wait);
+            if until <= Instant::now() {
+                break;
+            }
+            self.wake.wait_until(&mut backlog, until);
         }
-        let mut group = Group { batches: Vec::new(), bytes: 0 };
+        let mut group = Group { batches: Vec::new(), bytes: 0, changes: 0 };
         while let Some((_, bytes)) = backlog.waiting.front() {
             if !group.batches.is_empty() && group.bytes + bytes > self.options.group_bytes_max {
                 break;
             }
             let (batch, bytes) = backlog.waiting.pop_front().expect("there is a front");
             group.bytes += bytes;
+            group.changes += batch.len();
             group.batches.push(batch);
         }
+        backlog.is_urgent &= !backlog.waiting.is_empty();
         Next::Group(group)
     }
 
@@ -338,11 +393,18 @@ fn has_failed(slot: &Slot) -> bool {
     engine.as_ref().is_none_or(|engine| engine.database.persist(PersistMode::Buffer).is_err())
 }
 
+/// Shortest time from the start of a sync with so many changes to the start of the next.
+fn spacing(changes: usize) -> Duration {
+    SPACING_PER_CHANGE.saturating_mul(changes.try_into().unwrap_or(u32::MAX)).min(SPACING_MAX)
+}
+
 /// Writes a group as one engine batch and syncs it. After an error none of it is readable.
-fn commit(engine: &Engine, batches: &[Batch]) -> fjall::Result<()> {
+fn commit(engine: &Engine, group: &Group) -> fjall::Result<()> {
+    engine.tend_packs(group.changes)?;
     wait_for_flushes(engine)?;
-    let mut batch = engine.database.batch().durability(Some(PersistMode::SyncData));
-    for op in last_changes(batches) {
+    let mut batch = engine.batch();
+    let packed = engine.pack(&group.batches, &mut batch);
+    for op in last_changes(group.batches.iter().flatten().filter(|op| !packed.covers(op))) {
         let (Op::Put(space, key, _) | Op::Delete(space, key)) = op;
         match op {
             Op::Put(_, _, value) => {
@@ -351,16 +413,18 @@ fn commit(engine: &Engine, batches: &[Batch]) -> fjall::Result<()> {
             Op::Delete(..) => batch.remove(engine.space(*space), key.as_ref()),
         }
     }
-    batch.commit()
+    engine.commit_with(batch, packed.pack())
 }
 
 /// The last change of each key, since all rows of an engine batch have one sequence number.
 ///
 /// A flush that ends meanwhile exposes the applied part of a batch, even to snapshots. So message bodies come first, and other
 /// rows keep their order: the reader of a queue finds neither a gap nor a row without its body.
-fn last_changes(batches: &[Batch]) -> impl Iterator<Item = &Op> {
+fn last_changes<'a>(
+    changes: impl DoubleEndedIterator<Item = &'a Op>,
+) -> impl Iterator<Item = &'a Op> {
     let mut seen = HashSet::new();
-    let newest_first = batches.iter().flatten().rev();
+    let newest_first = changes.rev();
     let (bodies, rows): (Vec<_>, Vec<_>) = newest_first
         .filter(|&(Op::Put(space, key, _) | Op::Delete(space, key))| {
             seen.insert((*space, &key[..]))
@@ -370,15 +434,21 @@ fn last_changes(batches: &[Batch]) -> impl Iterator<Item = &Op> {
 }
 
 /// Waits while the flushes or compactions of a healthy engine are behind.
-#[expect(clippy::disallowed_methods, reason = "the engine tells nobody when a flush is done")]
 fn wait_for_flushes(engine: &Engine) -> fjall::Result<()> {
     let lags = |space: &fjall::Keyspace| {
         space.tree.sealed_memtable_count() > SEALED_MEMTABLES_MAX
             || space.tree.l0_run_count() > FIRST_LEVEL_RUNS_MAX
     };
-    while engine.spaces.0.iter().any(lags) {
-        engine.database.persist(PersistMode::Buffer)?;
-        std::thread::sleep(FLUSH_POLL);
+    engine.wait_until(&|| !engine.spaces.0.iter().any(lags))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_large_groups_delay_the_next_sync_and_by_two_milliseconds_at_most() {
+        let spacings = [0, 4, 100, 250, usize::MAX].map(|changes| spacing(changes).as_micros());
+        assert_eq!(spacings, [0, 32, 800, 2_000, 2_000]);
     }
-    Ok(())
 }

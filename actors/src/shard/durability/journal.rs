@@ -7,12 +7,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hashbrown::HashMap;
 use outpost_model::{Message, MessageId};
-use outpost_store::{Batch, Lsn, Op, Space, Store, SubmitError};
+use outpost_store::{Batch, Lsn, Op, Space, Store, SubmitError, Urgency};
 
 use crate::record;
 #[cfg(debug_assertions)]
 use crate::shard::CHECKED_MAX;
 use crate::shard::durability::body_sweep::BodySweep;
+
+/// A new batch has room for as many rows as the last one, up to this number. Lower: batches are copied as they grow; higher: an
+/// idle node keeps more memory.
+const RESERVED_ROWS: usize = 512;
 
 /// `H` is the work that waits for a sync.
 #[derive(Debug)]
@@ -26,6 +30,8 @@ pub struct Journal<H> {
     reads: Vec<H>,
     waiting: VecDeque<(Lsn, Vec<H>)>,
     last: Lsn,
+    /// The last batch was not urgent.
+    lingers: bool,
     synced: Lsn,
     /// Batches handed to the store so far.
     batches: u32,
@@ -59,6 +65,7 @@ impl<H> Journal<H> {
             reads: Vec::new(),
             waiting: VecDeque::new(),
             last: Lsn(0),
+            lingers: false,
             synced: Lsn(0),
             batches: 0,
             batches_synced: 0,
@@ -229,16 +236,24 @@ impl<H> Journal<H> {
             return Vec::new();
         }
         if !self.batch.is_empty() {
-            // The copy is for the rare refusal. It is cheap, as an `Op` holds references to bytes.
-            match self.store.0.submit(self.batch.clone()) {
+            let is_awaited = !self.held.is_empty() || !self.reads.is_empty();
+            let may_wait = !is_awaited && self.batch.iter().all(ends_delivery);
+            let rows = self.batch.len();
+            match self
+                .store
+                .0
+                .offer(&mut self.batch, if may_wait { Urgency::Soon } else { Urgency::Now })
+            {
                 Ok(lsn) => {
-                    self.batch.clear();
+                    self.batch.reserve(rows.min(RESERVED_ROWS));
+                    self.lingers = may_wait;
                     self.last = lsn;
                     self.busy = false;
                     self.batches = self.batches.wrapping_add(1);
                     self.unsynced.push_back((lsn, self.batches));
                 }
                 Err(SubmitError::Busy { .. }) => {
+                    self.store.0.hurry();
                     self.busy = true;
                     return Vec::new();
                 }
@@ -257,6 +272,9 @@ impl<H> Journal<H> {
         wait.extend(reads);
         if !wait.is_empty() {
             self.waiting.push_back((self.last, wait));
+            if std::mem::take(&mut self.lingers) {
+                self.store.0.hurry();
+            }
         }
         free
     }
@@ -285,11 +303,80 @@ impl<H> Journal<H> {
     }
 }
 
+/// Whether a change may only record the end of a delivery: a deleted row or body, or a row of a peer. Such changes need no
+/// sync of their own, because their loss means a duplicate at most.
+fn ends_delivery(op: &Op) -> bool {
+    matches!(
+        op,
+        Op::Delete(Space::Queues | Space::Outbox | Space::Messages, _) | Op::Put(Space::Peers, ..)
+    )
+}
+
 #[cfg(test)]
 mod tests {
-    use outpost_store::MemoryStore;
+    use std::sync::Mutex;
+
+    use outpost_store::{Listener, MemoryStore, ReadError, Row};
 
     use super::*;
+
+    /// Notes how urgent its batches are.
+    struct Watched(MemoryStore, Mutex<Vec<&'static str>>);
+
+    impl Store for Watched {
+        fn submit(&self, batch: Batch) -> Result<Lsn, SubmitError> {
+            self.0.submit(batch)
+        }
+
+        fn offer(&self, batch: &mut Batch, urgency: Urgency) -> Result<Lsn, SubmitError> {
+            self.1.lock().unwrap().push(if urgency == Urgency::Now { "now" } else { "soon" });
+            self.0.offer(batch, urgency)
+        }
+
+        fn hurry(&self) {
+            self.1.lock().unwrap().push("hurry");
+        }
+
+        fn synced(&self) -> Lsn {
+            self.0.synced()
+        }
+
+        fn listen(&self, _: Listener) {}
+
+        fn get(&self, _: Space, _: &[u8]) -> Result<Option<Bytes>, ReadError> {
+            Ok(None)
+        }
+
+        fn scan(&self, _: Space, _: &[u8], _: &[u8], _: usize) -> Result<Vec<Row>, ReadError> {
+            Ok(Vec::new())
+        }
+
+        fn scan_keys(
+            &self,
+            _: Space,
+            _: &[u8],
+            _: &[u8],
+            _: usize,
+        ) -> Result<Vec<Bytes>, ReadError> {
+            Ok(Vec::new())
+        }
+    }
+
+    #[test]
+    fn finished_deliveries_get_no_sync_of_their_own_until_work_waits_for_them() {
+        let store = Arc::new(Watched(MemoryStore::new(7), Mutex::default()));
+        let mut journal = Journal::new(store.clone(), false);
+        journal.delete(Space::Queues, "delivered");
+        journal.commit();
+        journal.hold("a later acknowledgement");
+        journal.commit();
+        journal.delete(Space::Queues, "released");
+        journal.hold("PUBCOMP");
+        journal.commit();
+        journal.delete(Space::Meta, "will");
+        journal.commit();
+        assert_eq!(*store.1.lock().unwrap(), ["soon", "hurry", "now", "now"]);
+    }
 
     #[test]
     fn two_journals_on_one_store_each_wait_for_their_own_batch() {

@@ -1,0 +1,173 @@
+//! The recent rows in memory: exactly the rows that the packs in the engine give when they are read in order.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+use fjall::KvPair;
+
+use super::pack::{Key, Unpacked};
+use crate::Space;
+
+/// Memory of a row beside its value.
+pub(super) const ROW_BYTES: usize = 64;
+
+/// Cost of the end of a row, which takes room in a pack only.
+const END_BYTES: usize = 8;
+
+/// Packs before the older half is retired, however small they are. Lower: a slow trickle causes more flushes; higher:
+/// the commit that deletes the packs takes longer.
+pub(super) const PACKS_MAX: usize = 2_048;
+
+#[derive(Default)]
+pub(super) struct Rows {
+    places: BTreeMap<Key, Place>,
+    /// By rising number.
+    packs: VecDeque<Pack>,
+    /// The number of the next pack.
+    next: u64,
+    /// Cost of all packs.
+    pack_bytes: usize,
+    /// Cost of the rows in `places`.
+    live_bytes: usize,
+}
+
+struct Place {
+    pack: u64,
+    value: Range<u32>,
+}
+
+struct Pack {
+    number: u64,
+    /// Freed with the last live row.
+    values: Vec<u8>,
+    live: usize,
+    bytes: usize,
+}
+
+impl Rows {
+    /// No rows; the first pack will have this number.
+    pub(super) fn starting_at(next: u64) -> Self {
+        Self { next, ..Self::default() }
+    }
+
+    pub(super) fn next_number(&self) -> u64 {
+        self.next
+    }
+
+    pub(super) fn has_packs(&self) -> bool {
+        !self.packs.is_empty()
+    }
+
+    /// Whether the packs cost `times` as much as allowed.
+    pub(super) fn is_over(&self, times: usize, bytes_max: usize) -> bool {
+        self.pack_bytes > times * bytes_max || self.packs.len() > times * PACKS_MAX
+    }
+
+    pub(super) fn contains(&self, key: Key) -> bool {
+        self.places.contains_key(&key)
+    }
+
+    pub(super) fn get(&self, key: Key) -> Option<&[u8]> {
+        self.places.get(&key).map(|place| self.value(place))
+    }
+
+    /// Copies up to `limit` rows with this prefix, from the key `start` on.
+    pub(super) fn copy(
+        &self,
+        space: Space,
+        prefix: &[u8],
+        start: &[u8],
+        limit: usize,
+    ) -> Vec<KvPair> {
+        let Some(floor) = Key::floor(space, start) else { return Vec::new() };
+        self.places
+            .range(floor..)
+            .map(|(key, place)| (key.bytes(), place))
+            .skip_while(|(key, _)| key.space() == space && key.key() < start)
+            .take_while(|(key, _)| key.space() == space && key.key().starts_with(prefix))
+            .take(limit)
+            .map(|(key, place)| (key.key().into(), self.value(place).into()))
+            .collect()
+    }
+
+    /// Takes a pack in. Its number must be above all earlier ones.
+    pub(super) fn apply(&mut self, number: u64, Unpacked { changes, values }: Unpacked) {
+        let live = changes.iter().filter(|(_, value)| value.is_some()).count();
+        let row_bytes = values.len() + live * ROW_BYTES;
+        let bytes = row_bytes + (changes.len() - live) * END_BYTES;
+        self.packs.push_back(Pack { number, values, live, bytes });
+        self.next = number.saturating_add(1);
+        self.pack_bytes += bytes;
+        self.live_bytes += row_bytes;
+        for (key, value) in changes {
+            let former = match value {
+                Some(value) => self.places.insert(key, Place { pack: number, value }),
+                None => self.places.remove(&key),
+            };
+            let Some(former) = former else { continue };
+            self.live_bytes -= former.value.len() + ROW_BYTES;
+            let index = self.index_of(former.pack);
+            let pack = &mut self.packs[index];
+            pack.live -= 1;
+            if pack.live == 0 {
+                pack.values = Vec::new();
+            }
+        }
+    }
+
+    /// The number below which packs should be retired: the older half, and the packs without live rows behind that half.
+    /// When most rows stay, as in a growing backlog, waiting gains nothing and all packs go.
+    pub(super) fn cut(&self, bytes_max: usize) -> u64 {
+        if self.live_bytes > bytes_max / 2 {
+            return self.next;
+        }
+        let mut bytes = self.pack_bytes;
+        for (index, pack) in self.packs.iter().enumerate() {
+            let is_young = bytes <= bytes_max / 2 && self.packs.len() - index <= PACKS_MAX / 2;
+            if is_young && pack.live > 0 {
+                return pack.number;
+            }
+            bytes -= pack.bytes;
+        }
+        self.next
+    }
+
+    /// The live rows of the packs below `cut`, in order, from the key `from` on.
+    pub(super) fn below(&self, cut: u64, from: Key) -> impl Iterator<Item = (Key, &[u8])> {
+        let old = self.places.range(from..).filter(move |(_, place)| place.pack < cut);
+        old.map(|(key, place)| (*key, self.value(place)))
+    }
+
+    pub(super) fn has_rows_below(&self, cut: u64) -> bool {
+        self.packs.iter().take_while(|pack| pack.number < cut).any(|pack| pack.live > 0)
+    }
+
+    pub(super) fn numbers_below(&self, cut: u64) -> impl Iterator<Item = u64> {
+        self.packs.iter().map(|pack| pack.number).take_while(move |number| *number < cut)
+    }
+
+    /// Forgets the packs below `cut`, and their rows.
+    pub(super) fn retire(&mut self, cut: u64) {
+        if self.has_rows_below(cut) {
+            let live_bytes = &mut self.live_bytes;
+            self.places.retain(|_, place| {
+                if place.pack < cut {
+                    *live_bytes -= place.value.len() + ROW_BYTES;
+                }
+                place.pack >= cut
+            });
+        }
+        while let Some(pack) = self.packs.pop_front_if(|pack| pack.number < cut) {
+            self.pack_bytes -= pack.bytes;
+        }
+    }
+
+    fn value(&self, Place { pack, value }: &Place) -> &[u8] {
+        &self.packs[self.index_of(*pack)].values[value.start as usize..value.end as usize]
+    }
+
+    fn index_of(&self, number: u64) -> usize {
+        let index = self.packs.binary_search_by_key(&number, |pack| pack.number);
+        index.expect("a pack is retired together with its rows")
+    }
+}
