@@ -103,7 +103,8 @@ async fn a_session_that_panics_costs_its_own_connection_and_no_message() {
 async fn the_tasks_of_a_node_are_listed_among_its_actors() {
     let node = TestNode::start().await;
     let url = format!("http://{}", node.http());
-    let shown = outpost(&["actors", "--role", "task", "--url", &url]).await.stdout;
+    let shown =
+        outpost(&["actors", "--role", "task", "--limit", "100", "--url", &url]).await.stdout;
     let names = "reload accounts device-file device-sharing health-checks modes audit-log jwt-keys live-data departures \
         firmware heartbeats span-export hardware-settings";
     for name in names.split(' ') {

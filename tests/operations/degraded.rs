@@ -15,7 +15,7 @@ use crate::support::api::add_key;
 use crate::support::client::{Client, Options};
 use crate::support::flood::{Seen, flooder};
 use crate::support::node::TestNode;
-use crate::support::outpost::Dev;
+use crate::support::outpost::{Dev, outpost_in};
 use crate::support::{http, until};
 
 const STEPS: [&str; 5] = ["spans", "history", "console", "metrics", "downloads"];
@@ -116,6 +116,33 @@ async fn a_node_is_cut_off_while_its_peer_is_away() {
     until("the mode ends", async || parts(a.http()).await.is_empty()).await;
     b.stop().await;
     a.stop().await;
+}
+
+#[e2e]
+async fn a_node_is_short_of_memory_until_its_messages_are_gone() {
+    let change = |config: &mut Config| config.limits.memory_bytes_max = Some(1 << 20);
+    let node = TestNode::start_with(change, Hooks::default()).await;
+    let client = Client::connect(node.mqtt(), Options::v5("pump")).await;
+    let mut count = 0;
+    while stats(node.http()).await["memory"]["pressure"] == 0 {
+        client.retain(&format!("t/{count}"), &"x".repeat(8_000), 1).await;
+        count += 1;
+    }
+    until("the mode begins", async || parts(node.http()).await == ["memory"]).await;
+    for number in 0..count {
+        client.retain(&format!("t/{number}"), "", 1).await;
+    }
+    until("the mode ends", async || parts(node.http()).await.is_empty()).await;
+    node.stop().await;
+}
+
+#[e2e]
+async fn the_audit_log_cannot_be_shed() {
+    let folder = tempfile::tempdir().expect("a folder");
+    std::fs::write(folder.path().join("o.toml"), "cpu.shed = ['audit']").expect("written");
+    let checked = outpost_in(folder.path(), "config check o.toml").await;
+    let is_named = checked.stderr.contains("\"audit\", which cannot be shed");
+    assert!(checked.code != Some(0) && is_named, "{checked:?}");
 }
 
 /// Floods the node until it has shed these steps. They stay in force until [`recover`].

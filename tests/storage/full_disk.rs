@@ -142,6 +142,7 @@ async fn a_node_starts_on_a_full_disk_and_its_consumers_get_what_they_are_owed()
         fill(&disk);
         dev = Dev::start(&data).await;
         assert_eq!(http::get(dev.http, "/healthz").await.1["status"], "disk_full");
+        dev.process.logs("degraded.begin: disk_full, store").await;
         let sender = Client::connect(dev.mqtt, Options::v5("sender")).await;
         let why = sender.try_publish("job", "no", 1).await.expect_err("there is no room");
         assert!(why.contains("QuotaExceeded"), "{why}");

@@ -37,6 +37,11 @@ impl ConnectBudget {
     }
 }
 
+/// The time without accepts after one step of a handshake. Only a step that fills a slice by itself needs one.
+pub fn rest_us(step_us: u64) -> u64 {
+    if with_pause(step_us) < SAVED_US { 0 } else { with_pause(step_us) - step_us }
+}
+
 /// A moving average of costs. 0 stands for no sample yet.
 pub fn average_us(average_us: u64, sample_us: u64) -> u64 {
     if average_us == 0 { sample_us } else { (7 * average_us + sample_us) / 8 }
@@ -63,6 +68,11 @@ mod tests {
         let (took_us, slice_us) = storm(100, 30_000);
         assert!(took_us > 3_900_000, "a quarter of the time stays free: {took_us} µs");
         assert_eq!(slice_us, 30_000, "one slow handshake at a time");
+    }
+
+    #[test]
+    fn only_a_long_step_is_followed_by_a_rest() {
+        assert_eq!([300, 30_000].map(rest_us), [0, 10_000]);
     }
 
     #[test]

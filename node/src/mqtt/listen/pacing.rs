@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use outpost_flow::Admission;
-use outpost_flow::connect_budget::{ConnectBudget, average_us};
+use outpost_flow::connect_budget::{ConnectBudget, average_us, rest_us};
 use tracing::{info, warn};
 
 use super::connection_limits::ConnectionLimits;
@@ -28,6 +28,8 @@ const LOGGED_PAUSE: u64 = 100;
 #[derive(Debug, Default)]
 pub struct ConnectCost {
     handshake_us: AtomicU64,
+    /// The end of the rest after a long step of a handshake. The average learns of the step only when the handshake ends.
+    rest_until_us: AtomicU64,
     threads: AtomicU64,
     pauses: AtomicU64,
 }
@@ -49,7 +51,12 @@ impl ConnectCost {
         let outcome = poll_fn(|cx| {
             let began_us = now_us();
             let polled = handshake.as_mut().poll(cx);
-            work_us += now_us() - began_us;
+            let step_us = now_us() - began_us;
+            work_us += step_us;
+            if self.threads.load(Relaxed) <= 1 {
+                let rest_us = rest_us(step_us.min(LONGEST_HANDSHAKE_US));
+                self.rest_until_us.fetch_max(began_us + step_us + rest_us, Relaxed);
+            }
             polled
         })
         .await;
@@ -79,7 +86,9 @@ impl Pacing {
         let (now_us, is_measured) = (now_us(), admission.is_measured());
         let wait_ms = if is_measured {
             let has_room = limits.pending() < limits.before_connect.pending_max;
-            self.budget.wait_ms(has_room, limits.accepted(), now_us)
+            let rest_ms =
+                limits.cost.rest_until_us.load(Relaxed).saturating_sub(now_us).div_ceil(1_000);
+            self.budget.wait_ms(has_room, limits.accepted(), now_us).max(rest_ms)
         } else {
             admission.wait_ms(now_us / 1_000)
         };
