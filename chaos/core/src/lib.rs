@@ -7,4 +7,5 @@ pub mod report;
 pub mod scenario;
 pub mod script;
 pub mod seed;
+pub mod scenarios;
 pub mod timeline;

@@ -9,3 +9,4 @@ pub mod rig;
 pub mod settings;
 pub mod site;
 pub mod view;
+pub mod watch;

@@ -1,6 +1,7 @@
 //! The report of a run. [`Report`] has the facts; the JSON, the page and the summary on the terminal all show that one value.
 
 mod chart;
+mod checks;
 mod comparison;
 mod html;
 mod lanes;
@@ -14,8 +15,10 @@ mod text;
 
 use serde::Serialize;
 
+use crate::judge::Verdict;
 use crate::scenario::{NodeIndex, Role, Scenario};
 use crate::timeline::{Episode, Micros, Timeline};
+pub use checks::{Check, Excuse, Violation};
 pub use comparison::{Comparison, Window};
 use measurements::Measurements;
 pub use page::DOCTYPE;
@@ -23,10 +26,6 @@ pub use secrets::without_secrets;
 pub use series::Point;
 pub use text::{count, duration};
 
-/// Violations of one check in the report. With many more, a browser cannot open the page.
-const VIOLATIONS_SHOWN_MAX: usize = 20;
-/// Lines that belong to one violation.
-const MESSAGES_SHOWN_MAX: usize = 12;
 /// Characters of one line.
 const LINE_CHARS_MAX: usize = 600;
 
@@ -64,13 +63,13 @@ pub struct Run<'a> {
 }
 
 /// How far the judge has come.
-#[derive(Debug, Clone)]
-pub enum Judgement {
-    /// The checks hold only the violations that are already certain.
-    Running(Vec<Check>),
+#[derive(Debug, Clone, Copy)]
+pub enum Judgement<'a> {
+    /// The verdict has only the violations that are already certain.
+    Running(&'a Verdict),
     /// The run has ended early, for this reason.
-    Stopped(String, Vec<Check>),
-    Done(Vec<Check>),
+    Stopped(&'a str, &'a Verdict),
+    Done(&'a Verdict),
 }
 
 /// All times are seconds since the lab began.
@@ -114,40 +113,6 @@ pub enum Outcome {
     Stopped,
 }
 
-#[derive(Debug, Clone, Default, Serialize)]
-pub struct Check {
-    pub name: String,
-    pub promise: String,
-    /// The number of things that were examined. A check without any has shown nothing.
-    pub checked: u64,
-    /// What `checked` counts, or why nothing was examined.
-    pub evidence: String,
-    /// The examined things that were wrong. One violation can stand for many.
-    pub wrong: u64,
-    pub excuses: Vec<Excuse>,
-    pub violations: Vec<Violation>,
-    pub violations_left_out: u64,
-}
-
-/// Deviations that a stated limit allows.
-#[derive(Debug, Clone, Serialize)]
-pub struct Excuse {
-    pub reason: String,
-    /// The page of the docs that states the limit.
-    pub page: String,
-    pub count: u64,
-}
-
-#[derive(Debug, Clone, Default, Serialize)]
-pub struct Violation {
-    pub at_s: f64,
-    pub nodes: Vec<String>,
-    pub clients: Vec<String>,
-    pub text: String,
-    pub messages: Vec<String>,
-    pub messages_left_out: u64,
-}
-
 #[derive(Debug, Clone, Serialize)]
 pub struct FaultRow {
     pub text: String,
@@ -184,17 +149,15 @@ pub struct NodeRow {
 }
 
 impl Report {
-    pub fn new(run: Run<'_>, judgement: Judgement) -> Self {
+    pub fn new(run: Run<'_>, judgement: Judgement<'_>) -> Self {
         let Run { about, scenario, timeline, measurements, .. } = run;
-        let (verdict, why, mut checks) = match judgement {
-            Judgement::Running(checks) => (Outcome::Running, String::new(), checks),
-            Judgement::Stopped(why, checks) => (Outcome::Stopped, why, checks),
-            Judgement::Done(checks) if checks.iter().all(|it| it.found() == 0) => {
-                (Outcome::Passed, String::new(), checks)
-            }
-            Judgement::Done(checks) => (Outcome::Failed, String::new(), checks),
+        let (verdict, why, judged) = match judgement {
+            Judgement::Running(judged) => (Outcome::Running, "", judged),
+            Judgement::Stopped(why, judged) => (Outcome::Stopped, why, judged),
+            Judgement::Done(judged) if judged.has_passed() => (Outcome::Passed, "", judged),
+            Judgement::Done(judged) => (Outcome::Failed, "", judged),
         };
-        checks.iter_mut().for_each(Check::bound);
+        let checks = checks::rows(scenario, judged, matches!(judgement, Judgement::Done(_)));
         let acks = comparison::Acks::new(run);
         let (step, series) = series::points(run);
         let (acknowledged, delivered) = measurements.totals();
@@ -224,30 +187,8 @@ impl Report {
             step_s: seconds(step),
             series,
         };
-        report.summary = report.sentence(&shown(&why));
+        report.summary = report.sentence(&shown(why));
         report
-    }
-}
-
-impl Check {
-    /// The number of violations, with those that are left out.
-    pub fn found(&self) -> u64 {
-        self.violations.len() as u64 + self.violations_left_out
-    }
-
-    fn bound(&mut self) {
-        let left_out = |len: usize, max: usize| len.saturating_sub(max) as u64;
-        self.violations_left_out += left_out(self.violations.len(), VIOLATIONS_SHOWN_MAX);
-        self.violations.truncate(VIOLATIONS_SHOWN_MAX);
-        self.evidence = shown(&self.evidence);
-        self.excuses.iter_mut().for_each(|it| it.reason = shown(&it.reason));
-        for violation in &mut self.violations {
-            violation.messages_left_out += left_out(violation.messages.len(), MESSAGES_SHOWN_MAX);
-            violation.messages.truncate(MESSAGES_SHOWN_MAX);
-            violation.clients.truncate(MESSAGES_SHOWN_MAX);
-            violation.text = shown(&violation.text);
-            violation.messages.iter_mut().for_each(|line| *line = shown(line));
-        }
     }
 }
 

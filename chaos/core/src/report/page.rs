@@ -141,8 +141,8 @@ impl Report {
             out.push_str("<h2>Violations</h2>");
         }
         for check in self.checks.iter().filter(|it| it.found() > 0) {
-            put!(out, "<h3 class=bad>{}: {}</h3>", Text(&check.name), check.result().1);
-            put!(out, "<p class=faint>{}</p>", Text(&check.promise));
+            put!(out, "<h3 class=bad>{}: {}</h3>", Text(check.name), check.result().1);
+            put!(out, "<p class=faint>{}</p>", Text(check.promise));
             for violation in &check.violations {
                 put!(out, "<article><p><b>{:.1} s</b> {}", violation.at_s, Text(&violation.text));
                 let involved = [&violation.nodes[..], &violation.clients].concat().join(", ");
@@ -168,13 +168,13 @@ impl Report {
             put!(
                 out,
                 "<tr><td><b>{}</b><small>{}</small>",
-                Text(&check.name),
-                Text(&check.promise)
+                Text(check.name),
+                Text(check.promise)
             );
             put!(out, "<td class='result {tone}'>{result}<td>{}<td>", Text(&check.examined()));
             for excuse in &check.excuses {
-                put!(out, "<p><b>{}</b>: {}", count(excuse.count), Text(&excuse.reason));
-                put!(out, "<small>{}</small></p>", Text(&excuse.page));
+                put!(out, "<p><b>{}</b>: {}", count(excuse.count), Text(excuse.reason));
+                put!(out, "<small>{}</small></p>", Text(excuse.page));
             }
         }
         out.push_str("</table>\n");

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::measurements::Kind;
 use super::*;
+use crate::judge;
 use crate::scenario::{Fault, Load, NodeSpec, Path};
 
 const SECOND: Micros = 1_000_000;
@@ -99,11 +100,8 @@ fn names_and_payloads_stay_text_and_secrets_stay_out() {
     let texts = || vec![text.to_owned()];
     run.about = About { script: text.into(), flags: texts(), notes: texts(), left_out: texts() };
     run.origin.command = text.into();
-    let violation = Violation { text: text.into(), messages: texts(), ..Violation::default() };
-    let check = Check { violations: vec![violation], ..Check::default() };
-    for judgement in
-        [Judgement::Done(vec![check.clone()]), Judgement::Stopped(text.into(), vec![check])]
-    {
+    let verdict = failed(1, 0, text, texts());
+    for judgement in [Judgement::Done(&verdict), Judgement::Stopped(text, &verdict)] {
         let report = run.report(judgement);
         let page = report.page();
         assert!(!page.contains("<script") && !page.contains("<img"), "{page}");
@@ -117,10 +115,7 @@ fn names_and_payloads_stay_text_and_secrets_stay_out() {
 fn the_page_of_a_long_and_bad_run_stays_small() {
     let mut run = Made::new(50, 3_000);
     (0..1_000).for_each(|it| run.fault(Fault::Kill { node: it % 50 }, it as u64, it as u64 + 9));
-    let violation = Violation { messages: vec!["é".repeat(700); 30], ..Violation::default() };
-    let check =
-        Check { violations: vec![violation; 50], violations_left_out: 970, ..Check::default() };
-    let report = run.report(Judgement::Done(vec![check]));
+    let report = run.report(Judgement::Done(&failed(50, 970, "lost", vec!["é".repeat(700); 30])));
     assert_eq!((report.ok, report.verdict, report.violations), (false, Outcome::Failed, 1_020));
     assert_eq!((report.series.len(), report.step_s), (300, 10.0));
     let page = report.page();
@@ -133,9 +128,12 @@ fn the_page_of_a_long_and_bad_run_stays_small() {
 #[test]
 fn only_a_judged_run_passes() {
     let run = Made::new(2, 0);
-    let stopped = run.report(Judgement::Stopped("Ctrl-C".into(), Vec::new()));
+    // Messages that are still on their way count as left out in a verdict before the end.
+    let so_far = failed(0, 7, "", Vec::new());
+    let stopped = run.report(Judgement::Stopped("Ctrl-C", &so_far));
     assert_eq!(stopped.summary, "the run ended before it was judged: Ctrl-C.");
-    assert!(!stopped.ok && !run.report(Judgement::Running(Vec::new())).ok);
+    assert!(stopped.checks.is_empty() && stopped.violations == 0);
+    assert!(!stopped.ok && !run.report(Judgement::Running(&so_far)).ok);
     assert!(run.passed().ok);
     assert!(!run.passed().page().contains("NaN"));
 }
@@ -155,6 +153,16 @@ fn a_partition_stands_in_the_lanes_of_both_nodes() {
     let report = run.passed();
     assert_eq!(report.faults[0].nodes, ["n0", "n2"]);
     assert_eq!(report.page().matches("<rect class=network").count(), 2);
+}
+
+/// A verdict with this many equal violations of one check.
+fn failed(listed: usize, left_out: u64, summary: &str, messages: Vec<String>) -> Verdict {
+    let (check, excused, clients) = (judge::Check::Delivery, Vec::new(), vec![summary.to_owned()]);
+    let outcome =
+        judge::Outcome { check, evidence: 9, wrong: 0, left_out, excused, not_checked: None };
+    let violation =
+        judge::Violation { check, at: 0, nodes: vec![0], clients, summary: summary.into(), messages };
+    Verdict { checks: vec![outcome], violations: vec![violation; listed], owed: 0 }
 }
 
 fn stats(outbox: u64, cut_off: u64) -> serde_json::Value {
@@ -205,13 +213,13 @@ impl Made {
         });
     }
 
-    fn report(&self, judgement: Judgement) -> Report {
+    fn report(&self, judgement: Judgement<'_>) -> Report {
         let Self { about, origin, scenario, timeline, measurements } = self;
         let now = scenario.length.as_micros() as Micros;
         Report::new(Run { about, origin, scenario, timeline, measurements, now }, judgement)
     }
 
     fn passed(&self) -> Report {
-        self.report(Judgement::Done(Vec::new()))
+        self.report(Judgement::Done(&failed(0, 0, "", Vec::new())))
     }
 }

@@ -1,10 +1,12 @@
 //! The report in words: the verdict as a sentence, and the summary on the terminal.
 
 use super::html::put;
-use super::{Check, Outcome, Report};
+use super::{Check, Comparison, FaultRow, Outcome, Report};
 
 /// Violations of one check on the terminal. The page has more.
 const VIOLATIONS_PRINTED_MAX: usize = 3;
+/// A run with more faults has their figures only in the page.
+const FAULTS_PRINTED_MAX: usize = 4;
 
 impl Report {
     pub fn is_running(&self) -> bool {
@@ -26,6 +28,9 @@ impl Report {
             for violation in check.violations.iter().take(VIOLATIONS_PRINTED_MAX) {
                 put!(out, "      at {:.1} s: {}\n", violation.at_s, violation.text);
             }
+        }
+        if self.faults.len() <= FAULTS_PRINTED_MAX {
+            self.faults.iter().for_each(|fault| local_clients(out, fault));
         }
         for fault in &self.not_injected {
             put!(out, "  not injected: {fault}\n");
@@ -82,11 +87,22 @@ impl Check {
 
     pub(super) fn examined(&self) -> String {
         match self.checked {
-            0 => self.evidence.clone(),
+            0 if self.found() == 0 => self.evidence.to_owned(),
             checked if self.wrong == 0 => format!("{} {}", count(checked), self.evidence),
             checked => {
                 format!("{} of {} {} wrong", count(self.wrong), count(checked), self.evidence)
             }
+        }
+    }
+}
+
+fn local_clients(out: &mut String, fault: &FaultRow) {
+    put!(out, "\n  local clients and `{}`\n", fault.text);
+    let Comparison { before, during, after } = &fault.clients;
+    for (name, window) in [("before", before), ("during", during), ("after", after)] {
+        if let Some(window) = window {
+            let p95 = window.p95_ms.map_or_else(|| "–".to_owned(), duration);
+            put!(out, "    {name:<6}  {:>8.1} acks/s  p95 {p95}\n", window.acknowledged_per_s);
         }
     }
 }
