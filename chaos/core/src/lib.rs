@@ -5,7 +5,7 @@ pub mod judge;
 pub mod record;
 pub mod report;
 pub mod scenario;
+pub mod scenarios;
 pub mod script;
 pub mod seed;
-pub mod scenarios;
 pub mod timeline;

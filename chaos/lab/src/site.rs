@@ -161,7 +161,9 @@ impl Site {
         command.current_dir(&self.address.folder).stdin(Stdio::null()).process_group(0);
         // Variables of this shell must not change the configuration.
         for (name, _) in std::env::vars_os() {
-            if name.to_string_lossy().starts_with("OUTPOST_") || name == "RUST_LOG" {
+            let is_ours = name.to_string_lossy().starts_with("OUTPOST_") || name == "RUST_LOG";
+            // The test suite runs all nodes with I/O threads by this variable.
+            if is_ours && name != "OUTPOST_LIMITS__IO_THREADS" {
                 command.env_remove(name);
             }
         }

@@ -35,9 +35,16 @@ struct Watched {
 
 impl Watch {
     /// The questions end when `tasks` is dropped.
-    pub fn start(view: View, meter: Meter, about: About, origin: Origin, tasks: &mut JoinSet<()>) -> Self {
+    pub fn start(
+        view: View,
+        meter: Meter,
+        about: About,
+        origin: Origin,
+        tasks: &mut JoinSet<()>,
+    ) -> Self {
         let nodes = view.nodes.len();
-        let watch = Self(Arc::new(Watched { view, meter, about, origin, measured: Mutex::default() }));
+        let watch =
+            Self(Arc::new(Watched { view, meter, about, origin, measured: Mutex::default() }));
         for node in 0..nodes {
             tasks.spawn(watch.clone().ask_again_and_again(node));
         }
@@ -68,7 +75,10 @@ impl Watch {
         // Copies, so that the run does not wait for the report.
         let measurements = &measured.lock().0.clone();
         let timeline = &view.timeline.lock().clone();
-        Report::new(Run { about, origin, scenario: &view.scenario, timeline, measurements, now }, judgement)
+        Report::new(
+            Run { about, origin, scenario: &view.scenario, timeline, measurements, now },
+            judgement,
+        )
     }
 
     /// Returns the present time.
@@ -103,7 +113,8 @@ impl Watch {
 
     fn take_answer(&self, node: NodeIndex, stats: Option<&serde_json::Value>) {
         let Watched { view, measured, .. } = &*self.0;
-        let has_ended = |it: &Episode| it.ended.is_none() && it.fault.ends_process() && it.fault.node() == node;
+        let has_ended =
+            |it: &Episode| it.ended.is_none() && it.fault.ends_process() && it.fault.node() == node;
         let is_down = view.timeline.lock().episodes.iter().any(has_ended);
         let measurements = &mut measured.lock().0;
         match stats {

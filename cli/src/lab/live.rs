@@ -38,7 +38,8 @@ impl Live {
     /// Returns the link too. The page is served until `tasks` is dropped.
     pub async fn serve(watch: Watch, tasks: &mut JoinSet<()>) -> Result<(Self, String), Failure> {
         let mut random = [0; 16];
-        aws_lc_rs::rand::fill(&mut random).map_err(|_| Failure::new("the system has no random bytes"))?;
+        aws_lc_rs::rand::fill(&mut random)
+            .map_err(|_| Failure::new("the system has no random bytes"))?;
         let path = format!("/{:032x}/", u128::from_le_bytes(random));
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let link = format!("http://{}{path}", listener.local_addr()?);
@@ -62,7 +63,8 @@ impl Live {
     }
 
     pub fn end(&self, report: &Report) {
-        *self.0.last_page.lock() = Some(report.live_page("The nodes run until Ctrl-C stops the lab."));
+        *self.0.last_page.lock() =
+            Some(report.live_page("The nodes run until Ctrl-C stops the lab."));
     }
 
     async fn accept(self, listener: TcpListener) {
@@ -92,20 +94,29 @@ impl Live {
                 let api = Api { url: Some(format!("http://{}", node.http)), ..Api::default() };
                 match console::link(&api, "nodes") {
                     Ok(link) => ("303 See Other", format!("Location: {link}"), String::new()),
-                    Err(why) => ("503 Service Unavailable", text.into(), format!("A fault may have stopped this node.\n{why}\n")),
+                    Err(why) => (
+                        "503 Service Unavailable",
+                        text.into(),
+                        format!("A fault may have stopped this node.\n{why}\n"),
+                    ),
                 }
             }
             None if rest == Some("") => ("200 OK", "Content-Type: text/html".into(), self.page()),
-            None => ("404 Not Found", text.into(), "Open the link that the lab has printed.\n".into()),
+            None => {
+                ("404 Not Found", text.into(), "Open the link that the lab has printed.\n".into())
+            }
         };
         let length = body.len();
-        format!("HTTP/1.0 {status}\r\n{header}\r\nContent-Length: {length}\r\nCache-Control: no-store\r\n\r\n{body}")
+        format!(
+            "HTTP/1.0 {status}\r\n{header}\r\nContent-Length: {length}\r\nCache-Control: no-store\r\n\r\n{body}"
+        )
     }
 
     fn page(&self) -> String {
         let Shared { watch, has_viewer, status, last_page, .. } = &*self.0;
         has_viewer.store(true, Ordering::Relaxed);
         let (last_page, status) = (last_page.lock().clone(), status.lock().clone());
-        last_page.unwrap_or_else(|| watch.report(Judgement::Running(&watch.so_far())).live_page(&status))
+        last_page
+            .unwrap_or_else(|| watch.report(Judgement::Running(&watch.so_far())).live_page(&status))
     }
 }

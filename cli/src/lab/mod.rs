@@ -1,8 +1,9 @@
-//! `outpost lab cut`: cuts the link between two nodes, and checks that acknowledged data is there afterwards.
+//! `outpost lab`, and its verb `cut`: cuts the link between two nodes, and checks that acknowledged data is there afterwards.
 
 mod audience;
 mod cable;
 mod cast;
+mod chaos;
 mod device;
 mod front;
 mod live;
@@ -25,7 +26,7 @@ use super::output::{self, Paint};
 use progress::Progress;
 use story::Story;
 
-/// Try a cluster on this machine: real nodes, simulated devices, a link that can be cut
+/// Try a cluster on this machine: real nodes, simulated devices, cut links and other faults
 #[derive(Debug, Args)]
 pub struct Lab {
     #[command(subcommand)]
@@ -35,6 +36,7 @@ pub struct Lab {
 #[derive(Debug, Subcommand)]
 enum Verb {
     Cut(Cut),
+    Chaos(chaos::Chaos),
 }
 
 /// Start an edge and a cloud node, cut their link, use both sides, restore the link, and check that no acknowledged
@@ -82,6 +84,7 @@ impl Lab {
             .map_err(|why| Failure::new(format!("cannot start the runtime: {why}")))?;
         let ended = match self.verb {
             Verb::Cut(cut) => cut.run(&runtime),
+            Verb::Chaos(chaos) => chaos.run(&runtime),
         };
         // Does not wait for requests to a dead node.
         runtime.shutdown_background();

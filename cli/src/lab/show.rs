@@ -8,7 +8,9 @@ use std::time::{Duration, SystemTime};
 
 use clap::Args;
 use outpost_chaos::judge::Verdict;
-use outpost_chaos::report::{About, DOCTYPE, Judgement, Origin, count, duration, quoted, seconds, shown};
+use outpost_chaos::report::{
+    About, DOCTYPE, Judgement, Origin, count, duration, quoted, seconds, shown,
+};
 use outpost_chaos::timeline::{Micros, Timeline};
 use outpost_lab::clients::Meter;
 use outpost_lab::view::View;
@@ -75,7 +77,9 @@ impl Show {
     pub fn new(args: &ShowArgs) -> Result<Self, Failure> {
         check_report_file(&args.report).map_err(|why| {
             let file = args.report.display();
-            Failure::usage(format!("cannot write the report to {file}: {why}; name another file with --report"))
+            Failure::usage(format!(
+                "cannot write the report to {file}: {why}; name another file with --report"
+            ))
         })?;
         Ok(Self {
             report: args.report.clone(),
@@ -109,7 +113,11 @@ impl Show {
         let (live, link) = Live::serve(watch, &mut self.tasks).await?;
         // Not for the log, because the link leads into the consoles of the nodes.
         self.progress.done(&format!("the run, live: {link}"));
-        let what = if console::open(&link) { "waiting for the browser" } else { "open the link in a browser" };
+        let what = if console::open(&link) {
+            "waiting for the browser"
+        } else {
+            "open the link in a browser"
+        };
         let seen = async || Ok(live.has_viewer().then_some(()));
         self.progress.until(what, BROWSER_WITHIN, seen).await?;
         self.live = Some(live);
@@ -162,7 +170,8 @@ impl Show {
             let word = if report.ok { paint.good(word) } else { paint.bad(word) };
             output::print(&format!("\n{}\n{word}: {}\n", report.text(), report.summary))?;
         }
-        written.map_err(|why| Failure::config(format!("cannot write the report to {file}: {why}")))?;
+        written
+            .map_err(|why| Failure::config(format!("cannot write the report to {file}: {why}")))?;
         self.progress.plain(&format!("The report is in {file}"));
         Ok(())
     }
@@ -194,7 +203,12 @@ impl Show {
 }
 
 impl Printed {
-    fn news(&mut self, watch: &Watch, timeline: &Timeline, verdict: &Verdict) -> Vec<(Mark, String)> {
+    fn news(
+        &mut self,
+        watch: &Watch,
+        timeline: &Timeline,
+        verdict: &Verdict,
+    ) -> Vec<(Mark, String)> {
         let mut news = Vec::new();
         for (number, episode) in timeline.episodes.iter().enumerate() {
             let (begins, ends) = advance(&mut self.faults, number, episode.ended.is_some());
@@ -203,7 +217,10 @@ impl Printed {
             }
             if ends {
                 let colon = if episode.effect.is_empty() { "" } else { ": " };
-                news.push((Mark::Done, format!("healed {}{colon}{}", episode.text, episode.effect)));
+                news.push((
+                    Mark::Done,
+                    format!("healed {}{colon}{}", episode.text, episode.effect),
+                ));
             }
         }
         let scenario = &watch.view().scenario;
@@ -243,7 +260,9 @@ fn status(watch: &Watch, timeline: &Timeline, verdict: &Verdict) -> String {
     let done_s = seconds(view.clock.now().saturating_sub(timeline.began));
     let phase = match (timeline.began, timeline.healed) {
         (0, _) => "the clients connect".to_owned(),
-        (_, None) => format!("{:.0} s left", (view.scenario.length.as_secs_f64() - done_s).max(0.0)),
+        (_, None) => {
+            format!("{:.0} s left", (view.scenario.length.as_secs_f64() - done_s).max(0.0))
+        }
         (_, Some(_)) => "catching up".to_owned(),
     };
     let mut parts = vec![
@@ -262,7 +281,8 @@ fn status(watch: &Watch, timeline: &Timeline, verdict: &Verdict) -> String {
 }
 
 fn origin(since_start: Duration) -> Origin {
-    let words = std::env::args_os().skip(1).map(|word| format!(" {}", quoted(&word.to_string_lossy())));
+    let words =
+        std::env::args_os().skip(1).map(|word| format!(" {}", quoted(&word.to_string_lossy())));
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let build = if cfg!(debug_assertions) { " (debug build)" } else { "" };
@@ -270,7 +290,10 @@ fn origin(since_start: Duration) -> Origin {
     Origin {
         command: format!("outpost{}", words.collect::<String>()),
         version: format!("{}{build}", env!("CARGO_PKG_VERSION")),
-        machine: format!("{system}, {processor}, {cores} core{}", if cores == 1 { "" } else { "s" }),
+        machine: format!(
+            "{system}, {processor}, {cores} core{}",
+            if cores == 1 { "" } else { "s" }
+        ),
         began_utc: outpost_history::utc(now.saturating_sub(since_start).as_millis() as u64),
     }
 }

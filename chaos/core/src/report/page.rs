@@ -165,12 +165,7 @@ impl Report {
         table(out, &["Check", "Result", "Evidence", "Excused by a stated limit"]);
         for check in &self.checks {
             let (tone, result) = check.result();
-            put!(
-                out,
-                "<tr><td><b>{}</b><small>{}</small>",
-                Text(check.name),
-                Text(check.promise)
-            );
+            put!(out, "<tr><td><b>{}</b><small>{}</small>", Text(check.name), Text(check.promise));
             put!(out, "<td class='result {tone}'>{result}<td>{}<td>", Text(&check.examined()));
             for excuse in &check.excuses {
                 put!(out, "<p><b>{}</b>: {}", count(excuse.count), Text(excuse.reason));

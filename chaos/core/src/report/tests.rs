@@ -160,8 +160,14 @@ fn failed(listed: usize, left_out: u64, summary: &str, messages: Vec<String>) ->
     let (check, excused, clients) = (judge::Check::Delivery, Vec::new(), vec![summary.to_owned()]);
     let outcome =
         judge::Outcome { check, evidence: 9, wrong: 0, left_out, excused, not_checked: None };
-    let violation =
-        judge::Violation { check, at: 0, nodes: vec![0], clients, summary: summary.into(), messages };
+    let violation = judge::Violation {
+        check,
+        at: 0,
+        nodes: vec![0],
+        clients,
+        summary: summary.into(),
+        messages,
+    };
     Verdict { checks: vec![outcome], violations: vec![violation; listed], owed: 0 }
 }
 

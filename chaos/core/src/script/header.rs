@@ -155,6 +155,7 @@ fn spec(name: &str, role: Role, behind_nat: bool) -> NodeSpec {
     NodeSpec { name: name.to_owned(), role, behind_nat, program: None }
 }
 
+/// The error lists the names.
 pub fn find(scenario: &Scenario, name: &str) -> Result<NodeIndex, String> {
     scenario.nodes.iter().position(|node| node.name == name).ok_or_else(|| {
         let names: Vec<&str> = scenario.nodes.iter().take(8).map(|it| it.name.as_str()).collect();

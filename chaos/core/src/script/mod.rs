@@ -16,6 +16,7 @@ use std::fmt;
 use std::time::Duration;
 
 pub use faults::describe;
+pub use header::find as find_node;
 pub use words::{duration, duration_text};
 
 use crate::scenario::Scenario;
