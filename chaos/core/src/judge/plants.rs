@@ -45,6 +45,21 @@ impl Plant {
         Ok(found)
     }
 
+    /// The smallest run in which these bugs can strike.
+    pub fn script(plants: &[Self]) -> &'static str {
+        if plants.contains(&Self::LyingDisk) {
+            // The messages between the two kills are only in the outbox of the isolated node.
+            return "nodes cloud\nleaves site of cloud\nisolate site for 12s &\nkill site for 2s\nwait 3s\nkill site for 2s\n";
+        }
+        "nodes cloud\nleaves site of cloud\nwait 1s\n"
+    }
+
+    /// A line for the report, so that no reader takes the violations for faults of the node.
+    pub fn note(self) -> String {
+        let (name, check, description) = self.row();
+        format!("planted bug {name}: {description}; the check {} must find it", check.name())
+    }
+
     pub fn name(self) -> &'static str {
         self.row().0
     }
