@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::support::missing::give_up;
-use crate::support::outpost::{Finished, Running, command, finish_in};
+use crate::support::outpost::{Running, command, finish_in};
 use crate::support::tools::fetched;
 use crate::support::{DEADLINE, until};
 

@@ -10,6 +10,7 @@ pub mod install;
 pub mod lab;
 pub mod local_node;
 pub mod mistakes;
+pub mod planted_bugs;
 pub mod pub_sub;
 pub mod status;
 pub mod why;

@@ -26,6 +26,7 @@ use plan::Plan;
   outpost lab chaos cut.chaos                 a file with lines like: partition edge cloud for 60s
   outpost lab chaos --scenario partition --console
   outpost lab chaos --seed 7 --config outpost.toml
+  outpost lab chaos --plant all               see each check fail
   outpost lab chaos --seed 5 --program edge=/opt/old/outpost")]
 pub struct Chaos {
     /// A file with nodes and faults; left out: the seed draws both
@@ -46,6 +47,9 @@ pub struct Chaos {
     /// Another program for all nodes, or with NODE= for one node; may be repeated
     #[arg(long, value_name = "[NODE=]FILE")]
     program: Vec<String>,
+    /// Put a bug between clients and nodes, to see the judge fail: all, or a name such as drop-message; may be repeated
+    #[arg(long, value_name = "NAME")]
+    plant: Vec<String>,
     /// Keep the folder with the configurations, stores and logs of the nodes; a violation keeps it too
     #[arg(long)]
     keep: bool,

@@ -6,10 +6,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use outpost_chaos::judge::Plant;
 use outpost_chaos::report::About;
 use outpost_chaos::scenario::{Fault, Scenario};
 use outpost_chaos::script::{self, LENGTH_MAX, Mistake, Overrides, SCRIPT_BYTES_MAX, Script};
 use outpost_chaos::{scenarios, seed};
+use outpost_lab::clients::Clients;
 use outpost_lab::inject::Machine;
 use outpost_lab::{settings, site};
 
@@ -45,6 +47,7 @@ pub struct Plan {
     pub own: OwnConfig,
     /// Whether the seed has drawn the faults.
     pub is_drawn: bool,
+    pub plants: Vec<Plant>,
     pub about: About,
 }
 
@@ -54,7 +57,11 @@ impl Plan {
             let limit = script::duration_text(LENGTH_MAX);
             return Err(Failure::usage(format!("--for is at most {limit}")));
         }
-        let (name, mut text) = source(args)?;
+        let mut plants = Vec::new();
+        for word in &args.plant {
+            plants.extend(Plant::named(word).map_err(Failure::usage)?);
+        }
+        let (name, mut text) = source(args, &plants)?;
         let wrong = |mistake: Mistake| Failure::usage(format!("{name}: {mistake}"));
         let overrides = Overrides { seed: args.seed, length: args.length };
         let mut script = script::parse(&text, overrides).map_err(wrong)?;
@@ -90,6 +97,9 @@ impl Plan {
             })?;
         }
 
+        Clients::check_plants(&script.scenario, &plants).map_err(Failure::usage)?;
+        about.notes.extend(plants.iter().map(|plant| plant.note()));
+
         let mut own = OwnConfig::read(args.config.as_deref(), &mut about.notes)?;
         for (line, text) in &script.config {
             let table =
@@ -102,7 +112,7 @@ impl Plan {
         for (node, program) in script.scenario.nodes.iter_mut().zip(&programs) {
             node.program = (*program != own_program()?).then(|| program.display().to_string());
         }
-        Ok(Self { script, programs, own, is_drawn, about })
+        Ok(Self { script, programs, own, is_drawn, plants, about })
     }
 
     /// The faults with their times, and the notes.
@@ -127,12 +137,15 @@ impl Plan {
 }
 
 /// The name of the script for messages, and its text. A seed begins with the nodes alone.
-fn source(args: &Chaos) -> Result<(String, String), Failure> {
+fn source(args: &Chaos, plants: &[Plant]) -> Result<(String, String), Failure> {
     if let Some(name) = &args.scenario {
         let text = scenarios::find(name).map_err(Failure::usage)?;
         return Ok((format!("the scenario {name}"), text.to_owned()));
     }
     let Some(file) = &args.script else {
+        if !plants.is_empty() && args.seed.is_none() {
+            return Ok(("the script of --plant".to_owned(), Plant::script(plants).to_owned()));
+        }
         let seed = args.seed.unwrap_or_else(|| outpost_node::system::clock::wall_us() % 1_000_000);
         return Ok((format!("the seed {seed}"), seed::header(seed)));
     };
@@ -196,6 +209,8 @@ fn flags(args: &Chaos, has_file: bool, is_drawn: bool) -> Vec<String> {
         ("--config", args.config.as_ref().map(|file| file.display().to_string())),
     ];
     let programs = args.program.iter().map(|program| ("--program", Some(program.clone())));
+    let plants = args.plant.iter().map(|plant| ("--plant", Some(plant.clone())));
+    let programs = programs.chain(plants);
     let given = values
         .into_iter()
         .chain(programs)

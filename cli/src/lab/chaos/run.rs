@@ -126,6 +126,7 @@ async fn set_up(rig: &Rig, plan: &Plan, clients: &Clients, show: &mut Show) -> R
 }
 
 async fn play(rig: &Rc<Rig>, plan: &Plan, mut clients: Clients) -> Result<Verdict, String> {
+    clients.plant(&plan.plants);
     clients.start(&rig.view).await?;
     rig.run(&plan.script.sends).await?;
     clients.quiet().await;
