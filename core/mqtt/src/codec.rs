@@ -8,8 +8,8 @@ use bytestring::ByteString;
 
 use crate::error::{DecodeError, PacketKind, TooLarge};
 use crate::packet::{
-    Packet, ReasonCode, Version, ack, auth, connack, connect, disconnect, publish, suback,
-    subscribe,
+    Ack, Packet, PacketId, ReasonCode, Version, ack, auth, connack, connect, disconnect, publish,
+    suback, subscribe,
 };
 use crate::wire::{Reader, VARINT_MAX, put_with_length, read_varint};
 
@@ -62,6 +62,14 @@ impl Decoder {
     /// packet, `input` and the decoder are unchanged. Errors in the first bytes are reported before
     /// the rest has arrived.
     pub fn decode(&mut self, input: &mut &[u8]) -> Result<Option<Packet>, DecodeError> {
+        if let Some((bytes, rest)) = input.split_first_chunk()
+            && self.version.is_some()
+            && self.packet_max as usize >= bytes.len()
+            && let Some(packet) = read_short_ack(*bytes)
+        {
+            *input = rest;
+            return Ok(Some(packet));
+        }
         let Some(header) = self.header(input)? else { return Ok(None) };
         let end = header.fixed_len + header.body_len;
         let Some(body) = input.get(header.fixed_len..end) else { return Ok(None) };
@@ -282,6 +290,21 @@ pub fn encode_within(
         out.truncate(start);
     }
     Err(TooLarge { size, limit: packet_max })
+}
+
+/// The packet that [`short_ack`] writes as these bytes.
+#[inline]
+fn read_short_ack(bytes: [u8; 4]) -> Option<Packet> {
+    let [first, 2, high, low] = bytes else { return None };
+    let id = PacketId::new(u16::from_be_bytes([high, low]))?;
+    let ack = || Ack::new(id, ReasonCode::Success);
+    match first {
+        0x40 => Some(Packet::Puback(ack())),
+        0x50 => Some(Packet::Pubrec(ack())),
+        0x62 => Some(Packet::Pubrel(ack())),
+        0x70 => Some(Packet::Pubcomp(ack())),
+        _ => None,
+    }
 }
 
 /// A successful acknowledgement without properties: equal in all versions, and every second packet.
