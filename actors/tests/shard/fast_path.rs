@@ -5,7 +5,7 @@ use std::sync::Arc;
 use outpost_actors::ledger::DropReason;
 use outpost_actors::ports::Gate;
 use outpost_actors::shard::ShardStats;
-use outpost_flow::fair_share::PACKETS_PER_WINDOW;
+use outpost_flow::fair_share::{LIGHT_PACKETS_MAX, PACKETS_PER_WINDOW};
 use outpost_model::QoS;
 use outpost_mqtt::packet::{
     Ack, Connect, Packet, PacketId, Publish, ReasonCode, Subscribe, SubscribeOptions,
@@ -245,6 +245,42 @@ fn a_message_behind_a_full_window_takes_a_larger_share_and_its_acknowledgement_n
         assert_eq!(world.send_all(receiver, answers), 0, "more are waiting: {waiting}");
     }
     assert_eq!(world.shard(0).ledger().delivered, u64::from(WINDOW) + 10);
+}
+
+#[test]
+fn the_few_messages_of_a_light_client_stay_together_behind_a_full_window() {
+    for is_durable in [false, true] {
+        let mut world = world(true, None);
+        let sender = world.connect(Connect { clean_start: true, ..v4("sender") });
+        let receiver = world.connect(Connect { clean_start: !is_durable, ..v4("receiver") });
+        world.subscribe(receiver, "a/b", 1);
+        let message = |n: u16| Packet::Publish(Box::new(publish("a/b", "x", 1, n)));
+        world.send_all(sender, (1..=12).map(message));
+        world.sync();
+        world.take(sender);
+        let counted = world.send_at_most(sender, (13..=16).map(message), LIGHT_PACKETS_MAX);
+        world.sync();
+        assert_eq!((counted, world.take(sender).len()), (4 * PACKETS_PER_WINDOW, 4));
+    }
+}
+
+#[test]
+fn the_steps_of_qos_2_take_no_share_unless_they_are_repeated() {
+    let mut world = world(true, None);
+    let brief = |name| Connect { clean_start: true, ..v4(name) };
+    let (sender, receiver) = (world.connect(brief("sender")), world.connect(brief("receiver")));
+    world.subscribe(receiver, "a/b", 2);
+    let message = |n: u16| Packet::Publish(Box::new(publish("a/b", "x", 2, n)));
+    assert_eq!(world.send_all(sender, (1..=3).map(message)), 3);
+    let steps: [(Client, fn(Ack) -> Packet); 3] =
+        [(sender, Packet::Pubrel), (receiver, Packet::Pubrec), (receiver, Packet::Pubcomp)];
+    for (client, step) in steps {
+        for expected in [0, 3] {
+            let packets = (1..=3).map(|n| step(Ack::new(id(n), ReasonCode::Success)));
+            assert_eq!(world.send_all(client, packets), expected);
+        }
+    }
+    assert_eq!(world.shard(0).ledger().delivered, 3);
 }
 
 fn packet_id(packet: &Packet) -> Option<PacketId> {

@@ -22,6 +22,7 @@ mod held_lane;
 mod leaves;
 mod moves;
 mod nodes;
+mod portions;
 
 /// Rounds after which something goes in a circle.
 const ROUNDS_MAX: usize = 10_000;

@@ -64,6 +64,14 @@ impl Portion {
     }
 }
 
+impl std::ops::AddAssign for Portion {
+    #[inline]
+    fn add_assign(&mut self, more: Self) {
+        self.packets += more.packets;
+        self.surcharge += more.surcharge;
+    }
+}
+
 /// Packets and bytes read in the current turn.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct TurnShare {

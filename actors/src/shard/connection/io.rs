@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use outpost_flow::Pressure;
+use outpost_flow::fair_share::Portion;
 use outpost_model::QoS;
 use outpost_mqtt::codec::{Decoder, encode_within};
 use outpost_mqtt::error::DecodeError;
@@ -29,7 +30,7 @@ pub struct Received {
     /// Bytes used. Keep the others, and hand them in again with the bytes that follow.
     pub used: usize,
     /// Packets among the used bytes, as they count for the client's share of a turn. A publish that has to wait for its
-    /// receivers counts as several, and an acknowledgement that ends a delivery does not count.
+    /// receivers counts as several, and an acknowledgement that the session waits for does not count.
     pub packets: usize,
     /// Do not read from the connection until [`Event::Resume`].
     pub paused: bool,
@@ -88,8 +89,8 @@ impl Shard {
         self.receive_some(conn, input, usize::MAX, now)
     }
 
-    /// Handles at most `packets_max` packets, counted like [`Received::packets`]. When there are as many, hand in the other bytes
-    /// again later.
+    /// Handles at most `packets_max` packets, and fewer when their receivers are far behind. When [`Received::packets`] reaches
+    /// `packets_max`, hand in the other bytes again later.
     pub fn receive_some(
         &mut self,
         conn: ConnId,
@@ -114,49 +115,66 @@ impl Shard {
     }
 
     fn receive_packets(&mut self, conn: ConnId, input: &[u8], packets_max: usize) -> Received {
-        let (mut rest, mut packets) = (input, 0);
-        while packets < packets_max {
+        let (mut rest, mut portion) = (input, Portion::default());
+        let received = |rest: &[u8], portion: Portion, paused| Received {
+            used: input.len() - rest.len(),
+            packets: portion.counted(),
+            paused,
+        };
+        while portion.has_room(packets_max) {
             if self.must_pause(conn, rest) {
-                return Received { used: input.len() - rest.len(), packets, paused: true };
+                return received(rest, portion, true);
             }
             if rest.is_empty() {
                 break;
             }
-            if let Some((bytes, count)) = self.fast_path(conn, rest, packets_max - packets) {
+            let count_max = packets_max - portion.packets;
+            if let Some((bytes, taken)) = self.fast_path(conn, rest, count_max) {
                 rest = &rest[bytes..];
-                packets += count;
+                portion += taken;
                 continue;
             }
-            let mark = self.mark();
             let Some(connection) = self.connection_mut(conn) else {
-                return Received { used: input.len(), packets, paused: false };
+                return received(&[], portion, false);
             };
             let before = rest.len();
             match connection.decoder.decode(&mut rest) {
-                Ok(Some(packet)) => {
-                    packets += 1;
-                    let bytes = before - rest.len();
-                    let is_publish = matches!(packet, Packet::Publish(_));
-                    self.count_received(conn, &packet);
-                    if self.diagnostics.is_tracing() {
-                        self.trace_packet(conn, "received", &packet);
-                    }
-                    self.packet(conn, packet);
-                    self.settle();
-                    if is_publish {
-                        self.pace(conn, bytes as u64, mark);
-                        packets += self.waiting_packets(mark);
-                    }
-                }
+                Ok(Some(packet)) => portion += self.take_packet(conn, packet, before - rest.len()),
                 Ok(None) => break,
                 Err(error) => {
                     self.ledger.protocol_errors += 1;
                     self.refuse_bytes(conn, &error, rest);
-                    return Received { used: input.len(), packets, paused: false };
+                    return received(&[], portion, false);
                 }
             }
         }
-        Received { used: input.len() - rest.len(), packets, paused: false }
+        received(rest, portion, false)
+    }
+
+    /// Handles a decoded packet of so many bytes. Returns what it counts for.
+    #[inline]
+    fn take_packet(&mut self, conn: ConnId, packet: Packet, bytes: usize) -> Portion {
+        let mark = matches!(packet, Packet::Publish(_)).then(|| self.mark());
+        let is_free = mark.is_none() && self.is_awaited(conn, &packet);
+        self.count_received(conn, &packet);
+        if self.diagnostics.is_tracing() {
+            self.trace_packet(conn, "received", &packet);
+        }
+        self.packet(conn, packet);
+        self.settle();
+        let Some(mark) = mark else {
+            return Portion { packets: usize::from(!is_free), surcharge: 0 };
+        };
+        self.pace(conn, bytes as u64, mark);
+        Portion { packets: 1, surcharge: self.waiting_packets(mark) }
+    }
+
+    /// Whether a packet is the next step of a QoS 2 exchange. The message has counted for its publisher already.
+    fn is_awaited(&self, conn: ConnId, packet: &Packet) -> bool {
+        let session = self.connection(conn).and_then(Connection::session);
+        let slot = session.and_then(|session| self.sessions.get(session));
+        let session = slot.and_then(|slot| self.scheduler.session(slot.cell));
+        session.is_some_and(|session| session.awaits(packet))
     }
 
     /// Counts a packet, and pushes its client's deadline back.

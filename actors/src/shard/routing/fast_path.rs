@@ -10,6 +10,7 @@
 use std::sync::Arc;
 
 use outpost_flow::Pressure;
+use outpost_flow::fair_share::Portion;
 use outpost_model::{Message, QoS};
 use outpost_mqtt::packet::Version;
 use outpost_mqtt::plain::{FIRST_BYTE, FIRST_BYTE_ACKED, FIRST_BYTE_OF_ACK, PlainRun};
@@ -49,17 +50,20 @@ impl Incoming<'_> {
 }
 
 impl Shard {
-    /// Handles packets at the front of `input` without the decoder, at most `count_max`. Returns their bytes and their number.
-    /// `None`: the input is unchanged and takes the ordinary path.
+    /// Handles packets at the front of `input` without the decoder, at most `count_max`. Returns their bytes and what they
+    /// count for. `None`: the input is unchanged and takes the ordinary path.
     pub(crate) fn fast_path(
         &mut self,
         conn: ConnId,
         input: &[u8],
         count_max: usize,
-    ) -> Option<(usize, usize)> {
+    ) -> Option<(usize, Portion)> {
+        if !matches!(*input.first()?, FIRST_BYTE | FIRST_BYTE_ACKED | FIRST_BYTE_OF_ACK) {
+            return None;
+        }
         let taken = self.guard_sender(conn, |shard| shard.take_plain(conn, input, count_max));
         // A closed connection has no use for the rest of its input.
-        taken.unwrap_or(Some((input.len(), 1)))
+        taken.unwrap_or(Some((input.len(), Portion { packets: 1, surcharge: 0 })))
     }
 
     fn take_plain(
@@ -67,21 +71,24 @@ impl Shard {
         conn: ConnId,
         input: &[u8],
         count_max: usize,
-    ) -> Option<(usize, usize)> {
+    ) -> Option<(usize, Portion)> {
         let mark = self.mark();
-        let (bytes, count) = match *input.first()? {
+        let (bytes, portion) = match *input.first()? {
             FIRST_BYTE | FIRST_BYTE_ACKED if self.is_sample_due() => return None,
-            FIRST_BYTE => self.publish_qos0_fast(conn, input, count_max)?,
+            FIRST_BYTE => {
+                let (bytes, packets) = self.publish_qos0_fast(conn, input, count_max)?;
+                (bytes, Portion { packets, surcharge: 0 })
+            }
             FIRST_BYTE_ACKED => {
                 let bytes = self.publish_qos1_fast(conn, input)?;
-                (bytes, 1 + self.waiting_packets(mark))
+                (bytes, Portion { packets: 1, surcharge: self.waiting_packets(mark) })
             }
             // At most as many as deliveries in flight, and each makes room for another delivery.
-            FIRST_BYTE_OF_ACK => return Some((self.puback_fast(conn, input)?, 0)),
+            FIRST_BYTE_OF_ACK => return Some((self.puback_fast(conn, input)?, Portion::default())),
             _ => return None,
         };
         self.pace(conn, bytes as u64, mark);
-        Some((bytes, count))
+        Some((bytes, portion))
     }
 
     /// Delivers plain QoS 0 messages at the front of `input`, at most `count_max`. Returns their bytes and their number. `None`:

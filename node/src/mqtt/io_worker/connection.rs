@@ -218,6 +218,9 @@ impl Connection {
     ) -> bool {
         match reads {
             0 => !is_its_turn && self.heavy.get() && worker.is_turn_used_up(),
+            // This read nearly always finds the socket empty. In the queue, the next packet of a light client would wait for the
+            // turns of all heavy ones.
+            1 if !self.heavy.get() && !self.unread.get() => false,
             READS_PER_POLL_MAX => true,
             _ => worker.is_turn_used_up(),
         }

@@ -1,0 +1,23 @@
+//! Input in the portions that a driver with fair shares hands in.
+
+use outpost_mqtt::codec::encode;
+use outpost_mqtt::packet::Packet;
+
+use super::{Client, World};
+
+impl World {
+    /// Sends packets of which the shard may read `packets_max`, and drops those that it leaves. Returns what they count for.
+    pub fn send_at_most(
+        &mut self,
+        client: Client,
+        packets: impl IntoIterator<Item = Packet>,
+        packets_max: usize,
+    ) -> usize {
+        let (wire, mut bytes) = (&self.wires[client.0], Vec::new());
+        packets.into_iter().for_each(|packet| encode(&packet, wire.version, &mut bytes));
+        let shard = &mut self.nodes[wire.node].shard;
+        let received = shard.receive_some(wire.conn, &bytes, packets_max, self.now);
+        self.pump();
+        received.packets
+    }
+}
