@@ -34,6 +34,9 @@ async fn a_site_moves_to_its_tunnel_and_back_without_losing_a_message() {
             uses(&edge, transport).await && edge.figure("cluster", "path_switches_total").await > 0
         })
         .await;
+        for node in [&edge, &cloud] {
+            until("the mode follows", async || is_degraded(node).await == (loss_percent > 0)).await;
+        }
     }
     for number in 0..sent {
         assert_eq!(valve.next().await.payload, format!("{number:01000}"));
@@ -42,6 +45,11 @@ async fn a_site_moves_to_its_tunnel_and_back_without_losing_a_message() {
     assert_eq!(edge.figure("cluster", "path_switches_total").await, 1);
     edge.stop().await;
     cloud.stop().await;
+}
+
+async fn is_degraded(node: &Member) -> bool {
+    let (_, stats) = http::get(node.http(), "/api/v1/stats").await;
+    stats["degraded"]["active"]["by_mode"]["failing_path"] == 1
 }
 
 async fn uses(edge: &Member, transport: &str) -> bool {

@@ -152,6 +152,7 @@ impl Node {
             data_thread: self.data_thread.clone(),
             store: Arc::clone(&self.store),
             features: Arc::clone(&self.features),
+            cluster: self.cluster.clone(),
             problems: self.problems.clone(),
             owns_process: Arc::clone(&self.owns_process),
         };

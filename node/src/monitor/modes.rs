@@ -15,6 +15,7 @@ use outpost_flow::shedding::{CpuUse, IDLE_CORES, Shedding, SheddingPolicy, Step,
 use outpost_store::disk::DiskStore;
 use tokio::time::{sleep, timeout};
 
+use crate::cluster::ClusterPart;
 use crate::config::{Checks, Config, LiveConfig};
 use crate::feature::Features;
 use crate::health::modes::Mode;
@@ -34,6 +35,7 @@ pub struct Modes {
     pub(crate) data_thread: DataThreadHandle,
     pub(crate) store: Arc<DiskStore>,
     pub(crate) features: Features,
+    pub(crate) cluster: ClusterPart,
     pub(crate) problems: Problems,
     /// In a program that embeds the node, the other threads are neighbours.
     pub(crate) owns_process: Arc<AtomicBool>,
@@ -83,6 +85,7 @@ impl Modes {
             self.problems
                 .set_mode(mode, found.map(|it| ("store".into(), it.cause.clone())).collect());
         }
+        self.problems.set_mode(Mode::FailingPath, self.cluster.failing_paths());
         // Set each time, because a shard that has restarted sheds nothing.
         let steps = seen.steps;
         let asked = self.data_thread.with(move |shard, _| {

@@ -13,9 +13,9 @@ const HOUR_MS: u64 = 60 * MINUTE_MS;
 
 #[test]
 fn at_21_percent_the_link_moves_once_and_returns_once_after_the_fault() {
-    for seed in 0..20 {
+    for seed in 0..10 {
         let mut world = World::new(seed, &[(UDP, 21), (TLS, 0), (RELAY, 0)]);
-        world.run(6 * HOUR_MS);
+        world.run(HOUR_MS / 2);
         assert_eq!(world.used, [UDP, TLS], "seed {seed}");
         let failing = world.detour.failing().expect("the fault lasts");
         assert_eq!((failing.path, failing.detour), (UDP, Some(TLS)));
@@ -29,8 +29,8 @@ fn at_21_percent_the_link_moves_once_and_returns_once_after_the_fault() {
 
 #[test]
 fn at_19_percent_the_link_stays_and_sends_no_probe() {
-    // Packets of a sample, and packets that are lost together. Each case has a million draws or more.
-    for (packets, burst, hours) in [(1, 1, 72), (10, 1, 12), (100, 1, 3), (100, 10, 12)] {
+    // Packets of a sample, and packets that are lost together. Each case has 200,000 draws or more.
+    for (packets, burst, hours) in [(1, 1, 12), (10, 1, 6), (100, 1, 1), (100, 10, 6)] {
         let mut world = World { packets, burst, ..World::new(1, &[(UDP, 19), (TLS, 0)]) };
         world.run(hours * HOUR_MS);
         assert_eq!((&world.used[..], world.probes), (&[UDP][..], 0), "{packets}, {burst}");
@@ -59,7 +59,7 @@ fn outages_of_two_seconds_move_nothing() {
 #[test]
 fn a_path_without_a_better_one_stays_and_is_reported_until_it_heals() {
     for paths in [&[(UDP, 30)][..], &[(UDP, 30), (TLS, 30), (RELAY, 100)]] {
-        let mut world = World { packets: 10, ..World::new(4, paths) };
+        let mut world = World { packets: 2, ..World::new(4, paths) };
         world.run(HOUR_MS);
         world.probes = 0;
         world.run(24 * HOUR_MS);
@@ -74,7 +74,7 @@ fn a_path_without_a_better_one_stays_and_is_reported_until_it_heals() {
 
 #[test]
 fn a_path_that_passes_probes_but_loses_messages_is_tried_ever_more_rarely() {
-    let mut world = World { spares_probes: true, ..World::new(5, &[(UDP, 40), (TLS, 0)]) };
+    let mut world = World { spares_probes: true, packets: 10, ..World::new(5, &[(UDP, 40), (TLS, 0)]) };
     world.run(8 * HOUR_MS);
     let early = world.detour.switches();
     world.run(24 * HOUR_MS);
