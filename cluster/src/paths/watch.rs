@@ -4,12 +4,14 @@
 //! keep-alive settings. An earlier release ends that stream instead, and takes no part.
 //!
 //! ```text
-//!   acceptor ── 0 at first, then the lost percentage of each alarm ──► dialler
-//!            ◄── the lost percentage while a path fails, else 0 ─────
+//!   acceptor ── the lost percentage of each alarm ──────► dialler
+//!            ◄── the lost percentage while a path fails ──
 //! ```
+//! Otherwise a note is [`CALM`] or [`SUSPECT`]. From the first suspicion on, both nodes store their messages for each other, because
+//! heavy loss can end a link before the alarm comes.
 
 use std::pin::pin;
-use std::sync::PoisonError;
+use std::sync::{MutexGuard, PoisonError};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8};
 use std::task::{self, Poll, Waker};
@@ -35,6 +37,10 @@ const DRAIN_TIME_MAX: Duration = Duration::from_secs(30);
 const DRAIN_POLL: Duration = Duration::from_millis(20);
 /// An acceptor reports its own alarm for this long, when the dialler sends no notes.
 const OWN_ALARM: Duration = Duration::from_mins(1);
+/// A suspicion holds for this long after the last sample that supports it.
+const SUSPICION_LASTS: Duration = Duration::from_secs(30);
+const CALM: u8 = 0;
+const SUSPECT: u8 = 1;
 /// Added to the dialler's note on a link that has replaced the one on the failing path.
 const MOVED: u8 = 0x80;
 
@@ -52,6 +58,7 @@ pub(crate) struct LinkPath {
 pub(crate) struct PeerLoss {
     path: Option<Path>,
     watch: LossWatch,
+    suspected: Option<Instant>,
 }
 
 /// The watch at one end of a link.
@@ -60,6 +67,7 @@ pub(crate) struct PathWatch<'a> {
     link: &'a LinkHandle,
     notes: Option<(SendStream, RecvStream)>,
     sent_note: Option<u8>,
+    received_note: u8,
     /// Packets sent and lost up to the last sample.
     counted: [u64; 2],
     own_alarm: Option<Instant>,
@@ -80,7 +88,7 @@ impl LinkPath {
             "the peer has moved the link to another path"
         };
         let percent = (note & !MOVED).min(100);
-        (note > 0).then(|| {
+        (note > SUSPECT).then(|| {
             format!(
                 "{percent} % of the packets on the path that the peer dialled were lost; {outcome}"
             )
@@ -90,8 +98,16 @@ impl LinkPath {
 
 impl<'a> PathWatch<'a> {
     pub(crate) fn new(context: &'a Context, link: &'a LinkHandle) -> Self {
-        let (notes, sent_note, own_alarm) = (None, None, None);
-        Self { context, link, notes, sent_note, counted: [0; 2], own_alarm, may_change: false }
+        Self {
+            context,
+            link,
+            notes: None,
+            sent_note: None,
+            received_note: CALM,
+            counted: [0; 2],
+            own_alarm: None,
+            may_change: false,
+        }
     }
 
     pub(crate) fn use_stream(&mut self, notes: Option<(SendStream, RecvStream)>) {
@@ -100,38 +116,38 @@ impl<'a> PathWatch<'a> {
 
     pub(crate) fn sample(&mut self, stats: &ConnectionStats) {
         let (alarm, received) = (self.measure(stats), self.read_note());
+        let is_suspect = self.loss().suspected.is_some_and(|at| at.elapsed() < SUSPICION_LASTS);
+        let calm_note = if is_suspect { SUSPECT } else { CALM };
         let note = if self.link.peer().dialled {
-            self.as_dialler(alarm.max(received.filter(|note| *note > 0)))
+            self.as_dialler(alarm.max(received.filter(|note| *note > SUSPECT)))
         } else {
-            self.as_acceptor(alarm, received)
+            self.as_acceptor(alarm, received);
+            alarm
         };
-        if std::mem::replace(&mut self.may_change, note > 0) != self.may_change {
-            self.context.sink.path_may_change(self.link.peer().id, self.may_change);
+        let note = note.unwrap_or(calm_note);
+        if self.sent_note != Some(note) || alarm.is_some() {
+            self.write_note(note);
+        }
+        self.received_note = received.unwrap_or(self.received_note);
+        let may_change = note != CALM || self.received_note != CALM;
+        if std::mem::replace(&mut self.may_change, may_change) != may_change {
+            self.context.sink.path_may_change(self.link.peer().id, may_change);
         }
     }
 
-    /// Returns the note that is in force.
-    fn as_dialler(&mut self, alarm: Option<u8>) -> u8 {
+    /// Returns the note about a failing path.
+    fn as_dialler(&self, alarm: Option<u8>) -> Option<u8> {
         let (context, link) = (self.context, self.link);
         if let Some(loss_percent) = alarm.filter(|_| is_judged(context, link)) {
             super::raise_alarm(context, link, loss_percent.min(100));
         }
-        let failing = context.paths.lock().get(&link.peer().id).and_then(|it| it.failing());
-        let note = failing.map_or(0, |failing| {
-            let has_moved = failing.path != super::of_link(context, link);
-            failing.loss_percent | if has_moved { MOVED } else { 0 }
-        });
-        if self.sent_note != Some(note) {
-            self.write_note(note);
-        }
-        note
+        let failing = context.paths.lock().get(&link.peer().id)?.failing()?;
+        let has_moved = failing.path != super::of_link(context, link);
+        Some(failing.loss_percent | if has_moved { MOVED } else { 0 })
     }
 
-    fn as_acceptor(&mut self, alarm: Option<u8>, received: Option<u8>) -> u8 {
+    fn as_acceptor(&mut self, alarm: Option<u8>, received: Option<u8>) {
         let shared = &self.link.shared().path;
-        if let Some(note) = alarm.or(self.sent_note.is_none().then_some(0)) {
-            self.write_note(note);
-        }
         if let Some(note) = received {
             self.own_alarm = None;
             shared.note.store(note, Relaxed);
@@ -139,13 +155,12 @@ impl<'a> PathWatch<'a> {
             self.own_alarm = Some(Instant::now());
             shared.note.store(note, Relaxed);
         } else if self.own_alarm.take_if(|at| at.elapsed() > OWN_ALARM).is_some() {
-            shared.note.store(0, Relaxed);
+            shared.note.store(CALM, Relaxed);
         }
         // The node has stored its messages since the last sample at least, so all others are before this mark.
         if self.may_change && shared.has_mark.swap(false, Relaxed) {
             send_mark(self.link);
         }
-        shared.note.load(Relaxed)
     }
 
     /// Returns the lost percentage at an alarm. QUIC sees no loss inside a tunnel, so TCP's retransmissions count there.
@@ -160,12 +175,20 @@ impl<'a> PathWatch<'a> {
         let transport = context.tunnels.transport(&link.shared().connection);
         // The source port changes with each tunnel, and with each flow of a NAT.
         let path = Some(super::path(transport, (link.peer().addr.ip(), 0).into()));
-        let mut loss = link.counters().loss.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut loss = self.loss();
         if loss.path != path {
-            *loss = PeerLoss { path, watch: LossWatch::default() };
+            *loss = PeerLoss { path, ..PeerLoss::default() };
         }
         let [sent, lost] = [0, 1].map(|index| counted[index].saturating_sub(before[index]));
-        loss.watch.handle_sample(sent, lost)
+        let alarm = loss.watch.handle_sample(sent, lost);
+        if alarm.is_some() || loss.watch.is_suspect() {
+            loss.suspected = Some(Instant::now());
+        }
+        alarm
+    }
+
+    fn loss(&self) -> MutexGuard<'a, PeerLoss> {
+        self.link.counters().loss.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn read_note(&mut self) -> Option<u8> {

@@ -8,6 +8,8 @@
 const ONE_IN: f64 = 5.0;
 /// Standard errors by which the loss must exceed 20 %. Lower: a path at 19 % yields by chance; higher: a failing path yields later.
 const CERTAINTY: f64 = 5.0;
+/// Standard errors from which an alarm is likely.
+const SUSPICION: f64 = 2.0;
 
 /// The packets of one direction of a path, since their loss was last at or below 20 %.
 #[derive(Debug, Clone, Copy, Default)]
@@ -18,6 +20,11 @@ pub struct LossWatch {
 }
 
 impl LossWatch {
+    /// Whether the loss has been above 20 % for some samples, which are too few for an alarm.
+    pub fn is_suspect(&self) -> bool {
+        self.excess > SUSPICION * self.squares.sqrt()
+    }
+
     /// Takes the packets that were sent, and those found lost, since the last sample. At an alarm, returns the lost percentage.
     pub fn handle_sample(&mut self, sent: u64, lost: u64) -> Option<u8> {
         let excess = ONE_IN * lost as f64 - sent as f64;

@@ -47,6 +47,14 @@ fn heavy_loss_is_left_within_seconds() {
 }
 
 #[test]
+fn suspicion_comes_after_a_second_and_the_alarm_after_five() {
+    let mut watch = LossWatch::default();
+    let seen: Vec<_> = (0..27).map(|_| (watch.handle_sample(10, 4), watch.is_suspect())).collect();
+    assert_eq!(seen.iter().position(|(_, is_suspect)| *is_suspect), Some(4));
+    assert_eq!(seen[25], (Some(40), false));
+}
+
+#[test]
 fn outages_of_two_seconds_move_nothing() {
     let mut world = World::new(3, &[(UDP, 0), (TLS, 0)]);
     for (percent, ms) in [(100, 2_000), (3, 20_000)].repeat(100) {
