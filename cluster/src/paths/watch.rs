@@ -11,9 +11,9 @@
 //! heavy loss can end a link before the alarm comes.
 
 use std::pin::pin;
-use std::sync::{MutexGuard, PoisonError};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU8};
+use std::sync::{MutexGuard, PoisonError};
 use std::task::{self, Poll, Waker};
 use std::time::{Duration, Instant};
 
@@ -70,6 +70,7 @@ pub(crate) struct PathWatch<'a> {
     received_note: u8,
     /// Packets sent and lost up to the last sample.
     counted: [u64; 2],
+    acks: u64,
     own_alarm: Option<Instant>,
     may_change: bool,
 }
@@ -105,6 +106,7 @@ impl<'a> PathWatch<'a> {
             sent_note: None,
             received_note: CALM,
             counted: [0; 2],
+            acks: 0,
             own_alarm: None,
             may_change: false,
         }
@@ -168,10 +170,12 @@ impl<'a> PathWatch<'a> {
         let (context, link) = (self.context, self.link);
         let segments = context.tunnels.segments(&link.shared().connection);
         let counted = segments.unwrap_or([stats.path.sent_packets, stats.path.lost_packets]);
-        let before = std::mem::replace(&mut self.counted, counted);
-        if counted == before {
+        // Without a new acknowledgement, the fate of the packets is open. They count with the next one.
+        let has_news = std::mem::replace(&mut self.acks, stats.frame_rx.acks) != self.acks;
+        if !has_news || counted == self.counted {
             return None;
         }
+        let before = std::mem::replace(&mut self.counted, counted);
         let transport = context.tunnels.transport(&link.shared().connection);
         // The source port changes with each tunnel, and with each flow of a NAT.
         let path = Some(super::path(transport, (link.peer().addr.ip(), 0).into()));

@@ -1,13 +1,13 @@
 //! Finds out whether a path loses more than 20 % of its packets.
 //!
 //! A lost packet adds 4 to a sum, and a packet that arrives takes 1 away, so the sum grows only above 20 %. The sum starts again
-//! when it reaches 0. The alarm comes when the sum exceeds five times its own noise, the root of the squared samples. That needs
-//! more than 25 samples, so one outage raises no alarm, however many packets it costs.
+//! when it reaches 0. The alarm comes when the sum exceeds 4.5 times its own noise, the root of the squared samples. That needs
+//! more than 20 samples, so one outage raises no alarm, however many packets it costs.
 
 /// The path fails when more than one packet in this many is lost.
 const ONE_IN: f64 = 5.0;
 /// Standard errors by which the loss must exceed 20 %. Lower: a path at 19 % yields by chance; higher: a failing path yields later.
-const CERTAINTY: f64 = 5.0;
+const CERTAINTY: f64 = 4.5;
 /// Standard errors from which an alarm is likely.
 const SUSPICION: f64 = 2.0;
 

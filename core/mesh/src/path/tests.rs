@@ -47,11 +47,11 @@ fn heavy_loss_is_left_within_seconds() {
 }
 
 #[test]
-fn suspicion_comes_after_a_second_and_the_alarm_after_five() {
+fn suspicion_comes_after_a_second_and_the_alarm_after_four() {
     let mut watch = LossWatch::default();
     let seen: Vec<_> = (0..27).map(|_| (watch.handle_sample(10, 4), watch.is_suspect())).collect();
     assert_eq!(seen.iter().position(|(_, is_suspect)| *is_suspect), Some(4));
-    assert_eq!(seen[25], (Some(40), false));
+    assert_eq!(seen[20], (Some(40), false));
 }
 
 #[test]
@@ -82,7 +82,8 @@ fn a_path_without_a_better_one_stays_and_is_reported_until_it_heals() {
 
 #[test]
 fn a_path_that_passes_probes_but_loses_messages_is_tried_ever_more_rarely() {
-    let mut world = World { spares_probes: true, packets: 10, ..World::new(5, &[(UDP, 40), (TLS, 0)]) };
+    let mut world =
+        World { spares_probes: true, packets: 10, ..World::new(5, &[(UDP, 40), (TLS, 0)]) };
     world.run(8 * HOUR_MS);
     let early = world.detour.switches();
     world.run(24 * HOUR_MS);
