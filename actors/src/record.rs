@@ -424,6 +424,10 @@ pub fn encode<T: Encode<()>>(record: &T) -> Bytes {
     encode_within(record, FIELDS_BYTES)
 }
 
+pub fn encode_into<T: Encode<()>>(record: &T, out: &mut Vec<u8>) {
+    minicbor::encode(record, out).expect("writing to memory cannot fail");
+}
+
 pub fn decode<'b, T: Decode<'b, ()>>(
     what: &'static str,
     bytes: &'b [u8],
@@ -433,8 +437,17 @@ pub fn decode<'b, T: Decode<'b, ()>>(
 
 /// Encodes a message body (`Space::Messages`, key: message id).
 pub fn encode_message(message: &Message) -> Bytes {
+    encode_large(&message_record(message), message.topic.len() + message.payload.len())
+}
+
+/// Like [`encode_message`], to the end of a buffer.
+pub fn encode_message_into(message: &Message, out: &mut Vec<u8>) {
+    encode_into(&message_record(message), out);
+}
+
+fn message_record(message: &Message) -> MessageRecord<'_> {
     let properties = message.properties.as_deref();
-    let record = MessageRecord {
+    MessageRecord {
         node: message.id.node.0,
         seq: message.id.seq,
         topic: &message.topic,
@@ -453,8 +466,7 @@ pub fn encode_message(message: &Message) -> Bytes {
             p.user.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect()
         }),
         origin: properties.and_then(|p| p.origin).map(|id| (id.node.0, id.seq)),
-    };
-    encode_large(&record, message.topic.len() + message.payload.len())
+    }
 }
 
 /// For a record around so many bytes. A buffer that grows would double at the fields behind them.
@@ -464,7 +476,7 @@ fn encode_large<T: Encode<()>>(record: &T, bytes: usize) -> Bytes {
 
 fn encode_within<T: Encode<()>>(record: &T, capacity: usize) -> Bytes {
     let mut row = Vec::with_capacity(capacity);
-    minicbor::encode(record, &mut row).expect("writing to memory cannot fail");
+    encode_into(record, &mut row);
     row.into()
 }
 

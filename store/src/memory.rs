@@ -261,7 +261,10 @@ impl State {
 fn apply(rows: &mut Rows, batch: Batch) {
     for op in batch {
         match op {
-            Op::Put(space, key, value) => rows.insert((space, key), value),
+            // Copies, as on a disk: key and value may be slices of a large buffer.
+            Op::Put(space, key, value) => {
+                rows.insert((space, Bytes::copy_from_slice(&key)), Bytes::copy_from_slice(&value))
+            }
             Op::Delete(space, key) => rows.remove(&(space, key)),
         };
     }

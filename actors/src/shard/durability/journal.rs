@@ -6,13 +6,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use hashbrown::HashMap;
+use hashbrown::hash_map::Entry;
 use outpost_model::{Message, MessageId};
 use outpost_store::{Batch, Lsn, Op, Space, Store, SubmitError, Urgency};
 
-use crate::record;
+use crate::record::{self, DeliveryRecord};
 #[cfg(debug_assertions)]
 use crate::shard::CHECKED_MAX;
 use crate::shard::durability::body_sweep::BodySweep;
+use crate::shard::durability::row_buffer::{RowBuffer, SMALL_BYTES};
 
 /// A new batch has room for as many rows as the last one, up to this number. Lower: batches are copied as they grow; higher: an
 /// idle node keeps more memory.
@@ -25,6 +27,7 @@ pub struct Journal<H> {
     /// Acknowledge without waiting for the disk (`durability = "memory"`).
     lazy: bool,
     batch: Batch,
+    buffer: RowBuffer,
     held: Vec<H>,
     /// Held until rows can be read, also when `lazy`.
     reads: Vec<H>,
@@ -61,6 +64,7 @@ impl<H> Journal<H> {
             store: StoreRef(store),
             lazy,
             batch: Batch::new(),
+            buffer: RowBuffer::default(),
             held: Vec::new(),
             reads: Vec::new(),
             waiting: VecDeque::new(),
@@ -125,23 +129,39 @@ impl<H> Journal<H> {
         self.batch.push(Op::Delete(space, key.into()));
     }
 
+    /// Writes a row of a queue.
+    pub fn put_delivery(&mut self, key: &[u8], record: &DeliveryRecord) {
+        let row = self.buffer.encode(|out| record::encode_into(record, out));
+        self.batch.push(Op::Put(Space::Queues, self.buffer.copy(key), row));
+    }
+
+    /// Like [`Journal::delete`], without an allocation.
+    pub fn delete_short(&mut self, space: Space, key: &[u8]) {
+        self.batch.push(Op::Delete(space, self.buffer.copy(key)));
+    }
+
     /// Counts a durable delivery of this message. The first one writes the message body.
     pub fn need_body(&mut self, message: &Message) {
         let needed = self.bodies.entry(message.id).or_insert(0);
         *needed += 1;
         if *needed == 1 {
-            let (key, body) = (message.id.to_bytes().to_vec(), record::encode_message(message));
+            let body = if message.cost_bytes() < SMALL_BYTES {
+                self.buffer.encode(|out| record::encode_message_into(message, out))
+            } else {
+                record::encode_message(message)
+            };
+            let key = self.buffer.copy(&message.id.to_bytes());
             self.put(Space::Messages, key, body);
         }
     }
 
     /// Uncounts a durable delivery of this message. The last one deletes the message body.
     pub fn release_body(&mut self, id: MessageId) {
-        if let Some(needed) = self.bodies.get_mut(&id) {
-            *needed -= 1;
-            if *needed == 0 {
-                self.bodies.remove(&id);
-                self.delete(Space::Messages, id.to_bytes().to_vec());
+        if let Entry::Occupied(mut needed) = self.bodies.entry(id) {
+            *needed.get_mut() -= 1;
+            if *needed.get() == 0 {
+                needed.remove();
+                self.delete_short(Space::Messages, &id.to_bytes());
             }
         }
     }

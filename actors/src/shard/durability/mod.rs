@@ -7,4 +7,5 @@ pub(crate) mod journal;
 pub(crate) mod message_ids;
 pub(crate) mod outage;
 pub(crate) mod recover;
+mod row_buffer;
 pub(crate) mod salvage;

@@ -239,7 +239,7 @@ impl Salvage<'_> {
             let Some(here) = here else { continue }; // its body is gone
             let seq = seqs.entry(session).or_insert(0);
             *seq += 1;
-            let key = queue_key(session, *seq);
+            let key = queue_key(session, *seq).to_vec();
             // The client may have seen the message, and has forgotten the packet id.
             (record.node, record.seq, record.released) = (here.node.0, here.seq, false);
             self.put(Space::Queues, key, record::encode(&record))?;

@@ -5,12 +5,11 @@ use std::sync::Arc;
 use outpost_flow::QueueFull;
 use outpost_model::{Message, QoS};
 use outpost_mqtt::window::Outbound;
-use outpost_store::Space;
 use outpost_telemetry::Step;
 
 use super::{FeedEntry, is_event_topic};
 use crate::ledger::DropReason;
-use crate::record::{self, DeliveryRecord, EntryRecord};
+use crate::record::{DeliveryRecord, EntryRecord};
 use crate::shard::session::queue::queue_key;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{LocalPublish, Shard};
@@ -122,7 +121,7 @@ impl Shard {
         };
         let slot = &mut self.sessions[session];
         slot.rows_mark = self.journal.mark();
-        self.journal.put(Space::Queues, queue_key(slot.number, entry.seq), record::encode(&record));
+        self.journal.put_delivery(&queue_key(slot.number, entry.seq), &record);
         self.journal.need_body(message);
         // The cell of a feed has no turns. It holds only the range of the rows.
         if let Some(body) = self.scheduler.session_mut(slot.cell) {

@@ -25,8 +25,11 @@ pub(crate) enum ReadFailure {
     Damaged(MessageId, u64),
 }
 
-pub(crate) fn queue_key(number: u64, seq: u64) -> Vec<u8> {
-    [&number.to_be_bytes()[..], &[0], &seq.to_be_bytes()].concat()
+pub(crate) fn queue_key(number: u64, seq: u64) -> [u8; 17] {
+    let mut key = [0; 17];
+    key[..8].copy_from_slice(&number.to_be_bytes());
+    key[9..].copy_from_slice(&seq.to_be_bytes());
+    key
 }
 
 pub(crate) fn seq_of(key: &[u8]) -> Option<u64> {
@@ -174,7 +177,7 @@ impl Shard {
         let slot = &mut self.sessions[session];
         slot.rows_mark = self.journal.mark();
         let key = queue_key(slot.number, delivery.seq);
-        self.journal.put(Space::Queues, key, record::encode(&record.at(progress)));
+        self.journal.put_delivery(&key, &record.at(progress));
     }
 
     pub(crate) fn write_released(&mut self, session: u32, delivery: &Delivery) {
@@ -239,7 +242,7 @@ impl Shard {
         if slot.durable {
             slot.rows_mark = self.journal.mark();
             let key = queue_key(slot.number, seq);
-            self.journal.delete(Space::Queues, key);
+            self.journal.delete_short(Space::Queues, &key);
             self.journal.release_body(message);
         }
     }
