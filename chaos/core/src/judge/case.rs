@@ -100,7 +100,11 @@ impl<'a> Case<'a> {
         if !client.roams {
             return vec![client.node];
         }
-        let connections = client.connections_in(from.saturating_sub(RELINK), until);
+        // While the client is away, the session stays at the node of its last connection.
+        let from = from.saturating_sub(RELINK);
+        let last = client.connections.partition_point(|it| it.opened <= from).saturating_sub(1);
+        let connections = &client.connections[last..];
+        let connections = &connections[..connections.partition_point(|it| it.opened <= until)];
         let visited = |node: &NodeIndex| connections.iter().any(|it| it.node == *node);
         self.members.iter().copied().filter(visited).collect()
     }

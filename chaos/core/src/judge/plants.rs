@@ -49,7 +49,7 @@ impl Plant {
     pub fn script(plants: &[Self]) -> &'static str {
         if plants.contains(&Self::LyingDisk) {
             // The messages between the two kills are only in the outbox of the isolated node.
-            return "nodes cloud\nleaves site of cloud\nisolate site for 12s &\nkill site for 2s\nwait 3s\nkill site for 2s\n";
+            return "nodes cloud\nleaves site of cloud\nisolate site for 25s &\nkill site for 2s\nwait 3s\nkill site for 2s\n";
         }
         "nodes cloud\nleaves site of cloud\nwait 1s\n"
     }

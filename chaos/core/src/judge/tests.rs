@@ -172,6 +172,8 @@ fn order_holds_unless_a_session_moves_or_gets_held_messages() {
     run.expect(Check::Order, 0, &[(Excuse::HeldMessages, 1)]);
     let (mut run, subscriber) = swapped();
     run.moves(subscriber, C, 115);
+    // The session has waited at B since its client left.
+    run.record.clients[subscriber].connections[0].ended = Some(s(50));
     run.expect(Check::Order, 0, &[(Excuse::SessionMoved, 1)]);
 }
 
