@@ -179,12 +179,17 @@ impl Flow<'_> {
         {
             return Some(Excuse::SessionMoved);
         }
-        let is_held = case.losses.iter().any(|it| {
+        self.is_held(sent, arrived).then_some(Excuse::HeldMessages)
+    }
+
+    /// Whether other nodes have held the message, because the subscriber's node was gone at some time before `until`.
+    fn is_held(&self, sent: &Sent, until: Micros) -> bool {
+        let (case, node) = (self.case, self.case.record.clients[self.client].node);
+        case.losses.iter().any(|it| {
             it.fault.node() == node
-                && it.began <= arrived
+                && it.began <= until
                 && sent.at <= case.linked_again(&case.members, end(it))
-        });
-        is_held.then_some(Excuse::HeldMessages)
+        })
     }
 
     fn excuse_absence(&self, number: u32, sent: &Sent) -> Option<Excuse> {
@@ -198,6 +203,16 @@ impl Flow<'_> {
         let device = &case.record.clients[sent.client as usize];
         let next =
             device.connections.get(device.connections.partition_point(|it| it.opened < sent.at))?;
+        if !is_will(self.stream, number) {
+            return None;
+        }
+        // The will has waited in a session that was not at its node, until the next "online" was retained.
+        let later = self.arrived[number as usize..].iter().flatten().next();
+        if later
+            .is_some_and(|at| self.is_held(sent, *at) || case.has_moved(self.client, sent.at, *at))
+        {
+            return Some(Excuse::ReplacedWill);
+        }
         let is_overtaken = if device.roams {
             case.were_apart(&case.members, sent.at, next.opened)
         } else {
@@ -207,7 +222,7 @@ impl Flow<'_> {
             };
             case.during(sent.at, next.opened, &stops)
         };
-        (is_will(self.stream, number) && is_overtaken).then_some(Excuse::WillSkipped)
+        is_overtaken.then_some(Excuse::WillSkipped)
     }
 
     fn wrong(&self, verdict: &mut Verdict, check: Check, numbers: &[u32], what: &str) {

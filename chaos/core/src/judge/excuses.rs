@@ -19,6 +19,7 @@ pub enum Excuse {
     SessionMoved,
     HeldMessages,
     WillSkipped,
+    ReplacedWill,
     LateRetained,
     WrongClock,
     ShadowTakeover,
@@ -28,7 +29,7 @@ pub enum Excuse {
 }
 
 impl Excuse {
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::LostDisk,
         Self::UnknownFilter,
         Self::MemoryDurability,
@@ -43,6 +44,7 @@ impl Excuse {
         Self::SessionMoved,
         Self::HeldMessages,
         Self::WillSkipped,
+        Self::ReplacedWill,
         Self::LateRetained,
         Self::WrongClock,
         Self::ShadowTakeover,
@@ -109,6 +111,10 @@ impl Excuse {
             Self::WillSkipped => (
                 "docs/guides/cluster.md#presence",
                 "The old will is published before the new CONNACK, or not at all",
+            ),
+            Self::ReplacedWill => (
+                "docs/guides/one_broker.md#wills-and-presence",
+                "A will never replaces what a later connection of the same client id has retained",
             ),
             Self::LateRetained => (
                 SUBSCRIPTIONS,

@@ -1,6 +1,6 @@
 //! The check of local service: a node that runs accepts the messages of its clients, and delivers them to its subscriber.
 
-use super::case::{Case, TRANSIT, counted, end, time};
+use super::case::{Case, counted, end, time};
 use super::{Check, Excuse, Verdict, Violation};
 use crate::record::{Answer, PATIENCE, Sent};
 use crate::scenario::{Fault, NodeIndex};
@@ -59,7 +59,7 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
 fn excuse_refusal(case: &Case, sent: &Sent, at: Micros) -> Option<Excuse> {
     let places = case.places(sent.client as usize, sent.at, at);
     let is_full = |fault| matches!(fault, Fault::FullDisk { node } if places.contains(&node));
-    if case.during(sent.at.saturating_sub(TRANSIT), at, &is_full) {
+    if case.during(sent.at.saturating_sub(PATIENCE), at, &is_full) {
         return Some(Excuse::FullDisk);
     }
     case.record.has_refusing_queues.then_some(Excuse::RefusingQueue)

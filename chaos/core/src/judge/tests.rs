@@ -226,6 +226,11 @@ fn a_will_comes_before_the_next_online_and_never_for_an_open_connection() {
     run.expect(Check::Presence, 1, &[]);
     run.fault(Fault::Kill { node: A }, 110, 118);
     run.expect(Check::Presence, 0, &[(Excuse::WillSkipped, 1)]);
+    let mut run = presence(&[0, 2], 2);
+    run.fault(Fault::LoseDisk { node: C }, 105, 108);
+    run.expect(Check::Presence, 1, &[]);
+    run.fault(Fault::LoseDisk { node: B }, 105, 120);
+    run.expect(Check::Presence, 0, &[(Excuse::ReplacedWill, 1)]);
     let mut run = presence(&[0, 2, 1, 2], 2);
     run.expect(Check::Presence, 1, &[]);
     run.fault(cut(A, B), 105, 115);
