@@ -16,7 +16,8 @@ mod walks;
 /// A longer file holds a second thing.
 const LINES_PER_FILE_MAX: usize = 600;
 
-const SOURCES: [&str; 17] = [
+const SOURCES: [&str; 18] = [
+    "chaos",
     "embed",
     "examples",
     "core",

@@ -21,7 +21,7 @@ and are documented only there. `OUTPOST_BLESS=1 cargo tidy` writes this page fro
 const INTERNAL: &str = "tests/tidy/limits/internal.txt";
 
 /// Code that no node runs.
-const TRIALS: [&str; 5] = ["bench/", "simulations/", "tests/", "cli/src/lab/", "/tests"];
+const TRIALS: [&str; 6] = ["bench/", "chaos/", "simulations/", "tests/", "cli/src/lab/", "/tests"];
 
 /// The sections of the page. A limit belongs to the section with the longest matching beginning of its path.
 const SECTIONS: [(&str, &[&str]); 16] = [

@@ -130,15 +130,22 @@ impl Rig {
 
     /// Starts the members, lets the leaves join, and waits for all links.
     pub async fn start(&self, note: &dyn Fn(&str)) -> Result<(), String> {
-        let scenario = &self.view.scenario;
-        for (index, node) in self.nodes.iter().enumerate() {
-            if let Role::Leaf { hub } = scenario.nodes[index].role {
-                self.join(node, hub).await?;
+        let roles = self.view.scenario.nodes.iter().map(|node| node.role);
+        let all: Vec<_> = self.nodes.iter().zip(roles).collect();
+        let (members, leaves) = all.split_at(all.partition_point(|it| it.1 == Role::Member));
+        for group in [members, leaves] {
+            for (node, role) in group {
+                if let Role::Leaf { hub } = role {
+                    self.join(node, *hub).await?;
+                }
+                node.site.start()?;
             }
-            let site = &node.site;
-            self.serve(node).await.map_err(|why| site.with_log(&why))?;
-            let (name, pid, at) = (&site.name, site.pid().unwrap_or_default(), &site.address);
-            note(&format!("{name} is up: process {pid}, mqtt {}, http {}", at.mqtt, at.http));
+            for (node, _) in group {
+                let site = &node.site;
+                self.until_serving(node).await.map_err(|why| site.with_log(&why))?;
+                let (name, pid, at) = (&site.name, site.pid().unwrap_or_default(), &site.address);
+                note(&format!("{name} is up: process {pid}, mqtt {}, http {}", at.mqtt, at.http));
+            }
         }
         self.until_healthy(health::LINK_TIME_MAX)
             .await

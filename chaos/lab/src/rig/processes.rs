@@ -142,8 +142,12 @@ impl Rig {
     }
 
     /// Starts the process, and waits until it answers.
-    pub(super) async fn serve(&self, node: &Node) -> Result<(), String> {
+    async fn serve(&self, node: &Node) -> Result<(), String> {
         node.site.start()?;
+        self.until_serving(node).await
+    }
+
+    pub(super) async fn until_serving(&self, node: &Node) -> Result<(), String> {
         let is_over =
             || -> Look<'_> { Box::pin(async move { node.site.health().await != Ok(None) }) };
         if !self.patiently(PROCESS_TIME_MAX, &is_over).await {
