@@ -3,18 +3,16 @@
 use std::fs;
 use std::path::Path;
 
-use rustix::time::{ClockId, clock_gettime};
-
 use super::groups;
 
 /// The CPU time of the calling thread, microseconds.
 pub fn thread_us() -> u64 {
-    microseconds(ClockId::ThreadCPUTime)
+    microseconds(libc::CLOCK_THREAD_CPUTIME_ID)
 }
 
 /// The CPU time of all threads, microseconds.
 pub fn process_us() -> u64 {
-    microseconds(ClockId::ProcessCPUTime)
+    microseconds(libc::CLOCK_PROCESS_CPUTIME_ID)
 }
 
 /// The time in which the calling thread was ready and had no core, microseconds. 0 where the kernel does not count it.
@@ -51,8 +49,15 @@ fn quota(group: &Path) -> Option<f64> {
     Some(numbers.next()?? as f64 / numbers.next()?? as f64)
 }
 
-fn microseconds(clock: ClockId) -> u64 {
-    let time = clock_gettime(clock);
+/// rustix would look for the kernel's vDSO, which valgrind has unmapped, and the node would crash there.
+#[allow(unsafe_code, reason = "the C library has no safe form")]
+fn microseconds(clock: libc::clockid_t) -> u64 {
+    // SAFETY: a timespec is integers, for which zeros are valid, and the call writes only to that timespec.
+    let time = unsafe {
+        let mut time: libc::timespec = std::mem::zeroed();
+        libc::clock_gettime(clock, &raw mut time);
+        time
+    };
     time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1_000
 }
 

@@ -4,12 +4,11 @@ use std::collections::HashMap;
 
 use outpost_rule_engine::{ShadowsDown, Surroundings};
 use outpost_shadow::ShadowKey;
-use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::Handle;
 
 use super::Shared;
 use crate::shadow::{ShadowCommand, ShadowHandle};
-use crate::system::random;
+use crate::system::{cpu, random};
 
 /// Shadows that one round reads only once. A round with more reads them again.
 const CACHED_SHADOWS: usize = 256;
@@ -50,7 +49,6 @@ impl Surroundings for NodeSurroundings<'_> {
     }
 
     fn cpu_us(&mut self) -> u64 {
-        let time = clock_gettime(ClockId::ThreadCPUTime);
-        time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1_000
+        cpu::thread_us()
     }
 }
