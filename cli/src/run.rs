@@ -19,6 +19,7 @@ const WAITING: &str = "no listener is open yet, and clients are not served: see 
 pub(super) fn run(config: Config, sources: Sources, up: impl FnOnce(&Node)) -> Result<(), Failure> {
     log::init(&config.log);
     descriptors::raise_limit();
+    descriptors::prepare_table(config.limits.connections_max);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime =
         runtime.map_err(|why| Failure::new(format!("cannot start the runtime: {why}")))?;

@@ -145,6 +145,18 @@ async fn the_audit_log_cannot_be_shed() {
     assert!(checked.code != Some(0) && is_named, "{checked:?}");
 }
 
+#[cfg(target_os = "linux")]
+#[e2e]
+async fn a_node_has_room_for_the_descriptors_of_a_fleet_before_the_fleet_comes() {
+    let data = tempfile::tempdir().expect("a folder");
+    let dev = Dev::start(data.path()).await;
+    let status =
+        std::fs::read_to_string(format!("/proc/{}/status", dev.process.id())).expect("Linux");
+    let size = status.lines().find_map(|line| line.strip_prefix("FDSize:")?.trim().parse().ok());
+    assert!(size >= Some(1_024_u32), "{status}");
+    assert!(dev.process.terminate().await.success());
+}
+
 /// Floods the node until it has shed these steps. They stay in force until [`recover`].
 pub async fn shed(node: &TestNode, steps: &[&str]) {
     let seen = Arc::new(Seen::default());

@@ -12,6 +12,9 @@ use super::acceptor::Acceptor;
 /// take descriptors that the store needs, and it fails; higher: fewer clients.
 const KEPT: u64 = 768;
 
+/// Descriptors that the table is prepared for at most. Each takes eight bytes in the kernel.
+const PREPARED: u64 = 1 << 17;
+
 /// Raises the process's limit as far as the system allows.
 pub fn raise_limit() {
     let limit = getrlimit(Resource::Nofile);
@@ -19,6 +22,15 @@ pub fn raise_limit() {
         // In a sandbox that forbids this, the soft limit stays in force.
         let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
     }
+}
+
+/// Makes the kernel grow its table of descriptors now, for this many connections. Call it before other threads start: Linux
+/// then stops the accepting thread for tens of milliseconds each time the table doubles, and connected clients wait.
+pub fn prepare_table(connections: usize) {
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let highest = (connections as u64 + KEPT).min(PREPARED).min(limit).saturating_sub(1);
+    // After a failure the table grows on demand.
+    let _ = rustix::io::fcntl_dupfd_cloexec(io::stderr(), highest as i32);
 }
 
 /// The number of client sockets that leave enough descriptors for the node.
