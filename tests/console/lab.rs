@@ -1,4 +1,4 @@
-//! Cuts and merges, in `outpost lab cut --console` and in an ordinary cluster.
+//! Cuts and merges, in `outpost lab` with `--console` and in an ordinary cluster.
 
 use super::{assert_accessible, signed_in, visit};
 use crate::clusters::messages::{Site, linked};
@@ -38,6 +38,34 @@ async fn the_map_shows_the_cut_and_the_lanes_show_the_lost_value() {
     drop(interrupt);
     assert!(lab.wait().await.success());
     browser.shows("[role=alert]", "The node sends no live data").await;
+}
+
+#[e2e]
+async fn a_chaos_run_shows_its_fault_live_and_leaves_a_report_after_ctrl_c() {
+    let folder = tempfile::tempdir().expect("a folder");
+    std::fs::write(folder.path().join("cut.chaos"), "partition edge cloud for 1h")
+        .expect("written");
+    let mut lab = command();
+    lab.args("lab chaos cut.chaos --console".split(' ')).current_dir(folder.path());
+    lab.env("BROWSER", "true").env("TMPDIR", folder.path()).kill_on_drop(false);
+    let mut lab = Running::start(lab);
+    let interrupt = Interrupt(lab.id());
+    let browser = Browser::start().await;
+    let line = lab.says("the run, live").await;
+    let link = line.rsplit(' ').next().expect("a link");
+    browser.open(link);
+
+    browser.shows("h1", "Running").await;
+    browser.shows("[role=status]", "no violation · partition edge cloud for 1h").await;
+    browser.until("document.querySelectorAll('rect.network').length == 2").await;
+    browser.open(&format!("{link}node/0"));
+    browser.until("document.querySelector('.map') !== null").await;
+
+    drop(interrupt);
+    assert_eq!(lab.wait().await.code(), Some(3));
+    browser.open(&format!("file://{}/chaos-report.html", folder.path().display()));
+    browser.shows("h1", "Stopped").await;
+    browser.shows("td", "partition edge cloud for 1h").await;
 }
 
 #[e2e]
