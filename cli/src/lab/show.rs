@@ -127,7 +127,9 @@ impl Show {
     /// Prints what is new, and the present figures.
     pub fn tick(&mut self, view: &View) {
         let Some(watch) = self.watch.clone() else { return };
-        let (timeline, verdict) = (view.timeline.lock().clone(), watch.so_far());
+        // The judge locks the time line too, so the copy has a statement of its own.
+        let timeline = view.timeline.lock().clone();
+        let verdict = watch.so_far();
         for (mark, text) in self.printed.news(&watch, &timeline, &verdict) {
             self.line(mark, &text);
         }
