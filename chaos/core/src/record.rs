@@ -316,7 +316,7 @@ pub fn down(scenario: &Scenario, leaf: NodeIndex) -> Vec<String> {
     let mut filters = vec![format!("cmd/{}/#", scenario.name(leaf)), "all/#".to_owned()];
     let members = scenario.nodes.partition_point(|node| node.role == Role::Member);
     let next = if leaf + 1 < scenario.nodes.len() { leaf + 1 } else { members };
-    if next != leaf {
+    if next != leaf && leaf >= members {
         filters.push(format!("{}/chaos/q2/#", scenario.name(next)));
     }
     filters
