@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::api::Api;
 
+/// Connections of browsers that are served at the same time.
 pub const CONNECTIONS_MAX: usize = 64;
 const HEAD_BYTES_MAX: u64 = 64 * 1024;
 

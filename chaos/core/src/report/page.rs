@@ -82,7 +82,7 @@ impl Report {
         let origin = &self.origin;
         put!(out, "<p class=faint><code>{}</code><br>", Text(&origin.command));
         put!(out, "Outpost {} on {}. ", Text(&origin.version), Text(&origin.machine));
-        put!(out, "Seed {}. Second 0 is {}.", self.seed, Text(&origin.began_utc));
+        put!(out, "Seed {}. Second 0 is {} UTC.", self.seed, Text(&origin.began_utc));
         if let Some(after_s) = self.settled_after_s {
             put!(out, " The nodes had caught up {after_s:.1} s after the script's end.");
         }
