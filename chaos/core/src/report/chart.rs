@@ -30,9 +30,11 @@ pub enum Scale {
 }
 
 impl Axis {
-    /// A running report has room for the whole plan, so that its drawings stand still.
+    /// A running report grows by a minute at a time, so that its drawings stand still.
     pub fn of(report: &Report) -> Self {
-        let planned_s = if report.is_running() { report.planned_s } else { 0.0 };
+        let minutes = 1.0 + ((report.ended_s - report.began_s) / 60.0).floor();
+        let planned_s =
+            if report.is_running() { report.planned_s.min(60.0 * minutes) } else { 0.0 };
         Self {
             from_s: report.began_s,
             to_s: report.ended_s.max(report.began_s + planned_s.max(1.0)),
