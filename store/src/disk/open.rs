@@ -14,7 +14,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use fjall::config::{CompressionPolicy, PinningPolicy};
+use fjall::config::{
+    BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry, PinningPolicy,
+};
 use fjall::{CompressionType, Database, Keyspace, KeyspaceCreateOptions, LsmError, PersistMode};
 
 use super::quarantine::{KEYSPACES, QuarantineFolder};
@@ -304,9 +306,13 @@ fn open_engine(
             .filter_block_pinning_policy(PinningPolicy::all(true))
             .index_block_pinning_policy(PinningPolicy::all(true))
     };
-    // The engine would compress only in compactions, which the tables of a backlog never see.
-    let compressed =
-        || make().data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4));
+    // The engine would compress rows and shrink filters only in compactions, which the tables of a backlog never see.
+    let compressed = || {
+        let filter = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(10.0));
+        make()
+            .data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4))
+            .filter_policy(FilterPolicy::new([filter]))
+    };
     let spaces = Space::ALL.into_iter().map(|space| {
         let is_backlog = recent::SPACES.contains(&space);
         database.keyspace(space.name(), || if is_backlog { compressed() } else { make() })

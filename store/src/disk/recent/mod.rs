@@ -155,8 +155,7 @@ impl Engine {
         if matches!(*step, Step::Idle) && rows.is_over(1, bytes_max) {
             *step = first_step(&rows, rows.cut(bytes_max));
         }
-        // Memory is bounded because commits wait when the tables are this far behind.
-        let must_end = rows.is_over(2, bytes_max);
+        let must_end = rows.is_far_over(bytes_max);
         let moved = if must_end { usize::MAX } else { MOVED_AT_ONCE + MOVED_PER_CHANGE * changes };
         self.advance(&rows, step, moved, must_end)
     }
@@ -180,7 +179,7 @@ impl Engine {
         }
         // All new rows of a commit take one way, so that a reader finds no row without its body.
         has_puts &= bytes <= self.recent.bytes_max;
-        changes.sort_unstable_by_key(|(key, position, _)| (*key, *position));
+        changes.sort_unstable_by(|one, other| one.0.cmp(&other.0).then(one.1.cmp(&other.1)));
         let rows = self.recent.rows.read();
         let mut packer = Packer::with_capacity(if has_puts { bytes } else { 0 });
         for of_key in changes.chunk_by(|one, other| one.0 == other.0) {

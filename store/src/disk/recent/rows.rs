@@ -63,6 +63,13 @@ impl Rows {
         self.pack_bytes > times * bytes_max || self.packs.len() > times * PACKS_MAX
     }
 
+    /// Whether commits should wait until old packs can be deleted. That bounds memory. The packs that a growing backlog adds
+    /// meanwhile are flushed and thus written once more, so a backlog may add only a sixteenth.
+    pub(super) fn is_far_over(&self, bytes_max: usize) -> bool {
+        self.is_over(2, bytes_max)
+            || (self.is_backlog(bytes_max) && self.pack_bytes > bytes_max + bytes_max / 16)
+    }
+
     pub(super) fn contains(&self, key: Key) -> bool {
         self.places.contains_key(&key)
     }
@@ -118,7 +125,7 @@ impl Rows {
     /// The number below which packs should be retired: the older half, and the packs without live rows behind that half.
     /// When most rows stay, as in a growing backlog, waiting gains nothing and all packs go.
     pub(super) fn cut(&self, bytes_max: usize) -> u64 {
-        if self.live_bytes > bytes_max / 2 {
+        if self.is_backlog(bytes_max) {
             return self.next;
         }
         let mut bytes = self.pack_bytes;
@@ -160,6 +167,10 @@ impl Rows {
         while let Some(pack) = self.packs.pop_front_if(|pack| pack.number < cut) {
             self.pack_bytes -= pack.bytes;
         }
+    }
+
+    fn is_backlog(&self, bytes_max: usize) -> bool {
+        self.live_bytes > bytes_max / 2
     }
 
     fn value(&self, Place { pack, value }: &Place) -> &[u8] {

@@ -42,6 +42,17 @@ fn a_pack_reads_back_and_a_damaged_one_never_panics() {
 }
 
 #[test]
+fn a_pack_has_only_the_bytes_in_which_neighbours_differ() {
+    let rows = [b"head 1 tail", b"head 2 tail"];
+    let mut packer = Packer::default();
+    packer.add(Key::new(Space::Messages, b"key1").unwrap(), Some(&rows[0][..]));
+    packer.add(Key::new(Space::Messages, b"key2").unwrap(), Some(&rows[1][..]));
+    packer.add(Key::new(Space::Messages, b"key3").unwrap(), None);
+    let expected = [&b"\0\x05\x02key1\x01\0\x0bhead 1 tail"[..], b"\x04\x012\x06\x05\x012", b"\x04\x013\0"];
+    assert_eq!(packer.finish(), expected.concat());
+}
+
+#[test]
 fn keys_compare_like_their_bytes() {
     let mut dice = Dice(1);
     for _ in 0..10_000 {
@@ -99,7 +110,7 @@ fn rows_that_are_deleted_soon_reach_no_table_and_a_backlog_leaves_memory() {
         store.sync_all().unwrap();
         let engine = store.engine.read();
         let recent = &engine.as_ref().unwrap().recent;
-        assert!(!recent.rows.read().is_over(3, recent.bytes_max), "memory is bounded");
+        assert!(!recent.rows.read().is_over(2, recent.bytes_max), "memory is bounded");
     };
     let stored =
         || store.engine.read().as_ref().unwrap().space(Space::Messages).tree.approximate_len();
@@ -110,7 +121,9 @@ fn rows_that_are_deleted_soon_reach_no_table_and_a_backlog_leaves_memory() {
         write((first..first + 40).map(put).chain(delivered).collect());
     }
     assert_eq!(stored(), 0, "neither rows nor deletions");
-    (4_000..8_000).step_by(40).for_each(|first| write((first..first + 40).map(put).collect()));
+    for first in (4_000..8_000).step_by(40) {
+        write((first..first + 40).map(put).collect());
+    }
     assert!(stored() > 3_000, "{} rows", stored());
     let keys = store.scan_keys(Space::Messages, &[], &[], usize::MAX).unwrap();
     assert_eq!(keys, (3_920..8_000).map(key).collect::<Vec<_>>());
