@@ -48,7 +48,8 @@ fn a_pack_has_only_the_bytes_in_which_neighbours_differ() {
     packer.add(Key::new(Space::Messages, b"key1").unwrap(), Some(&rows[0][..]));
     packer.add(Key::new(Space::Messages, b"key2").unwrap(), Some(&rows[1][..]));
     packer.add(Key::new(Space::Messages, b"key3").unwrap(), None);
-    let expected = [&b"\0\x05\x02key1\x01\0\x0bhead 1 tail"[..], b"\x04\x012\x06\x05\x012", b"\x04\x013\0"];
+    let expected =
+        [&b"\0\x05\x02key1\x01\0\x0bhead 1 tail"[..], b"\x04\x012\x06\x05\x012", b"\x04\x013\0"];
     assert_eq!(packer.finish(), expected.concat());
 }
 
