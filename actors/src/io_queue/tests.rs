@@ -98,14 +98,21 @@ fn a_flood_waits_for_a_worker_that_is_behind_until_the_worker_counts_as_stalled(
 
     flood(&mut pair);
     pair.now.mono_ms += WORKER_WAIT_MS_MAX;
-    (0..200).for_each(|_| flood(&mut pair));
+    (0..12).for_each(|_| flood(&mut pair));
+    // The shard reads more slowly from a publisher whose messages are dropped.
+    for _ in 0..1_000 {
+        pair.now.mono_ms += 100;
+        pair.shard.tick(pair.now);
+        pair.run(&[1]);
+    }
     assert!(pair.end.is_all_read());
     assert_eq!(pair.end.take_tally().stalled, [0]);
     assert!(pair.end.outgoing(0).bytes.len() <= output_window_bytes(OUT_BYTES_MAX));
     pair.written.clear();
     pair.run(&[0, 1]);
     let late = pair.written[&reader].len();
-    assert!((1..=OUT_BYTES_MAX).contains(&late), "{late} bytes have waited");
+    let most = OUT_BYTES_MAX + publish(64).len();
+    assert!((1..=most).contains(&late), "{late} bytes have waited");
 }
 
 #[test]

@@ -130,6 +130,7 @@ impl IoThreads {
     /// Gives a new connection to the next thread. A connection cannot move later.
     pub fn assign(&mut self, accepted: Accepted, listening: &Arc<Listening>) {
         let count = self.mailboxes.len();
+        listening.limits.cost.set_threads(count);
         let mut in_turn = (self.next..self.next + count).map(|index| index % count);
         let has_room =
             |index: &usize| self.mailboxes[*index].tasks_waiting() < ARRIVALS_WAITING_MAX;
