@@ -220,7 +220,10 @@ impl Worker {
         }
         for order in orders {
             let (Order::Resume(id) | Order::Opened(id) | Order::Close(id) | Order::Refuse(id, _)) =
-                order;
+                order
+            else {
+                continue;
+            };
             let Some(socket) = self.sockets.get_mut(&id) else { continue };
             socket.is_paused &= order != Order::Resume(id);
             socket.is_closing |= matches!(order, Order::Close(_) | Order::Refuse(..));

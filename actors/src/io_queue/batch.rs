@@ -28,6 +28,8 @@ pub enum ToShard {
     },
     /// The worker has tried to write this many bytes since its start, to all connections together.
     Tried(u64),
+    /// Answers one [`ToWorker::Poll`]. The input that was in the sockets by then is before this record.
+    Polled,
     /// The stream has failed at a limit on the size of its input.
     TooLarge(ConnId),
     /// The last record of a connection.
@@ -63,6 +65,8 @@ pub enum ToWorker {
     Full(ConnId, Box<SocketAddr>),
     /// The shard waits for the reports about the bytes before this record.
     Report,
+    /// Read the sockets now, and answer.
+    Poll,
 }
 
 /// Records in their order, and the bytes that they refer to.

@@ -26,6 +26,8 @@ pub struct ShardEnd {
     resumed: VecDeque<ConnId>,
     /// Connections that wait for their share of a turn. Each is in the queue at most once.
     waiting: VecDeque<ConnId>,
+    /// In the order of their arrival. The limit of pending connections bounds the number.
+    successors: Vec<Successor>,
     /// Since when a worker is behind.
     held_since_ms: Option<u64>,
     tally: Tally,
@@ -51,6 +53,20 @@ struct Worker {
     outgoing: Batch<ToWorker>,
     backlog: Backlog,
     is_report_asked: bool,
+    polls_asked: u64,
+    polls_answered: u64,
+}
+
+/// A connection whose CONNECT would end an earlier one. A client may publish, disconnect and connect again at once. If the
+/// CONNECT came first through another worker, the shard would drop the last messages and publish the will. So the CONNECT
+/// waits until the earlier connection has been read.
+#[derive(Debug)]
+struct Successor {
+    conn: ConnId,
+    earlier: ConnId,
+    /// The number of the poll that it waits for, at the worker of the earlier connection.
+    poll: u64,
+    due_ms: u64,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,6 +98,7 @@ struct Entry {
     bytes: u32,
     period: u32,
     is_heavy: bool,
+    has_input: bool,
     is_pending: bool,
     is_paused: bool,
     is_waiting: bool,
@@ -102,6 +119,7 @@ impl ShardEnd {
             period: 0,
             resumed: VecDeque::new(),
             waiting: VecDeque::new(),
+            successors: Vec::new(),
             held_since_ms: None,
             tally: Tally::default(),
         }
@@ -120,6 +138,11 @@ impl ShardEnd {
                     entry.owed += count;
                     entry.needs_credit |= waits;
                     let conn = entry.conn;
+                    if !std::mem::replace(&mut entry.has_input, true)
+                        && let Some(earlier) = shard.replaced_by(bytes)
+                    {
+                        self.wait_behind(earlier, conn, now);
+                    }
                     self.read(conn, bytes, false, shard, now);
                 }
                 ToShard::Written { id, count, is_full } => {
@@ -131,6 +154,7 @@ impl ShardEnd {
                     }
                 }
                 ToShard::Tried(bytes) => self.workers[worker].backlog.handle_tried(bytes),
+                ToShard::Polled => self.workers[worker].polls_answered += 1,
                 ToShard::TooLarge(id) => {
                     if let Some(entry) = self.entry_of(worker, id) {
                         shard.input_too_large(entry.conn, now);
@@ -161,6 +185,7 @@ impl ShardEnd {
             bytes: 0,
             period: self.period,
             is_heavy: false,
+            has_input: false,
             is_pending: true,
             is_paused: false,
             is_waiting: false,
@@ -170,6 +195,18 @@ impl ShardEnd {
         // The shard has given up on the earlier connection in this turn, and its event is still to come.
         if let Some(earlier) = place(&mut self.entries, conn).replace(entry) {
             self.abort(&earlier);
+        }
+    }
+
+    fn wait_behind(&mut self, earlier: ConnId, conn: ConnId, now: Now) {
+        let Some(entry) = entry_in(&mut self.entries, earlier) else { return };
+        let worker = &mut self.workers[usize::from(entry.worker)];
+        worker.polls_asked += 1;
+        worker.outgoing.push_urgent(ToWorker::Poll);
+        let (poll, due_ms) = (worker.polls_asked, now.mono_ms + WORKER_WAIT_MS_MAX);
+        self.successors.push(Successor { conn, earlier, poll, due_ms });
+        if let Some(entry) = entry_in(&mut self.entries, conn) {
+            entry.is_waiting = true;
         }
     }
 
@@ -241,14 +278,15 @@ impl ShardEnd {
 
     /// The time at which [`Self::serve_waiting`] has work, unless a worker reports before.
     pub fn poll_timeout(&self) -> Option<u64> {
-        self.held_since_ms.map(|since_ms| since_ms + WORKER_WAIT_MS_MAX)
+        let held_ms = self.held_since_ms.map(|since_ms| since_ms + WORKER_WAIT_MS_MAX);
+        held_ms.into_iter().chain(self.successors.first().map(|first| first.due_ms)).min()
     }
 
     /// Reads from resumed connections. Then reads from waiting ones, unless a worker is behind: at least from one, then
     /// from more until the turn is used up.
     pub fn serve_waiting(&mut self, shard: &mut Shard, now: Now) {
         self.update_hold(now.mono_ms);
-        if self.poll_timeout().is_some_and(|due_ms| due_ms <= now.mono_ms) {
+        if self.held_since_ms.is_some_and(|since_ms| since_ms + WORKER_WAIT_MS_MAX <= now.mono_ms) {
             self.held_since_ms = None;
             for (index, worker) in self.workers.iter_mut().enumerate() {
                 if worker.backlog.handle_timeout() {
@@ -264,14 +302,31 @@ impl ShardEnd {
         }
         for served in 0..self.waiting.len() {
             if self.held_since_ms.is_some() || (served > 0 && self.share.is_used_up()) {
-                return;
+                break;
             }
-            let Some(conn) = self.waiting.pop_front() else { return };
-            if let Some(entry) = entry_in(&mut self.entries, conn) {
-                entry.is_waiting = false;
-            }
-            self.read(conn, &[], true, shard, now);
+            let Some(conn) = self.waiting.pop_front() else { break };
+            self.end_wait(conn, shard, now);
         }
+        let mut successors = std::mem::take(&mut self.successors);
+        successors.retain(|successor| {
+            let is_unread = entry_in(&mut self.entries, successor.earlier).is_some_and(|earlier| {
+                let worker = &self.workers[usize::from(earlier.worker)];
+                earlier.is_waiting || worker.polls_answered < successor.poll
+            });
+            let waits = is_unread && now.mono_ms < successor.due_ms;
+            if !waits {
+                self.end_wait(successor.conn, shard, now);
+            }
+            waits
+        });
+        self.successors = successors;
+    }
+
+    fn end_wait(&mut self, conn: ConnId, shard: &mut Shard, now: Now) {
+        if let Some(entry) = entry_in(&mut self.entries, conn) {
+            entry.is_waiting = false;
+        }
+        self.read(conn, &[], true, shard, now);
     }
 
     fn update_hold(&mut self, now_ms: u64) {

@@ -13,6 +13,7 @@ use crate::ports::{OpenGate, Origin};
 use crate::shard::{ConnId, Event, Shard, ShardConfig};
 
 const OUT_BYTES_MAX: usize = 16_384;
+const CONNACK: &[u8] = b"\x20\x02\x00\x00";
 const SUBSCRIBE: &[u8] = b"\x82\x06\x00\x01\x00\x01t\x00";
 const PINGREQ: &[u8] = b"\xc0\x00";
 const PINGRESP: &[u8] = b"\xd0\x00";
@@ -45,8 +46,12 @@ fn a_packet_larger_than_the_credit_arrives_and_a_close_follows_all_its_windows()
         pair.workers[1].receive(sender.1, part);
         pair.run(&[1]);
     }
-    // The same client id ends the reader's connection.
-    pair.connected(1, b'r');
+    // The same client id ends the reader's connection, although its worker does not answer.
+    let next = pair.open(1);
+    assert_eq!(pair.ask(next, &connect(b'r')), b"");
+    pair.now.mono_ms += WORKER_WAIT_MS_MAX;
+    pair.run(&[1]);
+    assert_eq!(pair.written[&next], CONNACK);
     pair.run(&[0, 1]);
     assert!(pair.closed[&reader] == large, "{} bytes before the close", pair.closed[&reader].len());
 }
@@ -64,6 +69,19 @@ fn the_last_bytes_of_a_lost_connection_are_read_over_several_turns() {
     assert_eq!(pair.written[&reader], publish(1));
     assert_eq!(pair.written[&next], b"", "the answers were for the earlier connection");
     assert_eq!(pair.end.conn_of(1, sender.1), None);
+}
+
+#[test]
+fn a_connect_does_not_overtake_the_last_bytes_of_the_same_client() {
+    let mut pair = Pair::new(8);
+    let (reader, earlier) = (pair.subscriber(1, b'r'), pair.connected(0, b's'));
+    let next = pair.open(1);
+    assert_eq!(pair.ask(next, &connect(b's')), b"");
+    pair.worker_turn(0);
+    pair.workers[0].receive(earlier.1, &[&publish(1)[..], DISCONNECT].concat());
+    pair.run(&[0, 1]);
+    assert_eq!(pair.written[&reader], publish(1));
+    assert_eq!(pair.written[&next], CONNACK);
 }
 
 #[test]
@@ -166,7 +184,7 @@ impl Pair {
 
     fn connected(&mut self, worker: usize, name: u8) -> Client {
         let client = self.open(worker);
-        assert_eq!(self.ask(client, &connect(name)), b"\x20\x02\x00\x00");
+        assert_eq!(self.ask(client, &connect(name)), CONNACK);
         client
     }
 

@@ -20,6 +20,8 @@ pub enum Order {
     Close(ConnId),
     /// Count the connection from this address as refused, and drop it.
     Refuse(ConnId, SocketAddr),
+    /// Ask the system for ready sockets, and read them in this turn.
+    Poll,
 }
 
 /// The driver goes round in turns: [`Self::take`], the orders, the writes of [`Self::poll_flush`], reads, and
@@ -35,6 +37,7 @@ pub struct WorkerEnd {
     taken_bytes: u64,
     tried_bytes: u64,
     is_report_due: bool,
+    polls_due: usize,
 }
 
 #[derive(Debug)]
@@ -62,6 +65,7 @@ impl WorkerEnd {
             taken_bytes: 0,
             tried_bytes: 0,
             is_report_due: false,
+            polls_due: 0,
         }
     }
 
@@ -157,6 +161,10 @@ impl WorkerEnd {
                 }
                 ToWorker::Full(id, remote) => orders.push(Order::Refuse(id, *remote)),
                 ToWorker::Report => self.is_report_due = true,
+                ToWorker::Poll => {
+                    orders.extend((self.polls_due == 0).then_some(Order::Poll));
+                    self.polls_due += 1;
+                }
             }
         }
         batch.clear();
@@ -212,6 +220,9 @@ impl WorkerEnd {
                 self.outgoing.records.push(ToShard::Tried(self.tried_bytes));
             }
             self.outgoing.is_urgent |= std::mem::take(&mut self.is_report_due);
+        }
+        for _ in 0..std::mem::take(&mut self.polls_due) {
+            self.outgoing.push_urgent(ToShard::Polled);
         }
         &mut self.outgoing
     }

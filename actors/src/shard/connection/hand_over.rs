@@ -4,6 +4,8 @@
 use bytes::Bytes;
 use outpost_flow::{Class, Pressure};
 use outpost_model::Now;
+use outpost_mqtt::codec::Decoder;
+use outpost_mqtt::packet::Packet;
 
 use crate::io_queue::output_window_bytes;
 use crate::out_buffer::BY_REFERENCE_BYTES;
@@ -106,6 +108,13 @@ impl Shard {
         connection.out = crate::out_buffer::OutBuffer::default();
         (connection.in_transit, connection.flush_asked) = (0, false);
         self.handle_room(conn, 0, false);
+    }
+
+    /// The open connection with the client id of the CONNECT that `input` begins with.
+    pub(crate) fn replaced_by(&self, mut input: &[u8]) -> Option<ConnId> {
+        let packet = Decoder::new(self.config.session.packet_bytes_max).decode(&mut input);
+        let Ok(Some(Packet::Connect(connect))) = packet else { return None };
+        self.sessions.get(self.session_of(&connect.client_id)?)?.conn
     }
 
     /// The driver holds this many bytes of a connection that the shard has not used.

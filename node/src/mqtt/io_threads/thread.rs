@@ -108,8 +108,8 @@ impl IoThread {
         let _tasks = self.tasks.enter();
         loop {
             let began_us = now_us();
-            if self.turn().is_break() {
-                return Ok(());
+            if let ControlFlow::Break(result) = self.turn() {
+                return result;
             }
             self.pause(began_us);
             if !self.has_work() {
@@ -127,7 +127,7 @@ impl IoThread {
     }
 
     /// `Break`: the thread ends.
-    fn turn(&mut self) -> ControlFlow<()> {
+    fn turn(&mut self) -> ControlFlow<io::Result<()>> {
         if self.mailbox.for_worker.take() {
             self.take_mail()?;
         }
@@ -152,13 +152,15 @@ impl IoThread {
         ControlFlow::Continue(())
     }
 
-    fn take_mail(&mut self) -> ControlFlow<()> {
+    fn take_mail(&mut self) -> ControlFlow<io::Result<()>> {
         // The tasks first: the last batch was sent before the task to stop.
         let tasks = self.mailbox.take_tasks();
         self.mailbox.take_for_worker(&mut self.incoming);
         let written_bytes = self.port.end.borrow_mut().take(&mut self.incoming, &mut self.orders);
         self.mailbox.stats.output_bytes.fetch_add(written_bytes, Ordering::Relaxed);
-        self.orders.drain(..).for_each(|order| self.worker.carry_out(order));
+        if let Err(error) = self.orders.drain(..).try_for_each(|it| self.worker.carry_out(it)) {
+            return ControlFlow::Break(Err(error));
+        }
         self.worker.flush_all();
         for task in tasks {
             match task {
@@ -174,7 +176,7 @@ impl IoThread {
                 Task::Stop => {
                     // Shuts down the streams that the shard has closed.
                     self.worker.serve_ready();
-                    return ControlFlow::Break(());
+                    return ControlFlow::Break(Ok(()));
                 }
             }
         }

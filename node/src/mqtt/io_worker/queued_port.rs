@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::ops::DerefMut;
+use std::time::Duration;
 
 use outpost_actors::io_queue::{Arrival, INPUT_CREDIT_BYTES, Order, WorkerEnd};
 use outpost_actors::out_buffer::OutBuffer;
@@ -27,8 +28,11 @@ impl Default for QueuedPort {
 }
 
 impl IoWorker<QueuedPort> {
-    pub fn carry_out(&self, order: Order) {
+    /// # Errors
+    /// The system's error when it cannot report events any more.
+    pub fn carry_out(&self, order: Order) -> io::Result<()> {
         match order {
+            Order::Poll => return self.reactor.wait(Some(Duration::ZERO), &self.thread_waker),
             Order::Resume(id) => self.with_connection(id, Connection::resume),
             Order::Opened(id) => self.with_connection(id, |opened| opened.end_pending(self)),
             Order::Close(id) => self.with_connection(id, Connection::close),
@@ -39,6 +43,7 @@ impl IoWorker<QueuedPort> {
                 self.connection_lost(id);
             }),
         };
+        Ok(())
     }
 }
 
