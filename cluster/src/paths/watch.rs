@@ -209,6 +209,12 @@ impl<'a> PathWatch<'a> {
     }
 }
 
+impl Drop for PathWatch<'_> {
+    fn drop(&mut self) {
+        self.loss().watch.handle_link_end();
+    }
+}
+
 /// Whether probes can reach the link's path. They cannot pass a proxy.
 pub(super) fn is_judged(context: &Context, link: &LinkHandle) -> bool {
     let (tunnels, connection) = (&context.tunnels, &link.shared().connection);

@@ -55,6 +55,20 @@ fn suspicion_comes_after_a_second_and_the_alarm_after_four() {
 }
 
 #[test]
+fn links_that_end_during_loss_bring_the_alarm_sooner() {
+    let samples_to_alarm = |lost_before_end, ends| {
+        let mut watch = LossWatch::default();
+        for _ in 0..ends {
+            watch.handle_sample(10, lost_before_end);
+            watch.handle_link_end();
+        }
+        (1..100).find(|_| watch.handle_sample(10, 4).is_some())
+    };
+    assert_eq!([0, 1, 2, 3].map(|ends| samples_to_alarm(4, ends)), [21, 10, 3, 2].map(Some));
+    assert_eq!(samples_to_alarm(0, 3), Some(21), "restarts of the peer are no sign of loss");
+}
+
+#[test]
 fn outages_of_two_seconds_move_nothing() {
     let mut world = World::new(3, &[(UDP, 0), (TLS, 0)]);
     for (percent, ms) in [(100, 2_000), (3, 20_000)].repeat(100) {
