@@ -9,6 +9,8 @@ use crate::sink::{LinkHandle, LinkQuality};
 
 /// A shorter round trip is that of a local network.
 const DISTANT_RTT: Duration = Duration::from_millis(5);
+/// A longer mean round trip shows a queue. A shorter one may come from delayed acknowledgements or from a busy machine.
+const QUEUEING_RTT: Duration = Duration::from_millis(30);
 /// A link that carries more bytes a second would wait for the compressor of a small machine.
 const FAST_BYTES_S: f64 = 4e6;
 /// Pause after a short compressed write. Frames gather meanwhile, and compress better together.
@@ -39,8 +41,9 @@ impl Compressor {
     }
 }
 
-fn is_slow(LinkQuality { rtt, window_bytes, .. }: LinkQuality) -> bool {
-    rtt >= DISTANT_RTT && (window_bytes as f64) < FAST_BYTES_S * rtt.as_secs_f64()
+fn is_slow(LinkQuality { rtt, shortest_rtt, window_bytes, .. }: LinkQuality) -> bool {
+    let is_distant = shortest_rtt >= DISTANT_RTT || rtt >= QUEUEING_RTT;
+    is_distant && (window_bytes as f64) < FAST_BYTES_S * rtt.as_secs_f64()
 }
 
 #[cfg(test)]
@@ -49,10 +52,11 @@ mod tests {
 
     #[test]
     fn only_slow_distant_links_are_compressed() {
-        let slow = |ms, window_bytes| {
-            is_slow(LinkQuality { rtt: Duration::from_millis(ms), window_bytes, sent: 0, lost: 0 })
+        let slow = |ms: [u64; 2], window_bytes| {
+            let [shortest_rtt, rtt] = ms.map(Duration::from_millis);
+            is_slow(LinkQuality { rtt, shortest_rtt, window_bytes, sent: 0, lost: 0 })
         };
-        assert!(slow(300, 100_000) && slow(20, 12_000));
-        assert!(!slow(1, 2_400) && !slow(20, 1_000_000));
+        assert!(slow([300; 2], 100_000) && slow([20; 2], 12_000) && slow([1, 40], 12_000));
+        assert!(!slow([1; 2], 2_400) && !slow([20; 2], 1_000_000) && !slow([1, 8], 12_000));
     }
 }

@@ -100,6 +100,7 @@ pub enum LinkFull {
 pub struct LinkQuality {
     /// Estimated round trip.
     pub rtt: Duration,
+    pub shortest_rtt: Duration,
     pub sent: u64,
     /// Packets counted as lost.
     pub lost: u64,
@@ -214,6 +215,7 @@ impl LinkHandle {
         let path = self.0.connection.stats().path;
         LinkQuality {
             rtt: path.rtt,
+            shortest_rtt: path.min_rtt,
             sent: path.sent_packets,
             lost: path.lost_packets,
             window_bytes: path.cwnd,
