@@ -244,9 +244,8 @@ async fn write_lane(link: LinkHandle, lane: Lane, mut stream: SendStream) {
     let mut written_at: Option<Duration> = None;
     loop {
         let (frames, now) = (queue.next().await, began.elapsed());
-        let now_ms = now.as_millis() as u64;
-        let is_shared = packer.is_shared(&frames, now_ms);
-        let bytes = packer.pack(&frames, is_shared, now_ms);
+        let has_circuits = queue.lock().has_circuits();
+        let bytes = packer.pack(&frames, has_circuits, now.as_millis() as u64);
         let length = bytes.len();
         if stream.write_chunk(compressor.pack(&link, bytes)).await.is_err() {
             return;

@@ -128,8 +128,7 @@ impl World {
             if forgets {
                 end.packer = Packer::default();
             }
-            let is_shared = end.packer.is_shared(&frames, now_ms);
-            let bytes = end.packer.pack(&frames, is_shared, now_ms);
+            let bytes = end.packer.pack(&frames, end.queue.has_circuits(), now_ms);
             if self.stage == Stage::Probe {
                 self.crossings.record((self.nodes[node].id, link), &frames, &bytes);
             }

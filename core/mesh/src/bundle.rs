@@ -51,8 +51,6 @@ pub struct Packer {
     index: HashMap<Bytes, (u64, u64)>,
     /// New frames so far.
     count: u64,
-    /// The time of the last frame of a circuit.
-    circuit_ms: Option<u64>,
 }
 
 /// The receiving end of a lane.
@@ -68,19 +66,11 @@ struct Recent {
 }
 
 impl Packer {
-    /// Whether circuits use this lane, by these frames or by recent ones. Only then can a remembered frame be repeated.
-    pub fn is_shared(&mut self, frames: &[(Label, Bytes)], now_ms: u64) -> bool {
-        if frames.iter().any(|(label, _)| *label != DIRECT) {
-            self.circuit_ms = Some(now_ms);
-        }
-        self.circuit_ms.is_some_and(|ms| now_ms <= ms + RECENT_MS)
-    }
-
-    /// The bytes to write for frames from [`SendQueue::take`](crate::SendQueue::take). On a lane that is not shared, these are the
+    /// The bytes to write for frames from [`SendQueue::take`](crate::SendQueue::take). On a link without circuits these are the
     /// frames themselves.
-    pub fn pack(&mut self, frames: &[(Label, Bytes)], is_shared: bool, now_ms: u64) -> Bytes {
+    pub fn pack(&mut self, frames: &[(Label, Bytes)], has_circuits: bool, now_ms: u64) -> Bytes {
         let is_plain = |(label, frame): &(Label, Bytes)| *label == DIRECT && !frame.is_empty();
-        if !is_shared && frames.iter().all(is_plain) {
+        if !has_circuits && frames.iter().all(is_plain) {
             return match frames {
                 [(_, frame)] => frame.clone(),
                 _ => frames.iter().map(|(_, frame)| &frame[..]).collect::<Vec<_>>().concat().into(),
@@ -253,14 +243,6 @@ mod tests {
     fn a_link_without_circuits_carries_plain_frames() {
         let frames = [(DIRECT, Bytes::from("ab")), (DIRECT, Bytes::from("ab"))];
         assert_eq!(Packer::default().pack(&frames, false, 0), "abab");
-    }
-
-    #[test]
-    fn a_lane_is_shared_while_circuits_have_sent_on_it_recently() {
-        let mut packer = Packer::default();
-        let writes = [(DIRECT, 0), (1, 5), (DIRECT, RECENT_MS + 5), (DIRECT, RECENT_MS + 6)];
-        let shared = writes.map(|(label, ms)| packer.is_shared(&[(label, frame(1, 2, 50))], ms));
-        assert_eq!(shared, [false, true, true, false]);
     }
 
     proptest! {

@@ -119,6 +119,10 @@ impl SendQueue {
         self.turns.is_empty()
     }
 
+    pub fn has_circuits(&self) -> bool {
+        self.flows.len() > 1
+    }
+
     pub fn bytes(&self, label: Label) -> usize {
         self.flows.get(&label).map_or(0, |flow| flow.bytes)
     }
