@@ -31,6 +31,9 @@ use crate::ports::{Claim, Ports};
 use crate::site::{self, Place, Plan, Site};
 use crate::view::{Clock, View};
 
+/// Tries of `outpost leaf join`. The command waits only three seconds for the hub, and the machine may be busy.
+const JOINS_MAX: usize = 10;
+
 /// What differs from node to node.
 #[derive(Debug)]
 pub struct Outfit {
@@ -161,7 +164,14 @@ impl Rig {
         add.extend(leaf.share.iter().map(String::as_str));
         let line = self.nodes[hub].site.outpost(&add).await?;
         let words = line.split_whitespace().skip_while(|word| *word != "leaf");
-        leaf.site.outpost(&words.chain(["--dir", ".", "--no-start"]).collect::<Vec<_>>()).await?;
+        let join: Vec<&str> = words.chain(["--dir", ".", "--no-start"]).collect();
+        let mut tries = 1;
+        while let Err(why) = leaf.site.outpost(&join).await {
+            if tries == JOINS_MAX {
+                return Err(why);
+            }
+            tries += 1;
+        }
         let written = leaf.site.file("conf.d");
         std::fs::remove_dir_all(&written)
             .map_err(|why| format!("cannot remove {}: {why}", written.display()))
