@@ -49,9 +49,10 @@ async fn each_fault_is_seen_to_take_effect() {
 #[e2e]
 async fn a_node_that_dies_by_itself_is_a_violation_and_its_folder_is_kept() {
     let folder = tempfile::tempdir().expect("a folder");
-    let mut running = Running::start(lab(folder.path(), "nodes solo\nwait 2s", "--json"));
+    let mut running =
+        Running::start(lab(folder.path(), "nodes solo\npause solo for 1ms\nwait 4s", "--json"));
     let node = process_in(&running.logs("solo is up").await);
-    running.logs("all nodes are linked").await;
+    running.logs("healed pause solo").await;
     let log = running.err.clone();
     Command::new("kill").args(["-KILL", &node]).status().await.expect("kill is there");
     running.logs("ended by itself (signal 9)").await;
