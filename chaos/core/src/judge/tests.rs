@@ -305,7 +305,10 @@ fn the_last_message_at_a_subscriber_is_the_retained_one() {
         let subscriber = run.client("subscriber", C, &["#"]);
         run.arrive_in_time(0, subscriber, &[0, 1]);
         run.arrive(0, subscriber, last, 130);
+        run.record.drops.push(Dropped { node: LEAF, at: s(131), count: 1 });
         run.expect(Check::Retained, wrong, &[]);
+        run.record.drops[0].node = C;
+        run.expect(Check::Retained, 0, &[(Excuse::FullQueue, 1)][..wrong as usize]);
     }
 }
 

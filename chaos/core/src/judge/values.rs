@@ -175,11 +175,16 @@ fn check_subscribers(case: &Case, verdict: &mut Verdict, check: Check, index: St
             continue;
         };
         let (seen, kept) = (Some(last.number).filter(|it| *it != REMOVED), value(state, index));
+        let is_on_way = |node| {
+            stream.sent.iter().any(|it| case.route(it.node(), subscriber.node).contains(&node))
+        };
         // A node that lacks an acknowledged value has its violation already.
         if seen == kept {
             verdict.right(check, 1);
         } else if case.losses.iter().any(|it| it.lost_data && end(it) >= last.at) {
             verdict.excuse(check, Excuse::LostDisk);
+        } else if case.record.drops.iter().any(|it| it.at >= last.at && is_on_way(it.node)) {
+            verdict.excuse(check, Excuse::FullQueue);
         } else if newer(case, stream, kept).is_ok() && stream.reaches(case.scenario, state.node) {
             let (name, node, topic) = (&subscriber.name, case.node(state.node), &stream.topic);
             let (last_seen, at) = (shown(stream, seen), time(last.at));
