@@ -58,32 +58,33 @@ impl Excuse {
         self.source().1
     }
 
+    /// The path of the page below the folder of the docs.
     pub fn page(self) -> &'static str {
         self.source().0
     }
 
     fn source(self) -> (&'static str, &'static str) {
-        const MESSAGES: &str = "docs/guides/one_broker.md#messages";
-        const SUBSCRIPTIONS: &str = "docs/guides/one_broker.md#subscriptions";
+        const MESSAGES: &str = "guides/one_broker.md#messages";
+        const SUBSCRIPTIONS: &str = "guides/one_broker.md#subscriptions";
         match self {
             Self::LostDisk => (MESSAGES, "Messages that only a destroyed disk held are lost"),
             Self::UnknownFilter => {
                 (SUBSCRIPTIONS, "does not keep messages for a filter that it lacks")
             }
             Self::MemoryDurability => (
-                "docs/guides/durability.md#acknowledgements",
+                "guides/durability.md#acknowledgements",
                 "With `\"memory\"`, a power cut can lose acknowledged messages",
             ),
             Self::FullQueue => (
-                "docs/guides/overload.md#full-queues",
+                "guides/overload.md#full-queues",
                 "The node drops the oldest unsent messages of that queue",
             ),
             Self::RefusingQueue => (
-                "docs/guides/overload.md#other-policies",
+                "guides/overload.md#other-policies",
                 "MQTT 5 publishers get 0x97 in PUBACK or PUBREC",
             ),
             Self::FullDisk => (
-                "docs/guides/durability.md#full-disks",
+                "guides/durability.md#full-disks",
                 "refuses or delays only the requests that need the disk",
             ),
             Self::CleanSession => {
@@ -98,7 +99,7 @@ impl Excuse {
                 "QoS 2 may arrive twice when a second node stops before the first one has caught up",
             ),
             Self::BackBeforeLink => (
-                "docs/decisions/0011-sessions-follow-clients.md",
+                "decisions/0011-sessions-follow-clients.md",
                 "a client returns to its restarted node before that node has a link",
             ),
             Self::SessionMoved => (
@@ -106,38 +107,36 @@ impl Excuse {
                 "Around the move of a session, new messages may overtake queued ones",
             ),
             Self::HeldMessages => {
-                ("docs/decisions/0045-messages-belong-to-receivers.md", "may follow newer messages")
+                ("decisions/0045-messages-belong-to-receivers.md", "may follow newer messages")
             }
             Self::WillSkipped => (
-                "docs/guides/cluster.md#presence",
+                "guides/cluster.md#presence",
                 "The old will is published before the new CONNACK, or not at all",
             ),
             Self::ReplacedWill => (
-                "docs/guides/one_broker.md#wills-and-presence",
+                "guides/one_broker.md#wills-and-presence",
                 "A will never replaces what a later connection of the same client id has retained",
             ),
             Self::LateRetained => (
                 SUBSCRIPTIONS,
                 "After a cut, an older retained message may arrive behind a newer one",
             ),
-            Self::WrongClock => (
-                "docs/guides/shadows.md#wrong-clocks",
-                "Stamps decide which of two writes is later",
-            ),
+            Self::WrongClock => {
+                ("guides/shadows.md#wrong-clocks", "Stamps decide which of two writes is later")
+            }
             Self::ShadowTakeover => (
-                "docs/guides/shadows.md#the-home-of-a-shadow",
+                "guides/shadows.md#the-home-of-a-shadow",
                 "Reports of the device there win over those at the old home",
             ),
-            Self::WindowClock => (
-                "docs/reference/rule_sql.md#windows",
-                "at each multiple of the length since 1970 UTC",
-            ),
+            Self::WindowClock => {
+                ("reference/rule_sql.md#windows", "at each multiple of the length since 1970 UTC")
+            }
             Self::SiteBacklog => (
-                "docs/guides/leaves.md#rules",
+                "guides/leaves.md#rules",
                 "a backlog gives second results for windows that had closed",
             ),
             Self::OwnDowntime => (
-                "docs/guides/health.md#states-and-causes",
+                "guides/health.md#states-and-causes",
                 "After a restart each device has a full limit, and at least 150 s",
             ),
         }

@@ -530,11 +530,12 @@ fn latencies_are_those_of_the_asked_time() {
 #[test]
 fn each_excuse_quotes_its_page_and_the_reference_lists_it() {
     let read = |page: &str| {
-        let text = std::fs::read_to_string(format!("{}/../../{page}", env!("CARGO_MANIFEST_DIR")))
-            .expect(page);
+        let text =
+            std::fs::read_to_string(format!("{}/../../docs/{page}", env!("CARGO_MANIFEST_DIR")))
+                .expect(page);
         text.split_whitespace().collect::<Vec<_>>().join(" ")
     };
-    let reference = read("docs/reference/chaos_checks.md");
+    let reference = read("reference/chaos_checks.md");
     for excuse in Excuse::ALL {
         let page = excuse.page().split('#').next().unwrap();
         assert!(read(page).contains(excuse.limit()), "{page} no longer states: {}", excuse.limit());
