@@ -12,8 +12,8 @@ use outpost_chaos::record::{Answer, Client, ClientIndex, Connection, Kind, Strea
 use outpost_chaos::scenario::NodeIndex;
 use parking_lot::Mutex;
 use rumqttc::{
-    AsyncClient, Event, EventLoop, Incoming, LastWill, PublishOptions, PublishResult, QoS,
-    SubscribeFilterInput, SubscribeReasonCode,
+    AsyncClient, ConnectionError, Event, EventLoop, Incoming, LastWill, PublishOptions,
+    PublishResult, QoS, SubscribeFilterInput, SubscribeReasonCode,
 };
 use tokio::time::{Instant, sleep, timeout};
 
@@ -140,9 +140,14 @@ impl Session {
             ));
             (habit.presence.clone(), online, will)
         });
-        let Ok(Event::Incoming(Incoming::ConnAck(connack))) = self.events.poll().await else {
-            self.events.clean();
-            return false;
+        let connack = match self.events.poll().await {
+            Ok(Event::Incoming(Incoming::ConnAck(connack))) => connack,
+            failed => {
+                // A CONNECT without an answer may have created an empty session, which the next CONNACK calls present.
+                self.is_subscribed &= matches!(&failed, Err(why) if is_refusal(why));
+                self.events.clean();
+                return false;
+            }
         };
         self.events.options.set_clean_start(!self.is_persistent);
         let connection = Connection {
@@ -307,6 +312,13 @@ impl Link {
                 link.book.answer(id, code);
             }
         });
+    }
+}
+
+fn is_refusal(why: &ConnectionError) -> bool {
+    match why {
+        ConnectionError::Io(why) => why.kind() == std::io::ErrorKind::ConnectionRefused,
+        other => matches!(other, ConnectionError::ConnectionRefused(_)),
     }
 }
 
