@@ -260,6 +260,39 @@ fn a_client_of_two_separated_nodes_gets_each_qos_2_message_once() {
 }
 
 #[test]
+fn a_packet_id_is_released_when_its_message_has_also_come_from_its_publishers_node() {
+    // The link returns, and the client moves after some syncs. The bits of `order` say which node syncs.
+    for (syncs, order) in (0..3).flat_map(|syncs| (0..1 << syncs).map(move |order| (syncs, order)))
+    {
+        let case = format!("{syncs} syncs in the order {order:b}");
+        let (mut world, _) = cluster_with_client_away(2, "t", 2);
+        world.sync();
+        world.cut_link();
+        // A backlog in the outbox delays the two messages below.
+        let sender = world.connect_to(1, fleeting("o"));
+        send(&mut world, sender, "t", (100, 2_500), 1);
+        let (client, present) = resume(&mut world, 1, "c");
+        assert!(!present);
+        world.subscribe(client, "t", 2);
+        send(&mut world, sender, "t", (1, 2), 2);
+        world.sync();
+        assert_eq!(take_and_be_cut_off(&mut world, client), numbers(1, 2));
+        world.heal();
+        world.pump();
+        (0..syncs).for_each(|step| sync_one(&mut world, order >> step & 1));
+        let (client, _) = resume(&mut world, 0, "c");
+        rest(&mut world);
+        world.drain(client); // the client was on both sides of a cut, so the two messages may come again
+        rest(&mut world);
+        let (client, _) = resume(&mut world, 1, "c");
+        let sender = world.connect_to(1, fleeting("s"));
+        send(&mut world, sender, "t", (3, 6), 2);
+        let got = world.drain(client);
+        assert_eq!(got[got.len().saturating_sub(4)..], numbers(3, 6), "{case}");
+    }
+}
+
+#[test]
 fn merged_subscriptions_keep_the_higher_qos() {
     let mut world = cluster(2);
     let client = world.connect_to(0, v5("c"));

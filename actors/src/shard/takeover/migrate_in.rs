@@ -18,7 +18,7 @@ use crate::shard::routing::subscribe::options_of;
 use crate::shard::scheduler::CellMsg;
 use crate::shard::session::queue::queue_key;
 use crate::shard::takeover::given::{Given, given_of};
-use crate::shard::takeover::migrations::{Arrived, Arriving, Asked, Leaving, MigrationState};
+use crate::shard::takeover::migrations::{Arrived, Arriving, Leaving, MigrationState};
 use crate::shard::{LogLevel, NAME_BYTES_MAX, Shard};
 
 /// Highest sequence number accepted from a peer. No session has had so many deliveries, and this node's own numbers must fit
@@ -215,9 +215,12 @@ impl Shard {
         };
         // A client may hold two packet ids for one message: it got the message as a retained one too.
         let is_held_retained = record.retain && holds_id(seq, record);
-        if !is_held_retained && self.was_seen(session, record) {
+        let is_seen = !is_held_retained && self.was_seen(session, record);
+        if is_seen && !holds_id(seq, record) {
             return self.ledger.drop_unqueued(DropReason::Looped, 1);
         }
+        // Without its PUBREL, the client would take the next message with this packet id for a repeat.
+        let progress = if is_seen { SendProgress::Released } else { record.progress() };
         self.ledger.owed += 1;
         let cost_bytes = message.cost_bytes() as u64;
         let slot = &mut self.sessions[session];
@@ -229,7 +232,7 @@ impl Shard {
         self.add_to_node_queue(cost_bytes);
         self.charge_queue(session);
         self.mark_queue(session);
-        self.write_delivery(session, &delivery, record.progress());
+        self.write_delivery(session, &delivery, progress);
         self.journal.need_body(message);
         // Later rows may be on disk earlier, so the client waits until all can be read.
         let step = self.takeover.migrations.next_step();
@@ -237,7 +240,7 @@ impl Shard {
             arrived.step = Some(step);
             self.journal.hold_for_reading(AfterSync::Arrive { session, step });
         } else if !self.is_migrating(session) {
-            self.send(cell, CellMsg::Restored(delivery, record.progress()));
+            self.send(cell, CellMsg::Restored(delivery, progress));
             self.run_cells();
         }
     }
@@ -443,140 +446,6 @@ impl Shard {
             }
         }
         self.admit_waiting(&client_id);
-    }
-
-    /// A client has connected whose session was at another node, which may still send parts.
-    pub(crate) fn expect_after_connect(&mut self, session: u32) {
-        if self.is_alone() {
-            return;
-        }
-        self.keep_receipts_if_lost(session);
-        if self.expects_more(&self.sessions[session].client_id) {
-            self.expect_more(session);
-        }
-    }
-
-    pub(crate) fn expect_more(&mut self, session: u32) {
-        let stay = self.takeover.migrations.next_step();
-        let arrived = Arrived { stay, ..Arrived::default() };
-        self.takeover.migrations.all.entry(session).or_insert(MigrationState::Arrived(arrived));
-        self.keep_receipts_if_delayed(session);
-        self.takeover.recheck();
-    }
-
-    /// Sends barriers to nodes that may not know the subscriptions of an arrived session yet, and writes to the directory which
-    /// nodes do.
-    pub(crate) fn announce_arrival(&mut self, session: u32, barriers: &mut Asked) {
-        let Some(slot) = self.sessions.get(session) else { return };
-        let client_id = slot.client_id();
-        if !self.expects_more(&client_id) {
-            return self.end_arrival(session, barriers);
-        }
-        self.keep_receipts_if_delayed(session);
-        let migration = self.migration(self.config.node, &client_id);
-        let Some(mut migration) = migration.filter(|migration| !migration.received_from.is_empty())
-        else {
-            return;
-        };
-        let Some(arrived) = self.takeover.migrations.arrived_mut(session) else { return };
-        let mut asked = std::mem::take(&mut arrived.asked);
-        let nodes = self.peers.ids().filter(|node| !migration.known_by.contains(node));
-        let mut changed = false;
-        for node in nodes.collect::<Vec<NodeId>>() {
-            let number =
-                *asked.entry(node).or_insert_with(|| self.send_barrier_once(node, barriers));
-            if self.peers.get(node).is_some_and(|peer| peer.has_passed(number)) {
-                migration.known_by.insert(node);
-                changed = true;
-            }
-        }
-        if let Some(arrived) = self.takeover.migrations.arrived_mut(session) {
-            arrived.asked = asked;
-        }
-        if changed {
-            self.write_migration(&client_id, &migration);
-        }
-    }
-
-    /// No node forwards messages to an arrived session any more. Forwarded messages may still come again from their publishers'
-    /// nodes, so they are remembered until each node has passed a barrier.
-    fn end_arrival(&mut self, session: u32, barriers: &mut Asked) {
-        let Some(arrived) = self.takeover.migrations.arrived_mut(session) else { return };
-        if arrived.step.is_some() {
-            return; // its deliveries are not read yet
-        }
-        let mut asked = std::mem::take(&mut arrived.asked);
-        let mut is_over = true;
-        for node in self.peers.ids().collect::<Vec<NodeId>>() {
-            let number =
-                *asked.entry(node).or_insert_with(|| self.send_barrier_once(node, barriers));
-            is_over &= self.peers.get(node).is_none_or(|peer| peer.has_passed(number));
-        }
-        if is_over {
-            self.takeover.migrations.remove(session);
-        } else if let Some(arrived) = self.takeover.migrations.arrived_mut(session) {
-            arrived.asked = asked;
-        }
-    }
-
-    /// A node has no part of a session, or none any more.
-    pub(super) fn handle_absent(&mut self, client_id: &str, node: NodeId) {
-        let Some((owner, claim)) = self.session_claim(client_id) else { return };
-        if owner != self.config.node {
-            return; // the new owner asks that node itself
-        }
-        let mut migration = self.migration(owner, client_id).unwrap_or_default();
-        let had_some = migration.received_from.remove(&node);
-        if (migration.gone.insert(node) && claim.from.contains(&node)) || had_some {
-            if migration.received_from.is_empty() {
-                migration.known_by.clear();
-            }
-            self.write_migration(client_id, &migration);
-        }
-        if !self.expects_more(client_id) {
-            match self.session_of(client_id) {
-                Some(session) => {
-                    if let Some(arrived) = self.takeover.migrations.arrived_mut(session) {
-                        arrived.asked.clear();
-                        self.takeover.recheck();
-                    }
-                }
-                None if !self.is_waiting(client_id) => return self.leave_directory(client_id),
-                None => {}
-            }
-        }
-        self.stop_waiting_for_nodes(client_id, [node; 2]);
-        self.admit_waiting(client_id);
-    }
-
-    /// A node is gone for good, with its parts of sessions.
-    pub(crate) fn expect_nothing_of(&mut self, node: NodeId) {
-        let arriving =
-            self.takeover.migrations.all.keys().filter(|session| !self.is_leaving(**session));
-        let sessions = arriving.filter_map(|session| self.sessions.get(*session));
-        let client_ids: Vec<_> =
-            sessions.map(crate::shard::session::slot::SessionSlot::client_id).collect();
-        for client_id in client_ids {
-            if let Some(session) = self.session_of(&client_id) {
-                self.keep_receipts_if_delayed(session);
-            }
-            self.handle_absent(&client_id, node);
-        }
-    }
-
-    /// Sends an unsubscription to nodes that still forward messages to an arrived session.
-    pub(crate) fn send_unsubscribed(&mut self, session: u32, filter: &str) {
-        self.close_receipts(session);
-        if self.takeover.migrations.arrived_mut(session).is_none() {
-            return;
-        }
-        let slot = &self.sessions[session];
-        let (client_id, user) = (slot.client_id(), slot.user.clone());
-        let migration = self.migration(self.config.node, &client_id);
-        for node in migration.into_iter().flat_map(|migration| migration.received_from) {
-            let kind = PartKind::Unsubscribed { filter: filter.to_owned() };
-            self.send_part(node, &client_id, user.as_deref(), kind, None);
-        }
     }
 }
 

@@ -3,6 +3,7 @@
 //! A session travels as events of the outbox. The row of a delivery is deleted in the same batch that writes the row of its
 //! event, so that a crash leaves exactly one of them, and the receiver takes each event once.
 
+mod arrival;
 pub(crate) mod copied_store;
 pub(crate) mod directory;
 pub(crate) mod first_part;
