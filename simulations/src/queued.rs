@@ -36,7 +36,7 @@ struct Worker {
     credit_bytes: usize,
     mutant: Option<Mutant>,
     sockets: BTreeMap<ConnId, Socket>,
-    to_worker: VecDeque<Batch<ToWorker>>,
+    from_shard: VecDeque<Batch<ToWorker>>,
     to_shard: VecDeque<Batch<ToShard>>,
     stalled_until_ms: u64,
 }
@@ -72,7 +72,7 @@ impl Queued {
             credit_bytes,
             mutant,
             sockets: BTreeMap::new(),
-            to_worker: VecDeque::new(),
+            from_shard: VecDeque::new(),
             to_shard: VecDeque::new(),
             stalled_until_ms: 0,
         };
@@ -183,9 +183,9 @@ impl Queued {
             };
             worker.check_output(&batch, self.window_bytes, has_bytes, wanted);
             if worker.mutant == Some(Mutant::BatchesReorder) {
-                worker.to_worker.push_front(batch);
+                worker.from_shard.push_front(batch);
             } else {
-                worker.to_worker.push_back(batch);
+                worker.from_shard.push_back(batch);
             }
         }
     }
@@ -197,7 +197,7 @@ impl Worker {
             let is_readable = !socket.is_paused && (socket.ended || !socket.input.is_empty());
             is_readable || socket.is_closing || (socket.has_rest && !socket.is_slow)
         };
-        !self.to_worker.is_empty() || self.sockets.values().any(is_ready)
+        !self.from_shard.is_empty() || self.sockets.values().any(is_ready)
     }
 
     fn wakes_shard(&self) -> bool {
@@ -207,7 +207,7 @@ impl Worker {
     fn run(&mut self, random: &mut Random, wanted: &mut VecDeque<Wanted>) {
         let mut orders = Vec::new();
         while random.permille(800)
-            && let Some(mut batch) = self.to_worker.pop_front()
+            && let Some(mut batch) = self.from_shard.pop_front()
         {
             for record in &batch.records {
                 if let ToWorker::Credit(id, count) = record

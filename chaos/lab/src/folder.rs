@@ -16,7 +16,7 @@ const JANITOR: &str = r#"trap '' HUP INT TERM; while read -r line; do :; done; r
 
 #[derive(Debug)]
 pub struct Folder {
-    folder: TempDir,
+    temporary: TempDir,
     pipe: PipeWriter,
     /// `None` for a folder that is kept, and on a system without a shell.
     janitor: Option<Child>,
@@ -43,17 +43,17 @@ impl Folder {
         let mut shell = Command::new("/bin/sh");
         shell.args(["-c", JANITOR, "outpost-lab"]).arg(folder.path()).process_group(0);
         let janitor = shell.stdin(reader).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok();
-        Ok(Self { folder, pipe, janitor, is_kept: false })
+        Ok(Self { temporary: folder, pipe, janitor, is_kept: false })
     }
 
     pub fn path(&self) -> &Path {
-        self.folder.path()
+        self.temporary.path()
     }
 
     /// The folder stays after the run.
     pub fn keep(&mut self) {
         self.is_kept = true;
-        self.folder.disable_cleanup(true);
+        self.temporary.disable_cleanup(true);
         self.dismiss_janitor();
     }
 

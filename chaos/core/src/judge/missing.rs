@@ -127,7 +127,7 @@ fn by_loss(
     let is_end = ends.contains(&node);
     let mut route = case.route(sent.node(), ends.first().copied().unwrap_or(sent.node()));
     let is_hub = route.len() > 2
-        && route[1..route.len() - 1].iter().any(|hub| *hub == node)
+        && route[1..route.len() - 1].contains(&node)
         && (case.hub(sent.node()) == Some(node)
             || ends.iter().any(|it| case.hub(*it) == Some(node)));
     if !is_origin && !is_end && !is_hub {

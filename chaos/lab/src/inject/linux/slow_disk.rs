@@ -114,7 +114,7 @@ fn serve(listener: &OwnedFd, shared: &Shared, start: u64) {
         stopped.retain(|(since, id)| since.elapsed() < delay || !resume(listener, *id));
         let due = stopped.first().map(|(since, _)| delay.saturating_sub(since.elapsed()));
         let wait = due.unwrap_or(LOOK_EVERY).min(LOOK_EVERY);
-        let wait = Timespec { tv_sec: 0, tv_nsec: wait.subsec_nanos() as _ };
+        let wait = Timespec::try_from(wait).unwrap_or_default();
         if rustix::event::poll(&mut [PollFd::new(listener, PollFlags::IN)], Some(&wait)) == Ok(1)
             && let Some(id) = receive(listener)
         {
