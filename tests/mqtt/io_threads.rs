@@ -51,7 +51,7 @@ async fn each_transport_gets_all_messages_in_order_and_a_stop_says_good_bye() {
     let mut readers = [
         subscribe(Wire::open(node.mqtt()).await, "plain").await,
         subscribe(Wire::over(secure("tls").await), "tls").await,
-        subscribe(web(secure("wss").await).await, "wss").await,
+        subscribe(Box::pin(web(secure("wss").await)).await, "wss").await,
     ];
     // More than a credit and a window, and sent together with CONNECT and the end of the stream.
     let sizes = (0..300).map(|number| (number, if number % 100 == 7 { 140_000 } else { 64 }));

@@ -266,13 +266,14 @@ fn the_few_messages_of_a_light_client_stay_together_behind_a_full_window() {
 
 #[test]
 fn the_steps_of_qos_2_take_no_share_unless_they_are_repeated() {
+    type Step = fn(Ack) -> Packet;
     let mut world = world(true, None);
     let brief = |name| Connect { clean_start: true, ..v4(name) };
     let (sender, receiver) = (world.connect(brief("sender")), world.connect(brief("receiver")));
     world.subscribe(receiver, "a/b", 2);
     let message = |n: u16| Packet::Publish(Box::new(publish("a/b", "x", 2, n)));
     assert_eq!(world.send_all(sender, (1..=3).map(message)), 3);
-    let steps: [(Client, fn(Ack) -> Packet); 3] =
+    let steps: [(Client, Step); 3] =
         [(sender, Packet::Pubrel), (receiver, Packet::Pubrec), (receiver, Packet::Pubcomp)];
     for (client, step) in steps {
         for expected in [0, 3] {
