@@ -53,8 +53,9 @@ async fn each_metric_that_is_named_is_there() {
         ..Source::default()
     };
     let site = Site::new();
-    let node =
-        start(Config { sink: vec![sink], source: vec![source], ..site.config("a", &[]) }).await;
+    let mut config = Config { sink: vec![sink], source: vec![source], ..site.config("a", &[]) };
+    config.limits.io_threads = Some(1); // its name is a label too
+    let node = start(config).await;
     http::get(node.http(), "/api/v1/stats").await;
     let (status, scraped) = http::get(node.http(), "/metrics").await;
     let scraped = scraped.as_str().expect("a text");

@@ -188,7 +188,7 @@ fn capabilities() -> Value {
         "--remote-debugging-pipe", // the browser ends with its driver
         "--force-prefers-reduced-motion",
         "--window-size=1400,900",
-        "--host-resolver-rules=MAP other.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1, EXCLUDE localhost",
+        "--host-resolver-rules=MAP other.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.*, EXCLUDE localhost",
     ];
     json!({ "capabilities": { "alwaysMatch": {
         "goog:chromeOptions": { "binary": binary(), "args": args },
