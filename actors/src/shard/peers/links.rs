@@ -152,7 +152,7 @@ impl Shard {
         }
     }
 
-    /// While the link to a peer may move to another path, and for [`REROUTE_MS_MAX`] after that, QoS 1 and 2 are kept for all
+    /// While the link to a peer may move to another path, and for `REROUTE_MS_MAX` after that, QoS 1 and 2 are kept for all
     /// subscribers of the peer. The end of the link ends this state too.
     pub fn peer_path_may_change(&mut self, id: NodeId, may_change: bool, now: Now) {
         self.set_now(now);

@@ -4,7 +4,7 @@
 //!  reactor ─▶ ready list ─▶ connection ──accept, receive, connection_lost──▶ ShardPort
 //!                           connection ◀──flush, close, resume── the end of the shard's turn
 //! ```
-//! The data thread has a worker whose port is a direct call. Each I/O thread has one with a [`queued_port`].
+//! The data thread has a worker whose port is a direct call. Each I/O thread has one with a queued port.
 
 mod batch_writes;
 pub(crate) mod connection;
