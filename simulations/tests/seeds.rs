@@ -6,7 +6,7 @@ use outpost_simulations::{Mutant, Options, Outcome, run};
 
 /// Seeds run in each test.
 const FRESH: u64 = 250;
-/// The first of these seeds run with I/O threads.
+/// The first of these seeds also run with I/O threads.
 const QUEUED: u64 = 50;
 const ROAMING: u64 = 100;
 /// Regression seeds.
@@ -43,7 +43,7 @@ fn regressions_stay_mended() {
 
 #[test]
 fn nothing_acknowledged_is_lost_whatever_breaks() {
-    assert_eq!(failures(QUEUED..FRESH, Options::default()), "");
+    assert_eq!(failures(0..FRESH, Options::default()), "");
 }
 
 #[test]
