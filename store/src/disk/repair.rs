@@ -36,7 +36,7 @@ use crate::Space;
 /// Folder beside `data/` for key spaces that are being rewritten.
 const REPAIR_FOLDER: &str = "mending";
 
-/// The reason of a repair that has created a key space anew.
+/// The reason of a repair that has created a missing key space.
 pub(super) const MISSING: &str = "its folder was missing";
 
 /// Block cache while tables are read once.
