@@ -1,7 +1,9 @@
 //! Leaves from their line to their removal: joining, refusals, a replaced gateway, a former member, and another hub.
 
 use std::fs;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
 
 use outpost_cluster::{BoxFuture, Cluster, ClusterConfig, LinkHandle, PeerInfo, PeerSink};
 use outpost_membership::PeerFrame;
@@ -249,10 +251,17 @@ async fn the_query_of_a_leaf_is_audited_and_a_member_without_leaves_blocks_new_o
     let (leaf, answers) = endpoint(&fleet, links).await;
     until("the hub has answered", async || !answers.0.lock().expect("no panic").is_empty()).await;
     assert_eq!(answers.0.lock().expect("no panic")[0], json!([1, null]));
-    until("it is counted", async || leaf_at(&fleet.hub, "site-7").await["outside_share"] == 1)
-        .await;
-    assert_eq!(fleet.hub.figure("cluster", "leaves_outside_share_total").await, 1);
     leaf.shutdown().await;
+    // Each link puts the query, and a leaf may dial again at any time.
+    let (answered, asked) = (answers.0.lock().expect("no panic").len(), answers.2.load(Relaxed));
+    let mut counted = 0;
+    until("each answered query is counted", async || {
+        counted = leaf_at(&fleet.hub, "site-7").await["outside_share"].as_u64().expect("a count");
+        counted >= answered as u64
+            && fleet.hub.figure("cluster", "leaves_outside_share_total").await == counted
+    })
+    .await;
+    assert!(counted <= asked, "{counted} are counted for {asked} queries");
 
     fleet.member_config("older");
     let mut links = ClusterConfig::in_folder("plant", "older", &fleet.path("older"));
@@ -278,14 +287,15 @@ async fn the_query_of_a_leaf_is_audited_and_a_member_without_leaves_blocks_new_o
     assert!(!text.contains("opl-"), "the token is not in the audit log");
 }
 
-/// Links without a node. They put one query, keep its answer, and answer queries as a release without leaves does.
+/// Links without a node. They put one query on each link, keep the answers, count the links, and answer queries as a release
+/// without leaves does.
 #[derive(Default)]
-struct Asker(Mutex<Vec<Value>>, OnceLock<LinkHandle>);
+struct Asker(Mutex<Vec<Value>>, Mutex<Option<LinkHandle>>, AtomicU64);
 
 impl Asker {
     fn send(&self, frame: &Value) {
-        let _ =
-            self.1.get().expect("it is up").try_send(PeerFrame::Query(frame.to_string().into()));
+        let link = self.1.lock().expect("no panic").clone().expect("it is up");
+        let _ = link.try_send(PeerFrame::Query(frame.to_string().into()));
     }
 }
 
@@ -295,7 +305,8 @@ impl PeerSink for Asker {
     }
 
     fn peer_up(&self, _: PeerInfo, link: LinkHandle) {
-        let _ = self.1.set(link);
+        *self.1.lock().expect("no panic") = Some(link);
+        self.2.fetch_add(1, Relaxed);
         self.send(&json!({ "query": [1, { "leaves": "about" }] }));
     }
 
