@@ -39,6 +39,9 @@ pub enum PartKind {
         /// The session keeps receipts.
         #[n(4)]
         absence: Option<AbsenceRecord>,
+        /// The checksums of the messages in `received`, in the same order. An earlier release sends none.
+        #[n(5)]
+        checksums: Option<Vec<Option<u32>>>,
     },
     /// A queued delivery. Its message is that of the event.
     #[n(1)]

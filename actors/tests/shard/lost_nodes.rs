@@ -6,11 +6,11 @@ use outpost_actors::shard::{
 };
 use outpost_membership::Lane;
 use outpost_model::TopicFilter;
-use outpost_mqtt::packet::Connect;
+use outpost_mqtt::packet::{Connect, Publish};
 use outpost_store::{MemoryStore, Op, Space, Store};
 
 use crate::takeover::{cluster, cluster_with_client, numbers, rest, resume, send};
-use crate::world::{Client, World, fleeting, v5};
+use crate::world::{Client, World, fleeting, publish, v5};
 
 const SHARED: &str = "$share/g/t";
 
@@ -325,6 +325,71 @@ fn clients_of_a_node_with_a_new_disk_get_their_messages() {
         assert_eq!(read(&mut world, newcomer), numbers(21, 30));
         assert_nothing_is_left(&mut world, &[0, 1, 2]);
     }
+}
+
+#[test]
+fn a_lost_session_that_began_with_a_clean_start_gets_its_messages() {
+    for (is_early, is_forgotten) in [(true, false), (true, true), (false, false), (false, true)] {
+        let mut world = cluster(3);
+        let first = world.connect_to(0, Connect { clean_start: true, ..v5("c") });
+        world.subscribe(first, "t", 2);
+        world.take_down(0);
+        publish_at(&mut world, 2, "t", (1, 10));
+        if is_forgotten {
+            world.forget_at(&[1, 2], 0);
+        }
+        world.restart_alone(0, |world| world.wipe(0));
+        let early = is_early.then(|| subscriber(&mut world, 0, "c", "t"));
+        world.relink(0, &[1, 2]);
+        let client = early.unwrap_or_else(|| subscriber(&mut world, 0, "c", "t"));
+        assert_eq!(read(&mut world, client), numbers(1, 10), "{is_early} {is_forgotten}");
+    }
+}
+
+#[test]
+fn a_node_that_loses_its_disk_again_loses_no_message_either() {
+    for (is_forgotten, restarts) in [(false, false), (true, false), (false, true), (true, true)] {
+        let (mut world, _) = cluster_with_client(3, "t", 2);
+        for first in [1, 21, 41] {
+            world.take_down(0);
+            publish_at(&mut world, 2, "t", (first, first + 9));
+            if is_forgotten {
+                world.forget_at(&[1, 2], 0);
+            }
+            world.restart_alone(0, |world| world.wipe(0));
+            world.relink(0, &[1, 2]);
+            if restarts {
+                restart(&mut world, 2, &[0, 1]);
+            }
+            let client = subscriber(&mut world, 0, "c", "t");
+            publish_at(&mut world, 2, "t", (first + 10, first + 19));
+            let case = format!("{first} {is_forgotten} {restarts}");
+            assert_eq!(read(&mut world, client), numbers(first, first + 19), "{case}");
+        }
+        assert_nothing_is_left(&mut world, &[0, 1, 2]);
+    }
+}
+
+#[test]
+fn a_held_retained_message_is_followed_by_its_removal() {
+    let (mut world, _) = cluster_with_client(2, "t", 1);
+    let sender = world.connect_to(1, fleeting("sender"));
+    let retain = |world: &mut World, payload, id| {
+        world.publish(sender, Publish { retain: true, ..publish("t", payload, 1, id) });
+        world.sync();
+    };
+    world.take_down(0);
+    retain(&mut world, "", 1);
+    retain(&mut world, "old", 2);
+    world.forget_at(&[1], 0);
+    world.skip(2_000);
+    world.restart_alone(0, |world| world.wipe(0));
+    let client = subscriber(&mut world, 0, "c", "t");
+    world.relink(0, &[1]);
+    retain(&mut world, "", 3);
+    (0..3).for_each(|_| rest(&mut world));
+    let got = world.drain(client);
+    assert!(got.contains(&"old".to_owned()) && got.last().is_some_and(String::is_empty), "{got:?}");
 }
 
 #[test]

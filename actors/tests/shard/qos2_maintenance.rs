@@ -69,6 +69,30 @@ fn a_stop_keeps_its_client_until_the_node_before_has_passed_its_copies_on() {
 }
 
 #[test]
+fn a_packet_id_that_the_client_has_forgotten_does_not_swallow_its_next_message() {
+    for (node, restarts) in [(0, false), (0, true), (1, false), (1, true)] {
+        let (mut world, reader) = cluster_with_client(3, "t", 2);
+        let (writer, _) = resume(&mut world, 1, "w");
+        world.publish(writer, publish("t", "1", 2, 7));
+        world.publish(writer, publish("t", "2", 2, 8));
+        world.sync();
+        assert_eq!(world.accepted(writer), [7, 8]);
+        world.cut(writer); // before its PUBRELs
+        if restarts {
+            restart(&mut world, 1, &[0, 2]);
+        }
+        let (writer, is_present) = resume(&mut world, 1 + node, "w");
+        assert!(is_present);
+        world.publish(writer, publish("t", "3", 2, 7));
+        // Some libraries repeat a message without the DUP flag.
+        world.publish(writer, publish("t", "2", 2, 8));
+        world.sync();
+        assert_eq!(world.accepted(writer).len(), 2);
+        assert_eq!(read(&mut world, reader), numbers(1, 3), "{node} {restarts}");
+    }
+}
+
+#[test]
 fn rolling_restarts_under_load_deliver_each_message_once() {
     let seeds = std::env::var("OUTPOST_STORMS").map_or(40, |text| text.parse().expect("a number"));
     let failures: Vec<_> = (0..seeds).filter_map(|seed| Some((seed, roll(seed).err()?))).collect();

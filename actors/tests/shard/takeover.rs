@@ -445,6 +445,7 @@ fn what_no_client_can_have_is_left_out_when_a_peer_passes_it_on() {
         received: vec![0, 7],
         rights: None,
         absence: None,
+        checksums: Some(vec![Some(1)]),
     };
     let long = "c".repeat(NAME_BYTES_MAX + 1);
     let record = DeliveryRecord {

@@ -293,6 +293,30 @@ fn a_packet_id_is_released_when_its_message_has_also_come_from_its_publishers_no
 }
 
 #[test]
+fn a_client_that_returns_before_its_last_move_has_ended_gets_each_message_once() {
+    for (syncs, own_syncs) in (0..16).flat_map(|syncs| (1..4).map(move |own| (syncs, own))) {
+        let (mut world, sender) = cluster_with_client_away(2, "t", 2);
+        world.sync();
+        let away = world.start_connect(1, v5("c"));
+        (0..syncs).for_each(|step| sync_one(&mut world, 1 - step % 2));
+        world.cut(away);
+        // The first node may send this message twice: as a part of the session, and for the second node's subscribers.
+        world.hold_events(0, 1);
+        world.publish(sender, publish("t", "1", 2, 1));
+        let client = world.start_connect(0, v5("c"));
+        (0..own_syncs).for_each(|_| sync_one(&mut world, 0));
+        world.release_unsynced();
+        rest(&mut world);
+        assert!(world.connack(client).is_some());
+        let mut got = world.drain(client);
+        // The later claim of the other node may have closed that connection.
+        let (client, _) = resume(&mut world, 0, "c");
+        got.extend(world.drain(client));
+        assert_eq!(got, ["1"], "{syncs} and {own_syncs} syncs");
+    }
+}
+
+#[test]
 fn merged_subscriptions_keep_the_higher_qos() {
     let mut world = cluster(2);
     let client = world.connect_to(0, v5("c"));

@@ -79,6 +79,22 @@ fn a_disconnect_removes_the_will_from_disk() {
 }
 
 #[test]
+fn a_will_is_kept_while_the_disk_is_full() {
+    for connect in [v5("device"), fleeting("device")] {
+        let mut world = World::new();
+        watcher(&mut world);
+        let device = world.connect(Connect { will: Some(will("status", 0)), ..connect });
+        let now = world.now();
+        world.shard_mut(0).store_stalled("the disk is full", now);
+        world.cut(device);
+        world.shard_mut(0).store_resumed(now);
+        world.sync();
+        world.crash(0);
+        assert_eq!(said(&mut world), ["gone"]);
+    }
+}
+
+#[test]
 fn a_will_for_a_full_queue_is_published_later_or_counted() {
     for (connect, lost) in [(v5("device"), 0), (fleeting("device"), 1)] {
         let mut world = World::refusing(1, |config| config.queue_messages_max = 1);

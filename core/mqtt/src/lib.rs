@@ -9,6 +9,7 @@ pub mod packet;
 pub mod packet_id_range;
 pub mod plain;
 mod properties;
+pub mod received;
 mod sent_mark;
 pub mod session;
 pub mod window;

@@ -7,8 +7,6 @@
 //! ```
 //! A session never waits. The shard delays `Effect::SendDurable` until all earlier writes of the session are on disk.
 
-use std::collections::BTreeMap;
-
 use bytestring::ByteString;
 use outpost_model::{Now, QoS};
 
@@ -16,6 +14,7 @@ use crate::packet::{
     Ack, Connack, Connect, Disconnect, Packet, PacketId, Publish, ReasonCode, Suback, Subscribe,
     Unsubscribe, Version,
 };
+use crate::received::{Novelty, Received, ReceivedId};
 use crate::window::{Delivery, Outbound, Transmit};
 use crate::wire::VARINT_MAX;
 
@@ -130,36 +129,6 @@ impl Link {
     }
 }
 
-/// QoS 2 packet ids used by the client; `true` once PUBREC is due or sent. One word while empty.
-#[derive(Debug, Clone, Default)]
-#[allow(
-    clippy::box_collection,
-    reason = "8 bytes in place of 24 in each session, and most have none"
-)]
-struct Received(Option<Box<BTreeMap<PacketId, bool>>>);
-
-impl Received {
-    fn ids(&self) -> impl Iterator<Item = PacketId> + '_ {
-        self.0.iter().flat_map(|ids| ids.keys().copied())
-    }
-
-    fn get(&self, id: PacketId) -> Option<bool> {
-        self.0.as_ref()?.get(&id).copied()
-    }
-
-    fn insert(&mut self, id: PacketId, answered: bool) {
-        self.0.get_or_insert_default().insert(id, answered);
-    }
-
-    fn remove(&mut self, id: PacketId) -> bool {
-        self.0.as_mut().is_some_and(|ids| ids.remove(&id).is_some())
-    }
-
-    fn free_unused(&mut self) {
-        self.0.take_if(|ids| ids.is_empty());
-    }
-}
-
 /// The protocol state of one client. Lives as long as the MQTT session.
 #[derive(Debug, Clone, Default)]
 pub struct Session {
@@ -170,15 +139,18 @@ pub struct Session {
 
 impl Session {
     /// Restores a session: QoS 2 packet ids in use, and deliveries still to be loaded.
-    pub fn from_disk(received: impl IntoIterator<Item = PacketId>, outbound: Outbound) -> Self {
-        let mut ids = Received::default();
-        received.into_iter().for_each(|id| ids.insert(id, true));
-        Self { link: None, received: ids, outbound }
+    pub fn from_disk(received: impl IntoIterator<Item = ReceivedId>, outbound: Outbound) -> Self {
+        Self { link: None, received: Received::from_disk(received), outbound }
     }
 
     /// Packet ids of the client's half-finished QoS 2 messages.
     pub fn received(&self) -> impl Iterator<Item = PacketId> + '_ {
         self.received.ids()
+    }
+
+    /// One of these packet ids, as it is to be stored.
+    pub fn received_id(&self, id: PacketId) -> ReceivedId {
+        ReceivedId { id, checksum: self.received.checksum(id) }
     }
 
     /// Removes and returns these packet ids: the client no longer uses them.
@@ -205,7 +177,7 @@ impl Session {
     pub fn awaits(&self, packet: &Packet) -> bool {
         match packet {
             Packet::Pubrec(ack) => self.outbound.awaits_pubrec(ack.packet_id),
-            Packet::Pubrel(ack) => self.received.get(ack.packet_id) == Some(true),
+            Packet::Pubrel(ack) => self.received.is_answered(ack.packet_id) == Some(true),
             Packet::Pubcomp(ack) => self.outbound.awaits_pubcomp(ack.packet_id),
             _ => false,
         }
@@ -221,6 +193,7 @@ impl Session {
         fx: &mut Vec<Effect>,
     ) {
         let five = connect.version == Version::V5;
+        self.received.begin_connection();
         self.link = Some(Link {
             version: connect.version,
             may_exceed: !five || connect.bridge,
@@ -336,7 +309,7 @@ impl Session {
                     self.link.iter_mut().for_each(Link::settle_one);
                     fx.push(Effect::Forgotten(id));
                 } else {
-                    self.received.insert(id, true);
+                    self.received.answer(id);
                 }
                 // 3.1.1 cannot refuse: a PUBREC would mean success.
                 let says = |link: &Link| link.version == Version::V5 || !reason.is_error();
@@ -412,12 +385,15 @@ impl Session {
         }
         if publish.qos == QoS::ExactlyOnce
             && let Some(id) = publish.packet_id
-            && let Some(answered) = self.received.get(id)
         {
-            if answered {
-                fx.push(Effect::SendDurable(Packet::Pubrec(Ack::new(id, ReasonCode::Success))));
-            } // otherwise its PUBREC is on its way
-            return;
+            match self.received.novelty(id, &publish.payload) {
+                Novelty::New => {}
+                Novelty::Unanswered => return, // its PUBREC is on its way
+                Novelty::Answered => {
+                    let pubrec = Packet::Pubrec(Ack::new(id, ReasonCode::Success));
+                    return fx.push(Effect::SendDurable(pubrec));
+                }
+            }
         }
         // Many libraries ignore the receive maximum. At QoS 1 that works with brokers whose PUBACK waits for no disk.
         if publish.qos == QoS::ExactlyOnce && !self.takes_publish(limits) {
@@ -435,7 +411,7 @@ impl Session {
         if publish.qos == QoS::ExactlyOnce
             && let Some(id) = publish.packet_id
         {
-            self.received.insert(id, false);
+            self.received.begin(id, &publish.payload);
         }
         fx.push(Effect::Publish(publish));
     }
@@ -471,7 +447,7 @@ impl Session {
 
     fn handle_pubrel(&mut self, ack: &Ack, fx: &mut Vec<Effect>) {
         let id = ack.packet_id;
-        if self.received.get(id) == Some(false) {
+        if self.received.is_answered(id) == Some(false) {
             fx.push(Effect::Fail(
                 ReasonCode::ProtocolError,
                 "PUBREL before PUBREC was sent (MQTT-4.3.3-4)",

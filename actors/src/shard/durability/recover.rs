@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_model::{Hlc, MessageId, NodeId, QoS, TopicFilter};
-use outpost_mqtt::packet::PacketId;
+use outpost_mqtt::received::ReceivedId;
 use outpost_mqtt::session::Session;
 use outpost_mqtt::window::{Outbound, SentMark};
 use outpost_store::{ReadError, Space};
@@ -25,7 +25,7 @@ struct RecoveredQueue {
     /// Sequence number of the first delivery.
     first: Option<u64>,
     /// Packet ids of QoS 2 messages from the client that are not released yet.
-    received: Vec<PacketId>,
+    received: Vec<ReceivedId>,
 }
 
 /// Shortest life of a session after a start, seconds. Clients could not connect before, and the clock may be ahead at
@@ -225,7 +225,7 @@ impl Shard {
                     let qos = record.ok().and_then(|record| QoS::from_bits(record.qos));
                     shard.sessions[*session].note_qos(qos.unwrap_or(QoS::ExactlyOnce));
                 }
-                _ => queues.received.extend(received_id(key)),
+                _ => queues.received.extend(received_id(key, value)),
             }
         })?;
         for (_, slot) in self.sessions.iter_mut().filter(|(_, slot)| slot.queued == 0) {

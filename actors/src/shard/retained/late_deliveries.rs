@@ -4,7 +4,7 @@
 //! A will that the retained message has replaced is skipped. Any other message is delivered, and the retained message
 //! follows it again ([`super::healing`]).
 
-use outpost_model::Message;
+use outpost_model::{Message, NodeId};
 
 use crate::record::DeliveryRecord;
 use crate::shard::Shard;
@@ -30,8 +30,12 @@ impl Shard {
         message: &Message,
     ) -> bool {
         let topic = &*message.topic;
-        let Some(stamp) = self.retained_stamp(topic) else { return true };
         if !message.retain || record.share.is_some() {
+            return true;
+        }
+        // Without an entry, the topic was cleared and all nodes have confirmed that, or the entry is still on its way.
+        let stamp = self.retained_stamp(topic);
+        if stamp.is_none() && (record.is_will.is_some() || self.is_retained_full()) {
             return true;
         }
         let watcher = Watcher::Session(self.sessions[session].number);
@@ -47,8 +51,8 @@ impl Shard {
             return true;
         }
         let age_ms = self.now.wall_ms.saturating_sub(message.accepted_wall_ms);
-        let is_replaced =
-            stamp.hlc.ms() + CLOCK_SLACK_MS >= self.clocks.to_wall(message.accepted_wall_ms);
+        let accepted_ms = self.clocks.to_wall(message.accepted_wall_ms);
+        let is_replaced = stamp.is_none_or(|stamp| stamp.hlc.ms() + CLOCK_SLACK_MS >= accepted_ms);
         if !is_replaced || (!was_queued && age_ms < LATE_MS && record.is_will.is_none()) {
             return true;
         }
@@ -57,7 +61,11 @@ impl Shard {
             return false;
         }
         if self.make_room_for_seen(1) {
-            let shown = self.retained.shown(self.config.node, topic);
+            let mut shown = self.retained.shown(self.config.node, topic);
+            if stamp.is_none() {
+                // The removal follows only when the node of the message has no entry on its way.
+                (shown.node, shown.event_ms) = (NodeId(record.node), Some(accepted_ms));
+            }
             let (topic, mut state) = self.take_unsettled(topic, shown);
             state
                 .seen

@@ -256,7 +256,8 @@ impl Shard {
             Audience::Shadow(origin) => self.shadow_recipients(&all, origin),
             _ => all,
         };
-        if let Some(reason) = self.cannot_take(&publish, ack_to, &recipients) {
+        let is_will = matches!(audience, Audience::Subscribers | Audience::Will { .. });
+        if let Some(reason) = self.cannot_take((&publish, is_will), ack_to, &recipients) {
             if publish.retain && self.is_retained_full() {
                 self.log_limit(
                     "limits.retained_max",
@@ -266,11 +267,7 @@ impl Shard {
             }
             return Err((Box::new(publish), reason));
         }
-        let service = if matches!(audience, Audience::Subscribers | Audience::Will { .. }) {
-            None
-        } else {
-            self.config.service_of(&publish.topic)
-        };
+        let service = if is_will { None } else { self.config.service_of(&publish.topic) };
         if service.is_some_and(|service| self.acks.requests(service) >= SERVICE_REQUESTS_MAX) {
             return Err((Box::new(publish), ReasonCode::QuotaExceeded));
         }
@@ -386,7 +383,7 @@ impl Shard {
     /// The reason why a message cannot be accepted now. QoS 0 is always accepted, and dropped by slow recipients.
     fn cannot_take(
         &self,
-        publish: &Publish,
+        (publish, is_will): (&Publish, bool),
         ack_to: AckTo,
         recipients: &[Recipient],
     ) -> Option<ReasonCode> {
@@ -400,7 +397,9 @@ impl Shard {
         if self.config.durable && self.journal.failed().is_some() {
             return Some(ReasonCode::ImplementationSpecificError);
         }
+        // No client could send a will again, so its rows wait in the store like writes that were accepted earlier.
         if self.journal.stalled().is_some()
+            && !is_will
             && (self.config.service_of(&publish.topic).is_some()
                 || self.needs_disk(publish, ack_to, recipients))
         {

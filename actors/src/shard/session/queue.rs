@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use outpost_model::{MessageId, NodeId, QoS};
 use outpost_mqtt::packet::PacketId;
+use outpost_mqtt::received::ReceivedId;
 use outpost_mqtt::session::End;
 use outpost_mqtt::window::{Delivery, HOT_BYTES_MAX, HOT_MAX, SendProgress, SentMark};
 use outpost_store::Space;
@@ -36,9 +37,11 @@ pub(crate) fn seq_of(key: &[u8]) -> Option<u64> {
     key.get(9..17)?.try_into().ok().map(u64::from_be_bytes)
 }
 
-pub(crate) fn received_id(key: &[u8]) -> Option<PacketId> {
+/// The row of a packet id is empty, or has the checksum of the message.
+pub(crate) fn received_id(key: &[u8], row: &[u8]) -> Option<ReceivedId> {
     let bytes = key.get(9..11).filter(|_| key[8] == 1)?;
-    PacketId::new(u16::from_be_bytes(bytes.try_into().ok()?))
+    let id = PacketId::new(u16::from_be_bytes(bytes.try_into().ok()?))?;
+    Some(ReceivedId { id, checksum: row.try_into().ok().map(u32::from_be_bytes) })
 }
 
 fn received_key(number: u64, id: PacketId) -> Vec<u8> {
@@ -188,14 +191,21 @@ impl Shard {
     }
 
     pub(crate) fn write_received(&mut self, session: u32, id: PacketId, taken: bool) {
+        let body = self.sessions.get(session).and_then(|slot| self.scheduler.session(slot.cell));
+        let received = body.map_or(ReceivedId { id, checksum: None }, |body| body.received_id(id));
+        self.write_received_row(session, received, taken);
+    }
+
+    pub(crate) fn write_received_row(&mut self, session: u32, received: ReceivedId, taken: bool) {
         let Some(slot) = self.sessions.get_mut(session) else { return };
         if !slot.durable {
             return;
         }
         slot.ids_mark = self.journal.mark();
-        let key = received_key(slot.number, id);
+        let key = received_key(slot.number, received.id);
         if taken {
-            self.journal.put(Space::Queues, key, Bytes::new());
+            let row = received.checksum.map(|it| Bytes::copy_from_slice(&it.to_be_bytes()));
+            self.journal.put(Space::Queues, key, row.unwrap_or_default());
         } else {
             self.journal.delete(Space::Queues, key);
         }

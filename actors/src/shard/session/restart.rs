@@ -1,7 +1,8 @@
 //! Restarts the cells of sessions after a panic. The client is disconnected, and a durable session is read back from
 //! disk.
 
-use outpost_mqtt::packet::{PacketId, ReasonCode};
+use outpost_mqtt::packet::ReasonCode;
+use outpost_mqtt::received::ReceivedId;
 use outpost_mqtt::session::Session;
 use outpost_mqtt::window::{Outbound, SentMark};
 use outpost_store::{ReadError, Space};
@@ -59,9 +60,9 @@ impl Shard {
         self.scheduler.revive_session(cell, body);
     }
 
-    pub(crate) fn read_received(&self, number: u64) -> Result<Vec<PacketId>, ReadError> {
+    pub(crate) fn read_received(&self, number: u64) -> Result<Vec<ReceivedId>, ReadError> {
         let prefix = [&number.to_be_bytes()[..], &[1]].concat();
         let rows = self.journal.store().scan(Space::Queues, &prefix, &[], usize::from(u16::MAX))?;
-        Ok(rows.iter().filter_map(|(key, _)| received_id(key)).collect())
+        Ok(rows.iter().filter_map(|(key, row)| received_id(key, row)).collect())
     }
 }

@@ -181,7 +181,9 @@ impl Shard {
                 if *owner == me
                     && !clean
                     && claim.user.as_deref() == identity.user.as_deref()
-                    && !self.is_handed_over(client_id) =>
+                    && !self.is_handed_over(client_id)
+                    // The session of that clean start was lost with the disk.
+                    && (!claim.discards || self.session_of(client_id).is_some()) =>
             {
                 return self.nodes_waited_for(client_id);
             }

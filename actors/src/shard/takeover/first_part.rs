@@ -10,7 +10,7 @@ use crate::ports::Identity;
 use crate::record::{PartKind, SessionPart};
 use crate::shard::Shard;
 use crate::shard::session::slot::Deadline;
-use crate::shard::takeover::migrate_in::SEQ_MAX;
+use crate::shard::takeover::migrate_in::{SEQ_MAX, received_of};
 use crate::shard::takeover::migrations::{Arriving, MigrationState};
 
 impl Shard {
@@ -72,7 +72,8 @@ impl Shard {
 
     fn begin_arrival(&mut self, part: SessionPart) {
         let SessionPart { client_id, user, kind, node, .. } = part;
-        let PartKind::Begin { expiry_s, next_seq, received, rights, absence } = kind else {
+        let PartKind::Begin { expiry_s, next_seq, received, rights, absence, checksums } = kind
+        else {
             return;
         };
         let (client_id, user) = (client_id.into(), user.map(Into::into));
@@ -88,7 +89,7 @@ impl Shard {
         slot.expires_ms = Deadline::at(expires_ms);
         self.write_session(session, Some(self.now.wall_ms));
         self.arm_session(session);
-        self.write_all_received(session, &received);
+        self.write_all_received(session, &received_of(&received, checksums));
         self.receive_absence(session, absence);
         self.keep_receipts_if_delayed(session);
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use outpost_membership::takeover::may_take_over;
 use outpost_model::{Message, MessageId, NodeId, QoS, TopicFilter};
 use outpost_mqtt::packet::PacketId;
+use outpost_mqtt::received::ReceivedId;
 use outpost_mqtt::session::Session;
 use outpost_mqtt::window::{Delivery, Outbound, SendProgress, packet_id_of};
 use outpost_store::Space;
@@ -18,7 +19,7 @@ use crate::shard::routing::subscribe::options_of;
 use crate::shard::scheduler::CellMsg;
 use crate::shard::session::queue::queue_key;
 use crate::shard::takeover::given::{Given, given_of};
-use crate::shard::takeover::migrations::{Arrived, Arriving, Leaving, MigrationState};
+use crate::shard::takeover::migrations::{Arrived, Leaving, MigrationState};
 use crate::shard::{LogLevel, NAME_BYTES_MAX, Shard};
 
 /// Highest sequence number accepted from a peer. No session has had so many deliveries, and this node's own numbers must fit
@@ -40,7 +41,9 @@ impl Shard {
             self.ledger.accept(true, false, false);
             self.takeover.absences.last_part = Some(message.id);
         }
-        let is_bound = is_bound_to_node(&part.client_id) && !self.is_of_request(&part);
+        // The claim of a clean start may be that of the lost session, whose messages were requested.
+        let is_requested = self.is_of_request(&part);
+        let is_bound = is_bound_to_node(&part.client_id) && !is_requested;
         if part.client_id.len() > NAME_BYTES_MAX || is_bound {
             if is_delivery {
                 self.ledger.drop_unqueued(DropReason::Refused, 1);
@@ -74,7 +77,7 @@ impl Shard {
                     self.reject_part(&kind, message);
                     return self.log(LogLevel::Warn, format!("peer {} passes on a session of client {client_id:?}, which is another user's here; it is left out", self.peers.name(from)));
                 }
-                if self.is_discarded(session) {
+                if self.is_discarded(session) && !is_requested {
                     return self.reject_part(&kind, message);
                 }
                 let node = NodeId(part.node);
@@ -119,12 +122,12 @@ impl Shard {
         message: &Arc<Message>,
     ) {
         match kind {
-            PartKind::Begin { received, next_seq, absence, .. } => {
+            PartKind::Begin { received, checksums, next_seq, absence, .. } => {
                 self.receive_absence(session, absence);
                 // If the session goes back there, no packet id may be used that its client still holds.
                 let slot = &mut self.sessions[session];
                 slot.next_seq = slot.next_seq.max(next_seq.min(SEQ_MAX));
-                self.take_back_received(session, &received);
+                self.take_back_received(session, &received_of(&received, checksums));
             }
             PartKind::Absent
             | PartKind::Gone
@@ -142,6 +145,9 @@ impl Shard {
                 if self.feeds.contains(session) {
                     self.enqueue_feed(session, message, None);
                 } else if self.has_left(session) {
+                    if self.was_seen(session, &record) && !holds_id {
+                        return self.ledger.drop_unqueued(DropReason::Looped, 1);
+                    }
                     self.forward_delivery(session, if holds_id { seq } else { 0 }, record, message);
                 } else if record.share.is_none()
                     && self.is_second_copy(session, NodeId(record.node), message)
@@ -167,7 +173,7 @@ impl Shard {
     }
 
     /// Stores the unfinished QoS 2 packet ids of a session that comes back, before its client may connect.
-    fn take_back_received(&mut self, session: u32, received: &[u16]) {
+    fn take_back_received(&mut self, session: u32, received: &[ReceivedId]) {
         let is_here = self.sessions[session].conn.is_some();
         let step = self.takeover.migrations.next_step();
         let Some(arrived) = self.takeover.migrations.arrived_mut(session) else { return };
@@ -179,10 +185,8 @@ impl Shard {
         self.journal.hold_for_reading(AfterSync::Arrive { session, step });
     }
 
-    pub(super) fn write_all_received(&mut self, session: u32, received: &[u16]) {
-        for id in received.iter().filter_map(|id| PacketId::new(*id)) {
-            self.write_received(session, id, true);
-        }
+    pub(super) fn write_all_received(&mut self, session: u32, received: &[ReceivedId]) {
+        received.iter().for_each(|one| self.write_received_row(session, *one, true));
     }
 
     /// Whether a delivery can keep its sequence number: the number is free here, and the session has not been read past it.
@@ -261,13 +265,8 @@ impl Shard {
     /// Whether a delivery has come before by another way. Remembers it.
     fn was_seen(&mut self, session: u32, record: &DeliveryRecord) -> bool {
         let source = MessageId { node: NodeId(record.node), seq: record.seq };
-        match self.takeover.migrations.all.get(&session) {
-            Some(
-                MigrationState::Arriving(Arriving { stay, .. })
-                | MigrationState::Arrived(Arrived { stay, .. }),
-            ) => record.share.is_none() && !self.takeover.migrations.seen.insert(*stay, source),
-            _ => false,
-        }
+        let stay = self.takeover.migrations.stay(session).filter(|_| record.share.is_none());
+        stay.is_some_and(|stay| !self.takeover.migrations.seen.insert(stay, source))
     }
 
     /// Whether all of a session was sent to another node.
@@ -447,6 +446,13 @@ impl Shard {
         }
         self.admit_waiting(&client_id);
     }
+}
+
+/// The packet ids of a first part, with their checksums.
+pub(super) fn received_of(ids: &[u16], checksums: Option<Vec<Option<u32>>>) -> Vec<ReceivedId> {
+    let checksums = checksums.into_iter().flatten().chain(std::iter::repeat(None));
+    let one = |(id, checksum): (&u16, _)| Some(ReceivedId { id: PacketId::new(*id)?, checksum });
+    ids.iter().zip(checksums).filter_map(one).collect()
 }
 
 /// Whether a client may still hold the packet id of a delivery from another node.

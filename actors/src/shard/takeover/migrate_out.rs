@@ -94,6 +94,7 @@ impl Shard {
         let leaving = Leaving {
             to,
             claimed_at,
+            stay: self.takeover.migrations.stay(session).unwrap_or(step),
             step,
             laps: 0,
             has_begun,
@@ -171,7 +172,8 @@ impl Shard {
             let begin = PartKind::Begin {
                 expiry_s: slot.expiry_s,
                 next_seq: slot.next_seq,
-                received: received.iter().map(|id| id.get()).collect(),
+                received: received.iter().map(|it| it.id.get()).collect(),
+                checksums: Some(received.iter().map(|it| it.checksum).collect()),
                 rights: slot.rights_record(),
                 absence: self.absence_to_send(session),
             };

@@ -41,6 +41,8 @@ pub(super) struct Leaving {
     pub(super) to: NodeId,
     /// Stamp of the new owner's claim: the node may have lost the session and got it back in between.
     pub(super) claimed_at: Option<Hlc>,
+    /// As in [`Arrived`]. A client that moves on at once leaves while copies are still coming.
+    pub(super) stay: u64,
     pub(super) step: u64,
     /// Steps that have sent all readable deliveries, while newer ones waited for their sync.
     pub(super) laps: u8,
@@ -115,6 +117,14 @@ impl Migrations {
         if self.all.is_empty() {
             self.seen = SeenMessages::default();
         }
+    }
+
+    /// The number of the present stay of a session that migrates.
+    pub(super) fn stay(&self, session: u32) -> Option<u64> {
+        let (MigrationState::Leaving(Leaving { stay, .. })
+        | MigrationState::Arriving(Arriving { stay, .. })
+        | MigrationState::Arrived(Arrived { stay, .. })) = self.all.get(&session)?;
+        Some(*stay)
     }
 
     pub(super) fn given(&self, session: u32) -> Given {

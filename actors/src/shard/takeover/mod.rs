@@ -185,7 +185,11 @@ impl Shard {
                 if share.is_none() && !leaving.senders.contains_key(&via) {
                     return true; // the new owner gets the message from that node
                 }
-                (leaving.to, leaving.forwards())
+                let (to, forwards, stay) = (leaving.to, leaving.forwards(), leaving.stay);
+                if once && !self.takeover.migrations.seen.insert(stay, source) {
+                    return true;
+                }
+                (to, forwards)
             }
             None => return once && self.has_been_given(session, outgoing.message),
         };

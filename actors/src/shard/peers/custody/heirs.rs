@@ -248,6 +248,19 @@ impl Shard {
         self.send_or_receive_part(NodeId(to), &part, None);
     }
 
+    /// A node has lost another store. The clients that were served before may have had sessions in that store too, so
+    /// their next requests get the messages above `after`.
+    pub(super) fn reopen_heirs(&mut self, lost: NodeId, after: u64) {
+        let of_node = self.peers.custody.heirs.all.range_mut((lost, String::new())..);
+        let mut keys = Vec::new();
+        for (key, heir) in of_node.take_while(|(key, _)| key.0 == lost) {
+            heir.record.wanted.iter_mut().for_each(|one| one.after = one.after.min(after));
+            heir.due = None;
+            keys.push(key.clone());
+        }
+        keys.iter().for_each(|key| self.write_heir(key));
+    }
+
     /// Nothing is held for a node any more. Open requests are answered in their turn.
     pub(super) fn end_heirs(&mut self, lost: NodeId) {
         let Heirs { all, open, .. } = &self.peers.custody.heirs;

@@ -81,7 +81,7 @@ impl FormerStore {
     }
 
     pub(super) fn note_served(&mut self, wanted: &[WantedRecord]) {
-        for WantedRecord { filter, .. } in wanted {
+        for WantedRecord { filter, .. } in wanted.iter().filter(|one| one.after == u64::MAX) {
             let interest = Interest { pattern: filter.clone(), durable: true, live: false };
             // Above the limit of filters, spare copies count as waiting.
             _ = self.served.apply(&PeerFrame::InterestAdd(vec![interest]));

@@ -2,6 +2,7 @@
 //! time is over.
 
 use bytes::Bytes;
+use outpost_membership::interest::PeerInterest;
 use outpost_membership::{Hello, Interest, PeerFrame};
 use outpost_model::{Hlc, LwwPeer, NodeId};
 use outpost_store::Space;
@@ -80,7 +81,10 @@ impl Shard {
         let Some(peer) = self.peers.get(id) else { return };
         let filters = peer.interest.all().into_iter().filter(|interest| interest.durable);
         let filters: Vec<String> = filters.map(|interest| interest.pattern).collect();
-        self.former_mut(id);
+        let first = peer.outbox.iter().map(|owed| owed.seq).min();
+        let first = first.unwrap_or_else(|| self.next_message_id().seq);
+        self.former_mut(id).served = PeerInterest::default();
+        self.reopen_heirs(id, first.saturating_sub(1));
         for filter in filters {
             self.journal.put(Space::Peers, row_key(id, FILTER, &filter), Bytes::new());
             self.add_former_filter(id, &filter);
