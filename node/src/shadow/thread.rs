@@ -298,8 +298,10 @@ impl HubThread {
         match action {
             Action::Publish(publish) => {
                 let command = Command::Publish(publish, None);
-                if self.spec.data_thread.send_blocking(command).is_err() {
-                    warn!("lost a message of the shadow service: the data thread is restarting");
+                if self.spec.data_thread.send_blocking(command).is_err()
+                    && self.limit_notices.admit("the data thread", now().mono_ms)
+                {
+                    warn!("shadows publish no messages while the data thread stops or restarts");
                 }
             }
             Action::AckRequest { request_id, reason } => {
@@ -388,6 +390,12 @@ impl HubThread {
                 debug!("shadow: {event:?}");
                 self.spec.handle.changes().add(key.clone(), None);
             }
+            Event::TakenOver { key, version, .. } => info!(
+                "the shadow of thing {:?} has its home here now, at version {version}, as its old home does not answer",
+                key.thing
+            ),
+            // A device that moves asks again with each write.
+            Event::HomeNotMoved { .. } => debug!("shadow: {event:?}"),
             event => info!("shadow: {event:?}"),
         }
     }
