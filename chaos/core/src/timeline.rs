@@ -14,6 +14,8 @@ pub struct Timeline {
     pub crashes: Vec<Crash>,
     /// When the clients were at work, and the plan began.
     pub began: Micros,
+    /// The time by which the plan is late, because starts and drains have lasted longer than planned.
+    pub late: Micros,
     /// When the last fault had healed.
     pub healed: Option<Micros>,
     /// When all nodes were linked and their outboxes were empty. `None` at the end is a violation.

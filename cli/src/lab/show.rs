@@ -259,7 +259,7 @@ fn advance(printed: &mut Vec<bool>, number: usize, has_ended: bool) -> (bool, bo
 
 fn status(watch: &Watch, timeline: &Timeline, verdict: &Verdict) -> String {
     let (view, recent) = (watch.view(), watch.recent());
-    let done_s = seconds(view.clock.now().saturating_sub(timeline.began));
+    let done_s = seconds(view.clock.now().saturating_sub(timeline.began + timeline.late));
     let phase = match (timeline.began, timeline.healed) {
         (0, _) => "the clients connect".to_owned(),
         (_, None) => {

@@ -105,7 +105,11 @@ impl<'a> Case<'a> {
         let last = client.connections.partition_point(|it| it.opened <= from).saturating_sub(1);
         let connections = &client.connections[last..];
         let connections = &connections[..connections.partition_point(|it| it.opened <= until)];
-        let visited = |node: &NodeIndex| connections.iter().any(|it| it.node == *node);
+        let since = connections.first().map_or(from, |it| it.opened.min(from));
+        let attempts = &client.attempts[client.attempts.partition_point(|it| it.opened < since)..];
+        let attempts = &attempts[..attempts.partition_point(|it| it.opened <= until)];
+        let visited =
+            |node: &NodeIndex| connections.iter().chain(attempts).any(|it| it.node == *node);
         self.members.iter().copied().filter(visited).collect()
     }
 

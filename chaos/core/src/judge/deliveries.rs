@@ -81,6 +81,7 @@ impl Flow<'_> {
             }
             let check = match stream.kind {
                 _ if is_repeat || !is_persistent => continue,
+                Kind::Plain | Kind::Meter if self.was_sent_again(sent) => continue,
                 Kind::Plain | Kind::Meter => Check::Order,
                 Kind::Presence
                     if is_will(stream, arrival.number) && sent.acknowledged().is_some() =>
@@ -115,6 +116,14 @@ impl Flow<'_> {
         self.wrong(verdict, check, &missing, "never reached");
     }
 
+    /// After a reconnect, the client library sends a mix of QoS 1 and 2 again in the order of its packet ids. That is not
+    /// always the first order, so the node is not to blame.
+    fn was_sent_again(&self, sent: &Sent) -> bool {
+        let publisher = &self.case.record.clients[sent.client as usize];
+        let connections = publisher.connections_in(sent.at, sent.acknowledged().unwrap_or(sent.at));
+        connections.iter().any(|it| it.opened > sent.at)
+    }
+
     /// QoS 2 holds through any crash for clients that stay at their nodes.
     fn excuse_repeat(&self, sent: &Sent, again: Micros) -> Option<Excuse> {
         let (case, from) = (self.case, sent.at.saturating_sub(RELINK));
@@ -141,7 +150,10 @@ impl Flow<'_> {
             Fault::Partition { path } | Fault::Loss { path, .. } => {
                 is_member(it) && path.to.is_none_or(|to| case.hub(to).is_none())
             }
-            Fault::Pause { .. } | Fault::Readdress { .. } | Fault::Clock { .. } => is_member(it),
+            Fault::Pause { .. }
+            | Fault::Readdress { .. }
+            | Fault::Clock { .. }
+            | Fault::FullDisk { .. } => is_member(it),
             _ => false,
         };
         if case.during(from, again, &cuts) {

@@ -26,10 +26,12 @@ pub enum Excuse {
     WindowClock,
     SiteBacklog,
     OwnDowntime,
+    UndoneChange,
+    SlowHandshake,
 }
 
 impl Excuse {
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 23] = [
         Self::LostDisk,
         Self::UnknownFilter,
         Self::MemoryDurability,
@@ -51,6 +53,8 @@ impl Excuse {
         Self::WindowClock,
         Self::SiteBacklog,
         Self::OwnDowntime,
+        Self::UndoneChange,
+        Self::SlowHandshake,
     ];
 
     /// The limit, in the words of its page. A test finds these words there.
@@ -138,6 +142,14 @@ impl Excuse {
             Self::OwnDowntime => (
                 "guides/health.md#states-and-causes",
                 "After a restart each device has a full limit, and at least 150 s",
+            ),
+            Self::SlowHandshake => (
+                "guides/one_broker.md#clocks-and-releases",
+                "The times of that link's messages are then late by the delay",
+            ),
+            Self::UndoneChange => (
+                "guides/health.md#three-remedies",
+                "A failure that ends before a full or slow disk has stored it leaves no event",
             ),
         }
     }

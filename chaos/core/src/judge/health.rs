@@ -10,6 +10,8 @@ use crate::timeline::Micros;
 const ROUNDING: Micros = SECOND / 2;
 /// The time that a device has after a restart of its node.
 const AFTER_RESTART: Micros = 150 * SECOND;
+/// The time in which a store notices that its disk has room again.
+const DISK_RESUMED: Micros = 10 * SECOND;
 
 /// A time in which the node may have judged the sensor as down.
 #[derive(Debug, Clone, Copy)]
@@ -89,8 +91,20 @@ pub(super) fn check(case: &Case, verdict: &mut Verdict) {
         }
         let alarms = distinct(sensor);
         let mut unmatched = alarms.iter().peekable();
-        for (from, seen) in failures {
+        for (index, &(from, seen)) in failures.iter().enumerate() {
             while unmatched.next_if(|at| **at < from).is_some() {}
+            let hinders_disk = |it: Fault| {
+                it.node() == node && matches!(it, Fault::FullDisk { .. } | Fault::SlowDisk { .. })
+            };
+            if case.during(seen.saturating_sub(DISK_RESUMED), seen, &hinders_disk) {
+                // The next event may be that of a later failure.
+                let next_seen = failures.get(index + 1).map_or(Micros::MAX, |it| it.1);
+                match unmatched.next_if(|at| **at < next_seen.saturating_sub(SILENT_AFTER)) {
+                    Some(_) => verdict.right(Check::Health, 1),
+                    None => verdict.excuse(Check::Health, Excuse::UndoneChange),
+                }
+                continue;
+            }
             let is_lost =
                 || case.losses.iter().any(|it| it.fault.node() == node && end(it) >= seen);
             // The node had no time to store this state.

@@ -170,10 +170,19 @@ fn order_holds_unless_a_session_moves_or_gets_held_messages() {
     run.expect(Check::Order, 1, &[]);
     run.fault(Fault::LoseDisk { node: B }, 105, 108);
     run.expect(Check::Order, 0, &[(Excuse::HeldMessages, 1)]);
+    let (mut run, _) = swapped();
+    // The publisher has sent the message again on its next connection.
+    run.moves(0, A, 121);
+    run.record.streams[0].sent[1].answer = Answer::Acknowledged(s(122));
+    run.expect(Check::Order, 0, &[]);
     let (mut run, subscriber) = swapped();
     run.moves(subscriber, C, 115);
     // The session has waited at B since its client left.
     run.record.clients[subscriber].connections[0].ended = Some(s(50));
+    run.expect(Check::Order, 0, &[(Excuse::SessionMoved, 1)]);
+    // A CONNECT without an answer moves the session too.
+    let client = &mut run.record.clients[subscriber];
+    client.attempts = client.connections.split_off(1);
     run.expect(Check::Order, 0, &[(Excuse::SessionMoved, 1)]);
 }
 
@@ -349,6 +358,11 @@ fn a_rule_counts_each_message_once_in_the_window_of_its_time() {
     let mut run = Run::meter(A, &[sound[0]]);
     run.fault(Fault::Clock { node: A, seconds: 3_600 }, 115, 125);
     run.expect(Check::Windows, 0, &[(Excuse::WindowClock, 1)]);
+    let mut run = Run::meter(LEAF, &[(0, 1, 103, 2, 3), sound[1]]);
+    let path = crate::scenario::Path { from: LEAF, to: Some(A), one_way: false };
+    run.expect(Check::Windows, 4, &[]);
+    run.fault(Fault::Loss { path, percent: 40 }, 90, 95);
+    run.expect(Check::Windows, 3, &[(Excuse::SlowHandshake, 1)]);
     // The rule of the hub may split a window. The rule of the site has no result here.
     Run::meter(LEAF, &[(0, 0, 100, 1, 1), (1, 1, 100, 1, 2), sound[1]]).expect(
         Check::Windows,
@@ -407,7 +421,11 @@ fn a_device_is_down_while_it_is_silent_and_has_one_event() {
     let run = sensor(&noticed, &[(106, "a:1"), (108, "a:1")]);
     run.expect(Check::Health, 0, &[]);
     assert_eq!(run.verdict().of(Check::Health).evidence, 1);
-    sensor(&noticed, &[]).expect(Check::Health, 1, &[]);
+    let mut run = sensor(&noticed, &[]);
+    run.fault(Fault::FullDisk { node: B }, 104, 140);
+    run.expect(Check::Health, 1, &[]);
+    run.fault(Fault::FullDisk { node: A }, 104, 140);
+    run.expect(Check::Health, 0, &[(Excuse::UndoneChange, 1)]);
     sensor(&noticed, &[(106, "a:1"), (107, "a:2"), (108, "a:3")]).expect(Check::Health, 1, &[]);
     let run = sensor(&[(103, true)], &[]);
     assert_eq!(

@@ -150,15 +150,19 @@ fn excuse(case: &Case, stream: &Stream, old: Option<&Sent>, new: &Sent) -> Optio
             }
         }
     }
-    let old = old.filter(|old| old.node != new.node)?;
+    let old = old?;
     let moves_stamps = |fault| matches!(fault, Fault::Clock { node, .. } if is_shadow || node == old.node() || node == new.node());
     if stream.kind != Kind::Presence
+        && old.node != new.node
         && case.during(old.at.saturating_sub(CLOCK_TRUSTED), acknowledged, &moves_stamps)
     {
         return Some(Excuse::WrongClock);
     }
-    let has_moved =
-        is_shadow && old.client == new.client && case.record.clients[new.client as usize].roams;
+    // A report without an answer is sent again at the device's next node.
+    let device = &case.record.clients[new.client as usize];
+    let visits = device.connections_in(new.at, acknowledged);
+    let is_elsewhere = old.node != new.node || visits.iter().any(|it| it.node != old.node());
+    let has_moved = is_shadow && old.client == new.client && device.roams && is_elsewhere;
     (has_moved && case.were_apart(&everywhere, old.at, acknowledged))
         .then_some(Excuse::ShadowTakeover)
 }

@@ -154,6 +154,17 @@ impl Rule<'_> {
         if self.has_wrong_clock(first.at, result.at) {
             return verdict.excuse(Check::Windows, Excuse::WindowClock);
         }
+        let route = self.case.route(self.origin, self.node);
+        let loses = |it: Fault| match it {
+            Fault::Loss { path, .. } => {
+                route.contains(&path.from) && path.to.is_none_or(|to| route.contains(&to))
+            }
+            _ => false,
+        };
+        let is_near = first.acknowledged().is_some_and(|at| wall(at + RELINK) >= start);
+        if is_too_late && is_near && route.len() > 1 && self.case.during(0, result.at, &loses) {
+            return verdict.excuse(Check::Windows, Excuse::SlowHandshake);
+        }
         self.wrong(
             verdict,
             "has counted messages in the window of another time",

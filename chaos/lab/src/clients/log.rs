@@ -15,6 +15,10 @@ pub fn write(scenario: &Scenario, record: &Record, path: &Path) -> std::io::Resu
     };
     line(0, format_args!("the wall clock has {} ms since 1970", record.epoch_ms))?;
     for client in &record.clients {
+        for attempt in &client.attempts {
+            let (name, node, why) = (&client.name, scenario.name(attempt.node), &attempt.why);
+            line(attempt.opened, format_args!("{name} got no CONNACK at {node}: {why}"))?;
+        }
         for connection in &client.connections {
             let (name, node) = (&client.name, scenario.name(connection.node));
             line(

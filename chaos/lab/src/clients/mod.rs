@@ -250,8 +250,11 @@ impl Clients {
         }
         record.finals = finals;
         if let Some(folder) = view.nodes[0].folder.parent().filter(|_| !has_passed) {
-            // The verdict does not depend on this file.
-            let _ = log::write(&self.scenario, &record, &folder.join(LOG_FILE));
+            let path = folder.join(LOG_FILE);
+            if let Err(why) = log::write(&self.scenario, &record, &path) {
+                // The verdict does not depend on this file.
+                eprintln!("outpost: cannot write {}: {why}", path.display());
+            }
         }
         record
     }

@@ -140,11 +140,18 @@ impl Session {
             ));
             (habit.presence.clone(), online, will)
         });
+        let began = book.clock.now();
         let connack = match self.events.poll().await {
             Ok(Event::Incoming(Incoming::ConnAck(connack))) => connack,
             failed => {
                 // A CONNECT without an answer may have created an empty session, which the next CONNACK calls present.
-                self.is_subscribed &= matches!(&failed, Err(why) if is_refusal(why));
+                if !matches!(&failed, Err(why) if is_refusal(why)) {
+                    self.is_subscribed = false;
+                    let (ended, why) = (Some(book.clock.now()), format!("{failed:?}"));
+                    let attempt =
+                        Connection { node, opened: began, ended, why, ..Connection::default() };
+                    book.record().clients[link.index].attempts.push(attempt);
+                }
                 self.events.clean();
                 return false;
             }

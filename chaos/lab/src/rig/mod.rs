@@ -204,7 +204,9 @@ impl Rig {
             while let Some(due) = running.iter().position(|(end, _)| *end <= at) {
                 let (end, task) = running.swap_remove(due);
                 let ended = task.await.map_err(|why| format!("a fault has failed: {why}"))??;
-                zero += ended.saturating_duration_since(zero + end);
+                let late = ended.saturating_duration_since(zero + end);
+                zero += late;
+                self.view.timeline.lock().late += late.as_micros() as u64;
             }
             sleep_until(zero + at).await;
             if let Some(step) = step {

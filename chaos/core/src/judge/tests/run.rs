@@ -101,6 +101,7 @@ impl Run {
             is_persistent: true,
             filters,
             connections,
+            attempts: Vec::new(),
         });
         self.record.clients.len() - 1
     }
