@@ -21,6 +21,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::cluster::{Cluster, Context};
+use crate::paths::watch::LinkPath;
 use crate::proxy::Proxied;
 use crate::sink::LinkHandle;
 use crate::tunnel;
@@ -34,12 +35,16 @@ const PROBE_SLACK: Duration = Duration::from_millis(900);
 const FIRST_ROUND_TRIP: Duration = Duration::from_millis(600);
 /// Pause of a detour that has nothing to do.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
+/// The acceptor reports a failing path for this long after the link has ended, because heavy loss ends links often.
+const REPORT_LASTS: Duration = Duration::from_secs(10);
 
 /// The detours of the peers that have had a failing path. The table of links limits their number.
 #[derive(Default)]
 pub(crate) struct Paths {
     detours: Mutex<BTreeMap<NodeId, Detour>>,
     alarm: Notify,
+    /// At the acceptor: the last description of each peer's failing path, and its time.
+    reported: Mutex<BTreeMap<NodeId, (Instant, String)>>,
 }
 
 impl Cluster {
@@ -58,8 +63,16 @@ impl Cluster {
             let cause = format!("{percent} % of the packets over {path} were lost; {outcome}");
             found.push((name(context, *id), cause));
         }
+        let mut reported = context.paths.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        reported.retain(|_, (at, _)| at.elapsed() < REPORT_LASTS);
         for (id, peer) in &*context.links.lock() {
-            let cause = peer.link.as_ref().and_then(|link| link.shared().path.cause());
+            let path = peer.link.as_ref().map(|link| &link.shared().path);
+            if let Some(cause) = path.and_then(LinkPath::cause) {
+                reported.insert(*id, (Instant::now(), cause));
+            } else if path.is_some_and(LinkPath::has_notes) {
+                reported.remove(id);
+            }
+            let cause = reported.get(id).map(|(_, cause)| cause.clone());
             let is_listed = detours.iter().any(|(listed, _)| listed == id);
             found.extend(cause.filter(|_| !is_listed).map(|cause| (peer.name.clone(), cause)));
         }

@@ -80,6 +80,11 @@ impl LinkPath {
         self.has_mark.store(true, Relaxed);
     }
 
+    /// Whether the peer has said on this link how its path does.
+    pub(super) fn has_notes(&self) -> bool {
+        self.peer_sends_notes.load(Relaxed)
+    }
+
     /// The description of a failing path, at the acceptor.
     pub(super) fn cause(&self) -> Option<String> {
         let note = self.note.load(Relaxed);
