@@ -18,6 +18,9 @@ pub struct FormerRecord {
     /// The peer is forgotten. Otherwise it runs on another store.
     #[n(3)]
     pub is_forgotten: bool,
+    /// Held messages up to this number were for earlier stores than the last one. The last store's clients have had them.
+    #[n(4)]
+    pub after: Option<u64>,
 }
 
 /// A client that has requested held messages (`Space::Peers`, key: id of the lost peer, 11, client id).
@@ -33,6 +36,9 @@ pub struct HeirRecord {
     /// Node and number of the request that is not served yet.
     #[n(3)]
     pub request: Option<(u64, u64)>,
+    /// The client's messages begin after this number, see [`FormerRecord::after`].
+    #[n(4)]
+    pub after: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

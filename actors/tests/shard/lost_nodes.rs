@@ -487,7 +487,7 @@ fn the_queue_of_a_renamed_node_is_not_taken_for_copies_by_its_replacement() {
 }
 
 /// Client `c` had its session at node 0, which is down. Ten messages wait for it at node 2.
-fn lost_with_ten_waiting() -> World {
+pub fn lost_with_ten_waiting() -> World {
     let (mut world, _) = cluster_with_client(3, "t", 2);
     world.take_down(0);
     publish_at(&mut world, 2, "t", (1, 10));

@@ -23,6 +23,7 @@ mod leaf_retained;
 mod leave;
 mod leaves;
 mod lost_nodes;
+mod lost_nodes_exactly_once;
 mod memory;
 mod nodes;
 mod ownership;

@@ -28,7 +28,7 @@ pub fn later(world: &mut World, client: Client) -> Vec<String> {
     within(world, client, 3)
 }
 
-fn within(world: &mut World, client: Client, seconds: u64) -> Vec<String> {
+pub fn within(world: &mut World, client: Client, seconds: u64) -> Vec<String> {
     let mut got = world.drain(client);
     for _ in 0..seconds {
         world.pass(1_000);

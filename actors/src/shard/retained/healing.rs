@@ -73,6 +73,22 @@ impl Shard {
         }
     }
 
+    /// The node stops, and forgets the unsettled topics. Where an event has come behind a later entry, the entry follows now.
+    pub(crate) fn heal_before_stop(&mut self) {
+        for topic in self.retained.unsettled.topics() {
+            let Some((topic, state)) = self.retained.unsettled.take(&topic) else { continue };
+            let is_overtaken = state.shown.event_ms.is_some()
+                && state.stamp.map(|at| at.hlc.ms()) > state.shown.event_ms
+                && !self.is_entry_next(&topic, &state);
+            if is_overtaken || state.repeat_ms.is_some() {
+                self.deliver_entry(topic, state, false, false);
+                self.run_cells();
+            } else {
+                self.retained.unsettled.put(topic, state);
+            }
+        }
+    }
+
     /// Asks the writers of a topic, or delivers its entry. Returns the number of subscribers that lacked the entry.
     fn review_topic(&mut self, topic: Arc<str>, mut state: Unsettled) -> usize {
         let (own, now_ms) = (self.config.node, self.now.mono_ms);
@@ -138,7 +154,7 @@ impl Shard {
         }
         let seen = Seen { value, replaces_event: true };
         if !ready.is_empty() || !full.is_empty() {
-            let message = self.message_of_entry(&topic, &state);
+            let message = self.message_of_entry(&topic, &state, may_follow);
             for (watcher, session) in full {
                 self.ledger.owed += 1;
                 self.drop_message(session, DropReason::QueueFull, &message);
@@ -225,7 +241,12 @@ impl Shard {
     }
 
     /// The retained message of a topic, or an empty message for a removal.
-    fn message_of_entry(&mut self, topic: &str, state: &Unsettled) -> Arc<Message> {
+    fn message_of_entry(
+        &mut self,
+        topic: &str,
+        state: &Unsettled,
+        may_follow: bool,
+    ) -> Arc<Message> {
         let Some(kept) = self.retained.map.get(topic) else {
             return Arc::new(Message {
                 id: self.next_message_id(),
@@ -239,10 +260,11 @@ impl Shard {
             });
         };
         let message = self.in_own_time(&kept.0);
-        if state.shown.event_ms.is_none() && state.repeat_ms.is_none() {
+        if state.shown.event_ms.is_none() && state.repeat_ms.is_none() && !may_follow {
             return message;
         }
         // A repeat needs an id of its own. Bridges and sessions that have moved drop an id that they know.
+        // So does a message that overtakes its event, or its receipt would cover the events before it.
         Arc::new(Message { id: self.next_message_id(), ..(*message).clone() })
     }
 }

@@ -137,6 +137,10 @@ impl UnsettledTopics {
         self.all.get(topic)
     }
 
+    pub(super) fn topics(&self) -> Vec<Arc<str>> {
+        self.all.keys().cloned().collect()
+    }
+
     pub(super) fn matching(&self, filter: &TopicFilter) -> impl Iterator<Item = &Arc<str>> {
         let pattern = filter.pattern();
         let fixed =

@@ -231,6 +231,9 @@ impl Shard {
             return self.shadow_reader_changed(key);
         }
         if key.starts_with(LOST) {
+            if self.cluster_state.get(key).is_some() {
+                self.repeat_requests();
+            }
             return self.review_all(); // the claims of that node may have come first
         }
         self.repeat_entry(key);

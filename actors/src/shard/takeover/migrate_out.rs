@@ -239,7 +239,7 @@ impl Shard {
         let record = record.at(progress);
         let (client_id, user) = (slot.client_id(), slot.user.clone());
         let message = &delivery.message;
-        self.take_receipt_back(session, message.id, &message.topic);
+        self.take_receipt_back(session, &record, &message.topic);
         let kind = PartKind::Delivery { seq, record };
         self.ledger.owed -= 1; // counted for the peer from now on
         self.send_part(to, &client_id, user.as_deref(), kind, Some(message));

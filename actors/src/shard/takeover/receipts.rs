@@ -84,6 +84,11 @@ fn number_at(bytes: &[u8], index: usize) -> Option<u64> {
     bytes.get(index * 8..index * 8 + 8)?.try_into().ok().map(u64::from_be_bytes)
 }
 
+/// Whether the node that gets this delivery compares it with the receipts, and gives it one.
+fn needs_receipt(record: &DeliveryRecord) -> bool {
+    record.share.is_none() && !record.retain && record.is_original.is_some()
+}
+
 impl Shard {
     /// Begins the receipts of a session that expects parts, unless they can come at once.
     pub(super) fn keep_receipts_if_delayed(&mut self, session: u32) {
@@ -213,7 +218,7 @@ impl Shard {
     /// Whether a delivery from another node is a copy of a message that the session has been given.
     pub(super) fn is_copy(&mut self, session: u32, record: &DeliveryRecord, topic: &str) -> bool {
         let id = MessageId { node: NodeId(record.node), seq: record.seq };
-        if record.share.is_some() || record.retain || record.is_original.is_none() {
+        if !needs_receipt(record) {
             false
         } else if self.is_leaving(session) {
             self.has_receipt(session, id, topic)
@@ -253,9 +258,12 @@ impl Shard {
     }
 
     /// Removes the receipt of a delivery that leaves for another node, where it must not count as a repeat.
-    pub(super) fn take_receipt_back(&mut self, session: u32, id: MessageId, topic: &str) {
-        let Some(absence) = self.takeover.absences.all.get_mut(&session) else { return };
-        let number = absence.number;
+    /// A delivery that gets no new receipt there keeps the old one.
+    pub(super) fn take_receipt_back(&mut self, session: u32, record: &DeliveryRecord, topic: &str) {
+        let absence = self.takeover.absences.all.get_mut(&session);
+        let Some(absence) = absence.filter(|_| needs_receipt(record)) else { return };
+        let (number, id) =
+            (absence.number, MessageId { node: NodeId(record.node), seq: record.seq });
         match absence.receipts.take_back(id, TopicId::of(topic)) {
             Some((_, Some(rest))) => self.write_run(number, rest),
             Some((run, None)) => {

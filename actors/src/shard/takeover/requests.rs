@@ -45,7 +45,7 @@ pub(super) struct Requests {
 struct Request {
     /// Absent once the request is served.
     number: Option<u64>,
-    /// The filters have not changed since.
+    /// The filters have not changed since, and no store was lost.
     is_current: bool,
 }
 
@@ -117,6 +117,12 @@ impl Shard {
         if let Some(absence) = self.takeover.absences.all.get_mut(&session) {
             absence.requests = Requests::default();
         }
+    }
+
+    /// A node may have lost another store. The answers to earlier requests lack the messages for that store.
+    pub(crate) fn repeat_requests(&mut self) {
+        let sent = self.takeover.absences.all.values_mut().map(|it| &mut it.requests.sent);
+        sent.flat_map(BTreeMap::values_mut).for_each(|request| request.is_current = false);
     }
 
     /// Claims a session that is here, if the directory has it at a forgotten node.

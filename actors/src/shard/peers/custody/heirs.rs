@@ -95,7 +95,12 @@ impl Shard {
             self.log_limit("limits.directory_max", None, "further clients get no held messages");
             return self.send_served(&key, (from.0, number));
         }
-        let heir = heirs.all.entry(key.clone()).or_default();
+        let heir = heirs.all.entry(key.clone()).or_insert_with(|| {
+            let former = self.peers.custody.former.get(&key.0);
+            let after = former.and_then(|it| it.clients.get(&key.1).copied().or(it.record.after));
+            Heir { record: HeirRecord { after, ..HeirRecord::default() }, due: None }
+        });
+        let after = heir.record.after.unwrap_or(0);
         heir.record.is_known |= is_local && from == key.0;
         let wanted = &mut heir.record.wanted;
         let known: BTreeSet<String> = wanted.iter().map(|one| one.filter.clone()).collect();
@@ -104,7 +109,7 @@ impl Shard {
             is_kept && !filter.starts_with("$share/") && !known.contains(filter)
         });
         let room = self.config.subscriptions_max.saturating_sub(known.len());
-        let from_start = |(filter, subscription)| WantedRecord { filter, subscription, after: 0 };
+        let from_start = |(filter, subscription)| WantedRecord { filter, subscription, after };
         wanted.extend(new.take(room).map(from_start));
         (heir.record.user, heir.record.request, heir.due) =
             (part.user, Some((from.0, number)), None);
@@ -148,7 +153,7 @@ impl Shard {
             self.close_request(key, false);
             return Ok(());
         };
-        let (is_new, budget_before) = (former.clients.remove(client_id), *budget);
+        let (is_new, budget_before) = (former.clients.remove(client_id).is_some(), *budget);
         if is_new {
             heir.record.is_known = true;
             self.journal.delete(Space::Peers, row_key(lost, CLIENT, client_id));

@@ -29,8 +29,9 @@ pub(super) struct FormerStore {
     pub(super) until_ms: u64,
     /// The durable filters of the store.
     pub(super) interest: PeerInterest,
-    /// Clients with a session in the store that have not requested their messages yet.
-    pub(super) clients: BTreeSet<String>,
+    /// Clients with a session in the store that have not requested their messages yet. Each has the number after which
+    /// its messages begin, see [`FormerRecord::after`].
+    pub(super) clients: BTreeMap<String, u64>,
     /// The filters that clients have been served. These clients get new messages directly.
     pub(super) served: PeerInterest,
     pub(super) held: BTreeMap<u64, Held>,

@@ -84,7 +84,12 @@ impl Shard {
         let first = peer.outbox.iter().map(|owed| owed.seq).min();
         let first = first.unwrap_or_else(|| self.next_message_id().seq);
         self.former_mut(id).served = PeerInterest::default();
-        self.reopen_heirs(id, first.saturating_sub(1));
+        let after = first.saturating_sub(1);
+        if !self.former_mut(id).record.stores.is_empty() {
+            self.former_mut(id).record.after = Some(after);
+        }
+        self.reopen_heirs(id, after);
+        self.repeat_requests();
         for filter in filters {
             self.journal.put(Space::Peers, row_key(id, FILTER, &filter), Bytes::new());
             self.add_former_filter(id, &filter);
@@ -135,9 +140,11 @@ impl Shard {
 
     /// Writes the clients and the record of a former store, and the mark for the other nodes.
     fn mark_lost(&mut self, id: NodeId, loss: Loss) {
+        let latest = self.former_mut(id).record.after.unwrap_or(0);
         for client_id in self.clients_with_sessions_at(id, loss == Loss::Replaced) {
-            self.journal.put(Space::Peers, row_key(id, CLIENT, &client_id), Bytes::new());
-            self.former_mut(id).clients.insert(client_id);
+            let key = row_key(id, CLIENT, &client_id);
+            let after = *self.former_mut(id).clients.entry(client_id).or_insert(latest);
+            self.journal.put(Space::Peers, key, after.to_be_bytes().to_vec().into());
         }
         let record = &mut self.former_mut(id).record;
         record.is_forgotten = loss == Loss::Forgotten;
@@ -244,7 +251,7 @@ impl Shard {
     fn remove_former(&mut self, id: NodeId) {
         let Some(former) = self.peers.custody.former.remove(&id) else { return };
         let filters = former.interest.all().into_iter().map(|it| row_key(id, FILTER, &it.pattern));
-        let clients = former.clients.iter().map(|client_id| row_key(id, CLIENT, client_id));
+        let clients = former.clients.keys().map(|client_id| row_key(id, CLIENT, client_id));
         for key in filters.chain(clients).chain([row_key(id, RECORD, "")]) {
             self.journal.delete(Space::Peers, key);
         }
@@ -277,7 +284,10 @@ impl Shard {
                 (former.record, former.until_ms) = (record, until_ms);
             }
             FILTER => self.add_former_filter(id, &name),
-            CLIENT => drop(self.former_mut(id).clients.insert(name)),
+            CLIENT => {
+                let after = row.try_into().map_or(0, u64::from_be_bytes); // empty in earlier releases
+                self.former_mut(id).clients.insert(name, after);
+            }
             HEIR => self.recover_heir(id, name, row)?,
             _ => return None,
         }
@@ -294,5 +304,6 @@ fn examples(former: &FormerStore) -> String {
             format!("; the first {what} is {:?}", name.chars().take(200).collect::<String>())
         })
     };
-    example("topic", topic) + &example("missing client", former.clients.first().map(|id| &**id))
+    example("topic", topic)
+        + &example("missing client", former.clients.keys().next().map(|id| &**id))
 }
