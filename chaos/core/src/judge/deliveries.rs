@@ -7,6 +7,9 @@ use crate::record::{Arrival, ClientIndex, Kind, REMOVED, Sent, Stream};
 use crate::scenario::Fault;
 use crate::timeline::Micros;
 
+/// From this delay of each sync on, a node may need more than the four seconds that a CONNECT waits for a session.
+const MOVE_STALLS_MS: u32 = 400;
+
 /// One stream at one subscriber.
 struct Flow<'a> {
     case: &'a Case<'a>,
@@ -153,7 +156,8 @@ impl Flow<'_> {
             Fault::Pause { .. }
             | Fault::Readdress { .. }
             | Fault::Clock { .. }
-            | Fault::FullDisk { .. } => is_member(it),
+            | Fault::FullDisk { .. }
+            | Fault::SlowDisk { millis: MOVE_STALLS_MS.., .. } => is_member(it),
             _ => false,
         };
         if case.during(from, again, &cuts) {

@@ -28,10 +28,11 @@ pub enum Excuse {
     OwnDowntime,
     UndoneChange,
     SlowHandshake,
+    OpenWindow,
 }
 
 impl Excuse {
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 24] = [
         Self::LostDisk,
         Self::UnknownFilter,
         Self::MemoryDurability,
@@ -55,6 +56,7 @@ impl Excuse {
         Self::OwnDowntime,
         Self::UndoneChange,
         Self::SlowHandshake,
+        Self::OpenWindow,
     ];
 
     /// The limit, in the words of its page. A test finds these words there.
@@ -146,6 +148,10 @@ impl Excuse {
             Self::SlowHandshake => (
                 "guides/one_broker.md#clocks-and-releases",
                 "The times of that link's messages are then late by the delay",
+            ),
+            Self::OpenWindow => (
+                "guides/operations.md#removing-a-node-permanently",
+                "open windows of rules, the audit log | The command names them",
             ),
             Self::UndoneChange => (
                 "guides/health.md#three-remedies",

@@ -1,6 +1,7 @@
 //! Each check on a small record: once as a sound run, then falsified, then with the conditions of each excuse.
 
 mod run;
+mod windows;
 
 use run::{A, B, C, LEAF, Run, cut, s};
 
@@ -139,6 +140,9 @@ fn qos_2_comes_once_unless_a_client_moves_during_a_fault() {
         0,
         &[(Excuse::KilledInExchange, 1)],
     );
+    let slow = |millis| repeat(2, true, &[(Fault::SlowDisk { node: B, millis }, 121)]);
+    slow(100).expect(Check::Once, 1, &[]);
+    slow(500).expect(Check::Once, 0, &[(Excuse::BothSidesOfCut, 1)]);
     repeat(2, true, &[(cut(B, C), 121)]).expect(Check::Once, 0, &[(Excuse::BothSidesOfCut, 1)]);
     repeat(2, true, &[(restart(A), 121), (restart(B), 125)]).expect(
         Check::Once,
@@ -319,56 +323,6 @@ fn the_last_message_at_a_subscriber_is_the_retained_one() {
         run.record.drops[0].node = C;
         run.expect(Check::Retained, 0, &[(Excuse::FullQueue, 1)][..wrong as usize]);
     }
-}
-
-#[test]
-fn a_rule_counts_each_message_once_in_the_window_of_its_time() {
-    // Each result is: first, last, start, count, sum. The weights of the messages are 1, 2 and 3.
-    let sound = [(0, 1, 100, 2, 3), (2, 2, 120, 1, 3)];
-    Run::meter(A, &sound).expect(Check::Windows, 0, &[]);
-    assert_eq!(
-        Run::meter(A, &[sound[0], sound[1], sound[1]]).verdict().of(Check::Windows).evidence,
-        3
-    );
-    for (results, summary) in [
-        (&[sound[0]][..], "1 message of a/chaos/meter counted in no window of the rule at a"),
-        (
-            &[(0, 1, 100, 3, 5), sound[1]],
-            "The rule at a has counted 3 messages where 2 were sent, for a/chaos/meter",
-        ),
-        (
-            &[(0, 1, 100, 2, 4), sound[1]],
-            "The rule at a has the sum 4 for messages that add up to 3, for a/chaos/meter",
-        ),
-        (
-            &[sound[0], (2, 2, 130, 1, 3)],
-            "The rule at a has counted messages in the window of another time, for a/chaos/meter",
-        ),
-        (
-            &[(0, 0, 100, 1, 1), (1, 1, 100, 1, 2), sound[1]],
-            "The rule at a has two results for one window, for a/chaos/meter",
-        ),
-        (
-            &[sound[0], (2, 9, 120, 1, 3)],
-            "The rule at a has counted messages that no client has sent, for a/chaos/meter",
-        ),
-    ] {
-        assert_eq!(Run::meter(A, results).verdict().violations[0].summary, summary);
-    }
-    let mut run = Run::meter(A, &[sound[0]]);
-    run.fault(Fault::Clock { node: A, seconds: 3_600 }, 115, 125);
-    run.expect(Check::Windows, 0, &[(Excuse::WindowClock, 1)]);
-    let mut run = Run::meter(LEAF, &[(0, 1, 103, 2, 3), sound[1]]);
-    let path = crate::scenario::Path { from: LEAF, to: Some(A), one_way: false };
-    run.expect(Check::Windows, 4, &[]);
-    run.fault(Fault::Loss { path, percent: 40 }, 90, 95);
-    run.expect(Check::Windows, 3, &[(Excuse::SlowHandshake, 1)]);
-    // The rule of the hub may split a window. The rule of the site has no result here.
-    Run::meter(LEAF, &[(0, 0, 100, 1, 1), (1, 1, 100, 1, 2), sound[1]]).expect(
-        Check::Windows,
-        3,
-        &[(Excuse::SiteBacklog, 1)],
-    );
 }
 
 #[test]

@@ -8,7 +8,7 @@ use super::missing::{self, Drops, Receiver};
 use super::{Check, Excuse, MESSAGES_LISTED_MAX, Verdict};
 use crate::record::{Kind, SECOND, Sent, Stream, WINDOW, Window, weight};
 use crate::scenario::{Fault, NodeIndex};
-use crate::timeline::Micros;
+use crate::timeline::{Episode, Micros};
 
 /// The difference between the clock of a node and that of the lab, and the time that a leaf's message gains on a link.
 const CLOCKS_DIFFER: Micros = SECOND / 2;
@@ -74,7 +74,14 @@ impl Rule<'_> {
         // The window of a clock that was ahead ends in the future.
         let excuse = |_, sent: &Sent| {
             let is_ahead = |fault| matches!(fault, Fault::Clock { node, seconds } if seconds > 0 && (node == self.origin || node == self.node));
-            case.during(sent.at, sent.acknowledged()?, &is_ahead).then_some(Excuse::WindowClock)
+            if case.during(sent.at, sent.acknowledged()?, &is_ahead) {
+                return Some(Excuse::WindowClock);
+            }
+            let was_open = |it: &&Episode| {
+                it.fault == Fault::Drain { node: self.node, leave: true }
+                    && it.began.abs_diff(sent.at) <= WINDOW + CLOCKS_DIFFER
+            };
+            case.losses.iter().any(was_open).then_some(Excuse::OpenWindow)
         };
         let receiver = (Receiver::Node(self.node), drops);
         let missing =
@@ -120,9 +127,8 @@ impl Rule<'_> {
         } else if count > count_max {
             let (from, until) =
                 (sent[0].at, results.iter().map(|it| it.at).max().unwrap_or_default());
-            let repeats = |it: &&crate::timeline::Episode| {
-                it.fault.node() == self.node && (from..=until).contains(&it.began)
-            };
+            let repeats =
+                |it: &&Episode| it.fault.node() == self.node && (from..=until).contains(&it.began);
             if self.case.losses.iter().any(repeats) {
                 return verdict.excuse(Check::Windows, Excuse::KilledInExchange);
             }
