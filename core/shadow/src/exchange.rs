@@ -136,7 +136,10 @@ impl Hub {
             Frame::More(upto) => self.handle_more(peer, upto),
             Frame::WantMembers { members, last } => self.handle_want_members(peer, &members, last),
             Frame::Want(keys) => self.handle_want(peer, keys)?,
-            Frame::Forward { id, key, kind, instead, payload } => {
+            Frame::Forward { id, key, sent_ms, .. } if self.is_late(peer, sent_ms, now) => {
+                self.refuse_late(peer, id, &key);
+            }
+            Frame::Forward { id, key, kind, instead, payload, .. } => {
                 self.handle_forward(peer, id, &key, (kind, instead), &payload, now);
             }
             Frame::CatchUp(number) => self.peer_mut(peer).sending.catch_up = Some(number),

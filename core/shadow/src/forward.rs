@@ -115,6 +115,21 @@ impl Hub {
         self.forward(request, to, now);
     }
 
+    /// Whether the sender of a request has stopped waiting, as after a pause of this node. The sender has then accepted the
+    /// request itself, and a second execution would undo the writes that it has accepted since.
+    pub(crate) fn is_late(&self, from: NodeId, sent_ms: u64, now: Now) -> bool {
+        let clock = self.peer(from).and_then(|peer| peer.clock).filter(|_| sent_ms > 0);
+        clock.is_some_and(|then| {
+            let peer_ms = then.wall_ms.saturating_add(now.mono_ms.saturating_sub(then.mono_ms));
+            peer_ms.saturating_sub(sent_ms) > self.config.limits.forward_timeout_ms
+        })
+    }
+
+    /// The clocks may only have drifted apart. A sender that still waits sends the request again, without a time.
+    pub(crate) fn refuse_late(&mut self, from: NodeId, id: u64, key: &ShadowKey) {
+        self.answer_peer((from, id), key, NOT_RESPONSIBLE, Vec::new());
+    }
+
     /// Handles a request forwarded by a peer. The answer follows the shadow's new state.
     pub(crate) fn handle_forward(
         &mut self,
@@ -183,6 +198,11 @@ impl Hub {
         if status == DECLINED {
             request.declined.push(from);
             return self.decide(request, now);
+        }
+        // A shadow that was created during a cut has no home, and the deciding node may not have got it yet.
+        let exists = |hub: &mut Self| hub.shadows.fetch(&request.key).is_some_and(|it| it.exists());
+        if status == 404 && self.home(&request.key).is_none() && exists(self) {
+            return self.settle(&request, Standing::Partitioned, now);
         }
         if let Some(from) = request.from {
             return self.answer_peer(from, &request.key, status, body);
@@ -285,6 +305,7 @@ impl Hub {
             key: request.key.clone(),
             kind: request.kind,
             instead: !request.declined.is_empty() && self.peer_mut(to).supports_shared_work,
+            sent_ms: if request.tries == 0 { self.time_ms(now) } else { 0 },
             payload: request.payload.clone(),
         };
         let frame = self.frame_to(to, &frame);

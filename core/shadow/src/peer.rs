@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use outpost_model::Now;
+
 use crate::key::ShadowKey;
 use crate::pace::Pace;
 use crate::sketch::{SketchDecoder, SketchEncoder, Symbol};
@@ -36,6 +38,8 @@ pub struct Peer {
     pub seen: u64,
     /// Time of its last frame in milliseconds since 1970; stored in its row.
     pub last_contact_ms: u64,
+    /// Its time at the start of the link, with the monotonic time of this node then.
+    pub clock: Option<Now>,
     pub sending: Sending,
     pub pace: Pace,
     /// Requested shadows; [`Peer::read`] does not move before they arrive.

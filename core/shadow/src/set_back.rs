@@ -15,6 +15,9 @@ impl Hub {
     /// Sets a peer's time at the start of a link, in milliseconds since 1970; 0 when it has none. Without agreement
     /// of the clocks no shadows are exchanged on this link. A quarantine for a wrong clock ends when they agree.
     pub fn peer_clock(&mut self, peer: NodeId, ms: u64, now: Now) {
+        if let Some(known) = self.try_peer_mut(peer) {
+            known.clock = (ms > 0).then_some(Now { wall_ms: ms, ..now });
+        }
         // A leaf only follows. A node that is no peer may be a leaf that was removed a moment ago.
         let is_member = self.peers.contains_key(&peer) || !self.lost_homes.is_forgotten(peer);
         let has_skew = if is_member && self.sites.hub_of(peer).is_none() {

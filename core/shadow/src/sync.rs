@@ -119,6 +119,8 @@ pub enum Frame {
         kind: ForwardedKind,
         /// The node that decides new shadows of this name is full, and the receiver is to decide instead.
         instead: bool,
+        /// The sender's time in milliseconds since 1970, by which the receiver notices a late request; 0: not given.
+        sent_ms: u64,
         payload: Vec<u8>,
     },
     /// The result of a forwarded request.
@@ -198,17 +200,18 @@ impl Frame {
                 out.varint(keys.len() as u64);
                 keys.iter().for_each(|key| out.key(key));
             }
-            Self::Forward { id, key, kind, instead, payload } => {
+            Self::Forward { id, key, kind, instead, sent_ms, payload } => {
                 out.byte(5);
                 out.varint(*id);
                 out.key(key);
-                let (kind, node) = match kind {
-                    ForwardedKind::Update => (0, NodeId(0)),
-                    ForwardedKind::Delete => (1, NodeId(0)),
-                    ForwardedKind::SetHome(node) => (2, *node),
+                // Earlier releases send 0 as the number of an update or a delete, and ignore it.
+                let (kind, number) = match kind {
+                    ForwardedKind::Update => (0, *sent_ms),
+                    ForwardedKind::Delete => (1, *sent_ms),
+                    ForwardedKind::SetHome(node) => (2, node.0),
                 };
                 out.byte(if *instead { kind | FORWARDED_INSTEAD } else { kind });
-                out.u64(node.0);
+                out.u64(number);
                 out.bytes(payload);
             }
             Self::Answer { id, status, body } => {
@@ -407,13 +410,20 @@ fn decode_items(from: &mut Reader<'_>, separate_hashes: bool) -> Result<Frame, W
 fn decode_forward(from: &mut Reader<'_>) -> Result<Frame, WireError> {
     let (id, key) = (from.varint()?, from.key()?);
     let kind = from.byte()?;
-    let node = from.node()?;
+    let number = from.u64()?;
     let instead = kind & FORWARDED_INSTEAD != 0;
-    let kind = match kind & !FORWARDED_INSTEAD {
-        0 => ForwardedKind::Update,
-        1 => ForwardedKind::Delete,
-        2 => ForwardedKind::SetHome(node),
+    let (kind, sent_ms) = match kind & !FORWARDED_INSTEAD {
+        0 => (ForwardedKind::Update, number),
+        1 => (ForwardedKind::Delete, number),
+        2 => (ForwardedKind::SetHome(NodeId(number)), 0),
         _ => return Err(WireError::Range("request kind")),
     };
-    Ok(Frame::Forward { id, key, kind, instead, payload: from.bytes(REQUEST_BYTES_MAX)?.to_vec() })
+    Ok(Frame::Forward {
+        id,
+        key,
+        kind,
+        instead,
+        sent_ms,
+        payload: from.bytes(REQUEST_BYTES_MAX)?.to_vec(),
+    })
 }

@@ -1,6 +1,7 @@
 //! Homes that follow their devices, are taken over and return, and strict mode.
 
 mod full_node;
+mod late_requests;
 mod lost_home;
 mod origins;
 

@@ -1,0 +1,60 @@
+//! Forwarded requests that come too late or too early.
+
+use outpost_shadow::{Limits, RequestKind, Rules};
+use serde_json::{Value, json};
+
+use super::{answer, lamp, pair};
+use crate::support::Net;
+
+fn level(level: u8) -> Value {
+    json!({"state": {"desired": {"level": level}}})
+}
+
+/// The home knows the clock of node 1, with an error.
+fn with_clock_error(error_ms: u64) -> Net {
+    let mut net = pair(&Rules::default());
+    let (peer, now) = (net.nodes[1].id, net.now(0));
+    net.nodes[0].hub.peer_clock(peer, now.wall_ms + error_ms, now);
+    net
+}
+
+#[test]
+fn a_request_that_waited_at_a_paused_home_does_not_undo_later_writes() {
+    let mut net = with_clock_error(0);
+    net.update(1, &lamp(), &level(1));
+    let unread = net.wire.remove(&(1, 0)).expect("the request is forwarded");
+    let (home, now) = (net.nodes[0].id, net.now(1));
+    net.nodes[1].hub.peer_down(home, now);
+    net.now_ms += 1_000;
+    net.update(1, &lamp(), &level(2));
+    net.now_ms += 20_000;
+    net.wire.insert((1, 0), unread);
+    net.settle();
+    net.cut(0, 1);
+    net.connect(0, 1);
+    net.settle();
+    for node in [0, 1] {
+        let (_, document) = answer(&mut net, node, RequestKind::Get, &json!({}));
+        assert_eq!(document["state"]["desired"]["level"], 2, "node {node}");
+    }
+}
+
+#[test]
+fn the_home_decides_also_when_the_clocks_have_drifted_apart() {
+    let mut net = with_clock_error(10_000);
+    let (status, accepted) = answer(&mut net, 1, RequestKind::Update, &level(1));
+    assert_eq!((status, &accepted["version"]), (200, &json!(2)));
+}
+
+#[test]
+fn a_delete_that_overtakes_the_shadow_of_a_cut_deletes_it() {
+    for node in [0, 1] {
+        let mut net = Net::meshed(2, &Limits::default());
+        net.cut(0, 1);
+        net.update(node, &lamp(), &level(1));
+        net.settle();
+        net.connect(0, 1);
+        assert_eq!(answer(&mut net, node, RequestKind::Delete, &json!({})).0, 200, "node {node}");
+        assert_eq!(answer(&mut net, 1 - node, RequestKind::Get, &json!({})).0, 404);
+    }
+}
