@@ -506,12 +506,17 @@ impl Shard {
         received: &LwwEntry<V>,
         stored: Option<&LwwEntry<V>>,
     ) -> bool {
-        let lives = &self.peers.identity.lives;
-        let before = lives.len().checked_sub(2).map_or(0, |before| lives[before].stamp);
-        self.peers.identity.is_renewed
-            && received.value.is_none()
+        let Identity { earlier, lives, is_renewed, .. } = &self.peers.identity;
+        let Some(renewal) = earlier.last().filter(|it| it.node == self.config.node.0) else {
+            return false;
+        };
+        // Only writes of the life of the renewal count, and that life may have ended before the peer's removal comes.
+        let has_begun = |pair: &&[LifeRecord]| pair[1].messages.0 <= renewal.upto.saturating_add(1);
+        let Some([before, life]) = lives.windows(2).rfind(has_begun) else { return false };
+        received.value.is_none()
             && received.stamp.node == self.config.node
-            && received.stamp.hlc.0 > before
+            && received.stamp.hlc.0 > before.stamp
+            && (*is_renewed || received.stamp.hlc.0 <= life.stamp)
             && stored.is_some_and(|stored| stored.value.is_some() && stored.stamp == received.stamp)
     }
 
