@@ -366,6 +366,20 @@ pub struct RetainedFloor {
     pub own: Option<(u64, u64)>,
 }
 
+/// The last message that the subscribers of a retained topic got (`Space::Meta`, key: `unsettled/` and the topic).
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct UnsettledRecord {
+    /// Node and number of the message. Absent for a removal.
+    #[n(0)]
+    pub value: Option<(u64, u64)>,
+    /// The node that wrote it.
+    #[n(1)]
+    pub node: u64,
+    /// When it was accepted, milliseconds since 1970.
+    #[n(2)]
+    pub event_ms: Option<u64>,
+}
+
 /// A message for a peer (`Space::Outbox`, key: peer id, number of the message). Earlier releases wrote only the message
 /// id when there were no share groups.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

@@ -8,9 +8,11 @@ use outpost_model::{Hlc, Message, MessageId, NodeId, QoS, TopicFilter};
 use outpost_mqtt::packet::{Connect, Packet, Publish, SubscribeOptions};
 
 use crate::acl_change::Rules;
+use crate::lost_nodes::restart;
 use crate::retained::retained;
 use crate::retained_peers::{put, shown};
 use crate::rng::Rng;
+use crate::takeover::resume;
 use crate::world::{Client, World, fleeting, v5};
 
 const NOTHING: [&str; 0] = [];
@@ -134,6 +136,28 @@ fn the_winner_follows_an_older_message_from_an_outbox() {
         world.join();
         assert_eq!(later(&mut world, watchers[0]), ["old", winner]);
         assert_eq!(later(&mut world, watchers[1]), [winner, "old", winner]);
+    }
+}
+
+#[test]
+fn the_winner_follows_an_older_message_also_over_restarts() {
+    for (winner, restarts) in [("new", 1), ("", 1), ("new", 2)] {
+        let (mut world, sender) = pair();
+        let watcher = watch(&mut world, 1, v5("w"), 1);
+        let other = world.connect_to(1, fleeting("other"));
+        world.cut_link();
+        put(&mut world, sender, "t", "old");
+        world.pass(1_000);
+        put(&mut world, other, "t", winner);
+        world.join();
+        assert_eq!(world.drain(watcher), [winner, "old"]);
+        (0..restarts).for_each(|_| restart(&mut world, 1, &[0]));
+        let (watcher, _) = resume(&mut world, 1, "w");
+        assert_eq!(later(&mut world, watcher), [winner]);
+        restart(&mut world, 1, &[0]);
+        assert!(!world.has_on_disk(1, "unsettled/"));
+        let (watcher, _) = resume(&mut world, 1, "w");
+        assert_eq!(later(&mut world, watcher), NOTHING);
     }
 }
 

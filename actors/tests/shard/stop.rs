@@ -4,11 +4,8 @@ use outpost_actors::shard::STOP_GRACE_MS_MAX;
 use outpost_model::QoS;
 use outpost_mqtt::packet::{Ack, Connect, Packet, ReasonCode, Will};
 
-use crate::lost_nodes::{restart, subscriber};
 use crate::presence::{BOTH, come_online, say, status, watch};
-use crate::retained_healing::later;
-use crate::retained_peers::put;
-use crate::takeover::{cluster, reason_of_end, rest, resume};
+use crate::takeover::{cluster, reason_of_end, rest};
 use crate::world::{World, fleeting, id, publish, v5, will};
 
 fn stop(world: &mut World, node: usize) {
@@ -34,27 +31,6 @@ fn wills_reach_the_peers_before_the_stop_and_not_again_after_the_start() {
         rest(&mut world);
         assert_eq!(world.drain(watcher), ["online", "gone", "online"]);
         assert_eq!(status(&mut world, 0), "online");
-    }
-}
-
-#[test]
-fn a_stop_just_after_a_cut_leaves_no_subscriber_with_an_old_retained_message() {
-    for winner in ["new", ""] {
-        let mut world = cluster(2);
-        let watcher = subscriber(&mut world, 1, "watcher", "t");
-        let senders = [0, 1].map(|node| world.connect_to(node, fleeting(&format!("s{node}"))));
-        world.cut_link();
-        put(&mut world, senders[0], "t", "old");
-        world.pass(1_000);
-        put(&mut world, senders[1], "t", winner);
-        world.join();
-        assert_eq!(world.drain(watcher), [winner, "old"]);
-        stop(&mut world, 1);
-        world.sync();
-        assert!(world.shard(1).has_stopped());
-        restart(&mut world, 1, &[0]);
-        let (watcher, _) = resume(&mut world, 1, "watcher");
-        assert_eq!(later(&mut world, watcher), [winner]);
     }
 }
 

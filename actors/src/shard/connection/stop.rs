@@ -79,10 +79,6 @@ impl Shard {
                 self.settle();
             }
         }
-        if !has_more {
-            self.heal_before_stop();
-            self.settle();
-        }
         self.stopping = Some(Stopping { end_ms, due_ms: has_more.then_some(now_ms + STEP_MS) });
     }
 

@@ -73,22 +73,6 @@ impl Shard {
         }
     }
 
-    /// The node stops, and forgets the unsettled topics. Where an event has come behind a later entry, the entry follows now.
-    pub(crate) fn heal_before_stop(&mut self) {
-        for topic in self.retained.unsettled.topics() {
-            let Some((topic, state)) = self.retained.unsettled.take(&topic) else { continue };
-            let is_overtaken = state.shown.event_ms.is_some()
-                && state.stamp.map(|at| at.hlc.ms()) > state.shown.event_ms
-                && !self.is_entry_next(&topic, &state);
-            if is_overtaken || state.repeat_ms.is_some() {
-                self.deliver_entry(topic, state, false, false);
-                self.run_cells();
-            } else {
-                self.retained.unsettled.put(topic, state);
-            }
-        }
-    }
-
     /// Asks the writers of a topic, or delivers its entry. Returns the number of subscribers that lacked the entry.
     fn review_topic(&mut self, topic: Arc<str>, mut state: Unsettled) -> usize {
         let (own, now_ms) = (self.config.node, self.now.mono_ms);

@@ -11,6 +11,7 @@ pub(crate) mod replication;
 mod room;
 mod shares;
 mod unsettled;
+mod unsettled_rows;
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};

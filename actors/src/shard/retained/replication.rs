@@ -144,6 +144,7 @@ impl Shard {
 
     /// Ends a turn: confirms the changes of peers once they are on disk, and drops removals that all peers have confirmed.
     pub(crate) fn end_retained_turn(&mut self) {
+        self.write_unsettled();
         while let Some(id) = self.retained.unconfirmed.pop_first() {
             let Some(peer) = self.peers.get(id) else { continue };
             let frame = PeerFrame::RetainedSeen { feed_seq: peer.retained().seen() };

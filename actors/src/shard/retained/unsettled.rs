@@ -67,6 +67,7 @@ pub(super) struct Unsettled {
     pub(super) unasked_since_ms: Option<u64>,
     /// A subscriber has got an old message after the retained one, which is repeated at this monotonic time.
     pub(super) repeat_ms: Option<u64>,
+    is_reviewed: bool,
     pause_ms: u64,
     /// `None`: the topic waits for a link.
     due_ms: Option<u64>,
@@ -79,6 +80,10 @@ pub(super) struct UnsettledTopics {
     due: BTreeSet<(u64, Arc<str>)>,
     /// Topics that wait for a link. They are dropped first when room is short.
     parked: BTreeSet<Arc<str>>,
+    /// Topics that have a row, see [`super::unsettled_rows`].
+    stored: BTreeSet<Arc<str>>,
+    /// Those of them whose row is to be written or deleted.
+    changed: BTreeSet<Arc<str>>,
     /// Entries in all [`Unsettled::seen`].
     seen: usize,
     last_number: u64,
@@ -94,6 +99,7 @@ impl Unsettled {
             agreed: Vec::new(),
             unasked_since_ms: None,
             repeat_ms: None,
+            is_reviewed: false,
             pause_ms: SETTLE_MS,
             due_ms: None,
         }
@@ -102,6 +108,13 @@ impl Unsettled {
     /// Whether all subscribers have this value as their last one.
     pub(super) fn has_shown(&self, value: Value) -> bool {
         self.shown.value == value && self.seen.values().all(|seen| seen.value == value)
+    }
+
+    /// Whether subscribers may have got a message that has lost against the entry. Nothing would show that after a restart.
+    /// A message of the entry's own writer is followed by that writer's next event.
+    fn needs_row(&self) -> bool {
+        let has_rival = self.stamp.map_or(self.is_reviewed, |stamp| stamp.node != self.shown.node);
+        self.repeat_ms.is_some() || (self.shown.event_ms.is_some() && has_rival)
     }
 
     /// An event or an entry has arrived. The review is not put off, so that a busy topic gets one too.
@@ -137,10 +150,6 @@ impl UnsettledTopics {
         self.all.get(topic)
     }
 
-    pub(super) fn topics(&self) -> Vec<Arc<str>> {
-        self.all.keys().cloned().collect()
-    }
-
     pub(super) fn matching(&self, filter: &TopicFilter) -> impl Iterator<Item = &Arc<str>> {
         let pattern = filter.pattern();
         let fixed =
@@ -163,6 +172,9 @@ impl UnsettledTopics {
             None => self.parked.remove(&topic),
         };
         self.seen -= state.seen.len();
+        if self.stored.contains(&topic) {
+            self.changed.insert(Arc::clone(&topic));
+        }
         Some((topic, state))
     }
 
@@ -172,7 +184,25 @@ impl UnsettledTopics {
             None => self.parked.insert(Arc::clone(&topic)),
         };
         self.seen += state.seen.len();
+        if state.needs_row() {
+            self.note_row(&topic);
+        }
         self.all.insert(topic, state);
+    }
+
+    pub(super) fn note_row(&mut self, topic: &Arc<str>) {
+        self.stored.insert(Arc::clone(topic));
+        self.changed.insert(Arc::clone(topic));
+    }
+
+    /// The next topic whose row has changed. Without a state, the row is to be deleted.
+    pub(super) fn next_row(&mut self) -> Option<(Arc<str>, Option<&Unsettled>)> {
+        let topic = self.changed.pop_first()?;
+        let state = self.all.get(&topic).filter(|state| state.needs_row());
+        if state.is_none() {
+            self.stored.remove(&topic);
+        }
+        Some((topic, state))
     }
 
     pub(super) fn due_ms(&self) -> Option<u64> {
@@ -181,7 +211,8 @@ impl UnsettledTopics {
 
     pub(super) fn take_due(&mut self, now_ms: u64) -> Option<(Arc<str>, Unsettled)> {
         let (_, topic) = self.due.first().filter(|(due_ms, _)| *due_ms <= now_ms)?.clone();
-        self.take(&topic)
+        let (topic, state) = self.take(&topic)?;
+        Some((topic, Unsettled { is_reviewed: true, ..state }))
     }
 
     /// Whether this many more subscribers can be remembered.

@@ -1,0 +1,52 @@
+//! Keeps unsettled topics over a restart, where a persistent session may have a message that has lost against the entry.
+//!
+//! The row is written in the batch of that delivery. After the start, [`super::healing`] goes on with the topic.
+
+use outpost_model::{MessageId, NodeId};
+use outpost_store::{ReadError, Space};
+
+use crate::record::{self, UnsettledRecord};
+use crate::shard::Shard;
+use crate::shard::retained::unsettled::{Shown, Unsettled};
+
+/// Before the topic in `Space::Meta`.
+const PREFIX: &[u8] = b"unsettled/";
+
+/// The id of no message. It stands for subscribers whose last messages differ, so that all of them get the entry.
+const MIXED: (u64, u64) = (0, 0);
+
+impl Shard {
+    pub(super) fn write_unsettled(&mut self) {
+        while let Some((topic, state)) = self.retained.unsettled.next_row() {
+            let key = [PREFIX, topic.as_bytes()].concat();
+            match state.map(record_of) {
+                Some(record) => self.journal.put(Space::Meta, key, record::encode(&record)),
+                None => self.journal.delete(Space::Meta, key),
+            }
+        }
+    }
+
+    /// At start, after the retained messages.
+    pub(crate) fn recover_unsettled(&mut self) -> Result<(), ReadError> {
+        self.journal.shared_store().visit(Space::Meta, PREFIX, &mut |key, row| {
+            let topic = std::str::from_utf8(&key[PREFIX.len()..]).ok();
+            let record = record::decode::<UnsettledRecord>("unsettled topic", row).ok();
+            let Some((topic, UnsettledRecord { value, node, event_ms })) = topic.zip(record) else {
+                return self.journal.delete(Space::Meta, key.to_vec());
+            };
+            let value = value.map(|(node, seq)| MessageId { node: NodeId(node), seq });
+            let shown = Shown { value, node: NodeId(node), event_ms, expires_ms: None };
+            let (topic, mut state) = self.take_unsettled(topic, shown);
+            state.repeat_ms = Some(self.now.mono_ms);
+            self.retained.unsettled.note_row(&topic);
+            self.put_changed(topic, state);
+        })
+    }
+}
+
+fn record_of(state: &Unsettled) -> UnsettledRecord {
+    let Shown { value, node, event_ms, .. } = state.shown;
+    let value =
+        if state.has_shown(value) { value.map(|id| (id.node.0, id.seq)) } else { Some(MIXED) };
+    UnsettledRecord { value, node: node.0, event_ms }
+}
