@@ -14,9 +14,10 @@ const ROAMING_MENDED: [u64; 13] =
     [162, 182, 289, 545, 732, 773, 916, 939, 1209, 1220, 1896, 2611, 3296];
 const RESTORING: u64 = 150;
 /// Regression seeds.
-const RESTORING_MENDED: [u64; 15] =
-    [324, 350, 383, 476, 544, 594, 613, 656, 853, 946, 1025, 1461, 1625, 2456, 2805];
+const RESTORING_MENDED: [u64; 16] =
+    [324, 350, 383, 476, 544, 594, 613, 656, 853, 946, 1025, 1461, 1625, 2456, 2805, 700_675];
 const MAINTAINING: u64 = 60;
+const MAINTAINING_MENDED: [u64; 2] = [700_215, 700_492];
 const TWICE: u64 = 50;
 /// A planted bug must show within so many seeds.
 const MUTANT_SEEDS: u64 = 1_000;
@@ -82,7 +83,7 @@ fn rules_count_each_accepted_message_once() {
 #[test]
 fn a_maintained_cluster_looks_like_one_broker() {
     let options = Options { maintain: true, ..Options::default() };
-    assert_eq!(failures(0..MAINTAINING, options), "");
+    assert_eq!(failures((0..MAINTAINING).chain(MAINTAINING_MENDED), options), "");
 }
 
 #[test]

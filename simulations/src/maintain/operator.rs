@@ -196,6 +196,7 @@ impl World {
             self.history.connections.entry(*link).and_modify(|c| c.is_stopped = true);
         }
         self.exit(node);
+        self.history.stable_since = self.clock.now(); // a client may reach another node before the next tick
     }
 
     fn begin_drain(&mut self, node: usize, leaves: bool) {
