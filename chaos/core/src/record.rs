@@ -61,7 +61,7 @@ pub struct Client {
     pub filters: Vec<String>,
     /// The connections that got a CONNACK, in their order.
     pub connections: Vec<Connection>,
-    /// The CONNECTs that got no answer, in their order. A node may have taken the session all the same.
+    /// The CONNECTs that got no answer, or a late refusal, in their order. A node may have taken the session all the same.
     pub attempts: Vec<Connection>,
 }
 

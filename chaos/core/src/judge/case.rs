@@ -120,6 +120,14 @@ impl<'a> Case<'a> {
         places.len() > 1 || self.during(from.saturating_sub(RELINK), until, &drains)
     }
 
+    /// Whether faults may have kept a client's last move open until `at`. A move ends when all members have confirmed it.
+    pub fn is_still_moving(&self, client: ClientIndex, at: Micros) -> bool {
+        let connections = &self.record.clients[client].connections;
+        let before = &connections[..connections.partition_point(|it| it.opened <= at)];
+        let last_move = before.windows(2).rfind(|pair| pair[0].node != pair[1].node);
+        last_move.is_some_and(|pair| at < self.linked_again(&self.members, pair[1].opened))
+    }
+
     pub fn node(&self, node: NodeIndex) -> &str {
         self.scenario.name(node)
     }

@@ -191,7 +191,9 @@ impl Flow<'_> {
             };
             return case.were_apart(&nodes, sent.at, arrived).then_some(Excuse::LateRetained);
         }
-        if case.has_moved(self.client, sent.at, arrived) || case.has_moved(sender, sent.at, arrived)
+        if case.has_moved(self.client, sent.at, arrived)
+            || case.has_moved(sender, sent.at, arrived)
+            || case.is_still_moving(self.client, sent.at)
         {
             return Some(Excuse::SessionMoved);
         }

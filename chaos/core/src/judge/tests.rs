@@ -188,6 +188,12 @@ fn order_holds_unless_a_session_moves_or_gets_held_messages() {
     let client = &mut run.record.clients[subscriber];
     client.attempts = client.connections.split_off(1);
     run.expect(Check::Order, 0, &[(Excuse::SessionMoved, 1)]);
+    // A cut keeps an old move open.
+    let (mut run, subscriber) = swapped();
+    run.moves(subscriber, C, 60);
+    run.expect(Check::Order, 1, &[]);
+    run.fault(cut(A, B), 59, 105);
+    run.expect(Check::Order, 0, &[(Excuse::SessionMoved, 1)]);
 }
 
 #[test]

@@ -10,6 +10,7 @@ use std::time::Duration;
 use outpost_chaos::dice::Dice;
 use outpost_chaos::record::{Answer, Client, ClientIndex, Connection, Kind, StreamIndex};
 use outpost_chaos::scenario::NodeIndex;
+use outpost_chaos::timeline::Micros;
 use parking_lot::Mutex;
 use rumqttc::{
     AsyncClient, ConnectionError, Event, EventLoop, Incoming, LastWill, PublishOptions,
@@ -23,6 +24,8 @@ use super::socket::{self, UNANSWERED_MAX};
 const SESSION_S: u32 = 7 * 24 * 3_600;
 /// The pause after a failed or broken connection.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(200);
+/// A node that takes longer to refuse a CONNECT may have fetched the session first, and was drained meanwhile.
+const PLAIN_REFUSAL_MAX: Micros = 100_000;
 /// How often a client without traffic looks whether it is time to leave.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
@@ -145,8 +148,9 @@ impl Session {
             Ok(Event::Incoming(Incoming::ConnAck(connack))) => connack,
             failed => {
                 // A CONNECT without an answer may have created an empty session, which the next CONNACK calls present.
-                if !matches!(&failed, Err(why) if is_refusal(why)) {
-                    self.is_subscribed = false;
+                let is_refused = matches!(&failed, Err(why) if is_refusal(why));
+                self.is_subscribed &= is_refused;
+                if !is_refused || book.clock.now() - began > PLAIN_REFUSAL_MAX {
                     let (ended, why) = (Some(book.clock.now()), format!("{failed:?}"));
                     let attempt =
                         Connection { node, opened: began, ended, why, ..Connection::default() };

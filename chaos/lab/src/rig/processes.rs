@@ -75,7 +75,14 @@ impl Rig {
     async fn drain(&self, index: NodeIndex, leave: bool, episode: usize) -> bool {
         let how = if leave { "--leave" } else { "--yes" };
         let words = ["drain", how, "--grace", "0", "--timeout", DRAIN_SECONDS];
-        let Err(why) = self.nodes[index].site.outpost(&words).await else { return true };
+        let site = &self.nodes[index].site;
+        let Err(why) = site.outpost(&words).await else { return true };
+        // A leave waits for a day in case that a lost disk returns. No disk returns here, so the manual says to force it.
+        if why.contains("of the lost store of")
+            && site.outpost(&[&words[..], &["--force"]].concat()).await.is_ok()
+        {
+            return true;
+        }
         if self.is_alone(episode) {
             self.record_crash(index, format!("was not drained: {why}"));
         }
