@@ -13,7 +13,9 @@ END
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout swu.key -out swu.pem -subj /CN=images \
     -addext keyUsage=digitalSignature -addext extendedKeyUsage=emailProtection
 openssl cms -sign -in sw-description -out sw-description.sig -signer swu.pem -inkey swu.key -outform DER -nosmimecap -binary
-printf '%s\n' sw-description sw-description.sig new.header | cpio -o -H crc >delta.swu
+# If the whole file fits a socket's buffer, SWUpdate 2022.12 may ask for the result before it has begun, and exit with 1.
+head -c 300000 /dev/zero >padding
+printf '%s\n' sw-description sw-description.sig padding new.header | cpio -o -H crc >delta.swu
 outpost firmware add delta.swu --public new.zck --name os --version 2.0 --sign alice.key
 
 : >slot
