@@ -270,7 +270,11 @@ impl Shard {
     pub(crate) fn note_ages(&mut self, id: NodeId, ages_ms: u64) {
         if let Some(peer) = self.peers.all.get_mut(&id) {
             let ahead_ms = ages_ms.cast_signed().saturating_sub_unsigned(self.now.wall_ms);
-            peer.set_ages_ahead_ms(if ahead_ms.unsigned_abs() <= EQUAL_MS { 0 } else { ahead_ms });
+            // The time may have been on its way since the link came up. The peer then seems to be behind by as much.
+            let delay_ms =
+                if ahead_ms < 0 { self.now.mono_ms.saturating_sub(peer.linked_ms) } else { 0 };
+            let is_equal = ahead_ms.unsigned_abs() <= EQUAL_MS + delay_ms;
+            peer.set_ages_ahead_ms(if is_equal { 0 } else { ahead_ms });
         }
     }
 

@@ -142,6 +142,24 @@ fn after_a_takeover_expired_messages_are_gone_and_unsent_ones_have_no_dup() {
 }
 
 #[test]
+fn a_slow_start_of_a_link_makes_no_message_younger() {
+    let (mut world, _) = cluster_with_client_away(2, "t", 1);
+    let sender = world.connect_to(1, v5("far"));
+    world.cut_link();
+    world.hold_all_frames();
+    world.link(0, 1);
+    world.sync();
+    world.skip(4_000);
+    world.release_all_frames();
+    world.publish(sender, expiring("old", 1, 1));
+    world.publish(sender, publish("t", "kept", 1, 2));
+    world.sync();
+    world.skip(6_000);
+    let (client, _) = resume(&mut world, 0, "c");
+    assert_eq!(world.drain(client), ["kept"]);
+}
+
+#[test]
 fn setting_the_clock_does_not_change_message_expiry() {
     for restarts in [false, true] {
         for ahead in [true, false] {

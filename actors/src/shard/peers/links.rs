@@ -84,7 +84,7 @@ impl Shard {
         let peer = self.peers.all.entry(id).or_default();
         (peer.up, peer.hello_received, peer.hello_sent) = (true, false, false);
         (peer.interest_received, peer.has_clock_skew, peer.ages_ahead_ms) = (false, false, None);
-        peer.link = link;
+        (peer.link, peer.linked_ms) = (link, now.mono_ms);
         peer.relayed_until_ms = if relayed { u64::MAX } else { 0 };
         peer.retained.begin_link(relayed);
         peer.state.begin_link(relayed);

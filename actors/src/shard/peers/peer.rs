@@ -37,6 +37,8 @@ pub(crate) struct Peer {
     pub(super) ages_ahead_ms: Option<i64>,
     /// Number of the link. Frames held for an earlier link are not sent on this one.
     pub(super) link: u64,
+    /// Monotonic time at which the link came up.
+    pub(crate) linked_ms: u64,
     /// This node's hello was sent on this link.
     pub(super) hello_sent: bool,
     pub(super) interest: PeerInterest,

@@ -27,7 +27,7 @@ impl Shard {
         self.peers.links += 1;
         let (link, store_id) = (self.peers.links, self.store_id_for(id));
         let Some(peer) = self.peers.all.outer.get_mut(&id) else { return false };
-        (peer.up, peer.link, peer.hello_sent) = (true, link, false);
+        (peer.up, peer.link, peer.hello_sent, peer.linked_ms) = (true, link, false, now.mono_ms);
         (peer.interest_received, peer.has_clock_skew, peer.ages_ahead_ms) = (false, false, None);
         (peer.reported_cursors, peer.has_transient_in_flight) = (None, false);
         peer.exchange = Exchange::default();
