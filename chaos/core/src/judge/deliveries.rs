@@ -123,7 +123,8 @@ impl Flow<'_> {
     /// always the first order, so the node is not to blame.
     fn was_sent_again(&self, sent: &Sent) -> bool {
         let publisher = &self.case.record.clients[sent.client as usize];
-        let connections = publisher.connections_in(sent.at, sent.acknowledged().unwrap_or(sent.at));
+        let connections =
+            publisher.connections_in(sent.at, sent.acknowledged().unwrap_or(Micros::MAX));
         connections.iter().any(|it| it.opened > sent.at)
     }
 

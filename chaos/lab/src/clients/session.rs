@@ -57,6 +57,8 @@ pub struct Session {
     filters: Vec<String>,
     is_persistent: bool,
     is_subscribed: bool,
+    /// The client library has ended the connection with an error.
+    has_failed: bool,
     habit: Option<Habit>,
     dice: Dice,
 }
@@ -95,6 +97,7 @@ impl Session {
                 filters,
                 is_persistent,
                 is_subscribed: false,
+                has_failed: false,
                 habit,
                 dice,
             },
@@ -156,7 +159,9 @@ impl Session {
                         Connection { node, opened: began, ended, why, ..Connection::default() };
                     book.record().clients[link.index].attempts.push(attempt);
                 }
-                self.events.clean();
+                if failed.is_ok() {
+                    self.events.clean();
+                }
                 return false;
             }
         };
@@ -205,7 +210,10 @@ impl Session {
                 (will.at, will.answer) = (at, Answer::Acknowledged(at));
             }
         }
-        self.events.clean();
+        // The library cleans up after its own errors. A second time would make it forget the PUBRELs that it has to repeat.
+        if !std::mem::take(&mut self.has_failed) {
+            self.events.clean();
+        }
         failure.is_none()
     }
 
@@ -226,6 +234,7 @@ impl Session {
                     }
                 }
             };
+            self.has_failed = event.is_err();
             if let Err(why) =
                 event.map_err(|why| why.to_string()).and_then(|it| self.handle(node, it))
             {
