@@ -63,10 +63,13 @@ pub fn run(seed: u64) -> Vec<String> {
             plant.set_link(true);
         }
         let seen = plant.site.alarms.len();
+        // The events of a step were decided in the step before, when a device that returns now was still away.
+        let is_away = |device: &&Device| device.is_dead || !device.has_shown_up;
+        let away: Vec<String> =
+            plant.devices.iter().filter(is_away).map(|it| it.name.clone()).collect();
         plant.step(1_000);
         for alarm in plant.site.alarms[seen..].iter().filter(|alarm| alarm.verdict.is_failure()) {
-            let device = plant.devices.iter().find(|device| device.name == alarm.device);
-            if device.is_none_or(|device| !device.is_dead && device.has_shown_up) {
+            if !away.contains(&alarm.device) {
                 violations.push(format!("false alarm: {alarm:?}"));
             }
         }
