@@ -74,6 +74,24 @@ fn a_forced_leave_moves_what_it_can_and_names_what_is_lost() {
 }
 
 #[test]
+fn a_leave_waits_for_the_clients_of_a_lost_disk_until_it_is_forced() {
+    let mut world = cluster(3);
+    sleep(&mut world, 2, v5("c"));
+    world.take_down(2);
+    fill(&mut world, 0, (1, 2));
+    world.restart_alone(2, |world| world.wipe(2));
+    world.relink(2, &[0, 1]);
+    leave(&mut world, 0, Leave::default());
+    assert_ne!(run(&mut world, 20), DrainPhase::Left);
+    let held = "2 messages for clients of the lost store of 0000000000000003";
+    assert_eq!(waits(&world), held);
+    leave(&mut world, 0, Leave { force: true, ..Leave::default() });
+    assert_eq!(run(&mut world, 20), DrainPhase::Left);
+    let lost: Vec<_> = world.shard(0).remaining().holds.into_iter().map(|it| it.text).collect();
+    assert_eq!(lost, [held]);
+}
+
+#[test]
 fn a_leave_waits_for_a_sink_whose_feed_takes_no_more_from_peers() {
     let mut world = cluster(2);
     open_sink(&mut world, true);

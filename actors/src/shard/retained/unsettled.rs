@@ -67,6 +67,7 @@ pub(super) struct Unsettled {
     pub(super) unasked_since_ms: Option<u64>,
     /// A subscriber has got an old message after the retained one, which is repeated at this monotonic time.
     pub(super) repeat_ms: Option<u64>,
+    /// The topic has stayed unsettled until its first review.
     is_reviewed: bool,
     pause_ms: u64,
     /// `None`: the topic waits for a link.

@@ -6,8 +6,8 @@ use outpost_model::{MessageId, NodeId};
 use outpost_store::{ReadError, Space};
 
 use crate::record::{self, UnsettledRecord};
-use crate::shard::Shard;
 use crate::shard::retained::unsettled::{Shown, Unsettled};
+use crate::shard::{LogLevel, Shard};
 
 /// Before the topic in `Space::Meta`.
 const PREFIX: &[u8] = b"unsettled/";
@@ -32,6 +32,8 @@ impl Shard {
             let topic = std::str::from_utf8(&key[PREFIX.len()..]).ok();
             let record = record::decode::<UnsettledRecord>("unsettled topic", row).ok();
             let Some((topic, UnsettledRecord { value, node, event_ms })) = topic.zip(record) else {
+                let text = "a record of a retained topic cannot be read; its subscribers may keep an old message";
+                self.log(LogLevel::Warn, text.to_owned());
                 return self.journal.delete(Space::Meta, key.to_vec());
             };
             let value = value.map(|(node, seq)| MessageId { node: NodeId(node), seq });

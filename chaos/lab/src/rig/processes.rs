@@ -78,7 +78,11 @@ impl Rig {
         let site = &self.nodes[index].site;
         let Err(why) = site.outpost(&words).await else { return true };
         // A leave waits for a day in case that a lost disk returns. No disk returns here, so the manual says to force it.
-        if why.contains("of the lost store of")
+        // Any other wait is still a failure.
+        let is_for_lost_disk = |wait: &str| wait.contains("of the lost store of");
+        if why
+            .rsplit_once("and waits for ")
+            .is_some_and(|it| it.1.split("; ").all(is_for_lost_disk))
             && site.outpost(&[&words[..], &["--force"]].concat()).await.is_ok()
         {
             return true;
