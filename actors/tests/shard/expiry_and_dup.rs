@@ -1,7 +1,7 @@
 //! Queued messages over restarts and takeovers: expired ones are not delivered, and only repeated deliveries carry DUP.
 
 use outpost_actors::record::{SessionRecord, decode, encode};
-use outpost_mqtt::packet::{Connect, Packet, Publish};
+use outpost_mqtt::packet::{Ack, Connect, Packet, Publish, ReasonCode};
 use outpost_store::{Op, Space, Store as _};
 
 use crate::takeover::{cluster_with_client_away, rest, resume};
@@ -86,6 +86,26 @@ fn a_crash_leaves_at_most_one_window_of_deliveries_in_doubt() {
         let expected = of(&[("1", true), ("2", true), ("3", false), ("4", false)]);
         assert_eq!(first(&mut world, receiver), expected, "QoS {qos}");
     }
+}
+
+#[test]
+fn a_delivery_sent_in_the_place_of_an_expired_one_carries_dup_after_a_crash() {
+    let narrow = || Connect { receive_max: Some(1), ..v5("r") };
+    let (mut world, receiver, sender) = two(narrow());
+    world.publish(sender, publish("t", "first", 1, 1));
+    world.publish(sender, expiring("expires", 1, 2));
+    world.publish(sender, publish("t", "lasts", 1, 3));
+    world.sync();
+    world.cut(receiver);
+    let receiver = world.connect(narrow());
+    let Some(Packet::Publish(taken)) = world.take(receiver).pop() else { panic!("it is sent") };
+    world.skip(6_000);
+    let ack = Ack::new(taken.packet_id.expect("QoS 1 has one"), ReasonCode::Success);
+    world.send(receiver, Packet::Puback(ack));
+    assert_eq!(first(&mut world, receiver), of(&[("lasts", false)]));
+    world.crash_now(&[0]);
+    let receiver = world.connect(v5("r"));
+    assert_eq!(first(&mut world, receiver), of(&[("first", true), ("lasts", true)]));
 }
 
 #[test]

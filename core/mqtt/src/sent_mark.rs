@@ -64,11 +64,22 @@ impl SentMark {
     }
 
     /// Progress of the next delivery; call this for each one in order. `row`: the progress in its own row.
-    pub fn progress(&mut self, delivery: &Delivery, row: SendProgress) -> SendProgress {
-        self.progress_at(delivery.seq, delivery.qos, row)
+    pub fn progress(
+        &mut self,
+        delivery: &Delivery,
+        row: SendProgress,
+        wall_ms: u64,
+    ) -> SendProgress {
+        let before = *self;
+        let progress = self.progress_at(delivery.seq, delivery.qos, row);
+        // The process that died may have dropped an expired delivery, and sent a later one in its place.
+        if delivery.message.expiry_left_s(wall_ms) == Some(0) {
+            *self = before;
+        }
+        progress
     }
 
-    /// Like [`Self::progress`], without the message.
+    /// Like [`Self::progress`], for a caller that has not read the message.
     pub fn progress_at(&mut self, seq: u64, qos: QoS, row: SendProgress) -> SendProgress {
         if row != SendProgress::Unsent {
             return row;

@@ -328,7 +328,7 @@ impl Shard {
             match self.read_delivery(seq, &value) {
                 Ok((delivery, progress)) => {
                     bytes += delivery.message.payload.len();
-                    let progress = sent.progress(&delivery, progress);
+                    let progress = sent.progress(&delivery, progress, self.now.wall_ms);
                     open.extend(self.is_age_open(&delivery.message).then_some(seq));
                     loaded.push((delivery, progress));
                 }

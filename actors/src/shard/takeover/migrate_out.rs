@@ -233,7 +233,7 @@ impl Shard {
         };
         let slot = &mut self.sessions[session];
         let mut sent = slot.sent();
-        let progress = sent.progress(&delivery, progress);
+        let progress = sent.progress(&delivery, progress, self.now.wall_ms);
         slot.set_sent(sent);
         let record = record::decode::<DeliveryRecord>("delivery", row).expect("just read");
         let record = record.at(progress);
