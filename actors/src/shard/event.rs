@@ -64,7 +64,7 @@ pub enum Event {
     /// A record for the trace of this number.
     Traced(u64, Box<TraceRecord>),
     TraceEnded(u64),
-    /// Stamps were corrected, as the clock had been ahead: close the links to all peers.
+    /// The clock is right again, and the links have begun with a wrong time: close the links to all peers.
     ClockSetBack,
     /// A node is forgotten, by a command at this node or at another. The shadow hub and the membership forget it too.
     Forgotten(NodeId),

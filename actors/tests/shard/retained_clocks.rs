@@ -1,4 +1,4 @@
-//! Retained messages that were written while the clock was ahead.
+//! Retained messages that were written while the clock was wrong.
 
 use crate::retained_peers::{put, shown};
 use crate::world::{World, fleeting};
@@ -36,4 +36,22 @@ fn a_message_written_under_a_clock_that_was_ahead_survives_restarts_and_the_corr
             assert_eq!(shown(&mut world, node), ["new"], "node {node}, {restarts} restarts");
         }
     }
+}
+
+#[test]
+fn a_clock_that_was_set_forward_just_before_a_link_begins_the_link_again() {
+    let mut world = World::with(2, |_| {});
+    let sender = world.connect_to(0, fleeting("s"));
+    put(&mut world, sender, "t", "before");
+    // Node 0 has booted with the time of its last shutdown, and gets its network and its time together.
+    world.set_clock(world.now().wall_ms + DAY_MS);
+    world.crash(1);
+    world.join();
+    assert_eq!(shown(&mut world, 1), [""; 0], "the link has begun with the former time");
+    assert_eq!(world.corrected, [0]);
+
+    world.cut_link();
+    world.join();
+    assert_eq!(shown(&mut world, 1), ["before"]);
+    assert_eq!(world.corrected, [0], "the second link stays");
 }

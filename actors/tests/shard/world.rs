@@ -68,6 +68,8 @@ pub struct World {
     taken: BTreeMap<String, BTreeSet<PacketId>>,
     pub logs: Vec<String>,
     pub audits: Vec<Incident>,
+    /// The nodes that have asked for new links after a correction of their clocks.
+    pub corrected: Vec<usize>,
     next_id: u16,
     /// The address of new connections.
     pub remote: [u8; 4],
@@ -102,6 +104,7 @@ impl World {
             taken: BTreeMap::new(),
             logs: Vec::new(),
             audits: Vec::new(),
+            corrected: Vec::new(),
             next_id: 30_000,
             remote: [127, 0, 0, 1],
         }
@@ -531,6 +534,7 @@ impl World {
             Event::Renewed(_) => drop(self.links.ends.insert(node)),
             Event::Log(_, text) => self.logs.push(text),
             Event::Audit(incident) => self.audits.push(*incident),
+            Event::ClockSetBack => self.corrected.push(node),
             _ => {}
         }
     }

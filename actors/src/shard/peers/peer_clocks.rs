@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use outpost_membership::PeerFrame;
+use outpost_model::peer_clocks::SKEW_LIMIT_MS;
 use outpost_model::{Hlc, LwwMap, LwwPeer, NodeId, Now, SetBack};
 
 use crate::shard::{Event, LogLevel, Shard};
@@ -55,7 +56,10 @@ impl Shard {
 
     fn set_stamps_back(&mut self) {
         let now = self.wall_now();
-        let Some(set_back) = self.clocks.stamps_mut().set_back(now) else { return };
+        let announced_ms = self.clocks.stamps().announced_ms(now);
+        let Some(set_back) = self.clocks.stamps_mut().set_back(now) else {
+            return self.announce_leap(announced_ms);
+        };
         let retained = self.retained.stamps();
         let state = self.cluster_state.stamps();
         let own = self.retained.own_span();
@@ -84,6 +88,21 @@ impl Shard {
         );
         self.log(LogLevel::Warn, text);
         self.events.push_back(Event::ClockSetBack);
+    }
+
+    /// A clock that was set forward counts once a peer agrees with it. The links have begun with the former time, so the
+    /// peers would take this node's clock for wrong until the next link.
+    fn announce_leap(&mut self, before_ms: u64) {
+        let after_ms = self.clocks.stamps().announced_ms(self.wall_now());
+        let by_ms = after_ms.abs_diff(before_ms);
+        if before_ms > 0 && by_ms > SKEW_LIMIT_MS {
+            let text = format!(
+                "a peer agrees with the clock that was set by {} s; the links begin again",
+                by_ms / 1_000
+            );
+            self.log(LogLevel::Info, text);
+            self.events.push_back(Event::ClockSetBack);
+        }
     }
 
     /// Asks all peers to send everything again: older writes of theirs lost against wrong stamps here.
