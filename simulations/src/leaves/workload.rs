@@ -4,7 +4,7 @@ use bytes::Bytes;
 use outpost_model::QoS;
 use outpost_shadow::ShadowKey;
 
-use super::rights::STOLEN_SITE;
+use super::rights::{Rights, STOLEN_SITE};
 use super::sites::Sites;
 use crate::clock::Micros;
 use crate::history::Published;
@@ -26,6 +26,14 @@ pub struct Once {
     /// The numbers of the two messages.
     pub written: usize,
     pub removed: Option<usize>,
+    /// Two nodes may have executed the write, and the removal may have seen only one of the two copies.
+    pub is_doubled: bool,
+}
+
+impl Once {
+    fn new(name: String, written: usize) -> Self {
+        Self { name, written, removed: None, is_doubled: false }
+    }
 }
 
 /// A key of the registry that is written once, and perhaps removed later.
@@ -146,7 +154,7 @@ impl Workload {
         if node < sites.members || !name.starts_with("extra") {
             let message =
                 Published { retain: true, ..Published::new(node, &name, QoS::AtLeastOnce) };
-            self.retained.push(Once { name, written: sites.publish(message, None), removed: None });
+            self.retained.push(Once::new(name, sites.publish(message, None)));
         }
     }
 
@@ -155,7 +163,7 @@ impl Workload {
         let (now, Some(shard)) = (sites.now_at(node), sites.sites[node].node.shard()) else {
             return;
         };
-        let rights = super::rights::Rights::of(sites.name(node), false);
+        let rights = Rights::of(sites.name(node), false);
         let may_remove = |once: &&mut Once| {
             is_removable(sites, once)
                 && (node < sites.members || rights.sends(&once.name))
@@ -191,7 +199,7 @@ impl Workload {
         let topic = format!("$aws/things/{thing}/shadow/update");
         sites.publish(Published::new(node, &topic, QoS::AtLeastOnce), Some(payload.into()));
         if is_once {
-            self.shadows.push(Once { name: thing, written: number, removed: None });
+            self.shadows.push(Once::new(thing, number));
         } else {
             self.updates.push((thing, section, number));
         }
@@ -207,6 +215,7 @@ impl Workload {
                 && hub.state_and_delta(&ShadowKey::classic(&once.name)).is_some()
         };
         let Some(once) = self.shadows.iter_mut().find(may_delete) else { return };
+        once.is_doubled = is_doubled(sites, &once.name);
         let topic = format!("$aws/things/{}/shadow/delete", once.name);
         once.removed =
             Some(sites.publish(Published::new(node, &topic, QoS::AtLeastOnce), Some("{}".into())));
@@ -252,6 +261,20 @@ impl Workload {
 
 fn has_room(sites: &Sites, node: usize) -> bool {
     sites.clients[node].is_welcomed() && sites.clients[node].outgoing.len() < IN_FLIGHT_MAX
+}
+
+/// The leaf that decides the requests to a shadow.
+pub fn home(sites: &Sites, thing: &str) -> Option<usize> {
+    sites.leaves().find(|leaf| Rights::of(sites.name(*leaf), true).has_thing(thing))
+}
+
+/// Whether the one write of a shadow was sent to the home, and was also accepted by a node that got no answer. Such a node
+/// gives a version of its own slot instead of 1.
+fn is_doubled(sites: &Sites, thing: &str) -> bool {
+    let key = ShadowKey::classic(thing);
+    let mut versions = sites.sites.iter().filter_map(|it| it.node.hub()?.version_and_home(&key));
+    versions.any(|(version, _)| version > 1)
+        && sites.watch.as_ref().is_some_and(|it| it.was_forwarded(thing, home(sites, thing)))
 }
 
 fn is_removable(sites: &Sites, once: &Once) -> bool {

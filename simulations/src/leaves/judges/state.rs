@@ -6,7 +6,7 @@ use super::is_lost_since;
 use crate::clock::Micros;
 use crate::leaves::rights::Rights;
 use crate::leaves::sites::Sites;
-use crate::leaves::workload::{Once, Workload};
+use crate::leaves::workload::{Once, Workload, home};
 
 pub fn retained(sites: &Sites, workload: &Workload) -> Vec<String> {
     let mut found = Vec::new();
@@ -38,9 +38,7 @@ pub fn shadows(sites: &Sites, workload: &Workload) -> Vec<String> {
         Some((state, hub.version_and_home(&key)?.0))
     };
     // A leaf that is the home of a shadow may have been the only one with a write that another node acknowledged.
-    let home = |thing: &str| {
-        sites.leaves().find(|leaf| Rights::of(sites.name(*leaf), true).has_thing(thing))
-    };
+    let home = |thing: &str| home(sites, thing);
     for once in &workload.shadows {
         let holders =
             holders(sites, workload, once.written, &|rights| rights.has_thing(&once.name));
@@ -115,7 +113,11 @@ fn is_kept(sites: &Sites, workload: &Workload, number: usize, home: Option<usize
 /// Whether the thing must exist. `None`: either is right.
 fn expected(sites: &Sites, workload: &Workload, once: &Once, home: Option<usize>) -> Option<bool> {
     let last = once.removed.unwrap_or(once.written);
-    is_kept(sites, workload, last, home).then_some(once.removed.is_none())
+    // The clocks decide between a removal and a write that its node has not seen, and they differ by up to 40 s. A node
+    // that has crashed before it answered a removal may have lost the write.
+    let is_blind = once.removed.is_some()
+        && (once.is_doubled || sites.history.publishes[last].transmissions.len() > 1);
+    (!is_blind && is_kept(sites, workload, last, home)).then_some(once.removed.is_none())
 }
 
 fn judge(
