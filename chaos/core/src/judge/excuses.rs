@@ -29,10 +29,11 @@ pub enum Excuse {
     UndoneChange,
     SlowHandshake,
     OpenWindow,
+    OwnBacklog,
 }
 
 impl Excuse {
-    pub const ALL: [Self; 24] = [
+    pub const ALL: [Self; 25] = [
         Self::LostDisk,
         Self::UnknownFilter,
         Self::MemoryDurability,
@@ -57,6 +58,7 @@ impl Excuse {
         Self::UndoneChange,
         Self::SlowHandshake,
         Self::OpenWindow,
+        Self::OwnBacklog,
     ];
 
     /// The limit, in the words of its page. A test finds these words there.
@@ -152,6 +154,10 @@ impl Excuse {
             Self::OpenWindow => (
                 "guides/operations.md#removing-a-node-permanently",
                 "open windows of rules, the audit log | The command names them",
+            ),
+            Self::OwnBacklog => (
+                "guides/overload.md#slow-receivers",
+                "A new message waits behind the older messages in the queue of its receiver",
             ),
             Self::UndoneChange => (
                 "guides/health.md#three-remedies",

@@ -2,7 +2,7 @@
 
 use super::case::{Case, counted, end, time};
 use super::{Check, Excuse, Verdict, Violation};
-use crate::record::{Answer, PATIENCE, Sent};
+use crate::record::{Answer, Arrival, PATIENCE, SECOND, Sent};
 use crate::scenario::{Fault, NodeIndex};
 use crate::timeline::Micros;
 
@@ -65,6 +65,21 @@ fn excuse_refusal(case: &Case, sent: &Sent, at: Micros) -> Option<Excuse> {
     case.record.has_refusing_queues.then_some(Excuse::RefusingQueue)
 }
 
+/// Whether the node's subscriber has got older messages all the time, and at least one each second.
+fn has_read_backlog(case: &Case, node: NodeIndex, (from, until): (Micros, Micros)) -> bool {
+    let record = case.record;
+    let is_older = |it: &&Arrival| {
+        let sent = record.streams[it.stream as usize].sent.get(it.number as usize);
+        usize::from(it.node) == node
+            && (from..until).contains(&it.at)
+            && record.clients[it.client as usize].is_resident()
+            && sent.is_some_and(|sent| sent.at < from)
+    };
+    let mut last = from;
+    let mut times = record.arrivals.iter().filter(is_older).map(|it| it.at).chain([until]);
+    times.all(|at| at.saturating_sub(std::mem::replace(&mut last, at)) <= SECOND)
+}
+
 /// Judges a time without a local delivery. The faults that stop the node divide that time into parts.
 fn check_gap(case: &Case, verdict: &mut Verdict, node: NodeIndex, from: Micros, until: Micros) {
     if until <= from + PATIENCE {
@@ -115,6 +130,8 @@ fn check_gap(case: &Case, verdict: &mut Verdict, node: NodeIndex, from: Micros, 
         }
     } else if case.record.has_refusing_queues && is_refusing() {
         verdict.excuse(Check::Service, Excuse::RefusingQueue);
+    } else if has_read_backlog(case, node, idle) {
+        verdict.excuse(Check::Service, Excuse::OwnBacklog);
     } else {
         let summary = format!(
             "{} ran, and delivered no message of its own clients from {} to {}",

@@ -435,6 +435,29 @@ fn a_running_node_serves_its_clients_whatever_other_nodes_do() {
 }
 
 #[test]
+fn only_a_steady_backlog_of_older_messages_may_delay_local_ones() {
+    // Local messages arrive at 101 and 121 s. In between, the subscriber gets messages of b.
+    let reading = |sent_at: u64, until: u64| {
+        let mut run = Run::new();
+        run.scenario.nodes.truncate(2);
+        run.fault(Fault::Kill { node: B }, 100, 122);
+        let (local, subscriber) = run.flow(A, A, 1);
+        let far = run.client("far", B, &[]);
+        let backlog = run.stream("b/chaos/x", Kind::Plain, 1, &[(far, sent_at); 20]);
+        run.arrive_in_time(local, subscriber, &[0]);
+        for (number, at) in (0..).zip(102..until) {
+            run.arrive(backlog, subscriber, number, at);
+        }
+        run.arrive_in_time(local, subscriber, &[2]);
+        (run.record.began, run.record.quiet) = (s(100), Some(s(122)));
+        run
+    };
+    reading(50, 121).expect(Check::Service, 0, &[(Excuse::OwnBacklog, 1)]);
+    reading(50, 115).expect(Check::Service, 1, &[]);
+    reading(102, 121).expect(Check::Service, 1, &[]);
+}
+
+#[test]
 fn a_refusal_needs_a_full_disk_or_a_policy() {
     let refused = |code| {
         let mut run = Run::new();
