@@ -43,6 +43,10 @@ impl Steps {
 /// Below this share of a core the node is idle: it may wait long for a core, but has no work to shed.
 pub const IDLE_CORES: f64 = 0.02;
 
+/// A busy machine counts in full when the data thread waits for a core for this share of the time. Lower: a node that keeps
+/// up sheds work for its neighbours; higher: a node whose threads wait in turn sheds nothing.
+const STARVED: f64 = 0.25;
+
 /// The load is calm below this part of the threshold.
 const CALM: f64 = 0.9;
 
@@ -63,13 +67,18 @@ pub struct CpuUse {
     pub process: f64,
     /// What the process may use: its quota, or the number of its cores. `None`: not known.
     pub capacity: Option<f64>,
+    /// The share of the time in which the cores of the process were busy, with any program. 0: not known.
+    pub cores_busy: f64,
 }
 
 impl CpuUse {
     /// 1 is full load. A quota is granted in periods, so a short interval can have a little more.
     pub fn load(&self) -> f64 {
-        let of_thread = self.running + if self.running < IDLE_CORES { 0.0 } else { self.waiting };
-        of_thread.max(self.capacity.map_or(0.0, |cores| self.process / cores))
+        let waiting = if self.running < IDLE_CORES { 0.0 } else { self.waiting };
+        let of_process = self.capacity.map_or(0.0, |cores| self.process / cores);
+        // A message passes several threads. While the store's thread waits for a core, the data thread sleeps.
+        let of_machine = self.cores_busy.min(waiting / STARVED);
+        (self.running + waiting).max(of_process).max(of_machine)
     }
 }
 
@@ -203,8 +212,8 @@ mod tests {
     #[test]
     fn the_load_is_that_of_the_tighter_limit() {
         let percent = |running, waiting, process, cores| {
-            (CpuUse { running, waiting, process, capacity: Some(cores) }.load() * 100.0).round()
-                as u32
+            let cpu = CpuUse { running, waiting, process, capacity: Some(cores), cores_busy: 0.0 };
+            (cpu.load() * 100.0).round() as u32
         };
         assert_eq!(percent(0.4, 0.3, 0.98, 1.0), 98, "one core, shared by the node's threads");
         assert_eq!(percent(0.2, 0.4, 0.5, 0.5), 100, "a quota of half a core");
@@ -212,6 +221,18 @@ mod tests {
         assert_eq!(percent(0.99, 0.0, 1.5, 64.0), 99, "the data thread of a large machine");
         assert_eq!(percent(0.1, 0.0, 3.2, 64.0), 10, "other threads of a large machine");
         assert_eq!(percent(0.01, 0.99, 0.01, 2.0), 1, "an idle node on a busy machine");
+    }
+
+    #[test]
+    fn a_busy_machine_counts_when_the_node_waits_for_it() {
+        let percent = |running, waiting, cores_busy| {
+            let cpu = CpuUse { running, waiting, cores_busy, ..CpuUse::default() };
+            (cpu.load() * 100.0).round() as u32
+        };
+        assert_eq!(percent(0.17, 0.57, 1.0), 100, "the node's threads wait in turn");
+        assert_eq!(percent(0.17, 0.33, 0.65), 65, "the machine has time left");
+        assert_eq!(percent(0.3, 0.01, 1.0), 31, "the other work has a low priority");
+        assert_eq!(percent(0.01, 0.99, 1.0), 1, "an idle node");
     }
 
     fn changes(policy: &SheddingPolicy, seconds: u64, load: impl Fn(u64, Steps) -> f64) -> String {

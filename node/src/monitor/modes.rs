@@ -21,7 +21,8 @@ use crate::feature::Features;
 use crate::health::modes::Mode;
 use crate::health::problems::Problems;
 use crate::mqtt::data_thread::DataThreadHandle;
-use crate::system::{clock, cpu};
+use crate::system::clock;
+use crate::system::cpu::{self, CoreTicks};
 
 /// Shorter: more wake-ups of an idle node; longer: modes begin and end later.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -45,6 +46,8 @@ pub struct Modes {
 #[derive(Default)]
 struct Seen {
     times: Option<Times>,
+    /// An idle node does not read them.
+    ticks: Option<CoreTicks>,
     shedding: Shedding,
     steps: Steps,
     absent: Vec<String>,
@@ -97,7 +100,11 @@ impl Modes {
         self.report_absent(&absent, &seen.absent);
         seen.absent = absent;
         if let Some(before) = seen.times.replace(times).filter(|it| it.thread == times.thread) {
-            let load = times.since(&before, self.owns_process.load(Relaxed)).load();
+            let used = times.since(&before, self.owns_process.load(Relaxed));
+            let ticks = used.capacity.map(|_| CoreTicks::now());
+            let both = ticks.zip(std::mem::replace(&mut seen.ticks, ticks));
+            let cores_busy = both.map_or(0.0, |(now, before)| now.busy_since(before));
+            let load = CpuUse { cores_busy, ..used }.load();
             let (elapsed_ms, policy) =
                 ((times.at_us - before.at_us) / 1_000, policy(&self.config.borrow()));
             seen.steps = seen.shedding.handle_load(load, elapsed_ms, &policy);
@@ -156,6 +163,7 @@ impl Times {
             waiting: cores(self.waiting_us, before.waiting_us),
             process,
             capacity: (owns_process && process >= IDLE_CORES).then(cpu::capacity),
+            cores_busy: 0.0,
         }
     }
 }

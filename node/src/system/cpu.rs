@@ -28,6 +28,51 @@ pub fn capacity() -> f64 {
     quotas.filter_map(|(folder, _)| quota(Path::new(&folder))).fold(cores, f64::min)
 }
 
+/// Counters of the cores that the calling thread may use.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct CoreTicks {
+    all: u64,
+    idle: u64,
+}
+
+impl CoreTicks {
+    /// Zeros where the system has no `/proc/stat`.
+    pub fn now() -> Self {
+        Self::parse(&fs::read_to_string("/proc/stat").unwrap_or_default(), own_cores())
+    }
+
+    /// The share of the time since `before` in which the cores were busy. 0 when the counters have not moved on.
+    pub fn busy_since(self, before: Self) -> f64 {
+        let all = self.all.saturating_sub(before.all);
+        all.saturating_sub(self.idle.saturating_sub(before.idle)) as f64 / all.max(1) as f64
+    }
+
+    /// A line such as `cpu3` has the ticks of user, nice, system, idle, iowait, irq, softirq and steal (`proc_stat(5)`).
+    fn parse(stat: &str, is_own: impl Fn(usize) -> bool) -> Self {
+        let mut sum = Self::default();
+        for (core, ticks) in stat.lines().filter_map(|it| it.strip_prefix("cpu")?.split_once(' ')) {
+            if core.parse().is_ok_and(&is_own) {
+                let ticks = ticks.split(' ').take(8).map(|it| it.parse().unwrap_or(0_u64));
+                sum.all += ticks.clone().sum::<u64>();
+                sum.idle += ticks.skip(3).take(2).sum::<u64>();
+            }
+        }
+        sum
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn own_cores() -> impl Fn(usize) -> bool {
+    use rustix::thread::{CpuSet, sched_getaffinity};
+    let cores = sched_getaffinity(None).ok();
+    move |core| core < CpuSet::MAX_CPU && cores.is_some_and(|cores| cores.is_set(core))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn own_cores() -> impl Fn(usize) -> bool {
+    |_| true
+}
+
 /// `available_parallelism` would round a quota of 1.5 cores down.
 #[cfg(target_os = "linux")]
 fn affinity() -> usize {
@@ -64,6 +109,16 @@ fn microseconds(clock: libc::clockid_t) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_own_cores_count_as_busy() {
+        let ticks = |stat| CoreTicks::parse(stat, |core| core == 1);
+        let before =
+            ticks("cpu  9 0 0 9 0 0 0 0\ncpu0 0 0 0 0 0 0 0 0\ncpu1 10 0 0 10 0 0 0 0 0 0");
+        let after = ticks("cpu0 0 0 0 100 0 0 0 0\ncpu1 60 5 15 30 5 0 5 0 40 0\nintr 1 2 3");
+        assert!((after.busy_since(before) - 0.75).abs() < 1e-9, "{after:?}");
+        assert!(ticks("").busy_since(before).abs() < 1e-9);
+    }
 
     #[test]
     fn quotas_of_both_versions_are_read() {
