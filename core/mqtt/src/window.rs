@@ -488,6 +488,25 @@ impl Queue {
     }
 
     fn index_of(&self, id: PacketId) -> Option<usize> {
+        let near = self.index_near(id);
+        let is_in_flight = |index: &usize| {
+            matches!(self.slots[*index].state, State::Sent | State::Withdrawn | State::Released(_))
+        };
+        near.filter(is_in_flight).or_else(|| self.index_of_released(id)).or(near)
+    }
+
+    /// A PUBREL is sent at once, also for a delivery from another node that lies many rounds of packet ids behind the
+    /// oldest one.
+    #[cold]
+    fn index_of_released(&self, id: PacketId) -> Option<usize> {
+        let mut loaded = self.slots.iter().take(HOT_MAX + self.held + self.restored);
+        loaded
+            .position(|it| it.state == State::Released(true) && packet_id_of(it.delivery.seq) == id)
+    }
+
+    /// The delivery with this packet id among the restored ones, or in the round of ids that begins at the oldest one.
+    #[inline]
+    fn index_near(&self, id: PacketId) -> Option<usize> {
         if self.restored > 0 {
             let mut open = self.slots.iter().map(|slot| (slot.state != State::Done, slot));
             return open.position(|(open, slot)| open && packet_id_of(slot.delivery.seq) == id);

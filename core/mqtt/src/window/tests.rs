@@ -243,3 +243,25 @@ fn any_number_of_deliveries_overtakes_a_held_one() {
     out.recheck_expiry(&AgeCorrection { before_ms: 0, older_ms: 0 }, |_| false);
     assert_eq!(sent(&mut out, 9), [(1, false)]);
 }
+
+#[test]
+fn a_released_delivery_far_behind_the_oldest_one_is_completed() {
+    // Two parts of a session have met. The second part has sequence numbers of another node, many rounds of ids later.
+    for far in [20 * IDS + 900, 20 * IDS + 2] {
+        let mut out = Outbound::from_disk(1..far + 2);
+        let waiting = |seq| (delivery(seq, QoS::AtLeastOnce), SendProgress::Unsent);
+        let released = (delivery(far, QoS::ExactlyOnce), SendProgress::Released);
+        out.load(1, [waiting(1), waiting(2), released, waiting(far + 1)], far + 2);
+        let id = packet_id_of(far);
+        assert!(matches!(out.poll_transmit(2, 0), Some(Transmit::Publish { .. })));
+        assert_eq!(out.poll_transmit(2, 0), Some(Transmit::Pubrel(id)));
+        assert!(!out.contradicts(id, QoS::ExactlyOnce));
+        assert_eq!(out.handle_pubcomp(id).map(|(done, _)| done.seq), Some(far));
+
+        assert_eq!(sent(&mut out, 2), [(2, false)]);
+        for seq in [1, 2] {
+            assert!(out.handle_done(packet_id_of(seq), QoS::AtLeastOnce).is_some());
+        }
+        assert_eq!(sent(&mut out, 2), [(far + 1, false)]);
+    }
+}
