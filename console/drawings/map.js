@@ -2,9 +2,12 @@
 
 import { h } from "../lib/dom.js";
 import { counted, duration, number, rate, seconds } from "../lib/format.js";
+import { update } from "../lib/state.js";
 import { badge, toneOf } from "../lib/widgets.js";
 
 const narrow = matchMedia("(max-width: 40rem)");
+// A paused page gets no other reason to place the nodes again.
+narrow.addEventListener("change", () => update());
 // The node reports only links that are up. A cut is drawn where a link was.
 const seenLinks = new Map();
 
