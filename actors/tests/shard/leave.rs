@@ -92,6 +92,21 @@ fn a_leave_waits_for_the_clients_of_a_lost_disk_until_it_is_forced() {
 }
 
 #[test]
+fn a_client_of_a_lost_disk_gets_its_held_messages_from_a_node_that_leaves() {
+    let mut world = cluster(3);
+    sleep(&mut world, 2, v5("c"));
+    world.take_down(2);
+    fill(&mut world, 0, (1, 2));
+    world.forget_at(&[0, 1], 2);
+    leave(&mut world, 0, Leave::default());
+    assert_ne!(run(&mut world, 20), DrainPhase::Left);
+    let (client, _) = resume(&mut world, 1, "c");
+    world.subscribe(client, "t", 1);
+    assert_eq!(run(&mut world, 20), DrainPhase::Left, "{}", waits(&world));
+    assert_eq!(world.drain(client), numbers(1, 2));
+}
+
+#[test]
 fn a_leave_waits_for_a_sink_whose_feed_takes_no_more_from_peers() {
     let mut world = cluster(2);
     open_sink(&mut world, true);

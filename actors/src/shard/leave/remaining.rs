@@ -194,6 +194,8 @@ impl Shard {
             // Parts of sessions in the outbox show the progress of a long queue.
             waits.extend(leaving.heir.and_then(|heir| self.outbox_wait(heir)));
         }
+        // The requests of these clients are events, which the next phase does not accept.
+        waits.extend(self.held_waits());
         waits
     }
 
@@ -218,6 +220,13 @@ impl Shard {
         waits
     }
 
+    fn held_waits(&self) -> impl Iterator<Item = Wait> {
+        self.awaited_held().filter_map(|(name, count)| {
+            let text = format!("for clients of the lost store of {name}");
+            Wait::counted("held", count, "message", &text)
+        })
+    }
+
     /// The outboxes for the selected peers, and the queues of sinks, rules and bridges.
     fn queue_waits(&self, is_selected: impl Fn(NodeId) -> bool) -> Vec<Wait> {
         let peers = self.peers.ids().filter(|id| is_selected(*id));
@@ -229,14 +238,7 @@ impl Shard {
             };
             Wait::counted(kind, slot.queued.into(), "message", &format!("for {receiver}"))
         });
-        let held = self.awaited_held().filter_map(|(name, count)| {
-            Wait::counted(
-                "held",
-                count,
-                "message",
-                &format!("for clients of the lost store of {name}"),
-            )
-        });
+        let held = self.held_waits();
         let leaves = self.peers.leaf_count() as u64;
         let leaves = Wait::counted("leaves", leaves, "site", "with this node as the hub");
         let peers = peers.chain(self.peers.hub());
