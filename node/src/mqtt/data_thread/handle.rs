@@ -149,7 +149,7 @@ pub trait DataThreadPorts: Send + Sync + 'static {
     fn traced(&self, trace: u64, record: Option<&TraceRecord>) {
         let _ = (trace, record);
     }
-    /// Stamps were set back, so links have to start anew.
+    /// The clock was corrected, back or forward, so the links have to begin again.
     fn clock_set_back(&self) {}
     /// The shard has forgotten a node.
     fn forgotten(&self, _node: NodeId) {}
