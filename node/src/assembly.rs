@@ -176,7 +176,7 @@ impl DataThreadPorts for Ports {
         self.links.close(peer, why);
     }
 
-    fn clock_set_back(&self) {
+    fn clock_corrected(&self) {
         self.links.close_all("this node's clock was set right");
     }
 

@@ -495,7 +495,7 @@ impl Process {
                 unreachable!("an open gate is never slow and offers no method")
             }
             Event::Peer(peer, frame) => wanted.push_back(Wanted::Frame(peer, frame)),
-            Event::Renewed(_) | Event::ClockSetBack => wanted.push_back(Wanted::Relink(None)),
+            Event::Renewed(_) | Event::ClockCorrected => wanted.push_back(Wanted::Relink(None)),
             Event::Request { service: Service::Shadows, topic, payload, client, request_id } => {
                 self.shadows.request(&topic, &payload, &client, request_id, now);
             }

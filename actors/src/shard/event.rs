@@ -65,7 +65,7 @@ pub enum Event {
     Traced(u64, Box<TraceRecord>),
     TraceEnded(u64),
     /// The clock is right again, and the links have begun with a wrong time: close the links to all peers.
-    ClockSetBack,
+    ClockCorrected,
     /// A node is forgotten, by a command at this node or at another. The shadow hub and the membership forget it too.
     Forgotten(NodeId),
     /// [`super::Shard::drain_phase`] may have changed.

@@ -534,7 +534,7 @@ impl World {
             Event::Renewed(_) => drop(self.links.ends.insert(node)),
             Event::Log(_, text) => self.logs.push(text),
             Event::Audit(incident) => self.audits.push(*incident),
-            Event::ClockSetBack => self.corrected.push(node),
+            Event::ClockCorrected => self.corrected.push(node),
             _ => {}
         }
     }

@@ -87,7 +87,7 @@ impl Shard {
             moved.len()
         );
         self.log(LogLevel::Warn, text);
-        self.events.push_back(Event::ClockSetBack);
+        self.events.push_back(Event::ClockCorrected);
     }
 
     /// A clock that was set forward counts once a peer agrees with it. The links have begun with the former time, so the
@@ -101,7 +101,7 @@ impl Shard {
                 by_ms / 1_000
             );
             self.log(LogLevel::Info, text);
-            self.events.push_back(Event::ClockSetBack);
+            self.events.push_back(Event::ClockCorrected);
         }
     }
 

@@ -150,7 +150,7 @@ pub trait DataThreadPorts: Send + Sync + 'static {
         let _ = (trace, record);
     }
     /// The clock was corrected, back or forward, so the links have to begin again.
-    fn clock_set_back(&self) {}
+    fn clock_corrected(&self) {}
     /// The shard has forgotten a node.
     fn forgotten(&self, _node: NodeId) {}
     /// The phase of the drain may have changed.

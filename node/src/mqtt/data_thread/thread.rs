@@ -332,7 +332,7 @@ impl DataThread {
             Event::Traced(trace, record) => self.ports.traced(trace, Some(&record)),
             Event::TraceEnded(trace) => self.ports.traced(trace, None),
             Event::Audit(incident) => self.ports.audit(&incident),
-            Event::ClockSetBack => self.ports.clock_set_back(),
+            Event::ClockCorrected => self.ports.clock_corrected(),
             Event::Forgotten(node) => self.ports.forgotten(node),
             Event::DrainChanged => self.ports.drain_changed(),
             Event::Log(LogLevel::Info, text) => info!("{text}"),
