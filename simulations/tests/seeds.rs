@@ -17,7 +17,7 @@ const RESTORING: u64 = 150;
 const RESTORING_MENDED: [u64; 16] =
     [324, 350, 383, 476, 544, 594, 613, 656, 853, 946, 1025, 1461, 1625, 2456, 2805, 700_675];
 const MAINTAINING: u64 = 60;
-const MAINTAINING_MENDED: [u64; 2] = [700_215, 700_492];
+const MAINTAINING_MENDED: [u64; 3] = [700_215, 700_255, 700_492];
 const TWICE: u64 = 50;
 /// A planted bug must show within so many seeds.
 const MUTANT_SEEDS: u64 = 1_000;

@@ -142,3 +142,22 @@ fn the_last_write_of_a_dead_node_with_a_fast_clock_is_no_return() {
     rest(&mut world);
     assert!(!world.shard(1).is_peer(LOST));
 }
+
+#[test]
+fn a_move_ends_when_a_node_that_it_waited_for_is_forgotten_and_comes_back() {
+    let mut world = cluster(3);
+    let client = world.connect_to(0, v5("c"));
+    world.subscribe(client, "t", 1);
+    isolate(&mut world, 2, &[0, 1]);
+    let (client, _) = resume(&mut world, 1, "c");
+    rest(&mut world);
+    assert!(has_session(&world, 0, "c"), "the third node does not know of the move");
+    world.forget_at(&[1], 2);
+    world.relink(2, &[0, 1]);
+    rest(&mut world);
+    assert!(!has_session(&world, 0, "c"));
+    let sender = world.connect_to(2, fleeting("s"));
+    send(&mut world, sender, "t", (1, 3), 1);
+    rest(&mut world);
+    assert_eq!(world.drain(client), numbers(1, 3));
+}

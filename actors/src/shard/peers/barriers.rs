@@ -23,9 +23,16 @@ pub(crate) struct Barriers {
 }
 
 impl Barriers {
-    /// A link begins. The peer repeats its barriers.
-    pub(crate) fn begin(&mut self) {
+    /// A link begins. The peer repeats its barriers. A forgotten node that comes back is a new peer, and sessions may still wait
+    /// for the barriers that it was asked before. So the numbers go on from `forgotten`, the highest of such barriers.
+    pub(crate) fn begin(&mut self, forgotten: u64) {
+        self.asked = self.asked.max(forgotten);
         self.theirs.clear();
+    }
+
+    /// The number of the last barrier for the peer.
+    pub(super) fn last_asked(&self) -> u64 {
+        self.asked
     }
 
     /// Whether the peer has answered this barrier.

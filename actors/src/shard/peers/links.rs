@@ -91,7 +91,7 @@ impl Shard {
         peer.supports_state = false;
         self.presence.set_complete(id, false);
         self.cluster_state.begin_link(id);
-        peer.barriers.begin();
+        peer.barriers.begin(self.peers.forgotten_barrier);
         (peer.sent, peer.window) = (0, AdaptiveWindow::default());
         (peer.reported_cursors, peer.has_transient_in_flight) = (None, false);
         peer.early.clear();
@@ -221,6 +221,8 @@ impl Shard {
             self.journal.delete(Space::Peers, row);
         }
         if let Some(peer) = self.peers.all.members.remove(&id) {
+            self.peers.forgotten_barrier =
+                self.peers.forgotten_barrier.max(peer.barriers.last_asked());
             self.remember_gone(id, peer.full_record());
             self.assign_packet_ids();
         }

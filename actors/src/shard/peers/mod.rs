@@ -42,6 +42,8 @@ pub(crate) struct Peers {
     leaves: leaves::Leaves,
     /// Peers that an operator has removed.
     gone: BTreeMap<NodeId, PeerRecord>,
+    /// The highest barrier that a removed peer was asked.
+    forgotten_barrier: u64,
     names: BTreeMap<NodeId, String>,
     nodes: nodes::Nodes,
     /// This node's interest, which all peers are sent. Absent until there is a peer.
