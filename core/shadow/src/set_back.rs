@@ -27,9 +27,11 @@ impl Hub {
         } else {
             self.has_leaf_clock_skew(ms, now)
         };
+        let is_for_clock = self.quarantines.get(&peer).is_some_and(|it| it.is_for_clock);
         if has_skew {
             self.peer_down(peer, now);
-        } else if self.quarantines.get(&peer).is_some_and(|quarantine| quarantine.is_for_clock) {
+        } else if is_for_clock && ms > 0 {
+            // A peer without a time has corrected nothing. It would send the same stamps, and end each link with them.
             self.quarantines.remove(&peer);
             if self.shut_out.remove(&peer) {
                 self.now(Output::Event(Event::QuarantineOver { peer }));

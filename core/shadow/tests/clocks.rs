@@ -1,7 +1,8 @@
 //! Clocks that are wrong at boot and are corrected while the hubs run.
 
 use crate::support::Net;
-use outpost_shadow::{Event, Limits, ShadowKey};
+use outpost_model::time::TooFarAhead;
+use outpost_shadow::{Event, Limits, PeerError, ShadowKey};
 use serde_json::json;
 
 const HOUR_MS: i64 = 3_600_000;
@@ -78,4 +79,18 @@ fn a_clock_that_is_set_wrong_changes_no_stamp() {
     set_clock(&mut net, 1, -2 * HOUR_MS);
     assert!(!net.nodes[1].events.iter().any(|event| matches!(event, Event::SetBack { .. })));
     net.assert_equal("still");
+}
+
+#[test]
+fn a_quarantine_for_stamps_from_the_future_ends_early_only_with_a_right_time() {
+    let mut net = Net::new(2, &Limits::default());
+    link(&mut net, 0, 1);
+    let (now, peer) = (net.now(0), net.nodes[1].id);
+    let hub = &mut net.nodes[0].hub;
+    let cause = TooFarAhead { ahead_ms: 7_200_000, limit_ms: 60_000 };
+    hub.quarantine(peer, &PeerError::Clock { peer, cause }, now);
+    for (ms, quarantined) in [(0, 1), (now.wall_ms + 7_200_000, 1), (now.wall_ms, 0)] {
+        hub.peer_clock(peer, ms, now);
+        assert_eq!(hub.quarantined(now).count(), quarantined, "the peer's time is {ms}");
+    }
 }
