@@ -110,7 +110,8 @@ pub struct Options {
     pub memtable_bytes: u64,
     /// Open table files. Lower: files are reopened often; higher: the process's limit may be exhausted.
     pub files_max: usize,
-    /// Threads for flushes and compactions. With one, a flush waits for a running compaction and writers may stall.
+    /// Threads for flushes and compactions. With one, a flush waits for a running compaction and writers may stall. With
+    /// two, the engine's first thread spins during each compaction: it hands further compactions back until a thread is free.
     pub workers: usize,
     /// Quarantined directories to keep; the oldest is deleted when there is a new one. Zero: no evidence remains;
     /// higher: more disk space.
@@ -138,7 +139,7 @@ impl Default for Options {
             cache_bytes: 1024 * 1024,
             memtable_bytes: 1024 * 1024,
             files_max: 64,
-            workers: 2,
+            workers: 3,
             quarantines_max: 4,
             reserve_bytes: RESERVE_BYTES_DEFAULT,
             journal_bytes_max: None,
