@@ -41,8 +41,10 @@ impl Drops {
         Self(nodes)
     }
 
+    /// Uses the node whose drops ended first, because only the other nodes can account for later messages.
     fn take(&mut self, nodes: &[NodeIndex], sent: Micros) -> bool {
-        let node = nodes.iter().find(|node| self.0[**node].0 > 0 && self.0[**node].1 >= sent);
+        let fitting = nodes.iter().filter(|node| self.0[**node].0 > 0 && self.0[**node].1 >= sent);
+        let node = fitting.min_by_key(|node| self.0[**node].1);
         node.copied().inspect(|node| self.0[*node].0 -= 1).is_some()
     }
 }

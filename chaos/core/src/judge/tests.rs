@@ -95,6 +95,9 @@ fn a_full_queue_excuses_only_the_drops_that_a_node_on_the_way_has_counted() {
     with(B, 130, 2).expect(Check::Delivery, 1, &[(Excuse::FullQueue, 2)]);
     with(A, 105, 9).expect(Check::Delivery, 2, &[(Excuse::FullQueue, 1)]);
     with(C, 130, 9).expect(Check::Delivery, 3, &[]);
+    let mut at_both = with(B, 130, 1);
+    at_both.record.drops.push(Dropped { node: A, at: s(105), count: 1 });
+    at_both.expect(Check::Delivery, 1, &[(Excuse::FullQueue, 2)]);
 }
 
 #[test]
