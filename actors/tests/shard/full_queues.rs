@@ -116,6 +116,33 @@ fn an_outbox_above_a_lowered_limit_keeps_its_messages() {
 }
 
 #[test]
+fn queues_that_move_push_no_other_message_out_of_the_outbox() {
+    let limits: [fn(&mut ShardConfig); 2] =
+        [|config| config.outbox_messages_max = 100, |config| config.outbox_bytes_max = 16_000];
+    for limit in limits {
+        let mut world = World::with(2, limit);
+        world.mesh();
+        let names = ["c1", "c2", "c3"];
+        names.iter().for_each(|name| away(&mut world, 0, name, "queued"));
+        let reader = world.connect_to(1, v5("r"));
+        world.subscribe(reader, "live", 1);
+        let sender = world.connect_to(0, v4("s"));
+        publish_all(&mut world, sender, "queued", 0..200);
+        world.hold_events(0, 1);
+        let clients = names.map(|name| world.start_connect(1, v5(name)));
+        world.sync();
+        publish_all(&mut world, sender, "live", 0..30);
+        world.release_events();
+        assert_eq!(dropped(&world, 0, DropReason::OutboxFull), 0);
+        assert_eq!(world.drain(reader), texts(0..30));
+        for client in clients {
+            assert!(world.connack(client).is_some_and(|connack| connack.session_present));
+            assert_eq!(world.drain(client), texts(0..200));
+        }
+    }
+}
+
+#[test]
 fn messages_in_flight_stay_and_waiting_ones_are_dropped() {
     let mut world = World::with(1, |config| config.queue_messages_max = 20);
     let mut connect = v5("slow");

@@ -163,6 +163,11 @@ impl Peer {
         self.outbox.len()
     }
 
+    /// Whether the outbox has this event or an earlier one.
+    pub(crate) fn owes_upto(&self, seq: u64) -> bool {
+        self.outbox.front().is_some_and(|owed| owed.seq <= seq)
+    }
+
     /// How much of its quota the outbox uses.
     pub(crate) fn quota(&self) -> &Quota {
         &self.quota

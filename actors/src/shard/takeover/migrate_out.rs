@@ -98,6 +98,7 @@ impl Shard {
             step,
             laps: 0,
             has_begun,
+            waits_for_room: false,
             all_sent,
             has_arrived: false,
             senders,
@@ -149,6 +150,9 @@ impl Shard {
             return self.takeover.recheck();
         }
         let (to, has_begun) = (leaving.to, std::mem::replace(&mut leaving.has_begun, true));
+        if has_begun && self.sessions[session].queued > 0 && !self.has_room_to_move(to) {
+            return self.wait_for_room(session);
+        }
         let slot = &self.sessions[session];
         let (client_id, user, number) = (slot.client_id(), slot.user.clone(), slot.number);
         let prefix = number.to_be_bytes();
@@ -187,19 +191,22 @@ impl Shard {
             return self.journal.hold_for_reading(AfterSync::Leave { session, step });
         }
         let queued_bytes = self.sessions[session].queued_bytes;
-        let is_lap = rows.len() < MIGRATED_AT_ONCE && queued_bytes <= HOT_BYTES_MAX as u64;
-        if let Some(leaving) = self.takeover.migrations.leaving_mut(session) {
-            leaving.laps = leaving.laps.saturating_add(is_lap.into());
-        }
+        let mut is_lap = rows.len() < MIGRATED_AT_ONCE && queued_bytes <= HOT_BYTES_MAX as u64;
         for (key, row) in rows {
             if self.sessions[session].queued_bytes + (HOT_BYTES_MAX as u64) < queued_bytes {
                 break;
             }
             if key.get(8) != Some(&0) {
                 self.journal.delete(Space::Queues, key); // a received packet id, which the first part contains
+            } else if !self.has_room_to_move(to) {
+                is_lap = false;
+                break;
             } else if !self.send_delivery(session, to, &key, &row) {
                 return self.retry_leaving_later(session); // the disk does not answer
             }
+        }
+        if let Some(leaving) = self.takeover.migrations.leaving_mut(session) {
+            leaving.laps = leaving.laps.saturating_add(is_lap.into());
         }
         self.journal.hold_for_reading(AfterSync::Leave { session, step });
     }
@@ -211,6 +218,7 @@ impl Shard {
     /// Tries again to read the deliveries of a leaving session.
     pub(crate) fn retry_leaving(&mut self, session: u32) {
         if let Some(leaving) = self.takeover.migrations.leaving_mut(session) {
+            leaving.waits_for_room = false;
             let step = leaving.step;
             self.journal.hold_for_reading(AfterSync::Leave { session, step });
         }
@@ -243,6 +251,7 @@ impl Shard {
         let kind = PartKind::Delivery { seq, record };
         self.ledger.owed -= 1; // counted for the peer from now on
         self.send_part(to, &client_id, user.as_deref(), kind, Some(message));
+        self.count_moved(to, message.cost_bytes() as u64);
         self.forget_delivery(session, seq, message.id, message.cost_bytes() as u64);
         true
     }
@@ -290,6 +299,7 @@ impl Shard {
     }
 
     pub(crate) fn continue_leaving(&mut self, session: u32, barriers: &mut Asked) {
+        self.resume_if_room(session);
         let Some(slot) = self.sessions.get(session) else { return };
         let client_id = slot.client_id();
         let Some(leaving) =

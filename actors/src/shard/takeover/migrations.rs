@@ -8,6 +8,7 @@ use outpost_mqtt::packet_id_range::PacketIdRange;
 
 use crate::shard::takeover::given::Given;
 use crate::shard::takeover::notifications::CatchUp;
+use crate::shard::takeover::pacing::Batch;
 
 /// All sessions that migrate, by session.
 #[derive(Debug, Default)]
@@ -21,6 +22,8 @@ pub(super) struct Migrations {
     pub(super) seen: SeenMessages,
     /// Messages of this turn that were sent on to other nodes, under other ids.
     pub(super) forwarded: BTreeSet<MessageId>,
+    /// The deliveries of leaving sessions in the outbox of each peer.
+    pub(super) batches: BTreeMap<NodeId, Batch>,
     /// Sessions from this one on are to be checked.
     pub(super) recheck_from: Option<u32>,
     pub(super) packet_ids: Option<PacketIdRange>,
@@ -48,6 +51,8 @@ pub(super) struct Leaving {
     pub(super) laps: u8,
     /// The first part is in the outbox.
     pub(super) has_begun: bool,
+    /// The next deliveries wait until the new owner has stored those in the outbox.
+    pub(super) waits_for_room: bool,
     /// All deliveries and subscriptions are in the outbox. Later messages are sent on one by one.
     pub(super) all_sent: bool,
     /// The directory has shown that the new owner has all parts.

@@ -13,6 +13,7 @@ pub(crate) mod migrate_in;
 pub(crate) mod migrate_out;
 pub(crate) mod migrations;
 mod notifications;
+mod pacing;
 pub(crate) mod pending_connects;
 pub(crate) mod receipts;
 pub(crate) mod requests;

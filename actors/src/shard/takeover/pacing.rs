@@ -1,0 +1,55 @@
+//! The pace at which the queues of leaving sessions enter an outbox.
+//!
+//! Parts of sessions are never dropped, and all queues of a node may be longer than one outbox. Without a pace, moving queues
+//! would fill the outbox, and the messages of other clients would be dropped to make room.
+
+use outpost_model::NodeId;
+
+use crate::shard::Shard;
+
+/// The deliveries that have entered one outbox since it last held none.
+#[derive(Debug, Default)]
+pub(super) struct Batch {
+    messages: u64,
+    bytes: u64,
+    /// The event of the last delivery.
+    last_seq: u64,
+}
+
+impl Shard {
+    /// Whether one more delivery of a queue may enter the outbox of a peer. A batch takes half of the outbox at most, and the
+    /// next batch begins when the peer has stored this one.
+    pub(super) fn has_room_to_move(&mut self, to: NodeId) -> bool {
+        let batches = &mut self.takeover.migrations.batches;
+        let Some(batch) = batches.get(&to) else { return true };
+        if !self.peers.get(to).is_some_and(|peer| peer.owes_upto(batch.last_seq)) {
+            batches.remove(&to);
+            return true;
+        }
+        batch.messages < self.config.outbox_messages_max / 2
+            && batch.bytes < self.config.outbox_bytes_max / 2
+    }
+
+    /// Counts the delivery that has just entered the outbox of a peer.
+    pub(super) fn count_moved(&mut self, to: NodeId, bytes: u64) {
+        let batch = self.takeover.migrations.batches.entry(to).or_default();
+        batch.messages += 1;
+        batch.bytes += bytes;
+        batch.last_seq = self.message_ids.last();
+    }
+
+    pub(super) fn wait_for_room(&mut self, session: u32) {
+        if let Some(leaving) = self.takeover.migrations.leaving_mut(session) {
+            leaving.waits_for_room = true;
+        }
+    }
+
+    /// Goes on with a leaving session that has waited for room.
+    pub(super) fn resume_if_room(&mut self, session: u32) {
+        let leaving = self.takeover.migrations.leaving_mut(session);
+        let Some(to) = leaving.filter(|it| it.waits_for_room).map(|it| it.to) else { return };
+        if self.has_room_to_move(to) {
+            self.retry_leaving(session);
+        }
+    }
+}
