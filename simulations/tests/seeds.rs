@@ -10,8 +10,8 @@ const FRESH: u64 = 250;
 const QUEUED: u64 = 50;
 const ROAMING: u64 = 100;
 /// Regression seeds.
-const ROAMING_MENDED: [u64; 13] =
-    [162, 182, 289, 545, 732, 773, 916, 939, 1209, 1220, 1896, 2611, 3296];
+const ROAMING_MENDED: [u64; 15] =
+    [162, 182, 289, 545, 732, 773, 916, 939, 1209, 1220, 1896, 2611, 3296, 800_411, 800_791];
 const RESTORING: u64 = 150;
 /// Regression seeds.
 const RESTORING_MENDED: [u64; 16] =

@@ -113,6 +113,12 @@ impl Shard {
         Ok(())
     }
 
+    /// Whether events of a peer or a leaf wait to be handled.
+    pub(crate) fn has_stalled_events(&self) -> bool {
+        !self.peers.leaves.stalled.is_empty()
+            || self.peers.iter().any(|(_, peer)| peer.inbox.is_stalled())
+    }
+
     /// Local queues have room again: handles events that waited for it.
     pub(crate) fn retry_stalled_events(&mut self) {
         let stalled = self.peers.iter().filter(|(_, peer)| peer.inbox.is_stalled());
@@ -181,6 +187,7 @@ impl Shard {
         if is_new {
             if (event.is_ahead && !peer.ahead.has_room_for(topic)) || !self.has_room_for(id, event)
             {
+                self.review_pace();
                 return false;
             }
             self.route_event(id, event);

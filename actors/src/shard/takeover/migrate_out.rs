@@ -99,6 +99,7 @@ impl Shard {
             laps: 0,
             has_begun,
             waits_for_room: false,
+            is_urgent: false,
             all_sent,
             has_arrived: false,
             senders,
@@ -150,7 +151,7 @@ impl Shard {
             return self.takeover.recheck();
         }
         let (to, has_begun) = (leaving.to, std::mem::replace(&mut leaving.has_begun, true));
-        if has_begun && self.sessions[session].queued > 0 && !self.has_room_to_move(to) {
+        if has_begun && self.sessions[session].queued > 0 && !self.has_room_to_move(session, to) {
             return self.wait_for_room(session);
         }
         let slot = &self.sessions[session];
@@ -198,7 +199,7 @@ impl Shard {
             }
             if key.get(8) != Some(&0) {
                 self.journal.delete(Space::Queues, key); // a received packet id, which the first part contains
-            } else if !self.has_room_to_move(to) {
+            } else if !self.has_room_to_move(session, to) {
                 is_lap = false;
                 break;
             } else if !self.send_delivery(session, to, &key, &row) {

@@ -53,6 +53,8 @@ pub(super) struct Leaving {
     pub(super) has_begun: bool,
     /// The next deliveries wait until the new owner has stored those in the outbox.
     pub(super) waits_for_room: bool,
+    /// The queue was full while events of a peer waited, so the remaining deliveries do not wait for room.
+    pub(super) is_urgent: bool,
     /// All deliveries and subscriptions are in the outbox. Later messages are sent on one by one.
     pub(super) all_sent: bool,
     /// The directory has shown that the new owner has all parts.

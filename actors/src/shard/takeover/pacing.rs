@@ -2,6 +2,9 @@
 //!
 //! Parts of sessions are never dropped, and all queues of a node may be longer than one outbox. Without a pace, moving queues
 //! would fill the outbox, and the messages of other clients would be dropped to make room.
+//!
+//! A full queue has no pace while events of a peer wait for room. Otherwise two nodes that exchange full queues would wait for
+//! each other: each queue waits behind an event that waits for the other queue.
 
 use outpost_model::NodeId;
 
@@ -17,9 +20,21 @@ pub(super) struct Batch {
 }
 
 impl Shard {
-    /// Whether one more delivery of a queue may enter the outbox of a peer. A batch takes half of the outbox at most, and the
-    /// next batch begins when the peer has stored this one.
-    pub(super) fn has_room_to_move(&mut self, to: NodeId) -> bool {
+    /// Whether one more delivery of a leaving session may enter the outbox of a peer.
+    pub(super) fn has_room_to_move(&mut self, session: u32, to: NodeId) -> bool {
+        if self.has_room_in_batch(to) {
+            return true;
+        }
+        let may_hold_up_events = self.config.refuses_any()
+            && self.lacks_room(&self.sessions[session])
+            && self.has_stalled_events();
+        let Some(leaving) = self.takeover.migrations.leaving_mut(session) else { return true };
+        leaving.is_urgent |= may_hold_up_events;
+        leaving.is_urgent
+    }
+
+    /// A batch takes half of the outbox at most, and the next batch begins when the peer has stored this one.
+    fn has_room_in_batch(&mut self, to: NodeId) -> bool {
         let batches = &mut self.takeover.migrations.batches;
         let Some(batch) = batches.get(&to) else { return true };
         if !self.peers.get(to).is_some_and(|peer| peer.owes_upto(batch.last_seq)) {
@@ -44,11 +59,18 @@ impl Shard {
         }
     }
 
+    /// An event of a peer has to wait, perhaps for a queue that waits for room itself.
+    pub(crate) fn review_pace(&mut self) {
+        if !self.takeover.migrations.batches.is_empty() {
+            self.takeover.recheck();
+        }
+    }
+
     /// Goes on with a leaving session that has waited for room.
     pub(super) fn resume_if_room(&mut self, session: u32) {
         let leaving = self.takeover.migrations.leaving_mut(session);
         let Some(to) = leaving.filter(|it| it.waits_for_room).map(|it| it.to) else { return };
-        if self.has_room_to_move(to) {
+        if self.has_room_to_move(session, to) {
             self.retry_leaving(session);
         }
     }
