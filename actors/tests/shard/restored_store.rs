@@ -248,6 +248,24 @@ fn messages_of_a_share_group_that_go_to_a_copy_of_its_member_come_back() {
 }
 
 #[test]
+fn messages_for_a_copy_of_a_member_that_has_left_its_share_group_go_to_another_member() {
+    let mut world = World::with(3, |_| {});
+    world.relink(0, &[2]);
+    let leaver = world.connect_to(0, v5("c"));
+    world.subscribe(leaver, "$share/g/t", 1);
+    let backup = world.back_up(0);
+    world.unsubscribe(leaver, "$share/g/t");
+    let member = world.connect_to(0, v5("d"));
+    world.subscribe(member, "$share/g/t", 1);
+    world.restart_alone(1, |world| world.copy(1, backup));
+    send(&mut world, 1, &numbers(1, 20), 1);
+    world.relink(1, &[0, 2]);
+    rest(&mut world);
+    assert_eq!(world.drain(member), numbers(1, 20));
+    assert!(world.drain(leaver).is_empty());
+}
+
+#[test]
 fn a_copy_under_another_name_keeps_off_the_clients_of_the_original() {
     let mut world = World::with(3, |_| {});
     world.mesh();

@@ -1,9 +1,12 @@
 //! Sessions of a store that was copied to another machine under another node name. Both nodes have the sessions of the first
 //! one. So when the copy sends such a session, the first node has most of it already.
 
-use outpost_model::NodeId;
-use outpost_model::topic::pattern_matches;
+use std::sync::Arc;
 
+use outpost_model::topic::pattern_matches;
+use outpost_model::{Message, NodeId};
+
+use crate::ledger::DropReason;
 use crate::record::{DeliveryRecord, PartKind, SessionPart};
 use crate::shard::Shard;
 use crate::shard::peers::peer::Peer;
@@ -12,10 +15,10 @@ use crate::shard::takeover::migrations::MigrationState;
 impl Shard {
     /// Removes from a part of a copied session everything that the session here has as well. `None` when nothing is left.
     pub(crate) fn without_copies(
-        &self,
+        &mut self,
         (from, session): (NodeId, u32),
         kind: PartKind,
-        topic: &str,
+        message: &Arc<Message>,
     ) -> Option<PartKind> {
         if matches!(self.takeover.migrations.all.get(&session), Some(MigrationState::Arriving(_))) {
             return Some(kind); // the disk was not copied, only its node name changed
@@ -24,9 +27,16 @@ impl Shard {
             return Some(kind); // the other store may have the only copy of a message
         }
         match kind {
-            PartKind::Delivery { ref record, .. }
-                if self.has_own(from, record) || !self.wants(session, record, topic) =>
-            {
+            PartKind::Delivery { ref record, .. } => {
+                let is_new = !self.has_own(from, record);
+                if is_new && self.wants(session, record, &message.topic) {
+                    return Some(kind);
+                }
+                if is_new && record.share.is_some() {
+                    self.reject_part(&kind, message); // the other members have not got it
+                } else {
+                    self.ledger.drop_unqueued(DropReason::Looped, 1);
+                }
                 None
             }
             // The subscriptions of the session here count.

@@ -82,12 +82,10 @@ impl Shard {
                 }
                 let node = NodeId(part.node);
                 let kind = match part.copied {
-                    Some(true) => self.without_copies((node, session), kind, &message.topic),
+                    Some(true) => self.without_copies((node, session), kind, message),
                     _ => Some(kind),
                 };
-                let Some(kind) = kind else {
-                    return self.ledger.drop_unqueued(DropReason::Looped, 1);
-                };
+                let Some(kind) = kind else { return };
                 self.receive_for(session, (from, node), kind, message);
             }
         }
