@@ -296,12 +296,20 @@ impl Plant {
             12..15 => self.set_link(!self.is_linked),
             15 => {
                 self.set_link(false);
+                let crashed_ms = self.site.time_ms;
                 let down_ms = dice.range(0, 1_800) * 1_000;
                 (self.site.time_ms, self.cloud.time_ms) =
                     (self.site.time_ms + down_ms, self.cloud.time_ms + down_ms);
                 self.site.crash(dice.bits());
                 // Clients reconnect with a back-off of up to two minutes.
                 for device in &mut self.devices {
+                    // A recovery in the last step was not written, so the site has to hear the device again.
+                    let thing = self.site.health.named(&device.name);
+                    if device.heard_ms + 1_000 >= crashed_ms
+                        && thing.is_some_and(|thing| thing.verdict().is_failure())
+                    {
+                        device.has_shown_up = false;
+                    }
                     (device.is_connected, device.next_ms) =
                         (false, self.site.time_ms + dice.range(0, 120_000));
                 }

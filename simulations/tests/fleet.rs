@@ -4,7 +4,7 @@ use outpost_simulations::fleet::{figures, run};
 
 #[test]
 fn alarms_are_true_complete_and_single_under_deaths_cuts_and_crashes() {
-    for seed in (0..20).chain([700_309]) {
+    for seed in (0..20).chain([700_194, 700_309, 800_190, 800_617, 800_768]) {
         assert_eq!(run(seed).first(), None, "cargo sim --fleet --replay {seed}");
     }
 }

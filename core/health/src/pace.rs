@@ -47,10 +47,11 @@ impl Pace {
         let blurred = |gap: Ms| gap.max(BLUR_MS);
         let is_even = blurred(gaps[2]) * 5 >= blurred(period_ms) * 4
             && blurred(gaps[GAPS - 3]) * 4 <= blurred(period_ms) * 5;
-        // Lost messages leave gaps of two or three periods.
+        // Lost messages leave gaps of a few periods. A device that reports changes at the ticks of a timer leaves longer ones.
         let is_on_beat = |gap: &&Ms| {
             let periods = (**gap + period_ms / 2) / period_ms.max(1);
-            periods > 0 && (**gap - periods * period_ms).abs() * 10 <= period_ms
+            (1..=LIMIT_TENTHS / 10).contains(&periods)
+                && (**gap - periods * period_ms).abs() * 10 <= period_ms
         };
         let is_regular = is_even || gaps.iter().filter(is_on_beat).count() >= GAPS - 1;
         // One long gap was an outage. Two show a habit.
@@ -107,6 +108,12 @@ mod tests {
         assert_eq!(limit_s(&[10.0, 20.0, 10.0, 10.0]), Some(61.0));
         assert_eq!(limit_s(&[0.8, 1.2]), Some(4.88));
         assert_eq!(limit_s(&[3.0, 17.0, 41.0, 8.0, 29.0]), None);
+    }
+
+    #[test]
+    fn a_device_that_reports_changes_at_the_ticks_of_a_timer_has_no_limit() {
+        assert_eq!(limit_s(&[2.0, 2.0, 64.0, 2.0, 16.0, 2.0, 4.0, 2.0]), None);
+        assert_eq!(limit_s(&[2.0, 2.0, 12.0, 2.0, 8.0, 2.0, 4.0, 2.0]), Some(18.0));
     }
 
     #[test]
