@@ -261,9 +261,9 @@ impl World {
         self.clock.after(2 * lasts, Happening::Undo(Undo::ClockAhead, node));
     }
 
-    /// A node has begun a link with this time.
+    /// A node has begun a link with this time, or with 0 for none.
     pub(crate) fn note_clock(&mut self, node: usize, ms: u64) {
-        let is_right = ms < self.clock.seen_with(0).wall_ms + AHEAD_MS.0 / 2;
+        let is_right = (1..self.clock.seen_with(0).wall_ms + AHEAD_MS.0 / 2).contains(&ms);
         if is_right && !self.faults.clocks_ahead.contains_key(&node) {
             self.faults.stamps_ahead.remove(&node);
         }
@@ -322,6 +322,9 @@ impl World {
         let at = self.clock.now();
         let torn = self.faults.random.permille(500).then(|| self.faults.random.bits());
         self.history.fault(at, name, || format!("node {node}, torn {}", torn.is_some()));
+        if self.nodes[node].disk.waiting() > 0 {
+            self.history.unsynced_crashes.push((node, at));
+        }
         self.nodes[node].crash(torn);
         self.handle_process_end(node, true);
     }

@@ -156,6 +156,10 @@ pub struct History {
     pub shadow_writes: BTreeMap<usize, ShadowWrite>,
     /// Since when a node has stored a peer's durable interest: (node, peer, filter).
     pub interest: BTreeMap<(usize, usize, String), Micros>,
+    /// The store that a peer named in its last hello to a node: (node, peer).
+    pub greeted_by: BTreeMap<(usize, usize), u64>,
+    /// Crashes that struck while writes waited for the disk: (node, time).
+    pub unsynced_crashes: Vec<(usize, Micros)>,
     /// Periods lost from disks.
     pub lost: Vec<Lost>,
     /// When last something was broken or slow.

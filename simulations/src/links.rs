@@ -230,6 +230,10 @@ impl World {
                 self.interest_pending.retain(|key| !mine(key));
                 (all.as_slice(), &[][..])
             }
+            PeerFrame::Hello(hello) => {
+                self.history.greeted_by.insert((receiver, origin), hello.store_id);
+                return;
+            }
             PeerFrame::InterestAdd(more) => (more.as_slice(), &[][..]),
             PeerFrame::InterestRemove(gone) => (&[][..], gone.as_slice()),
             PeerFrame::InterestSync(InterestSync::Filters(list)) => {
@@ -252,10 +256,13 @@ impl World {
         }
     }
 
-    /// Records the removals in a list that a neighbour passes on. The filters of a lost disk must stay in force.
+    /// Records the removals in a list that a neighbour passes on. The filters of a lost disk must stay in force, so the list of
+    /// another store removes nothing. A backup has the id of its store until a peer detects the backup.
     fn note_passed_filters(&mut self, receiver: usize, list: &NodeFilters) {
         let Some(origin) = self.nodes.iter().position(|node| node.id == list.node) else { return };
-        if self.history.has_maintenance || self.history.lost.iter().any(|it| it.node == origin) {
+        let is_other_store = self.history.lost.iter().any(|it| it.node == origin)
+            && self.history.greeted_by.get(&(receiver, origin)) != Some(&list.store_id);
+        if self.history.has_maintenance || is_other_store {
             return;
         }
         let is_gone = |(at, of, filter): &(usize, usize, String)| {

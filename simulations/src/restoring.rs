@@ -37,6 +37,8 @@ impl Lost {
 struct Backup {
     node: usize,
     boot: u64,
+    /// The disk was restored, and has met no peer since. So this backup repeats an earlier one.
+    is_repeat: bool,
     at: Micros,
     store_id: u64,
     rows: Rows,
@@ -114,6 +116,7 @@ impl History {
     fn forget(&mut self, lost: Lost) {
         let Lost { node, from, .. } = lost;
         self.lost.push(lost);
+        self.greeted_by.retain(|(receiver, _), _| *receiver != node);
         self.interest.retain(|(receiver, ..), since| *receiver != node || *since < from);
         for subscription in &mut self.subscriptions {
             let is_younger = subscription.granted.is_none_or(|granted| granted >= from);
@@ -148,7 +151,9 @@ impl World {
                 let disk = &self.nodes[node].disk;
                 let (store_id, rows) = (disk.store_id(), disk.rows());
                 let boot = self.nodes[node].boot;
-                self.restores.backup = Some(Backup { node, boot, at, store_id, rows });
+                let is_repeat = self.history.lost.iter().any(|lost| lost.node == node)
+                    && !self.history.greeted_by.keys().any(|(receiver, _)| *receiver == node);
+                self.restores.backup = Some(Backup { node, boot, is_repeat, at, store_id, rows });
             }
             Some(backup) => {
                 let is_copied = self.restores.random.permille(self.restores.copied);
@@ -157,7 +162,7 @@ impl World {
                 } else {
                     (backup.node, backup.at)
                 };
-                let has_restarted = self.nodes[backup.node].boot > backup.boot;
+                let has_restarted = backup.is_repeat || self.nodes[backup.node].boot > backup.boot;
                 let of = backup.node;
                 self.put_back(Lost { node, of, from, to: at, has_restarted }, &backup);
             }

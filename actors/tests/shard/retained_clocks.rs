@@ -55,3 +55,28 @@ fn a_clock_that_was_set_forward_just_before_a_link_begins_the_link_again() {
     assert_eq!(shown(&mut world, 1), ["before"]);
     assert_eq!(world.corrected, [0], "the second link stays");
 }
+
+#[test]
+fn a_new_node_confirms_the_time_when_all_clocks_were_ahead() {
+    let mut world = World::with(3, |_| {});
+    let right_ms = world.now().wall_ms;
+    for (node, topic, ahead_ms) in [(0, "a", DAY_MS), (1, "b", 2 * DAY_MS)] {
+        world.set_clock(right_ms + ahead_ms);
+        world.crash(node);
+        let sender = world.connect_to(node, fleeting("s"));
+        put(&mut world, sender, topic, topic);
+    }
+    world.set_clock(right_ms);
+    world.join();
+    assert_eq!(shown(&mut world, 0), ["a"], "neither node can confirm the time of the other");
+
+    world.cut_link();
+    world.wipe(2);
+    world.mesh();
+    // A node begins its links again after the correction.
+    [(0, 1), (0, 2), (1, 2)].into_iter().for_each(|(a, b)| world.unlink(a, b));
+    world.mesh();
+    for node in 0..3 {
+        assert_eq!(shown(&mut world, node), ["a", "b"], "node {node}");
+    }
+}

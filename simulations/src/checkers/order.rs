@@ -33,7 +33,7 @@ pub fn check(world: &World) -> Vec<String> {
         // A duplicate may be late. A QoS 0 delivery may be missing, but counts as a first copy. It
         // is not queued, so it may overtake messages of a replaced subscription with a higher QoS.
         let is_first = seen.insert(delivery.number);
-        if !is_first || delivery.qos == QoS::AtMostOnce {
+        if !is_first || delivery.qos == QoS::AtMostOnce || is_healed(world, delivery) {
             continue;
         }
         let transmission =
@@ -59,6 +59,16 @@ fn was_there(world: &World, delivery: &Delivered) -> bool {
             && subscription.ended.is_none_or(|ended| ended > delivery.at)
             && pattern_matches(&subscription.filter, &delivery.topic)
     })
+}
+
+/// Whether a clean session got a retained message while the message still waited in an outbox. The session gets the latest
+/// value from a third node during a cut, and older messages may follow when the link returns.
+fn is_healed(world: &World, delivery: &Delivered) -> bool {
+    let publish = &world.history.publishes[delivery.number];
+    let profile = &world.clients[delivery.client].profile;
+    publish.retain
+        && !profile.durable
+        && publish.crossed.is_some_and(|crossed| crossed > delivery.at + TRANSIT / 2)
 }
 
 /// Between healthy nodes, with room for slow disks.

@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use outpost_model::QoS;
 use outpost_model::topic::pattern_matches;
 
 use crate::client::Client;
+use crate::history::History;
+use crate::maintain::calm::TRANSIT;
 use crate::maintain::{WATCHED, status_topic};
 use crate::profile::Role;
 use crate::workload::RETAINED;
@@ -75,6 +78,7 @@ pub(super) fn check_repeats(world: &World) -> Vec<String> {
             && publish.transmissions.len() == 1
             && !has_moved
             && !history.is_taken_back(publish)
+            && !is_will_of_crash(history, number)
         {
             found.push(format!(
                 "REPEATED m{number} on {} came twice to client-{}",
@@ -83,4 +87,16 @@ pub(super) fn check_repeats(world: &World) -> Vec<String> {
         }
     }
     found
+}
+
+/// Whether a node crashed just after it had published a will with QoS 0 or 1, before the disk had recorded that. The node
+/// publishes such a will again, as a client repeats a message without a PUBACK.
+fn is_will_of_crash(history: &History, number: usize) -> bool {
+    let will = &history.publishes[number];
+    let first = history.deliveries.iter().find(|delivery| delivery.number == number);
+    let (Some(first), Some(node)) = (first, will.only_node()) else { return false };
+    let mut crashes = history.unsynced_crashes.iter();
+    will.is_will
+        && will.qos < QoS::ExactlyOnce
+        && crashes.any(|(crashed, at)| *crashed == node && at.abs_diff(first.at) < TRANSIT)
 }
