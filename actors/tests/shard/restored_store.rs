@@ -297,3 +297,25 @@ fn a_copy_under_another_name_keeps_off_the_clients_of_the_original() {
     }
     assert!(!has_session(&world, 1, "c"));
 }
+
+#[test]
+fn a_backup_from_a_start_without_messages_loses_no_later_message() {
+    let Story { mut world, .. } = begin(5, 0, 2);
+    world.crash(0);
+    world.join();
+    let backup = world.back_up(0);
+    // Each start raises the numbers, so the peer has seen higher ones than the restored node issues.
+    for _ in 0..8 {
+        world.crash(0);
+    }
+    world.join();
+    send(&mut world, 0, &numbers(101, 110), 2);
+    world.restore(0, backup);
+    send(&mut world, 0, &numbers(1_001, 1_010), 2);
+    world.join();
+    assert_eq!(
+        read(&mut world, 1),
+        [numbers(1, 5), numbers(101, 110), numbers(1_001, 1_010)].concat()
+    );
+    assert_eq!(world.shard(0).stats().outbox, 0);
+}

@@ -312,8 +312,9 @@ impl Shard {
 
     /// The last message and stamp of an earlier life. `None` for the present one.
     fn end_of(&self, life: u64) -> Option<(u64, u64)> {
-        let (_, before) = self.peers.identity.lives.split_last()?;
-        let found = before.iter().find(|one| (one.messages.0..=one.messages.1).contains(&life));
+        let (now, before) = self.peers.identity.lives.split_last()?;
+        // By its beginning alone: a life without messages ends before its first number.
+        let found = before.iter().rfind(|one| (one.messages.0..now.messages.0).contains(&life));
         found.map(|one| (one.messages.1, one.stamp))
     }
 
