@@ -80,3 +80,28 @@ fn a_new_node_confirms_the_time_when_all_clocks_were_ahead() {
         assert_eq!(shown(&mut world, node), ["a", "b"], "node {node}");
     }
 }
+
+#[test]
+fn a_restored_node_gets_its_message_back_from_a_peer_that_has_corrected_its_clock() {
+    let mut world = World::with(2, |_| {});
+    let right_ms = world.now().wall_ms;
+    world.join();
+    let sender = world.connect_to(1, fleeting("s"));
+    put(&mut world, sender, "a", "a");
+    let backup = world.back_up(0);
+    let sender = world.connect_to(0, fleeting("s"));
+    put(&mut world, sender, "b", "b");
+
+    world.set_clock(right_ms + DAY_MS);
+    world.crash(1);
+    let sender = world.connect_to(1, fleeting("s"));
+    put(&mut world, sender, "c", "c");
+    world.set_clock(right_ms);
+    world.crash(0);
+    world.join();
+    assert_eq!(world.corrected, [1]);
+
+    world.restore(0, backup);
+    world.join();
+    assert_eq!(shown(&mut world, 0), ["a", "b", "c"]);
+}

@@ -18,7 +18,7 @@ pub struct LwwPeer {
     pub seen_own: Hlc,
     /// A change of the peer was rejected: later ones do not count as seen on this link.
     gap: bool,
-    /// The peer has none of this copy: its own writes are sent back to it.
+    /// The peer may lack its own writes, so they are sent back to it.
     echoes_own: bool,
     /// Changes up to this sequence number were considered for sending.
     sent: u64,
@@ -42,6 +42,8 @@ impl LwwPeer {
     /// Starts a new link. Nothing is sent before [`LwwPeer::handle_hello`].
     pub fn begin(&mut self) {
         self.seen = self.seen_safely();
+        // A peer that was restored from a backup notices that by this number, and 0 shows it nothing.
+        self.echoes_own = self.seen == 0;
         (self.gap, self.forgotten, self.sent, self.sent_seq) = (false, 0, 0, 0);
     }
 
@@ -49,7 +51,7 @@ impl LwwPeer {
     /// also gets its own writes back.
     pub fn handle_hello(&mut self, seen: Option<u64>) {
         let seen = seen.unwrap_or(0);
-        self.echoes_own = seen == 0;
+        self.echoes_own |= seen == 0;
         (self.sent, self.sent_seq, self.confirmed) = (seen, seen, seen);
     }
 
