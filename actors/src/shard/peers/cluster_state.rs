@@ -221,8 +221,8 @@ impl Shard {
         self.write_entry(key, &entry, seq);
     }
 
-    /// Sends a removal to the peers again. A peer that has dropped the removal may write the key with [`OLDEST_STAMP`], and
-    /// would be the only node to keep that entry.
+    /// Sends a removal to the peers again. A peer that has dropped the removal may write the key with an older stamp, such
+    /// as [`OLDEST_STAMP`] or that of a CONNECT. Only the nodes without the removal would keep that entry.
     fn repeat_removal(&mut self, key: &Arc<str>) {
         let removal = self.cluster_state.map.entry(&**key).filter(|entry| entry.value.is_none());
         if let Some(hlc) = removal.map(|entry| entry.stamp.hlc) {
@@ -292,7 +292,7 @@ impl Shard {
                 return Ok(());
             }
             is_new = self.merge_state(&key, &entry);
-            if !is_new && stamp == OLDEST_STAMP && entry.value.is_some() {
+            if !is_new && (stamp == OLDEST_STAMP || node == id) && entry.value.is_some() {
                 self.repeat_removal(&key);
             }
         }
