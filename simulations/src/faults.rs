@@ -341,6 +341,7 @@ impl World {
     fn handle_process_end(&mut self, node: usize, is_crash: bool) {
         let at = self.clock.now();
         self.history.calm.disturb(at, at);
+        self.history.stable_since = at; // a waiting client may get its CONNACK before the next tick
         self.note_process_ended(node);
         self.interest_pending.retain(|key| key.0 != node);
         for lost in self.wills_unsynced.extract_if(.., |will| will.node == node) {

@@ -275,12 +275,9 @@ impl World {
             || !self.is_connected()
             || !self.faults.tight_disks.is_empty()
             || self.nodes.iter().any(|node| !node.is_up());
-        // A node whose clock is far ahead gets no directory, and a new disk has none from before.
-        let lacks_directory = self.options.maintain && !self.faults.clocks_ahead.is_empty();
-        if is_broken || lacks_directory {
-            self.history.stable_since = at;
-        }
+        // A node whose clock is far ahead gets no directory.
         if is_broken || !self.faults.clocks_ahead.is_empty() {
+            self.history.stable_since = at;
             self.history.calm.disturb(at, at);
         }
     }

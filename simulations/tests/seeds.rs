@@ -10,16 +10,18 @@ const FRESH: u64 = 250;
 const QUEUED: u64 = 50;
 const ROAMING: u64 = 100;
 /// Regression seeds.
-const ROAMING_MENDED: [u64; 15] =
-    [162, 182, 289, 545, 732, 773, 916, 939, 1209, 1220, 1896, 2611, 3296, 800_411, 800_791];
+const ROAMING_MENDED: [u64; 17] = [
+    162, 182, 289, 545, 732, 773, 916, 939, 1209, 1220, 1896, 2611, 3296, 800_411, 800_791,
+    900_239, 900_317,
+];
 const RESTORING: u64 = 150;
 /// Regression seeds.
-const RESTORING_MENDED: [u64; 19] = [
+const RESTORING_MENDED: [u64; 22] = [
     324, 350, 383, 476, 544, 594, 613, 656, 853, 946, 1025, 1461, 1625, 2456, 2805, 700_556,
-    700_675, 800_606, 800_672,
+    700_675, 800_606, 800_672, 900_499, 900_689, 900_856,
 ];
 const MAINTAINING: u64 = 60;
-const MAINTAINING_MENDED: [u64; 5] = [700_215, 700_255, 700_492, 800_686, 800_766];
+const MAINTAINING_MENDED: [u64; 6] = [700_215, 700_255, 700_492, 800_686, 800_766, 900_395];
 const TWICE: u64 = 50;
 /// A planted bug must show within so many seeds.
 const MUTANT_SEEDS: u64 = 1_000;
