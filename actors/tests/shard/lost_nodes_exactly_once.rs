@@ -86,3 +86,16 @@ fn a_retained_message_that_overtakes_an_outbox_hides_no_message_of_that_outbox()
     world.link(1, 2);
     assert_eq!(within(&mut world, client, 15), ["2", "3", "4"]);
 }
+
+#[test]
+fn a_request_that_a_restored_node_has_lost_is_sent_again() {
+    let mut world = lost_with_ten_waiting();
+    let backup = world.back_up(2);
+    let client = subscriber(&mut world, 1, "c", "t");
+    world.forget_at(&[1], 0);
+    assert_eq!(read(&mut world, client), [""; 0], "node 2 has the request, and waits for node 0");
+    world.restart_alone(2, |world| world.restore(2, backup));
+    world.relink(2, &[1]);
+    world.forget_at(&[2], 0);
+    assert_eq!(read(&mut world, client), numbers(1, 10));
+}

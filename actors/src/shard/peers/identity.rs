@@ -367,7 +367,9 @@ impl Shard {
         }
         let acked = self.peers.all.get(&id).and_then(|peer| peer.record.acked);
         if !is_leaf && acked.is_some_and(|acked| events_seen < acked) {
-            self.restart_leaving(|to| to == id); // the peer's disk has lost events it acknowledged
+            // The peer's disk has lost events that the peer had acknowledged.
+            self.restart_leaving(|to| to == id);
+            self.forget_open_requests(id);
         }
         if is_present {
             self.event_acked(id, events_seen);

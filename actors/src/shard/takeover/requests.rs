@@ -119,6 +119,13 @@ impl Shard {
         }
     }
 
+    /// A node may have lost the requests that it has not served yet, so they are sent again.
+    pub(crate) fn forget_open_requests(&mut self, at: NodeId) {
+        for absence in self.takeover.absences.all.values_mut() {
+            absence.requests.sent.retain(|(to, _), request| *to != at || request.number.is_none());
+        }
+    }
+
     /// A node may have lost another store. The answers to earlier requests lack the messages for that store.
     pub(crate) fn repeat_requests(&mut self) {
         let sent = self.takeover.absences.all.values_mut().map(|it| &mut it.requests.sent);
