@@ -160,6 +160,8 @@ pub struct History {
     pub greeted_by: BTreeMap<(usize, usize), u64>,
     /// Crashes that struck while writes waited for the disk: (node, time).
     pub unsynced_crashes: Vec<(usize, Micros)>,
+    /// When the messages that a node held for a lost store exceeded the limit of an outbox: (node, time).
+    pub held_overflows: Vec<(usize, Micros)>,
     /// Periods lost from disks.
     pub lost: Vec<Lost>,
     /// When last something was broken or slow.

@@ -76,14 +76,17 @@ impl History {
         })
     }
 
-    /// Whether a message may have waited for a subscriber on a disk that has lost it since.
+    /// Whether a message may have waited for a subscriber on a disk that has lost it since, or among too many messages
+    /// that were held for that disk.
     pub fn is_queue_lost(&self, publish: &Published, subscription: &Subscribed) -> bool {
         let sent = publish.sent.unwrap_or_default();
         if self.has_maintenance {
             let mut destroyed = self.destroyed.iter();
             return destroyed.any(|d| d.clients.contains(&subscription.client) && sent <= d.at);
         }
+        let mut overflows = self.held_overflows.iter();
         self.lost.iter().any(|l| subscription.homes.contains_key(&l.node) && sent <= l.to)
+            || overflows.any(|(node, at)| publish.only_node() == Some(*node) && sent <= *at)
     }
 
     /// Whether a message may have waited for a member of a share group on a copy of another node's disk, which is lost as well.

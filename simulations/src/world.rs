@@ -376,6 +376,9 @@ impl World {
                 }
             }
             Wanted::Log(text) => {
+                if text.contains("the oldest messages for the lost store") {
+                    self.history.held_overflows.push((node, at));
+                }
                 self.history.step(at, &[4], || format!("node {node} says: {text}"))
             }
             Wanted::Violation(text) => self.history.violation(at, format!("node {node}: {text}")),
