@@ -1,11 +1,12 @@
 //! Nodes with a store restored from a backup or copied: their new messages arrive, and no message comes twice.
 
+use outpost_membership::Lane;
 use outpost_mqtt::packet::Connect;
 use outpost_store::MemoryStore;
 
 use crate::packets::will;
 use crate::retained::retained;
-use crate::takeover::{has_session, numbers, rest};
+use crate::takeover::{cluster_with_client, has_session, numbers, rest, resume};
 use crate::world::{World, fleeting, publish, v5};
 
 /// A node (0) with an outdated backup, and a durable subscriber at its peer (1).
@@ -318,4 +319,29 @@ fn a_backup_from_a_start_without_messages_loses_no_later_message() {
         [numbers(1, 5), numbers(101, 110), numbers(1_001, 1_010)].concat()
     );
     assert_eq!(world.shard(0).stats().outbox, 0);
+}
+
+#[test]
+fn a_move_ends_although_a_restore_has_taken_back_its_last_step() {
+    let (mut world, _) = cluster_with_client(3, "t", 2);
+    // Node 0 forwards messages until node 2 knows the new place of the session.
+    world.unlink(1, 2);
+    resume(&mut world, 1, "c");
+    rest(&mut world);
+    world.hold_events(0, 1);
+    world.relink(1, &[2]);
+    rest(&mut world);
+    let backup = world.back_up(1);
+    // Node 1 acknowledges that node 0 has nothing left, but no peer gets the new entry of the directory.
+    world.unlink(1, 2);
+    world.release_unsynced();
+    world.hold_lane(1, 0, Lane::Sync);
+    rest(&mut world);
+    assert_eq!(world.shard(0).stats().outbox, 0);
+    world.restart_alone(1, |world| world.restore(1, backup));
+    world.hold_lane(2, 0, Lane::Express); // drops the held entry
+    world.release_events();
+    world.relink(1, &[0, 2]);
+    rest(&mut world);
+    assert_eq!(world.shard(1).stats().sessions_moving, 0);
 }
