@@ -30,7 +30,7 @@ async fn each_column_gets_its_part_of_the_message_in_its_own_type() {
             br#"{"ts": "2023-11-14T23:13:21+01:00", "temp": "7", "motor": {"rpm": "undefined"}}"#,
         ),
         ("plant/2", br#"{"ts": 1700000001000, "temp": 8}"#),
-        ("plant/hot", br#"{"ts": 1700000002, "temp": "pin=4711"}"#),
+        ("plant/hot", br#"{"ts": 1700000002, "temp": "pin=zq47x"}"#),
         ("plant/long", br#"{"ts": 1700000003, "note": "too long for it"}"#),
         ("plant/uptime", br#"{"ts": 86400, "temp": 1}"#),
         ("plant/text", b"on"),
@@ -51,7 +51,7 @@ async fn each_column_gets_its_part_of_the_message_in_its_own_type() {
     assert_eq!(postgres.query(rows).await.as_deref(), Ok(expected));
     assert_eq!(site.dead("topic").await, ["plant/hot", "plant/long", "plant/uptime", "plant/text"]);
     assert!(
-        site.dead("cause").await[0].contains("pin=4711") && !site.public().await.contains("4711")
+        site.dead("cause").await[0].contains("pin=zq47x") && !site.public().await.contains("zq47x")
     );
     site.process.take().expect("it runs").kill_9().await;
     postgres.stop().await;
