@@ -21,7 +21,8 @@ const RESTORING_MENDED: [u64; 25] = [
     700_675, 800_606, 800_672, 900_499, 900_689, 900_856, 910_831, 920_271, 921_770,
 ];
 const MAINTAINING: u64 = 60;
-const MAINTAINING_MENDED: [u64; 6] = [700_215, 700_255, 700_492, 800_686, 800_766, 900_395];
+const MAINTAINING_MENDED: [u64; 7] =
+    [700_215, 700_255, 700_492, 800_686, 800_766, 900_395, 930_755];
 const TWICE: u64 = 50;
 /// A planted bug must show within so many seeds.
 const MUTANT_SEEDS: u64 = 1_000;

@@ -29,8 +29,10 @@ pub(super) fn check(world: &World) -> Vec<String> {
                 continue;
             }
             for (number, publish) in waiting(history, destroyed.at) {
-                if publish.only_node().is_some_and(|node| stored_at.contains(&node))
-                    && pattern_matches(&subscription.filter, &publish.topic)
+                if publish.only_node().is_some_and(|node| {
+                    stored_at.contains(&node)
+                        && !was_emptied(history, node, (destroyed.at, publish))
+                }) && pattern_matches(&subscription.filter, &publish.topic)
                     && !got.contains(&(subscription.client, number))
                     && !history.is_taken_back(publish)
                 {
@@ -43,6 +45,12 @@ pub(super) fn check(world: &World) -> Vec<String> {
         }
     }
     found
+}
+
+/// Whether a node lost its own disk, and with it the subscription, between the first loss and a message.
+fn was_emptied(history: &History, node: usize, (since, publish): (Micros, &Published)) -> bool {
+    let between = since + 1..=publish.sent.unwrap_or_default();
+    history.destroyed.iter().any(|later| later.node == node && between.contains(&later.at))
 }
 
 /// Whether a session had been at its node long enough for all nodes to know that.
