@@ -59,7 +59,7 @@ impl Builder {
         let config = Config::load(&self.sources).map_err(|why| Error::Config(why.to_string()))?;
         let payload_bytes_max = config.listen.mqtt.packet_max_bytes as usize;
         let running = outpost_node::Node::start_from(config, self.sources, Hooks::default());
-        let running = Box::pin(running).await.map_err(|why| Error::Start(why.to_string()))?;
+        let running = running.await.map_err(|why| Error::Start(why.to_string()))?;
         let client = Client::new(running.data_thread().clone(), payload_bytes_max);
         for (name, run) in self.actors {
             let client = client.clone();
@@ -96,6 +96,6 @@ impl Node {
 
     /// Disconnects the clients, ends the actors and closes the store.
     pub async fn stop(self) {
-        Box::pin(self.running.shutdown()).await;
+        self.running.shutdown().await;
     }
 }

@@ -2,17 +2,14 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use outpost_actors::outages::Outages;
-use outpost_actors::shard::{
-    ActorInfo, ControlRequest, Incident, IncidentKind, Probe, Service, TraceRecord,
-};
+use outpost_actors::shard::{ActorInfo, Probe};
 use outpost_actors::tree::{ChildSpec, Tree, TreeMsg};
-use outpost_flow::{Class, RestartPolicy};
-use outpost_membership::PeerFrame;
+use outpost_flow::RestartPolicy;
 use outpost_model::NodeId;
 use outpost_store::disk::{DiskStore, Options, whole_stores};
 use outpost_store::{Store, StoreEvent};
@@ -21,32 +18,30 @@ use ractor::ActorRef;
 use tracing::{error, info, warn};
 
 use core_settings::{hub_config, shard_config};
+use ports::Ports;
 
 use crate::audit::{Audit, Upkeep};
 use crate::auth::access::Access;
 use crate::auth::devices::Devices;
-use crate::auth::dynsec::Dynsec;
 use crate::auth::jwt::Tokens;
 use crate::cluster::ClusterPart;
 use crate::cluster::leaves::{Follower, LeafAdmin, own_row};
-use crate::cluster::links::{LinkUser, Links};
+use crate::cluster::links::Links;
 use crate::cluster::peers::Peers;
 use crate::config::{Config, Sources};
-use crate::feature::{Context, Feature, Features};
+use crate::feature::{Context, Features};
 use crate::health::problems::Problems;
 use crate::health::retry::Starting;
 use crate::http::node::admin::AdminAccess;
 use crate::http::{BoxFuture, HttpServer};
 use crate::leaves::Leaves;
-use crate::mqtt::data_thread::{
-    Command, ControlAnswer, DataThreadActor, DataThreadHandle, DataThreadPorts, DataThreadSpec,
-    Request, SHARD,
-};
+use crate::mqtt::data_thread::{Command, DataThreadActor, DataThreadHandle, DataThreadSpec, SHARD};
 use crate::mqtt::io_threads::IoSpec;
 use crate::mqtt::listen::listeners::Listeners;
 use crate::registry::{Registry, Site, site};
 use crate::reload::{self, LiveConfig, Reloader};
 use crate::shadow::{ShadowActor, ShadowCommand, ShadowHandle, ShadowSpec};
+use crate::system::blocking::spawn_blocking;
 use crate::system::clock::CertificateClock;
 use crate::system::tasks::Tasks;
 use crate::telemetry::traces::Traces;
@@ -56,6 +51,7 @@ mod configuration;
 mod core_settings;
 pub(crate) mod features;
 mod outer_parts;
+mod ports;
 mod quotas;
 
 /// Time for the parts of a stopped node to release the store. Shorter: a slow SD card stays open; longer: a part that
@@ -107,112 +103,6 @@ pub struct Node {
     store: Arc<DiskStore>,
 }
 
-/// The data thread's connections to the rest of the node.
-struct Ports {
-    audit: Audit,
-    dynsec: Arc<Dynsec>,
-    traces: Traces,
-    links: Links,
-    shadows: ShadowHandle,
-    /// Weak, because the features end before the data thread.
-    features: Weak<[Arc<dyn Feature>]>,
-    things: Things,
-    store: Arc<DiskStore>,
-}
-
-impl DataThreadPorts for Ports {
-    fn peer(&self, peer: NodeId, frame: PeerFrame) -> bool {
-        self.links.send(LinkUser::Shard, peer, frame)
-    }
-
-    fn flush_peers(&self) {
-        self.links.flush();
-    }
-
-    fn audit(&self, incident: &Incident) {
-        let Incident { kind, user, client_id, reason, detail, .. } = incident;
-        let (first, second) =
-            if *kind == IncidentKind::LoginRefused { (user, client_id) } else { (client_id, user) };
-        let who = if first.is_empty() { second } else { first };
-        match (kind, incident.address.map(|address| address.ip())) {
-            (IncidentKind::LoginRefused, Some(from)) => {
-                self.audit.refused_login(from, "mqtt", who, reason)
-            }
-            (IncidentKind::OutsideShare, _) => {
-                self.links.leaves().note_outside(NodeId::from_name(client_id), detail)
-            }
-            (_, from) => self.audit.security_event(kind.name(), from, who, detail),
-        }
-    }
-
-    fn peer_up(&self, peer: NodeId, link: u64) {
-        self.links.attach(LinkUser::Shard, peer, link);
-    }
-
-    fn request(&self, service: Service, request: Request) -> bool {
-        match service {
-            Service::Shadows => self.shadows.try_send(ShadowCommand::Request(request)),
-            Service::Jobs => {
-                let features = self.features.upgrade().unwrap_or_default();
-                features.iter().find_map(|one| one.take_request(service, &request)).unwrap_or(false)
-            }
-        }
-    }
-
-    fn control(
-        &self,
-        request: ControlRequest,
-        shard: DataThreadHandle,
-    ) -> Option<BoxFuture<'static, ControlAnswer>> {
-        Some(Box::pin(Arc::clone(&self.dynsec).serve(request, shard)))
-    }
-
-    fn traced(&self, trace: u64, record: Option<&TraceRecord>) {
-        self.traces.hand_over(trace, record);
-    }
-
-    fn peer_failed(&self, peer: NodeId, why: &str) {
-        warn!("closing the link to peer {}: {why}", self.links.name(peer));
-        self.links.close(peer, why);
-    }
-
-    fn clock_corrected(&self) {
-        self.links.close_all("this node's clock was set right");
-    }
-
-    fn forgotten(&self, node: NodeId) {
-        self.links.departures().add_forgotten(node);
-        self.things.forget_node(node);
-    }
-
-    fn drain_changed(&self) {
-        self.links.departures().wake();
-    }
-
-    fn charges(&self) -> [(Class, u64); 2] {
-        let (store, shadows) = (self.store.backlog_bytes(), self.shadows.bytes());
-        [(Class::Store, store as u64), (Class::Shadows, shadows as u64)]
-    }
-
-    fn memory_is_short(&self, is: bool) {
-        self.shadows.memory_is_short(is);
-    }
-
-    fn started(&self, store_id: u64) {
-        self.shadows.set_store_id(store_id);
-        self.drain_changed();
-        self.things.wake();
-        self.links.leaves().reapply().notify_one();
-        // The new shard has no links. Each link starts anew and greets it.
-        self.links.close_all("this node's data thread has restarted");
-    }
-
-    fn renewed(&self, store_id: u64) {
-        self.shadows.set_store_id(store_id);
-        self.links.close_all("this node's store has a new id");
-    }
-}
-
 impl Node {
     /// Starts a node. Devices are served when this returns.
     ///
@@ -227,18 +117,23 @@ impl Node {
     /// # Errors
     /// [`StartError`]; no part keeps running.
     pub async fn start_with(config: Config, hooks: Hooks) -> Result<Self, StartError> {
-        Box::pin(Self::start_from(config, Sources::default(), hooks)).await
+        Self::start_from(config, Sources::default(), hooks).await
     }
 
     /// Starts a node that follows `sources`, from which `config` was loaded.
     ///
     /// # Errors
     /// [`StartError`]; no part keeps running.
-    pub async fn start_from(
+    pub fn start_from(
         config: Config,
         sources: Sources,
         hooks: Hooks,
-    ) -> Result<Self, StartError> {
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        // Boxed here, because each calling crate would otherwise compile the whole start again.
+        Box::pin(Self::assemble(config, sources, hooks))
+    }
+
+    async fn assemble(config: Config, sources: Sources, hooks: Hooks) -> Result<Self, StartError> {
         config.check_features().map_err(|error| StartError::Part(error.to_string()))?;
         let reloads = reload::State::new(config, sources.clone(), configuration::CONFIG_HOOKS);
         let live = reloads.live();
@@ -419,7 +314,12 @@ impl Node {
     }
 
     /// Stops the node. Acknowledged messages are on disk already.
-    pub async fn shutdown(mut self) {
+    pub fn shutdown(self) -> BoxFuture<'static, ()> {
+        // Boxed for the same reason as the start.
+        Box::pin(self.stop_parts())
+    }
+
+    async fn stop_parts(mut self) {
         self.listeners.stop_accepting();
         self.data_thread.disconnect_clients().await;
         for starting in std::mem::take(&mut self.starting) {
@@ -443,7 +343,7 @@ impl Node {
             error!("the supervision tree did not stop in order: {error}");
         }
         let store = Arc::clone(&self.store);
-        let synced = tokio::task::spawn_blocking(move || store.sync_unless_stalled()).await;
+        let synced = spawn_blocking(move || store.sync_unless_stalled()).await;
         if let Ok(Err(error)) = synced {
             error!("the last writes were not synced: {error}");
         }
@@ -465,7 +365,7 @@ async fn close(mut store: Arc<DiskStore>) {
         }
         tokio::time::sleep(Duration::from_millis(2)).await;
     };
-    if let Err(error) = tokio::task::spawn_blocking(move || drop(store)).await {
+    if let Err(error) = spawn_blocking(move || drop(store)).await {
         error!("closing the store failed: {error}");
     }
 }
@@ -477,7 +377,7 @@ async fn open_store(config: &Config) -> Result<Arc<DiskStore>, StartError> {
         reserve_bytes: config.limits.disk_reserve_bytes,
         ..Options::default()
     };
-    let opened = tokio::task::spawn_blocking({
+    let opened = spawn_blocking({
         let path = path.clone();
         move || DiskStore::open(path, options)
     });
@@ -504,7 +404,7 @@ async fn open_registry(
     own: Option<Site>,
 ) -> Result<(Registry, Devices), StartError> {
     let (store, file) = (Arc::clone(store), config.security.devices_file.clone());
-    let opened = tokio::task::spawn_blocking(move || {
+    let opened = spawn_blocking(move || {
         let registry = Registry::open(&store).map_err(|error| error.to_string())?;
         registry.set_leaf(&*store, own.as_ref())?;
         let devices = Devices::new(&registry);

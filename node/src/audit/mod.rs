@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tracing::warn;
 
+use crate::system::blocking::spawn_blocking;
 use crate::system::clock;
 pub(crate) use upkeep::Upkeep;
 use writer::Writer;
@@ -183,7 +184,7 @@ impl Audit {
         work: impl FnOnce(&mut Writer) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let mut writer = Arc::clone(&self.0.writers[chain as usize]).lock_owned().await;
-        tokio::task::spawn_blocking(move || work(&mut writer)).await?
+        spawn_blocking(move || work(&mut writer)).await?
     }
 }
 

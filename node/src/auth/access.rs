@@ -19,6 +19,7 @@ use crate::config::HTTP_LISTENER;
 use crate::health::problems::Problems;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::registry::Registry;
+use crate::system::blocking::spawn_blocking;
 use crate::system::tasks::Tasks;
 
 #[derive(Clone)]
@@ -91,7 +92,7 @@ impl Access {
 
     async fn refresh_stored(&self) {
         let gate = Arc::clone(&self.gate);
-        let refreshed = tokio::task::spawn_blocking(move || gate.refresh_stored()).await;
+        let refreshed = spawn_blocking(move || gate.refresh_stored()).await;
         if let Err(why) = refreshed.unwrap_or_else(|why| Err(why.to_string())) {
             warn!("changes of stored people and access rules are not in force: {why}");
         }

@@ -14,7 +14,6 @@ use outpost_dynsec::{Act, Host, Outcome, State, execute, failure};
 use outpost_mqtt::packet::ReasonCode;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot, watch};
-use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use crate::audit::{self, Audit};
@@ -23,6 +22,7 @@ use crate::auth::gate::NodeGate;
 use crate::health::problems::Problems;
 use crate::mqtt::data_thread::{ControlAnswer, DataThreadHandle};
 use crate::registry::Registry;
+use crate::system::blocking::spawn_blocking;
 use crate::system::random;
 
 pub(super) const PREFIX: &str = "dynsec/";

@@ -12,13 +12,13 @@ use outpost_security::eviction::{Eviction, Evictions};
 use outpost_store::disk::DiskStore;
 use outpost_store::{Op, ReadError, Space, Store};
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::warn;
 
 use crate::leaves::Leaves;
 use crate::mqtt::data_thread::{DataThreadHandle, Unavailable};
 use crate::shadow::{ShadowCommand, ShadowHandle};
+use crate::system::blocking::spawn_blocking;
 
 /// Prefix of the node's name in `Space::Meta`.
 const PREFIX: &str = "evicted/";

@@ -2,6 +2,8 @@
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
+use crate::system::blocking::spawn_blocking;
+
 /// Cores of the machine for each thread of the links.
 const CORES_PER_THREAD: usize = 4;
 
@@ -24,7 +26,7 @@ impl LinkThreads {
     pub(super) async fn stop(mut self) {
         let runtime = self.0.take();
         // The task fails only when the node's own runtime stops.
-        let _ = tokio::task::spawn_blocking(move || drop(runtime)).await;
+        let _ = spawn_blocking(move || drop(runtime)).await;
     }
 }
 

@@ -121,7 +121,7 @@ impl Walk<'_> {
             Applies::NewConnections => (&self.present, "new_connections"),
             Applies::Restart => (&self.started, "restart"),
         };
-        let default = (field.default)();
+        let default = field.default_value();
         let (source, place) = origins.of(key, value == default.as_ref());
         let is_text = matches!(field.kind, Kind::Text | Kind::Texts);
         let is_secret = value.is_some() && is_text && is_secret_key(key);

@@ -70,7 +70,7 @@ fn prose(field: &Field) -> String {
 }
 
 fn default(field: &Field) -> String {
-    match (field.default)() {
+    match field.default_value() {
         _ if field.required => "must be given".into(),
         Some(value) => format!("`{value}`"),
         None if prose(field).contains("Left out") => "see Meaning".into(),

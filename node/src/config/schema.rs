@@ -87,13 +87,18 @@ pub struct Field {
     pub doc: &'static [&'static str],
     pub kind: Kind,
     pub required: bool,
-    /// `None` for a key that is unset by default.
-    pub default: fn() -> Option<toml::Value>,
+    /// The defaults of the whole section. A function for each key would make the program much larger.
+    pub section_defaults: fn() -> toml::Table,
     /// `None`: as for the section around it, and at restart for the outermost ones.
     pub applies: Option<Applies>,
 }
 
 impl Field {
+    /// `None` for a key that is unset by default.
+    pub fn default_value(&self) -> Option<toml::Value> {
+        (self.section_defaults)().remove(self.key)
+    }
+
     #[must_use]
     pub fn with(mut self, rules: &[Rule]) -> Self {
         for rule in rules {
@@ -153,12 +158,14 @@ macro_rules! section {
 
         impl $name {
             pub fn fields() -> Vec<$crate::config::schema::Field> {
+                let section_defaults: fn() -> toml::Table =
+                    || toml::Table::try_from(Self::default()).expect("TOML can hold the defaults");
                 vec![$($crate::config::schema::Field {
                     key: stringify!($key),
                     doc: &[$($doc),+],
                     kind: <$ty as $crate::config::schema::Setting>::kind(),
                     required: false,
-                    default: || toml::Value::try_from(Self::default().$key).ok(),
+                    section_defaults,
                     applies: [$($crate::config::schema::Applies::$applies)?].into_iter().next(),
                 }.with(&[$($rule),*])),+]
             }

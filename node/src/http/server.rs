@@ -19,6 +19,7 @@ use super::{input, routes};
 use crate::config::ListenHttp;
 use crate::mqtt::listen::stored_sockets::{HTTP, StoredSockets};
 use crate::mqtt::listen::tls::{FilesError, Tls};
+use crate::system::blocking::spawn_blocking;
 use crate::system::clock::CertificateClock;
 
 /// The backend as handlers see it.
@@ -108,7 +109,7 @@ impl HttpServer {
     pub async fn stop(mut self) {
         self.handle.stop(true).await;
         if let Some(thread) = self.thread.take() {
-            let _ = tokio::task::spawn_blocking(move || thread.join()).await;
+            let _ = spawn_blocking(move || thread.join()).await;
         }
     }
 }

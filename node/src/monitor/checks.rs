@@ -14,6 +14,7 @@ use crate::mqtt::data_thread::DataThreadHandle;
 use crate::mqtt::listen::listeners::Listeners;
 use crate::reload::LiveConfig;
 use crate::shadow::{ShadowCommand, ShadowHandle};
+use crate::system::blocking::spawn_blocking;
 use crate::system::clock::CertificateClock;
 
 /// Interval of the checks. Shorter: needless work; longer: problems are noticed later.
@@ -66,7 +67,7 @@ impl Checks {
         let (listeners, cluster) = (self.listeners.clone(), self.cluster.clone());
         let (features, config) = (Arc::clone(&self.features), Arc::clone(&self.config.borrow()));
         // Files may be on a slow disk. A panic ends this check only.
-        let files = tokio::task::spawn_blocking(move || {
+        let files = spawn_blocking(move || {
             let all = listeners
                 .validities()
                 .into_iter()

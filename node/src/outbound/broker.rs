@@ -15,6 +15,7 @@ use super::gauge::Gauge;
 use super::link::LinkError;
 use super::tls;
 use crate::config;
+use crate::system::blocking::spawn_blocking;
 use crate::system::clock::CertificateClock;
 
 /// Time for each step of a connection: resolving, TCP, TLS, CONNACK. Lower: slow links never come up; higher: a dead
@@ -167,7 +168,7 @@ impl RemoteBroker {
             Some(files) => {
                 let clock = self.clock.clone();
                 let load = move || files.load(&clock).map_err(|(key, why)| format!("{key} {why}"));
-                let loaded = tokio::task::spawn_blocking(load).await;
+                let loaded = spawn_blocking(load).await;
                 let loaded = loaded.unwrap_or_else(|why| Err(why.to_string()));
                 Some(loaded.map_err(LinkError::Other)?)
             }

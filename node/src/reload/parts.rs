@@ -20,6 +20,7 @@ use crate::mqtt::data_thread::DataThreadHandle;
 use crate::mqtt::listen::listeners::Listeners;
 use crate::registry::Registry;
 use crate::shadow::{ShadowCommand, ShadowHandle};
+use crate::system::blocking::spawn_blocking;
 use crate::telemetry::log;
 
 /// Longest wait for the hub, which itself waits for a stalled disk. Longer: the next revocation is delayed.
@@ -68,7 +69,7 @@ impl Parts {
         let (hub, shard_config) = (Box::new((self.hub_config)(&config, node)), self.shard_config);
         // The default quotas depend on the size of the data directory.
         let shared = Arc::clone(&config);
-        let settings = tokio::task::spawn_blocking(move || shard_config(&shared, node, store_id));
+        let settings = spawn_blocking(move || shard_config(&shared, node, store_id));
         let settings = settings.await.ok()?;
         let shard = self.data_thread.with(|shard, now| shard.reconfigure(settings, now)).await;
         let mut features = Some(());

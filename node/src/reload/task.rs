@@ -12,6 +12,7 @@ use tracing::error;
 use super::candidate::Files;
 use super::push::{self, PUSH_KEY};
 use super::{LiveConfig, Outcome, Parts, Reloader, State, Status, Trigger, site_push};
+use crate::system::blocking::spawn_blocking;
 use crate::system::tasks::Tasks;
 
 /// Requests for a reload that wait in its queue. Further senders wait for room.
@@ -159,7 +160,7 @@ impl Task {
         step: impl FnOnce(&mut State, &Parts) -> T + Send + 'static,
     ) -> Option<T> {
         let (state, parts) = (Arc::clone(&self.state), Arc::clone(&self.parts));
-        let done = tokio::task::spawn_blocking(move || step(&mut state.lock(), &parts)).await;
+        let done = spawn_blocking(move || step(&mut state.lock(), &parts)).await;
         done.inspect_err(|cause| error!("a reload of the configuration failed: {cause}")).ok()
     }
 }

@@ -1,6 +1,7 @@
 //! The operating system's services: clocks, entropy, CPU, memory, the service manager.
 
 pub mod allocator;
+pub mod blocking;
 pub mod clock;
 pub mod cpu;
 mod groups;

@@ -1,12 +1,14 @@
 //! Starts the node's long-lived tasks as children of its supervision tree.
 
 use std::future::poll_fn;
-use std::pin::pin;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use outpost_actors::shard::Probe;
 use outpost_actors::tree::{TASK_ROLE, TaskGroup, TreeMsg};
 use ractor::ActorRef;
+
+type Begin = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// Tasks that stop together. Clones share them.
 #[derive(Clone)]
@@ -33,12 +35,17 @@ impl Tasks {
     where
         F: Future<Output = ()> + Send + 'static,
     {
+        self.start_boxed(name, Box::new(move || Box::pin(begin())));
+    }
+
+    /// Not generic, so that the program contains this code once and not for each task.
+    fn start_boxed(&self, name: &str, begin: Begin) {
         let probed = self.probe.clone().map(|probe| (probe, Arc::<str>::from(name)));
         let child = self.group.task(name, move || {
             let (task, probed) = (begin(), probed.clone());
             async move {
                 {
-                    let mut task = pin!(task);
+                    let mut task = task;
                     let step = poll_fn(|cx| {
                         if let Some((probe, name)) = &probed {
                             probe(TASK_ROLE, name);

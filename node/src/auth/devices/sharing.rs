@@ -9,12 +9,13 @@ use std::time::{Duration, Instant};
 use outpost_fleet::{Before, Change, Fleet};
 use outpost_security::devices::DeviceFile;
 use outpost_store::{DiskStore, Op, Space, Store as _};
-use tokio::task::{JoinError, spawn_blocking};
+use tokio::task::JoinError;
 use tracing::warn;
 
 use super::{DEVICES_PAGE_MAX, Devices, with_bytes};
 use crate::audit::{Act, Audit};
 use crate::registry::RegistryError;
+use crate::system::blocking::spawn_blocking;
 
 /// In `Space::Meta`: the node name under which the lines of this store's node are shared.
 const OWNER_KEY: &[u8] = b"devices/owner";

@@ -18,6 +18,7 @@ use tokio::sync::watch;
 
 use crate::config::{Config, Jwt};
 use crate::health::problems::Problems;
+use crate::system::blocking::spawn_blocking;
 use crate::system::clock::CertificateClock;
 use keyring::{Counters, Keyring};
 
@@ -124,7 +125,7 @@ impl Tokens {
                 }
                 if ring.is_due() {
                     let ring = Arc::clone(ring);
-                    tokio::task::spawn_blocking(move || ring.update());
+                    spawn_blocking(move || ring.update());
                 }
             }
             earlier.difference(&failing).for_each(|part| problems.clear(part));

@@ -23,6 +23,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, Semaphore, oneshot};
 
 use crate::config::{Config, Endpoints, LoginService, Transport};
+use crate::system::blocking::spawn_blocking;
 use crate::system::{clock, random};
 use client::Client;
 
@@ -256,7 +257,7 @@ impl Service {
                 Some(Output::Reply(waiter, result)) => _ = waiter.send(result),
                 Some(Output::Call(key, request)) => {
                     let service = Arc::clone(self);
-                    tokio::task::spawn_blocking(move || service.call(&key, &request));
+                    spawn_blocking(move || service.call(&key, &request));
                 }
                 None => return,
             }

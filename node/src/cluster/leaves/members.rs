@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::admin::{LeafAdmin, Refusal};
 use crate::cluster::queries::Responder;
 use crate::config::QueueFullPolicy;
+use crate::system::blocking::spawn_blocking;
 
 pub(super) const SUBJECT: &str = "leaves";
 /// Attempts to find all outboxes empty. Live traffic leaves them empty most of the time.
@@ -233,7 +234,7 @@ impl LeafAdmin {
 
     async fn answer_as_issuer(&self, question: Question) -> Option<Value> {
         let cluster = self.leaves.cluster()?;
-        let done = tokio::task::spawn_blocking(move || match question {
+        let done = spawn_blocking(move || match question {
             Question::Token { name, valid_s, has_certificate } => {
                 cluster.leaf_token(&name, Duration::from_secs(valid_s), has_certificate)
             }

@@ -19,6 +19,7 @@ use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
 use crate::http::error::{ApiError, method_not_allowed};
 use crate::http::policy::{Policy, admin};
+use crate::system::blocking::spawn_blocking;
 
 /// A backup that takes no rows for this long is ended. Its snapshot keeps the store from deleting old rows.
 pub const BACKUP_STALL_MAX: Duration = Duration::from_mins(1);
@@ -79,7 +80,7 @@ async fn copy(
         return Err(ApiError::new(409, why));
     }
     let (sender, mut pieces) = mpsc::channel(8);
-    tokio::task::spawn_blocking(move || copies.send_rows(&sender));
+    spawn_blocking(move || copies.send_rows(&sender));
     let first = match pieces.recv().await {
         Some(Ok(first)) => first,
         Some(Err(why @ CopyError::Busy)) => return Err(ApiError::new(409, why.to_string())),

@@ -25,6 +25,7 @@ use super::{Spec, sessions};
 use crate::mqtt::data_thread::Command;
 use crate::outbound::broker::{RemoteWire, SIDE};
 use crate::outbound::link::LinkError;
+use crate::system::blocking::spawn_blocking;
 use crate::system::clock::now;
 use crate::system::random;
 
@@ -196,7 +197,7 @@ async fn prepare(spec: &Spec) -> Result<Memory, LinkError> {
     spec.status.prepared();
     let prepared = prepared?;
     let (store, settings) = (Arc::clone(&spec.store), Arc::clone(&spec.settings));
-    let records = tokio::task::spawn_blocking(move || SyncRecords::open(store, &settings)).await;
+    let records = spawn_blocking(move || SyncRecords::open(store, &settings)).await;
     let records = records.map_err(|why| LinkError::Other(why.to_string()))?;
     Ok(Memory {
         is_new: prepared.is_new,

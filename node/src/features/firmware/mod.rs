@@ -25,7 +25,6 @@ use outpost_release::Trust;
 use outpost_release::catalog::{RELEASE_ROWS, RELEASES_MAX, ROWS, TICKET_ROWS};
 use outpost_system::follow::Follower;
 use parking_lot::Mutex;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::cluster::links::LinkPart;
@@ -37,6 +36,7 @@ use crate::leaves::Leaves;
 use crate::mqtt::data_thread::DataThreadHandle;
 use crate::registry::Registry;
 use crate::reload::LiveConfig;
+use crate::system::blocking::spawn_blocking;
 use crate::system::clock;
 
 const LOAD_AGAIN_AFTER: Duration = Duration::from_secs(2);

@@ -23,7 +23,6 @@ use outpost_actors::tree::{ChildSpec, TaskGroup};
 use outpost_hardware::{Boards, DeviceStatus, Drivers, Hardware, SharedBus};
 use outpost_model::{Meter, Observe};
 use tokio::sync::Mutex;
-use tokio::task::spawn_blocking;
 use tracing::warn;
 
 use crate::config::{Checks, Config, OwnDrivers};
@@ -31,6 +30,7 @@ use crate::feature::{Configured, Context, Feature};
 use crate::http::BoxFuture;
 use crate::http::policy::Policy;
 use crate::reload::LiveConfig;
+use crate::system::blocking::spawn_blocking;
 use crate::things::Things;
 use bus::HardwareBus;
 pub use config::hardware_config;

@@ -14,6 +14,7 @@ use super::Shared;
 use crate::cluster::queries::Responder;
 use crate::http::BoxFuture;
 use crate::http::error::ApiError;
+use crate::system::blocking::spawn_blocking;
 
 /// The subject of the queries between nodes. `history` is that of shadows.
 pub(super) const SUBJECT: &str = "recorded";
@@ -84,7 +85,7 @@ impl Shared {
             let permit = Arc::clone(&self.readers).acquire_owned().await.ok()?;
             let snapshot =
                 self.with_history(move |history, now| history.snapshot(query, &node, now)).await?;
-            let read = tokio::task::spawn_blocking(move || {
+            let read = spawn_blocking(move || {
                 let _permit = permit;
                 snapshot.answer(&|| Instant::now() >= deadline)
             });
@@ -115,7 +116,7 @@ impl Responder for Shared {
                 serde_json::from_value::<Query>(query).ok().filter(|query| query.check().is_ok());
             let Some(query) = query else { return Value::Null };
             let Ok(part) = self.answer(query, PEER_QUERY_TIME).await else { return Value::Null };
-            tokio::task::spawn_blocking(|| part.into_wire()).await.map_or(Value::Null, Value::from)
+            spawn_blocking(|| part.into_wire()).await.map_or(Value::Null, Value::from)
         })
     }
 }

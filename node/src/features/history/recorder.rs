@@ -14,6 +14,7 @@ use tracing::warn;
 use super::Shared;
 use super::folder::DiskFolder;
 use crate::config::Config;
+use crate::system::blocking::spawn_blocking;
 use crate::system::clock;
 
 /// The time in which a batch grows. Shorter: more wake-ups; longer: a burst fills the batch.
@@ -67,7 +68,7 @@ impl Shared {
         let batch = self.data_thread.with(|shard: &mut Shard, _| shard.take_recording()).await;
         let (batch, config) = (batch.unwrap_or_default(), Arc::clone(&self.live.borrow()));
         self.report_losses(&batch);
-        let done = tokio::task::spawn_blocking(move || {
+        let done = spawn_blocking(move || {
             let mut history = brought_up_to_date(slot.take(), &config, &batch);
             let result = work(&mut history, clock::now());
             let news = (history.figures(), history.take_notices());

@@ -43,6 +43,7 @@ use crate::mqtt::data_thread::{DataThreadHandle, Unavailable};
 use crate::registry::Registry;
 use crate::reload::LiveConfig;
 use crate::shadow::ShadowHandle;
+use crate::system::blocking::spawn_blocking;
 
 const ROLE: &str = "rules";
 
@@ -198,7 +199,7 @@ impl RuleFeature {
         work: impl FnOnce(&Shared) -> T + Send + 'static,
     ) -> T {
         let shared = Arc::clone(&self.0);
-        match tokio::task::spawn_blocking(move || work(&shared)).await {
+        match spawn_blocking(move || work(&shared)).await {
             Ok(done) => done,
             Err(why) if why.is_panic() => resume_unwind(why.into_panic()),
             // The runtime is shutting down.

@@ -19,6 +19,7 @@ use super::query::Query;
 use crate::http::error::ApiError;
 use crate::http::typed::read;
 use crate::shadow::Look;
+use crate::system::blocking::spawn_blocking;
 use crate::system::clock;
 
 /// Rows on one page of `/api/v1/things`.
@@ -72,7 +73,7 @@ impl Supervisor {
             None
         };
         let supervisor = Arc::clone(self);
-        let draft = tokio::task::spawn_blocking(move || supervisor.draft(&query, ids, &paging));
+        let draft = spawn_blocking(move || supervisor.draft(&query, ids, &paging));
         let Draft { mut page, shadowed, remote } = draft.await.map_err(ApiError::unavailable)?;
         let keys = shadowed.iter().map(|at| ShadowKey::classic(&page.things[*at].name)).collect();
         let (glances, times) =
@@ -97,9 +98,7 @@ impl Supervisor {
             return Err(ApiError::unavailable("the shadow service is restarting"));
         }
         let supervisor = Arc::clone(self);
-        tokio::task::spawn_blocking(move || supervisor.evaluate(&query))
-            .await
-            .map_err(ApiError::unavailable)?
+        spawn_blocking(move || supervisor.evaluate(&query)).await.map_err(ApiError::unavailable)?
     }
 
     fn evaluate(&self, query: &Query) -> Result<Vec<Id>, ApiError> {

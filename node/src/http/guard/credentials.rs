@@ -17,6 +17,7 @@ use crate::auth::api_keys;
 use crate::auth::jwt::Bearer;
 use crate::config::{Config, HTTP_LISTENER};
 use crate::http::error::{ApiError, within};
+use crate::system::blocking::spawn_blocking;
 use crate::system::clock;
 
 /// Browsers take a cookie with this prefix only from the host itself, over HTTPS or loopback.
@@ -105,8 +106,7 @@ impl Guard {
 
     async fn by_jwt(&self, token: String, from: IpAddr) -> Result<Caller, ApiError> {
         let tokens = self.node.tokens.clone();
-        let verified =
-            within(tokio::task::spawn_blocking(move || tokens.verify(token.as_bytes()))).await?;
+        let verified = within(spawn_blocking(move || tokens.verify(token.as_bytes()))).await?;
         let bearer = verified
             .map_err(ApiError::unavailable)?
             .map_err(|reason| self.refuse_login(from, "", reason))?;

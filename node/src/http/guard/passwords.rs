@@ -16,6 +16,7 @@ use crate::auth::stored;
 use crate::config::{Config, User};
 use crate::http::error::{ApiError, within};
 use crate::registry::Registry;
+use crate::system::blocking::spawn_blocking;
 use crate::system::clock;
 
 /// Password checks of the API at a time. Further ones wait. Higher: sign-ins take CPU and memory from devices.
@@ -51,7 +52,7 @@ impl Guard {
         let (config, user) = (self.config(), name.to_owned());
         let registry = self.node.registry.clone();
         let check = move || (verify(&config, &registry, &user, &password), turn);
-        let check = tokio::task::spawn_blocking(check);
+        let check = spawn_blocking(check);
         let (verified, _turn) = check.await.map_err(ApiError::unavailable)?;
         let reason = "the name, password or key is wrong, or the user has no api_role";
         let verified = verified.ok_or_else(|| self.refuse_login(from, name, reason))?;

@@ -29,6 +29,7 @@ use crate::http::node::NodeBackend;
 use crate::http::typed::value;
 use crate::http::{AdminError, AdminRequest};
 use crate::mqtt::data_thread::Unavailable;
+use crate::system::blocking::spawn_blocking;
 use crate::telemetry::traces::Traces;
 
 /// Parts of the node for administrators' requests, beside the data thread.
@@ -209,7 +210,7 @@ impl NodeBackend {
         work: impl FnOnce(&Traces) -> std::io::Result<T> + Send + 'static,
     ) -> Result<T, AdminError> {
         let traces = self.admin.traces.clone();
-        match tokio::task::spawn_blocking(move || work(&traces)).await {
+        match spawn_blocking(move || work(&traces)).await {
             Ok(Ok(done)) => Ok(done),
             Ok(Err(error)) => {
                 Err(AdminError::Unavailable(format!("the folder of the traces: {error}")))

@@ -5,11 +5,11 @@ use std::time::Duration;
 use outpost_api::cluster::{ClusterStatus, Evicted, Eviction};
 use outpost_model::NodeId;
 use outpost_security::eviction::Evictions;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::NodeBackend;
 use crate::http::AdminError;
+use crate::system::blocking::spawn_blocking;
 
 /// Time for the disk, and then for the peer to go down. Twice this is less than [`crate::http::REQUEST_TIMEOUT`].
 const PATIENCE: Duration = Duration::from_millis(4_500);

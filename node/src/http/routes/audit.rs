@@ -14,6 +14,7 @@ use crate::http::convert::IntoApi;
 use crate::http::error::{ApiError, within};
 use crate::http::typed::answer;
 use crate::http::{AuditDetail, Guard};
+use crate::system::blocking::spawn_blocking;
 
 /// Audit lines in one answer. Lower: more requests; higher: larger answers.
 pub const AUDIT_PAGE_MAX: usize = 1_000;
@@ -29,9 +30,8 @@ pub(super) async fn list(
     };
     let (limit, folder) =
         (checked_limit(limit, AUDIT_PAGE_MAX)?, guard.node.audit.folder().to_owned());
-    let read = tokio::task::spawn_blocking(move || {
-        files::page(&folder, chain, before.unwrap_or(u64::MAX), limit)
-    });
+    let read =
+        spawn_blocking(move || files::page(&folder, chain, before.unwrap_or(u64::MAX), limit));
     let lines = within(read).await?.map_err(failed)?.map_err(failed)?;
     let next = lines.last().filter(|_| lines.len() == limit).map(|line| line.seq);
     Ok(answer::<ListAuditLines>(&AuditLines { lines: lines.into_api(), next }))

@@ -16,6 +16,7 @@ use super::handle::DataThreadPorts;
 use super::handle::ShardWork;
 use super::thread::PASSWORD_CHECKS_MAX;
 use super::{Command, DataThread};
+use crate::system::blocking::spawn_blocking;
 use crate::system::cpu;
 
 /// Longest wait of a password for its check. Higher: clients that have given up are checked before clients that still
@@ -77,7 +78,7 @@ impl DataThread {
                 handle.drops().late_checks.fetch_add(1, Ordering::Relaxed);
                 return;
             };
-            let check = tokio::task::spawn_blocking(move || {
+            let check = spawn_blocking(move || {
                 let _room = room;
                 within_budget(|| gate.check_slowly(&origin, &client_id, &credentials))
             });
@@ -153,7 +154,7 @@ impl DataThread {
                 let _ = commands.send(Command::Stepped(conn, method, late)).await;
                 return;
             };
-            let done = tokio::task::spawn_blocking(move || {
+            let done = spawn_blocking(move || {
                 let step = method.step(data.as_deref());
                 drop((turn, room));
                 (method, step)

@@ -33,6 +33,7 @@ use crate::http::convert::IntoApi;
 use crate::http::typed::{read, value};
 use crate::http::{AdminError, BoxFuture};
 use crate::mqtt::data_thread::SHARD;
+use crate::system::blocking::spawn_blocking;
 use crate::system::clock;
 
 /// Entries of a shadow's history from each node. Higher: more bytes on the links.
@@ -95,7 +96,7 @@ impl NodeBackend {
             }
             View::ConfigKeys => {
                 let reloader = self.reloader.clone();
-                let keys = tokio::task::spawn_blocking(move || reloader.keys()).await;
+                let keys = spawn_blocking(move || reloader.keys()).await;
                 let keys = keys.map_err(|why| AdminError::Unavailable(why.to_string()))?;
                 value::<ListConfigKeys>(&ConfigKeys { keys })
             }
