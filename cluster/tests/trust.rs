@@ -26,6 +26,18 @@ impl io::Write for LogLines {
 }
 
 impl LogLines {
+    /// The subscriber is global, because tracing switches a log statement off for all threads when a thread without a
+    /// subscriber reaches that statement first.
+    fn of_this_thread() -> Self {
+        let (log, own) = (Self::default(), std::thread::current().id());
+        let lines = log.clone();
+        let writer = move || {
+            if std::thread::current().id() == own { lines.clone() } else { Self::default() }
+        };
+        tracing_subscriber::fmt().with_ansi(false).with_writer(writer).init();
+        log
+    }
+
     fn with(&self, words: &str) -> Vec<String> {
         let bytes = self.0.lock().unwrap();
         String::from_utf8_lossy(&bytes)
@@ -36,11 +48,10 @@ impl LogLines {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+/// The nodes run on the test's own thread, which tells their log lines from those of other tests.
+#[tokio::test]
 async fn a_node_of_another_ca_is_refused_with_one_clear_line_and_counted() {
-    let log = LogLines::default();
-    let writer = log.clone();
-    tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone()).init();
+    let log = LogLines::of_this_thread();
     let (plant, other) = (Plant::new("plant"), Plant::new("plant"));
     let (a, on_a) = start(plant.config("edge-a", &[])).await;
     let (stranger, on_stranger) = start(other.config("edge-b", &[a.local_addr()])).await;
