@@ -57,6 +57,12 @@ pub fn library(program: &Path) -> Result<PathBuf, String> {
     let library = library.ok_or_else(|| {
         format!("libfaketime was not found; install the package faketime, or name libfaketimeMT.so.1 in {VARIABLE}")
     })?;
+    if library.to_string_lossy().contains([' ', ':']) {
+        return Err(format!(
+            "{} cannot be preloaded, because its path has a space or a colon; name a copy elsewhere in {VARIABLE}",
+            library.display()
+        ));
+    }
     // With this variable, the loader of glibc lists the libraries instead of running the program.
     let mut listing = Command::new(program);
     listing.arg("--version").env("LD_TRACE_LOADED_OBJECTS", "1").env("LD_PRELOAD", &library);
