@@ -7,5 +7,6 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    outpost_cli::main()
+    // build.rs sets the variable.
+    outpost_cli::main(env!("BUILT_FROM_COMMIT"))
 }

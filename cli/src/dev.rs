@@ -123,6 +123,7 @@ fn welcome(mqtt: SocketAddr, http: SocketAddr, data_dir: &str, extra: Extra) -> 
         Extra::Board => board_commands(&port, &url),
         Extra::Demo => Demo::story(&url),
     };
+    let unoptimized = run::UNOPTIMIZED.map(|note| format!("\n{note}\n")).unwrap_or_default();
     format!(
         "\
 Outpost {version} is up, for this machine only.
@@ -130,7 +131,7 @@ Outpost {version} is up, for this machine only.
   HTTP               http://{http}
   data               {data_dir} (acknowledged means on disk)
   console            `outpost console{url}` opens it in a browser
-
+{unoptimized}
 Try it in another terminal:
   outpost sub{port} -t 'plant/#' -v
   outpost pub{port} -t plant/7/temp -m 21.5 -q 1

@@ -102,6 +102,7 @@ mod words;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
+use outpost_node::this_build;
 
 pub use failure::Failure;
 
@@ -111,7 +112,7 @@ pub use failure::Failure;
 #[derive(Debug, Parser)]
 #[command(
     name = "outpost",
-    version,
+    version = this_build::long_version(),
     disable_help_subcommand = true,
     after_help = "Example:
   outpost dev                                  start a node on this machine, with commands to try
@@ -219,7 +220,9 @@ pub fn command() -> clap::Command {
     help::grouped(Cli::command())
 }
 
-pub fn main() -> ExitCode {
+/// Runs the command line. `commit` is the commit of the sources, or empty when the build does not know it.
+pub fn main(commit: &'static str) -> ExitCode {
+    this_build::set_commit(commit);
     let cli = words::parse(std::env::args_os()).unwrap_or_else(|error| error.exit());
     #[cfg(not(feature = "tools"))]
     let quiet = false;

@@ -90,6 +90,9 @@ impl Node {
             if is_new {
                 tracing::warn!("{} had no store; starting empty (node.data_dir)", data.display());
             }
+            if let Some(note) = run::UNOPTIMIZED {
+                tracing::info!("{note}");
+            }
             tracing::info!(%mqtt, %http, data = %data.display(), "the node is up");
         })
     }

@@ -15,6 +15,15 @@ use super::failure::Failure;
 const SERVING: &str = "serving clients";
 const WAITING: &str = "no listener is open yet, and clients are not served: see /healthz";
 
+/// Shown at the start of a node from a plain `cargo run`.
+pub(super) const UNOPTIMIZED: Option<&str> = if cfg!(debug_assertions) {
+    Some(
+        "This build is not optimized. For real use and for measuring, take `cargo run --release` or the packages.",
+    )
+} else {
+    None
+};
+
 /// Starts a node, calls `up`, and waits for Ctrl-C or SIGTERM.
 pub(super) fn run(config: Config, sources: Sources, up: impl FnOnce(&Node)) -> Result<(), Failure> {
     log::init(&config.log);
@@ -26,7 +35,7 @@ pub(super) fn run(config: Config, sources: Sources, up: impl FnOnce(&Node)) -> R
     runtime.block_on(async {
         // Without a handler, a SIGHUP during the start would end the process.
         let hang_up = signal(SignalKind::hangup())?;
-        let node = Box::pin(Node::start_from(config, sources, Hooks::default())).await;
+        let node = Node::start_from(config, sources, Hooks::default()).await;
         let node = node.map_err(|why| Failure::new(chain(&why)))?;
         up(&node);
         systemd::ready(if node.listeners().all().is_empty() { WAITING } else { SERVING });

@@ -89,7 +89,8 @@ impl Snapshot {
     }
 
     pub fn headline(&self) -> String {
-        let Health { node, version, status, uptime_s, .. } = &self.health;
+        let Health { node, version, commit, status, uptime_s, .. } = &self.health;
+        let version = outpost_node::this_build::with_commit(version, commit.as_deref());
         format!("{node}: {status}, version {version}, up {}", duration(*uptime_s))
     }
 

@@ -107,7 +107,7 @@ spec:
       containers:
         - name: outpost
           # Replace this with the name in your registry.
-          image: outpost:0.1.0
+          image: outpost:0.2.0
           env:
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}

@@ -1,6 +1,31 @@
-//! The Cargo features that this program was built with, for messages about the missing ones.
+//! How this program was built: the commit of its sources, and its Cargo features, for messages about the missing ones.
+
+use std::sync::OnceLock;
 
 use crate::docs;
+
+static COMMIT: OnceLock<&str> = OnceLock::new();
+
+/// Called once at the start of the program, because only the program's own package knows the commit.
+pub fn set_commit(commit: &'static str) {
+    COMMIT.get_or_init(|| commit);
+}
+
+/// `None` in an embedded node, and in a program that was built without a checkout.
+pub fn commit() -> Option<&'static str> {
+    COMMIT.get().copied().filter(|commit| !commit.is_empty())
+}
+
+/// The version of this program with its commit, for example `0.2.0 (1a2b3c4d)`.
+pub fn long_version() -> &'static str {
+    static TEXT: OnceLock<String> = OnceLock::new();
+    TEXT.get_or_init(|| with_commit(env!("CARGO_PKG_VERSION"), commit()))
+}
+
+/// A version, followed by the commit if that is known.
+pub fn with_commit(version: &str, commit: Option<&str>) -> String {
+    commit.map_or_else(|| version.to_owned(), |commit| format!("{version} ({commit})"))
+}
 
 /// A part of the node that a build can leave out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use outpost_store::{Batch, DiskStore, Op, Options, Space, Store, StoreEvent};
 use tempfile::TempDir;
 
-use crate::support::lacks;
+use crate::support::{lacks_namespaces, lacks_strace, on_small_disk, strace};
 
 const FOLDER: &str = "FAULTS_FOLDER";
 
@@ -52,7 +52,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 #[test]
 fn any_one_call_may_fail() {
-    if lacks(&["strace", "-V"]) {
+    if lacks_strace() {
         return;
     }
     let places = places();
@@ -80,7 +80,7 @@ fn any_one_call_may_fail() {
 
 #[test]
 fn a_disk_that_fails_for_a_while_is_waited_for() {
-    if lacks(&["strace", "-V"]) {
+    if lacks_strace() {
         return;
     }
     let before = before();
@@ -104,7 +104,7 @@ struct Outcome {
 fn run(before: &Path, call: &str, fault: &str, when: &str) -> Outcome {
     let folder = copy(before);
     let inject = format!("inject={call}:{fault}:when={when}");
-    let text = trace(folder.path(), &["-o", "/dev/null", "-e", &inject]);
+    let text = trace(folder.path(), call, &["-o", "/dev/null", "-e", &inject]);
     judge(folder.path(), &text, &format!("{call} {fault} {when}"))
 }
 
@@ -184,22 +184,16 @@ fn any_one_call_may_come_back_short_and_what_is_not_written_is_not_acknowledged(
 
 #[test]
 fn a_disk_filled_to_the_last_byte_keeps_what_was_acknowledged_and_goes_on_when_there_is_room() {
-    if lacks(&["unshare", "-rm", "true"]) {
+    if lacks_namespaces() {
         return;
     }
     let folder = TempDir::new().expect("a temporary directory");
     let (disk, copies) = (folder.path().join("disk"), folder.path().join("copies"));
     std::fs::create_dir(&disk).expect("a free name");
     std::fs::create_dir(&copies).expect("a free name");
-    let this = std::env::current_exe().expect("this binary");
-    let script = format!(
-        "mount -t tmpfs -o size=12m tmpfs {} && exec {} --ignored --exact faults::child_on_a_full_disk --nocapture",
-        disk.display(),
-        this.display()
-    );
-    let mut child = Command::new("unshare");
-    child.args(["-rm", "sh", "-c", &script]).env(FOLDER, &disk).env("COPIES", &copies);
-    let output = child.stderr(Stdio::inherit()).output().expect("it runs");
+    let mut child = on_small_disk(&disk, 12, "faults::child_on_a_full_disk");
+    child.env(FOLDER, &disk).env("COPIES", &copies);
+    let output = child.output().expect("it runs");
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let (full, end) = text.split_once("full, 0 bytes free").expect(&text);
     assert!(full.contains("stalled") && end.contains("resumed"), "{text}");
@@ -241,14 +235,20 @@ fn child_on_a_full_disk() {
         hear(&|event| *event == StoreEvent::Synced(outpost_store::Lsn(n)));
     }
     let mut filler = std::fs::File::create(disk.join("filler")).expect("a name takes no room");
-    for size in [64 * 1024, 4_096, 1] {
-        while filler.write_all(&vec![1; size]).is_ok() {}
-    }
+    let mut fill = || {
+        for size in [64 * 1024, 4_096, 1] {
+            while filler.write_all(&vec![1; size]).is_ok() {}
+        }
+        store.free_bytes().expect("it says")
+    };
+    fill();
     for n in BATCHES / 3 + 1..=BATCHES {
         store.submit(batch(n)).expect("the backlog is far from full");
     }
     hear(&|event| matches!(event, StoreEvent::Stalled(stall) if stall.full));
-    say(&format!("full, {} bytes free", store.free_bytes().expect("it says")));
+    // A compaction that was under way may have deleted its files since.
+    let free = (0..100).map(|_| fill()).min().expect("there were tries");
+    say(&format!("full, {free} bytes free"));
     keep(&disk, &copies.join("full"));
     std::fs::remove_file(disk.join("filler")).expect("it is there");
     std::fs::remove_file(disk.join("ballast")).expect("it is there");
@@ -271,7 +271,7 @@ fn count_calls(before: &Path) -> BTreeMap<&'static str, usize> {
     let folder = copy(before);
     let log = folder.path().join("log");
     let log = log.to_str().expect("temporary names are text");
-    trace(folder.path(), &["-o", log, "-e", &format!("trace={}", CALLS.join(","))]);
+    trace(folder.path(), &CALLS.join(","), &["-o", log]);
     let mut by_thread = BTreeMap::<(&str, String), usize>::new();
     for line in std::fs::read_to_string(log).expect("strace writes it").lines() {
         let (thread, what) = line.split_once(' ').unwrap_or_default();
@@ -309,9 +309,11 @@ fn copy(from: &Path) -> TempDir {
     folder
 }
 
-fn trace(folder: &Path, options: &[&str]) -> String {
-    let mut strace = Command::new("strace");
-    strace.args(["-f", "-qq"]).args(options).arg(std::env::current_exe().expect("this binary"));
+fn trace(folder: &Path, calls: &str, options: &[&str]) -> String {
+    let mut strace = strace();
+    // The filter spares the child two stops at each of its other calls.
+    strace.args(["-f", "-qq", "--seccomp-bpf", "-e", &format!("trace={calls}")]);
+    strace.args(options).arg(std::env::current_exe().expect("this binary"));
     strace.args(["--ignored", "--exact", "faults::child", "--nocapture"]).env(FOLDER, folder);
     let output = strace.stderr(Stdio::null()).output().expect("strace runs");
     String::from_utf8_lossy(&output.stdout).into_owned()

@@ -7,14 +7,13 @@ use std::{
     io::Write as _,
     os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
-    process::{Command, Stdio},
 };
 
 use bytes::Bytes;
 use outpost_store::{DiskStore, Op, Options, Space, Store};
 use tempfile::TempDir;
 
-use crate::support::lacks;
+use crate::support::{lacks_namespaces, on_small_disk};
 
 const FOLDER: &str = "LITTLE_ROOM_FOLDER";
 const ROWS: u64 = 6_000;
@@ -24,19 +23,13 @@ const LEFT_BYTES: usize = 1_500_000;
 
 #[test]
 fn a_damaged_block_costs_its_rows_where_there_is_no_room_for_a_copy() {
-    if lacks(&["unshare", "-rm", "true"]) {
+    if lacks_namespaces() {
         return;
     }
     let folder = TempDir::new().expect("a temporary directory");
-    let this = std::env::current_exe().expect("this binary");
-    let script = format!(
-        "mount -t tmpfs -o size=40m tmpfs {} && exec {} --ignored --exact little_room::child --nocapture",
-        folder.path().display(),
-        this.display()
-    );
-    let mut child = Command::new("unshare");
-    child.args(["-rm", "sh", "-c", &script]).env(FOLDER, folder.path());
-    let output = child.stderr(Stdio::inherit()).output().expect("it runs");
+    let mut child = on_small_disk(folder.path(), 40, "little_room::child");
+    child.env(FOLDER, folder.path());
+    let output = child.output().expect("it runs");
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(text.contains("all others are there"), "{text}");
 }

@@ -5,7 +5,6 @@
 
 use std::{
     path::{Path, PathBuf},
-    process::{Command, Stdio},
     sync::Arc,
     thread,
 };
@@ -14,7 +13,7 @@ use bytes::Bytes;
 use outpost_store::{DiskStore, Op, Options, Space, Store, StoreEvent, SubmitError};
 use tempfile::TempDir;
 
-use crate::support::lacks;
+use crate::support::{lacks_namespaces, on_small_disk};
 
 const FOLDER: &str = "SMALL_DISK_FOLDER";
 const DISK_MB: usize = 32;
@@ -24,19 +23,13 @@ const ROW_BYTES: usize = 4_000;
 
 #[test]
 fn a_small_disk_is_never_full_of_what_is_gone() {
-    if lacks(&["unshare", "-rm", "true"]) {
+    if lacks_namespaces() {
         return;
     }
     let folder = TempDir::new().expect("a temporary directory");
-    let this = std::env::current_exe().expect("this binary");
-    let script = format!(
-        "mount -t tmpfs -o size={DISK_MB}m tmpfs {} && exec {} --ignored --exact small_disk::child --nocapture",
-        folder.path().display(),
-        this.display()
-    );
-    let mut child = Command::new("unshare");
-    child.args(["-rm", "sh", "-c", &script]).env(FOLDER, folder.path());
-    let output = child.stderr(Stdio::inherit()).output().expect("it runs");
+    let mut child = on_small_disk(folder.path(), DISK_MB, "small_disk::child");
+    child.env(FOLDER, folder.path());
+    let output = child.output().expect("it runs");
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(text.contains("all there") && !text.contains("stalled"), "{text}");
 }

@@ -8,6 +8,7 @@ use crate::support::client::{Client, Options, Will};
 use crate::support::node::config;
 use crate::support::outpost::{Running, command, finish, outpost, user};
 use crate::support::port::free_port;
+use crate::support::repository;
 use crate::support::tls::{Pki, quic, tls};
 use crate::support::tools::fail2ban_regex;
 use crate::support::wire::{Wire, connect};
@@ -41,7 +42,7 @@ async fn fail2ban_finds_the_address_of_wrong_logins_among_garbage() {
         check
             .args(["-o", "ip"])
             .arg(file)
-            .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/fail2ban/filter.d/outpost.conf"));
+            .arg(repository().join("deploy/fail2ban/filter.d/outpost.conf"));
         let found = finish(check).await;
         assert_eq!(found.stdout, "127.0.0.1\n".repeat(5), "{}\n{log}", found.stderr);
     }

@@ -33,7 +33,9 @@ async fn each_fault_is_seen_to_take_effect() {
     let arch = std::env::consts::ARCH;
     let library = format!("usr/lib/{arch}-linux-gnu/faketime/libfaketimeMT.so.1");
     let library = fetched(&["faketime"]).join(library);
-    lab.envs(library.is_file().then_some(("OUTPOST_FAKETIME", library)));
+    // A copy, because the loader cannot preload a file with a space in its path, and the checkout's path may have one.
+    let copy = folder.path().join("libfaketimeMT.so.1");
+    lab.envs(std::fs::copy(library, &copy).is_ok().then_some(("OUTPOST_FAKETIME", copy)));
     let done = finish_in(20 * DEADLINE, lab).await;
     if done.stderr.contains("this machine cannot inject") {
         give_up(&done.stderr);

@@ -9,7 +9,7 @@ use tokio::process::Command;
 use crate::support::client::{Client, Options};
 use crate::support::outpost::{Dev, Finished, Running, binary, command, finish, outpost};
 use crate::support::tools::{tool, with_path};
-use crate::support::{http, until};
+use crate::support::{http, repository, until};
 
 #[e2e]
 async fn every_line_it_prints_works_as_it_stands() {
@@ -55,9 +55,9 @@ async fn every_line_it_prints_works_as_it_stands() {
 /// A line as it is pasted into a shell, with the command on the path.
 fn shell(line: &str) -> Command {
     let mut command = tool("bash");
-    let folder = binary().parent().expect("it lies in a folder").display();
+    let folder = binary().parent().expect("it lies in a folder");
     // `exec`: the shell becomes the command, so that ending it ends the command.
-    command.args(["-c", &format!("PATH={folder}:$PATH; exec {line}")]);
+    command.args(["-c", &format!("PATH=\"$0:$PATH\"; exec {line}")]).arg(folder);
     with_path(&mut command, &["curl", "mosquitto_pub", "mosquitto_sub"]);
     command.env_remove("OUTPOST_URL");
     command
@@ -269,4 +269,25 @@ async fn metrics_and_health_can_be_read_by_those_who_watch() {
         assert!(metrics.contains(line), "{line:?} is missing in\n{metrics}");
     }
     assert!(dev.process.terminate().await.success());
+}
+
+#[e2e]
+async fn the_program_names_its_commit_and_whether_it_is_optimized() {
+    let data = tempfile::tempdir().expect("a folder");
+    let dev = Dev::start(data.path()).await;
+    let notes = dev.process.out.with("This build is not optimized");
+    assert_eq!(notes.len(), usize::from(cfg!(debug_assertions)), "{:?}", dev.process.out);
+    assert!(notes.iter().all(|note| note.contains("--release") && note.contains("packages")));
+
+    let mut git = tool("git");
+    git.args(["--git-dir=.git", "rev-parse", "--short=8", "HEAD"]).current_dir(repository());
+    let head = Some(finish(git).await).filter(|git| git.code == Some(0)).map(|git| git.stdout);
+    let commit = option_env!("OUTPOST_COMMIT").or(head.as_deref()).map(str::trim);
+    let version = env!("CARGO_PKG_VERSION");
+    let long = commit.map_or(version.to_owned(), |commit| format!("{version} ({commit})"));
+    assert_eq!(outpost(&["--version"]).await.stdout, format!("outpost {long}\n"));
+    let status = outpost(&["status", "--url", &format!("http://{}", dev.http)]).await.stdout;
+    assert!(status.contains(&format!(", version {long}, up ")), "{status}");
+    let (_, health) = http::get(dev.http, "/healthz").await;
+    assert_eq!((health["version"].as_str(), health["commit"].as_str()), (Some(version), commit));
 }

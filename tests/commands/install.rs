@@ -1,11 +1,10 @@
 //! The program's part in its packages: completions, manual pages, the sample configuration. `deploy/check` installs
 //! the packages themselves.
 
-use std::path::Path;
-
 use tokio::process::Command;
 
 use crate::support::outpost::{binary, finish, outpost};
+use crate::support::repository;
 
 #[e2e]
 async fn bash_completes_subcommands_and_their_flags() {
@@ -33,7 +32,7 @@ async fn subcommands_have_manual_pages_with_flags_and_examples() {
 
 #[e2e]
 async fn the_comments_of_the_sample_configuration_show_the_defaults() {
-    let sample = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/outpost.toml");
+    let sample = repository().join("deploy/outpost.toml");
     let shown = outpost(&["config", "show", "-c", sample.to_str().expect("UTF-8")]).await;
     let text = std::fs::read_to_string(sample).expect("the sample exists");
     for line in text.lines().filter(|line| line.contains(" = ")) {

@@ -1,7 +1,6 @@
 //! The reference of limits, the guides and a node agree: each metric they name is there to be scraped.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use outpost_node::config::Config;
 use outpost_node::config::sections::sink::Sink;
@@ -11,6 +10,7 @@ use crate::clusters::messages::{Site, start};
 use crate::support::http;
 use crate::support::outpost::{Running, command};
 use crate::support::port::free_port;
+use crate::support::repository;
 
 /// Keys without a countable effect: they always apply to all clients, or set the length of a
 /// history.
@@ -25,7 +25,7 @@ const UNSEEN: [&str; 7] = [
 ];
 
 fn page(file: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs").join(file);
+    let path = repository().join("docs").join(file);
     std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 

@@ -28,7 +28,8 @@ fn version(number: usize) -> String {
 }
 
 #[e2e]
-async fn a_thousand_reloads_under_load_disconnect_no_client() {
+async fn reloads_under_load_disconnect_no_client() {
+    let count = if std::env::var_os("OUTPOST_FULL_SWEEPS").is_some() { 1_000 } else { 100 };
     let node = Process::start(folder(&[(FILE, &version(0))]), &[]).await;
     let is_done = Cell::new(false);
     let mut subscriber = Client::connect(node.mqtt, Options::v4("subscriber").kept(600)).await;
@@ -45,7 +46,7 @@ async fn a_thousand_reloads_under_load_disconnect_no_client() {
         sent
     };
     let reloads = async {
-        for number in 1..=1_000 {
+        for number in 1..=count {
             let is_valid = number % 10 != 0;
             let text = version(number);
             node.replace(FILE, &if is_valid { text } else { text.replace("_max", "_mxa") });
@@ -66,7 +67,10 @@ async fn a_thousand_reloads_under_load_disconnect_no_client() {
     let (sent, ()) = tokio::join!(load, reloads);
     println!("{sent} messages during the reloads");
     assert!(sent > 10 && [subscriber, publisher, probe].iter().all(Client::is_connected));
-    assert_eq!(http::get(node.http, "/api/v1/stats").await.1["config"]["reloads_total"], 900);
+    assert_eq!(
+        http::get(node.http, "/api/v1/stats").await.1["config"]["reloads_total"],
+        count / 10 * 9
+    );
 }
 
 #[e2e]

@@ -1,7 +1,5 @@
 //! The first visit, the list of devices and the page of one, on a desktop and on a phone.
 
-use std::path::Path;
-
 use serde_json::json;
 
 use super::hostile::assert_only_text;
@@ -13,6 +11,7 @@ use crate::support::client::{Client, Options};
 use crate::support::http;
 use crate::support::outpost::Running;
 use crate::support::port::free_port;
+use crate::support::repository;
 use crate::support::tools::python_with_field_peers;
 
 const HISTORY: &str = "history.topics = ['#', '$aws/things/+/shadow/update/accepted']\n";
@@ -125,7 +124,7 @@ async fn the_worst_device_is_first_and_its_page_has_the_remedy() {
 #[e2e]
 async fn a_lamp_is_switched_from_the_list_and_a_failing_register_is_named() {
     let mut python = python_with_field_peers();
-    python.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("wires/field/unit.py")).arg("tcp");
+    python.arg(repository().join("tests/wires/field/unit.py")).arg("tcp");
     let mut unit = Running::start(python);
     let port = unit.says("/").await;
     let site = Site::with_sections(&format!(

@@ -20,6 +20,5 @@ outpost firmware add delta.swu --public new.zck --name os --version 2.0 --sign a
 
 : >slot
 curl -fsS -o fetched.swu "$(outpost firmware ls --urls | grep delta.swu)"
-# Debian's build has fixed sockets in /tmp.
-unshare -rm sh -c 'mount --bind . /tmp && TMPDIR=/tmp timeout -s KILL 25 swupdate -H board:1.0 -k swu.pem -B none -i fetched.swu'
+unshare -rm "$REPOSITORY/tests/firmware/own_tmp" timeout -s KILL 25 swupdate -H board:1.0 -k swu.pem -B none -i fetched.swu
 cmp slot new.img

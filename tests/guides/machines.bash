@@ -4,16 +4,21 @@ export STAGE=/run/stage REPO=/run/stage/repo
 
 # Makes the real root read-only, and this shell the machine "gw" at 10.0.0.100.
 isolate() {
+    # Opened first, because the checkout may lie below /run, as on a removable disk.
+    local program=${OUTPOST_BIN:-$1/target/debug/outpost} peers=/dev/null
+    [ ! -d "$OUTPOST_PEERS" ] || peers=$OUTPOST_PEERS
+    exec 6<"$program" 7<"${OUTPOST_OLD_BIN:-$program}" 8<"$1" 9<"$peers"
     mount -t tmpfs tmpfs /run
     mkdir -p $STAGE/{bin,repo,peers,etc/ssl,etc/systemd/system,logs,blocks}
     touch $STAGE/bin/outpost $STAGE/old
-    mount --bind -o ro "${OUTPOST_BIN:-$1/target/debug/examples/outpost}" $STAGE/bin/outpost
-    mount --bind -o ro "${OUTPOST_OLD_BIN:-$STAGE/bin/outpost}" $STAGE/old
-    mount --bind -o ro "$1" $REPO
-    if [ -d "$OUTPOST_PEERS" ]; then
-        mount --bind -o ro "$OUTPOST_PEERS" $STAGE/peers
+    mount --no-canonicalize --bind -o ro /proc/self/fd/6 $STAGE/bin/outpost
+    mount --no-canonicalize --bind -o ro /proc/self/fd/7 $STAGE/old
+    mount --no-canonicalize --bind -o ro /proc/self/fd/8 $REPO
+    if [ -d /proc/self/fd/9 ]; then
+        mount --no-canonicalize --bind -o ro /proc/self/fd/9 $STAGE/peers
         export LD_LIBRARY_PATH=$STAGE/peers/usr/lib/$(uname -m)-linux-gnu
     fi
+    exec 6<&- 7<&- 8<&- 9<&-
     export PATH=$STAGE/bin:$PATH:$STAGE/peers/usr/bin:$STAGE/peers/usr/sbin:$STAGE/peers/bin
     export HOME=/run/home NO_COLOR=1 LC_ALL=C.UTF-8
     local name uid=0

@@ -1,10 +1,10 @@
 //! Every command of every guide, run by `tests/guides/run` on machines made of private namespaces.
 
-use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::support::missing::give_up;
 use crate::support::outpost::binary;
+use crate::support::repository;
 use crate::support::tools::{fetch_dbusmock, fetched, python_with_field_peers, python_with_kafka};
 
 const NO_NAMESPACES: i32 = 77;
@@ -36,7 +36,7 @@ guides! {
 
 #[test]
 fn every_guide_is_listed() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/guides");
+    let folder = repository().join("docs/guides");
     for file in std::fs::read_dir(folder).expect("the guides") {
         let file = file.expect("readable").file_name().to_string_lossy().into_owned();
         let is_listed = file.strip_suffix(".md").is_none_or(|name| GUIDES.contains(&name));
@@ -51,7 +51,7 @@ fn run(name: &str) {
     if name == "kafka" {
         drop(python_with_kafka());
     }
-    let mut runner = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/guides/run"));
+    let mut runner = Command::new(repository().join("tests/guides/run"));
     let peers = fetched(&["mosquitto", "mosquitto_pub", "curl", "python3", "openssl", "ip"]);
     if name == "sinks" {
         fetched(&["influxd"]);

@@ -396,13 +396,10 @@ async fn enter(server: SocketAddr, config: &Arc<rustls::ClientConfig>, id: &str)
 #[e2e]
 async fn with_no_file_descriptors_left_new_clients_are_sent_away_and_the_others_served() {
     let folder = tempfile::tempdir().expect("a folder");
-    let binary = crate::support::outpost::binary().display().to_string();
-    let data = folder.path().display();
-    let script = format!(
-        "ulimit -n 256; exec {binary} dev --mqtt-port 0 --http-port 0 --data-dir {data} --set limits.connect_timeout_s=60"
-    );
     let mut command = crate::support::tools::tool("sh");
-    command.args(["-c", &script]).env("NO_COLOR", "1");
+    command.args(["-c", r#"ulimit -n 256; exec "$0" "$@""#]).arg(crate::support::outpost::binary());
+    command.args("dev --mqtt-port 0 --http-port 0 --set limits.connect_timeout_s=60".split(' '));
+    command.arg("--data-dir").arg(folder.path()).env("NO_COLOR", "1");
     let mut node = Running::start(command);
     node.says("Ctrl-C stops it.").await;
     let at = |words: &str| crate::support::outpost::address(&node.out.with(words)[0]);

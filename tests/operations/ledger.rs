@@ -78,6 +78,8 @@ async fn under_a_load_of_everything_every_message_is_accounted_for() {
             if page.messages.unwanted >= 30 {
                 return looks;
             }
+            // Without a pause the looks take most of the CPU time from the load.
+            tokio::time::sleep(Duration::from_millis(20)).await;
         }
     });
     let mut accepted = 0;

@@ -15,7 +15,7 @@ use crate::support::client::{Client, Options};
 use crate::support::node::TestNode;
 use crate::support::port::free_port;
 use crate::support::tools::tool;
-use crate::support::{http, until};
+use crate::support::{http, repository, until};
 
 #[e2e]
 async fn histograms_count_each_acknowledgement_and_delivery_once() {
@@ -153,5 +153,5 @@ fn read(name: &str) -> String {
 }
 
 fn deployed(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/monitoring").join(name)
+    repository().join("deploy/monitoring").join(name)
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::net::UnixDatagram;
 
 use crate::support::outpost::{Running, address, binary, finish_in};
+use crate::support::repository;
 use crate::support::tools::tool;
 use crate::support::wire::Wire;
 use crate::support::within;
@@ -74,10 +75,7 @@ async fn a_removed_changed_or_broken_listener_closes_its_stored_socket() {
 /// Runs a story under the stand-in for systemd.
 async fn restart_story(name: &str) {
     let mut python = tool("python3");
-    python
-        .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/operations/service/restarts.py"))
-        .arg(binary())
-        .arg(name);
+    python.arg(repository().join("tests/operations/service/restarts.py")).arg(binary()).arg(name);
     let done = finish_in(Duration::from_mins(3), python).await;
     assert_eq!(done.code, Some(0), "{}{}", done.stdout, done.stderr);
 }

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout};
 
+use crate::support::repository;
 use crate::support::tls::Pki;
 use crate::support::tools::python_with_kafka;
 use crate::support::within;
@@ -21,7 +22,7 @@ impl Cluster {
     /// With `pki`, the brokers ask for TLS, for the certificate `edge` and for a login.
     pub async fn start(pki: Option<&Pki>) -> Self {
         let mut python = python_with_kafka();
-        python.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/sinks/kafka_cluster.py"));
+        python.arg(repository().join("tests/sinks/kafka_cluster.py"));
         if let Some(pki) = pki {
             python.args(["server.pem", "server.key", "ca.pem"].map(|name| pki.path(name)));
         }

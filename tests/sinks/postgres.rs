@@ -125,16 +125,27 @@ impl Postgres {
     }
 
     pub fn as_owner(&self, mut command: Command, arguments: &str) -> Command {
-        command.args(arguments.split(' ')).current_dir(self.pki.folder.path());
         if let Some(owner) = self.owner {
-            command.uid(owner).gid(owner);
+            command = as_user(owner, command.as_std());
         }
+        command.args(arguments.split(' ')).current_dir(self.pki.folder.path());
         command
     }
 
     pub async fn query(&self, sql: &str) -> Result<String, String> {
         query_at(self.addr, sql).await
     }
+}
+
+/// The program of `command`, run as another user. It may still read all files, because a fetched program lies in root's
+/// checkout, which is often closed to other users.
+fn as_user(user: u32, command: &std::process::Command) -> Command {
+    let mut setpriv = tool("setpriv");
+    setpriv.args([format!("--reuid={user}"), format!("--regid={user}")]).arg("--clear-groups");
+    setpriv.args(["--inh-caps=+dac_override", "--ambient-caps=+dac_override"]);
+    setpriv.arg("--securebits=+no_setuid_fixup").arg(command.get_program());
+    setpriv.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    setpriv
 }
 
 pub async fn query_at(server: SocketAddr, sql: &str) -> Result<String, String> {

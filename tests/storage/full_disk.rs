@@ -22,13 +22,11 @@ fn cycles() -> usize {
 async fn start(folder: &Path) -> (Running, PathBuf) {
     needs_namespaces("-rm");
     let script = format!(
-        "mount -t tmpfs -o size={DISK_MIB}m tmpfs {0} && exec {1} dev --mqtt-port 0 --http-port 0 --data-dir {0}/data",
-        folder.display(),
-        binary().display()
+        r#"mount -t tmpfs -o size={DISK_MIB}m tmpfs "$1" && exec "$0" dev --mqtt-port 0 --http-port 0 --data-dir "$1/data""#
     );
     let mut command = Command::new("unshare");
     command.envs(crate::support::io_threads::env());
-    command.args(["-rm", "sh", "-c", &script]).kill_on_drop(true);
+    command.args(["-rm", "sh", "-c", &script]).arg(binary()).arg(folder).kill_on_drop(true);
     command.stdout(std::process::Stdio::piped()).stderr(std::process::Stdio::piped());
     let mut process = Running::start(command);
     process.says("Ctrl-C stops it.").await;

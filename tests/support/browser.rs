@@ -172,13 +172,8 @@ fn element(selector: &str, text: &str) -> String {
     )
 }
 
-/// The headless shell has the same engine, and starts faster.
-fn binary() -> PathBuf {
-    let shell = PathBuf::from("/usr/lib/chromium/chromium-headless-shell");
-    if shell.exists() { shell } else { program("chromium").get_program().into() }
-}
-
 fn capabilities() -> Value {
+    let binary = PathBuf::from(program("chromium").get_program());
     let args = [
         "--headless",
         "--no-sandbox", // root and containers have none
@@ -191,7 +186,7 @@ fn capabilities() -> Value {
         "--host-resolver-rules=MAP other.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.*, EXCLUDE localhost",
     ];
     json!({ "capabilities": { "alwaysMatch": {
-        "goog:chromeOptions": { "binary": binary(), "args": args },
+        "goog:chromeOptions": { "binary": binary, "args": args },
         "goog:loggingPrefs": { "browser": "SEVERE" },
     } } })
 }

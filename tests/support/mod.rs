@@ -20,6 +20,7 @@ pub mod missing;
 pub mod mosquitto;
 pub mod node;
 pub mod outpost;
+mod peers;
 pub mod port;
 pub mod relay;
 pub mod scratch;
@@ -32,12 +33,18 @@ pub mod tools;
 pub mod wire;
 
 use std::future::Future;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 /// Limit of every wait, sized for the slowest machine.
 pub const DEADLINE: Duration = Duration::from_secs(30);
 /// Polling interval.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
+
+/// The top folder of the checkout.
+pub fn repository() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the package is cli/program")
+}
 
 pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let began = Instant::now();

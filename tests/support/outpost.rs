@@ -14,51 +14,11 @@ use tokio::task::JoinHandle;
 use super::group::MemoryGroup;
 use super::{DEADLINE, until, within};
 
-/// `OUTPOST_BIN`, or the binary from `cargo test`. With `--test e2e` the first call builds it.
+/// `OUTPOST_BIN`, or the program of `cargo run`, which Cargo builds before the tests.
 pub fn binary() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
-    BINARY.get_or_init(|| {
-        if let Some(other) = std::env::var_os("OUTPOST_BIN") {
-            return other.into();
-        }
-        // …/target/debug/deps/e2e-0123456789abcdef
-        let this = std::env::current_exe().expect("a running test has a path");
-        let profile = this.ancestors().nth(2).expect("it lies in a profile's folder");
-        let binary = profile.join("examples/outpost");
-        if !is_fresh(&binary) {
-            build(profile.parent().expect("which lies in the target folder"));
-        }
-        binary
-    })
-}
-
-/// Whether the binary is newer than every source in `outpost.d`.
-fn is_fresh(binary: &Path) -> bool {
-    let changed = |path: &Path| std::fs::metadata(path).and_then(|file| file.modified()).ok();
-    let Some(built) = changed(binary) else { return false };
-    let Ok(sources) = std::fs::read_to_string(binary.with_extension("d")) else { return false };
-    let sources = sources.split_once(": ").map_or("", |(_, sources)| sources).trim_end();
-    sources.split(' ').all(|path| changed(Path::new(path)).is_some_and(|source| source <= built))
-}
-
-fn build(target: &Path) {
-    let mut build = std::process::Command::new(env!("CARGO"));
-    build.args([
-        "build",
-        "-p",
-        "outpost-tests",
-        "--example",
-        "outpost",
-        "--offline",
-        "--target-dir",
-    ]);
-    build.arg(target).current_dir(env!("CARGO_MANIFEST_DIR"));
-    if !cfg!(debug_assertions) {
-        build.arg("--release");
-    }
-    let output = build.output().expect("cargo is there, it runs this test");
-    let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "the command cannot be built:\n{errors}");
+    let own = || env!("CARGO_BIN_EXE_outpost").into();
+    BINARY.get_or_init(|| std::env::var_os("OUTPOST_BIN").map_or_else(own, PathBuf::from))
 }
 
 /// The command without the user's own settings.

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use outpost_node::config::{Listener, Transport};
 
 use super::outpost::{Finished, binary, finish};
+use super::repository;
 use super::tools::{tool, with_path};
 
 pub struct Scratch(tempfile::TempDir);
@@ -24,6 +25,7 @@ impl Scratch {
         let mut shell = tool("bash");
         with_path(&mut shell, &["openssl", "curl", "mosquitto_pub"]);
         let script = format!("outpost() {{ \"$0\" \"$@\"; }}\n{script}");
+        shell.env("REPOSITORY", repository());
         shell.current_dir(&self.0).args(["-ec", &script]).arg(binary());
         finish(shell).await
     }

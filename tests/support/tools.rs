@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::OnceLock;
 
 use tokio::process::Command;
 
 use super::missing::give_up;
+use super::peers::{Archive, DEBIAN, find, folder, libraries, path};
 
 /// A program, ready for arguments.
 pub fn tool(name: &str) -> Command {
@@ -17,25 +17,9 @@ pub fn tool(name: &str) -> Command {
 
 /// A program as the standard library starts it.
 pub fn program(name: &str) -> std::process::Command {
-    let mut command = found(name);
+    let mut command = find(name).unwrap_or_else(|why| give_up(&why));
     // A shell or strace may start a node.
     command.envs(super::io_threads::env());
-    command
-}
-
-fn found(name: &str) -> std::process::Command {
-    // Debian keeps servers in a folder that only root looks into.
-    let folders = path();
-    let own = std::env::split_paths(&folders).chain([PathBuf::from("/usr/sbin")]);
-    if let Some(file) = own.map(|folder| folder.join(name)).find(|file| file.is_file()) {
-        return std::process::Command::new(file);
-    }
-    let programs = DEBIAN.fetch(name);
-    let fetched = ["usr/bin", "usr/sbin", "bin"].map(|folder| programs.join(folder).join(name));
-    let file = fetched.iter().find(|file| file.is_file());
-    let file = file.unwrap_or_else(|| give_up(&format!("tests/peers did not bring {name}")));
-    let mut command = std::process::Command::new(file);
-    command.env("LD_LIBRARY_PATH", libraries());
     command
 }
 
@@ -45,14 +29,14 @@ pub fn postgres_tool(name: &str) -> Command {
         let versions = std::fs::read_dir(root.join("usr/lib/postgresql")).ok()?.flatten();
         versions.map(|version| version.path().join("bin")).find(|bin| bin.join("initdb").is_file())
     };
-    let bin = below(Path::new("/")).or_else(|| below(DEBIAN.fetch("PostgreSQL")));
+    let bin = below(Path::new("/")).or_else(|| below(fetch(&DEBIAN, "PostgreSQL")));
     let bin = bin.expect("tests/peers brings it");
     let mut command = tool(bin.join(name).to_str().expect("the path is UTF-8"));
     command.env("LD_LIBRARY_PATH", libraries());
     command
 }
 
-/// Puts these programs on a command's `PATH`.
+/// Puts these programs on a command's `PATH`, and the folder of fetched programs into `OUTPOST_PEERS`.
 pub fn with_path(command: &mut Command, names: &[&str]) {
     fetched(names);
     let mut folders: Vec<PathBuf> = std::env::split_paths(&path()).collect();
@@ -60,6 +44,7 @@ pub fn with_path(command: &mut Command, names: &[&str]) {
         folders.extend(["usr/bin", "bin"].map(|below| folder().join(below)));
         command.env("LD_LIBRARY_PATH", libraries());
     }
+    command.env("OUTPOST_PEERS", folder());
     command.env("PATH", std::env::join_paths(folders).expect("they were joined before"));
 }
 
@@ -95,7 +80,7 @@ fn python_with(modules: &str) -> Command {
     let import = tool("python3").as_std_mut().args(["-c", &format!("import {modules}")]).output();
     let mut python = tool("python3");
     if !import.is_ok_and(|output| output.status.success()) {
-        python.env("PYTHONPATH", PYPI.fetch(modules).join("python"));
+        python.env("PYTHONPATH", fetch(&PYPI, modules).join("python"));
     }
     python
 }
@@ -103,7 +88,7 @@ fn python_with(modules: &str) -> Command {
 /// Fetches python-dbusmock, unless the distribution's is installed.
 pub fn fetch_dbusmock() {
     if !Path::new("/usr/lib/python3/dist-packages/dbusmock").exists() {
-        DEBIAN.fetch("python3-dbusmock");
+        fetch(&DEBIAN, "python3-dbusmock");
     }
 }
 
@@ -117,71 +102,13 @@ pub fn fail2ban_regex() -> Command {
 /// The source of axe-core, the checker of accessibility. `OUTPOST_AXE` names a copy of `axe.min.js`.
 pub fn axe_core() -> String {
     let own = std::env::var_os("OUTPOST_AXE").map(PathBuf::from);
-    let file = own.unwrap_or_else(|| NPM.fetch("axe-core").join("axe.js"));
+    let file = own.unwrap_or_else(|| fetch(&NPM, "axe-core").join("axe.js"));
     std::fs::read_to_string(&file).unwrap_or_else(|error| panic!("{}: {error}", file.display()))
 }
 
-static DEBIAN: Archive = Archive::new("debian");
 static PYPI: Archive = Archive::new("pypi");
 static NPM: Archive = Archive::new("npm");
 
-/// One of the archives from which `tests/peers` fetches. A run of the tests tries each archive once.
-struct Archive {
-    name: &'static str,
-    outcome: OnceLock<Result<(), String>>,
-}
-
-impl Archive {
-    const fn new(name: &'static str) -> Self {
-        Self { name, outcome: OnceLock::new() }
-    }
-
-    /// The folder with the archive's packages.
-    fn fetch(&self, wanted: &str) -> &'static Path {
-        if let Err(cause) = self.outcome.get_or_init(|| self.run_script()) {
-            give_up(&format!(
-                "{wanted} is not installed, and `tests/peers {}` failed: {cause}",
-                self.name
-            ));
-        }
-        folder()
-    }
-
-    fn run_script(&self) -> Result<(), String> {
-        // The mark is a copy of the script, so a new package is fetched too.
-        if std::fs::read(self.mark()).is_ok_and(|mark| mark == include_bytes!("../peers")) {
-            return Ok(());
-        }
-        let mut script = std::process::Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/peers"));
-        let done = script.arg(self.name).arg(folder()).stdin(Stdio::null()).output();
-        let done = done.map_err(|error| error.to_string())?;
-        if done.status.success() {
-            return Ok(());
-        }
-        Err(String::from_utf8_lossy(&done.stderr)
-            .trim()
-            .lines()
-            .last()
-            .unwrap_or_default()
-            .to_owned())
-    }
-
-    fn mark(&self) -> PathBuf {
-        folder().join(format!("complete.{}", self.name))
-    }
-}
-
-fn folder() -> &'static Path {
-    Path::new(concat!(env!("CARGO_TARGET_TMPDIR"), "/peers"))
-}
-
-fn libraries() -> std::ffi::OsString {
-    let own = format!("lib/{}-linux-gnu", std::env::consts::ARCH);
-    // Chromium needs the last two.
-    let all = [format!("usr/{own}"), format!("usr/{own}/pulseaudio"), own];
-    std::env::join_paths(all.map(|path| folder().join(path))).expect("the path has no colon")
-}
-
-fn path() -> std::ffi::OsString {
-    std::env::var_os("PATH").expect("there is a path")
+fn fetch(archive: &Archive, wanted: &str) -> &'static Path {
+    archive.fetch(wanted).unwrap_or_else(|why| give_up(&why))
 }

@@ -1,6 +1,6 @@
 //! Rules for a program that is installed away from its repository.
 
-use super::{Broken, cargo_metadata, read, root, shown, sources};
+use super::{Broken, cargo_metadata, read, repository, shown, sources};
 
 #[test]
 fn cargo_install_finds_one_package_with_a_binary() {
@@ -35,7 +35,8 @@ fn messages_point_to_existing_pages_through_one_address() {
         let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
         for line in code.lines().filter(|line| !line.trim_start().starts_with("//")) {
             let page = line.split("docs::url(\"").nth(1).and_then(|at| at.split(['"', '#']).next());
-            let is_missing = page.is_some_and(|page| !root().join("docs").join(page).exists());
+            let is_missing =
+                page.is_some_and(|page| !repository().join("docs").join(page).exists());
             let is_path = line.contains("docs/") && line.contains(".md");
             if is_missing || is_path && !line.contains("include_str!") {
                 broken.add(format!("{shown}: {}", line.trim()));

@@ -5,6 +5,8 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::support::repository;
+
 mod install;
 mod limits;
 mod modules;
@@ -160,7 +162,7 @@ fn the_map_and_the_folders_agree() {
             broken.add(format!("`{name}/` is not in ARCHITECTURE.md"));
         }
     }
-    for name in named.iter().filter(|name| !root().join(name).is_dir()) {
+    for name in named.iter().filter(|name| !repository().join(name).is_dir()) {
         broken.add(format!("ARCHITECTURE.md names `{name}/`, which does not exist"));
     }
     broken.finish("ARCHITECTURE.md names each folder at the top as `folder/`, and no others");
@@ -241,7 +243,7 @@ impl Broken {
 fn sources() -> impl Iterator<Item = (PathBuf, String)> {
     let mut found = Vec::new();
     for folder in SOURCES {
-        collect(&root().join(folder), &mut found);
+        collect(&repository().join(folder), &mut found);
     }
     found.sort();
     found.into_iter().map(|path| {
@@ -264,7 +266,7 @@ fn collect(folder: &Path, found: &mut Vec<PathBuf>) {
 
 /// Top-level folders with files in git.
 fn tracked_folders() -> BTreeSet<String> {
-    let output = Command::new("git").args(["ls-files", "-z"]).current_dir(root()).output();
+    let output = Command::new("git").args(["ls-files", "-z"]).current_dir(repository()).output();
     let output = output.expect("git lists the files");
     assert!(output.status.success(), "git ls-files: {}", String::from_utf8_lossy(&output.stderr));
     let names = String::from_utf8(output.stdout).expect("file names are UTF-8");
@@ -278,7 +280,7 @@ fn tracked_folders() -> BTreeSet<String> {
 fn cargo_metadata() -> serde_json::Value {
     let output = Command::new(env!("CARGO"))
         .args(["metadata", "--no-deps", "--offline", "--format-version", "1"])
-        .current_dir(root())
+        .current_dir(repository())
         .output()
         .expect("cargo is there, it runs this test");
     assert!(output.status.success(), "cargo metadata: {}", String::from_utf8_lossy(&output.stderr));
@@ -286,13 +288,10 @@ fn cargo_metadata() -> serde_json::Value {
 }
 
 fn read(file: &str) -> String {
-    std::fs::read_to_string(root().join(file)).unwrap_or_else(|error| panic!("{file}: {error}"))
+    std::fs::read_to_string(repository().join(file))
+        .unwrap_or_else(|error| panic!("{file}: {error}"))
 }
 
 fn shown(path: &Path) -> String {
-    path.strip_prefix(root()).unwrap_or(path).display().to_string()
-}
-
-fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ is in the workspace")
+    path.strip_prefix(repository()).unwrap_or(path).display().to_string()
 }

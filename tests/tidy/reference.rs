@@ -3,7 +3,7 @@
 
 use outpost_node::config;
 
-use super::root;
+use super::repository;
 
 const CLI_HEAD: &str = "# Command line
 
@@ -46,7 +46,7 @@ fn page_of(command: &mut clap::Command, path: &str, page: &mut String) {
 
 /// `page` is relative to the workspace root.
 pub(super) fn golden(page: &str, expected: &str) {
-    let file = root().join(page);
+    let file = repository().join(page);
     if std::env::var_os("OUTPOST_BLESS").is_some() {
         std::fs::write(&file, expected).expect("the page can be written");
     }

@@ -1,6 +1,6 @@
 //! The walks of ARCHITECTURE.md lead through the sources: each step is a function that an earlier step's file names.
 
-use super::{Broken, read, root};
+use super::{Broken, read, repository};
 
 /// A step, written as ``1. [`function`](file)``.
 struct Step<'a> {
@@ -28,7 +28,7 @@ fn each_step_of_a_walk_leads_to_the_next() {
             walks += 1;
             passed.clear();
         }
-        if !root().join(file).is_file() {
+        if !repository().join(file).is_file() {
             broken.add(format!("{file} does not exist"));
             continue;
         }

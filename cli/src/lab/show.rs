@@ -291,7 +291,7 @@ fn origin(since_start: Duration) -> Origin {
     let (system, processor) = (std::env::consts::OS, std::env::consts::ARCH);
     Origin {
         command: format!("outpost{}", words.collect::<String>()),
-        version: format!("{}{build}", env!("CARGO_PKG_VERSION")),
+        version: format!("{}{build}", outpost_node::this_build::long_version()),
         machine: format!(
             "{system}, {processor}, {cores} core{}",
             if cores == 1 { "" } else { "s" }

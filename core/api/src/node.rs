@@ -77,6 +77,9 @@ answers! {
         pub status: String,
         pub node: String,
         pub version: String,
+        /// The commit from which the program was built. Left out when the build did not know it.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub commit: Option<String>,
         /// The digest of the configuration in force.
         pub config_sha256: String,
         #[serde(flatten)]

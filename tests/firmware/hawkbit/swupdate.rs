@@ -13,12 +13,12 @@ use crate::support::missing::needs_namespaces;
 use crate::support::node::TestNode;
 use crate::support::outpost::Running;
 use crate::support::tools::{fetched, tool, with_path};
-use crate::support::{http, until};
+use crate::support::{http, repository, until};
 
 const CUTS: u32 = 50;
 
-/// Debian's build has fixed sockets in /tmp. All its processes end with the namespace.
-const UNSHARE: &str = "unshare -rm --pid --fork --kill-child";
+/// For a /tmp of its own, and so that all processes of SWUpdate end together.
+const NAMESPACES: &str = "-rm --pid --fork --kill-child";
 
 struct Plant {
     operator: Operator,
@@ -30,7 +30,7 @@ impl Plant {
     async fn start() -> Self {
         fetched(&["swupdate", "cpio"]);
         let operator = Operator::new().await;
-        needs_namespaces(UNSHARE.trim_start_matches("unshare "));
+        needs_namespaces(NAMESPACES);
         let node = operator.node().await;
         node.reload(|config| config.hawkbit.poll_s = 1).await;
         operator.ok(node.http(), &format!("{}\n{START}", include_str!("image.sh"))).await;
@@ -45,14 +45,13 @@ impl Plant {
         );
         std::fs::write(self.operator.0.path("swupdate.cfg"), settings).expect("writable");
         let client = format!("-t DEFAULT -u http://{server} -i pump -k {} {options}", self.key);
-        let script = format!(
-            "exec {UNSHARE} sh -c 'mount --bind . /tmp && exec swupdate -f swupdate.cfg -H board:1.0 -k {trusted} -B none -u \"{client}\"'"
-        );
-        let mut shell = tool("bash");
-        with_path(&mut shell, &["swupdate"]);
-        shell.current_dir(self.operator.0.path("")).args(["-c", &script]);
-        shell.env("TMPDIR", "/tmp").env("no_proxy", "*");
-        Running::start(shell)
+        let mut device = tool("unshare");
+        with_path(&mut device, &["swupdate"]);
+        device.args(NAMESPACES.split(' ')).arg(repository().join("tests/firmware/own_tmp"));
+        device.args("swupdate -f swupdate.cfg -H board:1.0 -B none".split(' '));
+        device.args(["-k", trusted, "-u", &client]);
+        device.current_dir(self.operator.0.path("")).env("no_proxy", "*");
+        Running::start(device)
     }
 
     async fn served(&self) -> u64 {

@@ -1,7 +1,9 @@
 //! Every normative statement of both standards has a test or a reason why it can have none.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+
+use crate::support::repository;
 
 /// Each standard's name in tests, and its file of statements.
 const STANDARDS: [(&str, &str); 2] = [("MQTT 5", "mqtt_5.txt"), ("MQTT 3.1.1", "mqtt_3_1_1.txt")];
@@ -35,7 +37,7 @@ fn every_statement_has_a_test_or_a_reason() {
 
 /// The statements of a standard, a line each.
 fn statements(list: &str) -> BTreeSet<String> {
-    let path = root().join("tests/mqtt/conformance").join(list);
+    let path = repository().join("tests/mqtt/conformance").join(list);
     let text =
         std::fs::read_to_string(&path).unwrap_or_else(|why| panic!("{}: {why}", path.display()));
     let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
@@ -45,7 +47,7 @@ fn statements(list: &str) -> BTreeSet<String> {
 /// Statements that tests name in their doc comments, `/// MQTT 5: 3.1.0-1, 3.1.0-2`, each above a `#[test]`.
 fn tested(standard: &str) -> BTreeMap<String, PathBuf> {
     let mut tested = BTreeMap::new();
-    let mut folders: Vec<_> = TESTS.iter().map(|folder| root().join(folder)).collect();
+    let mut folders: Vec<_> = TESTS.iter().map(|folder| repository().join(folder)).collect();
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(&folder).expect("a folder of ours").flatten() {
             let path = entry.path();
@@ -83,7 +85,7 @@ fn named(text: &str, standard: &str) -> Vec<String> {
 
 /// Rows of the page: `| MQTT 5 | 3.1.2-20 | why |`.
 fn excused(standard: &str) -> BTreeMap<String, String> {
-    let text = std::fs::read_to_string(root().join(PAGE)).expect("the page");
+    let text = std::fs::read_to_string(repository().join(PAGE)).expect("the page");
     let rows = text.lines().filter_map(|line| {
         let cells: Vec<_> = line.trim_matches('|').split('|').map(str::trim).collect();
         (cells.len() == 3 && cells[0] == standard)
@@ -93,8 +95,4 @@ fn excused(standard: &str) -> BTreeMap<String, String> {
         ids.split(", ").map(|id| (id.to_owned(), why.clone())).collect::<Vec<_>>()
     })
     .collect()
-}
-
-fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace")
 }

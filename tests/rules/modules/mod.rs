@@ -163,8 +163,7 @@ async fn each_node_verifies_with_its_own_keys_and_limits() {
 
 #[e2e(flavor = "current_thread")]
 async fn the_example_module_is_built_from_its_source() {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/vibration");
-    Scratch::with(&format!("cd '{folder}'; sha256sum --check SHA256SUMS")).await;
+    Scratch::with(r#"cd "$REPOSITORY/examples/vibration"; sha256sum --check SHA256SUMS"#).await;
 }
 
 #[e2e]

@@ -12,7 +12,7 @@ use crate::support::client::{Client, Options};
 use crate::support::mosquitto::{Mosquitto, OPEN};
 use crate::support::outpost::{Running, command};
 use crate::support::tools::python_with_field_peers;
-use crate::support::{http, until, within};
+use crate::support::{http, repository, until, within};
 
 /// Neighbours, so that they are one read.
 const METER: &str = "
@@ -210,7 +210,7 @@ async fn unit(kind: &str) -> (Running, String) {
 
 fn python(script: &str, arg: &str) -> Running {
     let mut python = python_with_field_peers();
-    python.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("wires/field").join(script)).arg(arg);
+    python.arg(repository().join("tests/wires/field").join(script)).arg(arg);
     Running::start(python)
 }
 

@@ -49,6 +49,7 @@ use crate::mqtt::data_thread::{Command, DataThreadHandle};
 use crate::mqtt::listen::listeners::Listeners;
 use crate::reload::Reloader;
 use crate::shadow::{QuarantinedPeer, ShadowCommand, ShadowHandle};
+use crate::system::blocking::spawn_blocking;
 use crate::system::clock::CertificateClock;
 
 /// Cells in a list of actors, those with problems first. Lower: healthy cells are missing from the list; higher: one
@@ -257,7 +258,7 @@ impl Backend for NodeBackend {
     fn reload(&self) -> BoxFuture<'_, Reloaded> {
         Box::pin(async move {
             let listeners = self.listeners.clone();
-            let reloaded = tokio::task::spawn_blocking(move || listeners.reload()).await;
+            let reloaded = spawn_blocking(move || listeners.reload()).await;
             let listeners: Vec<_> = reloaded
                 .unwrap_or_default()
                 .into_iter()
@@ -294,6 +295,7 @@ impl Backend for NodeBackend {
             .to_owned(),
             node: self.name.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            commit: crate::this_build::commit().map(str::to_owned),
             config_sha256: config.sha256,
             config_disk: config.disk,
             uptime_s: self.started.elapsed().as_secs(),

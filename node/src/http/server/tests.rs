@@ -170,6 +170,7 @@ impl Backend for SmallNode {
             status: if self.ill { "store_failed" } else { "ok" }.into(),
             node: "edge-1".into(),
             version: "0.1.0".into(),
+            commit: None,
             config_disk: DiskStatus::default(),
             config_sha256: "00".into(),
             uptime_s: 1,

@@ -1,0 +1,1 @@
+//! An empty library. `Cargo.toml` explains the purpose of the package.
