@@ -1,10 +1,13 @@
 //! Seeds: regressions, a fresh range, determinism, and planted bugs that must be found.
+//!
+//! The ranges are short by default. `OUTPOST_FULL_SWEEPS=1` runs them whole. Regression seeds always run.
 
 use std::fmt::Write;
+use std::ops::Range;
 
 use outpost_simulations::{Mutant, Options, Outcome, run};
 
-/// Seeds run in each test.
+/// Seeds of each test in a full sweep.
 const FRESH: u64 = 250;
 /// The first of these seeds also run with I/O threads.
 const QUEUED: u64 = 50;
@@ -21,11 +24,27 @@ const RESTORING_MENDED: [u64; 25] = [
     700_675, 800_606, 800_672, 900_499, 900_689, 900_856, 910_831, 920_271, 921_770,
 ];
 const MAINTAINING: u64 = 60;
-const MAINTAINING_MENDED: [u64; 7] =
-    [700_215, 700_255, 700_492, 800_686, 800_766, 900_395, 930_755];
+const MAINTAINING_MENDED: [u64; 10] =
+    [7, 11, 17, 700_215, 700_255, 700_492, 800_686, 800_766, 900_395, 930_755];
 const TWICE: u64 = 50;
 /// A planted bug must show within so many seeds.
 const MUTANT_SEEDS: u64 = 1_000;
+/// The search for these bugs begins with the seed that showed them last. The test prints the seed of each bug.
+const SHOWN_BY: [(Mutant, u64); 8] = [
+    (Mutant::AcksBeforeSync, 8),
+    (Mutant::ShadowBeforeSync, 4),
+    (Mutant::ReceivedIdsLost, 8),
+    (Mutant::ShadowFramesVanish, 13),
+    (Mutant::RetainedVanishes, 24),
+    (Mutant::WillsLost, 38),
+    (Mutant::LeavesEarly, 7),
+    (Mutant::CloseOvertakes, 9),
+];
+
+/// The first `full` seeds in a full sweep, and otherwise a fifth of them.
+fn sweep(full: u64) -> Range<u64> {
+    0..if std::env::var_os("OUTPOST_FULL_SWEEPS").is_some() { full } else { full / 5 }
+}
 
 fn failures(seeds: impl IntoIterator<Item = u64>, options: Options) -> String {
     let mut text = String::new();
@@ -49,58 +68,58 @@ fn regressions_stay_mended() {
 
 #[test]
 fn nothing_acknowledged_is_lost_whatever_breaks() {
-    assert_eq!(failures(0..FRESH, Options::default()), "");
+    assert_eq!(failures(sweep(FRESH), Options::default()), "");
 }
 
 #[test]
 fn the_queues_of_io_threads_keep_order_closes_and_credits() {
     let options = Options { queued: true, ..Options::default() };
-    assert_eq!(failures(0..QUEUED, options), "");
-    assert_eq!(failures(0..10, Options { roam: true, ..options }), "");
+    assert_eq!(failures(sweep(QUEUED), options), "");
+    assert_eq!(failures(sweep(10), Options { roam: true, ..options }), "");
     assert_eq!(run(1, options).hash, run(1, options).hash);
 }
 
 #[test]
 fn clients_find_what_they_had_wherever_they_come_back() {
     let options = Options { roam: true, ..Options::default() };
-    assert_eq!(failures((0..ROAMING).chain(ROAMING_MENDED), options), "");
+    assert_eq!(failures(sweep(ROAMING).chain(ROAMING_MENDED), options), "");
 }
 
 #[test]
 fn what_a_restored_or_copied_disk_acknowledges_arrives() {
     let options = Options { restore: true, ..Options::default() };
-    assert_eq!(failures((0..RESTORING).chain(RESTORING_MENDED), options), "");
+    assert_eq!(failures(sweep(RESTORING).chain(RESTORING_MENDED), options), "");
 }
 
 #[test]
 fn stars_chains_and_rings_keep_the_promises_of_direct_links() {
     let options = Options { relay: true, ..Options::default() };
-    assert_eq!(failures(0..50, options), "");
-    assert_eq!(failures((0..25).chain([122]), Options { roam: true, ..options }), "");
-    assert_eq!(failures(0..25, Options { restore: true, ..options }), "");
+    assert_eq!(failures(sweep(50), options), "");
+    assert_eq!(failures(sweep(25).chain([122]), Options { roam: true, ..options }), "");
+    assert_eq!(failures(sweep(25), Options { restore: true, ..options }), "");
 }
 
 #[test]
 fn rules_count_each_accepted_message_once() {
-    assert_eq!(failures(0..40, Options { rules: true, ..Options::default() }), "");
+    assert_eq!(failures(sweep(40), Options { rules: true, ..Options::default() }), "");
 }
 
 #[test]
 fn a_maintained_cluster_looks_like_one_broker() {
     let options = Options { maintain: true, ..Options::default() };
-    assert_eq!(failures((0..MAINTAINING).chain(MAINTAINING_MENDED), options), "");
+    assert_eq!(failures(sweep(MAINTAINING).chain(MAINTAINING_MENDED), options), "");
 }
 
 #[test]
 fn equal_seeds_give_equal_runs() {
     let mut hashes = std::collections::BTreeSet::new();
-    for seed in 0..TWICE {
+    for seed in sweep(TWICE) {
         let (first, second) = (run(seed, Options::default()), run(seed, Options::default()));
         assert_eq!(first.hash, second.hash, "seed {seed}");
         assert_eq!(first.violations, second.violations, "seed {seed}");
         hashes.insert(first.hash);
     }
-    assert_eq!(hashes.len() as u64, TWICE, "and other seeds give other runs");
+    assert_eq!(hashes.len() as u64, sweep(TWICE).end, "and other seeds give other runs");
 }
 
 /// The violation that a bug must cause, for the bugs that only runs with maintenance can show.
@@ -132,7 +151,8 @@ fn find(mutant: Mutant) -> Option<(u64, String)> {
     let expected = expected.or(violation_of_queue(mutant));
     let sound = Options { relay, rules, maintain, queued, ..Options::default() };
     let options = Options { mutant: Some(mutant), ..sound };
-    (0..MUTANT_SEEDS).find_map(|seed| {
+    let known = SHOWN_BY.iter().filter(|(bug, _)| *bug == mutant).map(|(_, seed)| *seed);
+    known.chain(0..MUTANT_SEEDS).find_map(|seed| {
         let mut violations = run(seed, options).violations.into_iter();
         let first = violations.find(|text| text.contains(expected.unwrap_or_default()))?;
         // A seed that fails without the bug proves nothing.

@@ -36,10 +36,12 @@ fn what_was_acknowledged_outlives_kill_9() {
 
 #[test]
 fn what_was_acknowledged_outlives_kill_9_around_a_new_journal() {
-    // The engine starts a new journal after 64 MB: kill before, around and after that.
+    // The engine starts a new journal after 64 MB: kill before, around and after that. The full sweep goes on
+    // into the next journal.
     let folder = TempDir::new().expect("a temporary directory");
     let mut last = 0;
-    for megabytes in [62, 1, 2, 70] {
+    let second_journal = std::env::var_os("OUTPOST_FULL_SWEEPS").map(|_| 70);
+    for megabytes in [62, 1, 2].into_iter().chain(second_journal) {
         last = run_and_kill(folder.path(), 200_000, megabytes * 10, last);
     }
 }
@@ -163,7 +165,7 @@ fn value(n: u64, size: usize) -> Bytes {
         state ^= state << 13;
         state ^= state >> 7;
         state ^= state << 17;
-        bytes.extend(state.to_be_bytes());
+        bytes.extend_from_slice(&state.to_be_bytes());
     }
     bytes.truncate(length);
     bytes.into()

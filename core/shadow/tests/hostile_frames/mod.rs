@@ -4,7 +4,7 @@
 //! A hub accepts or rejects such a frame. It never panics, allocates at most 4 MB and four times the frame, and after
 //! a rejection it is unchanged.
 //!
-//! `SHADOW_FRAMES=1000000 cargo test -p outpost-shadow --lib hostile -- --nocapture` tries a million.
+//! `SHADOW_FRAMES=1000000 cargo unit outpost-shadow --lib hostile -- --nocapture` tries a million.
 
 #[path = "../support/mod.rs"]
 #[allow(clippy::duplicate_mod, reason = "tests in the crate itself share it with the schedules")]

@@ -17,7 +17,7 @@
 //! tests instead: unnoticed gaps in a feed (`peer.rs`), and removed writes that are not marked as such
 //! (`desired.rs`).
 //!
-//! `SHADOW_SCHEDULES=5000000 SHADOW_SEED=100000 cargo test -p outpost-shadow --lib schedules` runs more, from a seed
+//! `SHADOW_SCHEDULES=5000000 SHADOW_SEED=100000 cargo unit outpost-shadow --lib schedules` runs more, from a seed
 //! on.
 
 mod model;
@@ -33,7 +33,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use crate::mutations::{self, Mutation};
 use run::{Totals, run};
 
-const SCHEDULES: u64 = 20_000;
+const SCHEDULES: u64 = 2_000;
+/// With `OUTPOST_FULL_SWEEPS`.
+const SCHEDULES_FULL: u64 = 20_000;
 const SCHEDULES_PER_BUG_MAX: u64 = 4_000;
 const MUTATIONS: [Mutation; 18] = [
     Mutation::PartitionedUsesOwnersNumbers,
@@ -59,7 +61,8 @@ const WORKERS: u64 = 2;
 
 #[test]
 fn every_schedule_converges_and_loses_nothing_that_was_accepted() {
-    let count = number("SHADOW_SCHEDULES", SCHEDULES);
+    let is_full = std::env::var_os("OUTPOST_FULL_SWEEPS").is_some();
+    let count = number("SHADOW_SCHEDULES", if is_full { SCHEDULES_FULL } else { SCHEDULES });
     let first = number("SHADOW_SEED", 1);
     let totals: Vec<Totals> = std::thread::scope(|scope| {
         let work = |worker| {
