@@ -1,4 +1,4 @@
-# .ci/run has the checks that any Debian machine can run. The other jobs need another system or a network.
+# .ci/run and .ci/release have the checks that any Debian machine can run. The other jobs need another system or a network.
 name: ci
 
 on:
@@ -17,7 +17,7 @@ jobs:
   check:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
-    # .ci/run installs Debian's packages: Ubuntu has Chromium only as a snap. The tests create namespaces and mounts.
+    # The tests fetch Debian's packages: Ubuntu has Chromium only as a snap. The tests create namespaces and mounts.
     container:
       image: rust:1.95-bookworm
       options: --privileged --init
@@ -29,6 +29,26 @@ jobs:
       # The checkout belongs to another user than the container's root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run
+
+  release:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup show active-toolchain || rustup toolchain install
+      - uses: Swatinem/rust-cache@v2
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: .ci/release
+      # Also after a failed check: the packages help to find its cause.
+      - if: ${{ !cancelled() }}
+        uses: actions/upload-artifact@v4
+        with:
+          name: packages
+          path: target/packages
+          if-no-files-found: error
 
   macos:
     runs-on: macos-15
@@ -47,15 +67,6 @@ jobs:
       - run: rustup target add armv7-unknown-linux-gnueabihf
       - run: sudo apt-get update && sudo apt-get install -y gcc-arm-linux-gnueabihf
       - run: cargo check --locked -p outpost-cli --target armv7-unknown-linux-gnueabihf
-
-  small-packages:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 45
-    steps:
-      - uses: actions/checkout@v4
-      - run: rustup show active-toolchain || rustup toolchain install
-      - run: deploy/package --unsigned --native --gateway
-      - run: deploy/package --unsigned --native --smallest
 
   licences-and-advisories:
     runs-on: ubuntu-24.04
