@@ -39,10 +39,11 @@ async fn fail2ban_finds_the_address_of_wrong_logins_among_garbage() {
         assert!(!log.contains("hunter2") && !log.contains("address=192"), "{log}");
         std::fs::write(&file, &log).expect("written");
         let mut check = fail2ban_regex();
-        check
-            .args(["-o", "ip"])
-            .arg(file)
-            .arg(repository().join("deploy/fail2ban/filter.d/outpost.conf"));
+        // fail2ban takes a path with a space for a regular expression.
+        let filter = pki.path("outpost.conf");
+        let shipped = repository().join("deploy/fail2ban/filter.d/outpost.conf");
+        std::fs::copy(shipped, &filter).expect("copied");
+        check.args(["-o", "ip"]).arg(file).arg(filter);
         let found = finish(check).await;
         assert_eq!(found.stdout, "127.0.0.1\n".repeat(5), "{}\n{log}", found.stderr);
     }

@@ -70,7 +70,13 @@ async fn a_flood_to_one_that_reads_nothing_harms_nobody_else() {
     let size = size();
     let data = tempfile::tempdir().expect("a folder");
     let group = MemoryGroup::new("outpost-flood", size.limit_bytes);
-    let dev = Dev::start_in(group.as_ref(), data.path(), &["--set", "log.level=warn"]).await;
+    let mut options = vec!["--set", "log.level=warn"];
+    // An ordinary user gets no group. The queue would then follow the machine's memory, and take minutes to fill.
+    let as_in_the_group = format!("limits.memory_bytes_max={}", size.limit_bytes / 4);
+    if group.is_none() {
+        options.extend(["--set", &as_in_the_group]);
+    }
+    let dev = Dev::start_in(group.as_ref(), data.path(), &options).await;
     let idle = idle(dev.mqtt, size.idle).await;
     let mut stopped = silent(dev.mqtt, "stopped").await;
     assert_eq!(stopped.packet().await.expect("CONNACK")[0], 0x20);

@@ -39,8 +39,8 @@ AUTHENTICATION_FAILED = 58
 class Cluster:
     def __init__(self, tls_files: list[str]) -> None:
         # The wheel has no binding for the mock, so this finds the library that the wheel has loaded.
-        maps = Path("/proc/self/maps").read_text().split()
-        self.library = ctypes.CDLL(next(word for word in maps if "/librdkafka" in word))
+        maps = Path("/proc/self/maps").read_text().splitlines()
+        self.library = ctypes.CDLL(next(line.split(maxsplit=5)[5] for line in maps if "/librdkafka" in line))
         for function in ("rd_kafka_conf_new", "rd_kafka_new", "rd_kafka_mock_cluster_new"):
             getattr(self.library, function).restype = ctypes.c_void_p
         self.library.rd_kafka_mock_cluster_bootstraps.restype = ctypes.c_char_p
