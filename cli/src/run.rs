@@ -37,11 +37,13 @@ pub(super) fn run(config: Config, sources: Sources, up: impl FnOnce(&Node)) -> R
         let hang_up = signal(SignalKind::hangup())?;
         let node = Node::start_from(config, sources, Hooks::default()).await;
         let node = node.map_err(|why| Failure::new(chain(&why)))?;
+        // Before the node says that it is up: a signal right after that must stop it in order.
+        let stop = [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?];
         up(&node);
         systemd::ready(if node.listeners().all().is_empty() { WAITING } else { SERVING });
         node.feed_watchdog();
         node.own_process();
-        told_to_stop(&node, hang_up).await?;
+        told_to_stop(&node, stop, hang_up).await;
         tracing::info!("stopping");
         systemd::stopping();
         node.shutdown().await;
@@ -69,12 +71,12 @@ pub(super) fn ports_are_free(config: &Config) -> Result<(), Failure> {
 }
 
 /// Waits for SIGINT or SIGTERM. SIGHUP reloads the configuration and the certificates.
-async fn told_to_stop(node: &Node, mut hang_up: Signal) -> Result<(), Failure> {
-    let mut terminate = signal(SignalKind::terminate())?;
+async fn told_to_stop(node: &Node, stop: [Signal; 2], mut hang_up: Signal) {
+    let [mut interrupt, mut terminate] = stop;
     loop {
         tokio::select! {
-            interrupted = tokio::signal::ctrl_c() => return Ok(interrupted?),
-            _ = terminate.recv() => return Ok(()),
+            _ = interrupt.recv() => return,
+            _ = terminate.recv() => return,
             _ = hang_up.recv() => {
                 systemd::reloading();
                 let listeners = node.listeners().clone();
