@@ -140,6 +140,11 @@ pub trait Feature: Send + Sync + 'static {
         Box::pin(ready(Vec::new()))
     }
 
+    /// Writes what it has only in memory, so that the backup has it.
+    fn before_backup(&self) -> BoxFuture<'_, ()> {
+        Box::pin(ready(()))
+    }
+
     /// Runs when the node stops, while shard and links still serve.
     fn stop(&self) -> BoxFuture<'_, ()> {
         Box::pin(ready(()))

@@ -98,6 +98,26 @@ async fn a_restore_brings_the_configuration_back_and_a_damaged_file_changes_noth
     succeeds(top, "config check -c drill/outpost.toml").await;
 }
 
+#[e2e]
+async fn a_backup_has_the_history_of_the_last_second() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let top = folder.path();
+    let dev = Dev::start(&top.join("data")).await;
+    let client = Client::connect(dev.mqtt, Options::v5("meter")).await;
+    for number in 1..=5 {
+        client.publish("meter/1", &format!("reading-{number}"), 1).await;
+    }
+    succeeds(top, &format!("backup copy --data-dir data --url http://{}", dev.http)).await;
+    assert!(dev.process.terminate().await.success());
+
+    succeeds(top, "restore copy --data-dir restored").await;
+    let dev = Dev::start(&top.join("restored")).await;
+    let history = succeeds(top, &format!("history meter/1 --url http://{}", dev.http)).await.stdout;
+    for number in 1..=5 {
+        assert_eq!(history.matches(&format!("reading-{number}")).count(), 1, "{history}");
+    }
+}
+
 async fn succeeds(folder: &Path, args: &str) -> Finished {
     let done = outpost_in(folder, args).await;
     assert_eq!(done.code, Some(0), "{args}: {}{}", done.stdout, done.stderr);

@@ -106,7 +106,6 @@ impl Builder {
         all.push(Arc::new(features::sinks::SinkFeature::new(node)?));
         #[cfg(feature = "sinks")]
         all.push(Arc::new(features::sinks::SourceFeature::new(node)?));
-        all.push(Arc::new(features::backup::Backups::new(node)));
         all.push(Arc::new(features::tracing::Exporter::new(node)));
         all.push(Arc::new(features::heartbeat::Heartbeats::new(node)));
         all.push(Arc::new(features::history::HistoryFeature::new(node)));
@@ -137,6 +136,8 @@ impl Builder {
         }
         all.push(Arc::new(features::fleet::FleetFeature::new(node)));
         all.push(Arc::new(features::things::ThingsFeature::new(node)));
+        let backups = features::backup::Backups::new(node, &all);
+        all.push(Arc::new(backups));
         let sites = features::sites::SitesFeature::new(node, &all);
         all.push(Arc::new(sites));
         Ok(all.into())

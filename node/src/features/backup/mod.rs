@@ -33,14 +33,15 @@ pub(crate) struct Backups(Data<Copies>);
 
 struct Copies {
     store: Arc<DiskStore>,
+    features: Vec<Arc<dyn Feature>>,
     done: AtomicU64,
     failed: AtomicU64,
 }
 
 impl Backups {
-    pub fn new(node: &Context<'_>) -> Self {
-        let store = Arc::clone(node.store);
-        Self(Data::new(Copies { store, done: 0.into(), failed: 0.into() }))
+    pub fn new(node: &Context<'_>, features: &[Arc<dyn Feature>]) -> Self {
+        let (store, features) = (Arc::clone(node.store), features.to_vec());
+        Self(Data::new(Copies { store, features, done: 0.into(), failed: 0.into() }))
     }
 }
 
@@ -78,6 +79,10 @@ async fn copy(
             own.display()
         );
         return Err(ApiError::new(409, why));
+    }
+    // The command reads the files after the rows.
+    for feature in &copies.features {
+        feature.before_backup().await;
     }
     let (sender, mut pieces) = mpsc::channel(8);
     spawn_blocking(move || copies.send_rows(&sender));

@@ -127,8 +127,12 @@ impl Feature for HistoryFeature {
         vec![ChildSpec::task(NAME, move || Arc::clone(&shared).run()).with_role(NAME)]
     }
 
+    fn before_backup(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.0.flush("backup"))
+    }
+
     fn stop(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.0.finish())
+        Box::pin(self.0.flush("stop"))
     }
 
     fn routes(&self, api: &mut ServiceConfig) {
