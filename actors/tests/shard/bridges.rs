@@ -169,6 +169,36 @@ fn only_bridges_may_name_events_of_other_nodes() {
 }
 
 #[test]
+fn a_client_that_calls_itself_a_bridge_displaces_no_message_of_a_bridge() {
+    let mut world = World::new();
+    let device = world.connect(v5("device"));
+    world.subscribe(device, "t", 1);
+    let (lamp, far) = (world.connect(bridge("lamp")), world.connect(bridge("far")));
+    world.publish(lamp, Publish { topic: "dev/lamp".into(), ..with_path("event-1 lamp", 1, 1) });
+    world.publish(lamp, Publish { payload: "other".into(), ..with_path("event-1 lamp", 1, 2) });
+    world.sync();
+    assert_eq!(world.drain(device), ["other"]);
+    world.publish(far, with_path("event-1 far", 1, 1));
+    world.sync();
+    assert_eq!(world.drain(device), ["x"]);
+    world.check_ledgers();
+}
+
+#[test]
+fn no_client_changes_the_state_of_a_bridge_of_this_node() {
+    let mut world = World::with(1, |config| config.sys_interval_ms = 10_000);
+    let now = world.now();
+    world.shard_mut(0).set_bridge_state("cloud", false, now);
+    let state = "$SYS/broker/connection/cloud/state";
+    let namesake = world.connect(bridge("cloud"));
+    world.publish(namesake, publish(state, "1", 1, 1));
+    let watcher = world.connect(v5("watcher"));
+    world.subscribe(watcher, state, 0);
+    world.sync();
+    assert_eq!(world.drain(watcher), ["0"]);
+}
+
+#[test]
 fn a_mosquitto_bridge_in_version_5_may_exceed_the_receive_maximum() {
     let mut world = World::with(1, |config| config.session.receive_max = 20);
     let logger = world.connect(v5("logger"));

@@ -1,13 +1,16 @@
 //! Loop detection by a user property that lists the brokers a message has passed.
 //!
 //! `outpost-path: <event> <broker> <broker> …`. The event is assigned by the broker that first sent the message over
-//! a bridge. A broker drops a message whose path names it, and a message whose event it has already received by
-//! another route.
+//! a bridge. A broker drops a message whose path names it, and a message that it has already received by another route.
+//!
+//! Any client can call itself a bridge and name any event. So an event alone never makes a message a copy: see [`Arrival`].
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use bytestring::ByteString;
-use outpost_model::MessageProperties;
+use outpost_model::{MessageProperties, QoS};
+use outpost_mqtt::packet::Publish;
+use sha2::{Digest, Sha256};
 
 /// The name of the user property (MQTT 5, §3.3.2.3.7).
 pub const PATH_PROPERTY: &str = "outpost-path";
@@ -68,26 +71,45 @@ pub fn strip(properties: &mut MessageProperties) {
     properties.user.retain(|(key, _)| key != PATH_PROPERTY);
 }
 
-/// The last [`EVENTS_MAX`] events received.
+/// A message that has come over a bridge.
+///
+/// The digest covers event, topic and payload. A client that names the event of another client can therefore only displace
+/// a message that it has delivered itself, on a topic that it may write.
+#[derive(Debug, Clone, Copy)]
+pub struct Arrival {
+    digest: [u8; 16],
+    qos: QoS,
+}
+
+impl Arrival {
+    pub fn new(event: &str, publish: &Publish) -> Self {
+        // Neither an event nor a topic has a null character.
+        let parts = [event.as_bytes(), b"\0", publish.topic.as_bytes(), b"\0", &publish.payload];
+        let whole = parts.into_iter().fold(Sha256::new(), Digest::chain_update).finalize();
+        Self { digest: *whole.first_chunk().expect("it has 32 bytes"), qos: publish.qos }
+    }
+}
+
+/// The last [`EVENTS_MAX`] messages that have come over bridges.
 #[derive(Debug, Clone, Default)]
 pub struct SeenEvents {
-    known: BTreeSet<ByteString>,
-    order: VecDeque<ByteString>,
+    known: BTreeMap<[u8; 16], QoS>,
+    order: VecDeque<[u8; 16]>,
 }
 
 impl SeenEvents {
-    pub fn contains(&self, event: &ByteString) -> bool {
-        self.known.contains(event)
+    /// Whether the message is a copy. A first copy at QoS 0 was not stored, so it does not stand in for one at QoS 1 or 2.
+    pub fn contains(&self, arrival: Arrival) -> bool {
+        let first = self.known.get(&arrival.digest);
+        first.is_some_and(|first| *first > QoS::AtMostOnce || arrival.qos == QoS::AtMostOnce)
     }
 
-    /// Records the event of an accepted message.
-    pub fn insert(&mut self, event: &ByteString) {
-        // Copied, so that an event does not keep its packet in memory.
-        let event = ByteString::from(event.to_string());
-        if !self.known.insert(event.clone()) {
+    /// Records an accepted message.
+    pub fn insert(&mut self, Arrival { digest, qos }: Arrival) {
+        if self.known.insert(digest, qos).is_some() {
             return;
         }
-        self.order.push_back(event);
+        self.order.push_back(digest);
         if self.order.len() > EVENTS_MAX
             && let Some(oldest) = self.order.pop_front()
         {
@@ -137,10 +159,37 @@ mod tests {
     #[test]
     fn the_oldest_event_is_forgotten_first() {
         let mut seen = SeenEvents::default();
-        for n in 0..=EVENTS_MAX {
-            seen.insert(&format!("e-{n}").into());
-        }
-        assert!(!seen.contains(&"e-0".into()) && seen.contains(&"e-1".into()));
+        let event = |n: usize| arrival(&format!("e-{n}"), "t", "x", QoS::AtLeastOnce);
+        (0..=EVENTS_MAX).for_each(|n| seen.insert(event(n)));
+        assert!(!seen.contains(event(0)) && seen.contains(event(1)));
         assert_eq!(seen.known.len(), EVENTS_MAX);
+    }
+
+    #[test]
+    fn only_an_equal_message_is_a_copy() {
+        let mut seen = SeenEvents::default();
+        seen.insert(arrival("e", "t", "x", QoS::AtMostOnce));
+        assert!(seen.contains(arrival("e", "t", "x", QoS::AtMostOnce)));
+        for (event, topic, payload) in
+            [("f", "t", "x"), ("e", "u", "x"), ("e", "t", "y"), ("e", "tx", "")]
+        {
+            assert!(
+                !seen.contains(arrival(event, topic, payload, QoS::AtMostOnce)),
+                "{event} {topic} {payload}"
+            );
+        }
+        assert!(
+            !seen.contains(arrival("e", "t", "x", QoS::AtLeastOnce)),
+            "the first was not stored"
+        );
+        seen.insert(arrival("e", "t", "x", QoS::AtLeastOnce));
+        assert!(seen.contains(arrival("e", "t", "x", QoS::ExactlyOnce)));
+    }
+
+    fn arrival(event: &str, topic: &'static str, payload: &'static str, qos: QoS) -> Arrival {
+        Arrival::new(
+            event,
+            &Publish { payload: payload.into(), qos, ..Publish::clearing(topic.into()) },
+        )
     }
 }

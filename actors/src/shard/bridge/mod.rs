@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use bytestring::ByteString;
 use outpost_bridge::age::{self, Flush};
-use outpost_bridge::path::{self, BRIDGE_PROPERTY, PathCheck, SeenEvents};
+use outpost_bridge::path::{self, Arrival, BRIDGE_PROPERTY, PathCheck, SeenEvents};
 use outpost_model::{Message, MessageProperties, Now, QoS};
 use outpost_mqtt::packet::{Connect, PacketId, Publish, ReasonCode, SubscribeOptions, Version};
 
@@ -20,8 +20,8 @@ use crate::shard::connection::Connection;
 use crate::shard::durability::after_sync::AckTo;
 use crate::shard::{ConnId, Shard};
 
-/// Bridges whose state is kept for the `$SYS` tree. Lower: some bridges are missing there; higher: clients that claim to be
-/// bridges take more memory.
+/// Bridges of other brokers whose state is kept for the `$SYS` tree. Lower: some bridges are missing there; higher: clients
+/// that claim to be bridges take more memory.
 pub const BRIDGE_STATES_MAX: usize = 256;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -38,7 +38,9 @@ pub(crate) enum Kind {
 #[derive(Debug, Default)]
 pub(crate) struct Bridges {
     seen: SeenEvents,
-    /// Bridges of this node and of other brokers by name, and whether they are up.
+    /// Bridges of this node by name, and whether they are up. No client can change these.
+    own_states: BTreeMap<String, bool>,
+    /// The states that bridges of other brokers have announced.
     states: BTreeMap<String, bool>,
     loops: LoopDetection,
     /// The connected bridges of other brokers, by session.
@@ -59,8 +61,8 @@ fn bridge_of(topic: &str) -> Option<&str> {
 pub(crate) enum Taken {
     /// The message came over no bridge.
     Plain,
-    /// The message came over a bridge, as this event.
-    Event(ByteString),
+    /// The message came over a bridge, with a path.
+    Event(Arrival),
     /// The message came over one of two links to the same broker, and has no path. Topic and payload identify it.
     Noted((ByteString, Bytes)),
     /// The message was here before.
@@ -128,12 +130,15 @@ impl Shard {
     /// Notes whether a bridge is up, and publishes that below `$SYS/broker/connection`, as mosquitto does.
     pub fn set_bridge_state(&mut self, name: &str, is_up: bool, now: Now) {
         self.set_now(now);
-        self.bridge_state(name, is_up);
+        self.bridges.states.remove(name);
+        if self.bridges.own_states.insert(name.to_owned(), is_up) != Some(is_up) {
+            self.publish_sys_now(&format!("{STATES}{name}{STATE}"));
+        }
         self.settle();
     }
 
     pub(crate) fn bridge_states(&self) -> impl Iterator<Item = (String, String)> + '_ {
-        let states = self.bridges.states.iter();
+        let states = self.bridges.own_states.iter().chain(&self.bridges.states);
         states.map(|(name, is_up)| (format!("{STATES}{name}{STATE}"), u8::from(*is_up).to_string()))
     }
 
@@ -177,8 +182,9 @@ impl Shard {
     }
 
     fn bridge_state(&mut self, name: &str, is_up: bool) {
-        let states = &mut self.bridges.states;
-        if states.len() < BRIDGE_STATES_MAX || states.contains_key(name) {
+        let Bridges { states, own_states, .. } = &mut self.bridges;
+        let has_room = states.len() < BRIDGE_STATES_MAX || states.contains_key(name);
+        if has_room && !own_states.contains_key(name) {
             let before = states.insert(name.to_owned(), is_up);
             if before != Some(is_up) {
                 self.publish_sys_now(&format!("{STATES}{name}{STATE}"));
@@ -255,7 +261,7 @@ impl Shard {
         }
         match path::check_path(publish.properties.as_deref(), &self.broker_name()) {
             PathCheck::Loop => Taken::Not,
-            // Paths count for bridges only: other clients could name events of a bridge, whose messages would be dropped.
+            // A client that publishes a received message again, with its properties, has sent a new message.
             PathCheck::New(_) | PathCheck::TooManyHops if kind == Kind::Client => {
                 publish.properties.as_deref_mut().map(path::strip);
                 publish.properties.take_if(|left| **left == MessageProperties::default());
@@ -272,14 +278,16 @@ impl Shard {
                 None => Taken::Plain,
             },
             PathCheck::TooManyHops => Taken::Not,
-            PathCheck::New(event) if self.bridges.seen.contains(&event) => Taken::Not,
-            PathCheck::New(event) => Taken::Event(event),
+            PathCheck::New(event) => {
+                let arrival = Arrival::new(&event, publish);
+                if self.bridges.seen.contains(arrival) { Taken::Not } else { Taken::Event(arrival) }
+            }
         }
     }
 
     /// Remembers an accepted event, so that other copies are dropped.
-    pub(crate) fn remember_event(&mut self, event: &ByteString) {
-        self.bridges.seen.insert(event);
+    pub(crate) fn remember_event(&mut self, arrival: Arrival) {
+        self.bridges.seen.insert(arrival);
     }
 
     /// Drops a message that was here before, and acknowledges it once the first copy is on disk.

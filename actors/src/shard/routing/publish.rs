@@ -155,7 +155,7 @@ impl Shard {
         match self.route(publish, Some(session), ack_to) {
             Ok(()) => {
                 match taken {
-                    Taken::Event(event) => self.remember_event(&event),
+                    Taken::Event(arrival) => self.remember_event(arrival),
                     Taken::Noted(note) => self.note_received(session, &note),
                     Taken::Plain | Taken::Not => {}
                 }
