@@ -245,6 +245,11 @@ pub trait Gate: Send + Sync + fmt::Debug {
         0
     }
 
+    /// The rule that denies a client a filter with `$share/GROUP/`. [`Gate::allows`] sees a filter without that part.
+    fn share_denial(&self, _identity: &Identity, _action: Action, _filter: &str) -> Option<String> {
+        None
+    }
+
     /// Whether a client may join a share group without the right to receive all topics of its filter.
     fn grants_partial_shares(&self) -> bool {
         false

@@ -8,6 +8,7 @@ use serde_json::json;
 
 use crate::access::matrix::{PASSWORD, allow, user};
 use crate::clusters::messages::{Site, linked, start};
+use crate::support::api::run;
 use crate::support::client::{Client, Options};
 use crate::support::node::TestNode;
 use crate::support::outpost::{Running, command, finish};
@@ -91,6 +92,49 @@ async fn changes_reach_the_live_sessions_of_another_node_and_outlive_a_restart()
         r#"{"responses":[{"command":"setClientPassword"}]}"#
     );
     b.stop().await;
+}
+
+#[e2e]
+async fn a_client_that_is_denied_a_share_group_takes_no_jobs() {
+    const JOBS: &str = "$share/workers/jobs/#";
+    let configure = |config: &mut Config| {
+        config.security.user = vec![user("admin", &[])];
+        config.security.acl = vec![allow("user:admin", "$CONTROL/#"), allow("user:admin", "#")];
+    };
+    let node = TestNode::start_with(configure, Hooks::default()).await;
+    for command in [
+        "createRole viewer",
+        "addRoleACL viewer subscribePattern jobs/# allow",
+        "createClient viewer -p secret",
+        "addClientRole viewer viewer",
+    ] {
+        assert!(!ctrl(node.mqtt(), command).await.contains("Error"), "{command}");
+    }
+    let viewer =
+        Client::connect(node.mqtt(), Options::v5("viewer").login("viewer", "secret")).await;
+    viewer.subscribe(JOBS, 1).await;
+    let mut worker =
+        Client::connect(node.mqtt(), Options::v5("worker").login("admin", PASSWORD)).await;
+    worker.subscribe(JOBS, 1).await;
+
+    assert!(
+        !ctrl(node.mqtt(), "addRoleACL viewer subscribePattern $share/# deny")
+            .await
+            .contains("Error")
+    );
+    until("the node has reviewed the viewer's subscription", async || {
+        run(node.http(), "why viewer").await.stdout.contains("delivers nothing")
+    })
+    .await;
+    for job in 0..20 {
+        worker.publish("jobs/new", &job.to_string(), 1).await;
+        assert_eq!(worker.next().await.payload, job.to_string());
+    }
+    viewer.try_subscribe("$share/others/jobs/#", 1).await.expect_err("denied");
+    viewer.subscribe("jobs/#", 1).await;
+    let why = run(node.http(), &format!("why viewer --topic {JOBS}")).await.stdout;
+    assert!(why.contains(r#"deny SubscribePattern "$share/#""#), "{why}");
+    node.stop().await;
 }
 
 #[e2e]

@@ -47,7 +47,7 @@ impl fmt::Display for Decision<'_> {
 }
 
 impl State {
-    /// Decides on a topic name, or on a filter without its share group.
+    /// Decides on a topic name or a filter.
     pub fn decide<'a>(&'a self, who: Subject<'a>, access: Access, topic: &str) -> Decision<'a> {
         let refused = |cause| Some(Decision { allow: false, cause });
         let decided = self.find_in_roles(who, |name, role| {
@@ -60,6 +60,17 @@ impl State {
         });
         let allow = self.defaults.0[access as usize] && !topic.starts_with("$CONTROL");
         decided.unwrap_or(Decision { allow, cause: Cause::Default })
+    }
+
+    /// The rule that denies a filter such as `$share/workers/jobs/#` by its whole text, unless an earlier rule allows it.
+    pub fn share_denial<'a>(
+        &'a self,
+        who: Subject<'a>,
+        access: Access,
+        filter: &str,
+    ) -> Option<Decision<'a>> {
+        let decision = self.decide(who, access, filter);
+        (!decision.allow && matches!(decision.cause, Cause::Rule(..))).then_some(decision)
     }
 
     /// The first rules of a subject, in the order of evaluation.

@@ -137,7 +137,9 @@ impl<'a> Fields<'a> {
             _ => return Err("Unknown acltype".into()),
         };
         let topic = printable(self.required("topic")?, "Topic")?;
-        TopicFilter::new(topic).map_err(|_| "Invalid ACL topic")?;
+        // `$share/#` is no valid subscription, but it is a valid rule about all share groups.
+        let filter = if topic.starts_with("$share") { &topic[1..] } else { topic };
+        TopicFilter::new(filter).map_err(|_| "Invalid ACL topic")?;
         let allow = self.flag("allow") == Some(true);
         Ok(Acl { acltype, topic: topic.into(), priority: self.priority_or(0), allow })
     }

@@ -43,6 +43,22 @@ fn the_default_access_opens_neither_control_nor_the_topics_of_a_missing_role() {
 }
 
 #[test]
+fn a_rule_can_deny_share_groups() {
+    let mut state = plant();
+    let denies =
+        |state: &State, filter| state.share_denial(ann("a"), Access::Subscribe, filter).is_some();
+    assert!(!denies(&state, "$share/workers/jobs/#"), "the default access is no rule about groups");
+    for (topic, allow, priority) in
+        [("$share/#", false, 1), ("$share/+/open/#", true, 2), ("$share/%u/#", true, 3)]
+    {
+        let command = json!({ "command": "addRoleACL", "rolename": "worker", "acltype": "subscribePattern", "topic": topic, "allow": allow, "priority": priority });
+        assert_eq!(run(&mut state, &command).get("error"), None, "{topic}");
+    }
+    assert!(denies(&state, "$share/workers/jobs/#"));
+    assert!(!denies(&state, "$share/workers/open/#") && !denies(&state, "$share/ann/jobs/#"));
+}
+
+#[test]
 fn a_mistake_in_the_file_is_named_with_its_place() {
     let check = |text: &str, words: &str| {
         let error = State::from_file(text).expect_err("invalid");

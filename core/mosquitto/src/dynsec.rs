@@ -43,7 +43,7 @@ impl Dynsec {
                 );
                 State::default()
             });
-        let advice = "the node checks a shared subscription by its filter without $share/GROUP/, and Mosquitto by the whole text; a client that may subscribe to a filter may also join its share groups";
+        let advice = "a client that may subscribe to a filter may also join its share groups, for which Mosquitto needs a rule; to prevent that, give its role a subscribePattern rule that denies $share/#";
         reader.notes.add(Kind::Changed, &whole, advice);
         Self { path: path.to_owned(), content: content.unwrap_or_default(), state }
     }

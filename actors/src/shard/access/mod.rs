@@ -14,6 +14,7 @@ pub(crate) mod service;
 use std::sync::Arc;
 
 use hashbrown::HashMap;
+use outpost_model::TopicFilter;
 
 use crate::cell::CellId;
 use crate::ports::{Action, Gate, Identity, Proof, Roles};
@@ -132,12 +133,14 @@ impl Shard {
         })
     }
 
-    /// The coverage of a filter without its share group.
-    pub(crate) fn coverage(&self, identity: &Identity, pattern: &str) -> Coverage {
+    pub(crate) fn coverage(&self, identity: &Identity, filter: &str) -> Coverage {
+        let pattern = TopicFilter::pattern_of(filter);
         if self.access.is_open {
             return if is_control(pattern) { Coverage::Nothing } else { Coverage::Whole };
         }
-        if !self.gate.allows(identity, Action::Subscribe, pattern) {
+        if !self.gate.allows(identity, Action::Subscribe, pattern)
+            || self.gate.share_denial(identity, Action::Subscribe, filter).is_some()
+        {
             Coverage::Nothing
         } else if self.gate.allows(identity, Action::Receive, pattern) {
             Coverage::Whole

@@ -139,7 +139,7 @@ impl Shard {
         self.remount(session, self.gate.mount_point(&identity));
         let subscriptions: Vec<_> = self.sessions[session].subscriptions.iter().cloned().collect();
         for (filter, subscriber) in subscriptions {
-            let coverage = self.coverage(&identity, TopicFilter::pattern_of(&filter));
+            let coverage = self.coverage(&identity, &filter);
             let earlier = self.access.set_coverage(subscriber, coverage);
             if (earlier == Coverage::Nothing) != (coverage == Coverage::Nothing) {
                 self.router.receivers_changed();
@@ -159,7 +159,10 @@ impl Shard {
             Coverage::Nothing => (Action::Subscribe, "delivers nothing"),
             _ => (Action::Receive, "delivers only the allowed topics"),
         };
-        let rule = self.gate.explain(&identity, action, TopicFilter::pattern_of(filter));
+        let denial = self.gate.share_denial(&identity, Action::Subscribe, filter);
+        let rule = denial.unwrap_or_else(|| {
+            self.gate.explain(&identity, action, TopicFilter::pattern_of(filter))
+        });
         let detail = format!("the access rules have changed; it stays and {outcome} ({rule})");
         let id = &identity.client_id;
         self.log_finding(format!("subscription of client {id:?} to {filter:?}: {detail}"));

@@ -338,7 +338,11 @@ impl Shard {
         let pattern = TopicFilter::pattern_of(filter);
         // A shared subscription needs the right to receive its whole filter.
         let action = if pattern == filter { Action::Subscribe } else { Action::Receive };
-        let detail = self.refusal_detail(session, action, pattern, reason);
+        let slot = self.sessions.get(session).filter(|_| reason == ReasonCode::NotAuthorized);
+        let denial = slot
+            .and_then(|slot| self.gate.share_denial(&slot.identity(), Action::Subscribe, filter));
+        let detail =
+            denial.unwrap_or_else(|| self.refusal_detail(session, action, pattern, reason));
         self.log_refused("a subscription to", &subject, reason, &detail);
         self.note(RefusalKind::SubscribeRefused, subject, name(reason), detail.into(), 1);
     }

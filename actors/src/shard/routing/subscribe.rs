@@ -117,7 +117,7 @@ impl Shard {
         // Other nodes choose among the nodes of a share group without the rights of its members.
         let needs_whole = filter.share_group().is_some() && !self.gate.grants_partial_shares();
         let needed = if needs_whole { Coverage::Whole } else { Coverage::Part };
-        if self.coverage(&slot.identity(), filter.pattern()) < needed {
+        if self.coverage(&slot.identity(), filter.as_str()) < needed {
             return Err(ReasonCode::NotAuthorized);
         }
         let is_new = slot.subscriptions.get(filter.as_str()).is_none();
@@ -167,7 +167,7 @@ impl Shard {
         let owner = Owner::Subscriber { session, options, id: id.and_then(NonZeroU32::new) };
         let cell = self.scheduler.spawn(owner);
         if !self.access.is_open() && !self.feeds.contains(session) {
-            let coverage = self.coverage(&self.sessions[session].identity(), filter.pattern());
+            let coverage = self.coverage(&self.sessions[session].identity(), filter.as_str());
             self.access.set_coverage(cell, coverage);
             if coverage == Coverage::Nothing {
                 self.report_narrowed(session, &name, coverage); // from the disk, or from another node
@@ -255,7 +255,10 @@ impl Shard {
 
     fn may_unsubscribe(&self, session: u32, filter: &str) -> bool {
         let (slot, pattern) = (self.sessions.get(session), TopicFilter::pattern_of(filter));
-        slot.is_none_or(|slot| self.gate.allows(&slot.identity(), Action::Unsubscribe, pattern))
+        slot.map(|slot| slot.identity()).is_none_or(|who| {
+            self.gate.allows(&who, Action::Unsubscribe, pattern)
+                && self.gate.share_denial(&who, Action::Unsubscribe, filter).is_none()
+        })
     }
 
     pub(crate) fn remove_subscription(&mut self, session: u32, filter: &str) -> bool {

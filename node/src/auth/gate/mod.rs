@@ -288,6 +288,17 @@ impl Gate for NodeGate {
         self.policy.read().settings.epoch
     }
 
+    fn share_denial(&self, who: &Identity, action: Action, filter: &str) -> Option<String> {
+        if !filter.starts_with("$share/") {
+            return None;
+        }
+        let policy = self.policy.read();
+        // Only dynsec has rules about share groups. `[[security.acl]]` refuses such a rule.
+        let rules::Authority::Dynsec(subject) = self.authority(&policy, who) else { return None };
+        let denial = policy.dynsec.share_denial(subject, rules::dynsec_access(action), filter);
+        denial.map(|decision| decision.to_string())
+    }
+
     fn grants_partial_shares(&self) -> bool {
         self.policy.read().settings.grants_partial_shares
     }

@@ -84,13 +84,7 @@ impl Policy {
         match authority {
             Authority::Rules(subject) => self.decide_by_rules(&subject, action, topic),
             Authority::Dynsec(subject) => {
-                let access = match action {
-                    Action::Publish => dynsec::Access::Send,
-                    Action::Subscribe => dynsec::Access::Subscribe,
-                    Action::Receive => dynsec::Access::Receive,
-                    Action::Unsubscribe => dynsec::Access::Unsubscribe,
-                };
-                Verdict::Dynsec(self.dynsec.decide(subject, access, topic))
+                Verdict::Dynsec(self.dynsec.decide(subject, dynsec_access(action), topic))
             }
             Authority::Service(subject) => {
                 let mount = self.settings.mount_point(&subject).filter(|_| !topic.starts_with('$'));
@@ -180,6 +174,15 @@ impl fmt::Display for Verdict<'_> {
             Self::Dynsec(decision) => decision.fmt(f),
             Self::Fixed(_, why) => write!(f, "{word}: {why}"),
         }
+    }
+}
+
+pub(super) fn dynsec_access(action: Action) -> dynsec::Access {
+    match action {
+        Action::Publish => dynsec::Access::Send,
+        Action::Subscribe => dynsec::Access::Subscribe,
+        Action::Receive => dynsec::Access::Receive,
+        Action::Unsubscribe => dynsec::Access::Unsubscribe,
     }
 }
 

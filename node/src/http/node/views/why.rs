@@ -219,7 +219,12 @@ impl NodeBackend {
         let action = if pattern == topic { action } else { Action::Receive };
         match wrong.as_deref().or_else(|| self.reserved(login, action, pattern)) {
             Some(why) => format!("refused: {why}"),
-            None => self.admin.gate.explain(&login.identity, action, pattern),
+            None => {
+                let (gate, who) = (&self.admin.gate, &login.identity);
+                let denial =
+                    gate.share_denial(who, Action::Subscribe, topic).filter(|_| !is_publish);
+                denial.unwrap_or_else(|| gate.explain(who, action, pattern))
+            }
         }
     }
 
