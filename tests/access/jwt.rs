@@ -3,13 +3,14 @@
 use std::fs;
 
 use outpost_node::Hooks;
-use outpost_node::config::{Acl, Config, Jwt, Security};
+use outpost_node::config::{Acl, Config, Jwt, Listener, Security};
 use serde_json::json;
 
 use crate::support::client::{BOTH, Client, Options, Will};
 use crate::support::issuer::{KeyServer, Signer, issuer, jwks, now_s};
 use crate::support::node::TestNode;
 use crate::support::outpost::{outpost, user};
+use crate::support::port::free_port;
 use crate::support::wire::{Wire, framed};
 use crate::support::{http, until};
 
@@ -64,6 +65,30 @@ async fn a_token_gives_its_own_identity_and_no_other() {
     let lamp = connect(&node, "sso-lamp", &token).await.expect("another name");
     node.reload(|config| config.security = Security::default()).await;
     lamp.ended().await;
+    node.stop().await;
+}
+
+#[e2e]
+async fn a_token_cannot_claim_the_rights_of_another_listener() {
+    let (folder, signer) = (tempfile::tempdir().expect("a folder"), Signer::new("k"));
+    let configure = |config: &mut Config| {
+        trusting(signer.issuer_in(folder.path()))(config);
+        let inside = Listener {
+            name: "inside".into(),
+            bind: Some(free_port()),
+            ..Listener::default()
+        };
+        config.listener.push(inside);
+        let listeners = Some(vec!["inside".into()]);
+        config.security.acl.push(Acl { filter: "door/#".into(), listeners, ..Acl::default() });
+    };
+    let node = TestNode::start_with(configure, Hooks::default()).await;
+    let token = signer.token_with("lamp", &json!({ "roles": ["$listener:inside"] }));
+    let outside = connect(&node, "lamp", &token).await.expect("valid");
+    outside.try_publish("door/open", "1", 1).await.expect_err("it is not inside");
+    let inside =
+        Client::connect(node.listener("inside"), Options::v5("lamp").login("x", &token)).await;
+    inside.publish("door/open", "1", 1).await;
     node.stop().await;
 }
 

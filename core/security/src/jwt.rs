@@ -83,7 +83,7 @@ impl JwtError {
             }
             Self::Use => "the token's token_use is not security.jwt.token_use",
             Self::UnverifiedEmail => {
-                "the token's email is the user name, and email_verified is false"
+                "the token's email gives the user name or a role, and email_verified is false"
             }
             Self::NoExpiry => "the token has no exp in seconds since 1970",
             Self::Expired => "the token has expired",
@@ -143,31 +143,25 @@ impl Token<'_> {
     }
 
     fn roles(&self, claim: Option<&str>) -> Result<Vec<&str>, JwtError> {
-        let roles = claim.map_or(Some(Vec::new()), |claim| roles_in(&self.claims, claim));
-        let fit = |roles: &Vec<&str>| {
-            roles.len() <= JWT_ROLES_MAX && roles.iter().all(|role| is_name(role))
-        };
-        roles.filter(fit).ok_or(JwtError::Roles)
+        let roles = claim.map_or(Ok(Vec::new()), |claim| roles_in(&self.claims, claim))?;
+        let fit = roles.len() <= JWT_ROLES_MAX && roles.iter().all(|role| is_name(role));
+        fit.then_some(roles).ok_or(JwtError::Roles)
     }
 }
 
-/// The user name in a claim. Many issuers let people enter any address as their `email`, so an unverified one is refused.
+/// The user name in a claim.
 pub fn user_name<'a>(claims: &'a Map<String, Value>, claim: &str) -> Result<&'a str, JwtError> {
-    let is_unverified = |flag: &Value| *flag == false || flag == "false";
-    if claim == "email" && claims.get("email_verified").is_some_and(is_unverified) {
-        return Err(JwtError::UnverifiedEmail);
-    }
-    let name = find(claims, claim).and_then(Value::as_str);
+    let name = verified(claims, claim)?.and_then(Value::as_str);
     name.filter(|name| is_name(name) && !name.starts_with('$')).ok_or(JwtError::Subject)
 }
 
-/// The roles in a claim, which may be missing. `None`: the claim has no form of roles.
-pub fn roles_in<'a>(claims: &'a Map<String, Value>, claim: &str) -> Option<Vec<&'a str>> {
-    let value = find(claims, claim);
+/// The roles in a claim, which may be missing.
+pub fn roles_in<'a>(claims: &'a Map<String, Value>, claim: &str) -> Result<Vec<&'a str>, JwtError> {
+    let value = verified(claims, claim)?;
     let entries = match value {
         // Only scopes are lists within one text (RFC 8693, §4.2). A role "site admin" is not the role "admin".
         Some(Value::String(words)) if matches!(claim, "scope" | "scp") => {
-            return Some(words.split_whitespace().collect());
+            return Ok(words.split_whitespace().collect());
         }
         None | Some(Value::Null) => &[],
         Some(Value::Array(all)) => &all[..],
@@ -182,10 +176,26 @@ pub fn roles_in<'a>(claims: &'a Map<String, Value>, claim: &str) -> Option<Vec<&
             Value::Object(grants) if !grants.is_empty() && grants.values().all(is_grant) => {
                 roles.extend(grants.keys().map(String::as_str));
             }
-            _ => return None,
+            _ => return Err(JwtError::Roles),
         }
     }
-    Some(roles)
+    Ok(roles)
+}
+
+/// A claim that gives a name or a right. Many issuers let people enter any address as their `email`.
+fn verified<'a>(
+    claims: &'a Map<String, Value>,
+    claim: &str,
+) -> Result<Option<&'a Value>, JwtError> {
+    let is_unverified = |flag: &Value| *flag == false || flag == "false";
+    let value = find(claims, claim);
+    if value.is_some()
+        && claim == "email"
+        && claims.get("email_verified").is_some_and(is_unverified)
+    {
+        return Err(JwtError::UnverifiedEmail);
+    }
+    Ok(value)
 }
 
 fn is_grant(value: &Value) -> bool {

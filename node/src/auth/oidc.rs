@@ -227,7 +227,12 @@ impl SignIns {
                 "the provider sends no usable name in security.oidc.user_claim".into(),
             )
         };
-        let values = jwt::roles_in(&claims, &oidc.roles_claim).unwrap_or_default();
+        let values = match jwt::roles_in(&claims, &oidc.roles_claim) {
+            Err(why @ jwt::JwtError::UnverifiedEmail) => {
+                return Err(SignInError::Refused(why.reason().into()));
+            }
+            values => values.unwrap_or_default(),
+        };
         let listed = oidc.admin.iter().chain(&oidc.operator).chain(&oidc.viewer);
         Ok(Person {
             name: oidc::person_name(&claims, name_claim).ok_or_else(nameless)?.to_owned(),

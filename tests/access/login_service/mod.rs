@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::support::api::run;
 use crate::support::client::{BOTH, Client, Options, Will};
-use crate::support::issuer::now_s;
+use crate::support::issuer::{Signer, now_s};
 use crate::support::login_service::Service;
 use crate::support::node::TestNode;
 use crate::support::outpost::user;
@@ -87,6 +87,22 @@ async fn local_accounts_come_first_and_wills_are_checked() {
 
     node.reload(|config| config.security.login_service = None).await;
     root.ended().await;
+    node.stop().await;
+}
+
+#[e2e]
+async fn the_service_decides_about_tokens_of_other_issuers() {
+    let (folder, signer) = (tempfile::tempdir().expect("a folder"), Signer::new("k"));
+    let service = Service::start(|_, _| json!({ "result": "allow" })).await;
+    let node = start(service.keys(Dialect::Emqx)).await;
+    node.reload(|config| config.security.jwt = vec![signer.issuer_in(folder.path())]).await;
+    let with = |token: &str| Options::v5("lamp").login("lamp", token);
+    let forged = Signer::new("k").token("lamp");
+    assert!(Client::try_connect(node.mqtt(), with(&forged)).await.is_err());
+    assert_eq!(service.requests("/user").len(), 0, "a token of the node's issuer is not passed on");
+    Client::connect(node.mqtt(), with(&signer.token_with("lamp", &json!({ "iss": "fleet" }))))
+        .await;
+    assert_eq!(service.requests("/user").len(), 1);
     node.stop().await;
 }
 

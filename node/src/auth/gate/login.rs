@@ -46,7 +46,14 @@ impl NodeGate {
             };
         }
         let user_names = policy.settings.user_names(&origin.listener);
-        if user_names != UserNames::Ignored && self.token_in(policy, credentials).is_some() {
+        // A login service may have given its devices tokens of its own.
+        let is_to_verify = |token| {
+            !self.is_for_service(origin, credentials.username.as_deref())
+                || self.tokens.has_issuer_of(token)
+        };
+        if user_names != UserNames::Ignored
+            && self.token_in(policy, credentials).is_some_and(is_to_verify)
+        {
             return Admission::Slow;
         }
         let anonymous = policy.settings.anonymous.contains(&*origin.listener);

@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use outpost_actors::questions::SERVICE_ROLE;
 use outpost_model::{Meter, Observe};
+use outpost_security::acl::{LISTENER_ROLE, UNVERIFIED_ROLE};
 use outpost_security::api::ApiRole;
 use outpost_security::digest::fingerprint;
 use outpost_security::jwt::{Claims, JwtError, Rules, Token, has_token_form};
@@ -21,6 +22,10 @@ use crate::health::problems::Problems;
 use crate::system::blocking::spawn_blocking;
 use crate::system::clock::CertificateClock;
 use keyring::{Counters, Keyring};
+
+/// The beginnings of the roles in which the node notes facts about a client. With such a role, a token would get the rights
+/// of another listener, or make itself a superuser.
+const OWN_ROLES: [&str; 3] = [LISTENER_ROLE, SERVICE_ROLE, UNVERIFIED_ROLE];
 
 /// The holder of a valid token.
 #[derive(Debug, Clone)]
@@ -86,6 +91,14 @@ impl Tokens {
     /// Whether a password is to be checked as a token. Quick.
     pub fn is_token(&self, password: &[u8]) -> bool {
         has_token_form(password) && !self.is_empty()
+    }
+
+    /// Whether a token names one of the issuers. Nothing is verified.
+    pub fn has_issuer_of(&self, token: &[u8]) -> bool {
+        let issuers = self.issuers();
+        Token::parse(token).is_ok_and(|token| {
+            issuers.iter().any(|issuer| token.issuer() == Some(&issuer.config.issuer))
+        })
     }
 
     /// Blocks while it fetches an unknown key.
@@ -183,8 +196,7 @@ impl Issuer {
     }
 
     fn bearer(&self, mut claims: Claims) -> Bearer {
-        // With such a role a token could make itself a superuser.
-        claims.roles.retain(|role| !role.starts_with(SERVICE_ROLE));
+        claims.roles.retain(|role| !OWN_ROLES.iter().any(|own| role.starts_with(own)));
         Bearer {
             user: format!("{}{}", self.config.user_prefix, claims.subject).into(),
             roles: self.config.roles.iter().cloned().chain(claims.roles).map(Arc::from).collect(),
