@@ -134,6 +134,8 @@ fn ls(api: &Api, json: bool) -> Result<String, Failure> {
 }
 
 fn sink_row(sink: SinkStatus) -> [String; 10] {
+    let skipped = (sink.skipped > 0)
+        .then(|| format!("skipped by the server: {}; their keys exist in the table", sink.skipped));
     let cells = [
         sink.name,
         sink.kind.unwrap_or_default(),
@@ -144,7 +146,7 @@ fn sink_row(sink: SinkStatus) -> [String; 10] {
         sink.dropped.to_string(),
         sink.dead_letters.to_string(),
         sink.dead_letters_dropped.to_string(),
-        sink.cause.unwrap_or_default(),
+        sink.cause.or(skipped).unwrap_or_default(),
     ];
     cells.map(|cell| one_line(&cell))
 }

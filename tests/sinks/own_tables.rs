@@ -5,10 +5,15 @@ use std::net::SocketAddr;
 use super::kills::{Server, each_message_is_stored_once};
 use super::postgres::{Postgres, query_at};
 use super::site::Site;
-use crate::support::outpost::Running;
+use crate::support::outpost::{Running, finish};
 use crate::support::port::free_port;
 use crate::support::tools::tool;
 use crate::support::until;
+
+/// The table of the guide.
+const READINGS: &str = "CREATE TABLE readings (time timestamptz NOT NULL, device text NOT NULL, temp real, UNIQUE (device, time))";
+const COLUMNS: &str =
+    "table = 'readings'\ncolumns = { time = 'time', device = 'topic(2)', temp = 'payload.temp' }\n";
 
 #[e2e(flavor = "current_thread")]
 async fn each_column_gets_its_part_of_the_message_in_its_own_type() {
@@ -54,6 +59,115 @@ async fn each_column_gets_its_part_of_the_message_in_its_own_type() {
         site.dead("cause").await[0].contains("pin=zq47x") && !site.public().await.contains("zq47x")
     );
     site.process.take().expect("it runs").kill_9().await;
+    postgres.stop().await;
+}
+
+/// Two sinks on each of two nodes write equal readings of one device into the table of the guide.
+#[e2e(flavor = "current_thread")]
+async fn each_message_of_a_burst_is_a_row() {
+    let postgres = Postgres::new().await;
+    postgres.query(READINGS).await.expect("created");
+    let keys = postgres.keys(postgres.addr()) + COLUMNS;
+    let keys = format!("{keys}\n[[sink]]\nname = 'second'\ntopics = ['plant/#']\n{keys}");
+    let sites = [Site::start(&keys).await, Site::start(&keys).await];
+    let burst = [("plant/7", &br#"{"temp": 21}"#[..]); 1_500];
+    tokio::join!(sites[0].publish(&burst), sites[1].publish(&burst));
+    for site in &sites {
+        until("both sinks are idle", async || {
+            site.sink("ls").await.is_ok_and(|all| all.matches("idle").count() == 2)
+        })
+        .await;
+    }
+    assert_eq!(postgres.query("SELECT count(*) FROM readings").await.as_deref(), Ok("6000\n"));
+    drop(sites);
+    postgres.stop().await;
+}
+
+#[e2e(flavor = "current_thread")]
+async fn a_row_moves_to_a_free_time_and_its_repeat_finds_it_there() {
+    let postgres = Postgres::new().await;
+    postgres.query(READINGS).await.expect("created");
+    // While the server is away, the messages wait. Each start from a copy of the store then sends them again.
+    let mut site = Site::start(&(postgres.keys(free_port()) + COLUMNS)).await;
+    site.publish(&[("plant/7", &br#"{"temp": 1}"#[..]); 2]).await;
+    site.process.take().expect("it runs").kill_9().await;
+    site.configure(Some(&(postgres.keys(postgres.addr()) + COLUMNS)));
+    let mut send_again = async || {
+        let mut copy = tool("sh");
+        copy.args([
+            "-ec",
+            "[ -d copy ] || cp -a outpost-data copy; rm -r outpost-data; cp -a copy outpost-data",
+        ]);
+        copy.current_dir(site.path(""));
+        assert_eq!(finish(copy).await.code, Some(0));
+        site.restart().await;
+        let sink = site.reaches("idle").await;
+        site.process.take().expect("it runs").kill_9().await;
+        let rows = postgres.query("SELECT count(*) FROM readings WHERE temp = 1").await;
+        (rows.expect("the table"), sink["repeats"].as_u64(), sink["skipped"].as_u64())
+    };
+    assert_eq!(send_again().await, ("2\n".into(), Some(0), Some(0)));
+    postgres
+        .query("UPDATE readings SET temp = 0")
+        .await
+        .expect("other messages have these times now");
+    assert_eq!(send_again().await, ("2\n".into(), Some(0), Some(0)));
+    assert_eq!(send_again().await, ("2\n".into(), Some(2), Some(0)));
+    postgres.stop().await;
+}
+
+#[e2e(flavor = "current_thread")]
+async fn a_table_keeps_the_first_value_and_counts_the_others_or_keeps_the_latest() {
+    let postgres = Postgres::new().await;
+    postgres
+        .query("CREATE TABLE readings (device text, time timestamptz, temp real)")
+        .await
+        .expect("created");
+    let keys = postgres.keys(postgres.addr()) + COLUMNS;
+    let site = Site::start(&format!("{keys}latest_by = ['device']")).await;
+    let readings =
+        |temps: &[u32]| Vec::from_iter(temps.iter().map(|temp| format!(r#"{{"temp": {temp}}}"#)));
+    let publish = async |temps: &[u32]| {
+        let payloads = readings(temps);
+        site.publish(&Vec::from_iter(payloads.iter().map(|one| ("plant/7", one.as_bytes())))).await;
+    };
+    let temp = async || {
+        postgres.query("SELECT temp FROM readings WHERE device = '7'").await.expect("a row")
+    };
+    publish(&[1, 2, 3]).await;
+    site.fails_with("latest_by needs a unique key; run ALTER TABLE").await;
+    postgres.query("ALTER TABLE readings ADD UNIQUE (device)").await.expect("added");
+    site.reaches("idle").await;
+    assert_eq!(temp().await, "3\n");
+    publish(&[4, 5]).await;
+    let sink = site.reaches("idle").await;
+    assert_eq!(
+        (&*temp().await, &sink["delivered"], &sink["skipped"]),
+        ("5\n", &5.into(), &0.into())
+    );
+
+    postgres
+        .query("UPDATE readings SET time = now() + interval '1 hour'")
+        .await
+        .expect("a newer value");
+    publish(&[6]).await;
+    let sink = site.reaches("idle").await;
+    assert_eq!(
+        (&*temp().await, &sink["delivered"], &sink["skipped"]),
+        ("5\n", &5.into(), &1.into())
+    );
+
+    site.reload(Some(&keys)).await;
+    site.publish(&[("plant/8", br#"{"temp": 0}"#)]).await;
+    site.reaches("idle").await;
+    publish(&[7, 8]).await;
+    let sink = site.reaches("idle").await;
+    assert_eq!(
+        (&*temp().await, &sink["delivered"], &sink["skipped"]),
+        ("5\n", &6.into(), &3.into())
+    );
+    assert!(site.sink("ls").await.is_ok_and(|table| table.contains("skipped by the server: 3")));
+    drop(site);
     postgres.stop().await;
 }
 

@@ -18,6 +18,7 @@ pub mod nats;
 mod part;
 pub mod postgres;
 mod record;
+mod sent;
 mod template;
 pub mod webhook;
 
@@ -26,6 +27,7 @@ pub use dead_letter::DeadLetter;
 pub use delivery::{Delivery, Source, Step, TRIES_MAX};
 pub use failure::{Blame, CAUSE_CHARS_MAX, Failure};
 pub use record::Record;
+pub use sent::Sent;
 pub use template::TEMPLATE_VALUE_BYTES_MAX;
 
 /// Passes bytes to every parser and format, for the fuzzer.

@@ -80,7 +80,7 @@ impl<'a> Parts<'a> {
     pub(crate) fn get(&self, part: &Part) -> Option<Found<'a>> {
         let record = self.record;
         Some(Found::Text(match part {
-            // The microseconds come from the message's number, so that a burst has different times.
+            // The microseconds come from the message's number, so that most messages of a burst have different times.
             Part::Time => {
                 let us = record.wall_ms.checked_mul(1_000)?.checked_add(record.seq % 1_000)?;
                 device_time::date(us.checked_mul(1_000)?).into()
@@ -95,12 +95,21 @@ impl<'a> Parts<'a> {
             Part::Level(level) => record.topic.split('/').nth(*level)?.into(),
             Part::Payload => str::from_utf8(without_bom(&record.payload)).ok()?.into(),
             Part::Member(path) => {
-                let member = self.json?.at(path).filter(|member| !member.is_null())?;
+                let member = member_at(self.json?, path).filter(|member| !member.is_null())?;
                 let Some(text) = member.string() else { return Some(Found::Json(member)) };
                 (text != MISSING).then_some(text)?
             }
         }))
     }
+}
+
+/// A key may have dots itself, as `PM2.5` has. Nested keys go first.
+fn member_at<'a>(value: Text<'a>, path: &[String]) -> Option<Text<'a>> {
+    if path.is_empty() {
+        return Some(value);
+    }
+    (1..=path.len())
+        .find_map(|count| member_at(value.at(&[path[..count].join(".")])?, &path[count..]))
 }
 
 impl Found<'_> {

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::dead_letters::DeadLetters;
+use crate::worker::Left;
 use crate::{FEED_PREFIX, Host, Settings};
 
 /// Bytes of messages that a sink holds in memory, and so of a batch. The last message may exceed them. Lower: more
@@ -65,6 +66,7 @@ pub(crate) struct State {
     pub(crate) failures: u64,
     pub(crate) rejected: u64,
     pub(crate) repeats: u64,
+    pub(crate) skipped: u64,
     pub(crate) letters_dropped: u64,
     notices: LimitNotices,
 }
@@ -153,10 +155,10 @@ impl Sink {
         Ok(read.await??.into_iter().map(|(leaf, entry)| record(&entry, leaf)).collect())
     }
 
-    /// Removes messages that the server has accepted.
-    pub(crate) async fn finish(&self, records: &[Record]) -> Result<(), Error> {
+    /// Removes messages that the server has accepted, of which it has `skipped` some.
+    pub(crate) async fn finish(&self, records: &[Record], skipped: u64) -> Result<(), Error> {
         let Some(last) = records.last() else { return Ok(()) };
-        self.state.lock().delivered += records.len() as u64;
+        self.state.lock().delivered += records.len() as u64 - skipped;
         self.acknowledge(last.seq).await?;
         self.dead.remove(records.iter().map(|record| record.seq).collect()).await.map(drop)
     }
@@ -176,24 +178,25 @@ impl Sink {
         Ok(self.host.ask(move |shard, now| shard.ack_feed(&feed, seq, now)).await??)
     }
 
-    pub(crate) fn count_repeats(&self, repeats: u64, kind: Kind) {
-        let mut state = self.state.lock();
-        state.repeats += repeats;
-        if repeats == 0 || !state.notices.admit("repeats", self.host.now().mono_ms) {
-            return;
+    pub(crate) fn count_left(&self, left: Left, kind: Kind) {
+        let (mut state, name, now_ms) = (self.state.lock(), &self.name, self.host.now().mono_ms);
+        state.repeats += left.all;
+        state.skipped += left.skipped;
+        if left.skipped > 0 && state.notices.admit("skipped", now_ms) {
+            warn!(
+                "sink {name}: the server has not stored new messages, because it has rows with their keys (skipped: {}); \
+                 add a column for `id` to the unique key, or keep the latest values with sink.latest_by",
+                state.skipped
+            );
         }
-        if kind == Kind::Kafka {
-            info!(
-                "sink {}: messages that a source has read from a Kafka topic are not written back to that topic \
-                 (repeats: {})",
-                self.name, state.repeats
-            );
-        } else {
-            info!(
-                "sink {}: the server had messages with these keys already, and has kept the earlier ones (repeats: {}); \
-                 that is normal after an outage, and otherwise a sign of a unique key that is too narrow",
-                self.name, state.repeats
-            );
+        if left.all > left.skipped && state.notices.admit("repeats", now_ms) {
+            let what = match kind {
+                Kind::Kafka => {
+                    "messages that a source has read from a Kafka topic are not written back to that topic"
+                }
+                _ => "the server had messages already, which is normal after an outage",
+            };
+            info!("sink {name}: {what} (repeats: {})", state.repeats);
         }
     }
 

@@ -31,6 +31,7 @@ impl Sink {
             failures: state.failures,
             rejected: state.rejected,
             repeats: state.repeats,
+            skipped: state.skipped,
             dropped: feed.dropped,
             dead_letters: letters.sizes.len() as u64,
             dead_letters_retrying: letters.retrying.len() as u64,
@@ -69,6 +70,7 @@ pub fn observe(views: &[SinkStatus], meter: &mut dyn Meter) {
     by_sink("sink.failures_total", |view| view.failures);
     by_sink("sink.rejected_total", |view| view.rejected);
     by_sink("sink.repeats_total", |view| view.repeats);
+    by_sink("sink.skipped_total", |view| view.skipped);
     by_sink("sink.dropped_total", |view| view.dropped);
     by_sink("sink.dead_letters", |view| view.dead_letters);
     by_sink("sink.dead_letters_dropped_total", |view| view.dead_letters_dropped);

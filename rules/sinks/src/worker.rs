@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outpost_actors::shard::FeedError;
-use outpost_sink_formats::{Blame, Delivery, Failure, Kind, Record, Source, Step};
+use outpost_sink_formats::{Blame, Delivery, Failure, Kind, Record, Sent, Source, Step};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
@@ -22,12 +22,26 @@ struct Worker<'a> {
     sink: &'a Sink,
     settings: &'a Settings,
     delivery: Delivery,
-    server: Option<Server>,
+    link: Link,
     /// Read and not yet delivered.
     waiting: Vec<Record>,
     source: Source,
     new_entries: Arc<Notify>,
     changes: watch::Receiver<()>,
+}
+
+#[derive(Default)]
+struct Link {
+    server: Option<Server>,
+    sent: Sent,
+}
+
+/// Messages of an accepted batch that the server has not stored.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Left {
+    pub(crate) all: Repeats,
+    /// Those that were never sent before, and so are lost.
+    pub(crate) skipped: u64,
 }
 
 impl Sink {
@@ -58,7 +72,7 @@ impl Sink {
             settings,
             delivery: Delivery::new(settings.batch_messages_max, pause_ms)
                 .with_dry_probes(settings.target.kind() == Kind::Kafka),
-            server: None,
+            link: Link::default(),
             waiting: Vec::new(),
             source: Source::Queue,
             new_entries: self.host.feed_signal(&self.feed()),
@@ -86,6 +100,7 @@ impl Worker<'_> {
         if !self.waiting.is_empty() {
             return self.deliver().await;
         }
+        self.link.sent.handle_caught_up();
         self.sink.state.lock().blocked = None;
         tokio::select! {
             () = self.new_entries.notified() => {}
@@ -96,15 +111,18 @@ impl Worker<'_> {
 
     async fn deliver(&mut self) -> Result<(), Error> {
         let batch = self.delivery.batch(&self.waiting);
-        let (sent, failure) = match batch {
-            [] => (1, None),
-            _ => (
-                batch.len(),
-                send(self.sink, &mut self.server, self.settings, batch, false).await.err(),
-            ),
+        let (sent, outcome) = match batch {
+            [] => (1, Ok(Left { all: 1, skipped: 0 })),
+            _ => (batch.len(), self.link.send(self.sink, self.settings, batch, false).await),
         };
+        if self.source == Source::Queue && outcome.as_ref().is_ok_and(|left| left.all < sent as u64)
+        {
+            self.link.sent.handle_caught_up();
+        }
+        let skipped = outcome.as_ref().map_or(0, |left| left.skipped);
+        let failure = outcome.err();
         let accepted = failure.as_ref().map_or(sent, |failure| failure.accepted);
-        self.sink.finish(&self.waiting[..accepted]).await?;
+        self.sink.finish(&self.waiting[..accepted], skipped).await?;
         self.waiting.drain(..accepted);
         if let Some(failure) = failure {
             return self.handle_failure(sent - accepted, failure).await;
@@ -129,7 +147,7 @@ impl Worker<'_> {
                 Step::Pause(ms) => self.pause(ms, false).await,
                 Step::Wait(ms) | Step::WaitForWitness(ms) => {
                     // The cause may be a file, such as `headers_file`, which a new connection reads again.
-                    self.server = None;
+                    self.link.server = None;
                     self.report_failure(failure);
                     self.pause(ms, step == Step::WaitForWitness(ms)).await;
                 }
@@ -143,7 +161,7 @@ impl Worker<'_> {
         let probe = match found.first() {
             Some(record) => Some((
                 record.seq,
-                send(self.sink, &mut self.server, self.settings, &found, true).await,
+                self.link.send(self.sink, self.settings, &found, true).await.map(drop),
             )),
             None => None,
         };
@@ -182,37 +200,46 @@ impl Worker<'_> {
     }
 }
 
-async fn send(
-    sink: &Sink,
-    kept: &mut Option<Server>,
-    settings: &Settings,
-    batch: &[Record],
-    is_probe: bool,
-) -> Result<(), Failure> {
-    // The library for Kafka gives each of its steps `timeout_s`, and then names the cause. No record stalls a broker.
-    let (limit, blame) = match settings.target.kind() {
-        Kind::Kafka => (settings.timeout * 4, Blame::Server),
-        _ => (settings.timeout, Blame::Stalled),
-    };
-    let late = |_| Failure::new(blame, format!("no answer in {} s (timeout_s)", limit.as_secs()));
-    let sent = timeout(limit, connect_and_send(kept, settings, batch, is_probe)).await;
-    sent.map_err(late).flatten().map(|repeats| sink.count_repeats(repeats, settings.target.kind()))
-}
-
-/// The connection is kept only when the server has answered about the messages. A new one reads renewed secrets.
-async fn connect_and_send(
-    kept: &mut Option<Server>,
-    settings: &Settings,
-    batch: &[Record],
-    is_probe: bool,
-) -> Result<Repeats, Failure> {
-    let mut server = match kept.take() {
-        Some(server) if server.is_open() => server,
-        _ => Server::connect(settings).await?,
-    };
-    let outcome = server.send(settings, batch, is_probe).await;
-    if outcome.as_ref().err().is_none_or(|failure| failure.blame.is_rejection()) {
-        *kept = Some(server);
+impl Link {
+    async fn send(
+        &mut self,
+        sink: &Sink,
+        settings: &Settings,
+        batch: &[Record],
+        is_probe: bool,
+    ) -> Result<Left, Failure> {
+        // The library for Kafka gives each of its steps `timeout_s`, and then names the cause. No record stalls a broker.
+        let (limit, blame) = match settings.target.kind() {
+            Kind::Kafka => (settings.timeout * 4, Blame::Server),
+            _ => (settings.timeout, Blame::Stalled),
+        };
+        let late =
+            |_| Failure::new(blame, format!("no answer in {} s (timeout_s)", limit.as_secs()));
+        let left = timeout(limit, self.connect_and_send(settings, batch, is_probe))
+            .await
+            .map_err(late)??;
+        sink.count_left(left, settings.target.kind());
+        Ok(left)
     }
-    outcome
+
+    /// The connection is kept only when the server has answered about the messages. A new one reads renewed secrets.
+    async fn connect_and_send(
+        &mut self,
+        settings: &Settings,
+        batch: &[Record],
+        is_probe: bool,
+    ) -> Result<Left, Failure> {
+        let mut server = match self.server.take() {
+            Some(server) if server.is_open() => server,
+            _ => Server::connect(settings).await?,
+        };
+        let earlier = self.sent.handle_batch(batch);
+        let outcome = server.send(settings, batch, earlier, is_probe).await;
+        if outcome.as_ref().err().is_none_or(|failure| failure.blame.is_rejection()) {
+            self.server = Some(server);
+        }
+        // A sink to Kafka leaves out only the messages that it has read from the topic.
+        let known = if settings.target.kind() == Kind::Kafka { batch.len() } else { earlier };
+        outcome.map(|all| Left { all, skipped: all.saturating_sub(known as u64) })
+    }
 }

@@ -73,8 +73,11 @@ answers! {
         pub delivered: u64,
         pub failures: u64,
         pub rejected: u64,
-        /// Delivered messages that the server had already, by their id or by a unique key.
+        /// Messages whose id or unique key the server had already.
         pub repeats: u64,
+        /// Those of the `repeats` that were new messages. The server has not stored them, and they are not `delivered`.
+        #[serde(default)]
+        pub skipped: u64,
         /// Messages that a full queue has dropped.
         pub dropped: u64,
         pub dead_letters: u64,

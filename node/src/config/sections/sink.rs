@@ -67,6 +67,9 @@ section! {
         /// PostgreSQL: the part of the message for each column of your own table, such as
         /// `{ at = "time", device = "topic(2)", temp = "payload.temp" }`. Left out: the sink's columns.
         pub columns: Map<String, Value> = Map::new();
+        /// PostgreSQL: columns with a unique key, such as `["device"]`. Each message replaces the row with the same values in
+        /// these columns. Left out: each message adds a row.
+        pub latest_by: Option<Vec<String>> = None;
         /// NATS: the first tokens of each subject, before the levels of the topic. Left out: `mqtt`.
         pub subject_prefix: Option<String> = None;
         /// Kafka: the topic, which can have parts of the message, such as `plant.${topic(2)}`. The topic must exist. Left

@@ -223,7 +223,15 @@ impl Sink {
                 let wrong =
                     || ("table", format!("{name:?} is no table name; like \"plant.messages\""));
                 let table = postgres::Table::parse(name).ok_or_else(wrong)?;
-                Ok(Target::Postgres(table, self.own_columns().map_err(|why| ("columns", why))?))
+                let columns = self.own_columns().map_err(|why| ("columns", why))?;
+                let columns = match (columns, &self.latest_by) {
+                    (columns, None) => Ok(columns),
+                    (Some(columns), Some(key)) => columns.with_latest_by(key).map(Some),
+                    (None, Some(_)) => {
+                        Err("needs a table with your own columns; set columns".into())
+                    }
+                };
+                Ok(Target::Postgres(table, columns.map_err(|why| ("latest_by", why))?))
             }
             SinkKind::Nats => match self.subject_prefix.as_deref().unwrap_or("mqtt") {
                 prefix if nats::is_prefix(prefix) => Ok(Target::Nats(prefix.to_owned())),
@@ -254,6 +262,7 @@ impl Sink {
             ("credentials_file", self.credentials_file.is_some(), &[Kind::Nats]),
             ("method", self.method.is_some(), &[Kind::Webhook]),
             ("columns", !self.columns.is_empty(), &[Kind::Postgres]),
+            ("latest_by", self.latest_by.is_some(), &[Kind::Postgres]),
             ("body", self.body.is_some(), &[Kind::Webhook]),
             ("confirming_status", self.confirming_status.is_some(), &[Kind::Webhook]),
             ("measurement", self.measurement.is_some(), &[Kind::Influx]),

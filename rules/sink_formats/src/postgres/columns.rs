@@ -5,7 +5,7 @@
 
 use std::io::Write as _;
 
-use super::{NAME_BYTES, Table};
+use super::{NAME_BYTES, Table, quoted};
 use crate::part::{Found, Part, Parts};
 use crate::{Blame, Failure, Record, device_time};
 
@@ -17,11 +17,15 @@ pub const COLUMN_TYPES: &str = "SELECT a.attname::text, base.typname::text, base
 
 /// The part of a message for each column.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OwnColumns(Vec<Column>);
+pub struct OwnColumns {
+    pub(super) all: Vec<Column>,
+    /// The table has one row for each value of these columns. Empty: it has a row for each message.
+    pub(super) latest_by: Vec<String>,
+}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Column {
-    name: String,
+pub(super) struct Column {
+    pub(super) name: String,
     part: Part,
     form: Form,
 }
@@ -49,7 +53,25 @@ impl OwnColumns {
             let part = Part::parse(bare.unwrap_or(part)).map_err(|why| format!("{name}: {why}"))?;
             Ok(Column { name: name.to_owned(), part, form: Form::Text })
         };
-        names.into_iter().map(column).collect::<Result<_, _>>().map(Self)
+        let all = names.into_iter().map(column).collect::<Result<_, _>>()?;
+        Ok(Self { all, latest_by: Vec::new() })
+    }
+
+    /// Makes each message replace the row that has the same values in these columns.
+    pub fn with_latest_by(self, key: &[String]) -> Result<Self, String> {
+        if let Some(unknown) = key.iter().find(|name| !self.has(name)) {
+            return Err(format!("{unknown:?} is not in the sink's columns; add it there"));
+        }
+        Ok(Self { latest_by: key.to_vec(), ..self })
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.all.iter().any(|column| column.name == name)
+    }
+
+    /// The quoted names, each after `prefix`.
+    pub(super) fn list(&self, prefix: &str) -> String {
+        quoted(prefix, self.all.iter().map(|column| &column.name))
     }
 
     /// Takes the rows of [`COLUMN_TYPES`].
@@ -60,7 +82,7 @@ impl OwnColumns {
                 "the table {table} does not exist; create it, because the sink has its own columns"
             )));
         }
-        for Column { name, form, .. } in &mut self.0 {
+        for Column { name, form, .. } in &mut self.all {
             let found = types.iter().find(|[column, ..]| column == name);
             let [_, kind, category] = found.ok_or_else(|| {
                 let all: Vec<_> = types.iter().map(|[column, ..]| column.as_str()).collect();
@@ -79,16 +101,7 @@ impl OwnColumns {
         Ok(self)
     }
 
-    /// Its parameter is the text of [`OwnColumns::rows`]. A unique key of the table makes a repeat harmless.
-    pub fn insert(&self, table: &Table) -> String {
-        let quoted = |column: &Column| format!("\"{}\"", column.name.replace('"', "\"\""));
-        let (names, table) = (self.0.iter().map(quoted).collect::<Vec<_>>().join(", "), &table.0);
-        format!(
-            "INSERT INTO {table} ({names}) SELECT {names} FROM json_populate_recordset(NULL::{table}, $1::json) \
-             ON CONFLICT DO NOTHING"
-        )
-    }
-
+    /// The parameter of an [`Insert`](super::Insert).
     pub fn rows(&self, node: &str, records: &[Record]) -> Result<String, Failure> {
         let mut out = vec![b'['];
         for (index, record) in records.iter().enumerate() {
@@ -103,7 +116,7 @@ impl OwnColumns {
 
     fn write_row(&self, parts: &Parts<'_>, out: &mut Vec<u8>) -> Result<(), String> {
         let (mut wants_payload, mut has_payload) = (false, false);
-        for (index, column) in self.0.iter().enumerate() {
+        for (index, column) in self.all.iter().enumerate() {
             out.push(if index == 0 { b'{' } else { b',' });
             write_text(&column.name, out);
             out.push(b':');
@@ -124,6 +137,11 @@ impl OwnColumns {
 }
 
 impl Column {
+    /// Whether this is a column of times with the message's arrival.
+    pub(super) fn is_arrival(&self) -> bool {
+        self.form == Form::Time && matches!(self.part, Part::Time | Part::TimeMs)
+    }
+
     /// `false`: the message has no value, and nothing was written.
     fn write_value(&self, parts: &Parts<'_>, out: &mut Vec<u8>) -> Result<bool, String> {
         let (name, is_whole) = (&self.name, self.part == Part::Payload);
@@ -202,10 +220,11 @@ mod tests {
 
     #[test]
     fn each_type_gets_its_form() {
-        let payload = r#"{"n": 21.0, "ts": 1700000000, "at": "2024-05-01 12:00", "l": [1, 2], "rh": "undefined"}"#;
+        let payload = r#"{"n": 21.0, "ts": 1700000000, "at": "2024-05-01 12:00", "l": [1, 2], "rh": "undefined", "air": {"PM2.5": 7}}"#;
         for (part, kind, expected) in [
             ("payload.n", "int4", json!("21")),
             ("${payload.n}", "float8", json!("21.0")),
+            ("payload.air.PM2.5", "int4", json!("7")),
             ("payload.ts", "timestamptz", json!("2023-11-14T22:13:20Z")),
             ("payload.at", "timestamp", json!("2024-05-01 12:00")),
             ("payload.l", "_int4", json!([1, 2])),
@@ -241,7 +260,7 @@ mod tests {
     fn names_are_quoted_and_must_exist() {
         let table = Table::parse("t").expect("valid");
         let columns = OwnColumns::new([("a\"); --", "topic")]).expect("valid");
-        assert!(columns.insert(&table).starts_with(r#"INSERT INTO "t" ("a""); --") SELECT"#));
+        assert_eq!(columns.list("t."), r#"t."a""); --""#);
         let missing = columns.with_types(&table, &[["a", "text", "S"].map(String::from)]);
         assert!(missing.is_err_and(|failure| failure.cause.ends_with("it has a")));
         for part in ["topic(0)", "payload.", "payload.a[0]", "temp"] {

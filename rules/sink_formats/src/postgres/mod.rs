@@ -1,9 +1,11 @@
 //! Messages as rows of PostgreSQL. Their content is always a parameter, never a part of a statement.
 
 mod columns;
+mod insert;
 mod url;
 
 pub use self::columns::{COLUMN_TYPES, OwnColumns};
+pub use self::insert::{Insert, PLACE_REPEATS, PLACE_ROWS, UNIQUE_KEYS, UniqueKey};
 pub use self::url::{Host, TlsMode, Url};
 use crate::address::is_word;
 use crate::{Blame, Failure, Record};
@@ -124,6 +126,12 @@ pub fn failure(state: &str, message: &str, detail: &str) -> Failure {
         _ => format!("SQLSTATE {state}"),
     };
     Failure::new(blame, cause).with_detail(format_args!("{message} {detail}"))
+}
+
+/// A list of column names, each after `prefix`.
+fn quoted<'a>(prefix: &str, names: impl IntoIterator<Item = &'a String>) -> String {
+    let one = |name: &String| format!("{prefix}\"{}\"", name.replace('"', "\"\""));
+    names.into_iter().map(one).collect::<Vec<_>>().join(", ")
 }
 
 fn has_nul(json: &str) -> bool {

@@ -77,11 +77,13 @@ impl Server {
     }
 
     /// Succeeds when the server has accepted all messages. A probe for Kafka is only checked, to keep the order.
-    #[cfg_attr(not(feature = "kafka"), allow(unused_variables))]
+    /// The first `earlier` messages may have been sent before.
+    #[cfg_attr(not(all(feature = "kafka", feature = "sink-clients")), allow(unused_variables))]
     pub(crate) async fn send(
         &mut self,
         settings: &Settings,
         batch: &[Record],
+        earlier: usize,
         is_probe: bool,
     ) -> Result<Repeats, Failure> {
         let node = &*settings.node;
@@ -98,7 +100,7 @@ impl Server {
                 }
             },
             #[cfg(feature = "sink-clients")]
-            Self::Postgres(database) => database.insert(node, batch).await,
+            Self::Postgres(database) => database.insert(node, batch, earlier).await,
             #[cfg(feature = "sink-clients")]
             Self::Nats(stream) => stream.publish(node, batch).await,
             #[cfg(feature = "kafka")]

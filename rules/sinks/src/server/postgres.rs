@@ -4,8 +4,8 @@ use std::future::poll_fn;
 use std::time::Duration;
 
 use outpost_sink_formats::postgres::{
-    self, APPLY_SETTINGS, COLUMN_TYPES, Columns, Host, IS_READ_ONLY, MAKE_DURABLE, OwnColumns,
-    TRY_JSONB, Table, TlsMode, Url,
+    self, APPLY_SETTINGS, COLUMN_TYPES, Columns, Host, IS_READ_ONLY, Insert, MAKE_DURABLE,
+    OwnColumns, PLACE_REPEATS, PLACE_ROWS, TRY_JSONB, Table, TlsMode, UNIQUE_KEYS, UniqueKey, Url,
 };
 use outpost_sink_formats::{Blame, Failure, Record};
 use outpost_system::dial::Dialer;
@@ -14,6 +14,7 @@ use tokio::net::UnixStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_postgres::config::{ChannelBinding, SslMode};
+use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Config, Error, Row};
 
@@ -25,9 +26,9 @@ type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
 pub(crate) struct Database {
     session: Session,
-    insert: String,
+    table: Table,
     /// `None`: the table has the sink's columns.
-    own_columns: Option<OwnColumns>,
+    own: Option<(OwnColumns, Insert)>,
 }
 
 struct Session {
@@ -56,25 +57,66 @@ impl Database {
                 let created = session.transaction(session.client.batch_execute(&create)).await;
                 created.map_err(unavailable)?;
             }
-            return Ok(Self { session, insert: table.insert(), own_columns: None });
+            return Ok(Self { session, table: table.clone(), own: None });
         };
         let columns = columns.clone().with_types(table, &types)?;
-        Ok(Self { session, insert: columns.insert(table), own_columns: Some(columns) })
+        let keys = session.unique_keys(table).await.map_err(unavailable)?;
+        let insert = Insert::new(table, &columns, &keys)?;
+        Ok(Self { session, table: table.clone(), own: Some((columns, insert)) })
     }
 
     pub(super) fn is_open(&self) -> bool {
         !self.session.client.is_closed()
     }
 
-    pub(super) async fn insert(&self, node: &str, batch: &[Record]) -> Result<Repeats, Failure> {
-        let inserted = match &self.own_columns {
-            Some(columns) => {
-                let rows = columns.rows(node, batch)?;
-                self.commit(&[(&rows, Type::TEXT)]).await?
-            }
-            None => self.insert_whole(node, batch).await?,
+    /// The first `earlier` messages may have been sent before.
+    pub(super) async fn insert(
+        &self,
+        node: &str,
+        batch: &[Record],
+        earlier: usize,
+    ) -> Result<Repeats, Failure> {
+        let missing = |inserted| (batch.len() as u64).saturating_sub(inserted);
+        let Some((columns, insert)) = &self.own else {
+            return self.insert_whole(node, batch).await.map(missing);
         };
-        Ok((batch.len() as u64).saturating_sub(inserted))
+        let rows = columns.rows(node, batch)?;
+        let parameters: [Parameter<'_>; 1] = [(&rows, Type::TEXT)];
+        let is = |error: &Error, state: SqlState| error.code() == Some(&state);
+        // Two writers of one key can wait for each other. The server then rolls one back, whose messages are still new.
+        // `timeout_s` ends the loop.
+        loop {
+            let repeats = match insert {
+                Insert::Skipping(statement) => {
+                    self.commit(statement, &parameters).await.map(missing)
+                }
+                Insert::Latest(statement) => self.commit(statement, &parameters).await,
+                Insert::Timed { plain, place } => match self.commit(plain, &parameters).await {
+                    Err(error) if is(&error, SqlState::UNIQUE_VIOLATION) => {
+                        self.place(place, &rows, earlier).await
+                    }
+                    outcome => outcome.map(missing),
+                },
+            };
+            if !repeats.as_ref().is_err_and(|error| is(error, SqlState::T_R_DEADLOCK_DETECTED)) {
+                return repeats.map_err(failure_of);
+            }
+        }
+    }
+
+    async fn place(&self, block: &str, rows: &str, earlier: usize) -> Result<Repeats, Error> {
+        let (client, earlier) = (&self.session.client, earlier.to_string());
+        let parameters: [Parameter<'_>; 2] = [(&rows, Type::TEXT), (&earlier, Type::TEXT)];
+        let statements = async {
+            let (passed, placed, repeats) = tokio::join!(
+                biased;
+                client.execute_typed(PLACE_ROWS, &parameters),
+                client.batch_execute(block),
+                client.execute_typed(PLACE_REPEATS, &[]),
+            );
+            passed.and(placed).and(repeats)
+        };
+        self.session.transaction(statements).await
     }
 
     /// A payload that this server's `jsonb` cannot hold goes into `raw`.
@@ -105,13 +147,12 @@ impl Database {
             (&columns.payload, Type::TEXT_ARRAY),
             (&columns.raw, Type::BYTEA_ARRAY),
         ];
-        self.commit(&parameters).await
+        self.commit(&self.table.insert(), &parameters).await.map_err(failure_of)
     }
 
-    /// Returns the number of new rows.
-    async fn commit(&self, parameters: &[Parameter<'_>]) -> Result<u64, Failure> {
-        let insert = self.session.client.execute_typed(&self.insert, parameters);
-        self.session.transaction(insert).await.map_err(failure_of)
+    /// Returns the statement's number of rows.
+    async fn commit(&self, statement: &str, parameters: &[Parameter<'_>]) -> Result<u64, Error> {
+        self.session.transaction(self.session.client.execute_typed(statement, parameters)).await
     }
 }
 
@@ -194,6 +235,21 @@ impl Session {
             Ok([row.try_get(0)?, row.try_get(1)?, row.try_get(2)?])
         };
         rows.iter().map(texts).collect()
+    }
+
+    async fn unique_keys(&self, table: &Table) -> Result<Vec<UniqueKey>, Error> {
+        let name = table.quoted();
+        let parameters: [Parameter<'_>; 1] = [(&name, Type::TEXT)];
+        let rows = self.transaction(self.client.query_typed(UNIQUE_KEYS, &parameters)).await?;
+        let key = |row: &Row| {
+            Ok(UniqueKey {
+                columns: row.try_get(0)?,
+                exact_times: row.try_get(1)?,
+                is_plain: row.try_get(2)?,
+                is_readable: row.try_get(3)?,
+            })
+        };
+        rows.iter().map(key).collect()
     }
 
     /// All statements are sent at once and in order, so they take one round trip. After an error, COMMIT rolls back.

@@ -1,0 +1,154 @@
+//! The statements that store a batch in a table with the user's own columns. The table's unique keys choose them.
+
+use super::{OwnColumns, Table, quoted};
+use crate::Failure;
+
+/// Milliseconds by which a row's time may be later than its arrival, because other rows have the earlier times. A row that
+/// needs more becomes a dead letter (`outpost_sink_rejected_total`). Higher: such a row takes longer.
+const SHIFT_MS_MAX: u32 = 1_000;
+
+/// A row for each unique index and exclusion constraint of the table `$1`, with the fields of [`UniqueKey`].
+pub const UNIQUE_KEYS: &str = "SELECT coalesce(array_agg(a.attname::text) FILTER (WHERE a.attname IS NOT NULL), '{}'), \
+    coalesce(array_agg(a.attname::text) FILTER (WHERE a.atttypmod IN (-1, 6) \
+        AND a.atttypid IN ('timestamptz'::regtype, 'timestamp'::regtype)), '{}'), \
+    bool_and(a.attname IS NOT NULL AND i.indisunique), bool_and(has_table_privilege(i.indrelid, 'SELECT')) \
+    FROM pg_index i CROSS JOIN unnest((i.indkey::int2[])[0:i.indnkeyatts - 1]) AS part (number) \
+    LEFT JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = part.number \
+    WHERE i.indrelid = to_regclass($1) AND (i.indisunique OR i.indisexclusion) GROUP BY i.indexrelid";
+
+/// Passes the rows, and the number of first rows that may be repeats, to the block of [`Insert::Timed`]. A block has no
+/// parameters.
+pub const PLACE_ROWS: &str =
+    "SELECT set_config('outpost.rows', $1, true) IS NULL, set_config('outpost.earlier', $2, true)";
+
+/// Has a row for each repeat that the block has found.
+pub const PLACE_REPEATS: &str =
+    "SELECT FROM generate_series(1, current_setting('outpost.repeats')::int)";
+
+#[derive(Debug, Clone)]
+pub struct UniqueKey {
+    pub columns: Vec<String>,
+    /// Those of the columns that hold a time with microseconds.
+    pub exact_times: Vec<String>,
+    /// The key has no expression, and is no exclusion constraint.
+    pub is_plain: bool,
+    /// The user may read the table.
+    pub is_readable: bool,
+}
+
+/// The parameter of each statement is the text of [`OwnColumns::rows`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Insert {
+    /// Skips a row whose key exists, and counts the stored rows.
+    Skipping(String),
+    /// The key has the arrival, which several messages can share. `plain` fails if any key exists. The block `place` then
+    /// stores the rows one by one, and moves a new row to a free time.
+    Timed { plain: String, place: String },
+    /// Replaces rows, and counts the keys for which the table had a later message.
+    Latest(String),
+}
+
+impl Insert {
+    /// `columns` has its types.
+    pub fn new(table: &Table, columns: &OwnColumns, keys: &[UniqueKey]) -> Result<Self, Failure> {
+        let (table, names) = (table.quoted(), columns.list(""));
+        if !columns.latest_by.is_empty() {
+            return latest(table, columns, keys).map(Self::Latest);
+        }
+        let plain = format!(
+            "INSERT INTO {table} ({names}) SELECT {names} FROM json_populate_recordset(NULL::{table}, $1::json)"
+        );
+        // A key of other columns, such as a serial number, never has a conflict.
+        let is_filled =
+            |key: &&UniqueKey| !key.is_plain || key.columns.iter().any(|name| columns.has(name));
+        let keys: Vec<_> = keys.iter().filter(is_filled).collect();
+        let mut arrivals = columns.all.iter().filter(|column| column.is_arrival());
+        let time = arrivals.find(|time| {
+            keys.iter().all(|key| key.is_plain && key.exact_times.contains(&time.name))
+        });
+        Ok(match (time, keys.first()) {
+            (Some(time), Some(key)) => {
+                Self::Timed { place: place(table, columns, key, &time.name), plain }
+            }
+            _ => Self::Skipping(plain + " ON CONFLICT DO NOTHING"),
+        })
+    }
+}
+
+/// A row that has been sent before meets its earlier copy on the same way, one millisecond after the other. Each row of
+/// the table stands for one message only, so that equal readings of a burst all get a row.
+fn place(table: &str, columns: &OwnColumns, key: &UniqueKey, time: &String) -> String {
+    let (names, values, stored) =
+        (columns.list(""), columns.list("fresh."), columns.list("stored."));
+    let filled = || key.columns.iter().filter(|name| columns.has(name));
+    let (fresh_key, stored_key) = (quoted("fresh.", filled()), quoted("stored.", filled()));
+    let time = quoted("fresh.", [time]);
+    // As text, because types such as `json` and `point` have no equality.
+    let is_equal = if key.is_readable {
+        format!(
+            "EXISTS (SELECT FROM {table} AS stored WHERE ROW({stored_key}) = ROW({fresh_key}) \
+             AND ROW({stored})::text = ROW({values})::text)"
+        )
+    } else {
+        "true".into()
+    };
+    let block = format!(
+        "#variable_conflict use_variable
+        DECLARE
+            fresh record;
+            earlier int := current_setting('outpost.earlier');
+            repeats int := 0;
+            claimed text[] := '{{}}';
+        BEGIN
+            FOR fresh IN SELECT * FROM json_populate_recordset(NULL::{table}, current_setting('outpost.rows')::json) LOOP
+                FOR shift IN 0..{SHIFT_MS_MAX} LOOP
+                    BEGIN
+                        INSERT INTO {table} ({names}) VALUES ({values});
+                        EXIT;
+                    EXCEPTION WHEN unique_violation THEN
+                        IF earlier > 0 AND ROW({fresh_key})::text <> ALL (claimed) AND {is_equal} THEN
+                            repeats := repeats + 1;
+                            EXIT;
+                        ELSIF shift = {SHIFT_MS_MAX} THEN
+                            RAISE;
+                        END IF;
+                        {time} := {time} + interval '1 millisecond';
+                    END;
+                END LOOP;
+                claimed := claimed || ROW({fresh_key})::text;
+                earlier := earlier - 1;
+            END LOOP;
+            PERFORM set_config('outpost.repeats', repeats::text, true);
+        END"
+    );
+    format!("DO E'{}'", block.replace('\\', r"\\").replace('\'', "''"))
+}
+
+/// Of several rows of a batch with one key, only the last is stored, because a statement can change a row only once.
+fn latest(table: &str, columns: &OwnColumns, keys: &[UniqueKey]) -> Result<String, Failure> {
+    let wanted = &columns.latest_by;
+    let (key, names, values) = (quoted("", wanted), columns.list(""), columns.list("fresh."));
+    let is_it = |key: &UniqueKey| {
+        key.columns.len() == wanted.len() && wanted.iter().all(|name| key.columns.contains(name))
+    };
+    if !keys.iter().any(is_it) {
+        return Err(Failure::unavailable(format!(
+            "latest_by needs a unique key; run ALTER TABLE {table} ADD UNIQUE ({key})"
+        )));
+    }
+    // The microseconds come from the id, and have no order.
+    let is_later =
+        columns.all.iter().find(|column| column.is_arrival()).map_or("true".into(), |time| {
+            let [new, old] = ["excluded.", "stored."].map(|row| quoted(row, [&time.name]));
+            format!("{old} IS NULL OR {new} >= date_trunc('milliseconds', {old})")
+        });
+    let (fresh_key, replacements) = (quoted("fresh.", wanted), columns.list("excluded."));
+    Ok(format!(
+        "WITH outpost_batch AS (SELECT DISTINCT ON ({fresh_key}) {values} \
+            FROM json_array_elements($1::json) WITH ORDINALITY AS item (value, number), \
+            json_populate_record(NULL::{table}, item.value) AS fresh ORDER BY {fresh_key}, item.number DESC), \
+         outpost_written AS (INSERT INTO {table} AS stored ({names}) TABLE outpost_batch \
+            ON CONFLICT ({key}) DO UPDATE SET ({names}) = ROW({replacements}) WHERE {is_later} RETURNING 1) \
+         SELECT FROM outpost_batch OFFSET (SELECT count(*) FROM outpost_written)"
+    ))
+}
