@@ -73,11 +73,8 @@ async fn a_token_cannot_claim_the_rights_of_another_listener() {
     let (folder, signer) = (tempfile::tempdir().expect("a folder"), Signer::new("k"));
     let configure = |config: &mut Config| {
         trusting(signer.issuer_in(folder.path()))(config);
-        let inside = Listener {
-            name: "inside".into(),
-            bind: Some(free_port()),
-            ..Listener::default()
-        };
+        let inside =
+            Listener { name: "inside".into(), bind: Some(free_port()), ..Listener::default() };
         config.listener.push(inside);
         let listeners = Some(vec!["inside".into()]);
         config.security.acl.push(Acl { filter: "door/#".into(), listeners, ..Acl::default() });

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use super::kafka_cluster::Cluster;
 use super::site::Site;
 use crate::support::client::{Client, Options};
-use crate::support::outpost::outpost_in;
+use crate::support::issuer::now_s;
+use crate::support::outpost::{command, finish, outpost_in};
 use crate::support::{http, until};
 
 /// The numbers of two requests of Kafka.
@@ -178,6 +179,39 @@ fn each_mistake_has_its_key_and_a_remedy() {
         std::fs::write(&file, text).expect("writable");
         let error = Config::load(&Sources::file(&file)).expect_err(expected).to_string();
         assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[e2e(flavor = "current_thread")]
+async fn an_old_record_switches_no_relay_directly_or_through_a_rule() {
+    let mut kafka = Cluster::start(None).await;
+    kafka.create("orders", 1).await;
+    let relay = "[[hardware.device]]\nname = 'gate'\ndriver = 'relay'\nboard = 'simulated'\nline = 3\ncommand_expiry_s = 600\n";
+    let site = Site::with_sections(&format!("{relay}{}", source(&kafka, "${key}"))).await;
+    let mut rule = command();
+    rule.args(["rule", "add", "gate", "--sql", r#"SELECT payload FROM "wish""#]);
+    rule.args(["--publish", "hw/gate/set", "--payload", "${payload}"]).current_dir(site.path(""));
+    let added = finish(rule).await;
+    assert_eq!(added.code, Some(0), "{added:?}");
+    let mut watcher = Client::connect(site.mqtt, Options::v5("watcher")).await;
+    watcher.subscribe("hw/gate/state", 1).await;
+    assert_eq!(watcher.next().await.payload, "off");
+    watcher.subscribe("hw/gate/error", 1).await;
+
+    let (now_ms, day_ms) = (now_s() * 1_000, 86_400_000);
+    let sink_time = json!({ "outpost-time-ms": (now_ms - day_ms).to_string() });
+    for record in [
+        json!({ "key": "hw/gate/set", "value": "on", "timestamp": now_ms - day_ms }),
+        json!({ "key": "hw/gate/set", "value": "on", "timestamp": now_ms + day_ms }),
+        json!({ "key": "hw/gate/set", "value": "on", "headers": sink_time }),
+        json!({ "key": "wish", "value": "on", "timestamp": now_ms - day_ms }),
+    ] {
+        kafka.write("orders", json!([record])).await;
+        assert_eq!(watcher.next().await.topic, "hw/gate/error", "{record}");
+    }
+    for (key, value) in [("hw/gate/set", "on"), ("wish", "off")] {
+        kafka.write("orders", json!([{ "key": key, "value": value }])).await;
+        assert_eq!(watcher.next_text().await, ("hw/gate/state".into(), value.into()));
     }
 }
 

@@ -26,7 +26,7 @@ const AGES_KEY: &[u8] = b"ages";
 const EQUAL_MS: u64 = 2_000;
 
 /// Entries whose stamps are further in the future than this are refused, milliseconds.
-const CLOCK_AHEAD_MS_MAX: u64 = 60_000;
+pub(crate) const CLOCK_AHEAD_MS_MAX: u64 = 60_000;
 
 /// The driver's own clocks come in as [`Now`].
 pub(crate) struct Clocks {

@@ -6,16 +6,27 @@
 use bytes::Bytes;
 use outpost_bridge::age;
 use outpost_flow::Pressure;
-use outpost_model::Now;
+use outpost_model::{Message, Now};
 use outpost_mqtt::packet::Publish;
 use outpost_store::Space;
 
 use super::FeedEntry;
 use crate::reserved::OF_DEVICE;
 use crate::rules::ResultOrigin;
+use crate::shard::clocks::CLOCK_AHEAD_MS_MAX;
 use crate::shard::routing::channel::Recipient;
 use crate::shard::routing::publish::Audience;
 use crate::shard::{LocalPublish, Shard};
+
+impl LocalPublish {
+    /// Gives a rule's result the age that its cause had on arrival, for example from a wait in Kafka or behind a bridge.
+    pub fn inherit_age(&mut self, cause: &Message) {
+        let age_ms = age::earlier_ms(cause.properties.as_deref());
+        if age_ms > 0 {
+            age::set(self.properties.get_or_insert_default(), age_ms, "");
+        }
+    }
+}
 
 impl Shard {
     /// Publishes a result.
@@ -44,17 +55,24 @@ impl Shard {
         routed.map_err(|_| "the retained messages are at their limit (limits.retained_max)")
     }
 
-    /// Publishes a message that a reader has fetched from outside the node. The message counts as new.
+    /// Publishes a message that a reader has fetched from outside the node. The message counts as new for expiry and in
+    /// feeds. A command is as old as `written_ms`, its time in milliseconds since 1970 at the other server.
     ///
     /// # Errors
     /// The reason; the message was not published.
     pub fn publish_input(
         &mut self,
-        local: LocalPublish,
+        mut local: LocalPublish,
         lineage: Bytes,
+        written_ms: Option<u64>,
         now: Now,
     ) -> Result<(), &'static str> {
         self.set_now(now);
+        // On any topic, because a rule may make a command of the message.
+        let written_ms =
+            written_ms.filter(|ms| *ms <= self.wall_ms().saturating_add(CLOCK_AHEAD_MS_MAX));
+        let age_ms = written_ms.map_or(age::UNKNOWN, |ms| self.wall_ms().saturating_sub(ms));
+        age::set(local.properties.get_or_insert_default(), age_ms, "");
         self.publish_result(
             local,
             ResultOrigin { lineage, wall_ms: self.wall_ms(), source: None },

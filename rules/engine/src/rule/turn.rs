@@ -195,7 +195,8 @@ impl Turn<'_, '_> {
             self.keep_aside(entry, cause);
             return true;
         }
-        let judgement = self.round.judge.event(self.program, &mut self.rule.state, &event);
+        let mut judgement = self.round.judge.event(self.program, &mut self.rule.state, &event);
+        judgement.outputs.iter_mut().for_each(|output| output.message.inherit_age(&entry.message));
         if let Err(Fault::Unavailable(cause)) = judgement.verdict {
             self.rule.obstacle = Some(cause);
             return false;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use outpost_model::topic::check_name;
 
-use super::{ID_HEADER, TOPIC_HEADER, TopicId, VIA_HEADER, Via};
+use super::{ID_HEADER, TIME_HEADER, TOPIC_HEADER, TopicId, VIA_HEADER, Via};
 use crate::part::{Part, Parts};
 use crate::template::pieces;
 use crate::{Record, TEMPLATE_VALUE_BYTES_MAX};
@@ -17,6 +17,8 @@ pub struct Incoming<'a> {
     pub topic: &'a str,
     pub partition: i32,
     pub offset: i64,
+    /// Milliseconds since 1970. Negative: the record has no time.
+    pub timestamp: i64,
     pub key: Option<&'a [u8]>,
     /// Empty for a tombstone.
     pub value: Bytes,
@@ -31,6 +33,8 @@ pub struct Mapped {
     /// The node whose sink has written the record for a message on this same MQTT topic. The subscribers of that
     /// node's cluster have had the message already.
     pub echo_of: Option<String>,
+    /// The record's time, or the earlier arrival of its message at a sink. `None`: the record has no time.
+    pub written_ms: Option<u64>,
 }
 
 /// The reason why a record gives no message.
@@ -95,7 +99,9 @@ impl Mapping {
         }
         let id = record.header(ID_HEADER).filter(|_| record.header(TOPIC_HEADER) == Some(&topic));
         let echo_of = id.and_then(|id| id.split_once(':')).map(|(node, _)| node.to_owned());
-        Ok(Mapped { topic, via, echo_of })
+        let arrived_ms = record.header(TIME_HEADER).and_then(|text| text.parse().ok());
+        let written_ms = u64::try_from(record.timestamp).ok().into_iter().chain(arrived_ms).min();
+        Ok(Mapped { topic, via, echo_of, written_ms })
     }
 
     fn topic(&self, record: &Incoming<'_>) -> Result<String, String> {

@@ -66,7 +66,15 @@ pub(crate) fn exercise(bytes: &[u8], record: &crate::Record) {
         .map(|route| route.outgoing("n", record));
     let (key, value) = (Some(bytes), record.payload.clone());
     let headers = [(VIA_HEADER.to_owned(), Some(value.clone()))];
-    let incoming = Incoming { topic: "t", partition: 0, offset: 0, key, value, headers: &headers };
+    let incoming = Incoming {
+        topic: "t",
+        partition: 0,
+        offset: 0,
+        timestamp: 0,
+        key,
+        value,
+        headers: &headers,
+    };
     for template in [&*record.topic, "${key}"] {
         let _ = Mapping::new(template, 1_000).map(|mapping| mapping.map(&incoming, &[0; 16]));
     }

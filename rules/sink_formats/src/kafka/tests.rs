@@ -222,7 +222,7 @@ fn incoming<'a>(
     headers: &'a [(String, Option<Bytes>)],
 ) -> Incoming<'a> {
     let value = value.to_owned().into();
-    Incoming { topic: "orders", partition: 2, offset: 17, key, value, headers }
+    Incoming { topic: "orders", partition: 2, offset: 17, timestamp: 5_000, key, value, headers }
 }
 
 fn map(template: &str, record: &Incoming<'_>) -> Result<Mapped, Skip> {

@@ -87,6 +87,7 @@ impl Chunk {
                 topic: &record.topic,
                 partition: record.partition,
                 offset: record.offset,
+                timestamp: record.timestamp,
                 key: record.key.as_deref(),
                 value: payload.clone(),
                 headers: &record.headers,
@@ -143,7 +144,7 @@ impl Row {
 }
 
 fn publish(shard: &mut Shard, item: &Item, manner: Manner, now: Now) -> Result<(), Skip> {
-    let Mapped { topic, via, echo_of } = item.mapped.as_ref().map_err(Skip::clone)?;
+    let Mapped { topic, via, echo_of, written_ms } = item.mapped.as_ref().map_err(Skip::clone)?;
     let writer = echo_of.as_deref().map(NodeId::from_name);
     if writer.is_some_and(|writer| writer == manner.node || shard.was_peer(writer)) {
         return Err(Skip::Loop);
@@ -158,6 +159,6 @@ fn publish(shard: &mut Shard, item: &Item, manner: Manner, now: Now) -> Result<(
         ..LocalPublish::new(topic.as_str(), item.payload.clone())
     };
     shard
-        .publish_input(message, via.lineage().into(), now)
+        .publish_input(message, via.lineage().into(), *written_ms, now)
         .map_err(|why| Skip::Unusable(why.into()))
 }
