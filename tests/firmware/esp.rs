@@ -202,3 +202,33 @@ async fn esphome_reads_the_manifest_or_the_md5_and_then_the_image() {
     target_in(api, "succeeded").await;
     bench.node.stop().await;
 }
+
+#[e2e]
+async fn a_plus_sign_is_part_of_a_version_and_a_commit_hash_has_no_order() {
+    let bench = Bench::new().await;
+    let (api, (_, login)) = (bench.node.http(), bench.add("lamp").await);
+    let ask = async |version: &str| {
+        exchange(api, &format!("GET /ota/lamp?version={version} HTTP/1.0"), &login).await.status
+    };
+    assert_eq!(ask("7c41d0e").await, 304);
+    bench.start().await;
+    assert_eq!(ask("7c41d0e").await, 304);
+    let skipped = bench.operator.ok(api, "outpost rollout status os --devices skipped").await;
+    assert!(skipped.contains("commit hash") && skipped.contains("--device"), "{skipped}");
+
+    let named = "outpost firmware add app.bin --name os --version 3.0+7 --sign alice.key
+        outpost rollout start os@3.0+7 --name named --soak 0 --device lamp";
+    bench.operator.ok(api, named).await;
+    assert_eq!(ask("7c41d0e").await, 200);
+    assert_eq!(ask("3.0+7").await, 304);
+    until("the version is the release's", async || {
+        ask("3.0+7").await;
+        bench
+            .operator
+            .ok(api, "outpost rollout status named --devices succeeded")
+            .await
+            .contains("lamp")
+    })
+    .await;
+    bench.node.stop().await;
+}

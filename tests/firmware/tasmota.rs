@@ -7,6 +7,7 @@ use super::esp::{arduino, exchange};
 use super::hawkbit::{target, target_in};
 use crate::support::client::{Client, Options};
 use crate::support::node::TestNode;
+use crate::support::until;
 
 struct Plug {
     client: Client,
@@ -30,6 +31,9 @@ impl Plug {
         let (topic, payload) = self.client.next_text().await;
         let (command, version) = (topic.rsplit('/').next().unwrap().to_owned(), self.version);
         let (name, answer) = match (&*command, &*payload) {
+            ("Status", "2") if version.contains("release-minimal") => {
+                ("RESULT", r#"{"Command":"Unknown"}"#.to_owned())
+            }
             ("Status", "2") => (
                 "STATUS2",
                 format!(r#"{{"StatusFWR":{{"Version":"{version}","Hardware":"ESP8266EX"}}}}"#),
@@ -106,5 +110,49 @@ async fn tasmota_is_updated_through_its_minimal_image_and_gets_no_other_release(
     assert_eq!(target(api).await["details"]["downloads"], "1");
     let guessed = format!("GET /tasmota/{}/tasmota.bin HTTP/1.0", "0".repeat(32));
     assert_eq!(exchange(api, &guessed, "").await.status, 401);
+    node.stop().await;
+}
+
+#[e2e]
+async fn an_old_plug_takes_each_step_and_a_failure_on_the_minimal_image_does_not_strand_it() {
+    let operator = Operator::new().await;
+    let node = operator.node().await;
+    let api = node.http();
+    let mut plug = Plug::boot(&node, "8.5.1(tasmota)").await;
+    node.reload(|config| {
+        config.firmware.tasmota_topic = Some("%prefix%/%topic%/".into());
+        config.firmware.url = Some(format!("http://{api}"));
+    })
+    .await;
+    plug.answer_until("Status").await;
+    let add = "printf whole >tasmota.bin.gz; printf small >tasmota-minimal.bin.gz
+        outpost firmware add tasmota*.gz --name tasmota --version 14.3.0 --sign alice.key
+        outpost firmware add tasmota*.gz --name tasmota --version 9.1.0 --sign alice.key
+        outpost rollout start tasmota@14.3.0 --name far";
+    operator.ok(api, add).await;
+    until("the plug is skipped", async || {
+        operator
+            .ok(api, "outpost rollout status far --devices skipped")
+            .await
+            .contains("version 9.1.0 first")
+    })
+    .await;
+    operator.ok(api, "outpost rollout start tasmota@9.1.0 --name os --soak 0").await;
+    let url = plug.answer_until("OtaUrl").await;
+    plug.answer_until("Upgrade").await;
+    let path = url.strip_prefix(&format!("http://{api}")).expect("the node's address");
+    plug.flash(api, &path.replace("tasmota.bin", "tasmota-minimal.bin"), "small").await;
+
+    let mut plug = Plug::boot(&node, "9.1.0(release-minimal)").await;
+    for _after in ["LWT", "INFO1"] {
+        plug.answer_until("Status").await;
+    }
+    plug.client.publish("stat/plug/UPGRADE", r#"{"Upgrade":"Failed HTTP error"}"#, 1).await;
+    plug.answer_until("OtaUrl").await;
+    plug.answer_until("Upgrade").await;
+    plug.flash(api, path, "whole").await;
+    let mut plug = Plug::boot(&node, "9.1.0(tasmota)").await;
+    plug.answer_until("Status").await;
+    target_in(api, "succeeded").await;
     node.stop().await;
 }

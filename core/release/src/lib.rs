@@ -18,7 +18,7 @@ pub use digest::Digest;
 pub use envelope::{Envelope, Trust, TrustError};
 pub use keys::{PublicKey, SigningKey};
 pub use release::{File, PIECE_BYTES, Release, Unsuited};
-pub use version::{compare_versions, without_build};
+pub use version::{compare_versions, is_commit_hash, without_build};
 
 #[cfg(test)]
 mod tests;

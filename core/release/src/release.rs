@@ -63,6 +63,14 @@ pub enum Unsuited {
     #[error("the device runs the later version {installed:?}")]
     Downgrade { installed: String },
     #[error(
+        "the device runs {installed:?}, and a commit hash is neither earlier nor later; name the device with --device, or add --any-name"
+    )]
+    Unordered { installed: String },
+    #[error(
+        "the device has to run version {step} first, or it loses its settings; roll that version out"
+    )]
+    TooFar { step: String },
+    #[error(
         "the device runs releases named {name:?}; to change that, name the device with --device, or add --any-name"
     )]
     OtherName { name: String },

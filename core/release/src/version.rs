@@ -14,6 +14,14 @@ pub fn compare_versions(a: &str, b: &str) -> Ordering {
     key(a).cmp(&key(b))
 }
 
+/// Whether a version is only a commit hash, as `git describe` gives it in a project without a tag. It has no order.
+pub fn is_commit_hash(version: &str) -> bool {
+    let hash = without_remark(version).trim_end_matches("-dirty");
+    (7..=40).contains(&hash.len())
+        && hash.bytes().all(|byte| byte.is_ascii_hexdigit())
+        && hash.bytes().any(|byte| byte.is_ascii_alphabetic())
+}
+
 /// A reported version without its build, unless the `wanted` version names a build too (SemVer, §10).
 pub fn without_build<'a>(reported: &'a str, wanted: &str) -> &'a str {
     match reported.split_once('+') {

@@ -4,10 +4,13 @@ use std::sync::Arc;
 
 use actix_web::http::header::{self, HeaderName, HeaderValue};
 use actix_web::http::{ConnectionType, Method};
+use actix_web::web::Query;
 use actix_web::{HttpRequest, HttpResponse};
 use outpost_images::Images;
 use outpost_release::{File, Release};
-use outpost_rollout_plan::{Action, ActionKey, AttributeMode, Contact, DeviceError};
+use outpost_rollout_plan::{
+    Action, ActionKey, AttributeMode, Contact, DeviceError, VERSION_ATTRIBUTES,
+};
 use outpost_rollouts::Rollouts;
 use outpost_update_protocols::esp::{Check, Step, manifest};
 
@@ -39,7 +42,7 @@ impl Updaters {
         query: &[(String, String)],
     ) -> Result<HttpResponse, DeviceError> {
         let header = |name: &str| request.headers().get(name)?.to_str().ok();
-        let check = Check::new(&header, query, &self.images.catalog());
+        let check = Check::new(&header, &with_plus_signs(query, request), &self.images.catalog());
         if let Some(attributes) = check.attributes.clone() {
             self.rollouts.set_attributes(device, attributes, AttributeMode::Replace).await?;
         }
@@ -143,4 +146,14 @@ pub fn with_md5(mut response: HttpResponse, file: &File) -> HttpResponse {
     let md5 = HeaderValue::try_from(&file.md5).expect("a checked release has hexadecimal digests");
     response.headers_mut().insert(HeaderName::from_static("x-md5"), md5);
     response
+}
+
+/// Devices put a version such as `2.0+7` into the URL as it is. There a plus sign would otherwise stand for a space.
+fn with_plus_signs(query: &[(String, String)], request: &HttpRequest) -> Vec<(String, String)> {
+    let literal =
+        Query::<Vec<(String, String)>>::from_query(&request.query_string().replace('+', "%2B"));
+    let is_version = |(name, _): &(String, String)| VERSION_ATTRIBUTES.contains(&name.as_str());
+    let versions =
+        literal.map(Query::into_inner).unwrap_or_default().into_iter().filter(is_version);
+    query.iter().filter(|pair| !is_version(pair)).cloned().chain(versions).collect()
 }

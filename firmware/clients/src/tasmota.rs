@@ -13,7 +13,7 @@ use outpost_actors::broker::Broker;
 use outpost_actors::shard::LocalPublish;
 use outpost_images::Images;
 use outpost_model::{Message, NodeId, QoS, TopicFilter};
-use outpost_rollout_plan::{Action, ActionKey, AttributeMode, Contact, Pairs, Status};
+use outpost_rollout_plan::{Action, ActionKey, AttributeMode, Contact, Pairs, Report, Status};
 use outpost_rollouts::Rollouts;
 use outpost_update_protocols::tasmota::{
     self, ALL_DEVICES, ASK_VERSION, Dialogue, Event, Step, Topics,
@@ -112,7 +112,17 @@ impl Tasmota {
     }
 
     async fn advance(&mut self, name: &str, event: &Event) -> Option<()> {
-        let pending = self.pending(name);
+        let pending = match self.pending(name) {
+            Some((action, Err(failure))) => {
+                return self
+                    .rollouts
+                    .report(name, ActionKey::Id(action.id), failure)
+                    .await
+                    .ok()
+                    .map(drop);
+            }
+            other => other.and_then(|(action, url)| Some((action, url.ok()?))),
+        };
         let dialogue = &mut self.devices.get_mut(name)?.dialogue;
         for step in
             dialogue.handle(event, pending.as_ref().map(|(action, url)| (action, url.as_str())))
@@ -134,10 +144,9 @@ impl Tasmota {
     /// A device gets an offer only after it has named its version once more.
     async fn handle_changes(&self, names: &[String]) {
         for name in names {
-            let is_free = self
-                .devices
-                .get(name.as_str())
-                .is_some_and(|one| one.is_online && one.dialogue == Dialogue::Idle);
+            let is_free = self.devices.get(name.as_str()).is_some_and(|one| {
+                one.is_online && matches!(one.dialogue, Dialogue::Idle | Dialogue::SmallImage)
+            });
             if is_free
                 && self.pending(name).is_some_and(|(action, _)| action.status != Status::InProgress)
             {
@@ -146,12 +155,16 @@ impl Tasmota {
         }
     }
 
-    /// The oldest action with firmware, and the URL of its image.
-    fn pending(&self, name: &str) -> Option<(Action, String)> {
+    /// The oldest action with firmware, and the URL of its image. `Err`: the release has no image.
+    fn pending(&self, name: &str) -> Option<(Action, Result<String, Report>)> {
         self.rollouts.pending(name).into_iter().find_map(|action| {
             let (release, catalog) = (self.rollouts.release_of(&action)?, self.images.catalog());
-            let file = tasmota::file(&release, "")?;
-            let url = tasmota::url(&self.address, catalog.tickets(file.sha256).next()?, file);
+            let url = match tasmota::image(&release, &action) {
+                Ok(file) => {
+                    Ok(tasmota::url(&self.address, catalog.tickets(file.sha256).next()?, file))
+                }
+                Err(failure) => Err(failure),
+            };
             Some((action, url))
         })
     }

@@ -15,6 +15,9 @@ pub const VERSION_ATTRIBUTES: [&str; 5] =
 /// The attribute with the name of the releases that a device runs.
 pub const NAME_ATTRIBUTE: &str = "release_name";
 
+/// The attribute with the highest version that a device can take next, among the releases of its name.
+pub const NEXT_VERSION_ATTRIBUTE: &str = "next_version_max";
+
 /// Polls at which a device is asked for its version. A client that never answers then gets its offer.
 const VERSION_QUESTIONS: u8 = 2;
 

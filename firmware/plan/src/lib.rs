@@ -28,7 +28,7 @@ pub use coordinator::{
     BadRow, Candidate, Command, CommandError, Coordinator, Counters, ExecutionCancellation, Facts,
     JobEvent, Limits, NameCheck, ORDER_ROWS, PREFIX, Row, Standing, device_rows,
 };
-pub use device::{Attributes, NAME_ATTRIBUTE, VERSION_ATTRIBUTES};
+pub use device::{Attributes, NAME_ATTRIBUTE, NEXT_VERSION_ATTRIBUTE, VERSION_ATTRIBUTES};
 pub use phase::{Class, Phase, Tally};
 pub use plan::{Abort, AbortKind, Amendment, Firmware, Growth, Plan, Rate, Targets};
 pub use summary::{State, Summary};

@@ -6,4 +6,5 @@ pub mod esp;
 pub mod hawkbit;
 pub mod jobs;
 pub mod lwm2m;
+mod program;
 pub mod tasmota;

@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use outpost_images::Images;
 use outpost_release::catalog::Catalog;
-use outpost_release::{Release, Unsuited, compare_versions};
-use outpost_rollout_plan::{Candidate, Facts, Firmware, NAME_ATTRIBUTE, NameCheck};
+use outpost_release::{Release, Unsuited, compare_versions, is_commit_hash};
+use outpost_rollout_plan::{
+    Candidate, Facts, Firmware, NAME_ATTRIBUTE, NEXT_VERSION_ATTRIBUTE, NameCheck,
+};
 use parking_lot::Mutex;
 
 use crate::Host;
@@ -37,9 +39,33 @@ impl NodeFacts {
             && undone.is_none_or(|undone| {
                 installed(undone).is_none_or(|own| compare_versions(own, &undone.version).is_le())
             });
+        let unordered = installed(firmware)
+            .filter(|own| is_commit_hash(own) || is_commit_hash(&release.version));
         let verdict = check_name(&catalog, release, candidate)
-            .and_then(|()| release.suits(&attribute, installed(firmware), may_go_down));
+            .and_then(|()| {
+                release.suits(&attribute, installed(firmware), may_go_down || unordered.is_some())
+            })
+            .and_then(|()| check_way(release, candidate, unordered));
         verdict.err().filter(|why| *why != Unsuited::Installed)
+    }
+}
+
+/// Refuses a jump that the device cannot make. A version that is `unordered` may be a later one, so a person decides.
+fn check_way(
+    release: &Release,
+    candidate: &Candidate<'_>,
+    unordered: Option<&str>,
+) -> Result<(), Unsuited> {
+    let Candidate { attributes, name_check, .. } = *candidate;
+    if let Some(step) = attributes.get(NEXT_VERSION_ATTRIBUTE)
+        && attributes.get(NAME_ATTRIBUTE) == Some(&release.name)
+        && compare_versions(&release.version, step).is_gt()
+    {
+        return Err(Unsuited::TooFar { step: step.to_owned() });
+    }
+    match unordered.filter(|_| name_check != NameCheck::None) {
+        Some(own) => Err(Unsuited::Unordered { installed: own.to_owned() }),
+        None => Ok(()),
     }
 }
 

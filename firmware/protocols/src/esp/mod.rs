@@ -17,7 +17,7 @@ use outpost_rollout_plan::{
 
 pub use manifest::manifest;
 
-use crate::downloads;
+use crate::{downloads, program};
 
 /// The paths of all routes begin with this pattern.
 pub const ROOT: &str = "/ota/{device}";
@@ -111,10 +111,18 @@ impl Check {
         if action.phase == Phase::Canceling {
             return Step::End(Progress::Canceled.into());
         }
-        let Some(file) =
-            release.files.iter().find(|file| is_file_system(file) == self.wants_file_system)
-        else {
+        let file = if self.wants_file_system {
+            let Some(file) = release.files.iter().find(|file| is_file_system(file)) else {
+                return Step::NoUpdate;
+            };
+            file
+        } else if release.files.iter().all(is_file_system) {
             return Step::NoUpdate;
+        } else {
+            match program::of(release, &FILE_SYSTEMS) {
+                Ok(file) => file,
+                Err(why) => return Step::End(downloads::failure(action, why)),
+            }
         };
         match action.phase {
             Phase::Offered if self.resumes => return Step::Restart(file),

@@ -1,7 +1,9 @@
 //! Tasmota's topics, and the messages that matter for an update.
 
-use outpost_rollout_plan::{NAME_ATTRIBUTE, Pairs, VERSION_ATTRIBUTES};
+use outpost_rollout_plan::Pairs;
 use serde_json::Value;
+
+use super::identity::attributes;
 
 const PREFIX: &str = "%prefix%";
 const TOPIC: &str = "%topic%";
@@ -15,9 +17,6 @@ const PAYLOAD_BYTES: usize = 2_048;
 /// No version, chip or error is this long.
 const TEXT_CHARS: usize = 200;
 
-/// Kinds of ESP32 that have images of their own, such as `tasmota32c3.bin`.
-const ESP32_KINDS: [&str; 8] = ["c2", "c3", "c5", "c6", "h2", "p4", "s2", "s3"];
-
 /// The levels of a `FullTopic`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Topics(Vec<String>);
@@ -30,7 +29,7 @@ pub enum Event {
     Booted,
     /// `STATE`, which comes every five minutes by default.
     Alive,
-    /// The answer to `Status 2`. It has no attributes while the small image for updates runs.
+    /// The answer to `Status 2`. It has no attributes while the small image for updates runs, which may lack the command.
     Firmware(Option<Pairs>),
     /// The answer to `OtaUrl`.
     Url(String),
@@ -90,7 +89,7 @@ impl Topics {
             ("tele", "INFO1", _) => Event::Booted,
             ("tele", "STATE", _) => Event::Alive,
             // With `SetOption4 1`, an answer has the name of its command in place of RESULT.
-            ("stat", "STATUS2" | "RESULT" | "OTAURL" | "UPGRADE", _)
+            ("stat", "STATUS2" | "RESULT" | "OTAURL" | "UPGRADE" | "COMMAND", _)
                 if payload.len() <= PAYLOAD_BYTES =>
             {
                 answer(payload)?
@@ -116,6 +115,13 @@ fn answer(payload: &[u8]) -> Option<Event> {
         let hardware = answer["StatusFWR"]["Hardware"].as_str().unwrap_or_default();
         return Some(Event::Firmware(attributes(&cut(version), &cut(hardware))));
     }
+    // Later versions repeat the command that they do not know.
+    if answer["Command"] == "Unknown" {
+        let is_status = answer["Input"]
+            .as_str()
+            .is_none_or(|input| input.to_ascii_uppercase().starts_with("STATUS"));
+        return is_status.then_some(Event::Firmware(None));
+    }
     if let Some(url) = answer["OtaUrl"].as_str() {
         return Some(Event::Url(url.to_owned()));
     }
@@ -126,36 +132,6 @@ fn answer(payload: &[u8]) -> Option<Event> {
         "Failed" => Some(Event::Failed(cut(upgrade))),
         _ => None,
     }
-}
-
-/// The name of the device's releases is that of Tasmota's own file for the chip and the variant, such as `tasmota-sensors`.
-fn attributes(version: &str, hardware: &str) -> Option<Pairs> {
-    let variant = version.split_once('(').map_or("tasmota", |(_, rest)| rest.trim_end_matches(')'));
-    let variant = variant.strip_prefix("release-").unwrap_or(variant);
-    if variant.contains("minimal") || variant.contains("safeboot") {
-        return None;
-    }
-    let kind = hardware.strip_prefix("ESP32").map(|rest| {
-        let rest = rest.trim_start_matches('-').to_ascii_lowercase();
-        ESP32_KINDS.into_iter().find(|kind| rest.starts_with(kind)).unwrap_or_default()
-    });
-    let (chip, stem) = match kind {
-        None => ("ESP8266".to_owned(), "tasmota".to_owned()),
-        Some("") => ("ESP32".to_owned(), "tasmota32".to_owned()),
-        Some(kind) => (format!("ESP32-{}", kind.to_ascii_uppercase()), format!("tasmota32{kind}")),
-    };
-    let name = match variant {
-        "tasmota" | "tasmota32" | "sonoff" => stem,
-        own if own.starts_with("tasmota") => own.to_owned(),
-        own => format!("{stem}-{own}"),
-    };
-    let pairs = [
-        (VERSION_ATTRIBUTES[0], version.to_owned()),
-        (NAME_ATTRIBUTE, name),
-        ("chip", chip),
-        ("variant", variant.to_owned()),
-    ];
-    Some(pairs.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
 }
 
 fn cut(text: &str) -> String {

@@ -4,8 +4,10 @@
 //!  Status 2 ─▶ version ─▶ OtaUrl ─▶ the same URL ─▶ Upgrade 1 ─▶ "Successful" ─▶ restart ─▶ Status 2 ─▶ version
 //! ```
 //! A device with little flash first starts a small image (`minimal` or `safeboot`), which fetches the URL by itself.
+//! If the small image still runs at the next `STATE`, that download has failed, and the node starts it again.
 //! There are no timers. A lost command is sent again after the device's next `STATE`.
 
+mod identity;
 mod messages;
 #[cfg(test)]
 mod tests;
@@ -15,12 +17,13 @@ use outpost_rollout_plan::{Action, Phase, Progress, Report, Status};
 
 pub use messages::{ALL_DEVICES, Event, Topics};
 
-use crate::downloads;
+use crate::{downloads, program};
 
 /// Characters of the address in Tasmota's URL. Tasmota cuts a URL behind 150 characters, and the path needs 56.
 pub const ADDRESS_CHARS: usize = 94;
 
 const MINIMAL: &str = "minimal";
+const SMALL_IMAGES: [&str; 2] = [MINIMAL, "safeboot"];
 
 /// The name of a command, and its payload.
 pub const ASK_VERSION: (&str, &str) = ("Status", "2");
@@ -34,6 +37,10 @@ pub enum Dialogue {
     UpgradeSent,
     /// The device has accepted `Upgrade 1`. A further command would start its download again.
     Upgrading,
+    /// The small image runs, and is about to fetch the real one.
+    SmallImage,
+    /// The small image has had its time.
+    Stranded,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,10 +63,31 @@ impl Dialogue {
             (Event::Alive, Self::Upgrading, Some(_)) if has_started => {
                 (Self::Upgrading, Vec::new())
             }
-            (Event::Alive, _, Some(_)) => (Self::Idle, ask()),
-            (Event::Firmware(attributes), Self::Idle, Some((action, url))) => {
-                begin(action, url, attributes.is_none())
+            (Event::Alive | Event::Failed(_), Self::SmallImage | Self::Stranded, Some(_)) => {
+                (Self::Stranded, ask())
             }
+            (Event::Alive, _, Some(_)) => (Self::Idle, ask()),
+            (Event::Firmware(None), Self::Stranded, Some((action, url)))
+                if matches!(action.phase, Phase::Offered | Phase::Running | Phase::Rebooting) =>
+            {
+                download(action, url)
+            }
+            (
+                Event::Firmware(None),
+                Self::Idle | Self::SmallImage | Self::Stranded,
+                Some((action, url)),
+            ) => {
+                if action.phase == Phase::Offered {
+                    download(action, url)
+                } else {
+                    (Self::SmallImage, Vec::new())
+                }
+            }
+            (
+                Event::Firmware(_),
+                Self::Idle | Self::SmallImage | Self::Stranded,
+                Some((action, url)),
+            ) => begin(action, url),
             // `Upgrade 1` with any other URL would flash a foreign image.
             (Event::Url(stored), Self::UrlSent, Some((action, url)))
                 if stored == url && action.phase == Phase::Running =>
@@ -96,7 +124,15 @@ pub fn file<'a>(release: &'a Release, segment: &str) -> Option<&'a File> {
     if segment.contains("safeboot") {
         return None;
     }
-    release.files.iter().find(|file| file.name.contains(MINIMAL) == segment.contains(MINIMAL))
+    if segment.contains(MINIMAL) {
+        return release.files.iter().find(|file| file.name.contains(MINIMAL));
+    }
+    program::of(release, &SMALL_IMAGES).ok()
+}
+
+/// The file that the device is to run. `Err` has the report that ends the action.
+pub fn image<'a>(release: &'a Release, action: &Action) -> Result<&'a File, Report> {
+    program::of(release, &SMALL_IMAGES).map_err(|why| downloads::failure(action, why))
 }
 
 /// Passes bytes to every parser, for the fuzzer. The first line is a `FullTopic` and a topic.
@@ -111,20 +147,19 @@ pub fn exercise(bytes: &[u8]) {
 }
 
 /// The device has just named a version other than that of the release.
-fn begin(action: &Action, url: &str, runs_small_image: bool) -> (Dialogue, Vec<Step>) {
-    let report = match action.phase {
-        Phase::Running | Phase::Canceling if runs_small_image => None,
-        Phase::Canceling => Some(Progress::Canceled.into()),
-        Phase::Offered | Phase::Running => match downloads::next(action) {
-            Ok(start) => {
-                return (
-                    Dialogue::UrlSent,
-                    vec![Step::Report(start), Step::Send("OtaUrl", url.to_owned())],
-                );
-            }
-            Err(failure) => Some(failure),
-        },
-        _ => None,
-    };
-    (Dialogue::Idle, report.into_iter().map(Step::Report).collect())
+fn begin(action: &Action, url: &str) -> (Dialogue, Vec<Step>) {
+    match action.phase {
+        Phase::Canceling => (Dialogue::Idle, vec![Step::Report(Progress::Canceled.into())]),
+        Phase::Offered | Phase::Running => download(action, url),
+        _ => (Dialogue::Idle, Vec::new()),
+    }
+}
+
+fn download(action: &Action, url: &str) -> (Dialogue, Vec<Step>) {
+    match downloads::next(action) {
+        Ok(start) => {
+            (Dialogue::UrlSent, vec![Step::Report(start), Step::Send("OtaUrl", url.to_owned())])
+        }
+        Err(failure) => (Dialogue::Idle, vec![Step::Report(failure)]),
+    }
 }

@@ -36,6 +36,28 @@ fn a_reconnect_and_the_small_image_do_not_disturb_an_update() {
 }
 
 #[test]
+fn a_device_that_stays_on_the_small_image_is_upgraded_again() {
+    let unknown = r#"stat/RESULT {"Command":"Unknown","Input":"STATUS 2"}"#;
+    for (phase, answer) in [(Phase::Rebooting, unknown), (Phase::Running, SMALL)] {
+        for sign in ["tele/STATE {}", r#"stat/UPGRADE {"Upgrade":"Failed HTTP error"}"#] {
+            let waits =
+                [(phase, "tele/INFO1 {}", "Status"), (phase, answer, ""), (phase, answer, "")];
+            let rows = [
+                &waits[..],
+                &[(phase, sign, "Status"), (phase, answer, "Download OtaUrl"), STARTED[1]],
+            ]
+            .concat();
+            check(&rows, 1);
+        }
+    }
+    check(&[(Phase::Offered, r#"stat/RESULT {"Command":"Unknown"}"#, "Download OtaUrl")], 0);
+    assert_eq!(
+        topics().parse("stat/plug/RESULT", br#"{"Command":"Unknown","Input":"POWR"}"#),
+        None
+    );
+}
+
+#[test]
 fn upgrade_is_sent_only_when_the_device_has_stored_the_url() {
     let foreign = r#"stat/RESULT {"OtaUrl":"http://ota.example/tasmota.bin.gz"}"#;
     check(&[STARTED[0], (Phase::Running, foreign, "Status"), (Phase::Running, STORED, "")], 1);
@@ -75,6 +97,15 @@ fn the_name_of_a_device_s_releases_is_that_of_tasmota_s_file() {
         ("14.3.0(release-tasmota32)", "ESP32-D0WD-V3 v3.1", "tasmota32"),
         ("13.1.0(tasmota)", "ESP32-C3 v0.4", "tasmota32c3"),
         ("14.3.0(release-bluetooth)", "ESP32-PICO-D4", "tasmota32-bluetooth"),
+        ("14.1.0.3(1a2b3c4-tasmota)", "ESP8266EX", "tasmota"),
+        ("14.3.0(release-tasmota32)", "ESP8685 v0.4", "tasmota32c3"),
+        ("14.3.0(release-tasmota32)", "ESP8684H v1.0", "tasmota32c2"),
+        ("14.3.0(release-tasmota32)", "ESP32-C6FH4 v0.1", "tasmota32c6"),
+        ("14.1.0(release-solo1)single-core", "ESP32-U4WDH-S v3.0", "tasmota32solo1"),
+        ("10.1.0(tasmota)", "ESP32-S0WD", "tasmota32solo1"),
+        ("10.1.0(tasmota)", "ESP32-U4WDH", "unknown-chip"),
+        ("15.1.0(release-tasmota32)", "ESP32-C61", "unknown-chip"),
+        ("15.1.0(release-tasmota)", "BK7231", "unknown-chip"),
     ] {
         let payload =
             format!(r#"{{"StatusFWR":{{"Version":"{version}","Hardware":"{hardware}"}}}}"#);
