@@ -60,7 +60,7 @@ pub enum Failure {
     #[error("no response; check power, wiring, the unit id and `timeout_ms`")]
     Timeout,
     #[error(
-        "bytes arrived, but no valid response; check baud rate, parity, framing and termination"
+        "bytes arrived, but no valid response; on a serial line check baud rate, parity, framing and termination, and on TCP the unit id and the length in the header"
     )]
     Garbled,
     /// Repeating the request settles the doubt.
@@ -371,6 +371,9 @@ impl Master {
 
     /// Returns the number of bytes used. The latest read begins at `seam`.
     fn receive_tcp(&mut self, input: &[u8], seam: usize, now: Duration) -> usize {
+        if let Some(used) = self.receive_loose(input, seam, now) {
+            return used;
+        }
         let (mut used, mut foreign_end) = (0, 0);
         while input.len() - used >= tcp::FRAME_BYTES_MIN {
             let rest = &input[used..];
@@ -396,12 +399,31 @@ impl Master {
                     continue;
                 }
             }
+            let mistaken =
+                self.pending.iter_mut().filter(|one| one.transaction == header.transaction);
+            mistaken.for_each(|one| one.saw_noise = true);
             // The foreign frame may be truncated too, so the search goes on inside it.
             self.counts.discarded_frames += 1;
             foreign_end = used + header.frame_len;
             used += 1;
         }
         used
+    }
+
+    /// A frame with a faulty header counts only if it is all of the input, because the header cannot show where it ends.
+    fn receive_loose(&mut self, input: &[u8], seam: usize, now: Duration) -> Option<usize> {
+        let (index, (pdu_len, frame_len)) =
+            self.pending.iter().enumerate().find_map(|(index, one)| {
+                Some((index, tcp::loose_frame(input, one.transaction, one.unit.id, one.head)?))
+            })?;
+        if input.len() != frame_len {
+            return (input.len() < frame_len).then_some(0);
+        }
+        let pdu = &input[tcp::PDU_START..][..pdu_len];
+        let response = self.pending[index].head.decode(pdu)?;
+        let is_sound = seam == 0 || self.trusts_pieces(index, pdu);
+        self.finish(index, is_sound.then_some(response), now);
+        Some(frame_len)
     }
 
     /// TCP frames have no checksum. A truncated frame shows by a header inside it, or by the lack of one after it.

@@ -127,6 +127,15 @@ impl Head {
         }
     }
 
+    /// The length of the request.
+    pub fn pdu_len(self) -> usize {
+        match self.0[0] {
+            15 => 6 + self.count().div_ceil(8),
+            16 => 6 + self.count() * 2,
+            _ => 5,
+        }
+    }
+
     pub fn response_len(self) -> usize {
         if self.is_read() { 2 + usize::from(self.shape()[1]) } else { 5 }
     }

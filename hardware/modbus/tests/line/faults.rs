@@ -43,6 +43,27 @@ fn a_truncated_tcp_frame_is_not_filled_by_the_next() {
 }
 
 #[test]
+fn units_with_a_loose_tcp_header_are_read() {
+    // The length in the header, the unit id and the padding.
+    for (len, unit, padding) in [(Some(6), 1, 0), (None, 1, 1), (None, 255, 0), (Some(6), 0, 0)] {
+        for registers in [&[7][..], &[7, 8, 9]] {
+            let mut wire = Wire::new(TCP, [device(1, registers)]);
+            wire.run(399, |asked| {
+                let mut frame = [asked.words(|at| at), vec![0; padding]].concat();
+                (frame[5], frame[6]) = (len.unwrap_or(frame.len() as u8 - 6), unit);
+                vec![(ms(1), frame)]
+            });
+            assert_eq!(
+                wire.values().len(),
+                wire.asked.len() * registers.len(),
+                "{len:?} {unit} {padding}"
+            );
+            assert_eq!(wire.values()[0].3, "7");
+        }
+    }
+}
+
+#[test]
 fn responses_may_arrive_byte_by_byte() {
     for framing in [rtu(), TCP] {
         let mut wire = Wire::new(framing, [device(1, &[7, 8])]);
