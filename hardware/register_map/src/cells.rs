@@ -58,6 +58,9 @@ pub(crate) fn kind(cell: &str) -> Option<Kind> {
     };
     let (digits, letters): (String, String) = folded.chars().partition(char::is_ascii_digit);
     let letters = letters.replace("bits", "").replace("bit", "");
+    // `int16be` has the order in its name.
+    let letters =
+        letters.strip_suffix("be").filter(|_| !digits.is_empty()).unwrap_or(&letters).to_owned();
     let letters =
         letters.strip_suffix('t').filter(|stem| stem.ends_with("int")).unwrap_or(&letters);
     let by_width = |formats: [Format; 3]| {
@@ -127,9 +130,7 @@ pub(crate) fn table(cell: &str) -> Option<(Table, bool)> {
     if let Some(table) = named_table(cell) {
         return Some((table, false));
     }
-    let text = cell.to_lowercase().replace("0x", "");
-    let codes = text.split(|c: char| !c.is_ascii_digit()).filter_map(|code| code.parse().ok());
-    let codes: Vec<u8> = codes.collect();
+    let (text, codes) = (cell.to_lowercase().replace("0x", ""), function_codes(cell));
     let table = codes.iter().find_map(|code| match code {
         1 | 5 | 15 => Some(Table::Coil),
         2 => Some(Table::Discrete),
@@ -141,6 +142,19 @@ pub(crate) fn table(cell: &str) -> Option<(Table, bool)> {
     table
         .filter(|_| text.chars().filter(|c| c.is_alphabetic()).count() <= 8)
         .map(|table| (table, writes))
+}
+
+/// Whether the function codes, as in `03/16`, write only with 15 or 16. In hex, 16 is 10.
+pub(crate) fn writes_only_many(cell: &str) -> bool {
+    let codes = function_codes(cell);
+    named_table(cell).is_none()
+        && codes.iter().any(|code| matches!(code, 10 | 15 | 16))
+        && !codes.iter().any(|code| matches!(code, 5 | 6))
+}
+
+fn function_codes(cell: &str) -> Vec<u8> {
+    let text = cell.to_lowercase().replace("0x", "");
+    text.split(|c: char| !c.is_ascii_digit()).filter_map(|code| code.parse().ok()).collect()
 }
 
 /// Whether a register can be read, and written. `heading` is folded.

@@ -75,13 +75,14 @@ fn numbering(entries: &[&Entry], notes: &mut Vec<String>) -> Result<Numbering, Q
     let is_reference = |number: &u32| raw::dereference(*number).is_some();
     let may_refer =
         numbers.iter().all(is_reference) && numbers.iter().any(|number| *number > 10_000);
-    // SunSpec and SMA put 40001 on the wire as 40000 or 40001.
-    let is_literal =
-        |entry: &&Entry| {
-            entry.row.cells.iter().any(|cell| {
-                cell.starts_with("FIX") || has_part(&cell.to_lowercase(), "sunspec sunssf")
-            })
-        };
+    // SunSpec, as Fronius has it, and SMA put 40001 on the wire as 40000 or 40001.
+    let is_literal = |entry: &&Entry| {
+        entry.row.cells.iter().any(|cell| {
+            cell.starts_with("FIX")
+                || ["SID", "SunS", "RAW", "TAGLIST"].contains(&cell.as_str())
+                || has_part(&cell.to_lowercase(), "sunspec sunssf 53756e53 susyid")
+        })
+    };
     let begins_table =
         |number: &u32| *number > 65_536 || (*number > 30_000 && number % 10_000 <= 10);
     let agrees = |entry: &&&Entry| {
@@ -169,15 +170,18 @@ fn scaling(entries: &[&Entry], decimal: char) -> Result<Scaling, Question> {
         return Ok(Scaling::Multiply);
     };
     let heading = fold(first.heading(Role::Scale));
-    let fractions = factors.iter().filter(|(_, factor)| factor.fract() != 0.0).count();
+    // A column of divisors can have a few fractions, so a single whole number leaves the question open.
+    let are_fractions = factors.iter().all(|(_, factor)| *factor == 0.0 || factor.fract() != 0.0);
     if has_part(&heading, "divis divider teiler") {
         return Ok(Scaling::Divide);
     }
     let is_named = has_part(&heading, "multipl moltiplic resolution aufloesung auflosung");
     let is_negative = factors.iter().any(|(_, factor)| *factor < 0.0);
-    if (is_named && !is_negative) || fractions * 2 >= factors.len() {
+    if (is_named && !is_negative) || are_fractions {
         return Ok(Scaling::Multiply);
     }
+    let whole = factors.iter().find(|(_, factor)| *factor != 0.0 && factor.fract() == 0.0);
+    let first = whole.map_or(first, |(entry, _)| entry);
     let (line, heading, cell) =
         (first.row.line, first.heading(Role::Scale), first.cell(Role::Scale));
     Err(Question::new(

@@ -91,6 +91,7 @@ impl Imported {
             .collect();
         add("labels", (!labels.is_empty()).then(|| format!("{{ {} }}", labels.join(", "))));
         add(if register.readable { "writable" } else { "write_only" }, flag(register.writable));
+        add("write_multiple", flag(register.write_multiple));
         add("minimum", register.minimum.map(number));
         add("maximum", register.maximum.map(number));
         keys

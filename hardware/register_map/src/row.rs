@@ -178,7 +178,7 @@ pub(crate) fn format(entry: &Entry, conventions: &Conventions) -> Result<Format,
         (None, ..) => None,
     };
     let format = format.ok_or_else(|| {
-        format!("the type {cell:?} is unknown; name it as in --type {}=u16", fold(cell))
+        format!("the type {cell:?} is unknown; find its width and sign in the manual, and add --type {}=TYPE with u16, i16, u32, i32, f32 or another type", fold(cell))
     })?;
     match words {
         Some(words)
@@ -301,6 +301,8 @@ impl Reader<'_> {
                 .push("this table cannot be written, so the register is read-only".to_owned());
         }
         register.writable = writes && register.table.is_writable() && !self.answers.read_only;
+        register.write_multiple =
+            register.writable && cells::writes_only_many(self.entry.cell(Role::Table));
         register.readable = reads || !register.writable;
     }
 
@@ -394,6 +396,14 @@ impl Reader<'_> {
         let is_plain =
             (register.scale, register.offset, imported.scale_register) == (1.0, 0.0, None);
         let limits = cells.map(|cell| cells::number(cell, decimal).filter(|_| is_plain));
+        // Many maps have two zeros for a register without limits.
+        if let [Some(least), Some(most)] = limits
+            && (least > most || (least, most) == (0.0, 0.0))
+        {
+            return self
+                .notes
+                .push(format!("the limits {cells:?} allow no change, and are not used"));
+        }
         [register.minimum, register.maximum] = limits;
         if limits.iter().zip(cells).any(|(limit, cell)| limit.is_none() && !cell.is_empty()) {
             self.notes.push(format!(

@@ -1,6 +1,7 @@
 //! The rows and cells of CSV. The separator is the one that gives the best row of headings.
 
 use csv_core::{ReadFieldResult, ReaderBuilder};
+use unicode_normalization::UnicodeNormalization as _;
 
 use crate::address::Written;
 use crate::headings;
@@ -108,7 +109,7 @@ fn has_stray_quote(spelled: &str) -> bool {
     spelled.contains('\n') && inner.is_none_or(|inner| inner.replace("\"\"", "").contains('"'))
 }
 
-/// Removes padding, line breaks, and the marks that keep a spreadsheet from changing a number: `'0010` and `="0010"`.
+/// Joins letters with their accents. Removes padding, line breaks, and the marks that keep a spreadsheet from changing a number: `'0010` and `="0010"`.
 fn clean(cell: &str) -> String {
     let words =
         cell.split(|c: char| c.is_whitespace() || c.is_control()).filter(|word| !word.is_empty());
@@ -119,7 +120,7 @@ fn clean(cell: &str) -> String {
         _ => c,
     };
     let cell = words.collect::<Vec<_>>().join(" ");
-    let cell: String = cell.chars().filter(|c| *c != '\u{200b}').map(plain).collect();
+    let cell: String = cell.nfc().filter(|c| *c != '\u{200b}').map(plain).collect();
     let quoted =
         cell.strip_prefix("=\"").or(cell.strip_prefix('"')).and_then(|rest| rest.strip_suffix('"'));
     quoted.or(cell.strip_prefix('\'')).unwrap_or(&cell).trim().to_owned()

@@ -117,6 +117,21 @@ fn cells_give_bits_texts_labels_and_rights() {
 }
 
 #[test]
+fn signs_limits_and_function_codes_are_those_of_the_unit() {
+    for (row, line) in [
+        ("40001,a,int16be,,,", r#"a = { address = 0, type = "i16" }"#),
+        ("40001,a,u16,03/06/16,0,0", r#"a = { address = 0, type = "u16", writable = true }"#),
+        (
+            "40001,a,u16,03/16,,",
+            r#"a = { address = 0, type = "u16", writable = true, write_multiple = true }"#,
+        ),
+        ("40001,Za\u{308}hler,u16,,,", r#""zähler" = { address = 0, type = "u16" }"#),
+    ] {
+        assert_eq!(lines(&format!("Address,Name,Type,Function code,Min,Max\n{row}"), ""), [line]);
+    }
+}
+
+#[test]
 fn columns_of_ends_and_bits_give_lengths_and_masks() {
     let text = "Start address,End address,Bits,Bit,Name,Type\n40001,40003,,,a,string\n40004,,,7-4,b,u16\n40004,,,Bit 0,c,u16";
     let expected = [
@@ -137,6 +152,12 @@ fn what_is_ambiguous_is_asked_and_the_answer_settles_it() {
         ("Address,Name,Type\n0,a,u16", "table=input", "table = \"input\""),
         ("Address,Name,Type\n40001,a,u32", "order=DCBA", "word_swap = true, byte_swap = true"),
         ("Address,Name,Type,Gain\n40001,a,u16,100", "scale=divide", "scale = 0.01"),
+        (
+            "Address,Name,Type,Scalefactor\n40001,a,u16,10\n40002,b,u16,0.1",
+            "scale=divide",
+            "scale = 0.1",
+        ),
+        ("Address,Name,Type,FC\n40001,SID,u16,3", "numbering=1", "address = 40000,"),
         ("Address,Name,Type,Scale\n40001,a,u16,-2", "scale=exponent", "scale = 0.01"),
         ("Address;Name;Type;Multiplier\n40001;a;u16;1.000", "decimal=comma", "scale = 1000.0"),
         ("Address,Name,Type\n40001,a,INT", "type=int=i16", "type = \"i16\""),
@@ -162,7 +183,7 @@ fn what_is_ambiguous_is_asked_and_the_answer_settles_it() {
 #[test]
 fn each_row_without_a_register_is_named_with_its_line() {
     for (row, cause) in [
-        ("40002,b,BCD,1", "--type bcd=u16"),
+        ("40002,b,BCD,1", "--type bcd=TYPE"),
         ("40002,b,u16,0,1", "more cells"),
         ("40002,b,u16,see below", "neither a number"),
         ("7,b,f32,1", "is a coil"),
