@@ -58,6 +58,8 @@ impl Lines {
     /// Returns the line that this byte completes.
     pub fn push(&mut self, byte: u8) -> Result<Option<Vec<u8>>, Discarded> {
         match byte {
+            // The frame goes on until ETX, which a checksum may follow.
+            b'\r' | b'\n' if self.place == Place::Frame => self.end(Place::Frame),
             b'\r' | b'\n' => self.end(Place::Line),
             ETX if self.has_frames && self.place == Place::Frame => self.end(Place::Trailer),
             ETX if self.has_frames => self.end(Place::Line),
@@ -105,6 +107,26 @@ impl Lines {
             Place::Line | Place::Frame => Ok(Some(line)),
             Place::Trailer if line.len() <= CHECKSUM_BYTES => Ok(None),
             _ => Err(Discarded::NoBeginning),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_checksum_is_no_line_wherever_the_line_ends_stand() {
+        for inner in ["", "\r", "\n", "\r\n"] {
+            for outer in ["", "\r", "\n", "\r\n"] {
+                let (mut lines, frame) =
+                    (Lines::with_frames(true), format!("\x0212.5 kg{inner}\x035A{outer}"));
+                let mut found: Vec<_> =
+                    frame.repeat(2).bytes().map(|byte| lines.push(byte)).collect();
+                found.push(lines.handle_pause(false));
+                found.retain(|one| *one != Ok(None));
+                assert_eq!(found, [(); 2].map(|()| Ok(Some(b"12.5 kg".to_vec()))), "{frame:?}");
+            }
         }
     }
 }
