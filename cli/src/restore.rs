@@ -18,7 +18,9 @@ use super::failure::Failure;
 use super::{local, output, service_user, store};
 
 /// Appended to the name of a configuration file that the backup replaces.
-const FORMER: &str = ".before-restore";
+pub const FORMER: &str = ".before-restore";
+
+const MOUNTED: &str = "differs from the backup, and stays because it is mounted or read-only";
 
 /// Check a backup, and bring a stopped node back to it
 ///
@@ -106,15 +108,21 @@ impl Restore {
         };
         let folder = config_file.as_deref().and_then(Path::parent);
         let mut restored = Vec::new();
-        for (entry, content) in &staged.configuration {
+        for (entry, content) in
+            staged.configuration.iter().filter(|(entry, _)| !is_of_volume(&entry.path))
+        {
             let path = match (entry.place, folder) {
                 (Place::Config, Some(folder)) => folder.join(&entry.path),
                 _ => Path::new("/").join(&entry.path),
             };
             let done = self.put_back(&path, entry, content, local_owner(manifest, entry.owner));
-            let remark = done.map_err(|why| {
-                io::Error::other(format!("cannot write {}: {why}", path.display()))
-            })?;
+            let remark = match done {
+                Err(why) if is_mounted(&why) => (!entry.is_folder)
+                    .then(|| format!("{MOUNTED}; `restore --dir` unpacks the backup's file.")),
+                done => done.map_err(|why| {
+                    io::Error::other(format!("cannot write {}: {why}", path.display()))
+                })?,
+            };
             report.extend(remark.map(|remark| format!("{} {remark}\n", path.display())));
             restored.push(path);
         }
@@ -217,6 +225,16 @@ impl Visitor for Unpacking<'_> {
     }
 }
 
+/// Kubernetes keeps the files of a volume in folders such as `..2026_01_01_00_00_00.1`, behind links with their real names.
+pub fn is_of_volume(path: &Path) -> bool {
+    path.iter().any(|name| name != ".." && name.as_encoded_bytes().starts_with(b".."))
+}
+
+/// In a container, the configuration is often a read-only volume or a single mounted file, which cannot be renamed.
+fn is_mounted(why: &io::Error) -> bool {
+    matches!(why.kind(), io::ErrorKind::ReadOnlyFilesystem | io::ErrorKind::ResourceBusy)
+}
+
 /// A restore moves everything in the data directory aside, so a mistyped `--data-dir` must not get that far.
 fn check_data_dir(dir: &Path) -> io::Result<()> {
     let Ok(entries) = fs::read_dir(dir) else { return Ok(()) };
@@ -248,7 +266,11 @@ fn set_aside_drop_ins(folder: &Path, restored: &[PathBuf], report: &mut String) 
         if path.extension().is_some_and(|extension| extension == "toml")
             && !restored.contains(&path)
         {
-            let _ = writeln!(report, "{} {}", path.display(), set_aside(&path)?);
+            let remark = match set_aside(&path) {
+                Err(why) if is_mounted(&why) => format!("{MOUNTED}; the backup has no such file."),
+                remark => remark?,
+            };
+            let _ = writeln!(report, "{} {remark}", path.display());
         }
     }
     Ok(())

@@ -14,3 +14,10 @@ ssh peer mosquitto_pub -q 1 -t plant/7 -m meanwhile
 retry 'cluster status' '^peer .*alive'
 gets logger meanwhile
 prints 4711 outpost shadow get lamp
+
+skip 'allow-downgrades' 'the old program is mounted instead'
+run 'systemctl stop'
+mount --bind $STAGE/old $STAGE/bin/outpost
+run 'outpost restore' '^restored'
+run 'systemctl start'
+eventually prints 4711 outpost shadow get lamp

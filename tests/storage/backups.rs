@@ -6,7 +6,9 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use crate::support::client::{Client, Options};
-use crate::support::outpost::{Dev, Finished, outpost_in};
+use crate::support::missing::needs_namespaces;
+use crate::support::outpost::{Dev, Finished, finish, outpost_in};
+use crate::support::tools::tool;
 use crate::support::{http, until};
 
 #[e2e]
@@ -116,6 +118,31 @@ async fn a_backup_has_the_history_of_the_last_second() {
     for number in 1..=5 {
         assert_eq!(history.matches(&format!("reading-{number}")).count(), 1, "{history}");
     }
+}
+
+#[e2e]
+async fn a_restore_leaves_a_read_only_configuration_and_names_the_difference() {
+    needs_namespaces("--map-root-user --mount");
+    let folder = tempfile::tempdir().expect("a folder");
+    let top = folder.path();
+    assert!(Dev::start(&top.join("data")).await.process.terminate().await.success());
+    fs::create_dir(top.join("etc")).expect("writable");
+    let config = format!("node.data_dir = {:?}\n", top.join("data").display().to_string());
+    fs::write(top.join("etc/outpost.toml"), &config).expect("writable");
+    succeeds(top, "backup copy -c etc/outpost.toml").await;
+
+    fs::write(top.join("etc/outpost.toml"), format!("# changed\n{config}")).expect("writable");
+    let mut pod = tool("unshare");
+    let script =
+        r#"mount --bind etc etc && mount -o remount,bind,ro etc && exec "$0" restore copy"#;
+    pod.args(["--map-root-user", "--mount", "sh", "-c", script, env!("CARGO_BIN_EXE_outpost")])
+        .current_dir(top);
+    let done = finish(pod).await;
+    assert!(
+        done.code == Some(0) && done.stdout.contains("outpost.toml differs from the backup"),
+        "{done:?}"
+    );
+    assert!(top.join("data/replaced-1").is_dir());
 }
 
 async fn succeeds(folder: &Path, args: &str) -> Finished {

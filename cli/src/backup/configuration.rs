@@ -14,6 +14,7 @@ use outpost_node::config::Config;
 
 use crate::config_paths::paths;
 use crate::local::SYSTEM_FOLDER;
+use crate::restore::{FORMER, is_of_volume};
 
 /// The files of a CA. They lie beside the configuration, or beside a file that the configuration names.
 const NEIGHBOURS: [&str; 5] = [CA_FILE, CA_KEY_FILE, "evicted", TOKENS_FILE, "names-issued"];
@@ -29,6 +30,8 @@ pub fn add(
     let data_dir = without_dots(&manifest.data_dir);
     let is_left_out = |path: &Path| {
         path.starts_with(&data_dir)
+            || is_of_volume(path)
+            || path.to_string_lossy().ends_with(FORMER)
             || own_files.iter().any(|own| own == path)
             || ["/dev", "/sys", "/proc"].iter().any(|top| path.starts_with(top))
     };
