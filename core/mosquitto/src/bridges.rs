@@ -11,7 +11,7 @@ use crate::files::Reader;
 use crate::limits::{take_number, within};
 use crate::notes::{Kind, Notes};
 use crate::output::{Output, Table};
-use crate::tls::authorities;
+use crate::tls::{OF_VERSION_1, authorities};
 
 /// The bridges that a node takes.
 const NODE_BRIDGES: usize = 32;
@@ -172,6 +172,13 @@ fn connection(
         !(options.contains(&line.option.as_str())
             && SYSTEM_CAS.contains(&line.value.trim_end_matches('/')))
     });
+    // A public CA issues no such certificate.
+    if let Some(line) = section.0.iter().find(|line| options.contains(&line.option.as_str())) {
+        let advice = format!(
+            "the bridge refuses a server whose certificate lacks the host in subjectAltName, or {OF_VERSION_1}"
+        );
+        reader.notes.add(Kind::Changed, &line.at, advice);
+    }
     table.set_some("cafile", authorities(section, options, reader, output));
     if has_tls && section.has("bridge_certfile") && section.has("bridge_keyfile") {
         for (option, key) in [("bridge_certfile", "certfile"), ("bridge_keyfile", "keyfile")] {

@@ -370,6 +370,10 @@ impl Listener {
                 sources.note_unused(&mut reader.notes);
                 return false;
             }
+            Names::Passwords if !has_users => {
+                let advice = "the password file has no user. Mosquitto refuses each client with a user name here; a node without any account admits it as an anonymous client";
+                reader.notes.add(Kind::Changed, &self.at, advice);
+            }
             Names::Unchecked => {
                 let advice = "without a password file every client can take any user name with its rights, here as in Mosquitto; add users, and remove `user_names`. The name of a user who has a password needs that password";
                 reader.notes.add(Kind::Changed, &self.at, advice);

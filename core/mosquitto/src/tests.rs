@@ -51,6 +51,33 @@ fn a_cafile_alone_asks_no_client_for_a_certificate() {
 }
 
 #[test]
+fn clients_and_bridges_that_may_stop_working_or_gain_access_are_named() {
+    let listener = "allow_anonymous true\nlistener 8883\n";
+    for (more, words) in [
+        (
+            "cafile ca\ncertfile c\nkeyfile k\nrequire_certificate true",
+            "client whose certificate is X.509 version 1",
+        ),
+        (
+            "connection up\naddress cloud:8883\nbridge_cafile ca\ntopic # out",
+            "lacks the host in subjectAltName",
+        ),
+        ("password_file c", "admits it as an anonymous client"),
+    ] {
+        let done = imported(&[
+            ("mosquitto.conf", &format!("{listener}{more}")),
+            ("ca", ""),
+            ("c", ""),
+            ("k", ""),
+        ]);
+        assert!(
+            done.notes.iter().any(|note| note.kind == Kind::Changed && note.advice.contains(words)),
+            "{more}"
+        );
+    }
+}
+
+#[test]
 fn a_listener_whose_checks_the_node_cannot_make_stays_closed() {
     for line in [
         "plugin /usr/lib/go-auth.so",

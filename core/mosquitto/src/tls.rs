@@ -8,6 +8,10 @@ use crate::logins::Sources;
 use crate::notes::Kind;
 use crate::output::{Output, Table};
 
+/// The import cannot see the certificates of the other side.
+pub(crate) const OF_VERSION_1: &str = "is X.509 version 1, as OpenSSL before 3.2 makes it without -extfile; check with `openssl x509 -noout -text -in FILE`, \
+    and sign such a certificate again with -extfile before you stop Mosquitto";
+
 #[derive(Debug)]
 pub(crate) struct Tls {
     cert: String,
@@ -62,6 +66,11 @@ impl Tls {
             tls.client_ca = authorities(section, ["cafile", "capath"], reader, output);
             tls.client_crl =
                 section.take("crlfile", &mut reader.notes).map(|line| reader.in_place(&line));
+            reader.notes.add(
+                Kind::Changed,
+                &line.at,
+                format!("the node refuses a client whose certificate {OF_VERSION_1}"),
+            );
             if tls.client_ca.is_none() {
                 sources.obstacles.push((line.at, "this listener stays closed, because no cafile or capath names the CAs of its clients"));
             }
