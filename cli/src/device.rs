@@ -72,7 +72,7 @@ enum Verb {
     /// Copy the devices of a file into the store of a running node
     #[command(after_help = "Example:\n  outpost device import fleet.txt")]
     Import {
-        /// A file in the format of the device file; - is standard input
+        /// A file in the format of the device file, or CSV with the headings name and key or hash; - is standard input
         file: PathBuf,
         /// Make revoked keys valid again; left out: their lines are skipped
         #[arg(long)]

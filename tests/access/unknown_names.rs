@@ -28,6 +28,13 @@ async fn roles_of_devices_in_the_store_are_checked() {
         assert!(done.code == Some(0) && done.stderr.contains(WARNING), "{done:?}");
         assert!(done.stderr.contains("did you mean \"sensor\"?"), "{done:?}");
     }
+    std::fs::write(files.path("fleet"), "\u{feff}Name;Key;Role\r\nd;secret;sensor\r\n")
+        .expect("written");
+    let from_sheet = run(node.http(), &import).await;
+    assert!(
+        from_sheet.stdout.starts_with("1 stored") && from_sheet.stderr.is_empty(),
+        "{from_sheet:?}"
+    );
     let (status, answer) = http::post(node.http(), "/api/v1/fleet/import", &line).await;
     assert!(status == 200 && answer["warnings"][0].is_string(), "{answer}");
     assert!(

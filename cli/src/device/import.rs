@@ -7,7 +7,8 @@ use std::path::Path;
 
 use outpost_api::Route as _;
 use outpost_api::features::devices::{ImportDevices, ImportDevicesQuery};
-use outpost_security::devices::{DEVICE_FILE_BYTES_MAX, Device, DeviceFile};
+use outpost_node::auth::devices::DEFAULT_ROLE;
+use outpost_security::devices::{DEVICE_FILE_BYTES_MAX, Device, DeviceFile, FileError, Sheet};
 use outpost_security::text;
 
 use super::file::{cannot, damaged};
@@ -59,7 +60,18 @@ fn read(path: &Path) -> Result<DeviceFile, Failure> {
     };
     length.map_err(|why| cannot("read", path, &why))?;
     let text = text::decode(&bytes).map_err(|why| damaged(path, why))?;
-    DeviceFile::parse_complete(&text).map_err(|why| damaged(path, why))
+    let fault = match DeviceFile::parse_complete(&text) {
+        Ok(file) => return Ok(file),
+        Err(fault) => fault,
+    };
+    let sheet = Sheet::read(&text, DEFAULT_ROLE)
+        .filter(|_| fault != FileError::TooLarge)
+        .ok_or_else(|| damaged(path, fault))?;
+    let sheet = sheet.map_err(|why| damaged(path, why))?;
+    if !sheet.unused.is_empty() {
+        warn(&format!("these columns are not used: {:?}", sheet.unused));
+    }
+    DeviceFile::parse(&sheet.text).map_err(|why| damaged(path, why))
 }
 
 fn parts(file: &DeviceFile, bytes_max: usize) -> impl Iterator<Item = String> {

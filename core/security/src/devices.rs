@@ -8,6 +8,7 @@
 mod attributes;
 mod edit;
 mod file;
+mod sheet;
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use attributes::Attributes;
 pub use attributes::{format_date, parse_date};
 pub use edit::{edited, new_file};
 pub use file::{DEVICE_FILE_BYTES_MAX, DeviceFile, FileError};
+pub use sheet::{Sheet, SheetError};
 
 /// Longest name, client id or list of roles of a device. Lower: long names are refused; higher: more memory for each
 /// device.
