@@ -42,7 +42,11 @@ async fn each_record_is_published_once_over_a_full_queue_an_outage_and_kills() {
             site.restart().await;
         }
     }
-    site.source_shows("a pause", |source| source["state"] == "paused").await;
+    // Half of the records fit the queue.
+    let paused = site
+        .source_shows("a pause", |source| source["state"] == "paused" && source["lag"] == 150)
+        .await;
+    assert!(mentions(&paused["cause"], r#""reader" is full, and the client is away"#), "{paused}");
     kafka.set_brokers("down").await;
     site.restart().await;
     site.source_shows("an outage", |source| source["state"] == "failing").await;

@@ -82,16 +82,31 @@ impl Shard {
 
     /// The reason why a reader that can wait should not publish a QoS 1 message on this topic now. With `spares_all`, a
     /// full receiver counts even where `limits.queue_full` would drop messages.
-    pub fn holds_back(&self, topic: &str, spares_all: bool) -> Option<&'static str> {
+    pub fn holds_back(&self, topic: &str, spares_all: bool) -> Option<String> {
         if self.journal.stalled().is_some() {
-            return Some("the store takes no new work");
+            return Some("the store takes no new work".into());
         }
         let is_short = self.budget.pressure() >= Pressure::Refuse;
-        let lacks_room = |r: &Recipient| self.is_full(r) || (is_short && self.would_pile_up(r));
-        ((is_short || self.has_full_receiver())
-            && (spares_all || self.refuses_when_full(topic))
-            && self.find_recipients(topic).iter().any(lacks_room))
-        .then_some("a receiver is full")
+        if !(is_short || self.has_full_receiver()) || !(spares_all || self.refuses_when_full(topic))
+        {
+            return None;
+        }
+        let lacks_room = |r: &&Recipient| self.is_full(r) || (is_short && self.would_pile_up(r));
+        Some(match self.find_recipients(topic).iter().find(lacks_room)? {
+            Recipient::Session { session, .. } | Recipient::Feed(session) => {
+                let slot = &self.sessions[*session];
+                let away = if slot.conn.is_none() && !self.feeds.contains(*session) {
+                    ", and the client is away"
+                } else {
+                    ""
+                };
+                format!("the queue of {:?} is full{away}", slot.client_id())
+            }
+            Recipient::Group(_) | Recipient::ClusterGroup(_) => {
+                "the queue of a share group is full".into()
+            }
+            _ => "the queue for another node is full".into(),
+        })
     }
 
     /// The time of acceptance of a message. A result has the time of its message, so the feeds of other nodes get that time

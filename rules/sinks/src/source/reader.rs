@@ -168,7 +168,7 @@ impl<'a> Reader<'a> {
         let manner = Manner::of(self.settings);
         while !records.is_empty() {
             let mut chunk = Chunk::new(&mut records, self.rows.clone(), self.settings);
-            let mut pause_ms = FULL_PAUSE_MS.0;
+            let (mut pause_ms, mut next_look) = (FULL_PAUSE_MS.0, Instant::now());
             loop {
                 let applied = self.source.host.change(move |shard, now| {
                     chunk.apply(shard, manner, now);
@@ -184,6 +184,10 @@ impl<'a> Reader<'a> {
                 }
                 if pause_ms == FULL_PAUSE_MS.1 {
                     self.commit().await;
+                    if next_look <= Instant::now() {
+                        self.find_ends().await;
+                        next_look = Instant::now() + SURVEY_EVERY;
+                    }
                 }
                 sleep(Duration::from_millis(pause_ms)).await;
                 pause_ms = (pause_ms * 2).min(FULL_PAUSE_MS.1);

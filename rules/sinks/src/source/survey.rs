@@ -81,6 +81,23 @@ impl Reader<'_> {
         behind.fold(0, u64::saturating_add)
     }
 
+    /// Keeps the lag true while a pause holds up the surveys. A failure leaves the ends as they were.
+    pub(super) async fn find_ends(&mut self) {
+        for (index, name) in self.settings.topics.iter().enumerate() {
+            let places = (0..self.seen[index].partitions.len()).map(|number| place(name, number));
+            let Ok(ends) = self.offsets(places.collect(), OffsetSpec::Latest).await else {
+                continue;
+            };
+            for (number, partition) in self.seen[index].partitions.iter_mut().enumerate() {
+                if let (Some(partition), Some(Ok(end))) =
+                    (partition, ends.get(&place(name, number)))
+                {
+                    partition.end = end.offset;
+                }
+            }
+        }
+    }
+
     /// Tells Kafka the durable positions, for lag monitors. A failure changes nothing else.
     pub(super) async fn commit(&mut self) {
         let Some(group) = &self.settings.group else { return };
