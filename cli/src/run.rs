@@ -33,12 +33,11 @@ pub(super) fn run(config: Config, sources: Sources, up: impl FnOnce(&Node)) -> R
     let runtime =
         runtime.map_err(|why| Failure::new(format!("cannot start the runtime: {why}")))?;
     runtime.block_on(async {
-        // Without a handler, a SIGHUP during the start would end the process.
+        // Without handlers, a signal during the start would kill the process. With them, it waits for the end of the start.
         let hang_up = signal(SignalKind::hangup())?;
+        let stop = [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?];
         let node = Node::start_from(config, sources, Hooks::default()).await;
         let node = node.map_err(|why| Failure::new(chain(&why)))?;
-        // Before the node says that it is up: a signal right after that must stop it in order.
-        let stop = [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?];
         up(&node);
         systemd::ready(if node.listeners().all().is_empty() { WAITING } else { SERVING });
         node.feed_watchdog();

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use tokio::net::UnixDatagram;
 
-use crate::support::outpost::{Running, address, binary, finish_in};
-use crate::support::repository;
+use crate::support::outpost::{Running, address, binary, command, finish_in};
 use crate::support::tools::tool;
 use crate::support::wire::Wire;
 use crate::support::within;
+use crate::support::{repository, until};
 
 /// The next notification that contains `words`.
 async fn told(socket: &UnixDatagram, words: &str) -> String {
@@ -78,4 +78,22 @@ async fn restart_story(name: &str) {
     python.arg(repository().join("tests/operations/service/restarts.py")).arg(binary()).arg(name);
     let done = finish_in(Duration::from_mins(3), python).await;
     assert_eq!(done.code, Some(0), "{}{}", done.stdout, done.stderr);
+}
+
+#[e2e]
+async fn a_signal_while_the_store_is_created_stops_the_node_in_order() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut node = command();
+    node.args([
+        "node",
+        "--set",
+        "listen.mqtt.bind=127.0.0.1:0",
+        "--set",
+        "listen.http.bind=127.0.0.1:0",
+    ]);
+    node.current_dir(folder.path());
+    let node = Running::start(node);
+    until("the store is being opened", async || folder.path().join("outpost-data/LOCK").exists())
+        .await;
+    assert!(node.terminate().await.success());
 }

@@ -215,6 +215,7 @@ fn open_data(
 ) -> Result<(Engine, u64), Problem> {
     let data = path.join(DATA);
     check_marker(path, &data)?;
+    undo_creation(&data).map_err(|error| classify(path, error.into()))?;
     let mut quarantine = QuarantineFolder::new(path, options.quarantines_max);
     let repaired = repair::repair_all(path, &data, options, how.whole, &mut quarantine, report)
         .and_then(|()| mark(&data))
@@ -258,6 +259,19 @@ fn check_marker(path: &Path, data: &Path) -> Result<(), Problem> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(classify(path, error.into())),
     }
+}
+
+/// The engine creates its journal before its marker, and fails on a journal that an interrupted first start has left.
+fn undo_creation(data: &Path) -> io::Result<()> {
+    let journal = data.join("0.jnl");
+    let has_no_space = fs::read_dir(data.join(KEYSPACES)).is_ok_and(|mut all| all.next().is_none());
+    if !has_no_space || !journal.is_file() || data.join(ENGINE_MARKER).exists() {
+        return Ok(());
+    }
+    // A journal begins with its first batch, and is filled with zeros beforehand.
+    let mut start = Vec::new();
+    File::open(&journal)?.take(4_096).read_to_end(&mut start)?;
+    if start.iter().all(|byte| *byte == 0) { fs::remove_file(journal) } else { Ok(()) }
 }
 
 /// Writes the engine's marker and lock file if they are missing.

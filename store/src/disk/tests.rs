@@ -26,6 +26,17 @@ fn the_directory_belongs_to_one() {
 }
 
 #[test]
+fn an_interrupted_first_start_is_no_loss() {
+    for (journal, is_loss) in [(&[][..], false), (&[0; 8_192], false), (b"a batch", true)] {
+        let folder = TempDir::new().expect("a temporary directory");
+        std::fs::create_dir_all(folder.path().join("data/keyspaces")).expect("writable");
+        std::fs::write(folder.path().join("data/0.jnl"), journal).expect("writable");
+        let report = open::open(folder.path(), &Options::default()).map(|opened| opened.report);
+        assert_eq!(report.expect("it opens").may_have_lost(), is_loss, "{} bytes", journal.len());
+    }
+}
+
+#[test]
 fn a_list_of_tables_the_engine_did_not_take_is_forgotten() {
     let folder = TempDir::new().expect("a temporary directory");
     let store = DiskStore::open(folder.path(), Options::default()).expect("a fresh directory");
