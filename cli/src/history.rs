@@ -7,8 +7,8 @@ use std::fmt::Write as _;
 use clap::Args;
 use outpost_api::Route;
 use outpost_api::features::history::{
-    HistoryFieldsQuery, HistoryStatus, LastValuesQuery, ListHistoryFields, ListLastValues,
-    ListRecorded, PlottedField, RecordedMessage, RecordedQuery, ShowHistory,
+    HistoryFieldsQuery, HistoryGap, HistoryStatus, LastValuesQuery, ListHistoryFields,
+    ListLastValues, ListRecorded, PlottedField, RecordedMessage, RecordedQuery, ShowHistory,
 };
 use outpost_history::{Csv, HISTORY_PAGE_MAX, utc};
 use serde_json::json;
@@ -122,11 +122,19 @@ impl History {
         let mut query =
             RecordedQuery { topic, device, since, until, node, ..RecordedQuery::default() };
         let (mut left, mut said, mut is_whole) = (self.limit.unwrap_or(u64::MAX), Vec::new(), true);
+        let mut gaps = Vec::new();
         loop {
             query.limit = Some(left.min(HISTORY_PAGE_MAX as u64) as usize);
-            let page = self.api.call(ListRecorded::call().query(&query))?;
+            let mut page = self.api.call(ListRecorded::call().query(&query))?;
             take(&page.messages)?;
             let note = page.coverage.note.clone().filter(|_| query.after.is_none());
+            std::mem::take(&mut page.coverage.gaps)
+                .into_iter()
+                .for_each(|gap| add_gap(&mut gaps, gap));
+            let is_last = left <= page.messages.len() as u64 || page.next.is_none();
+            if is_last {
+                page.coverage.gaps = std::mem::take(&mut gaps);
+            }
             for remark in page.coverage.shortcomings(utc).into_iter().chain(note) {
                 if !said.contains(&remark) {
                     eprintln!("outpost: {}", one_line(&remark));
@@ -135,7 +143,7 @@ impl History {
             }
             is_whole &= page.coverage.unanswered.is_empty();
             left = left.saturating_sub(page.messages.len() as u64);
-            if left == 0 || page.next.is_none() {
+            if is_last {
                 return whole(is_whole);
             }
             query.since = Some(format!("{}Z", utc(page.coverage.since_ms)));
@@ -250,4 +258,42 @@ fn status(status: &HistoryStatus) -> String {
     status.oldest_ms.iter().for_each(|ms| _ = writeln!(text, "oldest   {} UTC", utc(*ms)));
     status.problem.iter().for_each(|why| _ = writeln!(text, "problem  {why}"));
     text
+}
+
+/// A page sees only the part of a gap that lies in the files that it reads. Of two views of one gap, the fuller one stays.
+fn add_gap(gaps: &mut Vec<HistoryGap>, gap: HistoryGap) {
+    let is_same = |known: &&mut HistoryGap| {
+        (&known.node, &known.cause) == (&gap.node, &gap.cause)
+            && known.since_ms <= gap.until_ms
+            && gap.since_ms <= known.until_ms
+    };
+    match gaps.iter_mut().find(is_same) {
+        Some(known) if known.messages < gap.messages => *known = gap,
+        Some(_) => {}
+        None => gaps.push(gap),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gap_that_several_pages_see_counts_once() {
+        let mut gaps = Vec::new();
+        for (since_ms, until_ms, messages) in [(1, 2, 207), (1, 5, 2_152), (4, 5, 1_945), (9, 9, 3)]
+        {
+            add_gap(
+                &mut gaps,
+                HistoryGap {
+                    since_ms,
+                    until_ms,
+                    node: "a".into(),
+                    cause: "overload".into(),
+                    messages,
+                },
+            );
+        }
+        assert_eq!(Vec::from_iter(gaps.iter().map(|gap| gap.messages)), [2_152, 3]);
+    }
 }
