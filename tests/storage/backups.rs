@@ -145,6 +145,24 @@ async fn a_restore_leaves_a_read_only_configuration_and_names_the_difference() {
     assert!(top.join("data/replaced-1").is_dir());
 }
 
+#[e2e]
+async fn a_backup_removes_the_file_of_a_killed_one_and_names_a_missing_folder() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let top = folder.path();
+    assert!(Dev::start(&top.join("data")).await.process.terminate().await.success());
+    let [killed, running] =
+        ["killed", "running"].map(|name| top.join(format!(".outpost-backup-{name}")));
+    for file in [&killed, &running] {
+        fs::write(file, "a part").expect("writable");
+    }
+    let held = fs::File::open(&running).expect("it exists");
+    held.lock().expect("it is free");
+    succeeds(top, "backup copy --data-dir data").await;
+    assert_eq!((killed.exists(), running.exists()), (false, true));
+    let refused = outpost_in(top, "backup missing/ --data-dir data").await;
+    assert!(refused.stderr.contains("cannot write missing/"), "{refused:?}");
+}
+
 async fn succeeds(folder: &Path, args: &str) -> Finished {
     let done = outpost_in(folder, args).await;
     assert_eq!(done.code, Some(0), "{args}: {}{}", done.stdout, done.stderr);

@@ -14,6 +14,9 @@ use crate::failure::Failure;
 /// Bytes between two syncs. One large sync at the end would delay the node's syncs on the same disk.
 const SYNC_BYTES: u64 = 4 << 20;
 
+/// Begins the name of a backup that is being written.
+const UNFINISHED: &str = ".outpost-backup-";
+
 pub enum Destination {
     /// Standard output, a pipe or a device.
     Stream(Box<dyn Write>),
@@ -51,6 +54,9 @@ impl Destination {
                 )));
             }
             Ok(_) => named.canonicalize().map_err(cannot)?,
+            Err(why) if named.as_os_str().as_encoded_bytes().ends_with(b"/") => {
+                return Err(cannot(why));
+            }
             Err(_) => named.to_owned(),
         };
         let path = std::path::absolute(path)?;
@@ -59,10 +65,11 @@ impl Destination {
             let why = "lies in the data directory, which the backup copies; choose another folder";
             return Err(Failure::usage(format!("{} {why}", path.display())));
         }
-        let fresh = tempfile::Builder::new()
-            .prefix(".outpost-backup-")
-            .tempfile_in(&folder)
-            .map_err(cannot)?;
+        remove_unfinished(&folder);
+        let fresh =
+            tempfile::Builder::new().prefix(UNFINISHED).tempfile_in(&folder).map_err(cannot)?;
+        // On a file system without locks, no backup removes the file of another.
+        let _ = fresh.as_file().try_lock();
         let is_same_disk = fs::metadata(&folder)?.dev() == fs::metadata(&manifest.data_dir)?.dev();
         let kept_bytes = if is_same_disk { 2 * reserve_bytes + SYNC_BYTES } else { 0 };
         Ok(Self::File { fresh, path, unsynced: 0, kept_bytes })
@@ -113,6 +120,18 @@ impl Write for Destination {
         match self {
             Self::Stream(stream) => stream.flush(),
             Self::File { fresh, .. } => fresh.flush(),
+        }
+    }
+}
+
+/// Removes the files of backups that were killed. A running backup locks its file before the first byte.
+fn remove_unfinished(folder: &Path) {
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        if entry.file_name().to_string_lossy().starts_with(UNFINISHED)
+            && entry.metadata().is_ok_and(|found| found.is_file() && found.len() > 0)
+            && File::open(entry.path()).is_ok_and(|file| file.try_lock().is_ok())
+        {
+            let _ = fs::remove_file(entry.path());
         }
     }
 }
