@@ -141,6 +141,8 @@ async fn a_queue_that_is_full_refuses_and_loses_nothing_it_acknowledged() {
     for number in accepted {
         assert_eq!(back.next().await.payload, number);
     }
+    // The answer shows that the node has read this client's PUBACKs, which free the room.
+    back.publish("b", "behind the acknowledgements", 1).await;
     publisher.publish("a", "room again", 1).await;
     assert_eq!(back.next().await.payload, "room again");
     node.stop().await;
