@@ -294,6 +294,6 @@ mod tests {
                 },
             );
         }
-        assert_eq!(Vec::from_iter(gaps.iter().map(|gap| gap.messages)), [2_152, 3]);
+        assert_eq!(gaps.iter().map(|gap| gap.messages).collect::<Vec<_>>(), [2_152, 3]);
     }
 }

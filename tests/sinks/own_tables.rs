@@ -70,7 +70,7 @@ async fn each_message_of_a_burst_is_a_row() {
     let keys = postgres.keys(postgres.addr()) + COLUMNS;
     let keys = format!("{keys}\n[[sink]]\nname = 'second'\ntopics = ['plant/#']\n{keys}");
     let sites = [Site::start(&keys).await, Site::start(&keys).await];
-    let burst = [("plant/7", &br#"{"temp": 21}"#[..]); 1_500];
+    let burst = vec![("plant/7", &br#"{"temp": 21}"#[..]); 1_500];
     tokio::join!(sites[0].publish(&burst), sites[1].publish(&burst));
     for site in &sites {
         until("both sinks are idle", async || {
@@ -125,11 +125,10 @@ async fn a_table_keeps_the_first_value_and_counts_the_others_or_keeps_the_latest
         .expect("created");
     let keys = postgres.keys(postgres.addr()) + COLUMNS;
     let site = Site::start(&format!("{keys}latest_by = ['device']")).await;
-    let readings =
-        |temps: &[u32]| Vec::from_iter(temps.iter().map(|temp| format!(r#"{{"temp": {temp}}}"#)));
     let publish = async |temps: &[u32]| {
-        let payloads = readings(temps);
-        site.publish(&Vec::from_iter(payloads.iter().map(|one| ("plant/7", one.as_bytes())))).await;
+        for temp in temps {
+            site.publish(&[("plant/7", format!(r#"{{"temp": {temp}}}"#).as_bytes())]).await;
+        }
     };
     let temp = async || {
         postgres.query("SELECT temp FROM readings WHERE device = '7'").await.expect("a row")

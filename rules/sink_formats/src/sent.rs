@@ -40,7 +40,7 @@ mod tests {
     #[test]
     fn only_a_message_that_was_sent_before_can_be_a_repeat() {
         let batch = |seqs: &[u64]| {
-            Vec::from_iter(seqs.iter().map(|&seq| Record { seq, ..Record::default() }))
+            seqs.iter().map(|&seq| Record { seq, ..Record::default() }).collect::<Vec<_>>()
         };
         let mut sent = Sent::default();
         assert_eq!(sent.handle_batch(&batch(&[2, 4])), 2, "perhaps before the start");

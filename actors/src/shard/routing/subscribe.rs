@@ -255,7 +255,8 @@ impl Shard {
 
     fn may_unsubscribe(&self, session: u32, filter: &str) -> bool {
         let (slot, pattern) = (self.sessions.get(session), TopicFilter::pattern_of(filter));
-        slot.map(|slot| slot.identity()).is_none_or(|who| {
+        slot.is_none_or(|slot| {
+            let who = slot.identity();
             self.gate.allows(&who, Action::Unsubscribe, pattern)
                 && self.gate.share_denial(&who, Action::Unsubscribe, filter).is_none()
         })

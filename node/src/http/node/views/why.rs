@@ -217,15 +217,12 @@ impl NodeBackend {
         let pattern = if is_publish { topic } else { TopicFilter::pattern_of(topic) };
         // A shared subscription needs the right to receive its whole filter.
         let action = if pattern == topic { action } else { Action::Receive };
-        match wrong.as_deref().or_else(|| self.reserved(login, action, pattern)) {
-            Some(why) => format!("refused: {why}"),
-            None => {
-                let (gate, who) = (&self.admin.gate, &login.identity);
-                let denial =
-                    gate.share_denial(who, Action::Subscribe, topic).filter(|_| !is_publish);
-                denial.unwrap_or_else(|| gate.explain(who, action, pattern))
-            }
+        if let Some(why) = wrong.as_deref().or_else(|| self.reserved(login, action, pattern)) {
+            return format!("refused: {why}");
         }
+        let (gate, who) = (&self.admin.gate, &login.identity);
+        let denial = gate.share_denial(who, Action::Subscribe, topic).filter(|_| !is_publish);
+        denial.unwrap_or_else(|| gate.explain(who, action, pattern))
     }
 
     /// The reason for a refusal that no access rule lifts.
