@@ -134,8 +134,12 @@ fn ls(api: &Api, json: bool) -> Result<String, Failure> {
 }
 
 fn sink_row(sink: SinkStatus) -> [String; 10] {
-    let skipped = (sink.skipped > 0)
-        .then(|| format!("skipped by the server: {}; their keys exist in the table", sink.skipped));
+    let skipped = (sink.skipped > 0).then(|| {
+        format!(
+            "skipped by the server: {}; check the table's unique key and triggers",
+            sink.skipped
+        )
+    });
     let cells = [
         sink.name,
         sink.kind.unwrap_or_default(),

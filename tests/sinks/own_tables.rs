@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use super::kills::{Server, each_message_is_stored_once};
 use super::postgres::{Postgres, query_at};
 use super::site::Site;
-use crate::support::outpost::{Running, finish};
+use crate::support::outpost::{Running, command, finish};
 use crate::support::port::free_port;
 use crate::support::tools::tool;
 use crate::support::until;
@@ -80,6 +80,39 @@ async fn each_message_of_a_burst_is_a_row() {
     }
     assert_eq!(postgres.query("SELECT count(*) FROM readings").await.as_deref(), Ok("6000\n"));
     drop(sites);
+    postgres.stop().await;
+}
+
+/// After a start, the sink cannot know which waiting messages it has sent. Only their times tell equal readings apart.
+#[e2e(flavor = "current_thread")]
+async fn a_restart_takes_no_reading_of_a_burst_for_a_repeat() {
+    let postgres = Postgres::new().await;
+    postgres.query(READINGS).await.expect("created");
+    let columns = "table = 'readings'\ncolumns = { time = 'time', device = 'topic(2)' }\nbatch_messages_max = 50\n";
+    let mut site = Site::start(&(postgres.keys(postgres.addr()) + columns)).await;
+    let mut split = command();
+    split.args([
+        "rule",
+        "add",
+        "split",
+        "--sql",
+        r#"FOREACH payload.list DO item FROM "batch/+""#,
+        "--sink",
+        "out",
+    ]);
+    split.current_dir(site.path(""));
+    assert_eq!(finish(split).await.code, Some(0));
+    let list = format!(r#"{{"list": {:?}}}"#, vec![1; 900]);
+    let rows = async || postgres.query("SELECT count(*) FROM readings").await.expect("the table");
+    site.publish(&[("batch/7", list.as_bytes()); 3]).await;
+    until("the first rows", async || rows().await != "0\n").await;
+    for _ in 0..3 {
+        site.restart().await;
+    }
+    until("each reading is a row", async || rows().await == "2700\n").await;
+    site.reaches("idle").await;
+    assert_eq!(rows().await, "2700\n");
+    drop(site);
     postgres.stop().await;
 }
 

@@ -31,4 +31,6 @@ pub struct EntryRecord {
     pub source: Option<u64>,
     #[n(6)]
     pub remote: Option<SocketAddr>,
+    #[n(7)]
+    pub shift_ms: Option<u16>,
 }

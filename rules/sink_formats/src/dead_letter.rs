@@ -15,6 +15,8 @@ pub struct DeadLetter {
 #[derive(Serialize, Deserialize)]
 struct Head {
     wall_ms: u64,
+    #[serde(default)]
+    shift_ms: u16,
     topic: String,
     client_id: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -26,10 +28,13 @@ struct Head {
 
 impl DeadLetter {
     pub fn encode(self) -> Bytes {
-        let Self { record: Record { wall_ms, topic, client_id, leaf, payload, via, .. }, cause } =
-            self;
+        let Self {
+            record: Record { wall_ms, shift_ms, topic, client_id, leaf, payload, via, .. },
+            cause,
+        } = self;
         let head = serde_json::to_vec(&Head {
             wall_ms,
+            shift_ms,
             topic,
             client_id,
             leaf,
@@ -42,10 +47,10 @@ impl DeadLetter {
     /// `None`: the row is damaged.
     pub fn decode(seq: u64, row: &Bytes) -> Option<Self> {
         let end = row.iter().position(|byte| *byte == b'\n')?;
-        let Head { wall_ms, topic, client_id, leaf, cause, via } =
+        let Head { wall_ms, shift_ms, topic, client_id, leaf, cause, via } =
             serde_json::from_slice(&row[..end]).ok()?;
         let (payload, via) = (row.slice(end + 1..), Via::parse(&via));
-        let record = Record { seq, wall_ms, topic, client_id, leaf, payload, via };
+        let record = Record { seq, wall_ms, shift_ms, topic, client_id, leaf, payload, via };
         Some(Self { record, cause })
     }
 }

@@ -80,9 +80,10 @@ impl<'a> Parts<'a> {
     pub(crate) fn get(&self, part: &Part) -> Option<Found<'a>> {
         let record = self.record;
         Some(Found::Text(match part {
-            // The microseconds come from the message's number, so that most messages of a burst have different times.
+            // The microseconds come from the message's number, so that a burst has different times.
             Part::Time => {
-                let us = record.wall_ms.checked_mul(1_000)?.checked_add(record.seq % 1_000)?;
+                let ms = record.wall_ms.checked_add(record.shift_ms.into())?;
+                let us = ms.checked_mul(1_000)?.checked_add(record.seq % 1_000)?;
                 device_time::date(us.checked_mul(1_000)?).into()
             }
             Part::TimeMs => record.wall_ms.to_string().into(),

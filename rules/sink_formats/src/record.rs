@@ -17,6 +17,8 @@ pub struct Record {
     pub seq: u64,
     /// Arrival, milliseconds since 1970.
     pub wall_ms: u64,
+    /// Moves the part `time` of a message in a burst to a microsecond of its own.
+    pub shift_ms: u16,
     pub topic: String,
     pub client_id: Option<String>,
     /// The leaf that has accepted the message. `None` for the message of a member.

@@ -160,6 +160,7 @@ impl Shard {
         Some(FeedEntry {
             seq: parcel.id.seq,
             wall_ms: self.clocks.to_wall(parcel.accepted_wall_ms),
+            shift_ms: 0,
             arrived_ms: None,
             source: Some(parcel.id.node),
             remote,

@@ -10,6 +10,7 @@ mod client_events;
 mod events;
 mod forward;
 mod message_events;
+mod moments;
 mod read;
 mod results;
 pub(crate) mod shadow_readers;
@@ -56,6 +57,8 @@ pub struct FeedEntry {
     pub seq: u64,
     /// Arrival at the accepting node, milliseconds since 1970. A later setting of the clock does not change it.
     pub wall_ms: u64,
+    /// For a sink: `wall_ms` plus this, with the last three digits of `seq` as microseconds, is the time of no other entry.
+    pub shift_ms: u16,
     /// Arrival in this feed, if `wall_ms` is an earlier time: the entry is from another node, or the result of a rule.
     pub arrived_ms: Option<u64>,
     /// The node that has sent such an entry. For the result of a message of this node, it is this node.
@@ -105,6 +108,7 @@ pub(crate) struct Feeds {
     /// By session, while a feed reads disconnects.
     connects: BTreeMap<u32, client_events::Connected>,
     messages: message_events::MessageEvents,
+    moments: moments::Moments,
 }
 
 #[derive(Debug, Default)]

@@ -147,6 +147,7 @@ impl Shard {
         Ok(Some(FeedEntry {
             seq,
             wall_ms: entry.as_ref().map_or(message.accepted_wall_ms, |entry| entry.wall_ms),
+            shift_ms: entry.as_ref().and_then(|entry| entry.shift_ms).unwrap_or(0),
             arrived_ms: entry.as_ref().and_then(|entry| entry.arrived_ms),
             source: entry.as_ref().and_then(|entry| entry.source).map(NodeId),
             remote: entry.as_ref().and_then(|entry| entry.remote),

@@ -61,6 +61,7 @@ impl Shard {
         FeedEntry {
             seq,
             wall_ms: result.map_or(accepted_ms, |result| result.wall_ms),
+            shift_ms: 0,
             arrived_ms: is_passed_on.then(|| self.wall_ms()),
             source: result
                 .and_then(|result| result.source)
@@ -74,7 +75,10 @@ impl Shard {
     }
 
     /// `is_admitted`: the publisher would have been refused if `limits.queue_full` demanded it.
-    pub(super) fn add_entry(&mut self, session: u32, entry: FeedEntry, is_admitted: bool) {
+    pub(super) fn add_entry(&mut self, session: u32, mut entry: FeedEntry, is_admitted: bool) {
+        if !self.feeds.is_of_rule(session) {
+            entry.shift_ms = self.feeds.moments.shift_ms(entry.wall_ms, entry.seq);
+        }
         let message = &entry.message;
         self.ledger.owed += 1;
         self.span_begin(Step::Deliver(Some(session)), message);
@@ -110,6 +114,7 @@ impl Shard {
             bytes: Some(message.cost_bytes() as u32),
             entry: Some(Box::new(EntryRecord {
                 wall_ms: entry.wall_ms,
+                shift_ms: Some(entry.shift_ms).filter(|ms| *ms > 0),
                 arrived_ms: entry.arrived_ms,
                 source: entry.source.map(|node| node.0),
                 remote: entry.remote,

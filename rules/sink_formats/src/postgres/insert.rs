@@ -41,7 +41,7 @@ pub struct UniqueKey {
 pub enum Insert {
     /// Skips a row whose key exists, and counts the stored rows.
     Skipping(String),
-    /// The key has the arrival, which several messages can share. `plain` fails if any key exists. The block `place` then
+    /// The key has the arrival, which messages of two nodes can share. `plain` fails if any key exists. The block `place` then
     /// stores the rows one by one, and moves a new row to a free time.
     Timed { plain: String, place: String },
     /// Replaces rows, and counts the keys for which the table had a later message.
