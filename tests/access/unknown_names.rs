@@ -28,7 +28,7 @@ async fn roles_of_devices_in_the_store_are_checked() {
         assert!(done.code == Some(0) && done.stderr.contains(WARNING), "{done:?}");
         assert!(done.stderr.contains("did you mean \"sensor\"?"), "{done:?}");
     }
-    std::fs::write(files.path("fleet"), "\u{feff}Name;Key;Role\r\nd;secret;sensor\r\n")
+    std::fs::write(files.path("fleet"), "\u{feff}Name;Key;Role\r\nd;0123456789abcdef;sensor\r\n")
         .expect("written");
     let from_sheet = run(node.http(), &import).await;
     assert!(

@@ -7,6 +7,9 @@ use super::{Device, DeviceError, KeyHash, check_name};
 /// Titles may stand above the headings, in so many lines.
 const TITLE_LINES: usize = 20;
 
+/// A shorter key is a guessable password, or the trace of a formula such as `#N/A` or `0`.
+const KEY_CHARS: usize = 16;
+
 /// The headings of each column, in lower case and with only letters and digits.
 const NAME: &[&str] = &["name", "device", "devicename", "deviceid", "user", "username"];
 const HASH: &[&str] = &["hash", "keyhash", "sha256"];
@@ -25,13 +28,15 @@ pub enum SheetError {
     #[error("line {0}: {1}")]
     Cell(usize, DeviceError),
     #[error(
-        "line {0}: the key is empty, or the spreadsheet has rounded it as a number; format the column as text"
+        "line {0}: the key has fewer than {KEY_CHARS} characters, is the error of a formula, or was rounded as a number; use random keys in a column of text"
     )]
     Key(usize),
     #[error(
         "line {0}: the row has more cells than there are headings; put a cell with the separator in quotation marks"
     )]
     Width(usize),
+    #[error("line {0}: a cell has a line break or an open quotation mark; remove it")]
+    Quote(usize),
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -87,6 +92,9 @@ impl Sheet {
             unused: unused.map(|(_, heading)| heading.clone()).collect(),
         };
         for (line, number) in rows {
+            if line.matches('"').count() % 2 == 1 {
+                return Err(SheetError::Quote(number));
+            }
             let row = cells(line, separator);
             if row.iter().skip(headings.len()).any(|cell| !cell.is_empty()) {
                 return Err(SheetError::Width(number));
@@ -110,8 +118,8 @@ fn device_line(
     let wrong = |why| SheetError::Cell(number, why);
     let [hash, key, client, until] =
         [hash, key, client, until].map(|cell| cell.filter(|cell| !cell.is_empty()));
-    let is_rounded =
-        |key: &&str| key.contains("E+") && key.replace(',', ".").parse::<f64>().is_ok();
+    let is_rounded = |key: &str| key.contains("E+") && key.replace(',', ".").parse::<f64>().is_ok();
+    let is_key = |key: &&str| key.len() >= KEY_CHARS && !key.starts_with('#') && !is_rounded(key);
     let name = name.unwrap_or_default();
     check_name(name).map_err(wrong)?;
     let hash = match hash {
@@ -120,9 +128,7 @@ fn device_line(
             hash.trim_start_matches("sha256:").to_ascii_lowercase()
         ))
         .map_err(wrong)?,
-        None => KeyHash::of(
-            key.filter(|key| !is_rounded(key)).ok_or(SheetError::Key(number))?.as_bytes(),
-        ),
+        None => KeyHash::of(key.filter(is_key).ok_or(SheetError::Key(number))?.as_bytes()),
     };
     let roles =
         roles.unwrap_or(role).split([',', ';', ' ']).filter(|role| !["", "-"].contains(role));
@@ -167,11 +173,11 @@ mod tests {
 
     #[test]
     fn a_list_gives_the_same_devices_however_it_is_saved() {
-        let hash = KeyHash::of(b"k1");
+        let hash = KeyHash::of(b"0123456789abcdef");
         let expected = format!("#\n#\nlamp {hash} a,b client=L1\n\n");
         let bare = hash.to_string().replace("sha256:", "").to_uppercase();
         for text in [
-            "Batch 7\nName,Key,Roles,Client ID,Room\nlamp,k1,\"a, b\",L1,hall\n,,,,\n".to_owned(),
+            "Batch 7\nName,Key,Roles,Client ID,Room\nlamp,0123456789abcdef,\"a, b\",L1,hall\n,,,,\n".to_owned(),
             format!("sep=;\r\nRoom;Device;SHA-256;Role;Client\r\nhall;lamp;{bare};a,b;L1\r\n;;;;"),
             format!("\t\rname\thash\troles\tclient_id\tRoom\r lamp \t{hash}\ta b\tL1\r\r"),
         ] {
@@ -181,19 +187,29 @@ mod tests {
                 "{text}"
             );
         }
-        let plain = Sheet::read("name,key\nlamp,k1", "device").expect("CSV").expect("valid");
+        let plain =
+            Sheet::read("name,key\nlamp,0123456789abcdef", "device").expect("CSV").expect("valid");
         assert_eq!(plain.text, format!("#\nlamp {hash} device\n"));
     }
 
     #[test]
     fn a_fault_is_named_with_its_line() {
         for (text, error) in [
-            ("lamp,k1", SheetError::NoHeadings),
-            ("name,key\nlamp,k1\nbig lamp,k2", SheetError::Cell(3, DeviceError::Name)),
-            ("name;key\nlamp;1,23457E+15", SheetError::Key(2)),
+            ("lamp,0123456789abcdef", SheetError::NoHeadings),
+            (
+                "name,key\nlamp,0123456789abcdef\nbig lamp,k2",
+                SheetError::Cell(3, DeviceError::Name),
+            ),
+            ("name;key\nlamp;1,23456789012345E+31", SheetError::Key(2)),
             ("name,key\nlamp,", SheetError::Key(2)),
+            ("name,key\nlamp,#N/A", SheetError::Key(2)),
+            ("name,key\nlamp,0", SheetError::Key(2)),
+            ("name,key,note\nlamp,0123456789abcdef,\"a\nb\"", SheetError::Quote(2)),
             ("name,key\nlamp,k,1", SheetError::Width(2)),
-            ("name,key,client\nlamp,k1,a off", SheetError::Cell(2, DeviceError::ClientId)),
+            (
+                "name,key,client\nlamp,0123456789abcdef,a off",
+                SheetError::Cell(2, DeviceError::ClientId),
+            ),
         ] {
             assert_eq!(Sheet::read(text, "device"), Some(Err(error)), "{text}");
         }
@@ -202,7 +218,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn each_row_that_is_read_is_one_device(row in "[a-c#=\", é]{0,6},[a-c\",]{0,3},[a-c#=\", -]{0,6}") {
+        fn each_row_that_is_read_is_one_device(row in "[a-c#=\", é]{0,6},[a-c]{15}[a-c\",]{0,3},[a-c#=\", -]{0,6}") {
             if let Some(Ok(sheet)) = Sheet::read(&format!("name,key,roles\n{row}"), "device") {
                 let devices = sheet.text.lines().filter(|line| line.contains("sha256:")).count();
                 prop_assert_eq!(DeviceFile::parse(&sheet.text).map(|file| file.len()), Ok(devices));
