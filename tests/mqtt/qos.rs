@@ -4,6 +4,7 @@ use outpost_node::Hooks;
 
 use crate::support::client::{BOTH, Client, Options, Properties};
 use crate::support::node::{TestNode, refusing_at};
+use crate::support::until;
 use crate::support::wire::{Wire, framed, kept_connect};
 
 #[e2e]
@@ -141,9 +142,9 @@ async fn a_queue_that_is_full_refuses_and_loses_nothing_it_acknowledged() {
     for number in accepted {
         assert_eq!(back.next().await.payload, number);
     }
-    // The answer shows that the node has read this client's PUBACKs, which free the room.
-    back.publish("b", "behind the acknowledgements", 1).await;
-    publisher.publish("a", "room again", 1).await;
+    // The PUBACKs that free the room travel on another connection.
+    until("there is room", async || publisher.try_publish("a", "room again", 1).await.is_ok())
+        .await;
     assert_eq!(back.next().await.payload, "room again");
     node.stop().await;
 }

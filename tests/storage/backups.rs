@@ -129,12 +129,9 @@ async fn a_restore_leaves_a_read_only_configuration_and_names_the_difference() {
     fs::create_dir(top.join("etc")).expect("writable");
     let config = format!("node.data_dir = {:?}\n", top.join("data").display().to_string());
     fs::write(top.join("etc/outpost.toml"), &config).expect("writable");
-    succeeds(top, "backup copy -c etc/outpost.toml").await;
-
-    fs::write(top.join("etc/outpost.toml"), format!("# changed\n{config}")).expect("writable");
     let mut pod = tool("unshare");
-    let script =
-        r#"mount --bind etc etc && mount -o remount,bind,ro etc && exec "$0" restore copy"#;
+    let script = r##""$0" backup copy -c etc/outpost.toml && echo "# changed" >>etc/outpost.toml &&
+        mount --bind etc etc && mount -o remount,bind,ro etc && exec "$0" restore copy"##;
     pod.args(["--map-root-user", "--mount", "sh", "-c", script, env!("CARGO_BIN_EXE_outpost")])
         .current_dir(top);
     let done = finish(pod).await;
