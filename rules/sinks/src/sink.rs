@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use outpost_actors::broker::Unavailable;
-use outpost_actors::shard::{FeedEntry, FeedError, FeedSpec};
+use outpost_actors::shard::{FeedEntry, FeedError, FeedSpec, FeedView};
 use outpost_flow::log_limit::LimitNotices;
 use outpost_sink_formats::kafka::{VIA_PROPERTY, Via};
 use outpost_sink_formats::{DeadLetter, Failure, Kind, Record, Source};
@@ -142,6 +142,13 @@ impl Sink {
             ));
         }
         Ok((Source::Queue, self.read_queue(0, count).await?))
+    }
+
+    /// Whether the queue has no message, readable or not.
+    pub(crate) async fn is_empty(&self) -> Result<bool, Error> {
+        let feed = self.feed();
+        let is_empty = move |view: &FeedView| *view.name == feed && view.queued == 0;
+        Ok(self.host.ask(move |shard, _| shard.feeds(FEED_PREFIX).iter().any(is_empty)).await?)
     }
 
     /// Up to `count` messages above the number `after`.

@@ -23,6 +23,8 @@ struct Worker<'a> {
     settings: &'a Settings,
     delivery: Delivery,
     link: Link,
+    /// Right after the node's start, a read can be empty although messages wait.
+    may_have_backlog: bool,
     /// Read and not yet delivered.
     waiting: Vec<Record>,
     source: Source,
@@ -73,6 +75,7 @@ impl Sink {
             delivery: Delivery::new(settings.batch_messages_max, pause_ms)
                 .with_dry_probes(settings.target.kind() == Kind::Kafka),
             link: Link::default(),
+            may_have_backlog: true,
             waiting: Vec::new(),
             source: Source::Queue,
             new_entries: self.host.feed_signal(&self.feed()),
@@ -100,7 +103,10 @@ impl Worker<'_> {
         if !self.waiting.is_empty() {
             return self.deliver().await;
         }
-        self.link.sent.handle_caught_up();
+        if self.may_have_backlog && self.sink.is_empty().await? {
+            self.may_have_backlog = false;
+            self.link.sent.handle_caught_up();
+        }
         self.sink.state.lock().blocked = None;
         tokio::select! {
             () = self.new_entries.notified() => {}
