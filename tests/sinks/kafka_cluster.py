@@ -5,9 +5,10 @@
 The first line of output is the list of brokers. Each line of input is a JSON array with a method of `Cluster` and its
 arguments, and gets a line of JSON as its answer.
 
-The mock has neither TLS nor SASL. With certificates, each broker stands behind a gate that ends TLS and asks for a client
-certificate and for the login `edge` with the password `pass word`. The independent client passes the same gates, which
-shows that they follow the protocol.
+Each broker stands behind a gate, which mends the answers in which the mock differs from Kafka, and can make the link slow
+or silent. The mock has neither TLS nor SASL. With certificates, the gate ends TLS and asks for a client certificate and for
+the login `edge` with the password `pass word`. The independent client passes the same gates, which shows that they follow
+the protocol.
 """
 
 import asyncio
@@ -51,8 +52,8 @@ class Cluster:
         self.brokers: str = self.library.rd_kafka_mock_cluster_bootstraps(self.handle).decode()
         self.login: dict[str, Any] = {}
         self.mechanisms: set[str] = set()
-        if tls_files:
-            self.add_gates(*tls_files)
+        self.bytes_per_s: dict[int, int] = {}
+        self.add_gates(self.ask_for_login(*tls_files) if tls_files else None)
 
     def mock(self, function: str, *arguments: str | int) -> None:
         """Calls a function of rdkafka_mock.h."""
@@ -105,24 +106,20 @@ class Cluster:
         mechanisms, self.mechanisms = self.mechanisms, set()
         return sorted(mechanisms)
 
+    def limit(self, broker: int, bytes_per_s: int | None) -> None:
+        """Limits the speed of a broker's answers on each connection. At 0 they wait, as behind a firewall."""
+        self.bytes_per_s.pop(broker, None)
+        if bytes_per_s is not None:
+            self.bytes_per_s[broker] = bytes_per_s
+
     def client(self) -> dict[str, Any]:
         return {"bootstrap.servers": self.brokers, "log_level": 2, **self.login}
 
-    def add_gates(self, cert: str, key: str, ca: str) -> None:
+    def ask_for_login(self, cert: str, key: str, ca: str) -> ssl.SSLContext:
         context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=ca)
         context.load_cert_chain(cert, key)
         context.verify_mode = ssl.CERT_REQUIRED
         context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-        loop = asyncio.new_event_loop()
-        gates = []
-        for broker, address in zip(BROKERS, self.brokers.split(","), strict=True):
-            serve = functools.partial(self.gate, int(address.split(":")[1]))
-            server = loop.run_until_complete(asyncio.start_server(serve, "127.0.0.1", 0, ssl=context))
-            port = server.sockets[0].getsockname()[1]
-            self.mock("broker_set_host_port", broker, "127.0.0.1", port)
-            gates.append(f"127.0.0.1:{port}")
-        threading.Thread(target=loop.run_forever, daemon=True).start()
-        self.brokers = ",".join(gates)
         self.login = {
             "security.protocol": "SASL_SSL",
             "ssl.ca.location": ca,
@@ -132,15 +129,40 @@ class Cluster:
             "sasl.username": USER.decode(),
             "sasl.password": PASSWORD.decode(),
         }
+        return context
 
-    async def gate(self, port: int, client: asyncio.StreamReader, to_client: asyncio.StreamWriter) -> None:
-        broker, to_broker = await asyncio.open_connection("127.0.0.1", port)
-        with contextlib.suppress(OSError, EOFError):
-            if mechanism := await admit(client, to_client, broker, to_broker):
-                self.mechanisms.add(mechanism)
-                await asyncio.gather(copy(client, to_broker), copy_answers(broker, to_client))
-        to_client.close()
-        to_broker.close()
+    def add_gates(self, context: ssl.SSLContext | None) -> None:
+        loop = asyncio.new_event_loop()
+        gates = []
+        for broker, address in zip(BROKERS, self.brokers.split(","), strict=True):
+            serve = functools.partial(self.gate, broker, int(address.split(":")[1]))
+            server = loop.run_until_complete(asyncio.start_server(serve, "127.0.0.1", 0, ssl=context))
+            port = server.sockets[0].getsockname()[1]
+            self.mock("broker_set_host_port", broker, "127.0.0.1", port)
+            gates.append(f"127.0.0.1:{port}")
+        threading.Thread(target=loop.run_forever, daemon=True).start()
+        self.brokers = ",".join(gates)
+
+    async def gate(self, number: int, port: int, client: asyncio.StreamReader, to_client: asyncio.StreamWriter) -> None:
+        with contextlib.suppress(OSError, EOFError), contextlib.closing(to_client):
+            broker, to_broker = await asyncio.open_connection("127.0.0.1", port)
+            with contextlib.closing(to_broker):
+                if self.login:
+                    if not (mechanism := await admit(client, to_client, broker, to_broker)):
+                        return
+                    self.mechanisms.add(mechanism)
+                await asyncio.gather(copy(client, to_broker), self.copy_answers(number, broker, to_client))
+
+    async def copy_answers(self, number: int, broker: asyncio.StreamReader, to_client: asyncio.StreamWriter) -> None:
+        while True:
+            answer = sized(mended(await frame(broker)))
+            while answer:
+                count = self.bytes_per_s.get(number)
+                if count is not None:
+                    await asyncio.sleep(0.05)
+                count = len(answer) if count is None else count // 20
+                to_client.write(answer[:count])
+                answer = answer[count:]
 
 
 async def admit(
@@ -157,7 +179,7 @@ async def admit(
         body = request[10 + max(id_bytes, 0) :]
         if api == API_VERSIONS:
             to_broker.write(sized(request))
-            answer = await frame(broker)
+            answer = mended(await frame(broker))
             if version < 3:
                 count = struct.unpack_from(">i", answer, 6)[0]
                 sasl = struct.pack(">6h", SASL_HANDSHAKE, 0, 1, SASL_AUTHENTICATE, 0, 1)
@@ -217,23 +239,22 @@ async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> No
     writer.close()
 
 
-async def copy_answers(broker: asyncio.StreamReader, to_client: asyncio.StreamWriter) -> None:
-    """Adds what a real broker sends with transactions, and the mock leaves out."""
-    while True:
-        answer = bytearray(await frame(broker))
-        # Behind a login, the refusal of a version is not the first answer, which is the only one that the node mends.
-        if answer[4:9] == b"\0\x23\x01\0\x12":
-            answer[6:] = bytes(4)
-        # A transaction with the value `aborted` joins the list of aborted ones, which stands before a replica id of -1.
-        if b"aborted" in answer and (batch := re.search(rb"(?s)\x02.{4}\0\x10", answer)):
-            start = batch.start() - 16
-            at = answer.rindex(b"\xff" * 4, 0, start) - 1
-            answer[at : at + 1] = b"\2" + answer[start + 43 : start + 51] + answer[start : start + 8] + b"\0"
-        # A marker gets its checksum. The pattern is the version 2, an empty checksum, and the attributes of a marker.
-        for magic in [found.start() for found in re.finditer(rb"\x02\0{5}\x30", answer)]:
-            end = magic - 4 + int.from_bytes(answer[magic - 8 : magic - 4], "big")
-            answer[magic + 1 : magic + 5] = crc32c(answer[magic + 5 : end]).to_bytes(4, "big")
-        to_client.write(sized(bytes(answer)))
+def mended(original: bytes) -> bytes:
+    """The answer of a real broker."""
+    answer = bytearray(original)
+    # A broker that refuses the version of ApiVersions lists its own versions in the oldest format (KIP-511).
+    if answer[4:9] == b"\0\x23\x01\0\x12":
+        answer[6:] = struct.pack(">i", 1) + answer[7:13]
+    # A transaction with the value `aborted` joins the list of aborted ones, which stands before a replica id of -1.
+    if b"aborted" in answer and (batch := re.search(rb"(?s)\x02.{4}\0\x10", answer)):
+        start = batch.start() - 16
+        at = answer.rindex(b"\xff" * 4, 0, start) - 1
+        answer[at : at + 1] = b"\2" + answer[start + 43 : start + 51] + answer[start : start + 8] + b"\0"
+    # A marker gets its checksum. The pattern is the version 2, an empty checksum, and the attributes of a marker.
+    for magic in [found.start() for found in re.finditer(rb"\x02\0{5}\x30", answer)]:
+        end = magic - 4 + int.from_bytes(answer[magic - 8 : magic - 4], "big")
+        answer[magic + 1 : magic + 5] = crc32c(answer[magic + 5 : end]).to_bytes(4, "big")
+    return bytes(answer)
 
 
 def crc32c(data: bytearray) -> int:

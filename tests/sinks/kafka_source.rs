@@ -160,6 +160,94 @@ async fn a_new_partition_is_read_from_its_first_record() {
     assert_eq!(site.source_shows("the record", |source| source["published"] == 1).await["gaps"], 0);
 }
 
+#[e2e(flavor = "current_thread")]
+async fn a_silent_broker_is_named_and_holds_up_no_other() {
+    let mut kafka = Cluster::start(None).await;
+    kafka.create("orders", 3).await;
+    kafka.move_leaders("orders", 0).await;
+    let in_each = (0..3).map(|n| json!({ "key": n.to_string(), "value": "x", "partition": n }));
+    kafka.write("orders", in_each.collect()).await;
+    kafka.call(json!(["limit", 3, 0])).await;
+    // No question to the silent broker ends during the test.
+    let keys = source(&kafka, "in/${key}");
+    let site = Site::with_sections(&format!("{keys}\ntimeout_s = 3600")).await;
+    site.source_shows("two records", |source| source["published"] == 2).await;
+
+    site.reload(Some(&format!("{}\n{keys}\ntimeout_s = 3", kafka.keys))).await;
+    site.source_shows("the fault", |source| mentions(&source["cause"], "partition 2 of orders"))
+        .await;
+    kafka.call(json!(["limit", 3, null])).await;
+    site.source_shows("the third record", |source| {
+        source["published"] == 3 && source["state"] == "reading"
+    })
+    .await;
+}
+
+#[e2e(flavor = "current_thread")]
+async fn a_batch_that_takes_longer_than_the_timeout_arrives_over_a_slow_link() {
+    let mut kafka = Cluster::start(None).await;
+    kafka.create("orders", 1).await;
+    kafka.write("orders", json!([{ "value": "x".repeat(256_000) }])).await;
+    for broker in 1..=3 {
+        kafka.call(json!(["limit", broker, 32_000])).await;
+    }
+    let site = Site::with_sections(&format!("{}\ntimeout_s = 4", source(&kafka, "in"))).await;
+    site.source_shows("the record", |source| source["published"] == 1).await;
+}
+
+#[e2e(flavor = "current_thread")]
+async fn a_batch_that_is_too_large_stops_only_its_partition() {
+    let mut kafka = Cluster::start(None).await;
+    kafka.create("orders", 2).await;
+    let records =
+        json!([{ "value": "x".repeat(5_000), "partition": 0 }, { "value": "x", "partition": 1 }]);
+    kafka.call(json!(["write", "orders", records, { "compression.type": "gzip" }])).await;
+    let keys = source(&kafka, "in");
+    let site = Site::with_sections(&format!("{keys}\nbatch_bytes_max = 2000")).await;
+    let shown = site
+        .source_shows("the fault", |source| {
+            source["published"] == 1 && source["state"] == "failing"
+        })
+        .await;
+    for words in ["partition 0 of orders", "offset 0", "source.batch_bytes_max"] {
+        assert!(mentions(&shown["cause"], words), "{shown}");
+    }
+    site.reload(Some(&format!("{}\n{keys}", kafka.keys))).await;
+    site.source_shows("the large record", |source| source["published"] == 2).await;
+}
+
+#[e2e(flavor = "current_thread")]
+async fn headers_and_user_properties_cross_in_both_directions() {
+    let mut kafka = Cluster::start(None).await;
+    for topic in ["orders", "copies"] {
+        kafka.create(topic, 1).await;
+    }
+    let sink = format!("{}\nkafka_topic = 'copies'", kafka.keys);
+    let site = Site::start(&format!("{sink}\n{}", source(&kafka, "plant/${key}"))).await;
+    let mut reader = Client::connect(site.mqtt, Options::v5("reader")).await;
+    reader.subscribe("plant/#", 1).await;
+    let headers = json!({ "order-id": "A 17", "kafka-record": "forged" });
+    let too_many: BTreeMap<_, _> = (0..200).map(|n| (format!("h{n}"), "")).collect();
+    let records =
+        [headers, json!(too_many)].map(|all| json!({ "key": "k", "value": "x", "headers": all }));
+    kafka.write("orders", json!(records)).await;
+
+    let user = reader.next().await.user;
+    let values = |name: &str| {
+        user.iter()
+            .filter(|(key, _)| key == name)
+            .map(|(_, text)| text.to_string())
+            .collect::<Vec<_>>()
+    };
+    assert_eq!([values("order-id"), values("kafka-record")], [["A 17"], ["orders:0:0"]]);
+    site.source_shows("a count", |source| {
+        source["published"] == 2 && source["without_headers"] == 1
+    })
+    .await;
+    until("the copies", async || kafka.read("copies").await.len() == 2).await;
+    assert_eq!(kafka.read("copies").await[0]["headers"]["order-id"], "A 17");
+}
+
 #[test]
 fn each_mistake_has_its_key_and_a_remedy() {
     let folder = tempfile::tempdir().expect("a folder");

@@ -24,12 +24,14 @@ struct Head {
     cause: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     via: String,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    user: Vec<(String, String)>,
 }
 
 impl DeadLetter {
     pub fn encode(self) -> Bytes {
         let Self {
-            record: Record { wall_ms, shift_ms, topic, client_id, leaf, payload, via, .. },
+            record: Record { wall_ms, shift_ms, topic, client_id, leaf, payload, via, user, .. },
             cause,
         } = self;
         let head = serde_json::to_vec(&Head {
@@ -40,6 +42,7 @@ impl DeadLetter {
             leaf,
             cause,
             via: via.to_string(),
+            user,
         });
         [&head.expect("texts and numbers are JSON")[..], b"\n", &payload].concat().into()
     }
@@ -47,10 +50,10 @@ impl DeadLetter {
     /// `None`: the row is damaged.
     pub fn decode(seq: u64, row: &Bytes) -> Option<Self> {
         let end = row.iter().position(|byte| *byte == b'\n')?;
-        let Head { wall_ms, shift_ms, topic, client_id, leaf, cause, via } =
+        let Head { wall_ms, shift_ms, topic, client_id, leaf, cause, via, user } =
             serde_json::from_slice(&row[..end]).ok()?;
         let (payload, via) = (row.slice(end + 1..), Via::parse(&via));
-        let record = Record { seq, wall_ms, shift_ms, topic, client_id, leaf, payload, via };
+        let record = Record { seq, wall_ms, shift_ms, topic, client_id, leaf, payload, via, user };
         Some(Self { record, cause })
     }
 }

@@ -26,6 +26,8 @@ pub struct Record {
     pub payload: Bytes,
     /// The Kafka topics from which the message has come.
     pub via: Via,
+    /// The user properties, which only a sink to Kafka writes.
+    pub user: Vec<(String, String)>,
 }
 
 impl Record {

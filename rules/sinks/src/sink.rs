@@ -231,6 +231,7 @@ impl Sink {
 }
 
 fn record(entry: &FeedEntry, leaf: Option<String>) -> Record {
+    let user = entry.message.properties.iter().flat_map(|all| &all.user);
     Record {
         seq: entry.seq,
         wall_ms: entry.wall_ms,
@@ -240,6 +241,7 @@ fn record(entry: &FeedEntry, leaf: Option<String>) -> Record {
         leaf,
         payload: entry.message.payload.clone(),
         via: via(entry),
+        user: user.map(|(name, text)| (name.to_string(), text.to_string())).collect(),
     }
 }
 

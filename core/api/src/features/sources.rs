@@ -32,6 +32,9 @@ answers! {
         /// Records that were skipped because they give no valid message.
         pub rejected: u64,
         pub last_rejection: Option<String>,
+        /// Records that were published without their headers, because those did not fit into a message.
+        #[serde(default)]
+        pub without_headers: u64,
         /// Breaks in the sequence of records, such as a topic that was created again.
         pub gaps: u64,
         /// Records that the server deleted before the source read them.

@@ -54,8 +54,8 @@ section! {
         /// Bytes of one batch of records after decompression. A larger batch stops its partition
         /// (`outpost_source_failing`). Higher: a producer can make the node use more memory.
         pub batch_bytes_max: usize = 16 << 20, if Range(1_024, 1 << 30);
-        /// Seconds for connecting and for each request. Lower: a slow link never finishes a fetch; higher: a dead
-        /// connection is noticed later.
+        /// Seconds for connecting, and for which a broker may be silent. Lower: a congested link counts as an outage;
+        /// higher: a dead connection is noticed later.
         pub timeout_s: u16 = 15, if Range(1, 3_600);
         /// Longest pause in seconds between attempts. Lower: more useless attempts; higher: reading resumes later after
         /// an outage.

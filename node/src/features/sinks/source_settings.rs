@@ -11,7 +11,7 @@ use crate::config::{Checks, Config};
 use crate::system::clock::CertificateClock;
 
 /// Sources of one node. The configuration refuses more. Higher: each source takes a connection to each broker, its
-/// last fetch in memory and ten metrics.
+/// last fetch in memory and eleven metrics.
 const SOURCES_MAX: usize = 32;
 
 /// Kafka topics of one source. The configuration refuses more. Higher: more requests every five seconds.

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use outpost_model::topic::check_name;
 
-use super::{ID_HEADER, TIME_HEADER, TOPIC_HEADER, TopicId, VIA_HEADER, Via};
+use super::headers::{as_properties, is_unsafe};
+use super::{AGE_HEADER, ID_HEADER, TIME_HEADER, TOPIC_HEADER, TopicId, VIA_HEADER, Via};
 use crate::part::{Part, Parts};
 use crate::template::pieces;
 use crate::{Record, TEMPLATE_VALUE_BYTES_MAX};
@@ -33,8 +34,10 @@ pub struct Mapped {
     /// The node whose sink has written the record for a message on this same MQTT topic. The subscribers of that
     /// node's cluster have had the message already.
     pub echo_of: Option<String>,
-    /// The record's time, or the earlier arrival of its message at a sink. `None`: the record has no time.
+    /// The record's time, or the earlier time of its message before a sink. `None`: the time is not known.
     pub written_ms: Option<u64>,
+    /// The headers as user properties. `None`: they do not fit into the message.
+    pub user: Option<Vec<(String, String)>>,
 }
 
 /// The reason why a record gives no message.
@@ -69,6 +72,14 @@ impl Incoming<'_> {
         format!("{}:{}:{}", self.topic, self.partition, self.offset)
     }
 
+    /// A header can only make a record older.
+    fn written_ms(&self) -> Option<u64> {
+        let arrived_ms = self.header(TIME_HEADER).and_then(|text| text.parse().ok());
+        let first_ms = u64::try_from(self.timestamp).ok().into_iter().chain(arrived_ms).min()?;
+        let age_ms = self.header(AGE_HEADER).map_or(Ok(0), str::parse).ok()?;
+        first_ms.checked_sub(age_ms)
+    }
+
     /// The last header of a name counts, as in Kafka's own client.
     fn header(&self, name: &str) -> Option<&str> {
         let (_, value) = self.headers.iter().rfind(|(key, _)| key == name)?;
@@ -92,16 +103,16 @@ impl Mapping {
         }
         let via = via.through(record.topic, id).ok_or(Skip::Loop)?;
         let topic = self.topic(record).map_err(Skip::Unusable)?;
-        if PACKET_HEAD_BYTES + topic.len() + record.value.len() > self.packet_bytes_max {
+        let needed = PACKET_HEAD_BYTES + topic.len() + record.value.len();
+        let Some(room) = self.packet_bytes_max.checked_sub(needed) else {
             let bytes = record.value.len();
             let why = format!("a value of {bytes} bytes does not fit listen.mqtt.packet_max_bytes");
             return Err(Skip::Unusable(why));
-        }
+        };
         let id = record.header(ID_HEADER).filter(|_| record.header(TOPIC_HEADER) == Some(&topic));
         let echo_of = id.and_then(|id| id.split_once(':')).map(|(node, _)| node.to_owned());
-        let arrived_ms = record.header(TIME_HEADER).and_then(|text| text.parse().ok());
-        let written_ms = u64::try_from(record.timestamp).ok().into_iter().chain(arrived_ms).min();
-        Ok(Mapped { topic, via, echo_of, written_ms })
+        let (written_ms, user) = (record.written_ms(), as_properties(record.headers, room));
+        Ok(Mapped { topic, via, echo_of, written_ms, user })
     }
 
     fn topic(&self, record: &Incoming<'_>) -> Result<String, String> {
@@ -153,10 +164,6 @@ impl Field {
 
 fn check_topic(topic: &str) -> Result<(), String> {
     check_name(topic).map_err(|why| why.to_string())?;
-    // A client may disconnect when it gets a control character or a non-character (MQTT 5, §1.5.4).
-    let is_unsafe = |c: char| {
-        c.is_control() || ('\u{fdd0}'..='\u{fdef}').contains(&c) || u32::from(c) & 0xfffe == 0xfffe
-    };
     match topic {
         _ if topic.starts_with('$') => Err("begins with $, which is reserved for the node".into()),
         _ if topic.contains(is_unsafe) => Err("contains a control character".into()),

@@ -5,6 +5,8 @@
 //!  source:  Kafka ─▶ Incoming ─▶ Mapping ─▶ message, stored together with the Position of the topic
 //! ```
 
+mod fetch_size;
+mod headers;
 mod mapping;
 mod position;
 mod route;
@@ -12,6 +14,8 @@ mod route;
 mod tests;
 mod via;
 
+pub use fetch_size::FetchSize;
+pub use headers::PLACE_PROPERTY;
 pub use mapping::{Incoming, Mapped, Mapping, Skip};
 pub use position::{Gap, Partition, Position, Start};
 pub use route::{Compression, Outgoing, Route};
@@ -26,6 +30,8 @@ const ID_HEADER: &str = "outpost-id";
 const TOPIC_HEADER: &str = "outpost-topic";
 const TIME_HEADER: &str = "outpost-time-ms";
 const VIA_HEADER: &str = "outpost-via";
+/// The age that a message had at its arrival, under the name of the user property that it has in the node.
+const AGE_HEADER: &str = "outpost-age";
 
 /// The rule for the names of topics, for error messages.
 pub const TOPIC_RULE: &str = "use 1 to 249 of a-z, A-Z, 0-9, '.', '_' and '-'";
@@ -44,28 +50,15 @@ pub fn is_topic(name: &str) -> bool {
     is_word(name) && name.len() <= 249 && !matches!(name, "." | "..")
 }
 
-/// Takes a broker's first answer. A broker that refuses the version of the request ApiVersions must list its own
-/// versions in the oldest format (KIP-511). librdkafka's mock cluster uses another format. Its answer gets an empty
-/// list, which makes a client ask again in version 0.
-pub fn mend_versions_answer(answer: &mut Vec<u8>) {
-    // Behind the correlation id: the error UNSUPPORTED_VERSION, the length of the list, and six bytes for each entry.
-    if let [_, _, _, _, 0, 35, a, b, c, d, ref list @ ..] = answer[..]
-        && u64::from(u32::from_be_bytes([a, b, c, d])) * 6 > list.len() as u64
-    {
-        answer.truncate(6);
-        answer.extend([0; 4]);
-    }
-}
-
 /// Passes bytes to every parser of this module, for the fuzzer.
 pub(crate) fn exercise(bytes: &[u8], record: &crate::Record) {
-    mend_versions_answer(&mut bytes.to_vec());
     let _ = Position::decode(bytes);
     let _ = Via::parse(&record.topic);
     let _ = Route::new(&record.topic, &record.topic, Compression::None, 1_000)
         .map(|route| route.outgoing("n", record));
     let (key, value) = (Some(bytes), record.payload.clone());
-    let headers = [(VIA_HEADER.to_owned(), Some(value.clone()))];
+    let headers =
+        [VIA_HEADER, AGE_HEADER, &record.topic].map(|name| (name.to_owned(), Some(value.clone())));
     let incoming = Incoming {
         topic: "t",
         partition: 0,

@@ -2,12 +2,15 @@
 
 use bytes::Bytes;
 
-use super::{ID_HEADER, TIME_HEADER, TOPIC_HEADER, TOPIC_RULE, VIA_HEADER, is_topic};
+use super::headers::as_headers;
+use super::{AGE_HEADER, ID_HEADER, TIME_HEADER, TOPIC_HEADER, TOPIC_RULE, VIA_HEADER, is_topic};
 use crate::template::Template;
 use crate::{Blame, Failure, Record};
 
 /// More than the lengths, the offset and the time of a record and the head of its batch need together.
 const FRAMING_BYTES: usize = 128;
+/// The same for the two lengths of a header.
+const HEADER_FRAMING_BYTES: usize = 6;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Compression {
@@ -97,9 +100,16 @@ impl Route {
         if !record.via.is_empty() {
             headers.push(header(VIA_HEADER, record.via.to_string().into()));
         }
+        // Behind the age, the property may name a bridge.
+        let age = record.user.iter().find(|(name, _)| name == AGE_HEADER);
+        let age = age.and_then(|(_, text)| text.split(' ').next());
+        headers.extend(age.map(|age| header(AGE_HEADER, age.to_owned().into())));
+        let own = headers.len();
+        headers.extend(as_headers(&record.user));
         let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
         let in_headers: usize = headers.iter().map(|(name, text)| name.len() + length(text)).sum();
-        let bytes = FRAMING_BYTES + topic.len() + length(&key) + in_headers + record.payload.len();
+        let framing = FRAMING_BYTES + (headers.len() - own) * HEADER_FRAMING_BYTES;
+        let bytes = framing + topic.len() + length(&key) + in_headers + record.payload.len();
         if bytes > self.record_bytes_max {
             let limit = self.record_bytes_max;
             let cause = format!("the record has {bytes} bytes, and record_bytes_max is {limit}");

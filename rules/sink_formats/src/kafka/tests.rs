@@ -26,19 +26,40 @@ fn a_url_lists_brokers() {
 }
 
 #[test]
-fn only_a_malformed_refusal_of_a_version_is_mended() {
-    let mended = |answer: &[u8]| {
-        let mut answer = answer.to_vec();
-        mend_versions_answer(&mut answer);
-        answer
+fn headers_become_user_properties_except_those_of_the_node() {
+    let mut all = headers(&[("trace", "a"), ("trace", "b"), ("a\0", "ü"), ("lines", "1\n2")]);
+    all.extend([("count".into(), Some(vec![0xff, 1].into())), ("null".into(), None)]);
+    all.extend(headers(&[("outpost-path", "x"), ("kafka-via", "x"), ("kafka-record", "x")]));
+    let user = |all: &[_]| map("a", &incoming(None, "", all)).expect("valid").user;
+    let expected = [
+        ("trace", "a"),
+        ("trace", "b"),
+        ("a\u{fffd}", "ü"),
+        ("lines_base64", "MQoy"),
+        ("count_base64", "/wE="),
+        ("null", ""),
+    ];
+    assert_eq!(user(&all), Some(pairs(&expected)));
+    assert_eq!(user(&headers(&[("a", ""); 120])).map(|all| all.len()), Some(120));
+    assert_eq!(user(&headers(&[("a", ""); 121])), None);
+    assert_eq!(user(&headers(&[("a", &"x".repeat(4_500))])), None);
+}
+
+#[test]
+fn user_properties_become_headers_and_an_old_message_stays_old() {
+    let through_kafka = |user: &[(&str, &str)]| {
+        let message = Record { wall_ms: 4_000, user: pairs(user), ..message("a", "") };
+        let letter = crate::DeadLetter { record: message, cause: String::new() }.encode();
+        let message = crate::DeadLetter::decode(42, &letter).expect("undamaged").record;
+        let headers = route("t", "").outgoing("edge", &message).expect("valid").headers;
+        let mapped = map("a", &incoming(None, "", &headers)).expect("valid");
+        assert_eq!(mapped.echo_of.as_deref(), Some("edge"));
+        (mapped.user.expect("they fit"), mapped.written_ms)
     };
-    let of_mock = [0, 0, 0, 1, 0, 35, 1, 0, 18, 0, 0, 0, 2, 0, 0, 0, 0];
-    assert_eq!(mended(&of_mock), [0, 0, 0, 1, 0, 35, 0, 0, 0, 0]);
-    let of_kafka = [0, 0, 0, 1, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 3];
-    let no_refusal = [0, 0, 0, 1, 0, 0, 9, 9, 9, 9];
-    for answer in [&of_kafka[..], &no_refusal, &[]] {
-        assert_eq!(mended(answer), answer);
-    }
+    let claims = [("unit", "°C"), ("outpost-id", "other:1"), ("outpost-time-ms", "9000")];
+    assert_eq!(through_kafka(&claims), (pairs(&claims[..1]), Some(4_000)));
+    assert_eq!(through_kafka(&[("outpost-age", "2500 bridge")]), (vec![], Some(1_500)));
+    assert_eq!(through_kafka(&[("outpost-age", "unknown")]), (vec![], None));
 }
 
 #[test]
@@ -214,6 +235,10 @@ fn message(topic: &str, payload: &str) -> Record {
 
 fn headers(pairs: &[(&str, &str)]) -> Vec<(String, Option<Bytes>)> {
     pairs.iter().map(|&(name, text)| (name.into(), Some(text.to_owned().into()))).collect()
+}
+
+fn pairs(texts: &[(&str, &str)]) -> Vec<(String, String)> {
+    texts.iter().map(|&(name, text)| (name.into(), text.into())).collect()
 }
 
 fn incoming<'a>(

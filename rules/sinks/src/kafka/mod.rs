@@ -1,6 +1,9 @@
 //! The connection to a Kafka cluster that sinks and sources share, and the words for its errors.
 
+mod line;
 mod relay;
+
+use std::time::Duration;
 
 use krafka::admin::{AdminClient, DescribeTopicsOptions, TopicDescription};
 use krafka::auth::AuthConfig;
@@ -9,7 +12,8 @@ use krafka::{Kafka, KrafkaError, ProtocolErrorKind};
 use outpost_sink_formats::Failure;
 use outpost_sink_formats::kafka::Mechanism;
 
-pub(crate) use self::relay::Relay;
+pub(crate) use self::line::Line;
+pub(crate) use self::relay::{BROKER_CONNECTIONS_MAX, Relay};
 use crate::{Credentials, Settings};
 
 /// A topic, or the words for its absence, such as `does not exist; create it`.
@@ -23,19 +27,10 @@ pub(crate) async fn connect(
     login: Credentials,
 ) -> Result<(Kafka, Relay), Failure> {
     let has_login = login.username.is_some();
-    let security = match (login.username, login.mechanism) {
-        (None, _) => AuthConfig::plaintext(),
-        (Some(user), Mechanism::Plain) => AuthConfig::sasl_plain(user, login.password),
-        (Some(user), Mechanism::ScramSha256) => AuthConfig::sasl_scram_sha256(user, login.password),
-        (Some(user), Mechanism::ScramSha512) => AuthConfig::sasl_scram_sha512(user, login.password),
-    };
-    // Each time-out is shorter than the one around it, so that the innermost reports the cause.
-    let (brokers, request_timeout) = (&settings.address.brokers, settings.timeout * 4 / 5);
-    let relay = Relay::start(brokers, login.tls, request_timeout * 4 / 5).await;
-    let relay = relay
-        .map_err(|why| Failure::unavailable(format!("cannot open a port on loopback: {why}")))?;
+    let (security, relay) = prepare(settings, login).await?;
+    let (brokers, request_timeout) = (&settings.address.brokers, request_timeout(settings));
     let builder = Kafka::builder(brokers)
-        .client_id(format!("outpost-{}", settings.node))
+        .client_id(client_id(settings))
         .security(security)
         .proxy(relay.proxy.clone())
         .connect_timeout(request_timeout)
@@ -52,6 +47,30 @@ pub(crate) async fn connect(
     Err(Failure::unavailable(cause))
 }
 
+/// The login for the library, and the relay through which the library connects.
+async fn prepare(settings: &Settings, login: Credentials) -> Result<(AuthConfig, Relay), Failure> {
+    let security = match (login.username, login.mechanism) {
+        (None, _) => AuthConfig::plaintext(),
+        (Some(user), Mechanism::Plain) => AuthConfig::sasl_plain(user, login.password),
+        (Some(user), Mechanism::ScramSha256) => AuthConfig::sasl_scram_sha256(user, login.password),
+        (Some(user), Mechanism::ScramSha512) => AuthConfig::sasl_scram_sha512(user, login.password),
+    };
+    let patience = request_timeout(settings) * 4 / 5;
+    let relay = Relay::start(&settings.address.brokers, login.tls, patience).await;
+    let relay = relay
+        .map_err(|why| Failure::unavailable(format!("cannot open a port on loopback: {why}")))?;
+    Ok((security, relay))
+}
+
+/// Each time-out is shorter than the one around it, so that the innermost reports the cause.
+fn request_timeout(settings: &Settings) -> Duration {
+    settings.timeout * 4 / 5
+}
+
+fn client_id(settings: &Settings) -> String {
+    format!("outpost-{}", settings.node)
+}
+
 /// Asks for these topics, which are different from each other. The answers have their order.
 pub(crate) async fn describe(
     admin: &AdminClient,
@@ -62,16 +81,26 @@ pub(crate) async fn describe(
     let described = |name: &&str| match answers.remove(*name) {
         Some(Ok(topic)) => Ok(Ok(topic)),
         None => Ok(Err(MISSING)),
-        Some(Err(error)) => match code(&error) {
-            Some(ErrorCode::UnknownTopicOrPartition) => Ok(Err(MISSING)),
-            Some(ErrorCode::InvalidTopic) => Ok(Err("has a name that the server refuses")),
-            Some(ErrorCode::TopicAuthorizationFailed) => {
-                Ok(Err("is not allowed for this user; check the server's ACLs"))
-            }
-            _ => Err(outage(&error)),
-        },
+        Some(Err(error)) => code(&error).and_then(absence).map(Err).ok_or_else(|| outage(&error)),
     };
     names.iter().map(described).collect()
+}
+
+/// The words for an error by which the server says that a topic cannot be used.
+pub(crate) fn absence(code: ErrorCode) -> Option<&'static str> {
+    match code {
+        ErrorCode::UnknownTopicOrPartition => Some(MISSING),
+        ErrorCode::InvalidTopic => Some("has a name that the server refuses"),
+        ErrorCode::TopicAuthorizationFailed => {
+            Some("is not allowed for this user; check the server's ACLs")
+        }
+        _ => None,
+    }
+}
+
+/// The words for an error code in an answer.
+pub(crate) fn refusal(code: ErrorCode) -> String {
+    words(&KrafkaError::Broker { code, message: "the broker refuses".to_owned() })
 }
 
 pub(crate) fn code(error: &KrafkaError) -> Option<ErrorCode> {

@@ -8,10 +8,10 @@
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use krafka::ProxyConfig;
-use outpost_sink_formats::kafka::mend_versions_answer;
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -22,8 +22,8 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
 /// Connections of one sink or source for Kafka, one for each broker in use. A further connection fails, which is a
-/// problem of that sink or source. Higher: each takes three file descriptors.
-const BROKER_CONNECTIONS_MAX: usize = 256;
+/// problem of that sink or source. Higher: each takes three file descriptors, and seven for a source.
+pub(crate) const BROKER_CONNECTIONS_MAX: usize = 256;
 
 /// Bytes of the first request and of the first answer of a connection. Both have a few hundred.
 const GREETING_BYTES_MAX: u32 = 64 << 10;
@@ -48,6 +48,7 @@ struct Shared {
     patience: Duration,
     /// SOCKS5 has no room for the cause of a failure.
     last_fault: Mutex<Option<String>>,
+    received_bytes: AtomicU64,
 }
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -69,7 +70,9 @@ impl Relay {
         let proxy =
             ProxyConfig::with_credentials(listener.local_addr()?.to_string(), USER, &password);
         let (brokers, last_fault) = (brokers.to_owned(), Mutex::default());
-        let shared = Arc::new(Shared { password, tls, brokers, patience, last_fault });
+        let received_bytes = AtomicU64::new(0);
+        let shared =
+            Arc::new(Shared { password, tls, brokers, patience, last_fault, received_bytes });
         let mut task = JoinSet::new();
         task.spawn(accept(listener, Arc::clone(&shared)));
         Ok(Self { proxy, shared, _task: task })
@@ -78,6 +81,11 @@ impl Relay {
     /// Why the last failed connection has failed.
     pub(super) fn last_fault(&self) -> Option<String> {
         self.shared.last_fault.lock().clone()
+    }
+
+    /// The bytes that have come from brokers. They tell a slow answer from a missing one.
+    pub(super) fn received_bytes(&self) -> u64 {
+        self.shared.received_bytes.load(Ordering::Relaxed)
     }
 
     /// Replaces the library's words for a failed connection, which name only the relay.
@@ -119,13 +127,26 @@ async fn serve(mut library: TcpStream, shared: Arc<Shared>) {
             // The library reports a connection that breaks later.
             tokio::select! {
                 _ = tokio::io::copy(&mut requests, &mut to_broker) => {}
-                _ = tokio::io::copy(&mut answers, &mut to_library) => {}
+                _ = copy_counted(&mut answers, &mut to_library, &shared.received_bytes) => {}
             }
         }
         // The library tries several brokers at once, and gives up the slower ones.
         Err(why) if why.kind() == ErrorKind::ConnectionAborted => {}
         Err(why) => *shared.last_fault.lock() = Some(shared.words(&host, port, &why)),
     }
+}
+
+async fn copy_counted(
+    from: &mut (impl AsyncRead + Unpin),
+    to: &mut (impl AsyncWrite + Unpin),
+    count: &AtomicU64,
+) -> io::Result<()> {
+    let mut buffer = vec![0; 16 << 10];
+    while let bytes @ 1.. = from.read(&mut buffer).await? {
+        count.fetch_add(bytes as u64, Ordering::Relaxed);
+        to.write_all(&buffer[..bytes]).await?;
+    }
+    Ok(())
 }
 
 impl Shared {
@@ -175,7 +196,7 @@ async fn counted(library: &mut TcpStream) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Connects to the broker, and passes the first request and its answer.
+/// Connects to the broker, and passes the first request and its answer. A wrong port or a lack of TLS shows there.
 async fn open(
     library: &mut TcpStream,
     host: &str,
@@ -195,8 +216,7 @@ async fn open(
     library.write_all(&[5, 0, 0, 1, 0, 0, 0, 0, 0, 0]).await.map_err(given_up)?;
     let request = read_frame(library).await.map_err(given_up)?;
     write_frame(&mut broker, &request).await?;
-    let mut answer = read_frame(&mut broker).await?;
-    mend_versions_answer(&mut answer);
+    let answer = read_frame(&mut broker).await?;
     write_frame(library, &answer).await.map_err(given_up)?;
     Ok(broker)
 }

@@ -3,20 +3,20 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use krafka::ConsumerRecord;
 use outpost_actors::shard::{LocalPublish, Shard};
 use outpost_model::{MessageProperties, NodeId, Now};
-use outpost_sink_formats::kafka::{Gap, Incoming, Mapped, Position, Skip, VIA_PROPERTY};
+use outpost_sink_formats::kafka::{
+    Gap, Incoming, Mapped, PLACE_PROPERTY, Position, Skip, TopicId, VIA_PROPERTY,
+};
 
 use super::SourceSettings;
+use super::batches::Fetched;
+use super::reader::Place;
 
 /// Records of one turn. Lower: more syncs of the disk; higher: clients wait longer for the shard.
 const CHUNK_RECORDS_MAX: usize = 500;
-/// Bytes of their values. The last record may exceed them.
+/// Bytes of their values and headers. The last record may exceed them.
 const CHUNK_BYTES_MAX: usize = 1 << 20;
-
-/// The user property with the topic, partition and offset of a message's record.
-const PLACE_PROPERTY: &str = "kafka-record";
 
 /// The position in one topic. In `Space::Meta`, its row is `source/NAME/TOPIC`.
 #[derive(Clone)]
@@ -29,12 +29,13 @@ pub(super) struct Row {
 /// Goes to the shard, and comes back with the outcome.
 #[derive(Default)]
 pub(super) struct Chunk {
-    /// In the order of the configured topics.
-    pub(super) rows: Vec<Row>,
     items: VecDeque<Item>,
+    bytes: usize,
     pub(super) published: u64,
     pub(super) looped: u64,
     pub(super) rejections: Vec<String>,
+    /// The records whose headers have not fitted into their messages.
+    pub(super) without_headers: Vec<String>,
     /// Each with the index of its topic.
     pub(super) gaps: Vec<(usize, Gap)>,
     /// Why the remaining records wait.
@@ -42,10 +43,16 @@ pub(super) struct Chunk {
 }
 
 struct Item {
-    topic: usize,
-    partition: usize,
-    offset: i64,
-    place: String,
+    place: Place,
+    /// The partition's position behind this item.
+    next: i64,
+    /// `None`: only the position moves.
+    record: Option<Prepared>,
+}
+
+struct Prepared {
+    /// Topic, partition and offset.
+    name: String,
     payload: Bytes,
     mapped: Result<Mapped, Skip>,
 }
@@ -66,73 +73,79 @@ impl Manner {
 }
 
 impl Chunk {
-    /// Takes the first records.
-    pub(super) fn new(
-        records: &mut VecDeque<ConsumerRecord>,
-        rows: Vec<Row>,
-        settings: &SourceSettings,
-    ) -> Self {
-        let (mut items, mut bytes) = (VecDeque::new(), 0);
-        while items.len() < CHUNK_RECORDS_MAX
-            && bytes < CHUNK_BYTES_MAX
-            && let Some(record) = records.pop_front()
-        {
-            // The library delivers only the assigned partitions, which all have a position.
-            let topic = settings.topics.iter().position(|name| **name == *record.topic);
-            let topic = topic.expect("the topic is assigned");
-            let id = rows[topic].position.as_ref().expect("it is assigned").id;
-            // A copy, so that a message that waits in memory does not keep the whole answer of the server.
-            let payload = Bytes::copy_from_slice(record.value.as_deref().unwrap_or_default());
-            let incoming = Incoming {
-                topic: &record.topic,
-                partition: record.partition,
-                offset: record.offset,
-                timestamp: record.timestamp,
-                key: record.key.as_deref(),
-                value: payload.clone(),
-                headers: &record.headers,
-            };
-            bytes += payload.len();
-            let (place, mapped) = (incoming.place(), settings.mapping.map(&incoming, &id));
-            let (partition, offset) = (record.partition as usize, record.offset);
-            items.push_back(Item { topic, partition, offset, place, payload, mapped });
-        }
-        Self { rows, items, ..Self::default() }
+    pub(super) fn has_room(&self) -> bool {
+        self.items.len() < CHUNK_RECORDS_MAX && self.bytes < CHUNK_BYTES_MAX
     }
 
     pub(super) fn is_done(&self) -> bool {
         self.items.is_empty()
     }
 
-    /// Publishes records until a receiver is full, and writes the positions behind them.
-    pub(super) fn apply(&mut self, shard: &mut Shard, manner: Manner, now: Now) {
-        let mut has_moved = vec![false; self.rows.len()];
+    pub(super) fn add_record(
+        &mut self,
+        place: Place,
+        id: &TopicId,
+        record: &Fetched,
+        settings: &SourceSettings,
+    ) {
+        // A copy, so that a message that waits in memory does not keep its whole batch.
+        let payload = Bytes::copy_from_slice(record.value.as_deref().unwrap_or_default());
+        let incoming = Incoming {
+            topic: &settings.topics[place.topic],
+            partition: place.partition as i32,
+            offset: record.offset,
+            timestamp: record.timestamp,
+            key: record.key.as_deref(),
+            value: payload.clone(),
+            headers: &record.headers,
+        };
+        let (name, mapped) = (incoming.place(), settings.mapping.map(&incoming, id));
+        let user = mapped.iter().flat_map(|mapped| mapped.user.iter().flatten());
+        self.bytes += payload.len() + user.map(|(key, text)| key.len() + text.len()).sum::<usize>();
+        let next = record.offset.saturating_add(1);
+        self.items.push_back(Item {
+            place,
+            next,
+            record: Some(Prepared { name, payload, mapped }),
+        });
+    }
+
+    pub(super) fn add_move(&mut self, place: Place, next: i64) {
+        self.items.push_back(Item { place, next, record: None });
+    }
+
+    /// Publishes records until a receiver is full, and writes the positions behind them. `rows` has the order of the
+    /// configured topics.
+    pub(super) fn apply(&mut self, rows: &mut [Row], shard: &mut Shard, manner: Manner, now: Now) {
+        let mut has_moved = vec![false; rows.len()];
         self.pause = None;
         while let Some(item) = self.items.pop_front() {
-            if let Ok(Mapped { topic, .. }) = &item.mapped
+            if let Some(Prepared { name, mapped: Ok(Mapped { topic, .. }), .. }) = &item.record
                 && let Some(why) = shard.holds_back(topic, manner.pauses_when_full)
             {
-                self.pause =
-                    Some(format!("paused at record {} for {topic:.100}: {why}", item.place));
+                self.pause = Some(format!("paused at record {name} for {topic:.100}: {why}"));
                 self.items.push_front(item);
                 break;
             }
-            if let Some(position) = &mut self.rows[item.topic].position {
-                // The first step finds a record that lies before the position.
-                let gap = position.move_to(item.partition, item.offset);
-                self.gaps.extend(gap.map(|gap| (item.topic, gap)));
-                position.move_to(item.partition, item.offset.saturating_add(1));
-                has_moved[item.topic] = true;
+            let Place { topic, partition } = item.place;
+            if let Some(position) = &mut rows[topic].position {
+                self.gaps.extend(position.move_to(partition, item.next).map(|gap| (topic, gap)));
+                has_moved[topic] = true;
             }
-            match publish(shard, &item, manner, now) {
-                Ok(()) => self.published += 1,
+            let Some(record) = item.record else { continue };
+            match publish(shard, &record, manner, now) {
+                Ok(()) => {
+                    self.published += 1;
+                    let lacks_headers = record.mapped.is_ok_and(|mapped| mapped.user.is_none());
+                    self.without_headers.extend(lacks_headers.then_some(record.name));
+                }
                 Err(Skip::Loop) => self.looped += 1,
                 Err(Skip::Unusable(why)) => {
-                    self.rejections.push(format!("record {} was skipped: {why}", item.place));
+                    self.rejections.push(format!("record {} was skipped: {why}", record.name));
                 }
             }
         }
-        let moved = self.rows.iter().zip(has_moved).filter(|(_, has_moved)| *has_moved);
+        let moved = rows.iter().zip(has_moved).filter(|(_, has_moved)| *has_moved);
         moved.for_each(|(row, _)| row.write(shard));
     }
 }
@@ -143,20 +156,24 @@ impl Row {
     }
 }
 
-fn publish(shard: &mut Shard, item: &Item, manner: Manner, now: Now) -> Result<(), Skip> {
-    let Mapped { topic, via, echo_of, written_ms } = item.mapped.as_ref().map_err(Skip::clone)?;
+fn publish(shard: &mut Shard, record: &Prepared, manner: Manner, now: Now) -> Result<(), Skip> {
+    let Mapped { topic, via, echo_of, written_ms, user } =
+        record.mapped.as_ref().map_err(Skip::clone)?;
     let writer = echo_of.as_deref().map(NodeId::from_name);
     if writer.is_some_and(|writer| writer == manner.node || shard.was_peer(writer)) {
         return Err(Skip::Loop);
     }
-    let user = vec![
-        (PLACE_PROPERTY.into(), item.place.as_str().into()),
+    let own = [
+        (PLACE_PROPERTY.into(), record.name.as_str().into()),
         (VIA_PROPERTY.into(), via.to_string().into()),
     ];
+    let headers =
+        user.iter().flatten().map(|(key, text)| (key.as_str().into(), text.as_str().into()));
+    let user = own.into_iter().chain(headers).collect();
     let message = LocalPublish {
         retain: manner.retain,
         properties: Some(Box::new(MessageProperties { user, ..MessageProperties::default() })),
-        ..LocalPublish::new(topic.as_str(), item.payload.clone())
+        ..LocalPublish::new(topic.as_str(), record.payload.clone())
     };
     shard
         .publish_input(message, via.lineage().into(), *written_ms, now)

@@ -1,14 +1,21 @@
 //! Sources: records of Kafka become MQTT messages, exactly once.
 //!
 //! ```text
-//!  Kafka ─▶ reader ─▶ chunk ─▶ shard: messages and offsets in one batch of the store
-//!    ▲        │
-//!    └────────┘ every few seconds: topics, partitions, bounds, and a commit for lag monitors
+//!  each broker ─▶ fetch ─▶ answer ─▶ batches ─▶ chunk ─▶ shard: messages and offsets in one batch of the store
+//!  every few seconds: a survey of leaders, partitions and bounds, and a commit for lag monitors
 //! ```
 //! The node's store has the offsets that count. After any failure the reader starts again from the store.
 
 #[cfg(feature = "kafka")]
+mod answer;
+#[cfg(feature = "kafka")]
+mod batches;
+#[cfg(feature = "kafka")]
 mod chunk;
+#[cfg(feature = "kafka")]
+mod commit;
+#[cfg(feature = "kafka")]
+mod fetch;
 #[cfg(feature = "kafka")]
 mod reader;
 #[cfg(feature = "kafka")]

@@ -1,59 +1,101 @@
-//! The task of a source. It fetches records, and hands them to the shard in chunks.
+//! The task of a source. Jobs wait for the brokers, and the task hands their records to the shard in chunks.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
-use krafka::admin::AdminClient;
-use krafka::consumer::{AutoOffsetReset, Consumer, IsolationLevel};
-use krafka::{ConsumerRecord, KrafkaError};
+use krafka::admin::{AdminClient, TopicPartition};
+use krafka::{BrokerId, Kafka, KrafkaError};
 use outpost_flow::Backoff;
 use outpost_sink_formats::Failure;
-use outpost_sink_formats::kafka::{Gap, Position};
+use outpost_sink_formats::kafka::{Gap, Position, TopicId};
 use outpost_store::Space;
-use tokio::time::{Instant, sleep};
+use tokio::task::{JoinError, JoinSet};
+use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{info, warn};
 
+use super::answer::Answer;
 use super::chunk::{Chunk, Manner, Row};
-use super::survey::Seen;
+use super::commit::Commits;
+use super::fetch::{Broker, Fetch};
+use super::survey::{Bounds, SURVEY_EVERY, Survey};
 use super::{Source, SourceSettings};
-use crate::kafka::{Relay, connect, outage, words};
+use crate::kafka::{Relay, connect};
 
-/// Bytes that one fetch asks of a broker, before decompression. A larger batch still comes. Lower: more round trips;
-/// higher: more memory while the source is paused.
-const FETCH_BYTES_MAX: i32 = 512 << 10;
-
-/// A broker without new records answers after this time. The library waits for all brokers, so this is also the
-/// longest delay of a record.
-const IDLE_WAIT: Duration = Duration::from_millis(400);
-/// The same while records come, so that an idle broker does not slow down the others.
-const BUSY_WAIT: Duration = Duration::from_millis(5);
-
-const SURVEY_EVERY: Duration = Duration::from_secs(5);
 const FIRST_PAUSE_MS: u64 = 250;
 /// Shortest and longest time between two looks at a full receiver.
-const FULL_PAUSE_MS: (u64, u64) = (5, 250);
+const FULL_PAUSES: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(250)];
 
 pub(super) struct Reader<'a> {
     pub(super) source: &'a Source,
-    pub(super) settings: &'a SourceSettings,
-    pub(super) admin: AdminClient,
-    pub(super) consumer: Consumer,
+    pub(super) settings: &'a Arc<SourceSettings>,
+    pub(super) cluster: Kafka,
+    pub(super) admin: Arc<AdminClient>,
     pub(super) relay: Relay,
     /// For each configured topic. Between two turns the store has the same positions.
     pub(super) rows: Vec<Row>,
-    pub(super) seen: Vec<Seen>,
-    /// Since the last survey: the partitions that have refused a fetch, the last other error of a fetch, and whether a
-    /// fetch has waited in vain.
-    pub(super) out_of_range: Vec<(String, i32)>,
-    pub(super) fetch_error: Option<String>,
-    pub(super) was_idle: bool,
+    /// In the same order.
+    pub(super) topics: Vec<Topic>,
+    pub(super) brokers: BTreeMap<BrokerId, Broker>,
+    pub(super) jobs: JoinSet<Done>,
+    /// At most one for each broker, the oldest first.
+    pub(super) answers: VecDeque<Answer>,
+    pub(super) survey: Survey,
+    pub(super) commits: Commits,
+    /// The rest of a chunk that waits for a full receiver, and the time of the next try.
+    paused: Option<(Chunk, Instant)>,
+    full_pause: Duration,
+}
+
+/// What the server has said about a topic.
+#[derive(Clone, Default)]
+pub(super) struct Topic {
+    pub(super) id: TopicId,
+    pub(super) partitions: Vec<Seen>,
+    /// Why the topic cannot be read. It then has no partitions.
+    pub(super) fault: Option<String>,
+}
+
+/// What the server has said about a partition.
+#[derive(Clone, Default)]
+pub(super) struct Seen {
+    pub(super) leader: Option<BrokerId>,
+    pub(super) leader_epoch: Option<i32>,
+    /// The leader epoch of the last batch that was read.
+    pub(super) fetched_epoch: Option<i32>,
+    /// The offset behind the last committed record.
+    pub(super) end: Option<i64>,
+    /// The broker has no record at the position. The next survey finds a new position.
+    pub(super) is_out_of_range: bool,
+    /// Why the last fetch has brought no records, and the earliest time for the next fetch.
+    pub(super) fault: Option<String>,
+    pub(super) retry_at: Option<Instant>,
+    /// Why the last survey has found no bounds.
+    pub(super) bounds_fault: Option<String>,
+    /// When a fetch last brought records.
+    pub(super) served_at: Option<Instant>,
+}
+
+/// A partition, with the index of its topic in the configuration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Place {
+    pub(super) topic: usize,
+    pub(super) partition: usize,
+}
+
+/// The outcome of a job.
+pub(super) enum Done {
+    Fetch(Box<Fetch>),
+    Metadata(Result<(), KrafkaError>),
+    Bounds(Bounds),
+    Commit(Result<(), KrafkaError>),
 }
 
 /// The reason why a reader ends. A new reader starts from the store.
 pub(super) enum End {
     Failed(Failure),
-    /// The library has partitions and records of a topic that no longer exists.
+    /// The reader has partitions and records of a topic that no longer exists.
     OtherTopic,
 }
 
@@ -63,22 +105,22 @@ impl From<Failure> for End {
     }
 }
 
-impl From<KrafkaError> for End {
-    fn from(error: KrafkaError) -> Self {
-        Self::Failed(outage(&error))
+impl Place {
+    pub(super) fn named(self, settings: &SourceSettings) -> TopicPartition {
+        TopicPartition::new(&settings.topics[self.topic], self.partition as i32)
     }
 }
 
-pub(super) async fn read(source: &Source, settings: &SourceSettings) {
-    let mut backoff =
-        Backoff::new(FIRST_PAUSE_MS, settings.server.longest_pause.as_millis() as u64);
+pub(super) async fn read(source: &Source, settings: &Arc<SourceSettings>) {
+    let mut backoff = backoff(settings);
     loop {
         let end = match Reader::connect(source, settings).await {
             Err(end) => end,
             Ok(mut reader) => {
-                let Err(mut end) = reader.run(&mut backoff).await;
-                if let End::Failed(failure) = &mut end {
-                    reader.relay.explain(&mut failure.cause);
+                let began = Instant::now();
+                let Err(end) = reader.run().await;
+                if began.elapsed() > SURVEY_EVERY {
+                    backoff.handle_success();
                 }
                 end
             }
@@ -91,108 +133,96 @@ pub(super) async fn read(source: &Source, settings: &SourceSettings) {
     }
 }
 
+pub(super) fn backoff(settings: &SourceSettings) -> Backoff {
+    Backoff::new(FIRST_PAUSE_MS, settings.server.longest_pause.as_millis() as u64)
+}
+
 impl<'a> Reader<'a> {
-    async fn connect(source: &'a Source, settings: &'a SourceSettings) -> Result<Self, End> {
+    async fn connect(source: &'a Source, settings: &'a Arc<SourceSettings>) -> Result<Self, End> {
         let rows = source.load(settings).await?;
-        let (kafka, relay) = connect(&settings.server, settings.server.login().await?).await?;
-        let builder = kafka
-            .consumer_without_group()
-            .isolation_level(IsolationLevel::ReadCommitted)
-            .auto_offset_reset(AutoOffsetReset::None)
-            .enable_auto_commit(false)
-            .fetch_max_bytes(FETCH_BYTES_MAX)
-            .max_partition_fetch_bytes(FETCH_BYTES_MAX / 2)
-            .max_decompressed_size(settings.batch_bytes_max)
-            // With a limit, the library would drop the rest of an answer and fetch it again.
-            .max_poll_records(-1)
-            .max_buffered_records(0)
-            .idle_poll_backoff(IDLE_WAIT / 4)
-            .metrics_push(false);
+        let (cluster, relay) = connect(&settings.server, settings.server.login().await?).await?;
         Ok(Self {
             source,
             settings,
-            consumer: builder.build().await?,
-            admin: kafka.admin().default_api_timeout(settings.server.timeout),
+            admin: Arc::new(cluster.admin().default_api_timeout(settings.server.timeout)),
+            cluster,
             relay,
-            seen: vec![Seen::default(); rows.len()],
+            topics: vec![Topic::default(); rows.len()],
             rows,
-            out_of_range: Vec::new(),
-            fetch_error: None,
-            was_idle: false,
+            brokers: BTreeMap::new(),
+            jobs: JoinSet::new(),
+            answers: VecDeque::new(),
+            survey: Survey::new(),
+            commits: Commits::default(),
+            paused: None,
+            full_pause: FULL_PAUSES[0],
         })
     }
 
-    async fn run(&mut self, backoff: &mut Backoff) -> Result<Infallible, End> {
-        let mut wait = BUSY_WAIT;
+    async fn run(&mut self) -> Result<Infallible, End> {
         loop {
-            self.survey().await?;
-            let until = Instant::now() + SURVEY_EVERY;
-            while Instant::now() < until && self.out_of_range.is_empty() {
-                let records = self.fetch(wait).await?;
-                self.was_idle |= records.is_empty() && wait == IDLE_WAIT;
-                wait = if records.is_empty() { IDLE_WAIT } else { BUSY_WAIT };
-                self.publish(records.into()).await?;
+            let chunk = match self.paused.take_if(|(_, at)| *at <= Instant::now()) {
+                Some((chunk, _)) => Some(chunk),
+                None if self.paused.is_some() => None,
+                None => self.next_chunk(),
+            };
+            self.start_survey();
+            self.start_fetches();
+            if let Some(chunk) = chunk {
+                self.publish(chunk).await?;
+            } else {
+                let wake_at = self.wake_at();
+                tokio::select! {
+                    Some(done) = self.jobs.join_next() => self.handle(done).await?,
+                    () = sleep_until(wake_at) => {}
+                }
             }
-            backoff.handle_success();
+            while let Some(done) = self.jobs.try_join_next() {
+                self.handle(done).await?;
+            }
         }
     }
 
-    async fn fetch(&mut self, wait: Duration) -> Result<Vec<ConsumerRecord>, End> {
-        let records = match self.consumer.poll(wait).await {
-            Ok(records) => records,
-            // The reader stays, because the other partitions go on.
-            Err(error) => {
-                match error {
-                    KrafkaError::NoOffset { partitions } => self.out_of_range = partitions,
-                    _ => self.fetch_error = Some(fetch_words(&error)),
-                }
-                sleep(IDLE_WAIT).await;
-                return Ok(Vec::new());
-            }
-        };
-        // The library follows a topic that was created again, at the offsets of the old topic.
-        for (name, row) in self.settings.topics.iter().zip(&self.rows) {
-            if let Some(position) = &row.position
-                && records.iter().any(|record| *record.topic == **name)
-                && let Some(topic) = self.consumer.fetch_metadata(Some(name)).await?.topics.first()
-                && position.is_other_topic(&topic.topic_id)
-            {
-                return Err(End::OtherTopic);
-            }
-        }
-        Ok(records)
+    fn wake_at(&self) -> Instant {
+        let fetches = self.brokers.values().filter_map(|broker| broker.fetch_at);
+        let others = self.survey.due_at.into_iter().chain(self.paused.as_ref().map(|(_, at)| *at));
+        fetches.chain(others).min().unwrap_or_else(|| Instant::now() + SURVEY_EVERY)
     }
 
-    /// Returns when the messages of all records are durable.
-    async fn publish(&mut self, mut records: VecDeque<ConsumerRecord>) -> Result<(), End> {
-        let manner = Manner::of(self.settings);
-        while !records.is_empty() {
-            let mut chunk = Chunk::new(&mut records, self.rows.clone(), self.settings);
-            let (mut pause_ms, mut next_look) = (FULL_PAUSE_MS.0, Instant::now());
-            loop {
-                let applied = self.source.host.change(move |shard, now| {
-                    chunk.apply(shard, manner, now);
-                    chunk
-                });
-                chunk = applied.await.map_err(Failure::unavailable)?;
-                self.rows.clone_from(&chunk.rows);
-                if self.count(&mut chunk) {
-                    pause_ms = FULL_PAUSE_MS.0;
-                }
-                if chunk.is_done() {
-                    break;
-                }
-                if pause_ms == FULL_PAUSE_MS.1 {
-                    self.commit().await;
-                    if next_look <= Instant::now() {
-                        self.find_ends().await;
-                        next_look = Instant::now() + SURVEY_EVERY;
-                    }
-                }
-                sleep(Duration::from_millis(pause_ms)).await;
-                pause_ms = (pause_ms * 2).min(FULL_PAUSE_MS.1);
-            }
+    async fn handle(&mut self, done: Result<Done, JoinError>) -> Result<(), End> {
+        match done.map_err(Failure::unavailable)? {
+            Done::Fetch(fetch) => self.handle_fetch(*fetch),
+            Done::Metadata(outcome) => self.handle_metadata(outcome).await?,
+            Done::Bounds(bounds) => self.handle_bounds(bounds).await?,
+            Done::Commit(outcome) => self.handle_commit(outcome),
         }
+        Ok(())
+    }
+
+    pub(super) fn partitions(&self) -> impl Iterator<Item = (Place, &Seen)> {
+        self.topics.iter().enumerate().flat_map(|(topic, Topic { partitions, .. })| {
+            let numbered = partitions.iter().enumerate();
+            numbered.map(move |(partition, seen)| (Place { topic, partition }, seen))
+        })
+    }
+
+    /// The offset of the next record to publish.
+    pub(super) fn offset(&self, place: Place) -> Option<i64> {
+        self.rows[place.topic].position.as_ref()?.offset(place.partition)
+    }
+
+    /// Returns when the messages are durable. Records for which a receiver has no room wait in `paused`.
+    async fn publish(&mut self, mut chunk: Chunk) -> Result<(), End> {
+        let (manner, mut rows) = (Manner::of(self.settings), std::mem::take(&mut self.rows));
+        let applied = self.source.host.change(move |shard, now| {
+            chunk.apply(&mut rows, shard, manner, now);
+            (chunk, rows)
+        });
+        (chunk, self.rows) = applied.await.map_err(Failure::unavailable)?;
+        let has_moved = self.count(&mut chunk);
+        self.full_pause =
+            if has_moved { FULL_PAUSES[0] } else { (self.full_pause * 2).min(FULL_PAUSES[1]) };
+        self.paused = (!chunk.is_done()).then(|| (chunk, Instant::now() + self.full_pause));
         Ok(())
     }
 
@@ -215,6 +245,15 @@ impl<'a> Reader<'a> {
             }
             state.last_rejection = Some((text, now_ms));
         }
+        if let Some(place) = chunk.without_headers.last()
+            && state.notices.admit("headers", now_ms)
+        {
+            warn!(
+                "source {name}: record {place} is published without its headers, because they exceed \
+                 HEADERS_MAX or listen.mqtt.packet_max_bytes"
+            );
+        }
+        state.without_headers += std::mem::take(&mut chunk.without_headers).len() as u64;
         let since_ms = state.pause.take().filter(|_| !has_moved).map_or(now_ms, |(_, ms)| ms);
         if let Some(text) = chunk.pause.take() {
             if state.notices.admit("paused", now_ms) {
@@ -263,17 +302,5 @@ impl Source {
         state.gaps += 1;
         state.lost = state.lost.saturating_add(gap.lost());
         state.last_gap = Some((text, self.host.now().mono_ms));
-    }
-}
-
-/// The library's text for a batch that cannot be decoded has advice for programmers in its middle.
-fn fetch_words(error: &KrafkaError) -> String {
-    let text = words(error);
-    match text.split_once(';').zip(text.split_once("Underlying error: ")) {
-        Some(((place, _), (_, why))) => {
-            let hint = if why.contains("decompress") { "; see source.batch_bytes_max" } else { "" };
-            format!("{place}: {why}{hint}")
-        }
-        None => text,
     }
 }

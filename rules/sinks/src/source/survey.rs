@@ -1,284 +1,326 @@
-//! A source's regular look at its topics: new partitions, gaps, the lag, and faults that a fetch does not report.
+//! A source's regular look at its topics: leaders, new partitions, gaps and the lag. Fetches go on meanwhile.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 use std::time::Duration;
 
-use krafka::KrafkaError;
+use krafka::__private::kafka_metadata;
 use krafka::admin::{
-    AlterConsumerGroupOffsetsOptions, ListConsumerGroupOffsetsOptions, ListOffsetsOptions,
-    ListedOffset, OffsetSpec, TopicDescription, TopicPartition,
+    AdminClient, ListConsumerGroupOffsetsOptions, ListOffsetsOptions, OffsetSpec, TopicPartition,
 };
+use krafka::{BrokerId, KrafkaError, TopicInfo};
 use outpost_sink_formats::Failure;
 use outpost_sink_formats::kafka::{Gap, Partition, Position, Start};
 use tokio::time::Instant;
-use tracing::warn;
 
-use super::reader::{End, Reader};
-use crate::kafka::{MISSING, describe, words};
+use super::SourceSettings;
+use super::fetch::Broker;
+use super::reader::{Done, End, Place, Reader, Seen, Topic, backoff};
+use crate::kafka::{BROKER_CONNECTIONS_MAX, MISSING, absence, refusal, words};
 
 /// Partitions of one topic that a source reads. A topic with more is a problem of the source. Higher: each turn of
 /// the source writes eight bytes more for each.
 const PARTITIONS_MAX: usize = 4_096;
 
-/// Time for a question that the other partitions can do without, such as the bounds at a broker that is down.
-const PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const SURVEY_EVERY: Duration = Duration::from_secs(5);
+/// The time between two surveys after a fetch has failed.
+pub(super) const HURRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// Time between two commits while the source is paused or the server refuses them.
-const COMMIT_PAUSE: Duration = Duration::from_secs(4);
-
-/// What the reader knows about a topic beside its position.
-#[derive(Clone, Default)]
-pub(super) struct Seen {
-    /// From the last survey.
-    partitions: Vec<Option<Partition>>,
-    /// The position at the last survey. `None`: the library does not read the topic.
-    surveyed: Option<Position>,
-    committed: Option<Position>,
-    next_commit: Option<Instant>,
+pub(super) struct Survey {
+    /// `None`: a survey is under way.
+    pub(super) due_at: Option<Instant>,
+    ended_at: Instant,
+    /// A fetch has failed during the survey.
+    is_outdated: bool,
+    /// Why the last survey has failed.
+    fault: Option<String>,
 }
 
-type Offsets = HashMap<TopicPartition, Result<ListedOffset, KrafkaError>>;
+/// A broker's answers about the first and last offsets of its partitions.
+pub(super) struct Bounds {
+    broker: BrokerId,
+    found: Vec<(Place, Result<Bound, String>)>,
+}
+
+enum Bound {
+    /// For the lag of a partition that is being read.
+    End(i64),
+    /// For a partition without a valid offset.
+    All(Partition),
+}
+
+/// A question about one partition.
+struct Question {
+    place: Place,
+    named: TopicPartition,
+    lacks_offset: bool,
+    is_out_of_range: bool,
+}
+
+impl Survey {
+    pub(super) fn new() -> Self {
+        let now = Instant::now();
+        Self { due_at: Some(now), ended_at: now, is_outdated: false, fault: None }
+    }
+
+    pub(super) fn hurry(&mut self) {
+        self.is_outdated = self.due_at.is_none();
+        self.due_at = self.due_at.map(|at| at.min(self.ended_at + HURRY_PAUSE));
+    }
+
+    fn handle_end(&mut self, fault: Option<String>) {
+        let is_hurried = std::mem::take(&mut self.is_outdated) || fault.is_some();
+        (self.ended_at, self.fault) = (Instant::now(), fault);
+        self.due_at = Some(self.ended_at + if is_hurried { HURRY_PAUSE } else { SURVEY_EVERY });
+    }
+}
 
 impl Reader<'_> {
-    /// Runs only while no fetched record waits.
-    pub(super) async fn survey(&mut self) -> Result<(), End> {
-        let settings = self.settings;
-        let names: Vec<&str> = settings.topics.iter().map(String::as_str).collect();
-        let described = describe(&self.admin, &names).await?;
-        let mut cause = self.fetch_error.take();
-        for (index, (name, topic)) in names.into_iter().zip(described).enumerate() {
-            let fault = match topic {
-                Ok(topic) if topic.partitions.len() <= PARTITIONS_MAX => {
-                    self.follow(index, &topic).await?
-                }
-                other => {
-                    let why = other.err().unwrap_or("has too many partitions (PARTITIONS_MAX)");
-                    self.leave(index, why == MISSING).await?;
-                    Some(format!("the topic {name} {why}"))
-                }
-            };
-            cause = cause.or(fault);
+    pub(super) fn start_survey(&mut self) {
+        if self.survey.due_at.take_if(|at| *at <= Instant::now()).is_none() {
+            return;
         }
-        cause.iter_mut().for_each(|cause| self.relay.explain(cause));
-        self.out_of_range.clear();
-        self.was_idle = false;
-        self.source.state.lock().lag = Some(self.lag());
-        self.source.report_cause(settings, cause.map(|cause| Failure::unavailable(cause).cause));
-        self.commit().await;
+        let (cluster, settings) = (self.cluster.clone(), Arc::clone(self.settings));
+        self.jobs.spawn(async move {
+            let names: Vec<&str> = settings.topics.iter().map(String::as_str).collect();
+            Done::Metadata(kafka_metadata(&cluster).force_refresh(Some(&names)).await)
+        });
+    }
+
+    /// The library has the topics and their leaders anew.
+    pub(super) async fn handle_metadata(
+        &mut self,
+        outcome: Result<(), KrafkaError>,
+    ) -> Result<(), End> {
+        let mut fault = outcome.err().map(|error| words(&error));
+        fault.iter_mut().for_each(|fault| self.relay.explain(fault));
+        match &fault {
+            // The question has gone to a silent broker.
+            Some(_) if self.brokers.values().any(|broker| broker.fault.is_none()) => {}
+            Some(fault) => return Err(Failure::unavailable(fault).into()),
+            None => {
+                for index in 0..self.topics.len() {
+                    self.follow_topic(index).await?;
+                }
+                self.follow_leaders();
+                self.ask_for_bounds();
+                self.start_commit();
+            }
+        }
+        self.survey.handle_end(fault);
+        self.report();
         Ok(())
     }
 
-    /// The offsets between the positions and the ends that the last survey has found.
+    async fn follow_topic(&mut self, index: usize) -> Result<(), End> {
+        let (metadata, name) = (kafka_metadata(&self.cluster), &self.settings.topics[index]);
+        let why = match (metadata.topic_arc(name), metadata.topic_error(name)) {
+            (Some(topic), _) if topic.partition_count() <= PARTITIONS_MAX => {
+                return self.follow_partitions(index, &topic).await;
+            }
+            (Some(_), _) => "has too many partitions (PARTITIONS_MAX)".to_owned(),
+            (None, None) => MISSING.to_owned(),
+            (None, Some(code)) => absence(code)
+                .map_or_else(|| format!("cannot be read: {}", refusal(code)), str::to_owned),
+        };
+        // If a missing topic is created later, all its records are read.
+        if why == MISSING && self.rows[index].position.is_none() {
+            self.store(index, Position::default()).await?;
+        }
+        let fault = Some(format!("the topic {name} {why}"));
+        self.topics[index] = Topic { fault, ..Topic::default() };
+        Ok(())
+    }
+
+    async fn follow_partitions(&mut self, index: usize, found: &TopicInfo) -> Result<(), End> {
+        let topic = &mut self.topics[index];
+        (topic.id, topic.fault) = (found.topic_id, None);
+        topic.partitions.resize(found.partition_count(), Seen::default());
+        for (number, seen) in (0..).zip(&mut topic.partitions) {
+            let leader = found.leader(number);
+            if std::mem::replace(&mut seen.leader, leader) != leader {
+                (seen.fault, seen.bounds_fault, seen.retry_at) = (None, None, None);
+            }
+            seen.leader_epoch = found.leader_epoch(number);
+        }
+        self.fit(index, &vec![None; found.partition_count()]).await
+    }
+
+    fn follow_leaders(&mut self) {
+        let leaders: BTreeSet<_> = self.partitions().filter_map(|(_, seen)| seen.leader).collect();
+        self.brokers.retain(|id, broker| leaders.contains(id) || broker.fetch_at.is_none());
+        for id in leaders {
+            if self.brokers.len() < BROKER_CONNECTIONS_MAX {
+                self.brokers.entry(id).or_insert_with(|| Broker::new(backoff(self.settings)));
+            }
+        }
+    }
+
+    /// Each broker gets its own job.
+    fn ask_for_bounds(&mut self) {
+        let mut questions = BTreeMap::<BrokerId, Vec<Question>>::new();
+        for (place, seen) in self.partitions() {
+            let Some(leader) = seen.leader else { continue };
+            let Seen { is_out_of_range, .. } = *seen;
+            let lacks_offset = is_out_of_range || self.offset(place).is_none();
+            let named = place.named(self.settings);
+            let question = Question { place, named, lacks_offset, is_out_of_range };
+            questions.entry(leader).or_default().push(question);
+        }
+        let mut positions = self.rows.iter().filter_map(|row| row.position.as_ref());
+        let needs_group =
+            self.settings.start == Start::Committed && positions.any(Position::is_starting);
+        for (id, questions) in questions {
+            let Some(broker) = self.brokers.get_mut(&id) else { continue };
+            if std::mem::replace(&mut broker.is_asked_for_bounds, true) {
+                continue;
+            }
+            let (admin, settings) = (Arc::clone(&self.admin), Arc::clone(self.settings));
+            self.jobs.spawn(async move {
+                let failed = |error: KrafkaError| {
+                    questions.iter().map(|one| (one.place, Err(words(&error)))).collect()
+                };
+                let found = bounds(&admin, &settings, &questions, needs_group).await;
+                Done::Bounds(Bounds { broker: id, found: found.unwrap_or_else(failed) })
+            });
+        }
+    }
+
+    pub(super) async fn handle_bounds(&mut self, bounds: Bounds) -> Result<(), End> {
+        if let Some(broker) = self.brokers.get_mut(&bounds.broker) {
+            broker.is_asked_for_bounds = false;
+        }
+        let mut to_fit = BTreeMap::<usize, Vec<Option<Partition>>>::new();
+        for (place, found) in bounds.found {
+            let lacks_offset = self.offset(place).is_none();
+            let partitions = &mut self.topics[place.topic].partitions;
+            let count = partitions.len();
+            let seen = partitions.get_mut(place.partition);
+            let Some(seen) = seen.filter(|seen| seen.leader == Some(bounds.broker)) else {
+                continue;
+            };
+            seen.bounds_fault = found.as_ref().err().cloned();
+            seen.bounds_fault.iter_mut().for_each(|fault| self.relay.explain(fault));
+            match found {
+                Ok(Bound::All(found)) if lacks_offset || seen.is_out_of_range => {
+                    (seen.end, seen.is_out_of_range, seen.fetched_epoch) =
+                        (Some(found.end), false, None);
+                    let topic = to_fit.entry(place.topic).or_insert_with(|| vec![None; count]);
+                    topic[place.partition] = Some(found);
+                }
+                Ok(Bound::End(end) | Bound::All(Partition { end, .. })) => seen.end = Some(end),
+                Err(_) => {}
+            }
+        }
+        for (index, partitions) in to_fit {
+            self.fit(index, &partitions).await?;
+        }
+        self.source.state.lock().lag = Some(self.lag());
+        // A fault counts once for each survey.
+        if self.cause().is_none() || self.source.state.lock().cause.is_none() {
+            self.report();
+        }
+        Ok(())
+    }
+
+    /// Fits the position in a topic to the server's answers, and stores it.
+    async fn fit(&mut self, index: usize, partitions: &[Option<Partition>]) -> Result<(), End> {
+        let stored = self.rows[index].position.clone();
+        let mut position = stored.unwrap_or_else(|| Position::new(partitions.len()));
+        let gaps = position.fit(self.topics[index].id, partitions, self.settings.start);
+        self.store(index, position).await?;
+        gaps.iter().for_each(|gap| self.source.report_gap(&self.settings.topics[index], *gap));
+        if gaps.contains(&Gap::Recreated) { Err(End::OtherTopic) } else { Ok(()) }
+    }
+
+    async fn store(&mut self, index: usize, position: Position) -> Result<(), Failure> {
+        if self.rows[index].position.as_ref() == Some(&position) {
+            return Ok(());
+        }
+        self.rows[index].position = Some(position);
+        let row = self.rows[index].clone();
+        let written = self.source.host.change(move |shard, _| row.write(shard));
+        written.await.map_err(Failure::unavailable)
+    }
+
+    /// The offsets between the positions and the ends of the partitions.
     pub(super) fn lag(&self) -> u64 {
-        let topics = self.rows.iter().zip(&self.seen);
-        let behind = topics.flat_map(|(row, seen)| {
-            let offsets = row.position.iter().flat_map(Position::offsets);
-            offsets.filter_map(|(partition, next)| {
-                u64::try_from(seen.partitions.get(partition)?.as_ref()?.end.saturating_sub(next))
-                    .ok()
-            })
+        let behind = self.partitions().filter_map(|(place, seen)| {
+            u64::try_from(seen.end?.saturating_sub(self.offset(place)?)).ok()
         });
         behind.fold(0, u64::saturating_add)
     }
 
-    /// Keeps the lag true while a pause holds up the surveys. A failure leaves the ends as they were.
-    pub(super) async fn find_ends(&mut self) {
-        for (index, name) in self.settings.topics.iter().enumerate() {
-            let places = (0..self.seen[index].partitions.len()).map(|number| place(name, number));
-            let Ok(ends) = self.offsets(places.collect(), OffsetSpec::Latest).await else {
-                continue;
+    /// A source counts as reading only when each partition has an offset, so that `start = "latest"` is settled.
+    fn report(&self) {
+        let cause = self.cause().map(|cause| Failure::unavailable(cause).cause);
+        if cause.is_some() || self.partitions().all(|(place, _)| self.offset(place).is_some()) {
+            self.source.report_cause(self.settings, cause);
+        }
+    }
+
+    /// The first reason why a partition cannot be read.
+    fn cause(&self) -> Option<String> {
+        let of_partition = |(place, seen): (Place, &Seen)| {
+            let why = match seen.leader.map(|id| (id, self.brokers.get(&id))) {
+                None => "it has no leader".to_owned(),
+                Some((_, None)) => "too many brokers (BROKER_CONNECTIONS_MAX)".to_owned(),
+                Some((id, Some(Broker { fault: Some(why), .. }))) => format!("broker {id}: {why}"),
+                Some(_) => seen.fault.clone().or_else(|| seen.bounds_fault.clone())?,
             };
-            for (number, partition) in self.seen[index].partitions.iter_mut().enumerate() {
-                if let (Some(partition), Some(Ok(end))) =
-                    (partition, ends.get(&place(name, number)))
-                {
-                    partition.end = end.offset;
-                }
-            }
-        }
-    }
-
-    /// Tells Kafka the durable positions, for lag monitors. A failure changes nothing else.
-    pub(super) async fn commit(&mut self) {
-        let Some(group) = &self.settings.group else { return };
-        let (mut offsets, now) = (Vec::new(), Instant::now());
-        let mut due = Vec::new();
-        for ((name, row), seen) in self.settings.topics.iter().zip(&self.rows).zip(&mut self.seen) {
-            if seen.surveyed.is_some()
-                && seen.committed != row.position
-                && seen.next_commit.is_none_or(|at| at <= now)
-            {
-                let own = row.position.iter().flat_map(Position::offsets);
-                offsets.extend(own.map(|(partition, next)| (place(name, partition), next)));
-                due.push((seen, &row.position));
-            }
-        }
-        if offsets.is_empty() {
-            return;
-        }
-        let options = AlterConsumerGroupOffsetsOptions::default().timeout(PATIENCE);
-        let answers = self.admin.alter_consumer_group_offsets(group, offsets, options).await;
-        let error = answers.map_or_else(Some, |all| all.into_values().find_map(Result::err));
-        for (seen, position) in due {
-            seen.next_commit = Some(Instant::now() + COMMIT_PAUSE);
-            seen.committed = position.clone().filter(|_| error.is_none());
-        }
-        let Some(error) = error else { return };
-        let mut state = self.source.state.lock();
-        state.commit_failures += 1;
-        if state.notices.admit("commit", self.source.host.now().mono_ms) {
-            warn!(
-                "source {}: cannot commit to the group {group}, so lag monitors show old offsets; \
-                 source.group = \"\" turns commits off: {}",
-                self.source.name,
-                words(&error)
-            );
-        }
-    }
-
-    /// Fits the position to the topic, stores it, and makes the library read there. Returns a fault of a partition.
-    async fn follow(
-        &mut self,
-        index: usize,
-        topic: &TopicDescription,
-    ) -> Result<Option<String>, End> {
-        let (name, stored) = (&topic.name, self.rows[index].position.clone());
-        let mut position = stored.unwrap_or_else(|| Position::new(topic.partitions.len()));
-        self.pass_markers(name, &mut position).await;
-        let stuck = self.stuck_partition(index, &position);
-        let (partitions, fault) = self.partitions(topic, &position).await?;
-        let gaps = position.fit(topic.topic_id, &partitions, self.settings.start);
-        self.store(index, &position).await?;
-        gaps.iter().for_each(|gap| self.source.report_gap(name, *gap));
-        if gaps.contains(&Gap::Recreated) {
-            return Err(End::OtherTopic);
-        }
-        let count = |position: &Position| position.offsets().count();
-        if !gaps.is_empty()
-            || self.seen[index].surveyed.as_ref().map(count) != Some(count(&position))
-        {
-            let numbers = position.offsets().map(|(partition, _)| partition as i32).collect();
-            self.consumer.assign(name, numbers).await?;
-            let offsets: Vec<_> = position.offsets().collect();
-            for (partition, next) in offsets {
-                self.consumer.seek(name, partition as i32, next).await?;
-            }
-        }
-        (self.seen[index].partitions, self.seen[index].surveyed) = (partitions, Some(position));
-        Ok(fault.or(stuck.filter(|_| gaps.is_empty()).map(|partition| {
-            format!(
-                "partition {partition} of {name} has records, and the server delivers none; \
-                 check that the user may read the topic"
-            )
-        })))
-    }
-
-    /// Stops reading a topic. If a missing topic is created later, all its records are read.
-    async fn leave(&mut self, index: usize, is_missing: bool) -> Result<(), End> {
-        if std::mem::take(&mut self.seen[index]).surveyed.is_some() {
-            self.consumer.assign(&self.settings.topics[index], Vec::new()).await?;
-        }
-        if is_missing && self.rows[index].position.is_none() {
-            self.store(index, &Position::default()).await?;
-        }
-        Ok(())
-    }
-
-    async fn store(&mut self, index: usize, position: &Position) -> Result<(), Failure> {
-        if self.rows[index].position.as_ref() == Some(position) {
-            return Ok(());
-        }
-        self.rows[index].position = Some(position.clone());
-        let row = self.rows[index].clone();
-        self.source
-            .host
-            .change(move |shard, _| row.write(shard))
-            .await
-            .map_err(Failure::unavailable)
-    }
-
-    /// The markers of transactions and aborted records have offsets too, which the library has passed.
-    async fn pass_markers(&self, name: &str, position: &mut Position) {
-        for (place, lag) in self.consumer.lag().await {
-            let partition = place.partition as usize;
-            if let Some(read) = lag.position
-                && place.topic == name
-                && position.offset(partition).is_some_and(|next| next < read)
-            {
-                position.move_to(partition, read);
-            }
-        }
-    }
-
-    /// A partition that had unread records at the last survey, and has not moved although the reader was idle. The
-    /// library reports no error when a broker refuses its fetches.
-    fn stuck_partition(&self, index: usize, position: &Position) -> Option<usize> {
-        let Seen { partitions, surveyed, .. } = &self.seen[index];
-        let mut before = surveyed.as_ref().filter(|_| self.was_idle)?.offsets();
-        let stuck = before.find(|&(partition, next)| {
-            let found = partitions.get(partition).copied().flatten();
-            position.offset(partition) == Some(next) && found.is_some_and(|found| next < found.end)
-        });
-        stuck.map(|(partition, _)| partition)
-    }
-
-    /// The server's answers for each partition, and the fault of one that has none.
-    async fn partitions(
-        &self,
-        topic: &TopicDescription,
-        position: &Position,
-    ) -> Result<(Vec<Option<Partition>>, Option<String>), End> {
-        let name = &topic.name;
-        let led = topic.partitions.iter().filter(|partition| partition.leader.is_some());
-        let led: Vec<_> = led.map(|one| TopicPartition::new(name, one.partition)).collect();
-        let firsts = self.offsets(led, OffsetSpec::Earliest).await?;
-        let answered = firsts.iter().filter(|(_, first)| first.is_ok());
-        let answered: Vec<_> = answered.map(|(place, _)| place.clone()).collect();
-        let mut committed = HashMap::new();
-        if let Some(group) = &self.settings.group
-            && self.settings.start == Start::Committed
-            && position.is_starting()
-            && !answered.is_empty()
-        {
-            let options = ListConsumerGroupOffsetsOptions::default().partitions(answered.clone());
-            committed = self.admin.list_consumer_group_offsets(group, options).await?;
-        }
-        let ends = self.offsets(answered, OffsetSpec::Latest).await?;
-        let partition = |number: usize| -> Result<Partition, String> {
-            let place = place(name, number);
-            let offset = |all: &Offsets| match all.get(&place) {
-                Some(answer) => answer.as_ref().map(|found| found.offset).map_err(words),
-                None => Err("it has no leader".to_owned()),
-            };
-            let of_group = committed.get(&place).map(Result::as_ref).transpose().map_err(words)?;
-            let is_this =
-                |(topic, refused): &(String, i32)| topic == name && *refused == place.partition;
-            Ok(Partition {
-                first: offset(&firsts)?,
-                end: offset(&ends)?,
-                committed: of_group.and_then(|found| found.offset),
-                is_out_of_range: self.out_of_range.iter().any(is_this),
-            })
+            let name = &self.settings.topics[place.topic];
+            Some(format!("partition {} of {name}: {why}", place.partition))
         };
-        let all: Vec<_> = (0..topic.partitions.len()).map(partition).collect();
-        let fault = all.iter().enumerate().find_map(|(number, answer)| {
-            answer.as_ref().err().map(|why| format!("partition {number} of {name}: {why}"))
-        });
-        Ok((all.into_iter().map(Result::ok).collect(), fault))
-    }
-
-    async fn offsets(
-        &self,
-        places: Vec<TopicPartition>,
-        which: OffsetSpec,
-    ) -> Result<Offsets, End> {
-        let options = ListOffsetsOptions::default().read_committed(true);
-        let options = options.timeout(PATIENCE.min(self.settings.server.timeout));
-        let questions: Vec<_> = places.into_iter().map(|place| (place, which)).collect();
-        Ok(self.admin.list_offsets(questions, options).await?)
+        let of_topic = self.topics.iter().find_map(|topic| topic.fault.clone());
+        of_topic
+            .or_else(|| self.partitions().find_map(of_partition))
+            .or_else(|| self.survey.fault.clone())
     }
 }
 
-fn place(topic: &str, partition: usize) -> TopicPartition {
-    TopicPartition::new(topic, partition as i32)
+async fn bounds(
+    admin: &AdminClient,
+    settings: &SourceSettings,
+    questions: &[Question],
+    needs_group: bool,
+) -> Result<Vec<(Place, Result<Bound, String>)>, KrafkaError> {
+    let all: Vec<_> = questions.iter().map(|one| one.named.clone()).collect();
+    let lacking = questions.iter().filter(|one| one.lacks_offset);
+    let lacking: Vec<_> = lacking.map(|one| one.named.clone()).collect();
+    let mut committed = HashMap::new();
+    if let Some(group) = settings.group.as_ref().filter(|_| needs_group && !lacking.is_empty()) {
+        let options = ListConsumerGroupOffsetsOptions::default().partitions(lacking.clone());
+        committed = admin.list_consumer_group_offsets(group, options).await?;
+    }
+    let firsts = offsets(admin, lacking, OffsetSpec::Earliest).await?;
+    let ends = offsets(admin, all, OffsetSpec::Latest).await?;
+    let bound = |Question { named, lacks_offset, is_out_of_range, .. }: &Question| {
+        let offset = |all: &HashMap<_, Result<i64, String>>| {
+            all.get(named).cloned().unwrap_or_else(|| Err("it has no leader".to_owned()))
+        };
+        if !lacks_offset {
+            return offset(&ends).map(Bound::End);
+        }
+        let of_group = committed.get(named).map(Result::as_ref).transpose().map_err(words)?;
+        Ok(Bound::All(Partition {
+            first: offset(&firsts)?,
+            end: offset(&ends)?,
+            committed: of_group.and_then(|found| found.offset),
+            is_out_of_range: *is_out_of_range,
+        }))
+    };
+    Ok(questions.iter().map(|question| (question.place, bound(question))).collect())
+}
+
+async fn offsets(
+    admin: &AdminClient,
+    partitions: Vec<TopicPartition>,
+    which: OffsetSpec,
+) -> Result<HashMap<TopicPartition, Result<i64, String>>, KrafkaError> {
+    let questions: Vec<_> = partitions.into_iter().map(|named| (named, which)).collect();
+    let options = ListOffsetsOptions::default().read_committed(true);
+    let answers = admin.list_offsets(questions, options).await?.into_iter();
+    Ok(answers
+        .map(|(named, found)| (named, found.map(|one| one.offset).map_err(|why| words(&why))))
+        .collect())
 }

@@ -25,6 +25,7 @@ pub(super) struct State {
     pub(super) published: u64,
     pub(super) looped: u64,
     pub(super) rejected: u64,
+    pub(super) without_headers: u64,
     pub(super) gaps: u64,
     pub(super) lost: u64,
     pub(super) failures: u64,
@@ -64,6 +65,7 @@ impl Source {
             looped: state.looped,
             rejected: state.rejected,
             last_rejection: text(&state.last_rejection),
+            without_headers: state.without_headers,
             gaps: state.gaps,
             lost: state.lost,
             last_gap: text(&state.last_gap),
@@ -98,6 +100,7 @@ pub fn observe_sources(views: &[SourceStatus], meter: &mut dyn Meter) {
     by_source("source.published_total", |view| view.published);
     by_source("source.looped_total", |view| view.looped);
     by_source("source.rejected_total", |view| view.rejected);
+    by_source("source.without_headers_total", |view| view.without_headers);
     by_source("source.gaps_total", |view| view.gaps);
     by_source("source.lost_total", |view| view.lost);
     by_source("source.failures_total", |view| view.failures);
