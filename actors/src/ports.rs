@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use bytestring::ByteString;
+use outpost_model::Role;
 
 use crate::questions::{AccessQuestion, Later, LoginAnswer, LoginQuestion, Question, Verdict};
 
@@ -56,7 +57,7 @@ impl Origin {
     }
 }
 
-pub type Roles = Arc<[Arc<str>]>;
+pub type Roles = Arc<[Role]>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
@@ -64,7 +65,7 @@ pub struct Identity {
     /// User name proved by password or certificate; absent for an anonymous client.
     pub user: Option<Arc<str>>,
     /// Roles from the client's token. The gate has those of its account.
-    pub roles: Vec<Arc<str>>,
+    pub roles: Vec<Role>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -120,7 +121,7 @@ pub struct Admitted {
     /// The user name it proved; `None` for an anonymous client.
     pub user: Option<Arc<str>>,
     /// Roles whose rights the client has besides its own.
-    pub roles: Vec<Arc<str>>,
+    pub roles: Vec<Role>,
     /// End of the admission, milliseconds since 1970. The connection is closed then. `None`: no end.
     pub until_ms: Option<u64>,
     pub proof: Proof,
@@ -187,7 +188,7 @@ pub trait Gate: Send + Sync + fmt::Debug {
         Box::pin(std::future::ready(LoginAnswer::Undecided("there is no login service".into())))
     }
 
-    /// The verdict about a client with the role [`crate::questions::SERVICE_ROLE`], if it needs no request. Quick.
+    /// The verdict about a client with a [`Role::of_service`], if it needs no request. Quick.
     fn verdict(&self, _identity: &Identity, _question: &Question) -> Option<Verdict> {
         None
     }

@@ -4,19 +4,16 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use outpost_model::QoS;
+use outpost_model::{QoS, Role};
 
 use crate::ports::{Action, Admission, Credentials, Identity, Origin};
 
-/// Begins the role of a client whose rights a login service decides. The rest of the role belongs to the gate.
+/// Whether a login service decides the rights of a client with these roles.
 ///
 /// For such a client [`crate::ports::Gate::allows`] only says what is not ruled out. Each publish, subscription and delivery
 /// also needs a [`Verdict`].
-pub const SERVICE_ROLE: &str = "$service:";
-
-/// Whether a login service decides the rights of a client with these roles.
-pub fn is_asked(roles: &[Arc<str>]) -> bool {
-    roles.iter().any(|role| role.starts_with(SERVICE_ROLE))
+pub fn is_asked(roles: &[Role]) -> bool {
+    roles.iter().any(|role| role.grant().is_some())
 }
 
 /// An answer that comes later.

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::sync::Arc;
 
+use outpost_model::Role;
 use outpost_security::devices::{Device, KeyHash, KeyId};
 
 use crate::keys::{CONFLICT, DISABLED, REMOVED, REVOKED, SHARED, STORED, key, mark};
@@ -63,7 +64,7 @@ impl Fleet<'_> {
     }
 
     /// A line of a device file would hide the stored roles, at least on the node of that file.
-    pub fn set_roles(self, name: &str, roles: Arc<[Arc<str>]>) -> Result<Vec<Change>, FleetError> {
+    pub fn set_roles(self, name: &str, roles: Arc<[Role]>) -> Result<Vec<Change>, FleetError> {
         let (device, source) = self.entry(name).ok_or_else(|| unknown(name))?;
         let shared = self.shared_line(name).filter(|line| !self.is_revoked(name, line.record));
         let node = match source {

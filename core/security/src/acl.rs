@@ -19,6 +19,7 @@ mod tree;
 use std::sync::Arc;
 
 use bytestring::ByteString;
+use outpost_model::Role;
 use outpost_model::topic::TopicError;
 
 pub use config::{Access, AclConfig, Effect, Rule, Who, glob_matches};
@@ -29,12 +30,6 @@ use tree::Tree;
 /// Rules of an ACL. Lower: a site that lists every device is rejected (`%c` avoids the list); higher: a subscription
 /// to `#` visits all denying rules in one turn of a shard, and loading takes seconds.
 pub const RULES_MAX: usize = 100_000;
-
-/// Role of a client whose protocol cannot prove its client id. Rules with `%c` do not apply to it.
-pub const UNVERIFIED_ROLE: &str = "$unverified";
-
-/// Begins the role that a client has through its listener. The name of the listener follows.
-pub const LISTENER_ROLE: &str = "$listener:";
 
 /// The ACL in force stays.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -64,13 +59,13 @@ pub struct Subject {
     /// The authenticated name, from a certificate or a password. `None`: anonymous.
     pub user: Option<Arc<str>>,
     /// Roles of the account and of the token.
-    pub roles: Arc<[Arc<str>]>,
+    pub roles: Arc<[Role]>,
 }
 
 /// Whether a client with these roles has connected to one of `listeners`. `None` stands for all listeners.
-pub fn is_at(listeners: Option<&[String]>, roles: &[Arc<str>]) -> bool {
+pub fn is_at(listeners: Option<&[String]>, roles: &[Role]) -> bool {
     listeners.is_none_or(|listeners| {
-        let mut own = roles.iter().filter_map(|role| role.strip_prefix(LISTENER_ROLE));
+        let mut own = roles.iter().filter_map(Role::listener);
         own.any(|own| listeners.iter().any(|name| name == own))
     })
 }

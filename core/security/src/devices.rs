@@ -17,6 +17,8 @@ use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{SHA256, digest};
 
 use attributes::Attributes;
+use outpost_model::Role;
+
 pub use attributes::{format_date, parse_date};
 pub use edit::{edited, new_file};
 pub use file::{DEVICE_FILE_BYTES_MAX, DeviceFile, FileError};
@@ -62,7 +64,7 @@ pub struct KeyId([u8; 16]);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Device {
     pub key: KeyHash,
-    pub roles: Arc<[Arc<str>]>,
+    pub roles: Arc<[Role]>,
     /// The only client id that the device may use.
     pub client_id: Option<Arc<str>>,
     /// The key is invalid from this time on, in milliseconds since 1970.

@@ -2,7 +2,6 @@
 //! something else in Mosquitto.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use outpost_model::topic::check_name;
 use outpost_security::acl::{self, Acl, AclConfig, Effect, Who, hidden_rules};
@@ -64,7 +63,7 @@ impl Checks<'_> {
             config.security.user.iter().map(|user| (user.name.as_str(), &user.roles)).collect();
         let roles_of = |name: &str| {
             let roles = users.get(name).copied().into_iter().flatten();
-            roles.map(|role| Arc::<str>::from(role.as_str())).collect::<Vec<_>>()
+            roles.map(|role| role.as_str().into()).collect::<Vec<_>>()
         };
         for (here, there) in compiled.unlike_mosquitto(roles_of) {
             let message = format!(

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::Arc;
 
+use outpost_model::Role;
 use outpost_security::acl::Who;
 use outpost_security::api::ApiRole;
 use outpost_security::api::proxies::Network;
@@ -216,7 +216,7 @@ pub(super) fn check(config: &Config, checks: &mut Checks<'_>) {
     }
 }
 
-fn roles_in(file: &DeviceFile) -> BTreeSet<Arc<str>> {
+fn roles_in(file: &DeviceFile) -> BTreeSet<Role> {
     let mut roles = BTreeSet::new();
     for device in file.after("").filter_map(|(_, record)| Device::from_record(record)) {
         roles.extend(device.roles.iter().cloned());

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytestring::ByteString;
-use outpost_model::QoS;
+use outpost_model::{QoS, Role};
 use outpost_mqtt::packet::Will;
 use outpost_mqtt::window::SentMark;
 
@@ -60,7 +60,7 @@ struct Extras {
 #[derive(Debug, Default)]
 struct Rights {
     /// Roles from the client's token.
-    roles: Vec<Arc<str>>,
+    roles: Vec<Role>,
     mount: Option<Arc<str>>,
     /// One of the roles says that a login service decides.
     is_asked: bool,
@@ -171,11 +171,11 @@ impl SessionSlot {
         }
     }
 
-    pub(crate) fn roles(&self) -> &[Arc<str>] {
+    pub(crate) fn roles(&self) -> &[Role] {
         self.rights().map_or(&[], |rights| &rights.roles)
     }
 
-    pub(crate) fn set_roles(&mut self, roles: &[Arc<str>]) {
+    pub(crate) fn set_roles(&mut self, roles: &[Role]) {
         if self.roles() != roles {
             let rights = self.rights_mut();
             (rights.roles, rights.is_asked) = (roles.into(), is_asked(roles));
@@ -210,7 +210,7 @@ impl SessionSlot {
 
     pub(crate) fn restore_rights(&mut self, record: Option<RightsRecord>) {
         if let Some(RightsRecord { roles, mount }) = record {
-            let roles: Vec<_> = roles.into_iter().map(Into::into).collect();
+            let roles: Vec<_> = roles.iter().map(|role| Role::restore(role)).collect();
             *self.rights_mut() =
                 Rights { is_asked: is_asked(&roles), roles, mount: mount.map(Into::into) };
         }

@@ -2,7 +2,7 @@
 //! §3.1.2.5, §3.1.3.2.2).
 
 use bytestring::ByteString;
-use outpost_model::{Hlc, MessageProperties, topic};
+use outpost_model::{Hlc, MessageProperties, Role, topic};
 use outpost_mqtt::packet::{Publish, ReasonCode, Will};
 use outpost_store::{ReadError, Space};
 
@@ -120,7 +120,7 @@ impl Shard {
         let identity = Identity {
             client_id: client_id.into(),
             user: record.user.as_deref().map(Into::into),
-            roles: roles.map(|role| role.as_str().into()).collect(),
+            roles: roles.map(|role| Role::restore(role)).collect(),
         };
         if topic::check_name(&will.topic).is_err() || !self.may_publish(&identity, &will.topic) {
             self.ledger.drop_unqueued(DropReason::Denied, 1);

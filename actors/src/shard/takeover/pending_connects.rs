@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytestring::ByteString;
 use outpost_membership::PeerFrame;
-use outpost_model::NodeId;
+use outpost_model::{NodeId, Role};
 use outpost_mqtt::packet::{Connect, ReasonCode};
 
 use crate::ports::Identity;
@@ -81,7 +81,7 @@ impl Shard {
         waiting.map(|waiting| waiting.from.clone()).unwrap_or_default()
     }
 
-    pub(super) fn roles_of_waiting(&self, client_id: &str) -> Vec<Arc<str>> {
+    pub(super) fn roles_of_waiting(&self, client_id: &str) -> Vec<Role> {
         let waiting = self.takeover.pending.waiting.get(client_id);
         waiting.map(|waiting| waiting.identity.roles.clone()).unwrap_or_default()
     }

@@ -28,7 +28,7 @@ pub struct Rule {
     /// A rule with a higher priority goes before all rules with a lower one, whatever their filters.
     #[serde(default)]
     pub priority: u8,
-    /// The rule applies only to clients of these listeners, which have a [`LISTENER_ROLE`](super::LISTENER_ROLE).
+    /// The rule applies only to clients of these listeners, which have a [`Role::at_listener`](outpost_model::Role::at_listener).
     #[serde(default)]
     pub listeners: Option<Vec<String>>,
 }

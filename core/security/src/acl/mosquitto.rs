@@ -4,19 +4,17 @@
 //! denying patterns, and the other patterns last. Here a rule for `everyone` stands for a pattern.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+
+use outpost_model::Role;
 
 use super::partial::shared_topics;
-use super::{Acl, Action, Effect, LISTENER_ROLE, Rule, Subject, Who};
+use super::{Acl, Action, Effect, Rule, Subject, Who};
 
 impl Acl {
     /// Pairs of indexes: a rule that decides on some topic, and the opposite rule that would decide in Mosquitto.
     ///
     /// Each denying rule is in one pair at most. Rules of different priorities are in the order that their author chose.
-    pub fn unlike_mosquitto(
-        &self,
-        roles_of: impl Fn(&str) -> Vec<Arc<str>>,
-    ) -> Vec<(usize, usize)> {
+    pub fn unlike_mosquitto(&self, roles_of: impl Fn(&str) -> Vec<Role>) -> Vec<(usize, usize)> {
         let of_effect = |effect| {
             self.rules
                 .iter()
@@ -54,7 +52,7 @@ impl Acl {
         &self,
         deny: usize,
         allow: usize,
-        roles_of: &impl Fn(&str) -> Vec<Arc<str>>,
+        roles_of: &impl Fn(&str) -> Vec<Role>,
     ) -> Option<(usize, usize)> {
         let rules = [&self.rules[deny], &self.rules[allow]];
         let (here, there) = match (&rules[0].who, &rules[1].who) {
@@ -71,9 +69,8 @@ impl Acl {
             return None;
         }
         let listeners = rules.iter().flat_map(|rule| rule.listeners.iter().flatten());
-        let mut listeners =
-            listeners.map(|name| Arc::<str>::from(format!("{LISTENER_ROLE}{name}")));
-        let is_shared = |role: &Arc<str>| {
+        let mut listeners = listeners.map(|name| Role::at_listener(name));
+        let is_shared = |role: &Role| {
             rules
                 .iter()
                 .all(|rule| super::is_at(rule.listeners.as_deref(), std::slice::from_ref(role)))

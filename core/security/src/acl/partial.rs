@@ -25,7 +25,12 @@ impl Readers {
     }
 
     fn candidates<'a>(&'a self, who: &'a Subject) -> impl Iterator<Item = usize> + 'a {
-        let names = who.roles.iter().chain(&who.user).map(|name| &**name).chain([&*who.client_id]);
+        let names = who
+            .roles
+            .iter()
+            .map(|role| &**role)
+            .chain(who.user.as_deref())
+            .chain([&*who.client_id]);
         names.filter_map(|name| self.by_name.get(name)).flatten().chain(&self.others).copied()
     }
 }

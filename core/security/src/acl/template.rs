@@ -1,6 +1,8 @@
 //! A filter level with placeholders: `%c` for the client id, `%u` for the user name of the subject.
 
-use super::{Subject, UNVERIFIED_ROLE};
+use outpost_model::Role;
+
+use super::Subject;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Template(Vec<Part>);
@@ -49,8 +51,7 @@ impl Template {
             let id: &str = match part {
                 Part::Text(_) => continue,
                 Part::ClientId
-                    if who.user.is_none()
-                        && who.roles.iter().any(|role| &**role == UNVERIFIED_ROLE) =>
+                    if who.user.is_none() && who.roles.iter().any(Role::is_unverified) =>
                 {
                     return Filled::Nothing;
                 }

@@ -56,10 +56,7 @@ fn a_higher_priority_goes_before_a_more_specific_filter() {
 
 #[test]
 fn a_rule_with_listeners_applies_only_to_their_clients() {
-    let at = |name: &str| Subject {
-        roles: [format!("{LISTENER_ROLE}{name}").into()].into(),
-        ..device("7")
-    };
+    let at = |name: &str| Subject { roles: [Role::at_listener(name)].into(), ..device("7") };
     let inside =
         Rule { listeners: Some(vec!["inside".into()]), ..allow(Who::Everyone, Access::Read, "#") };
     let rules = [inside.clone()];
@@ -365,13 +362,9 @@ fn some_rules() -> impl Strategy<Value = Vec<Rule>> {
 /// Ids that are plain levels: here both must agree exactly.
 fn someone() -> impl Strategy<Value = Subject> {
     let roles = prop_oneof![Just(vec![]), Just(vec!["r".into()])];
-    ("[abc]", "[ab]", roles).prop_map(
-        |(client_id, user, roles): (String, String, Vec<Arc<str>>)| Subject {
-            client_id: client_id.into(),
-            user: Some(user.into()),
-            roles: roles.into(),
-        },
-    )
+    ("[abc]", "[ab]", roles).prop_map(|(client_id, user, roles): (String, String, Vec<Role>)| {
+        Subject { client_id: client_id.into(), user: Some(user.into()), roles: roles.into() }
+    })
 }
 
 /// Misleading ids included.

@@ -54,7 +54,7 @@ impl<'a> Attributes<'a> {
     pub fn device(&self, key: KeyHash) -> Device {
         Device {
             key,
-            roles: self.roles.split_terminator(',').map(Arc::from).collect(),
+            roles: self.roles.split_terminator(',').map(Into::into).collect(),
             client_id: self.client_id.map(Arc::from),
             until_ms: self.until_ms,
             off: self.off,

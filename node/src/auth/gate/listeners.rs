@@ -4,10 +4,10 @@
 //! where a rule, a mount point or dynsec depends on that listener.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use outpost_actors::ports::{Admission, Identity, Method, Origin, Proof, Step};
-use outpost_security::acl::{LISTENER_ROLE, is_at};
+use outpost_model::Role;
+use outpost_security::acl::is_at;
 
 use super::{Account, NodeGate, Policy};
 use crate::config::Config;
@@ -15,17 +15,13 @@ use crate::config::Config;
 const OTHER_LISTENER: &str = "the account may not use this listener";
 
 /// The roles by listener, for the listeners that need one.
-pub(super) fn roles(config: &Config) -> BTreeMap<String, Arc<str>> {
+pub(super) fn roles(config: &Config) -> BTreeMap<String, Role> {
     let security = &config.security;
     let lists = security.acl.iter().map(|rule| &rule.listeners).chain([&security.dynsec_listeners]);
     let mounted =
         config.listener.iter().filter(|one| one.mount_point.is_some()).map(|one| &one.name);
     let names = lists.flatten().flatten().chain(mounted);
-    names.map(|name| (name.clone(), role(name).into())).collect()
-}
-
-pub(super) fn role(listener: &str) -> String {
-    format!("{LISTENER_ROLE}{listener}")
+    names.map(|name| (name.clone(), Role::at_listener(name))).collect()
 }
 
 impl NodeGate {
@@ -97,7 +93,7 @@ impl Policy {
         }
     }
 
-    fn listener_role(&self, origin: &Origin) -> Option<Arc<str>> {
+    fn listener_role(&self, origin: &Origin) -> Option<Role> {
         self.settings.listener_roles.get(&*origin.listener).cloned()
     }
 }
@@ -105,14 +101,14 @@ impl Policy {
 #[derive(Debug)]
 struct WithRole {
     method: Box<dyn Method>,
-    role: Arc<str>,
+    role: Role,
 }
 
 impl Method for WithRole {
     fn step(&mut self, data: Option<&[u8]>) -> Step {
         let mut step = self.method.step(data);
         if let Step::Done(admitted, _) = &mut step {
-            admitted.roles.push(Arc::clone(&self.role));
+            admitted.roles.push(self.role.clone());
         }
         step
     }

@@ -1,12 +1,12 @@
 //! Logins by certificate, key and password, and their check after a change of credentials.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
 use outpost_actors::ports::{
     Admission, Admitted, BRIDGE_CLIENTS, BRIDGE_LISTENER, Credentials, Identity, Origin, Proof,
     Standing,
 };
-use outpost_security::acl::UNVERIFIED_ROLE;
+use outpost_model::Role;
 use outpost_security::digest::fingerprint;
 use outpost_security::password;
 
@@ -15,7 +15,7 @@ use crate::config::UserNames;
 use crate::system::clock;
 
 /// Shared by all sessions with this role.
-static UNVERIFIED: LazyLock<Arc<str>> = LazyLock::new(|| UNVERIFIED_ROLE.into());
+static UNVERIFIED: LazyLock<Role> = LazyLock::new(Role::unverified);
 
 /// Certificates and pre-shared keys need no account, but must not outlive their device.
 const DEVICE_REMOVED: &str = "the device was removed";
@@ -59,7 +59,7 @@ impl NodeGate {
         let anonymous = policy.settings.anonymous.contains(&*origin.listener);
         if anonymous && policy.settings.unverified.contains(&*origin.listener) {
             return Admission::Admit(Admitted {
-                roles: vec![Arc::clone(&UNVERIFIED)],
+                roles: vec![UNVERIFIED.clone()],
                 ..Admitted::default()
             });
         }

@@ -3,9 +3,10 @@
 use std::fmt;
 
 use outpost_actors::ports::{Action, BRIDGE_LISTENER, Identity, Roles};
-use outpost_actors::questions::{SERVICE_ROLE, is_asked};
+use outpost_actors::questions::is_asked;
 use outpost_actors::reserved::is_control;
 use outpost_dynsec as dynsec;
+use outpost_model::Role;
 use outpost_security::acl::{self, Acl, Subject};
 
 use super::{Account, NodeGate, Policy};
@@ -32,7 +33,7 @@ impl NodeGate {
         match self.authority(&policy, who) {
             Authority::Rules(subject) => subject.roles.iter().map(ToString::to_string).collect(),
             Authority::Service(subject) => {
-                let roles = subject.roles.iter().filter(|role| !role.starts_with(SERVICE_ROLE));
+                let roles = subject.roles.iter().filter(|role| role.grant().is_none());
                 roles.map(ToString::to_string).collect()
             }
             Authority::Dynsec(subject) => {
@@ -57,8 +58,7 @@ impl NodeGate {
     pub(super) fn authority<'a>(&self, policy: &Policy, who: &'a Identity) -> Authority<'a> {
         let user = who.user.as_deref();
         // No topic level equals the null character, so `%c` matches nothing.
-        let is_unverified =
-            user.is_none() && who.roles.iter().any(|role| &**role == acl::UNVERIFIED_ROLE);
+        let is_unverified = user.is_none() && who.roles.iter().any(Role::is_unverified);
         let client_id = if is_unverified { "\0" } else { &who.client_id };
         let dynsec = Authority::Dynsec(dynsec::Subject { user, client_id });
         match self.account_of(policy, who) {

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outpost_actors::ports::{Action, Identity, Roles};
-use outpost_actors::questions::{AccessQuestion, Purpose, Question, SERVICE_ROLE, Verdict};
+use outpost_actors::questions::{AccessQuestion, Purpose, Question, Verdict};
 use outpost_login::answer::{Decision, Failure};
 use outpost_login::desk::Lane;
 use outpost_login::grant::Grant;
 use outpost_login::template::{Facts, Use};
-use outpost_model::TopicFilter;
+use outpost_model::{Role, TopicFilter};
 
 use super::rules::{Authority, subject};
 use super::{Gate, NodeGate};
@@ -164,7 +164,7 @@ impl NodeGate {
 }
 
 pub(super) fn grant_of(who: &Identity) -> Option<Grant> {
-    Grant::from_text(who.roles.iter().find_map(|role| role.strip_prefix(SERVICE_ROLE))?)
+    Grant::from_text(who.roles.iter().find_map(Role::grant)?)
 }
 
 /// The topic as the client has sent it, and without its share group.

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use outpost_actors::ports::{Admission, Admitted, Identity, Origin, Proof, Standing};
 use outpost_actors::questions::{
-    AccessQuestion, LoginAnswer, LoginQuestion, Purpose, Question, SERVICE_ROLE, is_asked,
+    AccessQuestion, LoginAnswer, LoginQuestion, Purpose, Question, is_asked,
 };
 use outpost_actors::shard::{Shard, mounted_name};
 use outpost_login::answer::Decision;
 use outpost_login::desk::Lane;
 use outpost_login::grant::Grant;
 use outpost_login::template::Facts;
+use outpost_model::Role;
 use outpost_security::digest::fingerprint;
 
 use super::{Gate, NodeGate};
@@ -197,7 +198,7 @@ impl NodeGate {
         admitted.roles = service.config.roles.iter().map(|role| role.as_str().into()).collect();
         // As a role, the grant stays with the session and the will, also on disk and at another node.
         if service.decides_topics() || grant.decides_any() {
-            admitted.roles.push(format!("{SERVICE_ROLE}{}", grant.to_text()).into());
+            admitted.roles.push(Role::of_service(&grant.to_text()));
         }
         Ok(admitted)
     }

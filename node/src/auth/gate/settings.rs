@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use outpost_actors::ports::{Proof, Roles};
+use outpost_model::Role;
 use outpost_security::acl::{Acl, AclConfig, Subject};
 use outpost_security::scram::Verifier;
 use sha2::{Digest, Sha256};
@@ -20,7 +21,7 @@ pub(super) struct Settings {
     /// Every listener with its use of user names.
     pub listeners: BTreeMap<String, UserNames>,
     /// The roles that listeners give their clients.
-    pub listener_roles: BTreeMap<String, Arc<str>>,
+    pub listener_roles: BTreeMap<String, Role>,
     /// Absent: all listeners.
     pub dynsec_listeners: Option<Vec<String>>,
     pub grants_all_subscriptions: bool,
@@ -97,10 +98,9 @@ impl Settings {
             acl: rules.as_ref().map(Acl::compile).transpose().map_err(|error| error.to_string())?,
             mounts: roles
                 .filter_map(|role| Some((role.name.clone(), role.prefix()?.into())))
-                .chain(
-                    mounted
-                        .filter_map(|one| Some((listeners::role(&one.name), one.prefix()?.into()))),
-                )
+                .chain(mounted.filter_map(|one| {
+                    Some((Role::at_listener(&one.name).to_string(), one.prefix()?.into()))
+                }))
                 .collect(),
             has_devices_file: config.security.devices_file.is_some(),
             has_dynsec_file: config.security.dynsec_file.is_some(),

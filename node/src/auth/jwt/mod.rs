@@ -7,9 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use outpost_actors::questions::SERVICE_ROLE;
-use outpost_model::{Meter, Observe};
-use outpost_security::acl::{LISTENER_ROLE, UNVERIFIED_ROLE};
+use outpost_model::{Meter, Observe, Role};
 use outpost_security::api::ApiRole;
 use outpost_security::digest::fingerprint;
 use outpost_security::jwt::{Claims, JwtError, Rules, Token, has_token_form};
@@ -23,15 +21,11 @@ use crate::system::blocking::spawn_blocking;
 use crate::system::clock::CertificateClock;
 use keyring::{Counters, Keyring};
 
-/// The beginnings of the roles in which the node notes facts about a client. With such a role, a token would get the rights
-/// of another listener, or make itself a superuser.
-const OWN_ROLES: [&str; 3] = [LISTENER_ROLE, SERVICE_ROLE, UNVERIFIED_ROLE];
-
 /// The holder of a valid token.
 #[derive(Debug, Clone)]
 pub struct Bearer {
     pub user: Arc<str>,
-    pub roles: Vec<Arc<str>>,
+    pub roles: Vec<Role>,
     pub api_role: Option<ApiRole>,
     pub until_ms: u64,
     pub any_client_id: bool,
@@ -195,11 +189,10 @@ impl Issuer {
         }
     }
 
-    fn bearer(&self, mut claims: Claims) -> Bearer {
-        claims.roles.retain(|role| !OWN_ROLES.iter().any(|own| role.starts_with(own)));
+    fn bearer(&self, claims: Claims) -> Bearer {
         Bearer {
             user: format!("{}{}", self.config.user_prefix, claims.subject).into(),
-            roles: self.config.roles.iter().cloned().chain(claims.roles).map(Arc::from).collect(),
+            roles: self.config.roles.iter().cloned().chain(claims.roles).map(Role::from).collect(),
             api_role: claims.api_role,
             until_ms: claims.until_ms,
             any_client_id: self.config.any_client_id,

@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use actix_web::http::header::RETRY_AFTER;
 use actix_web::web::{Bytes, Data, Path, Payload};
 use actix_web::{HttpRequest, HttpResponse};
-use outpost_actors::questions::SERVICE_ROLE;
 use outpost_fleet::presence::Beat;
 use outpost_security::devices::check_name;
 use outpost_security::text;
@@ -73,10 +72,8 @@ impl Tracker {
             }
         };
         let topic = rules.write(&settings.topic_of(id)).await?;
-        let group = roles
-            .iter()
-            .map(|role| &**role)
-            .find(|role| *role != DEFAULT_ROLE && !role.starts_with(SERVICE_ROLE));
+        let mut named = roles.iter().filter(|role| role.grant().is_none()).map(|role| &**role);
+        let group = named.find(|role| *role != DEFAULT_ROLE);
         Ok(Sender { id: id.to_owned(), topic, group: group.unwrap_or(DEFAULT_ROLE).to_owned() })
     }
 
