@@ -72,6 +72,12 @@ impl Answer {
         Self { decision, words, grant: Grant::default(), until_wall_ms: None }
     }
 
+    /// HTTP 404 without a verdict in the body. A service may mean an unknown user by it, but a proxy gives the same answer
+    /// to all clients when it lacks a route to the service.
+    pub fn is_not_found(&self) -> bool {
+        self.decision != Decision::Allow && self.words == "HTTP 404"
+    }
+
     pub fn bytes(&self) -> usize {
         size_of::<Self>() + self.words.len() + self.grant.bytes()
     }
@@ -96,7 +102,10 @@ impl Reading {
             _ => {
                 let is_denial = of_emqx(false, without_mark(body).trim_ascii())
                     .is_ok_and(|it| it.decision == Decision::Deny);
-                Ok(Answer::new(if is_denial { Decision::Deny } else { Decision::Ignore }, words))
+                if is_denial {
+                    return Ok(Answer::new(Decision::Deny, words + ", result \"deny\""));
+                }
+                Ok(Answer::new(Decision::Ignore, words))
             }
         }
     }

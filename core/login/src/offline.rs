@@ -79,6 +79,9 @@ pub struct Offline {
     unhashed: BTreeMap<Key, Secret>,
     /// Entries whose row has to be written or deleted.
     changed: BTreeSet<Key>,
+    /// Entries whose request has got HTTP 404, and the time of the last such answer. They stay until another answer shows
+    /// that the service is there.
+    doubted: (BTreeSet<Key>, u64),
     /// Entries that [`OFFLINE_BYTES_MAX`] has displaced.
     pub displaced: u64,
 }
@@ -92,6 +95,7 @@ impl Offline {
             ages: Default::default(),
             unhashed: BTreeMap::new(),
             changed: BTreeSet::new(),
+            doubted: Default::default(),
             displaced: 0,
         }
     }
@@ -127,9 +131,20 @@ impl Offline {
         wall_ms: u64,
     ) {
         let quick = secret.map(|secret| secret.quick);
+        // A stranger's wrong password must not remove the entry of the right one.
+        let is_own =
+            self.entries.get(&key).is_some_and(|old| old.quick.is_none() || old.quick == quick);
+        if answer.is_not_found() && self.entries.contains_key(&key) {
+            self.doubted.0.extend(is_own.then_some(key));
+            self.doubted.1 = self.doubted.1.max(wall_ms);
+            return;
+        }
+        if !answer.is_not_found() && wall_ms >= self.doubted.1 {
+            let others = std::mem::take(&mut self.doubted.0).into_iter().filter(|one| *one != key);
+            others.for_each(|other| self.forget(&other));
+        }
         if secret.is_some() && answer.decision != Decision::Allow {
-            // A stranger's wrong password must not remove the entry of the right one.
-            if self.entries.get(&key).is_some_and(|old| old.quick.is_none() || old.quick == quick) {
+            if is_own {
                 self.forget(&key);
             }
             return;
@@ -227,6 +242,11 @@ impl Offline {
         self.entries.len()
     }
 
+    /// Whether a request that had another answer before has got HTTP 404, and no request has got another answer since.
+    pub fn has_doubts(&self) -> bool {
+        !self.doubted.0.is_empty()
+    }
+
     /// Entries whose hash or row is still to be made.
     pub fn unstored(&self) -> usize {
         self.unhashed.len() + self.changed.len()
@@ -248,6 +268,7 @@ impl Offline {
     fn forget(&mut self, key: &Key) {
         self.remove(key);
         self.unhashed.remove(key);
+        self.doubted.0.remove(key);
         self.changed.insert(*key);
     }
 
@@ -310,6 +331,21 @@ mod tests {
         assert!(
             offline.find(&ANN, Some(&secret(1)), 4).is_none() && offline.poll_unhashed().is_none()
         );
+    }
+
+    #[test]
+    fn a_404_deletes_an_entry_only_when_the_service_answers_others() {
+        let not_found = Arc::new(crate::answer::Reading::EmqxLogin.answer(404, b"").unwrap());
+        for (answered, is_kept) in [([9; 32], false), (ANN, true)] {
+            let mut offline = Offline::new(1_000);
+            offline.handle_answer(ANN, Some(&secret(1)), &answer(Decision::Allow), 0);
+            offline.handle_answer(ANN, Some(&secret(1)), &not_found, 5);
+            offline.handle_answer([8; 32], Some(&secret(1)), &answer(Decision::Allow), 4);
+            assert!(offline.has_doubts() && offline.find(&ANN, Some(&secret(1)), 6).is_some());
+            offline.handle_answer(answered, Some(&secret(1)), &answer(Decision::Allow), 7);
+            assert_eq!(offline.find(&ANN, Some(&secret(1)), 8).is_some(), is_kept);
+            assert!(!offline.has_doubts());
+        }
     }
 
     #[test]

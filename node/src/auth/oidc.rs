@@ -102,7 +102,8 @@ impl SignIns {
         wall_ms: u64,
     ) -> Result<Person, SignInError> {
         let attempt = Attempt::resume(self.key.as_bytes(), cookie, state, clock::now().mono_ms);
-        let late = "this browser has not begun this sign-in within the last ten minutes; try again";
+        let late = "this node has not begun this sign-in for this browser within the last ten minutes; try again. A load \
+                    balancer before several nodes must keep each browser at one node (sticky sessions)";
         let attempt = attempt.ok_or_else(|| SignInError::Refused(late.into()))?;
         self.in_turn(config, move |this, config, oidc| {
             this.redeem(config, oidc, &attempt, &code, wall_ms)

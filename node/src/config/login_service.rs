@@ -56,6 +56,9 @@ section! {
         pub listeners: Option<Vec<String>> = None;
         /// Roles of all its clients, for mount points and for access rules with `role:NAME`.
         pub roles: Vec<String> = Vec::new();
+        /// Takes the client id as the user name of an admitted client. For user names that change with each login, such as
+        /// those with a time: the client then keeps its session. The service must check that the client id fits the login.
+        pub client_id_as_user: bool = false;
         /// Seconds for one call. Lower: a slow service counts as away; higher: logins run into `limits.connect_timeout_s`.
         pub timeout_s: u16 = 5, if Range(1, 60);
         /// Calls at a time. Lower: a fleet that reconnects needs more attempts; higher: more load on the service, and a

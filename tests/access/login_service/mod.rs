@@ -107,6 +107,28 @@ async fn the_service_decides_about_tokens_of_other_issuers() {
 }
 
 #[e2e]
+async fn a_client_whose_user_name_changes_keeps_its_session_with_client_id_as_user() {
+    let service = Service::start(|_, _| json!({ "result": "allow", "is_superuser": true })).await;
+    let node = start(LoginService { client_id_as_user: true, ..service.keys(Dialect::Emqx) }).await;
+    let local = user("local", "its own").await;
+    node.reload(|config| config.security.user = vec![local]).await;
+    let lamp = |name| Options::v5("lamp").login(name, "signature").kept(60);
+    let first = Client::connect(node.mqtt(), lamp("lamp;1700000000")).await;
+    first.subscribe("lamp/set", 1).await;
+    first.disconnect().await;
+    connect(&node, "root").await.publish("lamp/set", "queued", 1).await;
+    let mut second = Client::connect(node.mqtt(), lamp("lamp;1700000060")).await;
+    assert_eq!(second.next().await.payload, "queued");
+    for id in ["local", "$bridge"] {
+        assert!(
+            Client::try_connect(node.mqtt(), Options::v5(id).login("x", "y")).await.is_err(),
+            "{id}"
+        );
+    }
+    node.stop().await;
+}
+
+#[e2e]
 async fn an_emqx_login_brings_rights_and_the_service_decides_the_rest() {
     let service = Service::start(|path, body| match (path, body["topic"].as_str()) {
         ("/user", _) if body["user"] == "brief" => {

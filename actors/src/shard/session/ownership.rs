@@ -42,7 +42,8 @@ impl Shard {
     pub(crate) fn refuse_takeover(&mut self, conn: ConnId, connect: &Connect, identity: &Identity) {
         let id = &identity.client_id;
         let way = if identity.user.is_some() {
-            "add it to client_ids of this user in [[security.user]], or "
+            "add it to client_ids of this user in [[security.user]], or for a name that changes with each login set \
+             security.login_service.client_id_as_user, or "
         } else {
             ""
         };

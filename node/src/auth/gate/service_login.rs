@@ -163,7 +163,14 @@ impl NodeGate {
         login: &LoginQuestion,
     ) -> Result<Admitted, LoginAnswer> {
         let facts = login_facts(service, login);
-        let user = Some(facts.username).filter(|name| !name.is_empty()).map(Arc::from);
+        let name = if service.config.client_id_as_user { facts.client_id } else { facts.username };
+        if service.config.client_id_as_user
+            && (name.starts_with('$') || self.account(&self.policy.read(), name).is_some())
+        {
+            let why = "the client id is the name of a local account, or begins with $ (client_id_as_user)";
+            return Err(LoginAnswer::Denied(why.into()));
+        }
+        let user = Some(name).filter(|name| !name.is_empty()).map(Arc::from);
         let mut admitted = Admitted { proof: Proof::Service(0), ..Admitted::user(user) };
         let mut grant = Grant::default();
         // Mosquitto checks no password of a client whose certificate gives the user name.

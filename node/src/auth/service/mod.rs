@@ -66,6 +66,8 @@ pub(super) struct Service {
     protocols: Vec<(String, &'static str)>,
     desk: Mutex<Desk<oneshot::Sender<Result<Reply, Failure>>>>,
     clients: Mutex<Vec<Client>>,
+    /// Answers with HTTP 404 since the last other answer.
+    not_found: AtomicU64,
     shared: Arc<Shared>,
 }
 
@@ -174,6 +176,7 @@ impl Service {
                 .collect(),
             desk: Mutex::new(Desk::new(limits)),
             clients: Mutex::default(),
+            not_found: 0.into(),
             shared: Arc::clone(shared),
         })
     }
@@ -279,6 +282,11 @@ impl Service {
         self.clients.lock().extend(client);
         let kind =
             result.as_ref().map_or(2, |answer| usize::from(answer.decision != Decision::Allow));
+        match &result {
+            Ok(answer) if answer.is_not_found() => _ = self.not_found.fetch_add(1, Relaxed),
+            Ok(_) => self.not_found.store(0, Relaxed),
+            Err(_) => {}
+        }
         self.shared.calls[kind].fetch_add(1, Relaxed);
         self.desk.lock().handle_result(key, result, clock::now().mono_ms, random::random_u64());
         self.carry_out();

@@ -29,6 +29,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Interval at which old offline entries are removed.
 const EXPIRY_INTERVAL: Duration = Duration::from_mins(1);
 
+/// So many answers with HTTP 404 in a row are a problem, although one may only mean an unknown user.
+const NOT_FOUND_IN_A_ROW: u64 = 3;
+
 /// Pause between two log lines about one limit.
 const LOG_PAUSE_MS: u64 = 3_600_000;
 
@@ -59,7 +62,16 @@ impl Services {
         service.tick();
         let counts = [self.shared.busy.load(Relaxed), self.shared.offline.lock().displaced];
         notices.log(counts);
+        let address = without_credentials(&service.config.login_url);
         let Some(failure) = service.failure() else {
+            if service.not_found.load(Relaxed) >= NOT_FOUND_IN_A_ROW
+                || self.shared.offline.lock().has_doubts()
+            {
+                let text = "the last answers were HTTP 404, which refuses their clients; unless that means an unknown user, \
+                            check the address and the route of a proxy before the service";
+                problems.set(PART, format!("{address}: {text}"));
+                return false;
+            }
             problems.clear(PART);
             return true;
         };
@@ -67,7 +79,6 @@ impl Services {
             0 => "logins that need it are refused, and connected clients keep their rights",
             _ => "its answers within offline_s hold, and other logins are refused",
         };
-        let address = without_credentials(&service.config.login_url);
         problems.set(PART, format!("{address}: {failure}; {state}"));
         false
     }
