@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use super::kills::{Server, each_message_is_stored_once};
 use super::postgres::{Postgres, query_at};
 use super::site::Site;
-use crate::support::outpost::{Running, command, finish};
+use crate::support::outpost::{Running, command, finish, outpost_in};
 use crate::support::port::free_port;
 use crate::support::tools::tool;
 use crate::support::until;
@@ -117,6 +117,34 @@ async fn a_restart_takes_no_reading_of_a_burst_for_a_repeat() {
 }
 
 #[e2e(flavor = "current_thread")]
+async fn a_key_with_whole_milliseconds_gets_each_reading_of_a_burst() {
+    let postgres = Postgres::new().await;
+    let list = format!(r#"{{"list": {:?}}}"#, vec![1; 400]);
+    for (kind, part) in
+        [("timestamp(3)", "time"), ("timestamptz", "time_ms"), ("bigint", "time_ms")]
+    {
+        let table = format!(
+            "DROP TABLE IF EXISTS readings; CREATE TABLE readings (time {kind}, device text, UNIQUE (device, time))"
+        );
+        postgres.query(&table).await.expect("created");
+        let columns =
+            format!("table = 'readings'\ncolumns = {{ time = '{part}', device = 'topic(2)' }}");
+        let site = Site::start(&(postgres.keys(postgres.addr()) + &columns)).await;
+        let mut split = command();
+        split.args(["rule", "add", "split", "--sink", "out"]).current_dir(site.path(""));
+        split.args(["--sql", r#"FOREACH payload.list DO item FROM "batch/+""#]);
+        assert_eq!(finish(split).await.code, Some(0));
+        site.publish(&[("batch/7", list.as_bytes()); 2]).await;
+        let rows =
+            async || postgres.query("SELECT count(*) FROM readings").await.expect("the table");
+        until(kind, async || rows().await == "800\n").await;
+        let sink = site.reaches("idle").await;
+        assert_eq!((&sink["delivered"], &sink["repeats"]), (&800.into(), &0.into()), "{kind}");
+    }
+    postgres.stop().await;
+}
+
+#[e2e(flavor = "current_thread")]
 async fn a_row_moves_to_a_free_time_and_its_repeat_finds_it_there() {
     let postgres = Postgres::new().await;
     postgres.query(READINGS).await.expect("created");
@@ -188,6 +216,7 @@ async fn a_table_keeps_the_first_value_and_counts_the_others_or_keeps_the_latest
         (&*temp().await, &sink["delivered"], &sink["skipped"]),
         ("5\n", &5.into(), &1.into())
     );
+    assert_eq!(sink["is_losing"], false, "the user has asked for the latest value");
 
     site.reload(Some(&keys)).await;
     site.publish(&[("plant/8", br#"{"temp": 0}"#)]).await;
@@ -199,6 +228,8 @@ async fn a_table_keeps_the_first_value_and_counts_the_others_or_keeps_the_latest
         ("5\n", &6.into(), &3.into())
     );
     assert!(site.sink("ls").await.is_ok_and(|table| table.contains("skipped by the server: 3")));
+    let status = async || outpost_in(&site.path(""), "status").await.stdout;
+    until("a problem", async || status().await.contains("has not stored new messages")).await;
     drop(site);
     postgres.stop().await;
 }

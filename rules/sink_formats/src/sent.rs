@@ -27,6 +27,10 @@ impl Sent {
         earlier
     }
 
+    pub fn is_resuming(&self) -> bool {
+        self.is_resuming
+    }
+
     /// The queue is empty, or the server has stored one of its messages as new. All later messages are new too.
     pub fn handle_caught_up(&mut self) {
         self.is_resuming = false;

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use crate::dead_letters::DeadLetters;
+use crate::view::loss;
 use crate::worker::Left;
 use crate::{FEED_PREFIX, Host, Settings};
 
@@ -67,6 +68,8 @@ pub(crate) struct State {
     pub(crate) rejected: u64,
     pub(crate) repeats: u64,
     pub(crate) skipped: u64,
+    /// When the server last took a new message for a repeat, on the monotonic clock.
+    pub(crate) lost_ms: Option<u64>,
     pub(crate) letters_dropped: u64,
     notices: LimitNotices,
 }
@@ -189,10 +192,14 @@ impl Sink {
         let (mut state, name, now_ms) = (self.state.lock(), &self.name, self.host.now().mono_ms);
         state.repeats += left.all;
         state.skipped += left.skipped;
-        if left.skipped > 0 && state.notices.admit("skipped", now_ms) {
-            warn!(
-                "sink {name}: the server has not stored new messages, because it has rows with their keys (skipped: {}); \
-                 add a column for `id` to the unique key, or keep the latest values with sink.latest_by",
+        if left.skipped > 0 && left.are_lost {
+            state.lost_ms = Some(now_ms);
+            if state.notices.admit("skipped", now_ms) {
+                warn!("sink {name}: {}", loss(state.skipped));
+            }
+        } else if left.skipped > 0 && state.notices.admit("left out", now_ms) {
+            info!(
+                "sink {name}: a trigger, or a newer row of latest_by, has kept messages out of the table (skipped: {})",
                 state.skipped
             );
         }

@@ -6,6 +6,9 @@ use outpost_model::Meter;
 
 use crate::Sink;
 
+/// A message that the server has taken for a repeat is a problem of the node for this time.
+const LOSS_NOTICE_MS: u64 = 3_600_000;
+
 impl Sink {
     pub(crate) fn view(&self, feed: &FeedView) -> SinkStatus {
         let (state, letters) = (self.state.lock(), self.dead.index.lock());
@@ -32,6 +35,9 @@ impl Sink {
             rejected: state.rejected,
             repeats: state.repeats,
             skipped: state.skipped,
+            is_losing: state
+                .lost_ms
+                .is_some_and(|ms| self.host.now().mono_ms < ms + LOSS_NOTICE_MS),
             dropped: feed.dropped,
             dead_letters: letters.sizes.len() as u64,
             dead_letters_retrying: letters.retrying.len() as u64,
@@ -46,9 +52,17 @@ pub fn problem(view: &SinkStatus) -> Option<String> {
     match (&view.server, &view.cause) {
         (None, _) => Some(removal(view)),
         (Some(server), Some(cause)) => Some(format!("cannot deliver to {server}: {cause}")),
+        _ if view.is_losing => Some(loss(view.skipped)),
         _ => (*dead_letters > 0)
             .then(|| format!("dead letters: {dead_letters}; see `outpost sink dead {name}`")),
     }
+}
+
+pub(crate) fn loss(skipped: u64) -> String {
+    format!(
+        "the server has not stored new messages, because it has others with their keys (skipped: {skipped}); \
+         add a column for `id` to the unique key, or keep the latest values with sink.latest_by"
+    )
 }
 
 pub(crate) fn removal(SinkStatus { name, queued, dead_letters, .. }: &SinkStatus) -> String {

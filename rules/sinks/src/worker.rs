@@ -23,8 +23,6 @@ struct Worker<'a> {
     settings: &'a Settings,
     delivery: Delivery,
     link: Link,
-    /// Right after the node's start, a read can be empty although messages wait.
-    may_have_backlog: bool,
     /// Read and not yet delivered.
     waiting: Vec<Record>,
     source: Source,
@@ -42,8 +40,10 @@ struct Link {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Left {
     pub(crate) all: Repeats,
-    /// Those that were never sent before, and so are lost.
+    /// Those that were never sent before.
     pub(crate) skipped: u64,
+    /// The server has taken those for repeats, so they are lost.
+    pub(crate) are_lost: bool,
 }
 
 impl Sink {
@@ -75,7 +75,6 @@ impl Sink {
             delivery: Delivery::new(settings.batch_messages_max, pause_ms)
                 .with_dry_probes(settings.target.kind() == Kind::Kafka),
             link: Link::default(),
-            may_have_backlog: true,
             waiting: Vec::new(),
             source: Source::Queue,
             new_entries: self.host.feed_signal(&self.feed()),
@@ -103,8 +102,8 @@ impl Worker<'_> {
         if !self.waiting.is_empty() {
             return self.deliver().await;
         }
-        if self.may_have_backlog && self.sink.is_empty().await? {
-            self.may_have_backlog = false;
+        // Right after the node's start, a read can be empty although messages wait.
+        if self.link.sent.is_resuming() && self.sink.is_empty().await? {
             self.link.sent.handle_caught_up();
         }
         self.sink.state.lock().blocked = None;
@@ -118,7 +117,7 @@ impl Worker<'_> {
     async fn deliver(&mut self) -> Result<(), Error> {
         let batch = self.delivery.batch(&self.waiting);
         let (sent, outcome) = match batch {
-            [] => (1, Ok(Left { all: 1, skipped: 0 })),
+            [] => (1, Ok(Left { all: 1, ..Left::default() })),
             _ => (batch.len(), self.link.send(self.sink, self.settings, batch, false).await),
         };
         if self.source == Source::Queue && outcome.as_ref().is_ok_and(|left| left.all < sent as u64)
@@ -239,13 +238,13 @@ impl Link {
             Some(server) if server.is_open() => server,
             _ => Server::connect(settings).await?,
         };
-        let earlier = self.sent.handle_batch(batch);
+        let (earlier, are_lost) = (self.sent.handle_batch(batch), server.loses_skipped());
         let outcome = server.send(settings, batch, earlier, is_probe).await;
         if outcome.as_ref().err().is_none_or(|failure| failure.blame.is_rejection()) {
             self.server = Some(server);
         }
         // A sink to Kafka leaves out only the messages that it has read from the topic.
         let known = if settings.target.kind() == Kind::Kafka { batch.len() } else { earlier };
-        outcome.map(|all| Left { all, skipped: all.saturating_sub(known as u64) })
+        outcome.map(|all| Left { all, skipped: all.saturating_sub(known as u64), are_lost })
     }
 }

@@ -78,6 +78,9 @@ answers! {
         /// Those of the `repeats` that were new messages. The server has not stored them, and they are not `delivered`.
         #[serde(default)]
         pub skipped: u64,
+        /// Within the last hour, the server has skipped a new message because another message has its key.
+        #[serde(default)]
+        pub is_losing: bool,
         /// Messages that a full queue has dropped.
         pub dropped: u64,
         pub dead_letters: u64,

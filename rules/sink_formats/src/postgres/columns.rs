@@ -142,6 +142,15 @@ impl Column {
         self.form == Form::Time && matches!(self.part, Part::Time | Part::TimeMs)
     }
 
+    /// Whether this is a column of numbers with the milliseconds of the message's arrival.
+    pub(super) fn is_arrival_ms(&self) -> bool {
+        self.form == Form::Integer && self.part == Part::TimeMs
+    }
+
+    pub(super) fn has_microseconds(&self) -> bool {
+        self.part == Part::Time
+    }
+
     /// `false`: the message has no value, and nothing was written.
     fn write_value(&self, parts: &Parts<'_>, out: &mut Vec<u8>) -> Result<bool, String> {
         let (name, is_whole) = (&self.name, self.part == Part::Payload);

@@ -1,5 +1,6 @@
 //! The statements that store a batch in a table with the user's own columns. The table's unique keys choose them.
 
+use super::columns::Column;
 use super::{OwnColumns, Table, quoted};
 use crate::Failure;
 
@@ -10,6 +11,8 @@ const SHIFT_MS_MAX: u32 = 1_000;
 /// A row for each unique index and exclusion constraint of the table `$1`, with the fields of [`UniqueKey`].
 pub const UNIQUE_KEYS: &str = "SELECT coalesce(array_agg(a.attname::text) FILTER (WHERE a.attname IS NOT NULL), '{}'), \
     coalesce(array_agg(a.attname::text) FILTER (WHERE a.atttypmod IN (-1, 6) \
+        AND a.atttypid IN ('timestamptz'::regtype, 'timestamp'::regtype)), '{}'), \
+    coalesce(array_agg(a.attname::text) FILTER (WHERE a.atttypid = 'int8'::regtype OR a.atttypmod IN (-1, 3, 4, 5, 6) \
         AND a.atttypid IN ('timestamptz'::regtype, 'timestamp'::regtype)), '{}'), \
     bool_and(a.attname IS NOT NULL AND i.indisunique), bool_and(has_table_privilege(i.indrelid, 'SELECT')) \
     FROM pg_index i CROSS JOIN unnest((i.indkey::int2[])[0:i.indnkeyatts - 1]) AS part (number) \
@@ -30,6 +33,8 @@ pub struct UniqueKey {
     pub columns: Vec<String>,
     /// Those of the columns that hold a time with microseconds.
     pub exact_times: Vec<String>,
+    /// Those that can hold a time with milliseconds or more digits.
+    pub times: Vec<String>,
     /// The key has no expression, and is no exclusion constraint.
     pub is_plain: bool,
     /// The user may read the table.
@@ -39,9 +44,11 @@ pub struct UniqueKey {
 /// The parameter of each statement is the text of [`OwnColumns::rows`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Insert {
+    /// The table has no key that two messages can share. Counts the stored rows, of which a trigger may take some.
+    Plain(String),
     /// Skips a row whose key exists, and counts the stored rows.
     Skipping(String),
-    /// The key has the arrival, which messages of two nodes can share. `plain` fails if any key exists. The block `place` then
+    /// The key has the arrival, which messages of two nodes or of one millisecond can share. `plain` fails if any key exists. The block `place` then
     /// stores the rows one by one, and moves a new row to a free time.
     Timed { plain: String, place: String },
     /// Replaces rows, and counts the keys for which the table had a later message.
@@ -62,14 +69,15 @@ impl Insert {
         let is_filled =
             |key: &&UniqueKey| !key.is_plain || key.columns.iter().any(|name| columns.has(name));
         let keys: Vec<_> = keys.iter().filter(is_filled).collect();
-        let mut arrivals = columns.all.iter().filter(|column| column.is_arrival());
-        let time = arrivals.find(|time| {
-            keys.iter().all(|key| key.is_plain && key.exact_times.contains(&time.name))
-        });
+        let mut arrivals =
+            columns.all.iter().filter(|column| column.is_arrival() || column.is_arrival_ms());
+        let time = arrivals
+            .find(|time| keys.iter().all(|key| key.is_plain && key.times.contains(&time.name)));
         Ok(match (time, keys.first()) {
             (Some(time), Some(key)) => {
-                Self::Timed { place: place(table, columns, key, &time.name), plain }
+                Self::Timed { place: place(table, columns, key, time), plain }
             }
+            (_, None) => Self::Plain(plain + " ON CONFLICT DO NOTHING"),
             _ => Self::Skipping(plain + " ON CONFLICT DO NOTHING"),
         })
     }
@@ -77,12 +85,20 @@ impl Insert {
 
 /// A row that has been sent before meets its earlier copy on the same way, one millisecond after the other. Each row of
 /// the table stands for one message only, so that equal readings of a burst all get a row.
-fn place(table: &str, columns: &OwnColumns, key: &UniqueKey, time: &String) -> String {
+fn place(table: &str, columns: &OwnColumns, key: &UniqueKey, column: &Column) -> String {
     let (names, values, stored) =
         (columns.list(""), columns.list("fresh."), columns.list("stored."));
     let filled = || key.columns.iter().filter(|name| columns.has(name));
     let (fresh_key, stored_key) = (quoted("fresh.", filled()), quoted("stored.", filled()));
-    let time = quoted("fresh.", [time]);
+    let (time, name) = (quoted("fresh.", [&column.name]), quoted("", [&column.name]));
+    let step = if column.is_arrival_ms() { "1" } else { "interval '1 millisecond'" };
+    // Without microseconds, a whole burst has one time. A row then goes on behind the last row of its device.
+    let device = quoted("fresh.", filled().filter(|name| **name != column.name));
+    let note = if column.has_microseconds() && key.exact_times.contains(&column.name) {
+        String::new()
+    } else {
+        format!("last_times := last_times || jsonb_build_object(ROW({device})::text, {time});")
+    };
     // As text, because types such as `json` and `point` have no equality.
     let is_equal = if key.is_readable {
         format!(
@@ -99,6 +115,8 @@ fn place(table: &str, columns: &OwnColumns, key: &UniqueKey, time: &String) -> S
             earlier int := current_setting('outpost.earlier');
             repeats int := 0;
             claimed text[] := '{{}}';
+            last_times jsonb := '{{}}';
+            last_time {table}.{name}%TYPE;
         BEGIN
             FOR fresh IN SELECT * FROM json_populate_recordset(NULL::{table}, current_setting('outpost.rows')::json) LOOP
                 FOR shift IN 0..{SHIFT_MS_MAX} LOOP
@@ -112,10 +130,12 @@ fn place(table: &str, columns: &OwnColumns, key: &UniqueKey, time: &String) -> S
                         ELSIF shift = {SHIFT_MS_MAX} THEN
                             RAISE;
                         END IF;
-                        {time} := {time} + interval '1 millisecond';
+                        last_time := last_times ->> ROW({device})::text;
+                        {time} := greatest({time}, last_time) + {step};
                     END;
                 END LOOP;
                 claimed := claimed || ROW({fresh_key})::text;
+                {note}
                 earlier := earlier - 1;
             END LOOP;
             PERFORM set_config('outpost.repeats', repeats::text, true);

@@ -76,6 +76,15 @@ impl Server {
         }
     }
 
+    /// `false`: the server leaves out a new message only where its user has asked for that.
+    pub(crate) fn loses_skipped(&self) -> bool {
+        match self {
+            #[cfg(feature = "sink-clients")]
+            Self::Postgres(database) => database.loses_skipped_rows(),
+            _ => true,
+        }
+    }
+
     /// Succeeds when the server has accepted all messages. A probe for Kafka is only checked, to keep the order.
     /// The first `earlier` messages may have been sent before.
     #[cfg_attr(not(all(feature = "kafka", feature = "sink-clients")), allow(unused_variables))]

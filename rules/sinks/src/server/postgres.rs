@@ -69,6 +69,11 @@ impl Database {
         !self.session.client.is_closed()
     }
 
+    /// Whether a skipped row means that two messages share a key. Otherwise a trigger or `latest_by` has left it out.
+    pub(super) fn loses_skipped_rows(&self) -> bool {
+        matches!(self.own, None | Some((_, Insert::Skipping(_))))
+    }
+
     /// The first `earlier` messages may have been sent before.
     pub(super) async fn insert(
         &self,
@@ -87,7 +92,7 @@ impl Database {
         // `timeout_s` ends the loop.
         loop {
             let repeats = match insert {
-                Insert::Skipping(statement) => {
+                Insert::Plain(statement) | Insert::Skipping(statement) => {
                     self.commit(statement, &parameters).await.map(missing)
                 }
                 Insert::Latest(statement) => self.commit(statement, &parameters).await,
@@ -245,8 +250,9 @@ impl Session {
             Ok(UniqueKey {
                 columns: row.try_get(0)?,
                 exact_times: row.try_get(1)?,
-                is_plain: row.try_get(2)?,
-                is_readable: row.try_get(3)?,
+                times: row.try_get(2)?,
+                is_plain: row.try_get(3)?,
+                is_readable: row.try_get(4)?,
             })
         };
         rows.iter().map(key).collect()
