@@ -44,6 +44,7 @@ pub fn exercise(bytes: &[u8]) {
     let record =
         Record { topic: topic.into(), payload: payload.to_owned().into(), ..Record::default() };
     let points = influx::Points::new("m", vec!["a".into()], Some("t".into()));
+    let points = points.and_then(|points| points.with_time_zone("Europe/Berlin"));
     let records = [record];
     let _ = points.expect("the names are valid").lines("n", &records);
     let _ = influx::Points::new(topic, vec![], None).map(|points| points.lines("n", &records));

@@ -125,6 +125,36 @@ fn values_stay_text_in_a_url() {
 }
 
 #[test]
+fn a_date_without_an_offset_needs_the_zone_of_the_devices() {
+    let points = influx::Points::new("m", vec![], Some("Time".into())).expect("valid");
+    let time = |points: &influx::Points, date: &str, wall_ms| {
+        let payload = json!({ "Time": date, "v": 1 }).to_string();
+        let record = Record { wall_ms, ..record("t", payload.as_bytes()) };
+        let lines = points.lines("n", &[record]).map_err(|why| why.in_full())?.body;
+        let line = String::from_utf8_lossy(&lines).into_owned();
+        Ok::<u64, String>(
+            line.split_whitespace().last().expect("a time").parse::<u64>().expect("digits")
+                / 1_000_000_000,
+        )
+    };
+    assert!(
+        time(&points, "2023-11-14T23:13:20", 0).is_err_and(|why| why.contains("sink.time_zone"))
+    );
+    assert!(points.clone().with_time_zone("Berlin").is_err());
+    for (zone, date, wall_ms, expected) in [
+        ("+01:00", "2023-11-14 23:13:20", 0, 1_700_000_000),
+        ("Europe/Berlin", "2023-11-14T23:13:20", 0, 1_700_000_000),
+        ("Europe/Berlin", "2023-11-14T22:13:20Z", 0, 1_700_000_000),
+        ("Europe/Berlin", "2023-10-29T02:30:00", 1_698_539_401_000, 1_698_539_400),
+        ("Europe/Berlin", "2023-10-29T02:30:00", 1_698_543_001_000, 1_698_543_000),
+        ("Europe/Berlin", "2023-10-29T12:00:00", 0, 1_698_577_200),
+    ] {
+        let points = points.clone().with_time_zone(zone).expect("a zone");
+        assert_eq!(time(&points, date, wall_ms), Ok(expected), "{date} in {zone}");
+    }
+}
+
+#[test]
 fn a_measurement_comes_from_the_topic_and_has_its_own_conflicts() {
     let mut points =
         influx::Points::new("m_${topic(2)}", vec![], Some("at.s".into())).expect("valid");

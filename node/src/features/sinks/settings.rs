@@ -216,7 +216,9 @@ impl Sink {
                 let measurement = self.measurement.as_deref().unwrap_or("mqtt");
                 let points =
                     influx::Points::new(measurement, self.tags.clone(), self.time_key.clone());
-                points.map(Target::Influx).map_err(|why| ("measurement", why))
+                let points = points.map_err(|why| ("measurement", why))?;
+                let Some(zone) = &self.time_zone else { return Ok(Target::Influx(points)) };
+                points.with_time_zone(zone).map(Target::Influx).map_err(|why| ("time_zone", why))
             }
             SinkKind::Postgres => {
                 let name = self.table.as_deref().unwrap_or("messages");
@@ -268,6 +270,7 @@ impl Sink {
             ("measurement", self.measurement.is_some(), &[Kind::Influx]),
             ("tags", !self.tags.is_empty(), &[Kind::Influx]),
             ("time_key", self.time_key.is_some(), &[Kind::Influx]),
+            ("time_zone", self.time_zone.is_some(), &[Kind::Influx]),
             ("table", self.table.is_some(), &[Kind::Postgres]),
             ("subject_prefix", self.subject_prefix.is_some(), &[Kind::Nats]),
             ("kafka_topic", self.kafka_topic.is_some(), &[Kind::Kafka]),

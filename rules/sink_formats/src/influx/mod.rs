@@ -30,6 +30,7 @@ pub struct Points {
     measurement: Template,
     tags: Vec<String>,
     time_key: Option<String>,
+    zone: Option<device_time::Zone>,
     /// Measurements with names such as `state_text`, for a type that the server has refused in the shared field.
     typed_names: BTreeSet<(String, String)>,
 }
@@ -43,7 +44,14 @@ impl Points {
     ) -> Result<Self, String> {
         let measurement = Template::parse(measurement)?;
         escaped_measurement(&measurement.filled_with("x"))?;
-        Ok(Self { measurement, tags, time_key, typed_names: BTreeSet::new() })
+        Ok(Self { measurement, tags, time_key, zone: None, typed_names: BTreeSet::new() })
+    }
+
+    /// Sets the zone of the dates in `time_key` that have no offset.
+    pub fn with_time_zone(self, name: &str) -> Result<Self, String> {
+        let unknown =
+            || format!("{name:?} is no time zone; write it like Europe/Berlin, UTC or +01:00");
+        Ok(Self { zone: Some(device_time::Zone::parse(name).ok_or_else(unknown)?), ..self })
     }
 
     pub fn lines(&self, node: &str, records: &[Record]) -> Result<Request, Failure> {
@@ -126,7 +134,16 @@ impl Points {
                 .saturating_mul(NS_PER_MS)
                 .saturating_add(record.seq % NS_PER_MS));
         };
-        device_time::ns(&value).ok_or_else(|| format!("{key:?} {}", device_time::WRONG))
+        let ns = match (device_time::local_ns(&value), &self.zone) {
+            (Some(_), None) => {
+                return Err(format!(
+                    "{key:?} has no time zone; set sink.time_zone to that of the devices"
+                ));
+            }
+            (Some(local_ns), Some(zone)) => zone.ns(local_ns, record.wall_ms),
+            (None, _) => device_time::ns(&value),
+        };
+        ns.ok_or_else(|| format!("{key:?} {}", device_time::WRONG))
     }
 }
 
