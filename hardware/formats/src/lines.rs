@@ -46,22 +46,33 @@ pub struct Lines {
     line: Vec<u8>,
     place: Place,
     has_frames: bool,
+    /// The bytes since the ETX of a frame. `None` after a pause.
+    after_etx: Option<usize>,
+    /// The length of the device's checksums, if they are binary. A byte of such a checksum can equal CR, LF, STX or ETX.
+    binary_checksum_bytes: usize,
 }
 
 impl Lines {
     /// A splitter that also takes the text between STX and ETX. `is_at_start`: the device is not in the middle of a line.
     pub fn with_frames(is_at_start: bool) -> Self {
         let place = if is_at_start { Place::Line } else { Place::Piece };
-        Self { line: Vec::new(), place, has_frames: true }
+        Self { place, has_frames: true, ..Self::default() }
     }
 
     /// Returns the line that this byte completes.
     pub fn push(&mut self, byte: u8) -> Result<Option<Vec<u8>>, Discarded> {
+        if matches!(byte, b'\r' | b'\n' | STX | ETX) {
+            self.drop_checksum();
+        }
+        self.after_etx = self.after_etx.map(|bytes| bytes.saturating_add(1));
         match byte {
             // The frame goes on until ETX, which a checksum may follow.
             b'\r' | b'\n' if self.place == Place::Frame => self.end(Place::Frame),
             b'\r' | b'\n' => self.end(Place::Line),
-            ETX if self.has_frames && self.place == Place::Frame => self.end(Place::Trailer),
+            ETX if self.has_frames && self.place == Place::Frame => {
+                self.after_etx = Some(0);
+                self.end(Place::Trailer)
+            }
             ETX if self.has_frames => self.end(Place::Line),
             STX if self.has_frames => match self.end(Place::Frame)? {
                 Some(before) if before.len() > CHECKSUM_BYTES => Err(Discarded::NoEnd),
@@ -88,6 +99,8 @@ impl Lines {
 
     /// The device has fallen silent. `ends_line`: the device has no other end for its lines.
     pub fn handle_pause(&mut self, ends_line: bool) -> Result<Option<Vec<u8>>, Discarded> {
+        self.drop_checksum();
+        self.after_etx = None;
         if ends_line
             || self.line.is_empty()
             || matches!(self.place, Place::Trailer | Place::Overflow)
@@ -98,6 +111,17 @@ impl Lines {
         let is_glitch = self.line.iter().all(|byte| *byte == 0xff);
         (self.line, self.place) = (Vec::new(), if is_glitch { Place::Line } else { Place::Piece });
         Err(Discarded::NoEnd)
+    }
+
+    /// The open line ends here. It is no line if it lies within the checksum of the last frame.
+    fn drop_checksum(&mut self) {
+        let Some(bytes @ ..=CHECKSUM_BYTES) = self.after_etx else { return };
+        if self.place == Place::Trailer && !self.line.iter().all(u8::is_ascii_graphic) {
+            self.binary_checksum_bytes = self.binary_checksum_bytes.max(bytes);
+        }
+        if bytes <= self.binary_checksum_bytes {
+            self.line.clear();
+        }
     }
 
     fn end(&mut self, next: Place) -> Result<Option<Vec<u8>>, Discarded> {
@@ -114,6 +138,32 @@ impl Lines {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_binary_checksum_is_no_line_whatever_its_bytes() {
+        let bytes = [0, STX, ETX, b'\n', b'\r', b'A', 0xff];
+        for (first, second) in
+            bytes.into_iter().flat_map(|first| bytes.map(|second| (first, second)))
+        {
+            for (inner, outer, pauses) in
+                [("", "", false), ("\r", "", true), ("", "\r\n", false), ("\r\n", "\n", true)]
+            {
+                let (mut lines, mut found) = (Lines::with_frames(true), Vec::new());
+                for checksum in [[0x81, b'x'], [first, second], [first, second]] {
+                    let frame =
+                        [b"\x027", inner.as_bytes(), &[ETX], &checksum, outer.as_bytes()].concat();
+                    found.extend(frame.into_iter().map(|byte| lines.push(byte)));
+                    found.extend(pauses.then(|| lines.handle_pause(false)));
+                }
+                found.retain(|one| *one != Ok(None));
+                assert_eq!(
+                    found,
+                    [(); 3].map(|()| Ok(Some(b"7".to_vec()))),
+                    "{first} {second} {inner:?} {outer:?}"
+                );
+            }
+        }
+    }
 
     #[test]
     fn a_checksum_is_no_line_wherever_the_line_ends_stand() {
