@@ -68,7 +68,10 @@ async fn the_command_exports_tests_and_replays_what_an_earlier_run_has_recorded(
             "messages replayed below trial/: 3\n"
         );
         for topic in ["trial/plant/7", "trial/plant/7", "trial/plant/text"] {
-            assert_eq!(watcher.next().await.topic, topic);
+            let message = watcher.next().await;
+            assert_eq!(message.topic, topic);
+            let age = message.user.iter().find(|(name, _)| name == "outpost-age");
+            assert!(age.is_some_and(|(_, ms)| ms.parse().is_ok_and(|ms: u64| ms > 0)), "{age:?}");
         }
     }
     assert_eq!(get(dev.http, "retained?filter=trial/%23").await["retained"], json!([]));

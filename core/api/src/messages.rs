@@ -41,6 +41,9 @@ queries! {
         pub qos: u8,
         #[serde(default)]
         pub retain: bool,
+        /// The time at which a replayed message was first published, in milliseconds since 1970. The message gets the
+        /// user property `outpost-age`, so that no hardware device carries out an old command.
+        pub first_published_ms: Option<u64>,
     }
 
     pub struct RetainedQuery {

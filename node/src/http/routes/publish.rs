@@ -5,6 +5,7 @@ use actix_web::web::{Bytes, Data, Query};
 use outpost_actors::ports::Action;
 use outpost_actors::reserved::{refusal, shadow_refusal};
 use outpost_api::messages::{Publish, PublishQuery, Published};
+use outpost_bridge::age;
 use outpost_model::{QoS, topic::check_name};
 
 use crate::http::backend::{PublishError, PublishRequest};
@@ -12,6 +13,7 @@ use crate::http::error::{self, ApiError, Body, BodyMax, within};
 use crate::http::guard::TopicRules;
 use crate::http::server::Shared;
 use crate::http::typed::answer;
+use crate::system::clock;
 
 /// Answers 200 once the message is as durable as a PUBACK promises.
 pub(super) async fn publish(
@@ -22,8 +24,13 @@ pub(super) async fn publish(
     payload: Body,
 ) -> Result<HttpResponse, ApiError> {
     let payload = error::body(payload, **max)?;
-    let PublishQuery { topic, qos, retain } = query.into_inner();
-    send(&backend, &rules, Wanted { topic, qos, retain }.with(payload)?).await?;
+    let PublishQuery { topic, qos, retain, first_published_ms } = query.into_inner();
+    let mut message = Wanted { topic, qos, retain }.with(payload)?;
+    if let Some(first_ms) = first_published_ms {
+        let age_ms = clock::now().wall_ms.checked_sub(first_ms).unwrap_or(age::UNKNOWN);
+        age::set(message.properties.get_or_insert_default(), age_ms, "");
+    }
+    send(&backend, &rules, message).await?;
     Ok(answer::<Publish>(&Published { published: true }))
 }
 
