@@ -248,6 +248,31 @@ async fn headers_and_user_properties_cross_in_both_directions() {
     assert_eq!(kafka.read("copies").await[0]["headers"]["order-id"], "A 17");
 }
 
+#[e2e(flavor = "current_thread")]
+async fn a_restored_source_does_not_publish_the_records_since_the_backup_again() {
+    let mut kafka = Cluster::start(None).await;
+    kafka.create("orders", 1).await;
+    kafka.write("orders", numbered(1)).await;
+    let mut site = Site::with_sections(&source(&kafka, "in/${key}")).await;
+    site.source_shows("a record", |source| source["published"] == 1).await;
+    assert_eq!(outpost_in(&site.path(""), "backup old.tar.gz").await.code, Some(0));
+    kafka.write("orders", numbered(3)).await;
+    let committed = json!(["committed", "outpost-edge-in", "orders", 0]);
+    until("a commit", async || kafka.call(committed.clone()).await == 4).await;
+
+    site.process.take().expect("it runs").kill_9().await;
+    let restored = outpost_in(&site.path(""), "restore old.tar.gz --replace").await;
+    assert_eq!(restored.code, Some(0), "{restored:?}");
+    kafka.write("orders", numbered(2)).await;
+    site.restart().await;
+    let shown =
+        site.source_shows("the end", |source| source["published"] != 0 && source["lag"] == 0).await;
+    assert!(
+        shown["published"] == 2 && mentions(&shown["last_gap"], "before its restore"),
+        "{shown}"
+    );
+}
+
 #[test]
 fn each_mistake_has_its_key_and_a_remedy() {
     let folder = tempfile::tempdir().expect("a folder");

@@ -24,6 +24,9 @@ const IDENTITY_KEY: &[u8] = b"identity";
 /// Key of the mark that a store was restored from a backup, in `Space::Meta`.
 pub const RESTORED_KEY: &[u8] = b"restored";
 
+/// Key of the time of the last restore, in `Space::Meta`. Unlike the mark, this row stays.
+pub const LAST_RESTORE_KEY: &[u8] = b"last_restore";
+
 /// Lives that a store remembers. Fewer: a restored store that starts more often before its first link is not recognized; more:
 /// each start writes a longer row.
 pub const LIVES_MAX: usize = 64;

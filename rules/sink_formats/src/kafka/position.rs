@@ -49,6 +49,7 @@ pub enum Gap {
     Overtaken { partition: usize, from: i64, to: i64 },
     Truncated { partition: usize, from: i64, to: i64 },
     Recreated,
+    Restored { partition: usize, from: i64, to: i64 },
 }
 
 impl Position {
@@ -156,6 +157,11 @@ impl fmt::Display for Gap {
             Self::Truncated { partition, from, to } => write!(
                 f,
                 "the server has lost the end of partition {partition}; reading goes back from offset {from} to {to}"
+            ),
+            Self::Restored { partition, from, to } => write!(
+                f,
+                "the node had published partition {partition} up to offset {to} before its restore; reading goes on \
+                 there, and not at offset {from} of the backup"
             ),
             Self::Recreated => f.write_str(
                 "the topic was deleted and created again; reading starts at its first record",

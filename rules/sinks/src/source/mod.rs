@@ -19,6 +19,8 @@ mod fetch;
 #[cfg(feature = "kafka")]
 mod reader;
 #[cfg(feature = "kafka")]
+mod restore;
+#[cfg(feature = "kafka")]
 mod survey;
 mod view;
 

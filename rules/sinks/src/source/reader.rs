@@ -160,6 +160,7 @@ impl<'a> Reader<'a> {
     }
 
     async fn run(&mut self) -> Result<Infallible, End> {
+        self.follow_restore().await?;
         loop {
             let chunk = match self.paused.take_if(|(_, at)| *at <= Instant::now()) {
                 Some((chunk, _)) => Some(chunk),

@@ -1,0 +1,72 @@
+//! A restored source goes on at the offsets of its group. With the offsets of the backup, devices would get old
+//! commands a second time.
+
+use std::collections::HashMap;
+
+use krafka::admin::ListConsumerGroupOffsetsOptions;
+use krafka::error::ErrorCode;
+use outpost_actors::shard::LAST_RESTORE_KEY;
+use outpost_sink_formats::Failure;
+use outpost_sink_formats::kafka::Gap;
+use outpost_store::Space;
+
+use super::reader::{Place, Reader};
+use crate::kafka::{code, outage};
+
+impl Reader<'_> {
+    /// Runs before the first fetch and the first commit. The row `source/NAME` has the last restore that was handled.
+    pub(super) async fn follow_restore(&mut self) -> Result<(), Failure> {
+        let key = format!("source/{}", self.source.name).into_bytes();
+        let read =
+            |key: &[u8]| self.source.store.get(Space::Meta, key).map_err(Failure::unavailable);
+        let restore = read(LAST_RESTORE_KEY)?;
+        if restore == read(&key)? {
+            return Ok(());
+        }
+        let mut gaps = Vec::new();
+        for (Place { topic, partition }, to) in self.offsets_of_group().await? {
+            if let Some(position) = &mut self.rows[topic].position
+                && let Some(from) = position.offset(partition).filter(|from| *from < to)
+            {
+                position.move_to(partition, to);
+                gaps.push((topic, Gap::Restored { partition, from, to }));
+            }
+        }
+        let rows = self.rows.clone();
+        let written = self.source.host.change(move |shard, _| {
+            rows.iter().for_each(|row| row.write(shard));
+            shard.write_reader_row(key, restore.map(|time| time.to_vec()));
+        });
+        written.await.map_err(Failure::unavailable)?;
+        for (topic, gap) in gaps {
+            self.source.report_gap(&self.settings.topics[topic], gap);
+        }
+        Ok(())
+    }
+
+    /// Empty for a user who may not use the group. The source has then committed nothing either.
+    async fn offsets_of_group(&self) -> Result<Vec<(Place, i64)>, Failure> {
+        let positions = self.rows.iter().enumerate();
+        let positions = positions.filter_map(|(topic, row)| Some((topic, row.position.as_ref()?)));
+        let places = positions.flat_map(|(topic, position)| {
+            position.offsets().map(move |(partition, _)| Place { topic, partition })
+        });
+        let places: HashMap<_, _> =
+            places.map(|place| (place.named(self.settings), place)).collect();
+        let Some(group) = self.settings.group.as_ref().filter(|_| !places.is_empty()) else {
+            return Ok(Vec::new());
+        };
+        let options = ListConsumerGroupOffsetsOptions::default()
+            .partitions(places.keys().cloned().collect::<Vec<_>>());
+        let answers = match self.admin.list_consumer_group_offsets(group, options).await {
+            Err(error) if code(&error) == Some(ErrorCode::GroupAuthorizationFailed) => {
+                HashMap::new()
+            }
+            answers => answers.map_err(|error| outage(&error))?,
+        };
+        let found = answers
+            .into_iter()
+            .filter_map(|(named, found)| Some((*places.get(&named)?, found.ok()?.offset?)));
+        Ok(found.collect())
+    }
+}
