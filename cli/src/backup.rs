@@ -74,6 +74,13 @@ impl Backup {
             .write(&mut destination, &manifest, &config, &own_files)
             .map_err(|why| Failure::new(format!("no backup was written: {why}")))?;
         let summary = summary(&manifest, &contents);
+        let left_out = configuration::left_out(&manifest, &config, &own_files)?;
+        if !left_out.is_empty() {
+            eprintln!(
+                "outpost: not in the backup, because the configuration does not name them: {}",
+                output::one_line(&left_out.join(", "))
+            );
+        }
         let Some(file) = destination.finish()? else {
             eprintln!("{summary}");
             return Ok(());

@@ -1,7 +1,6 @@
 //! Chooses the files of a configuration for a backup.
 //!
-//! The folder of the service is copied whole. Any other folder may be a home directory, so only the node's files are
-//! taken from it: those that the configuration names, and those that `init` and `ca` create.
+//! Only the node's files are taken: those that the configuration names, and those that `init`, `ca` and `leaf join` create.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -9,6 +8,7 @@ use std::path::{Component, Path, PathBuf};
 
 use outpost_backup::{Manifest, Place, Writer};
 use outpost_cluster::ca::{CA_FILE, CA_KEY_FILE};
+use outpost_cluster::leaf::join::LEAF_FILE;
 use outpost_cluster::tokens::TOKENS_FILE;
 use outpost_node::config::Config;
 
@@ -16,8 +16,9 @@ use crate::config_paths::paths;
 use crate::local::SYSTEM_FOLDER;
 use crate::restore::{FORMER, is_of_volume};
 
-/// The files of a CA. They lie beside the configuration, or beside a file that the configuration names.
-const NEIGHBOURS: [&str; 5] = [CA_FILE, CA_KEY_FILE, "evicted", TOKENS_FILE, "names-issued"];
+/// The files of a CA and of a leaf. They lie beside the configuration, or beside a file that the configuration names.
+const NEIGHBOURS: [&str; 6] =
+    [CA_FILE, CA_KEY_FILE, "evicted", TOKENS_FILE, "names-issued", LEAF_FILE];
 
 /// `own_files` are those of the backup itself.
 pub fn add(
@@ -58,6 +59,29 @@ pub fn add(
     Ok(())
 }
 
+/// The names in the folder of the service that a backup leaves out. A `--set` of the service may name one of them.
+pub fn left_out(
+    manifest: &Manifest,
+    config: &Config,
+    own_files: &[PathBuf],
+) -> io::Result<Vec<String>> {
+    let file = manifest.config_file.as_deref().map(without_dots);
+    if file.as_deref().and_then(Path::parent) != Some(Path::new(SYSTEM_FOLDER)) {
+        return Ok(Vec::new());
+    }
+    let (chosen, mut names) = (chosen(manifest, config)?, Vec::new());
+    for entry in std::fs::read_dir(SYSTEM_FOLDER)? {
+        let path = entry?.path();
+        let is_taken = |chosen: &PathBuf| chosen.starts_with(&path) && chosen.exists();
+        let is_known = is_of_volume(&path) || path.to_string_lossy().ends_with(FORMER);
+        if !is_known && !own_files.contains(&path) && !chosen.iter().any(is_taken) {
+            names.extend(path.file_name().map(|name| name.to_string_lossy().into_owned()));
+        }
+    }
+    names.sort();
+    Ok(names)
+}
+
 /// Absolute paths. A folder comes before its content.
 fn chosen(manifest: &Manifest, config: &Config) -> io::Result<BTreeSet<PathBuf>> {
     // These keys name the machine's devices, or the data directory.
@@ -73,9 +97,6 @@ fn chosen(manifest: &Manifest, config: &Config) -> io::Result<BTreeSet<PathBuf>>
     }
     if let Some(file) = manifest.config_file.as_deref().map(without_dots) {
         chosen.insert(file.with_file_name("conf.d"));
-        chosen.extend(
-            file.parent().filter(|folder| *folder == Path::new(SYSTEM_FOLDER)).map(Path::to_owned),
-        );
     }
     Ok(chosen)
 }
