@@ -195,6 +195,13 @@ impl Layout {
             layout.roles.entry(Role::Name).or_default().extend(descriptions);
         }
         layout.choose_address(body)?;
+        if !layout.roles.contains_key(&Role::Type)
+            && !answers.columns.contains_key(&Role::Size)
+            && layout.has_codes_for_sizes(body)
+        {
+            let codes = layout.roles.remove(&Role::Size).unwrap_or_default();
+            layout.roles.insert(Role::Type, codes);
+        }
         if !layout.roles.contains_key(&Role::Name) {
             return Err(layout.ask(Role::Name, 0..layout.headings.cells.len(), body));
         }
@@ -238,6 +245,23 @@ impl Layout {
         }
         self.roles.insert(Role::Address, vec![best]);
         Ok(())
+    }
+
+    /// NIBE numbers its types from 1 to 6 under the heading of a size. A value of 3, 5 or 6 bytes or registers cannot
+    /// begin one address before the next value.
+    fn has_codes_for_sizes(&self, body: &[Row]) -> bool {
+        let first = |role| self.roles.get(&role)?.first().copied();
+        let Some((address, size)) = first(Role::Address).zip(first(Role::Size)) else {
+            return false;
+        };
+        let number = |row: &Row| Written::parse(row.cell(address))?.number(false);
+        let is_impossible = |pair: &&[Row]| {
+            ["3", "5", "6"].contains(&pair[0].cell(size))
+                && number(&pair[0])
+                    .zip(number(&pair[1]))
+                    .is_some_and(|(one, next)| next.checked_sub(one) == Some(1))
+        };
+        body.windows(2).filter(is_impossible).count() * 100 > body.len()
     }
 
     /// 0 for equal columns, 1 where the first counts from 1 and the second from 0, 2 where the first has the
@@ -337,6 +361,13 @@ fn role_of(heading: &str, cells: &[&str]) -> Option<Role> {
             Role::Access
         }
         Role::Table if cells.is_empty() || mostly(&|cell| cells::table(cell).is_some()) => role,
+        Role::Size
+            if mostly(&|cell| {
+                !is_number && cell.starts_with(char::is_alphabetic) && cells::kind(cell).is_some()
+            }) =>
+        {
+            Role::Type
+        }
         Role::Size
             if !cells.is_empty()
                 && !mostly(&|cell| cell.starts_with(|c: char| c.is_ascii_digit())) =>

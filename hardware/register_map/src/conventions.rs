@@ -75,13 +75,14 @@ fn numbering(entries: &[&Entry], notes: &mut Vec<String>) -> Result<Numbering, Q
     let is_reference = |number: &u32| raw::dereference(*number).is_some();
     let may_refer =
         numbers.iter().all(is_reference) && numbers.iter().any(|number| *number > 10_000);
-    // SunSpec, as Fronius has it, and SMA put 40001 on the wire as 40000 or 40001.
+    // SunSpec, as Fronius has it, SMA and the ids of NIBE put 40001 on the wire as 40000 or 40001.
     let is_literal = |entry: &&Entry| {
-        entry.row.cells.iter().any(|cell| {
-            cell.starts_with("FIX")
-                || ["SID", "SunS", "RAW", "TAGLIST"].contains(&cell.as_str())
-                || has_part(&cell.to_lowercase(), "sunspec sunssf 53756e53 susyid")
-        })
+        fold(entry.heading(Role::Address)) == "id"
+            || entry.row.cells.iter().any(|cell| {
+                cell.starts_with("FIX")
+                    || ["SID", "SunS", "RAW", "TAGLIST"].contains(&cell.as_str())
+                    || has_part(&cell.to_lowercase(), "sunspec sunssf 53756e53 susyid")
+            })
     };
     let begins_table =
         |number: &u32| *number > 65_536 || (*number > 30_000 && number % 10_000 <= 10);
@@ -250,7 +251,8 @@ fn settle_types(
         let (word, kind) = (fold(entry.cell(Role::Type)), cells::kind(entry.cell(Role::Type)));
         let is_signed = match kind {
             Some(Kind::Integer { is_signed }) => Some(is_signed),
-            None if word.is_empty() => None,
+            // A number is a maker's code for a type.
+            None if word.len() < 3 && word.bytes().all(|byte| byte.is_ascii_digit()) => None,
             _ => continue,
         };
         if row::format(entry, conventions).is_err() && !conventions.types.contains_key(&word) {
@@ -268,11 +270,13 @@ fn settle_types(
                 ("i32", "two registers, with a sign"),
                 ("f32", "two registers, a float"),
             ];
-            questions.push(Question::new(
-                "type",
-                format!("Which type have rows without one, such as line {line}?"),
-                &choices,
-            ));
+            let text = if word.is_empty() {
+                format!("Which type have rows without one, such as line {line}?")
+            } else {
+                format!("Which type has the code {cell:?} in line {line}?")
+            };
+            let subject = Some(word).filter(|word| !word.is_empty());
+            questions.push(Question { subject, ..Question::new("type", text, &choices) });
             continue;
         };
         if is_narrow {

@@ -91,13 +91,13 @@ const HEADINGS: [(Option<Role>, &str, &str); 19] = [
     (Some(Role::Labels), "values enum states options werte labels", "enumeration valuemap"),
     (
         Some(Role::Name),
-        "nom nome tag signal point item label variable measurement parameter wert имя",
+        "title titel nom nome tag signal point item label variable measurement parameter wert имя",
         "name bezeichnung nombre naam nazwa designation datenpunkt datapoint paramet messwert grandeur наименован \
          название параметр 名称 参数 变量",
     ),
     (
         Some(Role::Description),
-        "desc content meaning",
+        "desc info content meaning",
         "descri beschreibung bedeutung definition omschrijving opis описание 描述 说明 定义 含义",
     ),
     (

@@ -132,6 +132,17 @@ fn signs_limits_and_function_codes_are_those_of_the_unit() {
 }
 
 #[test]
+fn a_column_of_sizes_can_have_the_types_and_an_id_is_no_reference() {
+    let text = "Title;Info;ID;Size;Mode\nOutdoor;Its sensor;40004;s16;R";
+    let asked = import(text.as_bytes(), &answers("column=address=ID"));
+    assert!(matches!(&asked, Err(Stop::Questions(all)) if all[0].flag == "numbering"), "{asked:?}");
+    assert_eq!(
+        lines(text, "column=address=ID numbering=0 table=holding"),
+        [r#"outdoor = { address = 40004, type = "i16" }  # Its sensor"#]
+    );
+}
+
+#[test]
 fn columns_of_ends_and_bits_give_lengths_and_masks() {
     let text = "Start address,End address,Bits,Bit,Name,Type\n40001,40003,,,a,string\n40004,,,7-4,b,u16\n40004,,,Bit 0,c,u16";
     let expected = [
@@ -163,6 +174,11 @@ fn what_is_ambiguous_is_asked_and_the_answer_settles_it() {
         ("Address,Name,Type\n40001,a,INT", "type=int=i16", "type = \"i16\""),
         ("Address,Name\n40001,a", "type=i16", "type = \"i16\""),
         ("Register,Address,Name,Type\n40001,40009,a,u16", "column=address=2", "address = 8,"),
+        (
+            "Title,Register type,Register,Size\na,holding,0,5\nb,holding,1,5",
+            "type=5=u16",
+            r#"a = { address = 0, type = "u16""#,
+        ),
         ("Osoite,Name,Type\n40001,a,u16", "column=address=1", "address = 0,"),
     ] {
         let Err(Stop::Questions(questions)) = import(text.as_bytes(), &answers("")) else {
