@@ -120,7 +120,7 @@ mod tests {
         let resource = |number: usize| {
             let error =
                 if number < 900 { "no answer".to_owned() } else { format!("fault {number}") };
-            let fields = json!({ "name": format!("r{number}"), "value": 1, "unit": "", "writable": false, "error": error });
+            let fields = json!({ "name": format!("r{number}"), "type": "number", "value": 1, "unit": "", "topic": "", "writable": false, "error": error });
             serde_json::from_value(fields).expect("a resource")
         };
         let resources: Vec<HardwareResource> = (0..1_000).map(resource).collect();

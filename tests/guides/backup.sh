@@ -4,8 +4,8 @@ keep logger 'plant/#' "${admin[@]}"
 mosquitto_pub "${admin[@]}" -q 1 -r -t plant/before -m 1
 outpost shadow set lamp desired.level=4711
 echo private | install -o outpost /dev/stdin /etc/outpost/notes.txt
+run 'outpost backup' 'does not name them: notes.txt'
 run '--check' 'is sound'
-has 'does not name them: notes.txt'
 prints '^600$' stat -c %a edge-1.tar.gz
 mosquitto_pub "${admin[@]}" -q 1 -r -t plant/after -m 2
 run 'systemctl stop'

@@ -261,7 +261,7 @@ async fn a_restored_source_does_not_publish_the_records_since_the_backup_again()
     until("a commit", async || kafka.call(committed.clone()).await == 4).await;
 
     site.process.take().expect("it runs").kill_9().await;
-    let restored = outpost_in(&site.path(""), "restore old.tar.gz --replace").await;
+    let restored = outpost_in(&site.path(""), "restore old.tar.gz").await;
     assert_eq!(restored.code, Some(0), "{restored:?}");
     kafka.write("orders", numbered(2)).await;
     site.restart().await;
