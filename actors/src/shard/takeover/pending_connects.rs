@@ -2,7 +2,6 @@
 //! See [`outpost_membership::takeover`].
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use bytestring::ByteString;
 use outpost_membership::PeerFrame;
