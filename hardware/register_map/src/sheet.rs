@@ -52,7 +52,7 @@ pub(crate) fn rows(text: &str) -> Result<Vec<Row>, String> {
         let best = rows
             .iter()
             .take(200)
-            .filter(|row| !row.has_number())
+            .filter(|row| row.cells.len() > 1 && !row.has_number())
             .map(|row| headings::count(&row.cells))
             .max();
         (best.unwrap_or(0), rows.iter().filter(|row| row.cells.len() > 1).count())

@@ -143,6 +143,12 @@ fn a_column_of_sizes_can_have_the_types_and_an_id_is_no_reference() {
 }
 
 #[test]
+fn a_map_without_headings_is_refused_for_that() {
+    let refused = import(b"4,0,float,V,Voltage\n4,6,float,A,Current type", &answers(""));
+    assert!(matches!(&refused, Err(Stop::Unusable(why)) if why.contains("no row has headings")), "{refused:?}");
+}
+
+#[test]
 fn columns_of_ends_and_bits_give_lengths_and_masks() {
     let text = "Start address,End address,Bits,Bit,Name,Type\n40001,40003,,,a,string\n40004,,,7-4,b,u16\n40004,,,Bit 0,c,u16";
     let expected = [
