@@ -106,13 +106,15 @@ impl Reader<'_> {
             return None;
         }
         if !code.is_ok() {
-            // Such a refusal usually means that the partition has another leader.
-            let pause = if code.is_retriable() { HURRY_PAUSE } else { SURVEY_EVERY };
-            (seen.fault, seen.retry_at) = (Some(refusal(code)), Some(now + pause));
+            // Such a refusal usually means that the partition has another leader, and is a fault only when it comes again.
+            let is_passing = code.is_retriable() && seen.retry_at.is_none();
+            seen.fault = (!is_passing).then(|| refusal(code));
+            seen.retry_at =
+                Some(now + if code.is_retriable() { HURRY_PAUSE } else { SURVEY_EVERY });
             self.survey.hurry();
             return None;
         }
-        seen.fault = None;
+        (seen.fault, seen.retry_at) = (None, None);
         seen.end = Some(response.last_stable_offset).filter(|end| *end >= 0).or(seen.end);
         // A new leader lacks the end of the old leader's log (KIP-320).
         if let Some(diverging) = response.diverging_epoch {

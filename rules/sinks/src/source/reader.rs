@@ -44,7 +44,7 @@ pub(super) struct Reader<'a> {
     pub(super) survey: Survey,
     pub(super) commits: Commits,
     /// The rest of a chunk that waits for a full receiver, and the time of the next try.
-    paused: Option<(Chunk, Instant)>,
+    pub(super) paused: Option<(Chunk, Instant)>,
     full_pause: Duration,
 }
 

@@ -266,6 +266,8 @@ impl Reader<'_> {
                 None => "it has no leader".to_owned(),
                 Some((_, None)) => "too many brokers (BROKER_CONNECTIONS_MAX)".to_owned(),
                 Some((id, Some(Broker { fault: Some(why), .. }))) => format!("broker {id}: {why}"),
+                // During a pause, the answer that would end the fault waits behind the paused records.
+                Some(_) if self.paused.is_some() => seen.bounds_fault.clone()?,
                 Some(_) => seen.fault.clone().or_else(|| seen.bounds_fault.clone())?,
             };
             let name = &self.settings.topics[place.topic];
