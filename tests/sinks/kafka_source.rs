@@ -236,7 +236,7 @@ async fn headers_and_user_properties_cross_in_both_directions() {
     let values = |name: &str| {
         user.iter()
             .filter(|(key, _)| key == name)
-            .map(|(_, text)| text.to_string())
+            .map(|(_, text)| text.clone())
             .collect::<Vec<_>>()
     };
     assert_eq!([values("order-id"), values("kafka-record")], [["A 17"], ["orders:0:0"]]);
