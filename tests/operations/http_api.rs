@@ -106,7 +106,11 @@ async fn options_in_the_wrong_place_leave_a_queue_alone() {
     }
     let (status, answer) = post(http, "/api/v1/publish", r#"{"topic": "q"}"#).await;
     let message = answer["message"].as_str().unwrap_or_default();
-    assert!(status == 400 && message.ends_with("in the query: ?topic=&qos=&retain="), "{answer}");
+    assert!(
+        status == 400
+            && message.ends_with("in the query: ?topic=&qos=&retain=&first_published_ms="),
+        "{answer}"
+    );
     assert_eq!(queued().await, 5);
     let (_, audit) = get(http, "/api/v1/audit?limit=1").await;
     assert_eq!(audit["lines"][0]["outcome"], "400 Bad Request");

@@ -70,7 +70,8 @@ impl Lines {
             b'\r' | b'\n' if self.place == Place::Frame => self.end(Place::Frame),
             b'\r' | b'\n' => self.end(Place::Line),
             ETX if self.has_frames && self.place == Place::Frame => {
-                self.after_etx = Some(0);
+                let is_of_checksum = |bytes: &usize| *bytes <= self.binary_checksum_bytes;
+                self.after_etx = self.after_etx.filter(is_of_checksum).or(Some(0));
                 self.end(Place::Trailer)
             }
             ETX if self.has_frames => self.end(Place::Line),
