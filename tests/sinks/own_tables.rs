@@ -119,7 +119,7 @@ async fn a_restart_takes_no_reading_of_a_burst_for_a_repeat() {
 #[e2e(flavor = "current_thread")]
 async fn a_key_with_whole_milliseconds_gets_each_reading_of_a_burst() {
     let postgres = Postgres::new().await;
-    let list = format!(r#"{{"list": {:?}}}"#, vec![1; 400]);
+    let list = format!(r#"{{"list": {:?}}}"#, vec![1; 900]);
     for (kind, part) in
         [("timestamp(3)", "time"), ("timestamptz", "time_ms"), ("bigint", "time_ms")]
     {
@@ -137,9 +137,34 @@ async fn a_key_with_whole_milliseconds_gets_each_reading_of_a_burst() {
         site.publish(&[("batch/7", list.as_bytes()); 2]).await;
         let rows =
             async || postgres.query("SELECT count(*) FROM readings").await.expect("the table");
-        until(kind, async || rows().await == "800\n").await;
+        until(kind, async || rows().await == "1800\n").await;
         let sink = site.reaches("idle").await;
-        assert_eq!((&sink["delivered"], &sink["repeats"]), (&800.into(), &0.into()), "{kind}");
+        assert_eq!((&sink["delivered"], &sink["repeats"]), (&1800.into(), &0.into()), "{kind}");
+    }
+    postgres.stop().await;
+}
+
+#[e2e(flavor = "current_thread")]
+async fn a_backlog_with_a_bad_message_hides_no_lost_row_behind_a_restart() {
+    let postgres = Postgres::new().await;
+    let reading = |n: usize| format!(r#"{{"at": {}, "temp": {}}}"#, 1_700_000_000 + n / 2, n % 2);
+    let mut readings: Vec<_> = (0..40).map(reading).collect();
+    readings.insert(21, r#"{"at": 1600000000, "temp": "OVERLOAD"}"#.to_owned());
+    let readings: Vec<_> = readings.iter().map(|text| ("plant/7", text.as_bytes())).collect();
+    for (part, rows, skipped) in [("payload.at", "20\n", 20), ("time_ms", "40\n", 0)] {
+        postgres
+            .query(&format!("DROP TABLE IF EXISTS readings; {READINGS}"))
+            .await
+            .expect("created");
+        let columns = COLUMNS.replace("'time'", &format!("'{part}'"));
+        let mut site = Site::start(&(postgres.keys(free_port()) + &columns)).await;
+        site.publish(&readings).await;
+        site.configure(Some(&(postgres.keys(postgres.addr()) + &columns)));
+        site.restart().await;
+        let sink = site.reaches("idle").await;
+        assert_eq!(postgres.query("SELECT count(*) FROM readings").await.expect("the table"), rows);
+        let counts = ["delivered", "skipped", "dead_letters"].map(|name| sink[name].as_u64());
+        assert_eq!(counts, [40 - skipped, skipped, 1].map(Some), "{part}");
     }
     postgres.stop().await;
 }

@@ -5,7 +5,7 @@
 
 use crate::Record;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Sent {
     /// The highest number that was passed to a server.
     upto: u64,

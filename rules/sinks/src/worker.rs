@@ -40,7 +40,7 @@ struct Link {
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Left {
     pub(crate) all: Repeats,
-    /// Those that were never sent before.
+    /// Those that are no repeats.
     pub(crate) skipped: u64,
     /// The server has taken those for repeats, so they are lost.
     pub(crate) are_lost: bool,
@@ -238,13 +238,28 @@ impl Link {
             Some(server) if server.is_open() => server,
             _ => Server::connect(settings).await?,
         };
-        let (earlier, are_lost) = (self.sent.handle_batch(batch), server.loses_skipped());
-        let outcome = server.send(settings, batch, earlier, is_probe).await;
-        if outcome.as_ref().err().is_none_or(|failure| failure.blame.is_rejection()) {
-            self.server = Some(server);
-        }
+        let (kind, before) = (settings.target.kind(), self.sent.clone());
+        let earlier = self.sent.handle_batch(batch);
+        let all = match server.send(settings, batch, earlier, is_probe).await {
+            Ok(all) => all,
+            Err(failure) if failure.blame.is_rejection() => {
+                // A batch for PostgreSQL is one transaction, so all its messages are still new.
+                if kind == Kind::Postgres {
+                    self.sent = before;
+                }
+                self.server = Some(server);
+                return Err(failure);
+            }
+            Err(failure) => return Err(failure),
+        };
         // A sink to Kafka leaves out only the messages that it has read from the topic.
-        let known = if settings.target.kind() == Kind::Kafka { batch.len() } else { earlier };
-        outcome.map(|all| Left { all, skipped: all.saturating_sub(known as u64), are_lost })
+        let known = if kind == Kind::Kafka { batch.len() } else { earlier };
+        let mut skipped = all.saturating_sub(known as u64);
+        if skipped < all {
+            skipped = server.count_absent(&settings.node, batch).await?.clamp(skipped, all);
+        }
+        let are_lost = server.loses_skipped();
+        self.server = Some(server);
+        Ok(Left { all, skipped, are_lost })
     }
 }

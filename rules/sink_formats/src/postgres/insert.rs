@@ -6,7 +6,7 @@ use crate::Failure;
 
 /// Milliseconds by which a row's time may be later than its arrival, because other rows have the earlier times. A row that
 /// needs more becomes a dead letter (`outpost_sink_rejected_total`). Higher: such a row takes longer.
-const SHIFT_MS_MAX: u32 = 1_000;
+const SHIFT_MS_MAX: u32 = 10_000;
 
 /// A row for each unique index and exclusion constraint of the table `$1`, with the fields of [`UniqueKey`].
 pub const UNIQUE_KEYS: &str = "SELECT coalesce(array_agg(a.attname::text) FILTER (WHERE a.attname IS NOT NULL), '{}'), \
@@ -46,8 +46,9 @@ pub struct UniqueKey {
 pub enum Insert {
     /// The table has no key that two messages can share. Counts the stored rows, of which a trigger may take some.
     Plain(String),
-    /// Skips a row whose key exists, and counts the stored rows.
-    Skipping(String),
+    /// `insert` skips a row whose key exists, and counts the stored rows. `absent` counts the rows that the table lacks
+    /// afterwards, and needs the right to read the table.
+    Skipping { insert: String, absent: Option<String> },
     /// The key has the arrival, which messages of two nodes or of one millisecond can share. `plain` fails if any key exists. The block `place` then
     /// stores the rows one by one, and moves a new row to a free time.
     Timed { plain: String, place: String },
@@ -78,35 +79,55 @@ impl Insert {
                 Self::Timed { place: place(table, columns, key, time), plain }
             }
             (_, None) => Self::Plain(plain + " ON CONFLICT DO NOTHING"),
-            _ => Self::Skipping(plain + " ON CONFLICT DO NOTHING"),
+            (None, Some(key)) => Self::Skipping {
+                insert: plain + " ON CONFLICT DO NOTHING",
+                absent: (key.is_plain && key.is_readable).then(|| {
+                    format!(
+                        "SELECT FROM json_populate_recordset(NULL::{table}, $1::json) AS fresh WHERE NOT {}",
+                        is_stored(table, columns, key)
+                    )
+                }),
+            },
         })
     }
 }
 
-/// A row that has been sent before meets its earlier copy on the same way, one millisecond after the other. Each row of
-/// the table stands for one message only, so that equal readings of a burst all get a row.
+/// The condition that the table has a row with the key of `fresh`, and `more`.
+fn has_key(table: &str, columns: &OwnColumns, key: &UniqueKey, more: &str) -> String {
+    let [stored, fresh] = ["stored.", "fresh."]
+        .map(|row| quoted(row, key.columns.iter().filter(|name| columns.has(name))));
+    format!("EXISTS (SELECT FROM {table} AS stored WHERE ROW({stored}) = ROW({fresh}){more})")
+}
+
+/// The condition that the table has the row `fresh`. Compares texts, because types such as `json` and `point` have no equality.
+fn is_stored(table: &str, columns: &OwnColumns, key: &UniqueKey) -> String {
+    let (stored, fresh) = (columns.list("stored."), columns.list("fresh."));
+    has_key(table, columns, key, &format!(" AND ROW({stored})::text = ROW({fresh})::text"))
+}
+
+/// With microseconds, a row that has been sent before meets its earlier copy on the same way, one millisecond after the
+/// other. Each row of the table stands for one message only, so that equal readings of a burst all get a row.
+///
+/// Without microseconds, an equal reading of the same burst looks like that copy. So no row counts as a repeat, and a row
+/// goes on behind the last row of its device.
 fn place(table: &str, columns: &OwnColumns, key: &UniqueKey, column: &Column) -> String {
-    let (names, values, stored) =
-        (columns.list(""), columns.list("fresh."), columns.list("stored."));
+    let (names, values) = (columns.list(""), columns.list("fresh."));
     let filled = || key.columns.iter().filter(|name| columns.has(name));
-    let (fresh_key, stored_key) = (quoted("fresh.", filled()), quoted("stored.", filled()));
+    let fresh_key = quoted("fresh.", filled());
+    let device = quoted("fresh.", filled().filter(|name| **name != column.name));
     let (time, name) = (quoted("fresh.", [&column.name]), quoted("", [&column.name]));
     let step = if column.is_arrival_ms() { "1" } else { "interval '1 millisecond'" };
-    // Without microseconds, a whole burst has one time. A row then goes on behind the last row of its device.
-    let device = quoted("fresh.", filled().filter(|name| **name != column.name));
-    let note = if column.has_microseconds() && key.exact_times.contains(&column.name) {
+    let is_exact = column.has_microseconds() && key.exact_times.contains(&column.name);
+    // A look is cheaper than a failed insert, and leaves no dead row.
+    let (is_equal, is_taken) = match (is_exact, key.is_readable) {
+        (true, true) => (is_stored(table, columns, key), "false".to_owned()),
+        (false, true) => ("false".to_owned(), has_key(table, columns, key, "")),
+        (_, false) => (is_exact.to_string(), "false".to_owned()),
+    };
+    let note = if is_exact {
         String::new()
     } else {
         format!("last_times := last_times || jsonb_build_object(ROW({device})::text, {time});")
-    };
-    // As text, because types such as `json` and `point` have no equality.
-    let is_equal = if key.is_readable {
-        format!(
-            "EXISTS (SELECT FROM {table} AS stored WHERE ROW({stored_key}) = ROW({fresh_key}) \
-             AND ROW({stored})::text = ROW({values})::text)"
-        )
-    } else {
-        "true".into()
     };
     let block = format!(
         "#variable_conflict use_variable
@@ -119,20 +140,22 @@ fn place(table: &str, columns: &OwnColumns, key: &UniqueKey, column: &Column) ->
             last_time {table}.{name}%TYPE;
         BEGIN
             FOR fresh IN SELECT * FROM json_populate_recordset(NULL::{table}, current_setting('outpost.rows')::json) LOOP
+                last_time := last_times ->> ROW({device})::text;
                 FOR shift IN 0..{SHIFT_MS_MAX} LOOP
-                    BEGIN
-                        INSERT INTO {table} ({names}) VALUES ({values});
-                        EXIT;
-                    EXCEPTION WHEN unique_violation THEN
-                        IF earlier > 0 AND ROW({fresh_key})::text <> ALL (claimed) AND {is_equal} THEN
-                            repeats := repeats + 1;
+                    IF shift = {SHIFT_MS_MAX} OR NOT {is_taken} THEN
+                        BEGIN
+                            INSERT INTO {table} ({names}) VALUES ({values});
                             EXIT;
-                        ELSIF shift = {SHIFT_MS_MAX} THEN
-                            RAISE;
-                        END IF;
-                        last_time := last_times ->> ROW({device})::text;
-                        {time} := greatest({time}, last_time) + {step};
-                    END;
+                        EXCEPTION WHEN unique_violation THEN
+                            IF earlier > 0 AND ROW({fresh_key})::text <> ALL (claimed) AND {is_equal} THEN
+                                repeats := repeats + 1;
+                                EXIT;
+                            ELSIF shift = {SHIFT_MS_MAX} THEN
+                                RAISE;
+                            END IF;
+                        END;
+                    END IF;
+                    {time} := greatest({time}, last_time) + {step};
                 END LOOP;
                 claimed := claimed || ROW({fresh_key})::text;
                 {note}
@@ -157,11 +180,16 @@ fn latest(table: &str, columns: &OwnColumns, keys: &[UniqueKey]) -> Result<Strin
         )));
     }
     // The microseconds come from the id, and have no order.
-    let is_later =
-        columns.all.iter().find(|column| column.is_arrival()).map_or("true".into(), |time| {
-            let [new, old] = ["excluded.", "stored."].map(|row| quoted(row, [&time.name]));
-            format!("{old} IS NULL OR {new} >= date_trunc('milliseconds', {old})")
-        });
+    let arrival = columns.all.iter().find(|column| column.is_arrival() || column.is_arrival_ms());
+    let is_later = arrival.map_or("true".into(), |time| {
+        let [new, old] = ["excluded.", "stored."].map(|row| quoted(row, [&time.name]));
+        let whole_ms = if time.is_arrival() {
+            format!("date_trunc('milliseconds', {old})")
+        } else {
+            old.clone()
+        };
+        format!("{old} IS NULL OR {new} >= {whole_ms}")
+    });
     let (fresh_key, replacements) = (quoted("fresh.", wanted), columns.list("excluded."));
     Ok(format!(
         "WITH outpost_batch AS (SELECT DISTINCT ON ({fresh_key}) {values} \

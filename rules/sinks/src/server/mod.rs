@@ -85,6 +85,16 @@ impl Server {
         }
     }
 
+    /// Tells the skipped messages of an accepted batch from its repeats, where the server can be asked for that.
+    #[cfg_attr(not(feature = "sink-clients"), allow(unused_variables, clippy::unused_async))]
+    pub(crate) async fn count_absent(&self, node: &str, batch: &[Record]) -> Result<u64, Failure> {
+        match self {
+            #[cfg(feature = "sink-clients")]
+            Self::Postgres(database) => database.count_absent(node, batch).await,
+            _ => Ok(0),
+        }
+    }
+
     /// Succeeds when the server has accepted all messages. A probe for Kafka is only checked, to keep the order.
     /// The first `earlier` messages may have been sent before.
     #[cfg_attr(not(all(feature = "kafka", feature = "sink-clients")), allow(unused_variables))]

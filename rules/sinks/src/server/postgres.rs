@@ -71,7 +71,16 @@ impl Database {
 
     /// Whether a skipped row means that two messages share a key. Otherwise a trigger or `latest_by` has left it out.
     pub(super) fn loses_skipped_rows(&self) -> bool {
-        matches!(self.own, None | Some((_, Insert::Skipping(_))))
+        matches!(self.own, None | Some((_, Insert::Skipping { .. })))
+    }
+
+    /// The messages of an accepted batch that have no row, as far as the table shows that.
+    pub(super) async fn count_absent(&self, node: &str, batch: &[Record]) -> Result<u64, Failure> {
+        let Some((columns, Insert::Skipping { absent: Some(statement), .. })) = &self.own else {
+            return Ok(0);
+        };
+        let rows = columns.rows(node, batch)?;
+        self.commit(statement, &[(&rows, Type::TEXT)]).await.map_err(unavailable)
     }
 
     /// The first `earlier` messages may have been sent before.
@@ -92,7 +101,7 @@ impl Database {
         // `timeout_s` ends the loop.
         loop {
             let repeats = match insert {
-                Insert::Plain(statement) | Insert::Skipping(statement) => {
+                Insert::Plain(statement) | Insert::Skipping { insert: statement, .. } => {
                     self.commit(statement, &parameters).await.map(missing)
                 }
                 Insert::Latest(statement) => self.commit(statement, &parameters).await,
