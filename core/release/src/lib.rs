@@ -12,13 +12,14 @@ mod keys;
 pub mod pace;
 pub mod range;
 mod release;
+mod tasmota;
 mod version;
 
 pub use digest::Digest;
 pub use envelope::{Envelope, Trust, TrustError};
 pub use keys::{PublicKey, SigningKey};
 pub use release::{File, PIECE_BYTES, Release, Unsuited};
-pub use version::{compare_versions, is_commit_hash, without_build};
+pub use version::{compare_versions, is_unordered, without_build};
 
 #[cfg(test)]
 mod tests;

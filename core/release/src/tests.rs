@@ -14,13 +14,18 @@ const FILE: Digest = Digest([0xab; 32]);
 
 #[test]
 fn versions_have_this_order() {
-    let rising: Vec<_> = "unknown 0.9 1.9 1.10 2.0-alpha 2.0-rc2 2.0.0-rc10 v2.0 2.0-1 2.0+7 2.0a 2.0.1 2024.01 99999999999999999999999".split(' ').collect();
+    let rising: Vec<_> = "unknown 0.9 1.9 1.10 2.0-alpha 2.0.0b3 2.0rc1 2.0-rc2 2.0.0-rc10 v2.0 2.0-1 2.0+7 2.0a 2.0.1 2024.01 99999999999999999999999".split(' ').collect();
     for (i, a) in rising.iter().enumerate() {
         for (j, b) in rising.iter().enumerate() {
             assert_eq!(compare_versions(a, b), i.cmp(&j), "{a} and {b}");
         }
     }
     assert!(compare_versions("v2.0.0", "02").is_eq());
+    let installed = ["fw-3.0", "7c41d0e", "fw-1.0", "v3.0", "unknown", ""];
+    assert_eq!(
+        installed.map(|own| crate::is_unordered(own, "2.0")),
+        [true, true, false, false, false, false]
+    );
 }
 
 #[test]

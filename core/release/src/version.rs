@@ -4,7 +4,8 @@ use std::cmp::Ordering;
 
 /// Compares runs of digits as numbers, so 1.9 < 1.10, and ignores a leading `v`.
 ///
-/// A word after `-` or `~` marks a pre-release: 2.0-rc1 < 2.0. Any other suffix is later: 2.0 < 2.0-1 and 2.0 < 2.0a.
+/// A word after `-` or `~` marks a pre-release: 2.0-rc1 < 2.0, and so do the forms 2.0rc1 and 2.0b3 of Python and
+/// ESPHome. Any other suffix is later: 2.0 < 2.0-1 and 2.0 < 2.0a.
 /// A remark in brackets and MCUboot's build number 0 are no suffixes: `2.0(tasmota)` and `2.0+0` equal 2.0.
 pub fn compare_versions(a: &str, b: &str) -> Ordering {
     let key = |version| {
@@ -14,8 +15,19 @@ pub fn compare_versions(a: &str, b: &str) -> Ordering {
     key(a).cmp(&key(b))
 }
 
+/// Whether `installed` may be later than `wanted` although it does not compare so, as `fw-3.0` may be later than 2.0.
+pub fn is_unordered(installed: &str, wanted: &str) -> bool {
+    let number = installed.trim_start_matches(|c: char| !c.is_ascii_digit());
+    let starts_with_number = |version| matches!(parts(version)[0], Part::Number(..));
+    is_commit_hash(installed)
+        || is_commit_hash(wanted)
+        || (starts_with_number(wanted)
+            && !starts_with_number(installed)
+            && compare_versions(number, wanted).is_gt())
+}
+
 /// Whether a version is only a commit hash, as `git describe` gives it in a project without a tag. It has no order.
-pub fn is_commit_hash(version: &str) -> bool {
+fn is_commit_hash(version: &str) -> bool {
     let hash = without_remark(version).trim_end_matches("-dirty");
     (7..=40).contains(&hash.len())
         && hash.bytes().all(|byte| byte.is_ascii_hexdigit())
@@ -71,6 +83,7 @@ fn parts(version: &str) -> Vec<Part<'_>> {
         parts.push(match separator {
             _ if is_number => Part::Number(digits.len(), digits),
             "-" | "~" => Part::PreRelease(run),
+            _ if !parts.is_empty() && is_pre_release(run, rest) => Part::PreRelease(run),
             _ => Part::Word(run),
         });
         // A revision or build number counts less than a further component: 2.1-5 < 2.1.1.
@@ -81,6 +94,13 @@ fn parts(version: &str) -> Vec<Part<'_>> {
     drop_zeros(&mut parts);
     parts.push(Part::End);
     parts
+}
+
+/// `rest` follows the word. A lone letter without a number is a later revision, as in 2.0a.
+fn is_pre_release(word: &str, rest: &str) -> bool {
+    let is = |names: &[&str]| names.iter().any(|name| word.eq_ignore_ascii_case(name));
+    is(&["alpha", "beta", "rc", "pre", "dev"])
+        || (is(&["a", "b"]) && rest.starts_with(|c: char| c.is_ascii_digit()))
 }
 
 /// 2.0.0 equals 2.

@@ -3,8 +3,21 @@
 use outpost_release::{File, Release};
 
 /// The builds of Arduino, ESP-IDF and ESPHome leave files with these words beside the program.
-const NO_PROGRAMS: [&str; 7] =
-    ["bootloader", "partition", "boot_app0", "ota_data", ".factory.", ".merged.", "-factory."];
+const NO_PROGRAMS: [&str; 10] = [
+    "bootloader",
+    "partitions.",
+    "partition-table",
+    "partition_table",
+    "boot_app0",
+    "ota_data",
+    "factory.",
+    "merged.",
+    "merged-",
+    "storage.",
+];
+
+/// The endings of files that no chip can run.
+const NO_IMAGES: [&str; 8] = [".elf", ".map", ".hex", ".zip", ".tar.gz", ".json", ".md", ".txt"];
 
 /// `others` are words in the names of further files that are no program.
 ///
@@ -14,6 +27,7 @@ pub(crate) fn of<'a>(release: &'a Release, others: &[&str]) -> Result<&'a File, 
     let is_other = |file: &File| {
         let name = file.name.to_ascii_lowercase();
         NO_PROGRAMS.iter().chain(others).any(|word| name.contains(word))
+            || NO_IMAGES.iter().any(|ending| name.ends_with(ending))
     };
     let all = || release.files.iter().filter(|file| !is_other(file));
     let has_bin = all().any(|file| stem(file).is_some());
@@ -52,6 +66,8 @@ mod tests {
             ("pump.bin lamp.bin", Some("lamp.bin")),
             ("pump.bin fan.bin", None),
             ("firmware.factory.bin", None),
+            ("firmware.elf firmware_factory.bin merged-binary.bin firmware.zip", None),
+            ("storage.bin water_partition_ctl.bin", Some("water_partition_ctl.bin")),
         ] {
             let file = |name: &str| File {
                 name: name.to_owned(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use outpost_images::Images;
 use outpost_release::catalog::Catalog;
-use outpost_release::{Release, Unsuited, compare_versions, is_commit_hash};
+use outpost_release::{Release, Unsuited, compare_versions, is_unordered};
 use outpost_rollout_plan::{
     Candidate, Facts, Firmware, NAME_ATTRIBUTE, NEXT_VERSION_ATTRIBUTE, NameCheck,
 };
@@ -39,8 +39,7 @@ impl NodeFacts {
             && undone.is_none_or(|undone| {
                 installed(undone).is_none_or(|own| compare_versions(own, &undone.version).is_le())
             });
-        let unordered = installed(firmware)
-            .filter(|own| is_commit_hash(own) || is_commit_hash(&release.version));
+        let unordered = installed(firmware).filter(|own| is_unordered(own, &release.version));
         let verdict = check_name(&catalog, release, candidate)
             .and_then(|()| {
                 release.suits(&attribute, installed(firmware), may_go_down || unordered.is_some())
@@ -57,6 +56,10 @@ fn check_way(
     unordered: Option<&str>,
 ) -> Result<(), Unsuited> {
     let Candidate { attributes, name_check, .. } = *candidate;
+    // Only Tasmota reports a variant.
+    if let Some((chip, _)) = attributes.get("chip").zip(attributes.get("variant")) {
+        release.check_chip(chip)?;
+    }
     if let Some(step) = attributes.get(NEXT_VERSION_ATTRIBUTE)
         && attributes.get(NAME_ATTRIBUTE) == Some(&release.name)
         && compare_versions(&release.version, step).is_gt()

@@ -1,0 +1,72 @@
+//! The chip of one of Tasmota's own files, which its name shows.
+
+use crate::{Release, Unsuited};
+
+impl Release {
+    /// Refuses a Tasmota device whose `chip` is not that of the release's files, whatever the release is called. A release
+    /// with `--for chip=…` has settled that itself.
+    pub fn check_chip(&self, chip: &str) -> Result<(), Unsuited> {
+        let is_named = |name: &&String| name.split('.').next() == Some(&self.name);
+        let names = || self.files.iter().map(|file| &file.name);
+        let has_named = names().any(|name| is_named(&name));
+        let mut programs = names().filter(|name| !has_named || is_named(name));
+        match programs.find(|name| chip_of(name).is_some_and(|own| own != chip)) {
+            Some(file) if !self.requires.contains_key("chip") => {
+                Err(Unsuited::OtherChip { file: file.clone(), chip: chip.to_owned() })
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// `ESP32-C3` for `tasmota32c3-DE.bin`. `None`: the name is not one of Tasmota's.
+fn chip_of(file: &str) -> Option<String> {
+    let rest = file.strip_prefix("tasmota")?.split(['-', '.', '_']).next()?;
+    match rest.strip_prefix("32").map(str::as_bytes) {
+        None => ["", "4M"].contains(&rest).then(|| "ESP8266".to_owned()),
+        Some(b"" | b"solo1") => Some("ESP32".to_owned()),
+        Some([series, number, ..]) if number.is_ascii_digit() => Some(format!(
+            "ESP32-{}{}",
+            char::from(series.to_ascii_uppercase()),
+            char::from(*number)
+        )),
+        Some(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Digest, File};
+
+    #[test]
+    fn a_file_suits_only_the_chip_in_its_name() {
+        for (name, files, suited) in [
+            ("tasmota32", "tasmota32-DE.bin", &["ESP32"][..]),
+            ("tasmota32s3", "tasmota32c3.bin", &["ESP32-C3"]),
+            ("tasmota", "tasmota-minimal.bin.gz tasmota.bin.gz tasmota32.bin", &["ESP8266"]),
+            ("own", "firmware.bin", &["ESP8266", "ESP32", "ESP32-C3"]),
+        ] {
+            let file = |name: &str| File {
+                name: name.to_owned(),
+                size: 1,
+                sha256: Digest([0; 32]),
+                sha1: String::new(),
+                md5: String::new(),
+                public: false,
+                pieces: Vec::new(),
+            };
+            let release = Release {
+                name: name.into(),
+                files: files.split(' ').map(file).collect(),
+                ..Release::default()
+            };
+            let chips = ["ESP8266", "ESP32", "ESP32-C3"].into_iter();
+            assert_eq!(
+                chips.filter(|chip| release.check_chip(chip).is_ok()).collect::<Vec<_>>(),
+                suited,
+                "{files}"
+            );
+        }
+    }
+}
