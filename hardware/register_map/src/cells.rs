@@ -44,6 +44,13 @@ pub(crate) fn kind(cell: &str) -> Option<Kind> {
             .position(|codes| code.len() == 1 && codes.contains(code));
         return at.map(|at| Kind::Exact(NUMBERS[at].1));
     }
+    if cell.starts_with(['±', '+']) {
+        let rest = cell.trim_start_matches(|c: char| !c.is_alphanumeric());
+        let Kind::Exact(format) = kind(rest.trim()).filter(|_| narrow_bits(rest).is_none())? else {
+            return None;
+        };
+        return Some(Kind::Exact(with_sign(format)));
+    }
     if narrow_bits(cell).is_some() {
         return Some(Kind::Exact(Format::U16));
     }
@@ -94,6 +101,25 @@ pub(crate) fn kind(cell: &str) -> Option<Kind> {
         () if is_unsigned || is_pattern => by_width([Format::U16, Format::U32, Format::U64]),
         () => None,
     }
+}
+
+pub(crate) fn with_sign(format: Format) -> Format {
+    match format {
+        Format::U16 => Format::I16,
+        Format::U32 => Format::I32,
+        Format::U64 => Format::I64,
+        other => other,
+    }
+}
+
+/// A cell in the column of signs.
+pub(crate) fn is_signed(cell: &str) -> Option<bool> {
+    let folded = fold(cell);
+    let of_flag = access(cell, "writable").map(|(_, is_set)| is_set);
+    [("s signed", true), ("u unsigned", false)]
+        .into_iter()
+        .find_map(|(words, is_signed)| is_one_of(&folded, words).then_some(is_signed))
+        .or(of_flag)
 }
 
 /// The bits of an unsigned type that is narrower than a register, such as `BYTE` or `4 bit`.

@@ -188,6 +188,8 @@ impl Layout {
             }) {
                 layout.roles.remove(&Role::Offset);
                 layout.roles.entry(Role::Address).or_default().push(offset);
+            } else if addresses.is_some_and(|first| layout.rises_with(body, *first, offset)) {
+                layout.roles.remove(&Role::Offset);
             }
         }
         layout.roles.extend(chosen);
@@ -286,6 +288,17 @@ impl Layout {
             })
         };
         [0, 1, -1, 2, -2].into_iter().find(holds).filter(|_| !pairs.is_empty())
+    }
+
+    /// Whether a column has the distance of each address from one base.
+    fn rises_with(&self, body: &[Row], address: usize, other: usize) -> bool {
+        let is_hex = self.is_hex(body, address);
+        let number = |row: &Row, column, is_hex| Written::parse(row.cell(column))?.number(is_hex);
+        let bases: Vec<_> = body
+            .iter()
+            .filter_map(|row| number(row, address, is_hex)?.checked_sub(number(row, other, false)?))
+            .collect();
+        bases.len() > 2 && bases.windows(2).all(|pair| pair[0] == pair[1])
     }
 
     fn is_hex(&self, body: &[Row], column: usize) -> bool {

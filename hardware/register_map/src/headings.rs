@@ -21,10 +21,11 @@ pub(crate) enum Role {
     Minimum,
     Maximum,
     NoValue,
+    Signed,
 }
 
 /// The roles by their names in `--column`.
-pub(crate) const ROLES: [(&str, Role); 18] = [
+pub(crate) const ROLES: [(&str, Role); 19] = [
     ("address", Role::Address),
     ("end", Role::End),
     ("name", Role::Name),
@@ -43,10 +44,12 @@ pub(crate) const ROLES: [(&str, Role); 18] = [
     ("minimum", Role::Minimum),
     ("maximum", Role::Maximum),
     ("no_value", Role::NoValue),
+    ("signed", Role::Signed),
 ];
 
 /// The first match wins. Each row has a role, whole headings, and parts of headings, all as [`fold`] writes them.
-const HEADINGS: [(Option<Role>, &str, &str); 19] = [
+const HEADINGS: [(Option<Role>, &str, &str); 20] = [
+    (Some(Role::Signed), "signed sign issigned signedunsigned vorzeichen", ""),
     (Some(Role::End), "end ende", "addrend addressend endaddr endadr endreg lastaddr lastreg"),
     (
         None,

@@ -242,6 +242,7 @@ impl Reader<'_> {
                 );
             }
         };
+        let format = self.signed(format)?;
         let description =
             Some(entry.cell(Role::Description)).filter(|text| *text != entry.cell(Role::Name));
         let mut imported = Imported {
@@ -253,6 +254,12 @@ impl Reader<'_> {
         };
         self.access(&mut imported.register);
         if format.is_number() {
+            let cell = entry.cell(Role::Order);
+            if format.words() > 1 && !cell.is_empty() && stated_order(entry).is_none() {
+                return Err(format!(
+                    "the byte order {cell:?} is unclear; write ABCD or CDAB there, or add --column order=none"
+                ));
+            }
             let order = stated_order(entry)
                 .or(self.answers.order)
                 .filter(|_| format.words() > 1)
@@ -261,10 +268,48 @@ impl Reader<'_> {
                 (order.word_swap, order.byte_swap);
             self.part(&mut imported.register)?;
             self.scaling(&mut imported)?;
+            self.check_sign(&imported.register)?;
             self.limits(&mut imported);
         }
         imported.register.check().map_err(|(key, reason)| format!("{key}: {reason}"))?;
         Ok(imported)
+    }
+
+    /// Applies the column of signs.
+    fn signed(&self, format: Format) -> Result<Format, String> {
+        let cell = self.entry.cell(Role::Signed);
+        let has_sign = matches!(format, Format::I16 | Format::I32 | Format::I64);
+        match cells::is_signed(cell) {
+            _ if cell.is_empty() || !format.is_integer() => Ok(format),
+            Some(true) => Ok(cells::with_sign(format)),
+            Some(false) if !has_sign => Ok(format),
+            _ => Err(format!(
+                "the sign {cell:?} does not fit the type; see --type, or add --column signed=none"
+            )),
+        }
+    }
+
+    /// A word such as `word` or `int` gives no sure sign, so limits that need the other sign cost the row.
+    fn check_sign(&self, register: &Register) -> Result<(), String> {
+        let (entry, word) = (self.entry, fold(self.entry.cell(Role::Type)));
+        let limit = |role| cells::number(entry.cell(role), self.conventions.decimal).unwrap_or(0.0);
+        let misfits = match register.format {
+            Format::U16 | Format::U32 | Format::U64 => {
+                !word.starts_with('u') && limit(Role::Minimum) < register.offset.min(0.0)
+            }
+            Format::I16 => {
+                !word.contains("16")
+                    && limit(Role::Maximum)
+                        > 32_767.0 * register.scale.max(1.0) + register.offset.max(0.0)
+            }
+            _ => false,
+        };
+        if misfits && register.scale > 0.0 && !self.answers.types.contains_key(&word) {
+            return Err(format!(
+                "its limits need another sign than its type has; add --type {word}=TYPE, or correct the row"
+            ));
+        }
+        Ok(())
     }
 
     /// A byte that has its register to itself needs no mask, which would cost a read before each write.
@@ -332,6 +377,9 @@ impl Reader<'_> {
                 return Err(format!("the scale {own} differs from the {other} of the unit"));
             }
             (Some(scale), _) | (_, Some(scale)) => scale,
+            (None, None) if own.is_some() && of_places.is_some_and(|factor| !is_one(&factor)) => {
+                return Err("has the scale 1 and also decimals; add --column decimals=none or --column scale=none".to_owned());
+            }
             (None, None) => own.or(of_unit).or(of_places).unwrap_or(1.0),
         };
         let offset = entry.cell(Role::Offset);

@@ -145,7 +145,36 @@ fn a_column_of_sizes_can_have_the_types_and_an_id_is_no_reference() {
 #[test]
 fn a_map_without_headings_is_refused_for_that() {
     let refused = import(b"4,0,float,V,Voltage\n4,6,float,A,Current type", &answers(""));
-    assert!(matches!(&refused, Err(Stop::Unusable(why)) if why.contains("no row has headings")), "{refused:?}");
+    assert!(
+        matches!(&refused, Err(Stop::Unusable(why)) if why.contains("no row has headings")),
+        "{refused:?}"
+    );
+}
+
+#[test]
+fn a_sign_a_scale_or_an_order_in_doubt_costs_its_row() {
+    let headings = "Address,Name,Type,Signed,Factor,Decimals,Min,Max,Byte order\n40001,z,u16,,,,,,";
+    for (row, expected) in [
+        ("±16 bit,,,,,,", Ok("i16")),
+        ("16 bit,yes,,,,,", Ok("i16")),
+        ("16 bit,no,,,0,9,", Ok("u16")),
+        ("int16,,1,1,,,", Err("--column decimals=none")),
+        ("word,,,,-400,400,", Err("--type word=TYPE")),
+        ("short,,,,0,65535,", Err("--type short=TYPE")),
+        ("u32,,,,,,little endian", Err("byte order")),
+    ] {
+        let map = import(format!("{headings}\n40002,a,{row}").as_bytes(), &answers("order=ABCD"))
+            .unwrap();
+        let is_right = match expected {
+            Ok(kind) => {
+                map.to_toml().contains(&format!("a = {{ address = 1, type = \"{kind}\" }}"))
+            }
+            Err(cause) => map.left_out == 1 && map.notes.iter().any(|note| note.contains(cause)),
+        };
+        assert!(is_right, "{row}: {map:?}");
+    }
+    let blocks = "Address,Offset,Name,Type,FC\n1000,0,a,u16,3\n1001,1,b,u16,3\n1004,4,c,u16,3";
+    assert_eq!(lines(blocks, "numbering=0")[2], r#"c = { address = 1004, type = "u16" }"#);
 }
 
 #[test]
