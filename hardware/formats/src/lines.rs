@@ -38,6 +38,8 @@ enum Place {
     Frame,
     /// After the ETX of a frame.
     Trailer,
+    /// After the line end that has followed that ETX.
+    AfterFrame,
 }
 
 /// A splitter for lines that end in CR, LF or both. Empty lines are skipped.
@@ -50,6 +52,20 @@ pub struct Lines {
     after_etx: Option<usize>,
     /// The length of the device's checksums, if they are binary. A byte of such a checksum can equal CR, LF, STX or ETX.
     binary_checksum_bytes: usize,
+    /// The frame's bytes so far, and those of them before its open line.
+    sums: (Sums, Option<Sums>),
+    /// A frame has ended with two digits on a line of their own, and they were not its checksum.
+    has_short_last_lines: bool,
+}
+
+/// The usual checksums of one byte.
+#[derive(Debug, Clone, Copy, Default)]
+struct Sums {
+    xor: u8,
+    sum: u8,
+    /// The same without line ends.
+    text_xor: u8,
+    text_sum: u8,
 }
 
 impl Lines {
@@ -65,9 +81,16 @@ impl Lines {
             self.drop_checksum();
         }
         self.after_etx = self.after_etx.map(|bytes| bytes.saturating_add(1));
+        self.follow_frame(byte);
         match byte {
             // The frame goes on until ETX, which a checksum may follow.
             b'\r' | b'\n' if self.place == Place::Frame => self.end(Place::Frame),
+            b'\r' | b'\n'
+                if self.line.is_empty()
+                    && matches!(self.place, Place::Trailer | Place::AfterFrame) =>
+            {
+                self.end(Place::AfterFrame)
+            }
             b'\r' | b'\n' => self.end(Place::Line),
             ETX if self.has_frames && self.place == Place::Frame => {
                 let is_of_checksum = |bytes: &usize| *bytes <= self.binary_checksum_bytes;
@@ -95,7 +118,8 @@ impl Lines {
 
     /// Whether a pause would end or discard bytes.
     pub fn is_open(&self) -> bool {
-        !self.line.is_empty() || matches!(self.place, Place::Trailer | Place::Overflow)
+        !self.line.is_empty()
+            || matches!(self.place, Place::Trailer | Place::AfterFrame | Place::Overflow)
     }
 
     /// The device has fallen silent. `ends_line`: the device has no other end for its lines.
@@ -104,6 +128,7 @@ impl Lines {
         self.after_etx = None;
         if ends_line
             || self.line.is_empty()
+            || (self.place == Place::AfterFrame && is_hex_checksum(&self.line))
             || matches!(self.place, Place::Trailer | Place::Overflow)
         {
             return self.end(Place::Line);
@@ -112,6 +137,30 @@ impl Lines {
         let is_glitch = self.line.iter().all(|byte| *byte == 0xff);
         (self.line, self.place) = (Vec::new(), if is_glitch { Place::Line } else { Place::Piece });
         Err(Discarded::NoEnd)
+    }
+
+    /// Drops a checksum that stands between a line end and ETX. Only its value tells it from a short line.
+    fn follow_frame(&mut self, byte: u8) {
+        match (byte, self.sums.1) {
+            (STX, _) => self.sums = Default::default(),
+            (ETX, Some(before))
+                if self.place == Place::Frame
+                    && self.line.len() == 2
+                    && is_hex_checksum(&self.line) =>
+            {
+                let digits = String::from_utf8_lossy(&self.line);
+                self.has_short_last_lines |=
+                    !u8::from_str_radix(&digits, 16).is_ok_and(|value| before.fit(value));
+                if !self.has_short_last_lines {
+                    self.line.clear();
+                }
+            }
+            (b'\r' | b'\n', _) => {
+                self.sums.0.add(byte);
+                self.sums.1 = Some(self.sums.0);
+            }
+            _ => self.sums.0.add(byte),
+        }
     }
 
     /// The open line ends here. It is no line if it lies within the checksum of the last frame.
@@ -129,11 +178,35 @@ impl Lines {
         let line = std::mem::take(&mut self.line);
         match std::mem::replace(&mut self.place, next) {
             _ if line.is_empty() => Ok(None),
-            Place::Line | Place::Frame => Ok(Some(line)),
+            Place::AfterFrame if is_hex_checksum(&line) => Ok(None),
+            Place::Line | Place::Frame | Place::AfterFrame => Ok(Some(line)),
             Place::Trailer if line.len() <= CHECKSUM_BYTES => Ok(None),
             _ => Err(Discarded::NoBeginning),
         }
     }
+}
+
+impl Sums {
+    fn add(&mut self, byte: u8) {
+        (self.xor, self.sum) = (self.xor ^ byte, self.sum.wrapping_add(byte));
+        if !matches!(byte, b'\r' | b'\n') {
+            (self.text_xor, self.text_sum) =
+                (self.text_xor ^ byte, self.text_sum.wrapping_add(byte));
+        }
+    }
+
+    /// Some devices count STX too.
+    fn fit(self, value: u8) -> bool {
+        [(self.xor, self.sum), (self.text_xor, self.text_sum)]
+            .into_iter()
+            .flat_map(|(xor, sum)| [xor, xor ^ STX, sum, sum.wrapping_add(STX), sum.wrapping_neg()])
+            .any(|one| one == value)
+    }
+}
+
+/// One or two bytes in hex.
+fn is_hex_checksum(line: &[u8]) -> bool {
+    matches!(line.len(), 2 | 4) && line.iter().all(u8::is_ascii_hexdigit)
 }
 
 #[cfg(test)]
@@ -163,6 +236,21 @@ mod tests {
                     "{first} {second} {inner:?} {outer:?}"
                 );
             }
+        }
+    }
+
+    #[test]
+    fn a_checksum_on_a_line_of_its_own_is_no_line_and_a_short_value_is_one() {
+        for (stream, expected) in [
+            ("\x0212\x03\r\n03\r\n\x0214\x03\r\n05\r\nOK\r\n", "12 14 OK"),
+            ("\x0212\r03\x03\x0214\r\n65\x03", "12 14"),
+            ("\x0212\r34\x03\x0212\r03\x03", "12 34 12 03"),
+            ("\x0212\x03\r\n12.5\r\n34\r\n", "12 12.5 34"),
+        ] {
+            let mut lines = Lines::with_frames(true);
+            let found: Vec<_> =
+                stream.bytes().filter_map(|byte| lines.push(byte).expect("whole")).collect();
+            assert_eq!(String::from_utf8_lossy(&found.join(&b' ')), expected, "{stream:?}");
         }
     }
 
