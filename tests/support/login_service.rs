@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-/// Gets the path and the JSON body of a request, and returns the body of the answer.
+/// Gets the path and the JSON body of a request, and returns the body of the answer. A number is also the status.
 type Decide = Box<dyn Fn(&str, &Value) -> Value + Send>;
 
 pub struct Service {
@@ -96,9 +96,10 @@ impl Service {
             let mut body = vec![0; length?.parse().ok()?];
             stream.read_exact(&mut body).await.ok()?;
             let body: Value = serde_json::from_slice(&body).expect("JSON");
-            let text = self.decide.lock().expect("no panic")(path, &body).to_string();
+            let decided = self.decide.lock().expect("no panic")(path, &body);
+            let (text, status) = (decided.to_string(), decided.as_u64().unwrap_or(200));
             self.requests.lock().expect("no panic").push((path.to_owned(), body));
-            let status = if self.is_away.load(Ordering::SeqCst) { 503 } else { 200 };
+            let status = if self.is_away.load(Ordering::SeqCst) { 503 } else { status };
             let answer =
                 format!("HTTP/1.1 {status} \r\nContent-Length: {}\r\n\r\n{text}", text.len());
             stream.write_all(answer.as_bytes()).await.ok()?;

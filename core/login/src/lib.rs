@@ -7,6 +7,7 @@
 pub mod answer;
 pub mod desk;
 pub mod grant;
+pub mod not_found;
 pub mod offline;
 pub mod oidc;
 pub mod request;

@@ -56,6 +56,7 @@ pub struct Endpoint {
     headers: Vec<(String, Template)>,
     body: Vec<(String, Field)>,
     reading: Reading,
+    scope: Scope,
 }
 
 #[derive(Debug)]
@@ -73,6 +74,7 @@ pub struct Request {
     pub headers: Vec<(String, Vec<u8>)>,
     pub body: Vec<u8>,
     pub reading: Reading,
+    pub scope: Scope,
 }
 
 impl Endpoint {
@@ -112,7 +114,15 @@ impl Endpoint {
         {
             return Err((Setting::Body, "a form or a query has no tables and no lists".into()));
         }
-        Ok(Self { url, method: spec.method, encoding, headers, body, reading: spec.reading })
+        Ok(Self {
+            url,
+            method: spec.method,
+            encoding,
+            headers,
+            body,
+            reading: spec.reading,
+            scope: spec.scope,
+        })
     }
 
     /// `Err`: the reason why these facts cannot be sent. The client is refused.
@@ -153,6 +163,7 @@ impl Endpoint {
             headers,
             body: body.into_bytes(),
             reading: self.reading,
+            scope: self.scope,
         };
         if request.bytes() > SERVICE_REQUEST_BYTES_MAX {
             return Err(

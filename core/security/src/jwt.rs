@@ -83,7 +83,7 @@ impl JwtError {
             }
             Self::Use => "the token's token_use is not security.jwt.token_use",
             Self::UnverifiedEmail => {
-                "the token's email gives the user name or a role, and email_verified is false"
+                "the token's email gives the user name or a role, and email_verified is not true"
             }
             Self::NoExpiry => "the token has no exp in seconds since 1970",
             Self::Expired => "the token has expired",
@@ -187,7 +187,12 @@ fn verified<'a>(
     claims: &'a Map<String, Value>,
     claim: &str,
 ) -> Result<Option<&'a Value>, JwtError> {
-    let is_unverified = |flag: &Value| *flag == false || flag == "false";
+    let is_unverified = |flag: &Value| {
+        let is_true = *flag == true
+            || *flag == 1
+            || flag.as_str().is_some_and(|text| text.eq_ignore_ascii_case("true"));
+        !is_true
+    };
     let value = find(claims, claim);
     if value.is_some()
         && claim == "email"

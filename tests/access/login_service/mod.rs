@@ -129,6 +129,29 @@ async fn a_client_whose_user_name_changes_keeps_its_session_with_client_id_as_us
 }
 
 #[e2e]
+async fn a_404_about_a_topic_is_an_outage_unless_other_questions_get_answers() {
+    let service = Service::start(|_, _| json!({ "ok": true })).await;
+    let node = start(LoginService { superuser_url: None, ..service.keys(Dialect::GoAuth) }).await;
+    let mut ann = connect(&node, "ann").await;
+    ann.subscribe("dev/#", 1).await;
+    let bob = Client::connect(node.mqtt(), Options::v5("bob").login("bob", "right")).await;
+    bob.publish("other", "", 1).await;
+    service.set(|_, _| json!(404));
+    let status = async || run(node.http(), "status").await.stdout;
+    crate::support::http::post(node.http(), "/api/v1/publish?topic=dev/b&qos=1", "kept").await;
+    crate::support::until("an outage", async || {
+        status().await.contains("had another answer before")
+    })
+    .await;
+
+    service
+        .set(|_, body| if body["topic"] == "secret" { json!(404) } else { json!({ "ok": true }) });
+    assert_eq!(ann.next().await.payload, "kept");
+    bob.try_publish("secret", "", 1).await.expect_err("404 is the verdict");
+    node.stop().await;
+}
+
+#[e2e]
 async fn an_emqx_login_brings_rights_and_the_service_decides_the_rest() {
     let service = Service::start(|path, body| match (path, body["topic"].as_str()) {
         ("/user", _) if body["user"] == "brief" => {

@@ -172,7 +172,14 @@ impl Rig {
 
 fn request(client: u32) -> Request {
     let (url, body) = (String::new(), client.to_string().into_bytes());
-    Request { method: Method::Post, url, headers: Vec::new(), body, reading: Reading::EmqxLogin }
+    Request {
+        method: Method::Post,
+        url,
+        headers: Vec::new(),
+        body,
+        reading: Reading::EmqxLogin,
+        scope: crate::template::Scope::Login,
+    }
 }
 
 fn down() -> Failure {

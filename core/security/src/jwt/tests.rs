@@ -113,6 +113,10 @@ fn tokens_of_real_providers_give_their_user_and_roles() {
         Err(JwtError::UnverifiedEmail)
     );
     assert_eq!(check(by_email, json!({})), Err(JwtError::Subject));
+    for flag in [json!(0), json!("False"), json!(null)] {
+        let claimed = json!({ "email": "admin", "email_verified": flag });
+        assert_eq!(check(roles("email"), claimed), Err(JwtError::UnverifiedEmail));
+    }
     let claimed = json!({ "email": "admin", "email_verified": "false" });
     assert_eq!(check(roles("email"), claimed.clone()), Err(JwtError::UnverifiedEmail));
     let api_by_email = Rules { api_role_claim: Some("email"), ..RULES };

@@ -163,8 +163,12 @@ impl NodeGate {
         login: &LoginQuestion,
     ) -> Result<Admitted, LoginAnswer> {
         let facts = login_facts(service, login);
-        let name = if service.config.client_id_as_user { facts.client_id } else { facts.username };
-        if service.config.client_id_as_user
+        // Mosquitto checks no password of a client whose certificate gives the user name.
+        let is_certified = login.origin.certified_user().is_some();
+        let is_checked = service.config.dialect == Dialect::Emqx || !is_certified;
+        let is_id_the_name = service.config.client_id_as_user && !is_certified;
+        let name = if is_id_the_name { facts.client_id } else { facts.username };
+        if is_id_the_name
             && (name.starts_with('$') || self.account(&self.policy.read(), name).is_some())
         {
             let why = "the client id is the name of a local account, or begins with $ (client_id_as_user)";
@@ -173,8 +177,7 @@ impl NodeGate {
         let user = Some(name).filter(|name| !name.is_empty()).map(Arc::from);
         let mut admitted = Admitted { proof: Proof::Service(0), ..Admitted::user(user) };
         let mut grant = Grant::default();
-        // Mosquitto checks no password of a client whose certificate gives the user name.
-        if service.config.dialect == Dialect::Emqx || login.origin.certified_user().is_none() {
+        if is_checked {
             let outcome = match service.ask(&service.endpoints.login, &facts, Lane::Login).await {
                 Ok(outcome) => outcome,
                 Err(NoOutcome::Unfit(why)) => {

@@ -11,11 +11,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use outpost_login::answer::{Decision, Failure};
+use outpost_login::answer::{Answer, Decision, Failure};
 use outpost_login::desk::{Desk, Lane, Limits, Output, Reply};
+use outpost_login::not_found::NotFound;
 use outpost_login::offline::{Found, Offline, Secret};
 use outpost_login::request::{Endpoint, Key, Request};
-use outpost_login::template::Facts;
+use outpost_login::template::{Facts, Scope};
 use outpost_model::{Meter, Observe};
 use outpost_system::dial::Dialer;
 use outpost_system::follow::blocking;
@@ -68,6 +69,7 @@ pub(super) struct Service {
     clients: Mutex<Vec<Client>>,
     /// Answers with HTTP 404 since the last other answer.
     not_found: AtomicU64,
+    topics_not_found: Mutex<NotFound>,
     shared: Arc<Shared>,
 }
 
@@ -177,6 +179,7 @@ impl Service {
             desk: Mutex::new(Desk::new(limits)),
             clients: Mutex::default(),
             not_found: 0.into(),
+            topics_not_found: Mutex::default(),
             shared: Arc::clone(shared),
         })
     }
@@ -269,6 +272,42 @@ impl Service {
 
     /// Blocks.
     fn call(self: &Arc<Self>, key: &Key, request: &Request) {
+        let result = self.exchange(request).and_then(|answer| self.confirmed(request, answer));
+        let kind =
+            result.as_ref().map_or(2, |answer| usize::from(answer.decision != Decision::Allow));
+        match &result {
+            Ok(answer) if answer.is_not_found() => _ = self.not_found.fetch_add(1, Relaxed),
+            Ok(_) => self.not_found.store(0, Relaxed),
+            Err(_) => {}
+        }
+        self.shared.calls[kind].fetch_add(1, Relaxed);
+        self.desk.lock().handle_result(key, result, clock::now().mono_ms, random::random_u64());
+        self.carry_out();
+    }
+
+    /// Blocks. An answer with HTTP 404 about a topic counts only if the service is there.
+    fn confirmed(&self, request: &Request, answer: Answer) -> Result<Answer, Failure> {
+        if request.scope == Scope::Login {
+            return Ok(answer);
+        }
+        if !answer.is_not_found() {
+            self.topics_not_found.lock().handle_other_answer(request);
+            return Ok(answer);
+        }
+        let Some(witness) = self.topics_not_found.lock().witness(request) else {
+            return Ok(answer);
+        };
+        if self.exchange(&witness)?.is_not_found() {
+            return Err(Failure::Down(
+                "HTTP 404, also to a question that had another answer before".into(),
+            ));
+        }
+        self.topics_not_found.lock().handle_verdict();
+        Ok(answer)
+    }
+
+    /// Blocks.
+    fn exchange(&self, request: &Request) -> Result<Answer, Failure> {
         let kept = {
             let mut clients = self.clients.lock();
             clients.iter().rposition(|client| client.serves(request)).map(|at| clients.remove(at))
@@ -280,16 +319,7 @@ impl Service {
                 (Err(Failure::Faulty("the node has failed to read it".into())), None)
             });
         self.clients.lock().extend(client);
-        let kind =
-            result.as_ref().map_or(2, |answer| usize::from(answer.decision != Decision::Allow));
-        match &result {
-            Ok(answer) if answer.is_not_found() => _ = self.not_found.fetch_add(1, Relaxed),
-            Ok(_) => self.not_found.store(0, Relaxed),
-            Err(_) => {}
-        }
-        self.shared.calls[kind].fetch_add(1, Relaxed);
-        self.desk.lock().handle_result(key, result, clock::now().mono_ms, random::random_u64());
-        self.carry_out();
+        result
     }
 }
 
