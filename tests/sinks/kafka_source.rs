@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::kafka_cluster::Cluster;
 use super::site::Site;
-use crate::support::client::{Client, Options};
+use crate::support::client::{Client, Options, Properties};
 use crate::support::issuer::now_s;
 use crate::support::outpost::{command, finish, outpost_in};
 use crate::support::{http, until};
@@ -234,10 +234,7 @@ async fn headers_and_user_properties_cross_in_both_directions() {
 
     let user = reader.next().await.user;
     let values = |name: &str| {
-        user.iter()
-            .filter(|(key, _)| key == name)
-            .map(|(_, text)| text.clone())
-            .collect::<Vec<_>>()
+        user.iter().filter(|(key, _)| key == name).map(|(_, text)| text.clone()).collect::<Vec<_>>()
     };
     assert_eq!([values("order-id"), values("kafka-record")], [["A 17"], ["orders:0:0"]]);
     site.source_shows("a count", |source| {
@@ -246,6 +243,22 @@ async fn headers_and_user_properties_cross_in_both_directions() {
     .await;
     until("the copies", async || kafka.read("copies").await.len() == 2).await;
     assert_eq!(kafka.read("copies").await[0]["headers"]["order-id"], "A 17");
+
+    // A device copies the properties into its answer. No rule, leaf or peer may take the marks for the node's.
+    reader.subscribe("answer", 1).await;
+    let device = Client::connect(site.mqtt, Options::v5("device")).await;
+    let copied = Properties { user: user.clone(), ..Properties::default() };
+    device
+        .publish_with("answer", b"done".to_vec(), 1, false, copied)
+        .await
+        .await
+        .expect("a PUBACK");
+    reader.next().await;
+    let names: Vec<_> = reader.next().await.user.into_iter().map(|(name, _)| name).collect();
+    assert!(
+        names.contains(&"order-id".into()) && !names.contains(&"kafka-via".into()),
+        "{names:?}"
+    );
 }
 
 #[e2e(flavor = "current_thread")]

@@ -5,6 +5,9 @@ use bytestring::ByteString;
 
 use crate::ids::MessageId;
 
+/// The user property with the Kafka topics through which a source's message has passed. Only a source may set it.
+pub const VIA_PROPERTY: &str = "kafka-via";
+
 /// Quality of service (MQTT 5, §4.3).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[repr(u8)]
@@ -57,6 +60,14 @@ pub struct Message {
     pub accepted_wall_ms: u64,
     /// Message expiry interval in seconds, counted from `accepted_wall_ms`.
     pub expiry_s: Option<u32>,
+}
+
+impl MessageProperties {
+    /// Removes a client's [`VIA_PROPERTY`], with which a sink would leave the message out. A device may copy the
+    /// properties of a command into its answer.
+    pub fn remove_via(&mut self) {
+        self.user.retain(|(name, _)| name != VIA_PROPERTY);
+    }
 }
 
 impl Message {

@@ -252,9 +252,9 @@ fn record(entry: &FeedEntry, leaf: Option<String>) -> Record {
     }
 }
 
-/// A message from another node has no lineage. The property of a client's message does not count, because a device
-/// may copy the properties of a command into its answer.
+/// A message from another node has no lineage, so the marks also travel in a property.
 fn via(entry: &FeedEntry) -> Via {
+    // A queue from 0.1 can have the property in a client's message.
     let properties = entry.message.properties.as_ref().filter(|_| entry.client_id.is_none());
     match properties.and_then(|all| all.user.iter().find(|(name, _)| &**name == VIA_PROPERTY)) {
         Some((_, marks)) => Via::parse(marks),

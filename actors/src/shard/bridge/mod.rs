@@ -151,10 +151,11 @@ impl Shard {
         }
         let kind = self.kind_of(conn, connect);
         connect.bridge |= kind == Kind::Foreign;
-        if kind == Kind::Client
-            && let Some(will) = &mut connect.will
-        {
-            path::strip(&mut will.properties);
+        if let Some(will) = &mut connect.will {
+            will.properties.remove_via();
+            if kind == Kind::Client {
+                path::strip(&mut will.properties);
+            }
         }
     }
 
@@ -259,6 +260,7 @@ impl Shard {
         if publish.properties.is_none() && kind == Kind::Client {
             return Taken::Plain;
         }
+        publish.properties.as_deref_mut().map(MessageProperties::remove_via);
         match path::check_path(publish.properties.as_deref(), &self.broker_name()) {
             PathCheck::Loop => Taken::Not,
             // A client that publishes a received message again, with its properties, has sent a new message.

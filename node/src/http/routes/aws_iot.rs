@@ -90,7 +90,7 @@ fn properties(
             "{bad:?} is no text of MQTT: a NUL, or too long"
         )));
     }
-    let properties = MessageProperties {
+    let mut properties = MessageProperties {
         payload_is_utf8,
         content_type: query.content_type.map(Into::into),
         response_topic: query.response_topic.map(Into::into),
@@ -98,6 +98,7 @@ fn properties(
         user: user.into_iter().map(|(name, value)| (name.into(), value.into())).collect(),
         origin: None,
     };
+    properties.remove_via();
     Ok((properties != MessageProperties::default()).then(|| Box::new(properties)))
 }
 

@@ -17,9 +17,10 @@ mod via;
 pub use fetch_size::FetchSize;
 pub use headers::PLACE_PROPERTY;
 pub use mapping::{Incoming, Mapped, Mapping, Skip};
+pub use outpost_model::message::VIA_PROPERTY;
 pub use position::{Gap, Partition, Position, Start};
 pub use route::{Compression, Outgoing, Route};
-pub use via::{VIA_PROPERTY, Via};
+pub use via::Via;
 
 use crate::address::is_word;
 

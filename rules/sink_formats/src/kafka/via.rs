@@ -8,9 +8,6 @@ use std::fmt;
 
 use super::TopicId;
 
-/// The user property of a source's message that has the marks.
-pub const VIA_PROPERTY: &str = "kafka-via";
-
 /// Kafka topics through which one message may pass, each time by a sink and a source. A source skips the record of a
 /// longer chain (`outpost_source_looped_total`). Higher: less of `RULE_CHAIN_MAX` is left for rules.
 const TOPIC_CHAIN_MAX: usize = 4;
