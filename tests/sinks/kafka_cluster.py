@@ -107,7 +107,7 @@ class Cluster:
         return sorted(mechanisms)
 
     def limit(self, broker: int, bytes_per_s: int | None) -> None:
-        """Limits the speed of a broker's answers on each connection. At 0 they wait, as behind a firewall."""
+        """Limits the speed of each connection to a broker. At 0 the bytes wait, as behind a firewall."""
         self.bytes_per_s.pop(broker, None)
         if bytes_per_s is not None:
             self.bytes_per_s[broker] = bytes_per_s
@@ -151,18 +151,25 @@ class Cluster:
                     if not (mechanism := await admit(client, to_client, broker, to_broker)):
                         return
                     self.mechanisms.add(mechanism)
-                await asyncio.gather(copy(client, to_broker), self.copy_answers(number, broker, to_client))
+                await asyncio.gather(self.copy_requests(number, client, to_broker), self.copy_answers(number, broker, to_client))
+
+    async def copy_requests(self, number: int, client: asyncio.StreamReader, to_broker: asyncio.StreamWriter) -> None:
+        while data := await client.read(1 << 16):
+            await self.send(number, data, to_broker)
+        to_broker.close()
 
     async def copy_answers(self, number: int, broker: asyncio.StreamReader, to_client: asyncio.StreamWriter) -> None:
         while True:
-            answer = sized(mended(await frame(broker)))
-            while answer:
-                count = self.bytes_per_s.get(number)
-                if count is not None:
-                    await asyncio.sleep(0.05)
-                count = len(answer) if count is None else count // 20
-                to_client.write(answer[:count])
-                answer = answer[count:]
+            await self.send(number, sized(mended(await frame(broker))), to_client)
+
+    async def send(self, number: int, data: bytes, writer: asyncio.StreamWriter) -> None:
+        while data:
+            count = self.bytes_per_s.get(number)
+            if count is not None:
+                await asyncio.sleep(0.05)
+            count = len(data) if count is None else count // 20
+            writer.write(data[:count])
+            data = data[count:]
 
 
 async def admit(
@@ -231,12 +238,6 @@ async def frame(reader: asyncio.StreamReader) -> bytes:
 
 def sized(data: bytes) -> bytes:
     return len(data).to_bytes(4, "big") + data
-
-
-async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    while data := await reader.read(1 << 16):
-        writer.write(data)
-    writer.close()
 
 
 def mended(original: bytes) -> bytes:

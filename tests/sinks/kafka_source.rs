@@ -193,6 +193,10 @@ async fn a_batch_that_takes_longer_than_the_timeout_arrives_over_a_slow_link() {
     }
     let site = Site::with_sections(&format!("{}\ntimeout_s = 4", source(&kafka, "in"))).await;
     site.source_shows("the record", |source| source["published"] == 1).await;
+
+    let site = Site::start(&format!("{}\nkafka_topic = 'orders'\ntimeout_s = 4", kafka.keys)).await;
+    site.publish(&[("plant/large", &vec![b'x'; 256_000])]).await;
+    assert_eq!(site.reaches("idle").await["delivered"], 1);
 }
 
 #[e2e(flavor = "current_thread")]

@@ -18,6 +18,10 @@ const NODE_PAUSE: Duration = Duration::from_millis(500);
 /// A new message ends the wait for a witness after this time, so that a busy topic does not flood a broken server.
 const WITNESS_PAUSE_MS: u64 = 1_000;
 
+/// A new connection gives a large message the time that it needs at this speed, beside `timeout_s`. Smaller batches help
+/// on a slow link only until one message is left.
+const SLOW_LINK_BYTES_PER_S: usize = 16 << 10;
+
 struct Worker<'a> {
     sink: &'a Sink,
     settings: &'a Settings,
@@ -213,6 +217,11 @@ impl Link {
         batch: &[Record],
         is_probe: bool,
     ) -> Result<Left, Failure> {
+        let largest = batch.iter().map(|record| record.payload.len()).max().unwrap_or(0);
+        let more = Duration::from_secs((largest / SLOW_LINK_BYTES_PER_S) as u64);
+        let patient = (self.server.is_none() && !more.is_zero())
+            .then(|| Settings { timeout: settings.timeout + more, ..settings.clone() });
+        let settings = patient.as_ref().unwrap_or(settings);
         // The library for Kafka gives each of its steps `timeout_s`, and then names the cause. No record stalls a broker.
         let (limit, blame) = match settings.target.kind() {
             Kind::Kafka => (settings.timeout * 4, Blame::Server),
