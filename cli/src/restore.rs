@@ -7,7 +7,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use outpost_actors::shard::{LAST_RESTORE_KEY, RESTORED_KEY};
+use outpost_actors::shard::{DRILL, LAST_RESTORE_KEY, RESTORED_KEY};
 use outpost_backup::{Entry, Manifest, Place, Staged, Staging, Visitor};
 use outpost_node::config::{Config, Sources};
 use outpost_store::Space;
@@ -194,7 +194,12 @@ impl Unpacking<'_> {
     fn finish(mut self) -> io::Result<Staged> {
         self.staging().row(Space::Meta, RESTORED_KEY, b"1")?;
         let now_ms = outpost_node::system::clock::now().wall_ms;
-        self.staging().row(Space::Meta, LAST_RESTORE_KEY, &now_ms.to_be_bytes())?;
+        let kind = if self.verb.dir.is_some() { DRILL } else { &[] };
+        self.staging().row(
+            Space::Meta,
+            LAST_RESTORE_KEY,
+            &[kind, &now_ms.to_be_bytes()].concat(),
+        )?;
         self.staging.take().expect("it was used above").finish()
     }
 }

@@ -9,7 +9,7 @@ use super::kafka_cluster::Cluster;
 use super::site::Site;
 use crate::support::client::{Client, Options, Properties};
 use crate::support::issuer::now_s;
-use crate::support::outpost::{command, finish, outpost_in};
+use crate::support::outpost::{Running, command, finish, outpost_in};
 use crate::support::{http, until};
 
 /// The numbers of two requests of Kafka.
@@ -278,9 +278,17 @@ async fn a_restored_source_does_not_publish_the_records_since_the_backup_again()
     until("a commit", async || kafka.call(committed.clone()).await == 4).await;
 
     site.process.take().expect("it runs").kill_9().await;
+    kafka.write("orders", numbered(2)).await;
+    // A drill reads the new records first.
+    assert_eq!(outpost_in(&site.path(""), "restore old.tar.gz --dir drill").await.code, Some(0));
+    let mut node = command();
+    node.args(["node", "-c", "outpost.toml"]).current_dir(site.path("drill"));
+    let drill = Running::start(node);
+    let committed = json!(["committed", "outpost-edge-in-drill", "orders", 0]);
+    until("the drill's commit", async || kafka.call(committed.clone()).await == 6).await;
+    drill.kill_9().await;
     let restored = outpost_in(&site.path(""), "restore old.tar.gz").await;
     assert_eq!(restored.code, Some(0), "{restored:?}");
-    kafka.write("orders", numbered(2)).await;
     site.restart().await;
     let shown =
         site.source_shows("the end", |source| source["published"] != 0 && source["lag"] == 0).await;

@@ -93,7 +93,7 @@ pub use peers::backlog::PeerBacklog;
 pub use peers::barriers::PEER_BARRIERS_MAX;
 pub use peers::cluster_state::STATE_BYTES_MAX;
 pub use peers::custody::{CustodyStats, FORMER_IDS_MAX, HELD_MS_MAX, SHARE_WAIT_MS};
-pub use peers::identity::{EARLIER_IDS_MAX, LAST_RESTORE_KEY, LIVES_MAX, RESTORED_KEY};
+pub use peers::identity::{DRILL, EARLIER_IDS_MAX, LAST_RESTORE_KEY, LIVES_MAX, RESTORED_KEY};
 pub use peers::leaves::{LEAF_FILTERS_MAX, LeafSpec, LeafStats, LeafTotals};
 pub use peers::links::{Forgotten, GONE_PEERS_MAX, PEER_EARLY_MAX, STALLED_BYTES_MAX};
 pub use peers::nodes::{NODE_AWAY_MS_MAX, NodeView, NodesView};

@@ -27,6 +27,9 @@ pub const RESTORED_KEY: &[u8] = b"restored";
 /// Key of the time of the last restore, in `Space::Meta`. Unlike the mark, this row stays.
 pub const LAST_RESTORE_KEY: &[u8] = b"last_restore";
 
+/// Begins that row after `restore --dir`, which makes a copy for a drill.
+pub const DRILL: &[u8] = b"drill ";
+
 /// Lives that a store remembers. Fewer: a restored store that starts more often before its first link is not recognized; more:
 /// each start writes a longer row.
 pub const LIVES_MAX: usize = 64;

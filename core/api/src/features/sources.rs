@@ -24,7 +24,7 @@ answers! {
         pub state: String,
         /// The reason why the source is failing or paused.
         pub cause: Option<String>,
-        /// Records that wait at the server, as far as the source has seen them. Null before the first answer.
+        /// Records that wait at the server, as far as the source has seen them. Null while that is not known.
         pub lag: Option<u64>,
         pub published: u64,
         /// Records that were skipped because they would form a loop with a sink.

@@ -83,6 +83,16 @@ impl Position {
         (to < from).then_some(Gap::Truncated { partition, from, to })
     }
 
+    /// After a restore, goes on at the offset that the node had reached before. The partition may be younger than the backup.
+    pub fn skip_to(&mut self, partition: usize, to: i64) -> Option<Gap> {
+        self.next.resize(self.next.len().max(partition + 1), AT_FIRST);
+        let from = self.next[partition].max(0);
+        (from < to).then(|| {
+            self.next[partition] = to;
+            Gap::Restored { partition, from, to }
+        })
+    }
+
     /// Fits the position to the server's answers. `None` stands for a partition whose leader has not answered.
     pub fn fit(&mut self, id: TopicId, partitions: &[Option<Partition>], start: Start) -> Vec<Gap> {
         let mut gaps = Vec::new();

@@ -181,6 +181,20 @@ fn start_decides_only_for_the_partitions_that_a_topic_has_at_first() {
 }
 
 #[test]
+fn a_restored_position_moves_only_forward_also_in_a_new_partition() {
+    let mut position = Position::new(1);
+    position.fit(ID, &[Some(Partition { end: 10, ..Partition::default() })], Start::Latest);
+    assert_eq!(position.skip_to(0, 7), None);
+    assert_eq!(position.skip_to(2, 20), Some(Gap::Restored { partition: 2, from: 0, to: 20 }));
+    position.fit(
+        ID,
+        &[Some(Partition { first: 3, end: 30, ..Partition::default() }); 3],
+        Start::Latest,
+    );
+    assert_eq!(offsets(&position), [10, 3, 20]);
+}
+
+#[test]
 fn each_break_in_the_records_is_reported() {
     let check = |ids: [TopicId; 2], (first, end), is_out_of_range, gaps: &[Gap], next| {
         let mut position = Position::new(1);

@@ -15,13 +15,16 @@ use crate::kafka::words;
 pub(super) struct Commits {
     /// The offsets of the last commit that has not failed.
     offsets: Vec<(TopicPartition, i64)>,
+    /// The node runs on a copy for a drill, and commits to a group of its own.
+    pub(super) is_drill: bool,
     is_under_way: bool,
     next_at: Option<Instant>,
 }
 
 impl Reader<'_> {
     pub(super) fn start_commit(&mut self) {
-        let Some(group) = self.settings.group.clone() else { return };
+        let Some(group) = &self.settings.group else { return };
+        let group = if self.commits.is_drill { format!("{group}-drill") } else { group.clone() };
         let offsets = self
             .partitions()
             .filter_map(|(place, _)| Some((place.named(self.settings), self.offset(place)?)));
@@ -32,7 +35,7 @@ impl Reader<'_> {
             return;
         }
         let next_at = Some(now + SURVEY_EVERY);
-        *commits = Commits { offsets: offsets.clone(), is_under_way: true, next_at };
+        *commits = Commits { offsets: offsets.clone(), is_under_way: true, next_at, ..*commits };
         let admin = Arc::clone(&self.admin);
         self.jobs.spawn(async move {
             let options = AlterConsumerGroupOffsetsOptions::default();

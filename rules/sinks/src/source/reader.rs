@@ -236,7 +236,7 @@ impl<'a> Reader<'a> {
         let (mut state, now_ms) = (self.source.state.lock(), self.source.host.now().mono_ms);
         let (name, rejected) = (&self.source.name, chunk.rejections.len() as u64);
         let has_moved = chunk.published + chunk.looped + rejected > 0;
-        state.lag = Some(lag);
+        state.lag = lag;
         state.published += std::mem::take(&mut chunk.published);
         state.looped += std::mem::take(&mut chunk.looped);
         state.rejected += rejected;

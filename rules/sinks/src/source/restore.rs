@@ -3,14 +3,15 @@
 
 use std::collections::HashMap;
 
+use krafka::__private::kafka_metadata;
 use krafka::admin::ListConsumerGroupOffsetsOptions;
 use krafka::error::ErrorCode;
-use outpost_actors::shard::LAST_RESTORE_KEY;
+use outpost_actors::shard::{DRILL, LAST_RESTORE_KEY};
 use outpost_sink_formats::Failure;
-use outpost_sink_formats::kafka::Gap;
 use outpost_store::Space;
 
 use super::reader::{Place, Reader};
+use super::survey::PARTITIONS_MAX;
 use crate::kafka::{code, outage};
 
 impl Reader<'_> {
@@ -20,17 +21,15 @@ impl Reader<'_> {
         let read =
             |key: &[u8]| self.source.store.get(Space::Meta, key).map_err(Failure::unavailable);
         let restore = read(LAST_RESTORE_KEY)?;
-        if restore == read(&key)? {
+        // The restore after a drill must not skip the records that the drill has read.
+        self.commits.is_drill = restore.as_ref().is_some_and(|row| row.starts_with(DRILL));
+        if self.commits.is_drill || restore == read(&key)? {
             return Ok(());
         }
         let mut gaps = Vec::new();
         for (Place { topic, partition }, to) in self.offsets_of_group().await? {
-            if let Some(position) = &mut self.rows[topic].position
-                && let Some(from) = position.offset(partition).filter(|from| *from < to)
-            {
-                position.move_to(partition, to);
-                gaps.push((topic, Gap::Restored { partition, from, to }));
-            }
+            let position = self.rows[topic].position.as_mut();
+            gaps.extend(position.and_then(|it| it.skip_to(partition, to)).map(|gap| (topic, gap)));
         }
         let rows = self.rows.clone();
         let written = self.source.host.change(move |shard, _| {
@@ -46,10 +45,13 @@ impl Reader<'_> {
 
     /// Empty for a user who may not use the group. The source has then committed nothing either.
     async fn offsets_of_group(&self) -> Result<Vec<(Place, i64)>, Failure> {
-        let positions = self.rows.iter().enumerate();
-        let positions = positions.filter_map(|(topic, row)| Some((topic, row.position.as_ref()?)));
-        let places = positions.flat_map(|(topic, position)| {
-            position.offsets().map(move |(partition, _)| Place { topic, partition })
+        let metadata = kafka_metadata(&self.cluster);
+        let names: Vec<&str> = self.settings.topics.iter().map(String::as_str).collect();
+        metadata.force_refresh(Some(&names)).await.map_err(|error| outage(&error))?;
+        // A topic may have more partitions than it had at the backup.
+        let places = names.iter().enumerate().flat_map(|(topic, name)| {
+            let count = metadata.partition_count(name).filter(|count| *count <= PARTITIONS_MAX);
+            (0..count.unwrap_or(0)).map(move |partition| Place { topic, partition })
         });
         let places: HashMap<_, _> =
             places.map(|place| (place.named(self.settings), place)).collect();

@@ -20,7 +20,7 @@ use crate::kafka::{BROKER_CONNECTIONS_MAX, MISSING, absence, refusal, words};
 
 /// Partitions of one topic that a source reads. A topic with more is a problem of the source. Higher: each turn of
 /// the source writes eight bytes more for each.
-const PARTITIONS_MAX: usize = 4_096;
+pub(super) const PARTITIONS_MAX: usize = 4_096;
 
 pub(super) const SURVEY_EVERY: Duration = Duration::from_secs(5);
 /// The time between two surveys after a fetch has failed.
@@ -215,7 +215,7 @@ impl Reader<'_> {
         for (index, partitions) in to_fit {
             self.fit(index, &partitions).await?;
         }
-        self.source.state.lock().lag = Some(self.lag());
+        self.source.state.lock().lag = self.lag();
         // A fault counts once for each survey.
         if self.cause().is_none() || self.source.state.lock().cause.is_none() {
             self.report();
@@ -243,12 +243,16 @@ impl Reader<'_> {
         written.await.map_err(Failure::unavailable)
     }
 
-    /// The offsets between the positions and the ends of the partitions.
-    pub(super) fn lag(&self) -> u64 {
+    /// The offsets between the positions and the ends of the partitions. `None`: no record waits in the partitions
+    /// whose end is known, and the end of another one is not.
+    pub(super) fn lag(&self) -> Option<u64> {
         let behind = self.partitions().filter_map(|(place, seen)| {
             u64::try_from(seen.end?.saturating_sub(self.offset(place)?)).ok()
         });
-        behind.fold(0, u64::saturating_add)
+        let is_known =
+            |(_, seen): (Place, &Seen)| seen.end.is_some() && seen.bounds_fault.is_none();
+        Some(behind.fold(0, u64::saturating_add))
+            .filter(|lag| *lag > 0 || self.partitions().all(is_known))
     }
 
     /// A source counts as reading only when each partition has an offset, so that `start = "latest"` is settled.
