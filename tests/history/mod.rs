@@ -71,7 +71,7 @@ async fn the_command_exports_tests_and_replays_what_an_earlier_run_has_recorded(
             let message = watcher.next().await;
             assert_eq!(message.topic, topic);
             let age = message.user.iter().find(|(name, _)| name == "outpost-age");
-            assert!(age.is_some_and(|(_, ms)| ms.parse().is_ok_and(|ms: u64| ms > 0)), "{age:?}");
+            assert!(age.is_some_and(|(_, ms)| ms == "unknown"), "{age:?}");
         }
     }
     assert_eq!(get(dev.http, "retained?filter=trial/%23").await["retained"], json!([]));

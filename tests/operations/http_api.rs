@@ -107,8 +107,7 @@ async fn options_in_the_wrong_place_leave_a_queue_alone() {
     let (status, answer) = post(http, "/api/v1/publish", r#"{"topic": "q"}"#).await;
     let message = answer["message"].as_str().unwrap_or_default();
     assert!(
-        status == 400
-            && message.ends_with("in the query: ?topic=&qos=&retain=&first_published_ms="),
+        status == 400 && message.ends_with("in the query: ?topic=&qos=&retain=&replay="),
         "{answer}"
     );
     assert_eq!(queued().await, 5);

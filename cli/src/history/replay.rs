@@ -25,7 +25,7 @@ impl History {
                     topic: format!("{prefix}{}", message.topic),
                     qos: 1,
                     retain: false,
-                    first_published_ms: Some(message.timestamp),
+                    replay: true,
                 };
                 let payload = match (&message.payload, &message.payload_hex) {
                     (Some(text), _) => text.clone().into_bytes(),

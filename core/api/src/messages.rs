@@ -41,9 +41,10 @@ queries! {
         pub qos: u8,
         #[serde(default)]
         pub retain: bool,
-        /// The time at which a replayed message was first published, in milliseconds since 1970. The message gets the
-        /// user property `outpost-age`, so that no hardware device carries out an old command.
-        pub first_published_ms: Option<u64>,
+        /// The message is the replay of an old one. It gets the user property `outpost-age: unknown`, so that no
+        /// hardware device takes it for a new command.
+        #[serde(default)]
+        pub replay: bool,
     }
 
     pub struct RetainedQuery {

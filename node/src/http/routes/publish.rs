@@ -13,7 +13,6 @@ use crate::http::error::{self, ApiError, Body, BodyMax, within};
 use crate::http::guard::TopicRules;
 use crate::http::server::Shared;
 use crate::http::typed::answer;
-use crate::system::clock;
 
 /// Answers 200 once the message is as durable as a PUBACK promises.
 pub(super) async fn publish(
@@ -24,11 +23,10 @@ pub(super) async fn publish(
     payload: Body,
 ) -> Result<HttpResponse, ApiError> {
     let payload = error::body(payload, **max)?;
-    let PublishQuery { topic, qos, retain, first_published_ms } = query.into_inner();
+    let PublishQuery { topic, qos, retain, replay } = query.into_inner();
     let mut message = Wanted { topic, qos, retain }.with(payload)?;
-    if let Some(first_ms) = first_published_ms {
-        let age_ms = clock::now().wall_ms.checked_sub(first_ms).unwrap_or(age::UNKNOWN);
-        age::set(message.properties.get_or_insert_default(), age_ms, "");
+    if replay {
+        age::set(message.properties.get_or_insert_default(), age::UNKNOWN, "");
     }
     send(&backend, &rules, message).await?;
     Ok(answer::<Publish>(&Published { published: true }))
