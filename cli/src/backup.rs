@@ -74,6 +74,12 @@ impl Backup {
             .write(&mut destination, &manifest, &config, &own_files)
             .map_err(|why| Failure::new(format!("no backup was written: {why}")))?;
         let summary = summary(&manifest, &contents);
+        for file in configuration::missing(&config) {
+            eprintln!(
+                "outpost: not in the backup, because it does not exist: {}",
+                output::one_line(&file)
+            );
+        }
         let left_out = configuration::left_out(&manifest, &config, &own_files)?;
         if !left_out.is_empty() {
             eprintln!(

@@ -16,7 +16,8 @@ use crate::config_paths::paths;
 use crate::local::SYSTEM_FOLDER;
 use crate::restore::{FORMER, is_of_volume};
 
-/// The files of a CA and of a leaf. They lie beside the configuration, or beside a file that the configuration names.
+/// The files of a CA and of a leaf. They lie beside the configuration, or beside one of the node's own certificates. The key
+/// beside a CA that the node only trusts is not the node's.
 const NEIGHBOURS: [&str; 6] =
     [CA_FILE, CA_KEY_FILE, "evicted", TOKENS_FILE, "names-issued", LEAF_FILE];
 
@@ -29,15 +30,23 @@ pub fn add(
 ) -> io::Result<()> {
     let folder = manifest.config_file.as_deref().and_then(Path::parent).map(without_dots);
     let data_dir = without_dots(&manifest.data_dir);
+    let (chosen, drop_ins) =
+        (chosen(manifest, config)?, folder.as_ref().map(|it| it.join("conf.d")));
+    let is_stray = |path: &Path| {
+        path.parent() == drop_ins.as_deref()
+            && path.extension().is_none_or(|ending| ending != "toml")
+            && !chosen.iter().any(|one| one.starts_with(path) && one.exists())
+    };
     let is_left_out = |path: &Path| {
         path.starts_with(&data_dir)
+            || is_stray(path)
             || is_of_volume(path)
             || path.to_string_lossy().ends_with(FORMER)
             || own_files.iter().any(|own| own == path)
             || ["/dev", "/sys", "/proc"].iter().any(|top| path.starts_with(top))
     };
     let (mut added, mut parents) = (None::<PathBuf>, BTreeSet::new());
-    for path in chosen(manifest, config)? {
+    for path in chosen.iter().cloned() {
         if added.as_ref().is_some_and(|added| path.starts_with(added)) || !path.exists() {
             continue;
         }
@@ -82,23 +91,35 @@ pub fn left_out(
     Ok(names)
 }
 
+/// The files that the configuration names and that do not exist.
+pub fn missing(config: &Config) -> Vec<String> {
+    let lacking = paths(config).into_iter().filter(|(key, path)| is_file(key) && !path.exists());
+    lacking.map(|(key, path)| format!("{} ({key})", path.display())).collect()
+}
+
 /// Absolute paths. A folder comes before its content.
 fn chosen(manifest: &Manifest, config: &Config) -> io::Result<BTreeSet<PathBuf>> {
-    // These keys name the machine's devices, or the data directory.
-    let is_file = |key: &str| {
-        !key.starts_with("node.") && !key.ends_with("sysfs_dir") && !key.ends_with("dev_dir")
-    };
-    let named = paths(config).into_iter().filter(|(key, _)| is_file(key)).map(|(_, path)| path);
+    let is_own = |key: &str| key.starts_with("cluster.") || key.rsplit('.').next() == Some("cert");
+    let named = paths(config).into_iter().filter(|(key, _)| is_file(key));
+    let named = named.map(|(key, path)| (is_own(&key), path));
     let mut chosen = BTreeSet::new();
-    for path in named.chain(manifest.config_file.clone()) {
+    for (has_neighbours, path) in named.chain(manifest.config_file.clone().map(|file| (true, file)))
+    {
         let path = without_dots(&std::path::absolute(path)?);
-        chosen.extend(NEIGHBOURS.map(|name| path.with_file_name(name)));
+        if has_neighbours {
+            chosen.extend(NEIGHBOURS.map(|name| path.with_file_name(name)));
+        }
         chosen.insert(path);
     }
     if let Some(file) = manifest.config_file.as_deref().map(without_dots) {
         chosen.insert(file.with_file_name("conf.d"));
     }
     Ok(chosen)
+}
+
+/// The other keys name the machine's devices, or the data directory.
+fn is_file(key: &str) -> bool {
+    !key.starts_with("node.") && !key.ends_with("sysfs_dir") && !key.ends_with("dev_dir")
 }
 
 /// Resolves `..` without following links, which a restore does not bring back.
