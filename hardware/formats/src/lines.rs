@@ -55,7 +55,7 @@ pub struct Lines {
     /// The frame's bytes so far, and those of them before its open line.
     sums: (Sums, Option<Sums>),
     /// A frame has ended with two digits on a line of their own, and they were not its checksum.
-    has_short_last_lines: bool,
+    ends_with_digits: bool,
 }
 
 /// The usual checksums of one byte.
@@ -149,9 +149,9 @@ impl Lines {
                     && is_hex_checksum(&self.line) =>
             {
                 let digits = String::from_utf8_lossy(&self.line);
-                self.has_short_last_lines |=
+                self.ends_with_digits |=
                     !u8::from_str_radix(&digits, 16).is_ok_and(|value| before.fit(value));
-                if !self.has_short_last_lines {
+                if !self.ends_with_digits {
                     self.line.clear();
                 }
             }
