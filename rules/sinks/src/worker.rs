@@ -27,6 +27,8 @@ struct Worker<'a> {
     settings: &'a Settings,
     delivery: Delivery,
     link: Link,
+    /// 1 if the server has skipped the last probe that it has accepted, which then is not delivered.
+    probe_skipped: u64,
     /// Read and not yet delivered.
     waiting: Vec<Record>,
     source: Source,
@@ -79,6 +81,7 @@ impl Sink {
             delivery: Delivery::new(settings.batch_messages_max, pause_ms)
                 .with_dry_probes(settings.target.kind() == Kind::Kafka),
             link: Link::default(),
+            probe_skipped: 0,
             waiting: Vec::new(),
             source: Source::Queue,
             new_entries: self.host.feed_signal(&self.feed()),
@@ -121,7 +124,7 @@ impl Worker<'_> {
     async fn deliver(&mut self) -> Result<(), Error> {
         let batch = self.delivery.batch(&self.waiting);
         let (sent, outcome) = match batch {
-            [] => (1, Ok(Left { all: 1, ..Left::default() })),
+            [] => (1, Ok(Left { all: 1, skipped: self.probe_skipped, ..Left::default() })),
             _ => (batch.len(), self.link.send(self.sink, self.settings, batch, false).await),
         };
         if self.source == Source::Queue && outcome.as_ref().is_ok_and(|left| left.all < sent as u64)
@@ -168,10 +171,10 @@ impl Worker<'_> {
     async fn probe(&mut self, after: u64) -> Result<Step, Error> {
         let found = self.sink.read_queue(after, 1).await?;
         let probe = match found.first() {
-            Some(record) => Some((
-                record.seq,
-                self.link.send(self.sink, self.settings, &found, true).await.map(drop),
-            )),
+            Some(record) => {
+                let outcome = self.link.send(self.sink, self.settings, &found, true).await;
+                Some((record.seq, outcome.map(|left| self.probe_skipped = left.skipped)))
+            }
             None => None,
         };
         Ok(self.delivery.handle_probe(probe, self.sink.host.random()))

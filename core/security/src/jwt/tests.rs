@@ -113,7 +113,7 @@ fn tokens_of_real_providers_give_their_user_and_roles() {
         Err(JwtError::UnverifiedEmail)
     );
     assert_eq!(check(by_email, json!({})), Err(JwtError::Subject));
-    for flag in [json!(0), json!("False"), json!(null)] {
+    for flag in [json!(0), json!("False"), json!("no")] {
         let claimed = json!({ "email": "admin", "email_verified": flag });
         assert_eq!(check(roles("email"), claimed), Err(JwtError::UnverifiedEmail));
     }
