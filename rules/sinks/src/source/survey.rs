@@ -87,7 +87,7 @@ impl Reader<'_> {
         });
     }
 
-    /// The library has the topics and their leaders anew.
+    /// The library has fetched the topics and their leaders again.
     pub(super) async fn handle_metadata(
         &mut self,
         outcome: Result<(), KrafkaError>,
