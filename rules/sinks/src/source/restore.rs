@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use krafka::__private::kafka_metadata;
 use krafka::admin::ListConsumerGroupOffsetsOptions;
-use krafka::error::ErrorCode;
+use krafka::error::{ErrorCode, KrafkaError};
 use outpost_actors::shard::{DRILL, LAST_RESTORE_KEY};
 use outpost_sink_formats::Failure;
 use outpost_store::Space;
@@ -61,14 +61,29 @@ impl Reader<'_> {
         let options = ListConsumerGroupOffsetsOptions::default()
             .partitions(places.keys().cloned().collect::<Vec<_>>());
         let answers = match self.admin.list_consumer_group_offsets(group, options).await {
-            Err(error) if code(&error) == Some(ErrorCode::GroupAuthorizationFailed) => {
-                HashMap::new()
-            }
+            Err(error) if is_denied_or_absent(&error) => HashMap::new(),
             answers => answers.map_err(|error| outage(&error))?,
         };
-        let found = answers
-            .into_iter()
-            .filter_map(|(named, found)| Some((*places.get(&named)?, found.ok()?.offset?)));
-        Ok(found.collect())
+        let mut offsets = Vec::new();
+        for (named, found) in answers {
+            match found {
+                Ok(found) => offsets.extend(places.get(&named).copied().zip(found.offset)),
+                // The source cannot have committed an offset there.
+                Err(error) if is_denied_or_absent(&error) => {}
+                Err(error) => return Err(outage(&error)),
+            }
+        }
+        Ok(offsets)
     }
+}
+
+fn is_denied_or_absent(error: &KrafkaError) -> bool {
+    matches!(
+        code(error),
+        Some(
+            ErrorCode::GroupAuthorizationFailed
+                | ErrorCode::TopicAuthorizationFailed
+                | ErrorCode::UnknownTopicOrPartition
+        )
+    )
 }
