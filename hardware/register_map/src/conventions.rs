@@ -240,13 +240,14 @@ fn texts_count_words(entries: &[&Entry], gaps: &[Option<u32>]) -> bool {
     })
 }
 
-/// An integer whose neighbour follows at the next address has 16 bits. For other words, the user is asked.
+/// A word such as `int` means 16 bits if its rows lie at consecutive addresses more often than two addresses apart. For other
+/// words, the user is asked.
 fn settle_types(
     entries: &[&Entry],
     gaps: &[Option<u32>],
     conventions: &mut Conventions,
 ) -> Vec<Question> {
-    let mut open: BTreeMap<String, (&Entry, Option<bool>, bool)> = BTreeMap::new();
+    let mut open: BTreeMap<String, (&Entry, Option<bool>, i32)> = BTreeMap::new();
     for (entry, gap) in entries.iter().zip(gaps) {
         let (word, kind) = (fold(entry.cell(Role::Type)), cells::kind(entry.cell(Role::Type)));
         let is_signed = match kind {
@@ -256,11 +257,12 @@ fn settle_types(
             _ => continue,
         };
         if row::format(entry, conventions).is_err() && !conventions.types.contains_key(&word) {
-            open.entry(word).or_insert((*entry, is_signed, false)).2 |= *gap == Some(1);
+            open.entry(word).or_insert((*entry, is_signed, 0)).2 +=
+                i32::from(*gap == Some(1)) - i32::from(*gap == Some(2));
         }
     }
     let mut questions = Vec::new();
-    for (word, (entry, is_signed, is_narrow)) in open {
+    for (word, (entry, is_signed, narrow_lead)) in open {
         let (line, cell) = (entry.row.line, entry.cell(Role::Type));
         let Some(is_signed) = is_signed else {
             let choices = [
@@ -279,7 +281,7 @@ fn settle_types(
             questions.push(Question { subject, ..Question::new("type", text, &choices) });
             continue;
         };
-        if is_narrow {
+        if narrow_lead > 0 {
             conventions.types.insert(word, if is_signed { Format::I16 } else { Format::U16 });
             continue;
         }

@@ -207,6 +207,11 @@ fn what_is_ambiguous_is_asked_and_the_answer_settles_it() {
         ("Address,Name,Type,Scale\n40001,a,u16,-2", "scale=exponent", "scale = 0.01"),
         ("Address;Name;Type;Multiplier\n40001;a;u16;1.000", "decimal=comma", "scale = 1000.0"),
         ("Address,Name,Type\n40001,a,INT", "type=int=i16", "type = \"i16\""),
+        (
+            "Address,Name,Type\n40001,a,INT\n40003,b,INT\n40004,c,INT",
+            "type=int=i16",
+            "type = \"i16\"",
+        ),
         ("Address,Name\n40001,a", "type=i16", "type = \"i16\""),
         ("Register,Address,Name,Type\n40001,40009,a,u16", "column=address=2", "address = 8,"),
         (
