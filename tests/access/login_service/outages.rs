@@ -82,6 +82,28 @@ async fn offline_entries_outlast_a_restart_until_the_service_denies() {
     node.stop().await;
 }
 
+#[e2e]
+async fn a_wrong_password_after_a_restart_deletes_no_offline_entry() {
+    let service = Service::go_auth().await;
+    let keys = LoginService { offline_s: 3_600, ..service.keys(Dialect::GoAuth) };
+    let node = start(keys.clone()).await;
+    for name in ["ann", "bob"] {
+        connect(&node, name).await;
+    }
+    until("the rows are stored", async || figures(&node).await["offline_unstored"] == 0).await;
+
+    let node = node.restart_with(|config| config.security.login_service = Some(keys)).await;
+    service.set(|_, _| json!({ "ok": false }));
+    for options in [Options::v5("ann").login("ann", "wrong"), login("bob")] {
+        assert!(Client::try_connect(node.mqtt(), options).await.is_err());
+    }
+    service.set_away(true);
+    connect(&node, "ann").await;
+    let revoked = Client::try_connect(node.mqtt(), login("bob")).await;
+    assert!(revoked.is_err(), "the service has refused bob's own password");
+    node.stop().await;
+}
+
 async fn has_problem(node: &TestNode) -> bool {
     http::get(node.http(), "/healthz")
         .await

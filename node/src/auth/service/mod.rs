@@ -213,6 +213,11 @@ impl Service {
         let secret = is_login.then(|| Secret::new(key, facts.password));
         match result {
             Ok(reply) => {
+                if reply.answer.decision != Decision::Allow
+                    && self.shared.has_other_password(place, secret.clone()).await
+                {
+                    return Ok(outcome(reply, false));
+                }
                 let answered_ms = clock::now().wall_ms.saturating_sub(reply.age_ms);
                 self.shared.offline.lock().handle_answer(
                     place,
@@ -324,6 +329,18 @@ impl Service {
 }
 
 impl Shared {
+    /// Whether an entry from before the start belongs to another password. A stranger's refused login must not delete that
+    /// entry. `false` also when the node is too busy for the slow check.
+    async fn has_other_password(&self, place: Key, secret: Option<Secret>) -> bool {
+        let found = self.offline.lock().find(&place, secret.as_ref(), clock::now().wall_ms);
+        let (Some(Found::IfMatching(_, hash)), Some(secret)) = (found, secret) else {
+            return false;
+        };
+        let turn = tokio::time::timeout(OFFLINE_CHECK_WAIT, self.offline_checks.acquire());
+        let Ok(Ok(_turn)) = turn.await else { return false };
+        blocking(move || !secret.matches(&hash)).await
+    }
+
     async fn offline_reply(&self, place: Key, secret: Option<Secret>) -> Option<Reply> {
         let find = || self.offline.lock().find(&place, secret.as_ref(), clock::now().wall_ms);
         let answer = if let Found::Answer(answer) = find()? {
