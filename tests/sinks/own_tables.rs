@@ -203,6 +203,22 @@ async fn a_row_moves_to_a_free_time_and_its_repeat_finds_it_there() {
 }
 
 #[e2e(flavor = "current_thread")]
+async fn a_later_row_stays_in_a_table_of_latest_values_with_milliseconds() {
+    let postgres = Postgres::new().await;
+    let table = "CREATE TABLE readings (device text PRIMARY KEY, ms bigint, temp real); \
+                 INSERT INTO readings VALUES ('early', 1, 0), ('late', 99999999999999, 0)";
+    postgres.query(table).await.expect("created");
+    let keys = postgres.keys(postgres.addr())
+        + "table = 'readings'\ncolumns = { device = 'topic(2)', ms = 'time_ms', temp = 'payload.temp' }\nlatest_by = ['device']";
+    let site = Site::start(&keys).await;
+    site.publish(&[("plant/early", br#"{"temp": 1}"#), ("plant/late", br#"{"temp": 1}"#)]).await;
+    let sink = site.reaches("idle").await;
+    let temps = postgres.query("SELECT temp FROM readings ORDER BY device").await.expect("rows");
+    assert_eq!((&*temps, &sink["skipped"]), ("1\n0\n", &1.into()));
+    postgres.stop().await;
+}
+
+#[e2e(flavor = "current_thread")]
 async fn a_table_keeps_the_first_value_and_counts_the_others_or_keeps_the_latest() {
     let postgres = Postgres::new().await;
     postgres

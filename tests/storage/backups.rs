@@ -143,6 +143,28 @@ async fn a_restore_leaves_a_read_only_configuration_and_names_the_difference() {
 }
 
 #[e2e]
+async fn a_backup_has_no_key_of_a_ca_that_the_node_only_trusts() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let top = folder.path();
+    succeeds(top, "init --dir . --name edge-1").await;
+    succeeds(top, "init --dir company --name other").await;
+    Dev::start(&top.join("data")).await.process.terminate().await;
+    fs::create_dir_all(top.join("conf.d")).expect("a folder");
+    let service = format!(
+        "[security.login_service]\nlogin_url = 'https://localhost/user'\ncafile = {:?}\n",
+        top.join("company/ca.pem").display().to_string()
+    );
+    fs::write(top.join("conf.d/service.toml"), service).expect("written");
+    succeeds(top, "backup copy").await;
+    for file in ["ca.key", "company/ca.pem", "company/ca.key"] {
+        fs::remove_file(top.join(file)).expect("it exists");
+    }
+    succeeds(top, "restore copy").await;
+    let restored = ["ca.key", "company/ca.pem", "company/ca.key"].map(|it| top.join(it).exists());
+    assert_eq!(restored, [true, true, false]);
+}
+
+#[e2e]
 async fn a_backup_removes_the_file_of_a_killed_one_and_names_a_missing_folder() {
     let folder = tempfile::tempdir().expect("a folder");
     let top = folder.path();

@@ -4,7 +4,7 @@ mod outages;
 mod protocols;
 
 use outpost_node::Hooks;
-use outpost_node::config::{Acl, Dialect, LoginService};
+use outpost_node::config::{Acl, Config, Dialect, Listener, LoginService, Transport, UserFrom};
 use serde_json::{Value, json};
 
 use crate::support::api::run;
@@ -13,6 +13,8 @@ use crate::support::issuer::{Signer, now_s};
 use crate::support::login_service::Service;
 use crate::support::node::TestNode;
 use crate::support::outpost::user;
+use crate::support::tls::{Pki, tls};
+use crate::support::wire::{self, Wire};
 
 #[e2e]
 async fn go_auth_is_asked_about_live_retained_and_queued_deliveries() {
@@ -125,6 +127,29 @@ async fn a_client_whose_user_name_changes_keeps_its_session_with_client_id_as_us
             "{id}"
         );
     }
+    node.stop().await;
+}
+
+#[e2e]
+async fn a_certificate_keeps_its_name_with_client_id_as_user() {
+    let (service, pki) = (Service::go_auth().await, Pki::new());
+    pki.issue_client("lamp-1");
+    let listener = Listener {
+        client_ca: Some(pki.path("ca.pem")),
+        user_from: UserFrom::Cn,
+        ..pki.listener("in", Transport::Tls)
+    };
+    let keys = LoginService { client_id_as_user: true, ..service.keys(Dialect::GoAuth) };
+    let change = |config: &mut Config| {
+        config.listener.push(listener);
+        config.security.login_service = Some(keys);
+    };
+    let node = TestNode::start_with(change, Hooks::default()).await;
+    let stream = tls(node.listener("in"), pki.client(Some("lamp-1"))).await.expect("a handshake");
+    let mut lamp = Wire::over(stream);
+    assert_eq!(lamp.enter(&wire::connect(5, "root")).await, Some(0));
+    let (_, client) = crate::support::http::get(node.http(), "/api/v1/client?id=root").await;
+    assert_eq!(client["user"], "lamp-1");
     node.stop().await;
 }
 
