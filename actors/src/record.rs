@@ -101,6 +101,9 @@ pub struct SessionClaimRecord {
     /// The heir of a leaving node has claimed the session, and the client has not connected since.
     #[n(6)]
     pub handed_over: Option<bool>,
+    /// The time of the CONNECT, by the clock that the owner stamps messages with.
+    #[n(7)]
+    pub connected_ms: Option<u64>,
 }
 
 /// Progress of a session's migration; see [`outpost_membership::Migration`].

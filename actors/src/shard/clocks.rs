@@ -9,6 +9,7 @@ mod leaps;
 use std::sync::Arc;
 
 use outpost_bridge::age;
+use outpost_membership::takeover::ClockLead;
 use outpost_model::age_clock::{AgeClock, AgeCorrection, ClockSet, SavedAges};
 use outpost_model::{Hlc, HlcClock, Message, NodeId, Now};
 use outpost_store::{ReadError, Space};
@@ -274,7 +275,7 @@ impl Shard {
             let delay_ms =
                 if ahead_ms < 0 { self.now.mono_ms.saturating_sub(peer.linked_ms) } else { 0 };
             let is_equal = ahead_ms.unsigned_abs() <= EQUAL_MS + delay_ms;
-            peer.set_ages_ahead_ms(if is_equal { 0 } else { ahead_ms });
+            peer.set_lead(ClockLead { ahead_ms, measured_ms: self.now.wall_ms }, is_equal);
         }
     }
 

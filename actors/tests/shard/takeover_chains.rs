@@ -1,11 +1,13 @@
 //! Clients that move on before their sessions arrived: nodes with a part of the session answer, and no client waits for others.
 
+use outpost_mqtt::packet::Connect;
+
 use crate::rng::Rng;
 use crate::share_groups_cluster::sync_one;
 use crate::takeover::{
     cluster_with_client, cluster_with_client_away, has_session, numbers, rest, resume, send,
 };
-use crate::world::{World, v5};
+use crate::world::{World, v5, will};
 
 /// Runs until only timers are left.
 fn sync_all(world: &mut World) {
@@ -106,4 +108,36 @@ fn no_connect_between_linked_nodes_waits_for_the_timeout() {
         world.drain(client);
         assert!(is_quiet(&world, 3), "seed {seed}: something still moves");
     }
+}
+
+#[test]
+fn a_claim_that_arrives_after_its_client_has_come_back_takes_nothing() {
+    let (mut world, sender) = cluster_with_client_away(2, "t", 2);
+    world.subscribe(sender, "gone", 1);
+    world.unlink(0, 1);
+    let (attempt, is_present) = resume(&mut world, 1, "c");
+    assert!(!is_present);
+    world.cut(attempt);
+    world.pass(1_000);
+    let client = world.connect_to(0, Connect { will: Some(will("gone", 0)), ..v5("c") });
+    world.link(0, 1);
+    rest(&mut world);
+    send(&mut world, sender, "t", (1, 3), 2);
+    assert_eq!(world.drain(client), numbers(1, 3));
+    assert!(world.is_open(client) && world.peek(sender).is_empty());
+    assert!(is_quiet(&world, 2) && !has_session(&world, 1, "c"));
+}
+
+#[test]
+fn the_latest_of_three_connects_during_a_cut_keeps_the_session() {
+    let (mut world, _) = cluster_with_client_away(2, "t", 2);
+    world.unlink(0, 1);
+    let [_, middle, last] = [1, 0, 1].map(|node| {
+        world.pass(1_000);
+        resume(&mut world, node, "c").0
+    });
+    world.link(0, 1);
+    rest(&mut world);
+    assert!(world.is_open(last) && !world.is_open(middle));
+    assert!(is_quiet(&world, 2) && !has_session(&world, 0, "c"));
 }

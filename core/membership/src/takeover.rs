@@ -31,6 +31,28 @@ pub struct SessionClaim {
     /// Sequence numbers of earlier deliveries are below this. Other nodes continue above, because packet ids follow
     /// from sequence numbers.
     pub seq_below: u64,
+    /// The time of the CONNECT by the owner's [`AgeClock`](outpost_model::age_clock::AgeClock). `None`: no client has
+    /// connected for this claim, or the owner runs an earlier release.
+    pub connected_ms: Option<u64>,
+}
+
+/// The difference between the clock of a peer and this node's, as measured at the beginning of their last link.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ClockLead {
+    /// Too low by the time that the peer's frame has travelled.
+    pub ahead_ms: i64,
+    /// This node's time of the measurement.
+    pub measured_ms: u64,
+}
+
+impl ClockLead {
+    /// Whether a time of the peer is certainly before a time of this node. Two nodes never both say so of two CONNECTs.
+    pub fn is_before(self, theirs_ms: u64, ours_ms: u64) -> bool {
+        // Two crystals drift apart by less than a millisecond in five seconds.
+        let drift_ms = ours_ms.abs_diff(self.measured_ms) / 5_000;
+        let latest_ms = theirs_ms.saturating_add_signed(self.ahead_ms.saturating_neg());
+        latest_ms.saturating_add(drift_ms) < ours_ms
+    }
 }
 
 /// Whether `to` may take over a session of `user`: the same user, or any user for an anonymous session.
@@ -134,6 +156,16 @@ mod tests {
     const ME: NodeId = NodeId(1);
     const OTHER: NodeId = NodeId(2);
     const THIRD: NodeId = NodeId(3);
+
+    #[test]
+    fn a_time_of_a_peer_is_earlier_only_beyond_the_lead_and_the_drift() {
+        let lead = ClockLead { ahead_ms: 8_000, measured_ms: 10_000 };
+        assert!(lead.is_before(18_999, 11_000) && !lead.is_before(19_000, 11_000));
+        let day_ms = 86_400_000;
+        assert!(!lead.is_before(day_ms + 8_000, day_ms + 17_000));
+        assert!(lead.is_before(day_ms + 8_000, day_ms + 18_000));
+        assert!(!ClockLead { ahead_ms: i64::MIN, ..lead }.is_before(u64::MAX, u64::MAX));
+    }
 
     fn of(user: Option<&str>, discards: bool) -> SessionClaim {
         SessionClaim { user: user.map(Into::into), discards, ..SessionClaim::default() }

@@ -4,8 +4,9 @@ use std::collections::VecDeque;
 
 use outpost_flow::{AdaptiveWindow, Quota};
 use outpost_membership::interest::PeerInterest;
-use outpost_membership::{Overtaking, PeerFrame, PreviousStore, TopicId};
 #[cfg(debug_assertions)]
+use outpost_membership::takeover::ClockLead;
+use outpost_membership::{Overtaking, PeerFrame, PreviousStore, TopicId};
 use outpost_model::NodeId;
 
 use crate::record::PeerRecord;
@@ -35,6 +36,8 @@ pub(crate) struct Peer {
     /// How far the clock of the peer's messages is ahead of this node's. `None`: an earlier release, which stamps them with its
     /// wall clock.
     pub(super) ages_ahead_ms: Option<i64>,
+    /// The same as measured, also where the clocks count as equal. It outlasts the link.
+    lead: Option<ClockLead>,
     /// Number of the link. Frames held for an earlier link are not sent on this one.
     pub(super) link: u64,
     /// Monotonic time at which the link came up.
@@ -198,8 +201,13 @@ impl Peer {
         self.ages_ahead_ms
     }
 
-    pub(crate) fn set_ages_ahead_ms(&mut self, ahead_ms: i64) {
-        self.ages_ahead_ms = Some(ahead_ms);
+    pub(crate) fn lead(&self) -> Option<ClockLead> {
+        self.lead
+    }
+
+    pub(crate) fn set_lead(&mut self, lead: ClockLead, counts_as_equal: bool) {
+        self.ages_ahead_ms = Some(if counts_as_equal { 0 } else { lead.ahead_ms });
+        self.lead = Some(lead);
     }
 
     /// Events received, duplicates among them, and events sent.

@@ -38,7 +38,7 @@ fn migration_key(owner: NodeId, client_id: &str) -> String {
 }
 
 fn encode(claim: &SessionClaim) -> Bytes {
-    let SessionClaim { user, discards, from, replaces, seq_below } = claim.clone();
+    let SessionClaim { user, discards, from, replaces, seq_below, connected_ms } = claim.clone();
     let (moved, from) = (!from.is_empty(), Some(numbers(&from)));
     let (replaces, seq_below) = (Some(replaces), Some(seq_below));
     record::encode(&SessionClaimRecord {
@@ -49,6 +49,7 @@ fn encode(claim: &SessionClaim) -> Bytes {
         replaces,
         seq_below,
         handed_over: None,
+        connected_ms,
     })
 }
 
@@ -74,10 +75,14 @@ impl Shard {
         let entry = self.cluster_state.entry(&session_key(client_id))?;
         let record: SessionClaimRecord =
             record::decode("session claim", entry.value.as_ref()?).ok()?;
-        let SessionClaimRecord { user, discards, from, replaces, seq_below, .. } = record;
+        let SessionClaimRecord { user, discards, from, replaces, seq_below, connected_ms, .. } =
+            record;
         let from = nodes(from.unwrap_or_default());
         let (replaces, seq_below) = (replaces.unwrap_or(false), seq_below.unwrap_or(0));
-        Some((entry.stamp.node, SessionClaim { user, discards, from, replaces, seq_below }))
+        Some((
+            entry.stamp.node,
+            SessionClaim { user, discards, from, replaces, seq_below, connected_ms },
+        ))
     }
 
     /// The first kept sessions of another node whose client ids begin with `prefix`, with their users.
@@ -200,7 +205,8 @@ impl Shard {
             let migration = self.migration(owner, client_id);
             migration.map_or(0, |migration| migration.seq_below).max(claim.seq_below)
         });
-        let claim = SessionClaim { user, discards: clean, from, replaces, seq_below };
+        let connected_ms = Some(self.now.wall_ms);
+        let claim = SessionClaim { user, discards: clean, from, replaces, seq_below, connected_ms };
         self.remove_arrival(client_id); // left over from an earlier stay if the disk was lost meanwhile
         self.takeover.recheck();
         if !self.write_session_claim(client_id, &claim) {
@@ -250,6 +256,9 @@ impl Shard {
             if claim.from.contains(&me) {
                 self.answer_absent(client_id, owner, BTreeSet::new());
             }
+            return;
+        }
+        if self.overrule_late_claim(client_id, owner, &claim) {
             return;
         }
         let waited_for = self.cancel_connect(client_id);

@@ -9,6 +9,7 @@ pub(crate) mod directory;
 pub(crate) mod first_part;
 pub(crate) mod given;
 mod handover;
+mod late_claim;
 pub(crate) mod migrate_in;
 pub(crate) mod migrate_out;
 pub(crate) mod migrations;

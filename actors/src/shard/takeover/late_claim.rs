@@ -1,0 +1,56 @@
+//! Claims that arrive after their client has come back to the earlier owner.
+//!
+//! ```text
+//!  A: owner ─────────────── cut ─── CONNECT 2: resumes, and writes no claim ─── link ─── claims again
+//!  B:         CONNECT 1: claims ─── the client gives up ─────────────────────── link
+//! ```
+//! B's claim is the latest one in the directory, so A would close the connection and send the session to a node that has no
+//! client. The stamps cannot show the order, because the clocks of A and B may differ. So a claim has the time of its CONNECT,
+//! and A compares that time through the lead of B's clock.
+
+use outpost_membership::{SessionClaim, takeover};
+use outpost_model::NodeId;
+
+use crate::shard::Shard;
+
+impl Shard {
+    /// Claims a session again whose client has connected here after the CONNECT of `claim`. False: the claim holds.
+    pub(super) fn overrule_late_claim(
+        &mut self,
+        client_id: &str,
+        owner: NodeId,
+        claim: &SessionClaim,
+    ) -> bool {
+        let Some(session) = self.session_of(client_id) else { return false };
+        let slot = &self.sessions[session];
+        let is_same_session =
+            slot.durable && !claim.discards && claim.user.as_deref() == slot.user.as_deref();
+        let Some(connection) = slot.conn.and_then(|conn| self.connection(conn)) else {
+            return false;
+        };
+        let open_ms = self.now.mono_ms.saturating_sub(connection.traffic().moments_ms().0);
+        let ours_ms = self.now.wall_ms.saturating_sub(open_ms);
+        let theirs = self.peers.get(owner).and_then(|peer| peer.lead().zip(claim.connected_ms));
+        if !is_same_session || !theirs.is_some_and(|(lead, ms)| lead.is_before(ms, ours_ms)) {
+            return false;
+        }
+        let me = self.config.node;
+        let migration = self.migration(owner, client_id);
+        let mut from = takeover::sources(me, (owner, claim), migration.as_ref());
+        // These nodes still forward messages for an earlier move.
+        from.extend(self.migration(me, client_id).into_iter().flat_map(|it| it.received_from));
+        let seq_below = migration.map_or(0, |it| it.seq_below).max(claim.seq_below);
+        let again = SessionClaim {
+            from,
+            seq_below: seq_below.max(slot.next_seq),
+            connected_ms: Some(ours_ms),
+            ..claim.clone()
+        };
+        self.remove_arrival(client_id);
+        let is_claimed = self.write_session_claim(client_id, &again);
+        if is_claimed {
+            self.expect_more(session);
+        }
+        is_claimed
+    }
+}
