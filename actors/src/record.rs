@@ -381,6 +381,12 @@ pub struct UnsettledRecord {
     /// When it was accepted, milliseconds since 1970.
     #[n(2)]
     pub event_ms: Option<u64>,
+    /// The numbers of the few sessions with another last message. `value` is then the id of no message.
+    #[n(3)]
+    pub others: Option<Vec<u64>>,
+    /// The last message of all sessions but these.
+    #[n(4)]
+    pub common: Option<(u64, u64)>,
 }
 
 /// A message for a peer (`Space::Outbox`, key: peer id, number of the message). Earlier releases wrote only the message

@@ -162,6 +162,26 @@ fn the_winner_follows_an_older_message_also_over_restarts() {
 }
 
 #[test]
+fn after_a_restart_the_winner_follows_only_for_the_session_that_got_an_older_message() {
+    let (mut world, sender) = pair();
+    let before = watch(&mut world, 0, v5("moved"), 1);
+    world.cut(before);
+    world.cut_link();
+    put(&mut world, sender, "t", "old");
+    world.pass(3_000);
+    let other = world.connect_to(1, fleeting("other"));
+    // With QoS 0 it does not reach the queue at the first node.
+    world.publish(other, retained("t", "new", 0, 0));
+    let [moved, stayed] = ["moved", "stayed"].map(|name| watch(&mut world, 1, v5(name), 1));
+    world.join();
+    assert_eq!([moved, stayed].map(|client| world.drain(client).join(" ")), ["old", ""]);
+    restart(&mut world, 1, &[0]);
+    let [moved, stayed] = ["moved", "stayed"].map(|name| resume(&mut world, 1, name).0);
+    assert_eq!(later(&mut world, moved), ["new"]);
+    assert_eq!(later(&mut world, stayed), NOTHING);
+}
+
+#[test]
 fn after_cuts_and_writes_everywhere_each_subscriber_ends_with_the_retained_message() {
     for seed in 1..=40 {
         let mut rng = Rng(seed);
