@@ -243,3 +243,20 @@ fn all_nodes_agree_on_the_last_write_after_random_cuts_crashes_and_delays() {
         assert_eq!(tombstones(&world), [0; 4], "seed {seed}");
     }
 }
+
+#[test]
+fn a_leaf_replaces_an_earlier_message_of_its_hub_whose_stamps_are_ahead() {
+    let mut world = fleet(|_| {});
+    world.unlink(HUB, A);
+    let right_ms = world.now().wall_ms;
+    world.set_clock(right_ms + 30_000);
+    send(&mut world, HUB, retained("other", "raises the stamps", 1, 1));
+    world.set_clock(right_ms);
+    retain(&mut world, HUB, "a/t", "earlier");
+    retain(&mut world, A, "a/t", "later");
+    world.link(HUB, A);
+    world.pass(2_000);
+    for node in [HUB, MEMBER, A] {
+        assert_eq!(kept(&mut world, node, "a/t"), ["a/t=later"], "node {node}");
+    }
+}

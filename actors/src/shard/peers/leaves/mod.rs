@@ -169,9 +169,11 @@ impl Peers {
         self.leaves.hub.is_none() && self.has_leaf_link(id)
     }
 
-    /// The events of a leaf or the hub are stored up to this number.
-    pub(crate) fn events_seen_of(&self, id: NodeId) -> u64 {
-        self.all.outer.get(&id).map_or(0, |peer| peer.record.events_seen)
+    /// The last stored event of a leaf or the hub, which may have overtaken a backlog.
+    pub(crate) fn last_event_of(&self, id: NodeId) -> u64 {
+        let Some(peer) = self.all.outer.get(&id) else { return 0 };
+        let ahead = peer.ahead.cursors().iter().map(|(_, seq)| seq);
+        ahead.fold(peer.record.events_seen, u64::max)
     }
 
     pub(crate) fn leaf_count(&self) -> usize {

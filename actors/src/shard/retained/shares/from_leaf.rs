@@ -41,7 +41,7 @@ pub(super) struct LeafState {
     began: Hlc,
     /// The highest message number in the entries of this link. An earlier QoS 0 event comes too late to be retained.
     entries_upto: u64,
-    /// The leaf's events up to this number came on earlier links.
+    /// No later event of the leaf came on an earlier link.
     earlier_events: u64,
 }
 
@@ -75,7 +75,10 @@ impl Shard {
             !numbered && feed.is_some_and(|it| origin.seq <= it.at_hub.entries_upto);
         // An event has no stamp. It counts as the last write of its millisecond.
         let time = Hlc(Hlc::from_ms(accepted_ms + 1).0 - 1);
-        if !is_behind_entry && self.is_later_write(&topic, origin, time) {
+        // A stamp is as far ahead as the fastest clock of the cluster. A message of this node's clients has a better time.
+        let own = self.retained.get(&topic).filter(|own| own.origin().node == self.config.node);
+        let is_after_own = own.is_some_and(|own| own.accepted_wall_ms < accepted_ms);
+        if !is_behind_entry && (is_after_own || self.is_later_write(&topic, origin, time)) {
             self.retained.unsettled.take(&topic); // subscribers get the new entry now
             self.write_for_leaf(&topic, kept, time);
             self.retained.shares.retained_events.insert(topic, origin);
@@ -170,7 +173,7 @@ impl Shard {
             is_listing,
             awaits_list_confirmation: is_listing,
             began: self.clocks.last_stamp(),
-            earlier_events: self.peers.events_seen_of(leaf),
+            earlier_events: self.peers.last_event_of(leaf),
             ..LeafState::default()
         };
         if is_listing {
