@@ -5,6 +5,8 @@ pub mod deflate;
 pub mod frame;
 pub mod interest;
 pub mod leaf;
+pub mod link_phase;
+pub mod move_phase;
 pub mod overtaking;
 pub mod presence;
 pub mod receipts;

@@ -115,7 +115,8 @@ impl Shard {
     /// Sends a neighbour about one frame's worth of the filters that it lacks, and more once it has confirmed those.
     pub(super) fn pass_filters_on(&mut self, id: NodeId) {
         let is_ready = self.peers.get(id).is_some_and(|peer| {
-            peer.hello_sent && peer.exchange.confirmation.has_confirmed(peer.exchange.passed_number)
+            peer.phase.has_sent_hello()
+                && peer.exchange.confirmation.has_confirmed(peer.exchange.passed_number)
         });
         let mut bytes = 0;
         while is_ready
@@ -164,7 +165,7 @@ impl Shard {
 
     /// Whether a peer has a link, not a circuit.
     fn is_neighbour(&self, id: NodeId) -> bool {
-        self.peers.get(id).is_some_and(|peer| peer.up && !peer.exchange.is_relayed)
+        self.peers.get(id).is_some_and(|peer| peer.is_up() && !peer.exchange.is_relayed)
     }
 
     fn versions(&self) -> BTreeMap<NodeId, u64> {
@@ -176,7 +177,7 @@ impl Shard {
     /// as a peer it would make this store look like a copy.
     fn takes_filters_of(&self, node: NodeId) -> bool {
         if let Some(peer) = self.peers.get(node) {
-            return !peer.up;
+            return !peer.is_up();
         }
         let is_earlier_name =
             |frame: &PeerFrame| matches!(frame, PeerFrame::PreviousStore(one) if one.node == node);

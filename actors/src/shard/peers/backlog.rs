@@ -52,7 +52,7 @@ impl Shard {
 
     /// Whether a peer is reached without a relay.
     pub(crate) fn has_direct_link(&self, id: NodeId) -> bool {
-        self.peers.get(id).is_some_and(|peer| peer.up && peer.relayed_until_ms == 0)
+        self.peers.get(id).is_some_and(|peer| peer.is_up() && peer.relayed_until_ms == 0)
     }
 
     fn accepted_wall_ms(&self, owed: &Owed) -> Option<u64> {

@@ -425,7 +425,7 @@ impl Shard {
     /// Whether the linked peers have stored all messages and changes that this node has for them.
     pub(crate) fn have_peers_all(&self) -> bool {
         let hub = self.peers.hub().and_then(|id| self.peers.all.get(&id));
-        if hub.is_some_and(|hub| hub.up && hub.owed() > 0) {
+        if hub.is_some_and(|hub| hub.is_up() && hub.owed() > 0) {
             return false;
         }
         let mut linked = self.peers.iter().filter(|(_, peer)| peer.takes_retained());

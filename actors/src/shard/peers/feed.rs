@@ -119,7 +119,7 @@ impl Feed {
 
 impl Peer {
     pub(crate) fn is_hello_sent(&self) -> bool {
-        self.hello_sent
+        self.phase.has_sent_hello()
     }
 }
 

@@ -13,6 +13,7 @@ use outpost_model::peer_clocks::SKEW_LIMIT_MS;
 use outpost_model::{LwwStamp, NodeId, Now};
 
 use crate::shard::peers::links::{Forgotten, GONE_PEERS_MAX};
+use crate::shard::peers::peer::Peer;
 use crate::shard::{DrainPhase, Event, LogLevel, Shard};
 
 /// Prefix of the key of an order; the node id follows. The value is empty.
@@ -60,7 +61,7 @@ impl Shard {
     /// [`Shard::forgotten_by`] shows whether the directory had room for the order.
     pub fn forget_everywhere(&mut self, id: NodeId, now: Now) -> Forgotten {
         self.set_now(now);
-        if id == self.config.node || self.peers.get(id).is_some_and(|peer| peer.up) {
+        if id == self.config.node || self.peers.get(id).is_some_and(Peer::is_up) {
             return Forgotten::Linked;
         }
         self.publish_wills_of(id, now);
@@ -161,12 +162,12 @@ impl Shard {
             !leaves && peer.state.seen_own().ms() > order.stamp.hlc.ms() + SKEW_LIMIT_MS;
         let due_ms = orders.settled_ms.min(order.latest_ms);
         // A relay may offer a circuit to a dead node for a moment, so only a hello counts.
-        let has_returned = peer.link > order.links && peer.hello_received;
+        let has_returned = peer.link > order.links && peer.phase.has_received_hello();
         if has_returned || has_answered || has_written_since {
             let text = format!("node {} is alive, and is not forgotten", self.peers.name(id));
             self.log(LogLevel::Info, text);
             self.withdraw_forget_order(id);
-        } else if peer.up {
+        } else if peer.is_up() {
             if !leaves && order.barrier.is_none() {
                 let barrier = Some(self.send_barrier(id));
                 self.departures.orders.all.insert(id, Order { barrier, ..order });

@@ -442,7 +442,7 @@ impl Shard {
     /// has seen.
     pub(crate) fn renew_store(&mut self, by: Option<(NodeId, u64)>) {
         let linked: Vec<NodeId> =
-            self.peers.every().filter(|(_, peer)| peer.up).map(|(id, _)| id).collect();
+            self.peers.every().filter(|(_, peer)| peer.is_up()).map(|(id, _)| id).collect();
         linked.iter().for_each(|id| self.peer_down(*id, self.wall_now()));
         let store_id = next_id(self.peers.identity.store_id, self.config.life);
         self.events.push_back(Event::Renewed(store_id));

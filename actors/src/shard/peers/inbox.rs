@@ -85,8 +85,8 @@ impl Shard {
             check_event(id, &event.message, event.target.as_deref())?;
         }
         // An event may overtake the peer's clock, which comes with the hello on another lane.
-        let is_early =
-            event.seq > 0 && self.peers.all.get(&id).is_some_and(|it| !it.hello_received);
+        let is_early = event.seq > 0
+            && self.peers.all.get(&id).is_some_and(|it| !it.phase.has_received_hello());
         if !is_early {
             self.take_age(id, &mut event.message);
         }
@@ -179,7 +179,8 @@ impl Shard {
     /// Routes an event, unless it is a duplicate. False when the event has to wait.
     fn try_event(&mut self, id: NodeId, event: &Arrived) -> bool {
         // Only the hello names the store that the event's number belongs to.
-        let Some(peer) = self.peers.all.get(&id).filter(|peer| peer.hello_received) else {
+        let Some(peer) = self.peers.all.get(&id).filter(|peer| peer.phase.has_received_hello())
+        else {
             return false;
         };
         let topic = &event.message.topic;

@@ -36,7 +36,7 @@ impl Peers {
 
     pub(crate) fn interest_stats(&self) -> InterestStats {
         let of_own = |figure: fn(&LocalInterest) -> usize| self.interest.as_ref().map_or(0, figure);
-        let linked = self.all.values().filter(|peer| peer.up);
+        let linked = self.all.values().filter(|peer| peer.is_up());
         InterestStats {
             filters: of_own(LocalInterest::len),
             filters_wide: of_own(LocalInterest::wide),
@@ -52,7 +52,10 @@ impl Peers {
 impl Shard {
     /// Whether every peer is linked and has sent all its interest.
     pub(crate) fn has_all_interest(&self) -> bool {
-        self.peers.all.values().all(|peer| peer.up && peer.hello_received && peer.interest_received)
+        self.peers
+            .all
+            .values()
+            .all(|peer| peer.phase.has_received_hello() && peer.interest_received)
     }
 
     /// Changes the count of this node's subscribers, and sends peers the result.

@@ -141,7 +141,7 @@ impl Shard {
     pub(super) fn send_check(&mut self, id: NodeId) {
         let number = self.peers.interest.as_ref().map_or(0, LocalInterest::number);
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
-        if peer.up && peer.hello_sent && peer.exchange.confirmation.may_answer() {
+        if peer.phase.has_sent_hello() && peer.exchange.confirmation.may_answer() {
             peer.exchange.confirmation.handle_asked(number);
             let (sent_ms, version) = (self.now.mono_ms, self.peers.own.version);
             let check = InterestSync::Check { number, sent_ms, version };
@@ -182,7 +182,7 @@ impl Shard {
     pub(super) fn answer_check(&mut self, id: NodeId, stored: InterestSync) {
         let Some(peer) = self.peers.all.get(&id) else { return };
         let frame = PeerFrame::InterestSync(stored);
-        if peer.hello_sent && self.journal.is_synced(peer.interest_mark) {
+        if peer.phase.has_sent_hello() && self.journal.is_synced(peer.interest_mark) {
             self.send_to_peer(id, frame);
         } else {
             self.journal.hold(AfterSync::Peer(id, frame));

@@ -1,6 +1,7 @@
 //! Links to peers: how a link begins and ends, and the frames that come over it.
 
 use outpost_flow::AdaptiveWindow;
+use outpost_membership::link_phase::LinkEvent;
 use outpost_membership::{Hello, Interest, Lane, PeerFrame};
 use outpost_model::{Hlc, LwwPeer, NodeId, Now};
 use outpost_mqtt::packet_id_range::PacketIdRange;
@@ -82,20 +83,15 @@ impl Shard {
         let link = self.peers.links;
         let is_new = !self.peers.contains(id);
         let peer = self.peers.all.entry(id).or_default();
-        (peer.up, peer.hello_received, peer.hello_sent) = (true, false, false);
-        (peer.interest_received, peer.has_clock_skew, peer.ages_ahead_ms) = (false, false, None);
-        (peer.link, peer.linked_ms) = (link, now.mono_ms);
+        peer.begin_link(link, now.mono_ms, relayed);
         peer.relayed_until_ms = if relayed { u64::MAX } else { 0 };
-        peer.retained.begin_link(relayed);
         peer.state.begin_link(relayed);
         peer.supports_state = false;
         self.presence.set_complete(id, false);
         self.cluster_state.begin_link(id);
         peer.barriers.begin(self.peers.forgotten_barrier);
         (peer.sent, peer.window) = (0, AdaptiveWindow::default());
-        (peer.reported_cursors, peer.has_transient_in_flight) = (None, false);
         peer.early.clear();
-        peer.earlier.clear();
         peer.our_former.clear();
         peer.inbox = Inbox::default();
         let hello = Hello {
@@ -126,10 +122,10 @@ impl Shard {
     }
 
     pub(crate) fn send_hello(&mut self, id: NodeId, link: u64, hello: Hello, state_seen: u64) {
-        let Some(peer) = self.peers.all.get_mut(&id).filter(|p| p.up && p.link == link) else {
+        let Some(peer) = self.peers.all.get_mut(&id).filter(|p| p.is_up() && p.link == link) else {
             return;
         };
-        peer.hello_sent = true;
+        peer.phase.handle(LinkEvent::HelloSent);
         let cursors = peer.ahead.cursors().iter().collect();
         self.send_to_peer(id, PeerFrame::TopicCursors(cursors));
         self.send_to_peer(id, self.clock_frame());
@@ -147,7 +143,7 @@ impl Shard {
 
     /// Sends a frame to a peer. Before this link's hello nothing is sent, because the hello brings the peer up to date.
     pub(crate) fn send_to_peer(&mut self, id: NodeId, frame: PeerFrame) {
-        if self.peers.all.get(&id).is_some_and(|p| p.up && p.hello_sent) {
+        if self.peers.all.get(&id).is_some_and(|p| p.phase.has_sent_hello()) {
             self.events.push_back(Event::Peer(id, frame));
         }
     }
@@ -158,7 +154,7 @@ impl Shard {
         self.set_now(now);
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
         let last_ms = peer.moving_until_ms.min(self.now.mono_ms + REROUTE_MS_MAX);
-        peer.moving_until_ms = if may_change && peer.up { u64::MAX } else { last_ms };
+        peer.moving_until_ms = if may_change && peer.is_up() { u64::MAX } else { last_ms };
     }
 
     pub fn peer_down(&mut self, id: NodeId, now: Now) {
@@ -169,7 +165,7 @@ impl Shard {
         self.drop_unsent_frames(id);
         self.acknowledge_events();
         if let Some(peer) = self.peers.all.get_mut(&id) {
-            (peer.up, peer.hello_received) = (false, false);
+            peer.phase.handle(LinkEvent::Closed);
             peer.relayed_until_ms = peer.relayed_until_ms.min(self.now.mono_ms + REROUTE_MS_MAX);
             peer.inbox = Inbox::default();
             self.router.receivers_changed();
@@ -202,7 +198,7 @@ impl Shard {
     pub fn forget_peer(&mut self, id: NodeId, now: Now) -> Forgotten {
         self.set_now(now);
         let Some(peer) = self.peers.get(id) else { return Forgotten::Unknown };
-        if peer.up {
+        if peer.is_up() {
             return Forgotten::Linked;
         }
         let wanted = peer.interest.all().into_iter().filter(|interest| interest.durable);
@@ -257,7 +253,7 @@ impl Shard {
     /// The peer's mistake. Close the link.
     pub fn peer_frame(&mut self, id: NodeId, frame: PeerFrame, now: Now) -> Result<(), String> {
         self.set_now(now);
-        let Some(peer) = self.peers.all.get_mut(&id).filter(|p| p.up) else { return Ok(()) };
+        let Some(peer) = self.peers.all.get_mut(&id).filter(|p| p.is_up()) else { return Ok(()) };
         let is_handshake = matches!(
             frame,
             PeerFrame::Hello(_)
@@ -266,10 +262,10 @@ impl Shard {
                 | PeerFrame::Clock { .. }
                 | PeerFrame::TopicCursors(_)
         );
-        if !peer.hello_received && !is_handshake && frame.lane() == Lane::Control {
+        if !peer.phase.has_received_hello() && !is_handshake && frame.lane() == Lane::Control {
             return Err("a control frame before its hello".to_owned());
         }
-        if !peer.hello_received && frame.lane() == Lane::Sync {
+        if !peer.phase.has_received_hello() && frame.lane() == Lane::Sync {
             let waiting: usize = peer.early.iter().map(PeerFrame::cost_bytes).sum();
             if peer.early.len() >= PEER_EARLY_MAX || waiting >= STALLED_BYTES_MAX {
                 let frames = peer.early.len();
@@ -301,7 +297,9 @@ impl Shard {
                 peer.our_former.push((store_id, events_seen));
             }
             // A second hello would make this node send everything again.
-            PeerFrame::Hello(_) if peer.hello_received => return Err("a second hello".to_owned()),
+            PeerFrame::Hello(_) if peer.phase.has_received_hello() => {
+                return Err("a second hello".to_owned());
+            }
             PeerFrame::Hello(hello) => {
                 self.node_reached(id);
                 self.peer_hello(id, &hello);
@@ -316,7 +314,7 @@ impl Shard {
                 self.peer_interest(id, &frame)?;
             }
             PeerFrame::InterestSync(sync) => self.peer_interest_sync(id, sync)?,
-            PeerFrame::TopicCursors(_) if peer.hello_received => {
+            PeerFrame::TopicCursors(_) if peer.phase.has_received_hello() => {
                 return Err("topic cursors after its hello".to_owned());
             }
             PeerFrame::TopicCursors(cursors) => peer.reported_cursors = Some(cursors),
@@ -378,7 +376,7 @@ impl Shard {
         let has_our_store_id = hello.your_store_id == self.peers.identity.store_id();
         let hello = &self.hello_for_this_store(id, hello, is_first);
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
-        peer.hello_received = true;
+        peer.phase.handle(LinkEvent::HelloReceived);
         let cursors = peer.reported_cursors.as_deref().filter(|_| has_our_store_id);
         peer.overtaking.begin_link(cursors.unwrap_or_default());
         // Sends events already, so the state of this link must be complete.

@@ -137,7 +137,7 @@ impl Peers {
         for (id, peer) in self.all.iter() {
             peer.check(*id);
             assert!(
-                !(peer.hello_received && self.gone.contains_key(id)),
+                !(peer.phase.has_received_hello() && self.gone.contains_key(id)),
                 "peer {id} is linked and gone"
             );
         }

@@ -76,19 +76,21 @@ impl Shard {
     pub fn nodes(&self) -> NodesView {
         let view = |(id, peer): (NodeId, &Peer)| {
             let node = self.peers.nodes.all.get(&id);
-            let roles = node.filter(|_| peer.hello_received).and_then(|node| node.roles.clone());
+            let roles = node
+                .filter(|_| peer.phase.has_received_hello())
+                .and_then(|node| node.roles.clone());
             // The roles come before the hello of the cluster state.
             let is_old = roles.is_none()
                 && was_linked(peer)
                 && (peer.shares_state() || !node.is_some_and(|node| node.has_roles));
             let is_down = !was_linked(peer) || node.is_some_and(|node| node.is_up == Some(false));
-            let is_direct = peer.up && peer.relayed_until_ms == 0;
+            let is_direct = peer.is_up() && peer.relayed_until_ms == 0;
             (
                 id,
                 NodeView {
                     name: self.peer_name(id),
                     is_down,
-                    is_linked: peer.up,
+                    is_linked: peer.is_up(),
                     is_direct,
                     is_old,
                     roles,

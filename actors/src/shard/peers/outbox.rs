@@ -118,15 +118,15 @@ impl Shard {
         let limits = self.outbox_limits();
         let Some(peer) = self.peers.all.get_mut(&id) else { return };
         // A message that need not be kept may not overtake one that is.
-        let behind_kept = peer.up && !peer.outbox.is_empty();
+        let behind_kept = peer.is_up() && !peer.outbox.is_empty();
         let may_move = self.now.mono_ms < peer.relayed_until_ms.max(peer.moving_until_ms);
         let may_move = may_move && !peer.quota.is_full();
         // A peer without members of the share group passes the message on, so it must not get lost on the way.
         let kept = durable || behind_kept || may_move || target.is_some();
         // A stop waits for acknowledgements, so the last wills need one.
-        let kept = kept || (self.stopping.is_some() && peer.up);
+        let kept = kept || (self.stopping.is_some() && peer.is_up());
         if message.qos == QoS::AtMostOnce || !kept {
-            if waits && peer.up {
+            if waits && peer.is_up() {
                 self.journal.hold(AfterSync::Transient { peer: id, message });
             } else {
                 self.send_transient(id, message, target);
@@ -136,7 +136,7 @@ impl Shard {
         self.ledger.owed += 1;
         let seq = message.id.seq;
         let is_leaf = peer.leaf.as_ref().is_some_and(|link| !link.is_hub);
-        let is_cold = is_leaf && !(peer.up && self.has_memory_for_leaves());
+        let is_cold = is_leaf && !(peer.is_up() && self.has_memory_for_leaves());
         if (!is_part && !self.make_outbox_room(id, &message.topic))
             || (is_leaf && !self.make_room_among_leaves(id, &message.topic))
         {
@@ -166,7 +166,7 @@ impl Shard {
             is_part,
         };
         let (row, is_stranded) =
-            (owed.row(target.as_deref()), !peer.up && owed.has_target && !is_part);
+            (owed.row(target.as_deref()), !peer.is_up() && owed.has_target && !is_part);
         peer.overtaking.insert(owed.topic, seq);
         peer.outbox.insert(index, owed);
         let changed = peer.quota.add(&limits, message.cost_bytes() as u64);
@@ -188,7 +188,7 @@ impl Shard {
         message: Arc<Message>,
         target: Option<Arc<EventTarget>>,
     ) {
-        let Some(peer) = self.peers.all.get_mut(&id).filter(|peer| peer.up) else {
+        let Some(peer) = self.peers.all.get_mut(&id).filter(|peer| peer.is_up()) else {
             // Only clients that are connected to the peer wanted the message.
             self.span_dropped(Step::Forward(id), Subject::of(&message), DropReason::Offline);
             return self.ledger.drop_unqueued(DropReason::Offline, 1);

@@ -37,7 +37,7 @@ impl Shard {
 
     /// Deletes the messages up to and including `last`, and counts them as delivered. If the peer is back, they stay.
     pub(crate) fn settle_owed_on(&mut self, id: NodeId, topic: TopicId, last: u64) {
-        let Some(peer) = self.peers.get(id).filter(|peer| !peer.up) else { return };
+        let Some(peer) = self.peers.get(id).filter(|peer| !peer.is_up()) else { return };
         let earlier = peer.outbox.iter().take_while(|owed| owed.seq <= last);
         let done: Vec<u64> = earlier.filter(|owed| owed.topic == topic).map(|o| o.seq).collect();
         for seq in done {

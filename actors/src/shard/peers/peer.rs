@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use outpost_flow::{AdaptiveWindow, Quota};
 use outpost_membership::interest::PeerInterest;
 #[cfg(debug_assertions)]
+use outpost_membership::link_phase::{LinkEvent, LinkPhase};
 use outpost_membership::takeover::ClockLead;
 use outpost_membership::{Overtaking, PeerFrame, PreviousStore, TopicId};
 use outpost_model::NodeId;
@@ -24,13 +25,11 @@ const CHECKED: usize = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct Peer {
-    pub(super) up: bool,
+    pub(super) phase: LinkPhase,
     /// Until then QoS 1 and 2 are kept for all its subscribers, so that a change of the path loses none.
     pub(super) relayed_until_ms: u64,
     /// Likewise, for a direct link that may move to another path.
     pub(super) moving_until_ms: u64,
-    /// Its hello came on this link.
-    pub(super) hello_received: bool,
     /// The clocks of the two nodes differ too much, or did when this link began. Nothing ordered by stamps is exchanged.
     pub(super) has_clock_skew: bool,
     /// How far the clock of the peer's messages is ahead of this node's. `None`: an earlier release, which stamps them with its
@@ -42,8 +41,6 @@ pub(crate) struct Peer {
     pub(super) link: u64,
     /// Monotonic time at which the link came up.
     pub(crate) linked_ms: u64,
-    /// This node's hello was sent on this link.
-    pub(super) hello_sent: bool,
     pub(super) interest: PeerInterest,
     /// The peer has sent all its interest on this link.
     pub(super) interest_received: bool,
@@ -116,8 +113,18 @@ impl Peer {
         }
     }
 
+    /// A link begins, to a member, a leaf or the hub.
+    pub(super) fn begin_link(&mut self, link: u64, now_ms: u64, relayed: bool) {
+        self.phase.handle(LinkEvent::Opened);
+        (self.link, self.linked_ms) = (link, now_ms);
+        (self.interest_received, self.has_clock_skew, self.ages_ahead_ms) = (false, false, None);
+        (self.reported_cursors, self.has_transient_in_flight) = (None, false);
+        self.retained.begin_link(relayed);
+        self.earlier.clear();
+    }
+
     pub(crate) fn is_up(&self) -> bool {
-        self.up
+        self.phase.is_up()
     }
 
     /// Number of the present link, or of the last one.
@@ -127,17 +134,17 @@ impl Peer {
 
     /// The link is up, and the peer has sent all its interest over it.
     pub(crate) fn has_sent_interest(&self) -> bool {
-        self.up && self.interest_received
+        self.is_up() && self.interest_received
     }
 
     /// The link is up, and retained messages may be sent over it.
     pub(crate) fn takes_retained(&self) -> bool {
-        self.up && self.hello_received && !self.has_clock_skew
+        self.phase.has_received_hello() && !self.has_clock_skew
     }
 
     /// The link is up, and the peer takes part in the cluster state.
     pub(crate) fn shares_state(&self) -> bool {
-        self.up && self.supports_state
+        self.is_up() && self.supports_state
     }
 
     pub(crate) fn interest(&self) -> &PeerInterest {
@@ -234,9 +241,8 @@ impl Peer {
         assert_eq!(overtaking.queued(), outbox.len(), "topics of the outbox of peer {id}");
         assert!(self.sent > 0 || self.window.in_flight() == 0, "window of peer {id}");
         self.inbox.check(id);
-        assert!(self.up || !self.hello_received, "peer {id} has greeted without a link");
         assert!(
-            self.early.is_empty() || !self.hello_received,
+            self.early.is_empty() || !self.phase.has_received_hello(),
             "frames of peer {id} wait for its hello"
         );
     }

@@ -108,21 +108,21 @@ impl Shard {
     fn is_delayed(&self, number: u64) -> bool {
         self.peers
             .with_our_interest()
-            .any(|(_, peer)| peer.up && peer.exchange.confirmation.delays(number))
+            .any(|(_, peer)| peer.is_up() && peer.exchange.confirmation.delays(number))
     }
 
     fn count_unconfirmed(&mut self, number: u64) {
         let is_unconfirmed = self
             .peers
             .with_our_interest()
-            .any(|(_, peer)| peer.up && !peer.exchange.confirmation.has_confirmed(number));
+            .any(|(_, peer)| peer.is_up() && !peer.exchange.confirmation.has_confirmed(number));
         self.peers.subacks.unconfirmed += u64::from(is_unconfirmed);
     }
 
     fn give_up_waiting(&mut self, number: u64) {
         let mut late: Vec<NodeId> = self.peers.with_our_interest().map(|(id, _)| id).collect();
         late.retain(|id| {
-            let linked = self.peers.all.get_mut(id).filter(|peer| peer.up);
+            let linked = self.peers.all.get_mut(id).filter(|peer| peer.is_up());
             linked.is_some_and(|peer| peer.exchange.confirmation.handle_timeout(number))
         });
         if late.is_empty() {

@@ -73,7 +73,8 @@ impl Shard {
             owed.topic
         });
         while self.send_in_order(id).is_some() {}
-        let behind = self.peers.all.get_mut(&id).filter(|peer| peer.up && peer.last_sent() < seq);
+        let behind =
+            self.peers.all.get_mut(&id).filter(|peer| peer.is_up() && peer.last_sent() < seq);
         if let (Some(peer), Some(topic)) = (behind, topic) {
             peer.overtaking.nominate(topic);
             while self.send_ahead(id).is_some() {}
@@ -138,7 +139,8 @@ impl Shard {
         choose: impl Fn(&mut Peer, usize) -> Option<usize>,
     ) -> Option<(usize, OwedBody)> {
         loop {
-            let peer = self.peers.all.get_mut(&id).filter(|peer| peer.hello_received)?;
+            let peer =
+                self.peers.all.get_mut(&id).filter(|peer| peer.phase.has_received_hello())?;
             let size = peer.window.size(&self.config.peer_window_bytes, self.now.mono_ms);
             let index = choose(peer, size)?;
             let owed = &peer.outbox[index];

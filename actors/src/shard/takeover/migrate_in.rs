@@ -271,7 +271,7 @@ impl Shard {
     fn has_left(&self, session: u32) -> bool {
         matches!(
             self.takeover.migrations.all.get(&session),
-            Some(MigrationState::Leaving(Leaving { all_sent: true, .. }))
+            Some(MigrationState::Leaving(Leaving { phase, .. })) if phase.has_sent_all()
         )
     }
 

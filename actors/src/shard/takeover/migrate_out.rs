@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use outpost_membership::Migration;
+use outpost_membership::move_phase::{MoveEvent, MovePhase};
 use outpost_model::NodeId;
 use outpost_mqtt::session::Session;
 use outpost_mqtt::window::HOT_BYTES_MAX;
@@ -33,7 +34,7 @@ impl Shard {
     /// Whether a session has left and the outbox to its new node is full.
     pub(crate) fn is_forwarding_full(&self, session: u32) -> bool {
         match self.takeover.migrations.all.get(&session) {
-            Some(MigrationState::Leaving(Leaving { to, all_sent: true, .. })) => {
+            Some(MigrationState::Leaving(Leaving { to, phase, .. })) if phase.has_sent_all() => {
                 self.is_peer_full(*to, true)
             }
             _ => false,
@@ -45,7 +46,7 @@ impl Shard {
     pub(crate) fn may_pass_on(&self, recipient: &Recipient) -> bool {
         let Recipient::Session { session, .. } = recipient else { return false };
         match self.takeover.migrations.all.get(session) {
-            Some(MigrationState::Leaving(Leaving { to, all_sent: true, .. })) => {
+            Some(MigrationState::Leaving(Leaving { to, phase, .. })) if phase.has_sent_all() => {
                 self.has_passing_room(*to)
             }
             _ => false,
@@ -90,18 +91,15 @@ impl Shard {
             (self.takeover.migrations.next_step(), self.takeover.migrations.given(session));
         let sent = self.sent_mark(session);
         self.sessions[session].set_sent(sent);
-        let (has_begun, catch_up) = (false, self.begin_catch_up(session));
+        let catch_up = self.begin_catch_up(session);
         let leaving = Leaving {
             to,
             claimed_at,
             stay: self.takeover.migrations.stay(session).unwrap_or(step),
             step,
             laps: 0,
-            has_begun,
-            waits_for_room: false,
+            phase: if all_sent { MovePhase::Forwarding } else { MovePhase::Claimed },
             is_urgent: false,
-            all_sent,
-            has_arrived: false,
             senders,
             given,
             catch_up,
@@ -135,7 +133,9 @@ impl Shard {
     /// The fields of a session's row about its migration.
     pub(crate) fn leaving_record(&self, session: u32) -> (Option<u64>, Option<bool>) {
         match self.takeover.migrations.all.get(&session) {
-            Some(MigrationState::Leaving(leaving)) => (Some(leaving.to.0), Some(leaving.all_sent)),
+            Some(MigrationState::Leaving(leaving)) => {
+                (Some(leaving.to.0), Some(leaving.phase.has_sent_all()))
+            }
             _ => (None, None),
         }
     }
@@ -147,12 +147,12 @@ impl Shard {
         else {
             return; // the session stays, or goes to another node
         };
-        if leaving.all_sent {
+        if leaving.phase.has_sent_all() {
             return self.takeover.recheck();
         }
-        let (to, has_begun) = (leaving.to, std::mem::replace(&mut leaving.has_begun, true));
+        let (to, has_begun) = (leaving.to, leaving.phase != MovePhase::Claimed);
         if has_begun && self.sessions[session].queued > 0 && !self.has_room_to_move(session, to) {
-            return self.wait_for_room(session);
+            return self.takeover.migrations.advance(session, MoveEvent::NoRoom);
         }
         let slot = &self.sessions[session];
         let (client_id, user, number) = (slot.client_id(), slot.user.clone(), slot.number);
@@ -183,6 +183,7 @@ impl Shard {
                 absence: self.absence_to_send(session),
             };
             self.send_part(to, &client_id, user.as_deref(), begin, None);
+            self.takeover.migrations.advance(session, MoveEvent::FirstPartSent);
         }
         if rows.is_empty() {
             if self.journal.is_synced(self.sessions[session].rows_mark) {
@@ -219,7 +220,7 @@ impl Shard {
     /// Tries again to read the deliveries of a leaving session.
     pub(crate) fn retry_leaving(&mut self, session: u32) {
         if let Some(leaving) = self.takeover.migrations.leaving_mut(session) {
-            leaving.waits_for_room = false;
+            leaving.phase.handle(MoveEvent::Retry);
             let step = leaving.step;
             self.journal.hold_for_reading(AfterSync::Leave { session, step });
         }
@@ -279,9 +280,7 @@ impl Shard {
             runs: self.receipts_to_send(session),
         };
         self.send_part(to, &client_id, user.as_deref(), end, None);
-        if let Some(leaving) = self.takeover.migrations.leaving_mut(session) {
-            leaving.all_sent = true;
-        }
+        self.takeover.migrations.advance(session, MoveEvent::LastPartSent);
         if let Some(body) = self.scheduler.session_mut(cell) {
             *body = Session::default(); // its deliveries were sent
             self.sessions[session].set_loading(None);
@@ -303,12 +302,15 @@ impl Shard {
         self.resume_if_room(session);
         let Some(slot) = self.sessions.get(session) else { return };
         let client_id = slot.client_id();
-        let Some(leaving) =
-            self.takeover.migrations.leaving_mut(session).filter(|leaving| leaving.all_sent)
+        let Some(leaving) = self
+            .takeover
+            .migrations
+            .leaving_mut(session)
+            .filter(|leaving| leaving.phase.has_sent_all())
         else {
             return;
         };
-        let (to, has_arrived) = (leaving.to, leaving.has_arrived);
+        let (to, has_arrived) = (leaving.to, leaving.phase == MovePhase::Confirmed);
         let me = self.config.node;
         let has_all = |migration: &Migration| migration.received_from.contains(&me);
         let migration = self.migration(to, &client_id);
@@ -318,7 +320,7 @@ impl Shard {
         }
         let Some(migration) = migration.filter(has_all) else { return };
         let Some(leaving) = self.takeover.migrations.leaving_mut(session) else { return };
-        leaving.has_arrived = true;
+        leaving.phase.handle(MoveEvent::OwnerHasAll);
         let mut senders = std::mem::take(&mut leaving.senders);
         for (node, asked) in &mut senders {
             if asked.is_none() && migration.known_by.contains(node) {
@@ -374,8 +376,11 @@ impl Shard {
     /// other nodes come back as well.
     pub(crate) fn keep_session(&mut self, session: u32, is_returning: bool) {
         self.forget_notified(session);
-        let has_gone =
-            self.takeover.migrations.leaving_mut(session).is_some_and(|leaving| leaving.all_sent);
+        let has_gone = self
+            .takeover
+            .migrations
+            .leaving_mut(session)
+            .is_some_and(|leaving| leaving.phase.has_sent_all());
         let slot = &mut self.sessions[session];
         let is_empty = is_returning && has_gone && slot.queued == 0;
         if is_empty {

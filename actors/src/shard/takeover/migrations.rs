@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use outpost_membership::SeenMessages;
+use outpost_membership::move_phase::{MoveEvent, MovePhase};
 use outpost_model::{Hlc, MessageId, NodeId};
 use outpost_mqtt::packet_id_range::PacketIdRange;
 
@@ -49,16 +50,9 @@ pub(super) struct Leaving {
     pub(super) step: u64,
     /// Steps that have sent all readable deliveries, while newer ones waited for their sync.
     pub(super) laps: u8,
-    /// The first part is in the outbox.
-    pub(super) has_begun: bool,
-    /// The next deliveries wait until the new owner has stored those in the outbox.
-    pub(super) waits_for_room: bool,
+    pub(super) phase: MovePhase,
     /// The queue was full while events of a peer waited, so the remaining deliveries do not wait for room.
     pub(super) is_urgent: bool,
-    /// All deliveries and subscriptions are in the outbox. Later messages are sent on one by one.
-    pub(super) all_sent: bool,
-    /// The directory has shown that the new owner has all parts.
-    pub(super) has_arrived: bool,
     /// Nodes that may still send messages for the session to this node only, with the barriers asked of them. The new owner is
     /// one of them, because it accepted messages before it had the subscriptions. Its entry also stands for this node.
     pub(super) senders: BTreeMap<NodeId, Option<u64>>,
@@ -103,7 +97,7 @@ impl Leaving {
     /// Whether new messages go straight to the new owner. Otherwise a session that gets a message with each sync would never
     /// have an empty queue, and its move would not end.
     pub(super) fn forwards(&self) -> bool {
-        self.all_sent || self.laps >= LAPS_MAX
+        self.phase.has_sent_all() || self.laps >= LAPS_MAX
     }
 }
 
@@ -153,6 +147,13 @@ impl Migrations {
         match self.all.get_mut(&session)? {
             MigrationState::Leaving(leaving) => Some(leaving),
             _ => None,
+        }
+    }
+
+    /// Does nothing for a session that does not leave.
+    pub(super) fn advance(&mut self, session: u32, event: MoveEvent) {
+        if let Some(leaving) = self.leaving_mut(session) {
+            leaving.phase.handle(event);
         }
     }
 

@@ -177,7 +177,7 @@ impl Shard {
                 }
                 let is_own = source.node == self.config.node;
                 if is_own
-                    && leaving.all_sent
+                    && leaving.phase.has_sent_all()
                     && self.config.serves_jobs
                     && is_job_notification(&outgoing.message.topic)
                 {

@@ -152,7 +152,7 @@ impl Shard {
             return true;
         }
         let is_forwarded =
-            self.takeover.migrations.leaving_mut(session).is_some_and(|it| it.all_sent);
+            self.takeover.migrations.leaving_mut(session).is_some_and(|it| it.phase.has_sent_all());
         !is_forwarded && self.is_second_copy(session, message.id.node, message)
     }
 
@@ -200,7 +200,8 @@ impl Shard {
     /// A session begins to leave, perhaps not for the first time.
     pub(super) fn begin_catch_up(&mut self, session: u32) -> CatchUp {
         let before = self.takeover.migrations.leaving_mut(session);
-        let before = before.map(|leaving| leaving.all_sent || leaving.catch_up.has_moved_on);
+        let before =
+            before.map(|leaving| leaving.phase.has_sent_all() || leaving.catch_up.has_moved_on);
         if before.is_some() {
             self.forget_notified(session);
         }

@@ -6,6 +6,7 @@
 //! A full queue has no pace while events of a peer wait for room. Otherwise two nodes that exchange full queues would wait for
 //! each other: each queue waits behind an event that waits for the other queue.
 
+use outpost_membership::move_phase::MovePhase;
 use outpost_model::NodeId;
 
 use crate::shard::Shard;
@@ -53,12 +54,6 @@ impl Shard {
         batch.last_seq = self.message_ids.last();
     }
 
-    pub(super) fn wait_for_room(&mut self, session: u32) {
-        if let Some(leaving) = self.takeover.migrations.leaving_mut(session) {
-            leaving.waits_for_room = true;
-        }
-    }
-
     /// An event of a peer has to wait, perhaps for a queue that waits for room itself.
     pub(crate) fn review_pace(&mut self) {
         if !self.takeover.migrations.batches.is_empty() {
@@ -69,7 +64,9 @@ impl Shard {
     /// Goes on with a leaving session that has waited for room.
     pub(super) fn resume_if_room(&mut self, session: u32) {
         let leaving = self.takeover.migrations.leaving_mut(session);
-        let Some(to) = leaving.filter(|it| it.waits_for_room).map(|it| it.to) else { return };
+        let Some(to) = leaving.filter(|it| it.phase == MovePhase::Paused).map(|it| it.to) else {
+            return;
+        };
         if self.has_room_to_move(session, to) {
             self.retry_leaving(session);
         }

@@ -147,7 +147,7 @@ impl Shard {
         let Some((to, _)) = heir.record.request else { return Ok(()) };
         let Some(former) = custody.former.get_mut(&lost) else {
             // The order to forget the node, or its new store, may not have reached this node yet.
-            if self.peers.get(lost).is_some_and(|peer| !peer.hello_received) {
+            if self.peers.get(lost).is_some_and(|peer| !peer.phase.has_received_hello()) {
                 return Err(RETRY_MS);
             }
             self.close_request(key, false);
@@ -188,7 +188,7 @@ impl Shard {
             };
             let has_room = to == self.config.node
                 || self.peers.get(to).is_some_and(|peer| {
-                    peer.up && peer.owed() < SERVED_AHEAD_MAX && !peer.quota.is_full()
+                    peer.is_up() && peer.owed() < SERVED_AHEAD_MAX && !peer.quota.is_full()
                 });
             if !has_room {
                 return Err(RETRY_MS);

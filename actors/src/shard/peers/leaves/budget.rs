@@ -43,8 +43,8 @@ impl Shard {
     /// Whether the outbox for a leaf or the hub has no room for a QoS 1 or 2 message.
     pub(crate) fn is_leaf_link_full(&self, id: NodeId, durable: bool) -> bool {
         self.peers.all.outer.get(&id).is_some_and(|peer| {
-            let waits = !peer.up || peer.sent < peer.outbox.len();
-            (durable || peer.up)
+            let waits = !peer.is_up() || peer.sent < peer.outbox.len();
+            (durable || peer.is_up())
                 && (peer.quota.is_full() || (waits && self.are_leaf_outboxes_full()))
         })
     }

@@ -5,6 +5,7 @@
 
 use outpost_flow::AdaptiveWindow;
 use outpost_membership::frame::InterestSync;
+use outpost_membership::link_phase::LinkEvent;
 use outpost_membership::{Hello, PeerFrame, RetainedNote};
 use outpost_model::peer_clocks::SKEW_LIMIT_MS;
 use outpost_model::{LwwPeer, NodeId, Now};
@@ -13,6 +14,7 @@ use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::peers::identity::EARLIER_IDS_MAX;
 use crate::shard::peers::inbox::{Arrived, Inbox};
 use crate::shard::peers::interest_sync::Exchange;
+use crate::shard::peers::peer::Peer;
 use crate::shard::{Event, Incident, IncidentKind, LogLevel, Shard};
 
 impl Shard {
@@ -27,12 +29,8 @@ impl Shard {
         self.peers.links += 1;
         let (link, store_id) = (self.peers.links, self.store_id_for(id));
         let Some(peer) = self.peers.all.outer.get_mut(&id) else { return false };
-        (peer.up, peer.link, peer.hello_sent, peer.linked_ms) = (true, link, false, now.mono_ms);
-        (peer.interest_received, peer.has_clock_skew, peer.ages_ahead_ms) = (false, false, None);
-        (peer.reported_cursors, peer.has_transient_in_flight) = (None, false);
+        peer.begin_link(link, now.mono_ms, false);
         peer.exchange = Exchange::default();
-        peer.retained.begin_link(false);
-        peer.earlier.clear();
         let hello = Hello {
             store_id,
             your_store_id: peer.record.store_id,
@@ -48,13 +46,13 @@ impl Shard {
 
     /// Does nothing for a link that is down.
     pub(in crate::shard::peers) fn leaf_link_down(&mut self, id: NodeId) {
-        if !self.peers.all.outer.get(&id).is_some_and(|peer| peer.up) {
+        if !self.peers.all.outer.get(&id).is_some_and(Peer::is_up) {
             return;
         }
         self.drop_unsent_frames(id);
         self.acknowledge_events();
         let Some(peer) = self.peers.all.outer.get_mut(&id) else { return };
-        (peer.up, peer.hello_received) = (false, false);
+        peer.phase.handle(LinkEvent::Closed);
         (peer.inbox, peer.early) = (Inbox::default(), Vec::new());
         (peer.sent, peer.window) = (0, AdaptiveWindow::default());
         self.peers.leaves.stalled.remove(&id);
@@ -90,7 +88,7 @@ impl Shard {
             | PeerFrame::Clock { .. }
             | PeerFrame::TopicCursors(_)
             | PeerFrame::PreviousStore(_)
-                if peer.hello_received =>
+                if peer.phase.has_received_hello() =>
             {
                 return Err("a frame of the greeting after its hello".to_owned());
             }
@@ -203,7 +201,8 @@ impl Shard {
         }
         let is_ours = hello.your_store_id == self.store_id_for(id);
         let Some(peer) = self.peers.all.get_mut(&id) else { return Ok(()) };
-        (peer.hello_received, peer.has_our_store_id) = (true, is_ours);
+        peer.phase.handle(LinkEvent::HelloReceived);
+        peer.has_our_store_id = is_ours;
         let cursors = peer.reported_cursors.as_deref().filter(|_| is_ours);
         peer.overtaking.begin_link(cursors.unwrap_or_default());
         if !self.check_history(id, hello) {

@@ -271,7 +271,7 @@ impl Shard {
         Some(LeafStats {
             id,
             name: link.name.clone(),
-            is_linked: peer.up,
+            is_linked: peer.is_up(),
             messages: peer.quota.messages(),
             bytes: peer.quota.bytes(),
             outside: link.outside,
