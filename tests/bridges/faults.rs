@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use outpost_node::Hooks;
 use outpost_node::config::{
-    Acl, Bridge, BridgeDirection, BridgeProtocol, BridgeTopic, Config, Effect,
+    Access, Acl, Bridge, BridgeDirection, BridgeProtocol, BridgeTopic, Config, Effect,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -13,6 +13,7 @@ use crate::bridges::brokers::{bridge, node, shown, topic, up};
 use crate::support::client::{Client, Options};
 use crate::support::mosquitto::{Mosquitto, OPEN};
 use crate::support::node::TestNode;
+use crate::support::outpost::outpost_in;
 use crate::support::wire::Wire;
 use crate::support::{http, until};
 
@@ -307,5 +308,63 @@ async fn a_large_message_crosses_a_slow_line() {
     assert_eq!(there.next().await.payload.len(), 400_000);
     until("it is acknowledged", async || shown(near.http(), "cloud").await["queued"] == 0).await;
     assert_eq!(shown(near.http(), "cloud").await["links"], 1, "four seconds without an answer");
+    near.stop().await;
+}
+
+#[e2e]
+async fn a_restore_keeps_the_messages_that_wait_at_the_broker() {
+    let mosquitto = Mosquitto::start(OPEN).await;
+    let link = bridge("cloud", mosquitto.addr, topic("cmd/#", BridgeDirection::In, 1));
+    let near = node(vec![link.clone()]).await;
+    up(near.http(), "cloud").await;
+    let pump = Client::connect(near.mqtt(), Options::v5("pump").kept(600)).await;
+    pump.subscribe("cmd/#", 1).await;
+    pump.disconnect().await;
+    let stopped = near.stop_to_restart().await;
+    let cloud = Client::connect(mosquitto.addr, Options::v5("cloud")).await;
+    for number in 0..20 {
+        cloud.publish("cmd/pump", &number.to_string(), 1).await;
+    }
+    let folder = tempfile::tempdir().expect("a folder");
+    for verb in ["backup", "restore"] {
+        let args = format!("{verb} copy --data-dir {}", stopped.data().display());
+        let done = outpost_in(folder.path(), &args).await;
+        assert_eq!(done.code, Some(0), "{done:?}");
+    }
+    let near = stopped.start_with(|config| config.bridge = vec![link]).await;
+    let mut pump = Client::connect(near.mqtt(), Options::v5("pump").kept(600)).await;
+    assert_eq!(pump.collect(20).await.0.len(), 20);
+    near.stop().await;
+}
+
+#[e2e]
+async fn a_reader_that_calls_itself_a_bridge_makes_nobody_lose_a_repeated_command() {
+    let mosquitto = Mosquitto::start(OPEN).await;
+    let link = bridge("cloud", mosquitto.addr, topic("cmd/#", BridgeDirection::In, 1));
+    let reads = Acl {
+        effect: Effect::Allow,
+        who: "anonymous".into(),
+        filter: "cmd/#".into(),
+        access: Access::Read,
+        ..Acl::default()
+    };
+    let change =
+        |config: &mut Config| (config.bridge, config.security.acl) = (vec![link], vec![reads]);
+    let near = TestNode::start_with(change, Hooks::default()).await;
+    up(near.http(), "cloud").await;
+    // A CONNECT with the bridge bit of 3.1.1, and a SUBSCRIBE to `cmd/#`.
+    let mut reader = tokio::net::TcpStream::connect(near.mqtt()).await.expect("it listens");
+    let packets = b"\x10\x0d\0\x04MQTT\x84\x02\0\0\0\x01r\x82\x0a\0\x01\0\x05cmd/#\0";
+    reader.write_all(packets).await.expect("it reads");
+    let mut answers = [0; 9];
+    reader.read_exact(&mut answers).await.expect("it answers");
+    assert_eq!(&answers, b"\x20\x02\0\0\x90\x03\0\x01\0");
+    let mut pump = Client::connect(near.mqtt(), Options::v5("pump")).await;
+    pump.subscribe("cmd/#", 1).await;
+    let cloud = Client::connect(mosquitto.addr, Options::v5("cloud")).await;
+    for command in ["start", "stop", "start", "stop"] {
+        cloud.publish("cmd/pump", command, 1).await;
+        assert_eq!(pump.next().await.payload, command);
+    }
     near.stop().await;
 }

@@ -100,6 +100,10 @@ impl TestNode {
 pub struct Stopped(TempDir);
 
 impl Stopped {
+    pub fn data(&self) -> &Path {
+        self.0.path()
+    }
+
     pub async fn start_with(self, change: impl FnOnce(&mut Config)) -> TestNode {
         let mut config = config(self.0.path());
         change(&mut config);

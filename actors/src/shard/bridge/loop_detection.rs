@@ -15,6 +15,7 @@ use outpost_bridge::age::Flush;
 use outpost_bridge::echo::Echo;
 use outpost_mqtt::packet::Publish;
 
+use crate::ports::Action;
 use crate::shard::bridge::Kind;
 use crate::shard::{LogLevel, Shard};
 
@@ -32,6 +33,7 @@ pub(crate) struct LoopDetection {
 struct Link {
     ip: IpAddr,
     is_own: bool,
+    has_published: bool,
     sent: Echo,
     received: Echo,
 }
@@ -72,7 +74,13 @@ impl Shard {
         {
             return;
         }
-        let link = Link { ip, is_own, sent: Echo::default(), received: Echo::default() };
+        let link = Link {
+            ip,
+            is_own,
+            has_published: false,
+            sent: Echo::default(),
+            received: Echo::default(),
+        };
         self.bridges.loops.links.insert(session, link);
         if self.bridges.loops.has_second_link(session) {
             let client_id = &self.sessions[session].client_id;
@@ -95,7 +103,12 @@ impl Shard {
         if self.bridges.loops.links.is_empty() || !self.bridges.loops.has_second_link(session) {
             return;
         }
-        if let Some(link) = self.bridges.loops.links.get_mut(&session) {
+        // Any client can call itself a bridge. One that may only read must not make the node drop equal messages.
+        let may_write = self.access.is_open() || self.is_allowed(session, Action::Publish, topic);
+        let is_asked = self.is_asked(session);
+        if let Some(link) = self.bridges.loops.links.get_mut(&session)
+            && (link.is_own || (may_write && (link.has_published || !is_asked)))
+        {
             link.sent.sent(topic, payload, self.now.mono_ms);
         }
     }
@@ -121,6 +134,7 @@ impl Shard {
     /// Remembers a message from a bridge that was accepted.
     pub(crate) fn note_received(&mut self, session: u32, (topic, payload): &(ByteString, Bytes)) {
         if let Some(link) = self.bridges.loops.links.get_mut(&session) {
+            link.has_published = true;
             link.received.sent(topic, payload, self.now.mono_ms);
         }
     }

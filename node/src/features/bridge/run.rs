@@ -192,6 +192,8 @@ async fn attempt(
 
 async fn prepare(spec: &Spec) -> Result<Memory, LinkError> {
     let known = sessions(&spec.data_thread).await.remove(&spec.settings.client_id);
+    // A restored store reports its sessions as new once. The messages that wait at the broker must outlive that.
+    let keeps_queue = known.is_some() && !spec.settings.rules.remote_filters().is_empty();
     let filters = known.map(|session| session.filters).unwrap_or_default();
     let prepared = local::prepare(&spec.data_thread, &spec.settings, &filters).await;
     spec.status.prepared();
@@ -200,7 +202,7 @@ async fn prepare(spec: &Spec) -> Result<Memory, LinkError> {
     let records = spawn_blocking(move || SyncRecords::open(store, &settings)).await;
     let records = records.map_err(|why| LinkError::Other(why.to_string()))?;
     Ok(Memory {
-        is_new: prepared.is_new,
+        is_new: prepared.is_new && !keeps_queue,
         receive_max: prepared.receive_max,
         records,
         reads: Reads::Untried(0),
