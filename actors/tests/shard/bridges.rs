@@ -216,3 +216,16 @@ fn a_mosquitto_bridge_in_version_5_may_exceed_the_receive_maximum() {
     assert!(!world.is_open(device), "0x93: other clients keep to what CONNACK allows");
     world.check_ledgers();
 }
+
+#[test]
+fn a_bridge_without_properties_gets_an_old_command_with_dup() {
+    let mut world = World::new();
+    let edge = world.connect(Connect { bridge: true, ..v4("edge") });
+    world.subscribe(edge, "gate/set", 1);
+    let sender = world.connect(v5("sender"));
+    world.publish(sender, publish("gate/set", "new", 1, 1));
+    world.publish(sender, Publish { dup: true, ..publish("gate/set", "old", 1, 2) });
+    world.sync();
+    let flags: Vec<_> = publishes(&mut world, edge).iter().map(|one| one.dup).collect();
+    assert_eq!(flags, [false, true]);
+}

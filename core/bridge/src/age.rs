@@ -3,6 +3,8 @@
 //! `outpost-age: <milliseconds> <client id>` is the age that a command had when it was sent over the connection with this
 //! client id. On any other connection a foreign broker has passed the command on, and may have queued it. [`Backlog`]
 //! and [`Flush`] give a bound for that wait. Inside a cluster the property has the age at the arrival.
+//!
+//! MQTT 3.1.1 has no properties, so an old command crosses with DUP. That flag says that it may have been sent at any earlier time.
 
 use outpost_model::{MessageProperties, QoS};
 use outpost_mqtt::packet::Publish;
@@ -15,6 +17,9 @@ pub const UNKNOWN: u64 = u64::MAX;
 /// Time for which commands over a bridge's new link count as queued, while messages keep arriving. Lower: a command
 /// at the end of a long queue counts as new; higher: a busy bridge carries no commands for longer.
 pub const DRAIN_MS_MAX: u64 = 60_000;
+
+/// Above this age, a command gets DUP on a link without properties. It is the default of `command_expiry_s`.
+const OLD_MS: u64 = 10_000;
 
 /// The pause between pings that test whether the queue is empty.
 const DRAIN_PING_MS: u64 = 200;
@@ -33,6 +38,11 @@ pub fn is_command(topic: &str) -> bool {
 /// The age in the property: 0 without one, and [`UNKNOWN`] if it is no number.
 pub fn earlier_ms(properties: Option<&MessageProperties>) -> u64 {
     find(properties).map_or(0, |(age, _)| age.parse().unwrap_or(UNKNOWN))
+}
+
+/// Whether a message needs DUP on a link without properties.
+pub fn is_old_command(topic: &str, qos: QoS, properties: Option<&MessageProperties>) -> bool {
+    qos > QoS::AtMostOnce && is_command(topic) && earlier_ms(properties) > OLD_MS
 }
 
 /// Writes the property. `client_id` is empty inside a cluster.
@@ -65,6 +75,7 @@ pub fn leave(publish: &mut Publish, client_id: &str) {
 /// that broker gives the age itself, and for `stalled_ms` on the way.
 pub fn arrive(publish: &mut Publish, client_id: &str, queued_ms: u64, stalled_ms: u64) {
     let is_complete = find(publish.properties.as_deref()).is_some_and(|(_, id)| id == client_id);
+    let queued_ms = if publish.dup { UNKNOWN } else { queued_ms };
     let more_ms = if is_complete { stalled_ms } else { queued_ms.max(stalled_ms) };
     add(&publish.topic, &mut publish.properties, more_ms);
 }
@@ -223,6 +234,13 @@ mod tests {
         assert_eq!([age(aged("edge"), 0), age(aged("other"), 1_900)], [700, UNKNOWN]);
         assert_eq!([age(command(false), 2_800), age(command(false), 3_800)], [UNKNOWN, 0]);
         assert_eq!(age(aged("other"), 3_900), 700);
+    }
+
+    #[test]
+    fn a_command_with_dup_and_without_an_age_is_of_unknown_age() {
+        let mut publish = Publish { dup: true, ..command(false) };
+        Flush::new(0).handle_publish(&mut publish, "edge", 100_000);
+        assert_eq!(earlier_ms(publish.properties.as_deref()), UNKNOWN);
     }
 
     #[test]

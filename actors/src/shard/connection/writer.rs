@@ -33,6 +33,10 @@ impl Writer<'_> {
         self.connection
     }
 
+    pub(crate) fn has_properties(&self) -> bool {
+        self.connection.version == outpost_mqtt::packet::Version::V5
+    }
+
     /// Writes a PUBLISH, with a topic alias in place of its topic where the client knows one. `false`: it is larger than
     /// the client takes, and nothing was written.
     pub(crate) fn publish(self, head: PublishHead<'_>, payload: &Bytes) -> bool {

@@ -328,8 +328,11 @@ impl Shard {
         let mount = self.sessions.get(session).and_then(|slot| slot.mount());
         let properties = with_path.as_ref().or(message.properties.as_deref());
         let unwatched = without(properties, WATCHED);
+        let is_old = with_path.is_some()
+            && !writer.has_properties()
+            && outpost_bridge::age::is_old_command(&message.topic, qos, properties);
         let head = PublishHead {
-            dup,
+            dup: dup || is_old,
             qos,
             retain,
             topic: mount

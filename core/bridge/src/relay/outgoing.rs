@@ -2,9 +2,10 @@
 
 use bytestring::ByteString;
 use outpost_model::QoS;
-use outpost_mqtt::packet::{Ack, Packet, PacketId, Publish, ReasonCode};
+use outpost_mqtt::packet::{Ack, Packet, PacketId, Publish, ReasonCode, Version};
 
 use super::{Fault, Relay, Step};
+use crate::age;
 use crate::close_history::{SendDecision, Sent};
 
 /// The latest QoS 0 messages without a following ping. Lower: one that makes the broker close the link may be
@@ -127,6 +128,8 @@ impl Relay<'_> {
         publish.subscription_ids.clear();
         let here = publish.qos;
         publish.qos = here.min(qos).min(self.remote.qos_max);
+        publish.dup |= self.remote.version != Version::V5
+            && age::is_old_command(&publish.topic, publish.qos, publish.properties.as_deref());
         self.counts.sent += 1;
         match (publish.packet_id, publish.qos) {
             (Some(id), QoS::AtMostOnce) => {

@@ -338,3 +338,22 @@ fn a_message_of_qos_0_that_may_end_the_link_is_followed_by_a_ping() {
     assert_eq!(steps(&mut relay), ["remote PUBLISH far/a qos 0 id 0"]);
     assert!(relay.wants_ping(), "the link was closed over the next one, which goes alone");
 }
+
+#[test]
+fn an_old_command_has_dup_where_its_age_cannot_cross() {
+    for (version, age_ms, dup) in
+        [(Version::V4, 60_000, true), (Version::V4, 500, false), (Version::V5, 60_000, false)]
+    {
+        let mut relay = relay(Remote { version, ..remote() }, 10);
+        let Packet::Publish(mut command) = publish("gate/set", QoS::AtLeastOnce, 1) else {
+            unreachable!()
+        };
+        age::add("gate/set", &mut command.properties, age_ms);
+        relay.handle_local(Packet::Publish(command), 0);
+        let step = relay.poll_step();
+        assert!(
+            matches!(&step, Some(Step::ToRemote(Packet::Publish(sent))) if sent.dup == dup),
+            "{step:?}"
+        );
+    }
+}
