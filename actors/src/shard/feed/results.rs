@@ -102,8 +102,11 @@ impl Shard {
                 };
                 format!("the queue of {:?} is full{away}", slot.client_id())
             }
-            Recipient::Group(_) | Recipient::ClusterGroup(_) => {
-                "the queue of a share group is full".into()
+            Recipient::Group(group) => {
+                format!("the queues of all members of {:?} are full", self.group_name(*group))
+            }
+            Recipient::ClusterGroup(shared) => {
+                format!("the queues of all members of {:?} are full", shared.name)
             }
             _ => "the queue for another node is full".into(),
         })
