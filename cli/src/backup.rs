@@ -55,6 +55,7 @@ impl Backup {
         let data_dir =
             std::path::absolute(self.data_dir.as_ref().unwrap_or(&config.node.data_dir))?;
         check_data_dir(&data_dir)?;
+        config_file.as_deref().map_or(Ok(()), |file| self.check_configuration(file))?;
         let manifest = Manifest {
             format: outpost_backup::FORMAT,
             store_format: outpost_store::FORMAT,
@@ -95,6 +96,22 @@ impl Backup {
         output::print(&format!(
             "{file}: {summary}\nThe file has private keys and payloads; keep it private.\n"
         ))
+    }
+
+    /// The file of a key with a mistake is not found, although the running node may still use it.
+    fn check_configuration(&self, file: &Path) -> Result<(), Failure> {
+        let (_, skipped) = Config::load_with_skipped(&Sources::file(file));
+        let Some(first) = skipped.first() else { return Ok(()) };
+        let mistake = output::one_line(&first.to_string());
+        if self.file.as_deref().is_some_and(Path::is_file) {
+            return Err(Failure::config(format!(
+                "the earlier backup stays, because this one could lack files: {mistake}. Mend the configuration, or name a new file"
+            )));
+        }
+        eprintln!(
+            "outpost: the backup may lack files, because the configuration has a mistake: {mistake}"
+        );
+        Ok(())
     }
 
     fn write(

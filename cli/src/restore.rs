@@ -113,7 +113,10 @@ impl Restore {
         {
             let path = match (entry.place, folder) {
                 (Place::Config, Some(folder)) => folder.join(&entry.path),
-                _ => Path::new("/").join(&entry.path),
+                _ => match &self.dir {
+                    Some(dir) => dir.join("other").join(&entry.path),
+                    None => Path::new("/").join(&entry.path),
+                },
             };
             let done = self.put_back(&path, entry, content, local_owner(manifest, entry.owner));
             let remark = match done {
@@ -164,7 +167,7 @@ impl Restore {
             return Ok(None);
         }
         // Other programs may use a file outside the node's folder, and may have renewed it.
-        if entry.place == Place::Other && (path.exists() || self.dir.is_some()) {
+        if entry.place == Place::Other && path.exists() && self.dir.is_none() {
             let remark = format!(
                 "was left as it is. The backup has other content, as `other{}`.",
                 path.display()
@@ -239,7 +242,8 @@ pub fn is_of_volume(path: &Path) -> bool {
 
 /// In a container, the configuration is often a read-only volume or a single mounted file, which cannot be renamed.
 fn is_mounted(why: &io::Error) -> bool {
-    matches!(why.kind(), io::ErrorKind::ReadOnlyFilesystem | io::ErrorKind::ResourceBusy)
+    use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem, ResourceBusy};
+    matches!(why.kind(), ReadOnlyFilesystem | ResourceBusy | PermissionDenied)
 }
 
 /// A restore moves everything in the data directory aside, so a mistyped `--data-dir` must not get that far.

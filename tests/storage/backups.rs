@@ -182,6 +182,30 @@ async fn a_backup_removes_the_file_of_a_killed_one_and_names_a_missing_folder() 
     assert!(refused.stderr.contains("cannot write missing/"), "{refused:?}");
 }
 
+#[e2e]
+async fn a_drill_has_the_outside_files_and_a_mistyped_key_replaces_no_backup() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (top, secret) = (folder.path(), folder.path().join("secret"));
+    assert!(Dev::start(&top.join("etc/data")).await.process.terminate().await.success());
+    fs::write(&secret, "word").expect("writable");
+    let configure = |key: &str| {
+        let bridge = format!("name = 'b'\naddress = 'localhost'\n{key} = '{}'", secret.display());
+        fs::write(
+            top.join("etc/outpost.toml"),
+            format!("node.data_dir = 'data'\n[[bridge]]\n{bridge}"),
+        )
+    };
+    configure("remote_password_file").expect("writable");
+    succeeds(top, "backup copy -c etc/outpost.toml").await;
+    configure("remote_passwd_file").expect("writable");
+    fails(top, "backup copy -c etc/outpost.toml", "the earlier backup stays").await;
+    let warned = succeeds(top, "backup second -c etc/outpost.toml").await.stderr;
+    assert!(warned.contains("remote_passwd_file"), "{warned}");
+    succeeds(top, "restore copy --dir drill").await;
+    let unpacked = top.join(format!("drill/other{}", secret.display()));
+    assert_eq!(fs::read(unpacked).expect("it was unpacked"), b"word");
+}
+
 async fn succeeds(folder: &Path, args: &str) -> Finished {
     let done = outpost_in(folder, args).await;
     assert_eq!(done.code, Some(0), "{args}: {}{}", done.stdout, done.stderr);
