@@ -62,8 +62,8 @@ section! {
         /// InfluxDB: key of the payload with the point's time, in RFC 3339 or in seconds, milliseconds, microseconds or
         /// nanoseconds since 1970. Left out: the arrival.
         pub time_key: Option<String> = None;
-        /// InfluxDB: zone of the dates in `time_key` that have no offset, such as `Europe/Berlin` or `+01:00`. Left out:
-        /// a message with such a date becomes a dead letter.
+        /// InfluxDB and PostgreSQL: zone of the devices' dates that have no offset, such as `Europe/Berlin` or `+01:00`. Left
+        /// out: PostgreSQL takes its own zone, and for InfluxDB a message with such a date becomes a dead letter.
         pub time_zone: Option<String> = None;
         /// PostgreSQL: `table` or `schema.table`. A missing table is created, unless `columns` is set. Left out: `messages`.
         pub table: Option<String> = None;

@@ -221,6 +221,7 @@ impl Sink {
                 points.with_time_zone(zone).map(Target::Influx).map_err(|why| ("time_zone", why))
             }
             SinkKind::Postgres => {
+                const NEEDS_COLUMNS: &str = "needs a table with your own columns; set columns";
                 let name = self.table.as_deref().unwrap_or("messages");
                 let wrong =
                     || ("table", format!("{name:?} is no table name; like \"plant.messages\""));
@@ -229,11 +230,14 @@ impl Sink {
                 let columns = match (columns, &self.latest_by) {
                     (columns, None) => Ok(columns),
                     (Some(columns), Some(key)) => columns.with_latest_by(key).map(Some),
-                    (None, Some(_)) => {
-                        Err("needs a table with your own columns; set columns".into())
-                    }
+                    (None, Some(_)) => Err(NEEDS_COLUMNS.into()),
                 };
-                Ok(Target::Postgres(table, columns.map_err(|why| ("latest_by", why))?))
+                let columns = match (columns.map_err(|why| ("latest_by", why))?, &self.time_zone) {
+                    (columns, None) => Ok(columns),
+                    (Some(columns), Some(zone)) => columns.with_time_zone(zone).map(Some),
+                    (None, Some(_)) => Err(NEEDS_COLUMNS.into()),
+                };
+                Ok(Target::Postgres(table, columns.map_err(|why| ("time_zone", why))?))
             }
             SinkKind::Nats => match self.subject_prefix.as_deref().unwrap_or("mqtt") {
                 prefix if nats::is_prefix(prefix) => Ok(Target::Nats(prefix.to_owned())),
@@ -270,7 +274,7 @@ impl Sink {
             ("measurement", self.measurement.is_some(), &[Kind::Influx]),
             ("tags", !self.tags.is_empty(), &[Kind::Influx]),
             ("time_key", self.time_key.is_some(), &[Kind::Influx]),
-            ("time_zone", self.time_zone.is_some(), &[Kind::Influx]),
+            ("time_zone", self.time_zone.is_some(), &[Kind::Influx, Kind::Postgres]),
             ("table", self.table.is_some(), &[Kind::Postgres]),
             ("subject_prefix", self.subject_prefix.is_some(), &[Kind::Nats]),
             ("kafka_topic", self.kafka_topic.is_some(), &[Kind::Kafka]),

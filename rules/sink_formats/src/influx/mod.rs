@@ -49,9 +49,7 @@ impl Points {
 
     /// Sets the zone of the dates in `time_key` that have no offset.
     pub fn with_time_zone(self, name: &str) -> Result<Self, String> {
-        let unknown =
-            || format!("{name:?} is no time zone; write it like Europe/Berlin, UTC or +01:00");
-        Ok(Self { zone: Some(device_time::Zone::parse(name).ok_or_else(unknown)?), ..self })
+        Ok(Self { zone: Some(device_time::Zone::parse(name)?), ..self })
     }
 
     pub fn lines(&self, node: &str, records: &[Record]) -> Result<Request, Failure> {

@@ -21,6 +21,7 @@ pub struct OwnColumns {
     pub(super) all: Vec<Column>,
     /// The table has one row for each value of these columns. Empty: it has a row for each message.
     pub(super) latest_by: Vec<String>,
+    zone: Option<device_time::Zone>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,7 +38,10 @@ enum Form {
     /// An array or a composite type.
     Nested,
     Bytes,
-    Time,
+    /// `timestamptz` has a zone.
+    Time {
+        has_zone: bool,
+    },
     Integer,
     Text,
 }
@@ -54,7 +58,7 @@ impl OwnColumns {
             Ok(Column { name: name.to_owned(), part, form: Form::Text })
         };
         let all = names.into_iter().map(column).collect::<Result<_, _>>()?;
-        Ok(Self { all, latest_by: Vec::new() })
+        Ok(Self { all, latest_by: Vec::new(), zone: None })
     }
 
     /// Makes each message replace the row that has the same values in these columns.
@@ -63,6 +67,11 @@ impl OwnColumns {
             return Err(format!("{unknown:?} is not in the sink's columns; add it there"));
         }
         Ok(Self { latest_by: key.to_vec(), ..self })
+    }
+
+    /// Sets the zone of the dates for `timestamptz` that have no offset. Without it, the server takes its own zone.
+    pub fn with_time_zone(self, name: &str) -> Result<Self, String> {
+        Ok(Self { zone: Some(device_time::Zone::parse(name)?), ..self })
     }
 
     pub(super) fn has(&self, name: &str) -> bool {
@@ -92,7 +101,9 @@ impl OwnColumns {
             *form = match (&**kind, &**category) {
                 ("json" | "jsonb", _) => Form::Json,
                 ("bytea", _) => Form::Bytes,
-                ("timestamptz" | "timestamp" | "date", _) => Form::Time,
+                ("timestamptz" | "timestamp" | "date", _) => {
+                    Form::Time { has_zone: kind == "timestamptz" }
+                }
                 ("int2" | "int4" | "int8", _) => Form::Integer,
                 (_, "A" | "C") => Form::Nested,
                 _ => Form::Text,
@@ -120,7 +131,7 @@ impl OwnColumns {
             out.push(if index == 0 { b'{' } else { b',' });
             write_text(&column.name, out);
             out.push(b':');
-            let has_value = column.write_value(parts, out)?;
+            let has_value = column.write_value(parts, self.zone.as_ref(), out)?;
             if !has_value {
                 out.extend(b"null");
             }
@@ -139,7 +150,7 @@ impl OwnColumns {
 impl Column {
     /// Whether this is a column of times with the message's arrival.
     pub(super) fn is_arrival(&self) -> bool {
-        self.form == Form::Time && matches!(self.part, Part::Time | Part::TimeMs)
+        matches!(self.form, Form::Time { .. }) && matches!(self.part, Part::Time | Part::TimeMs)
     }
 
     /// Whether this is a column of numbers with the milliseconds of the message's arrival.
@@ -152,7 +163,12 @@ impl Column {
     }
 
     /// `false`: the message has no value, and nothing was written.
-    fn write_value(&self, parts: &Parts<'_>, out: &mut Vec<u8>) -> Result<bool, String> {
+    fn write_value(
+        &self,
+        parts: &Parts<'_>,
+        zone: Option<&device_time::Zone>,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, String> {
         let (name, is_whole) = (&self.name, self.part == Part::Payload);
         let value = match (self.form, parts.json) {
             (Form::Bytes, _) if is_whole => {
@@ -174,9 +190,12 @@ impl Column {
                 out.extend(json.as_str().bytes());
             }
             (Form::Bytes, _) => write_bytes(value.as_str().as_bytes(), out),
-            (Form::Time, _) => {
+            (Form::Time { has_zone }, _) => {
                 let wrong = || format!("the value for the column {name:?} {}", device_time::WRONG);
-                write_text(&time(&value).ok_or_else(wrong)?, out);
+                let zoned = zone
+                    .filter(|_| has_zone)
+                    .and_then(|zone| in_zone(&value, zone, parts.record.wall_ms));
+                write_text(&zoned.or_else(|| time(&value)).ok_or_else(wrong)?, out);
             }
             (Form::Integer, _) => write_text(without_zero_fraction(value.as_str().trim()), out),
             _ => write_text(value.as_str(), out),
@@ -192,6 +211,14 @@ fn time(value: &Found<'_>) -> Option<String> {
     let number = || serde_json::from_str(text).ok().map(serde_json::Value::Number);
     let ns = device_time::ns(&number().unwrap_or_else(|| text.into()));
     ns.map(device_time::date).or_else(|| is_date().then(|| text.to_owned()))
+}
+
+/// `None` for a value that is no date without an offset.
+fn in_zone(value: &Found<'_>, zone: &device_time::Zone, arrival_ms: u64) -> Option<String> {
+    let text = value.as_str().trim();
+    let completed = ["", ":00", "T00:00:00"].map(|rest| format!("{text}{rest}"));
+    let local_ns = completed.into_iter().find_map(|text| device_time::local_ns(&text.into()))?;
+    zone.ns(local_ns, arrival_ms).map(device_time::date)
 }
 
 fn is_year(text: &str) -> bool {
@@ -262,6 +289,25 @@ mod tests {
             ("payload", "date", b"1970-01-01", "is no time"),
         ] {
             assert!(value(part, kind, payload).is_err_and(|why| why.contains(cause)), "{cause}");
+        }
+    }
+
+    #[test]
+    fn a_date_without_an_offset_is_in_the_zone_of_the_devices() {
+        for (kind, date, expected) in [
+            ("timestamptz", "2024-05-01T12:00:00", "2024-05-01T10:00:00Z"),
+            ("timestamptz", "2024-01-01 12:00", "2024-01-01T11:00:00Z"),
+            ("timestamptz", "2024-05-01T12:00:00Z", "2024-05-01T12:00:00Z"),
+            ("timestamp", "2024-05-01T12:00:00", "2024-05-01T12:00:00"),
+        ] {
+            let columns = OwnColumns::new([("c", "payload")])
+                .and_then(|it| it.with_time_zone("Europe/Berlin"));
+            let table = Table::parse("t").expect("valid");
+            let columns =
+                columns.expect("valid").with_types(&table, &[["c", kind, "D"].map(String::from)]);
+            let record = Record { payload: date.as_bytes().to_vec().into(), ..Record::default() };
+            let rows = columns.expect("it exists").rows("n", &[record]).expect("a time");
+            assert_eq!(rows, format!(r#"[{{"c":"{expected}"}}]"#));
         }
     }
 
