@@ -65,6 +65,22 @@ impl Entry {
         reference(self.row.cell(self.layout.references?)).map(|(table, _)| table)
     }
 
+    /// The name, the description and the cells of unused columns, each with its heading.
+    pub fn unread(&self) -> impl Iterator<Item = (&str, &str)> {
+        let is_read = |column: &usize| {
+            let mut roles = self
+                .layout
+                .roles
+                .iter()
+                .filter(|(role, _)| !matches!(role, Role::Name | Role::Description));
+            roles.any(|(_, columns)| columns.contains(column))
+        };
+        let columns = (0..self.row.cells.len()).filter(move |column| !is_read(column));
+        let texts =
+            columns.map(|column| (self.layout.headings.cell(column), self.row.cell(column)));
+        texts.filter(|(_, cell)| !cells::is_blank(cell))
+    }
+
     fn column(&self, role: Role) -> Option<usize> {
         self.layout
             .roles

@@ -78,7 +78,7 @@ const HEADINGS: [(Option<Role>, &str, &str); 20] = [
     (Some(Role::Decimals), "decimals dp", "decimalplace nachkomma dezimalstellen 小数"),
     (
         Some(Role::Scale),
-        "sf ratio weight",
+        "sf ratio weight times",
         "scal factor faktor multipl divis divider gain resolution aufloesung auflosung skal teiler facteur echelle escala \
          fattore moltiplic fator schaal mnoznik coefficient transform множител коэффициент масштаб 系数 倍率 增益 精度 比例 分辨率",
     ),

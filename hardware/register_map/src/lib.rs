@@ -13,6 +13,7 @@ mod columns;
 mod conventions;
 mod encoding;
 mod headings;
+mod hints;
 mod map;
 mod row;
 mod sheet;

@@ -11,6 +11,7 @@ use crate::cells::{self, Kind};
 use crate::columns::Entry;
 use crate::conventions::Conventions;
 use crate::headings::{Role, fold, has_part, is_one_of};
+use crate::hints;
 use crate::map::{Imported, Map};
 
 /// Characters of a name that become part of a topic.
@@ -268,6 +269,7 @@ impl Reader<'_> {
                 (order.word_swap, order.byte_swap);
             self.part(&mut imported.register)?;
             self.scaling(&mut imported)?;
+            self.check_scale(&imported)?;
             self.check_sign(&imported.register)?;
             self.limits(&mut imported);
         }
@@ -289,13 +291,37 @@ impl Reader<'_> {
         }
     }
 
-    /// A word such as `word` or `int` gives no sure sign, so limits that need the other sign cost the row.
+    /// A row without a scale is left out if one of its texts has a scale.
+    fn check_scale(&self, imported: &Imported) -> Result<(), String> {
+        let (entry, register) = (self.entry, &imported.register);
+        let is_settled = !register.format.is_integer()
+            || (register.scale - 1.0).abs() > 1e-9
+            || [Role::Scale, Role::Decimals].iter().any(|role| !entry.cell(*role).is_empty())
+            || self.answers.columns.get(&Role::Scale).is_some_and(|column| column == "none");
+        let is_hint = |(heading, cell): &(&str, &str)| {
+            hints::has_scale(cell)
+                || hints::has_scale(heading)
+                || (fold(heading) == "precision" && *cell != "0")
+        };
+        match entry.unread().find(is_hint).filter(|_| !is_settled) {
+            Some((heading, cell)) => Err(format!(
+                "{cell:?} under {heading:?} may be a scale; give the row a factor in a column Scale, or add --column scale=none"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// A word such as `word` or `int` gives no sure sign, so limits or a remark that need the other sign cost the row.
     fn check_sign(&self, register: &Register) -> Result<(), String> {
         let (entry, word) = (self.entry, fold(self.entry.cell(Role::Type)));
         let limit = |role| cells::number(entry.cell(role), self.conventions.decimal).unwrap_or(0.0);
         let misfits = match register.format {
             Format::U16 | Format::U32 | Format::U64 => {
-                !word.starts_with('u') && limit(Role::Minimum) < register.offset.min(0.0)
+                let has_hint = entry.cell(Role::Signed).is_empty()
+                    && register.offset >= 0.0
+                    && entry.unread().any(|(_, cell)| hints::has_sign(cell));
+                !word.starts_with('u')
+                    && (has_hint || limit(Role::Minimum) < register.offset.min(0.0))
             }
             Format::I16 => {
                 !word.contains("16")
@@ -306,7 +332,7 @@ impl Reader<'_> {
         };
         if misfits && register.scale > 0.0 && !self.answers.types.contains_key(&word) {
             return Err(format!(
-                "its limits need another sign than its type has; add --type {word}=TYPE, or correct the row"
+                "its limits or remarks need another sign than its type has; add --type {word}=TYPE, or correct the row"
             ));
         }
         Ok(())

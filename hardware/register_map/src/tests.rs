@@ -275,6 +275,18 @@ fn names_stay_unique_and_texts_stay_texts() {
 }
 
 #[test]
+fn a_scale_or_a_sign_in_a_remark_costs_the_row_until_a_flag_settles_it() {
+    for (row, flag) in
+        [("int16,Value x 10", "column=scale=none"), ("word,-400..1200", "type=word=i16")]
+    {
+        let text = format!("Address,Name,Type,Remark\n40001,a,u16,\n40002,b,{row}");
+        let counts = ["", flag]
+            .map(|flags| import(text.as_bytes(), &answers(flags)).unwrap().registers.len());
+        assert_eq!(counts, [1, 2], "{row}");
+    }
+}
+
+#[test]
 fn other_files_are_refused_with_the_cause() {
     let large = vec![b'a'; FILE_BYTES_MAX + 1];
     for (bytes, cause) in [
