@@ -35,14 +35,16 @@ pub(crate) fn header(bytes: &[u8]) -> Option<Header> {
 
 /// The lengths of the PDU and of the frame at the start of `bytes`, if its header has one of the faults of real units.
 ///
-/// Such a unit repeats the length of the request, pads the PDU, or always answers with the unit id 0 or 255.
+/// Such a unit repeats the length of the request, counts other bytes, pads the PDU, or always answers with the unit id 0 or 255.
 pub(crate) fn loose_frame(
     bytes: &[u8],
     transaction: u16,
     unit: u8,
     request: Head,
 ) -> Option<(usize, usize)> {
-    let &[high, low, 0, 0, 0, len, answered, _, _] = bytes.first_chunk()? else { return None };
+    let &[high, low, 0, 0, len_high, len, answered, _, _] = bytes.first_chunk()? else {
+        return None;
+    };
     let pdu_len = response_len(&bytes[PDU_START - 1..])?;
     let is_echo = request.is_read()
         && bytes[PDU_START..].first_chunk().is_some_and(|pdu: &[u8; 5]| Head::of(pdu) == request);
@@ -52,10 +54,13 @@ pub(crate) fn loose_frame(
     {
         return None;
     }
-    let padding = match usize::from(len).checked_sub(pdu_len + 1) {
+    let len = usize::from(u16::from_be_bytes([len_high, len]));
+    // The request, nothing, the PDU alone, the whole frame, and the right length with the low byte first.
+    let wrong = [request.pdu_len() + 1, 0, pdu_len, PDU_START + pdu_len, (pdu_len + 1) << 8];
+    let padding = match len.checked_sub(pdu_len + 1) {
         Some(0) if answered == unit => return None,
         // A frame that ends with its PDU has no padding.
-        _ if usize::from(len) == request.pdu_len() + 1 && bytes.len() <= PDU_START + pdu_len => 0,
+        _ if wrong.contains(&len) && bytes.len() <= PDU_START + pdu_len => 0,
         padding => padding.filter(|padding| *padding <= PADDING_BYTES)?,
     };
     Some((pdu_len, PDU_START + pdu_len + padding))

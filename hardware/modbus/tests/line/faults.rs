@@ -64,6 +64,20 @@ fn units_with_a_loose_tcp_header_are_read() {
 }
 
 #[test]
+fn units_that_count_other_bytes_in_the_tcp_header_are_read() {
+    // The PDU has 4 bytes, so the right length is 5.
+    for len in [[0, 0], [0, 4], [0, 11], [5, 0]] {
+        let mut wire = Wire::new(TCP, [device(1, &[7])]);
+        wire.run(399, |asked| {
+            let mut frame = asked.words(|at| at);
+            frame[4..6].copy_from_slice(&len);
+            vec![(ms(1), frame)]
+        });
+        assert_eq!((wire.values().len(), &*wire.values()[0].3), (wire.asked.len(), "7"), "{len:?}");
+    }
+}
+
+#[test]
 fn responses_may_arrive_byte_by_byte() {
     for framing in [rtu(), TCP] {
         let mut wire = Wire::new(framing, [device(1, &[7, 8])]);
