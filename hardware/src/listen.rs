@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use outpost_formats::lines::{Discarded, Lines};
+use outpost_formats::lines::{Checksum, Discarded, Lines};
 
 use crate::port::Stream;
 use crate::{DeviceConfig, DriverError, Readings, Resource, Setting, ValueType};
@@ -78,11 +78,12 @@ impl Listener {
         mut self,
         quiet: Option<Duration>,
         pause: Option<Pause>,
+        checksum: Checksum,
     ) -> Result<Self, DriverError> {
         let mut first = [0];
         let length = quiet.map_or(Ok(0), |quiet| self.stream.read(&mut first, quiet))?;
         (self.lines, self.pause, self.last_byte) =
-            (Lines::with_frames(length == 0), pause, Instant::now());
+            (Lines::with_frames(length == 0).with_checksum(checksum), pause, Instant::now());
         // One byte completes no line.
         first[..length].iter().for_each(|byte| _ = self.lines.push(*byte));
         Ok(self)

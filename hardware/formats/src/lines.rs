@@ -26,6 +26,18 @@ pub enum Discarded {
     NoEnd,
 }
 
+/// The place of the checksum in frames that begin with STX.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Checksum {
+    /// It is recognized by its place and its value.
+    #[default]
+    Auto,
+    /// There is none, so short lines of digits are values.
+    None,
+    /// A frame has one line. All bytes from the end of that line to the next STX are dropped.
+    AfterLine,
+}
+
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Place {
     #[default]
@@ -40,6 +52,8 @@ enum Place {
     Trailer,
     /// After the line end that has followed that ETX.
     AfterFrame,
+    /// After the line of a frame, with [`Checksum::AfterLine`].
+    Rest,
 }
 
 /// A splitter for lines that end in CR, LF or both. Empty lines are skipped.
@@ -48,6 +62,7 @@ pub struct Lines {
     line: Vec<u8>,
     place: Place,
     has_frames: bool,
+    checksum: Checksum,
     /// The bytes since the ETX of a frame. `None` after a pause.
     after_etx: Option<usize>,
     /// The length of the device's checksums, if they are binary. A byte of such a checksum can equal CR, LF, STX or ETX.
@@ -56,6 +71,8 @@ pub struct Lines {
     sums: (Sums, Option<Sums>),
     /// A frame has ended with two digits on a line of their own, and they were not its checksum.
     ends_with_digits: bool,
+    /// A line that is no checksum has followed a frame, so the device has no checksum on that line.
+    has_line_after_frame: bool,
 }
 
 /// The usual checksums of one byte.
@@ -75,8 +92,21 @@ impl Lines {
         Self { place, has_frames: true, ..Self::default() }
     }
 
+    #[must_use]
+    pub fn with_checksum(self, checksum: Checksum) -> Self {
+        Self { checksum, ..self }
+    }
+
     /// Returns the line that this byte completes.
     pub fn push(&mut self, byte: u8) -> Result<Option<Vec<u8>>, Discarded> {
+        match (self.checksum, self.place, byte) {
+            (Checksum::AfterLine, Place::Frame, b'\r' | b'\n' | ETX) => {
+                return self.end(Place::Rest);
+            }
+            (_, Place::Rest, _) if byte != STX => return Ok(None),
+            (Checksum::None, _, ETX) => return self.end(Place::Line),
+            _ => {}
+        }
         if matches!(byte, b'\r' | b'\n' | STX | ETX) {
             self.drop_checksum();
         }
@@ -178,8 +208,12 @@ impl Lines {
         let line = std::mem::take(&mut self.line);
         match std::mem::replace(&mut self.place, next) {
             _ if line.is_empty() => Ok(None),
-            Place::AfterFrame if is_hex_checksum(&line) => Ok(None),
-            Place::Line | Place::Frame | Place::AfterFrame => Ok(Some(line)),
+            Place::AfterFrame if is_hex_checksum(&line) && !self.has_line_after_frame => Ok(None),
+            Place::AfterFrame => {
+                self.has_line_after_frame = true;
+                Ok(Some(line))
+            }
+            Place::Line | Place::Frame => Ok(Some(line)),
             Place::Trailer if line.len() <= CHECKSUM_BYTES => Ok(None),
             _ => Err(Discarded::NoBeginning),
         }
@@ -199,7 +233,16 @@ impl Sums {
     fn fit(self, value: u8) -> bool {
         [(self.xor, self.sum), (self.text_xor, self.text_sum)]
             .into_iter()
-            .flat_map(|(xor, sum)| [xor, xor ^ STX, sum, sum.wrapping_add(STX), sum.wrapping_neg()])
+            .flat_map(|(xor, sum)| {
+                [
+                    xor,
+                    xor ^ STX,
+                    sum,
+                    sum.wrapping_add(STX),
+                    sum.wrapping_neg(),
+                    sum.wrapping_add(STX).wrapping_neg(),
+                ]
+            })
             .any(|one| one == value)
     }
 }
@@ -246,12 +289,32 @@ mod tests {
             ("\x0212\r03\x03\x0214\r\n65\x03", "12 14"),
             ("\x0212\r34\x03\x0212\r03\x03", "12 34 12 03"),
             ("\x0212\x03\r\n12.5\r\n34\r\n", "12 12.5 34"),
+            ("\x027\x03\r\n980\r\n\x027\x03\r\n1250\r\n", "7 980 7 1250"),
         ] {
             let mut lines = Lines::with_frames(true);
             let found: Vec<_> =
                 stream.bytes().filter_map(|byte| lines.push(byte).expect("whole")).collect();
             assert_eq!(String::from_utf8_lossy(&found.join(&b' ')), expected, "{stream:?}");
         }
+    }
+
+    #[test]
+    fn a_stated_place_of_the_checksum_leaves_no_doubt() {
+        let found = |checksum, stream: &[u8]| {
+            let mut lines = Lines::with_frames(true).with_checksum(checksum);
+            let all: Vec<_> =
+                stream.iter().filter_map(|byte| lines.push(*byte).expect("whole")).collect();
+            all.join(&b' ')
+        };
+        for sum in 0..=u8::MAX {
+            for (before, after) in
+                [("\r", "\n"), ("\r\n", "\x03"), ("\x03\r\n", "\r\n"), ("\r", "")]
+            {
+                let frame = [b"\x0212.5", before.as_bytes(), &[sum], after.as_bytes()].concat();
+                assert_eq!(found(Checksum::AfterLine, &frame.repeat(2)), b"12.5 12.5", "{frame:?}");
+            }
+        }
+        assert_eq!(found(Checksum::None, b"\x0212\r03\x03\r\n75\r\n"), b"12 03 75");
     }
 
     #[test]

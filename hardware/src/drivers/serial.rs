@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outpost_formats::hex;
+use outpost_formats::lines::Checksum;
 
 use crate::listen::{self, Listener, Pause};
 use crate::port::Stream;
@@ -37,11 +38,17 @@ pub const LINES: DriverSpec = DriverSpec {
             default: "false",
             about: "Publishes a line that arrives right after the port opens, for a device that answers each new connection.",
         },
+        Setting {
+            key: "checksum",
+            default: r#""auto""#,
+            about: "The checksum of frames that begin with STX. `\"after_line\"` drops all bytes after a frame's first line; `\"none\"` drops nothing.",
+        },
         SILENCE,
     ],
     interval_ms: 1_000,
     resources: |config| {
         pause(config)?;
+        checksum(config)?;
         config.setting::<bool>("keep_first_line")?;
         config.setting::<String>("newline").and(listen::resources(config, vec![event("line")]))
     },
@@ -78,6 +85,17 @@ fn pause(config: &DeviceConfig) -> Result<Option<Pause>, String> {
     }
 }
 
+fn checksum(config: &DeviceConfig) -> Result<Checksum, String> {
+    match config.setting::<String>("checksum")?.as_deref() {
+        None | Some("auto") => Ok(Checksum::Auto),
+        Some("none") => Ok(Checksum::None),
+        Some("after_line") => Ok(Checksum::AfterLine),
+        Some(other) => Err(format!(
+            "settings.checksum is {other:?}; write \"auto\", \"none\" or \"after_line\""
+        )),
+    }
+}
+
 fn event(name: &str) -> Resource {
     Resource { report: Report::Event, ..Resource::new(name, ValueType::Text, "").writable() }
 }
@@ -93,7 +111,8 @@ fn open(device: &OpenDevice<'_>) -> Result<Box<dyn Driver>, DriverError> {
     let pause = pause(device.config).map_err(DriverError::Failed)?;
     let keeps_first = device.config.setting("keep_first_line") == Ok(Some(true));
     let quiet = (!keeps_first).then(|| quiet.min(device.config.deadline() / 2));
-    let listener = listener.for_whole_lines(quiet, pause)?;
+    let checksum = checksum(device.config).map_err(DriverError::Failed)?;
+    let listener = listener.for_whole_lines(quiet, pause, checksum)?;
     Ok(Box::new(Text { listener, newline }))
 }
 
