@@ -63,13 +63,17 @@ pub enum Unsuited {
     #[error("the device runs the later version {installed:?}")]
     Downgrade { installed: String },
     #[error(
-        "the device runs {installed:?}, which may be later, because a commit hash or a word before the number has no order; name the device with --device, or add --any-name"
+        "the device runs {installed:?}, which may be later, because a commit hash, a word beside the number or a date with the year last has no order; name the device with --device, or add --any-name"
     )]
     Unordered { installed: String },
     #[error(
         "the name of {file} is that of an image for another chip than the device's {chip}; if the image fits, sign the release with --for chip={chip}"
     )]
     OtherChip { file: String, chip: String },
+    #[error(
+        "{file} needs an ESP32 with two cores, and the device runs or needs tasmota32solo1; if the image fits, sign the release with --for chip=ESP32"
+    )]
+    TwoCores { file: String },
     #[error(
         "the device has to run version {step} first, or it loses its settings; roll that version out"
     )]

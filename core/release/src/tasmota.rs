@@ -4,13 +4,21 @@ use crate::{Release, Unsuited};
 
 impl Release {
     /// Refuses a Tasmota device whose `chip` is not that of the release's files, whatever the release is called. A release
-    /// with `--for chip=…` has settled that itself.
-    pub fn check_chip(&self, chip: &str) -> Result<(), Unsuited> {
+    /// with `--for chip=…` has settled that itself. `has_one_core`: the device needs `tasmota32solo1`.
+    pub fn check_chip(&self, chip: &str, has_one_core: bool) -> Result<(), Unsuited> {
         let is_named = |name: &&String| name.split('.').next() == Some(&self.name);
         let names = || self.files.iter().map(|file| &file.name);
         let has_named = names().any(|name| is_named(&name));
         let mut programs = names().filter(|name| !has_named || is_named(name));
-        match programs.find(|name| chip_of(name).is_some_and(|own| own != chip)) {
+        let lacks_core = |name: &str| has_one_core && !name.contains("solo1");
+        match programs.find(|name| chip_of(name).is_some_and(|own| own != chip || lacks_core(name)))
+        {
+            Some(file)
+                if chip_of(file).as_deref() == Some(chip)
+                    && !self.requires.contains_key("chip") =>
+            {
+                Err(Unsuited::TwoCores { file: file.clone() })
+            }
             Some(file) if !self.requires.contains_key("chip") => {
                 Err(Unsuited::OtherChip { file: file.clone(), chip: chip.to_owned() })
             }
@@ -63,10 +71,11 @@ mod tests {
             };
             let chips = ["ESP8266", "ESP32", "ESP32-C3"].into_iter();
             assert_eq!(
-                chips.filter(|chip| release.check_chip(chip).is_ok()).collect::<Vec<_>>(),
+                chips.filter(|chip| release.check_chip(chip, false).is_ok()).collect::<Vec<_>>(),
                 suited,
                 "{files}"
             );
+            assert_eq!(release.check_chip("ESP32", true).is_ok(), name == "own", "{files}");
         }
     }
 }

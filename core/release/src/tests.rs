@@ -14,7 +14,7 @@ const FILE: Digest = Digest([0xab; 32]);
 
 #[test]
 fn versions_have_this_order() {
-    let rising: Vec<_> = "unknown 0.9 1.9 1.10 2.0-alpha 2.0.0b3 2.0rc1 2.0-rc2 2.0.0-rc10 v2.0 2.0-1 2.0+7 2.0a 2.0.1 2024.01 99999999999999999999999".split(' ').collect();
+    let rising: Vec<_> = "unknown 0.9 1.9 1.10 2.0-dev 2.0-alpha 2.0.0b3 2.0rc1 2.0-RC2 2.0.0-rc10 v2.0 2.0-1 2.0+7 2.0a 2.0.1 2024.01 99999999999999999999999".split(' ').collect();
     for (i, a) in rising.iter().enumerate() {
         for (j, b) in rising.iter().enumerate() {
             assert_eq!(compare_versions(a, b), i.cmp(&j), "{a} and {b}");
@@ -26,6 +26,17 @@ fn versions_have_this_order() {
         installed.map(|own| crate::is_unordered(own, "2.0")),
         [true, true, false, false, false, false]
     );
+    for (installed, wanted, expected) in [
+        ("2.0-hotfix1", "2.0", true),
+        ("2.0-final", "2.0-rc1", true),
+        ("02.03.2026", "15.01.2026", true),
+        ("R3.0", "fw-2.0", true),
+        ("2.0-hotfix1", "2.1", false),
+        ("2.0-rc1", "2.0", false),
+        ("02.03.2025", "15.01.2026", false),
+    ] {
+        assert_eq!(crate::is_unordered(installed, wanted), expected, "{installed} and {wanted}");
+    }
 }
 
 #[test]

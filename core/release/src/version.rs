@@ -17,13 +17,35 @@ pub fn compare_versions(a: &str, b: &str) -> Ordering {
 
 /// Whether `installed` may be later than `wanted` although it does not compare so, as `fw-3.0` may be later than 2.0.
 pub fn is_unordered(installed: &str, wanted: &str) -> bool {
-    let number = installed.trim_start_matches(|c: char| !c.is_ascii_digit());
-    let starts_with_number = |version| matches!(parts(version)[0], Part::Number(..));
+    fn number(version: &str) -> &str {
+        version.trim_start_matches(|c: char| !c.is_ascii_digit())
+    }
+    let may_be_later = compare_versions(number(installed), number(wanted)).is_gt()
+        || without_own_word(installed).is_some_and(|plain| compare_versions(plain, wanted).is_ge())
+        || dates(installed)
+            .zip(dates(wanted))
+            .is_some_and(|(own, other)| own[0] > other[0] || own[1] > other[1]);
     is_commit_hash(installed)
         || is_commit_hash(wanted)
-        || (starts_with_number(wanted)
-            && !starts_with_number(installed)
-            && compare_versions(number, wanted).is_gt())
+        || (may_be_later && compare_versions(installed, wanted).is_lt())
+}
+
+/// 2.0 for `2.0-hotfix1`. Such a word is none of those that mark a pre-release.
+fn without_own_word(version: &str) -> Option<&str> {
+    let (plain, suffix) = without_remark(version).split_once('-')?;
+    let (word, rest) =
+        suffix.split_at(suffix.find(|c: char| !c.is_ascii_alphabetic()).unwrap_or(suffix.len()));
+    let has_number = plain.contains(|c: char| c.is_ascii_digit());
+    (has_number && !word.is_empty() && !is_pre_release(word, rest) && word != "dirty")
+        .then_some(plain)
+}
+
+/// `02.03.2026` with the year first, once with the day before the month and once with the day behind it.
+fn dates(version: &str) -> Option<[[&str; 3]; 2]> {
+    let numbers: Vec<_> = without_remark(version).split(['.', '/', '-']).collect();
+    let [first, second, year] = numbers[..] else { return None };
+    let is_date = (first.len(), second.len(), year.len()) == (2, 2, 4) && year.starts_with("20");
+    is_date.then_some([[year, second, first], [year, first, second]])
 }
 
 /// Whether a version is only a commit hash, as `git describe` gives it in a project without a tag. It has no order.
@@ -60,7 +82,8 @@ fn without_remark(version: &str) -> &str {
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Part<'a> {
-    PreRelease(&'a str),
+    /// In lower case. `dev` is empty, because it comes before all others.
+    PreRelease(String),
     End,
     Word(&'a str),
     /// Length and digits without leading zeros, which no number overflows.
@@ -79,11 +102,16 @@ fn parts(version: &str) -> Vec<Part<'_>> {
         if !is_number || matches!(separator, "-" | "+") {
             drop_zeros(&mut parts);
         }
+        let pre_release = || {
+            Part::PreRelease(
+                Some(run.to_ascii_lowercase()).filter(|word| word != "dev").unwrap_or_default(),
+            )
+        };
         let digits = run.trim_start_matches('0');
         parts.push(match separator {
             _ if is_number => Part::Number(digits.len(), digits),
-            "-" | "~" => Part::PreRelease(run),
-            _ if !parts.is_empty() && is_pre_release(run, rest) => Part::PreRelease(run),
+            "-" | "~" => pre_release(),
+            _ if !parts.is_empty() && is_pre_release(run, rest) => pre_release(),
             _ => Part::Word(run),
         });
         // A revision or build number counts less than a further component: 2.1-5 < 2.1.1.

@@ -3,7 +3,7 @@
 use outpost_release::{File, Release};
 
 /// The builds of Arduino, ESP-IDF and ESPHome leave files with these words beside the program.
-const NO_PROGRAMS: [&str; 10] = [
+const NO_PROGRAMS: [&str; 14] = [
     "bootloader",
     "partitions.",
     "partition-table",
@@ -14,10 +14,15 @@ const NO_PROGRAMS: [&str; 10] = [
     "merged.",
     "merged-",
     "storage.",
+    "nvs.",
+    "www.",
+    "full_flash",
+    "fullflash",
 ];
 
 /// The endings of files that no chip can run.
-const NO_IMAGES: [&str; 8] = [".elf", ".map", ".hex", ".zip", ".tar.gz", ".json", ".md", ".txt"];
+const NO_IMAGES: [&str; 9] =
+    [".elf", ".uf2", ".map", ".hex", ".zip", ".tar.gz", ".json", ".md", ".txt"];
 
 /// `others` are words in the names of further files that are no program.
 ///
@@ -66,6 +71,7 @@ mod tests {
             ("pump.bin lamp.bin", Some("lamp.bin")),
             ("pump.bin fan.bin", None),
             ("firmware.factory.bin", None),
+            ("nvs.bin www.bin lamp_full_flash.bin firmware.uf2", None),
             ("firmware.elf firmware_factory.bin merged-binary.bin firmware.zip", None),
             ("storage.bin water_partition_ctl.bin", Some("water_partition_ctl.bin")),
         ] {

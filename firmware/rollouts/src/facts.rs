@@ -58,7 +58,9 @@ fn check_way(
     let Candidate { attributes, name_check, .. } = *candidate;
     // Only Tasmota reports a variant.
     if let Some((chip, _)) = attributes.get("chip").zip(attributes.get("variant")) {
-        release.check_chip(chip)?;
+        let has_one_core =
+            attributes.get(NAME_ATTRIBUTE).is_some_and(|name| name.contains("solo1"));
+        release.check_chip(chip, has_one_core)?;
     }
     if let Some(step) = attributes.get(NEXT_VERSION_ATTRIBUTE)
         && attributes.get(NAME_ATTRIBUTE) == Some(&release.name)
