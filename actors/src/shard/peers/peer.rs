@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 
 use outpost_flow::{AdaptiveWindow, Quota};
 use outpost_membership::interest::PeerInterest;
-#[cfg(debug_assertions)]
 use outpost_membership::link_phase::{LinkEvent, LinkPhase};
 use outpost_membership::takeover::ClockLead;
 use outpost_membership::{Overtaking, PeerFrame, PreviousStore, TopicId};
+#[cfg(debug_assertions)]
 use outpost_model::NodeId;
 
 use crate::record::PeerRecord;
