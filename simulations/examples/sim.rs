@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use outpost_simulations::leaves::{scale, turns};
+use outpost_simulations::tally::{JUDGED_PERCENT_MIN, SWEEP_SEEDS_MIN, Tally};
 use outpost_simulations::{Mutant, Options, fleet, run};
 
 /// Runs a cluster under one virtual clock, with faults drawn from a seed, and checks what they promise.
@@ -104,12 +105,17 @@ fn main() -> ExitCode {
         let exchange = turns::run(from, messages);
         return report(&exchange, &exchange.violations);
     }
-    let (failed, hash) = run_all(from, to, options, &arguments);
+    let (failed, hash, tally) = run_all(from, to, options, &arguments);
     if arguments.hash {
         println!("hash {hash:016x}");
     }
+    print!("{tally}");
+    let neglected = if to - from >= SWEEP_SEEDS_MIN { tally.neglected() } else { Vec::new() };
+    for kind in &neglected {
+        println!("failed: less than {JUDGED_PERCENT_MIN} % of \"{kind}\" were judged");
+    }
     println!("{} passed, {failed} failed", to - from - failed);
-    ExitCode::from(u8::from(failed > 0))
+    ExitCode::from(u8::from(failed > 0 || !neglected.is_empty()))
 }
 
 fn report(figures: &dyn Display, violations: &[String]) -> ExitCode {
@@ -133,7 +139,7 @@ fn run_fleet(from: u64, to: u64) -> ExitCode {
     ExitCode::from(u8::from(failed > 0))
 }
 
-fn run_all(from: u64, to: u64, options: Options, arguments: &Arguments) -> (u64, u64) {
+fn run_all(from: u64, to: u64, options: Options, arguments: &Arguments) -> (u64, u64, Tally) {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let jobs = if options.trace {
         1
@@ -145,6 +151,7 @@ fn run_all(from: u64, to: u64, options: Options, arguments: &Arguments) -> (u64,
     let next = std::sync::atomic::AtomicU64::new(from);
     let failed = std::sync::atomic::AtomicU64::new(0);
     let hash = std::sync::atomic::AtomicU64::new(0);
+    let tally = std::sync::Mutex::new(Tally::default());
     let show_progress = std::io::stderr().is_terminal() && !options.trace;
     std::thread::scope(|scope| {
         for _ in 0..jobs {
@@ -154,7 +161,7 @@ fn run_all(from: u64, to: u64, options: Options, arguments: &Arguments) -> (u64,
                     if seed >= to {
                         return;
                     }
-                    match run_one(seed, options, arguments) {
+                    match run_one(seed, options, arguments, &tally) {
                         // Added up, as the threads finish in any order.
                         Ok(its) => drop(hash.fetch_add(its, std::sync::atomic::Ordering::Relaxed)),
                         Err(()) => drop(failed.fetch_add(1, std::sync::atomic::Ordering::Relaxed)),
@@ -171,14 +178,20 @@ fn run_all(from: u64, to: u64, options: Options, arguments: &Arguments) -> (u64,
     if show_progress {
         eprint!("\r                \r");
     }
-    (failed.into_inner(), hash.into_inner())
+    (failed.into_inner(), hash.into_inner(), tally.into_inner().expect("no panic while counting"))
 }
 
-fn run_one(seed: u64, options: Options, arguments: &Arguments) -> Result<u64, ()> {
+fn run_one(
+    seed: u64,
+    options: Options,
+    arguments: &Arguments,
+    tally: &std::sync::Mutex<Tally>,
+) -> Result<u64, ()> {
     let Ok(outcome) = std::panic::catch_unwind(|| run(seed, options)) else {
         println!("seed {seed} PANICKED; again: {}", options.replay_command(seed));
         return Err(());
     };
+    tally.lock().expect("no panic while counting").add(&outcome.tally);
     if arguments.replay.is_some() {
         println!(
             "seed {seed}: hash {:016x}, {} steps, {} published, {} delivered, faults {:?}",

@@ -362,7 +362,9 @@ impl Client {
             Packet::Pubrec(ack) => self.pubrec(&ack, at, history, out),
             Packet::Pubcomp(ack) => self.forget_outgoing(ack.packet_id),
             Packet::Pubrel(ack) => {
-                self.received.remove(&ack.packet_id);
+                if let Some(Some(number)) = self.received.remove(&ack.packet_id) {
+                    history.released.entry((self.profile.index, number)).or_insert(at);
+                }
                 out.extend(
                     self.encode(&Packet::Pubcomp(Ack::new(ack.packet_id, ReasonCode::Success))),
                 );
@@ -479,11 +481,8 @@ impl Client {
                 .packet_id
                 .and_then(|id| self.received.get(&id))
                 .is_some_and(|before| *before != Some(number));
-            if !self.roaming.ambiguous_spans.is_empty() {
-                // For a client that alternates between partitions, a packet id may mean two
-                // messages and stay incomplete.
-                history.mistaken.extend(is_another.then_some((self.profile.index, number)));
-            } else if !publish.dup || is_another {
+            // A client that was at two nodes may hold a packet id for ever. A message that it misses for that counts as lost.
+            if self.roaming.ambiguous_spans.is_empty() && (!publish.dup || is_another) {
                 let text =
                     format!("{}: id {:?} reused before PUBREL", self.name(), publish.packet_id);
                 history.violation(at, text);
@@ -492,6 +491,7 @@ impl Client {
         }
         history.deliveries.push(Delivered {
             client: self.profile.index,
+            node: self.profile.node,
             session: self.session,
             number,
             qos: publish.qos,

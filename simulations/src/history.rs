@@ -9,8 +9,10 @@ use crate::clock::Micros;
 use crate::maintain::calm::Calm;
 use crate::maintain::connections::{Connection, Seen};
 use crate::maintain::destroyed::Destroyed;
+use crate::moved::Moved;
 use crate::node::Link;
 use crate::restoring::Lost;
+use crate::tally::Tally;
 
 /// A published message; its index in [`History::publishes`] is its number and stands in its payload.
 #[derive(Debug, Clone)]
@@ -29,6 +31,8 @@ pub struct Published {
     pub uncertain: bool,
     /// Each PUBLISH, retransmissions included.
     pub transmissions: Vec<Transmission>,
+    /// The nodes that a transmission has reached.
+    pub reached: BTreeSet<usize>,
     /// QoS 2, in flight while its publisher may have been at two nodes: both may have accepted it.
     pub is_doubled: bool,
     /// When it last reached another node as a message, and not as a part of a moving session.
@@ -61,6 +65,7 @@ impl Published {
             acked: None,
             uncertain: false,
             transmissions: Vec::new(),
+            reached: BTreeSet::new(),
             is_doubled: false,
             crossed: None,
             is_will: false,
@@ -72,6 +77,11 @@ impl Published {
     pub fn only_node(&self) -> Option<usize> {
         let first = self.transmissions.first()?.node;
         self.transmissions.iter().all(|transmission| transmission.node == first).then_some(first)
+    }
+
+    /// The one node that can have accepted the message.
+    pub fn reached_only(&self) -> Option<usize> {
+        self.reached.first().copied().filter(|_| self.reached.len() == 1)
     }
 
     /// Whether every node that may have accepted the message already had the subscription.
@@ -93,6 +103,8 @@ impl Published {
 pub struct Delivered {
     /// Receiver.
     pub client: usize,
+    /// The receiver's node.
+    pub node: usize,
     /// Grows with each session the receiver had.
     pub session: u32,
     pub number: usize,
@@ -166,8 +178,10 @@ pub struct History {
     pub lost: Vec<Lost>,
     /// When last something was broken or slow.
     pub stable_since: Micros,
-    /// Messages that clients took for copies of others: (client, number). See [`crate::roaming`].
-    pub mistaken: BTreeSet<(usize, usize)>,
+    /// The deliveries that have moved with their sessions: (client, number).
+    pub moved: BTreeMap<(usize, usize), Moved>,
+    /// When a client first got the PUBREL of a message: (client, number).
+    pub released: BTreeMap<(usize, usize), Micros>,
     /// An operator stops and drains nodes. The next five records are used only then.
     pub has_maintenance: bool,
     pub connections: BTreeMap<Link, Connection>,
@@ -179,6 +193,7 @@ pub struct History {
     pub calm: Calm,
     /// Found during the run.
     pub violations: Vec<String>,
+    pub tally: Tally,
     /// Frames, bytes and faults so far.
     pub steps: u64,
     /// How often each fault struck.
@@ -223,10 +238,9 @@ impl History {
         self.mix(bytes.len() as u64);
     }
 
-    /// The messages that clients have received, or taken for copies: (client, number).
+    /// The messages that clients have received: (client, number).
     pub fn received(&self) -> BTreeSet<(usize, usize)> {
-        let delivered = self.deliveries.iter().map(|delivery| (delivery.client, delivery.number));
-        delivered.chain(self.mistaken.iter().copied()).collect()
+        self.deliveries.iter().map(|delivery| (delivery.client, delivery.number)).collect()
     }
 
     /// Records which nodes have the subscriptions of durable sessions.

@@ -20,6 +20,7 @@ pub mod leaves;
 pub mod links;
 pub mod maintain;
 mod mesh;
+pub mod moved;
 pub mod network;
 pub mod node;
 pub mod profile;
@@ -28,12 +29,14 @@ pub mod random;
 pub mod restoring;
 pub mod roaming;
 pub mod rules;
+pub mod tally;
 pub mod topology;
 pub mod workload;
 pub mod world;
 
 use std::collections::BTreeMap;
 
+use tally::Tally;
 use world::World;
 
 /// A bug planted in the driver's part, to prove that the checkers see it. The cores stay as they are.
@@ -84,6 +87,12 @@ pub enum Mutant {
     BatchesReorder,
     /// An I/O thread reads more than its credit.
     CreditIgnored,
+    /// A move occasionally loses a queued delivery.
+    MoveLoses,
+    /// A move brings a message again that the client has had.
+    MoveRepeats,
+    /// A move swaps neighbours in the queue.
+    MoveReorders,
     /// A hub is given a share that lets all topics and shadows go down.
     HubSendsEverything,
     /// A hub is given a share that lets all topics come up.
@@ -102,7 +111,7 @@ pub enum Mutant {
 
 impl Mutant {
     /// All of them, with the name the command line uses.
-    pub const ALL: [(&'static str, Self); 24] = [
+    pub const ALL: [(&'static str, Self); 27] = [
         ("acks-before-sync", Self::AcksBeforeSync),
         ("shadow-before-sync", Self::ShadowBeforeSync),
         ("disk-keeps-nothing", Self::DiskKeepsNothing),
@@ -127,6 +136,9 @@ impl Mutant {
         ("close-overtakes", Self::CloseOvertakes),
         ("batches-reorder", Self::BatchesReorder),
         ("credit-ignored", Self::CreditIgnored),
+        ("move-loses", Self::MoveLoses),
+        ("move-repeats", Self::MoveRepeats),
+        ("move-reorders", Self::MoveReorders),
     ];
 
     /// The bugs that runs with leaves can have. They are planted in the hubs.
@@ -203,6 +215,7 @@ pub struct Outcome {
     pub faults: BTreeMap<&'static str, u64>,
     /// Messages published, and delivered.
     pub messages: (usize, usize),
+    pub tally: Tally,
 }
 
 /// Runs one seed: breaks things, heals them, waits for rest, and checks.
@@ -220,5 +233,6 @@ pub fn run(seed: u64, options: Options) -> Outcome {
         faults: history.faults,
         messages: (history.publishes.len(), history.deliveries.len()),
         violations: history.violations,
+        tally: history.tally,
     }
 }

@@ -11,10 +11,12 @@ use crate::history::Transmission;
 use crate::network::{Carried, End};
 use crate::node::{Link, PeerState};
 use crate::workload::shared_filters_of;
-use crate::world::{Happening, Stage, UnsyncedWill, Wire, World};
+use crate::world::{Happening, Stage, UnsyncedWill, Wire, World, packets};
 
 /// A link over which nothing passes in one direction for this long breaks.
 pub const IDLE_TIMEOUT: Micros = 3 * SECOND;
+
+const PUBLISH: u8 = 3;
 
 fn pair(a: usize, b: usize) -> (usize, usize) {
     (a.min(b), a.max(b))
@@ -206,6 +208,9 @@ impl World {
             {
                 self.history.publishes[number].crossed = Some(at);
             }
+            if let Some(target) = target {
+                self.note_part((from, to), message, target);
+            }
             if self.mutant(Mutant::ShareNamesLost) {
                 *target = None;
             }
@@ -363,11 +368,19 @@ impl World {
             format!("client-{} -> node {node} {}", link.0, text_of(bytes))
         });
         self.history.bytes(bytes);
+        for (_, publish) in packets(bytes).filter(|(kind, _)| *kind == PUBLISH) {
+            let payload = publish.iter().rposition(|byte| *byte == b'm').map(|at| &publish[at..]);
+            let publish =
+                payload.and_then(number_in).and_then(|it| self.history.publishes.get_mut(it));
+            publish.into_iter().for_each(|publish| _ = publish.reached.insert(node));
+        }
         let now = self.now_at(node);
         // The client's next CONNECT may overtake its DISCONNECT. Then one broker publishes the will too.
         let mut later = self.history.connections.range((link.0, link.1 + 1)..=(link.0, u64::MAX));
         let is_overtaken = later.any(|(_, connection)| connection.node == node);
-        if self.nodes[node].receive(link, bytes, now) && !is_overtaken {
+        // A drain may have closed the connection in this very turn.
+        let is_open = calls_off.is_some() && self.nodes[node].is_connected(link.0, now);
+        if self.nodes[node].receive(link, bytes, now) && is_open && !is_overtaken {
             self.wills_off.extend(calls_off);
             self.wills_unsynced.extend(calls_off.map(|will| UnsyncedWill { node, will, syncs: 0 }));
         }

@@ -389,6 +389,11 @@ impl Node {
         self.process.as_ref().is_some_and(|process| process.shard.queue(client_id).is_some())
     }
 
+    pub fn is_connected(&self, client: usize, now: Now) -> bool {
+        let found = self.shard().and_then(|shard| shard.client(&format!("client-{client}"), now));
+        found.is_some_and(|client| client.info.connection.is_some())
+    }
+
     pub fn hub(&self) -> Option<&Hub> {
         self.process.as_ref().map(|process| process.shadows.hub())
     }

@@ -13,6 +13,9 @@ use crate::world::{Happening, Stage, World};
 /// Time for a node with a copied disk to start, link and hand over sessions.
 const MEETING: Micros = 5 * SECOND;
 
+/// Time for a node to store a message that has reached it, with room for slow disks.
+const STORING: Micros = SECOND;
+
 /// A period lost from a node's disk.
 #[derive(Debug, Clone, Copy)]
 pub struct Lost {
@@ -76,6 +79,15 @@ impl History {
         })
     }
 
+    /// Whether its publisher has sent a message again after a disk that may have taken it was lost.
+    pub fn is_taken_twice(&self, publish: &Published) -> bool {
+        let sendings = || publish.transmissions.iter();
+        self.lost.iter().any(|lost| {
+            sendings().any(|it| it.node == lost.node && it.at <= lost.to)
+                && sendings().any(|it| it.at >= lost.to)
+        })
+    }
+
     /// Whether a message may have waited for a subscriber on a disk that has lost it since, or among too many messages
     /// that were held for that disk.
     pub fn is_queue_lost(&self, publish: &Published, subscription: &Subscribed) -> bool {
@@ -85,7 +97,10 @@ impl History {
             return destroyed.any(|d| d.clients.contains(&subscription.client) && sent <= d.at);
         }
         let mut overflows = self.held_overflows.iter();
-        self.lost.iter().any(|l| subscription.homes.contains_key(&l.node) && sent <= l.to)
+        // An earlier message is in the backup.
+        let stored = publish.acked.max(publish.crossed).unwrap_or(sent) + STORING;
+        let is_since = |lost: &Lost| sent <= lost.to && stored >= lost.from;
+        self.lost.iter().any(|lost| subscription.homes.contains_key(&lost.node) && is_since(lost))
             || overflows.any(|(node, at)| publish.only_node() == Some(*node) && sent <= *at)
     }
 
@@ -186,7 +201,7 @@ impl World {
         let name = |client: usize| self.clients[client].profile.node == node;
         let theirs: Vec<usize> = (0..self.clients.len()).filter(|client| name(*client)).collect();
         for client in theirs {
-            self.clients[client].roaming.lose(lost.from);
+            self.clients[client].roaming.lose(lost.from, Some(lost.to));
             let publishes = &self.history.publishes;
             self.wills_off.retain(|will| publishes[*will].client != client);
         }

@@ -4,6 +4,8 @@
 //! [`Span`] of `moves`), messages may be reordered. While a client is at two nodes (`ambiguous_spans`), QoS 2
 //! may arrive twice.
 
+use std::collections::BTreeSet;
+
 use outpost_actors::record::{MigrationRecord, StateRecord, decode};
 use outpost_store::{Space, Store as _};
 
@@ -12,6 +14,7 @@ use crate::clock::{MS, Micros, SECOND};
 use crate::history::History;
 use crate::network::End;
 use crate::random::Random;
+use crate::tally::{Kind, Promise};
 use crate::world::{Happening, Stage, World};
 
 /// After this long without faults, a session arrives before its client's CONNACK.
@@ -40,6 +43,10 @@ pub struct Roaming {
     pub moves: Vec<Span>,
     /// While it may have been at two nodes at once.
     pub ambiguous_spans: Vec<Span>,
+    /// The nodes at which it has asked for its session since its last move ended, and the node before them.
+    visited: BTreeSet<usize>,
+    /// Like these, each up to its last connect or crash. One node at a time has the messages that are sent afterwards.
+    repeating_spans: Vec<Span>,
     /// Its node's disk was restored, so its session may be gone.
     pub(crate) is_lost: bool,
     /// CONNACKs without a session although the client had one.
@@ -62,26 +69,38 @@ impl Roaming {
             }
         }
         self.asked = Some((node, at, false));
+        self.visited.insert(node);
     }
 
     pub fn has_answer(&self) -> bool {
         self.asked.is_none_or(|(.., answered)| answered)
     }
 
-    /// A drain moves the session without its client.
-    pub fn begin_move(&mut self, at: Micros) {
+    /// A drain moves the session without its client, to any of so many nodes.
+    pub fn begin_move(&mut self, nodes: usize, at: Micros) {
+        self.visited.extend(0..nodes);
         if !is_open(&self.moves) {
             self.moves.push(Span { from: at, to: None, moved_again: false });
         }
     }
 
-    /// Its node's disk has lost everything since `from`.
-    pub fn lose(&mut self, from: Micros) {
+    /// Its node's disk has lost everything since `from`. `to`: a backup of the disk was put back then.
+    pub fn lose(&mut self, from: Micros, to: Option<Micros>) {
         self.ambiguous_spans.push(Span { from, to: None, moved_again: false });
+        self.repeating_spans.push(Span { from, to, moved_again: false });
         self.is_lost = true;
     }
 
-    fn answered(&mut self) {
+    /// Whether two nodes may each have given it a message that was on its way in this period.
+    pub fn may_repeat(&self, from: Micros, to: Micros) -> bool {
+        self.repeating_spans.iter().any(|span| span.touches(from, to))
+    }
+
+    fn answered(&mut self, at: Micros) {
+        // A client that only returns to its restored node has been at no other.
+        if self.is_ambiguous() && (self.roams || !self.is_lost) {
+            self.begin_ambiguous_span(at);
+        }
         if let Some((.., answered)) = &mut self.asked {
             *answered = true;
         }
@@ -90,7 +109,15 @@ impl Roaming {
     fn begin_ambiguous_span(&mut self, at: Micros) {
         if !self.is_ambiguous() {
             self.ambiguous_spans.push(Span { from: at, to: None, moved_again: false });
+            self.repeating_spans.push(Span { from: at, to: Some(at), moved_again: false });
+        } else if let Some(Span { to: Some(to), .. }) = self.repeating_spans.last_mut() {
+            *to = at;
         }
+    }
+
+    /// The kind of a promise to this client.
+    pub fn kind(&self, promise: Promise) -> Kind {
+        Kind { promise, has_moved: !self.moves.is_empty() }
     }
 
     /// Whether it may be at two nodes at once.
@@ -123,7 +150,7 @@ impl Client {
         at: Micros,
         history: &mut History,
     ) {
-        self.roaming.answered();
+        self.roaming.answered(at);
         if is_there || !is_expected {
             return;
         }
@@ -244,7 +271,8 @@ impl World {
     pub(crate) fn close_ambiguous_spans(&mut self) {
         let at = self.clock.now();
         for client in &mut self.clients {
-            for span in &mut client.roaming.ambiguous_spans {
+            let Roaming { ambiguous_spans, repeating_spans, .. } = &mut client.roaming;
+            for span in ambiguous_spans.iter_mut().chain(repeating_spans) {
                 span.to.get_or_insert(at);
             }
             client.roaming.is_lost = false;
@@ -294,7 +322,8 @@ impl World {
         if self.nodes.iter().any(|node| !node.is_up()) {
             // A killed process loses its record of deliveries made before the session arrived.
             for client in &mut self.clients {
-                if is_open(&client.roaming.moves) {
+                let is_down = |node: &usize| !self.nodes[*node].is_up();
+                if is_open(&client.roaming.moves) && client.roaming.visited.iter().any(is_down) {
                     client.roaming.begin_ambiguous_span(at);
                 }
             }
@@ -303,8 +332,14 @@ impl World {
         for client in 0..self.clients.len() {
             let this = &self.clients[client];
             let is_on_its_way = is_open(&this.roaming.moves);
-            if is_on_its_way && this.is_welcomed() && self.is_home(client) && self.is_all(client) {
-                close(&mut self.clients[client].roaming.moves, at);
+            let is_due = is_on_its_way || this.roaming.is_ambiguous();
+            if is_due && this.is_welcomed() && self.is_home(client) && self.is_all(client) {
+                let roaming = &mut self.clients[client].roaming;
+                close(&mut roaming.moves, at);
+                roaming.visited = roaming.asked.iter().map(|(node, ..)| *node).collect();
+                if !roaming.is_lost {
+                    close(&mut roaming.ambiguous_spans, at);
+                }
             }
         }
     }
@@ -315,7 +350,9 @@ impl World {
         let name = format!("client-{client}");
         let is_partitioned = (0..self.topology.nodes).filter(|node| *node != home).any(|other| {
             let node = &self.nodes[other];
-            !node.is_up() || (node.has_session(&name) && !self.is_linked(home, other))
+            let was_there = self.clients[client].roaming.visited.contains(&other);
+            (was_there && !node.is_up())
+                || (node.has_session(&name) && !self.is_linked(home, other))
         });
         if is_partitioned {
             self.clients[client].roaming.begin_ambiguous_span(at);

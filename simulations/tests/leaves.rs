@@ -13,7 +13,8 @@ const MUTANT_SEEDS: u64 = 200;
 /// Seeds that once failed: a session that stopped behind an expired message, a leaf's removal that lost to the message, a
 /// leaf's message that came back after its removal, and the delete of a shadow that had left its share. Seed 253
 /// is like seed 30, after a link that broke before its confirmation.
-const MENDED: [u64; 9] = [27, 30, 90, 131, 253, 700_065, 700_135, 700_676, 700_826];
+const MENDED: [u64; 11] =
+    [27, 30, 90, 131, 253, 700_065, 700_135, 700_676, 700_826, 5_530_051, 5_530_582];
 
 #[test]
 fn hubs_keep_custody_and_shares_whatever_breaks() {

@@ -5,6 +5,7 @@
 use std::fmt::Write;
 use std::ops::Range;
 
+use outpost_simulations::tally::{SWEEP_SEEDS_MIN, Tally};
 use outpost_simulations::{Mutant, Options, Outcome, run};
 
 /// Seeds of each test in a full sweep.
@@ -13,9 +14,9 @@ const FRESH: u64 = 250;
 const QUEUED: u64 = 50;
 const ROAMING: u64 = 100;
 /// Regression seeds.
-const ROAMING_MENDED: [u64; 17] = [
+const ROAMING_MENDED: [u64; 19] = [
     162, 182, 289, 545, 732, 773, 916, 939, 1209, 1220, 1896, 2611, 3296, 800_411, 800_791,
-    900_239, 900_317,
+    900_239, 900_317, 5_530_147, 5_530_739,
 ];
 const RESTORING: u64 = 150;
 /// Regression seeds.
@@ -24,13 +25,15 @@ const RESTORING_MENDED: [u64; 25] = [
     700_675, 800_606, 800_672, 900_499, 900_689, 900_856, 910_831, 920_271, 921_770,
 ];
 const MAINTAINING: u64 = 60;
-const MAINTAINING_MENDED: [u64; 10] =
-    [7, 11, 17, 700_215, 700_255, 700_492, 800_686, 800_766, 900_395, 930_755];
+const MAINTAINING_MENDED: [u64; 13] = [
+    7, 11, 17, 700_215, 700_255, 700_492, 800_686, 800_766, 900_395, 930_755, 5_530_500, 5_530_545,
+    5_530_730,
+];
 const TWICE: u64 = 50;
 /// A planted bug must show within so many seeds.
 const MUTANT_SEEDS: u64 = 1_000;
 /// The search for these bugs begins with the seed that showed them last. The test prints the seed of each bug.
-const SHOWN_BY: [(Mutant, u64); 8] = [
+const SHOWN_BY: [(Mutant, u64); 11] = [
     (Mutant::AcksBeforeSync, 8),
     (Mutant::ShadowBeforeSync, 4),
     (Mutant::ReceivedIdsLost, 8),
@@ -39,6 +42,9 @@ const SHOWN_BY: [(Mutant, u64); 8] = [
     (Mutant::WillsLost, 38),
     (Mutant::LeavesEarly, 7),
     (Mutant::CloseOvertakes, 9),
+    (Mutant::MoveLoses, 0),
+    (Mutant::MoveRepeats, 0),
+    (Mutant::MoveReorders, 0),
 ];
 
 /// The first `full` seeds in a full sweep, and otherwise a fifth of them.
@@ -47,12 +53,18 @@ fn sweep(full: u64) -> Range<u64> {
 }
 
 fn failures(seeds: impl IntoIterator<Item = u64>, options: Options) -> String {
-    let mut text = String::new();
+    let (mut text, mut all, mut count) = (String::new(), Tally::default(), 0);
     for seed in seeds {
-        let Outcome { violations, .. } = run(seed, options);
+        let Outcome { violations, tally, .. } = run(seed, options);
+        all.add(&tally);
+        count += 1;
         if let Some(first) = violations.first() {
             let _ = writeln!(text, "{}   # {first}", options.replay_command(seed));
         }
+    }
+    // The world of restores misses the share (docs/internals/simulator.md).
+    if count >= SWEEP_SEEDS_MIN && !options.restore && !all.neglected().is_empty() {
+        let _ = writeln!(text, "too many excuses:\n{all}");
     }
     text
 }
@@ -143,13 +155,24 @@ fn violation_of_queue(mutant: Mutant) -> Option<&'static str> {
     }
 }
 
+/// The violation that a bug in the move of a session must cause.
+fn violation_of_move(mutant: Mutant) -> Option<&'static str> {
+    match mutant {
+        Mutant::MoveLoses => Some("LOST m"),
+        Mutant::MoveRepeats => Some("TWICE m"),
+        Mutant::MoveReorders => Some("ORDER "),
+        _ => None,
+    }
+}
+
 fn find(mutant: Mutant) -> Option<(u64, String)> {
     let relay = matches!(mutant, Mutant::RelayLoses | Mutant::RepeatsInFull);
     let rules = mutant == Mutant::RuleStateLost;
     let expected = violation_under_maintenance(mutant);
     let (maintain, queued) = (expected.is_some(), violation_of_queue(mutant).is_some());
-    let expected = expected.or(violation_of_queue(mutant));
-    let sound = Options { relay, rules, maintain, queued, ..Options::default() };
+    let roam = violation_of_move(mutant).is_some();
+    let expected = expected.or(violation_of_queue(mutant)).or(violation_of_move(mutant));
+    let sound = Options { roam, relay, rules, maintain, queued, ..Options::default() };
     let options = Options { mutant: Some(mutant), ..sound };
     let known = SHOWN_BY.iter().filter(|(bug, _)| *bug == mutant).map(|(_, seed)| *seed);
     known.chain(0..MUTANT_SEEDS).find_map(|seed| {

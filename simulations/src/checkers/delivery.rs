@@ -4,21 +4,22 @@
 use outpost_model::QoS;
 use outpost_model::topic::pattern_matches;
 
-use crate::history::{Published, Subscribed};
+use crate::history::{History, Published, Subscribed};
+use crate::tally::{Excuse, Promise, Tally};
 use crate::world::World;
 
-/// D1, D8. The final probes also check that interest has reached every node.
-pub fn check(world: &World) -> Vec<String> {
+/// The final probes also check that interest has reached every node.
+pub fn check(world: &World, tally: &mut Tally) -> Vec<String> {
     let history = &world.history;
     let got = history.received();
     let mut found = Vec::new();
     for (number, publish) in history.publishes.iter().enumerate() {
         for subscription in &history.subscriptions {
             let key = (subscription.client, number);
+            let kind = world.clients[subscription.client].roaming.kind(Promise::Arrives);
             if is_due(publish, subscription)
+                && tally.judges(kind, excuse(history, publish, subscription))
                 && !got.contains(&key)
-                && !history.is_taken_back(publish)
-                && !history.is_queue_lost(publish, subscription)
             {
                 found.push(format!(
                     "LOST m{number} on {} (QoS {}, sent by client-{} at node {}, acked {:?}) for client-{} at node {} with {:?}",
@@ -37,26 +38,30 @@ pub fn check(world: &World) -> Vec<String> {
     found
 }
 
+/// Whether the subscription was in force when the message was sent, and one broker would have kept the message for it.
 fn is_due(publish: &Published, subscription: &Subscribed) -> bool {
     let (Some(sent), Some(_), Some(granted)) = (publish.sent, publish.acked, subscription.granted)
     else {
         return false;
     };
-    if publish.clears
-        || publish.qos == QoS::AtMostOnce
-        || granted >= sent
-        || subscription.ended.is_some()
-    {
-        return false;
+    // During the probes everybody is connected, and nothing breaks any more.
+    let is_kept = publish.probe || (subscription.durable && subscription.qos > QoS::AtMostOnce);
+    is_kept
+        && !publish.clears
+        && publish.qos > QoS::AtMostOnce
+        && granted < sent
+        && subscription.ended.is_none_or(|ended| ended > sent)
+        && pattern_matches(&subscription.filter, &publish.topic)
+}
+
+fn excuse(history: &History, publish: &Published, subscription: &Subscribed) -> Excuse {
+    if subscription.ended.is_some() {
+        Some("the end of the subscription")
+    } else if !publish.probe && !publish.is_after_propagation_of(subscription) {
+        Some("a node without the filter")
+    } else if history.is_taken_back(publish) || history.is_queue_lost(publish, subscription) {
+        Some("a lost disk")
+    } else {
+        None
     }
-    if !pattern_matches(&subscription.filter, &publish.topic) {
-        return false;
-    }
-    if publish.probe {
-        return true; // everybody is connected, nothing breaks any more
-    }
-    if !subscription.durable || subscription.qos == QoS::AtMostOnce {
-        return false;
-    }
-    publish.is_after_propagation_of(subscription)
 }

@@ -2,7 +2,7 @@
 
 use crate::world::World;
 
-/// D7, for the present life of each process.
+/// Judges the present life of each process.
 pub fn check(world: &World) -> Vec<String> {
     let mut found = Vec::new();
     for node in &world.nodes {

@@ -6,7 +6,7 @@ use outpost_store::Space;
 
 use crate::world::World;
 
-/// C5. Rows are deleted when their last receiver is done.
+/// Rows are deleted when their last receiver is done.
 pub fn check(world: &World) -> Vec<String> {
     let mut found = Vec::new();
     for node in &world.nodes {

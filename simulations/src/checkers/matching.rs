@@ -7,7 +7,7 @@ use crate::clock::Micros;
 use crate::history::{Delivered, Subscribed};
 use crate::world::World;
 
-/// D3, D6: a subscription matches, the QoS is not raised, topic and message belong together.
+/// A subscription matches, the QoS is not raised, topic and message belong together.
 pub fn check(world: &World) -> Vec<String> {
     let history = &world.history;
     let mut found = Vec::new();

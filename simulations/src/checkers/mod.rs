@@ -14,16 +14,18 @@ mod rules;
 mod shadows;
 mod shares;
 
+use crate::tally::Tally;
 use crate::world::World;
 
 /// Violations of one invariant that are reported; the rest is counted.
 const REPORTED_MAX: usize = 3;
 
 pub fn check(world: &mut World) {
-    let checkers: [fn(&World) -> Vec<String>; 12] = [
-        delivery::check,
-        exactly_once::check,
-        order::check,
+    let mut tally = Tally::default();
+    let counted = [delivery::check, exactly_once::check, order::check];
+    let mut all = counted.map(|checker| checker(world, &mut tally)).to_vec();
+    world.history.tally = tally;
+    let checkers: [fn(&World) -> Vec<String>; 9] = [
         matching::check,
         retained::check,
         rules::check,
@@ -36,8 +38,8 @@ pub fn check(world: &mut World) {
     ];
     let at = world.clock.now();
     let of_one_broker = if world.options.maintain { &one_broker::CHECKERS[..] } else { &[] };
-    for checker in checkers.iter().chain(of_one_broker) {
-        let found = checker(world);
+    all.extend(checkers.iter().chain(of_one_broker).map(|checker| checker(world)));
+    for found in all {
         let more = found.len().saturating_sub(REPORTED_MAX);
         for text in found.into_iter().take(REPORTED_MAX) {
             world.history.violation(at, text);

@@ -6,47 +6,108 @@ use outpost_model::QoS;
 use outpost_model::topic::pattern_matches;
 
 use crate::clock::{Micros, SECOND};
-use crate::history::Delivered;
+use crate::history::{Delivered, History};
+use crate::moved::Hop;
+use crate::tally::{Excuse, Promise, Tally};
 use crate::world::World;
 
 /// Receiver and its session, publisher and its node, topic, QoS as published.
 type Flow<'a> = (usize, u32, (usize, usize), &'a str, QoS);
 
-/// D4 (MQTT 5, §4.6), for QoS 1 and 2: first copies arrive in sending order. Any sending of a
-/// repeated message counts, as the first may have been refused or lost unacknowledged.
-pub fn check(world: &World) -> Vec<String> {
-    let history = &world.history;
-    let mut flows: BTreeMap<Flow<'_>, (BTreeSet<usize>, u64)> = BTreeMap::new();
-    let mut found = Vec::new();
-    for delivery in history.deliveries.iter().filter(|d| !d.retain) {
-        let publish = &history.publishes[delivery.number];
-        if publish.is_will || publish.qos == QoS::AtMostOnce || !was_there(world, delivery) {
-            continue;
-        }
-        // A publisher that changed nodes has two paths to its receivers.
-        let Some(node) = publish.only_node().filter(|_| !is_on_its_way(world, delivery)) else {
-            continue;
-        };
-        let from = (publish.client, node);
-        let flow = (delivery.client, delivery.session, from, &*publish.topic, publish.qos);
-        let (seen, newest) = flows.entry(flow).or_default();
-        // A duplicate may be late. A QoS 0 delivery may be missing, but counts as a first copy. It
-        // is not queued, so it may overtake messages of a replaced subscription with a higher QoS.
-        let is_first = seen.insert(delivery.number);
-        if !is_first || delivery.qos == QoS::AtMostOnce || is_healed(world, delivery) {
-            continue;
-        }
-        let transmission =
-            publish.transmissions.iter().find(|s| s.seq > *newest && s.at <= delivery.at);
-        match transmission {
-            Some(transmission) => *newest = transmission.seq,
-            None => found.push(format!(
-                "ORDER client-{} got m{} after a later one on {} (QoS {})",
-                delivery.client, delivery.number, publish.topic, publish.qos as u8
-            )),
+/// The hops of a delivery with its session, and the node that has sent it to the client.
+type Way<'a> = (&'a [Hop], usize);
+
+/// MQTT 5, §4.6, for QoS 1 and 2: first copies arrive in sending order.
+pub fn check(world: &World, tally: &mut Tally) -> Vec<String> {
+    let (history, mut found) = (&world.history, Vec::new());
+    for deliveries in flows(world, tally).into_values() {
+        // The last transmission that has arrived: of all, and on each way of a message that may be overtaken.
+        let mut newest: BTreeMap<Option<Way<'_>>, u64> = BTreeMap::new();
+        for delivery in &deliveries {
+            let own_way =
+                may_be_overtaken(world, delivery, &deliveries).then(|| way(history, delivery));
+            let kind = world.clients[delivery.client].roaming.kind(Promise::InOrder);
+            tally.judges(kind, own_way.map(|_| "two ways during a move"));
+            // Any sending of a repeated message counts, as the first may have been refused or lost unacknowledged.
+            let (publish, newest) =
+                (&history.publishes[delivery.number], newest.entry(own_way).or_default());
+            match publish.transmissions.iter().find(|it| it.seq > *newest && it.at <= delivery.at) {
+                Some(transmission) => *newest = transmission.seq,
+                None => found.push(format!(
+                    "ORDER client-{} got m{} after a later one on {} (QoS {})",
+                    delivery.client, delivery.number, publish.topic, publish.qos as u8
+                )),
+            }
         }
     }
     found
+}
+
+/// The first copies without an excuse, in the order of their arrival.
+fn flows<'a>(world: &'a World, tally: &mut Tally) -> BTreeMap<Flow<'a>, Vec<&'a Delivered>> {
+    let (mut seen, mut flows) = (BTreeSet::new(), BTreeMap::<_, Vec<_>>::new());
+    for delivery in world.history.deliveries.iter().filter(|d| !d.retain) {
+        let publish = &world.history.publishes[delivery.number];
+        if publish.is_will || publish.qos == QoS::AtMostOnce || !was_there(world, delivery) {
+            continue;
+        }
+        // A duplicate may be late. A QoS 0 delivery may be missing, but counts as a first copy. It
+        // is not queued, so it may overtake messages of a replaced subscription with a higher QoS.
+        let is_first = seen.insert((delivery.client, delivery.session, delivery.number));
+        if !is_first || delivery.qos == QoS::AtMostOnce {
+            continue;
+        }
+        let excuse = excuse(world, delivery);
+        if let Some(node) = publish.reached_only().filter(|_| excuse.is_none()) {
+            let from = (publish.client, node);
+            let flow = (delivery.client, delivery.session, from, &*publish.topic, publish.qos);
+            flows.entry(flow).or_default().push(delivery);
+        } else {
+            tally.judges(world.clients[delivery.client].roaming.kind(Promise::InOrder), excuse);
+        }
+    }
+    flows
+}
+
+/// Whether a later message took another way to a moving session, while this one was still travelling.
+fn may_be_overtaken(world: &World, delivery: &Delivered, flow: &[&Delivered]) -> bool {
+    let history = &world.history;
+    let publish = &history.publishes[delivery.number];
+    let moved = history
+        .moved
+        .get(&(delivery.client, delivery.number))
+        .and_then(|it| it.times.last().copied());
+    let arrived = moved.max(publish.crossed).max(publish.acked).unwrap_or(delivery.at) + TRANSIT;
+    let overtakes = |later: &&Delivered| {
+        later.number > delivery.number
+            && history.publishes[later.number].sent <= Some(arrived)
+            && way(history, later) != way(history, delivery)
+            && (is_on_its_way(world, delivery) || is_on_its_way(world, later))
+    };
+    !world.clients[delivery.client].roaming.moves.is_empty() && flow.iter().any(overtakes)
+}
+
+/// Hops after the delivery are those of a second copy.
+fn way<'a>(history: &'a History, delivery: &Delivered) -> Way<'a> {
+    let moved = history.moved.get(&(delivery.client, delivery.number));
+    let hops = moved.map(|it| &it.hops[..it.times.partition_point(|at| *at <= delivery.at)]);
+    (hops.unwrap_or_default(), delivery.node)
+}
+
+fn excuse(world: &World, delivery: &Delivered) -> Excuse {
+    let (history, roaming) = (&world.history, &world.clients[delivery.client].roaming);
+    let publish = &history.publishes[delivery.number];
+    if publish.reached_only().is_none() {
+        Some("a publisher at two nodes")
+    } else if history.is_taken_twice(publish)
+        || history.may_come_again(publish, delivery.at)
+        || (!history.lost.is_empty()
+            && roaming.may_repeat(publish.sent.unwrap_or_default(), delivery.at))
+    {
+        Some("a lost disk")
+    } else {
+        is_healed(world, delivery).then_some("a retained message from a third node")
+    }
 }
 
 /// Whether the receiver subscribed before the message was sent, outside a share group. Members get
@@ -84,9 +145,6 @@ fn is_on_its_way(world: &World, delivery: &Delivered) -> bool {
     let taken = publish.acked.map_or(delivery.at, |acked| acked + TRANSIT);
     // During a cut it waited in an outbox for longer.
     let taken = taken.max(publish.crossed.unwrap_or(0));
-    if !world.history.lost.is_empty() && super::exactly_once::is_ambiguous(world, delivery) {
-        return true;
-    }
     world.clients[delivery.client].roaming.moves.iter().any(|span| {
         let until = if span.moved_again { delivery.at } else { taken };
         span.touches(sent, until)

@@ -12,7 +12,6 @@ use crate::world::World;
 
 type Slots = BTreeMap<String, (u64, u64, Vec<u8>)>;
 
-/// T1, T2.
 pub fn check(world: &World) -> Vec<String> {
     let mut found = Vec::new();
     let all: Vec<Slots> =

@@ -56,9 +56,7 @@ fn check_group(world: &World, filter: &str) -> Vec<String> {
                     .any(|span| span.touches(publish.sent.unwrap_or_default(), Micros::MAX))
             });
         let most = if is_ambiguous { u32::MAX } else { most(publish, &members) };
-        let is_mistaken =
-            members.iter().any(|member| history.mistaken.contains(&(member.client, number)));
-        if count > most || (count == 0 && !is_mistaken && is_due(publish, &members)) {
+        if count > most || (count == 0 && is_due(publish, &members)) {
             found.push(format!(
                 "SHARED m{number} on {} (QoS {}, by client-{} at {:?}, acked {:?}) came {count} times to {filter}",
                 publish.topic, publish.qos as u8, publish.client, publish.only_node(), publish.acked

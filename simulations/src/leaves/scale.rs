@@ -15,6 +15,7 @@ use super::site::Site;
 use super::sites::Sites;
 use crate::clock::{MS, Micros, SECOND};
 use crate::history::{History, Published};
+use crate::tally::Tally;
 
 /// The size of the small fleet. The figures of a leaf are the mean of so many leaves in both fleets.
 const FEW: usize = 10;
@@ -133,7 +134,9 @@ fn measure(leaves: usize, shadows: usize) -> Figures {
     sites.settle();
 
     figures.violations = std::mem::take(&mut sites.history.violations);
-    figures.violations.extend(messages::lost(sites, &Excuses::default()).into_iter().take(3));
+    figures.violations.extend(
+        messages::lost(sites, &Excuses::default(), &mut Tally::default()).into_iter().take(3),
+    );
     figures
         .violations
         .extend(sites.leaves().filter_map(|leaf| difference(sites, leaf, shadows)).take(3));

@@ -10,6 +10,7 @@ use super::sites::Sites;
 use crate::clock::MS;
 use crate::history::Published;
 use crate::random::Random;
+use crate::tally::Tally;
 
 const LEAVES: [usize; 2] = [1, 2];
 const TOPICS: usize = 8;
@@ -56,7 +57,8 @@ pub fn run(seed: u64, messages: usize) -> Exchange {
     }
     if is_going && super::settle(&mut sites, true, 2) {
         let excuses = Excuses::default();
-        let found = [messages::lost(&sites, &excuses), messages::deliveries(&sites, &excuses)];
+        let found = [messages::lost, messages::deliveries]
+            .map(|judge| judge(&sites, &excuses, &mut Tally::default()));
         sites.history.violations.extend(found.concat());
     }
     let acknowledged = sites.history.publishes.iter().filter(|it| it.acked.is_some()).count();

@@ -35,7 +35,7 @@ impl World {
         let clients: BTreeSet<usize> = (0..self.clients.len()).filter(is_affected).collect();
         for client in &clients {
             if self.clients[*client].profile.durable {
-                self.clients[*client].roaming.lose(0);
+                self.clients[*client].roaming.lose(0, None);
             }
         }
         let mut subscriptions = BTreeMap::new();
@@ -63,14 +63,15 @@ impl World {
 }
 
 impl History {
-    /// A node with an empty disk takes the place of another node.
-    pub(super) fn note_replaced(&mut self, node: usize, at: Micros) {
+    /// A node with an empty disk takes the place of another node. `homes` has the node of each connected client.
+    pub(super) fn note_replaced(&mut self, node: usize, homes: &[Option<usize>], at: Micros) {
         self.replacements.push((node, at));
         self.interest.retain(|(receiver, origin, _), _| *receiver != node && *origin != node);
         for subscription in &mut self.subscriptions {
             subscription.stored_since.remove(&node);
             // The session may have left the nodes that granted the subscription.
-            subscription.homes.clear();
+            subscription.homes =
+                homes[subscription.client].map(|home| (home, at)).into_iter().collect();
         }
     }
 }

@@ -220,7 +220,7 @@ impl World {
         let at = self.clock.now();
         for client in self.clients.iter_mut().filter(|client| client.profile.durable) {
             if self.nodes[node].has_session(&format!("client-{}", client.profile.index)) {
-                client.roaming.begin_move(at);
+                client.roaming.begin_move(self.topology.nodes, at);
             }
         }
         let phase = self.nodes[node].shard().map(Shard::drain_phase);
@@ -294,7 +294,11 @@ impl World {
     fn replace(&mut self, node: usize, keeps_name: bool) {
         let store_id = self.maintenance.random.bits();
         self.nodes[node].replace(store_id, keeps_name);
-        self.history.note_replaced(node, self.clock.now());
+        let home = |client: &crate::client::Client| {
+            Some(client.profile.node).filter(|_| client.is_welcomed())
+        };
+        let homes: Vec<_> = self.clients.iter().map(home).collect();
+        self.history.note_replaced(node, &homes, self.clock.now());
         self.interest_pending.retain(|(_, origin, _)| *origin != node);
         self.versions.retain(|(of, _), _| *of != node);
         let (name, id) = (&self.nodes[node].name, self.nodes[node].id);

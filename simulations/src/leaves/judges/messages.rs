@@ -7,10 +7,11 @@ use outpost_model::topic::pattern_matches;
 
 use super::is_lost_since;
 use crate::clock::{Micros, SECOND};
-use crate::history::{Delivered, Published};
+use crate::history::{Delivered, Published, Subscribed};
 use crate::leaves::rights::Rights;
 use crate::leaves::sites::Sites;
 use crate::leaves::workload::{EXPIRY_S, GROUP};
+use crate::tally::{Excuse, Kind, Promise, Tally};
 
 /// An expiry is counted in whole seconds, and a message may wait for slow syncs after the last look at its age.
 const EXPIRY_SLACK: Micros = 4 * SECOND;
@@ -23,26 +24,54 @@ pub struct Excuses<'a> {
 }
 
 impl Excuses<'_> {
-    /// Whether the message must reach the clients of a node that subscribe to it.
-    fn is_owed(&self, sites: &Sites, publish: &Published, to: usize) -> bool {
+    /// Why a message need not reach a node. `has_filter`: the hub has got the filter of the node's present disk.
+    fn of(&self, sites: &Sites, publish: &Published, to: usize, has_filter: bool) -> Excuse {
         let from = sites.clients[publish.client].profile.node;
         let has_wrong_clock = self.wrong_clocks.contains(&from) || self.wrong_clocks.contains(&to);
-        // The session of a new disk subscribes again at a time that the hub's absence decides.
-        let is_excused = is_lost_since(self.disks_lost, from, publish.sent.unwrap_or(0))
-            || is_lost_since(self.disks_lost, to, 0)
-            || publish.expiry_s.is_some_and(|expiry_s| expiry_s == EXPIRY_S || has_wrong_clock);
-        let rights = |leaf| {
-            if publish.probe {
-                sites.widest_since(leaf, Micros::MAX)
-            } else {
-                Rights::of(sites.name(leaf), false)
-            }
-        };
-        publish.acked.is_some()
-            && !publish.retain
-            && (publish.probe || !is_excused)
-            && reaches(sites, (from, to), &publish.topic, &rights)
+        let sent = publish.sent.unwrap_or(0);
+        if publish.probe {
+            None
+        } else if [from, to].iter().any(|node| is_lost_since(self.disks_lost, *node, sent)) {
+            Some("a lost disk")
+        } else if !has_filter && is_lost_since(self.disks_lost, to, 0) {
+            Some("a node without the filter")
+        } else {
+            (publish.expiry_s.is_some() && has_wrong_clock).then_some("a wrong clock")
+        }
     }
+}
+
+/// Whether the message is meant for the clients of a node that subscribe to it, and lives long enough.
+fn is_due(sites: &Sites, publish: &Published, to: usize) -> bool {
+    let from = sites.clients[publish.client].profile.node;
+    let rights = |leaf| {
+        if publish.probe {
+            sites.widest_since(leaf, Micros::MAX)
+        } else {
+            Rights::of(sites.name(leaf), false)
+        }
+    };
+    publish.acked.is_some()
+        && !publish.retain
+        && (publish.probe || publish.expiry_s != Some(EXPIRY_S))
+        && reaches(sites, (from, to), &publish.topic, &rights)
+}
+
+/// When a subscription first got a message from another node that was sent after its SUBACK. The hub had the filter by then.
+fn propagated(sites: &Sites, subscription: &Subscribed, topic: &str) -> Option<Micros> {
+    let (history, granted) = (&sites.history, subscription.granted?);
+    let shows_it = |delivery: &&Delivered| {
+        let publish = &history.publishes[delivery.number];
+        (delivery.client, &*delivery.topic) == (subscription.client, topic)
+            && sites.clients[publish.client].profile.node != delivery.node
+            && !publish.retain
+            && publish.sent > Some(granted)
+    };
+    history.deliveries.iter().find(shows_it).map(|delivery| delivery.at)
+}
+
+const fn staying(promise: Promise) -> Kind {
+    Kind { promise, has_moved: false }
 }
 
 fn reaches(
@@ -55,7 +84,7 @@ fn reaches(
     from == to || (goes_up() && (to < sites.members || rights(to).receives(topic)))
 }
 
-pub fn lost(sites: &Sites, excuses: &Excuses<'_>) -> Vec<String> {
+pub fn lost(sites: &Sites, excuses: &Excuses<'_>, tally: &mut Tally) -> Vec<String> {
     let (history, mut found) = (&sites.history, Vec::new());
     let (received, mut by_topic) = (history.received(), BTreeMap::<&str, Vec<usize>>::new());
     for (number, publish) in history.publishes.iter().enumerate() {
@@ -68,9 +97,18 @@ pub fn lost(sites: &Sites, excuses: &Excuses<'_>) -> Vec<String> {
         let (client, to) = (subscription.client, sites.clients[subscription.client].profile.node);
         let matching =
             by_topic.iter().filter(|(topic, _)| pattern_matches(&subscription.filter, topic));
-        for &number in matching.flat_map(|(_, numbers)| numbers) {
+        let with_time = |(topic, numbers): (&&str, &Vec<usize>)| {
+            let since = propagated(sites, subscription, topic);
+            numbers.iter().map(|number| (*number, since)).collect::<Vec<_>>()
+        };
+        for (number, since) in matching.flat_map(with_time) {
             let publish = &history.publishes[number];
-            if !received.contains(&(client, number)) && excuses.is_owed(sites, publish, to) {
+            let has_filter = since.is_some_and(|since| publish.sent > Some(since));
+            if is_due(sites, publish, to)
+                && tally
+                    .judges(staying(Promise::Arrives), excuses.of(sites, publish, to, has_filter))
+                && !received.contains(&(client, number))
+            {
                 found.push(format!(
                     "LOST m{number} on {} from client-{} to client-{client}",
                     publish.topic, publish.client
@@ -82,7 +120,7 @@ pub fn lost(sites: &Sites, excuses: &Excuses<'_>) -> Vec<String> {
 }
 
 /// Judges each delivery of a message that is not retained. Retained messages also reach subscribers by replication.
-pub fn deliveries(sites: &Sites, excuses: &Excuses<'_>) -> Vec<String> {
+pub fn deliveries(sites: &Sites, excuses: &Excuses<'_>, tally: &mut Tally) -> Vec<String> {
     let (history, mut found) = (&sites.history, Vec::new());
     let (mut seen, mut newest) = (BTreeSet::new(), BTreeMap::new());
     for delivery in history.deliveries.iter().filter(|it| !history.publishes[it.number].retain) {
@@ -108,6 +146,9 @@ pub fn deliveries(sites: &Sites, excuses: &Excuses<'_>) -> Vec<String> {
             }
             continue;
         }
+        if publish.qos == QoS::ExactlyOnce {
+            tally.judges(staying(Promise::Once), None);
+        }
         let has_right_clocks =
             !excuses.wrong_clocks.contains(&from) && !excuses.wrong_clocks.contains(&to);
         let ends = publish
@@ -122,8 +163,11 @@ pub fn deliveries(sites: &Sites, excuses: &Excuses<'_>) -> Vec<String> {
         }
         let is_in_group = client >= sites.sites.len() - usize::from(sites.thief.is_some());
         // Later messages overtake one whose expiry a wrong clock leaves open.
-        let keeps_order = !is_in_group && (has_right_clocks || publish.expiry_s.is_none());
-        if publish.qos > QoS::AtMostOnce && keeps_order {
+        let excuse = (!has_right_clocks && publish.expiry_s.is_some()).then_some("a wrong clock");
+        if publish.qos > QoS::AtMostOnce
+            && !is_in_group
+            && tally.judges(staying(Promise::InOrder), excuse)
+        {
             // Any sending of a repeated message counts, as the first may have been lost unacknowledged.
             let newest = newest.entry((client, session, publish.client, &**topic)).or_insert(0);
             match publish.transmissions.iter().find(|it| it.seq > *newest && it.at <= delivery.at) {
@@ -146,8 +190,10 @@ pub fn group(sites: &Sites, excuses: &Excuses<'_>) -> Vec<String> {
     }
     let broken = |(number, publish): (usize, &Published)| {
         let count = counts.get(&number).copied().unwrap_or(0);
-        let is_lost =
-            count == 0 && publish.topic.starts_with("jobs/") && excuses.is_owed(sites, publish, 0);
+        let is_lost = count == 0
+            && publish.topic.starts_with("jobs/")
+            && is_due(sites, publish, 0)
+            && excuses.of(sites, publish, 0, true).is_none();
         let is_twice = count > 1 && publish.qos == QoS::ExactlyOnce;
         (is_lost || is_twice).then(|| {
             format!("SHARED m{number} on {} came {count} times to the group", publish.topic)

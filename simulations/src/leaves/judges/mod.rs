@@ -9,6 +9,7 @@ use super::thief::STOLEN;
 use super::watch::contains;
 use super::workload::Workload;
 use crate::clock::Micros;
+use crate::tally::Tally;
 
 /// Violations of one promise that are reported.
 const REPORTED_MAX: usize = 3;
@@ -18,9 +19,10 @@ pub fn judge(sites: &mut Sites, workload: &Workload) {
         disks_lost: &workload.disks_lost,
         wrong_clocks: &workload.wrong_clocks,
     };
+    let mut tally = Tally::default();
     let all = [
-        messages::lost(sites, &excuses),
-        messages::deliveries(sites, &excuses),
+        messages::lost(sites, &excuses, &mut tally),
+        messages::deliveries(sites, &excuses, &mut tally),
         messages::group(sites, &excuses),
         state::retained(sites, workload),
         state::shadows(sites, workload),
@@ -29,6 +31,7 @@ pub fn judge(sites: &mut Sites, workload: &Workload) {
         members(sites),
         ledgers(sites, workload),
     ];
+    sites.history.tally = tally;
     for text in all.into_iter().flat_map(|found| found.into_iter().take(REPORTED_MAX)) {
         sites.violation(text);
     }
