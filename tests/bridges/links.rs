@@ -2,6 +2,7 @@
 
 use outpost_node::Hooks;
 use outpost_node::config::{Bridge, BridgeDirection, BridgeProtocol, Config};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::bridges::brokers::{all, bridge, node, shown, topic, up, watcher};
 use crate::support::client::{Client, Options};
@@ -75,6 +76,18 @@ async fn a_link_made_by_both_sides_at_once_makes_no_circle() {
             config.bridge = vec![link];
         };
         let node = TestNode::start_with(change, Hooks::default()).await;
+        // Other clients that call themselves bridges take no place of the real ones.
+        let mut claimants = Vec::new();
+        for number in 0..64 {
+            let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+            socket.bind(([127, 0, 0, 2], 0).into()).expect("a loopback address");
+            let mut stream = socket.connect(near_at).await.expect("it listens");
+            let id = format!("{number:02}");
+            let connect = [&b"\x10\x0e\0\x04MQTT\x84\x02\0\0\0\x02"[..], id.as_bytes()].concat();
+            stream.write_all(&connect).await.expect("it reads");
+            assert_eq!(stream.read_u32().await.expect("a CONNACK"), 0x2002_0000);
+            claimants.push(stream);
+        }
         let config = format!(
             "{OPEN}\nconnection back\naddress {near_at}\ntopic # both 1\nrestart_timeout 1"
         );

@@ -19,9 +19,12 @@ use crate::ports::Action;
 use crate::shard::bridge::Kind;
 use crate::shard::{LogLevel, Shard};
 
-/// Links of bridges, of this node and of other brokers, that are checked for loops. Fewer: loops over further links are not
+/// Links of other brokers' bridges that are checked for loops. Fewer: loops over further links are not
 /// detected; more: each pair of links to one broker may take two megabytes.
 pub const LOOP_CHECKED_LINKS_MAX: usize = 64;
+
+/// Of those links, the ones of one user at one address. Any client can call itself a bridge, and must not take all places.
+const USER_CHECKED_LINKS_MAX: usize = 4;
 
 #[derive(Debug, Default)]
 pub(crate) struct LoopDetection {
@@ -68,10 +71,22 @@ impl Shard {
         if slot.kind == Kind::Foreign {
             self.bridges.flushes.insert(session, Flush::new(self.now.mono_ms));
         }
-        if slot.kind == Kind::Client
-            || ip.is_unspecified()
-            || self.bridges.loops.links.len() >= LOOP_CHECKED_LINKS_MAX
-        {
+        if slot.kind == Kind::Client || ip.is_unspecified() {
+            return;
+        }
+        let foreign = || self.bridges.loops.links.iter().filter(|(_, link)| !link.is_own);
+        let is_of_user = |(other, link): &(&u32, &Link)| {
+            link.ip == ip && self.sessions.get(**other).is_some_and(|other| other.user == slot.user)
+        };
+        let is_full = foreign().count() >= LOOP_CHECKED_LINKS_MAX
+            || foreign().filter(is_of_user).count() >= USER_CHECKED_LINKS_MAX;
+        if is_full && !is_own {
+            let limits = "LOOP_CHECKED_LINKS_MAX or USER_CHECKED_LINKS_MAX";
+            self.log_limit(
+                limits,
+                Some(session),
+                "this bridge is not checked for a second link to its broker",
+            );
             return;
         }
         let link = Link {
