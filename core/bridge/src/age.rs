@@ -40,9 +40,9 @@ pub fn earlier_ms(properties: Option<&MessageProperties>) -> u64 {
     find(properties).map_or(0, |(age, _)| age.parse().unwrap_or(UNKNOWN))
 }
 
-/// Whether a message needs DUP on a link without properties.
-pub fn is_old_command(topic: &str, qos: QoS, properties: Option<&MessageProperties>) -> bool {
-    qos > QoS::AtMostOnce && is_command(topic) && earlier_ms(properties) > OLD_MS
+/// Whether a message needs DUP on a link without properties. Its topic does not count, because a rule may make a command of it.
+pub fn is_old(qos: QoS, properties: Option<&MessageProperties>) -> bool {
+    qos > QoS::AtMostOnce && earlier_ms(properties) > OLD_MS
 }
 
 /// Writes the property. `client_id` is empty inside a cluster.
@@ -74,6 +74,9 @@ pub fn leave(publish: &mut Publish, client_id: &str) {
 /// A message has arrived over the connection `client_id`. It may have waited for `queued_ms` at the other broker, unless
 /// that broker gives the age itself, and for `stalled_ms` on the way.
 pub fn arrive(publish: &mut Publish, client_id: &str, queued_ms: u64, stalled_ms: u64) {
+    if publish.dup && publish.properties.is_none() {
+        return set(publish.properties.insert(Box::default()), UNKNOWN, "");
+    }
     let is_complete = find(publish.properties.as_deref()).is_some_and(|(_, id)| id == client_id);
     let queued_ms = if publish.dup { UNKNOWN } else { queued_ms };
     let more_ms = if is_complete { stalled_ms } else { queued_ms.max(stalled_ms) };
@@ -238,9 +241,11 @@ mod tests {
 
     #[test]
     fn a_command_with_dup_and_without_an_age_is_of_unknown_age() {
-        let mut publish = Publish { dup: true, ..command(false) };
-        Flush::new(0).handle_publish(&mut publish, "edge", 100_000);
-        assert_eq!(earlier_ms(publish.properties.as_deref()), UNKNOWN);
+        for topic in ["gate/set", "for/a/rule"] {
+            let mut publish = Publish { dup: true, topic: topic.into(), ..command(false) };
+            Flush::new(0).handle_publish(&mut publish, "edge", 100_000);
+            assert_eq!(earlier_ms(publish.properties.as_deref()), UNKNOWN, "{topic}");
+        }
     }
 
     #[test]

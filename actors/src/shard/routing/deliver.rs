@@ -330,7 +330,7 @@ impl Shard {
         let unwatched = without(properties, WATCHED);
         let is_old = with_path.is_some()
             && !writer.has_properties()
-            && outpost_bridge::age::is_old_command(&message.topic, qos, properties);
+            && outpost_bridge::age::is_old(qos, properties);
         let head = PublishHead {
             dup: dup || is_old,
             qos,

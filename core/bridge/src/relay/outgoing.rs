@@ -129,7 +129,7 @@ impl Relay<'_> {
         let here = publish.qos;
         publish.qos = here.min(qos).min(self.remote.qos_max);
         publish.dup |= self.remote.version != Version::V5
-            && age::is_old_command(&publish.topic, publish.qos, publish.properties.as_deref());
+            && age::is_old(publish.qos, publish.properties.as_deref());
         self.counts.sent += 1;
         match (publish.packet_id, publish.qos) {
             (Some(id), QoS::AtMostOnce) => {

@@ -345,10 +345,10 @@ fn an_old_command_has_dup_where_its_age_cannot_cross() {
         [(Version::V4, 60_000, true), (Version::V4, 500, false), (Version::V5, 60_000, false)]
     {
         let mut relay = relay(Remote { version, ..remote() }, 10);
-        let Packet::Publish(mut command) = publish("gate/set", QoS::AtLeastOnce, 1) else {
+        let Packet::Publish(mut command) = publish("cmd/gate", QoS::AtLeastOnce, 1) else {
             unreachable!()
         };
-        age::add("gate/set", &mut command.properties, age_ms);
+        age::set(command.properties.get_or_insert_default(), age_ms, "");
         relay.handle_local(Packet::Publish(command), 0);
         let step = relay.poll_step();
         assert!(
