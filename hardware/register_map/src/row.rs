@@ -303,9 +303,15 @@ impl Reader<'_> {
                 || hints::has_scale(heading)
                 || (fold(heading) == "precision" && *cell != "0")
         };
-        match entry.unread().find(is_hint).filter(|_| !is_settled) {
+        let unit = (entry.heading(Role::Unit), &*imported.unit);
+        match entry
+            .unread()
+            .chain([unit].into_iter().filter(|(_, unit)| !unit.is_empty()))
+            .find(is_hint)
+            .filter(|_| !is_settled)
+        {
             Some((heading, cell)) => Err(format!(
-                "{cell:?} under {heading:?} may be a scale; give the row a factor in a column Scale, or add --column scale=none"
+                "{cell:?} under {heading:?} may be a scale or a coding; give the row a factor in a column Scale, or add --column scale=none"
             )),
             None => Ok(()),
         }

@@ -287,6 +287,13 @@ fn a_scale_or_a_sign_in_a_remark_costs_the_row_until_a_flag_settles_it() {
 }
 
 #[test]
+fn a_unit_with_a_factor_of_unknown_direction_costs_its_row() {
+    let text = "Address,Name,Type,Unit\n40001,a,u16,0.1V\n40002,b,u16,V/10\n40003,c,u16,Hz (x100)";
+    let map = import(text.as_bytes(), &answers("")).unwrap();
+    assert_eq!((map.registers.len(), map.left_out), (1, 2));
+}
+
+#[test]
 fn other_files_are_refused_with_the_cause() {
     let large = vec![b'a'; FILE_BYTES_MAX + 1];
     for (bytes, cause) in [
