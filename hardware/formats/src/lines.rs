@@ -63,6 +63,8 @@ pub struct Lines {
     place: Place,
     has_frames: bool,
     checksum: Checksum,
+    /// With [`Checksum::None`]: text that ends in ETX without an STX has lost its beginning.
+    has_had_stx: bool,
     /// The bytes since the ETX of a frame. `None` after a pause.
     after_etx: Option<usize>,
     /// The length of the device's checksums, if they are binary. A byte of such a checksum can equal CR, LF, STX or ETX.
@@ -104,7 +106,13 @@ impl Lines {
                 return self.end(Place::Rest);
             }
             (_, Place::Rest, _) if byte != STX => return Ok(None),
-            (Checksum::None, _, ETX) => return self.end(Place::Line),
+            (Checksum::None, _, STX) => self.has_had_stx = true,
+            (Checksum::None, place, ETX) => {
+                if place == Place::Line && self.has_had_stx {
+                    self.place = Place::Piece;
+                }
+                return self.end(Place::Line);
+            }
             _ => {}
         }
         if matches!(byte, b'\r' | b'\n' | STX | ETX) {
@@ -315,6 +323,10 @@ mod tests {
             }
         }
         assert_eq!(found(Checksum::None, b"\x0212\r03\x03\r\n75\r\n"), b"12 03 75");
+        let mut lines = Lines::with_frames(true).with_checksum(Checksum::None);
+        let last =
+            b"\x02-125\x0325\x03".iter().map(|byte| lines.push(*byte)).collect::<Vec<_>>().pop();
+        assert_eq!(last, Some(Err(Discarded::NoBeginning)));
     }
 
     #[test]
