@@ -75,6 +75,10 @@ pub enum Unsuited {
     )]
     TwoCores { file: String },
     #[error(
+        "{file} is another variant than the release's name says; name the release like the file, or sign it with --for variant=… for the devices that are to change"
+    )]
+    OtherVariant { file: String },
+    #[error(
         "the device has to run version {step} first, or it loses its settings; roll that version out"
     )]
     TooFar { step: String },

@@ -10,6 +10,19 @@ impl Release {
         let names = || self.files.iter().map(|file| &file.name);
         let has_named = names().any(|name| is_named(&name));
         let mut programs = names().filter(|name| !has_named || is_named(name));
+        let is_other_variant = |name: &&String| {
+            let variants = variant_of(name).zip(variant_of(&self.name));
+            variants.is_some_and(|(own, named)| {
+                own != named && !["minimal", "safeboot"].contains(&&*own)
+            })
+        };
+        if let Some(file) = programs
+            .clone()
+            .find(is_other_variant)
+            .filter(|_| !self.requires.contains_key("variant"))
+        {
+            return Err(Unsuited::OtherVariant { file: file.clone() });
+        }
         let lacks_core = |name: &str| has_one_core && !name.contains("solo1");
         match programs.find(|name| chip_of(name).is_some_and(|own| own != chip || lacks_core(name)))
         {
@@ -25,6 +38,15 @@ impl Release {
             _ => Ok(()),
         }
     }
+}
+
+/// `sensors` for `tasmota-sensors.bin`. A language, a size or a version is no variant. `None`: the name is not one of Tasmota's.
+fn variant_of(file: &str) -> Option<String> {
+    chip_of(file)?;
+    let word = file.split('.').next()?.split(['-', '_']).nth(1).unwrap_or_default();
+    let is_language = word.len() == 2 && !word.eq_ignore_ascii_case("ir");
+    let is_variant = !is_language && !word.starts_with(|c: char| c.is_ascii_digit());
+    Some(if is_variant { word.to_ascii_lowercase() } else { String::new() })
 }
 
 /// `ESP32-C3` for `tasmota32c3-DE.bin`. `None`: the name is not one of Tasmota's.
@@ -53,6 +75,8 @@ mod tests {
             ("tasmota32", "tasmota32-DE.bin", &["ESP32"][..]),
             ("tasmota32s3", "tasmota32c3.bin", &["ESP32-C3"]),
             ("tasmota", "tasmota-minimal.bin.gz tasmota.bin.gz tasmota32.bin", &["ESP8266"]),
+            ("tasmota-sensors", "tasmota.bin.gz tasmota-minimal.bin.gz", &[]),
+            ("tasmota", "tasmota-lite.bin.gz", &[]),
             ("own", "firmware.bin", &["ESP8266", "ESP32", "ESP32-C3"]),
         ] {
             let file = |name: &str| File {

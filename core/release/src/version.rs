@@ -21,6 +21,7 @@ pub fn is_unordered(installed: &str, wanted: &str) -> bool {
         version.trim_start_matches(|c: char| !c.is_ascii_digit())
     }
     let may_be_later = compare_versions(number(installed), number(wanted)).is_gt()
+        || has_number_in_name(installed, wanted)
         || without_own_word(installed).is_some_and(|plain| compare_versions(plain, wanted).is_ge())
         || dates(installed)
             .zip(dates(wanted))
@@ -28,6 +29,19 @@ pub fn is_unordered(installed: &str, wanted: &str) -> bool {
     is_commit_hash(installed)
         || is_commit_hash(wanted)
         || (may_be_later && compare_versions(installed, wanted).is_lt())
+}
+
+/// Whether the first number belongs to a name that `wanted` does not have, as in `s3-4.1` or `Jan 5 2027`.
+fn has_number_in_name(installed: &str, wanted: &str) -> bool {
+    let is_digit = |c: char| c.is_ascii_digit();
+    let installed = without_remark(installed);
+    let rest = installed.trim_start_matches(|c| !is_digit(c)).trim_start_matches(is_digit);
+    let name = &installed[..installed.len() - rest.len()];
+    let word = name.trim_end_matches(is_digit);
+    !matches!(parts(installed)[0], Part::Number(..))
+        && !rest.starts_with('.')
+        && rest.contains(is_digit)
+        && !wanted.starts_with(word)
 }
 
 /// 2.0 for `2.0-hotfix1`. Such a word is none of those that mark a pre-release.
@@ -41,11 +55,15 @@ fn without_own_word(version: &str) -> Option<&str> {
 }
 
 /// `02.03.2026` with the year first, once with the day before the month and once with the day behind it.
-fn dates(version: &str) -> Option<[[&str; 3]; 2]> {
-    let numbers: Vec<_> = without_remark(version).split(['.', '/', '-']).collect();
-    let [first, second, year] = numbers[..] else { return None };
-    let is_date = (first.len(), second.len(), year.len()) == (2, 2, 4) && year.starts_with("20");
-    is_date.then_some([[year, second, first], [year, first, second]])
+fn dates(version: &str) -> Option<[[u16; 3]; 2]> {
+    let fields: Vec<_> = without_remark(version).split(['.', '/', '-']).collect();
+    let [first, second, year] = fields[..] else { return None };
+    // `24.10.3` is no such date.
+    let has_year =
+        (year.len() == 4 && year.starts_with("20")) || fields.iter().all(|field| field.len() == 2);
+    let day = |field: &str| field.parse().ok().filter(|day| (1..=31).contains(day));
+    let (first, second, year) = (day(first)?, day(second)?, year.parse::<u16>().ok()? % 100);
+    (has_year && year >= 20).then_some([[year, second, first], [year, first, second]])
 }
 
 /// Whether a version is only a commit hash, as `git describe` gives it in a project without a tag. It has no order.
