@@ -192,10 +192,8 @@ impl Column {
             (Form::Bytes, _) => write_bytes(value.as_str().as_bytes(), out),
             (Form::Time { has_zone }, _) => {
                 let wrong = || format!("the value for the column {name:?} {}", device_time::WRONG);
-                let zoned = zone
-                    .filter(|_| has_zone)
-                    .and_then(|zone| in_zone(&value, zone, parts.record.wall_ms));
-                write_text(&zoned.or_else(|| time(&value)).ok_or_else(wrong)?, out);
+                let zone = zone.filter(|_| has_zone);
+                write_text(&time(&value, zone, parts.record.wall_ms).ok_or_else(wrong)?, out);
             }
             (Form::Integer, _) => write_text(without_zero_fraction(value.as_str().trim()), out),
             _ => write_text(value.as_str(), out),
@@ -204,21 +202,30 @@ impl Column {
     }
 }
 
-/// The server reads further dates, such as `2024-05-01 12:00`. It would also take `epoch`, which is 1970.
-fn time(value: &Found<'_>) -> Option<String> {
+/// The server reads further dates, such as `2024-05-01 12:00`, in its own zone. It would also take `epoch`, which is 1970.
+fn time(value: &Found<'_>, zone: Option<&device_time::Zone>, arrival_ms: u64) -> Option<String> {
     let text = value.as_str().trim();
     let is_date = || text.split_once('-').is_some_and(|(year, _)| is_year(year));
     let number = || serde_json::from_str(text).ok().map(serde_json::Value::Number);
-    let ns = device_time::ns(&number().unwrap_or_else(|| text.into()));
-    ns.map(device_time::date).or_else(|| is_date().then(|| text.to_owned()))
+    let in_zone = || {
+        let completed = ["", ":00", "T00:00:00"].map(|rest| format!("{text}{rest}"));
+        let local_ns =
+            completed.into_iter().find_map(|text| device_time::local_ns(&text.into()))?;
+        zone?.ns(local_ns, arrival_ms)
+    };
+    let ns = device_time::ns(&number().unwrap_or_else(|| with_whole_offset(text).into()))
+        .or_else(in_zone);
+    ns.map(device_time::date).or_else(|| (is_date() && zone.is_none()).then(|| text.to_owned()))
 }
 
-/// `None` for a value that is no date without an offset.
-fn in_zone(value: &Found<'_>, zone: &device_time::Zone, arrival_ms: u64) -> Option<String> {
-    let text = value.as_str().trim();
-    let completed = ["", ":00", "T00:00:00"].map(|rest| format!("{text}{rest}"));
-    let local_ns = completed.into_iter().find_map(|text| device_time::local_ns(&text.into()))?;
-    zone.ns(local_ns, arrival_ms).map(device_time::date)
+/// Writes the offsets `+02` and `+0200` as RFC 3339 does.
+fn with_whole_offset(text: &str) -> String {
+    let sign = text.rfind(['+', '-']).filter(|at| text[..*at].contains(':') && text.is_ascii());
+    match sign.map(|at| text.len() - at) {
+        Some(3) => format!("{text}:00"),
+        Some(5) => format!("{}:{}", &text[..text.len() - 2], &text[text.len() - 2..]),
+        _ => text.to_owned(),
+    }
 }
 
 fn is_year(text: &str) -> bool {
@@ -299,6 +306,9 @@ mod tests {
             ("timestamptz", "2024-01-01 12:00", "2024-01-01T11:00:00Z"),
             ("timestamptz", "2024-05-01T12:00:00Z", "2024-05-01T12:00:00Z"),
             ("timestamp", "2024-05-01T12:00:00", "2024-05-01T12:00:00"),
+            ("timestamp", "2024-05-01T12:00:00+0200", "2024-05-01T10:00:00Z"),
+            ("timestamptz", "2024-05-01 12:00:00+03", "2024-05-01T09:00:00Z"),
+            ("timestamptz", "2024-5-1 12:00:00", ""),
         ] {
             let columns = OwnColumns::new([("c", "payload")])
                 .and_then(|it| it.with_time_zone("Europe/Berlin"));
@@ -306,8 +316,12 @@ mod tests {
             let columns =
                 columns.expect("valid").with_types(&table, &[["c", kind, "D"].map(String::from)]);
             let record = Record { payload: date.as_bytes().to_vec().into(), ..Record::default() };
-            let rows = columns.expect("it exists").rows("n", &[record]).expect("a time");
-            assert_eq!(rows, format!(r#"[{{"c":"{expected}"}}]"#));
+            let rows = columns.expect("it exists").rows("n", &[record]).ok();
+            assert_eq!(
+                rows,
+                (!expected.is_empty()).then(|| format!(r#"[{{"c":"{expected}"}}]"#)),
+                "{date}"
+            );
         }
     }
 
