@@ -180,6 +180,8 @@ pub struct History {
     pub stable_since: Micros,
     /// The deliveries that have moved with their sessions: (client, number).
     pub moved: BTreeMap<(usize, usize), Moved>,
+    /// When a message first reached a node as an ordinary event: (number, node).
+    pub came_directly: BTreeMap<(usize, usize), Micros>,
     /// When a client first got the PUBREL of a message: (client, number).
     pub released: BTreeMap<(usize, usize), Micros>,
     /// An operator stops and drains nodes. The next five records are used only then.

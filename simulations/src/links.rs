@@ -207,6 +207,7 @@ impl World {
                 && let Some(number) = number_in(&message.payload)
             {
                 self.history.publishes[number].crossed = Some(at);
+                self.history.came_directly.entry((number, to)).or_insert(at);
             }
             if let Some(target) = target {
                 self.note_part((from, to), message, target);

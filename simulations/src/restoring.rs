@@ -13,9 +13,6 @@ use crate::world::{Happening, Stage, World};
 /// Time for a node with a copied disk to start, link and hand over sessions.
 const MEETING: Micros = 5 * SECOND;
 
-/// Time for a node to store a message that has reached it, with room for slow disks.
-const STORING: Micros = SECOND;
-
 /// A period lost from a node's disk.
 #[derive(Debug, Clone, Copy)]
 pub struct Lost {
@@ -79,12 +76,12 @@ impl History {
         })
     }
 
-    /// Whether its publisher has sent a message again after a disk that may have taken it was lost.
+    /// Whether its publisher has sent a message again after a disk that may have taken it was lost. A backup repeats a will itself.
     pub fn is_taken_twice(&self, publish: &Published) -> bool {
         let sendings = || publish.transmissions.iter();
         self.lost.iter().any(|lost| {
             sendings().any(|it| it.node == lost.node && it.at <= lost.to)
-                && sendings().any(|it| it.at >= lost.to)
+                && (publish.is_will || sendings().any(|it| it.at >= lost.to))
         })
     }
 
@@ -97,10 +94,8 @@ impl History {
             return destroyed.any(|d| d.clients.contains(&subscription.client) && sent <= d.at);
         }
         let mut overflows = self.held_overflows.iter();
-        // An earlier message is in the backup.
-        let stored = publish.acked.max(publish.crossed).unwrap_or(sent) + STORING;
-        let is_since = |lost: &Lost| sent <= lost.to && stored >= lost.from;
-        self.lost.iter().any(|lost| subscription.homes.contains_key(&lost.node) && is_since(lost))
+        // An earlier message may have waited for room in a queue, and then is not in the backup.
+        self.lost.iter().any(|l| subscription.homes.contains_key(&l.node) && sent <= l.to)
             || overflows.any(|(node, at)| publish.only_node() == Some(*node) && sent <= *at)
     }
 

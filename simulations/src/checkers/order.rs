@@ -14,8 +14,8 @@ use crate::world::World;
 /// Receiver and its session, publisher and its node, topic, QoS as published.
 type Flow<'a> = (usize, u32, (usize, usize), &'a str, QoS);
 
-/// The hops of a delivery with its session, and the node that has sent it to the client.
-type Way<'a> = (&'a [Hop], usize);
+/// The hops of a delivery with its session, the node that has sent it to the client, and whether that node had its own copy first.
+type Way<'a> = (&'a [Hop], usize, bool);
 
 /// MQTT 5, §4.6, for QoS 1 and 2: first copies arrive in sending order.
 pub fn check(world: &World, tally: &mut Tally) -> Vec<String> {
@@ -91,7 +91,14 @@ fn may_be_overtaken(world: &World, delivery: &Delivered, flow: &[&Delivered]) ->
 fn way<'a>(history: &'a History, delivery: &Delivered) -> Way<'a> {
     let moved = history.moved.get(&(delivery.client, delivery.number));
     let hops = moved.map(|it| &it.hops[..it.times.partition_point(|at| *at <= delivery.at)]);
-    (hops.unwrap_or_default(), delivery.node)
+    let hops = hops.unwrap_or_default();
+    let first_hop = hops
+        .iter()
+        .position(|hop| hop.to == delivery.node)
+        .zip(moved)
+        .map(|(at, moved)| moved.times[at]);
+    let own = history.came_directly.get(&(delivery.number, delivery.node));
+    (hops, delivery.node, own.zip(first_hop).is_some_and(|(own, hop)| *own < hop))
 }
 
 fn excuse(world: &World, delivery: &Delivered) -> Excuse {
