@@ -16,7 +16,11 @@ const HASH: &[&str] = &["hash", "keyhash", "sha256"];
 const KEY: &[&str] = &["key", "devicekey", "password"];
 const ROLES: &[&str] = &["role", "roles"];
 const CLIENT: &[&str] = &["client", "clientid"];
-const UNTIL: &[&str] = &["until", "expires"];
+const UNTIL: &[&str] =
+    &["until", "expires", "expiry", "expirydate", "expiration", "expirationdate", "validuntil"];
+
+/// Such a column may keep a device out. Its words differ from sheet to sheet, so it is neither read nor passed over.
+const STATE: &[&str] = &["disabled", "enabled", "active", "inactive", "blocked", "revoked"];
 
 /// Messages quote nothing, because a misplaced cell may be a key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -37,6 +41,10 @@ pub enum SheetError {
     Width(usize),
     #[error("line {0}: a cell has a line break or an open quotation mark; remove it")]
     Quote(usize),
+    #[error(
+        "column {0} may disable devices, and is not read; delete the rows of those devices, and then the column"
+    )]
+    State(usize),
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -82,6 +90,9 @@ impl Sheet {
         headings: &[String],
         role: &str,
     ) -> Result<Self, SheetError> {
+        if let Some(at) = column(headings, STATE) {
+            return Err(SheetError::State(at + 1));
+        }
         let columns = [NAME, HASH, KEY, ROLES, CLIENT, UNTIL].map(|words| column(headings, words));
         let unused = headings
             .iter()
@@ -201,6 +212,7 @@ mod tests {
                 SheetError::Cell(3, DeviceError::Name),
             ),
             ("name;key\nlamp;1,23456789012345E+31", SheetError::Key(2)),
+            ("name,key,Disabled\nlamp,0123456789abcdef,yes", SheetError::State(3)),
             ("name,key\nlamp,", SheetError::Key(2)),
             ("name,key\nlamp,#N/A", SheetError::Key(2)),
             ("name,key\nlamp,0", SheetError::Key(2)),
