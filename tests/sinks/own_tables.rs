@@ -215,6 +215,7 @@ async fn a_later_row_stays_in_a_table_of_latest_values_with_milliseconds() {
     let sink = site.reaches("idle").await;
     let temps = postgres.query("SELECT temp FROM readings ORDER BY device").await.expect("rows");
     assert_eq!((&*temps, &sink["skipped"]), ("1\n0\n", &1.into()));
+    drop(site);
     postgres.stop().await;
 }
 
