@@ -43,7 +43,7 @@ pub struct MailboxFull;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Turn {
     Done,
-    /// The cell panicked. Its state is lost, and its effects are not carried out.
+    /// The cell panicked. Its state is reset, and its effects are not carried out.
     Panicked(RestartDecision),
     /// The cell is being restarted or in quarantine; the message was not handled.
     Unavailable,
@@ -51,19 +51,28 @@ pub enum Turn {
     Gone,
 }
 
+/// The state of a cell.
+pub trait Actor {
+    /// Drops all that a panic may have left half changed.
+    fn restart(&mut self);
+}
+
+pub type Panic = Box<dyn std::any::Any + Send>;
+
 #[derive(Debug)]
-struct Slot<B, O> {
+struct Slot<B> {
     generation: u32,
-    owner: Option<O>,
     waiting: u16,
+    /// The cell is being restarted or in quarantine.
+    is_down: bool,
+    /// `None`: the cell has stopped, or is lent.
     body: Option<B>,
 }
 
-/// All cells of one shard. `B` is the state of a cell, `M` a message, and `O` the owner, from which the shard can
-/// restart a cell.
+/// All cells of one shard. `B` is the state of a cell, and `M` a message.
 #[derive(Debug)]
-pub struct Cells<B, M, O> {
-    slots: Vec<Slot<B, O>>,
+pub struct Cells<B, M> {
+    slots: Vec<Slot<B>>,
     free: Vec<u32>,
     /// Generation of the newest cell.
     generation: u32,
@@ -73,7 +82,7 @@ pub struct Cells<B, M, O> {
     policy: Arc<RestartPolicy>,
 }
 
-impl<B, M, O> Cells<B, M, O> {
+impl<B: Actor, M> Cells<B, M> {
     pub fn new(policy: RestartPolicy) -> Self {
         Self {
             slots: Vec::new(),
@@ -85,10 +94,10 @@ impl<B, M, O> Cells<B, M, O> {
         }
     }
 
-    pub fn spawn(&mut self, owner: O, body: B) -> CellId {
+    pub fn spawn(&mut self, body: B) -> CellId {
         self.generation = self.generation.wrapping_add(1);
         let generation = self.generation;
-        let slot = Slot { generation, owner: Some(owner), waiting: 0, body: Some(body) };
+        let slot = Slot { generation, waiting: 0, is_down: false, body: Some(body) };
         if let Some(index) = self.free.pop() {
             self.slots[index as usize] = slot;
             return CellId { index, generation };
@@ -101,29 +110,29 @@ impl<B, M, O> Cells<B, M, O> {
         self.slots.reserve_exact(more);
     }
 
-    pub fn owner_mut(&mut self, id: CellId) -> Option<&mut O> {
-        self.slot_mut(id)?.owner.as_mut()
+    /// The state of a cell, also while it is down.
+    pub fn state(&self, id: CellId) -> Option<&B> {
+        self.slot(id)?.body.as_ref()
     }
 
-    pub fn owner(&self, id: CellId) -> Option<&O> {
-        self.slot(id)?.owner.as_ref()
+    pub fn state_mut(&mut self, id: CellId) -> Option<&mut B> {
+        self.slot_mut(id)?.body.as_mut()
     }
 
     pub fn iter(&self) -> impl Iterator<Item = CellId> + '_ {
-        let alive = |(index, slot): (usize, &Slot<B, O>)| {
-            slot.owner
+        let alive = |(index, slot): (usize, &Slot<B>)| {
+            slot.body
                 .is_some()
                 .then_some(CellId { index: index as u32, generation: slot.generation })
         };
         self.slots.iter().enumerate().filter_map(alive)
     }
 
-    /// Later messages to the cell are dropped. Returns the state, unless a panic has destroyed it.
+    /// Later messages to the cell are dropped. Returns the state, unless the cell is down.
     pub fn stop(&mut self, id: CellId) -> Option<B> {
         let slot = self.slot_mut(id)?;
-        slot.owner = None;
         slot.waiting = 0;
-        let body = slot.body.take();
+        let body = slot.body.take().filter(|_| !slot.is_down);
         self.free.push(id.index);
         if !self.health.is_empty() {
             self.health.remove(&id.index);
@@ -160,26 +169,44 @@ impl<B, M, O> Cells<B, M, O> {
         Some((to, message))
     }
 
+    #[inline]
     pub fn turn(&mut self, id: CellId, now_ms: u64, handle: impl FnOnce(&mut B)) -> Turn {
-        let policy = &self.policy;
-        let slot = self.slots.get_mut(id.index as usize);
-        let slot = slot.filter(|slot| slot.generation == id.generation && slot.owner.is_some());
-        let Some(slot) = slot else { return Turn::Gone };
-        let Some(body) = slot.body.as_mut() else { return Turn::Unavailable };
+        let Some(slot) = self.slot_mut(id) else { return Turn::Gone };
+        let Some(body) = slot.body.as_mut().filter(|_| !slot.is_down) else {
+            return Turn::Unavailable;
+        };
         match catch_unwind(AssertUnwindSafe(|| handle(body))) {
             Ok(()) => Turn::Done,
-            Err(panic) => {
-                slot.body = None;
-                let health = self.health.entry(id.index);
-                let health = health.or_insert_with(|| RestartState::new(Arc::clone(policy)));
-                Turn::Panicked(health.handle_failure(&panic_text(&*panic), now_ms))
-            }
+            Err(panic) => Turn::Panicked(self.fail(id, now_ms, &panic)),
         }
     }
 
-    pub fn revive(&mut self, id: CellId, body: B) {
+    /// Takes the state out of a running cell, for a turn that reads other cells. [`Cells::give_back`] must follow.
+    #[inline]
+    pub fn lend(&mut self, id: CellId) -> Option<B> {
+        self.slot_mut(id).filter(|slot| !slot.is_down)?.body.take()
+    }
+
+    #[inline]
+    pub fn give_back(&mut self, id: CellId, body: B) {
+        self.slots[id.index as usize].body = Some(body);
+    }
+
+    /// Takes a cell down after a panic.
+    #[cold]
+    pub fn fail(&mut self, id: CellId, now_ms: u64, panic: &Panic) -> RestartDecision {
+        if let Some(Slot { is_down, body: Some(body), .. }) = self.slot_mut(id) {
+            *is_down = true;
+            body.restart();
+        }
+        let health = self.health.entry(id.index);
+        let health = health.or_insert_with(|| RestartState::new(Arc::clone(&self.policy)));
+        health.handle_failure(&panic_text(&**panic), now_ms)
+    }
+
+    pub fn revive(&mut self, id: CellId) {
         if let Some(slot) = self.slot_mut(id) {
-            slot.body = Some(body);
+            slot.is_down = false;
         }
     }
 
@@ -200,16 +227,16 @@ impl<B, M, O> Cells<B, M, O> {
         Some(CellId { index, generation: slot.generation })
     }
 
-    /// `None` after a panic.
+    /// `None` while the cell is down.
+    #[inline]
     pub fn body(&self, id: CellId) -> Option<&B> {
-        self.slot(id)?.body.as_ref()
+        self.slot(id).filter(|slot| !slot.is_down)?.body.as_ref()
     }
 
     /// For changes between two turns.
+    #[inline]
     pub fn body_mut(&mut self, id: CellId) -> Option<&mut B> {
-        let slot =
-            self.slots.get_mut(id.index as usize).filter(|s| s.generation == id.generation)?;
-        slot.body.as_mut()
+        self.slot_mut(id).filter(|slot| !slot.is_down)?.body.as_mut()
     }
 
     /// Health, restarts, and messages waiting, for `outpost actors`.
@@ -236,7 +263,7 @@ impl<B, M, O> Cells<B, M, O> {
 
     /// Frees the memory of stopped cells at the end of the table.
     pub fn shrink(&mut self) {
-        while self.slots.last().is_some_and(|slot| slot.owner.is_none()) {
+        while self.slots.last().is_some_and(|slot| slot.body.is_none()) {
             self.slots.pop();
         }
         let left = self.slots.len();
@@ -246,18 +273,18 @@ impl<B, M, O> Cells<B, M, O> {
         self.queue.shrink_to_fit();
     }
 
-    /// Stopped cells have nothing, and only failed ones have no body.
+    /// Stopped cells have nothing, and only failed ones are down.
     #[cfg(debug_assertions)]
     pub(crate) fn check(&self) {
         assert!(self.free.len() <= self.slots.len(), "more cells have stopped than there were");
         for index in self.free.iter().rev().take(CHECKED_CELLS) {
             let slot = &self.slots[*index as usize];
-            assert!(slot.owner.is_none() && slot.body.is_none(), "stopped cell {index} lives");
+            assert!(slot.body.is_none(), "stopped cell {index} lives");
         }
         for (index, slot) in self.slots.iter().enumerate().take(CHECKED_CELLS) {
-            let is_whole = slot.owner.is_none() || slot.body.is_some();
+            let is_whole = slot.body.is_none() || !slot.is_down;
             let has_failed = self.health.contains_key(&(index as u32));
-            assert!(is_whole || has_failed, "cell {index} has no body and has not failed");
+            assert!(is_whole || has_failed, "cell {index} is down and has not failed");
         }
     }
 
@@ -265,14 +292,14 @@ impl<B, M, O> Cells<B, M, O> {
         self.slot(id).and_then(|_| self.health.get(&id.index))
     }
 
-    fn slot(&self, id: CellId) -> Option<&Slot<B, O>> {
+    fn slot(&self, id: CellId) -> Option<&Slot<B>> {
         let slot = self.slots.get(id.index as usize)?;
-        (slot.generation == id.generation && slot.owner.is_some()).then_some(slot)
+        (slot.generation == id.generation && slot.body.is_some()).then_some(slot)
     }
 
-    fn slot_mut(&mut self, id: CellId) -> Option<&mut Slot<B, O>> {
+    fn slot_mut(&mut self, id: CellId) -> Option<&mut Slot<B>> {
         let slot = self.slots.get_mut(id.index as usize)?;
-        (slot.generation == id.generation && slot.owner.is_some()).then_some(slot)
+        (slot.generation == id.generation && slot.body.is_some()).then_some(slot)
     }
 }
 
@@ -286,24 +313,30 @@ pub fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
 mod tests {
     use super::*;
 
+    impl Actor for u32 {
+        fn restart(&mut self) {
+            *self = 0;
+        }
+    }
+
     #[test]
     fn a_panic_costs_one_cell_its_state_and_nobody_else() {
-        let mut cells: Cells<u32, u32, ()> = Cells::new(RestartPolicy::default());
-        let (bad, good) = (cells.spawn((), 1), cells.spawn((), 1));
+        let mut cells: Cells<u32, u32> = Cells::new(RestartPolicy::default());
+        let (bad, good) = (cells.spawn(1), cells.spawn(1));
         let went = cells.turn(bad, 0, |_| panic!("bad sensor"));
         assert_eq!(went, Turn::Panicked(RestartDecision::RestartNow));
         assert_eq!(cells.turn(bad, 0, |_| {}), Turn::Unavailable);
         assert_eq!(cells.turn(good, 0, |n| *n += 1), Turn::Done);
         assert_eq!((cells.body(good), cells.last_cause(bad)), (Some(&2), Some("bad sensor")));
-        cells.revive(bad, 5);
-        assert_eq!(cells.turn(bad, 0, |n| assert_eq!(*n, 5)), Turn::Done);
+        cells.revive(bad);
+        assert_eq!(cells.turn(bad, 0, |n| assert_eq!(*n, 0)), Turn::Done);
     }
 
     #[test]
     fn one_failure_too_many_is_quarantine_and_ends_by_itself() {
-        let mut cells: Cells<u32, u32, ()> =
+        let mut cells: Cells<u32, u32> =
             Cells::new(RestartPolicy { intensity: 0, ..RestartPolicy::default() });
-        let id = cells.spawn((), 1);
+        let id = cells.spawn(1);
         let Turn::Panicked(RestartDecision::Quarantine { until_ms, .. }) =
             cells.turn(id, 10, |_| panic!("again"))
         else {
@@ -315,8 +348,8 @@ mod tests {
 
     #[test]
     fn a_mailbox_is_bounded_and_a_stopped_cell_hears_nothing() {
-        let mut cells: Cells<u32, u32, ()> = Cells::new(RestartPolicy::default());
-        let id = cells.spawn((), 1);
+        let mut cells: Cells<u32, u32> = Cells::new(RestartPolicy::default());
+        let id = cells.spawn(1);
         for n in 0..u32::from(MAILBOX_MAX) {
             cells.send(id, n).expect("there is room");
         }
@@ -324,7 +357,7 @@ mod tests {
         cells.stop(id);
         cells.shrink();
         assert!(cells.slots.is_empty() && cells.free.is_empty(), "nothing is kept for it");
-        let reused = cells.spawn((), 2);
+        let reused = cells.spawn(2);
         assert_ne!(id, reused);
         let (to, _) = cells.next_message().expect("queued before");
         assert_eq!(cells.turn(to, 0, |_| unreachable!("the old cell is gone")), Turn::Gone);

@@ -9,7 +9,7 @@ use outpost_mqtt::window::{HOT_BYTES_MAX, HOT_MAX};
 #[cfg(debug_assertions)]
 use super::CHECKED_MAX;
 use super::{ConnId, LogLevel, Shard};
-use crate::shard::routing::channel::Recipient;
+use crate::channel::Recipient;
 use crate::shard::session::slot::SessionSlot;
 
 /// An idle connection, including the driver's part.

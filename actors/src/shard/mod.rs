@@ -131,8 +131,6 @@ use peers::cluster_state::ClusterState;
 use presence::Presences;
 use retained::Retained;
 use routing::Router;
-#[cfg(debug_assertions)]
-use routing::channel::Owner;
 use scheduler::Scheduler;
 use session::Sessions;
 use takeover::Takeover;
@@ -170,7 +168,8 @@ impl ConnId {
     }
 }
 
-/// Called with role and name of a cell before each of its turns. A panic in the probe is one of the cell. For tests only.
+/// Called with role and name of a cell before each of its turns, and with `link` and a peer's name before each frame. A panic
+/// in the probe is one of that cell or link. For tests only.
 pub type Probe = Arc<dyn Fn(&str, &str) + Send + Sync>;
 
 /// One shard, without threads, sockets or a clock of its own. Its driver goes round in turns:
@@ -377,11 +376,7 @@ impl Shard {
     #[cfg(debug_assertions)]
     fn check_links(&self) {
         for (session, slot) in self.sessions.iter().take(CHECKED_MAX) {
-            let owner = self.scheduler.owner(slot.cell);
-            assert!(
-                matches!(owner, Some(Owner::Session(of)) if *of == session),
-                "the cell of session {session} belongs to {owner:?}"
-            );
+            assert_eq!(self.scheduler.slot_of(slot.cell), Some(session), "the cell of a session");
             let Some(conn) = slot.conn else { continue };
             let of = self.connection(conn).and_then(Connection::session);
             assert_eq!(of, Some(session), "the session of connection {conn:?}");

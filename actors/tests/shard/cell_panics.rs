@@ -4,9 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use outpost_actors::shard::{ActorInfo, Probe};
-use outpost_mqtt::packet::{Packet, ReasonCode};
+use outpost_membership::PeerFrame;
+use outpost_model::QoS;
+use outpost_mqtt::packet::{Packet, ReasonCode, SubscribeOptions};
 
-use crate::world::{World, publish, v4, v5};
+use crate::takeover::cluster;
+use crate::world::{World, node_id, publish, v4, v5};
 
 /// Panics in the turns of one cell, so many times.
 fn fault(role: &'static str, name: &'static str, times: u32) -> (Probe, Arc<AtomicU32>) {
@@ -194,4 +197,53 @@ fn a_subscriber_panic_loses_nothing() {
     }
     assert_eq!((world.drain(a).len(), world.drain(b).len()), (5, 5));
     assert!(actor(&world, "subscriber", "a t").cause.is_some());
+}
+
+#[test]
+fn the_options_of_a_subscriber_in_quarantine_still_hold() {
+    let mut world = World::new();
+    let (own, other) = (world.connect(v5("own")), world.connect(v5("other")));
+    let options = SubscribeOptions { qos: QoS::AtLeastOnce, no_local: true, ..Default::default() };
+    world.subscribe_with(own, "t", options);
+    world.set_probe(0, fault("subscriber", "own t", u32::MAX).0);
+    for number in 1..=20 {
+        world.publish(own, publish("t", "own", 1, number));
+        world.publish(other, publish("t", "other", 1, number));
+        world.pass(300);
+    }
+    assert_eq!(actor(&world, "subscriber", "own t").state, "quarantined");
+    assert_eq!(world.drain(own), ["other"; 20]);
+}
+
+#[test]
+fn a_channel_panic_loses_no_message_of_a_peer() {
+    let mut world = cluster(2);
+    let (receiver, sender) = (world.connect_to(0, v5("r")), world.connect_to(1, v5("s")));
+    world.subscribe(receiver, "bad", 2);
+    world.set_probe(0, fault("channel", "bad", u32::MAX).0);
+    for number in 1..=3 {
+        world.publish(sender, publish("bad", &number.to_string(), 2, number));
+    }
+    assert_eq!(world.drain(receiver), ["1", "2", "3"]);
+}
+
+#[test]
+fn a_panic_in_a_frame_costs_its_link_and_no_message() {
+    let mut world = cluster(3);
+    let receiver = world.connect_to(0, v5("r"));
+    world.subscribe(receiver, "t", 2);
+    let senders = [1, 2].map(|node| world.connect_to(node, v5(&format!("s{node}"))));
+    let name = node_id(1).to_string();
+    let (probe, now) = (fault("link", name.leak(), 1).0, world.now());
+    world.set_probe(0, probe);
+    let failed = world.shard_mut(0).peer_frame(node_id(1), PeerFrame::StateComplete, now);
+    assert_eq!(failed, Err("a frame whose handling panicked: planned fault".to_owned()));
+
+    world.publish(senders[0], publish("t", "behind the link", 2, 1));
+    world.publish(senders[1], publish("t", "of a third node", 2, 1));
+    assert_eq!(world.drain(receiver), ["of a third node"]);
+    world.unlink(0, 1);
+    world.link(0, 1);
+    assert_eq!(world.drain(receiver), ["behind the link"]);
+    assert_eq!(world.shard(0).ledger().panics, 1);
 }

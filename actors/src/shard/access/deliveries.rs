@@ -7,9 +7,9 @@ use outpost_mqtt::window::Delivery;
 use crate::cell::Turn;
 use crate::ledger::DropReason;
 use crate::ports::Action;
+use crate::session::SessionMsg;
 use crate::shard::Shard;
 use crate::shard::access::mount::unmounted;
-use crate::shard::scheduler::CellMsg;
 
 impl Shard {
     pub(crate) fn may_receive(&self, session: u32, topic: &str) -> bool {
@@ -63,7 +63,7 @@ impl Shard {
         }
         // Otherwise the next acknowledgement refills the window.
         if is_window_empty {
-            self.send(cell, CellMsg::Transmit);
+            self.send(cell, SessionMsg::Transmit);
         }
     }
 

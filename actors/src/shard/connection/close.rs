@@ -4,10 +4,10 @@ use outpost_flow::Class;
 use outpost_mqtt::packet::{ReasonCode, Version};
 use outpost_mqtt::session::disconnect;
 
+use crate::session::SessionMsg;
 use crate::shard::connection::held_publishes::HeldPublishes;
 use crate::shard::connection::slot::Phase;
 use crate::shard::diagnostics::refusals;
-use crate::shard::scheduler::CellMsg;
 use crate::shard::{ConnId, Event, Shard};
 
 impl Shard {
@@ -140,7 +140,7 @@ impl Shard {
             self.ledger.refused += 1;
             if let (Some(id), Some(slot)) = (publish.packet_id, self.sessions.get(session)) {
                 let (cell, qos, reason) = (slot.cell, publish.qos, ReasonCode::QuotaExceeded);
-                self.send(cell, CellMsg::Accepted { id, qos, reason, same_link: false });
+                self.send(cell, SessionMsg::Accepted { id, qos, reason, same_link: false });
             }
         }
     }

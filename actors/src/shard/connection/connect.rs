@@ -9,12 +9,12 @@ use outpost_mqtt::session::keep_alive_override;
 use crate::ports::{
     Action, Admission, BRIDGE_CLIENTS, Credentials, FEED_CLIENTS, Identity, Standing,
 };
+use crate::session::SessionMsg;
 use crate::shard::access::mount::mounted_name;
 use crate::shard::bridge::Kind;
 use crate::shard::connection::reject::Cause;
 use crate::shard::connection::slot::Phase;
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::scheduler::CellMsg;
 use crate::shard::session::ownership::SessionAccess;
 use crate::shard::session::slot::Deadline;
 use crate::shard::{ConnId, Event, Shard};
@@ -368,7 +368,7 @@ impl Shard {
         self.sessions[session].on_disk |= self.sessions[session].durable;
         self.connections.deadlines.cancel(conn.index);
         self.touch(conn);
-        self.send(cell, CellMsg::Connect(connect, connack));
+        self.send(cell, SessionMsg::Connect(connect, connack));
     }
 
     /// Prefix for a client's response topics, if it may read there (MQTT 5, §3.2.2.3.15, §4.10.1).

@@ -11,12 +11,12 @@ use outpost_mqtt::packet::{Packet, ReasonCode, Version};
 
 use crate::out_buffer::OutBuffer;
 use crate::ports::{BRIDGE_LISTENER, Origin};
+use crate::session::SessionMsg;
 use crate::shard::connection::Connection;
 use crate::shard::connection::extras::Extras;
 use crate::shard::connection::slot::Phase;
 use crate::shard::connection::traffic::Traffic;
 use crate::shard::memory::SHED_DIVISOR;
-use crate::shard::scheduler::CellMsg;
 use crate::shard::{ConnId, Event, Shard};
 
 /// Packet type of PUBLISH in the first four bits of a packet (MQTT 5, §2.1.2).
@@ -314,7 +314,7 @@ impl Shard {
             (Phase::Challenged, packet) => self.handle_unexpected(conn, &packet),
             (Phase::Open(session), packet) => {
                 if let Some(slot) = self.sessions.get(session) {
-                    self.send_now(slot.cell, CellMsg::Packet(packet));
+                    self.send_now(slot.cell, SessionMsg::Packet(packet));
                 }
             }
             (Phase::Opening | Phase::Authenticating | Phase::Fetching, _) => {

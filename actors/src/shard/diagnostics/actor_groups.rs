@@ -2,7 +2,7 @@
 
 use outpost_flow::Health;
 
-use crate::shard::routing::channel::Owner;
+use crate::shard::scheduler::Cell;
 use crate::shard::{ActorInfo, Shard};
 
 /// Failed cells that are listed beside their groups, stopped ones first. Higher: a larger answer every second.
@@ -34,10 +34,10 @@ impl Shard {
         });
         let (mut stopped, mut restarted) = (Vec::new(), Vec::new());
         for id in self.scheduler.iter() {
-            let group = match self.scheduler.owner(id) {
-                Some(Owner::Session(_)) => &mut groups[0],
-                Some(Owner::Channel(_)) => &mut groups[1],
-                Some(Owner::Subscriber { .. }) => &mut groups[2],
+            let group = match self.scheduler.cell(id) {
+                Some(Cell::Session(_)) => &mut groups[0],
+                Some(Cell::Channel(_)) => &mut groups[1],
+                Some(Cell::Subscriber(_)) => &mut groups[2],
                 None => continue,
             };
             let (health, restarts, waiting) = self.scheduler.inspect(id);

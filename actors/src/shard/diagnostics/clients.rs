@@ -1,7 +1,6 @@
 //! Clients for HTTP: lists, details, and disconnecting a client.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroU32;
 
 use outpost_model::Now;
 use outpost_mqtt::packet::{ReasonCode, Version};
@@ -9,7 +8,6 @@ use outpost_mqtt::packet::{ReasonCode, Version};
 use crate::ledger::DropReason;
 use crate::shard::Shard;
 use crate::shard::diagnostics::refusals::Refusal;
-use crate::shard::routing::channel::Owner;
 use crate::shard::session::slot::SessionSlot;
 
 /// Clients in one page. Lower: lists take more requests; higher: one answer holds the data thread for longer.
@@ -164,15 +162,15 @@ impl Shard {
     pub fn client(&self, client_id: &str, now: Now) -> Option<ClientDetail> {
         let slot = self.sessions.get(self.session_of(client_id)?)?;
         let filters = slot.subscriptions.iter().take(SUBSCRIPTIONS_SHOWN_MAX);
-        let filters = filters.filter_map(|(filter, cell)| match self.scheduler.owner(*cell) {
-            Some(Owner::Subscriber { options, id, .. }) => Some(SubscriptionInfo {
+        let filters = filters.filter_map(|(filter, cell)| {
+            let (options, id) = self.subscription_of(*cell)?;
+            Some(SubscriptionInfo {
                 filter: filter.to_string(),
                 qos: options.qos as u8,
                 no_local: options.no_local,
                 retain_as_published: options.retain_as_published,
-                id: id.map(NonZeroU32::get),
-            }),
-            _ => None,
+                id,
+            })
         });
         Some(ClientDetail {
             info: self.client_info(slot, now),

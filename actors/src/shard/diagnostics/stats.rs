@@ -9,7 +9,7 @@ use crate::shard::Shard;
 use crate::shard::connection::traffic::{ListenerStats, Totals};
 use crate::shard::peers::backlog::PeerBacklog;
 use crate::shard::peers::custody::CustodyStats;
-use crate::shard::routing::channel::Owner;
+use crate::shard::scheduler::Cell;
 
 /// An actor as `outpost actors` shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -175,8 +175,8 @@ impl Shard {
     }
 
     fn parent_of(&self, shard: &str, id: CellId) -> String {
-        match self.scheduler.owner(id) {
-            Some(Owner::Subscriber { session, .. }) => match self.sessions.get(*session) {
+        match self.scheduler.subscriber(id) {
+            Some(subscriber) => match self.sessions.get(subscriber.session()) {
                 Some(slot) => format!("{shard}/session/{}", slot.cell.index()),
                 None => shard.to_owned(),
             },
@@ -185,25 +185,19 @@ impl Shard {
     }
 
     pub(super) fn is_hibernated(&self, id: CellId) -> bool {
-        matches!(self.scheduler.owner(id), Some(Owner::Session(session))
-            if self.sessions.get(*session).is_some_and(|s| s.conn.is_none()))
+        let slot = self.scheduler.slot_of(id).and_then(|session| self.sessions.get(session));
+        slot.is_some_and(|slot| slot.conn.is_none())
     }
 
     fn detail(&self, id: CellId) -> String {
-        match self.scheduler.owner(id) {
-            Some(Owner::Session(session)) => {
-                self.sessions.get(*session).map_or_else(String::new, |slot| {
+        match self.scheduler.cell(id) {
+            Some(Cell::Session(session)) => {
+                self.sessions.get(session.slot).map_or_else(String::new, |slot| {
                     format!("queued {}{}", slot.queued, if slot.full { ", full" } else { "" })
                 })
             }
-            Some(Owner::Channel(_)) => {
-                let channel = self.scheduler.channel(id);
-                channel.map_or_else(String::new, |c| format!("published {}", c.published()))
-            }
-            Some(Owner::Subscriber { .. }) => {
-                let subscriber = self.scheduler.subscriber(id);
-                subscriber.map_or_else(String::new, |s| format!("forwarded {}", s.forwarded()))
-            }
+            Some(Cell::Channel(channel)) => format!("published {}", channel.published),
+            Some(Cell::Subscriber(subscriber)) => format!("forwarded {}", subscriber.forwarded),
             None => String::new(),
         }
     }

@@ -11,13 +11,14 @@ use bytes::Bytes;
 use outpost_flow::LoadAverage;
 use outpost_model::{Message, QoS, TopicFilter};
 
+use crate::channel::Recipient;
 #[cfg(debug_assertions)]
 use crate::shard::CHECKED_MAX;
 use crate::shard::Shard;
-use crate::shard::routing::channel::Recipient;
 use crate::shard::routing::deliver::Outgoing;
 #[cfg(debug_assertions)]
 use crate::shard::session::Sessions;
+use crate::subscriber::{Grant, Offer};
 
 /// Prefix of all `$SYS` topics. Clients may not publish there.
 const PREFIX: &str = "$SYS/";
@@ -241,9 +242,13 @@ impl Shard {
     fn publish_sys(&mut self, message: &Arc<Message>) {
         for recipient in self.find_recipients(&message.topic) {
             match recipient {
-                Recipient::Session { session, retain_as_published: retain, ids, .. } => {
-                    if self.sessions.get(session).is_some_and(|s| s.conn.is_some()) {
-                        let qos = QoS::AtMostOnce;
+                Recipient::Session { session, subscribers, .. } => {
+                    let (qos, mut ids) = (QoS::AtMostOnce, Vec::new());
+                    let offer = Offer { qos, retain: true, is_own: false, count: 1 };
+                    if self.sessions.get(session).is_some_and(|s| s.conn.is_some())
+                        && let Some(Grant { retain, .. }) =
+                            self.offer(&subscribers, offer, &mut ids)
+                    {
                         let outgoing = Outgoing { message, qos, retain, ids: &ids, waits: false };
                         self.enqueue(session, outgoing, None);
                     }

@@ -6,8 +6,8 @@ use outpost_model::Now;
 use outpost_model::topic::pattern_matches;
 use outpost_shadow::{RequestKind, parse_topic};
 
+use crate::channel::Recipient;
 use crate::shard::diagnostics::refusals::{Refusal, RefusalKind};
-use crate::shard::routing::channel::Recipient;
 use crate::shard::{ClientInfo, REFUSALS_SHOWN_MAX, RetainedInfo, Shard};
 
 /// Recipients shown of a topic; their number is always shown.

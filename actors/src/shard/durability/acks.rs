@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use outpost_model::{MessageId, QoS};
 use outpost_mqtt::packet::{ReasonCode, Version};
 
+use crate::session::SessionMsg;
 use crate::shard::durability::after_sync::{AckTo, AfterSync};
 use crate::shard::routing::service::Service;
-use crate::shard::scheduler::CellMsg;
 use crate::shard::{Event, Shard};
 
 /// Publishes that are still to be acknowledged.
@@ -154,7 +154,7 @@ impl Shard {
                 let close = reason.is_error() && same_link && !is_v5;
                 // The session needs the outcome in any case, as a refused QoS 2 packet id is free again.
                 let same_link = same_link && !close;
-                self.send_now(cell, CellMsg::Accepted { id, qos, reason, same_link });
+                self.send_now(cell, SessionMsg::Accepted { id, qos, reason, same_link });
                 if close {
                     self.close(conn, reason, "");
                 }

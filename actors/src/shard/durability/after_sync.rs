@@ -8,7 +8,7 @@ use outpost_model::{Message, MessageId, NodeId, QoS};
 use outpost_mqtt::packet::{Connack, Connect, Packet, PacketId, ReasonCode};
 use outpost_mqtt::window::SentMark;
 
-use crate::shard::scheduler::CellMsg;
+use crate::session::SessionMsg;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{ConnId, Shard};
 
@@ -179,7 +179,7 @@ impl Shard {
             AfterSync::Rows { session, number, upto } => {
                 if let Some(slot) = self.slot_of(session, number) {
                     let cell = slot.cell;
-                    self.send(cell, CellMsg::RowsSynced(upto));
+                    self.send(cell, SessionMsg::RowsSynced(upto));
                 }
             }
             AfterSync::Feed { session, number, upto } => self.feed_synced(session, number, upto),

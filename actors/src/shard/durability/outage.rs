@@ -6,10 +6,10 @@ use bytestring::ByteString;
 use outpost_model::{Now, QoS};
 use outpost_mqtt::packet::{Packet, Publish, ReasonCode};
 
+use crate::channel::Recipient;
+use crate::session::SessionMsg;
 use crate::shard::connection::Connection;
 use crate::shard::durability::after_sync::AckTo;
-use crate::shard::routing::channel::Recipient;
-use crate::shard::scheduler::CellMsg;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{LogLevel, Shard};
 
@@ -73,7 +73,7 @@ impl Shard {
         let Some(slot) = self.sessions.get(session) else { return };
         if slot.conn.is_some() && slot.next_seq > 1 {
             let cell = slot.cell;
-            self.send(cell, CellMsg::Transmit);
+            self.send(cell, SessionMsg::Transmit);
             self.run_cells();
         }
     }

@@ -5,7 +5,7 @@ use outpost_model::topic::{check_name, pattern_matches};
 use outpost_model::{Now, QoS};
 use serde_json::{Value, json};
 
-use crate::shard::routing::channel::Recipient;
+use crate::channel::Recipient;
 use crate::shard::{LocalPublish, Shard};
 
 pub(super) const CONNECTED: &str = "$events/client_connected";

@@ -15,10 +15,10 @@ use serde_json::{Map, Value, json};
 use super::Feeds;
 use super::client_events::with_peer;
 use super::events::{ACKED, DELIVERED, DELIVERY_DROPPED, DROPPED};
+use crate::channel::Recipient;
 use crate::ledger::DropReason;
 use crate::rules::INGEST_TOPICS;
 use crate::shard::Shard;
-use crate::shard::routing::channel::Recipient;
 
 /// Messages whose publisher is kept for `from_clientid` and `from_username`. The events of an older message have null there.
 const PUBLISHERS_KEPT: usize = 16_384;

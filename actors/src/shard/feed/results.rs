@@ -11,10 +11,10 @@ use outpost_mqtt::packet::Publish;
 use outpost_store::Space;
 
 use super::FeedEntry;
+use crate::channel::Recipient;
 use crate::reserved::OF_DEVICE;
 use crate::rules::ResultOrigin;
 use crate::shard::clocks::CLOCK_AHEAD_MS_MAX;
-use crate::shard::routing::channel::Recipient;
 use crate::shard::routing::publish::Audience;
 use crate::shard::{LocalPublish, Shard};
 

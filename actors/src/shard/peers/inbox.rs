@@ -7,6 +7,7 @@ use outpost_flow::QueueFull;
 use outpost_membership::{EventTarget, PeerFrame};
 use outpost_model::{Message, NodeId, QoS, TopicFilter, topic};
 
+use crate::channel::Source;
 use crate::shard::Shard;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::peers::links::{PEER_WINDOW, STALLED_BYTES_MAX};
@@ -236,7 +237,11 @@ impl Shard {
         if self.peers.is_leaf(id) {
             return self.config.when_full(&message.topic) != QueueFull::Refuse
                 || self.outside_share(id, message, event.target.as_deref()).is_some()
-                || !self.receivers_of_leaf(id, message).1.iter().any(|r| self.is_full(r));
+                || !self
+                    .address_event(&message.topic, Source::Leaf(id))
+                    .recipients
+                    .iter()
+                    .any(|r| self.is_full(r));
         }
         if self.refuses_entry(message) {
             return false;
@@ -244,8 +249,8 @@ impl Shard {
         if self.config.when_full(&message.topic) != QueueFull::Refuse {
             return true;
         }
-        let (_, recipients, away) = self.receivers_of_event(message, event.target.as_deref());
-        !recipients.iter().any(|r| self.is_full(r) && !self.may_pass_on(r))
+        let (here, away) = self.receivers_of_event(message, event.target.as_deref());
+        !here.recipients.iter().any(|r| self.is_full(r) && !self.may_pass_on(r))
             && !away.iter().any(|share| self.is_passing_full(share, message))
     }
 }

@@ -250,9 +250,13 @@ impl Shard {
     /// Handles a frame from a peer.
     ///
     /// # Errors
-    /// The peer's mistake. Close the link.
+    /// The peer's mistake, or a panic. Close the link.
     pub fn peer_frame(&mut self, id: NodeId, frame: PeerFrame, now: Now) -> Result<(), String> {
         self.set_now(now);
+        self.guard_link((id, now), |shard| shard.handle_frame(id, frame, now))
+    }
+
+    fn handle_frame(&mut self, id: NodeId, frame: PeerFrame, now: Now) -> Result<(), String> {
         let Some(peer) = self.peers.all.get_mut(&id).filter(|p| p.is_up()) else { return Ok(()) };
         let is_handshake = matches!(
             frame,

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use outpost_model::NodeId;
 
-use crate::shard::scheduler::CellMsg;
+use crate::session::SessionMsg;
 use crate::shard::{ConnId, Shard};
 
 /// SUBACKs and UNSUBACKs of one connection that wait for other nodes. Further ones are sent at once. Fewer: the end of a long
@@ -32,7 +32,7 @@ pub(crate) struct Subacks {
 struct Waiting {
     session: u32,
     conn: ConnId,
-    answer: CellMsg,
+    answer: SessionMsg,
     /// The announcement that peers must confirm.
     number: u64,
     due_ms: u64,
@@ -64,7 +64,7 @@ impl Subacks {
 impl Shard {
     /// Lets a session send a SUBACK once peers have confirmed the announcement `number`. An UNSUBACK has the number 0, and only
     /// keeps its place behind the SUBACKs of its connection.
-    pub(crate) fn answer_when_confirmed(&mut self, session: u32, answer: CellMsg, number: u64) {
+    pub(crate) fn answer_when_confirmed(&mut self, session: u32, answer: SessionMsg, number: u64) {
         let Some(slot) = self.sessions.get(session) else { return };
         let (cell, wait_ms) = (slot.cell, self.config.subscribe_wait_ms);
         let Some(conn) = slot.conn.filter(|_| wait_ms > 0 && self.peers.counts_interest()) else {

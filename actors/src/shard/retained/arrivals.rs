@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use outpost_model::{LwwStamp, Message, NodeId, QoS, TopicFilter};
 
+use crate::channel::Recipient;
 use crate::shard::Shard;
 use crate::shard::retained::Retained;
 use crate::shard::retained::expiry::due_ms;
 use crate::shard::retained::unsettled::{Seen, Shown, Unsettled, Value, Watcher};
-use crate::shard::routing::channel::Recipient;
 
 /// Unsettled topics that a node has room for, however low `limits.retained_max` is.
 const UNSETTLED_MIN: usize = 1_024;

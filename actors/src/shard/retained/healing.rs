@@ -16,11 +16,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use outpost_model::{Message, NodeId, QoS};
 
+use crate::channel::Recipient;
 use crate::ledger::DropReason;
 use crate::shard::Shard;
 use crate::shard::peers::peer::Peer;
 use crate::shard::retained::unsettled::{SETTLE_MS, Seen, Unsettled, Value, Watcher};
-use crate::shard::routing::channel::Recipient;
 
 /// Time for which a persistent session waits for a node that is away, when a third node has brought its retained message.
 /// Milliseconds. Lower: the message more often overtakes older ones in that node's outbox, and is then delivered again after

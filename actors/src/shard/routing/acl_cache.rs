@@ -85,8 +85,8 @@ mod tests {
 
     #[test]
     fn an_entry_is_for_one_connection_and_one_channel() {
-        let mut cells: Cells<(), (), ()> = Cells::new(RestartPolicy::default());
-        let (first, second) = (cells.spawn((), ()), cells.spawn((), ()));
+        let mut cells: Cells<u32, ()> = Cells::new(RestartPolicy::default());
+        let (first, second) = (cells.spawn(0), cells.spawn(0));
         let conn = |index, generation| ConnId { index, generation };
         let mut cache = AclCache::default();
         let grant = Grant { conn: conn(0, 1), channel: first };
@@ -98,16 +98,16 @@ mod tests {
             assert!(!cache.has(other, 5), "{other:?}");
         }
         cells.stop(first);
-        let again = cells.spawn((), ());
+        let again = cells.spawn(0);
         assert_eq!(again.index(), first.index());
         assert!(!cache.has(Grant { conn: conn(0, 1), channel: again }, 5), "another channel");
     }
 
     #[test]
     fn new_rules_empty_the_cache() {
-        let mut cells: Cells<(), (), ()> = Cells::new(RestartPolicy::default());
+        let mut cells: Cells<u32, ()> = Cells::new(RestartPolicy::default());
         let mut grant =
-            || Grant { conn: ConnId { index: 0, generation: 1 }, channel: cells.spawn((), ()) };
+            || Grant { conn: ConnId { index: 0, generation: 1 }, channel: cells.spawn(0) };
         let (old, new) = (grant(), grant());
         let mut cache = AclCache::default();
         cache.remember(old, 5);
@@ -118,12 +118,9 @@ mod tests {
 
     #[test]
     fn neighbouring_pairs_have_different_indexes() {
-        let mut cells: Cells<(), (), ()> = Cells::new(RestartPolicy::default());
+        let mut cells: Cells<u32, ()> = Cells::new(RestartPolicy::default());
         let mut indexes: Vec<usize> = (0..1_000)
-            .map(|index| Grant {
-                conn: ConnId { index, generation: 1 },
-                channel: cells.spawn((), ()),
-            })
+            .map(|index| Grant { conn: ConnId { index, generation: 1 }, channel: cells.spawn(0) })
             .map(Grant::index)
             .collect();
         indexes.sort_unstable();

@@ -1,10 +1,11 @@
 //! Routes agree with receivers, in debug builds.
 
+use crate::channel::Recipient;
 use crate::shard::CHECKED_MAX;
 use crate::shard::routing::Router;
-use crate::shard::routing::channel::{Owner, Recipient};
-use crate::shard::scheduler::Scheduler;
+use crate::shard::scheduler::{Cell, Scheduler};
 use crate::shard::session::Sessions;
+use crate::subscriber::Subscriber;
 
 impl Router {
     /// Each subscription, share group and filter of the node has one route. Cached recipients of
@@ -19,27 +20,23 @@ impl Router {
         let routes = unshared + self.groups.len() + self.node_filters.len();
         assert_eq!(self.table.len(), routes, "routes in the topic table");
         for (topic, entry) in &self.channels {
-            let owner = scheduler.owner(entry.cell);
-            assert!(
-                matches!(owner, Some(Owner::Channel(name)) if **name == *topic),
-                "{topic}: {owner:?}"
-            );
-            if entry.is_current(self.epoch) {
-                entry
-                    .recipients
-                    .iter()
-                    .for_each(|to| self.check_recipient(to, sessions, scheduler));
+            let Some(Cell::Channel(channel)) = scheduler.cell(entry.cell) else {
+                panic!("{topic} has no channel");
+            };
+            assert_eq!(channel.topic(), topic, "the topic of a channel");
+            for to in channel.recipients_at(self.epoch).into_iter().flat_map(|all| all.iter()) {
+                self.check_recipient(to, sessions, scheduler);
             }
         }
     }
 
     fn check_recipient(&self, recipient: &Recipient, sessions: &Sessions, scheduler: &Scheduler) {
         match recipient {
-            Recipient::Session { subscriber, session, .. } => {
-                let owner = scheduler.owner(*subscriber);
-                let is_its =
-                    matches!(owner, Some(Owner::Subscriber { session: of, .. }) if of == session);
-                assert!(is_its && sessions.contains(*session), "{recipient:?}: {owner:?}");
+            Recipient::Session { subscribers, session, .. } => {
+                for cell in subscribers.others.iter().chain([&subscribers.first]) {
+                    let of = scheduler.subscriber(*cell).map(Subscriber::session);
+                    assert!(of == Some(*session) && sessions.contains(*session), "{recipient:?}");
+                }
             }
             Recipient::Feed(session) => assert!(sessions.contains(*session), "{recipient:?}"),
             Recipient::Group(group) => {

@@ -1,6 +1,4 @@
-//! Delivery of a message from its channel to the out buffers of its recipients: turns of channels and subscribers.
-//!
-//! Channels and subscribers keep no message and never wait. Their turns run at once, without a mailbox.
+//! Delivery of a message from its channel, through subscribers, to the out buffers of its recipients.
 
 use std::sync::Arc;
 
@@ -13,15 +11,16 @@ use outpost_mqtt::window::Delivery;
 use outpost_telemetry::context::{TRACEPARENT, WATCHED, is_sampled, without};
 use outpost_telemetry::{Sampler, Step};
 
-use crate::cell::{CellId, Turn};
+use crate::channel::{Channel, Publish, Recipient, Subscribers};
 use crate::ledger::DropReason;
+use crate::session::SessionMsg;
 use crate::shard::access::mount::unmounted;
 use crate::shard::connection::Connection;
 use crate::shard::feed::Fate;
 use crate::shard::memory::SHED_DIVISOR;
-use crate::shard::routing::channel::Recipient;
-use crate::shard::scheduler::CellMsg;
+use crate::shard::routing::channels::Addressed;
 use crate::shard::{ConnId, Event, Shard};
+use crate::subscriber::{Grant, Offer};
 
 /// A message with the options of one recipient.
 #[derive(Debug, Clone, Copy)]
@@ -101,42 +100,36 @@ impl Shard {
     /// [`Outgoing`].
     pub(super) fn publish_on(
         &mut self,
-        channel: CellId,
+        to: &Addressed,
         message: &Arc<Message>,
         from: Option<u32>,
         waits: bool,
-        recipients: &[Recipient],
     ) {
+        let publish = Publish { message, source: to.source, recipients: &to.recipients };
         let chosen =
+            match self.channel_turn(to.channel, |it, shard| it.handle_publish(publish, shard)) {
+                Ok(chosen) => chosen,
+                // A peer never sends an event again. See `Shard::address_event`.
+                Err(_) if message.origin().node != self.config.node => {
+                    Channel::new(message.topic.clone()).handle_publish(publish, self)
+                }
+                // The publishing client gets an error, and may publish again.
+                Err(why) => {
+                    self.drop_unrouted(message, why, to.recipients.len() as u64);
+                    return self.acks.note_crashed(message.id);
+                }
+            };
+        let mut recipients = &*to.recipients;
+        if let Some(chosen) = &chosen {
+            (0..chosen.unserved).for_each(|_| self.drop_unrouted(message, DropReason::Offline, 1));
+            for (peer, groups) in &chosen.further {
+                self.pass_on(*peer, groups.clone(), 1, message);
+            }
+            recipients = &chosen.recipients;
+        }
+        let lacking =
             message.retain.then(|| self.route_retained(message, from, recipients)).flatten();
-        let recipients = chosen.as_deref().unwrap_or(recipients);
-        match self.channel_turn(channel, |channel| channel.published += 1) {
-            // A stopped channel still has its recipients.
-            Turn::Done | Turn::Gone => self.deliver_to_all(message, from, waits, recipients),
-            Turn::Panicked(verdict) => {
-                self.deliver_or_drop(message, waits, recipients, DropReason::Crashed);
-                self.cell_failed(channel, &verdict);
-            }
-            Turn::Unavailable => {
-                self.deliver_or_drop(message, waits, recipients, DropReason::Quarantined)
-            }
-        }
-    }
-
-    /// Handles a message whose channel failed. The publishing client gets an error and may publish again. A peer never sends an
-    /// event again, so its message is delivered without the cell.
-    fn deliver_or_drop(
-        &mut self,
-        message: &Arc<Message>,
-        waits: bool,
-        recipients: &[Recipient],
-        why: DropReason,
-    ) {
-        if message.origin().node != self.config.node {
-            return self.deliver_to_all(message, None, waits, recipients);
-        }
-        self.drop_unrouted(message, why, recipients.len() as u64);
-        self.acks.note_crashed(message.id);
+        self.deliver_to_all(message, from, waits, lacking.as_deref().unwrap_or(recipients));
     }
 
     pub(crate) fn deliver_to_all(
@@ -149,15 +142,17 @@ impl Shard {
         let mut for_leaves = None;
         for recipient in recipients {
             match recipient {
-                Recipient::Session { session, no_local: true, .. } if Some(*session) == from => {}
-                Recipient::Session {
-                    subscriber, session, qos, retain_as_published, ids, ..
-                } => {
-                    let qos = (*qos).min(message.qos);
-                    let retain = *retain_as_published && message.retain;
-                    let outgoing = Outgoing { message, qos, retain, ids, waits };
-                    if !self.deliver_plain(*subscriber, *session, outgoing) {
-                        self.forward(*subscriber, *session, outgoing);
+                Recipient::Session { session, subscribers, qos, .. } => {
+                    let (qos, is_own) = ((*qos).min(message.qos), Some(*session) == from);
+                    let offer = Offer { qos, retain: message.retain, is_own, count: 1 };
+                    let mut ids = Vec::new();
+                    let Some(Grant { qos, retain, .. }) = self.offer(subscribers, offer, &mut ids)
+                    else {
+                        continue;
+                    };
+                    let outgoing = Outgoing { message, qos, retain, ids: &ids, waits };
+                    if !self.deliver_plain(*session, outgoing) {
+                        self.enqueue(*session, outgoing, None);
                     }
                 }
                 Recipient::Feed(session) => {
@@ -166,7 +161,7 @@ impl Shard {
                     }
                 }
                 Recipient::Group(group) => self.enqueue_group(*group, message, waits),
-                Recipient::ClusterGroup(_) => {} // `choose_shares` has replaced these
+                Recipient::ClusterGroup(_) => {} // the channel has chosen a node in their place
                 Recipient::Peer { peer, durable, target } => {
                     let message = Arc::clone(message);
                     self.enqueue_peer(*peer, *durable, target.clone(), waits, message);
@@ -189,9 +184,36 @@ impl Shard {
         }
     }
 
+    /// Offers messages to the subscribers of one session. `ids` gets the subscription identifiers of those that grant them
+    /// (MQTT-3.3.4-4).
+    #[inline(always)]
+    pub(crate) fn offer(
+        &mut self,
+        to: &Subscribers,
+        offer: Offer,
+        ids: &mut Vec<u32>,
+    ) -> Option<Grant> {
+        if to.has_ids || !to.others.is_empty() {
+            return self.offer_to_each(to, offer, ids);
+        }
+        self.subscriber_turn(to.first, offer)
+    }
+
+    #[inline(never)]
+    fn offer_to_each(
+        &mut self,
+        to: &Subscribers,
+        offer: Offer,
+        ids: &mut Vec<u32>,
+    ) -> Option<Grant> {
+        let cells = std::iter::once(&to.first).chain(&to.others);
+        let grants = cells.filter_map(|cell| self.subscriber_turn(*cell, offer));
+        grants.inspect(|grant| ids.extend(grant.id.map(u32::from))).reduce(Grant::join)
+    }
+
     /// Writes a QoS 0 message to a client with nothing queued and no options of its own, as most are. `false`: the recipient is
     /// not like that, and nothing was done.
-    fn deliver_plain(&mut self, subscriber: CellId, session: u32, outgoing: Outgoing<'_>) -> bool {
+    fn deliver_plain(&mut self, session: u32, outgoing: Outgoing<'_>) -> bool {
         let Outgoing { message, qos, retain, ids, .. } = outgoing;
         let is_plain =
             qos == QoS::AtMostOnce && ids.is_empty() && !is_sampled(message.properties.as_deref());
@@ -218,10 +240,6 @@ impl Shard {
         if !connection.takes_packet(head.len() + bytes) {
             return false;
         }
-        let Some(subscriber) = self.scheduler.subscriber_mut(subscriber) else {
-            return false;
-        };
-        subscriber.forwarded += 1;
         self.ledger.owed += 1;
         self.ledger.delivered += 1;
         self.delivery_latency.record_delivery(message, retain, self.now);
@@ -233,18 +251,6 @@ impl Shard {
     pub(super) fn plain_connection(&self, session: u32) -> Option<ConnId> {
         let slot = self.sessions.get(session)?;
         slot.conn.filter(|_| slot.is_plain() && slot.qos0_buffer.is_none())
-    }
-
-    /// A turn of a subscriber with a message that matches its filter. The cell only counts, so the message goes on to the session
-    /// even when the cell panics.
-    pub(super) fn forward(&mut self, subscriber: CellId, session: u32, outgoing: Outgoing<'_>) {
-        let turn = self.subscriber_turn(subscriber, |subscriber| subscriber.forwarded += 1);
-        if turn != Turn::Gone {
-            self.enqueue(session, outgoing, None);
-        }
-        if let Turn::Panicked(verdict) = turn {
-            self.cell_failed(subscriber, &verdict);
-        }
     }
 
     /// Delivers a QoS 0 message to a session whose client is connected, and drops one whose client is away.
@@ -367,6 +373,6 @@ impl Shard {
     fn skip_too_large(&mut self, session: u32, id: PacketId, qos: QoS) {
         let Some(slot) = self.sessions.get(session) else { return };
         let cell = slot.cell;
-        self.send(cell, CellMsg::Skip(id, qos, End::TooLarge));
+        self.send(cell, SessionMsg::Skip(id, qos, End::TooLarge));
     }
 }

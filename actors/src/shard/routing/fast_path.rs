@@ -4,7 +4,7 @@
 //!  bytes ─PlainRun─▶ channel (known, all recipients are sessions) ─the same bytes─▶ out buffers
 //!                                              └─ recipient that cannot take the bytes ─▶ ordinary path
 //! ```
-//! No packet, message or turn of a cell is made. All other messages take the ordinary path, as do messages whose topic is not
+//! No packet or message is made, and no session takes a turn. All other messages take the ordinary path, as do messages whose topic is not
 //! in the ACL cache for the client, and all messages while a trace or a probe runs. Both paths update the same counters.
 
 use std::sync::Arc;
@@ -17,11 +17,13 @@ use outpost_mqtt::plain::{FIRST_BYTE, FIRST_BYTE_ACKED, FIRST_BYTE_OF_ACK, Plain
 use outpost_mqtt::session::Session;
 
 use crate::cell::CellId;
+use crate::channel::Recipient;
 use crate::shard::connection::Connection;
 use crate::shard::memory::SHED_DIVISOR;
-use crate::shard::routing::channel::{NameBytes, Recipient};
+use crate::shard::routing::channels::NameBytes;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::{ConnId, Shard};
+use crate::subscriber::Offer;
 
 /// Bytes of a run that is copied for each recipient. Larger packets take the ordinary path, by reference.
 pub(super) const RUN_BYTES_MAX: usize = 2 * 1024;
@@ -122,9 +124,8 @@ impl Shard {
         if incoming.run.count > 1 && !recipients.iter().all(|to| self.takes_run(to, &incoming)) {
             incoming.run = run;
         }
-        let channel = self.scheduler.channel_mut(channel)?;
         let PlainRun { frames, count, payload_bytes, .. } = incoming.run;
-        channel.published += count as u64;
+        self.count_run(channel, count as u64).then_some(())?;
         self.count_publish(conn, QoS::AtMostOnce, count as u64, payload_bytes);
         self.ledger.accept_wanted(count as u64);
         self.pass_run(&recipients, incoming);
@@ -132,17 +133,18 @@ impl Shard {
     }
 
     fn pass_run(&mut self, recipients: &[Recipient], incoming: Incoming<'_>) {
-        let (mut message, mut has_failed) = (None, false);
+        let (mut message, mut has_failed, mut ids) = (None, false, Vec::new());
         for recipient in recipients {
-            let Recipient::Session { subscriber, session, no_local, ids, .. } = recipient else {
+            let Recipient::Session { session, subscribers, .. } = recipient else {
                 continue; // `fast_path_channel` has sessions only
             };
-            if *no_local && *session == incoming.from {
+            let (is_own, count) = (*session == incoming.from, incoming.run.count as u32);
+            let offer = Offer { qos: QoS::AtMostOnce, retain: false, is_own, count };
+            ids.clear();
+            if self.offer(subscribers, offer, &mut ids).is_none() {
                 continue;
             }
-            let pass = |shard: &mut Self| {
-                ids.is_empty() && shard.pass_frames(*subscriber, *session, incoming)
-            };
+            let pass = |shard: &mut Self| ids.is_empty() && shard.pass_frames(*session, incoming);
             match self.guard_recipient(*session, pass) {
                 Some(false) => {}
                 passed => {
@@ -156,8 +158,8 @@ impl Shard {
             );
             let message = message.get_or_insert_with(|| self.message_of(incoming));
             let outgoing =
-                Outgoing { message, qos: QoS::AtMostOnce, retain: false, ids, waits: false };
-            self.forward(*subscriber, *session, outgoing);
+                Outgoing { message, qos: QoS::AtMostOnce, retain: false, ids: &ids, waits: false };
+            self.enqueue(*session, outgoing, None);
         }
         if message.is_some() || has_failed {
             self.settle();
@@ -178,43 +180,36 @@ impl Shard {
     }
 
     /// The channel of a topic and its recipients, when these are up to date and all are sessions.
-    pub(super) fn fast_path_channel(&mut self, topic: &[u8]) -> Option<(CellId, Arc<[Recipient]>)> {
+    pub(crate) fn fast_path_channel(&mut self, topic: &[u8]) -> Option<(CellId, Arc<[Recipient]>)> {
         let entry = self.router.channels.get_mut(&NameBytes(topic))?;
-        let is_sign = entry.sign_due_ms <= self.now.mono_ms;
-        if !entry.is_current(self.router.epoch) || !entry.only_sessions || is_sign {
-            return None;
-        }
+        let channel = self.scheduler.channel(entry.cell)?;
+        let recipients = channel.plain_recipients(self.router.epoch, self.now.mono_ms)?;
         entry.used_ms = self.now.mono_ms;
-        Some((entry.cell, Arc::clone(&entry.recipients)))
+        Some((entry.cell, Arc::clone(recipients)))
     }
 
     fn takes_run(&self, recipient: &Recipient, incoming: &Incoming<'_>) -> bool {
-        let Recipient::Session { subscriber, session, no_local, ids, .. } = recipient else {
+        let Recipient::Session { subscribers, session, no_local, .. } = recipient else {
             return false;
         };
         if *no_local && *session == incoming.from {
             return true; // No Local: nothing is sent
         }
-        let has_cell = || self.scheduler.subscriber(*subscriber).is_some();
-        let conn = self.plain_connection(*session).filter(|_| ids.is_empty() && has_cell());
+        let conn = self.plain_connection(*session).filter(|_| !subscribers.has_ids);
         let connection = conn.and_then(|conn| self.connection(conn));
         connection.is_some_and(|to| incoming.fits(to, self.config.out_bytes_max))
     }
 
     /// Copies frames to a recipient of the same protocol version with nothing queued. `false`: the recipient is not like that,
     /// and nothing was done.
-    fn pass_frames(&mut self, subscriber: CellId, session: u32, incoming: Incoming<'_>) -> bool {
+    fn pass_frames(&mut self, session: u32, incoming: Incoming<'_>) -> bool {
         let Some(conn) = self.plain_connection(session) else { return false };
         let Some(writer) = self.connections.writer(conn) else { return false };
         if !incoming.fits(writer.connection(), self.config.out_bytes_max) {
             return false;
         }
-        let Some(subscriber) = self.scheduler.subscriber_mut(subscriber) else {
-            return false;
-        };
         let PlainRun { frames, count, payload_bytes, .. } = incoming.run;
         let count = count as u64;
-        subscriber.forwarded += count;
         self.ledger.owed += count;
         self.ledger.delivered += count;
         self.delivery_latency.record_in_turn(count);

@@ -10,7 +10,6 @@
 
 use std::sync::Arc;
 
-use bytestring::ByteString;
 use outpost_flow::Pressure;
 use outpost_model::{Message, QoS};
 use outpost_mqtt::packet::{PacketId, Version};
@@ -19,13 +18,14 @@ use outpost_mqtt::session::{End, Session};
 use outpost_mqtt::window::{Delivery, packet_id_of};
 
 use crate::cell::{CellId, Turn};
+use crate::channel::Recipient;
 use crate::out_buffer::OutBuffer;
+use crate::session::SessionMsg;
 use crate::shard::memory::SHED_DIVISOR;
-use crate::shard::routing::channel::{Owner, Recipient};
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::routing::fast_path::RUN_BYTES_MAX;
-use crate::shard::scheduler::CellMsg;
 use crate::shard::{ConnId, Shard};
+use crate::subscriber::Offer;
 
 #[derive(Clone, Copy)]
 struct Incoming<'a> {
@@ -58,10 +58,8 @@ impl Shard {
         if !recipients.iter().all(|to| self.may_queue_qos1(to, &incoming)) {
             return None;
         }
+        self.count_run(channel, 1).then_some(())?;
         let message = self.qos1_message(channel, plain.payload)?;
-        if let Some(channel) = self.scheduler.channel_mut(channel) {
-            channel.published += 1;
-        }
         self.count_publish(conn, QoS::AtLeastOnce, 1, plain.payload.len());
         self.ledger.accept_wanted(1);
         self.deliver_qos1(&recipients, &message, incoming);
@@ -109,7 +107,7 @@ impl Shard {
 
     /// Sends the deliveries that have room in a session's window now.
     fn send_next(&mut self, session: CellId) {
-        self.send_now(session, CellMsg::Transmit);
+        self.send_now(session, SessionMsg::Transmit);
         if !self.is_settled() {
             self.settle();
         }
@@ -133,13 +131,13 @@ impl Shard {
 
     /// Whether a recipient's queue takes the message without a row on disk.
     fn may_queue_qos1(&self, recipient: &Recipient, incoming: &Incoming<'_>) -> bool {
-        let Recipient::Session { subscriber, session, qos, no_local, ids, .. } = recipient else {
+        let Recipient::Session { subscribers, session, qos, no_local } = recipient else {
             return false;
         };
         if *no_local && *session == incoming.from {
             return true; // No Local: nothing is sent
         }
-        if *qos == QoS::AtMostOnce || !ids.is_empty() || !self.is_subscriber(*subscriber) {
+        if *qos == QoS::AtMostOnce || subscribers.has_ids {
             return false;
         }
         let Some(slot) = self.sessions.get(*session) else { return false };
@@ -165,9 +163,7 @@ impl Shard {
 
     /// The message with a new id. Its topic shares the channel's name. `None`: the channel's cell failed.
     fn qos1_message(&mut self, channel: CellId, payload: &[u8]) -> Option<Arc<Message>> {
-        self.scheduler.channel(channel)?;
-        let Owner::Channel(topic) = self.scheduler.owner(channel)? else { return None };
-        let topic = ByteString::clone(topic);
+        let topic = self.scheduler.channel(channel)?.topic().clone();
         Some(Arc::new(Message {
             id: self.next_message_id(),
             topic,
@@ -187,22 +183,19 @@ impl Shard {
         incoming: Incoming<'_>,
     ) {
         for recipient in recipients {
-            let Recipient::Session { subscriber, session, no_local, .. } = recipient else {
+            let Recipient::Session { session, subscribers, .. } = recipient else {
                 continue; // `fast_path_channel` has sessions only
             };
-            if *no_local && *session == incoming.from {
-                continue;
-            }
-            if !self.takes_qos1(*session, &incoming) {
-                let qos = QoS::AtLeastOnce;
-                let outgoing = Outgoing { message, qos, retain: false, ids: &[], waits: false };
-                self.forward(*subscriber, *session, outgoing);
+            let is_own = *session == incoming.from;
+            let offer = Offer { qos: QoS::AtLeastOnce, retain: false, is_own, count: 1 };
+            let Some(grant) = self.offer(subscribers, offer, &mut Vec::new()) else { continue };
+            if grant.qos != offer.qos || !self.takes_qos1(*session, &incoming) {
+                let outgoing =
+                    Outgoing { message, qos: grant.qos, retain: false, ids: &[], waits: false };
+                self.enqueue(*session, outgoing, None);
                 continue;
             }
             self.guard_recipient(*session, |shard| {
-                if let Some(subscriber) = shard.scheduler.subscriber_mut(*subscriber) {
-                    subscriber.forwarded += 1;
-                }
                 if shard.push_qos1(*session, message) {
                     shard.write_qos1(*session, incoming.plain);
                 }
@@ -262,9 +255,5 @@ impl Shard {
         if !self.scheduler.is_idle() || self.connections.has_cut_off() {
             self.settle();
         }
-    }
-
-    fn is_subscriber(&self, cell: CellId) -> bool {
-        self.scheduler.subscriber(cell).is_some()
     }
 }

@@ -9,10 +9,9 @@ use outpost_membership::EventTarget;
 use outpost_membership::wire::{BODY_BYTES_MAX, USER_PROPERTIES_MAX};
 use outpost_model::{Message, NodeId, QoS};
 
-use crate::cell::CellId;
+use crate::channel::Source;
 use crate::ledger::DropReason;
 use crate::shard::diagnostics::refusals::cut;
-use crate::shard::routing::channel::Recipient;
 use crate::shard::{NAME_BYTES_MAX, Shard};
 
 /// Room in a frame for what the hub adds to a message of a leaf.
@@ -38,17 +37,16 @@ impl Shard {
         if self.diagnostics.is_tracing() {
             self.trace_accepted(None, &message);
         }
-        let (cell, recipients) = self.receivers_of_leaf(leaf, &message);
+        let to = self.address_event(&message.topic, Source::Leaf(leaf));
+        let has_receivers = !to.recipients.is_empty();
         self.span_accept_from_peer(&message);
-        self.ledger.accept(!recipients.is_empty(), message.retain, false);
+        self.ledger.accept(has_receivers, message.retain, false);
         if message.retain {
             self.retain_for(leaf, &message, numbered);
         }
-        let has_receivers = !recipients.is_empty();
         if has_receivers {
-            let recipients = self.choose_shares(recipients, &message);
             let waits = numbered && message.qos == QoS::ExactlyOnce;
-            self.publish_on(cell, &message, None, waits, &recipients);
+            self.publish_on(&to, &message, None, waits);
         }
         self.span_routed(&message, has_receivers);
     }
@@ -93,25 +91,6 @@ impl Shard {
         let mut copy = Message { id: self.next_message_id(), ..message.clone() };
         copy.properties.get_or_insert_default().origin = Some(message.origin());
         Arc::new(copy)
-    }
-
-    /// All recipients of the topic but the leaf itself, and sinks that read only the messages of their own node. Rules get the
-    /// message, because the rules of members do not run at a leaf.
-    pub(crate) fn receivers_of_leaf(
-        &mut self,
-        leaf: NodeId,
-        message: &Message,
-    ) -> (CellId, Arc<[Recipient]>) {
-        let (cell, all) = self.channel(&message.topic);
-        let gets_it = |recipient: &Recipient| match recipient {
-            Recipient::Feed(feed) => !self.feeds.is_local(*feed) || self.feeds.is_of_rule(*feed),
-            Recipient::LeafLink { peer, .. } => *peer != leaf,
-            _ => true,
-        };
-        if all.iter().all(gets_it) {
-            return (cell, all);
-        }
-        (cell, all.iter().filter(|recipient| gets_it(recipient)).cloned().collect())
     }
 }
 

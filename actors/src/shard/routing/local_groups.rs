@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use outpost_model::{Message, QoS, TopicFilter};
-use outpost_mqtt::packet::SubscribeOptions;
 
 use crate::cell::CellId;
 use crate::ledger::DropReason;
 use crate::shard::Shard;
 use crate::shard::routing::deliver::Outgoing;
+use crate::subscriber::{Grant, Offer};
 
 /// The groups with a member here.
 #[derive(Debug, Default)]
@@ -35,19 +35,11 @@ pub(super) struct Member {
     session: u32,
     subscriber: CellId,
     qos: QoS,
-    retain_as_published: bool,
-    id: Option<u32>,
 }
 
 impl Member {
-    pub(super) fn new(
-        session: u32,
-        subscriber: CellId,
-        options: SubscribeOptions,
-        id: Option<u32>,
-    ) -> Self {
-        let SubscribeOptions { qos, retain_as_published, .. } = options;
-        Self { session, subscriber, qos, retain_as_published, id }
+    pub(super) fn new(session: u32, subscriber: CellId, qos: QoS) -> Self {
+        Self { session, subscriber, qos }
     }
 }
 
@@ -199,9 +191,12 @@ impl Shard {
         };
         group.next = (index + 1) % group.members.len();
         let (member, share) = (group.members[index].clone(), group.filter());
-        let (qos, retain) =
-            (member.qos.min(message.qos), member.retain_as_published && message.retain);
-        let outgoing = Outgoing { message, qos, retain, ids: member.id.as_slice(), waits };
+        let offer = Offer { qos: message.qos, retain: message.retain, is_own: false, count: 1 };
+        let Some(Grant { qos, retain, id }) = self.subscriber_turn(member.subscriber, offer) else {
+            return self.drop_unrouted(message, DropReason::Offline, 1);
+        };
+        let id = id.map(u32::from);
+        let outgoing = Outgoing { message, qos, retain, ids: id.as_slice(), waits };
         self.enqueue(member.session, outgoing, Some(share.into()));
     }
 }

@@ -1,19 +1,17 @@
 //! Routing: from a PUBLISH to the channel of its topic, and on to every recipient.
 
 pub(crate) mod acl_cache;
-pub(crate) mod channel;
+mod channels;
 #[cfg(debug_assertions)]
 mod check;
 pub(crate) mod deliver;
 pub(crate) mod fast_path;
-mod fast_path_guard;
 pub(crate) mod fast_path_qos1;
 mod from_leaf;
 mod local_groups;
 pub(crate) mod publish;
 pub(crate) mod recording;
 pub(crate) mod service;
-mod shadow_audience;
 pub(crate) mod share_groups;
 pub(crate) mod subscribe;
 
@@ -25,7 +23,7 @@ use outpost_model::TopicTable;
 
 use crate::cell::CellId;
 use crate::shard::routing::acl_cache::AclCache;
-use crate::shard::routing::channel::ChannelEntry;
+use crate::shard::routing::channels::ChannelEntry;
 use crate::shard::routing::deliver::LastFrame;
 use crate::shard::routing::local_groups::LocalGroups;
 

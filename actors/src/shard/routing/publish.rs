@@ -9,6 +9,7 @@ use outpost_model::{Hlc, Message, MessageProperties, QoS};
 use outpost_mqtt::packet::{Publish, ReasonCode, Version};
 use outpost_shadow::ChangeOrigin;
 
+use crate::channel::{Recipient, Source};
 use crate::ledger::DropReason;
 use crate::ports::{Action, Identity};
 use crate::reserved::{DYNSEC_REQUESTS, refusal, shadow_refusal};
@@ -18,10 +19,8 @@ use crate::shard::access::service::WaitingPacket;
 use crate::shard::bridge::{Kind, Taken};
 use crate::shard::diagnostics::sys_topics::is_sys;
 use crate::shard::durability::after_sync::AckTo;
-use crate::shard::routing::channel::Recipient;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::routing::service::{SERVICE_REQUESTS_MAX, Service};
-use crate::shard::routing::shadow_audience::only_for_groups;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{ConnId, Event, Shard};
 
@@ -250,14 +249,21 @@ impl Shard {
         ack_to: AckTo,
         audience: Audience,
     ) -> Result<(), (Box<Publish>, ReasonCode)> {
-        let (cell, all) = self.channel(&publish.topic);
-        let recipients = match audience {
-            Audience::ThisNode => Self::here(&all),
-            Audience::Shadow(origin) => self.shadow_recipients(&all, origin),
-            _ => all,
+        let source = match audience {
+            Audience::ThisNode => Source::EachNode,
+            Audience::Shadow(origin) => Source::Shadow(origin),
+            _ => Source::Here,
         };
+        let to = match self.address(&publish.topic, source) {
+            Ok(to) => to,
+            Err(why) => {
+                self.ledger.drop_unqueued(why, 1);
+                return Err((Box::new(publish), ReasonCode::UnspecifiedError));
+            }
+        };
+        let recipients = &*to.recipients;
         let is_will = matches!(audience, Audience::Subscribers | Audience::Will { .. });
-        if let Some(reason) = self.cannot_take((&publish, is_will), ack_to, &recipients) {
+        if let Some(reason) = self.cannot_take((&publish, is_will), ack_to, recipients) {
             if publish.retain && self.is_retained_full() {
                 self.log_limit(
                     "limits.retained_max",
@@ -291,7 +297,7 @@ impl Shard {
         if self.signs.has_sensors() && audience == Audience::All {
             self.sign_sensor(&message, from);
         }
-        let requester = self.unsubscribed_requester(audience, &message.topic, &recipients);
+        let requester = self.unsubscribed_requester(audience, &message.topic, recipients);
         let is_wanted = !recipients.is_empty() || requester.is_some();
         let has_receivers = is_wanted || service.is_some();
         self.ledger.accept(is_wanted, message.retain, service.is_some());
@@ -299,7 +305,7 @@ impl Shard {
             self.trace_accepted(from, &message);
         }
         if let Some(session) = from.filter(|_| self.feeds.watches_messages()) {
-            self.note_published(session, &message, &recipients);
+            self.note_published(session, &message, recipients);
         }
         if message.retain {
             let connected = match audience {
@@ -325,12 +331,8 @@ impl Shard {
             }
         }
         if !recipients.is_empty() {
-            let mut recipients = self.choose_shares(recipients, &message);
-            if audience == Audience::Shadow(ChangeOrigin::Here) {
-                recipients = only_for_groups(&recipients);
-            }
             let waits = message.qos == QoS::ExactlyOnce && from.is_some_and(|s| self.is_noted(s));
-            self.publish_on(cell, &message, from, waits, &recipients);
+            self.publish_on(&to, &message, from, waits);
         }
         if let Some(session) = requester {
             let (message, qos) = (&message, message.qos);

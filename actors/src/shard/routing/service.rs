@@ -8,9 +8,9 @@
 
 use outpost_model::Now;
 
+use crate::channel::Recipient;
 use crate::reserved::{OF_DEVICE, OF_JOBS, below_jobs, is_from_jobs, shadow_refusal};
 use crate::shard::bridge::Kind;
-use crate::shard::routing::channel::Recipient;
 use crate::shard::routing::publish::Audience;
 use crate::shard::session::slot::SessionSlot;
 use crate::shard::{LocalPublish, Shard, ShardConfig};

@@ -12,15 +12,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use outpost_membership::{EVENT_SHARES_MAX, EventTarget, ShareInterest};
+use outpost_membership::{EventTarget, ShareInterest};
 use outpost_model::{Message, NodeId, QoS};
 
-use crate::cell::CellId;
+use crate::channel::{ClusterGroup, Destination, Recipient, Source};
 use crate::ledger::DropReason;
 use crate::shard::Shard;
 use crate::shard::peers::links::PEER_WINDOW_BYTES;
 use crate::shard::peers::peer::Peer;
-use crate::shard::routing::channel::Recipient;
+use crate::shard::routing::channels::Addressed;
 
 /// Times a message is passed on because the node chosen for a share group has no member left. Lower: messages are dropped
 /// although another node has a member; higher: messages of groups with changing members travel longer.
@@ -30,23 +30,6 @@ pub const SHARE_HOPS_MAX: u8 = 3;
 /// also exceed its bytes by the window of a link. Lower: nodes that pass messages on in a circle make smaller steps; higher:
 /// memory and disk beyond the limit.
 pub const PASSING_MAX: u64 = 1_024;
-
-/// A share group with members on other nodes, and perhaps here.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct ClusterGroup {
-    /// The filter as members write it.
-    pub(crate) name: Arc<str>,
-    /// The local group, when there are members here.
-    pub(crate) here: Option<u32>,
-    away: Vec<(NodeId, ShareInterest)>,
-}
-
-/// The node chosen for a message of a share group.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Destination {
-    Here(u32),
-    Peer(NodeId),
-}
 
 impl Shard {
     /// Merges the share groups of peers into the recipients found on this node.
@@ -86,62 +69,6 @@ impl Shard {
         let away = self.peers.iter().filter_map(of).collect();
         let here = self.group_of(&name).filter(|group| self.has_reader(*group, topic));
         ClusterGroup { name, here, away }
-    }
-
-    pub(crate) fn here(all: &Arc<[Recipient]>) -> Arc<[Recipient]> {
-        let is_away = |r: &Recipient| {
-            matches!(
-                r,
-                Recipient::Peer { .. } | Recipient::LeafLink { .. } | Recipient::ClusterGroup(_)
-            )
-        };
-        if !all.iter().any(is_away) {
-            return Arc::clone(all);
-        }
-        let here = |recipient: &Recipient| match recipient {
-            Recipient::Peer { .. } | Recipient::LeafLink { .. } => None,
-            Recipient::ClusterGroup(shared) => shared.here.map(Recipient::Group),
-            other => Some(other.clone()),
-        };
-        all.iter().filter_map(here).collect()
-    }
-
-    /// Replaces share groups of several nodes by the node chosen for this message.
-    pub(super) fn choose_shares(
-        &mut self,
-        recipients: Arc<[Recipient]>,
-        message: &Arc<Message>,
-    ) -> Arc<[Recipient]> {
-        if !recipients.iter().any(|r| matches!(r, Recipient::ClusterGroup(_))) {
-            return recipients;
-        }
-        let mut chosen = Vec::with_capacity(recipients.len());
-        let mut served: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
-        for recipient in recipients.iter() {
-            let Recipient::ClusterGroup(shared) = recipient else {
-                chosen.push(recipient.clone());
-                continue;
-            };
-            match self.choose(shared, message.qos, message.id.seq) {
-                Some(Destination::Here(group)) => chosen.push(Recipient::Group(group)),
-                Some(Destination::Peer(peer)) => {
-                    served.entry(peer).or_default().push(shared.name.to_string());
-                }
-                None => self.drop_unrouted(message, DropReason::Offline, 1),
-            }
-        }
-        for (peer, mut groups) in served {
-            let more = groups.split_off(groups.len().min(EVENT_SHARES_MAX));
-            for groups in more.chunks(EVENT_SHARES_MAX) {
-                self.pass_on(peer, groups.to_vec(), 1, message);
-            }
-            name_groups(
-                &mut chosen,
-                peer,
-                Arc::new(EventTarget { groups, ..EventTarget::default() }),
-            );
-        }
-        chosen.into()
     }
 
     /// Chooses the node for a message of a group: one with room, if possible.
@@ -260,21 +187,12 @@ impl Shard {
         &mut self,
         message: &Message,
         target: Option<&EventTarget>,
-    ) -> (CellId, Arc<[Recipient]>, Vec<ClusterGroup>) {
-        let (cell, all) = self.channel(&message.topic);
-        let is_plain = |r: &Recipient| match r {
-            Recipient::Feed(session) => !self.feeds.is_local(*session),
-            Recipient::LeafLink { .. } => self.peers.hub().is_none(),
-            Recipient::Group(_) => self.peers.hub().is_some(), // the groups of a leaf are its own
-            _ => matches!(r, Recipient::Session { .. } | Recipient::Local(_)),
-        };
-        if target.is_none() && all.iter().all(is_plain) {
-            return (cell, all, Vec::new());
-        }
-        let plain = all.iter().filter(|r| is_plain(r) && target.is_none_or(|s| s.hops == 0));
-        let mut recipients: Vec<Recipient> = plain.cloned().collect();
+    ) -> (Addressed, Vec<ClusterGroup>) {
+        let to = self.address_event(&message.topic, Source::Peer);
+        let Some(target) = target else { return (to, Vec::new()) };
+        let mut recipients = if target.hops == 0 { to.recipients.to_vec() } else { Vec::new() };
         let mut away = Vec::new();
-        for name in target.iter().flat_map(|target| &target.groups) {
+        for name in &target.groups {
             let shared = self.shared(name.as_str().into(), &message.topic);
             let here =
                 shared.here.filter(|group| self.has_member(*group, message.qos, false, false));
@@ -283,7 +201,7 @@ impl Shard {
                 None => away.push(shared),
             }
         }
-        (cell, recipients.into(), away)
+        (Addressed { recipients: recipients.into(), ..to }, away)
     }
 
     /// Delivers an event of a peer. `numbered`: the event's sequence number is written to disk.
@@ -297,8 +215,8 @@ impl Shard {
         if self.diagnostics.is_tracing() {
             self.trace_accepted(None, message);
         }
-        let (cell, recipients, away) = self.receivers_of_event(message, target);
-        let has_receivers = !recipients.is_empty() || !away.is_empty();
+        let (here, away) = self.receivers_of_event(message, target);
+        let has_receivers = !here.recipients.is_empty() || !away.is_empty();
         self.span_accept_from_peer(message);
         self.ledger.accept(has_receivers, false, false);
         let hops = target.map_or(0, |target| target.hops) + 1;
@@ -314,25 +232,12 @@ impl Shard {
                 None => self.drop_unrouted(message, DropReason::Offline, 1),
             }
         }
-        if !recipients.is_empty() {
+        if !here.recipients.is_empty() {
             let waits = numbered && message.qos == QoS::ExactlyOnce;
-            self.publish_on(cell, message, None, waits, &recipients);
+            self.publish_on(&here, message, None, waits);
         }
         self.span_routed(message, has_receivers);
     }
-}
-
-/// Adds groups to the event that a peer gets anyway, or adds an event for them.
-fn name_groups(chosen: &mut Vec<Recipient>, to: NodeId, named: Arc<EventTarget>) {
-    for recipient in chosen.iter_mut() {
-        if let Recipient::Peer { peer, target, .. } = recipient
-            && *peer == to
-        {
-            *target = Some(named);
-            return;
-        }
-    }
-    chosen.push(Recipient::Peer { peer: to, durable: true, target: Some(named) });
 }
 
 /// Mixes a number, so that a pattern in message numbers does not reach the choice (finalizer of SplitMix64).

@@ -1,6 +1,5 @@
 //! SUBSCRIBE and UNSUBSCRIBE: subscriber cells, interest of this node, and retained messages for new subscriptions.
 
-use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use bytestring::ByteString;
@@ -13,6 +12,7 @@ use outpost_store::Space;
 use crate::cell::CellId;
 use crate::ports::Action;
 use crate::record::{self, SubscriptionRecord};
+use crate::session::SessionMsg;
 use crate::shard::Shard;
 use crate::shard::access::Coverage;
 use crate::shard::access::service::WaitingPacket;
@@ -20,9 +20,9 @@ use crate::shard::diagnostics::sys_topics::is_sys;
 use crate::shard::peers::interest::UNWIDENED_LIMIT;
 use crate::shard::retained::replay::Replay;
 use crate::shard::routing::Route;
-use crate::shard::routing::channel::Owner;
 use crate::shard::routing::local_groups::Member;
-use crate::shard::scheduler::CellMsg;
+use crate::shard::scheduler::Cell;
+use crate::subscriber::{Change, Subscriber};
 
 impl Shard {
     pub(crate) fn subscribe(&mut self, session: u32, request: Subscribe) {
@@ -82,7 +82,7 @@ impl Shard {
         self.raise_subscriptions(session, &added, true);
         let Some(slot) = self.sessions.get(session) else { return };
         let unanswered = slot.conn.map(|_| request.packet_id);
-        let suback = CellMsg::Subscribed(request.packet_id, reasons, false);
+        let suback = SessionMsg::Subscribed(request.packet_id, reasons, false);
         self.answer_when_confirmed(session, suback, announcement);
         if retained.iter().any(|(filter, ..)| is_sys(filter.pattern())) {
             self.refresh_sys_for_subscriber();
@@ -164,8 +164,8 @@ impl Shard {
     ) {
         self.send_subscription_change(session, filter.as_str(), true);
         let name: Arc<str> = filter.as_str().into();
-        let owner = Owner::Subscriber { session, options, id: id.and_then(NonZeroU32::new) };
-        let cell = self.scheduler.spawn(owner);
+        let subscriber = Subscriber::new(session, Arc::clone(&name), Change { options, id });
+        let cell = self.scheduler.spawn(Cell::Subscriber(subscriber));
         if !self.access.is_open() && !self.feeds.contains(session) {
             let coverage = self.coverage(&self.sessions[session].identity(), filter.as_str());
             self.access.set_coverage(cell, coverage);
@@ -177,7 +177,7 @@ impl Shard {
         let durable = slot.durable;
         slot.subscriptions.insert(Arc::clone(&name), cell);
         if let Some(group) = filter.share_group() {
-            let member = Member::new(session, cell, options, id);
+            let member = Member::new(session, cell, options.qos);
             if let Some(group) = self.router.groups.join(group, filter.pattern(), member) {
                 self.router.table.insert(&filter.pattern().into(), Route::Group(group));
             }
@@ -210,15 +210,10 @@ impl Shard {
         let slot = &self.sessions[session];
         let durable = slot.durable;
         let Some(cell) = slot.subscriptions.get(name) else { return };
-        let Some(Owner::Subscriber { options: old, id: old_id, .. }) =
-            self.scheduler.owner_mut(cell)
-        else {
-            return;
-        };
-        let old_qos = std::mem::replace(old, options).qos;
-        *old_id = id.and_then(NonZeroU32::new);
+        let Some(subscriber) = self.scheduler.subscriber_mut(cell) else { return };
+        let old_qos = subscriber.handle_change(Change { options, id }).qos;
         if let Some(share) = filter.share_group() {
-            let member = Member::new(session, cell, options, id);
+            let member = Member::new(session, cell, options.qos);
             self.router.groups.change(share, filter.pattern(), &member);
         }
         self.router.receivers_changed();
@@ -249,7 +244,7 @@ impl Shard {
             });
         }
         self.raise_subscriptions(session, &removed, false);
-        let unsuback = CellMsg::Subscribed(request.packet_id, reasons, true);
+        let unsuback = SessionMsg::Subscribed(request.packet_id, reasons, true);
         self.answer_when_confirmed(session, unsuback, 0);
     }
 
@@ -299,10 +294,7 @@ impl Shard {
     }
 
     pub(crate) fn subscription_of(&self, cell: CellId) -> Option<(SubscribeOptions, Option<u32>)> {
-        match self.scheduler.owner(cell)? {
-            Owner::Subscriber { options, id, .. } => Some((*options, id.map(NonZeroU32::get))),
-            Owner::Session(_) | Owner::Channel(_) => None,
-        }
+        self.scheduler.subscriber(cell).map(|it| (it.options(), it.id()))
     }
 
     pub(crate) fn write_subscription(

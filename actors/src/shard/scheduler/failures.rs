@@ -4,7 +4,6 @@ use outpost_flow::RestartDecision;
 use outpost_mqtt::packet::ReasonCode;
 
 use crate::cell::CellId;
-use crate::shard::routing::channel::Owner;
 use crate::shard::scheduler::Cell;
 use crate::shard::{LogLevel, Shard};
 
@@ -12,8 +11,8 @@ impl Shard {
     /// A session's cell lost a message. Its client is disconnected and retries; the session's slot
     /// accounts for QoS 1 and 2 deliveries.
     pub(crate) fn lost(&mut self, id: CellId, is_from_client: bool) {
-        let Some(Owner::Session(session)) = self.scheduler.cells.owner(id) else { return };
-        let conn = self.sessions.get(*session).and_then(|s| s.conn);
+        let Some(session) = self.scheduler.slot_of(id) else { return };
+        let conn = self.sessions.get(session).and_then(|s| s.conn);
         if let Some(conn) = conn.filter(|_| is_from_client) {
             let why = "the session's actor failed; it is being restarted";
             self.connections.cut_off(conn, ReasonCode::UnspecifiedError, why);
@@ -36,8 +35,7 @@ impl Shard {
             }
         };
         self.log(LogLevel::Warn, format!("{role} {name:?} panicked: {cause}; {next}"));
-        if let Some(Owner::Session(session)) = self.scheduler.cells.owner(id) {
-            let session = *session;
+        if let Some(session) = self.scheduler.slot_of(id) {
             if matches!(verdict, RestartDecision::Quarantine { .. }) {
                 self.raise_quarantined(session, &cause);
             }
@@ -67,23 +65,20 @@ impl Shard {
     }
 
     fn revive(&mut self, id: CellId) {
-        match self.scheduler.cells.owner(id).cloned() {
-            Some(Owner::Session(session)) => self.revive_when_readable(session),
-            Some(owner) => self.scheduler.cells.revive(id, Cell::new(&owner)),
-            None => {}
+        match self.scheduler.slot_of(id) {
+            Some(session) => self.revive_when_readable(session),
+            None => self.scheduler.cells.revive(id),
         }
     }
 
     /// Role and name.
     pub(crate) fn name_of(&self, id: CellId) -> (&'static str, String) {
         let client = |session: u32| self.sessions.get(session).map_or("?", |s| &*s.client_id);
-        match self.scheduler.cells.owner(id) {
-            Some(Owner::Session(session)) => ("session", client(*session).to_owned()),
-            Some(Owner::Channel(topic)) => ("channel", topic.to_string()),
-            Some(Owner::Subscriber { session, .. }) => {
-                let slot = self.sessions.get(*session);
-                let filter = slot.and_then(|s| s.subscriptions.filter_of(id));
-                ("subscriber", format!("{} {}", client(*session), filter.map_or("?", |f| &**f)))
+        match self.scheduler.cell(id) {
+            Some(Cell::Session(session)) => ("session", client(session.slot).to_owned()),
+            Some(Cell::Channel(channel)) => ("channel", channel.topic().to_string()),
+            Some(Cell::Subscriber(it)) => {
+                ("subscriber", format!("{} {}", client(it.session()), it.filter()))
             }
             None => ("cell", "gone".to_owned()),
         }

@@ -1,81 +1,41 @@
-//! The cells of a shard, their owners and their restart timers. See also [`turns`] and
-//! [`failures`].
+//! The cells of a shard and their restart timers. See also [`turns`], [`guards`] and [`failures`].
 
 mod failures;
+mod guards;
 mod turns;
 
 use outpost_flow::{Health, RestartPolicy, TimerWheel};
-use outpost_model::QoS;
-use outpost_mqtt::packet::{Connack, Connect, Packet, PacketId, ReasonCode};
-use outpost_mqtt::session::{Effect, End, Session};
-use outpost_mqtt::window::{Delivery, SendProgress};
+use outpost_mqtt::session::{Effect, Session};
 
-use crate::cell::{CellId, Cells, Turn};
+use crate::cell::{Actor, CellId, Cells, Turn};
+use crate::channel::Channel;
+use crate::session::{SessionActor, SessionMsg};
 use crate::shard::Probe;
-use crate::shard::routing::channel::{Channel, Owner, Subscriber};
+use crate::subscriber::Subscriber;
 
 /// Resolution of the restarts of failed cells. Coarser: a cell is down for longer; finer: more turns.
 const RESTART_TICK_MS: u64 = 50;
 
-/// A message from a cell or the shard to a session's cell.
 #[derive(Debug)]
-pub(crate) enum CellMsg {
-    Connect(Box<Connect>, Box<Connack>),
-    LinkLost,
-    /// From the client.
-    Packet(Packet),
-    /// `durable`: its row is written; `waits`: held until [`CellMsg::RowsSynced`].
-    Deliver {
-        delivery: Delivery,
-        durable: bool,
-        waits: bool,
-    },
-    /// A publish of the client is settled.
-    Accepted {
-        id: PacketId,
-        qos: QoS,
-        reason: ReasonCode,
-        same_link: bool,
-    },
-    /// Ends a delivery that could not be written.
-    Skip(PacketId, QoS, End),
-    /// Answer to SUBSCRIBE or (`true`) UNSUBSCRIBE.
-    Subscribed(PacketId, Vec<ReasonCode>, bool),
-    /// Deliveries from disk.
-    Loaded {
-        from: u64,
-        rows: Vec<(Delivery, SendProgress)>,
-        next: u64,
-        open: Vec<u64>,
-    },
-    /// A delivery that another node has begun to send.
-    Restored(Delivery, SendProgress),
-    /// The rows for deliveries below this sequence number are durable.
-    RowsSynced(u64),
-    /// Send as much as the window allows.
-    Transmit,
-}
-
-/// The state machines.
-#[derive(Debug)]
-enum Cell {
-    Session(Box<Session>),
-    Channel(Channel),
+pub(crate) enum Cell {
+    Session(SessionActor),
+    /// Boxed: most cells are not channels.
+    Channel(Box<Channel>),
     Subscriber(Subscriber),
 }
 
-impl Cell {
-    fn new(owner: &Owner) -> Self {
-        match owner {
-            Owner::Session(_) => Self::Session(Box::default()),
-            Owner::Channel(_) => Self::Channel(Channel::default()),
-            Owner::Subscriber { .. } => Self::Subscriber(Subscriber::default()),
+impl Actor for Cell {
+    fn restart(&mut self) {
+        match self {
+            Self::Session(session) => session.restart(),
+            Self::Channel(channel) => channel.restart(),
+            Self::Subscriber(subscriber) => subscriber.restart(),
         }
     }
 }
 
 pub(crate) struct Scheduler {
-    cells: Cells<Cell, CellMsg, Owner>,
+    cells: Cells<Cell, SessionMsg>,
     /// Restarts of failed cells.
     wheel: TimerWheel,
     /// Effects of the running turn; kept for its memory.
@@ -105,11 +65,6 @@ impl Scheduler {
         self.probe.is_some()
     }
 
-    /// Whether the effects of a session's turn are being carried out.
-    pub(crate) fn is_in_turn(&self) -> bool {
-        self.in_turn
-    }
-
     pub(crate) fn is_idle(&self) -> bool {
         self.cells.is_idle()
     }
@@ -118,9 +73,8 @@ impl Scheduler {
         self.cells.has_room(cell)
     }
 
-    pub(crate) fn spawn(&mut self, owner: Owner) -> CellId {
-        let body = Cell::new(&owner);
-        self.cells.spawn(owner, body)
+    pub(crate) fn spawn(&mut self, cell: Cell) -> CellId {
+        self.cells.spawn(cell)
     }
 
     pub(crate) fn stop(&mut self, cell: CellId) {
@@ -130,13 +84,16 @@ impl Scheduler {
     /// Returns the session's state, unless its cell is down.
     pub(crate) fn stop_session(&mut self, cell: CellId) -> Option<Box<Session>> {
         match self.cells.stop(cell)? {
-            Cell::Session(session) => Some(session),
+            Cell::Session(session) => Some(session.state),
             Cell::Channel(_) | Cell::Subscriber(_) => None,
         }
     }
 
     pub(crate) fn revive_session(&mut self, cell: CellId, session: Session) {
-        self.cells.revive(cell, Cell::Session(Box::new(session)));
+        if let Some(Cell::Session(actor)) = self.cells.state_mut(cell) {
+            *actor.state = session;
+            self.cells.revive(cell);
+        }
     }
 
     /// Tries to restart a failed cell at this time.
@@ -149,25 +106,30 @@ impl Scheduler {
         self.cells.body(cell).is_none()
     }
 
-    pub(crate) fn owner(&self, cell: CellId) -> Option<&Owner> {
-        self.cells.owner(cell)
+    /// A cell, also while it is down.
+    pub(crate) fn cell(&self, cell: CellId) -> Option<&Cell> {
+        self.cells.state(cell)
     }
 
-    pub(crate) fn owner_mut(&mut self, cell: CellId) -> Option<&mut Owner> {
-        self.cells.owner_mut(cell)
+    /// The slot of the session in this cell.
+    pub(crate) fn slot_of(&self, cell: CellId) -> Option<u32> {
+        match self.cells.state(cell)? {
+            Cell::Session(session) => Some(session.slot),
+            Cell::Channel(_) | Cell::Subscriber(_) => None,
+        }
     }
 
     /// The state of a session, unless its cell is down.
     pub(crate) fn session(&self, cell: CellId) -> Option<&Session> {
         match self.cells.body(cell)? {
-            Cell::Session(session) => Some(session),
+            Cell::Session(session) => Some(&session.state),
             Cell::Channel(_) | Cell::Subscriber(_) => None,
         }
     }
 
     pub(crate) fn session_mut(&mut self, cell: CellId) -> Option<&mut Session> {
         match self.cells.body_mut(cell)? {
-            Cell::Session(session) => Some(session),
+            Cell::Session(session) => Some(&mut session.state),
             Cell::Channel(_) | Cell::Subscriber(_) => None,
         }
     }
@@ -186,15 +148,16 @@ impl Scheduler {
         }
     }
 
+    /// Also while its cell is down.
     pub(crate) fn subscriber(&self, cell: CellId) -> Option<&Subscriber> {
-        match self.cells.body(cell)? {
+        match self.cells.state(cell)? {
             Cell::Subscriber(subscriber) => Some(subscriber),
             Cell::Session(_) | Cell::Channel(_) => None,
         }
     }
 
     pub(crate) fn subscriber_mut(&mut self, cell: CellId) -> Option<&mut Subscriber> {
-        match self.cells.body_mut(cell)? {
+        match self.cells.state_mut(cell)? {
             Cell::Subscriber(subscriber) => Some(subscriber),
             Cell::Session(_) | Cell::Channel(_) => None,
         }
@@ -208,7 +171,7 @@ impl Scheduler {
         handle: impl FnOnce(&mut Session),
     ) -> Turn {
         self.cells.turn(cell, now_ms, |cell| match cell {
-            Cell::Session(session) => handle(session),
+            Cell::Session(session) => handle(&mut session.state),
             Cell::Channel(_) | Cell::Subscriber(_) => {
                 unreachable!("the shard keeps sessions apart")
             }

@@ -1,26 +1,22 @@
 //! Turns of cells: run until no mailbox has a message, and carry out their effects.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use outpost_model::{Now, QoS};
+use outpost_model::QoS;
 use outpost_mqtt::packet::Packet;
-use outpost_mqtt::session::{Effect, End, Session, SessionLimits};
+use outpost_mqtt::session::{Effect, End};
 use outpost_mqtt::window::Delivery;
 use outpost_telemetry::Step;
 
 use crate::cell::{CellId, Turn};
+use crate::channel::Channel;
 use crate::ledger::DropReason;
+use crate::session::SessionMsg;
 use crate::shard::feed::Fate;
-use crate::shard::routing::channel::{Channel, Owner, Subscriber};
-use crate::shard::scheduler::{Cell, CellMsg};
+use crate::shard::scheduler::Cell;
 use crate::shard::{Probe, Shard};
-
-impl CellMsg {
-    /// Whether a client waits for the outcome.
-    fn is_from_client(&self) -> bool {
-        matches!(self, Self::Packet(_) | Self::Connect(..))
-    }
-}
+use crate::subscriber::{Grant, Offer};
 
 impl Shard {
     /// Runs cells until all mailboxes are empty, every publish of the turn is settled or held, and retained messages
@@ -66,7 +62,7 @@ impl Shard {
         }
     }
 
-    pub(crate) fn send(&mut self, to: CellId, message: CellMsg) {
+    pub(crate) fn send(&mut self, to: CellId, message: SessionMsg) {
         let is_from_client = message.is_from_client();
         if self.scheduler.cells.send(to, message).is_err() {
             self.lost(to, is_from_client);
@@ -74,7 +70,7 @@ impl Shard {
     }
 
     /// Runs the turn at once when no other message waits, else [`Shard::send`]s.
-    pub(crate) fn send_now(&mut self, to: CellId, message: CellMsg) {
+    pub(crate) fn send_now(&mut self, to: CellId, message: SessionMsg) {
         if self.scheduler.in_turn || !self.scheduler.cells.is_idle() {
             self.send(to, message);
         } else {
@@ -82,33 +78,85 @@ impl Shard {
         }
     }
 
-    /// A short turn of a channel, without effects.
-    pub(crate) fn channel_turn(&mut self, id: CellId, handle: impl FnOnce(&mut Channel)) -> Turn {
-        self.short_turn(id, |cell| match cell {
-            Cell::Channel(channel) => handle(channel),
-            _ => unreachable!("the shard keeps channels apart"),
-        })
-    }
-
-    /// A short turn of a subscriber, without effects.
-    pub(crate) fn subscriber_turn(
+    /// A turn of a channel, which may read the shard.
+    ///
+    /// # Errors
+    /// The channel has panicked in this turn, or is down.
+    #[inline]
+    pub(crate) fn channel_turn<T>(
         &mut self,
         id: CellId,
-        handle: impl FnOnce(&mut Subscriber),
-    ) -> Turn {
-        self.short_turn(id, |cell| match cell {
-            Cell::Subscriber(subscriber) => handle(subscriber),
-            _ => unreachable!("the shard keeps subscribers apart"),
-        })
-    }
-
-    fn short_turn(&mut self, id: CellId, act: impl FnOnce(&mut Cell)) -> Turn {
+        handle: impl FnOnce(&mut Channel, &Self) -> T,
+    ) -> Result<T, DropReason> {
         let probe = self.probe_of(id);
-        self.scheduler.cells.turn(id, self.now.mono_ms, |cell| {
+        let mut cell = self.scheduler.cells.lend(id).ok_or(DropReason::Quarantined)?;
+        let answer = catch_unwind(AssertUnwindSafe(|| {
             if let Some((probe, (role, name))) = &probe {
                 probe(role, name);
             }
-            act(cell);
+            let Cell::Channel(channel) = &mut cell else { unreachable!("the cell is a channel") };
+            handle(channel, self)
+        }));
+        self.scheduler.cells.give_back(id, cell);
+        answer.map_err(|panic| {
+            let verdict = self.scheduler.cells.fail(id, self.now.mono_ms, &panic);
+            self.cell_failed(id, &verdict);
+            DropReason::Crashed
+        })
+    }
+
+    /// A turn of a channel on the fast path. False: the channel has panicked, and the messages take the ordinary path.
+    #[inline]
+    pub(crate) fn count_run(&mut self, id: CellId, count: u64) -> bool {
+        let turn = self.scheduler.cells.turn(id, self.now.mono_ms, |cell| {
+            let Cell::Channel(channel) = cell else { unreachable!("the cell is a channel") };
+            channel.handle_run(count);
+        });
+        if let Turn::Panicked(verdict) = &turn {
+            self.cell_failed(id, verdict);
+        }
+        matches!(turn, Turn::Done)
+    }
+
+    /// A turn of a subscriber.
+    #[inline(always)]
+    pub(crate) fn subscriber_turn(&mut self, id: CellId, offer: Offer) -> Option<Grant> {
+        if self.scheduler.is_probed() {
+            self.probe_subscriber(id);
+        }
+        let mut grant = None;
+        let turn = self.scheduler.cells.turn(id, self.now.mono_ms, |cell| {
+            let Cell::Subscriber(subscriber) = cell else {
+                unreachable!("the cell is a subscriber")
+            };
+            grant = subscriber.handle_offer(offer);
+        });
+        match turn {
+            Turn::Done => grant,
+            turn => self.decide_for_subscriber(id, offer, &turn),
+        }
+    }
+
+    #[cold]
+    fn probe_subscriber(&mut self, id: CellId) {
+        let Some((probe, (role, name))) = self.probe_of(id) else { return };
+        let turn = self.scheduler.cells.turn(id, self.now.mono_ms, |_| probe(role, &name));
+        if let Turn::Panicked(verdict) = turn {
+            self.cell_failed(id, &verdict);
+        }
+    }
+
+    /// Other recipients have the message already, so its publisher cannot be asked to send it again. The session gets the
+    /// message by the subscriber's options, and without any option if these cause the panic.
+    #[cold]
+    fn decide_for_subscriber(&mut self, id: CellId, offer: Offer, turn: &Turn) -> Option<Grant> {
+        if let Turn::Panicked(verdict) = turn {
+            self.cell_failed(id, verdict);
+        }
+        let subscriber = self.scheduler.subscriber(id)?;
+        catch_unwind(AssertUnwindSafe(|| subscriber.decide(offer))).unwrap_or_else(|_| {
+            let qos = offer.qos.min(subscriber.options().qos);
+            (!offer.is_own).then_some(Grant { qos, retain: false, id: None })
         })
     }
 
@@ -118,10 +166,10 @@ impl Shard {
         self.scheduler.probe.as_ref().map(|probe| (Arc::clone(probe), self.name_of(id)))
     }
 
-    fn run_turn(&mut self, id: CellId, message: CellMsg) {
+    fn run_turn(&mut self, id: CellId, message: SessionMsg) {
         self.scheduler.in_turn = true;
-        if let CellMsg::Loaded { from, .. } = message
-            && let Some(&Owner::Session(session)) = self.scheduler.cells.owner(id)
+        if let SessionMsg::Loaded { from, .. } = message
+            && let Some(session) = self.scheduler.slot_of(id)
             && self.sessions[session].loading() == Some(from)
         {
             self.sessions[session].set_loading(None);
@@ -136,7 +184,7 @@ impl Shard {
             }
             match (cell, message.take()) {
                 (Cell::Session(session), Some(message)) => {
-                    handle_message(session, message, limits, now, fx);
+                    session.handle(message, limits, now, fx);
                 }
                 _ => unreachable!("only sessions are sent messages"),
             }
@@ -144,7 +192,7 @@ impl Shard {
         match turn {
             Turn::Done => {
                 if !self.scheduler.effects.is_empty()
-                    && let Some(&Owner::Session(session)) = self.scheduler.cells.owner(id)
+                    && let Some(session) = self.scheduler.slot_of(id)
                 {
                     self.apply_effects(session);
                 }
@@ -156,7 +204,7 @@ impl Shard {
             }
             Turn::Unavailable => self.lost(id, is_from_client),
             Turn::Gone => match message {
-                Some(CellMsg::Deliver { delivery, durable: false, .. })
+                Some(SessionMsg::Deliver { delivery, durable: false, .. })
                     if delivery.share.is_some() =>
                 {
                     self.reroute(&delivery, true);
@@ -170,7 +218,9 @@ impl Shard {
     fn apply_effects(&mut self, session: u32) {
         let mut fx = std::mem::take(&mut self.scheduler.effects);
         for effect in fx.drain(..) {
-            self.apply_session(session, effect);
+            if self.guard_effect(session, |shard| shard.apply_session(session, effect)).is_none() {
+                break;
+            }
         }
         // The list in its place is empty: a turn within this one has carried out its own effects.
         std::mem::swap(&mut self.scheduler.effects, &mut fx);
@@ -225,45 +275,5 @@ impl Shard {
         if let Some(conn) = self.sessions.get(session).and_then(|s| s.conn) {
             self.send_packet(conn, packet);
         }
-    }
-}
-
-fn handle_message(
-    session: &mut Session,
-    message: CellMsg,
-    limits: &SessionLimits,
-    now: Now,
-    fx: &mut Vec<Effect>,
-) {
-    match message {
-        CellMsg::Connect(connect, connack) => {
-            session.handle_connect(&connect, *connack, limits, fx);
-            session.transmit(now, fx);
-        }
-        CellMsg::Packet(packet) => session.handle_packet(packet, limits, now, fx),
-        CellMsg::Deliver { delivery, durable, waits } => {
-            session.handle_delivery(delivery, durable, waits, now, fx)
-        }
-        CellMsg::Accepted { id, qos, reason, same_link } => {
-            session.handle_accepted(id, qos, reason, same_link, fx)
-        }
-        CellMsg::Subscribed(id, reasons, false) => session.handle_subscribed(id, reasons, fx),
-        CellMsg::Subscribed(id, reasons, true) => session.handle_unsubscribed(id, reasons, fx),
-        CellMsg::RowsSynced(upto) => session.handle_rows_synced(upto, now, fx),
-        CellMsg::Transmit => session.transmit(now, fx),
-        CellMsg::Loaded { from, rows, next, open } => {
-            session.outbound.load(from, rows, next);
-            session.outbound.hold(&open);
-            session.transmit(now, fx);
-        }
-        CellMsg::Restored(delivery, progress) => {
-            session.outbound.restore(delivery, progress);
-            session.transmit(now, fx);
-        }
-        CellMsg::Skip(id, qos, end) => {
-            session.skip(id, qos, end, fx);
-            session.transmit(now, fx);
-        }
-        CellMsg::LinkLost => session.handle_connection_lost(),
     }
 }

@@ -6,10 +6,10 @@ use outpost_mqtt::window::{Delivery, SendProgress};
 use outpost_store::Space;
 use outpost_telemetry::Step;
 
+use crate::channel::Destination;
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord};
 use crate::shard::durability::after_sync::{AfterSync, EndedSession};
-use crate::shard::routing::share_groups::Destination;
 use crate::shard::session::queue::{ReadFailure, seq_of};
 use crate::shard::{LogLevel, Shard};
 

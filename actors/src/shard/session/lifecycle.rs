@@ -7,9 +7,9 @@ use outpost_store::Space;
 
 use crate::ports::Identity;
 use crate::record::{self, SessionRecord};
+use crate::session::{SessionActor, SessionMsg};
 use crate::shard::durability::after_sync::AfterSync;
-use crate::shard::routing::channel::Owner;
-use crate::shard::scheduler::CellMsg;
+use crate::shard::scheduler::Cell;
 use crate::shard::session::slot::{Deadline, SessionSlot};
 use crate::shard::{ConnId, Shard};
 
@@ -19,7 +19,7 @@ impl Shard {
         let number = self.sessions.last_number;
         let entry = self.sessions.slots.vacant_entry();
         let session = entry.key() as u32;
-        let cell = self.scheduler.spawn(Owner::Session(session));
+        let cell = self.scheduler.spawn(Cell::Session(SessionActor::new(session)));
         let mut slot = SessionSlot::new(identity, number, cell);
         slot.renewals = self.peers.renewals();
         slot.set_roles(&identity.roles);
@@ -170,7 +170,7 @@ impl Shard {
             let sent = self.sent_mark(session);
             self.sessions[session].set_sent(sent);
         }
-        self.send(cell, CellMsg::LinkLost);
+        self.send(cell, SessionMsg::LinkLost);
         self.drop_qos0_buffer(session);
         self.retained.suback_sent(session, None);
         if expiry_ms == 0 {

@@ -13,10 +13,10 @@ use outpost_telemetry::Subject;
 
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord};
+use crate::session::SessionMsg;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::memory::BEHIND_MESSAGES;
 use crate::shard::routing::deliver::Outgoing;
-use crate::shard::scheduler::CellMsg;
 use crate::shard::{LogLevel, Shard};
 
 pub(crate) enum ReadFailure {
@@ -139,7 +139,7 @@ impl Shard {
             let (number, upto) = (self.sessions[session].number, delivery.seq + 1);
             self.journal.hold(AfterSync::Rows { session, number, upto });
         }
-        self.send(cell, CellMsg::Deliver { delivery, durable, waits });
+        self.send(cell, SessionMsg::Deliver { delivery, durable, waits });
         self.shorten_longest();
     }
 
@@ -358,7 +358,7 @@ impl Shard {
         if self.scheduler.has_room(cell) {
             self.sessions[session].set_loading(Some(from));
         }
-        self.send(cell, CellMsg::Loaded { from, rows: loaded, next, open });
+        self.send(cell, SessionMsg::Loaded { from, rows: loaded, next, open });
         true
     }
 

@@ -34,10 +34,6 @@ impl Subscriptions {
         self.find(filter).ok().map(|index| self.as_slice()[index].1)
     }
 
-    pub(crate) fn filter_of(&self, cell: CellId) -> Option<&Arc<str>> {
-        self.iter().find(|(_, of)| *of == cell).map(|(filter, _)| filter)
-    }
-
     /// Adds a filter that is not there yet.
     pub(crate) fn insert(&mut self, filter: Arc<str>, cell: CellId) {
         let index = self.find(&filter).unwrap_or_else(|index| index);
@@ -92,15 +88,14 @@ mod tests {
 
     #[test]
     fn filters_come_and_go_in_order() {
-        let mut cells: Cells<(), (), ()> = Cells::new(RestartPolicy::default());
+        let mut cells: Cells<u32, ()> = Cells::new(RestartPolicy::default());
         let mut all = Subscriptions::default();
-        let ids: Vec<CellId> = (0..3).map(|_| cells.spawn((), ())).collect();
+        let ids: Vec<CellId> = (0..3).map(|_| cells.spawn(0)).collect();
         for (filter, cell) in ["b", "a/+", "c"].into_iter().zip(&ids) {
             assert_eq!(all.get(filter), None);
             all.insert(filter.into(), *cell);
         }
         assert_eq!(all.iter().map(|(f, _)| &**f).collect::<Vec<_>>(), ["a/+", "b", "c"]);
-        assert_eq!((all.get("b"), all.filter_of(ids[1])), (Some(ids[0]), Some(&"a/+".into())));
         for (left, filter) in [(2, "b"), (1, "a/+"), (0, "c")] {
             assert!(all.remove(filter).is_some() && all.remove(filter).is_none());
             assert_eq!(all.len(), left);

@@ -13,10 +13,10 @@ use outpost_store::Space;
 use crate::ledger::DropReason;
 use crate::ports::is_bound_to_node;
 use crate::record::{self, DeliveryRecord, PartKind, SessionPart, SubscriptionRecord};
+use crate::session::SessionMsg;
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::routing::deliver::Outgoing;
 use crate::shard::routing::subscribe::options_of;
-use crate::shard::scheduler::CellMsg;
 use crate::shard::session::queue::queue_key;
 use crate::shard::takeover::given::{Given, given_of};
 use crate::shard::takeover::migrations::{Arrived, Leaving, MigrationState};
@@ -242,7 +242,7 @@ impl Shard {
             arrived.step = Some(step);
             self.journal.hold_for_reading(AfterSync::Arrive { session, step });
         } else if !self.is_migrating(session) {
-            self.send(cell, CellMsg::Restored(delivery, progress));
+            self.send(cell, SessionMsg::Restored(delivery, progress));
             self.run_cells();
         }
     }

@@ -10,11 +10,11 @@ use outpost_mqtt::session::Session;
 use outpost_mqtt::window::HOT_BYTES_MAX;
 use outpost_store::Space;
 
+use crate::channel::Recipient;
 use crate::ledger::DropReason;
 use crate::record::{self, DeliveryRecord, PartKind, SubscriptionRecord};
 use crate::shard::durability::after_sync::AfterSync;
 use crate::shard::durability::outage::REREAD_MS;
-use crate::shard::routing::channel::Recipient;
 use crate::shard::session::queue::{ReadFailure, seq_of};
 use crate::shard::session::slot::Deadline;
 use crate::shard::takeover::MIGRATED_AT_ONCE;

@@ -10,8 +10,8 @@ use crate::ledger::DropReason;
 use crate::ports::Action;
 use crate::questions::{Purpose, Question};
 use crate::reserved::refusal;
+use crate::session::SessionMsg;
 use crate::shard::durability::after_sync::AckTo;
-use crate::shard::scheduler::CellMsg;
 use crate::shard::{ConnId, Shard};
 
 #[derive(Debug)]
@@ -103,7 +103,7 @@ impl Shard {
         self.note_publish_refused(session, publish, reason);
         if let Some(id) = publish.packet_id {
             let cell = self.sessions[session].cell;
-            self.send(cell, CellMsg::Accepted { id, qos, reason, same_link: false });
+            self.send(cell, SessionMsg::Accepted { id, qos, reason, same_link: false });
         }
     }
 

@@ -11,12 +11,12 @@ use outpost_membership::{EVENT_SHARES_MAX, EventTarget, Interest, PeerFrame, Top
 use outpost_model::{Message, NodeId, QoS};
 use outpost_store::Space;
 
+use crate::channel::Recipient;
 use crate::ledger::DropReason;
 use crate::record::{self, FormerRecord, OutboxRecord, PartKind, SessionPart, WantedRecord};
 use crate::shard::Shard;
 use crate::shard::peers::custody::{RETRY_MS, STEP_MESSAGES, address_of};
 use crate::shard::peers::outbox::{outbox_key, outbox_record, target_of};
-use crate::shard::routing::channel::Recipient;
 
 /// Pause of work that waits for the next sync.
 pub(super) const SYNC_RETRY_MS: u64 = 20;

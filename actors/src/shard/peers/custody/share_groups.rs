@@ -10,11 +10,11 @@ use outpost_membership::EventTarget;
 use outpost_model::{Message, NodeId, QoS};
 use outpost_telemetry::Step;
 
+use crate::channel::Destination;
 use crate::shard::Shard;
 use crate::shard::peers::custody::held::SYNC_RETRY_MS;
 use crate::shard::peers::custody::{RETRY_MS, STEP_MESSAGES};
 use crate::shard::peers::outbox::Owed;
-use crate::shard::routing::share_groups::Destination;
 
 /// Time without a link after which a peer's messages of share groups go to other members. Shorter: a brief cut repeats
 /// messages of QoS 1; longer: the work of a group waits longer for a node that has failed.

@@ -11,10 +11,10 @@ use outpost_membership::{Interest, PeerFrame};
 use outpost_model::share::thing_of_crossing_topic;
 use outpost_model::{NodeId, Share, TopicFilter, TopicTable};
 
+use crate::channel::Recipient;
 use crate::shard::Shard;
 use crate::shard::peers::Peers;
 use crate::shard::peers::peer::Peer;
-use crate::shard::routing::channel::Recipient;
 
 /// Filters of one leaf that its hub keeps. Above the limit the leaf gets all messages of its share, until its next link. Lower:
 /// more unwanted messages cross the link; higher: each leaf can take more memory at the hub. Metric:

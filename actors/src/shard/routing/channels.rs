@@ -1,0 +1,241 @@
+//! The table of channels: their start and end, and the answers to their questions. See [`crate::channel`].
+
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
+
+use bytestring::ByteString;
+use hashbrown::{Equivalent, HashMap};
+use outpost_model::{Message, NodeId};
+
+use crate::cell::CellId;
+use crate::channel::{
+    Channel, ClusterGroup, Destination, Receivers, Recipient, Source, Subscribers,
+};
+use crate::ledger::DropReason;
+use crate::reserved::is_control;
+use crate::shard::Shard;
+use crate::shard::routing::Route;
+use crate::shard::scheduler::Cell;
+use crate::shard::signs::SIGN_EVERY_MS;
+
+/// Idle milliseconds after which a channel is stopped when memory is reclaimed. Lower: each infrequent message restarts
+/// its channel; higher: unused topics cost memory.
+const CHANNEL_IDLE_MS_MAX: u64 = 10 * 60_000;
+
+#[derive(Debug)]
+pub(super) struct ChannelEntry {
+    pub(super) cell: CellId,
+    pub(super) used_ms: u64,
+}
+
+/// A channel, and the recipients that it has named for a message from `source`.
+#[derive(Debug)]
+pub(crate) struct Addressed {
+    pub(crate) channel: CellId,
+    pub(crate) source: Source,
+    pub(crate) recipients: Arc<[Recipient]>,
+}
+
+/// The bytes of a topic name, for finding its channel without a check for UTF-8.
+pub(super) struct NameBytes<'a>(pub(super) &'a [u8]);
+
+impl Hash for NameBytes<'_> {
+    /// Must equal the hash of a `str`, as the tests check.
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        state.write(self.0);
+        state.write_u8(0xff);
+    }
+}
+
+impl Equivalent<ByteString> for NameBytes<'_> {
+    fn equivalent(&self, name: &ByteString) -> bool {
+        **name.as_bytes() == *self.0
+    }
+}
+
+impl Receivers for Shard {
+    fn epoch(&self) -> u64 {
+        self.router.epoch
+    }
+
+    fn find(&self, topic: &str) -> Vec<Recipient> {
+        self.find_recipients(topic)
+    }
+
+    fn is_read_by_node(&self, topic: &str) -> bool {
+        self.config.records(topic) || self.config.device_topics.contains(topic)
+    }
+
+    fn is_of_sensor(&self, topic: &str) -> bool {
+        self.signs.is_of_sensor(topic)
+    }
+
+    fn is_local_feed(&self, feed: u32) -> bool {
+        self.feeds.is_local(feed)
+    }
+
+    fn is_rule_feed(&self, feed: u32) -> bool {
+        self.feeds.is_of_rule(feed)
+    }
+
+    fn reads_for(&self, node: NodeId, feed: u32) -> bool {
+        self.stands_in_for(node, feed)
+    }
+
+    fn has_hub(&self) -> bool {
+        self.peers.hub().is_some()
+    }
+
+    fn choose_node(&self, group: &ClusterGroup, message: &Message) -> Option<Destination> {
+        self.choose(group, message.qos, message.id.seq)
+    }
+}
+
+impl Shard {
+    /// Asks the channel of a topic for the recipients of a message.
+    ///
+    /// # Errors
+    /// The channel has failed.
+    pub(crate) fn address(
+        &mut self,
+        topic: &ByteString,
+        source: Source,
+    ) -> Result<Addressed, DropReason> {
+        let channel = self.channel(topic);
+        let recipients = self.channel_turn(channel, |it, shard| it.handle_source(source, shard))?;
+        Ok(Addressed { channel, source, recipients })
+    }
+
+    /// Like [`Shard::address`], for a message that another node has acknowledged. A new channel stands in for a failed one. If
+    /// that panics too, the link ends, and the other node keeps the message.
+    pub(crate) fn address_event(&mut self, topic: &ByteString, source: Source) -> Addressed {
+        self.address(topic, source).unwrap_or_else(|_| {
+            let recipients = Channel::new(topic.clone()).handle_source(source, self);
+            Addressed { channel: self.channel(topic), source, recipients }
+        })
+    }
+
+    /// Starts the channel when there is none.
+    fn channel(&mut self, topic: &str) -> CellId {
+        let used_ms = self.now.mono_ms;
+        if let Some(entry) = self.router.channels.get_mut(topic) {
+            entry.used_ms = used_ms;
+            return entry.cell;
+        }
+        if self.router.channels.len() >= self.config.channels_max {
+            self.retire_channels();
+        }
+        // Copied: the channel must not keep the buffer of its first packet in memory.
+        let topic = ByteString::from(topic);
+        let cell = self.scheduler.spawn(Cell::Channel(Box::new(Channel::new(topic.clone()))));
+        self.router.channels.insert(topic, ChannelEntry { cell, used_ms });
+        cell
+    }
+
+    /// Whether a message on this topic is a sensor's first one for a while.
+    pub(crate) fn take_sensor_turn(&mut self, topic: &str) -> bool {
+        let entry = self.router.channels.get(topic);
+        let channel = entry.and_then(|entry| self.scheduler.channel_mut(entry.cell));
+        channel.is_some_and(|channel| channel.take_sign(self.now.mono_ms, SIGN_EVERY_MS))
+    }
+
+    pub(crate) fn find_recipients(&self, topic: &str) -> Vec<Recipient> {
+        if is_control(topic) {
+            return Vec::new(); // a peer of an older version may allow clients to publish there
+        }
+        let mut found: Vec<Recipient> = Vec::new();
+        let mut of_session: HashMap<u32, usize> = HashMap::new();
+        self.router.table.matches(topic, |route| match *route {
+            Route::Group(group) if self.has_reader(group, topic) => {
+                found.push(Recipient::Group(group))
+            }
+            Route::Group(_) => {}
+            Route::Local(subscription) => found.push(Recipient::Local(subscription)),
+            Route::Subscriber(cell) if self.access.is_revoked(cell) => {}
+            Route::Subscriber(cell) => self.merge_recipient(cell, &mut found, &mut of_session),
+        });
+        found.retain(|recipient| match recipient {
+            Recipient::Session { session, .. } => self.may_receive(*session, topic),
+            _ => true,
+        });
+        for (id, peer) in self.peers.iter() {
+            if let Some(durable) = peer.interest().wants(topic) {
+                found.push(Recipient::Peer { peer: id, durable, target: None });
+            }
+        }
+        self.join_shares(topic, &mut found);
+        if self.peers.has_leaf_links() {
+            self.peers.find_leaf_links(topic, &mut found);
+        }
+        found
+    }
+
+    /// A session is one recipient, however many of its subscriptions match.
+    fn merge_recipient(
+        &self,
+        cell: CellId,
+        found: &mut Vec<Recipient>,
+        of_session: &mut HashMap<u32, usize>,
+    ) {
+        let Some(subscriber) = self.scheduler.subscriber(cell) else { return };
+        let (session, options) = (subscriber.session(), subscriber.options());
+        let has_ids = subscriber.id().is_some();
+        if let Some(index) = of_session.get(&session) {
+            if let Recipient::Session { subscribers, qos, no_local, .. } = &mut found[*index] {
+                subscribers.others.push(cell);
+                subscribers.has_ids |= has_ids;
+                *qos = (*qos).max(options.qos);
+                *no_local &= options.no_local;
+            }
+            return;
+        }
+        of_session.insert(session, found.len());
+        if self.feeds.contains(session) {
+            return found.push(Recipient::Feed(session));
+        }
+        let subscribers = Subscribers { first: cell, others: Vec::new(), has_ids };
+        let (qos, no_local) = (options.qos, options.no_local);
+        found.push(Recipient::Session { session, subscribers, qos, no_local });
+    }
+
+    /// Stops channels without a message for [`CHANNEL_IDLE_MS_MAX`].
+    pub(crate) fn retire_unused_channels(&mut self) {
+        let before_ms = self.now.mono_ms.saturating_sub(CHANNEL_IDLE_MS_MAX);
+        let unused = self.router.channels.extract_if(|_, entry| entry.used_ms < before_ms);
+        let mut cells: Vec<CellId> = unused.map(|(_, entry)| entry.cell).collect();
+        cells.sort_unstable();
+        for cell in cells {
+            self.scheduler.stop(cell);
+        }
+    }
+
+    /// Makes room for new channels: stops the eighth that was unused for longest.
+    fn retire_channels(&mut self) {
+        let mut ages: Vec<(u64, ByteString)> =
+            self.router.channels.iter().map(|(t, e)| (e.used_ms, t.clone())).collect();
+        let count = (ages.len() / 8).max(1);
+        ages.select_nth_unstable(count - 1);
+        for (_, topic) in ages.into_iter().take(count) {
+            if let Some(entry) = self.router.channels.remove(&topic) {
+                self.scheduler.stop(entry.cell);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_channel_is_found_by_the_bytes_of_its_name() {
+        let names =
+            ["a", "plant/hall/7", "größe/°C", "$SYS/broker", "a/very/long/name/of/some/thing"];
+        let map: HashMap<ByteString, usize> =
+            names.iter().enumerate().map(|(n, name)| (ByteString::from_static(name), n)).collect();
+        for (number, name) in names.iter().enumerate() {
+            assert_eq!(map.get(&NameBytes(name.as_bytes())), Some(&number));
+            assert_eq!(map.get(&NameBytes(&name.as_bytes()[1..])), None);
+        }
+    }
+}
