@@ -494,7 +494,7 @@ impl World {
                 self.frames += 1;
                 let taken = self.nodes[to].shard.peer_frame(node_id(from), frame, self.now);
                 match taken {
-                    Err(why) if why.contains("cursors start again") => {
+                    Err(why) if why.contains("cursors start again") || why.contains("planned") => {
                         _ = self.links.ends.insert(from)
                     }
                     taken => taken.expect("nodes of one kind understand each other"),
