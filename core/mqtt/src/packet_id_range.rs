@@ -10,43 +10,54 @@ use outpost_model::NodeId;
 
 use crate::window::IDS;
 
-/// Number of ranges. Lower: more clusters have two nodes with the same range; higher: fewer deliveries of a session
-/// can be in flight, and [`crate::window::HOT_MAX`] must fit.
+/// Number of ranges in a cluster of up to so many nodes. Nodes of earlier releases count on it.
 const SHARES: u64 = 51;
 
 const IDS_EACH: u64 = IDS / SHARES;
 
+/// In a larger cluster, up to so many nodes divide one range. Each then has 116 deliveries of a session in flight at most.
+const PARTS: u64 = 11;
+
+/// The nodes that get packet ids of their own.
+pub const NODES_WITH_IDS_MAX: usize = (SHARES * PARTS) as usize;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PacketIdRange(u64);
+pub struct PacketIdRange {
+    /// The first packet id, less one.
+    begin: u64,
+    len: u64,
+}
 
 impl PacketIdRange {
     /// The range of `node`. All nodes compute the same result. A single node has all ids: `None`.
     pub fn of(node: NodeId, others: impl IntoIterator<Item = NodeId>) -> Option<Self> {
         let mut all: BTreeSet<NodeId> = others.into_iter().collect();
-        all.remove(&node);
-        if all.is_empty() {
+        all.insert(node);
+        if all.len() == 1 {
             return None;
         }
-        all.insert(node);
-        let mut taken = BTreeSet::new();
+        let (mut owners, mut own) = ([0; SHARES as usize], (0, 0));
         for other in all {
-            let first = other.0 % SHARES;
-            let mut from_there = (first..SHARES).chain(0..first);
-            let share = from_there.find(|share| !taken.contains(share)).unwrap_or(first);
-            taken.insert(share);
+            let first = (other.0 % SHARES) as usize;
+            let from_there = || (first..owners.len()).chain(0..first);
+            let with_less_than = |count| from_there().find(|share| owners[*share] < count);
+            let share = with_less_than(1).or_else(|| with_less_than(PARTS)).unwrap_or(first);
             if other == node {
-                return Some(Self(share));
+                own = (share, owners[share] % PARTS);
             }
+            owners[share] += 1;
         }
-        None
+        let (share, part) = own;
+        let len = if owners[share] == 1 { IDS_EACH } else { IDS_EACH / PARTS };
+        Some(Self { begin: share as u64 * IDS_EACH + part * len, len })
     }
 
     /// The first sequence number from `seq` on whose packet id is in the range.
     pub fn next(self, seq: u64) -> u64 {
-        let (index, begin) = (seq.saturating_sub(1) % IDS, self.0 * IDS_EACH);
+        let (index, begin) = (seq.saturating_sub(1) % IDS, self.begin);
         if index < begin {
             seq + (begin - index)
-        } else if index < begin + IDS_EACH {
+        } else if index < begin + self.len {
             seq
         } else {
             seq + (IDS - index + begin)
@@ -57,35 +68,35 @@ impl PacketIdRange {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::window::{HOT_MAX, packet_id_of};
+    use crate::window::packet_id_of;
 
     #[test]
-    fn nodes_agree_on_shares_of_their_own() {
-        let all: Vec<NodeId> = [7, 7 + SHARES, 7 + 3 * SHARES, 8, u64::MAX].map(NodeId).into();
-        let shares =
-            all.iter().map(|node| PacketIdRange::of(*node, all.clone()).expect("not alone").0);
-        assert_eq!(shares.collect::<BTreeSet<_>>().len(), all.len());
+    fn no_two_nodes_have_a_packet_id_in_common() {
+        for nodes in [2, 51, 52, 200, NODES_WITH_IDS_MAX as u64] {
+            // In the second cluster, all nodes ask for the same range first.
+            for step in [0x9E37_79B9_7F4A, SHARES] {
+                let all: Vec<NodeId> = (0..nodes).map(|index| NodeId(7 + index * step)).collect();
+                let mut used = BTreeSet::new();
+                for node in &all {
+                    let ids = ids_of(PacketIdRange::of(*node, all.clone()).expect("not alone"));
+                    assert!(ids.len() >= if nodes <= SHARES { 1_285 } else { 116 });
+                    assert!(ids.into_iter().all(|id| used.insert(id)), "{nodes} nodes");
+                }
+            }
+        }
         assert_eq!(PacketIdRange::of(NodeId(7), [NodeId(7)]), None);
-        let many = (0..200).map(NodeId);
-        assert!(PacketIdRange::of(NodeId(199), many).is_some(), "some share one then");
     }
 
     #[test]
-    fn places_of_a_node_have_its_packet_ids_and_grow() {
-        assert!(IDS_EACH >= HOT_MAX as u64 && IDS.is_multiple_of(SHARES));
-        let ids_of = |share: PacketIdRange| -> BTreeSet<u16> {
-            let mut seq = 0;
-            let next = |_| {
-                let next = share.next(seq + 1);
-                assert!(next > seq);
-                seq = next;
-                packet_id_of(seq).get()
-            };
-            (0..3 * IDS_EACH).map(next).collect()
-        };
-        let all: Vec<BTreeSet<u16>> =
-            (0..SHARES).map(|share| ids_of(PacketIdRange(share))).collect();
-        assert!(all.iter().all(|ids| ids.len() as u64 == IDS_EACH));
-        assert_eq!(all.iter().flatten().collect::<BTreeSet<_>>().len() as u64, IDS);
+    fn a_small_cluster_has_the_ranges_of_earlier_releases() {
+        let all = [7, 7 + SHARES, 8].map(NodeId);
+        let first_id = |node| PacketIdRange::of(node, all).map(|range| range.next(1));
+        assert_eq!(all.map(first_id), [8_996, 11_566, 10_281].map(Some));
+    }
+
+    /// The ids of three rounds.
+    fn ids_of(range: PacketIdRange) -> BTreeSet<u16> {
+        let seqs = std::iter::successors(Some(range.next(1)), |seq| Some(range.next(seq + 1)));
+        seqs.take_while(|seq| *seq <= 3 * IDS).map(|seq| packet_id_of(seq).get()).collect()
     }
 }
